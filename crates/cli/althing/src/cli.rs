@@ -202,7 +202,7 @@ pub fn refuse_ignored_limits(matches: &ArgMatches) -> Result<(), Failure> {
         | ("resource", "grant" | "revoke")
         | ("members", "add" | "remove" | "promote" | "update" | "drain" | "undrain" | "maintenance")
         | ("upgrade", "finalize")
-        | ("mirror", "start" | "promote")
+        | ("mirror", "start" | "promote" | "forget")
         | ("repair-quorum", _)
             if !is_empty =>
         {

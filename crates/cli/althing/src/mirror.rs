@@ -9,7 +9,8 @@ use client::Client;
 use client::api::ApiFailure;
 use http::{Method, StatusCode};
 use mirror::api::{
-    COMPARE_PATH, MirrorStatus, PATH, PROMOTE_PATH, Phase, PromoteMirror, StartMirror, UNSAVED,
+    COMPARE_PATH, FOLLOWERS_PATH, MirrorStatus, PATH, PROMOTE_PATH, Phase, PromoteMirror, StartMirror,
+    UNSAVED,
 };
 use report::failure::{Failure, Outcome};
 use report::output;
@@ -25,7 +26,7 @@ const SILENCE_MAX: Duration = Duration::from_secs(30);
 /// `althing mirror`.
 #[derive(Debug, Subcommand)]
 pub enum MirrorCommand {
-    /// Make this empty cluster copy another and then follow it, or change a mirror's login, endpoints or delay
+    /// Make this empty cluster copy another and then follow it, or change a mirror's login, endpoints or delay and keep the rest
     Start(StartArgs),
     /// Show the cluster's role, a mirror's lag, and the last comparison of digests
     Status {
@@ -42,20 +43,29 @@ pub enum MirrorCommand {
         #[arg(long, value_name = "TIME", requires = "force", value_parser = |text: &str| time::parse(text, time::now_ms()))]
         at: Option<i64>,
     },
+    /// Make this source forget a mirror that is gone for good, so that it no longer alerts or waits for it
+    Forget {
+        /// The mirror's id, as `althing mirror status` lists it at the source
+        #[arg(value_parser = |text: &str| u64::from_str_radix(text, 16))]
+        id: u64,
+    },
 }
 
 /// `althing mirror start`.
 #[derive(Debug, Args)]
 pub struct StartArgs {
     /// The source's client URLs, or the destination of its continuous archive: s3://BUCKET/PREFIX, or a directory on every member
-    #[arg(long, value_name = "SOURCE", required = true, value_delimiter = ',')]
+    #[arg(long, value_name = "SOURCE", value_delimiter = ',')]
     from: Vec<String>,
     /// A user of the source with the role althing:mirror; without a password, it is asked for
     #[arg(long, value_name = "NAME[:PASSWORD]", env = "ALTHING_SOURCE_USER", hide_env_values = true)]
     source_user: Option<String>,
-    /// Stay this far behind, such as 1h
-    #[arg(long, value_name = "DURATION", default_value = "0", value_parser = crate::duration::parse)]
-    delay: Duration,
+    /// Delete the login that this mirror has stored, and call the source without one
+    #[arg(long, conflicts_with = "source_user")]
+    no_source_user: bool,
+    /// Stay this far behind, such as 1h; 0 ends a delay
+    #[arg(long, value_name = "DURATION", value_parser = crate::duration::parse)]
+    delay: Option<Duration>,
     /// For an old source, or a mirror that must copy again: first save all its data to this new directory
     #[arg(long, value_name = "DIR")]
     save: Option<PathBuf>,
@@ -87,6 +97,10 @@ pub async fn run(client: &Client, command: &MirrorCommand) -> Outcome {
         &MirrorCommand::Promote { force, at } => {
             promote(&patient, &PromoteMirror { force, until_ms: at }).await?
         }
+        MirrorCommand::Forget { id } => {
+            let path = format!("{FOLLOWERS_PATH}{id:x}");
+            patient.api_send(Method::DELETE, &path, &()).await?
+        }
     };
     let printed = match client.json {
         true => output::json(&serde_json::json!(status))?,
@@ -117,10 +131,11 @@ async fn start(client: &Client, args: &StartArgs) -> Result<MirrorStatus, Failur
         from,
         user,
         password,
-        delay_ms: time::millis(args.delay).cast_unsigned(),
+        clears_login: Some(args.no_source_user),
+        delay_ms: args.delay.map(|delay| time::millis(delay).cast_unsigned()),
         is_saved: false,
     };
-    let started: MirrorStatus = match (client.api_send(Method::PUT, PATH, &request).await, &args.save) {
+    let started: MirrorStatus = match (send_start(client, &request).await, &args.save) {
         (Err(ApiFailure::Refused { code, message, .. }), None) if code == UNSAVED => {
             return Err(
                 Failure::new(message).next("add --save DIR, which saves all of this cluster's data first")
@@ -130,7 +145,7 @@ async fn start(client: &Client, args: &StartArgs) -> Result<MirrorStatus, Failur
             output::warning(format_args!("{message}; they are saved to {}", directory.display()));
             migrate::save_all(client, directory, args.key_file.keys()?.as_ref()).await?;
             request.is_saved = true;
-            client.api_send(Method::PUT, PATH, &request).await.map_err(failure)?
+            send_start(client, &request).await.map_err(failure)?
         }
         (answer, _) => answer.map_err(failure)?,
     };
@@ -147,6 +162,25 @@ async fn start(client: &Client, args: &StartArgs) -> Result<MirrorStatus, Failur
         }
         copied => copied.map_err(failure),
     }
+}
+
+/// A member of release 0.4.0 would drop the delay that a request omits. It refuses the field `clears_login`, and then gets a request that
+/// repeats the mirror's present settings. Its login cannot be read, so the source refuses that start if it needs one.
+async fn send_start(client: &Client, request: &StartMirror) -> Result<MirrorStatus, ApiFailure> {
+    let refusal = match client.api_send(Method::PUT, PATH, request).await {
+        Err(refusal @ ApiFailure::Refused { status: StatusCode::BAD_REQUEST, .. }) => refusal,
+        answer => return answer,
+    };
+    let present: MirrorStatus = client.api_get(PATH).await?;
+    let from = match present.role {
+        _ if !request.from.is_empty() => request.from.clone(),
+        Phase::Mirror => present.peer,
+        _ => return Err(refusal),
+    };
+    let delay_ms = request.delay_ms.or(Some(present.delay_ms));
+    client
+        .api_send(Method::PUT, PATH, &StartMirror { from, delay_ms, clears_login: None, ..request.clone() })
+        .await
 }
 
 /// `HOST:PORT` is a URL without TLS, and the members need a directory's whole path.
@@ -171,9 +205,18 @@ async fn promote(client: &Client, request: &PromoteMirror) -> Result<MirrorStatu
     let status = wait(client, has_ended)
         .await
         .map_err(|lost| failure(lost).next("it goes on by itself: see `althing mirror status`"))?;
-    match &status.abort_reason {
-        Some(why) => Err(Failure::new(format_args!(
-            "the promotion was given up, and this cluster is still the mirror: {why}"
+    if let Some(why) = &status.abort_reason {
+        let what = format!("the promotion was given up, and this cluster is still the mirror: {why}");
+        return Err(Failure::new(what));
+    }
+    // The mirror may have begun a later cut just before the request came.
+    match status
+        .complete_ms
+        .filter(|complete_ms| request.until_ms.is_some_and(|until_ms| *complete_ms > until_ms))
+    {
+        Some(complete_ms) => Err(Failure::new(format_args!(
+            "this cluster is promoted, but had already begun to apply the writes up to {}",
+            time::format(complete_ms)
         ))),
         None => Ok(status),
     }
@@ -182,8 +225,10 @@ async fn promote(client: &Client, request: &PromoteMirror) -> Result<MirrorStatu
 /// Polls the status, and shows what is copied and what is in the way.
 async fn wait(client: &Client, is_done: impl Fn(&MirrorStatus) -> bool) -> Result<MirrorStatus, ApiFailure> {
     // Tokens end when the users are replaced.
-    let (client, bar) = (client.without_login(), output::progress_bar(0, "MiB applied"));
-    let (mut answered, mut shown) = (Instant::now(), None);
+    let client = client.without_login();
+    let bar = output::progress_bar(0, "MiB applied");
+    let mut answered = Instant::now();
+    let mut shown = None;
     loop {
         match client.api_get::<MirrorStatus>(PATH).await {
             Ok(status) if is_done(&status) => {
@@ -196,7 +241,8 @@ async fn wait(client: &Client, is_done: impl Fn(&MirrorStatus) -> bool) -> Resul
                 if let Some(error) = status.error.as_ref().filter(|error| shown.as_ref() != Some(*error)) {
                     bar.suspend(|| output::warning(format_args!("still trying: {error}")));
                 }
-                (answered, shown) = (Instant::now(), status.error);
+                answered = Instant::now();
+                shown = status.error;
             }
             Err(failure) => {
                 let is_refusal =
@@ -212,7 +258,8 @@ async fn wait(client: &Client, is_done: impl Fn(&MirrorStatus) -> bool) -> Resul
 }
 
 fn describe(status: &MirrorStatus) -> Vec<String> {
-    let (peer, seconds) = (status.peer.join(","), |ms: u64| format!("{:.1} s", ms as f64 / 1000.0));
+    let peer = status.peer.join(",");
+    let seconds = |ms: u64| format!("{:.1} s", ms as f64 / 1000.0);
     let role = match status.role {
         Phase::Primary if status.is_forced => format!("primary, promoted by force in place of {peer}"),
         Phase::Primary => "primary".to_owned(),

@@ -1,5 +1,6 @@
 //! The routes and messages that operators use. The doc comments are the descriptions in `docs/openapi.json`.
 
+pub use recovery_core::mirror::Phase;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -9,33 +10,13 @@ pub const PATH: &str = "/althing/v1/mirror";
 pub const PROMOTE_PATH: &str = "/althing/v1/mirror/promote";
 /// `POST` begins a comparison of digests.
 pub const COMPARE_PATH: &str = "/althing/v1/mirror/compare";
+/// `DELETE`, with a [`Follower::id`] after it, makes a source forget that mirror.
+pub const FOLLOWERS_PATH: &str = "/althing/v1/mirror/followers/";
 
 /// The error code of a start that would delete data which may be nowhere else.
 pub const UNSAVED: &str = "unsaved";
 
-/// What a cluster is to another.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "snake_case")]
-#[schemars(inline)]
-pub enum Phase {
-    /// It takes writes.
-    #[default]
-    Primary,
-    /// It follows its source.
-    Mirror,
-    /// It is a mirror that has begun a switchover, which can still be given up.
-    Switching,
-    /// It is a mirror that looks for its last consistent cut.
-    Forcing,
-    /// It is about to take writes.
-    Opening,
-    /// It has stopped writing for a switchover, and waits to hear how that has ended.
-    Frozen,
-    /// It has stopped writing because its mirror was promoted by force.
-    Superseded,
-}
-
-/// Makes a cluster the mirror of another.
+/// Makes a cluster the mirror of another. A cluster that is a mirror already keeps each setting that is left out.
 #[derive(Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct StartMirror {
@@ -45,8 +26,12 @@ pub struct StartMirror {
     pub user: Option<String>,
     /// That user's password.
     pub password: Option<String>,
-    /// How far the mirror stays behind.
-    pub delay_ms: u64,
+    /// Whether a mirror deletes the user and password that it has stored.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub clears_login: Option<bool>,
+    /// How far the mirror stays behind. 0 ends a delay.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub delay_ms: Option<u64>,
     /// Whether the data that this cluster holds has been saved, and may be deleted.
     pub is_saved: bool,
 }
@@ -115,14 +100,8 @@ pub struct Comparison {
 pub struct Follower {
     /// Its id.
     pub id: String,
-    /// The age of the last cut that it has received whole. None during its first copy.
+    /// The age of the last cut that it has received whole, or a lower bound if it has not called since this member started. None during its first copy.
     pub lag_ms: Option<u64>,
     /// What this member's replicas have logged since it last called.
     pub lag_bytes: u64,
-}
-
-impl std::fmt::Display for Phase {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str(&format!("{self:?}").to_lowercase())
-    }
 }

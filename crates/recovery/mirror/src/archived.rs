@@ -4,22 +4,21 @@ use std::collections::BTreeMap;
 use std::hash::Hasher;
 use std::sync::{Arc, Mutex};
 
-use api_types::backup::EVENTUAL_MAGIC;
 use destination::Destination;
-use eventual_store::MirroredPage;
-use futures_util::stream::{self, StreamExt, TryStreamExt};
-use keyspaces::{GroupId, Version};
+use futures_util::stream::{StreamExt, TryStreamExt};
+use keyspaces::{Catalog, GroupId, Version};
+use recovery_core::mirror::Part;
 use report::failure::Failure;
-use service_kit::ApiError;
 use streams::{Cut, Point};
 use timeline::index::Place;
 use timeline::{Kind, Replayer, Survey, Timeline, When};
-use types::{Fingerprinter, NodeId, Slot, Wire};
+use types::{Fingerprinter, NodeId, Slot};
 
-use crate::protocol::{Cursor, Fetch, Fetched, Messages, Run, decode, unframed};
-use crate::role::Part;
+use crate::error::Error;
+use crate::pages::ArchivedCopy;
+use crate::protocol::{Cursor, Fetch, Fetched, Run};
 use crate::source::Base;
-use crate::{Mirror, Result, lock, unavailable};
+use crate::{Mirror, Result, lock};
 
 const RUN_BYTES: usize = 4 << 20;
 
@@ -32,6 +31,7 @@ pub(crate) struct Archived {
 struct State {
     /// With the index of the last cut.
     replayer: Option<Replayer>,
+    catalog: Catalog,
     places: BTreeMap<GroupId, Place>,
     /// For each group, a slot and the first segment that can hold the entries after it.
     segments: BTreeMap<GroupId, (Slot, u64)>,
@@ -44,11 +44,12 @@ pub(crate) fn timeline_id(location: &str) -> u64 {
     hasher.finish().max(1)
 }
 
-fn failed(failure: Failure) -> ApiError {
-    match failure.advice() {
-        Some(advice) => unavailable(format_args!("{} ({advice})", failure.what())),
-        None => unavailable(failure.what()),
-    }
+fn failed(failure: Failure) -> Error {
+    Error::Archive(failure)
+}
+
+fn unavailable(why: impl std::fmt::Display) -> Error {
+    failed(Failure::new(why))
 }
 
 impl Archived {
@@ -71,7 +72,7 @@ impl Archived {
             Kind::Timeline(timeline, _) => {
                 Ok(Archived { timeline: timeline.clone(), state: Mutex::default() })
             }
-            Kind::Backup(..) => Err(ApiError::conflict(format_args!(
+            Kind::Backup(..) => Err(unavailable(format_args!(
                 "{location} holds a backup; a mirror needs a continuous archive"
             ))),
         }
@@ -96,6 +97,7 @@ impl Archived {
         let mut state = lock(&self.state);
         (state.replayer, state.places) =
             (Some(replayer), places.into_iter().map(|place| (GroupId(place.group), place)).collect());
+        state.catalog = catalog.clone();
         Ok(Cut { time_ms, catalog, points })
     }
 
@@ -144,31 +146,18 @@ impl Archived {
         Ok(Base { cursor, chunks: chunks.map(|chunks| chunks.map_err(failed).boxed()) })
     }
 
-    /// The time of the newest copy of an eventual keyspace.
+    /// The time of the newest copy of a keyspace without a log.
     pub(crate) fn copy_time(&self, ring: &Part) -> Option<i64> {
         self.replayer().ok()?.newest_copy(ring.id).map(|(copy, _)| copy.time_ms)
     }
 
-    pub(crate) fn pages(&self, ring: &Part) -> Result<Messages> {
-        let Some((copy, file)) = self.replayer()?.newest_copy(ring.id) else {
-            return Err(unavailable(format_args!(
-                "the archive has no copy of keyspace {} yet",
-                ring.shard.keyspace
-            )));
+    /// That copy.
+    pub(crate) fn copy(&self, ring: &Part) -> Result<ArchivedCopy> {
+        let keyspace = &ring.shard.keyspace;
+        let model = lock(&self.state).catalog.keyspace(keyspace).map(|keyspace| keyspace.model.clone());
+        let (Some(model), Some((copy, file))) = (model, self.replayer()?.newest_copy(ring.id)) else {
+            return Err(unavailable(format_args!("the archive has no copy of keyspace {keyspace} yet")));
         };
-        let (file_pages, is_complete) =
-            (unframed(file.map_err(failed).boxed(), EVENTUAL_MAGIC.len()), copy.gaps.is_empty());
-        let next = move |(mut file_pages, start): (Messages, Option<u64>)| async move {
-            let Some(start) = start else { return Ok(None) };
-            let mut rows = Vec::new();
-            while rows.is_empty()
-                && let Some(page) = file_pages.try_next().await?
-            {
-                rows = decode(page)?;
-            }
-            let page = MirroredPage::of_file(start, rows, is_complete);
-            Ok(Some((page.to_bytes(), (file_pages, page.end))))
-        };
-        Ok(stream::try_unfold((file_pages, Some(0)), next).boxed())
+        Ok(ArchivedCopy { model, file: file.map_err(failed).boxed(), is_complete: copy.gaps.is_empty() })
     }
 }

@@ -6,6 +6,7 @@
 use std::time::Duration;
 
 use keyspaces::GroupId;
+use recovery_core::mirror::Shard;
 use streams::MirroredDigest as Digest;
 use timeline::time::{millis, now_ms};
 use tokio::sync::oneshot;
@@ -14,24 +15,36 @@ use types::Slot;
 use crate::api::Comparison;
 use crate::driver::Session;
 use crate::live::Live;
+use crate::parts::group_of;
 use crate::protocol;
-use crate::relay::Item;
-use crate::role::Shard;
+use crate::relay::{Item, Kind, Position};
 use crate::{RETRY_DELAY, Result, lock};
 
 const INTERVAL: Duration = Duration::from_secs(3600);
 /// After a comparison that has failed, or found a difference.
 const RETRY_INTERVAL: Duration = Duration::from_secs(10);
 
-/// The source's slot, and who waits for the mirror's digest at it.
-pub(crate) type WantedDigest = (Slot, oneshot::Sender<Digest>);
+/// A digest that the mirror must begin once a shard has applied the source's `slot`.
+pub(crate) struct WantedDigest {
+    pub(crate) slot: Slot,
+    begun: oneshot::Sender<Digest>,
+}
+
+/// One shard's comparison, once the source has its digest.
+struct Pending {
+    shard: Shard,
+    /// The source's.
+    group: GroupId,
+    expected: u128,
+    own: oneshot::Receiver<Digest>,
+}
 
 impl Session {
     /// Never returns.
     pub(crate) async fn compare_regularly(&self, source: &Live) {
         loop {
             tokio::time::sleep(RETRY_DELAY).await;
-            let is_consistent = self.relay.progress().is_ok_and(|progress| progress.value.moment.is_some());
+            let is_consistent = self.relay.progress().is_ok_and(|progress| progress.value.moment().is_some());
             let last_ms = self.relay.report().digests.map(|last| last.time_ms);
             let wanted_ms = self.relay.comparison_wanted_ms();
             if !is_consistent
@@ -41,52 +54,25 @@ impl Session {
                 continue;
             }
             if let Err(error) = self.compare(source, now_ms().max(wanted_ms)).await {
-                tracing::debug!("cannot compare the mirror with its source now: {error}");
+                tracing::debug!("cannot compare the mirror with its source now: {}", error.describe());
                 tokio::time::sleep(RETRY_INTERVAL).await;
             }
         }
     }
 
     async fn compare(&self, source: &Live, time_ms: i64) -> Result<()> {
-        let mut pending = Vec::new();
-        for group in self.relay.head()?.positions.iter().map(|position| position.cursor.group) {
-            let Some((shard, digest, own)) = self.begin_comparison(source, group).await? else { continue };
-            let value = loop {
-                if let Some(value) = source.call::<Option<u128>>(protocol::POLL_DIGEST, &digest).await? {
-                    break value;
-                }
-            };
-            pending.push((shard, group, value, own));
+        let mut shards = Vec::new();
+        for position in self.relay.head()?.positions {
+            shards.extend(self.digest_at_source(source, position.cursor.group).await?);
         }
         let mut comparison = Comparison { time_ms, ..Comparison::default() };
-        for (shard, group, expected, mut own) in pending {
-            let digest = loop {
-                match tokio::time::timeout(RETRY_INTERVAL, &mut own).await {
-                    Ok(digest) => break digest.ok(),
-                    Err(_)
-                        if self
-                            .relay
-                            .head()?
-                            .positions
-                            .iter()
-                            .all(|position| position.cursor.group != group) =>
-                    {
-                        break None;
-                    }
-                    Err(_) => {}
-                }
-            };
-            // It has been deleted, or is being copied again.
-            let Some(digest) = digest else { continue };
-            let found = loop {
-                if let Some(value) = self.mirror.poll_digest(digest).await? {
-                    break value;
-                }
-            };
-            if found == expected {
+        for mut pending in shards {
+            let Some(digest) = self.await_own_digest(&mut pending).await? else { continue };
+            if until_ready(|| self.mirror.poll_digest(digest)).await? == pending.expected {
                 comparison.equal += 1;
                 continue;
             }
+            let Pending { shard, group, .. } = pending;
             tracing::error!(%shard, slot = digest.slot.0, "the mirror's digest differs from its source's, so it copies the shard again");
             comparison.differing.push(shard.to_string());
             let mut turn = self.turn().await?;
@@ -96,37 +82,58 @@ impl Session {
         self.relay.update_report(|report| report.digests = Some(comparison)).await
     }
 
-    /// Nothing is received meanwhile, so the source's slot cannot be passed before it is known.
-    async fn begin_comparison(
-        &self,
-        source: &Live,
-        group: GroupId,
-    ) -> Result<Option<(Shard, Digest, oneshot::Receiver<Digest>)>> {
+    /// `None` if the mirror no longer follows that group.
+    async fn digest_at_source(&self, source: &Live, group: GroupId) -> Result<Option<Pending>> {
+        // Nothing is received during this turn, so the source's slot cannot be passed before it is known.
         let mut turn = self.turn().await?;
-        let Some(position) = turn.position(group).cloned() else { return Ok(None) };
-        let (digest, (sender, own)): (Digest, _) =
-            (source.call(protocol::BEGIN_DIGEST, &position.cursor).await?, oneshot::channel());
-        lock(&self.wanted_digests).insert(position.shard.clone(), (digest.slot, sender));
-        if digest.slot == position.cursor.slot {
-            turn.appender.push(&Item::new(Item::DIGEST, &position.shard, &digest.slot));
+        let Some(Position { shard, cursor }) = turn.position(group).cloned() else { return Ok(None) };
+        let digest: Digest = source.call(protocol::BEGIN_DIGEST, &cursor).await?;
+        let (begun, own) = oneshot::channel();
+        lock(&self.wanted_digests).insert(shard.clone(), WantedDigest { slot: digest.slot, begun });
+        if digest.slot == cursor.slot {
+            turn.appender.push(&Item::new(Kind::Digest, &shard, &digest.slot));
             turn.flush().await?;
         }
-        Ok(Some((position.shard, digest, own)))
+        drop(turn);
+        let expected = until_ready(|| source.call(protocol::POLL_DIGEST, &digest)).await?;
+        Ok(Some(Pending { shard, group, expected, own }))
+    }
+
+    /// `None` if the shard has been deleted, or is being copied again.
+    async fn await_own_digest(&self, pending: &mut Pending) -> Result<Option<Digest>> {
+        loop {
+            if let Ok(begun) = tokio::time::timeout(RETRY_INTERVAL, &mut pending.own).await {
+                return Ok(begun.ok());
+            }
+            if self.relay.head()?.positions.iter().all(|position| position.cursor.group != pending.group) {
+                return Ok(None);
+            }
+        }
     }
 
     /// The shard has applied the source's `slot`, and takes no further step until this returns.
     pub(crate) async fn begin_own_digest(&self, shard: &Shard, slot: Slot) {
-        let is_wanted = lock(&self.wanted_digests).get(shard).is_some_and(|(wanted, _)| *wanted == slot);
-        let Some((_, waiter)) = is_wanted.then(|| lock(&self.wanted_digests).remove(shard)).flatten() else {
+        let is_wanted = lock(&self.wanted_digests).get(shard).is_some_and(|wanted| wanted.slot == slot);
+        let Some(wanted) = is_wanted.then(|| lock(&self.wanted_digests).remove(shard)).flatten() else {
             return;
         };
-        let Some(group) = self.mirror.catalog().ok().and_then(|catalog| shard.group_in(&catalog)) else {
+        let Some(group) = self.mirror.catalog().ok().and_then(|catalog| group_of(shard, &catalog)) else {
             return;
         };
-        if let Some(digest) =
-            self.mirror.begin_digest(group, slot).await.ok().filter(|digest| digest.slot == slot)
-        {
-            waiter.send(digest).ok(); // or the comparison has failed
+        match self.mirror.begin_digest(group, slot).await {
+            Ok(digest) if digest.slot == slot => _ = wanted.begun.send(digest),
+            // Another driver has applied later entries.
+            Ok(_) => {}
+            Err(error) => tracing::warn!(%shard, "the comparison leaves a shard out: {}", error.describe()),
+        }
+    }
+}
+
+/// Each call of `poll` waits a while for the digest.
+async fn until_ready<F: Future<Output = Result<Option<u128>>>>(poll: impl Fn() -> F) -> Result<u128> {
+    loop {
+        if let Some(value) = poll().await? {
+            return Ok(value);
         }
     }
 }

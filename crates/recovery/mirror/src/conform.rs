@@ -4,12 +4,12 @@ use bytes::Bytes;
 use keyspaces::{Catalog, CatalogError, Keyspace, Member, RELAY, Spec};
 use types::Wire;
 
-use crate::role::mirrored;
+use crate::parts::mirrored;
 
 /// An item of the relay log.
 pub(crate) struct Keyspaces {
     pub(crate) catalog: Catalog,
-    /// The eventual keyspaces that are new at the source. One of the same name here holds other data.
+    /// The keyspaces with a ring that are new at the source. One of the same name here holds other data.
     pub(crate) emptied: Vec<String>,
 }
 
@@ -33,11 +33,15 @@ pub(crate) fn definitions(catalog: &Catalog) -> Bytes {
     mirrored(catalog).map(definition).collect::<Vec<_>>().to_bytes()
 }
 
+/// Whether a mirror's keyspace can take over an option with this value.
+pub(crate) type Fits<'a> = &'a dyn Fn(&Keyspace, &str, &str) -> bool;
+
 /// The catalog of a mirror with these `members`, after it has taken over the source's keyspaces.
 pub(crate) fn conform(
     own: &Catalog,
     members: &[Member],
     Keyspaces { catalog, emptied }: &Keyspaces,
+    fits: Fits<'_>,
 ) -> Result<Catalog, CatalogError> {
     let mut next = own.clone();
     // A former source keeps its memory-only keyspaces for a switch back, unless the new source needs their names.
@@ -53,7 +57,8 @@ pub(crate) fn conform(
         }
     }
     for source in mirrored(catalog) {
-        let (name, shards) = (&source.name, source.groups.len() as u32);
+        let name = &source.name;
+        let shards = source.groups.len() as u32;
         next = match next.keyspace(name).map(|keyspace| keyspace.groups.len() as u32) {
             None => next.create(&spec_of(source, own), members)?,
             Some(present) if present < shards => next.add_shards(name, shards - present, members)?,
@@ -64,9 +69,7 @@ pub(crate) fn conform(
         for option in present.options.keys() {
             next = next.without_option(name, option)?;
         }
-        for (option, value) in
-            source.options.iter().filter(|(option, value)| fits(option, value, present.replicas))
-        {
+        for (option, value) in source.options.iter().filter(|(option, value)| fits(&present, option, value)) {
             next = next.with_default_option(name, option, value)?;
         }
         next = next.with_layout(name, source.layout.clone())?;
@@ -86,12 +89,6 @@ fn spec_of(source: &Keyspace, own: &Catalog) -> Spec {
         secret,
         ..Spec::new(&source.name, &source.model, source.protocol)
     }
-}
-
-/// A quorum of more replicas than the mirror has is left to its default.
-fn fits(option: &str, value: &str, replicas: Option<u32>) -> bool {
-    use eventual_store::Options;
-    ![Options::READ_QUORUM, Options::WRITE_QUORUM].contains(&option) || value.parse().ok() <= replicas
 }
 
 #[cfg(test)]
@@ -120,10 +117,11 @@ mod tests {
 
     #[test]
     fn a_smaller_mirror_takes_the_keyspaces_and_keeps_only_its_relay_log() {
-        let quorum = [
-            (eventual_store::Options::WRITE_QUORUM.to_owned(), "3".to_owned()),
-            ("hints".to_owned(), "off".to_owned()),
-        ];
+        let quorum = [("w".to_owned(), "3".to_owned()), ("hints".to_owned(), "off".to_owned())];
+        let fits =
+            |it: &Keyspace, option: &str, value: &str| option != "w" || value.parse().ok() <= it.replicas;
+        let conform =
+            |own: &Catalog, members: &[Member], source: &Keyspaces| conform(own, members, source, &fits);
         let carts = Spec {
             replicas: Some(3),
             options: quorum.into(),

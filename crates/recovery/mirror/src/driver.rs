@@ -5,33 +5,25 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use keyspaces::SYSTEM;
-use state_machine::mirror::{Action, Bump, StepNumber};
-use timeline::time::now_ms;
+use recovery_core::mirror::{Phase, Role, Shard};
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
-use types::Wire;
 
-use crate::api::Phase;
 use crate::apply::Garbage;
 use crate::compare::WantedDigest;
-use crate::groups::CANNOT_APPLY;
-use crate::protocol::{self, DIVERGED};
-use crate::relay::Relay;
-use crate::role::{Role, Shard, random_id};
+use crate::error::{Error, RelayError};
+use crate::relay::{Relay, Report};
 use crate::source::Source;
-use crate::{Mirror, RETRY_DELAY, Result, lock, unavailable};
+use crate::{Mirror, RETRY_DELAY, Result, lock};
 
 const LEADER_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// An error is reported once it has lasted this long, since elections on either side cause short ones.
-const ERROR_PATIENCE: Duration = Duration::from_secs(3);
+const ERROR_REPORTED_AFTER: Duration = Duration::from_secs(3);
 const ERROR_LOG_INTERVAL: Duration = Duration::from_secs(60);
 /// Each attempt at a step that is declined writes it to the group's log again.
 const DECLINED_DELAY: Duration = Duration::from_secs(5);
-/// How long a forced promotion tries to stop the old source first, and how often it tries afterwards.
-const FENCE_INTERVAL: Duration = Duration::from_secs(2);
-/// How long it tries to read the end of an archive.
-const LAST_READ_TIMEOUT: Duration = Duration::from_secs(60);
+/// Between two attempts to open the source.
+const REOPEN_DELAY: Duration = Duration::from_secs(2);
 
 /// One driver's work on the relay log, for one generation of the role.
 pub(crate) struct Session {
@@ -45,28 +37,38 @@ pub(crate) struct Session {
     pub(crate) garbage: Mutex<Garbage>,
 }
 
-/// The current error of each of a driver's tasks, with its first time.
-#[derive(Default)]
-pub(crate) struct Errors(Mutex<BTreeMap<&'static str, (Instant, String)>>);
+/// The tasks of a driver. If several fail, the status shows the error of the first.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Task {
+    Apply,
+    Receive,
+    Pages,
+    Role,
+}
 
-impl Errors {
-    /// Returns whether there was no error.
-    pub(crate) fn note(&self, task: &'static str, outcome: &Result<()>) -> bool {
-        let mut errors = lock(&self.0);
-        match outcome {
-            Ok(()) => _ = errors.remove(task),
-            Err(error) => {
-                errors.entry(task).or_insert((Instant::now(), String::new())).1.clone_from(&error.message)
-            }
-        }
-        outcome.is_ok()
+/// The tasks whose last attempt has failed.
+#[derive(Default)]
+pub(crate) struct Failures(Mutex<BTreeMap<Task, Failing>>);
+
+struct Failing {
+    /// The first of the failures in a row.
+    since: Instant,
+    last: Arc<Error>,
+}
+
+impl Failures {
+    /// Records the outcome of an attempt, and returns whether it has succeeded.
+    pub(crate) fn record(&self, task: Task, outcome: Result<()>) -> bool {
+        let mut failures = lock(&self.0);
+        let earlier = failures.remove(&task);
+        let Err(error) = outcome else { return true };
+        let since = earlier.map_or_else(Instant::now, |earlier| earlier.since);
+        failures.insert(task, Failing { since, last: Arc::new(error) });
+        false
     }
 
-    fn lasting(&self) -> Option<String> {
-        lock(&self.0)
-            .values()
-            .find(|(since, _)| since.elapsed() >= ERROR_PATIENCE)
-            .map(|(_, error)| error.clone())
+    fn lasting(&self) -> Option<Arc<Error>> {
+        lock(&self.0).values().find(|it| it.since.elapsed() >= ERROR_REPORTED_AFTER).map(|it| it.last.clone())
     }
 }
 
@@ -77,13 +79,19 @@ impl Mirror {
         let mut stored = default.mirroring();
         stored.wait_for(Option::is_some).await.ok(); // the sender lives as long as `default`
         loop {
-            let (role, is_leader, errors) = (self.role(), leads(), Errors::default());
+            let role = self.role();
+            let is_leader = leads();
             if role.follows() || role.phase == Phase::Superseded {
-                self.forget_followers();
+                self.contacts.clear();
             }
             let work = async {
                 if is_leader {
-                    tokio::join!(self.fulfil(&role, &errors), self.report_errors(&role, &errors));
+                    let failures = Failures::default();
+                    tokio::join!(
+                        self.fulfil(&role, &failures),
+                        self.report_failures(&role, &failures),
+                        self.track_followers(&role)
+                    );
                 }
                 std::future::pending::<()>().await;
             };
@@ -102,246 +110,123 @@ impl Mirror {
         }
     }
 
-    async fn report_errors(&self, role: &Role, errors: &Errors) {
-        let mut logged = None::<Instant>;
+    /// Logs a lasting error, and stores it for the status on every member. Never returns.
+    async fn report_failures(&self, role: &Role, failures: &Failures) {
+        let mut logged_at = None::<Instant>;
         loop {
             sleep(RETRY_DELAY).await;
-            let error = errors.lasting();
+            let error = failures.lasting();
             match &error {
-                Some(error) if logged.is_none_or(|at| at.elapsed() >= ERROR_LOG_INTERVAL) => {
-                    tracing::warn!(role = %role.phase, "the mirror cannot go on yet: {error}");
-                    logged = Some(Instant::now());
+                Some(error) if logged_at.is_none_or(|at| at.elapsed() >= ERROR_LOG_INTERVAL) => {
+                    tracing::warn!(role = %role.phase, "the mirror cannot go on yet: {}", error.describe());
+                    logged_at = Some(Instant::now());
                 }
-                None if logged.take().is_some() => tracing::info!(role = %role.phase, "the mirror goes on"),
+                None if logged_at.take().is_some() => {
+                    tracing::info!(role = %role.phase, "the mirror goes on")
+                }
                 _ => {}
             }
+            let update = |report: &mut Report| {
+                report.generation = role.generation;
+                report.error = error.as_ref().map(|error| error.describe());
+                report.is_declined = error.is_some_and(|error| error.is_declined_step());
+            };
             if let Ok(relay) = self.relay() {
-                relay
-                    .update_report(|report| (report.generation, report.error) = (role.generation, error))
-                    .await
-                    .ok(); // or the next time
+                relay.update_report(update).await.ok(); // or the next time
             }
         }
     }
 
-    async fn fulfil(self: &Arc<Self>, role: &Role, errors: &Errors) {
-        while !errors.note("role", &self.attempt(role, errors).await) {
+    async fn fulfil(self: &Arc<Self>, role: &Role, failures: &Failures) {
+        while !failures.record(Task::Role, self.attempt(role, failures).await) {
             sleep(RETRY_DELAY).await;
         }
     }
 
-    fn attempt<'a>(self: &'a Arc<Self>, role: &'a Role, errors: &'a Errors) -> BoxFuture<'a, Result<()>> {
+    fn attempt<'a>(self: &'a Arc<Self>, role: &'a Role, failures: &'a Failures) -> BoxFuture<'a, Result<()>> {
         match role.phase {
             Phase::Primary => Box::pin(self.lead(role)),
-            Phase::Mirror => Box::pin(self.follow(role, errors)),
+            Phase::Mirror => Box::pin(self.follow(role, failures)),
             Phase::Switching => Box::pin(self.switch_over(role)),
             Phase::Forcing => Box::pin(self.force(role)),
             Phase::Opening => Box::pin(self.open(role)),
             Phase::Frozen => Box::pin(self.await_outcome(role)),
-            Phase::Superseded => Box::pin(async {
-                self.step_default(role, Action::Freeze).await?;
-                self.step_others(role, |_| Action::Freeze).await
-            }),
+            Phase::Superseded => Box::pin(self.freeze_groups(role)),
         }
     }
 
     pub(crate) async fn session(self: &Arc<Self>, role: &Role) -> Result<Session> {
         let relay = self.relay()?;
         relay.begin(role.relay, |_| {}).await?;
-        let (appending, has_received, wanted_digests, garbage) = Default::default();
         Ok(Session {
             mirror: self.clone(),
             role: role.clone(),
             relay,
-            appending,
-            has_received,
-            wanted_digests,
-            garbage,
+            appending: tokio::sync::Mutex::default(),
+            has_received: Notify::new(),
+            wanted_digests: Mutex::default(),
+            garbage: Mutex::default(),
         })
     }
 
-    /// Every group takes the step, even one that is not frozen, so that a freeze which is still on its way comes too late.
-    async fn lead(&self, role: &Role) -> Result<()> {
-        if role.generation <= 1 {
-            return Ok(());
-        }
-        let others = self.step_others(role, |_| Action::Thaw).await;
-        self.step_default(role, Action::Thaw).await?;
-        // An operator who deletes the relay log knows that the old source is gone.
-        if role.forced_at_ms.is_some() && !role.is_peer_fenced && self.can_fence(role) {
-            if let Err(error) = self.fence(role).await {
-                sleep(FENCE_INTERVAL / 2).await;
-                return Err(error);
-            }
-            self.set_role(Role { is_peer_fenced: true, ..role.clone() }).await?;
-        }
-        others
-    }
-
-    pub(crate) fn can_fence(&self, role: &Role) -> bool {
-        role.has_live_peer()
-            && self.catalog().is_ok_and(|catalog| catalog.keyspace(keyspaces::RELAY).is_some())
-    }
-
-    /// Tells the old source of its successor. It has stopped writing when this returns, or the cluster there is another one.
-    async fn fence(&self, role: &Role) -> Result<()> {
-        let peer = self.peer(role).await?;
-        let other: Role = peer.call(protocol::SUPERSEDE, &self.handover(role, &peer)).await?;
-        match other.succeeds(role.peer_timeline) {
-            true => {
-                Err(unavailable("the other cluster was promoted too, and both take writes: stop one of them"))
-            }
-            false => Ok(()),
-        }
-    }
-
-    async fn follow(self: &Arc<Self>, role: &Role, errors: &Errors) -> Result<()> {
-        self.step(
-            role,
-            &Shard::of_default(),
-            StepNumber { generation: role.relay, sequence: 0 },
-            Action::Freeze,
-        )
-        .await?;
+    /// Returns only if this member's replica of the relay log fails, since that starts again only once nothing holds it.
+    async fn follow(self: &Arc<Self>, role: &Role, failures: &Failures) -> Result<()> {
+        self.freeze_for_source(role).await?;
         let session = self.session(role).await?;
-        let apply = async {
-            loop {
-                let outcome = session.apply_due(role.delay_ms).await;
-                errors.note("apply", &outcome);
-                if outcome.is_err_and(|error| error.message.contains(CANNOT_APPLY)) {
-                    sleep(DECLINED_DELAY).await;
-                }
-                timeout(RETRY_DELAY, session.has_received.notified()).await.ok();
-            }
-        };
-        let receive = async {
-            let source = loop {
-                match self.source(role).await {
-                    Ok(source) => break source,
-                    Err(error) => errors.note("receive", &Err(error)),
-                };
-                sleep(FENCE_INTERVAL).await;
-            };
-            let compare = async {
-                if let Source::Live(live) = &source {
-                    session.compare_regularly(live).await;
-                }
-            };
-            if !role.is_diverged {
-                tokio::join!(
-                    self.receive_cuts(&session, &source, errors),
-                    session.follow_rings(&source, errors),
-                    compare
-                );
-            }
-        };
-        // A replica that has failed starts again only once nothing holds it.
+        failures.record(Task::Role, Ok(()));
+        let work = async { tokio::join!(session.keep_applying(failures), session.keep_receiving(failures)) };
         let failed = async {
             while !session.relay.has_failed() {
                 sleep(RETRY_DELAY).await;
             }
         };
-        errors.note("role", &Ok(()));
-        tokio::select! { _ = async { tokio::join!(apply, receive) } => {}, () = failed => {} }
-        Err(unavailable("this member's replica of the relay log has failed"))
+        tokio::select! { _ = work => {}, () = failed => {} }
+        Err(RelayError::Failed.into())
     }
+}
 
-    async fn receive_cuts(&self, session: &Session, source: &Source, errors: &Errors) {
+impl Session {
+    async fn keep_applying(&self, failures: &Failures) {
         loop {
-            let (next, outcome) = (Instant::now() + source.cut_period(), session.receive_cut(source).await);
-            if let Some(error) = outcome.as_ref().err().filter(|error| error.code == DIVERGED) {
-                tracing::error!("the mirror stops following, and keeps its data: {error}");
-                self.set_role(Role { is_diverged: true, ..session.role.clone() }).await.ok(); // or after the next attempt
+            let outcome = self.apply_due(self.role.delay_ms).await;
+            let is_declined = outcome.as_ref().is_err_and(Error::is_declined_step);
+            failures.record(Task::Apply, outcome);
+            if is_declined {
+                sleep(DECLINED_DELAY).await;
             }
-            errors.note("receive", &outcome);
-            sleep_until(next).await;
+            timeout(RETRY_DELAY, self.has_received.notified()).await.ok(); // or a delayed cut may be due
         }
     }
 
-    async fn force(self: &Arc<Self>, role: &Role) -> Result<()> {
-        let session = self.session(role).await?;
-        if !role.has_live_peer() && role.until_ms.is_none() {
-            let read_end = async { session.receive_cut(&self.source(role).await?).await };
-            timeout(LAST_READ_TIMEOUT, read_end).await.ok(); // or the archive is lost as well
+    async fn keep_receiving(&self, failures: &Failures) {
+        if self.role.is_diverged {
+            return;
         }
-        let next = match session.seal(role.until_ms.unwrap_or(i64::MAX)).await? {
-            Some(cut) => Role { forced_at_ms: Some(cut.source_ms), ..promoted(role) },
-            None => Role {
-                phase: Phase::Mirror,
-                abort_reason: Some("its first copy is not complete".to_owned()),
-                ..role.clone()
-            },
+        let source = loop {
+            match self.mirror.source(&self.role).await {
+                Ok(source) => break source,
+                Err(error) => failures.record(Task::Receive, Err(error)),
+            };
+            sleep(REOPEN_DELAY).await;
         };
-        self.set_role(next).await.map(drop)
-    }
-
-    /// Group 0 comes last: until it is open, no member admits a write to any keyspace.
-    async fn open(self: &Arc<Self>, role: &Role) -> Result<()> {
-        if role.relay != 0 {
-            let session = self.session(role).await?;
-            session.seal(i64::MIN).await?;
-            if !env::is_planted("promotion-skips-relay-log") {
-                session.reach_target(&mut session.progress().await?).await?;
+        let compare = async {
+            if let Source::Live(live) = &source {
+                self.compare_regularly(live).await;
             }
-        }
-        let bump = role.forced_at_ms.map(|cut_ms| bump(cut_ms, now_ms()));
-        let is_peer_fenced = bump.is_some()
-            && self.can_fence(role)
-            && matches!(timeout(FENCE_INTERVAL, self.fence(role)).await, Ok(Ok(())));
-        // The mark tells the services that transactions may have been decided after the cut.
-        let open = |shard: &Shard| {
-            Action::Open(
-                bump,
-                Vec::from_iter((shard.keyspace == SYSTEM).then(|| keyspaces::restored_mark().to_bytes())),
-            )
         };
-        self.step_others(role, open).await?;
-        self.step_default(role, Action::Open(bump, Vec::new())).await?;
-        self.set_role(Role { phase: Phase::Primary, is_peer_fenced, relay: 0, ..role.clone() })
-            .await
-            .map(drop)
+        tokio::join!(self.receive_cuts(&source, failures), self.follow_rings(&source, failures), compare);
     }
-}
 
-/// The role of a cluster that is about to begin a new timeline.
-pub(crate) fn promoted(role: &Role) -> Role {
-    let peer_timeline = if role.phase == Phase::Superseded { role.peer_timeline } else { role.timeline };
-    Role {
-        timeline: random_id(),
-        peer_timeline,
-        peer: role.peer.clone(),
-        relay: role.relay,
-        ..role.bare(Phase::Opening)
-    }
-}
-
-/// No keyspace takes a million writes in a second. The margin covers a wrong clock, and an old source that goes on for a while. The
-/// clock in microseconds exceeds what a restore, or the promotion of another mirror, has led to.
-fn bump(cut_ms: i64, now_ms: i64) -> Bump {
-    const MARGIN: i64 = 1 << 32;
-    /// 2026-01-01. Revisions stay exact in JSON for centuries.
-    const CLOCK_START_MS: i64 = 1_767_225_600_000;
-    if env::is_planted("promotion-without-bump") {
-        return Bump { by: 0, at_least: 0 };
-    }
-    let micros_since =
-        |then_ms: i64| now_ms.saturating_sub(then_ms).max(0).saturating_mul(1000).saturating_add(MARGIN);
-    Bump { by: micros_since(cut_ms), at_least: micros_since(CLOCK_START_MS) }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_bump_passes_the_source_and_an_earlier_promotion_from_a_later_cut() {
-        const NOW_MS: i64 = 1_800_000_000_000;
-        let (cut_ms, revision) = (NOW_MS - 3_600_000, 500);
-        assert!(bump(cut_ms, NOW_MS).raise(revision) > revision + 3600 * 1_000_000);
-        assert!(
-            bump(NOW_MS + 60_000, NOW_MS).raise(revision) > revision + 60 * 1_000_000,
-            "the source's clock was ahead"
-        );
-        assert!(bump(cut_ms, NOW_MS + 1000).raise(revision) > bump(NOW_MS, NOW_MS).raise(1 << 30));
+    async fn receive_cuts(&self, source: &Source, failures: &Failures) {
+        loop {
+            let next_cut = Instant::now() + source.cut_period();
+            let outcome = self.receive_cut(source).await;
+            if let Some(error) = outcome.as_ref().err().filter(|error| error.is_divergence()) {
+                tracing::error!("the mirror stops following, and keeps its data: {}", error.describe());
+                self.mirror.store(self.role.diverge()).await.ok(); // or after the next attempt
+            }
+            failures.record(Task::Receive, outcome);
+            sleep_until(next_cut).await;
+        }
     }
 }

@@ -6,16 +6,11 @@
 //!   the mirror's leader:   driver ──▶ receive ──▶ relay log ──▶ apply ──▶ steps in each group's own log
 //! ```
 //!
-//! Invariants:
-//! - `WholeCutsOnly`: once a mirror has had a consistent state, it begins to apply a cut only when its relay log holds all of it. So it
-//!   can always reach a consistent state without its source.
-//! - `FrozenBeforeOpened`: in a switchover the mirror takes writes only after it has applied a cut of the frozen source, and the source
-//!   takes writes again only after the mirror has given the switchover up.
-//! - `NeverFollowsAStranger`: a mirror replaces its data only by that of the timeline that an operator has named.
-//! - `SourceNeverWaits`: the source's logs keep entries for a mirror only up to a bound.
+//! This crate calls, waits and stores. Each change of role, and each cut to apply, is decided by [`recovery_core::mirror`], which asserts
+//! their invariants. The source never waits for a mirror, except for a bounded time after a member's start (`restart`).
 //!
-//! Not here: how a group executes its source's entries (`state-machine`), and how a cut is taken (`backup`).
-//! `docs/internals/mirror.md` describes the whole.
+//! Not here: how a group executes its source's entries (`state-machine`), how replicas are read (`streams`), and how a keyspace without
+//! a log is compared (its `Model`). `docs/internals/mirror.md` describes the whole.
 
 pub mod api;
 mod apply;
@@ -23,28 +18,35 @@ mod archived;
 mod compare;
 mod conform;
 mod driver;
+mod error;
 mod followers;
 mod groups;
 mod live;
 mod operator;
+mod pages;
+mod parts;
+mod promotion;
 mod protocol;
 mod receive;
 mod relay;
+mod restart;
 mod role;
 mod serve;
 mod source;
 mod status;
+mod step;
 mod switchover;
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use keyspaces::Keyspaces;
+use keyspaces::{Catalog, Feature, Keyspaces};
 use member::{Context, Setup};
-use service_kit::ApiError;
 use streams::Cluster;
 
-type Result<T, E = ApiError> = std::result::Result<T, E>;
+pub use restart::defer_writes;
+
+type Result<T, E = error::Error> = std::result::Result<T, E>;
 
 /// Before work that has failed is tried again.
 const RETRY_DELAY: Duration = Duration::from_millis(250);
@@ -53,17 +55,20 @@ const RETRY_DELAY: Duration = Duration::from_millis(250);
 struct Mirror {
     cluster: Arc<Cluster>,
     allows_anonymous: bool,
-    followers: followers::Followers,
+    contacts: followers::Contacts,
 }
 
 /// Serves the routes and the other members' calls. Nothing runs until the cluster has a mirror, or is one.
 pub fn start(context: &Context, setup: &mut Setup, cluster: Arc<Cluster>) {
     let allows_anonymous = context.config.allows_anonymous_backups;
-    let mirror = Arc::new(Mirror { cluster, allows_anonymous, followers: Default::default() });
+    let mirror = Arc::new(Mirror { cluster, allows_anonymous, contacts: followers::Contacts::new() });
     mirror.serve_groups();
-    mirror.serve_followers();
-    setup.routes.push(serve::route(&mirror));
+    mirror.serve_notices();
+    setup.routes.extend(serve::routes(&mirror));
     setup.add(operator::routes(&mirror), mirror.clone());
+    if context.keyspaces.default_store().defers_writes() {
+        context.host.spawn(serving::supervise("asks the mirrors", mirror.clone(), Mirror::resume_writes));
+    }
     context.host.spawn(serving::supervise("drives the mirror", mirror, Mirror::drive));
 }
 
@@ -72,16 +77,22 @@ impl Mirror {
         self.cluster.keyspaces()
     }
 
+    /// The catalog that this member has applied.
+    fn catalog(&self) -> Result<Catalog> {
+        Ok(self.keyspaces().stored_catalog()?.1)
+    }
+
     /// For one call within the cluster.
     fn timeout(&self) -> Duration {
         keyspaces::request_timeout(self.keyspaces().config().election_timeout)
+    }
+
+    /// Whether every member understands what cluster version 4 adds: stored followers, large items, and the cause of a failed step.
+    fn is_upgraded(&self) -> bool {
+        self.keyspaces().has(Feature::StoredFollowers)
     }
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
-fn unavailable(error: impl std::fmt::Display) -> ApiError {
-    ApiError::unavailable(error)
 }

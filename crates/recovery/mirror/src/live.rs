@@ -1,5 +1,6 @@
 //! Calls the other cluster, through whichever of its members answers, and only where `--allow-outbound` allows.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
@@ -9,21 +10,26 @@ use bytes::Bytes;
 use futures_util::future::{BoxFuture, FutureExt};
 use futures_util::stream::{self, FuturesUnordered, StreamExt, TryStreamExt};
 use http::{Request, StatusCode, header};
+use recovery_core::mirror::is_url;
 use serde::Deserialize;
-use service_kit::{ApiError, Outbound};
+use streams::Cluster;
 use tokio::time::timeout;
 use types::Wire;
 
+use crate::error::{AnswerError, Error, PeerError};
 use crate::protocol::{self, DIVERGED, Hello, Login, Messages, SILENCE_MAX, decode};
-use crate::{Mirror, Result, unavailable};
+use crate::{Mirror, Result};
 
 const ERROR_BYTES_MAX: usize = 4096;
-/// When a member has been silent for this long, the next is asked as well. A hello is part of other calls, and costs nothing.
-const CALL_PATIENCE: Duration = Duration::from_secs(3);
-const HELLO_PATIENCE: Duration = Duration::from_secs(1);
+/// When a member has been silent for this long, the next is asked as well.
+const HEDGE_DELAY: Duration = Duration::from_secs(3);
+/// The same for the calls that only ask for the role, and so cost nothing.
+const QUICK_HEDGE_DELAY: Duration = Duration::from_secs(1);
 
+/// The other cluster, while it runs.
 pub(crate) struct Live {
-    outbound: Outbound,
+    /// This one.
+    cluster: Arc<Cluster>,
     urls: Vec<String>,
     pub(crate) login: Login,
     /// The index of the URL that is tried first.
@@ -31,19 +37,20 @@ pub(crate) struct Live {
 }
 
 #[derive(Deserialize)]
-struct Refusal {
+struct ErrorBody {
     error: String,
     message: String,
 }
 
 impl Live {
     pub(crate) fn new(mirror: &Mirror, urls: &[String], login: Login) -> Live {
-        Live {
-            outbound: mirror.cluster.host().outbound().clone(),
-            urls: urls.to_vec(),
-            login,
-            preferred: AtomicUsize::new(0),
-        }
+        Live { cluster: mirror.cluster.clone(), urls: urls.to_vec(), login, preferred: AtomicUsize::new(0) }
+    }
+
+    /// Where the other cluster can call this one.
+    pub(crate) fn own_urls(&self) -> Vec<String> {
+        let urls = self.cluster.host().members().into_iter().flat_map(|member| member.client_urls);
+        urls.filter(|url| is_url(url)).collect()
     }
 
     /// With `will_follow`, the other cluster checks that this one may read it, and gets an identity if it has none.
@@ -58,44 +65,46 @@ impl Live {
 
     /// Asks each member at most once, and takes the first answer.
     pub(crate) async fn stream(&self, name: &str, body: Bytes) -> Result<Messages> {
-        let (first, count) = (self.preferred.load(Ordering::Relaxed), self.urls.len());
-        let attempts = (first..).take(count).map(|index| {
-            let (url, body) = (&self.urls[index % count], body.clone());
+        let first = self.preferred.load(Ordering::Relaxed);
+        let attempts = (first..).take(self.urls.len()).map(|index| {
+            let url = &self.urls[index % self.urls.len()];
+            let body = body.clone();
             async move {
                 // Now, since the caller may give up before this member's time is out.
                 self.preferred.store(index + 1, Ordering::Relaxed);
-                let answer = timeout(SILENCE_MAX, self.ask(url, name, body)).await;
-                let messages = answer
-                    .unwrap_or_else(|_| Err(unavailable("no answer")))
-                    .map_err(|error| ApiError { message: format!("{url}: {error}"), ..error })?;
+                let answer =
+                    timeout(SILENCE_MAX, self.ask(url, name, body)).await.unwrap_or(Err(PeerError::Silent));
+                let messages = answer.map_err(|source| Error::Peer { url: url.clone(), source })?;
                 self.preferred.store(index, Ordering::Relaxed);
                 Ok(messages)
             }
             .boxed()
         });
-        let patience = if name == protocol::HELLO { HELLO_PATIENCE } else { CALL_PATIENCE };
-        first_success(attempts.collect(), patience).await
+        let is_quick = [protocol::HELLO, protocol::STANDING].contains(&name);
+        first_success(attempts.collect(), if is_quick { QUICK_HEDGE_DELAY } else { HEDGE_DELAY }).await
     }
 
     fn prefer_next(&self) {
         self.preferred.fetch_add(1, Ordering::Relaxed);
     }
 
-    async fn ask(&self, url: &str, name: &str, body: Bytes) -> Result<Messages> {
+    async fn ask(&self, url: &str, name: &str, body: Bytes) -> Result<Messages, PeerError> {
         let mut request = Request::post(format!("{}{}{name}", url.trim_end_matches('/'), protocol::PATH));
         request = request.header(header::CONTENT_TYPE, protocol::MEDIA_TYPE);
+        if name == protocol::FETCH {
+            request = request.header(protocol::URLS_HEADER, self.own_urls().join(","));
+        }
         if let Login { user: Some(user), password } = &self.login {
             request = request.header(
                 header::AUTHORIZATION,
                 format!("Basic {}", BASE64_STANDARD.encode(format!("{user}:{password}"))),
             );
         }
-        let response = self
-            .outbound
-            .http_streamed(request.body(body).map_err(ApiError::invalid)?)
-            .await
-            .map_err(unavailable)?;
-        let (status, mut body) = (response.status(), response.into_body());
+        let request = request.body(body).map_err(PeerError::InvalidUrl)?;
+        let response =
+            self.cluster.host().outbound().http_streamed(request).await.map_err(PeerError::Unreachable)?;
+        let status = response.status();
+        let mut body = response.into_body();
         if !status.is_success() {
             let mut text = Vec::new();
             while text.len() < ERROR_BYTES_MAX
@@ -103,45 +112,38 @@ impl Live {
             {
                 text.extend_from_slice(&more);
             }
-            return Err(refusal(status, &text));
+            return Err(error_of(status, &text));
         }
         let bytes = stream::try_unfold(body, |mut body| async move {
-            let next = timeout(SILENCE_MAX, body.try_next())
-                .await
-                .map_err(|_| unavailable("the other cluster has stopped sending"))?;
-            Ok(next.map_err(unavailable)?.map(|bytes| (bytes, body)))
+            let next = timeout(SILENCE_MAX, body.try_next()).await.map_err(|_| AnswerError::Stalled)?;
+            Ok(next.map_err(|error| AnswerError::BrokenOff(Some(error)))?.map(|bytes| (bytes, body)))
         });
         Ok(protocol::verified(bytes.boxed()))
     }
 }
 
-/// Begins the next attempt when one has failed, or after `patience`. If all fail, a refusal is returned rather than a silence.
-async fn first_success<T>(attempts: Vec<BoxFuture<'_, Result<T>>>, patience: Duration) -> Result<T> {
-    let (mut attempts, mut pending) = (attempts.into_iter(), FuturesUnordered::new());
-    let mut failure = unavailable("the other cluster has no URL");
+/// Begins the next attempt when one has failed, or after `hedge_delay`. If all fail, a refusal is returned rather than a silence.
+async fn first_success<T>(attempts: Vec<BoxFuture<'_, Result<T>>>, hedge_delay: Duration) -> Result<T> {
+    let mut attempts = attempts.into_iter();
+    let mut pending = FuturesUnordered::new();
+    let mut failure = Error::from(AnswerError::NoUrl);
     loop {
         pending.extend(attempts.next());
-        match timeout(patience, pending.next()).await {
+        match timeout(hedge_delay, pending.next()).await {
             Ok(None) => return Err(failure),
             Ok(Some(Ok(answer))) => return Ok(answer),
-            Ok(Some(Err(error))) if error.code == DIVERGED || !failure.status.is_client_error() => {
-                failure = error
-            }
+            Ok(Some(Err(error))) if error.is_divergence() || !failure.is_refusal() => failure = error,
             Ok(Some(Err(_))) | Err(_) => {}
         }
     }
 }
 
-/// The other cluster's 401 or 403 must not reach an operator as if this one had refused the login.
-fn refusal(status: StatusCode, body: &[u8]) -> ApiError {
-    match serde_json::from_slice::<Refusal>(body) {
-        Ok(refusal) if refusal.error == DIVERGED => protocol::diverged(refusal.message),
-        Ok(refusal) if status.is_server_error() => unavailable(refusal.message),
-        Ok(refusal) if status != StatusCode::NOT_FOUND => ApiError::conflict(refusal.message),
-        _ => ApiError::conflict(format_args!(
-            "it answers with status {}: it is no Althing cluster, or an older one",
-            status.as_u16()
-        )),
+fn error_of(status: StatusCode, body: &[u8]) -> PeerError {
+    match serde_json::from_slice::<ErrorBody>(body) {
+        Ok(body) if body.error == DIVERGED => PeerError::Diverged(body.message),
+        Ok(body) if status.is_server_error() => PeerError::Unavailable(body.message),
+        Ok(body) if status != StatusCode::NOT_FOUND => PeerError::Refused(body.message),
+        _ => PeerError::Foreign(status),
     }
 }
 
@@ -153,17 +155,18 @@ mod tests {
 
     #[tokio::test]
     async fn a_silent_member_does_not_keep_the_others_from_being_asked() {
-        let attempts = vec![pending().boxed(), ready(Err(unavailable("down"))).boxed(), ready(Ok(3)).boxed()];
+        let attempts = vec![pending().boxed(), failing(PeerError::Silent), ready(Ok(3)).boxed()];
         assert_eq!(first_success(attempts, Duration::from_millis(1)).await.unwrap(), 3);
     }
 
     #[tokio::test]
     async fn a_refusal_is_reported_rather_than_a_failure() {
-        let errors = [unavailable("down"), ApiError::conflict("wrong password"), unavailable("down")];
-        let attempts = errors.map(|error| ready(Err::<(), _>(error)).boxed());
-        assert_eq!(
-            first_success(attempts.into(), CALL_PATIENCE).await.unwrap_err().message,
-            "wrong password"
-        );
+        let errors = [PeerError::Silent, PeerError::Refused("wrong password".to_owned()), PeerError::Silent];
+        let error = first_success(errors.map(failing).into(), HEDGE_DELAY).await.unwrap_err();
+        assert_eq!(error.describe(), "http://east: wrong password");
+    }
+
+    fn failing(source: PeerError) -> BoxFuture<'static, Result<u8>> {
+        ready(Err(Error::Peer { url: "http://east".to_owned(), source })).boxed()
     }
 }

@@ -1,27 +1,31 @@
-//! The routes that start and promote a mirror. They check and store a new role, and the driver does the rest.
+//! The operator's routes. They gather what the core needs for its decision and store the new role, and the driver does the rest.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use http::{Request, StatusCode};
-use keyspaces::GroupId;
+use http::Request;
+use keyspaces::{GroupId, SYSTEM};
 use kv::Need;
-use service_kit::{ApiError, Identity, MONITORING_ROLE, Route, json};
+use recovery_core::mirror::{
+    Holdings, Phase, Promote, PromoteRefusal, Promotion, Received, Role, SourceAddress, Start, Versions,
+};
+use service_kit::{Identity, MONITORING_ROLE, Route, json};
 use serving::http::Body;
-use serving::routes::{Access, Operation, Outcome, Schema, handler};
-use state_machine::mirror::{Action, StepNumber};
-use timeline::time::{self, now_ms};
+use serving::routes::{Access, Operation, Outcome, Schema, handler, path_parameter};
+use streams::NoAnswer;
+use timeline::time::now_ms;
 
 use crate::api::{
-    COMPARE_PATH, MirrorStatus, PATH, PROMOTE_PATH, Phase, PromoteMirror, StartMirror, UNSAVED,
+    COMPARE_PATH, FOLLOWERS_PATH, MirrorStatus, PATH, PROMOTE_PATH, PromoteMirror, StartMirror,
 };
 use crate::archived::{Archived, timeline_id};
-use crate::driver::promoted;
-use crate::groups::CANNOT_APPLY;
+use crate::error::{AnswerError, Error, Refusal};
 use crate::live::Live;
-use crate::protocol::{Handover, Hello, Login};
-use crate::role::{Role, Shard, is_url, rings_of, shards_of};
-use crate::{Mirror, Result, unavailable};
+use crate::pages::page_error;
+use crate::parts::{rings_of, shards_of};
+use crate::protocol::{Hello, Login};
+use crate::role::random_id;
+use crate::{Mirror, Result};
 
 /// How long the other cluster may take to show that it is there.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(12);
@@ -51,11 +55,21 @@ pub(crate) fn routes(mirror: &Arc<Mirror>) -> Vec<Route> {
     );
     let describe_compare =
         refused(describe("compareMirror", "Begin to compare this mirror's digests with its source's"));
+    let describe_forget =
+        refused(describe("forgetMirror", "Make this source forget a mirror that is gone for good"))
+            .path("id", Schema::STRING, "The mirror's id, as the status lists it.")
+            .error(404, "The cluster has no such mirror.");
     vec![
         Route::get(PATH, Access::LocalUser, Some(describe_show), handler(mirror, show)),
         Route::put(PATH, Access::Root, Some(describe_start), handler(mirror, start)),
         Route::post(PROMOTE_PATH, Access::Root, Some(describe_promote), handler(mirror, promote)),
         Route::post(COMPARE_PATH, Access::Root, Some(describe_compare), handler(mirror, compare)),
+        Route::delete(
+            &format!("{FOLLOWERS_PATH}{{id}}"),
+            Access::Root,
+            Some(describe_forget),
+            handler(mirror, forget),
+        ),
     ]
 }
 
@@ -74,219 +88,166 @@ async fn start(mirror: Arc<Mirror>, _: Identity, request: Request<Body>) -> Outc
 async fn promote(mirror: Arc<Mirror>, _: Identity, request: Request<Body>) -> Outcome {
     let request: PromoteMirror = json::read(request.into_body()).await?;
     mirror.check_supported()?;
-    let role = mirror.current_role().await?;
-    let next = mirror.promotion(&role, &request).await?;
-    if next != role {
-        mirror.set_role(Role { abort_reason: None, ..next }).await?;
-    }
+    mirror.begin_promotion(Promote { is_forced: request.force, until_ms: request.until_ms }).await?;
     Ok(json::ok(&mirror.status()))
 }
 
 async fn compare(mirror: Arc<Mirror>, _: Identity, _: Request<Body>) -> Outcome {
     let role = mirror.current_role().await?;
     if role.phase != Phase::Mirror || !role.has_live_peer() || role.is_diverged {
-        return Err(ApiError::conflict("only a mirror that follows a running cluster can compare digests"));
+        return Err(Error::from(Refusal::NothingToCompare).into());
     }
-    let (relay, status) = (mirror.relay()?, mirror.status());
-    relay.want_comparison(now_ms().max(status.digests.as_ref().map_or(0, |last| last.time_ms + 1))).await?;
+    let status = mirror.status();
+    let after_last_ms = status.digests.as_ref().map_or(0, |last| last.time_ms + 1);
+    mirror.relay()?.want_comparison(now_ms().max(after_last_ms)).await?;
     Ok(json::ok(&status))
 }
 
-/// A refusal, since no other member of this cluster would do better.
-fn unusable(error: ApiError) -> ApiError {
-    ApiError::conflict(format_args!("cannot use the source: {error}"))
+async fn forget(mirror: Arc<Mirror>, caller: Identity, request: Request<Body>) -> Outcome {
+    let id = path_parameter(&request, "id").to_owned();
+    mirror.forget(&id).await?;
+    caller.audit(format_args!("made the cluster forget its mirror {id}"));
+    Ok(json::ok(&mirror.status()))
+}
+
+/// What a start has found at its source.
+struct FoundSource {
+    peer: Vec<String>,
+    timeline: u64,
 }
 
 impl Mirror {
-    async fn start_following(
-        &self,
-        StartMirror { mut from, user, password, delay_ms, is_saved }: StartMirror,
-    ) -> Result<()> {
-        let login = Login { user, password: password.unwrap_or_default() };
-        let (source, timeline) = match &from[..] {
-            [destination] if !is_url(destination) => {
-                from = vec![Archived::open(self, destination).await.map_err(unusable)?.location()];
-                (None, timeline_id(&from[0]))
-            }
-            [_, ..] if from.iter().all(|url| is_url(url)) => {
-                let source = self.check_source(&Live::new(self, &from, login.clone())).await?;
-                let timeline = source.timeline;
-                (Some(source), timeline)
-            }
-            _ => {
-                return Err(ApiError::invalid(
-                    "the source must be URLs that begin with http:// or https://, or one destination",
-                ));
-            }
+    async fn start_following(&self, request: StartMirror) -> Result<()> {
+        let role = self.current_role().await?;
+        let address = role.source_address(&request.from)?;
+        let login = self.login_for(&role, &request).await?;
+        let FoundSource { peer, timeline } = self.find_source(address, &login).await?;
+        // Again, since the source may have been slow to answer.
+        let role = self.current_role().await?;
+        let start = Start {
+            peer,
+            timeline,
+            delay_ms: request.delay_ms,
+            is_saved: request.is_saved,
+            cluster: random_id(),
         };
-        let mut role = self.current_role().await?;
-        if let Some(source) =
-            source.filter(|source| source.succeeds(role.timeline) && role.phase == Phase::Primary)
-        {
-            let version = self.keyspaces().default_store().version();
-            role = self
-                .supersede(Handover { role: source, version, urls: from.clone(), login: Login::default() })
-                .await?;
-        }
-        let is_stuck =
-            role.is_diverged || self.status().error.is_some_and(|error| error.contains(CANNOT_APPLY));
-        let goes_on = role.phase == Phase::Mirror && role.timeline == timeline && !is_stuck && !is_saved;
-        if !goes_on {
-            self.check_may_be_emptied(&role, is_saved).await?;
-        }
+        let change = role.start(start, &self.holdings(&role).await?)?;
         self.ensure_relay().await?.set_login(&login).await?;
-        if role.generation == 0 {
-            role = Some(self.identified_role().await?)
-                .filter(|role| role.generation == 1)
-                .ok_or_else(|| unavailable("the role has changed"))?;
-        }
-        let relay = if goes_on { role.relay } else { role.generation + 1 };
-        let role =
-            self.set_role(Role { timeline, relay, delay_ms, peer: from, ..role.bare(Phase::Mirror) }).await?;
-        self.step(&role, &Shard::of_default(), StepNumber { generation: relay, sequence: 0 }, Action::Freeze)
-            .await
+        self.freeze_for_source(&self.store(change).await?).await
     }
 
-    async fn check_source(&self, source: &Live) -> Result<Role> {
-        let answer = tokio::time::timeout(PROBE_TIMEOUT, source.hello(true))
-            .await
-            .unwrap_or_else(|_| Err(unavailable("no answer")));
-        let Hello { role, version } = answer.map_err(unusable)?;
-        let refusal = match role.phase {
-            _ if role.cluster == self.current_role().await?.cluster => {
-                "the source is this cluster itself".to_owned()
+    /// The login that `request` names, or else the one that a mirror has stored.
+    async fn login_for(&self, role: &Role, request: &StartMirror) -> Result<Login> {
+        let named =
+            Login { user: request.user.clone(), password: request.password.clone().unwrap_or_default() };
+        match (&request.user, request.clears_login == Some(true)) {
+            (Some(_), true) => {
+                Err(Refusal::Invalid("a start cannot both name a user and clear the login").into())
             }
-            _ if version > self.keyspaces().default_store().version() => {
-                format!("the source has version {version}: upgrade this cluster first")
+            (None, false) if role.keeps_settings() => {
+                let stored = self.ensure_relay().await?.login().await?;
+                Ok(Login { password: request.password.clone().unwrap_or(stored.password), ..stored })
             }
-            Phase::Primary => return Ok(role),
-            phase => format!("the source must be a primary, and its role is {phase}"),
-        };
-        Err(ApiError::conflict(refusal))
+            _ => Ok(named),
+        }
     }
 
-    async fn check_may_be_emptied(&self, role: &Role, is_saved: bool) -> Result<()> {
-        let unsaved = |why: String| {
-            if is_saved { Ok(()) } else { Err(ApiError::new(StatusCode::CONFLICT, UNSAVED, why)) }
-        };
-        match role.phase {
-            Phase::Primary => match self.first_used_keyspace().await? {
-                Some(name) => Err(ApiError::conflict(format_args!(
-                    "only an empty cluster can become a mirror, and keyspace {name} has keys"
-                ))),
-                None => Ok(()),
-            },
-            Phase::Superseded => {
-                let since = role
-                    .forced_at_ms
-                    .map(|cut_ms| format!(" after {}", time::format(cut_ms)))
-                    .unwrap_or_default();
-                unsaved(format!(
-                    "the writes{since} may be only in this cluster, and a new copy would delete them"
-                ))
+    /// Any failure is a refusal, since no other member of this cluster would do better.
+    async fn find_source(&self, address: SourceAddress, login: &Login) -> Result<FoundSource> {
+        let unusable = |error| Refusal::UnusableSource(Box::new(error));
+        let urls = match address {
+            SourceAddress::Cluster(urls) => urls,
+            SourceAddress::Archive(destination) => {
+                let location = Archived::open(self, &destination).await.map_err(unusable)?.location();
+                return Ok(FoundSource { timeline: timeline_id(&location), peer: vec![location] });
             }
-            Phase::Mirror if self.status().complete_ms.is_none() => Ok(()),
-            Phase::Mirror => unsaved(
-                "this mirror has data that the source may lack, and a new copy would delete it".to_owned(),
-            ),
-            phase => Err(ApiError::conflict(format_args!(
-                "the cluster's role is {phase}: wait until the promotion has ended"
-            ))),
+        };
+        let source = probe(&Live::new(self, &urls, login.clone()), true).await.map_err(unusable)?;
+        let role = self.current_role().await?;
+        let versions =
+            Versions { source: source.version.0, mirror: self.keyspaces().default_store().version().0 };
+        role.check_source(&source.role, versions)?;
+        // An old source may hear of its successor here first.
+        if role.phase == Phase::Primary {
+            self.supersede(&source.role, urls.clone()).await?;
         }
+        Ok(FoundSource { timeline: source.role.timeline, peer: urls })
+    }
+
+    async fn holdings(&self, role: &Role) -> Result<Holdings> {
+        if role.phase == Phase::Primary {
+            return Ok(Holdings { used_keyspace: self.first_used_keyspace().await?, ..Holdings::default() });
+        }
+        if role.phase != Phase::Mirror {
+            return Ok(Holdings::default());
+        }
+        // A replica that lags or does not run must not make a complete copy look like one that may be deleted.
+        let relay = self.ensure_relay().await?;
+        relay.barrier().await?;
+        let report = relay.report();
+        Ok(Holdings {
+            used_keyspace: None,
+            is_complete: relay.head()?.relay == role.relay && relay.progress()?.value.moment().is_some(),
+            is_declined: report.generation == role.generation && report.is_declined,
+        })
     }
 
     async fn first_used_keyspace(&self) -> Result<Option<String>> {
-        let catalog = self.keyspaces().current_catalog().await.map_err(unavailable)?;
+        let catalog = self.keyspaces().current_catalog().await?;
         for part in shards_of(&catalog) {
-            let mut count = None;
-            for host in self.hosts(&catalog, GroupId(part.id)) {
-                // Each replica, since any one of them may be behind.
-                count = count.max(
-                    self.cluster
-                        .count(host, GroupId(part.id), None, self.timeout())
-                        .await
-                        .ok()
-                        .map(|count| count.keys),
-                );
-            }
             // The coordinator stores its epoch as soon as it starts.
-            let own = u64::from(part.shard.keyspace == keyspaces::SYSTEM);
-            if count
-                .ok_or_else(|| unavailable(format_args!("cannot count the keys of shard {}", part.shard)))?
-                > own
-            {
+            let own_keys = u64::from(part.shard.keyspace == SYSTEM);
+            if self.key_count(&catalog, GroupId(part.id)).await? > own_keys {
                 return Ok(Some(part.shard.keyspace));
             }
         }
-        for ring in rings_of(&catalog) {
-            let (store, mut start) = (self.ring_store(&ring.shard.keyspace)?, Some(0));
-            while let Some(page) = start {
-                let page = store.mirrored_page(page).await.map_err(unavailable)?;
-                if page.rows.iter().any(|row| !row.record.is_empty()) {
-                    return Ok(Some(ring.shard.keyspace));
-                }
-                start = page.end;
+        for keyspace in rings_of(&catalog).into_iter().map(|ring| ring.shard.keyspace) {
+            if self
+                .paged_replica(&keyspace)?
+                .has_keys()
+                .await
+                .map_err(|error| page_error(&keyspace, error))?
+            {
+                return Ok(Some(keyspace));
             }
         }
         Ok(None)
     }
 
-    /// The role that begins the promotion, or `role` itself if one is under way.
-    async fn promotion(
-        &self,
-        role: &Role,
-        &PromoteMirror { force, until_ms }: &PromoteMirror,
-    ) -> Result<Role> {
-        let (status, refuse) = (self.status(), |why: &str| Err(ApiError::conflict(why)));
-        match (role.phase, force) {
-            (_, false) if until_ms.is_some() => refuse("a time needs --force, since later writes are lost"),
-            (Phase::Primary, _) => refuse("this cluster is the primary"),
-            (Phase::Opening | Phase::Forcing, _) | (Phase::Switching, false) => Ok(role.clone()),
-            (Phase::Mirror | Phase::Switching, _) if status.received_ms.is_none() => {
-                refuse("the first copy is not complete")
+    /// The highest count of any replica, since each may be behind.
+    async fn key_count(&self, catalog: &keyspaces::Catalog, group: GroupId) -> Result<u64> {
+        let mut highest = None;
+        let mut causes = Vec::new();
+        for host in self.hosts(catalog, group) {
+            match self.cluster.count(host, group, None, self.timeout()).await {
+                Ok(count) => highest = highest.max(Some(count.keys)),
+                Err(cause) => causes.push(cause),
             }
-            (Phase::Mirror | Phase::Switching, true) => {
-                match status.complete_ms.filter(|applied_ms| until_ms.is_some_and(|it| it < *applied_ms)) {
-                    Some(applied_ms) => refuse(&format!(
-                        "the mirror has already applied the writes up to {}",
-                        time::format(applied_ms)
-                    )),
-                    None => Ok(Role { phase: Phase::Forcing, until_ms, switchover: 0, ..role.clone() }),
-                }
-            }
-            (Phase::Mirror, false) if !role.has_live_peer() => {
-                refuse("this mirror follows an archive, and cannot stop its source: use --force")
-            }
-            (Phase::Mirror, false) if role.is_diverged => {
-                refuse("the source has lost writes that this mirror has: use --force")
-            }
-            (Phase::Mirror, false) => match self.probe(role).await {
-                Ok(_) => {
-                    Ok(Role { phase: Phase::Switching, switchover: role.generation + 1, ..role.clone() })
-                }
-                Err(error) => {
-                    refuse(&format!("a switchover needs the source: {error}; if it is lost, use --force"))
-                }
-            },
-            (Phase::Frozen | Phase::Superseded, false) => {
-                refuse("this cluster has stopped writing for its mirror; if that is lost, use --force")
-            }
-            (Phase::Frozen | Phase::Superseded, true) => match self.probe(role).await {
-                Ok(Hello { role: other, .. })
-                    if other.cluster == role.successor || other.succeeds(role.timeline) =>
-                {
-                    refuse("the other cluster still answers, and may take writes")
-                }
-                _ => Ok(Role {
-                    forced_at_ms: Some(role.forced_at_ms.unwrap_or(role.frozen_ms)),
-                    ..promoted(role)
-                }),
-            },
         }
+        Ok(highest.ok_or(NoAnswer { group, causes })?)
     }
 
-    async fn probe(&self, role: &Role) -> Result<Hello> {
-        let hello = async { self.peer(role).await?.hello(false).await };
-        tokio::time::timeout(PROBE_TIMEOUT, hello).await.unwrap_or_else(|_| Err(unavailable("no answer")))
+    async fn begin_promotion(&self, request: Promote) -> Result<()> {
+        let role = self.current_role().await?;
+        let MirrorStatus { received_ms, complete_ms, .. } = self.status();
+        let change = match role.promote(request, Received { received_ms, complete_ms })? {
+            Promotion::UnderWay => return Ok(()),
+            Promotion::Begin(change) => change,
+            Promotion::AskPeer => {
+                let answer = async { probe(&self.peer(&role).await?, false).await }.await;
+                let peer = answer.as_ref().ok().map(|hello| &hello.role);
+                match (role.promote_after_asking(peer, random_id()), answer) {
+                    (Err(PromoteRefusal::SourceSilent), Err(cause)) => {
+                        return Err(Refusal::SourceSilent(Box::new(cause)).into());
+                    }
+                    (decision, _) => decision?,
+                }
+            }
+        };
+        self.store(change).await.map(drop)
     }
+}
+
+async fn probe(peer: &Live, will_follow: bool) -> Result<Hello> {
+    tokio::time::timeout(PROBE_TIMEOUT, peer.hello(will_follow)).await.map_err(|_| AnswerError::TimedOut)?
 }

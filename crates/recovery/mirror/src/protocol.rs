@@ -6,17 +6,16 @@
 
 use std::time::Duration;
 
-use bytes::{Buf, Bytes, BytesMut};
+use bytes::{Buf, Bytes};
 use futures_util::stream::{self, BoxStream, StreamExt, TryStreamExt};
-use http::StatusCode;
 use keyspaces::{GroupId, Version};
-use service_kit::ApiError;
+use recovery_core::mirror::{Part, Role};
 use streams::Cut;
 use types::{Slot, Wire};
 
+use crate::Result;
+use crate::error::{AnswerError, Error};
 use crate::groups::Handback;
-use crate::role::{Part, Role};
-use crate::{Result, unavailable};
 
 /// The name of the call follows.
 pub(crate) const PATH: &str = "/althing/v1/mirror/peer/";
@@ -28,7 +27,7 @@ pub(crate) const HELLO: &str = "hello";
 pub(crate) const FETCH: &str = "fetch";
 /// [`Fetch`] with the group as its last cursor → its slot, and then the chunks of a checkpoint.
 pub(crate) const BASE: &str = "base";
-/// [`RingRequest`] → each `MirroredPage`.
+/// [`RingRequest`] → each `Page`.
 pub(crate) const PAGES: &str = "pages";
 /// [`Cursor`] → `Digest`.
 pub(crate) const BEGIN_DIGEST: &str = "begin-digest";
@@ -42,12 +41,19 @@ pub(crate) const FREEZE: &str = "freeze";
 pub(crate) const HANDBACK: &str = "handback";
 /// [`Handover`] → [`Role`].
 pub(crate) const SUPERSEDE: &str = "supersede";
+/// `Inquiry` → `Standing`. It needs no login, since a source has none for its mirror.
+pub(crate) const STANDING: &str = "standing";
+
+/// In a mirror's [`FETCH`]: its members' client URLs, separated by commas. It is a header because release 0.4.0 ignores an unknown one.
+pub(crate) const URLS_HEADER: &str = "althing-mirror-urls";
 
 /// The error code with which a source says that it lacks entries which its mirror has.
 pub(crate) const DIVERGED: &str = "diverged";
 
 /// A checkpoint's chunk or an entry can be nearly as large as a frame between members.
 const MESSAGE_BYTES_MAX: usize = 1 << 30;
+/// The most that is allocated for a message before its bytes have come, since its length may be damaged.
+const RESERVED_BYTES_MAX: usize = 64 << 20;
 /// A response that pauses for longer has failed.
 pub(crate) const SILENCE_MAX: Duration = Duration::from_secs(10);
 
@@ -140,21 +146,16 @@ impl Run {
             _ => Some(Bytes::new()),
         };
         let payloads = records.into_iter().map(payload).collect::<Option<_>>();
-        Ok(Run {
-            group,
-            payloads: payloads.ok_or_else(|| unavailable("an entry cannot be decoded"))?,
-            fingerprint,
-        })
+        Ok(Run { group, payloads: payloads.ok_or(Error::UndecodableEntry)?, fingerprint })
+    }
+
+    pub(crate) fn size_bytes(&self) -> usize {
+        self.payloads.iter().map(Bytes::len).sum()
     }
 }
 
-pub(crate) fn diverged(why: impl std::fmt::Display) -> ApiError {
-    ApiError::new(StatusCode::CONFLICT, DIVERGED, why)
-}
-
 pub(crate) fn decode<T: Wire>(message: Bytes) -> Result<T> {
-    T::from_bytes(message)
-        .map_err(|error| ApiError::invalid(format_args!("a message of a mirror cannot be decoded: {error}")))
+    Ok(T::from_bytes(message)?)
 }
 
 /// The bytes of a response.
@@ -173,41 +174,52 @@ pub(crate) fn verified(bytes: Messages) -> Messages {
         Some((message, checksum)) if crc32c::crc32c(message) == u32::from_le_bytes(*checksum) => {
             Ok(frame.slice(..message.len()))
         }
-        _ => Err(unavailable("the other cluster's answer was damaged on its way")),
+        _ => Err(AnswerError::Damaged.into()),
     };
     unframed(bytes, 0).map(move |frame| frame.and_then(verify)).boxed()
 }
 
 /// The frames of a response, or of a backup file of the same form, after its first `header_bytes`.
 pub(crate) fn unframed(bytes: Messages, header_bytes: usize) -> Messages {
-    let next = |(mut bytes, mut pending, skipped): (Messages, BytesMut, usize)| async move {
-        fill(&mut bytes, &mut pending, skipped + 4).await?;
-        pending.advance(skipped);
-        match pending.get_u32_le() as usize {
-            // A connection is used again only if its response was read to the end.
-            0 => bytes.try_for_each(|_| async { Ok(()) }).await.map(|()| None),
-            length if length > MESSAGE_BYTES_MAX => {
-                Err(unavailable("the other cluster has sent a message that is too long"))
-            }
-            length => {
-                fill(&mut bytes, &mut pending, length).await?;
-                Ok(Some((pending.split_to(length).freeze(), (bytes, pending, 0))))
-            }
-        }
-    };
-    stream::try_unfold((bytes, BytesMut::new(), header_bytes), next).boxed()
+    let next =
+        |mut reader: FrameReader| async move { Ok(reader.next_frame().await?.map(|frame| (frame, reader))) };
+    stream::try_unfold(FrameReader { bytes, unread: Bytes::new(), header_bytes }, next).boxed()
 }
 
-async fn fill(bytes: &mut Messages, pending: &mut BytesMut, length: usize) -> Result<()> {
-    while pending.len() < length {
-        pending.extend_from_slice(
-            &bytes
-                .try_next()
-                .await?
-                .ok_or_else(|| unavailable("the other cluster's answer has broken off"))?,
-        );
+struct FrameReader {
+    bytes: Messages,
+    /// The rest of the last piece of `bytes`.
+    unread: Bytes,
+    /// What is still to be skipped.
+    header_bytes: usize,
+}
+
+impl FrameReader {
+    async fn next_frame(&mut self) -> Result<Option<Bytes>> {
+        let header_bytes = std::mem::take(&mut self.header_bytes);
+        self.take(header_bytes).await?;
+        match self.take(4).await?.get_u32_le() as usize {
+            0 => {
+                // A connection is used again only if its response was read to the end.
+                while self.bytes.try_next().await?.is_some() {}
+                Ok(None)
+            }
+            length if length > MESSAGE_BYTES_MAX => Err(AnswerError::TooLong(length).into()),
+            length => self.take(length).await.map(Some),
+        }
     }
-    Ok(())
+
+    /// The buffer has the exact size, since one that grows by doubling would hold a large message up to three times.
+    async fn take(&mut self, length: usize) -> Result<Bytes> {
+        let mut taken = Vec::with_capacity(length.min(RESERVED_BYTES_MAX));
+        while taken.len() < length {
+            if self.unread.is_empty() {
+                self.unread = self.bytes.try_next().await?.ok_or(AnswerError::BrokenOff(None))?;
+            }
+            taken.extend_from_slice(&self.unread.split_to(self.unread.len().min(length - taken.len())));
+        }
+        Ok(taken.into())
+    }
 }
 
 #[cfg(test)]

@@ -3,24 +3,26 @@
 //! ```text
 //!   head          how far it is received        item/SEQUENCE   a step of a shard, a list of keyspaces, or rows
 //!   progress      how far it is applied         cut/SEQUENCE    the items before it make a consistent state
-//!   login, report, compare
+//!   login, report, compare                      item/SEQUENCE INDEX   the pieces of a large item, stored before it
 //! ```
 //!
 //! `head` and `progress` are only replaced by compare-and-set, so a deposed leader changes nothing. Sequence numbers never repeat.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
 use keyspaces::{RELAY, Spec};
 use kv::{Caller, Command, DeleteRangeRequest, RangeRequest, RequestOp, Response, Revision, TxnRequest};
+use recovery_core::mirror::{Mark, Moment, Part, Progress, Shard};
 use serde::{Deserialize, Serialize};
 use service_kit::ops;
-use types::Wire;
+use types::{Reader, Wire, WireError};
 
 use crate::api::Comparison;
-use crate::protocol::{Cursor, Login, decode};
-use crate::role::{Part, Shard};
-use crate::{Mirror, Result, unavailable};
+use crate::error::{Refusal, RelayError};
+use crate::protocol::{Cursor, Login};
+use crate::{Mirror, Result};
 
 const HEAD: &str = "head";
 const PROGRESS: &str = "progress";
@@ -32,7 +34,9 @@ const CUTS: &str = "cut/";
 
 /// A batch of items ends at either limit.
 const BATCH_ITEMS: usize = 32;
-const BATCH_BYTES: usize = 4 << 20;
+const BATCH_BYTES: u64 = 4 << 20;
+/// A larger item is written in pieces. The relay log's replicas hold several copies of each write while they log, send and apply it.
+pub(crate) const PIECE_BYTES: usize = 1 << 20;
 /// One read of cuts covers this many sequence numbers.
 const CUT_WINDOW: u64 = 256;
 
@@ -79,53 +83,37 @@ pub(crate) struct Ring {
     pub(crate) is_copied: bool,
 }
 
-#[derive(Clone, Default)]
-pub(crate) struct Progress {
-    /// No driver of an earlier generation of the role may move `target`.
-    pub(crate) fence: u64,
-    /// Items up to here may have been applied, and all of them will be.
-    pub(crate) target: Mark,
-    /// Items up to this sequence number have been.
-    pub(crate) applied: u64,
-    pub(crate) bytes: u64,
-    /// The last cut that was reached.
-    pub(crate) moment: Option<Moment>,
-}
-
-/// A place in the log. Only a cut has a moment.
-#[derive(Clone, Copy, Default)]
-pub(crate) struct Mark {
-    pub(crate) sequence: u64,
-    pub(crate) moment: Option<Moment>,
-}
-
-/// When a cut was taken, in milliseconds since 1970.
-#[derive(Clone, Copy)]
-pub(crate) struct Moment {
-    pub(crate) source_ms: i64,
-    /// By the mirror's clock, and never later than it was.
-    pub(crate) own_ms: i64,
-}
-
 #[derive(Clone)]
 pub(crate) struct Item {
-    /// One of the constants.
-    pub(crate) kind: u8,
+    pub(crate) kind: Kind,
     pub(crate) shard: Shard,
     pub(crate) body: Bytes,
 }
 
-impl Item {
+/// What the body of an item is. The numbers are stored.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Kind {
     /// An `Action`.
-    pub(crate) const STEP: u8 = 0;
+    Step = 0,
     /// The source's `Keyspaces`.
-    pub(crate) const KEYSPACES: u8 = 1;
-    /// A `MirroredPage`.
-    pub(crate) const PAGE: u8 = 2;
+    Keyspaces = 1,
+    /// A `Page`.
+    Page = 2,
     /// The source's slot at which digests are compared.
-    pub(crate) const DIGEST: u8 = 3;
+    Digest = 3,
+}
 
-    pub(crate) fn new(kind: u8, shard: &Shard, body: &impl Wire) -> Item {
+impl Kind {
+    const ALL: [Kind; 4] = [Kind::Step, Kind::Keyspaces, Kind::Page, Kind::Digest];
+
+    /// Such an item cannot be repeated after later items, nor earlier items after it. So it is a batch of its own.
+    fn stands_alone(self) -> bool {
+        matches!(self, Kind::Keyspaces | Kind::Page)
+    }
+}
+
+impl Item {
+    pub(crate) fn new(kind: Kind, shard: &Shard, body: &impl Wire) -> Item {
         Item { kind, shard: shard.clone(), body: body.to_bytes() }
     }
 }
@@ -137,6 +125,8 @@ pub(crate) struct Report {
     /// The role's generation that `error` belongs to.
     pub(crate) generation: u64,
     pub(crate) error: Option<String>,
+    /// Whether `error` is a step that a group has declined.
+    pub(crate) is_declined: bool,
     pub(crate) digests: Option<Comparison>,
 }
 
@@ -144,10 +134,54 @@ types::wire_fields! {
     Head { relay, sequence, bytes, moment, keyspaces, positions, rings }
     Position { shard, cursor }
     Ring { part, is_copied }
-    Progress { fence, target, applied, bytes, moment }
-    Mark { sequence, moment }
-    Moment { source_ms, own_ms }
-    Item { kind, shard, body }
+}
+
+/// The row of an item.
+enum Row {
+    Whole(Item),
+    /// The item's body is empty, and has so many bytes in the rows of its pieces.
+    InPieces(Item, u64),
+}
+
+/// Takes the place of a [`Kind`].
+const IN_PIECES: u8 = 4;
+
+impl Wire for Row {
+    fn encode(&self, out: &mut Vec<u8>) {
+        let (Row::Whole(item) | Row::InPieces(item, _)) = self;
+        if let Row::InPieces(_, size_bytes) = self {
+            out.push(IN_PIECES);
+            size_bytes.encode(out);
+        }
+        out.push(item.kind as u8);
+        item.shard.encode(out);
+        item.body.encode(out);
+    }
+
+    fn decode(input: &mut Reader) -> Result<Row, WireError> {
+        let item = |tag, input: &mut Reader| {
+            let kind = Kind::ALL.into_iter().find(|kind| *kind as u8 == tag);
+            let kind = kind.ok_or(WireError::Tag { what: "item of a relay log", tag })?;
+            Ok(Item { kind, shard: Wire::decode(input)?, body: Wire::decode(input)? })
+        };
+        match u8::decode(input)? {
+            IN_PIECES => {
+                let size_bytes = u64::decode(input)?;
+                item(u8::decode(input)?, input).map(|item| Row::InPieces(item, size_bytes))
+            }
+            tag => item(tag, input).map(Row::Whole),
+        }
+    }
+}
+
+/// Items that can be applied together.
+pub(crate) struct Batch {
+    /// By their sequence numbers.
+    pub(crate) items: BTreeMap<u64, Item>,
+    /// The sequence number up to which they are all.
+    pub(crate) last: u64,
+    /// The size of their bodies.
+    pub(crate) bytes: u64,
 }
 
 /// The next head, with the rows that lead up to it.
@@ -160,18 +194,21 @@ pub(crate) struct Appender {
 
 impl Appender {
     pub(crate) fn push(&mut self, item: &Item) {
+        self.push_row(&Row::Whole(item.clone()), item.body.len());
+    }
+
+    fn push_row(&mut self, row: &Row, body_bytes: usize) {
         self.head.sequence += 1;
-        self.head.bytes += item.body.len() as u64;
-        self.pending_bytes += item.body.len();
-        self.rows.push(ops::put(key(ITEMS, self.head.sequence), item.to_bytes()));
+        self.head.bytes += body_bytes as u64;
+        self.pending_bytes += body_bytes;
+        self.rows.push(ops::put(key(ITEMS, self.head.sequence), row.to_bytes()));
     }
 
     pub(crate) fn push_cut(&mut self, moment: Moment) {
-        (self.head.sequence, self.head.moment) = (self.head.sequence + 1, Some(moment));
-        self.rows.push(ops::put(
-            key(CUTS, self.head.sequence),
-            Mark { sequence: self.head.sequence, moment: Some(moment) }.to_bytes(),
-        ));
+        self.head.sequence += 1;
+        self.head.moment = Some(moment);
+        let mark = Mark { sequence: self.head.sequence, moment: Some(moment) };
+        self.rows.push(ops::put(key(CUTS, mark.sequence), mark.to_bytes()));
     }
 
     pub(crate) fn pending_bytes(&self) -> usize {
@@ -181,10 +218,7 @@ impl Appender {
 
 impl Mirror {
     pub(crate) fn relay(&self) -> Result<Relay> {
-        let store = self
-            .keyspaces()
-            .relay()
-            .ok_or_else(|| unavailable(format_args!("keyspace {RELAY} does not run on this member")))?;
+        let store = self.keyspaces().relay().ok_or(RelayError::Absent)?;
         Ok(Relay { store, timeout: self.timeout() })
     }
 
@@ -192,12 +226,8 @@ impl Mirror {
     pub(crate) async fn ensure_relay(&self) -> Result<Relay> {
         let keyspaces = self.keyspaces();
         let spec = Spec::new(RELAY, RELAY, keyspaces.default_store().protocol().0);
-        match keyspaces.current_catalog().await.map_err(unavailable)?.keyspace(RELAY) {
-            Some(found) if found.model != RELAY => {
-                return Err(service_kit::ApiError::conflict(format_args!(
-                    "a mirror needs the name of keyspace {RELAY}"
-                )));
-            }
+        match keyspaces.current_catalog().await?.keyspace(RELAY) {
+            Some(found) if found.model != RELAY => return Err(Refusal::RelayNameTaken.into()),
             Some(_) => {}
             None => {
                 let create = |catalog: &keyspaces::Catalog, members: &[keyspaces::Member]| match catalog
@@ -206,13 +236,11 @@ impl Mirror {
                     Some(_) => Ok(catalog.clone()),
                     None => Ok(catalog.create(&spec, members)?),
                 };
-                keyspaces.update_catalog_for_mirror(&create).await.map_err(unavailable)?;
+                keyspaces.update_catalog_for_mirror(&create).await?;
             }
         }
         let started = tokio::time::timeout(self.timeout(), keyspaces.wait_for(RELAY)).await;
-        started.map_err(|_| {
-            unavailable(format_args!("keyspace {RELAY} was created, and starts once every member is up"))
-        })?;
+        started.map_err(|_| RelayError::NotStarted)?;
         self.relay()
     }
 }
@@ -223,11 +251,11 @@ impl Relay {
     }
 
     pub(crate) async fn barrier(&self) -> Result<()> {
-        self.store.read_barrier(self.timeout).await.map_err(unavailable)
+        Ok(self.store.read_barrier(self.timeout).await.map_err(RelayError::Barrier)?)
     }
 
     fn range(&self, request: &RangeRequest) -> Result<Vec<kv::KeyValue>> {
-        Ok(self.store.reader().range(request).map_err(unavailable)?.1.kvs)
+        Ok(self.store.reader().range(request).map_err(RelayError::Read)?.1.kvs)
     }
 
     fn get<T: Wire + Default>(&self, key: &'static str) -> Result<Stored<T>> {
@@ -243,10 +271,10 @@ impl Relay {
     ) -> Result<Revision> {
         let compare = unchanged.iter().map(|(key, revision)| ops::unchanged(*key, *revision)).collect();
         let command = Command::Txn(TxnRequest { compare, success, failure: Vec::new() }).by(Caller::Server);
-        let applied = self.store.propose(command, self.timeout).await.map_err(unavailable)?;
-        match applied.result.map_err(unavailable)? {
+        let applied = self.store.propose(command, self.timeout).await.map_err(RelayError::Write)?;
+        match applied.result.map_err(RelayError::Refused)? {
             Response::Txn(response) if response.succeeded => Ok(applied.revision),
-            _ => Err(unavailable("another member has written to the relay log")),
+            _ => Err(RelayError::Overtaken.into()),
         }
     }
 
@@ -276,10 +304,11 @@ impl Relay {
     }
 
     pub(crate) async fn update_report(&self, change: impl FnOnce(&mut Report)) -> Result<()> {
-        let (revision, mut report) = (self.get::<Bytes>(REPORT)?.revision, self.report());
+        let revision = self.get::<Bytes>(REPORT)?.revision;
+        let mut report = self.report();
         change(&mut report);
         if report != self.report() {
-            let value = Bytes::from(serde_json::to_vec(&report).map_err(unavailable)?).to_bytes();
+            let value = Bytes::from(serde_json::to_vec(&report).expect("a report has no map")).to_bytes();
             self.write(&[(REPORT, revision)], vec![ops::put(REPORT, value)]).await?;
         }
         Ok(())
@@ -297,19 +326,14 @@ impl Relay {
     /// Empties the log for the generation `relay`, unless that or a later one has begun. `fill` adds its first rows.
     pub(crate) async fn begin(&self, relay: u64, fill: impl FnOnce(&mut Appender)) -> Result<()> {
         self.barrier().await?;
-        let (old, progress) = (self.get::<Head>(HEAD)?, self.progress()?);
+        let old = self.get::<Head>(HEAD)?;
+        let progress = self.progress()?;
         if old.value.relay >= relay {
             return Ok(());
         }
         let sequence = old.value.sequence;
-        let fresh = Progress {
-            fence: relay,
-            target: Mark { sequence, moment: None },
-            applied: sequence,
-            ..Progress::default()
-        };
         let mut rows = forget_upto(sequence);
-        rows.extend([ops::delete(REPORT), ops::put(PROGRESS, fresh.to_bytes())]);
+        rows.extend([ops::delete(REPORT), ops::put(PROGRESS, Progress::new(relay, sequence).to_bytes())]);
         let mut appender = Appender {
             head: Head { relay, sequence, ..Head::default() },
             revision: old.revision,
@@ -326,23 +350,37 @@ impl Relay {
         let Stored { value: head, revision } = self.get::<Head>(HEAD)?;
         match head.relay == relay {
             true => Ok(Appender { head, revision, rows: Vec::new(), pending_bytes: 0 }),
-            false => Err(unavailable("the relay log belongs to another source")),
+            false => Err(RelayError::OtherSource.into()),
         }
     }
 
     /// After an error the appender must be dropped.
     pub(crate) async fn flush(&self, appender: &mut Appender) -> Result<()> {
         let room = budget::disk::admit(std::mem::take(&mut appender.pending_bytes) as u64);
-        room.map_err(|shortage| unavailable(format_args!("the relay log has no room: {}", shortage.cause)))?;
+        room.map_err(RelayError::NoRoom)?;
         let mut rows = std::mem::take(&mut appender.rows);
         rows.push(ops::put(HEAD, appender.head.to_bytes()));
         appender.revision = self.write(&[(HEAD, appender.revision)], rows).await?;
         Ok(())
     }
 
+    /// Appends a large item. Each piece is a write of its own that replaces the head, so a deposed leader cannot mix its pieces in. Pieces
+    /// whose item never follows are overwritten by the next large item, or deleted with the next item.
+    pub(crate) async fn push_in_pieces(&self, appender: &mut Appender, item: Item) -> Result<()> {
+        let size_bytes = item.body.len();
+        for (index, start) in (0..).zip((0..size_bytes).step_by(PIECE_BYTES)) {
+            let piece = item.body.slice(start..size_bytes.min(start + PIECE_BYTES));
+            appender.pending_bytes += piece.len();
+            appender.rows.push(ops::put(piece_key(appender.head.sequence + 1, index), piece));
+            self.flush(appender).await?;
+        }
+        appender.push_row(&Row::InPieces(Item { body: Bytes::new(), ..item }, size_bytes as u64), size_bytes);
+        Ok(())
+    }
+
     /// Stores `progress`, and deletes what it has applied.
     pub(crate) async fn advance(&self, progress: &mut Stored<Progress>) -> Result<()> {
-        let mut rows = forget_upto(progress.value.applied);
+        let mut rows = forget_upto(progress.value.applied());
         rows.push(ops::put(PROGRESS, progress.value.to_bytes()));
         progress.revision = self.write(&[(PROGRESS, progress.revision)], rows).await?;
         Ok(())
@@ -351,24 +389,53 @@ impl Relay {
     /// Frees the space of what was deleted.
     pub(crate) async fn compact(&self) -> Result<()> {
         let command = Command::Compact { revision: self.store.revision() }.by(Caller::Server);
-        self.store.propose(command, self.timeout).await.map(drop).map_err(unavailable)
+        self.store.propose(command, self.timeout).await.map_err(RelayError::Write)?;
+        Ok(())
     }
 
-    /// The next items after `after` and up to `last`, each with its sequence number. Also returns whether they are all.
-    pub(crate) fn items(&self, after: u64, last: u64) -> Result<(Vec<(u64, Item)>, bool)> {
-        let (mut items, mut bytes) = (Vec::new(), 0);
+    /// The next items after `after` and up to `last`.
+    pub(crate) fn batch(&self, after: u64, last: u64) -> Result<Batch> {
+        let mut batch = Batch { items: BTreeMap::new(), last: after, bytes: 0 };
         // One by one: a range would count the keys of the whole backlog, and cannot be limited in bytes.
         for sequence in after + 1..=last {
-            if items.len() == BATCH_ITEMS || bytes >= BATCH_BYTES {
-                return Ok((items, false));
-            }
             // The other numbers are those of cuts.
             if let Some(row) = self.range(&ops::key_range(key(ITEMS, sequence)))?.pop() {
-                bytes += row.value.len();
-                items.push((sequence, decode(row.value)?));
+                let row: Row = decode(row.value)?;
+                let (Row::Whole(item) | Row::InPieces(item, _)) = &row;
+                if batch
+                    .items
+                    .values()
+                    .next()
+                    .is_some_and(|first| first.kind.stands_alone() || item.kind.stands_alone())
+                {
+                    break;
+                }
+                let item = self.join_pieces(sequence, row)?;
+                batch.bytes += item.body.len() as u64;
+                batch.items.insert(sequence, item);
+            }
+            batch.last = sequence;
+            if batch.items.len() == BATCH_ITEMS || batch.bytes >= BATCH_BYTES {
+                break;
             }
         }
-        Ok((items, true))
+        Ok(batch)
+    }
+
+    fn join_pieces(&self, sequence: u64, row: Row) -> Result<Item> {
+        let (item, size_bytes) = match row {
+            Row::Whole(item) => return Ok(item),
+            Row::InPieces(item, size_bytes) => (item, size_bytes as usize),
+        };
+        let mut body = Vec::with_capacity(size_bytes);
+        let mut index = 0;
+        while body.len() < size_bytes {
+            // A piece is deleted only with its item, by a driver that has applied that.
+            let piece = self.range(&ops::key_range(piece_key(sequence, index)))?.pop();
+            body.extend_from_slice(&piece.ok_or(RelayError::Overtaken)?.value);
+            index += 1;
+        }
+        Ok(Item { body: body.into(), ..item })
     }
 
     /// The last of the consecutive cuts after `after` that are due.
@@ -391,6 +458,15 @@ impl Relay {
 
 fn key(prefix: &str, sequence: u64) -> Bytes {
     [prefix.as_bytes(), &sequence.to_be_bytes()].concat().into()
+}
+
+/// It sorts between its item and the next, so `forget_upto` deletes it too.
+fn piece_key(sequence: u64, index: u32) -> Bytes {
+    [&key(ITEMS, sequence)[..], &index.to_be_bytes()].concat().into()
+}
+
+fn decode<T: Wire>(row: Bytes) -> Result<T, RelayError> {
+    T::from_bytes(row).map_err(RelayError::Undecodable)
 }
 
 fn forget_upto(sequence: u64) -> Vec<RequestOp> {

@@ -6,29 +6,41 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures_util::future::join_all;
 use futures_util::stream::{self, StreamExt, TryStreamExt};
-use http::{Request, Response, StatusCode, header};
+use http::{HeaderMap, Request, Response, header};
 use http_body::Frame;
 use http_body_util::{BodyExt, StreamBody};
 use keyspaces::{Catalog, Feature, GroupId};
+use recovery_core::mirror::is_url;
 use service_kit::{ApiError, Identity, MIRROR_ROLE, Route, json};
 use serving::http::Body;
 use serving::routes::{Access, Operation, Outcome, Schema, handler, path_parameter};
-use streams::{Cut, Entries, ReadError, Wanted};
+use streams::{Cut, Entries, Point, ReadError, Wanted};
 use types::Wire;
 
-use crate::api::Phase;
+use crate::error::{Error, Refusal};
 use crate::followers::Notice;
+use crate::parts::{mirrored, rings_of, shards_of};
 use crate::protocol::{
-    self, Cursor, Fetch, Fetched, Hello, MEDIA_TYPE, Messages, RingRequest, Run, decode, diverged,
+    self, Cursor, Fetch, Fetched, Handover, Hello, MEDIA_TYPE, Messages, RingRequest, Run, decode,
 };
-use crate::role::{mirrored, rings_of, shards_of};
-use crate::{Mirror, Result, unavailable};
+use crate::{Mirror, Result};
 
 const REQUEST_BYTES_MAX: usize = 4 << 20;
-/// The entries of one answer, which the groups that are behind share.
-const FETCH_BYTES: usize = 16 << 20;
+const INQUIRY_BYTES_MAX: usize = 64;
+/// The entries of one answer, which the groups that are behind share. The mirror holds an answer in memory.
+const FETCH_BYTES: usize = 8 << 20;
+/// How much is stored of a mirror's URLs.
+const URLS_MAX: usize = 16;
+const URL_BYTES_MAX: usize = 256;
 
-pub(crate) fn route(mirror: &Arc<Mirror>) -> Route {
+/// What a request says about its caller, besides its body.
+struct Peer {
+    /// It has no login, and anonymous backups are not allowed.
+    is_anonymous: bool,
+    urls: Vec<String>,
+}
+
+pub(crate) fn routes(mirror: &Arc<Mirror>) -> [Route; 2] {
     let describe =
         Operation::new("mirror", "callMirrorPeer", "Answer this cluster's mirror, source or successor")
             .description("Only clusters call it. docs/internals/mirror.md describes the calls.")
@@ -38,36 +50,39 @@ pub(crate) fn route(mirror: &Arc<Mirror>) -> Route {
             .error(400, "The call is unknown, or its body is damaged.")
             .error(409, "The cluster's role does not allow it.")
             .error(412, "The upgrade is not finalized, or the cluster runs PBFT.");
-    Route::post(
-        &format!("{}{{call}}", protocol::PATH),
-        Access::Role(MIRROR_ROLE),
-        Some(describe),
-        handler(mirror, answer),
-    )
+    let describe_standing =
+        Operation::new("mirror", "getMirrorStanding", "Tell this cluster's source whether it was replaced")
+            .description(
+                "Only a restarted source calls it. It needs no login, but the random ids of both clusters.",
+            )
+            .body_as(MEDIA_TYPE, Schema::ANY)
+            .response_as(200, "The answer.", MEDIA_TYPE, Schema::ANY)
+            .error(400, "The body is damaged.");
+    let path = |call: &str| format!("{}{call}", protocol::PATH);
+    [
+        Route::post(&path("{call}"), Access::Role(MIRROR_ROLE), Some(describe), handler(mirror, answer)),
+        Route::post(
+            &path(protocol::STANDING),
+            Access::Public,
+            Some(describe_standing),
+            handler(mirror, standing),
+        ),
+    ]
 }
 
 async fn answer(mirror: Arc<Mirror>, caller: Identity, request: Request<Body>) -> Outcome {
     let call = path_parameter(&request, "call").to_owned();
+    let is_anonymous = caller.name().is_none() && !mirror.allows_anonymous;
+    let peer = Peer { is_anonymous, urls: urls_of(request.headers()) };
     let body = json::read_bytes(request.into_body(), REQUEST_BYTES_MAX).await?;
     mirror.check_supported()?;
-    let is_anonymous = caller.name().is_none() && !mirror.allows_anonymous;
     if [protocol::BASE, protocol::FREEZE, protocol::SUPERSEDE].contains(&call.as_str()) {
         caller.audit(format_args!("made the call {call} of a mirror"));
     }
     let messages = match call.as_str() {
-        protocol::HELLO => {
-            // Only a cluster that is about to follow this one asks for that.
-            if decode(body)? {
-                mirror.check_readable(&mirror.catalog()?, is_anonymous)?;
-                mirror.identified_role().await?;
-            }
-            one(&Hello {
-                role: mirror.current_role().await?,
-                version: mirror.keyspaces().default_store().version(),
-            })
-        }
-        protocol::FETCH => one(&mirror.fetch(decode(body)?, is_anonymous).await?),
-        protocol::BASE => mirror.base(decode(body)?, is_anonymous).await?,
+        protocol::HELLO => one(&mirror.hello(decode(body)?, &peer).await?),
+        protocol::FETCH => one(&mirror.fetch(decode(body)?, &peer).await?),
+        protocol::BASE => mirror.base(decode(body)?, &peer).await?,
         protocol::PAGES => mirror.pages(decode(body)?).await?,
         protocol::BEGIN_DIGEST => {
             let Cursor { group, slot, .. } = decode(body)?;
@@ -77,12 +92,34 @@ async fn answer(mirror: Arc<Mirror>, caller: Identity, request: Request<Body>) -
         protocol::PREPARE => one(&mirror.prepare_to_yield(decode(body)?).await.map(|()| true)?),
         protocol::FREEZE => one(&mirror.freeze_for(decode(body)?).await.map(|()| true)?),
         protocol::HANDBACK => one(&mirror.attachments(decode(body)?).await?),
-        protocol::SUPERSEDE => one(&mirror.supersede(decode(body)?).await?),
+        protocol::SUPERSEDE => {
+            let Handover { role, urls, .. } = decode(body)?;
+            one(&mirror.supersede(&role, urls).await?)
+        }
         _ => return Err(ApiError::invalid(format_args!("there is no call {call:?}"))),
     };
-    let body = StreamBody::new(protocol::framed(messages).map_ok(Frame::data).map_err(io::Error::other))
-        .boxed_unsync();
-    Response::builder().header(header::CONTENT_TYPE, MEDIA_TYPE).body(body).map_err(unavailable)
+    respond(messages)
+}
+
+async fn standing(mirror: Arc<Mirror>, _: Identity, request: Request<Body>) -> Outcome {
+    let body = json::read_bytes(request.into_body(), INQUIRY_BYTES_MAX).await?;
+    respond(one(&mirror.standing(decode(body)?).await?))
+}
+
+/// An error in `messages` ends the response early, and the caller cannot learn its cause. So it is logged here.
+fn respond(messages: Messages) -> Outcome {
+    let frames = protocol::framed(messages).map_ok(Frame::data).map_err(|error| {
+        tracing::warn!("an answer to a mirror has broken off: {}", error.describe());
+        io::Error::other(error)
+    });
+    let body = StreamBody::new(frames).boxed_unsync();
+    Response::builder().header(header::CONTENT_TYPE, MEDIA_TYPE).body(body).map_err(ApiError::internal)
+}
+
+fn urls_of(headers: &HeaderMap) -> Vec<String> {
+    let listed = headers.get(protocol::URLS_HEADER).and_then(|value| value.to_str().ok()).unwrap_or_default();
+    let usable = listed.split(',').filter(|url| is_url(url) && url.len() <= URL_BYTES_MAX);
+    usable.take(URLS_MAX).map(str::to_owned).collect()
 }
 
 fn one(message: &impl Wire) -> Messages {
@@ -91,57 +128,61 @@ fn one(message: &impl Wire) -> Messages {
 
 impl Mirror {
     pub(crate) fn check_supported(&self) -> Result<()> {
-        let why = "a mirror and its source need `althing upgrade finalize`, and cannot run PBFT";
-        match self.cluster.can_cut() && self.cluster.host().has(Feature::Mirrors) {
-            true => Ok(()),
-            false => Err(ApiError::new(StatusCode::PRECONDITION_FAILED, "not_upgraded", why)),
+        let is_supported = self.cluster.can_cut() && self.cluster.host().has(Feature::Mirrors);
+        if is_supported { Ok(()) } else { Err(Refusal::Unsupported.into()) }
+    }
+
+    fn check_source_of(&self, timeline: u64) -> Result<(), Refusal> {
+        match self.role() {
+            role if role.is_source_of(timeline) => Ok(()),
+            role if role.follows() => Err(Refusal::SourceFollows),
+            _ => Err(Refusal::OtherHistory),
         }
     }
 
-    /// A mirror's role has its source's timeline, but its logs are its own.
-    fn check_source_of(&self, timeline: u64) -> Result<()> {
-        let role = self.role();
-        match role.phase {
-            Phase::Primary | Phase::Frozen | Phase::Superseded if role.timeline == timeline => Ok(()),
-            _ if role.follows() => Err(ApiError::conflict("the source has become a mirror itself")),
-            _ => Err(ApiError::conflict(
-                "the cluster there has another history: it was rebuilt, restored or promoted",
-            )),
-        }
-    }
-
-    fn check_readable(&self, catalog: &Catalog, is_anonymous: bool) -> Result<()> {
+    fn check_readable(&self, catalog: &Catalog, peer: &Peer) -> Result<(), Refusal> {
         for keyspace in mirrored(catalog) {
-            let (name, model) = (&keyspace.name, self.keyspaces().model(&keyspace.model));
-            if keyspace.ring.is_none() && model.and_then(|model| model.history()).is_none() {
-                return Err(ApiError::conflict(format_args!(
-                    "keyspace {name} has the model {}, which cannot be mirrored",
-                    keyspace.model
-                )));
-            }
-            if is_anonymous && model.is_some_and(|model| model.can_hide_keys()) {
-                return Err(ApiError::denied(format_args!(
-                    "ACLs may protect the keys of keyspace {name}, so a mirror needs a login: run `althing auth enable` at the source, or \
-                     start its members with --allow-anonymous-backups"
-                )));
+            let name = || keyspace.name.clone();
+            let model = self.keyspaces().model(&keyspace.model);
+            let Some(model) = model.filter(|model| model.history().is_some() || model.paging().is_some())
+            else {
+                return Err(Refusal::UnmirrorableModel { keyspace: name(), model: keyspace.model.clone() });
+            };
+            if peer.is_anonymous && model.can_hide_keys() {
+                return Err(Refusal::LoginNeeded { keyspace: name() });
             }
         }
         Ok(())
     }
 
+    /// The relay log holds a password.
+    fn check_is_no_relay(&self, group: GroupId) -> Result<()> {
+        match self.catalog()?.group(group).is_some_and(|(keyspace, _)| keyspace.model == keyspaces::RELAY) {
+            true => Err(Refusal::Invalid("the relay log is not mirrored").into()),
+            false => Ok(()),
+        }
+    }
+
+    async fn hello(&self, will_follow: bool, peer: &Peer) -> Result<Hello> {
+        if will_follow {
+            self.check_readable(&self.catalog()?, peer)?;
+            self.identify().await?;
+        }
+        Ok(Hello { role: self.current_role().await?, version: self.keyspaces().default_store().version() })
+    }
+
     /// A cut of every group.
     async fn whole_cut(&self) -> Result<Cut> {
         if self.keyspaces().is_restoring() {
-            return Err(unavailable("a backup is being restored into the source"));
+            return Err(Error::Restoring);
         }
-        let cut = self.cluster.cut(2 * self.keyspaces().config().election_timeout, None).await;
-        cut.map_err(|error| unavailable(format_args!("the source cannot take a cut now: {error}")))
+        Ok(self.cluster.cut(2 * self.keyspaces().config().election_timeout, None).await?)
     }
 
     async fn fetch(
         &self,
         Fetch { mirror, timeline, cursors, cut, lag_ms }: Fetch,
-        is_anonymous: bool,
+        peer: &Peer,
     ) -> Result<Fetched> {
         self.check_source_of(timeline)?;
         self.announce(&Notice { mirror, cursors: cursors.clone(), lag_ms });
@@ -151,37 +192,47 @@ impl Mirror {
         };
         // Again, now that this member has applied group 0 up to the cut. A cut that the caller has sent says nothing about its rights.
         self.check_source_of(timeline)?;
-        self.check_readable(&self.catalog()?, is_anonymous)?;
+        self.check_readable(&self.catalog()?, peer)?;
+        self.remember(mirror, &peer.urls).await?;
+        let behind = self.cursors_behind(&cut, &cursors)?;
+        let share_bytes = FETCH_BYTES / behind.len().max(1);
+        let reads: Vec<_> =
+            behind.iter().map(|(cursor, point)| self.read_run(&cut, *cursor, point, share_bytes)).collect();
+        let read = join_all(reads).await;
+        let version = self.keyspaces().default_store().version();
+        let mut fetched = Fetched { cut, version, runs: Vec::new(), lost: Vec::new() };
+        let mut bytes = 0;
+        for ((cursor, _), run) in behind.iter().zip(read) {
+            match run? {
+                None => fetched.lost.push(cursor.group),
+                // A run has at least one entry, however large. The mirror asks again for the groups that are left out.
+                Some(_) if bytes >= FETCH_BYTES => {}
+                Some(run) => {
+                    bytes += run.size_bytes();
+                    fetched.runs.push(run);
+                }
+            }
+        }
+        Ok(fetched)
+    }
+
+    /// The cursors that have not reached `cut`, each with its group's point in it.
+    fn cursors_behind(&self, cut: &Cut, cursors: &[Cursor]) -> Result<Vec<(Cursor, Point)>> {
         let point_of = |group: GroupId| cut.points.iter().find(|point| point.group == group);
         if let Some(missing) =
-            shards_of(&cut.catalog).iter().find(|part| point_of(GroupId(part.id)).is_none())
+            shards_of(&cut.catalog).into_iter().find(|part| point_of(GroupId(part.id)).is_none())
         {
-            return Err(unavailable(format_args!("shard {} of the source has no leader", missing.shard)));
+            return Err(Error::IncompleteCut(missing.shard));
         }
         let mut behind = Vec::new();
         for (cursor, point) in cursors.iter().filter_map(|cursor| Some((*cursor, point_of(cursor.group)?))) {
-            self.check_has_log(cursor.group)?;
+            self.check_is_no_relay(cursor.group)?;
             if point.slot < cursor.slot {
-                return Err(diverged("the source has lost entries that the mirror has"));
+                return Err(Refusal::EntriesLost.into());
             }
             behind.extend((cursor.slot < point.slot).then_some((cursor, *point)));
         }
-        let bytes = FETCH_BYTES / behind.len().max(1);
-        let reads: Vec<_> =
-            behind.iter().map(|(cursor, point)| self.read_run(&cut, *cursor, point, bytes)).collect();
-        let (mut runs, mut lost) = (Vec::new(), Vec::new());
-        for ((cursor, _), run) in behind.iter().zip(join_all(reads).await) {
-            run?.map_or_else(|| lost.push(cursor.group), |run| runs.push(run));
-        }
-        Ok(Fetched { cut, version: self.keyspaces().default_store().version(), runs, lost })
-    }
-
-    /// The relay log holds a password.
-    fn check_has_log(&self, group: GroupId) -> Result<()> {
-        match self.catalog()?.group(group).is_some_and(|(keyspace, _)| keyspace.model == keyspaces::RELAY) {
-            true => Err(ApiError::invalid("the relay log is not mirrored")),
-            false => Ok(()),
-        }
+        Ok(behind)
     }
 
     /// About `bytes_max` of the entries after `cursor`. `None` if they are gone.
@@ -189,16 +240,16 @@ impl Mirror {
         &self,
         cut: &Cut,
         mut cursor: Cursor,
-        point: &streams::Point,
+        point: &Point,
         bytes_max: usize,
     ) -> Result<Option<Run>> {
-        let (mut records, mut bytes) = (Vec::new(), 0);
+        let mut records = Vec::new();
+        let mut bytes = 0;
         while cursor.slot < point.slot && bytes < bytes_max {
-            let fingerprint = cursor.fingerprint.filter(|_| records.is_empty());
             let wanted = Wanted {
                 group: cursor.group,
                 after: cursor.slot,
-                fingerprint,
+                fingerprint: cursor.fingerprint.filter(|_| records.is_empty()),
                 last: point.slot,
                 bytes_max: (bytes_max - bytes) as u64,
             };
@@ -209,14 +260,11 @@ impl Mirror {
                     bytes += entries.records.iter().map(Bytes::len).sum::<usize>();
                     records.extend(entries.records);
                 }
-                _ if !records.is_empty() => break,
-                Err(ReadError::Replaced) => {
-                    return Err(diverged("a repair has replaced entries that the mirror has"));
-                }
+                // The mirror's next call meets the error again.
+                Err(_) if !records.is_empty() => break,
+                Err(ReadError::Replaced) => return Err(Refusal::EntriesReplaced.into()),
                 Err(ReadError::Compacted) => return Ok(None),
-                Err(ReadError::Unavailable(error)) => {
-                    return Err(unavailable(format_args!("in the source, {error}")));
-                }
+                Err(ReadError::Unavailable(error)) => return Err(error.into()),
             }
         }
         let fingerprint = records.last().map(streams::fingerprint);
@@ -229,34 +277,29 @@ impl Mirror {
     async fn base(
         &self,
         Fetch { mirror, timeline, mut cursors, lag_ms, .. }: Fetch,
-        is_anonymous: bool,
+        peer: &Peer,
     ) -> Result<Messages> {
-        let Cursor { group, slot, .. } =
-            cursors.pop().ok_or_else(|| ApiError::invalid("no group is named"))?;
+        let Cursor { group, slot, .. } = cursors.pop().ok_or(Refusal::Invalid("no group is named"))?;
         let cut = Cut { time_ms: 0, catalog: self.catalog()?, points: Vec::new() };
-        self.check_readable(&cut.catalog, is_anonymous)?;
-        self.check_has_log(group)?;
-        let found = self.cluster.checkpoint(&self.cluster.sources(&cut, group, None), group, slot).await;
-        let (slot, chunks) = found.map_err(|error| unavailable(format_args!("in the source, {error}")))?;
+        self.check_readable(&cut.catalog, peer)?;
+        self.check_is_no_relay(group)?;
+        let (slot, chunks) =
+            self.cluster.checkpoint(&self.cluster.sources(&cut, group, None), group, slot).await?;
+        // After the checkpoint, so that it cannot be of a later timeline.
         self.current_role().await?;
         self.check_source_of(timeline)?;
         cursors.push(Cursor { group, slot, fingerprint: None });
         self.announce(&Notice { mirror, cursors, lag_ms });
-        Ok(one(&slot).chain(chunks.map_err(unavailable)).boxed())
+        Ok(one(&slot).chain(chunks.map_err(Error::Checkpoint)).boxed())
     }
 
     async fn pages(&self, RingRequest { timeline, ring }: RingRequest) -> Result<Messages> {
         self.current_role().await?;
         self.check_source_of(timeline)?;
-        let store = self.ring_store(&ring.shard.keyspace)?;
-        if !rings_of(&self.catalog()?).contains(&ring) {
-            return Err(unavailable(format_args!("keyspace {} has been replaced", ring.shard.keyspace)));
+        let pages = self.own_pages(&ring.shard.keyspace)?;
+        match rings_of(&self.catalog()?).contains(&ring) {
+            true => Ok(pages),
+            false => Err(Error::Replaced { keyspace: ring.shard.keyspace }),
         }
-        let next = |(store, start): (eventual_store::Store, Option<u64>)| async move {
-            let Some(start) = start else { return Ok(None) };
-            let page = store.mirrored_page(start).await.map_err(unavailable)?;
-            Ok(Some((page.to_bytes(), (store, page.end))))
-        };
-        Ok(stream::try_unfold((store, Some(0)), next).boxed())
     }
 }

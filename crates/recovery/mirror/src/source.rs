@@ -5,12 +5,13 @@ use std::time::Duration;
 
 use futures_util::TryStreamExt;
 use keyspaces::GroupId;
+use recovery_core::mirror::{Part, Role};
 use types::{Slot, Wire};
 
 use crate::archived::Archived;
+use crate::driver::Session;
 use crate::live::Live;
 use crate::protocol::{self, Cursor, Fetch, Fetched, Messages, RingRequest, decode};
-use crate::role::{Part, Role};
 use crate::{Mirror, Result};
 
 pub(crate) enum Source {
@@ -67,21 +68,16 @@ impl Source {
         Ok(Base { cursor: Cursor { group, slot, fingerprint: None }, chunks: Some(chunks) })
     }
 
-    /// Each `MirroredPage` of an eventual keyspace.
-    pub(crate) async fn pages(&self, timeline: u64, ring: &Part) -> Result<Messages> {
+    /// Each `Page` of a keyspace without a log.
+    pub(crate) async fn pages(&self, session: &Session, ring: &Part) -> Result<Messages> {
         match self {
             Source::Live(live) => {
-                live.stream(protocol::PAGES, RingRequest { timeline, ring: ring.clone() }.to_bytes()).await
+                let request = RingRequest { timeline: session.role.timeline, ring: ring.clone() };
+                live.stream(protocol::PAGES, request.to_bytes()).await
             }
-            Source::Archived(archived) => archived.pages(ring),
-        }
-    }
-
-    /// Changes whenever the pages do. `None` if that is not known without reading them.
-    pub(crate) fn pages_version(&self, ring: &Part) -> Option<i64> {
-        match self {
-            Source::Live(_) => None,
-            Source::Archived(archived) => archived.copy_time(ring),
+            Source::Archived(archived) => {
+                session.mirror.archived_pages(&ring.shard.keyspace, archived.copy(ring)?)
+            }
         }
     }
 }

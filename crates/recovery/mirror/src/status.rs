@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use recovery_core::mirror::BEHIND_MS;
 use serving::health::{Condition, Report};
 use serving::prometheus::{Collector, Text, quoted};
 use timeline::time::{self, now_ms};
@@ -9,9 +10,8 @@ use timeline::time::{self, now_ms};
 use crate::Mirror;
 use crate::api::{MirrorStatus, Phase};
 
-/// A mirror is behind when its lag exceeds its delay by this much. An archive adds its own interval, so it gets more.
-const BEHIND: Duration = Duration::from_secs(30);
-const BEHIND_ARCHIVE: Duration = Duration::from_secs(120);
+/// As [`BEHIND_MS`], for a mirror of an archive, which adds its own interval.
+const BEHIND_ARCHIVE_MS: u64 = 120_000;
 /// A switchover normally freezes the source for about a second.
 const FROZEN_MAX_MS: i64 = 10_000;
 
@@ -19,7 +19,8 @@ const SEE_STATUS: &str = "`althing mirror status` at the mirror says why";
 
 impl Mirror {
     pub(crate) fn status(&self) -> MirrorStatus {
-        let (role, relay) = (self.role(), self.relay().ok());
+        let role = self.role();
+        let relay = self.relay().ok();
         let report = relay.as_ref().map(crate::relay::Relay::report).unwrap_or_default();
         let is_forced = role.forced_at_ms.is_some() && role.phase != Phase::Superseded;
         let mut status = MirrorStatus {
@@ -29,10 +30,10 @@ impl Mirror {
             delay_ms: role.delay_ms,
             complete_ms: role.forced_at_ms,
             is_forced,
-            is_predecessor_unfenced: is_forced && !role.is_peer_fenced && self.can_fence(&role),
+            is_predecessor_unfenced: self.must_fence(&role),
             abort_reason: role.abort_reason.clone(),
             error: report.error.filter(|_| report.generation == role.generation),
-            mirrors: self.followers(),
+            mirrors: self.describe_followers(&role),
             ..MirrorStatus::default()
         };
         if role.is_diverged {
@@ -44,12 +45,12 @@ impl Mirror {
             && let (Ok(progress), Ok(head)) = (relay.progress(), relay.head())
             && head.relay == role.relay
         {
-            let moment = progress.value.moment;
-            (status.complete_ms, status.received_ms) =
-                (moment.map(|it| it.source_ms), head.moment.map(|it| it.source_ms));
+            let moment = progress.value.moment();
+            status.complete_ms = moment.map(|it| it.source_ms);
+            status.received_ms = head.moment.map(|it| it.source_ms);
             status.lag_ms = moment.map(|it| (now_ms() - it.own_ms).max(0).cast_unsigned());
-            (status.lag_bytes, status.received_bytes) =
-                (head.bytes.saturating_sub(progress.value.bytes), head.bytes);
+            status.lag_bytes = head.bytes.saturating_sub(progress.value.bytes());
+            status.received_bytes = head.bytes;
             status.digests = report.digests;
         }
         status
@@ -137,8 +138,7 @@ impl Collector for Mirror {
             return;
         }
         let status = self.status();
-        let behind_ms =
-            if role.has_live_peer() || !role.follows() { BEHIND } else { BEHIND_ARCHIVE }.as_millis() as u64;
+        let behind_ms = if role.has_live_peer() || !role.follows() { BEHIND_MS } else { BEHIND_ARCHIVE_MS };
         match (role.phase, status.lag_ms) {
             _ if role.is_diverged => report.add(Condition::critical(
                 "mirror_diverged",
@@ -185,7 +185,8 @@ impl Collector for Mirror {
         {
             let cause =
                 format!("a mirror lacks the last {}, about {} bytes", rounded(lag_ms), mirror.lag_bytes);
-            report.add(Condition::warning("mirror_behind", cause, SEE_STATUS));
+            let advice = format!("{SEE_STATUS}; if it is gone for good, run `althing mirror forget ID` here");
+            report.add(Condition::warning("mirror_behind", cause, advice));
         }
     }
 }

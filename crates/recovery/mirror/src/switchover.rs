@@ -4,127 +4,82 @@
 //!   the mirror:   prepare ──▶ catch up ──▶ freeze ──▶ last cut ──▶ Opening (the decision) ──▶ Primary
 //!   the source:   checks that it could follow        Frozen ── asks how it has ended ──▶ Mirror, or Primary again
 //! ```
-//!
-//! It is a two-phase commit that the mirror decides. A frozen source never decides by itself, so it stays frozen while it cannot ask.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use keyspaces::GroupId;
-use service_kit::ApiError;
+use recovery_core::mirror::{Moment, Outcome, Phase, Role, Stage, Supersession, Switchover, Versions};
 use state_machine::mirror::Action;
 use timeline::time::now_ms;
 use tokio::time::{Instant, sleep};
 
-use crate::api::Phase;
-use crate::driver::{Session, promoted};
+use crate::driver::Session;
+use crate::error::{Error, Refusal};
 use crate::live::Live;
+use crate::pages::KnownPages;
+use crate::parts::{rings_of, shards_of};
 use crate::protocol::{self, Attachment, Cursor, Handover};
-use crate::receive::KnownPages;
-use crate::relay::{Item, Moment, Position, Ring};
-use crate::role::{Role, rings_of, shards_of};
+use crate::relay::{Appender, Item, Kind, Position, Ring};
+use crate::role::random_id;
 use crate::source::Source;
-use crate::{Mirror, RETRY_DELAY, Result, unavailable};
+use crate::{Mirror, RETRY_DELAY, Result};
 
-/// The source is frozen once a round of catching up is this short, or after so many rounds.
-const CAUGHT_UP: Duration = Duration::from_millis(750);
-const ROUNDS_MAX: usize = 20;
-/// A switchover is given up when a step has failed for this long.
-const PATIENCE: Duration = Duration::from_secs(10);
+/// A switchover is given up when a stage has failed for this long.
+const STAGE_TIMEOUT: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 impl Mirror {
     pub(crate) fn handover(&self, role: &Role, peer: &Live) -> Handover {
-        let urls = self
-            .cluster
-            .host()
-            .members()
-            .into_iter()
-            .flat_map(|member| member.client_urls)
-            .filter(|url| crate::role::is_url(url));
         Handover {
             role: role.clone(),
             version: self.keyspaces().default_store().version(),
-            urls: urls.collect(),
+            urls: peer.own_urls(),
             login: peer.login.clone(),
         }
     }
 
     /// The mirror's side.
     pub(crate) async fn switch_over(self: &Arc<Self>, role: &Role) -> Result<()> {
-        let session = self.session(role).await?;
-        let next = match session.take_over().await {
-            Ok(()) => {
+        let change = match self.session(role).await?.take_over().await {
+            Ok(attempt) => {
                 let catalog = self.catalog()?;
-                Role {
-                    switchover: role.switchover,
-                    handback: [shards_of(&catalog), rings_of(&catalog)].concat(),
-                    ..promoted(role)
-                }
+                role.commit_switchover(
+                    &attempt,
+                    random_id(),
+                    [shards_of(&catalog), rings_of(&catalog)].concat(),
+                )
             }
-            Err(error) => Role {
-                phase: Phase::Mirror,
-                switchover: 0,
-                abort_reason: Some(error.message),
-                ..role.clone()
-            },
+            Err(error) => role.give_up(error.describe()),
         };
-        self.set_role(next).await.map(drop)
+        self.store(change).await.map(drop)
     }
 
-    async fn check_may_yield(&self, Handover { role: successor, version, .. }: &Handover) -> Result<Role> {
-        let (role, own_version) = (self.current_role().await?, self.keyspaces().default_store().version());
-        if *version != own_version {
-            return Err(ApiError::conflict(format_args!(
-                "the source has version {own_version}, and the mirror {version}: finish the upgrade first"
-            )));
-        }
-        // Calls can arrive late, so a switchover replaces only an earlier one.
-        let is_same_or_later = role.successor == successor.cluster && role.switchover <= successor.switchover;
-        match role.phase {
-            _ if role.timeline != successor.timeline => {
-                Err(ApiError::conflict("the cluster there is not this mirror's source"))
-            }
-            Phase::Primary => Ok(role),
-            Phase::Frozen if is_same_or_later => Ok(role),
-            phase => Err(ApiError::conflict(format_args!("the source's role is {phase}"))),
-        }
+    fn versions(&self, mirror: &Handover) -> Versions {
+        Versions { source: self.keyspaces().default_store().version().0, mirror: mirror.version.0 }
     }
 
     /// Refuses a switchover after which this cluster could not follow the new primary.
-    pub(crate) async fn prepare_to_yield(&self, handover: Handover) -> Result<()> {
-        self.check_may_yield(&handover).await?;
-        let cannot_follow = |why: &dyn std::fmt::Display| {
-            ApiError::conflict(format_args!("the source could not follow this cluster afterwards: {why}"))
-        };
-        let answer = Live::new(self, &handover.urls, handover.login.clone())
-            .hello(true)
-            .await
-            .map_err(|error| cannot_follow(&error))?;
-        if answer.role.cluster != handover.role.cluster {
-            return Err(cannot_follow(&"its --advertise-client-urls lead to another cluster"));
+    pub(crate) async fn prepare_to_yield(&self, mirror: Handover) -> Result<()> {
+        self.current_role().await?.check_may_yield(&mirror.role, self.versions(&mirror))?;
+        let answer = Live::new(self, &mirror.urls, mirror.login.clone()).hello(true).await;
+        let answer = answer.map_err(|error| Refusal::CannotFollowBack(Box::new(error)))?;
+        if answer.role.cluster != mirror.role.cluster {
+            return Err(Refusal::MisleadingUrls.into());
         }
-        self.ensure_relay().await?.set_login(&handover.login).await
+        self.ensure_relay().await?.set_login(&mirror.login).await
     }
 
-    pub(crate) async fn freeze_for(&self, handover: Handover) -> Result<()> {
-        let mut role = self.check_may_yield(&handover).await?;
-        let Role { cluster: successor, switchover, .. } = handover.role;
-        if (role.phase, role.switchover) != (Phase::Frozen, switchover) {
-            role = self
-                .set_role(Role {
-                    successor,
-                    switchover,
-                    frozen_ms: now_ms(),
-                    peer: handover.urls,
-                    ..role.bare(Phase::Frozen)
-                })
-                .await?;
+    pub(crate) async fn freeze_for(&self, mirror: Handover) -> Result<()> {
+        let mut role = self.current_role().await?;
+        let versions = self.versions(&mirror);
+        if let Some(change) = role.freeze_for(&mirror.role, versions, mirror.urls, now_ms())? {
+            role = self.store(change).await?;
         }
         if env::is_planted("switchover-without-freeze") {
             return Ok(());
         }
-        self.freeze_all(&role).await
+        self.freeze_everything(&role).await
     }
 
     /// The frozen source's side.
@@ -133,44 +88,36 @@ impl Mirror {
             self.step_default(role, Action::Freeze).await?;
         }
         let peer = self.peer(role).await?;
-        let next = loop {
-            let other = peer.hello(false).await?.role;
-            match other.phase {
-                _ if other.cluster != role.successor => {
-                    return Err(unavailable("the cluster at the mirror's address is another one"));
+        let change = loop {
+            let mut mirror = peer.hello(false).await?.role;
+            if mirror.phase == Phase::Switching && env::is_planted("frozen-source-gives-up") {
+                mirror = mirror.give_up(String::new()).role().clone();
+            }
+            match role.outcome(&mirror) {
+                Outcome::Undecided => sleep(POLL_INTERVAL).await,
+                Outcome::Stranger => return Err(Error::Stranger),
+                Outcome::Forgotten => return Err(Error::OutcomeForgotten),
+                Outcome::Ended(change) => break change,
+                Outcome::Committed(change) => {
+                    self.attach(role, change.role(), &peer).await?;
+                    break change;
                 }
-                Phase::Mirror | Phase::Switching
-                    if other.generation > role.switchover && other.switchover != role.switchover =>
-                {
-                    break role.bare(Phase::Primary);
-                }
-                Phase::Switching if env::is_planted("frozen-source-gives-up") => {
-                    break role.bare(Phase::Primary);
-                }
-                _ if other.succeeds(role.timeline) && other.forced_at_ms.is_some() => {
-                    break superseded(role, &other, role.peer.clone());
-                }
-                Phase::Primary if other.succeeds(role.timeline) && other.switchover == role.switchover => {
-                    break self.attach(role, &peer, other.timeline).await?;
-                }
-                _ => sleep(POLL_INTERVAL).await,
             }
         };
-        self.set_role(next).await.map(drop)
+        self.store(change).await.map(drop)
     }
 
-    /// Begins the relay log where the new primary was opened. Both clusters have the same data there, so nothing is copied.
-    async fn attach(&self, role: &Role, peer: &Live, timeline: u64) -> Result<Role> {
-        self.step_others(role, |_| Action::Freeze).await?;
-        let (attachments, rings) =
-            (peer.call::<Vec<Attachment>>(protocol::HANDBACK, &timeline).await?, rings_of(&self.catalog()?));
-        let (relay, own_ms) = (role.generation + 1, now_ms());
-        let fill = |appender: &mut crate::relay::Appender| {
+    /// Begins the relay log of `next` where the new primary was opened. Both clusters have the same data there, so nothing is copied.
+    async fn attach(&self, frozen: &Role, next: &Role, peer: &Live) -> Result<()> {
+        self.step_others(frozen, |_| Action::Freeze).await?;
+        let attachments: Vec<Attachment> = peer.call(protocol::HANDBACK, &next.timeline).await?;
+        let rings = rings_of(&self.catalog()?);
+        let fill = |appender: &mut Appender| {
             for Attachment { part, handback } in attachments {
                 if let Some(handback) = handback {
                     let cursor = Cursor { group: GroupId(part.id), slot: handback.slot, fingerprint: None };
                     appender.push(&Item {
-                        kind: Item::STEP,
+                        kind: Kind::Step,
                         shard: part.shard.clone(),
                         body: handback.action,
                     });
@@ -180,22 +127,25 @@ impl Mirror {
                 }
             }
             // The freeze may be long ago, and nothing later is known to be here.
-            appender.push_cut(Moment { source_ms: role.frozen_ms, own_ms: own_ms.min(role.frozen_ms) });
+            appender.push_cut(Moment { source_ms: frozen.frozen_ms, own_ms: now_ms().min(frozen.frozen_ms) });
         };
-        self.relay()?.begin(relay, fill).await?;
-        Ok(Role { timeline, relay, peer: role.peer.clone(), ..role.bare(Phase::Mirror) })
+        self.relay()?.begin(next.relay, fill).await
     }
 
     /// The new primary's answer to that. A keyspace that has been deleted or replaced since then is left out.
     pub(crate) async fn attachments(&self, timeline: u64) -> Result<Vec<Attachment>> {
-        let (role, catalog, mut attachments) = (self.current_role().await?, self.catalog()?, Vec::new());
-        if (role.phase, role.timeline) != (Phase::Primary, timeline) {
-            return Err(ApiError::conflict("the cluster there is no longer the primary"));
+        let role = self.current_role().await?;
+        if role.phase != Phase::Primary || role.timeline != timeline {
+            return Err(Refusal::NoLongerPrimary.into());
         }
+        let catalog = self.catalog()?;
+        let rings = rings_of(&catalog);
+        let shards = shards_of(&catalog);
+        let mut attachments = Vec::new();
         for part in role.handback {
-            if rings_of(&catalog).contains(&part) {
+            if rings.contains(&part) {
                 attachments.push(Attachment { part, handback: None });
-            } else if shards_of(&catalog).contains(&part)
+            } else if shards.contains(&part)
                 && let Some(handback) = self.handback(GroupId(part.id)).await?
             {
                 attachments.push(Attachment { part, handback: Some(handback) });
@@ -204,76 +154,48 @@ impl Mirror {
         Ok(attachments)
     }
 
-    /// Stops writing if `successor` has taken this cluster's place by force. Returns the role afterwards.
-    pub(crate) async fn supersede(&self, Handover { role: successor, urls, .. }: Handover) -> Result<Role> {
-        let mut role = self.current_role().await?;
-        if !successor.succeeds(role.timeline) {
-            return Ok(role);
-        }
-        match role.phase {
-            Phase::Primary | Phase::Frozen => {
-                role = self.set_role(superseded(&role, &successor, urls)).await?;
-                tracing::error!(
-                    "a mirror was promoted by force, so this cluster stops writing; see `althing mirror status`"
-                );
-            }
-            Phase::Switching => {
-                let abort_reason = Some("its source was promoted by force".to_owned());
-                return self
-                    .set_role(Role { phase: Phase::Mirror, switchover: 0, abort_reason, ..role })
-                    .await;
-            }
-            Phase::Opening | Phase::Forcing => {
-                return Err(unavailable("the cluster there is being promoted"));
-            }
-            Phase::Mirror => return Ok(role),
-            Phase::Superseded => {}
-        }
-        self.step_default(&role, Action::Freeze).await?;
-        self.step_others(&role, |_| Action::Freeze).await.map(|()| role)
-    }
-}
-
-fn superseded(role: &Role, successor: &Role, peer: Vec<String>) -> Role {
-    Role {
-        peer_timeline: successor.timeline,
-        forced_at_ms: successor.forced_at_ms,
-        peer,
-        ..role.bare(Phase::Superseded)
+    /// Stops writing if `caller`, which answers at `urls`, has taken this cluster's place by force. Returns the role afterwards.
+    pub(crate) async fn supersede(&self, caller: &Role, urls: Vec<String>) -> Result<Role> {
+        let role = self.current_role().await?;
+        let stopped = match role.supersede(caller, urls) {
+            Supersession::Unaffected => return Ok(role),
+            Supersession::Busy => return Err(Error::BeingPromoted),
+            Supersession::GiveUp(change) => return self.store(change).await,
+            Supersession::Stop(None) => role,
+            Supersession::Stop(Some(change)) => self.store(change).await?,
+        };
+        self.freeze_groups(&stopped).await?;
+        Ok(stopped)
     }
 }
 
 impl Session {
     /// Returns once this cluster has applied every write that the source has acknowledged, and the source acknowledges no more.
-    async fn take_over(&self) -> Result<()> {
+    async fn take_over(&self) -> Result<Switchover> {
         // One connection for all calls, so that a silent member is passed over before the source is frozen.
         let peer = Arc::new(self.mirror.peer(&self.role).await?);
-        let (handover, source) = (self.mirror.handover(&self.role, &peer), Source::Live(peer.clone()));
-        persist(|| peer.call::<bool>(protocol::PREPARE, &handover)).await?;
+        let handover = self.mirror.handover(&self.role, &peer);
+        let source = Source::Live(peer.clone());
         let mut known = KnownPages::new();
-        self.catch_up_rings(&source, &mut known).await?;
-        for _ in 0..ROUNDS_MAX {
+        let mut attempt = Switchover::default();
+        loop {
             let begun = Instant::now();
-            persist(|| self.catch_up(&source)).await?;
-            if begun.elapsed() < CAUGHT_UP {
-                break;
+            match attempt.stage() {
+                Stage::Prepare => {
+                    with_retries(|| peer.call::<bool>(protocol::PREPARE, &handover)).await?;
+                    self.catch_up_rings(&source, &mut known).await?;
+                }
+                Stage::CatchUp => with_retries(|| self.catch_up(&source)).await?,
+                Stage::Freeze => _ = with_retries(|| peer.call::<bool>(protocol::FREEZE, &handover)).await?,
+                Stage::LastCut if env::is_planted("switchover-without-last-cut") => {}
+                Stage::LastCut => {
+                    self.catch_up_rings(&source, &mut known).await?;
+                    with_retries(|| self.catch_up(&source)).await?;
+                }
+                Stage::Complete => return Ok(attempt),
             }
+            attempt.finish_stage(begun.elapsed());
         }
-        persist(|| peer.call::<bool>(protocol::FREEZE, &handover)).await?;
-        if env::is_planted("switchover-without-last-cut") {
-            return Ok(());
-        }
-        self.catch_up_rings(&source, &mut known).await?;
-        persist(|| self.catch_up(&source)).await
-    }
-
-    /// The cut that follows makes them count.
-    async fn catch_up_rings(&self, source: &Source, known: &mut KnownPages) -> Result<()> {
-        self.relay.barrier().await?;
-        for ring in self.relay.head()?.rings.into_iter().filter(|ring| ring.is_copied) {
-            self.receive_ring(source, &ring.part, known, true).await?;
-        }
-        Ok(())
     }
 
     async fn catch_up(&self, source: &Source) -> Result<()> {
@@ -283,13 +205,11 @@ impl Session {
 }
 
 /// Repeats an attempt that an election on either side can make fail. A refusal is final.
-async fn persist<T, F: Future<Output = Result<T>>>(attempt: impl Fn() -> F) -> Result<T> {
-    let deadline = Instant::now() + PATIENCE;
+async fn with_retries<T, F: Future<Output = Result<T>>>(attempt: impl Fn() -> F) -> Result<T> {
+    let deadline = Instant::now() + STAGE_TIMEOUT;
     loop {
         match attempt().await {
-            Err(error) if error.status.is_server_error() && Instant::now() < deadline => {
-                sleep(RETRY_DELAY).await
-            }
+            Err(error) if !error.is_refusal() && Instant::now() < deadline => sleep(RETRY_DELAY).await,
             outcome => return outcome,
         }
     }

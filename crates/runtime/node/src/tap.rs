@@ -9,7 +9,7 @@ use consensus::{Entry, EntryKind};
 use leader_log::Record;
 use state_machine::mirror::{Mirroring, Mode};
 use state_machine::{Content, Fatal};
-use tokio::sync::{oneshot, watch};
+use tokio::sync::{Notify, oneshot, watch};
 use types::{Epoch, Slot, Wire};
 
 use crate::inputs::ApplyInput;
@@ -26,6 +26,19 @@ pub struct Archiving {
     pub summarizers: Summarizers,
     /// Shared by the groups of a member. Group 0 sets it while it is read-only, and then the others refuse writes too.
     pub is_cluster_read_only: Arc<AtomicBool>,
+    /// Shared by the groups of a member too.
+    pub(crate) deferral: Arc<Deferral>,
+}
+
+/// Makes clients' writes wait while a restarted source asks its mirrors whether one has taken its place.
+#[derive(Debug, Default)]
+pub(crate) struct Deferral {
+    /// For writes that go through a log.
+    pub(crate) is_logged_deferred: AtomicBool,
+    /// For writes to leaderless keyspaces.
+    pub(crate) is_leaderless_deferred: AtomicBool,
+    /// Wakes the waiting writes after either is cleared.
+    pub(crate) cleared: Notify,
 }
 
 /// Where a replica's log stands, as its core sees it.

@@ -33,6 +33,8 @@ pub(crate) fn served(etcd_options: ServerConfig, inspector: Inspector) -> Vec<Se
 }
 
 fn start_etcd(options: ServerConfig, inspector: Inspector, context: &Context, setup: &mut Setup) -> Frontend {
+    // This is the first front-end, so no port serves yet.
+    mirror::defer_writes(&context.keyspaces);
     let unready = match context.config.awaits_restore {
         true => tokio::sync::watch::channel(Some("--restore-from has not finished".to_owned())).1,
         false => context.unready(),

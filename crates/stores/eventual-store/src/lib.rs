@@ -38,7 +38,6 @@ mod wal;
 pub use anti_entropy::PARTITIONS;
 pub use error::{Error, Failure, Fault, OpenError};
 pub use listing::{Listing, Row, Source};
-pub use mirror::MirroredPage;
 pub use model::EventualModel;
 pub use options::Options;
 pub use store::{MemberStatus, Status, Store};

@@ -1,105 +1,126 @@
 //! Copies a keyspace to a mirror cluster. It has no log, so the mirror compares it page by page, again and again.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use anti_entropy::{Request, Update, position_of};
+use api_types::backup::EVENTUAL_MAGIC;
+use bytes::Bytes;
 use futures_util::future::{BoxFuture, try_join_all};
+use keyspaces::GroupId;
+use keyspaces::export::pages::{Page, PageError, PagedReplica, Paging};
+use types::Wire;
 
 use crate::error::Error;
-use crate::listing::{Row, Source};
+use crate::listing::{Listing, Row, Source};
+use crate::model::EventualModel;
+use crate::options::Options;
 use crate::store::Store;
 
 const MERGES_IN_FLIGHT: usize = 128;
 
-/// The source's rows from one position of the ring up to another.
-#[derive(Clone, Debug)]
-pub struct MirroredPage {
-    /// The first position.
-    pub start: u64,
-    /// The position after the last; `None` is the end of the ring.
-    pub end: Option<u64>,
-    /// Whether all members of the source have answered, so that a key without a row is known to be deleted.
-    pub is_complete: bool,
-    /// Tombstones included.
-    pub rows: Vec<Row>,
-}
-
-types::wire_fields! { MirroredPage { start, end, is_complete, rows } }
-
-impl MirroredPage {
-    /// A page of a backup file, which follows the page that ended at `start`. One without rows stands for the end of the file.
-    pub fn of_file(start: u64, rows: Vec<Row>, is_complete: bool) -> MirroredPage {
-        let end = rows.last().and_then(|last| position_of(&last.key).checked_add(1));
-        MirroredPage { start, end, is_complete, rows }
+impl Paging for EventualModel {
+    fn open(&self, name: &str, ring: GroupId) -> Option<Arc<dyn PagedReplica>> {
+        let store = self.running.borrow().stores.get(name).filter(|store| store.ring() == ring)?.clone();
+        Some(Arc::new(store))
     }
-}
 
-impl Store {
-    /// One page for a mirror, from the members that answer.
-    ///
-    /// # Errors
-    /// None does.
-    pub fn mirrored_page(&self, start: u64) -> BoxFuture<'_, Result<MirroredPage, Error>> {
+    fn finish_writes(&self) -> BoxFuture<'_, ()> {
+        let stores: Vec<Store> = self.running.borrow().stores.values().cloned().collect();
         Box::pin(async move {
-            let listing = match self.list(start, Source::Complete).await {
-                Ok(listing) => (listing, true),
-                Err(_) => (self.list(start, Source::Reachable).await?, false),
-            };
-            Ok(MirroredPage { start, end: listing.0.next, is_complete: listing.1, rows: listing.0.rows })
+            for store in stores {
+                drop(store.0.updating.write().await);
+            }
         })
     }
 
-    /// The rows to [`merge`](Store::merge_from_source) so that this keyspace has what `page` has. The source removes its tombstones after a
-    /// while, so keys that it lacks get one.
-    ///
-    /// # Errors
-    /// No member answers.
-    pub fn difference_to(&self, page: MirroredPage) -> BoxFuture<'_, Result<Vec<Row>, Error>> {
+    fn file_header_bytes(&self) -> usize {
+        EVENTUAL_MAGIC.len()
+    }
+
+    fn page_of_frame(
+        &self,
+        start: u64,
+        frame: Option<Bytes>,
+        is_complete: bool,
+    ) -> Result<Option<Page>, PageError> {
+        let Some(rows) = frame else {
+            return Ok(Some(Page { start, end: None, is_complete, rows: Vec::<Row>::new().to_bytes() }));
+        };
+        let last = Vec::<Row>::from_bytes(rows.clone())?.pop();
+        Ok(last.map(|last| Page { start, end: position_of(&last.key).checked_add(1), is_complete, rows }))
+    }
+
+    /// A quorum of more replicas than the mirror has is left to its default.
+    fn fits(&self, option: &str, value: &str, replicas: Option<u32>) -> bool {
+        ![Options::READ_QUORUM, Options::WRITE_QUORUM].contains(&option) || value.parse().ok() <= replicas
+    }
+}
+
+impl PagedReplica for Store {
+    fn read(&self, start: u64) -> BoxFuture<'_, Result<Page, PageError>> {
         Box::pin(async move {
-            let is_in_page = |position: u64| page.end.is_none_or(|end| position < end);
-            let (mut own, mut cursor) = (BTreeMap::new(), Some(page.start));
-            while let Some(start) = cursor.filter(|start| is_in_page(*start)) {
-                let listing = self.list(start, Source::Reachable).await?;
-                own.extend(
-                    listing
-                        .rows
-                        .into_iter()
-                        .filter(|row| is_in_page(position_of(&row.key)))
-                        .map(|row| (row.key, row.record)),
-                );
+            let (listing, is_complete) = self.list_best(start).await?;
+            Ok(Page { start, end: listing.next, is_complete, rows: listing.rows.to_bytes() })
+        })
+    }
+
+    fn has_keys(&self) -> BoxFuture<'_, Result<bool, PageError>> {
+        Box::pin(async move {
+            let mut cursor = Some(0);
+            while let Some(start) = cursor {
+                let (listing, _) = self.list_best(start).await?;
+                if listing.rows.iter().any(|row| !row.record.is_empty()) {
+                    return Ok(true);
+                }
                 cursor = listing.next;
             }
-            let mut rows = page.rows;
+            Ok(false)
+        })
+    }
+
+    /// The source removes its tombstones after a while, so keys that it lacks get one.
+    fn difference_to(&self, page: Page) -> BoxFuture<'_, Result<Option<Bytes>, PageError>> {
+        Box::pin(async move {
+            let is_in_page = |position: u64| page.end.is_none_or(|end| position < end);
+            let mut own = BTreeMap::new();
+            let mut cursor = Some(page.start);
+            while let Some(start) = cursor.filter(|start| is_in_page(*start)) {
+                let listing = self.list(start, Source::Reachable).await?;
+                let rows = listing.rows.into_iter().filter(|row| is_in_page(position_of(&row.key)));
+                own.extend(rows.map(|row| (row.key, row.record)));
+                cursor = listing.next;
+            }
+            let mut rows = Vec::<Row>::from_bytes(page.rows.clone())?;
             rows.retain(|row| {
                 own.remove(&row.key).map_or(!row.record.is_empty(), |record| record != row.record)
             });
             let deleted = own.into_iter().filter(|(_, record)| page.is_complete && !record.is_empty());
             rows.extend(deleted.map(|(key, record)| Row { key, record: record.tombstone() }));
-            Ok(rows)
+            Ok((!rows.is_empty()).then(|| rows.to_bytes()))
         })
     }
 
-    /// Merges rows at a write quorum, although the cluster is read-only. Repeating it changes nothing.
-    ///
-    /// # Errors
-    /// As for [`request`](Store::request). Some rows may have been merged.
-    pub fn merge_from_source(&self, rows: Vec<Row>) -> BoxFuture<'_, Result<(), Error>> {
+    fn merge(&self, rows: Bytes) -> BoxFuture<'_, Result<(), PageError>> {
         Box::pin(async move {
+            let merge = |row: &Row| {
+                self.submit(Request::update(row.key.clone(), Update::Merge { record: row.record.clone() }))
+            };
+            let rows = Vec::<Row>::from_bytes(rows)?;
             for batch in rows.chunks(MERGES_IN_FLIGHT) {
-                let merge = |row: &Row| {
-                    self.submit(Request::update(
-                        row.key.clone(),
-                        Update::Merge { record: row.record.clone() },
-                    ))
-                };
                 try_join_all(batch.iter().map(merge)).await?;
             }
             Ok(())
         })
     }
+}
 
-    /// Waits for the updates that this member has admitted. Once the cluster is read-only here, it admits no more.
-    pub async fn finish_updates(&self) {
-        drop(self.0.updating.write().await);
+impl Store {
+    /// Lists the rows of all members, or else of those that answer. Also returns whether they were all.
+    async fn list_best(&self, start: u64) -> Result<(Listing, bool), Error> {
+        match self.list(start, Source::Complete).await {
+            Ok(listing) => Ok((listing, true)),
+            Err(_) => Ok((self.list(start, Source::Reachable).await?, false)),
+        }
     }
 }

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use api_types::member_status::MemberStatus;
 use api_types::rings::RingStatus;
 use futures_util::future::BoxFuture;
+use keyspaces::export::pages::Paging;
 use keyspaces::export::{Export, Exporter, Request, Stopped};
 use keyspaces::{
     EVENTUAL, GroupId, Keyspace, Keyspaces, Model, ReplicaHandle, Setting, Spec, Supervisor, Usage,
@@ -26,7 +27,7 @@ use crate::supervisor::supervise;
 /// The model of eventually consistent keyspaces. Each replica's handle is a [`Store`]. Clones share their replicas.
 #[derive(Clone, Debug)]
 pub struct EventualModel {
-    running: watch::Sender<Running>,
+    pub(crate) running: watch::Sender<Running>,
     wake: Arc<Notify>,
     to_file: fn(Export) -> Export,
 }
@@ -84,6 +85,10 @@ impl Model for EventualModel {
     }
 
     fn exporter(&self) -> Option<Arc<dyn Exporter>> {
+        Some(Arc::new(self.clone()))
+    }
+
+    fn paging(&self) -> Option<Arc<dyn Paging>> {
         Some(Arc::new(self.clone()))
     }
 }

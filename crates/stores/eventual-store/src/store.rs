@@ -124,6 +124,9 @@ impl Store {
     /// [`Error`].
     pub async fn request(&self, request: Request) -> Result<Response, Error> {
         let Some(update) = &request.update else { return self.submit(request).await };
+        if !self.0.cluster.await_leaderless_writes(ANSWER_TIMEOUT).await {
+            return Err(RequestError::Busy.into());
+        }
         let _updating = self.0.updating.read().await;
         if self.0.cluster.is_read_only() {
             return Err(Error::ReadOnly);

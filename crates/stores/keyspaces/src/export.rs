@@ -2,6 +2,8 @@
 //!
 //! Not here: the choice of the replicas, and where the file goes (`backup`).
 
+pub mod pages;
+
 use std::io::{self, BufWriter, Write};
 use std::path::{Path, PathBuf};
 

@@ -14,6 +14,7 @@ use tokio::sync::oneshot;
 
 use crate::cluster::Keyspaces;
 use crate::export::Exporter;
+use crate::export::pages::Paging;
 use crate::history::History;
 use crate::replicas::ReplicaHandle;
 use crate::setting::{Setting, hide_secrets};
@@ -153,6 +154,12 @@ pub trait Model: Send + Sync + 'static {
     /// What captures its shards for a cut, and replays their logs. It needs an [`exporter`](Model::exporter) too, and is also called
     /// without a running member. By default there is none, and its keyspaces cannot be restored to a given second.
     fn history(&self) -> Option<Arc<dyn History>> {
+        None
+    }
+
+    /// What lets a mirror copy its keyspaces, if they have no log. By default there is none, and only a model with a
+    /// [`history`](Model::history) can be mirrored.
+    fn paging(&self) -> Option<Arc<dyn Paging>> {
         None
     }
 }

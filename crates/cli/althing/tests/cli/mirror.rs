@@ -6,7 +6,7 @@ use std::net::TcpStream;
 use rustix::process::Signal;
 use serde_json::Value;
 
-use crate::process::{Server, free_port, run, wait_for};
+use crate::process::{Server, free_port, run, run_with_input, wait_for};
 
 const FLAGS: [&str; 2] = ["--allow-outbound=127.0.0.1", "--allow-anonymous-backups"];
 const REFUSED: &str = "not supported for learner";
@@ -44,6 +44,18 @@ fn redis(address: &str, command: &str) -> Option<String> {
     BufReader::new(stream).lines().next()?.ok()
 }
 
+/// The status code of `GET path`.
+fn probe(server: &Server, path: &str) -> u16 {
+    let mut stream = TcpStream::connect(&server.endpoint).unwrap();
+    write!(stream, "GET {path} HTTP/1.1\r\nHost: localhost\r\n\r\n").unwrap();
+    let line = BufReader::new(stream).lines().next().unwrap().unwrap();
+    line.split(' ').nth(1).unwrap().parse().unwrap()
+}
+
+fn await_probe(server: &Server, path: &str) {
+    wait_for(path, || (probe(server, path) == 200).then_some(()));
+}
+
 #[test]
 fn a_mirror_follows_keyspaces_refuses_writes_and_goes_on_after_a_crash() {
     let (source, mut mirror) = pair(&[]);
@@ -56,6 +68,10 @@ fn a_mirror_follows_keyspaces_refuses_writes_and_goes_on_after_a_crash() {
         source.client(&["put", "k", model, "--keyspace", model]);
         await_value(&mirror, model, "k", model);
     }
+    // More than one piece of the relay log.
+    let large = (0..200_000).map(|number| number.to_string()).collect::<String>();
+    assert!(run_with_input(&source.with_endpoint(&["put", "large"]), &large).status.success());
+    await_value(&mirror, "default", "large", &large);
     mirror.kill_and_restart();
     source.client(&["keyspace", "delete", "etcd"]);
     source.client(&["put", "second", "2"]);
@@ -78,8 +94,13 @@ fn a_switchover_keeps_revisions_and_turns_the_source_into_the_mirror() {
             serde_json::from_str::<Value>(&server.client(&["get", "k", "--json"])).unwrap()["kvs"].clone()
         };
         let before = modified(old);
+        await_probe(old, "/writable");
+        await_probe(new, "/readyz");
+        assert_eq!(probe(new, "/writable"), 503);
         new.client(&["mirror", "promote"]);
         assert_eq!(modified(new), before);
+        assert_eq!(probe(old, "/writable"), 503);
+        await_probe(new, "/writable");
         assert!(old.client_failure(&["put", "k", "late"]).contains(REFUSED));
         assert_eq!(redis(&ports[1 - round], "INCR n").unwrap(), format!(":{}", round + 2));
         new.client(&["put", "k", "new"]);
@@ -100,6 +121,8 @@ fn a_forced_promotion_leaves_out_a_mistake_and_the_old_source_is_saved_before_it
     let before_ms = received(&status(&mirror)["received_ms"]);
     source.client(&["del", "first"]);
     received(&before_ms.into());
+    mirror.client(&["mirror", "start", "--from", &format!("{0},{0}", source.endpoint)]);
+    assert_eq!(status(&mirror)["delay_ms"], 3_600_000, "a repeated start keeps the delay");
     assert_eq!(value(&mirror, "default", "second"), "", "it waits for its delay");
 
     let at = timeline::time::format(before_ms);
@@ -114,6 +137,37 @@ fn a_forced_promotion_leaves_out_a_mistake_and_the_old_source_is_saved_before_it
     source.client(&[&start[..], &["--save", saved.to_str().unwrap()]].concat());
     assert!(saved.read_dir().unwrap().count() > 1);
     assert_eq!(value(&source, "default", "first"), "1");
+}
+
+#[test]
+fn a_superseded_source_that_restarts_acknowledges_no_write() {
+    let (mut source, mirror) = pair(&[]);
+    source.process.signal(Signal::STOP);
+    mirror.client(&["mirror", "promote", "--force"]);
+    // The new primary stops calling, so the source learns of it only by asking.
+    mirror.client(&["keyspace", "delete", "mirror-relay"]);
+    source.kill_and_restart();
+
+    assert_eq!(probe(&source, "/writable"), 503);
+    assert!(source.client_failure(&["put", "k", "v"]).contains(REFUSED));
+    assert_eq!(status(&source)["role"], "superseded");
+}
+
+#[test]
+fn a_source_remembers_a_dead_mirror_until_it_is_told_to_forget_it() {
+    let (mut source, mirror) = pair(&[]);
+    let id = status(&source)["mirrors"][0]["id"].as_str().unwrap().to_owned();
+    let forget = ["mirror", "forget", &id];
+    assert!(source.client_failure(&forget).contains("still follows"));
+    drop(mirror);
+    source.kill_and_restart();
+
+    assert_eq!(status(&source)["mirrors"][0]["id"], id.as_str());
+    source.process.wait_for_line("have not said that they still follow");
+    source.client(&["put", "k", "v"]);
+    source.client(&forget);
+    assert_eq!(status(&source)["mirrors"], serde_json::json!([]));
+    assert!(source.client_failure(&forget).contains("has no mirror"));
 }
 
 #[test]
@@ -168,6 +222,13 @@ fn a_mirror_has_its_sources_users_and_expires_nothing_until_it_is_promoted() {
     mirror.client(&[&start[..], &["--source-user", "copy:pw"]].concat());
     wait_for("the source's users", || as_root(&mirror, "user get copy"));
     assert!(mirror.client_failure(&["get", "k"]).contains("--user"));
+    let delay_ms = |options: &str| {
+        let said = as_root(&mirror, &format!("mirror start --json {options}"))?;
+        serde_json::from_str::<Value>(&said).unwrap()["delay_ms"].as_u64()
+    };
+    assert_eq!(delay_ms("--delay 1h"), Some(3_600_000), "a repeated start keeps the source and the login");
+    assert_eq!(delay_ms("--no-source-user"), None, "the source needs the login");
+    assert_eq!(delay_ms("--delay 0"), Some(0));
 
     let lease = as_root(&source, "lease grant 4").unwrap();
     let lease = lease

@@ -20,11 +20,13 @@ const PUBLIC: &[&str] = &[
     "/livez/",
     "/readyz",
     "/readyz/",
+    "/writable",
     "/version",
     "/metrics",
     "/ui",
     "/althing/v1/dashboard/session",
     "/althing/v1/gateway/ready",
+    "/althing/v1/mirror/peer/standing",
 ];
 
 #[test]

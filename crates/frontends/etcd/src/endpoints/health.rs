@@ -3,6 +3,7 @@
 //! ```text
 //!   /livez                     restart it if this fails           /livez/serializable_read    one check alone
 //!   /readyz                    send it no clients if this fails   /readyz?verbose&exclude=linearizable_read
+//!   /writable                  ready, and its cluster takes writes: no mirror, and no source that has stopped for one
 //! ```
 
 use http::{Request, Response, StatusCode};
@@ -23,6 +24,7 @@ pub(super) enum Check {
     LinearizableRead,
     NonLearner,
     Keyspaces,
+    Writable,
 }
 
 pub(super) const LIVEZ: &[Check] = &[Check::SerializableRead];
@@ -32,6 +34,15 @@ pub(super) const READYZ: &[Check] = &[
     Check::LinearizableRead,
     Check::NonLearner,
     Check::Keyspaces,
+];
+/// The last check comes after the linearizable read, so it sees every freeze that has been acknowledged.
+pub(super) const WRITABLE: &[Check] = &[
+    Check::DataCorruption,
+    Check::SerializableRead,
+    Check::LinearizableRead,
+    Check::NonLearner,
+    Check::Keyspaces,
+    Check::Writable,
 ];
 
 impl Check {
@@ -43,6 +54,7 @@ impl Check {
             Check::LinearizableRead => "linearizable_read",
             Check::NonLearner => "non_learner",
             Check::Keyspaces => "keyspaces",
+            Check::Writable => "writable",
         }
     }
 
@@ -68,6 +80,13 @@ impl Check {
             Check::Keyspaces => {
                 context.config.unready.as_ref().and_then(|why| why.borrow().clone()).map_or(Ok(()), Err)
             }
+            Check::Writable if context.handle.defers_writes() => {
+                Err("this member asks its cluster's mirrors whether one was promoted".to_owned())
+            }
+            Check::Writable if context.handle.is_read_only() => {
+                Err("this cluster is a mirror, or has stopped writing for one".to_owned())
+            }
+            Check::Writable => Ok(()),
         }
     }
 }

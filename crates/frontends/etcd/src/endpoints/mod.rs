@@ -55,6 +55,7 @@ pub(crate) async fn answer(context: Context, request: Request<grpc::RequestBody>
 fn routes() -> Vec<Route<Context>> {
     let fixed = [
         ("/health", Access::Public, Endpoint::Health),
+        ("/writable", Access::Public, Endpoint::Readiness(health::WRITABLE)),
         ("/version", Access::Public, Endpoint::Version),
         ("/metrics", Access::Public, Endpoint::Metrics),
         ("/debug/vars", Access::Root, Endpoint::Variables),
@@ -68,7 +69,7 @@ fn routes() -> Vec<Route<Context>> {
 
     let use_get: Handler<Context> =
         handler(&(), async |(), _, _| Ok(response(StatusCode::METHOD_NOT_ALLOWED, TEXT, "use GET\n")));
-    let hint = "gRPC is served here, JSON below /v3/, and /health, /livez, /readyz, /version, /metrics and /debug/vars; \
+    let hint = "gRPC is served here, JSON below /v3/, and /health, /livez, /readyz, /writable, /version, /metrics and /debug/vars; \
                 the dashboard is at /ui/ on the client port";
     let unknown = handler(&hint, async |hint, _, request| Ok(not_found(request.uri().path(), hint)));
     let mut routes = vec![Route::fallback("/", Access::Public, unknown)];

@@ -50,8 +50,8 @@ pub(super) struct MirrorState {
     stored: Option<Arc<Mirroring>>,
     /// Whether the current batch has changed rows without the bookkeeping that commands do.
     pub(super) has_loaded: bool,
-    /// Whether it has changed the mode.
-    has_new_mode: bool,
+    /// Whether it has changed the mode, or stored the first role.
+    must_persist: bool,
 }
 
 impl<E: Engine> Machine<E> {
@@ -71,9 +71,10 @@ impl<E: Engine> Machine<E> {
             return;
         }
         store.put(META, Bytes::from_static(MIRROR_KEY), mirroring.to_bytes());
-        let before =
-            self.mirror.stored.replace(mirroring.clone()).map(|stored| stored.mode).unwrap_or_default();
-        self.mirror.has_new_mode = std::mem::discriminant(&before) != std::mem::discriminant(&mirroring.mode);
+        let before = self.mirror.stored.replace(mirroring.clone()).unwrap_or_default();
+        let has_new_mode = std::mem::discriminant(&before.mode) != std::mem::discriminant(&mirroring.mode);
+        let has_first_role = before.role.generation == 0 && mirroring.role.generation > 0;
+        self.mirror.must_persist = has_new_mode || has_first_role;
     }
 
     /// Brings what readers keep in memory up to the batch that was just written.
@@ -87,7 +88,8 @@ impl<E: Engine> Machine<E> {
             self.reader.set_copying(self.engine.view().get(META, COPY_KEY)?.is_some());
         }
         // Eventual keyspaces serve after a restart without a quorum of group 0, and ask its stored mode whether they may write.
-        if std::mem::take(&mut self.mirror.has_new_mode) { self.engine.persist() } else { Ok(()) }
+        // A starting member defers writes only if it finds a role, and looks before its log is replayed.
+        if std::mem::take(&mut self.mirror.must_persist) { self.engine.persist() } else { Ok(()) }
     }
 
     pub(super) fn take_step(&mut self, change: MirrorChange<'_>) -> Result<bool, EngineError> {

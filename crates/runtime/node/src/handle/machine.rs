@@ -32,9 +32,13 @@ impl<M: StateMachine> MachineHandle<M> {
         timeout: Duration,
     ) -> impl Future<Output = Result<(Slot, M::Reply), ProposeError>> + use<'a, M> {
         let (node, body) = (&self.node, encode_checked(command));
+        let is_deferred = node.defers_writes() && !M::is_local(command);
         let is_refused = node.is_read_only() && !M::is_local(command);
         async move {
-            if is_refused {
+            if is_deferred && !is_refused && !Box::pin(node.await_logged_writes(timeout)).await {
+                return Err(ProposeError::NoLeader);
+            }
+            if is_refused || is_deferred && node.is_read_only() {
                 return Err(ProposeError::ReadOnly);
             }
             let Applied { slot, reply, .. } = node.propose_encoded(body, timeout).await?;

@@ -1,7 +1,7 @@
 //! The calls by which a mirror is driven, and by which front-ends learn that it is one.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use state_machine::mirror::{MirrorCommand, Mirroring};
@@ -19,6 +19,57 @@ impl Handle {
     pub fn is_read_only(&self) -> bool {
         let tap = &self.shared.tap;
         tap.is_read_only.load(Ordering::Acquire) || tap.settings.is_cluster_read_only.load(Ordering::Acquire)
+    }
+
+    /// Makes clients' writes to all keyspaces of this member wait, until [`resume_writes`](Handle::resume_writes).
+    pub fn defer_writes(&self) {
+        let deferral = &self.shared.tap.settings.deferral;
+        deferral.is_logged_deferred.store(true, Ordering::Release);
+        deferral.is_leaderless_deferred.store(true, Ordering::Release);
+    }
+
+    /// Lets the writes to leaderless keyspaces go on, which must not wait for a quorum of group 0.
+    pub fn resume_leaderless_writes(&self) {
+        let deferral = &self.shared.tap.settings.deferral;
+        deferral.is_leaderless_deferred.store(false, Ordering::Release);
+        deferral.cleared.notify_waiters();
+    }
+
+    /// Lets all writes go on. They are refused if the cluster has become read-only meanwhile.
+    pub fn resume_writes(&self) {
+        self.shared.tap.settings.deferral.is_logged_deferred.store(false, Ordering::Release);
+        self.resume_leaderless_writes();
+    }
+
+    /// Whether clients' writes to this group wait. Ask this before [`is_read_only`](Handle::is_read_only), which is set before they go on.
+    #[inline]
+    pub fn defers_writes(&self) -> bool {
+        self.shared.tap.settings.deferral.is_logged_deferred.load(Ordering::Acquire)
+    }
+
+    /// Waits while writes to leaderless keyspaces are deferred. Returns `false` if they still are after `timeout`.
+    pub async fn await_leaderless_writes(&self, timeout: Duration) -> bool {
+        let flag = &self.shared.tap.settings.deferral.is_leaderless_deferred;
+        !flag.load(Ordering::Acquire) || Box::pin(self.await_cleared(flag, timeout)).await
+    }
+
+    /// The same for writes to this group.
+    pub(super) async fn await_logged_writes(&self, timeout: Duration) -> bool {
+        self.await_cleared(&self.shared.tap.settings.deferral.is_logged_deferred, timeout).await
+    }
+
+    async fn await_cleared(&self, flag: &AtomicBool, timeout: Duration) -> bool {
+        let cleared = async {
+            loop {
+                // Before the load, so that no wake-up is missed.
+                let notified = self.shared.tap.settings.deferral.cleared.notified();
+                if !flag.load(Ordering::Acquire) {
+                    return;
+                }
+                notified.await;
+            }
+        };
+        tokio::time::timeout(timeout, cleared).await.is_ok()
     }
 
     /// Whether the group holds only a part of its source's checkpoint, and must not be read.
