@@ -211,12 +211,13 @@ impl Part {
                 suite(&["backup", "largest-value"])
             }
             Part::Placement => {
-                debian::install(&["python3-venv"])?;
+                debian::install(&["python3-venv", "strace"])?;
                 suite(&[
                     "placement",
                     "forwarding",
                     "growth",
                     "healing",
+                    "lasting",
                     "moves",
                     "scan",
                     "stopping",
@@ -260,6 +261,7 @@ impl Part {
                 let program = tasks::sim_cluster()?;
                 command::run(Command::new(&program).args(["--seeds", "100", "--all-services", "--twice"]))?;
                 command::run(Command::new(&program).args(["--seeds", "5", "--all-services", "--attrition"]))?;
+                command::run(Command::new(&program).args(["--seeds", "45", "--lasting"]))?;
                 command::run(Command::new(&program).args(["--seeds", "50", "--mirror"]))?;
                 command::run(Command::new(&program).args(["--minutes", "15"]))
             }

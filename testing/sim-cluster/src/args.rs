@@ -77,6 +77,9 @@ pub struct Options {
     /// Run seven members, and instead of the usual faults let three die one after the other
     #[arg(long)]
     pub attrition: bool,
+    /// Instead of the usual faults, cause one that does not end; nine consecutive seeds have each kind
+    #[arg(long, conflicts_with_all = ["attrition", "mirror"])]
+    pub lasting: bool,
     /// Add a mirror cluster: switch over and back under faults, then lose the source and promote by force
     #[arg(long, conflicts_with_all = ["attrition", "all_dialogues"])]
     pub mirror: bool,
@@ -106,6 +109,7 @@ impl Options {
         let attrition = self.attrition.then(|| " --attrition".to_owned());
         all.into_iter()
             .chain(attrition)
+            .chain(self.lasting.then(|| " --lasting".to_owned()))
             .chain(self.mirror.then(|| " --mirror".to_owned()))
             .chain(dialogues)
             .chain(services)

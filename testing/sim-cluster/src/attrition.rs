@@ -21,7 +21,7 @@ const DEATHS: usize = 3;
 const HEALING_LIMIT: Duration = Duration::from_secs(60);
 
 /// Longer than any run.
-const FOR_GOOD: Duration = Duration::from_secs(86_400);
+pub const FOR_GOOD: Duration = Duration::from_secs(86_400);
 
 /// Ends with all members running again, so that the workloads can read through each.
 pub fn run(site: &mut Site, loads: &mut [Running]) -> anyhow::Result<()> {
@@ -60,7 +60,12 @@ fn choose_victim(site: &mut Site) -> anyhow::Result<usize> {
     site.rng.pick(&running).copied().context("no host runs")
 }
 
-fn until<T>(site: &mut Site, what: &str, check: impl Fn(&Site) -> anyhow::Result<T>) -> anyhow::Result<T> {
+/// Lets time pass until `check` succeeds.
+pub fn until<T>(
+    site: &mut Site,
+    what: &str,
+    check: impl Fn(&Site) -> anyhow::Result<T>,
+) -> anyhow::Result<T> {
     let deadline = sim_env::now() + HEALING_LIMIT;
     loop {
         match check(site) {
@@ -70,7 +75,8 @@ fn until<T>(site: &mut Site, what: &str, check: impl Fn(&Site) -> anyhow::Result
     }
 }
 
-fn pass(site: &mut Site, least_ms: u64, most_ms: u64) -> anyhow::Result<()> {
+/// Lets a random time pass.
+pub fn pass(site: &mut Site, least_ms: u64, most_ms: u64) -> anyhow::Result<()> {
     let end = sim_env::now() + millis_between(&mut site.rng, least_ms, most_ms);
     while sim_env::now() < end {
         site.step()?;

@@ -1,5 +1,5 @@
 //! The search for planted bugs. Every bug gets the same runs: each long fault at each member, the deaths of `--attrition`,
-//! then ordinary seeds. The bugs of the crate `mirror` get seeds of `--mirror` instead.
+//! each fault of `--lasting`, then ordinary seeds. The bugs of the crate `mirror` get seeds of `--mirror` instead.
 
 use std::process::ExitCode;
 
@@ -7,6 +7,7 @@ use serde_json::json;
 
 use crate::args::{Args, Options};
 use crate::child::{Failure, Job};
+use crate::lasting::Lasting;
 use crate::planted::{BUGS, Bug};
 use crate::schedule;
 
@@ -60,8 +61,14 @@ fn plan(args: &Args, first: &Job) -> anyhow::Result<Vec<Run>> {
     if !attrition.options.all_services && attrition.options.service.is_empty() {
         attrition.options.service = vec!["placed-etcd".to_owned()];
     }
+    let lasting = (0..Lasting::ALL.len() as u64).map(|seed| Job {
+        seed,
+        options: Options { lasting: true, ..first.options.clone() },
+        ..first.clone()
+    });
     Ok(faults
         .chain([attrition])
+        .chain(lasting)
         .map(|job| Run { job, holds_without_bug: None })
         .chain(seeds(args, &first))
         .collect())
@@ -101,6 +108,7 @@ fn describe(job: &Job) -> String {
     match &job.schedule {
         Some(schedule) => format!("`{}`", schedule.trim()),
         None if job.options.attrition => format!("seed {} of `--attrition`", job.seed),
+        None if job.options.lasting => format!("seed {} of `--lasting`", job.seed),
         None if job.options.mirror => format!("seed {} of `--mirror`", job.seed),
         None => format!("seed {}", job.seed),
     }

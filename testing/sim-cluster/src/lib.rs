@@ -20,6 +20,7 @@ mod dialogues;
 mod faults;
 mod first_start;
 mod journal;
+mod lasting;
 mod mirror;
 mod mirror_loss;
 mod planted;

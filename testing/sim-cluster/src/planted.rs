@@ -14,6 +14,41 @@ pub const BUGS: &[Bug] = &[
         effect: "The replacement of a dead member's replica counts as done before the new replica votes",
     },
     Bug {
+        name: "idle-disk-is-not-probed",
+        crates: "keyspaces",
+        effect: "A member whose disk is slow keeps leading, and one whose disk hangs is noticed only by writes to `default`",
+    },
+    Bug {
+        name: "short-disk-stops-all",
+        crates: "member",
+        effect: "One nearly full disk makes all members refuse writes for good",
+    },
+    Bug {
+        name: "bad-replica-stays",
+        crates: "keyspaces",
+        effect: "A replica that cannot start or vote is never copied again",
+    },
+    Bug {
+        name: "planner-ignores-memory",
+        crates: "keyspaces",
+        effect: "The planner gives a member more replicas than its memory holds",
+    },
+    Bug {
+        name: "cache-waits-for-the-dead",
+        crates: "keyspaces",
+        effect: "A memory-only keyspace waits for good for the vote of a dead host",
+    },
+    Bug {
+        name: "waits-are-not-reported",
+        crates: "member",
+        effect: "`doctor` is clean while every write of a service waits",
+    },
+    Bug {
+        name: "can-stop-ignores-links",
+        crates: "admin",
+        effect: "`can-stop` approves the stop of the only member that reaches the others",
+    },
+    Bug {
         name: "old-state-after-restart",
         crates: "node",
         effect: "A restarted member serves its old state before it has caught up",

@@ -22,7 +22,8 @@ use crate::services::{CLIENT_TLS, MEMORY_ONLY};
 use crate::setup::{KEY_FILE, Setup};
 use crate::site::Site;
 use crate::{
-    archive, attrition, client_tls, damage, faults, first_start, journal, mirror, mirror_loss, restore,
+    archive, attrition, client_tls, damage, faults, first_start, journal, lasting, mirror, mirror_loss,
+    restore,
 };
 
 /// A member is cut off after 3 s and stalled after 5 s, and then needs a few rounds of checks to act.
@@ -40,7 +41,7 @@ pub fn run(setup: Setup, schedule: Schedule, stop_after: Option<Duration>) -> Re
     let has_stopped =
         || faults_began.get().zip(stop_after).is_some_and(|(began, limit)| sim_env::now() - *began >= limit);
     let limit = schedule.end().since(Time(0))
-        + PATIENCE * if setup.has_attrition || setup.has_mirror { 6 } else { 3 };
+        + PATIENCE * if setup.has_attrition || setup.has_mirror || setup.lasting.is_some() { 6 } else { 3 };
     let scenario = std::thread::spawn(move || match Site::new(setup) {
         Ok(mut site) => {
             let outcome = phases(&mut site, schedule, faults_began);
@@ -69,7 +70,10 @@ fn phases(site: &mut Site, schedule: Schedule, faults_began: &OnceLock<Duration>
     match site.setup.has_attrition {
         _ if site.setup.has_mirror => pair = Some(check("switchover", mirror::run(site, schedule))?),
         true => check("healing", attrition::run(site, &mut loads))?,
-        false => check("harness", inject(site, schedule))?,
+        false => match site.setup.lasting {
+            Some(fault) => check("lasting fault", lasting::run(site, &mut loads, fault))?,
+            None => check("harness", inject(site, schedule))?,
+        },
     }
     journal::record(None, Kind::Net, "heal");
     site.heal();

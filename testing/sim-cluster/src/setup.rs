@@ -10,6 +10,7 @@ use types::Rng;
 
 use crate::args::Options;
 use crate::dialogues::DIALOGUES;
+use crate::lasting::Lasting;
 use crate::services::{EXTRAS, LIMITED_USERS, MEMORY_ONLY, SERVICES, Service};
 use crate::{archive, attrition};
 
@@ -52,6 +53,8 @@ pub struct Setup {
     pub has_zones: bool,
     /// Whether members die one after the other, in place of the faults.
     pub has_attrition: bool,
+    /// The fault that does not end, in place of the others.
+    pub lasting: Option<Lasting>,
     /// Whether a second cluster mirrors this one.
     pub has_mirror: bool,
     /// How long a sync takes on a healthy disk.
@@ -60,6 +63,12 @@ pub struct Setup {
 
 impl Setup {
     pub fn draw(seed: u64, options: &Options) -> anyhow::Result<Setup> {
+        let lasting = options.lasting.then(|| Lasting::of(seed));
+        let mut options = options.clone();
+        if let Some(fault) = lasting.filter(|_| !options.all_services && options.service.is_empty()) {
+            options.service = fault.services().iter().map(|name| (*name).to_owned()).collect();
+        }
+        let options = &options;
         let mut rng = random::rng(seed, Purpose::Setup, [0; 3]);
         let other = pick(&mut rng, ProtocolName::ALL);
         let drawn = pick(&mut rng, &[ProtocolName::default(), other]);
@@ -74,6 +83,7 @@ impl Setup {
             FaultModel::Byzantine => 4,
         };
         let members = if options.attrition { attrition::MEMBERS } else { members };
+        let members = lasting.map_or(members, |fault| fault.members(seed));
         let setting = |(name, values): &(&str, &[&str])| {
             let value = pick(&mut rng, values);
             (!value.is_empty()).then(|| format!("--{name}={value}"))
@@ -86,14 +96,20 @@ impl Setup {
             flags.retain(|flag| !flag.starts_with("--trace-sample-ratio"));
         }
         flags.push("--allow-outbound=10.0.0.0/8".to_owned());
-        if options.attrition || seed.is_multiple_of(2) {
+        if options.lasting {
+            flags.retain(|flag| !flag.starts_with("--memory-limit") && !flag.starts_with("--disk-reserve"));
+        }
+        if options.attrition || options.lasting || seed.is_multiple_of(2) {
             // Shorter than the long faults.
             flags.push("--replace-dead-after=5s".to_owned());
         }
-        if seed.is_multiple_of(ARCHIVE_EVERY) && !is_bft(protocol) && !options.attrition && !options.mirror {
+        let has_schedule = !options.attrition && !options.lasting && !options.mirror;
+        if seed.is_multiple_of(ARCHIVE_EVERY) && !is_bft(protocol) && has_schedule {
             flags.extend(workloads::ladder::flags(archive::DIRECTORY));
         }
         let (wants_authentication, has_zones) = (rng.below(4) == 0 && !is_bft(protocol), rng.below(3) == 0);
+        // The clients of `--lasting` do not log in.
+        let wants_authentication = wants_authentication && !options.lasting;
         let sync_time = random::pick_micros(&mut rng, &[100, 1_000, 5_000]);
         let mut services = choose_services(&mut rng, options, wants_authentication);
         if options.mirror {
@@ -127,12 +143,16 @@ impl Setup {
         if rng.below(5) == 0 {
             flags.push(PEER_TLS.to_owned());
         }
-        anyhow::ensure!(!(is_bft(protocol) && options.attrition), "{protocol} replaces no members");
+        anyhow::ensure!(
+            !(is_bft(protocol) && (options.attrition || options.lasting)),
+            "{protocol} replaces no members"
+        );
         anyhow::ensure!(!(is_bft(protocol) && options.mirror), "{protocol} has no mirrors");
         Ok(Setup {
             has_mirror: options.mirror,
             seed,
             has_attrition: options.attrition,
+            lasting,
             members,
             protocol,
             services,
@@ -167,7 +187,8 @@ impl fmt::Display for Setup {
         };
         let login = if self.has_authentication { ", authentication" } else { "" };
         let tls = if self.flags.iter().any(|flag| flag == PEER_TLS) { ", peer TLS" } else { "" };
-        write!(f, "{} members, {}{login}{tls}, {services}", self.members, self.protocol)
+        let lasting = self.lasting.map(|fault| format!(", {fault:?}")).unwrap_or_default();
+        write!(f, "{} members, {}{login}{tls}, {services}{lasting}", self.members, self.protocol)
     }
 }
 

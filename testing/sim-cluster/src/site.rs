@@ -27,6 +27,9 @@ const TICK: Duration = Duration::from_millis(100);
 /// Between an exit that a fault explains and the next start.
 const RESTART_DELAY: Duration = Duration::from_secs(1);
 
+/// What a nearly full disk has left.
+const LITTLE_ROOM_BYTES: u64 = 64 << 20;
+
 type Timer = Box<dyn FnOnce(&mut Site) -> anyhow::Result<()>>;
 
 /// The initial members, and one spare machine after them.
@@ -37,6 +40,8 @@ pub struct Site {
     pub rng: Rng,
     /// The member whose files have been damaged.
     pub damaged: Option<usize>,
+    /// Whether a member is to go on losing power.
+    pub is_flapping: bool,
     states: Vec<State>,
     timers: BTreeMap<(Duration, u64), Timer>,
     last_key: u64,
@@ -63,6 +68,9 @@ pub enum DiskTrouble {
     SyncFails,
     WriteFails,
     Full,
+    /// It has less than its reserve.
+    NearlyFull,
+    Hangs,
 }
 
 #[derive(Default)]
@@ -113,7 +121,9 @@ impl Site {
     /// Like [`Site::new`], but the caller gives [`Site::delays`] to the simulation.
     pub fn in_subnet(setup: Setup, subnet: u8) -> anyhow::Result<Site> {
         let althing = Althing { binary: "althing".into(), consensus: setup.protocol };
-        let ports: Vec<_> = setup.services.iter().map(|it| it.port).filter(|port| !port.is_empty()).collect();
+        let mut ports: Vec<_> =
+            setup.services.iter().map(|it| it.port).filter(|port| !port.is_empty()).collect();
+        ports.extend(setup.lasting.iter().flat_map(|_| crate::lasting::KEYSPACES));
         let mut cluster = Cluster::plan_at(&althing, &vec![PORTS; setup.members])?
             .with_flags(&setup.flags)
             .with_ports(&ports)?;
@@ -121,6 +131,9 @@ impl Site {
         if setup.has_zones {
             // No zone has half of the initial members, which doctor would report.
             cluster = cluster.with_zones(&["a", "b", "c", "d", "a", "b", "c", "d"]);
+        }
+        for (index, node) in cluster.nodes.iter_mut().enumerate() {
+            node.flags.extend(setup.lasting.and_then(|fault| fault.flags(index)));
         }
         place(&mut cluster, subnet)?;
         let network = Arc::new(Mutex::new(Network::new(setup.seed, NetworkProfile::RELIABLE)));
@@ -131,6 +144,7 @@ impl Site {
             rng: random::rng(setup.seed, Purpose::Operator, [0; 3]),
 
             damaged: None,
+            is_flapping: false,
             timers: BTreeMap::new(),
             last_key: 0,
             changes: BTreeMap::new(),
@@ -244,6 +258,11 @@ impl Site {
         });
     }
 
+    pub fn end_disk_troubles(&mut self, node: usize) {
+        self.states[node].disk.clear();
+        self.update_disk(node);
+    }
+
     pub fn shift_clock(&mut self, node: usize, step_ms: i64) {
         self.states[node].clock_offset_ms += step_ms;
         self.machine(node).shift_wall_clock(step_ms.saturating_mul(1_000_000));
@@ -335,6 +354,8 @@ impl Site {
                 DiskTrouble::SyncFails => faults.sync_fails = true,
                 DiskTrouble::WriteFails => faults.write_fails = true,
                 DiskTrouble::Full => faults.room = Some(0),
+                DiskTrouble::NearlyFull => faults.room = faults.room.or(Some(LITTLE_ROOM_BYTES)),
+                DiskTrouble::Hangs => faults.hangs = true,
             }
         }
         self.states[node].may_fail |= faults.sync_fails || faults.write_fails || faults.room.is_some();

@@ -1,7 +1,8 @@
 //! Disks that fill up.
 
 use std::fs::{self, File};
-use std::io;
+use std::io::{self, Read, Write};
+use std::net::TcpStream;
 use std::os::unix::fs::symlink;
 use std::path::PathBuf;
 
@@ -17,14 +18,18 @@ const FULL: &str = "disk is nearly full";
 
 pub(super) fn nearly_full(althing: &Althing) -> anyhow::Result<()> {
     let disk = SmallDisk::mount("100m")?;
-    let mut cluster = Cluster::plan(althing, 1)?.with_ports(&["redis"])?;
+    let mut cluster = Cluster::plan(althing, 1)?.with_ports(&["redis", "memcached"])?;
     cluster.nodes[0].data_dir = disk.dir.path().join("data");
     let cluster = cluster.started()?;
     let admin = cluster.admin();
     answers(&cluster, 0, "set a 1", "OK")?;
+    eventually(|| memcached_answers(&cluster, "set n 0 0 1\r\n1\r\n", "STORED\r\n"))?;
 
     fill(&disk, 14 << 20)?;
     answers(&cluster, 0, "set b 1", FULL)?;
+    // The increment must not run without the append, of whose refusal its client would not hear.
+    let pipeline = "append n 0 0 1 noreply\r\n0\r\nincr n 1\r\n";
+    memcached_answers(&cluster, pipeline, "SERVER_ERROR out of memory storing object\r\n")?;
     admin.is_refused("keyspace create late", FULL)?;
     eventually(|| admin.run("put a 1"))?;
     let filler = fill(&disk, 4 << 20)?;
@@ -37,6 +42,16 @@ pub(super) fn nearly_full(althing: &Althing) -> anyhow::Result<()> {
     answers(&cluster, 0, "set b 2", "OK")?;
     admin.run("put b 2")?;
     println!("a nearly full disk refuses writes, those to default last, and takes deletes");
+    Ok(())
+}
+
+/// Checks all that memcached's port answers to `requests` on one connection.
+fn memcached_answers(cluster: &Cluster, requests: &str, expected: &str) -> anyhow::Result<()> {
+    let (mut stream, mut answer) =
+        (TcpStream::connect(cluster.nodes[0].address("memcached"))?, String::new());
+    stream.write_all(format!("{requests}quit\r\n").as_bytes())?;
+    stream.read_to_string(&mut answer)?;
+    ensure!(answer == expected, "memcached answers {requests:?} with {answer:?}");
     Ok(())
 }
 

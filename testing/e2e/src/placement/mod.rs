@@ -3,8 +3,10 @@
 mod forwarding;
 mod growth;
 mod healing;
+mod lasting;
 mod moves;
 mod redis_load;
+mod repair;
 mod scan;
 mod smoke;
 mod stopping;
@@ -39,6 +41,10 @@ enum Part {
     Growth,
     /// Three of seven members are killed one after the other under all workloads, and the cluster heals by itself
     Healing,
+    /// Of seven unequal members under all workloads, one's disk turns slow, one's hangs, and one dies; prints how long clients were affected
+    Lasting,
+    /// A damaged replica and a dead member are replaced with no operator; then an operator moves and rebuilds a replica
+    Repair,
     /// Replicas leave a member and return across crashes; leaders, standbys, a dead member's replacement, and repair-quorum
     Moves,
     /// 100 MiB read through a member without a replica, fast and slowly: no election, and bounded memory
@@ -59,6 +65,8 @@ pub fn run(althing: &Althing, options: &PlacementOptions) -> anyhow::Result<()> 
         Part::Forwarding => forwarding::run(althing),
         Part::Growth => growth::run(althing),
         Part::Healing => healing::run(althing),
+        Part::Lasting => lasting::run(althing),
+        Part::Repair => repair::run(althing),
         Part::Moves => moves::run(althing),
         Part::Scan => scan::run(althing),
         Part::Stopping => stopping::run(althing),
