@@ -110,6 +110,12 @@ impl Hub {
         };
         let links = (0..layout.shard_count()).map(link_to).collect();
         let new = Arc::new(Shards::new(layout, links));
+        for transfer in new.layout.pending() {
+            let is_own = transfer.source < new.count() && new.is_led_by(transfer.source, self.member());
+            if let Some(target) = new.links.get(transfer.target).filter(|_| is_own) {
+                *lock(&target.last_given) = Some(std::time::Instant::now());
+            }
+        }
         self.shards.send_replace(new.clone());
         self.update_change_reports(&lock(&self.tracker));
         if !(0..new.count().max(old.count())).all(|shard| new.shares(shard, &old)) {

@@ -175,11 +175,13 @@ async fn attempt(
 }
 
 /// Whether the client may still take this member for a shard's primary. Nothing tells it otherwise while it names no key, so it
-/// would miss the shard. A former primary of Redis still has its keys, too.
+/// would miss the shard. A former primary of Redis still has its keys, too. Likewise, a client that connected before a split may not
+/// know the shard that this member's slots went to.
 fn was_primary(session: &Session, shard: usize) -> bool {
-    lock(&session.shards.links[shard].last_led)
-        .is_some_and(|led| led + CLIENT_MAP_AGE_MAX > session.client.connected)
-        && !env::is_planted("scan-misses-moved-shard")
+    let (link, connected) = (&session.shards.links[shard], session.client.connected);
+    let has_led = lock(&link.last_led).is_some_and(|led| led + CLIENT_MAP_AGE_MAX > connected);
+    let has_given = lock(&link.last_given).is_some_and(|given| given > connected);
+    (has_led || has_given) && !env::is_planted("scan-misses-moved-shard")
 }
 
 async fn run_on(

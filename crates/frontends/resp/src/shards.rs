@@ -29,6 +29,8 @@ pub(crate) struct ShardLink {
     pub(crate) has_used_keys: Notify,
     /// When this member was last seen to lead the shard while it had keys.
     pub(crate) last_led: Mutex<Option<Instant>>,
+    /// When a reshard was last seen to move slots to it from a shard that this member led.
+    pub(crate) last_given: Mutex<Option<Instant>>,
 }
 
 /// Never changed: a reshard replaces it, and each connection takes up the new one between two batches.
@@ -48,6 +50,7 @@ impl ShardLink {
             used_keys: Mutex::default(),
             has_used_keys: Notify::new(),
             last_led: Mutex::default(),
+            last_given: Mutex::default(),
         })
     }
 
