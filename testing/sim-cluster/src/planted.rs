@@ -119,6 +119,11 @@ pub const BUGS: &[Bug] = &[
         effect: "A transaction's messages are lost if the leader changes between its decision and its end",
     },
     Bug {
+        name: "outbox-orders-by-end",
+        crates: "coordinator",
+        effect: "Messages are delivered in the order in which their transactions end, not in that of their commits",
+    },
+    Bug {
         name: "restore-keeps-zxid",
         crates: "migrate",
         effect: "A restore does not raise zxids, so ZooKeeper clients that kept running cannot connect",
