@@ -459,6 +459,7 @@ mod tests {
         for (has_legacy, expected) in [(true, vec![0, 60]), (false, vec![0, 60, 60])] {
             let (mut site, mut legacy) = (Site::default(), Cluster::new("a", "", HOUR, 9));
             let mut upgraded = Cluster::new("a", "p", HOUR, 9);
+            legacy.members.has_legacy = true;
             upgraded.members.has_legacy = has_legacy;
             site.run(61, &mut [&mut legacy, &mut upgraded]);
             assert_eq!(site.minutes(), expected);
