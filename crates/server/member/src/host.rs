@@ -73,7 +73,9 @@ impl Directory for EtcdKeyspaces {
         };
         let shard = located.shards.first().filter(|_| is_placed(&located.keyspace))?;
         let mut hosts = shard.hosts.clone();
-        hosts.sort_by_cached_key(|&host| (!self.0.is_responsive(host), Some(host) != shard.leader));
+        hosts.sort_by_cached_key(|&host| {
+            (!self.0.is_responsive(host), self.0.is_avoided(host), Some(host) != shard.leader)
+        });
         Some(hosts)
     }
 

@@ -204,7 +204,8 @@ impl Forwarder {
         hosts.shuffle(&mut rand::rng());
         hosts.sort_by_cached_key(|&host| {
             let is_far = catalog.zone(host) != catalog.zone(me);
-            (!self.host.rpc().is_connected(host), !self.keyspaces.is_responsive(host), is_far)
+            let is_avoided = self.keyspaces.is_avoided(host);
+            (!self.host.rpc().is_connected(host), !self.keyspaces.is_responsive(host), is_avoided, is_far)
         });
         hosts
     }

@@ -42,7 +42,7 @@ pub(crate) struct Fitness {
     pub(crate) in_memory: Vec<GroupId>,
     pub(crate) faults: Vec<FaultReport>,
     pub(crate) sync_micros: Option<u64>,
-    /// Whether its disk is slow or hangs, or lately was.
+    /// Whether its disk is slow, short or hung, or lately was.
     pub(crate) is_avoided: bool,
 }
 

@@ -1,6 +1,6 @@
 //! Syncs a small file every second, so that a disk which is slow or hangs is noticed also while nothing else is written to it.
 //!
-//! A slow member hands its leaderships over. One whose disk hangs counts as down.
+//! A member whose disk is slow or short hands its leaderships over. One whose disk hangs counts as down.
 
 use std::collections::VecDeque;
 use std::fs::File;
@@ -10,8 +10,10 @@ use std::path::Path;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use budget::Resource;
 use node::{Feature, Storage};
 use tokio::task::JoinSet;
+use types::NodeId;
 
 use crate::census::INTERVAL;
 use crate::cluster::Keyspaces;
@@ -75,9 +77,10 @@ impl DiskHealth {
         self.samples.drain(..self.samples.len().saturating_sub(SAMPLES));
     }
 
-    fn compare(&mut self, others: Vec<Duration>, now: Instant) {
+    /// A member that `is_short` of disk refuses the writes that are sent or forwarded to it.
+    fn compare(&mut self, others: Vec<Duration>, is_short: bool, now: Instant) {
         self.usual = median(others);
-        self.faulty_at = self.fault(now).map(|_| now).or(self.faulty_at);
+        self.faulty_at = (is_short || self.fault(now).is_some()).then_some(now).or(self.faulty_at);
     }
 
     /// How long a sync takes; `None` until that is known.
@@ -118,6 +121,15 @@ impl Keyspaces {
         self.disk_health().fault(Instant::now())
     }
 
+    /// Whether a member's disk is slow, short or hung, or lately was. It should neither lead nor be forwarded to, if another can.
+    pub fn is_avoided(&self, member: NodeId) -> bool {
+        let now = Instant::now();
+        match member == self.0.default.id() {
+            true => self.disk_health().is_avoided(now),
+            false => self.census().fitness(member, now).is_some_and(|fitness| fitness.is_avoided),
+        }
+    }
+
     pub(crate) fn disk_health(&self) -> MutexGuard<'_, DiskHealth> {
         lock(&self.0.disk_health)
     }
@@ -134,7 +146,13 @@ pub(crate) async fn run(keyspaces: Keyspaces) {
     loop {
         tokio::time::sleep(INTERVAL).await;
         let others = keyspaces.census().sync_times_of_others(Instant::now());
-        keyspaces.disk_health().compare(others, Instant::now());
+        let is_short = budget::disk::shortage(0).is_some()
+            || budget::memory::shortages().values().any(|shortage| shortage.resource == Resource::Disk);
+        keyspaces.disk_health().compare(
+            others,
+            is_short && keyspaces.has(Feature::ReplicaRepair),
+            Instant::now(),
+        );
         probes.try_join_next();
         let is_wanted =
             keyspaces.has(Feature::ReplicaRepair) && keyspaces.default_store().members().len() > 1;
@@ -171,7 +189,7 @@ mod tests {
             health.begin(now);
             health.end(true, now + Duration::from_millis(*ms));
         }
-        health.compare(others_ms.iter().copied().map(Duration::from_millis).collect(), now);
+        health.compare(others_ms.iter().copied().map(Duration::from_millis).collect(), false, now);
         health
     }
 
@@ -194,7 +212,7 @@ mod tests {
         health.begin(now);
         let faults = [1, 2, 10].map(|seconds| health.fault(now + seconds * SECOND));
         assert_eq!(faults, [None, Some(DiskFault::Slow(2 * SECOND)), Some(DiskFault::Hung(10 * SECOND))]);
-        health.compare(Vec::new(), now + 10 * SECOND);
+        health.compare(Vec::new(), false, now + 10 * SECOND);
         health.end(true, now + 11 * SECOND);
         assert_eq!(health.fault(now + 11 * SECOND), None);
         assert_eq!([29, 30].map(|seconds| health.is_avoided(now + seconds * SECOND)), [true, false]);

@@ -105,12 +105,8 @@ impl Transfer {
 fn choose(keyspaces: &Keyspaces, catalog: &Catalog, group: Arc<RunningGroup>) -> Option<Transfer> {
     let (me, now) = (group.node.id(), Instant::now());
     let broken_links = |member| keyspaces.census().broken_links(member, now);
-    let is_slow = |member| match member == me {
-        true => keyspaces.disk_health().is_avoided(now),
-        false => keyspaces.census().fitness(member, now).is_some_and(|fitness| fitness.is_avoided),
-    };
     // A broken link stops a member's clients, and a slow disk only delays them.
-    let handicap = |member| 2 * broken_links(member) + usize::from(is_slow(member));
+    let handicap = |member| 2 * broken_links(member) + usize::from(keyspaces.is_avoided(member));
     // Nearly always the catalog alone shows that nobody is better, and the group's members need not be read.
     if let Some((_, listed)) = catalog.group(group.id) {
         let hosts: Vec<_> = listed.all_replicas().map(|replica| replica.member).collect();
@@ -123,7 +119,7 @@ fn choose(keyspaces: &Keyspaces, catalog: &Catalog, group: Arc<RunningGroup>) ->
     let reason = if broken_links(to) < broken_links(me) {
         "it reaches more members"
     } else if handicap(to) < handicap(me) {
-        "this member's disk is slow"
+        "this member's disk is slow or short"
     } else {
         PREFERRED
     };

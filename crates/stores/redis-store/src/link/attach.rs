@@ -71,10 +71,13 @@ impl Attacher {
         Replicas::find(&self.keyspaces, &self.keyspace, self.group)
     }
 
-    /// The leader at first, which saves a hop, and then each connected host in turn.
+    /// The leader at first, which saves a hop, and then each connected host in turn. One with a bad disk is the last resort.
     fn next_host(&self, replicas: &Replicas, last_tried: Option<NodeId>) -> Option<NodeId> {
-        let connected: Vec<_> =
+        let mut connected: Vec<_> =
             replicas.hosts.iter().copied().filter(|host| self.host.rpc().is_connected(*host)).collect();
+        if !connected.iter().all(|host| self.keyspaces.is_avoided(*host)) {
+            connected.retain(|host| !self.keyspaces.is_avoided(*host));
+        }
         let position = |wanted| connected.iter().position(|host| Some(*host) == wanted);
         let next = position(last_tried).map(|last| last + 1).or_else(|| position(replicas.leader));
         connected.get(next.unwrap_or(0)).or(connected.first()).copied()
@@ -114,8 +117,12 @@ impl Attacher {
     /// Returns when another replica should be used.
     async fn outgrown(&self, remote: &Remote) {
         let (mut changes, mut last_led) = (self.keyspaces.changes(), Instant::now());
-        let is_right =
-            |replicas: Replicas| replicas.local.is_none() && replicas.hosts.contains(&remote.member);
+        let is_better =
+            |host: &NodeId| self.host.rpc().is_connected(*host) && !self.keyspaces.is_avoided(*host);
+        let is_right = |replicas: Replicas| {
+            let is_outdone = self.keyspaces.is_avoided(remote.member) && replicas.hosts.iter().any(is_better);
+            replicas.local.is_none() && replicas.hosts.contains(&remote.member) && !is_outdone
+        };
         while self.replicas().is_some_and(is_right) && last_led.elapsed() < LEADERLESS_MAX {
             timeout(self.keyspaces.scaled(CHECK_INTERVAL), changes.next()).await.ok();
             if remote.leadership().leader.is_some() {
