@@ -1,5 +1,5 @@
 //! The end of a run with `--mirror`: the link is cut, the source goes on and is then lost under load, and the mirror is promoted by
-//! force. The old source comes back, must stop writing, and becomes the mirror.
+//! force. The old source comes back, must acknowledge no write, and becomes the mirror.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -151,16 +151,46 @@ fn check_prefix(admin: &Client, steps_ms: &[u64], complete_ms: u64) -> anyhow::R
 
 fn rebuild(old: &mut Site, pair: &Pair) -> anyhow::Result<()> {
     pair.set_cut(false);
-    (0..old.setup.members).try_for_each(|node| old.revive(node))?;
-    let (admin, start) = (old.admin(), format!("mirror start --from {}", mirror::urls(&pair.mirror)));
-    eventually(|| pair.mirror.admin().mentions("mirror status", "takes no writes"))
-        .context("the old source is not stopped")?;
+    restart_under_load(old, pair)?;
+    let admin = old.admin();
+    let start = format!("mirror start --from {}", mirror::urls(&pair.mirror));
     check_refuses(&old.cluster, old.setup.members)?;
     await_replicas(&admin)?;
     admin.is_refused(&start, "--save")?;
     let mut attempts = 0..;
     eventually(|| admin.run(&format!("{start} --save only-there-{}", attempts.next().unwrap_or(0))))?;
     mirror::compare(&admin)
+}
+
+/// Clients write to each member from its start until the new primary has fenced it.
+fn restart_under_load(old: &mut Site, pair: &Pair) -> anyhow::Result<()> {
+    let is_over = AtomicBool::new(false);
+    let count_writes = |member: SocketAddr| {
+        let mut acknowledged = 0;
+        while !is_over.load(Ordering::Relaxed) {
+            acknowledged +=
+                usize::from(net::json(member, "POST /v3/kv/put", &json!({ "key": "Ym90aA==" })).is_ok());
+            sleep(PAUSE);
+        }
+        acknowledged
+    };
+    std::thread::scope(|scope| {
+        let members = old.cluster.addresses("default").into_iter();
+        let clients: Vec<_> = members.map(|member| scope.spawn(move || count_writes(member))).collect();
+        let fenced = (0..old.setup.members)
+            .try_for_each(|node| old.revive(node))
+            .and_then(|()| eventually(|| pair.mirror.admin().mentions("mirror status", "takes no writes")));
+        is_over.store(true, Ordering::Relaxed);
+        fenced.context("the old source is not stopped")?;
+        for client in clients {
+            let acknowledged = client.join().ok().context("a client panicked")?;
+            ensure!(
+                acknowledged == 0,
+                "the old source has acknowledged {acknowledged} writes after its restart"
+            );
+        }
+        Ok(())
+    })
 }
 
 fn check_refuses(cluster: &Cluster, members: usize) -> anyhow::Result<()> {
