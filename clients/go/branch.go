@@ -11,8 +11,11 @@ import (
 )
 
 // Branch is a transaction's connection to one database. It has the query methods of sql.Tx, so it fits the interfaces that sqlc, GORM
-// and others ask for. Do not send it statements that begin or end a transaction.
+// and others ask for. A statement that ends its transaction makes the commit fail.
+//
+// Savepoints that are set and rolled back through ExecContext also undo the Put, Delete and Publish calls in between.
 type Branch struct {
+	tx         *Tx
 	db         *sql.DB
 	conn       *sql.Conn
 	script     script
@@ -23,8 +26,8 @@ type Branch struct {
 
 // script is the SQL that the coordinator supplies for a branch.
 type script struct {
-	Resource, Kind           string
-	Begin, Prepare, Rollback []string
+	Resource, Kind, Xid             string
+	Begin, Check, Prepare, Rollback []string
 }
 
 var isolationLevels = map[sql.IsolationLevel]string{
@@ -36,7 +39,31 @@ var isolationLevels = map[sql.IsolationLevel]string{
 
 // ExecContext is as in sql.Tx.
 func (b *Branch) ExecContext(ctx context.Context, query string, args ...any) (sql.Result, error) {
-	return b.conn.ExecContext(ctx, query, args...)
+	result, err := b.conn.ExecContext(ctx, query, args...)
+	if err == nil {
+		b.tx.savepoints.observe(b, query)
+	}
+	return result, err
+}
+
+// ExecLast runs the branch's last statement, prepares the branch and releases its connection. For a statement without arguments in
+// PostgreSQL, that is one round trip. After an error, the transaction can only be rolled back.
+func (b *Branch) ExecLast(ctx context.Context, query string, args ...any) error {
+	if err := b.tx.usable(); err != nil {
+		return err
+	}
+	b.closeLeftovers()
+	var err error
+	if b.script.isPostgres() && len(args) == 0 && !b.isPrepared && !savepointStatement.MatchString(query) {
+		// The line break ends a comment.
+		err = b.prepare(ctx, query+"\n")
+	} else if _, err = b.ExecContext(ctx, query, args...); err == nil {
+		err = b.prepare(ctx)
+	}
+	if err != nil {
+		b.tx.failure = b.tx.abortedBy(b.script.Resource, err)
+	}
+	return b.tx.failure
 }
 
 // QueryContext is as in sql.Tx. Close the rows before the commit.
@@ -106,24 +133,33 @@ func (s script) isPostgres() bool {
 	return s.Kind == "postgresql"
 }
 
-func (b *Branch) prepare(ctx context.Context) error {
+// prepare runs the statements of first before those of the script.
+func (b *Branch) prepare(ctx context.Context, first ...string) error {
+	if b.isPrepared {
+		return nil
+	}
 	b.closeLeftovers()
-	err := b.run(ctx, b.script.Prepare)
-	b.isPrepared = err == nil
-	return err
+	if err := b.run(ctx, append(append(first, b.script.Check...), b.script.Prepare...)); err != nil {
+		return err
+	}
+	b.isPrepared = true
+	// A later statement would commit by itself.
+	_ = b.conn.Close()
+	return nil
 }
 
 // close rolls back what is not prepared. A connection that fails here is discarded, which has the same effect.
 func (b *Branch) close() {
+	if b.isPrepared {
+		return
+	}
 	b.closeLeftovers()
+	ctx, cancel := cleanupContext()
+	defer cancel()
 	var err error
-	if !b.isPrepared {
-		ctx, cancel := cleanupContext()
-		defer cancel()
-		// All but the last may fail.
-		for _, statement := range b.script.Rollback {
-			_, err = b.conn.ExecContext(ctx, statement)
-		}
+	// All but the last may fail.
+	for _, statement := range b.script.Rollback {
+		_, err = b.conn.ExecContext(ctx, statement)
 	}
 	if err != nil {
 		b.discard()

@@ -41,6 +41,7 @@ type Client struct {
 	current atomic.Int32
 	// When each member last failed, by its URL.
 	failedAt sync.Map
+	recent   recentCommits
 }
 
 // request is one call below /althing/v1/.

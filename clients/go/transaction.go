@@ -29,6 +29,13 @@ type Tx struct {
 	failure    error
 	isDone     bool
 	isFinished bool
+
+	savepoints   savepoints
+	messagesSent int
+
+	// Its options as text, and whether its commit is to begin another transaction with the same.
+	settings string
+	chains   bool
 }
 
 // Outcome is how a transaction ended.
@@ -66,17 +73,19 @@ func (c *Client) Begin(ctx context.Context, options TxOptions) (*Tx, error) {
 	if len(options.Enlist) > 0 {
 		body["enlist"] = options.Enlist
 	}
-	var begun struct {
-		ID       string
-		Enlisted []script
-	}
-	if err := c.call(ctx, request{path: "transactions/begin", body: body, repeatable: true}, &begun); err != nil {
-		if ending := (&Tx{}).ending(err); ending != nil {
-			return nil, ending
+	tx := &Tx{client: c, timeout: options.Timeout, settings: fmt.Sprintf("%d %q", options.Timeout, options.Enlist)}
+	var next *begun
+	if next, tx.chains = c.recent.take(tx.settings); next == nil || ctx.Err() != nil {
+		next = &begun{}
+		if err := c.call(ctx, request{path: "transactions/begin", body: body, repeatable: true}, next); err != nil {
+			if ending := tx.ending(err); ending != nil {
+				return nil, ending
+			}
+			return nil, err
 		}
-		return nil, err
 	}
-	return &Tx{client: c, id: begun.ID, timeout: options.Timeout, scripts: begun.Enlisted}, nil
+	tx.id, tx.scripts = next.ID, next.Enlisted
+	return tx, nil
 }
 
 // Outcome asks about one of the caller's transactions. Its error wraps ErrHeuristicDamage if a database did not follow the decision.
@@ -126,6 +135,7 @@ func (tx *Tx) Enlist(ctx context.Context, resource string, db *sql.DB, options *
 		tx.failure = tx.abortedBy(resource, err)
 		return nil, tx.failure
 	}
+	branch.tx = tx
 	tx.branches = append(tx.branches, branch)
 	return branch, nil
 }
@@ -138,10 +148,18 @@ func (tx *Tx) Commit(ctx context.Context) error {
 		return err
 	}
 	tx.end()
-	var committed struct{ Finished bool }
-	err := tx.client.call(ctx, request{path: tx.path("commit"), body: struct{}{}, repeatable: true}, &committed)
+	path := tx.path("commit")
+	if tx.chains {
+		path += "?chain"
+	}
+	var committed struct {
+		Finished bool
+		Next     *begun
+	}
+	err := tx.client.call(ctx, request{path: path, body: struct{}{}, repeatable: true}, &committed)
 	if err == nil {
 		tx.isFinished = committed.Finished
+		tx.client.recent.add(tx.settings, committed.Next)
 		return nil
 	}
 	if ending := tx.ending(err); ending != nil {
@@ -181,6 +199,9 @@ func (tx *Tx) prepare(ctx context.Context) error {
 	}
 	if err := ctx.Err(); err != nil {
 		return &AbortedError{ID: tx.id, Kind: "timeout", Cause: err}
+	}
+	if err := tx.sendHeld(ctx); err != nil {
+		return err
 	}
 	votes := make(chan error, len(tx.branches))
 	for _, branch := range tx.branches {

@@ -7,6 +7,7 @@ from sqlalchemy.ext.asyncio import AsyncConnection, AsyncEngine, AsyncSession
 from sqlalchemy.util import greenlet_spawn
 
 from ._branch import Branch
+from ._savepoints import Savepoints
 
 
 class AsyncBranchSession(AsyncSession):
@@ -20,8 +21,8 @@ class AsyncBranch:
         self.connection = AsyncConnection(engine, sync.connection)
 
     @classmethod
-    async def begin(cls, engine: AsyncEngine, script: dict[str, Any]) -> Self:
-        return cls(engine, await greenlet_spawn(Branch, engine.sync_engine, script))
+    async def begin(cls, engine: AsyncEngine, script: dict[str, Any], savepoints: Savepoints) -> Self:
+        return cls(engine, await greenlet_spawn(Branch, engine.sync_engine, script, savepoints))
 
     @cached_property
     def session(self) -> AsyncSession:

@@ -8,6 +8,8 @@ from sqlalchemy import Connection, Engine, event
 from sqlalchemy.orm import Session, SessionTransaction
 
 from ._errors import Aborted, Error
+from ._savepoints import Savepoints
+from ._script import begin_statements, prepare_statements
 
 
 class _HeldListeners:
@@ -39,6 +41,13 @@ class BranchSession(Session):
             self.rollback()
         self.close()
 
+    def begin(self, nested: bool = False) -> SessionTransaction:
+        transaction = super().begin(nested)
+        if nested:
+            # SQLAlchemy would set the savepoint only with the next statement, which may come after a `publish`.
+            self.connection()
+        return transaction
+
     def rollback(self) -> None:
         super().rollback()
         self.branch_connection.rollback()
@@ -59,8 +68,9 @@ def _roll_back_branch(session: BranchSession, ended: SessionTransaction) -> None
 
 
 class Branch:
-    def __init__(self, engine: Engine, script: dict[str, Any]) -> None:
+    def __init__(self, engine: Engine, script: dict[str, Any], savepoints: Savepoints) -> None:
         self._script = script
+        self._savepoints = savepoints
         self._is_postgres = script["kind"] == "postgresql"
         if engine.dialect.name not in (["postgresql"] if self._is_postgres else ["mysql", "mariadb"]):
             raise Error(f"resource {script['resource']} is {script['kind']}, but the engine is for {engine.dialect.name}")
@@ -83,7 +93,7 @@ class Branch:
             self.session.commit()
 
     def prepare(self) -> None:
-        self._run(self._script["prepare"])
+        self._run(prepare_statements(self._script, joined=self.connection.dialect.driver in ("psycopg", "psycopg2")))
         event.remove(self.connection, "rollback", self._roll_back)
 
     def close(self) -> None:
@@ -103,17 +113,20 @@ class Branch:
 
     def _begin(self) -> None:
         self._transaction = self.connection.begin()
-        if not self._is_postgres:
-            self._run(self._script["begin"])
-        elif getattr(self.connection.connection.dbapi_connection, "autocommit", False):
+        if self._is_postgres and getattr(self.connection.connection.dbapi_connection, "autocommit", False):
             raise Error("an engine with isolation_level=AUTOCOMMIT cannot take part in a transaction")
+        self._run(begin_statements(self._script))
+        event.listen(self.connection, "after_cursor_execute", self._observe)
         event.listen(self.connection, "commit", _refuse_commit)
         event.listen(self.connection, "rollback", self._roll_back)
         event.listen(self.connection, "begin", _refuse_begin)
 
     def _run(self, statements: list[str]) -> None:
         for statement in statements:
-            self.connection.exec_driver_sql(statement, execution_options={"no_parameters": True})
+            self.connection.exec_driver_sql(statement, execution_options={"no_parameters": True}).close()
+
+    def _observe(self, _connection: Connection, _cursor: object, statement: str, *_: object) -> None:
+        self._savepoints.observe(self, statement)
 
     def _roll_back(self, connection: Connection) -> None:
         """Runs before the driver's own ROLLBACK, which MySQL refuses in an XA transaction. That one reports what fails here."""

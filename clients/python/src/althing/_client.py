@@ -13,6 +13,7 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 from urllib.parse import SplitResult, urlsplit
 
+from ._chain import RecentCommits
 from ._errors import Refused, Unavailable
 
 CONNECT_SECONDS = 2.0
@@ -55,6 +56,7 @@ class Client:
             raise ValueError("no endpoint is given")
         self._headers = {"Content-Type": "application/json", **_authorization(user, password, token)}
         self._current = 0
+        self._recent_commits = RecentCommits()
         self._avoid_until: dict[int, float] = {}
         # By process id and member: a child must not use its parent's sockets.
         self._idle: Idle = {}

@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
+import json
 import math
-from collections.abc import Callable, Hashable, Iterator, Mapping
+from collections.abc import Callable, Hashable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from typing import TYPE_CHECKING, Any, Literal, Protocol, TypeVar, cast
 
 from ._client import ANSWER_SECONDS, Client, default_client
 from ._errors import Aborted, Error, HeuristicDamage, LockLost, OutcomeUnknown, Refused, Unavailable
 from ._lock import Lock
+from ._savepoints import Operation, Savepoints
 
 if TYPE_CHECKING:
     from sqlalchemy import Connection, Engine
@@ -18,6 +20,10 @@ if TYPE_CHECKING:
     from ._branch import Branch
 
 Destination = Literal["topic", "stream", "list"]
+
+# Of one request. The cluster takes 1 MiB.
+OPERATIONS_MAX = 256
+BYTES_MAX = 1_000_000
 
 
 class Enlisted(Protocol):
@@ -40,13 +46,22 @@ B = TypeVar("B", bound=Enlisted)
 class Transaction:
     """An open transaction, for one thread. After its block, `finished` says whether every database has applied the commit yet."""
 
-    def __init__(self, client: Client, timeout: float) -> None:
-        self.id: str = client.post("transactions/begin", {"timeout_ms": math.ceil(timeout * 1000)}, repeatable=True)["id"]
+    def __init__(self, client: Client, timeout: float, enlist: Sequence[str] = ()) -> None:
         self.finished = False
         self._client = client
         self._timeout = timeout
+        self._settings = (math.ceil(timeout * 1000), tuple(enlist))
+        # Whether its commit is to begin the next transaction.
+        self._chains = False
+        begun = self._begin()
+        self.id: str = begun["id"]
+        # Those of `enlist` that have no branch yet.
+        self._scripts: list[dict[str, Any]] = begun.get("enlisted", [])
+        self._savepoints = Savepoints()
+        self._messages_sent = 0
+        # The part of a branch's name that message ids have too.
+        self._attempt = ""
         self._branches: dict[tuple[str, Hashable], Enlisted] = {}
-        self._hooks: list[Callable[[], object]] = []
         self._open = ExitStack()
         # Why it must not commit, even if the application has caught this.
         self._failure: Error | None = None
@@ -61,53 +76,104 @@ class Transaction:
 
     def get(self, key: str) -> str | None:
         """Reads a key. The transaction aborts if the key changes before the commit."""
-        value: str | None = self._operate({"get": key, "keyspace": self._client.keyspace}).get("value")
+        held = last_write(self._savepoints.operations, self._client.keyspace, key)
+        value: str | None = (held or self._send([{"get": key, "keyspace": self._client.keyspace}])[0]).get("value")
         return value
 
     def put(self, key: str, value: str) -> None:
         """Writes a key at the commit."""
-        self._operate({"put": key, "value": value, "keyspace": self._client.keyspace})
+        self._write({"put": key, "value": value, "keyspace": self._client.keyspace})
 
     def delete(self, key: str) -> None:
         """Deletes a key at the commit."""
-        self._operate({"delete": key, "keyspace": self._client.keyspace})
+        self._write({"delete": key, "keyspace": self._client.keyspace})
 
-    def publish(self, name: str, message: object, *, to: Destination = "topic", keyspace: str | None = None) -> str:
+    def publish(
+        self, name: str, message: object, *, to: Destination = "topic", keyspace: str | None = None, max_len: int | None = None
+    ) -> str:
         """Delivers a message if and only if the transaction commits, and returns its id.
 
         `name` is a topic, or a key in a Redis keyspace (by default `redis`). A string is delivered as it is, and anything else as JSON.
+        A stream then keeps only its last `max_len` entries.
         """
-        return str(self._operate({"publish": name, "message": message, "to": to, "keyspace": keyspace})["message_id"])
+        # A copy, since it may be sent later.
+        operation = {"publish": name, "message": json.loads(json.dumps(message)), "to": to, "keyspace": keyspace}
+        result = self._write(operation if max_len is None else {**operation, "max_len": max_len})
+        if result:
+            return str(result["message_id"])
+        # A message in a savepoint gets the id that the cluster is going to give it.
+        number = self._messages_sent + sum("publish" in held for held in self._savepoints.operations) - 1
+        return self._message_id(operation, number)
 
     def on_commit(self, hook: Callable[[], object]) -> None:
         """Calls `hook` after the commit. If this process dies first, nothing does: use `publish` for what must happen."""
-        self._hooks.append(hook)
+        self._savepoints.hooks.append(hook)
 
     def guard(self, lock: Lock) -> None:
         """Lets the transaction commit only while `lock` is held, however long this process pauses."""
-        if self._operate({"get": lock.key, "keyspace": lock.keyspace}).get("value") is None:
+        if self._send([{"get": lock.key, "keyspace": lock.keyspace}])[0].get("value") is None:
             self._failure = LockLost(f"the lock {lock.name} is no longer held")
             raise self._failure
+
+    def _begin(self) -> dict[str, Any]:
+        recent = self._client._recent_commits.take(self._settings)
+        self._chains = recent is not None
+        if recent and recent.next:
+            return recent.next
+        timeout_ms, enlist = self._settings
+        body = {"timeout_ms": timeout_ms, **({"enlist": enlist} if enlist else {})}
+        try:
+            return self._client.post("transactions/begin", body, repeatable=True)
+        except Refused as refusal:
+            raise _aborted(refusal) or refusal from None
 
     def _branch(self, resource: str, engine: Engine) -> Branch:
         # SQLAlchemy is optional.
         from ._branch import Branch
 
         if (resource, engine) not in self._branches:
-            return self._add(resource, engine, Branch(engine, self._enlist(resource)))
+            return self._add(resource, engine, Branch(engine, self._enlist(resource), self._savepoints))
         return cast(Branch, self._branches[resource, engine])
 
     def _enlist(self, resource: str) -> dict[str, Any]:
-        return self._step("enlist", {"resource": resource}, ANSWER_SECONDS)
+        script = next((script for script in self._scripts if script["resource"] == resource), None)
+        if script:
+            self._scripts.remove(script)
+        else:
+            script = self._step("enlist", {"resource": resource}, ANSWER_SECONDS)
+        self._attempt = script["xid"].partition(":")[0].removeprefix("althing-").rpartition("-")[0]
+        return script
 
     def _add(self, resource: str, source: Hashable, branch: B) -> B:
         self._open.callback(branch.close)
         self._branches[resource, source] = branch
         return branch
 
-    def _operate(self, operation: Mapping[str, object]) -> dict[str, Any]:
-        result: dict[str, Any] = self._step("operations", {"operations": [operation]}, self._timeout + ANSWER_SECONDS)["results"][0]
-        return result
+    def _write(self, operation: Operation) -> dict[str, Any] | None:
+        """Returns its result, unless it is held back because a savepoint is open."""
+        if self._savepoints.is_any_open():
+            self._savepoints.operations.append(operation)
+            return None
+        self._send_held()
+        return self._send([operation])[0]
+
+    def _send_held(self) -> None:
+        held, self._savepoints.operations = self._savepoints.operations, []
+        for request in _in_requests(held):
+            messages = [operation for operation in request if "publish" in operation]
+            promised = [self._message_id(message, number) for number, message in enumerate(messages, self._messages_sent)]
+            if [result["message_id"] for result in self._send(request) if "message_id" in result] != promised:
+                self._failure = Error("the cluster gave a message another id than this package did; upgrade the package")
+                raise self._failure
+
+    def _send(self, operations: list[Operation]) -> list[dict[str, Any]]:
+        answer = self._step("operations", {"operations": operations}, self._timeout + ANSWER_SECONDS)
+        self._messages_sent += sum("publish" in operation for operation in operations)
+        return list(answer["results"])
+
+    def _message_id(self, operation: Operation, number: int) -> str:
+        topic = f"{operation['publish']}." if operation["to"] == "topic" else ""
+        return f"{topic}{self._attempt}-{number:x}"
 
     def _step(self, step: str, body: Mapping[str, object], answer_within: float) -> dict[str, Any]:
         try:
@@ -118,29 +184,33 @@ class Transaction:
             self._failure = Aborted(f"transaction {self.id} aborted: {error}", "unavailable")
         raise self._failure
 
-    def _prepare(self) -> None:
+    def _flush(self) -> None:
         if self._failure:
             raise self._failure
-        # In one order everywhere, so that flushes cannot deadlock across databases.
-        branches = [branch for _, branch in sorted(self._branches.items(), key=lambda item: item[0][0])]
-        for branch in branches:
+        for branch in self._in_order():
             branch.flush()
-        for branch in branches:
+
+    def _prepare(self) -> None:
+        for branch in self._in_order():
             branch.prepare()
+
+    def _in_order(self) -> list[Enlisted]:
+        """The same order everywhere, so that flushes cannot deadlock across databases."""
+        return [branch for _, branch in sorted(self._branches.items(), key=lambda item: item[0][0])]
 
     def _commit(self) -> None:
         try:
-            self.finished = self._client.post(f"transactions/{self.id}/commit", {}, repeatable=True)["finished"]
+            answer = self._client.post(f"transactions/{self.id}/commit{'?chain' if self._chains else ''}", {}, repeatable=True)
         except (Refused, Unavailable) as error:
             # Any other refusal may follow a try that went through.
             ending = self._ending(error) if isinstance(error, Refused) else None
             raise ending or OutcomeUnknown(f"transaction {self.id} may or may not have committed: {error}", self.id) from None
+        self.finished = answer["finished"]
+        self._client._recent_commits.add(self._settings, answer.get("next"))
 
-    def _run_hooks(self) -> None:
+    def _run_branch_hooks(self) -> None:
         for branch in self._branches.values():
             branch.committed()
-        for hook in self._hooks:
-            hook()
 
     def _abort(self) -> None:
         """If this fails, the transaction times out."""
@@ -149,13 +219,36 @@ class Transaction:
 
     def _ending(self, refusal: Refused) -> Error | None:
         match refusal.answer.get("error"):
-            case "aborted":
-                return Aborted(str(refusal), refusal.answer.get("reason", {}).get("kind", "rejected"))
             case "heuristic":
                 return HeuristicDamage(str(refusal))
             case "not_found" if self.id in str(refusal):
                 return Aborted(f"transaction {self.id} aborted: the leader changed", "unavailable")
+        return _aborted(refusal)
+
+
+def last_write(operations: Sequence[Operation], keyspace: str, key: str) -> Operation | None:
+    writes = (it for it in reversed(operations) if it["keyspace"] == keyspace and key in (it.get("put"), it.get("delete")))
+    return next(writes, None)
+
+
+def _aborted(refusal: Refused) -> Aborted | None:
+    if refusal.answer.get("error") != "aborted":
         return None
+    return Aborted(str(refusal), refusal.answer.get("reason", {}).get("kind", "rejected"))
+
+
+def _in_requests(operations: Sequence[Operation]) -> Iterator[list[Operation]]:
+    request: list[Operation] = []
+    size = 0
+    for operation in operations:
+        own_size = len(json.dumps(operation))
+        if request and (len(request) == OPERATIONS_MAX or size + own_size > BYTES_MAX):
+            yield request
+            request, size = [], 0
+        request.append(operation)
+        size += own_size
+    if request:
+        yield request
 
 
 @contextmanager
@@ -165,13 +258,22 @@ def transaction(*, timeout: float = 30.0, client: Client | None = None) -> Itera
     After an exception nothing has taken effect, unless it is OutcomeUnknown, HeuristicDamage, an interrupt during the commit, or
     from a hook that runs after the commit.
     """
-    tx = Transaction(client or default_client(), timeout)
+    with running(Transaction(client or default_client(), timeout)) as tx:
+        yield tx
+
+
+@contextmanager
+def running(tx: Transaction) -> Iterator[Transaction]:
     try:
         with tx._open:
             yield tx
+            tx._flush()
+            tx._send_held()
             tx._prepare()
     except BaseException:
         tx._abort()
         raise
     tx._commit()
-    tx._run_hooks()
+    tx._run_branch_hooks()
+    for hook in tx._savepoints.hooks:
+        hook()

@@ -35,7 +35,6 @@ class Transaction:
         self.id = tx.id
         self._tx = tx
         self._branches: dict[tuple[str, AsyncEngine], AsyncBranch] = {}
-        self._hooks: list[Callable[[], object]] = []
 
     @property
     def finished(self) -> bool:
@@ -59,12 +58,20 @@ class Transaction:
     async def guard(self, lock: Lock) -> None:
         await _in_thread(lambda: self._tx.guard(lock))
 
-    async def publish(self, name: str, message: object, *, to: _transaction.Destination = "topic", keyspace: str | None = None) -> str:
-        return await _in_thread(lambda: self._tx.publish(name, message, to=to, keyspace=keyspace))
+    async def publish(
+        self,
+        name: str,
+        message: object,
+        *,
+        to: _transaction.Destination = "topic",
+        keyspace: str | None = None,
+        max_len: int | None = None,
+    ) -> str:
+        return await _in_thread(lambda: self._tx.publish(name, message, to=to, keyspace=keyspace, max_len=max_len))
 
     def on_commit(self, hook: Callable[[], object]) -> None:
         """`hook` may be a coroutine function."""
-        self._hooks.append(hook)
+        self._tx.on_commit(hook)
 
     async def _branch(self, resource: str, engine: AsyncEngine) -> AsyncBranch:
         # SQLAlchemy is optional.
@@ -72,7 +79,7 @@ class Transaction:
 
         if (resource, engine) not in self._branches:
             script = await _in_thread(lambda: self._tx._enlist(resource))
-            branch = self._branches[resource, engine] = await AsyncBranch.begin(engine, script)
+            branch = self._branches[resource, engine] = await AsyncBranch.begin(engine, script, self._tx._savepoints)
             self._tx._add(resource, engine, branch.sync)
         return self._branches[resource, engine]
 
@@ -95,14 +102,17 @@ async def transaction(*, timeout: float = 30.0, client: Client | None = None) ->
     tx = Transaction(await _in_thread(lambda: _transaction.Transaction(client or default_client(), timeout)))
     try:
         yield tx
+        await tx._with_branches(tx._tx._flush)
+        if tx._tx._savepoints.operations:
+            await _in_thread(tx._tx._send_held)
         await tx._with_branches(tx._tx._prepare)
         await tx._with_branches(tx._tx._open.close)
     except BaseException:
         await asyncio.shield(tx._give_up())
         raise
     await _in_thread(tx._tx._commit)
-    await tx._with_branches(tx._tx._run_hooks)
-    for hook in tx._hooks:
+    await tx._with_branches(tx._tx._run_branch_hooks)
+    for hook in tx._tx._savepoints.hooks:
         if inspect.isawaitable(result := hook()):
             await result
 

@@ -1,76 +1,160 @@
 """One transaction across Django's databases."""
 
-from collections.abc import Iterator
-from contextlib import closing, contextmanager, suppress
-from typing import Any
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import ExitStack, _GeneratorContextManager, closing, contextmanager, suppress
+from contextvars import ContextVar
+from typing import Any, NamedTuple, TypeVar, overload
 
 from django import db
 from django.db import transaction as local
 
-from ._client import Client
+from ._client import Client, default_client
+from ._django_testing import TestCaseTransaction, committed, test_blocks
 from ._errors import Aborted, Error
-from ._transaction import Transaction, transaction
+from ._savepoints import Savepoints
+from ._script import begin_statements, prepare_statements
+from ._transaction import Destination, Transaction, running
 
-__all__ = ["atomic"]
+__all__ = ["Published", "atomic", "current", "published"]
+
+F = TypeVar("F", bound=Callable[..., Any])
+
+_CURRENT: ContextVar[Transaction] = ContextVar("althing.django")
 
 
-@contextmanager
-def atomic(*using: str, timeout: float = 30.0, client: Client | None = None) -> Iterator[Transaction]:
+class Published(NamedTuple):
+    name: str
+    message: Any
+    to: Destination = "topic"
+
+
+@overload
+def atomic(function: F, /) -> F: ...
+
+
+@overload
+def atomic(*using: str, timeout: float = 30.0, client: Client | None = None) -> _GeneratorContextManager[Transaction]: ...
+
+
+def atomic(*using: Any, timeout: float = 30.0, client: Client | None = None) -> Any:
     """Like Django's `atomic(durable=True)`, for all databases in `using` at once; by default, for `default`. Also a decorator.
 
     The cluster must know each database by its alias, or by the name under ALTHING_RESOURCE in its entry of DATABASES. Inside the
     block, Django's `atomic` makes a savepoint, and its `on_commit` hooks wait until the whole transaction has committed.
+
+    Inside a TestCase it is only a savepoint itself, and its keys and messages stay in this process.
     """
-    with transaction(timeout=timeout, client=client) as tx:
-        for alias in dict.fromkeys(using or [db.DEFAULT_DB_ALIAS]):
-            resource = db.connections[alias].settings_dict.get("ALTHING_RESOURCE", alias)
-            tx._add(resource, alias, _Branch(alias, tx._enlist(resource)))
+    if len(using) == 1 and callable(using[0]):
+        return _atomic([db.DEFAULT_DB_ALIAS], timeout, client)(using[0])
+    return _atomic(list(dict.fromkeys(using or [db.DEFAULT_DB_ALIAS])), timeout, client)
+
+
+def current() -> Transaction:
+    """The transaction of the innermost `atomic` block or decorated function that is running."""
+    try:
+        return _CURRENT.get()
+    except LookupError:
+        raise Error("no block of althing.django.atomic is open") from None
+
+
+def published() -> list[Published]:
+    """Inside a TestCase: the messages of the transactions that the running test has committed."""
+    return [Published(it["publish"], it["message"], it["to"]) for it in committed() if "publish" in it]
+
+
+@contextmanager
+def _atomic(aliases: Sequence[str], timeout: float, client: Client | None) -> Iterator[Transaction]:
+    connections = [db.connections[alias] for alias in aliases]
+    resources = [it.settings_dict.get("ALTHING_RESOURCE", it.alias) for it in connections]
+    is_test = any(map(test_blocks, connections))
+    for connection in connections:
+        _refuse_open_transaction(connection)
+    client = client or default_client()
+    begun = TestCaseTransaction(client, timeout, aliases[0]) if is_test else Transaction(client, timeout, resources)
+    with running(begun) as tx:
+        for connection, resource in zip(connections, resources, strict=True):
+            if is_test:
+                tx._add(resource, connection.alias, _LocalBranch(connection, resource, tx._savepoints))
+            else:
+                tx._add(resource, connection.alias, _Branch(connection, tx._enlist(resource), tx._savepoints))
+        tx._open.callback(_CURRENT.reset, _CURRENT.set(tx))
         yield tx
 
 
-class _Branch:
+def _refuse_open_transaction(connection: Any) -> None:
+    if len(connection.atomic_blocks) > len(test_blocks(connection)):
+        advice = "with ATOMIC_REQUESTS, mark the view non_atomic_requests"
+        raise Error(f"the database {connection.alias} is in a transaction already; {advice}")
+
+
+class _LocalBranch:
+    """An `atomic` block whose savepoints are followed. It is kept if it was asked to prepare."""
+
+    def __init__(self, connection: Any, resource: str, savepoints: Savepoints) -> None:
+        self._connection = connection
+        self._resource = resource
+        self._savepoints = savepoints
+        self._is_kept = False
+        self._block = ExitStack()
+        try:
+            self._block.enter_context(local.atomic(connection.alias))
+        except db.Error:
+            connection.close()
+            raise
+        self._block.enter_context(connection.execute_wrapper(self._execute))
+
+    def flush(self) -> None:
+        if self._connection.needs_rollback or self._connection.closed_in_transaction:
+            raise Aborted(f"the branch in {self._resource} was rolled back inside the block")
+
+    def prepare(self) -> None:
+        self._is_kept = True
+
+    def close(self) -> None:
+        """Django discards a connection whose rollback fails, which has the same effect."""
+        self._connection.needs_rollback = not self._is_kept
+        with suppress(Exception):
+            self._block.close()
+
+    def committed(self) -> None:
+        """The hooks stay with the test's own block."""
+
+    def _execute(self, execute: Callable[..., object], statement: object, *arguments: object) -> object:
+        result = execute(statement, *arguments)
+        self._savepoints.observe(self, statement)
+        return result
+
+
+class _Branch(_LocalBranch):
     """An `atomic` block that always ends with a rollback. By then the branch is prepared, and no longer the connection's."""
 
-    def __init__(self, alias: str, script: dict[str, Any]) -> None:
-        self._connection: Any = db.connections[alias]
+    def __init__(self, connection: Any, script: dict[str, Any], savepoints: Savepoints) -> None:
         self._script = script
         self._is_postgres = script["kind"] == "postgresql"
         self._hooks: list[object] | None = None
-        if self._connection.vendor != ("postgresql" if self._is_postgres else "mysql"):
-            raise Error(f"resource {script['resource']} is {script['kind']}, but the database {alias} is {self._connection.vendor}")
-        if self._connection.in_atomic_block or not self._connection.get_autocommit():
-            raise Error(f"the database {alias} is in a transaction already; with ATOMIC_REQUESTS, mark the view non_atomic_requests")
-        self._block = local.atomic(alias)
+        resource, alias = script["resource"], connection.alias
+        if connection.vendor != ("postgresql" if self._is_postgres else "mysql"):
+            raise Error(f"resource {resource} is {script['kind']}, but the database {alias} is {connection.vendor}")
+        if not connection.get_autocommit():
+            raise Error(f"the database {alias} is in a transaction already, because its AUTOCOMMIT is off")
+        super().__init__(connection, resource, savepoints)
         try:
-            self._block.__enter__()
-        except db.Error:
-            self._connection.close()
-            raise
-        try:
-            # PostgreSQL's drivers send their own BEGIN.
-            self._run([] if self._is_postgres else script["begin"])
+            self._run(begin_statements(script))
         except BaseException:
             self.close()
             raise
 
-    def flush(self) -> None:
-        if self._connection.needs_rollback or self._connection.closed_in_transaction:
-            raise Aborted(f"the branch in {self._script['resource']} was rolled back inside the block")
-
     def prepare(self) -> None:
-        self._run(self._script["prepare"])
+        self._run(prepare_statements(self._script, joined=self._is_postgres))
         self._hooks = self._connection.run_on_commit
 
     def close(self) -> None:
-        """Django discards a connection whose rollback fails, which has the same effect."""
         if self._hooks is None and not self._is_postgres:
             # MySQL refuses a plain ROLLBACK in an XA transaction, and Django refuses statements after an error.
             for statement in self._script["rollback"]:
                 with suppress(Exception), closing(self._connection.connection.cursor()) as cursor:
                     cursor.execute(statement)
-        self._connection.needs_rollback = True
-        with suppress(Exception):
-            self._block.__exit__(None, None, None)
+        super().close()
 
     def committed(self) -> None:
         self._connection.run_on_commit = self._hooks

@@ -1,12 +1,20 @@
 from collections.abc import Callable, Iterator
 
 import pytest
-from support import MARIA, PG, Database, cli, until
+from support import MARIA, PG, Database, Subscriber, cli, until
 
 
 @pytest.fixture(params=[PG, MARIA], ids=repr)
 def db(request: pytest.FixtureRequest) -> Database:
     return request.param
+
+
+@pytest.fixture
+def subscriber() -> Iterator[Subscriber]:
+    subscriber = Subscriber()
+    with subscriber.server:
+        yield subscriber
+        subscriber.server.shutdown()
 
 
 @pytest.fixture(autouse=True)

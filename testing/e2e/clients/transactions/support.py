@@ -3,13 +3,16 @@
 import json
 import os
 import subprocess
+import threading
 import time
 import urllib.error
 import urllib.request
 import uuid
 from collections.abc import Callable
 from dataclasses import dataclass
+from http.server import BaseHTTPRequestHandler, HTTPServer
 from typing import Any
+from urllib.parse import parse_qs, urlsplit
 
 from sqlalchemy import create_engine, make_url
 
@@ -97,3 +100,30 @@ class Database:
 
 
 PG, MARIA = Database("pg", "postgresql+psycopg", "postgres"), Database("maria", "mysql+pymysql", "root")
+
+
+class Subscriber:
+    """Subscribes to a new topic, and records the id and the body of each message."""
+
+    def __init__(self) -> None:
+        self.topic = uuid.uuid4().hex
+        self.messages: list[tuple[str, str]] = []
+        messages = self.messages
+
+        class Handler(BaseHTTPRequestHandler):
+            def do_POST(self) -> None:
+                body = self.rfile.read(int(self.headers["content-length"])).decode()
+                messages.append((parse_qs(urlsplit(self.path).query)["gid"][0], body))
+                self.send_response(204)
+                self.end_headers()
+
+        self.server = HTTPServer(("127.0.0.1", 0), Handler)
+        threading.Thread(target=self.server.serve_forever, args=[0.02], daemon=True).start()
+        query = f"topic={self.topic}&url=http://127.0.0.1:{self.server.server_port}/&accept=2xx"
+        urllib.request.urlopen(f"http://{ENDPOINT}/api/dtmsvr/subscribe?{query}").close()
+
+    def received(self) -> list[tuple[str, str]]:
+        """All messages so far. They come in order, so one more shows where they end."""
+        commit({"publish": self.topic, "message": "end"})
+        until(lambda: self.messages and self.messages[-1][1] == "end")
+        return self.messages[:-1]

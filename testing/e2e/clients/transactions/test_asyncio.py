@@ -2,6 +2,7 @@
 
 import asyncio
 import uuid
+from contextlib import suppress
 
 import althing
 import pytest
@@ -34,6 +35,12 @@ def test_a_block_commits_and_a_cancelled_one_aborts(driver: str) -> None:
                 await session.execute(insert)
                 await session.commit()
             await tx.put(name, "1")
+            async with session.begin_nested():
+                await tx.put(name, "2")
+            with suppress(KeyError):
+                async with session.begin_nested():
+                    await tx.put(name, "undone")
+                    raise KeyError
             tx.on_commit(hook)
             if name == dropped:
                 asyncio.current_task().cancel()
@@ -43,6 +50,8 @@ def test_a_block_commits_and_a_cancelled_one_aborts(driver: str) -> None:
         results = await asyncio.gather(work(kept), work(dropped), return_exceptions=True)
         assert results[0] is None and isinstance(results[1], asyncio.CancelledError), results
         assert [await aio.outcome(ids[name]) for name in (kept, dropped)] == [althing.Outcome.COMMITTED, althing.Outcome.ABORTED]
+        async with aio.transaction() as tx:
+            assert await tx.get(kept) == "2"
         for engine in engines.values():
             assert engine.pool.checkedout() == 0
             await engine.dispose()

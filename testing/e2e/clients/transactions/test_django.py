@@ -1,16 +1,18 @@
 """`althing.django`."""
 
+import unittest
 import uuid
 from contextlib import suppress
 from typing import Any
 
 import althing
 import pytest
-from althing.django import atomic
+from althing.django import Published, atomic, current, published
 from django import db
 from django.db import transaction
+from django.test import TestCase
 from django_site import ALIASES, Mark
-from support import api
+from support import Subscriber, api
 
 
 @pytest.fixture
@@ -70,3 +72,58 @@ def test_an_aborted_transaction_leaves_nothing_and_runs_no_hook(name: str, cause
 def test_it_cannot_be_inside_a_local_transaction() -> None:
     with pytest.raises(althing.Error, match="in a transaction already"), transaction.atomic(), atomic():
         pass
+
+
+def place(topic: str, names: list[str], alias: str = "default") -> None:
+    """Skips the names that are taken."""
+    for name in names:
+        with suppress(db.IntegrityError), transaction.atomic(alias):
+            current().publish(topic, name)
+            current().put(f"placed/{name}", alias)
+            Mark.objects.using(alias).create(id=name)
+
+
+@pytest.mark.parametrize("alias", ALIASES)
+def test_a_savepoint_takes_its_messages_and_keys_with_it(name: str, alias: str, subscriber: Subscriber) -> None:
+    names = [f"{name}-{number}" for number in (1, 2, 3)]
+    mark(names[1])
+    atomic(*ALIASES)(place)(subscriber.topic, names, alias)
+    assert [body for _, body in subscriber.received()] == [names[0], names[2]]
+    assert atomic(lambda: [current().get(f"placed/{name}") for name in names])() == [alias, None, alias]
+    with pytest.raises(althing.Error, match="no block"):
+        current()
+
+
+def test_a_rollback_by_a_statement_aborts_everything(name: str) -> None:
+    with pytest.raises(db.Error, match="did not begin this transaction"), atomic(*ALIASES):
+        mark(name)
+        db.connection.cursor().execute("ROLLBACK")
+    assert marks(name) == [False, False]
+
+
+def test_inside_a_test_case_it_needs_no_cluster_and_leaves_nothing(name: str) -> None:
+    nowhere = althing.Client("127.0.0.1:1", retry_for=0)
+
+    class Orders(TestCase):
+        databases = frozenset(ALIASES)
+
+        def test_first(self) -> None:
+            with self.captureOnCommitCallbacks(using="maria") as hooks, atomic(*ALIASES, client=nowhere) as tx:
+                place("orders", [name, name])
+                tx.on_commit(pytest.fail)
+            with suppress(KeyError), atomic(*ALIASES, client=nowhere) as tx:
+                place("orders", [f"{name}-aborted"], "maria")
+                raise KeyError
+            with atomic(client=nowhere) as tx:
+                assert tx.get(f"placed/{name}") == "default"
+            assert (published(), hooks) == ([Published("orders", name)], [pytest.fail])
+            assert [Mark.objects.using(alias).filter(id__startswith=name).count() for alias in ALIASES] == [0, 1]
+            with pytest.raises(althing.Error, match="in a transaction already"), transaction.atomic(), atomic():
+                pass
+
+        def test_second(self) -> None:
+            assert published() == []
+
+    result = unittest.TextTestRunner().run(unittest.defaultTestLoader.loadTestsFromTestCase(Orders))
+    assert (result.testsRun, result.errors, result.failures) == (2, [], [])
+    assert marks(name) == [False, False]

@@ -7,13 +7,14 @@ from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from http.server import BaseHTTPRequestHandler, HTTPServer
+from typing import Any
 
 import althing
 import pytest
-from sqlalchemy import Engine, create_engine, event, text
+from sqlalchemy import Engine, NullPool, create_engine, event, text
 from sqlalchemy.exc import DBAPIError
 from sqlalchemy.orm import DeclarativeBase, Mapped, Session, mapped_column
-from support import ENDPOINT, MARIA, PG, Database, api, until
+from support import ENDPOINT, MARIA, PG, Database, Subscriber, api, until
 
 
 class Base(DeclarativeBase):
@@ -92,6 +93,77 @@ def test_a_savepoint_survives_a_failure(db: Database) -> None:
         with pytest.raises(DBAPIError), session.begin_nested():
             session.execute(text("INSERT INTO sale VALUES (2), (1)"))
     assert sales() == [1]
+
+
+def test_a_savepoint_takes_its_messages_keys_and_hooks_with_it(db: Database, subscriber: Subscriber) -> None:
+    key, ids, hooks = subscriber.topic, {}, []
+    with althing.transaction() as tx:
+        sell(tx, 2)
+        session = tx.session(db.name, db.engine)
+        ids["before"] = tx.publish(subscriber.topic, "before")
+        for number in (1, 2, 3):
+            with suppress(DBAPIError), session.begin_nested():
+                ids[str(number)] = tx.publish(subscriber.topic, number)
+                tx.put(f"{key}/{number}", "placed")
+                tx.on_commit(lambda number=number: hooks.append(number))
+                assert tx.get(f"{key}/{number}") == "placed"
+                session.execute(text(f"INSERT INTO sale VALUES ({number})"))
+        assert tx.get(f"{key}/2") is None
+        ids["after"] = tx.publish(subscriber.topic, "after")
+        session.execute(text("SAVEPOINT never_released"))
+        tx.delete(f"{key}/1")
+        for number in range(300):
+            tx.put(f"{key}/large/{number}", "v" * 2000)
+    assert subscriber.received() == [(ids[body], body) for body in ("before", "1", "3", "after")]
+    with althing.transaction() as tx:
+        assert ([tx.get(f"{key}/{number}") for number in (1, 2, 3)], hooks) == ([None, None, "placed"], [1, 3])
+        assert tx.get(f"{key}/large/299")
+
+
+def test_the_savepoints_of_two_databases_may_overlap(subscriber: Subscriber) -> None:
+    with althing.transaction() as tx:
+        connections = {db.name: tx.connection(db.name, db.engine) for db in (MARIA, PG)}
+        steps = "pg:savepoint a|1|maria:SAVEPOINT `B`|2|pg:ROLLBACK TO a|3|maria:rollback work to savepoint b|4|pg:RELEASE a|5"
+        for name, _, statement in (step.partition(":") for step in steps.split("|")):
+            if statement:
+                connections[name].exec_driver_sql(statement)
+            else:
+                tx.publish(subscriber.topic, name)
+    assert [body for _, body in subscriber.received()] == ["4", "5"]
+
+
+@pytest.mark.parametrize("statement", ["ROLLBACK", "ROLLBACK AND CHAIN", "ROLLBACK; BEGIN"])
+def test_a_statement_that_ends_a_branch_aborts_everything(db: Database, statement: str) -> None:
+    with pytest.raises(DBAPIError, match="did not begin this transaction|XAER_RMFAIL|syntax"), althing.transaction() as tx:
+        sell(tx)
+        tx.connection(db.name, db.engine).exec_driver_sql(statement)
+    assert sales() == []
+
+
+def test_a_client_that_skips_the_begin_statements_still_commits() -> None:
+    begun = api("transactions/begin", {"enlist": ["pg"]})
+    with create_engine(PG.engine.url, poolclass=NullPool).connect() as connection:
+        for statement in ["INSERT INTO sale VALUES (1)", *begun["enlisted"][0]["prepare"]]:
+            connection.exec_driver_sql(statement)
+    assert api(f"transactions/{begun['id']}/commit", {})["state"] == "committed"
+    assert PG.query("SELECT id FROM sale") == [(1,)]
+
+
+def test_a_commit_begins_the_next_transaction_of_a_busy_client(monkeypatch: pytest.MonkeyPatch) -> None:
+    paths = []
+
+    class Recording(althing.Client):
+        def post(self, path: str, *arguments: Any, **options: Any) -> Any:
+            paths.append(path.rpartition("/")[2])
+            return super().post(path, *arguments, **options)
+
+    monkeypatch.setattr("althing._chain.WAIT_SECONDS", 20)
+    client = Recording()
+    for number in range(1, 5):
+        with althing.transaction(client=client) as tx:
+            sell(tx, number)
+    assert sales() == [1, 2, 3, 4]
+    assert [path for path in paths if path != "enlist"] == ["begin", "commit", "begin", *["commit?chain"] * 3]
 
 
 @pytest.mark.parametrize("call", ["commit", "rollback", "close", "invalidate"])

@@ -5,12 +5,16 @@ import (
 	"database/sql"
 	"errors"
 	"fmt"
+	"io"
 	"net"
 	"net/http"
 	"net/http/httptest"
+	"net/http/httputil"
+	"net/url"
 	"os"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -102,6 +106,13 @@ func TestASwallowedFailureAbortsEverything(t *testing.T) {
 		func(tx *althing.Tx) {
 			must(tx.Enlist(ctx, "pg", databases[1].DB, nil)).ExecContext(ctx, "SELECT 1 / 0")
 		},
+		func(tx *althing.Tx) {
+			must(must(tx.Enlist(ctx, "pg", databases[1].DB, nil)).ExecContext(ctx, "ROLLBACK"))
+		},
+		func(tx *althing.Tx) {
+			must(must(tx.Enlist(ctx, "pg", databases[1].DB, nil)).ExecContext(ctx, "ROLLBACK AND CHAIN"))
+		},
+		func(tx *althing.Tx) { must(tx.Enlist(ctx, "pg", databases[1].DB, nil)).ExecLast(ctx, "SELECT 1 / 0") },
 		func(tx *althing.Tx) { tx.Publish(ctx, althing.Topic("nobody"), "") },
 		func(tx *althing.Tx) { tx.Put(ctx, "key", "\xff") },
 	} {
@@ -113,6 +124,79 @@ func TestASwallowedFailureAbortsEverything(t *testing.T) {
 		check(t, err != nil)
 		expectMarks(t, databases, "go-swallowed", 0)
 	}
+}
+
+func TestASavepointTakesItsMessagesAndKeysWithIt(t *testing.T) {
+	client, databases := setUp(t)
+	received := make(chan string, 8)
+	subscriber := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+		received <- r.URL.Query().Get("gid") + " " + string(must(io.ReadAll(r.Body)))
+	}))
+	defer subscriber.Close()
+	must(http.Get("http://" + strings.TrimPrefix(endpoint, "http://") + "/api/dtmsvr/subscribe?topic=nested&url=" + subscriber.URL)).Body.Close()
+
+	ids := map[string]string{}
+	steps := "0|pg:savepoint a|1|maria:SAVEPOINT `B`|2|pg:ROLLBACK TO a|3|maria:rollback work to savepoint b|4|pg:RELEASE a|5|" +
+		"maria:RELEASE SAVEPOINT b|6|pg:SAVEPOINT never_released|7"
+	err := client.Transact(ctx, althing.TxOptions{}, func(tx *althing.Tx) error {
+		for _, step := range strings.Split(steps, "|") {
+			name, statement, _ := strings.Cut(step, ":")
+			for _, db := range databases {
+				if db.resource == name {
+					must(must(tx.Enlist(ctx, name, db.DB, nil)).ExecContext(ctx, statement))
+				}
+			}
+			if statement == "" {
+				ids[name] = must(tx.Publish(ctx, althing.Topic("nested"), name))
+				must(0, tx.Put(ctx, "go-nested/"+name, name))
+				value, _, err := tx.Get(ctx, "go-nested/"+name)
+				check(t, value == name, value, err)
+			}
+		}
+		return nil
+	})
+	check(t, err == nil, err)
+	tx := must(client.Begin(ctx, althing.TxOptions{}))
+	defer tx.Rollback()
+	for _, name := range strings.Split("01234567", "") {
+		_, exists, err := tx.Get(ctx, "go-nested/"+name)
+		check(t, err == nil && exists != strings.Contains("123", name), name, exists, err)
+		if exists {
+			message := <-received
+			check(t, message == ids[name]+" "+name, message, ids)
+		}
+	}
+}
+
+func TestABusyClientSavesItsBeginsAndPreparesWithTheLastStatement(t *testing.T) {
+	_, databases := setUp(t)
+	var begins atomic.Int32
+	member := httputil.NewSingleHostReverseProxy(must(url.Parse("http://" + strings.TrimPrefix(endpoint, "http://"))))
+	counter := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if !strings.HasSuffix(r.URL.Path, "/commit") {
+			begins.Add(1)
+		}
+		member.ServeHTTP(w, r)
+	}))
+	defer counter.Close()
+	client := must(althing.New(althing.Config{Endpoints: []string{counter.URL}}))
+	const transactions = 8
+	for number := 0; number < transactions; number++ {
+		err := client.Transact(ctx, althing.TxOptions{Enlist: []string{"maria", "pg"}}, func(tx *althing.Tx) error {
+			for _, db := range databases {
+				branch := must(tx.Enlist(ctx, db.resource, db.DB, nil))
+				must(0, branch.ExecLast(ctx, fmt.Sprintf("INSERT INTO marks VALUES ('go-last-%d') -- a comment", number)))
+				_, err := branch.ExecContext(ctx, "INSERT INTO marks VALUES ('go-too-late')")
+				check(t, errors.Is(err, sql.ErrConnDone), err)
+			}
+			return nil
+		})
+		check(t, err == nil, err)
+	}
+	for number := 0; number < transactions; number++ {
+		expectMarks(t, databases, fmt.Sprint("go-last-", number), 1)
+	}
+	check(t, begins.Load() < transactions, begins.Load())
 }
 
 func TestALockExcludesAndItsFencesRise(t *testing.T) {

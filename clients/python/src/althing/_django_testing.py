@@ -1,0 +1,68 @@
+"""Transactions inside Django's TestCase, which ends by rolling everything back. Nothing is prepared, and the cluster gets no write."""
+
+import uuid
+from collections.abc import Callable, Mapping
+from typing import Any
+from weakref import WeakKeyDictionary
+
+from django import db
+from django.db import transaction as local
+
+from ._client import Client
+from ._errors import Error
+from ._savepoints import Operation
+from ._transaction import Transaction, last_write
+
+# By the block of the test or the test class that has committed them.
+_COMMITTED: WeakKeyDictionary[object, list[Operation]] = WeakKeyDictionary()
+
+
+def test_blocks(connection: Any) -> list[object]:
+    """The `atomic` blocks that TestCase has opened, outermost first."""
+    return [block for block in connection.atomic_blocks if block._from_testcase]
+
+
+def committed() -> list[Operation]:
+    """The writes and messages of the running test and its class."""
+    return [operation for block in _own_blocks() for operation in _COMMITTED.get(block, [])]
+
+
+def _own_blocks() -> list[object]:
+    blocks = next(filter(None, map(test_blocks, db.connections.all())), None)
+    if not blocks:
+        raise Error("no TestCase is running")
+    return blocks
+
+
+class TestCaseTransaction(Transaction):
+    def __init__(self, client: Client, timeout: float, alias: str) -> None:
+        super().__init__(client, timeout)
+        self._alias = alias
+        self._attempt = self.id
+        self._writes: list[Operation] = []
+
+    def on_commit(self, hook: Callable[[], object]) -> None:
+        local.on_commit(hook, using=self._alias)
+
+    def _begin(self) -> dict[str, Any]:
+        return {"id": f"test-{uuid.uuid4().hex}"}
+
+    def _step(self, step: str, body: Mapping[str, Any], answer_within: float) -> dict[str, Any]:
+        if step != "operations":
+            raise Error("inside a TestCase, only Django's databases can take part; use TransactionTestCase")
+        return {"results": [self._execute(operation) for operation in body["operations"]]}
+
+    def _execute(self, operation: Operation) -> dict[str, Any]:
+        if "get" in operation:
+            written = last_write([*committed(), *self._writes], operation["keyspace"], operation["get"])
+            return written or dict(self._client.post("transactions", {"operations": [operation]}, repeatable=True)["results"][0])
+        number = sum("publish" in write for write in self._writes)
+        self._writes.append(operation)
+        return {"message_id": self._message_id(operation, number)} if "publish" in operation else {}
+
+    def _commit(self) -> None:
+        _COMMITTED.setdefault(_own_blocks()[-1], []).extend(self._writes)
+        self.finished = True
+
+    def _abort(self) -> None:
+        """There is nothing to tell the cluster."""
