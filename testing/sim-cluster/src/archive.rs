@@ -1,4 +1,7 @@
 //! Some runs keep a continuous archive through all their faults. At their end it is verified, and restored to random moments.
+//! Then it must get over some `mishaps`.
+
+mod mishaps;
 
 use std::time::Duration;
 
@@ -23,13 +26,17 @@ pub fn start(site: &Site, schedule: &Schedule) -> anyhow::Result<Ladder> {
         .faults
         .iter()
         .any(|it| matches!(it.fault, Fault::Clock { .. } | Fault::Drift { .. } | Fault::Strobe { .. }));
-    let destination = format!("{DIRECTORY} --encryption-key-file {KEY_FILE}");
-    Ok(Ladder::start(&site.cluster, &site.admin(), destination, PAUSE)?.with_clock_faults(has_clock_faults))
+    Ok(Ladder::start(&site.cluster, &site.admin(), with_key(), PAUSE)?.with_clock_faults(has_clock_faults))
+}
+
+/// What the commands take for the archive.
+fn with_key() -> String {
+    format!("{DIRECTORY} --encryption-key-file {KEY_FILE}")
 }
 
 /// All faults must have ended.
 pub fn check(site: &mut Site, ladder: Ladder) -> anyhow::Result<()> {
     let summary = ladder.check(&site.admin(), &mut site.rng, MOMENTS)?;
     journal::note(None, "checked", format!("archive: {summary}"));
-    Ok(())
+    mishaps::check(site)
 }

@@ -173,7 +173,7 @@ fn judge(moments: &mut [Restored], history: Option<&[Step]>) -> anyhow::Result<(
     Ok(())
 }
 
-/// `None` if the archive says that it has a gap there.
+/// `None` if the archive says that it has a gap there, or that the clock has shown the time twice.
 fn restore(admin: &Client, destination: &str, asked_ms: u64) -> anyhow::Result<Option<Restored>> {
     // One at a time: with all services running, the members have room for only one more group.
     let copies = KEYSPACES.map(|keyspace| copy(admin, destination, keyspace, asked_ms));
@@ -194,6 +194,7 @@ fn copy(
         .run(&format!("snapshot restore {destination} --at {time} --keyspace {keyspace} --as {name}"))
     {
         Err(error) if format!("{error:#}").contains("is partial") => None,
+        Err(error) if format!("{error:#}").contains("clock was set back") => return Ok(None),
         outcome => Some(outcome?),
     };
     let keys = eventually(|| admin.run(&format!("get 0 --from-key --keys-only --keyspace {name}")))?;

@@ -1,4 +1,5 @@
 //! The decisions of the continuous archive, of restores and of mirrors, as pure state machines.
 
+pub mod archive;
 pub mod mirror;
 pub mod scheduled_backups;

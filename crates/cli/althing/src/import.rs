@@ -1,6 +1,6 @@
 //! The flags of `althing import` and `althing snapshot`. The crate `migrate` does the work, and `timeline` that on archives.
 
-mod archive;
+pub mod archive;
 pub mod restore;
 
 use std::path::{Path, PathBuf};

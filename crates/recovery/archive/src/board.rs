@@ -1,31 +1,26 @@
 //! What every member knows of the archive: the cuts that are not stored yet, and how far it has come.
 //!
 //! So the next leader of group 0 can store the cuts of one that has crashed, and a restore to those seconds is still exact.
+//!
+//! On the board, a cut's `time_ms` is its id: it follows the wall clock, but never goes back.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex};
 
-use api_types::backup::archive::ArchiveStatus;
 use keyspaces::GroupId;
 use keyspaces::history::Deletion;
+use recovery_core::archive::Index;
 use rpc::{Codec, Method};
 use streams::Cut;
-use timeline::{Index, time};
-use tokio::sync::Notify;
-use types::{NodeId, Slot};
+use tokio::sync::{Notify, oneshot};
+use tokio::time::Instant;
+use types::Slot;
 
-use crate::Archive;
+use crate::{Archive, lock};
 
-/// One slot of one group.
-#[derive(Clone, Copy)]
-struct Position {
-    group: GroupId,
-    slot: Slot,
-}
-
-types::wire_fields! { Position { group, slot } }
-
-const NOTICE: Method<Notice, bool> = Method::new("archive.notice", Codec::WIRE, Codec::WIRE);
+const NOTICE: Method<FullNotice, bool> = Method::new("archive.notice-with-clock", Codec::WIRE, Codec::WIRE);
+/// Release 0.4.0 has only this one, and takes ids for times.
+const LEGACY_NOTICE: Method<Notice, bool> = Method::new("archive.notice", Codec::WIRE, Codec::WIRE);
 
 /// While the destination is away, every second cut is dropped whenever there are this many.
 const CUTS_MAX: usize = 512;
@@ -35,31 +30,53 @@ const DELETIONS_MAX: usize = 256;
 #[derive(Default)]
 pub(crate) struct Board {
     state: Mutex<State>,
-    pub(crate) has_cut: Notify,
+    /// There is a new cut, or a new request for a drain.
+    pub(crate) has_news: Notify,
     /// Asks for a cut before its time.
     pub(crate) wants_cut: Notify,
 }
 
 #[derive(Default)]
 struct State {
-    cuts: VecDeque<Cut>,
+    cuts: VecDeque<Heard>,
+    /// No cut that this member takes gets an id up to this.
+    last_id: i64,
     progress: Option<Progress>,
-    /// As this member has last stored it.
-    status: Option<ArchiveStatus>,
-    /// From the same index: when each keyspace without a log was last compared with its copy.
-    checked_ms: BTreeMap<String, i64>,
-    /// Newest first, each with the time at which it was announced.
-    deletions: VecDeque<(i64, Deletion)>,
-    drains: Vec<Weak<Drain>>,
+    /// The id of the last cut that `progress` has.
+    stored_id: i64,
+    /// When this member heard of that cut.
+    stored_at: Option<Instant>,
+    /// Newest first.
+    deletions: VecDeque<Deletion>,
+    /// By keyspace, who waits for its last writes to be stored.
+    drains: BTreeMap<String, Drain>,
 }
 
-/// A deletion that waits until all writes of its keyspace up to a time are stored.
-pub(crate) struct Drain {
-    keyspace: String,
-    until_ms: i64,
+/// A cut that is not stored yet.
+#[derive(Clone)]
+pub(crate) struct Heard {
+    pub(crate) cut: Cut,
+    pub(crate) wall_ms: i64,
+    /// Only if this member has taken it.
+    pub(crate) taken: Option<Taken>,
+    at: Instant,
 }
 
-/// What the stored index says.
+/// When this member began to take a cut.
+#[derive(Clone, Copy)]
+pub(crate) struct Taken {
+    pub(crate) epoch: u64,
+    pub(crate) began: Instant,
+}
+
+#[derive(Default)]
+struct Drain {
+    /// Whether the writer knows of the last request.
+    is_begun: bool,
+    waiting: Vec<oneshot::Sender<bool>>,
+}
+
+/// What the stored index says. Its times are those of the wall clock.
 #[derive(Clone, Default)]
 pub(crate) struct Progress {
     pub(crate) start_ms: Option<i64>,
@@ -74,105 +91,150 @@ pub(crate) struct Progress {
 }
 
 #[derive(Clone)]
+struct Position {
+    group: GroupId,
+    slot: Slot,
+}
+
+#[derive(Clone)]
 struct Notice {
     cut: Option<Cut>,
     progress: Option<Progress>,
 }
 
+#[derive(Clone)]
+struct FullNotice {
+    notice: Notice,
+    /// The wall clock at its cut.
+    wall_ms: i64,
+    /// The id of the last cut in its progress.
+    stored_id: i64,
+}
+
 types::wire_fields! {
     Progress { start_ms, end_ms, proved_ms, is_disproved, lacking, gap_ms, archived }
+    Position { group, slot }
     Notice { cut, progress }
+    FullNotice { notice, wall_ms, stored_id }
 }
 
 impl Board {
-    pub(crate) fn cut_after(&self, time_ms: i64) -> Option<Cut> {
-        self.state().cuts.iter().find(|cut| cut.time_ms > time_ms).cloned()
+    pub(crate) fn cuts_after(&self, id: i64) -> Vec<Heard> {
+        lock(&self.state).cuts.iter().filter(|heard| heard.cut.time_ms > id).cloned().collect()
+    }
+
+    /// The timeline has cuts up to this id.
+    pub(crate) fn continue_after(&self, id: i64) {
+        let mut state = lock(&self.state);
+        state.last_id = state.last_id.max(id);
+        state.drains.values_mut().for_each(|drain| drain.is_begun = false);
     }
 
     pub(crate) fn progress(&self) -> Option<Progress> {
-        self.state().progress.clone()
+        lock(&self.state).progress.clone()
     }
 
-    pub(crate) fn status(&self) -> Option<ArchiveStatus> {
-        self.state().status.clone()
+    /// Whether a writer of this cluster has stored anything while this process was running.
+    pub(crate) fn has_met_writer(&self) -> bool {
+        lock(&self.state).progress.is_some()
+    }
+
+    /// When this member heard of the newest cut that can be restored.
+    pub(crate) fn stored_at(&self) -> Option<Instant> {
+        lock(&self.state).stored_at
     }
 
     /// `index` is in the destination.
-    pub(crate) fn stored(&self, index: &Index, location: String) {
-        let progress = Progress {
-            start_ms: index.start_ms,
-            end_ms: index.end_ms,
-            proved_ms: index.verification.proved_ms,
-            is_disproved: index.verification.has_failed,
-            lacking: index
-                .gaps
-                .iter()
-                .filter(|gap| gap.to_ms.is_none())
-                .filter_map(|gap| gap.keyspace.clone())
-                .collect(),
-            gap_ms: index.gaps.iter().filter_map(|gap| gap.to_ms).max(),
-            archived: index
-                .live_streams()
-                .map(|(group, it)| Position { group: GroupId(group), slot: Slot(it.slot) })
-                .collect(),
+    pub(crate) fn stored(&self, index: &Index) {
+        let wall = |time_ms| index.wall_ms(time_ms);
+        let position = |(group, stream): (u64, &recovery_core::archive::index::Stream)| Position {
+            group: GroupId(group),
+            slot: Slot(stream.slot),
         };
-        let mut state = self.state();
-        (state.progress, state.status) = (Some(progress), Some(index.status(location)));
-        let copied = index.copied.values().filter(|it| it.ended_ms.is_none());
-        state.checked_ms = copied.map(|it| (it.keyspace.clone(), it.checked_ms.unwrap_or(0))).collect();
+        let progress = Progress {
+            start_ms: index.start_ms.map(wall),
+            end_ms: wall(index.end_ms),
+            proved_ms: index.verification.proved_ms.map(wall),
+            is_disproved: index.verification.has_failed,
+            lacking: index.lacking().map(str::to_owned).collect(),
+            gap_ms: index.gaps.iter().filter_map(|gap| gap.to_ms).max().map(wall),
+            archived: index.live_streams().map(position).collect(),
+        };
+        lock(&self.state).set_progress(progress, index.last_cut_id.unwrap_or(index.end_ms), Instant::now());
     }
 
     pub(crate) fn note_deletion(&self, deletion: Deletion) {
-        let mut state = self.state();
+        let mut state = lock(&self.state);
         state.deletions.truncate(DELETIONS_MAX - 1);
-        state.deletions.push_front((time::now_ms(), deletion));
+        state.deletions.push_front(deletion);
     }
 
-    /// Who has deleted a keyspace that the cut at `time_ms` lacks.
-    pub(crate) fn deleter(&self, keyspace: &str, time_ms: i64) -> Option<String> {
-        let state = self.state();
-        state
-            .deletions
-            .iter()
-            .find(|(noted_ms, it)| it.keyspace == keyspace && *noted_ms <= time_ms)?
-            .1
-            .user
-            .clone()
+    /// By keyspace, the user who was last seen to delete it.
+    pub(crate) fn deleters(&self) -> BTreeMap<String, String> {
+        let state = lock(&self.state);
+        let last: BTreeMap<_, _> = state.deletions.iter().rev().map(|it| (&it.keyspace, &it.user)).collect();
+        last.into_iter().filter_map(|(keyspace, user)| Some((keyspace.clone(), user.clone()?))).collect()
     }
 
-    /// The shipper hurries for as long as the result is kept.
-    pub(crate) fn begin_drain(&self, keyspace: String) -> Arc<Drain> {
-        // A cut that is under way may be given the time right after the latest.
-        let drain = Arc::new(Drain { keyspace, until_ms: (time::now_ms() + 1).max(self.latest_ms() + 2) });
-        let mut state = self.state();
-        state.drains.retain(|drain| drain.strong_count() > 0);
-        state.drains.push(Arc::downgrade(&drain));
-        drain
+    /// The answer says whether the keyspace is stored without a gap.
+    pub(crate) fn request_drain(&self, keyspace: String) -> oneshot::Receiver<bool> {
+        let (sender, answer) = oneshot::channel();
+        let drains = &mut lock(&self.state).drains;
+        drains.retain(|_, drain| drain.waiting.iter().any(|waiting| !waiting.is_closed()));
+        let drain = drains.entry(keyspace).or_default();
+        drain.is_begun = false;
+        drain.waiting.push(sender);
+        self.has_news.notify_one();
+        answer
     }
 
-    /// The latest time that a deletion waits for: of one keyspace, or of any.
-    pub(crate) fn awaited_ms(&self, keyspace: Option<&str>) -> Option<i64> {
-        let state = self.state();
-        let drains = state.drains.iter().filter_map(Weak::upgrade);
-        drains.filter(|it| keyspace.is_none_or(|name| name == it.keyspace)).map(|it| it.until_ms).max()
+    /// The keyspaces whose drain the writer has not been told of.
+    pub(crate) fn begin_drains(&self) -> Vec<String> {
+        let drains = &mut lock(&self.state).drains;
+        let new = drains
+            .iter_mut()
+            .filter_map(|(name, it)| (!std::mem::replace(&mut it.is_begun, true)).then(|| name.clone()));
+        new.collect()
     }
 
-    /// `None` until its time is stored. Then it says whether the keyspace is without a gap.
-    pub(crate) fn drained(&self, Drain { keyspace, until_ms }: &Drain) -> Option<bool> {
-        let state = self.state();
-        let progress = state.progress.as_ref().filter(|progress| progress.end_ms >= *until_ms)?;
-        // A moment has only the copies that were complete by then.
-        let is_copied = |checked_ms: &i64| (*until_ms..=progress.end_ms).contains(checked_ms);
-        state.checked_ms.get(keyspace).is_none_or(is_copied).then(|| !progress.lacking.contains(keyspace))
+    pub(crate) fn finish_drain(&self, keyspace: &str, is_whole: bool) {
+        let drains = &mut lock(&self.state).drains;
+        if drains.get(keyspace).is_some_and(|drain| drain.is_begun) {
+            drains
+                .remove(keyspace)
+                .into_iter()
+                .flat_map(|drain| drain.waiting)
+                .for_each(|it| _ = it.send(is_whole));
+        }
+    }
+}
+
+impl State {
+    fn add_cut(&mut self, mut heard: Heard) {
+        // A leader that has just started may count from a lower id.
+        self.cuts.retain(|earlier| earlier.cut.time_ms < heard.cut.time_ms);
+        // Equal catalogs then share their memory.
+        if let Some(last) = self.cuts.back().filter(|last| last.cut.catalog == heard.cut.catalog) {
+            heard.cut.catalog = last.cut.catalog.clone();
+        }
+        if self.cuts.len() >= CUTS_MAX {
+            self.cuts = self.cuts.drain(..).step_by(2).collect();
+        }
+        self.last_id = self.last_id.max(heard.cut.time_ms);
+        self.cuts.push_back(heard);
     }
 
-    fn latest_ms(&self) -> i64 {
-        let State { cuts, progress, .. } = &*self.state();
-        cuts.back().map(|cut| cut.time_ms).max(progress.as_ref().map(|progress| progress.end_ms)).unwrap_or(0)
-    }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    fn set_progress(&mut self, progress: Progress, stored_id: i64, now: Instant) {
+        if progress.start_ms.is_some() && stored_id != self.stored_id {
+            let stored = self.cuts.iter().rfind(|heard| heard.cut.time_ms <= stored_id);
+            // Without the cut, this member has missed it, or a notice has come out of order.
+            let is_later = stored_id > self.stored_id;
+            self.stored_at = stored.map(|heard| heard.at).or(is_later.then_some(now)).max(self.stored_at);
+            self.stored_id = stored_id;
+            self.cuts.retain(|heard| heard.cut.time_ms > stored_id);
+        }
+        self.last_id = self.last_id.max(stored_id);
+        self.progress = Some(progress);
     }
 }
 
@@ -180,48 +242,92 @@ impl Archive {
     pub(crate) fn serve_board(self: &Arc<Self>) {
         let archive = self.clone();
         self.cluster.serve(&NOTICE, move |_, notice| {
-            archive.hear(notice);
+            archive.hear(notice, None);
+            async { Some(true) }
+        });
+        let archive = self.clone();
+        self.cluster.serve(&LEGACY_NOTICE, move |_, notice: Notice| {
+            let wall_ms = notice.cut.as_ref().map_or(0, |cut| cut.time_ms);
+            let stored_id = notice.progress.as_ref().map_or(0, |progress| progress.end_ms);
+            archive.hear(FullNotice { notice, wall_ms, stored_id }, None);
             async { Some(true) }
         });
     }
 
     /// Tells every member of the progress, and of a new cut. It waits for none.
-    pub(crate) fn announce(&self, cut: Option<Cut>) {
-        // A clock that was ahead must not stop the archive until real time has caught up.
-        let cut = cut.map(|cut| Cut { time_ms: cut.time_ms.max(self.board.latest_ms() + 1), ..cut });
-        let (notice, host) = (Notice { cut, progress: self.board.progress() }, self.cluster.host());
-        for member in
-            host.members().iter().map(|member| member.id).filter(|id| *id != NodeId(host.member_id()))
-        {
-            let (cluster, notice, timeout) = (self.cluster.clone(), notice.clone(), self.cut_period());
-            host.spawn(async move { _ = cluster.call(member, &NOTICE, &notice, timeout).await });
+    pub(crate) fn announce(&self, cut: Option<Cut>, taken: Taken) {
+        let full = {
+            let state = lock(&self.board.state);
+            let wall_ms = cut.as_ref().map_or(0, |cut| cut.time_ms);
+            let cut = cut.map(|cut| Cut { time_ms: wall_ms.max(state.last_id + 1), ..cut });
+            FullNotice {
+                notice: Notice { cut, progress: state.progress.clone() },
+                wall_ms,
+                stored_id: state.stored_id,
+            }
+        };
+        let (host, timeout) = (self.cluster.host(), self.settings().cut_period());
+        for member in host.members().iter().map(|member| member.id).filter(|id| *id != self.cluster.me()) {
+            let (cluster, full) = (self.cluster.clone(), full.clone());
+            // A member that misses one learns the progress from the next.
+            host.spawn(async move {
+                if cluster.call(member, &NOTICE, &full, timeout).await.is_err_and(|error| error.is_declined())
+                {
+                    _ = cluster.call(member, &LEGACY_NOTICE, &full.notice, timeout).await;
+                }
+            });
         }
-        self.hear(notice);
+        self.hear(full, Some(taken));
     }
 
-    fn hear(&self, Notice { cut, progress }: Notice) {
+    fn hear(
+        &self,
+        FullNotice { notice: Notice { cut, progress }, wall_ms, stored_id }: FullNotice,
+        taken: Option<Taken>,
+    ) {
+        // A late notice of an earlier leader must not displace this leader's cuts, or its progress.
+        if taken.is_none() && self.leads() {
+            return;
+        }
         for Position { group, slot } in progress.iter().flat_map(|progress| &progress.archived) {
             if let Some(group) = self.cluster.keyspaces().group(*group) {
                 group.node.set_archived(*slot);
             }
         }
-        let mut state = self.board.state();
-        let State { cuts, progress: known, .. } = &mut *state;
-        // Equal catalogs then share their memory.
-        let cut = cut.map(|cut| match cuts.back() {
-            Some(last) if last.catalog == cut.catalog => Cut { catalog: last.catalog.clone(), ..cut },
-            _ => cut,
-        });
-        cuts.extend(cut.filter(|cut| cuts.back().is_none_or(|last| last.time_ms < cut.time_ms)));
-        if let Some(progress) =
-            progress.filter(|new| known.as_ref().is_none_or(|old| old.end_ms <= new.end_ms))
-        {
-            cuts.retain(|cut| cut.time_ms > progress.end_ms);
-            *known = Some(progress);
+        let (mut state, at) = (lock(&self.board.state), Instant::now());
+        if let Some(progress) = progress.filter(|_| taken.is_none()) {
+            state.set_progress(progress, stored_id, at);
         }
-        if cuts.len() > CUTS_MAX {
-            *cuts = cuts.drain(..).step_by(2).collect();
+        if let Some(cut) = cut {
+            state.add_cut(Heard { cut, wall_ms, taken, at });
         }
-        self.board.has_cut.notify_one();
+        self.board.has_news.notify_one();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use keyspaces::Catalog;
+
+    use super::*;
+
+    #[test]
+    fn the_lag_is_the_time_since_the_newest_stored_cut_was_heard_of() {
+        let (start, mut state) = (Instant::now(), State::default());
+        let at = |second| start + Duration::from_secs(second);
+        // The wall clock, and so the ids, jump two hours ahead.
+        for (second, id) in [(1, 1000), (2, 7_202_000), (3, 7_202_001)] {
+            let cut = Cut { time_ms: id, catalog: Catalog::default(), points: Vec::new() };
+            state.add_cut(Heard { cut, wall_ms: 0, taken: None, at: at(second) });
+        }
+        let mut stored = |id, start_ms| {
+            state.set_progress(Progress { start_ms, ..Progress::default() }, id, at(9));
+            (state.stored_at, state.cuts.len())
+        };
+        assert_eq!(stored(1000, None), (None, 3), "a timeline without a moment has stored nothing");
+        assert_eq!(stored(7_202_000, Some(0)), (Some(at(2)), 1));
+        assert_eq!(stored(1000, Some(0)), (Some(at(2)), 1), "a notice that comes late");
     }
 }

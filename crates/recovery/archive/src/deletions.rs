@@ -24,7 +24,6 @@ const DRAIN: Method<String, bool> = Method::new("archive.drain", Codec::WIRE, Co
 const WAIT_MAX: Duration = Duration::from_secs(8);
 /// Longer, so that it covers the deletion itself. It runs out only if that fails.
 const HOLD: Duration = Duration::from_secs(10);
-const POLL_INTERVAL: Duration = Duration::from_millis(10);
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 impl Archive {
@@ -78,15 +77,11 @@ impl Archive {
 
     /// Returns once a cut from after this call is stored. `None` if this member does not lead.
     async fn drain(self: Arc<Self>, keyspace: String) -> Option<bool> {
-        let (default, me) = (self.cluster.keyspaces().default_store(), self.cluster.host().member_id());
-        let drain = self.board.begin_drain(keyspace);
-        tokio::time::sleep(POLL_INTERVAL).await;
-        self.board.wants_cut.notify_one();
-        while default.leader().is_some_and(|leader| leader.0 == me) {
-            if let Some(is_whole) = self.board.drained(&drain) {
-                return Some(is_whole);
+        let mut drained = self.board.request_drain(keyspace);
+        while self.leads() {
+            if let Ok(is_whole) = tokio::time::timeout(RETRY_DELAY, &mut drained).await {
+                return is_whole.ok();
             }
-            tokio::time::sleep(POLL_INTERVAL).await;
         }
         None
     }

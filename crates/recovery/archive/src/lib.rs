@@ -1,25 +1,29 @@
-//! A member's side of the continuous archive: cuts, shipping the logs, bases, and verification.
+//! A member's side of the continuous archive: it takes cuts, and carries out what the core decides.
 //!
 //! ```text
-//!   the leader of group 0:   cuts ──▶ board ──▶ shipper ──▶ segments and the index ──▶ a directory, or S3
-//!                                       │         │  └──▶ jobs: bases, copies, digests, counts, sweeps, verification
-//!   every member:             board ◀───┘         └──▶ streams: entries and checkpoints of its replicas
+//!   the leader of group 0:   cuts ──▶ board ──▶ driver ◀──▶ the core's Writer
+//!                                       │         ├──▶ streams: entries, checkpoints, counts and digests of the replicas
+//!   every member:             board ◀───┘         └──▶ timeline: files in a directory, or S3
 //! ```
 //!
-//! Invariants:
-//! - `ArchiveNeverBlocks`: no write waits for the destination. Logs keep unarchived entries only up to a bound; past it there is a gap.
-//! - `ArchivedMeansStored`: a replica hears that a slot is archived only after the index that covers it is in the destination.
+//! No write waits for the destination. Logs keep unarchived entries only up to a bound; past it there is a gap.
 //!
-//! Not here: the format and its replay (`timeline`), and how a cut is taken (`streams`).
+//! Not here: any decision (`recovery_core::archive`), the files' format (`timeline`), and how a cut is taken (`streams`).
 
 mod board;
+mod cuts;
 mod deletions;
+mod driver;
+mod error;
+mod findings;
 mod jobs;
-mod shipper;
+mod opening;
+mod record;
 mod status;
+mod uploads;
 
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use config::backup::ArchiveSettings;
@@ -27,24 +31,33 @@ use destination::Destination;
 use keyspaces::DEFAULT;
 use member::{Context, Setup};
 use metrics::Counter;
-use report::failure::Failure;
+use recovery_core::archive::Bugs;
+use recovery_core::archive::writer::Settings;
+use report::failure::{Failure, chain};
 use streams::Cluster;
-use timeline::time;
+use tokio::time::Instant;
 
-use board::Board;
-use shipper::Shipper;
+use self::board::Board;
+use self::driver::Driver;
+use self::error::Error;
+use self::findings::Findings;
+pub use self::record::record_restore;
 
-/// Between two cuts, at most. A restore to a time is this exact.
-const CUT_PERIOD_MAX: Duration = Duration::from_secs(1);
+/// A file that nothing names stays for the retention, within these bounds. A restore must end within that time.
+const DELETION_DELAY_MIN: Duration = Duration::from_secs(60);
+const DELETION_DELAY_MAX: Duration = Duration::from_secs(3600);
+const QUORUM_TIMEOUT: Duration = Duration::from_secs(5);
 
 struct Archive {
     cluster: Arc<Cluster>,
     destination: Arc<Destination>,
-    settings: ArchiveSettings,
+    configured: ArchiveSettings,
     /// Where a verification replays.
     scratch: PathBuf,
     board: Board,
-    started_ms: i64,
+    findings: Mutex<Findings>,
+    /// The start of this process, and of the core's monotonic time.
+    started: Instant,
     failures: Counter,
 }
 
@@ -54,7 +67,7 @@ struct Archive {
 /// The settings for S3 are not usable.
 pub fn start(context: &Context, setup: &mut Setup) -> Result<Arc<Cluster>, Failure> {
     let cluster = backup::start(context, setup)?;
-    let Some((backups, settings)) =
+    let Some((backups, configured)) =
         context.config.backup.as_ref().and_then(|backups| Some((backups, backups.archive?)))
     else {
         setup.routes.push(status::route(None));
@@ -63,10 +76,11 @@ pub fn start(context: &Context, setup: &mut Setup) -> Result<Arc<Cluster>, Failu
     let archive = Arc::new(Archive {
         destination: Arc::new(Destination::open_through(&backups.destination, cluster.host().outbound())?),
         cluster: cluster.clone(),
-        settings,
+        configured,
         scratch: context.config.data_dir.join("verify"),
         board: Board::default(),
-        started_ms: time::now_ms(),
+        findings: Mutex::default(),
+        started: Instant::now(),
         failures: Counter::default(),
     });
     archive.serve_board();
@@ -84,55 +98,73 @@ impl Archive {
     }
 
     async fn lead(self: Arc<Self>, epoch: u64) {
+        *lock(&self.findings) = Findings::default();
         while !self.cluster.can_cut() || self.cluster.disks().is_empty() {
-            tokio::time::sleep(self.cut_period()).await;
+            tokio::time::sleep(self.settings().cut_period()).await;
         }
-        let ship = async {
-            loop {
-                match Shipper::open(self.clone(), epoch).await {
-                    Ok(shipper) => shipper.run().await,
-                    Err(failure) => self.fail("open the continuous archive", &failure),
-                }
-                tokio::time::sleep(self.settings.interval).await;
-            }
-        };
-        tokio::select! { () = self.take_cuts() => {}, () = ship => {} }
+        tokio::select! {
+            () = self.take_cuts(epoch) => {}
+            () = self.write(epoch) => {}
+            () = self.watch_for_rivals() => {}
+        }
     }
 
-    /// A group without a leader is waited for once. After that the cuts go on without it, and the archive records a gap.
-    async fn take_cuts(&self) {
-        let (keyspaces, mut is_whole) = (self.cluster.keyspaces(), true);
-        let mut ticks = tokio::time::interval(self.cut_period());
-        ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    /// Opens the timeline, and again whenever its writer stops.
+    async fn write(self: &Arc<Self>, epoch: u64) {
+        let mut stop = None;
         loop {
-            tokio::select! { _ = ticks.tick() => {}, () = self.board.wants_cut.notified() => {} }
-            let patience = if is_whole { 4 * keyspaces.config().election_timeout } else { Duration::ZERO };
-            let cut = if keyspaces.is_restoring() {
-                None
-            } else {
-                self.cluster
-                    .cut(patience, None)
-                    .await
-                    .inspect_err(|error| tracing::debug!("cannot take a cut: {error}"))
-                    .ok()
-            };
-            if let Some(cut) = &cut {
-                let logged = cut
-                    .catalog
-                    .groups()
-                    .filter(|(it, _)| it.is_ready() && self.cluster.history_of(Some(it)).is_some());
-                is_whole = cut.points.len() > logged.filter(|(_, group)| group.is_ready()).count();
+            match self.open(epoch, stop).await {
+                Ok(opened) => stop = Driver::new(self.clone(), epoch, opened).run().await,
+                Err(error) => {
+                    self.fail("open", &error);
+                    lock(&self.findings).note_obstacle(&error);
+                    tokio::time::sleep(self.configured.interval / 2).await;
+                }
             }
-            self.announce(cut);
         }
     }
 
-    fn cut_period(&self) -> Duration {
-        CUT_PERIOD_MAX.min(self.settings.interval / 4)
+    fn settings(&self) -> Settings {
+        let ArchiveSettings { interval, base_interval, retention, verify_interval, recreates, .. } =
+            self.configured;
+        Settings {
+            interval,
+            base_interval,
+            retention,
+            verify_interval,
+            deletion_delay: retention.clamp(DELETION_DELAY_MIN, DELETION_DELAY_MAX),
+            has_ancestry: record::is_available(self.cluster.keyspaces()),
+            creates_missing: recreates,
+            bugs: Bugs::default(),
+        }
     }
 
-    fn fail(&self, what: &str, failure: &Failure) {
-        tracing::error!("cannot {what}: {failure}");
+    /// Whether this member believes that it leads group 0.
+    fn leads(&self) -> bool {
+        self.cluster.keyspaces().default_store().leader() == Some(self.cluster.me())
+    }
+
+    /// Fails unless a quorum confirms that this member still leads in `epoch`.
+    async fn confirm_leadership(&self, epoch: u64) -> Result<(), Error> {
+        let default = self.cluster.keyspaces().default_store();
+        default.read_barrier(QUORUM_TIMEOUT).await.map_err(|error| Error::NoQuorum(error.into()))?;
+        if default.epoch() == epoch { Ok(()) } else { Err(Error::Deposed) }
+    }
+
+    fn time_of(&self, instant: Instant) -> types::Time {
+        types::Time::default() + instant.duration_since(self.started)
+    }
+
+    fn now(&self) -> types::Now {
+        types::Now { mono: self.time_of(Instant::now()), wall: node::cluster_time::now() }
+    }
+
+    fn fail(&self, verb: &str, error: &Error) {
+        tracing::error!("cannot {verb} the continuous archive: {}", chain(error));
         self.failures.add(1);
     }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -6,6 +6,7 @@ use std::time::Duration;
 use api_types::backup::archive::{ArchiveStatus, PATH};
 use http::Request;
 use kv::Need;
+use recovery_core::archive::writer::Lag;
 use rpc::{Codec, Method};
 use service_kit::{ApiError, Identity, Route, json};
 use serving::health::{Condition, Report};
@@ -14,15 +15,14 @@ use serving::prometheus::{Collector, Text};
 use serving::routes::{Access, Operation, Outcome, Schema, handler};
 use timeline::time;
 
-use crate::Archive;
+use crate::{Archive, lock};
 
 /// The answer is an [`ArchiveStatus`] in JSON.
 const STATUS: Method<bool, String> = Method::new("archive.status", Codec::WIRE, Codec::WIRE);
 const TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The archive is behind after this many intervals, and never sooner than the minimum.
-const INTERVALS_BEHIND: u32 = 6;
-const BEHIND_MIN: Duration = Duration::from_secs(60);
+/// A new cluster raises its version within this time.
+const VERSION_DELAY: Duration = Duration::from_secs(60);
 /// The proved moment is too old after this many verifications' intervals, and never sooner than the minimum.
 const INTERVALS_UNPROVED: u32 = 3;
 const UNPROVED_MIN: Duration = Duration::from_secs(600);
@@ -45,32 +45,39 @@ pub(crate) fn route(archive: Option<Arc<Archive>>) -> Route {
 async fn show(archive: Option<Arc<Archive>>, caller: Identity, _: Request<Body>) -> Outcome {
     caller.require(&[Need::BuiltIn(kv::BACKUP_ROLE)])?;
     let Some(archive) = archive else { return Ok(json::ok(&ArchiveStatus::default())) };
-    let status = async {
-        let leader = archive.cluster.keyspaces().default_store().leader()?;
-        serde_json::from_str::<ArchiveStatus>(
-            &archive.cluster.call(leader, &STATUS, &true, TIMEOUT).await.ok()?,
-        )
-        .ok()
+    let unavailable = |why: &dyn std::fmt::Display| {
+        ApiError::unavailable(format_args!("the leader has not written to the archive yet: {why}"))
     };
-    Ok(json::ok(
-        &status
-            .await
-            .ok_or_else(|| ApiError::unavailable("the leader has not written to the archive yet"))?,
-    ))
+    let leader =
+        archive.cluster.keyspaces().default_store().leader().ok_or_else(|| unavailable(&"there is none"))?;
+    let status =
+        archive.cluster.call(leader, &STATUS, &true, TIMEOUT).await.map_err(|error| unavailable(&error))?;
+    Ok(json::ok(&serde_json::from_str::<ArchiveStatus>(&status).map_err(|error| unavailable(&error))?))
 }
 
 impl Archive {
     pub(crate) fn serve_status(self: &Arc<Self>) {
         let archive = self.clone();
         self.cluster.serve(&STATUS, move |_, _| {
-            std::future::ready(archive.board.status().and_then(|it| serde_json::to_string(&it).ok()))
+            let status = lock(&archive.findings).status();
+            std::future::ready(status.and_then(|status| serde_json::to_string(&status).ok()))
         });
     }
 
     /// A member that has just started has heard nothing yet, so it counts from its start.
-    fn age(&self, time_ms: Option<i64>) -> Duration {
-        Duration::from_secs((time::now_ms() - time_ms.unwrap_or(self.started_ms)).max(0) as u64 / 1000)
+    fn report_lag(&self, report: &mut Report) {
+        let lag = self.board.stored_at().unwrap_or(self.started).elapsed();
+        let cause = format!("the archive lacks the last {}", in_seconds(lag));
+        match self.settings().judge(lag) {
+            Lag::Kept => {}
+            Lag::Late => report.add(Condition::warning("archive_behind", cause, READ_THE_LOG)),
+            Lag::FarBehind => report.add(Condition::critical("archive_behind", cause, READ_THE_LOG)),
+        }
     }
+}
+
+fn in_seconds(duration: Duration) -> impl std::fmt::Display {
+    humantime::format_duration(Duration::from_secs(duration.as_secs()))
 }
 
 impl Collector for Archive {
@@ -115,7 +122,7 @@ impl Collector for Archive {
             return; // a mirror archives nothing
         }
         if !self.cluster.can_cut() {
-            if self.age(None) > BEHIND_MIN {
+            if self.started.elapsed() > VERSION_DELAY {
                 let cause = "--backup-continuous has no effect yet, so only scheduled backups are taken";
                 report.add(Condition::warning(
                     "archive_unavailable",
@@ -126,10 +133,9 @@ impl Collector for Archive {
             return;
         }
         let progress = self.board.progress().unwrap_or_default();
-        let behind = self.age(progress.start_ms.map(|_| progress.end_ms));
-        if behind > BEHIND_MIN.max(INTERVALS_BEHIND * self.settings.interval) {
-            let cause = format!("the archive lacks the last {}", humantime::format_duration(behind));
-            report.add(Condition::critical("archive_behind", cause, READ_THE_LOG));
+        self.report_lag(report);
+        if self.leads() {
+            lock(&self.findings).report(report, self.configured.retention);
         }
         if !progress.lacking.is_empty() {
             let cause = format!("the archive has a gap in {}", progress.lacking.join(", "));
@@ -139,18 +145,17 @@ impl Collector for Archive {
                 "it ends once each shard has a leader and a new base is stored",
             ));
         }
-        let unproved = self.age(progress.proved_ms.or(progress.start_ms));
+        let unproved_ms =
+            progress.proved_ms.or(progress.start_ms).map_or(0, |since_ms| time::now_ms() - since_ms);
+        let unproved = Duration::from_millis(unproved_ms.max(0).cast_unsigned());
         if progress.is_disproved {
             report.add(Condition::critical(
                 "archive_unverified",
                 "the last verification of the archive has failed",
                 READ_THE_LOG,
             ));
-        } else if unproved > UNPROVED_MIN.max(INTERVALS_UNPROVED * self.settings.verify_interval) {
-            let cause = format!(
-                "no moment of the last {} is proved to be restorable",
-                humantime::format_duration(unproved)
-            );
+        } else if unproved > UNPROVED_MIN.max(INTERVALS_UNPROVED * self.configured.verify_interval) {
+            let cause = format!("no moment of the last {} is proved to be restorable", in_seconds(unproved));
             report.add(Condition::warning("archive_unproved", cause, READ_THE_LOG));
         }
     }

@@ -7,11 +7,12 @@ use std::sync::{Arc, Mutex};
 use destination::Destination;
 use futures_util::stream::{StreamExt, TryStreamExt};
 use keyspaces::{Catalog, GroupId, Version};
+use recovery_core::archive::index::Place;
+use recovery_core::archive::{Preference, When};
 use recovery_core::mirror::Part;
 use report::failure::Failure;
 use streams::{Cut, Point};
-use timeline::index::Place;
-use timeline::{Kind, Replayer, Survey, Timeline, When};
+use timeline::{Replayer, Survey, Timeline};
 use types::{Fingerprinter, NodeId, Slot};
 
 use crate::error::Error;
@@ -44,8 +45,8 @@ pub(crate) fn timeline_id(location: &str) -> u64 {
     hasher.finish().max(1)
 }
 
-fn failed(failure: Failure) -> Error {
-    Error::Archive(failure)
+fn failed(failure: impl Into<Failure>) -> Error {
+    Error::Archive(failure.into())
 }
 
 fn unavailable(why: impl std::fmt::Display) -> Error {
@@ -57,25 +58,21 @@ impl Archived {
     pub(crate) async fn open(mirror: &Mirror, location: &str) -> Result<Archived> {
         let (destination, only) = Survey::split(location);
         let destination = Arc::new(
-            Destination::open_through(destination, mirror.cluster.host().outbound())
-                .map_err(|error| failed(error.into()))?,
+            Destination::open_through(destination, mirror.cluster.host().outbound()).map_err(failed)?,
         );
         let mut survey = Survey::of(&destination, only, mirror.keyspaces().config().encryption.as_ref())
             .await
             .map_err(failed)?;
         // A cluster with its source's flags has begun a timeline of its own there.
         let own = mirror.cluster.disks();
-        survey
-            .holdings
-            .retain(|it| it.index().is_none_or(|index| index.disks.iter().all(|disk| !own.contains(disk))));
-        match &survey.choose(&When::Newest).map_err(failed)?.kind {
-            Kind::Timeline(timeline, _) => {
-                Ok(Archived { timeline: timeline.clone(), state: Mutex::default() })
-            }
-            Kind::Backup(..) => Err(unavailable(format_args!(
+        survey.retain(|it| it.index().is_none_or(|index| index.disks.iter().all(|disk| !own.contains(disk))));
+        let holding = survey.choose(&When::Newest, &Preference::Unique).map_err(failed)?.holding;
+        if holding.head().is_none() {
+            return Err(unavailable(format_args!(
                 "{location} holds a backup; a mirror needs a continuous archive"
-            ))),
+            )));
         }
+        Ok(Archived { timeline: survey.timeline(holding), state: Mutex::default() })
     }
 
     pub(crate) fn location(&self) -> String {
@@ -87,9 +84,11 @@ impl Archived {
     }
 
     async fn newest_cut(&self) -> Result<Cut> {
-        let (_, index) = self.timeline.index().await.and_then(|found| found).map_err(failed)?;
+        let index = self.timeline.latest_index().await.map_err(failed)?;
         let replayer = Replayer::new(self.timeline.clone(), index, &[], Default::default());
-        let (time_ms, catalog, places) = replayer.newest_cut().await.map_err(failed)?;
+        let newest = replayer.newest_cut().await.map_err(failed)?;
+        let (time_ms, catalog, places) = newest
+            .map_err(|keyspace| unavailable(format_args!("the archive has a gap in keyspace {keyspace}")))?;
         let points = places
             .iter()
             .map(|place| Point { group: GroupId(place.group), slot: Slot(place.slot), leader: NodeId(0) })

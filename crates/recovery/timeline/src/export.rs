@@ -9,23 +9,23 @@ use api_types::backup::manifest::{Entry, Manifest};
 use bytes::Bytes;
 use encryption::{FileReader, FileWriter};
 use futures_util::future::BoxFuture;
+use futures_util::stream::BoxStream;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use keyspaces::export::{Chunks, Export, Request, Shards};
 use keyspaces::history::Capture;
-use keyspaces::{DEFAULT, Keyspace, Model, SYSTEM};
-use report::failure::{Failure, chain};
+use keyspaces::{Catalog, DEFAULT, Keyspace, Model, SYSTEM};
+use recovery_core::archive::index::Copied;
+use recovery_core::archive::{Ancestry, Choice, FileName, Moment, When};
+use report::failure::chain;
 use tokio::sync::{Mutex, OnceCell};
 
-use crate::moment::{Moment, When};
-use crate::recorder::identity;
-use crate::replay::{Replayer, Shard};
-use crate::survey::{Holding, Kind};
-use crate::time;
+use crate::replay::{Shard, failed};
+use crate::{Error, Replayer, Survey, time};
 
 const SPOOL_CHUNK_BYTES: u64 = 1 << 20;
 
 /// A backup directory, and where it came from.
-#[derive(Clone, Debug, serde::Serialize, serde::Deserialize)]
+#[derive(Clone, Debug)]
 pub struct Fetched {
     /// The directory.
     pub directory: PathBuf,
@@ -35,12 +35,17 @@ pub struct Fetched {
     pub moment_ms: i64,
     /// What the operator should know about it.
     pub notes: Vec<String>,
+    /// What it lacks of the moment that was asked for.
+    pub gaps: Vec<String>,
+    /// What a cluster that is started from it should record.
+    pub ancestry: Ancestry,
 }
 
 /// The shards of one keyspace at a moment. Only one of them is replayed at a time.
 struct ReplayedShards<'a> {
     replayer: &'a Replayer,
     moment: &'a Moment,
+    catalog: &'a Catalog,
     keyspace: Option<&'a Keyspace>,
     decisions: &'a OnceCell<Vec<Bytes>>,
     /// Where the parts of several shards wait for each other.
@@ -48,7 +53,7 @@ struct ReplayedShards<'a> {
     /// The replay of a sole shard, which its part is read from.
     sole: Mutex<Option<Shard>>,
     /// An exporter takes an unreadable shard for a gap. Damage must end the restore instead.
-    failure: Mutex<Option<Failure>>,
+    failure: Mutex<Option<Error>>,
 }
 
 /// Provides a moment of a timeline or a backup, for one keyspace or all. `scratch` is an empty directory that must outlive the result.
@@ -56,79 +61,91 @@ struct ReplayedShards<'a> {
 /// # Errors
 /// The moment is not there, a file is missing or damaged, a key is wrong, or `scratch` cannot be written.
 pub async fn fetch(
-    holding: &Holding,
+    survey: &Survey,
+    Choice { holding, until_ms }: Choice<'_>,
     (when, keyspace): (&When, Option<&str>),
     models: &[Arc<dyn Model>],
     scratch: &Path,
-) -> Result<Fetched, Failure> {
-    let (location, directory) = (holding.location.clone(), scratch.join("backup"));
-    std::fs::create_dir(&directory).map_err(|error| unwritable(&directory, &error))?;
-    match &holding.kind {
-        Kind::Backup(destination, stored) => {
-            let directory = destination.fetch(&stored.name, keyspace, &directory).await?;
-            Ok(Fetched { directory, location, moment_ms: holding.end_ms, notes: Vec::new() })
-        }
-        Kind::Timeline(timeline, index) => {
-            let replayer = Replayer::new(timeline.clone(), (**index).clone(), models, scratch.to_owned())
-                .showing_progress();
-            let moment = replayer.moment(when, keyspace).await?;
-            let notes = replayer.export(&moment, keyspace, &directory).await?;
-            Ok(Fetched { directory, location, moment_ms: moment.time_ms, notes })
-        }
+) -> Result<Fetched, Error> {
+    let (location, directory) = (survey.location_of(holding), scratch.join("backup"));
+    std::fs::create_dir(&directory).map_err(|error| unwritable(&directory, error))?;
+    let Some(head) = holding.head() else {
+        let directory = survey.destination().fetch(&holding.name, keyspace, &directory).await?;
+        let manifest = survey.backup(holding).and_then(|stored| stored.manifest.as_ref());
+        let gaps = manifest.map(Manifest::gaps).unwrap_or_default();
+        let moment_ms = holding.end_ms();
+        return Ok(Fetched {
+            directory,
+            location,
+            moment_ms,
+            notes: Vec::new(),
+            gaps,
+            ancestry: Ancestry::restored_from(holding, None),
+        });
+    };
+    let replayer = Replayer::new(survey.timeline(holding), head.index.clone(), models, scratch.to_owned());
+    let replayer = replayer.until(until_ms).showing_progress();
+    let mut notes = Vec::new();
+    if head.is_rebuilt {
+        notes.push(format!(
+            "the index of {location} is lost or damaged, and was rebuilt from its newest segment"
+        ));
     }
+    let exported = async {
+        let (moment, catalog) = replayer.moment(when, keyspace).await?;
+        let manifest = replayer.export(&moment, &catalog, keyspace, &directory, &mut notes).await?;
+        Ok((moment, manifest))
+    };
+    let (moment, manifest) = match exported.await {
+        Ok(exported) => exported,
+        Err(error) => return Err(replayer.with_nearest(error, keyspace).await),
+    };
+    notes.extend(
+        replayer.damage().into_iter().map(|damage| format!("{damage}; this moment does not need it")),
+    );
+    let ancestry = Ancestry::restored_from(holding, Some(&moment));
+    Ok(Fetched { directory, location, moment_ms: moment.wall_ms, notes, gaps: manifest.gaps(), ancestry })
 }
 
 impl Replayer {
-    /// Returns notes for the operator.
+    /// If `error` is about damage, adds the nearest moments that can be restored.
+    async fn with_nearest(&self, mut error: Error, keyspace: Option<&str>) -> Error {
+        if let Error::Unreachable { time_ms, nearest, .. } = &mut error {
+            let (time_ms, keyspace) = (*time_ms, keyspace.map(str::to_owned));
+            let found =
+                self.with_reader(move |reader, files| reader.nearest(files, time_ms, keyspace.as_deref()));
+            *nearest = found.await.ok().map(Box::new); // the damage says more than a failure of this search
+        }
+        error
+    }
+
+    /// Writes the backup, and adds to the `notes` for the operator.
     async fn export(
         &self,
         moment: &Moment,
+        catalog: &Catalog,
         only: Option<&str>,
         directory: &Path,
-    ) -> Result<Vec<String>, Failure> {
-        let mut manifest =
-            destination::manifest_of(&moment.catalog, self.index.consensus.clone(), Vec::new());
+        notes: &mut Vec<String>,
+    ) -> Result<Manifest, Error> {
+        let mut manifest = destination::manifest_of(catalog, self.index.consensus.clone(), Vec::new());
         manifest.keyspaces.retain(|entry| only.is_none_or(|name| name == entry.name));
-        let (decisions, mut notes) = (OnceCell::new(), Vec::new());
-        let is_around = |from_ms, to_ms: Option<i64>| {
-            from_ms < moment.latest_ms && to_ms.is_some_and(|to_ms| moment.latest_ms < to_ms)
-        };
-        for gap in
-            self.index.gaps.iter().filter(|gap| gap.keyspace.is_none() && is_around(gap.from_ms, gap.to_ms))
-        {
-            notes.push(format!(
-                "the time is in a gap that began at {}; {}",
-                time::format(gap.from_ms),
-                gap.reason
-            ));
-        }
+        manifest.moment_ms = Some(moment.wall_ms);
+        let decisions = OnceCell::new();
         for entry in &mut manifest.keyspaces {
             let (keyspace, path) =
-                (moment.catalog.keyspace(&entry.name), directory.join(destination::file_name(entry)?));
+                (catalog.keyspace(&entry.name), directory.join(destination::file_name(entry)?));
             let saved = match keyspace.and_then(|keyspace| self.index.copied.get(&identity(keyspace))) {
-                Some(copied) => match copied.copies.iter().rfind(|copy| copy.time_ms <= moment.latest_ms) {
-                    Some(copy) => {
-                        notes.push(format!(
-                            "keyspace {} has no log, and is from {}",
-                            entry.name,
-                            time::format(copy.time_ms)
-                        ));
-                        let chunks = self
-                            .timeline
-                            .read_file(&copy.file)
-                            .map_err(|failure| io::Error::other(failure.what().to_owned()));
-                        self.write(chunks.boxed(), &path).await?;
-                        Ok(copy.gaps.clone())
-                    }
-                    None => Err("its first copy is later".to_owned()),
-                },
+                Some(copied) => self.save_copy(moment, copied, &path, notes).await?,
                 None => {
                     let (sole, failure) = Default::default();
+                    let decisions = &decisions;
                     let shards = ReplayedShards {
                         replayer: self,
                         moment,
+                        catalog,
                         keyspace,
-                        decisions: &decisions,
+                        decisions,
                         directory,
                         sole,
                         failure,
@@ -137,23 +154,45 @@ impl Replayer {
                 }
             };
             entry.record(saved);
+            if let Some(gap) = &moment.gap {
+                let from = time::format(self.index.wall_ms(gap.from_ms));
+                entry.gaps.push(format!("the time is in a gap that began at {from}; {}", gap.reason));
+            }
         }
-        let (path, manifest) =
-            (directory.join(Manifest::FILE), Manifest { moment_ms: Some(moment.time_ms), ..manifest });
+        let path = directory.join(Manifest::FILE);
         let written = File::create(&path).and_then(|mut file| {
             file.write_all(manifest.to_text().as_bytes()).and_then(|()| file.sync_all())
         });
-        written
-            .and_then(|()| File::open(directory)?.sync_all())
-            .map_err(|error| unwritable(&path, &error))?;
-        Ok(notes)
+        written.and_then(|()| File::open(directory)?.sync_all()).map_err(|error| unwritable(&path, error))?;
+        Ok(manifest)
+    }
+
+    /// Saves the last sound copy of a keyspace without a log. Returns its gaps, or why the moment has nothing of the keyspace.
+    async fn save_copy(
+        &self,
+        moment: &Moment,
+        Copied { keyspace, copies, .. }: &Copied,
+        path: &Path,
+        notes: &mut Vec<String>,
+    ) -> Result<Result<Vec<String>, String>, Error> {
+        let mut lost = None;
+        for copy in copies.iter().rev().filter(|copy| copy.time_ms <= moment.latest_ms) {
+            let time = time::format(self.index.wall_ms(copy.time_ms));
+            let written = self.write(self.timeline.read_base(&copy.file), path).await;
+            if self.unless_damaged(&FileName::Base(copy.file.name.clone()), written)?.is_some() {
+                notes.push(format!("keyspace {keyspace} has no log, and is from {time}"));
+                return Ok(Ok(copy.gaps.iter().cloned().chain(lost).collect()));
+            }
+            lost.get_or_insert(format!("its copy of {time} is damaged"));
+        }
+        Ok(Err(lost.unwrap_or_else(|| "its first copy is later".to_owned())))
     }
 
     /// Moves `data` into a file without a name, and returns it from there.
-    async fn spool(&self, data: Chunks, directory: &Path) -> Result<Chunks, Failure> {
-        let cannot = |error| unwritable(directory, &error);
+    async fn spool(&self, keyspace: &str, data: Chunks, directory: &Path) -> Result<Chunks, Error> {
+        let cannot = |error| unwritable(directory, error);
         let path = tempfile::NamedTempFile::new_in(directory).map_err(cannot)?.into_temp_path();
-        self.write(data, &path).await?;
+        self.write(exported(keyspace, data), &path).await?;
         let mut file = FileReader::open(&path, self.timeline.keys()).map_err(cannot)?;
         let chunks = std::iter::from_fn(move || {
             let mut chunk = Vec::new();
@@ -163,52 +202,55 @@ impl Replayer {
         Ok(stream::iter(chunks).boxed())
     }
 
-    async fn write(&self, mut data: Chunks, path: &Path) -> Result<(), Failure> {
-        let cannot = |error| unwritable(path, &error);
+    async fn write(
+        &self,
+        mut data: BoxStream<'static, Result<Bytes, Error>>,
+        path: &Path,
+    ) -> Result<(), Error> {
+        let cannot = |error| unwritable(path, error);
         let mut file = BufWriter::new(File::create(path).map_err(cannot)?);
         let mut writer = FileWriter::new(&mut file, self.timeline.keys()).map_err(cannot)?;
-        while let Some(chunk) = data.try_next().await.map_err(|error| Failure::new(chain(&error)))? {
+        while let Some(chunk) = data.try_next().await? {
             writer.write_all(&chunk).map_err(cannot)?;
         }
         writer.finish().and_then(|()| file.flush()).and_then(|()| file.get_ref().sync_all()).map_err(cannot)
     }
 
     /// `None` if the moment has nothing of the group.
-    async fn capture(
-        &self,
-        moment: &Moment,
-        group: u64,
-    ) -> Result<Option<(Arc<dyn Capture>, Shard)>, Failure> {
+    async fn capture(&self, moment: &Moment, group: u64) -> Result<Option<(Arc<dyn Capture>, Shard)>, Error> {
         let Some(position) = moment.positions.get(&group) else { return Ok(None) };
-        let (place, segment) = (position.place, moment.segment);
-        self.blocking(move |replayer| {
-            let shard = replayer.shard_at(place, segment)?;
-            let capture = shard.replay.capture().map_err(|error| Failure::new(chain(&error)))?;
+        let (place, moment) = (position.place, moment.clone());
+        self.with_reader(move |reader, replayer| {
+            let shard = replayer.shard_at(reader, &moment, place)?;
+            let keyspace = &replayer.stream(group)?.keyspace;
+            let capture = shard.replay.capture().map_err(|error| failed(keyspace, error))?;
             Ok(Some((capture.into(), shard)))
         })
         .await
     }
 
-    async fn commit_decisions(&self, moment: &Moment) -> Result<Vec<Bytes>, Failure> {
-        let Some(system) = moment.catalog.keyspace(SYSTEM) else { return Ok(Vec::new()) };
+    async fn commit_decisions(&self, moment: &Moment, catalog: &Catalog) -> Result<Vec<Bytes>, Error> {
+        let Some(system) = catalog.keyspace(SYSTEM) else { return Ok(Vec::new()) };
         let Some((capture, _shard)) = self.capture(moment, identity(system)).await? else {
             return Ok(Vec::new());
         };
-        capture.commit_decisions().map_err(|error| Failure::new(chain(&error)))
+        capture.commit_decisions().map_err(|error| failed(SYSTEM, error))
     }
 }
 
 impl ReplayedShards<'_> {
     /// Returns the file's gaps, or why the moment has nothing of the keyspace.
-    async fn save(&self, entry: &Entry, path: &Path) -> Result<Result<Vec<String>, String>, Failure> {
+    async fn save(&self, entry: &Entry, path: &Path) -> Result<Result<Vec<String>, String>, Error> {
         let exporter = self
             .replayer
             .models
             .iter()
             .find(|model| model.name() == entry.model)
             .and_then(|model| model.exporter());
-        let exporter = exporter
-            .ok_or_else(|| Failure::new(format_args!("this program lacks the model {}", entry.model)))?;
+        let exporter = exporter.ok_or_else(|| Error::Unsupported {
+            location: self.replayer.timeline.location(),
+            what: format!("the model {}", entry.model),
+        })?;
         let assembled = exporter.assemble(self).await;
         if let Some(failure) = self.failure.lock().await.take() {
             return Err(failure);
@@ -216,13 +258,13 @@ impl ReplayedShards<'_> {
         match assembled {
             Ok(mut export) => {
                 let gaps = std::mem::take(&mut export.gaps);
-                self.replayer.write(export.data, path).await.map(|()| Ok(gaps))
+                self.replayer.write(exported(&entry.name, export.data), path).await.map(|()| Ok(gaps))
             }
             Err(error) => Ok(Err(chain(&error))),
         }
     }
 
-    async fn part(&self, shard: usize, scope: Bytes) -> Result<Option<Export>, Failure> {
+    async fn part(&self, shard: usize, scope: Bytes) -> Result<Option<Export>, Error> {
         let group =
             self.keyspace.and_then(|keyspace| keyspace.groups.get(shard)).map_or(0, |group| group.id.0);
         let Some((capture, replayed)) = self.replayer.capture(self.moment, group).await? else {
@@ -230,13 +272,17 @@ impl ReplayedShards<'_> {
         };
         let committed = match capture.has_prepared() {
             true => {
-                &self.decisions.get_or_try_init(|| self.replayer.commit_decisions(self.moment)).await?[..]
+                &self
+                    .decisions
+                    .get_or_try_init(|| self.replayer.commit_decisions(self.moment, self.catalog))
+                    .await?[..]
             }
             false => &[],
         };
-        let name = self.keyspace.map_or(DEFAULT, |keyspace| &keyspace.name).to_owned();
-        let export = capture.export(&Request { keyspace: name, scope, is_anonymous: false }, committed);
-        let mut export = export.map_err(|error| Failure::new(chain(&error)))?;
+        let name = self.keyspace.map_or(DEFAULT, |keyspace| &keyspace.name);
+        let export =
+            capture.export(&Request { keyspace: name.to_owned(), scope, is_anonymous: false }, committed);
+        let mut export = export.map_err(|error| failed(name, error))?;
         if self.moment.positions[&group].is_stale {
             let subject = destination::subject(self.keyspace, shard);
             export
@@ -244,7 +290,7 @@ impl ReplayedShards<'_> {
                 .push(format!("{subject} is from before a gap in the archive, and not from this moment"));
         }
         if self.keyspace.is_some_and(|keyspace| keyspace.groups.len() > 1) {
-            export.data = self.replayer.spool(export.data, self.directory).await?;
+            export.data = self.replayer.spool(name, export.data, self.directory).await?;
         } else {
             *self.sole.lock().await = Some(replayed);
         }
@@ -275,6 +321,21 @@ impl Shards for ReplayedShards<'_> {
     }
 }
 
-fn unwritable(path: &Path, error: &io::Error) -> Failure {
-    Failure::new(format_args!("cannot write {}: {error}", path.display()))
+/// The id that tells a keyspace from a later one of its name.
+pub fn identity(keyspace: &Keyspace) -> u64 {
+    keyspace
+        .ring
+        .as_ref()
+        .map(|ring| ring.id)
+        .or(keyspace.groups.first().map(|group| group.id))
+        .map_or(0, |id| id.0)
+}
+
+fn exported(keyspace: &str, data: Chunks) -> BoxStream<'static, Result<Bytes, Error>> {
+    let keyspace = keyspace.to_owned();
+    data.map_err(move |error| failed(&keyspace, error)).boxed()
+}
+
+fn unwritable(path: &Path, source: io::Error) -> Error {
+    Error::Scratch { path: path.to_owned(), source }
 }

@@ -1,78 +1,38 @@
-//! Reads and writes the files of one timeline.
-//!
-//! ```text
-//!   timeline-20270131T120000Z-1a2b/   index/WRITER     log/NUMBER-WRITER     base/NAME-WRITER
-//! ```
-//!
-//! Every member that takes the archive over is a new writer, and no two writers share a file. So one that has been replaced and does
-//! not know it yet can do no harm: readers follow the greatest index.
+//! Lists, writes and removes the files of one timeline, and reads its indexes and bases.
 
-use std::collections::BTreeSet;
 use std::io;
-use std::ops::Range;
 use std::sync::Arc;
 use std::time::SystemTime;
 
 use bytes::{Bytes, BytesMut};
-use destination::{Destination, DestinationError};
+use destination::Destination;
 use encryption::Keyring;
+use futures_util::future::{try_join, try_join_all};
 use futures_util::stream::{self, BoxStream, StreamExt, TryStreamExt};
 use keyspaces::export::Chunks;
-use report::failure::Failure;
+use recovery_core::archive::index::StoredFile;
+use recovery_core::archive::writer::Contents;
+use recovery_core::archive::{Bugs, FileName, Head, Index, Inspection, Listing, read_heads};
 use tokio::io::AsyncWriteExt;
 
 use crate::frame::Frames;
-use crate::index::{Index, StoredFile};
-use crate::segment::{Draft, Header};
+use crate::threads::{blocking, wait_for};
+use crate::{Error, marker};
 
 /// Starts the name of every timeline.
 pub(crate) const PREFIX: &str = "timeline-";
 
-const INDEX: &str = "index";
-pub(crate) const LOG: &str = "log";
-const BASE: &str = "base";
-
-/// Nearly every header fits.
-const HEADER_BYTES: u64 = 32 << 10;
-const INDEX_BYTES_MAX: u64 = 64 << 20;
+pub(crate) const INDEX_BYTES_MAX: u64 = 64 << 20;
 const DELETIONS_IN_FLIGHT: usize = 8;
 
-/// A writer replaces its index while others read it.
-const INDEX_ATTEMPTS: usize = 3;
-
 /// One cluster's history in a destination. Cheap to clone.
+///
+/// All methods that make a request fail if the store refuses or does not answer.
 #[derive(Clone)]
 pub struct Timeline {
-    destination: Arc<Destination>,
+    pub(crate) destination: Arc<Destination>,
     name: String,
     keys: Option<Keyring>,
-}
-
-/// One member's time as the writer of a timeline. Later writers compare greater.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Writer(pub(crate) String);
-
-impl Writer {
-    /// The writer that takes over from `previous`.
-    pub fn after(previous: Option<&Writer>) -> Writer {
-        let generation = previous.and_then(Writer::generation).unwrap_or(0).saturating_add(1);
-        Writer(format!("{generation:010}.{:08x}", encryption::random_id() as u32))
-    }
-
-    fn generation(&self) -> Option<u32> {
-        self.0
-            .split_once('.')
-            .filter(|(number, random)| (number.len(), random.len()) == (10, 8))?
-            .0
-            .parse()
-            .ok()
-    }
-
-    /// Whether this writer may delete a file that it does not need: its own, or an earlier writer's.
-    fn may_delete(&self, file: &str) -> bool {
-        let other = Writer(file.rsplit('-').next().unwrap_or_default().to_owned());
-        other == *self || other.generation().is_some_and(|generation| Some(generation) < self.generation())
-    }
 }
 
 impl Timeline {
@@ -81,21 +41,9 @@ impl Timeline {
         Timeline { destination, name, keys }
     }
 
-    /// A timeline that begins now.
-    pub fn begin(destination: Arc<Destination>, keys: Option<Keyring>) -> Timeline {
-        Timeline::new(destination, format!("{PREFIX}{}", destination::new_name(SystemTime::now())), keys)
-    }
-
-    /// All timelines of a destination, oldest first.
-    ///
-    /// # Errors
-    /// The destination refuses or does not answer; likewise below.
-    pub async fn all(
-        destination: &Arc<Destination>,
-        keys: Option<&Keyring>,
-    ) -> Result<Vec<Timeline>, Failure> {
-        let names = destination.directories().await?.into_iter().filter(|name| name.starts_with(PREFIX));
-        Ok(names.map(|name| Timeline::new(destination.clone(), name, keys.cloned())).collect())
+    /// The name of a timeline that begins now.
+    pub fn new_name() -> String {
+        format!("{PREFIX}{}", destination::new_name(SystemTime::now()))
     }
 
     /// What the commands take for it.
@@ -108,93 +56,126 @@ impl Timeline {
         self.keys.as_ref()
     }
 
-    /// The greatest writer that has an index.
-    pub async fn last_writer(&self) -> Result<Option<Writer>, Failure> {
-        let files = self.destination.file_names(&self.directory(INDEX)).await?;
-        Ok(files.into_iter().map(Writer).filter(|writer| writer.generation().is_some()).max())
+    /// The id of the key that new files are encrypted with.
+    pub fn current_key(&self) -> Option<String> {
+        self.keys().map(|keys| keys.current().id().to_string())
     }
 
-    /// Whether it has no file at all, as when its first writer could only create the directory.
-    pub(crate) async fn is_blank(&self) -> Result<bool, Failure> {
-        for kind in [INDEX, BASE, LOG] {
-            let directory = self.directory(kind);
-            if !self.destination.file_names(&directory).await?.is_empty() {
-                return Ok(false);
-            }
+    /// Its files and heads, and the destination's marker.
+    pub async fn inspect(&self) -> Result<Inspection, Error> {
+        let marker = async { Ok(marker::read(&self.destination).await?) };
+        let (destination, listing) = try_join(marker, self.listing()).await?;
+        let heads = self.heads(listing.clone()).await?;
+        Ok(Inspection { destination, listing, heads })
+    }
+
+    /// The index of its last writer, without listing all segments unless that must be rebuilt.
+    pub async fn latest_index(&self) -> Result<Arc<Index>, Error> {
+        let mut heads = self.heads(self.list(&format!("{}/index", self.name)).await?).await?;
+        if heads.first().is_none_or(|head| head.is_rebuilt) {
+            heads = self.heads(self.listing().await?).await?;
         }
-        Ok(true)
-    }
-
-    /// The index of its last writer. The inner error says why that is unusable, and is not mended by another attempt.
-    pub async fn index(&self) -> Result<Result<(Writer, Index), Failure>, Failure> {
-        let mut attempts = 1..INDEX_ATTEMPTS;
-        loop {
-            match self.read_index().await {
-                Ok(Ok(found)) => return Ok(Ok(found)),
-                failed if attempts.next().is_none() => return failed,
-                _ => {}
-            }
+        match &heads[..] {
+            [] => Err(self.no_index()),
+            [only] => Ok(only.index.clone()),
+            all => Err(Error::Ambiguous(
+                all.iter().map(|it| format!("{}@{}", self.location(), it.writer)).collect(),
+            )),
         }
     }
 
-    async fn read_index(&self) -> Result<Result<(Writer, Index), Failure>, Failure> {
-        let Some(writer) = self.last_writer().await? else {
-            return Ok(Err(Failure::new(format_args!("{} has no index", self.location()))));
+    pub(crate) fn no_index(&self) -> Error {
+        let why = "it has no readable index, and no segment to rebuild one from".to_owned();
+        Error::Damaged { place: self.location(), why }
+    }
+
+    pub(crate) async fn listing(&self) -> Result<Listing, Error> {
+        self.list(&self.name).await
+    }
+
+    async fn list(&self, directory: &str) -> Result<Listing, Error> {
+        let files = self.destination.files(directory).await?;
+        Ok(files
+            .into_iter()
+            .filter_map(|file| Some((FileName::parse(&file.name)?, file.size_bytes)))
+            .collect())
+    }
+
+    pub(crate) async fn heads(&self, listing: Listing) -> Result<Vec<Head>, Error> {
+        let timeline = self.clone();
+        blocking(move || {
+            read_heads(&listing, Bugs::default(), |file| {
+                let (timeline, size, file) = (timeline.clone(), listing[file], file.clone());
+                wait_for(
+                    async move { unless_damaged(timeline.index_in(&file, size).await).map(Option::flatten) },
+                )
+            })
+        })
+        .await
+    }
+
+    /// The index that a file of this size holds; `None` for a segment without one.
+    pub(crate) async fn index_in(&self, file: &FileName, size: u64) -> Result<Option<Index>, Error> {
+        let payload = match file {
+            FileName::Log(piece) => self.trailer(piece, size).await?,
+            _ => Some(self.frames(file).open(0, &self.read_index_file(file, size).await?)?),
         };
-        let (frames, directory) = (self.frames(INDEX, &writer.0), self.directory(INDEX));
-        let frame = match self.destination.size(&directory, &writer.0).await {
-            Ok(size @ 1..=INDEX_BYTES_MAX) => self.destination.read(&directory, &writer.0, 0..size).await?,
-            Ok(_) | Err(DestinationError::Missing { .. }) => Bytes::new(),
-            Err(error) => return Err(error.into()),
-        };
-        let decode = |payload: Bytes| serde_json::from_slice(&payload).map_err(|error| frames.damaged(error));
-        Ok(frames.open(0, &frame).and_then(decode).map(|index| (writer, index)))
+        let decode =
+            |payload: Bytes| serde_json::from_slice(&payload).map_err(|it| self.frames(file).damaged(it));
+        payload.map(decode).transpose()
     }
 
-    /// Replaces the index of `writer`. Every file that it refers to must have been written.
-    pub async fn write_index(&self, writer: &Writer, index: &Index) -> Result<(), Failure> {
-        let frame = self.frames(INDEX, &writer.0).seal(0, &serde_json::to_vec(index).map_err(Failure::new)?);
-        Ok(self.destination.put(&self.directory(INDEX), &writer.0, frame.into()).await?)
-    }
-
-    /// Writes a segment, and returns its size. It may be repeated.
-    pub async fn write_segment(&self, draft: &Arc<Draft>) -> Result<u64, Failure> {
-        let (frames, encoded) = (self.frames(LOG, &draft.name), draft.clone());
-        let bytes =
-            tokio::task::spawn_blocking(move || encoded.encode(&frames)).await.map_err(Failure::new)?;
-        let size = bytes.len() as u64;
-        self.destination.put(&self.directory(LOG), &draft.name, bytes).await?;
-        Ok(size)
-    }
-
-    /// The header of the segment with this name, and the size of its frame.
-    pub(crate) async fn header(&self, name: &str) -> Result<(Header, u64), Failure> {
-        let (frames, mut start) = (self.frames(LOG, name), self.read_segment(name, 0..HEADER_BYTES).await?);
-        let size = frames.size(&start)?.ok_or_else(|| frames.truncated())?;
-        if size > start.len() && start.len() as u64 == HEADER_BYTES {
-            start = self.read_segment(name, 0..size as u64).await?;
+    /// The writer replaces the file while others read it, so it may have another size than it had in the listing.
+    async fn read_index_file(&self, file: &FileName, listed: u64) -> Result<Bytes, Error> {
+        const ATTEMPTS: usize = 3;
+        let (frames, mut size) = (self.frames(file), listed);
+        let mut bytes = Bytes::new();
+        for _ in 0..ATTEMPTS {
+            // One request has all of a small file, whatever its size is now.
+            bytes =
+                self.read(file, 0..size.clamp(1 << 20, INDEX_BYTES_MAX)).await.or_else(
+                    |error| match error.is_damage() {
+                        true => Ok(Bytes::new()),
+                        false => Err(error),
+                    },
+                )?;
+            if frames.open(0, &bytes).is_ok() {
+                break;
+            }
+            size = self.destination.size(&self.directory(file), &file.name()).await?;
         }
-        let payload = frames.open(0, &start[..size.min(start.len())])?;
-        Ok((
-            Header::read(payload).ok_or_else(|| frames.damaged("its header cannot be decoded"))?,
-            size as u64,
-        ))
+        Ok(bytes)
     }
 
-    pub(crate) async fn read_segment(&self, name: &str, range: Range<u64>) -> Result<Bytes, Failure> {
-        Ok(self.destination.read(&self.directory(LOG), name, range).await?)
+    /// The bytes of an upload. It takes the CPU for a while.
+    pub fn encode(&self, contents: &Contents) -> Bytes {
+        let json = |index: &Index| {
+            serde_json::to_vec(index).expect("an index has no key that is not a string or number")
+        };
+        match contents {
+            Contents::Segment(piece, segment, index) => self.encode_piece(piece, segment, Some(&json(index))),
+            Contents::Index(_, index) => self.frames(&contents.file()).seal(0, &json(index)).into(),
+        }
     }
 
-    /// Stores each of `chunks` as a frame of a new file in `base/`. An empty frame ends it.
-    pub async fn write_file(
-        &self,
-        writer: &Writer,
-        group: u64,
-        chunks: Chunks,
-    ) -> Result<StoredFile, Failure> {
-        let name = format!("{group}.{}-{}", crate::time::now_ms(), writer.0);
+    /// Creates the timeline, with the index of its first writer. Readers of 0.4.0 take a segment without an index for damage.
+    pub async fn create(&self, Head { writer, index, .. }: &Head) -> Result<(), Error> {
+        let contents = Contents::Index(writer.clone(), index.clone());
+        let file = contents.file();
+        Ok(self.destination.put(&self.directory(&file), &file.name(), self.encode(&contents)).await?)
+    }
+
+    /// Stores a file that [`Timeline::encode`] has made. It may be repeated, and never creates the timeline's directory.
+    pub async fn put(&self, file: &FileName, bytes: Bytes) -> Result<(), Error> {
+        Ok(self.destination.put_existing(&self.directory(file), &file.name(), bytes).await?)
+    }
+
+    /// Stores each of `chunks` as a frame of the base `name`. An empty frame ends it.
+    pub async fn write_base(&self, name: String, chunks: Chunks) -> Result<StoredFile, Error> {
+        self.destination.require_directory(&self.name).await?;
+        let file = FileName::Base(name.clone());
         let (frames, mut object) =
-            (self.frames(BASE, &name), self.destination.writer(&self.directory(BASE), &name));
+            (self.frames(&file), self.destination.writer(&self.directory(&file), &name));
         let written = async {
             let filled = chunks.try_filter(|chunk| std::future::ready(!chunk.is_empty()));
             let (mut payloads, mut bytes) = (filled.chain(stream::iter([Ok(Bytes::new())])), 0);
@@ -214,64 +195,65 @@ impl Timeline {
                 Err(error)
             }
         };
-        let bytes = written
-            .map_err(|error| Failure::new(format_args!("cannot write {}: {error}", frames.location)))?;
-        Ok(StoredFile { name, bytes, key: self.keys.as_ref().map(|keys| keys.current().id().to_string()) })
+        let bytes = written.map_err(|source| Error::Upload { place: frames.location, source })?;
+        Ok(StoredFile { name, bytes, key: self.current_key() })
     }
 
-    /// The chunks of a file in `base/`. The stream ends with an error unless the file is whole.
-    pub(crate) fn read_file(&self, file: &StoredFile) -> BoxStream<'static, Result<Bytes, Failure>> {
-        let parts = self.destination.parts(&self.directory(BASE), &file.name, 0..file.bytes);
-        let start = (self.frames(BASE, &file.name), parts, BytesMut::new(), 0);
-        let next = |(frames, mut parts, mut pending, number): (
-            Frames,
-            BoxStream<'static, _>,
-            BytesMut,
-            u64,
-        )| async move {
+    /// The chunks of a base. The stream ends with an error unless the file is whole.
+    pub(crate) fn read_base(&self, stored: &StoredFile) -> BoxStream<'static, Result<Bytes, Error>> {
+        struct Reading {
+            frames: Frames,
+            parts: BoxStream<'static, Result<Bytes, destination::DestinationError>>,
+            pending: BytesMut,
+            number: u64,
+        }
+        let file = FileName::Base(stored.name.clone());
+        let parts = self.destination.parts(&self.directory(&file), &stored.name, 0..stored.bytes);
+        let start = Reading { frames: self.frames(&file), parts, pending: BytesMut::new(), number: 0 };
+        let next = |mut it: Reading| async move {
             loop {
-                if let Some(size) = frames.size(&pending)?.filter(|size| *size <= pending.len()) {
-                    let payload = frames.open(number, &pending.split_to(size))?;
-                    return Ok(
-                        (!payload.is_empty()).then_some((payload, (frames, parts, pending, number + 1)))
-                    );
+                if let Some(size) = it.frames.size(&it.pending)?.filter(|size| *size <= it.pending.len()) {
+                    let payload = it.frames.open(it.number, &it.pending.split_to(size))?;
+                    it.number += 1;
+                    return Ok((!payload.is_empty()).then_some((payload, it)));
                 }
-                let part: Option<Result<Bytes, DestinationError>> = parts.next().await;
-                pending.extend_from_slice(&part.ok_or_else(|| frames.truncated())??);
+                let part = it.parts.next().await.ok_or_else(|| it.frames.truncated())??;
+                it.pending.extend_from_slice(&part);
             }
         };
         stream::try_unfold(start, next).boxed()
     }
 
-    /// Deletes the files that `index`, which is the stored one of `writer`, does not need. No base may be on its way.
-    pub async fn sweep(&self, writer: &Writer, index: &Index) -> Result<(), Failure> {
-        let bases: BTreeSet<_> = index.files().map(|file| &file.name).collect();
-        for kind in [INDEX, BASE, LOG] {
-            let is_needed = |name: &String| match kind {
-                INDEX => *name == writer.0,
-                BASE => bases.contains(name),
-                _ => name.split('-').next().and_then(|number| number.parse().ok()).is_none_or(|number| {
-                    number >= index.next_segment || index.segment_name(number).as_ref() == Some(name)
-                }),
-            };
-            let directory = self.directory(kind);
-            let mut names = self.destination.file_names(&directory).await?;
-            names.retain(|name| writer.may_delete(name) && !is_needed(name));
-            for some in names.chunks(DELETIONS_IN_FLIGHT) {
-                let deletions: Vec<_> =
-                    some.iter().map(|name| self.destination.remove(&directory, name)).collect();
-                futures_util::future::try_join_all(deletions).await?;
-            }
+    /// Deletes these files, if they are there.
+    pub async fn remove(&self, files: &[FileName]) -> Result<(), Error> {
+        for some in files.chunks(DELETIONS_IN_FLIGHT) {
+            let places: Vec<_> = some.iter().map(|file| (self.directory(file), file.name())).collect();
+            try_join_all(Vec::from_iter(
+                places.iter().map(|(directory, name)| self.destination.remove(directory, name)),
+            ))
+            .await?;
         }
         Ok(())
     }
 
-    pub(crate) fn frames(&self, kind: &str, file: &str) -> Frames {
-        let place = format!("{}/{file}", self.directory(kind));
+    pub(crate) async fn read(&self, file: &FileName, range: std::ops::Range<u64>) -> Result<Bytes, Error> {
+        Ok(self.destination.read(&self.directory(file), &file.name(), range).await?)
+    }
+
+    pub(crate) fn frames(&self, file: &FileName) -> Frames {
+        let place = format!("{}/{file}", self.name);
         Frames { location: self.destination.location_of(&place), place, keys: self.keys.clone() }
     }
 
-    fn directory(&self, kind: &str) -> String {
-        format!("{}/{kind}", self.name)
+    fn directory(&self, file: &FileName) -> String {
+        format!("{}/{}", self.name, file.directory())
+    }
+}
+
+/// `None` in the place of an error that says that a file is missing or damaged.
+pub(crate) fn unless_damaged<T>(result: Result<T, Error>) -> Result<Option<T>, Error> {
+    match result {
+        Err(error) if error.is_damage() => Ok(None),
+        result => result.map(Some),
     }
 }

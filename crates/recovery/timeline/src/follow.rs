@@ -3,49 +3,43 @@
 use bytes::Bytes;
 use futures_util::stream::{BoxStream, TryStreamExt};
 use keyspaces::Catalog;
-use report::failure::Failure;
+use recovery_core::archive::When;
+use recovery_core::archive::index::{Base, Copy, Place};
 
-use crate::index::{Copy, Place};
-use crate::replay::Replayer;
+use crate::{Error, Replayer};
 
-type Chunks = BoxStream<'static, Result<Bytes, Failure>>;
+/// The headers of so many segments are read for one answer, unless none of them has an entry.
+const SEGMENTS_AT_ONCE: u64 = 64;
+
+type Chunks = BoxStream<'static, Result<Bytes, Error>>;
 
 impl Replayer {
-    /// The time, the catalog and each group's place of the last cut.
+    /// The wall-clock time, the catalog and each group's place of the last cut. `Err` has a keyspace in which that cut has a gap.
     ///
     /// # Errors
-    /// There is none, it cannot be read, or it lacks a group.
-    pub async fn newest_cut(&self) -> Result<(i64, Catalog, Vec<Place>), Failure> {
-        let moment = self.moment_at(self.index.end_ms).await?;
+    /// There is none, or it cannot be read.
+    pub async fn newest_cut(&self) -> Result<Result<(i64, Catalog, Vec<Place>), String>, Error> {
+        let (moment, catalog) = self.moment(&When::Newest, None).await?;
         if let Some(stale) = moment.positions.values().find(|position| position.is_stale) {
-            return Err(Failure::new(format_args!(
-                "the archive has a gap in keyspace {}",
-                self.stream(stale.place.group)?.keyspace
-            )));
+            return Ok(Err(self.stream(stale.place.group)?.keyspace.clone()));
         }
         // A cut that equals the one before it is not stored, so the last one holds until the end, unless a gap lasts.
-        let time_ms = if self.index.gaps.iter().all(|gap| gap.to_ms.is_some()) {
-            self.index.end_ms
-        } else {
-            moment.time_ms
-        };
-        Ok((time_ms, moment.catalog, moment.positions.values().map(|position| position.place).collect()))
+        let time_ms = if self.index.lacking().next().is_none() { self.index.end_ms } else { moment.time_ms };
+        Ok(Ok((self.index.wall_ms(time_ms), catalog, moment.positions.values().map(|it| it.place).collect())))
     }
 
     /// The slot and the chunks of the newest base up to `place`. The empty state has no chunks.
     ///
     /// # Errors
     /// There is none.
-    pub fn base_of(&self, place: Place) -> Result<(u64, Option<Chunks>), Failure> {
-        let stream = self.stream(place.group)?;
-        let base = stream
-            .base_for(place.lineage, place.slot)
-            .ok_or_else(|| self.lacks(&stream.keyspace, "a base"))?;
-        Ok((base.slot, base.file.as_ref().map(|file| self.timeline.read_file(file))))
+    pub fn base_of(&self, place: Place) -> Result<(u64, Option<Chunks>), Error> {
+        let base = self.stream(place.group)?.base_for(place.lineage, place.slot);
+        let base = base.ok_or_else(|| self.unreachable(self.index.end_ms))?;
+        Ok((base.slot, base.file.as_ref().map(|file| self.timeline.read_base(file))))
     }
 
     /// About `bytes_max` of the records after `after`, up to slot `last`, and the segment in which to go on. `segment` is what an earlier
-    /// call has returned. `None` if retention has given them up.
+    /// call has returned. `None` if retention has given them up, or if they are lost and a later base makes up for them.
     ///
     /// # Errors
     /// A file is missing or damaged.
@@ -55,38 +49,49 @@ impl Replayer {
         last: u64,
         segment: Option<u64>,
         bytes_max: usize,
-    ) -> Result<Option<(Vec<Bytes>, u64)>, Failure> {
+    ) -> Result<Option<(Vec<Bytes>, u64)>, Error> {
         let stream = self.stream(after.group)?;
         let Some(base) = stream.base_for(after.lineage, after.slot) else { return Ok(None) };
-        let (mut segment, mut next) = (base.segment.max(segment.unwrap_or_default()), after.slot + 1);
-        let mut blocks = self.frames(
-            Place { slot: next, ..after },
-            last,
-            segment..=self.index.next_segment.saturating_sub(1),
-        );
-        let (mut records, mut bytes) = (Vec::new(), 0);
-        while next <= last && bytes < bytes_max {
-            let block = blocks.try_next().await?.filter(|(stored, _)| stored.block.first.slot <= next);
-            let (stored, frame) = block.ok_or_else(|| {
-                self.lacks(&stream.keyspace, format_args!("the entries from slot {next} on"))
-            })?;
-            for record in self
-                .records(stored, &frame)?
-                .into_iter()
-                .skip((next - stored.block.first.slot) as usize)
-                .take((last + 1 - next) as usize)
-            {
-                (next, bytes) = (next + 1, bytes + record.len());
-                records.push(record);
+        let start =
+            Base { slot: after.slot, segment: base.segment.max(segment.unwrap_or_default()), ..base.clone() };
+        let route = self.with_reader(move |reader, files| {
+            let near =
+                reader.route_from(files, after.group, &start, last, start.segment + SEGMENTS_AT_ONCE)?;
+            if near.blocks.is_empty() {
+                reader.route_from(files, after.group, &start, last, u64::MAX)
+            } else {
+                Ok(near)
             }
-            segment = stored.segment;
+        });
+        let route = route.await?;
+        let (mut blocks, mut records, mut reached) = (self.records(&route), Vec::new(), None);
+        let mut bytes = 0;
+        for at in &route.blocks {
+            let Some(block) = self.unless_damaged(&at.piece.file(), blocks.try_next().await)?.flatten()
+            else {
+                break;
+            };
+            bytes += block.iter().map(Bytes::len).sum::<usize>();
+            records.extend(block);
+            reached = Some(at.piece.first);
+            if bytes >= bytes_max {
+                break;
+            }
         }
-        Ok(Some((records, segment)))
+        let has_later_base =
+            stream.base_for(after.lineage, last).is_some_and(|later| later.slot > after.slot);
+        match reached {
+            None if !has_later_base => Err(self.unreachable(self.index.end_ms)),
+            reached => Ok(reached.map(|segment| (records, segment))),
+        }
     }
 
     /// The last copy of the keyspace without a log that has this id, and its file.
     pub fn newest_copy(&self, id: u64) -> Option<(Copy, Chunks)> {
         let copy = self.index.copied.get(&id)?.copies.last()?;
-        Some((copy.clone(), self.timeline.read_file(&copy.file)))
+        Some((
+            Copy { time_ms: self.index.wall_ms(copy.time_ms), ..copy.clone() },
+            self.timeline.read_base(&copy.file),
+        ))
     }
 }

@@ -10,8 +10,9 @@ use std::path::Path;
 
 use bytes::Bytes;
 use encryption::{Cipher, Key, KeyId, Keyring};
-use report::failure::Failure;
 use xxhash_rust::xxh3::Xxh3Default;
+
+use crate::Error;
 
 /// The version of the archive's format.
 const FORMAT: u8 = 1;
@@ -54,7 +55,7 @@ impl Frames {
     }
 
     /// The size of the frame that `start` begins; `None` if `start` is too short to tell.
-    pub(crate) fn size(&self, start: &[u8]) -> Result<Option<usize>, Failure> {
+    pub(crate) fn size(&self, start: &[u8]) -> Result<Option<usize>, Error> {
         match start.first_chunk().map(|length| u32::from_le_bytes(*length) as usize) {
             Some(length) if length > 2 * PAYLOAD_BYTES_MAX => {
                 Err(self.damaged("a frame's length is out of range"))
@@ -64,7 +65,7 @@ impl Frames {
     }
 
     /// The payload of frame `number`, which must be all of `frame`.
-    pub(crate) fn open(&self, number: u64, frame: &[u8]) -> Result<Bytes, Failure> {
+    pub(crate) fn open(&self, number: u64, frame: &[u8]) -> Result<Bytes, Error> {
         let whole = frame
             .get(LENGTH_BYTES..)
             .filter(|_| matches!(self.size(frame), Ok(Some(size)) if size == frame.len()));
@@ -83,7 +84,7 @@ impl Frames {
             checked.map(|(compressed, _)| Bytes::copy_from_slice(compressed))
         } else {
             let key = Key::find(self.keys.as_ref(), KeyId::from_bytes(*key), Path::new(&self.location));
-            Cipher::new(&key.map_err(Failure::new)?, CONTEXT).open(&place, body.to_vec()).ok()
+            Cipher::new(&key?, CONTEXT).open(&place, body.to_vec()).ok()
         };
         let compressed =
             compressed.ok_or_else(|| self.damaged(format_args!("frame {number} fails its checksum")))?;
@@ -94,11 +95,11 @@ impl Frames {
             .ok_or_else(|| self.damaged(format_args!("frame {number} cannot be decompressed")))
     }
 
-    pub(crate) fn damaged(&self, why: impl std::fmt::Display) -> Failure {
-        Failure::new(format_args!("{} is damaged: {why}", self.location))
+    pub(crate) fn damaged(&self, why: impl std::fmt::Display) -> Error {
+        Error::Damaged { place: self.location.clone(), why: why.to_string() }
     }
 
-    pub(crate) fn truncated(&self) -> Failure {
+    pub(crate) fn truncated(&self) -> Error {
         self.damaged("it is cut short, or a length in it is wrong")
     }
 
@@ -143,9 +144,7 @@ mod tests {
     fn a_wrong_key_is_not_taken_for_damage() {
         let frame = frames("t/log/1", Some('a')).seal(0, b"secret");
         for key in [None, Some('b')] {
-            assert!(
-                frames("t/log/1", key).open(0, &frame).unwrap_err().what().contains("is encrypted with key")
-            );
+            assert!(matches!(frames("t/log/1", key).open(0, &frame), Err(Error::Key(_))));
         }
     }
 

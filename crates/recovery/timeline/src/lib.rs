@@ -1,41 +1,37 @@
-//! The continuous archive's format: how it is recorded, searched, replayed and verified.
+//! The continuous archive's files: how they are encoded, stored, replayed and verified.
 //!
 //! ```text
-//!   entries, cuts, bases ──▶ Recorder ──▶ segments and an Index ──▶ Timeline (a directory, or S3)
-//!   a destination ──▶ survey ──▶ Moment ──▶ replay ──┬──▶ export: a backup directory, which `migrate` restores
-//!                                                    └──▶ verify: compares digests
+//!   segments, bases, an index ──▶ Timeline (in a directory, or S3)
+//!   a destination ──▶ Survey ──▶ Replayer ──┬──▶ fetch: a backup directory, which `migrate` restores
+//!                                           ├──▶ verify: compares digests
+//!                                           └──▶ follow: for a mirror
 //! ```
 //!
-//! A timeline is the history of one cluster. `docs/internals/archive-format.md` specifies its files.
+//! `docs/internals/archive-format.md` specifies the files. A destination is never trusted: every frame is checked before it is used.
 //!
-//! Invariants:
-//! - `CutsAreCovered`: a cut names a slot only if a base and every entry from there to that slot are in the timeline.
-//! - `RetentionKeepsTheWindow`: no file is given up that a moment of the window needs.
-//! - `NeverTrusted`: every byte is checked before it is used, and a replay notices a missing entry.
-//!
-//! Not here: taking cuts (`streams`), and a member's work for the archive (`archive`).
+//! Not here: any decision about what to store or to restore (`recovery_core::archive`), and a member's work for the archive (`archive`).
 
-mod events;
+mod error;
 mod export;
 mod files;
 mod follow;
 mod frame;
-pub mod index;
-mod moment;
-mod recorder;
+pub mod marker;
+mod pieces;
 mod replay;
-mod retention;
-mod segment;
+mod status;
 mod survey;
+#[cfg(test)]
+mod tests;
+mod threads;
 pub mod time;
+mod trace;
 mod verify;
 
-pub use export::{Fetched, fetch};
-pub use files::{Timeline, Writer};
-pub use index::Index;
-pub use moment::When;
-pub use recorder::Recorder;
+pub use error::Error;
+pub use export::{Fetched, fetch, identity};
+pub use files::Timeline;
 pub use replay::Replayer;
-pub use segment::Draft;
-pub use survey::{Holding, Kind, Survey};
+pub use status::status_of;
+pub use survey::Survey;
 pub use verify::{Depth, Proof};

@@ -1,38 +1,43 @@
-//! Rebuilds one shard from a base and the entries after it.
+//! Rebuilds one shard from a base and the entries after it, along the route that the core's [`Reader`] has found.
 //!
-//! The machine runs on a thread that may block, and a task fetches a few blocks ahead of it. Memory holds those and the machine.
+//! The machine runs on a thread that may block, and a task fetches and decodes a few blocks ahead of it. Memory holds those and the machine.
 
 use std::collections::BTreeMap;
-use std::ops::RangeInclusive;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 use futures_util::stream::{self, BoxStream, StreamExt, TryStreamExt};
 use indicatif::ProgressBar;
-use keyspaces::Model;
 use keyspaces::history::Replay;
-use node::Summary;
-use report::failure::{Failure, chain};
+use keyspaces::{Catalog, Model};
+use recovery_core::archive::index::{Base, Place, Stream};
+use recovery_core::archive::{
+    Block, BlockAt, Bugs, Damaged, FileName, Files, Header, Index, Label, Moment, Piece, Reader, Refusal,
+    Route, When,
+};
 use report::output;
 use state_machine::Content;
 use tempfile::TempDir;
-use tokio::runtime::Handle;
-use tokio::sync::mpsc;
-use types::{Batch, Epoch, Slot, Wire};
+use types::{Epoch, Slot, Wire};
 
-use crate::files::{LOG, Timeline};
-use crate::index::{Base, Index, Place, Stream};
-use crate::moment::When;
-use crate::segment::Block;
+use crate::pieces::Contents;
+use crate::threads::{blocking, read_ahead, wait_for};
+use crate::{Error, Timeline};
 
 const HEADERS_IN_FLIGHT: usize = 16;
 const BLOCKS_IN_FLIGHT: usize = 4;
-
 /// Entries are applied in batches of so many.
 const BATCH_ENTRIES: usize = 128;
+/// So much of small pieces is kept in memory, so that each is fetched once for all its groups.
+const KEPT_BYTES_MAX: usize = 32 << 20;
+/// An error names so many damaged files.
+const CAUSES_MAX: usize = 5;
 
-type Entries = [(Epoch, Content)];
+type Entry = (Epoch, Content);
+
+/// A result that may also be a damaged file, which another route may avoid.
+pub(crate) type Attempt<T> = Result<Result<T, Damaged>, Error>;
 
 /// Replays the groups of one timeline. Cheap to clone.
 #[derive(Clone)]
@@ -43,38 +48,44 @@ pub struct Replayer {
     /// Where machines keep their files.
     scratch: PathBuf,
     shows_progress: bool,
-    /// The blocks of the segments whose headers were read.
-    blocks: Arc<Mutex<BTreeMap<u64, Arc<[StoredBlock]>>>>,
+    reader: Arc<Mutex<Reader>>,
+    seen: Arc<Mutex<Seen>>,
 }
 
-#[derive(Clone, Copy)]
-pub(crate) struct StoredBlock {
-    pub(crate) block: Block,
-    pub(crate) segment: u64,
-    frame: u64,
-    offset: u64,
+/// What has been read so far.
+#[derive(Default)]
+struct Seen {
+    pieces: BTreeMap<Piece, Arc<Contents>>,
+    kept_bytes: usize,
+    /// What is wrong with each file that could not be read.
+    damage: BTreeMap<FileName, String>,
 }
 
 /// A shard that is being replayed.
 pub(crate) struct Shard {
     pub(crate) replay: Box<dyn Replay>,
     keyspace: String,
-    group: u64,
-    base: Base,
     /// Dropped after the machine.
     _directory: TempDir,
 }
 
 impl Replayer {
     /// `scratch` is a directory with room for the largest shard that is stored on disk.
-    pub fn new(timeline: Timeline, index: Index, models: &[Arc<dyn Model>], scratch: PathBuf) -> Replayer {
+    pub fn new(
+        timeline: Timeline,
+        index: Arc<Index>,
+        models: &[Arc<dyn Model>],
+        scratch: PathBuf,
+    ) -> Replayer {
+        let reader = Arc::new(Mutex::new(Reader::new(index.clone(), i64::MAX, Bugs::default())));
         Replayer {
             timeline,
-            index: Arc::new(index),
+            index,
             models: models.into(),
             scratch,
             shows_progress: false,
-            blocks: Arc::default(),
+            reader,
+            seen: Arc::default(),
         }
     }
 
@@ -84,280 +95,240 @@ impl Replayer {
         Replayer { shows_progress: true, ..self }
     }
 
-    /// Every change of `key` in a keyspace after the moment `since_ms`, in order. It replays all of the keyspace's shards from there.
-    ///
-    /// # Errors
-    /// A file is missing or damaged, or the keyspace has no log.
-    pub async fn changes_of(
+    /// The same, without the moments after `until_ms`.
+    pub(crate) fn until(self, until_ms: i64) -> Replayer {
+        *lock(&self.reader) = Reader::new(self.index.clone(), until_ms, Bugs::default());
+        self
+    }
+
+    /// Runs `work` on a thread that may block. All methods below that are not `async` need one.
+    pub(crate) async fn with_reader<T: Send + 'static>(
         &self,
-        keyspace: &str,
-        key: &[u8],
-        since_ms: Option<i64>,
-    ) -> Result<Vec<Summary>, Failure> {
-        let start_ms = self.index.start_ms.unwrap_or_default();
-        let since = self
-            .moment(&When::At(since_ms.map_or(start_ms, |since_ms| since_ms.max(start_ms))), None)
-            .await?;
-        let groups: Vec<_> = self
-            .index
-            .streams
-            .iter()
-            .filter(|(_, it)| it.keyspace == keyspace)
-            .map(|(group, _)| *group)
-            .collect();
-        if groups.is_empty() {
-            return Err(Failure::new(format_args!(
-                "{} has no log of a keyspace {keyspace:?}",
-                self.timeline.location()
-            )));
-        }
-        let key = key.to_vec();
-        self.blocking(move |replayer| {
-            let mut changes = Vec::new();
-            for group in groups {
-                let (stream, from) =
-                    (replayer.stream(group)?, since.positions.get(&group).map(|position| position.place));
-                if from.is_some() || stream.ended_ms.is_none_or(|ended_ms| ended_ms > since.time_ms) {
-                    replayer.trace(group, from, &key, &mut changes)?;
-                }
+        work: impl FnOnce(&mut Reader, &mut Replayer) -> Result<T, Error> + Send + 'static,
+    ) -> Result<T, Error> {
+        let (reader, mut replayer) = (self.reader.clone(), self.clone());
+        blocking(move || work(&mut lock(&reader), &mut replayer)).await
+    }
+
+    /// The moment for the whole cluster, or for one keyspace.
+    pub(crate) async fn moment(
+        &self,
+        when: &When,
+        keyspace: Option<&str>,
+    ) -> Result<(Moment, Catalog), Error> {
+        let (wanted, name) = (when.clone(), keyspace.map(str::to_owned));
+        let found =
+            self.with_reader(move |reader, files| reader.moment(files, &wanted, name.as_deref())).await?;
+        let moment = found.map_err(|refusal| self.refused(refusal, when))?;
+        let location = self.timeline.location();
+        let Ok(catalog) = Catalog::from_bytes(moment.catalog.clone()) else {
+            return Err(Error::Unsupported { location, what: "a catalog".to_owned() });
+        };
+        match keyspace.filter(|name| *name != keyspaces::DEFAULT && catalog.keyspace(name).is_none()) {
+            Some(name) => {
+                Err(Error::NoSuchKeyspace { location, name: name.to_owned(), wall_ms: moment.wall_ms })
             }
-            changes.sort_by_key(|change| change.time);
-            Ok(changes)
-        })
-        .await
-    }
-
-    fn trace(
-        &self,
-        group: u64,
-        from: Option<Place>,
-        key: &[u8],
-        changes: &mut Vec<Summary>,
-    ) -> Result<(), Failure> {
-        let stream = self.stream(group)?;
-        for lineage in from.map_or(0, |from| from.lineage)..=stream.lineage {
-            let first = stream.bases.iter().find(|base| base.lineage == lineage).map(|base| base.slot);
-            let Some(slot) = from.filter(|from| from.lineage == lineage).map(|from| from.slot).or(first)
-            else {
-                continue;
-            };
-            let mut shard = self.shard_at(Place { group, lineage, slot }, u64::MAX)?;
-            self.feed(&mut shard, None, u64::MAX, &mut |replay, entries| {
-                for entry in entries {
-                    let found = replay.trace(key, entry).map_err(|error| chain(&error))?;
-                    let Content::Commands(payload) = &entry.1 else { continue };
-                    let time = || Batch::from_bytes(payload.clone()).unwrap_or_default().wall;
-                    let slot = replay.machine().applied();
-                    changes.extend(found.into_iter().map(|change| Summary { slot, time: time(), ..change }));
-                }
-                Ok(())
-            })?;
+            None => Ok((moment, catalog)),
         }
-        Ok(())
     }
 
-    /// Runs `work` on a thread that may block.
-    pub(crate) async fn blocking<T: Send + 'static>(
-        &self,
-        work: impl FnOnce(&Replayer) -> Result<T, Failure> + Send + 'static,
-    ) -> Result<T, Failure> {
-        let replayer = self.clone();
-        tokio::task::spawn_blocking(move || work(&replayer)).await.map_err(Failure::new)?
+    fn refused(&self, refusal: Refusal, when: &When) -> Error {
+        let (index, location) = (&self.index, self.timeline.location());
+        let newest = index.label(index.end_ms);
+        let wanted = if let When::At(label) = when { *label } else { newest };
+        match (refusal, when) {
+            (Refusal::Damaged(time_ms), _) => self.unreachable(time_ms),
+            (Refusal::Repeated(count), _) => Error::Repeated { wall_ms: wanted.wall_ms, count },
+            (Refusal::Namesake(deletion), _) => Error::Namesake { deletion: deletion.into(), newest },
+            (Refusal::NoSuchEvent, When::Before(id)) => Error::NoSuchEvent { location, id: id.clone() },
+            (Refusal::NoMoment | Refusal::NoSuchEvent, _) => Error::NoMoment(location),
+            (Refusal::OutsideWindow, _) => {
+                let start_ms = index.wall_ms(index.start_ms.unwrap_or_default());
+                Error::OutsideWindow { location, wanted, start_ms, end_ms: newest.wall_ms }
+            }
+        }
     }
 
-    /// The shard as it was at `place`. No segment after `last_segment` is read. Blocks.
-    pub(crate) fn shard_at(&self, place: Place, last_segment: u64) -> Result<Shard, Failure> {
-        let stream = self.stream(place.group)?;
-        let base = stream
-            .base_for(place.lineage, place.slot)
-            .ok_or_else(|| self.lacks(&stream.keyspace, "a base"))?;
-        let mut shard = self.load(place.group, base)?;
-        self.advance(&mut shard, Some(place.slot), last_segment).map(|()| shard)
+    /// The error for a moment that damage has made unreachable.
+    pub(crate) fn unreachable(&self, time_ms: i64) -> Error {
+        let wanted = Label::at(self.index.wall_ms(time_ms));
+        let mut causes = self.damage();
+        if causes.is_empty() {
+            causes.push("it is damaged: entries or a base are not where its index says".to_owned());
+        }
+        Error::Unreachable { location: self.timeline.location(), wanted, time_ms, causes, nearest: None }
     }
 
-    /// The shard as a base has it. Blocks.
-    pub(crate) fn load(&self, group: u64, base: &Base) -> Result<Shard, Failure> {
+    /// What is wrong with the first few files that could not be read.
+    pub(crate) fn damage(&self) -> Vec<String> {
+        lock(&self.seen).damage.values().take(CAUSES_MAX).cloned().collect()
+    }
+
+    /// The shard as it was at `place` in `moment`.
+    pub(crate) fn shard_at(
+        &mut self,
+        reader: &mut Reader,
+        moment: &Moment,
+        place: Place,
+    ) -> Result<Shard, Error> {
+        let replay = |replayer: &mut Replayer, route: &Route| {
+            let mut shard = match replayer.load(place.group, &route.base)? {
+                Ok(shard) => shard,
+                damaged => return Ok(damaged),
+            };
+            Ok(replayer.apply(&mut shard, route)?.map(|()| shard))
+        };
+        reader
+            .rebuild(self, place, moment.last_segment, replay)?
+            .ok_or_else(|| self.unreachable(moment.time_ms))
+    }
+
+    /// The route that goes on from `place` up to the slot `last`, or else as far as there are entries.
+    pub(crate) fn route_after(
+        &mut self,
+        reader: &mut Reader,
+        place: Place,
+        last: Option<u64>,
+    ) -> Result<Route, Error> {
+        let segment =
+            self.stream(place.group)?.base_for(place.lineage, place.slot).map_or(0, |base| base.segment);
+        let start = Base { lineage: place.lineage, slot: place.slot, segment, ..Base::default() };
+        let route = reader.route_from(self, place.group, &start, last.unwrap_or(u64::MAX), u64::MAX)?;
+        if last.is_some_and(|last| route.place.slot < last) {
+            Err(self.unreachable(self.index.end_ms))
+        } else {
+            Ok(route)
+        }
+    }
+
+    /// The shard as a base has it.
+    pub(crate) fn load(&self, group: u64, base: &Base) -> Attempt<Shard> {
         let Stream { keyspace, model, .. } = self.stream(group)?;
         let history =
             self.models.iter().find(|known| known.name() == model).and_then(|known| known.history());
-        let history = history
-            .ok_or_else(|| Failure::new(format_args!("this program cannot replay the model {model}")))?;
+        let unknown =
+            || Error::Unsupported { location: self.timeline.location(), what: format!("the model {model}") };
         let directory = destination::private_directory(&self.scratch)?;
-        let replay = history.replay(&directory.path().join("state"), self.timeline.keys());
-        let mut replay = replay.map_err(|error| Failure::new(chain(&error)))?;
-        if let Some(file) = &base.file {
-            let (mut chunks, mut failure) = (fetched(self.timeline.read_file(file)), None);
+        let replay =
+            history.ok_or_else(unknown)?.replay(&directory.path().join("state"), self.timeline.keys());
+        let mut replay = replay.map_err(|error| failed(keyspace, error))?;
+        if let Some(stored) = &base.file {
+            let (mut next_chunk, mut read) = (read_ahead(self.timeline.read_base(stored)), Ok(()));
             let bar = self.bar(0, format_args!("chunks of the base of {keyspace}"));
             bar.unset_length();
-            let mut next = |_: u64| {
-                chunks.blocking_recv()?.map_err(|error| failure = Some(error)).ok().inspect(|_| bar.inc(1))
-            };
+            let mut next =
+                |_: u64| next_chunk().map_err(|error| read = Err(error)).ok()?.inspect(|_| bar.inc(1));
             let restored = replay.machine().restore(&mut next);
             bar.finish_and_clear();
             // The file's last frame follows the last chunk.
-            if let Some(failure) = failure.or_else(|| chunks.blocking_recv()?.err()) {
-                return Err(failure);
+            let file = FileName::Base(stored.name.clone());
+            if self.unless_damaged(&file, read.and_then(|()| next_chunk()))?.is_none() {
+                return Ok(Err(Damaged::File(file)));
             }
-            restored.map_err(|error| {
-                Failure::new(format_args!("cannot load the base {}: {}", file.name, chain(&error)))
-            })?;
+            restored.map_err(|error| failed(keyspace, error))?;
         }
         if replay.machine().applied() != Slot(base.slot) {
-            return Err(self.lacks(keyspace, format_args!("the base at slot {}", base.slot)));
+            let why = format!("a base of keyspace {keyspace} is not at slot {}", base.slot);
+            return Err(Error::Damaged { place: self.timeline.location(), why });
         }
-        Ok(Shard { replay, keyspace: keyspace.clone(), group, base: base.clone(), _directory: directory })
+        Ok(Ok(Shard { replay, keyspace: keyspace.clone(), _directory: directory }))
     }
 
-    /// Applies the entries up to `upto`, or all that there are. Blocks.
-    pub(crate) fn advance(
-        &self,
-        shard: &mut Shard,
-        upto: Option<u64>,
-        last_segment: u64,
-    ) -> Result<(), Failure> {
-        self.feed(shard, upto, last_segment, &mut |replay, entries| {
-            replay.machine().apply(entries).map_err(|error| chain(&error))
+    /// Applies the entries of a route whose base is the shard's state.
+    pub(crate) fn apply(&self, shard: &mut Shard, route: &Route) -> Attempt<()> {
+        let Shard { replay, keyspace, .. } = shard;
+        self.feed(route, keyspace, |entries| {
+            replay.machine().apply(entries).map_err(|error| failed(keyspace, error))
         })
     }
 
-    fn feed(
+    /// Hands the entries of a route to `take`, in batches.
+    pub(crate) fn feed(
         &self,
-        shard: &mut Shard,
-        upto: Option<u64>,
-        last_segment: u64,
-        apply: &mut dyn FnMut(&mut dyn Replay, &Entries) -> Result<(), String>,
-    ) -> Result<(), Failure> {
-        let (mut next, last) = (shard.replay.machine().applied().0 + 1, upto.unwrap_or(u64::MAX));
-        if next > last {
-            return Ok(());
-        }
-        let segments = shard.base.segment..=last_segment.min(self.index.next_segment.saturating_sub(1));
-        let mut blocks = fetched(self.frames(
-            Place { group: shard.group, lineage: shard.base.lineage, slot: next },
-            last,
-            segments,
-        ));
-        let total = upto.unwrap_or(self.stream(shard.group)?.slot).saturating_sub(next - 1);
-        let bar = self.bar(total, format_args!("entries of {}", shard.keyspace));
-        while next <= last
-            && let Some(block) = blocks.blocking_recv()
-        {
-            let (stored, frame) = block?;
-            let Some(known) = next.checked_sub(stored.block.first.slot) else {
-                return Err(self.lacks(&shard.keyspace, format_args!("the entries from slot {next} on")));
+        route: &Route,
+        keyspace: &str,
+        mut take: impl FnMut(&[Entry]) -> Result<(), Error>,
+    ) -> Attempt<()> {
+        let mut next_block = read_ahead(self.records(route));
+        let bar = self.bar(route.place.slot - route.base.slot, format_args!("entries of {keyspace}"));
+        for BlockAt { piece, number, .. } in &route.blocks {
+            let undecodable = || self.timeline.frames(&piece.file()).damaged("an entry cannot be decoded");
+            let decode = |records: Option<Vec<Bytes>>| {
+                records
+                    .into_iter()
+                    .flatten()
+                    .map(node::decode_entry)
+                    .collect::<Option<Vec<_>>>()
+                    .ok_or_else(undecodable)
             };
-            let entries = self.decode(stored, &frame)?;
-            let wanted = entries.get(known as usize..).unwrap_or_default();
-            for batch in wanted[..(last - next).saturating_add(1).min(wanted.len() as u64) as usize]
-                .chunks(BATCH_ENTRIES)
-            {
-                apply(&mut *shard.replay, batch)
-                    .map_err(|why| Failure::new(format_args!("cannot replay {}: {why}", shard.keyspace)))?;
-                next += batch.len() as u64;
+            let Some(entries) = self.unless_damaged(&piece.file(), next_block().and_then(decode))? else {
+                return Ok(Err(Damaged::Block(piece.clone(), *number)));
+            };
+            for batch in entries.chunks(BATCH_ENTRIES) {
+                take(batch)?;
                 bar.inc(batch.len() as u64);
             }
         }
         bar.finish_and_clear();
-        match upto {
-            Some(last) if next <= last => {
-                Err(self.lacks(&shard.keyspace, format_args!("the entries from slot {next} on")))
+        Ok(Ok(()))
+    }
+
+    /// For each block of a route, its records after the base and up to the route's end.
+    pub(crate) fn records(&self, route: &Route) -> BoxStream<'static, Result<Vec<Bytes>, Error>> {
+        let (replayer, last, mut reached) = (self.clone(), route.place.slot, route.base.slot);
+        let read = move |BlockAt { piece, number, block }| {
+            let (replayer, wanted) = (replayer.clone(), reached + 1..=last);
+            reached = block.first.slot + block.count - 1;
+            async move {
+                let contents = replayer.contents(&piece).await?;
+                let records = replayer.timeline.records(&piece, &contents, number).await?;
+                Ok((block.first.slot..)
+                    .zip(records)
+                    .filter(|(slot, _)| wanted.contains(slot))
+                    .map(|(_, it)| it)
+                    .collect())
             }
-            _ => Ok(()),
+        };
+        stream::iter(route.blocks.clone()).map(read).buffered(BLOCKS_IN_FLIGHT).boxed()
+    }
+
+    async fn contents(&self, piece: &Piece) -> Result<Arc<Contents>, Error> {
+        let known = lock(&self.seen).pieces.get(piece).cloned();
+        match known {
+            Some(contents) => Ok(contents),
+            None => Ok(self.open(piece).await?.1),
         }
     }
 
-    fn decode(&self, stored: StoredBlock, frame: &[u8]) -> Result<Vec<(Epoch, Content)>, Failure> {
-        let frames = self.timeline.frames(LOG, &self.segment_name(stored.segment)?);
-        let entries: Option<Vec<_>> =
-            self.records(stored, frame)?.into_iter().map(node::decode_entry).collect();
-        entries.ok_or_else(|| frames.damaged("an entry cannot be decoded"))
-    }
-
-    pub(crate) fn records(&self, stored: StoredBlock, frame: &[u8]) -> Result<Vec<Bytes>, Failure> {
-        let frames = self.timeline.frames(LOG, &self.segment_name(stored.segment)?);
-        let records = Vec::<Bytes>::from_bytes(frames.open(stored.frame, frame)?).ok();
-        records
-            .filter(|records| records.len() as u64 == stored.block.count)
-            .ok_or_else(|| frames.damaged("an entry cannot be decoded"))
-    }
-
-    /// The blocks that have entries from `first` up to slot `last`, in order, each with its frame.
-    pub(crate) fn frames(
-        &self,
-        first: Place,
-        last: u64,
-        segments: RangeInclusive<u64>,
-    ) -> BoxStream<'static, Result<(StoredBlock, Bytes), Failure>> {
-        let is_wanted = move |stored: &StoredBlock| {
-            let Block { first: start, count, .. } = stored.block;
-            (start.group, start.lineage) == (first.group, first.lineage)
-                && start.slot <= last
-                && start.slot.saturating_add(count) > first.slot
-        };
-        let (lister, reader) = (self.clone(), self.clone());
-        let listed = stream::iter(segments)
-            .map(move |segment| lister.clone().blocks_of(segment))
-            .buffered(HEADERS_IN_FLIGHT);
-        let wanted = listed.map_ok(move |blocks| {
-            stream::iter(blocks.iter().copied().filter(is_wanted).map(Ok).collect::<Vec<_>>())
+    async fn open(&self, piece: &Piece) -> Result<(Header, Arc<Contents>), Error> {
+        let (header, mut contents) = self.timeline.open_piece(piece).await?;
+        let Seen { pieces, kept_bytes, .. } = &mut *lock(&self.seen);
+        let contents = pieces.entry(piece.clone()).or_insert_with(|| {
+            if *kept_bytes >= KEPT_BYTES_MAX {
+                contents.start = Bytes::new();
+            }
+            *kept_bytes += contents.start.len();
+            contents.into()
         });
-        wanted
-            .try_flatten()
-            .map_ok(move |stored| reader.clone().frame_of(stored))
-            .try_buffered(BLOCKS_IN_FLIGHT)
-            .boxed()
+        Ok((header, contents.clone()))
     }
 
-    async fn frame_of(self, stored: StoredBlock) -> Result<(StoredBlock, Bytes), Failure> {
-        let range = stored.offset..stored.offset.saturating_add(stored.block.bytes);
-        Ok((stored, self.timeline.read_segment(&self.segment_name(stored.segment)?, range).await?))
-    }
-
-    async fn blocks_of(self, segment: u64) -> Result<Arc<[StoredBlock]>, Failure> {
-        let known = || self.blocks.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(blocks) = known().get(&segment) {
-            return Ok(blocks.clone());
+    /// `None` in the place of an error that says that `file` is missing or damaged. That is remembered.
+    pub(crate) fn unless_damaged<T>(
+        &self,
+        file: &FileName,
+        result: Result<T, Error>,
+    ) -> Result<Option<T>, Error> {
+        if let Some(error) = result.as_ref().err().filter(|error| error.is_damage()) {
+            lock(&self.seen).damage.insert(file.clone(), error.to_string());
         }
-        let (header, mut end) = self.timeline.header(&self.segment_name(segment)?).await?;
-        let locate = |(block, frame): (Block, u64)| {
-            let offset = end;
-            end = end.saturating_add(block.bytes);
-            StoredBlock { block, segment, frame, offset }
-        };
-        let blocks: Arc<[_]> = header.blocks.into_iter().zip(1..).map(locate).collect();
-        known().insert(segment, blocks.clone());
-        Ok(blocks)
+        crate::files::unless_damaged(result)
     }
 
-    /// Checks the header of every segment that is kept.
-    pub(crate) async fn read_headers(&self) -> Result<(), Failure> {
-        let (replayer, segments) = (self.clone(), self.index.first_segment..self.index.next_segment);
-        let headers = stream::iter(segments)
-            .map(move |segment| replayer.clone().blocks_of(segment))
-            .buffered(HEADERS_IN_FLIGHT);
-        headers.map_ok(drop).try_collect().await
-    }
-
-    pub(crate) fn segment_name(&self, segment: u64) -> Result<String, Failure> {
-        let location = self.timeline.location();
-        self.index
-            .segment_name(segment)
-            .ok_or_else(|| Failure::new(format_args!("{location} lacks segment {segment}")))
-    }
-
-    pub(crate) fn stream(&self, group: u64) -> Result<&Stream, Failure> {
-        let location = self.timeline.location();
-        self.index
-            .streams
-            .get(&group)
-            .ok_or_else(|| Failure::new(format_args!("{location} lacks group {group}")))
-    }
-
-    pub(crate) fn lacks(&self, keyspace: &str, what: impl std::fmt::Display) -> Failure {
-        Failure::new(format_args!(
-            "{} is damaged: keyspace {keyspace} lacks {what}",
-            self.timeline.location()
-        ))
+    pub(crate) fn stream(&self, group: u64) -> Result<&Stream, Error> {
+        let lacking =
+            || Error::Damaged { place: self.timeline.location(), why: format!("it lacks group {group}") };
+        self.index.streams.get(&group).ok_or_else(lacking)
     }
 
     fn bar(&self, count: u64, what: impl std::fmt::Display) -> ProgressBar {
@@ -367,15 +338,44 @@ impl Replayer {
     }
 }
 
-/// Runs a stream in a task, a few items ahead of a thread that blocks.
-fn fetched<T: Send + 'static>(
-    mut items: BoxStream<'static, Result<T, Failure>>,
-) -> mpsc::Receiver<Result<T, Failure>> {
-    let (sender, receiver) = mpsc::channel(2);
-    Handle::current().spawn(async move {
-        while let Some(item) = items.next().await
-            && sender.send(item).await.is_ok()
-        {}
-    });
-    receiver
+impl Files for Replayer {
+    type Error = Error;
+
+    fn header(&mut self, piece: &Piece) -> Result<Option<Arc<Header>>, Error> {
+        let (replayer, wanted) = (self.clone(), piece.clone());
+        self.unless_damaged(
+            &piece.file(),
+            wait_for(async move { Ok(replayer.open(&wanted).await?.0.into()) }),
+        )
+    }
+
+    fn blocks(&mut self, pieces: &[Piece]) -> Result<Vec<Option<Vec<Block>>>, Error> {
+        let replayer = self.clone();
+        let read = move |piece: Piece| {
+            let replayer = replayer.clone();
+            async move {
+                let blocks = replayer.contents(&piece).await.map(|contents| contents.blocks.clone());
+                replayer.unless_damaged(&piece.file(), blocks)
+            }
+        };
+        wait_for(stream::iter(pieces.to_vec()).map(read).buffered(HEADERS_IN_FLIGHT).boxed().try_collect())
+    }
+
+    fn check(&mut self, route: &Route) -> Attempt<()> {
+        if let Some(stored) = &route.base.file {
+            let (file, chunks) = (FileName::Base(stored.name.clone()), self.timeline.read_base(stored));
+            if self.unless_damaged(&file, wait_for(chunks.map_ok(drop).try_collect::<()>()))?.is_none() {
+                return Ok(Err(Damaged::File(file)));
+            }
+        }
+        self.feed(route, &self.stream(route.place.group)?.keyspace, |_| Ok(()))
+    }
+}
+
+pub(crate) fn failed(keyspace: &str, error: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> Error {
+    Error::Replay { keyspace: keyspace.to_owned(), source: error.into() }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -2,6 +2,9 @@
 
 use std::time::{Duration, SystemTime};
 
+use recovery_core::archive::Label;
+pub use recovery_core::archive::millis;
+
 /// Reads RFC 3339, `10m ago`, or `now`.
 ///
 /// # Errors
@@ -19,6 +22,22 @@ pub fn parse(text: &str, now_ms: i64) -> Result<i64, String> {
     parsed.filter(|ms| *ms >= 0).ok_or_else(|| expected.to_owned())
 }
 
+/// The same, with an optional `@N` for a time that the clock has shown more than once.
+///
+/// # Errors
+/// Says what is expected.
+pub fn parse_label(text: &str, now_ms: i64) -> Result<Label, String> {
+    let Some((time, occurrence)) = text.rsplit_once('@') else { return parse(text, now_ms).map(Label::at) };
+    let occurrence = occurrence.trim().parse().ok().filter(|occurrence| *occurrence > 0);
+    let occurrence = Some(occurrence.ok_or("expected a number from 1 after the @")?);
+    Ok(Label { wall_ms: parse(time, now_ms)?, occurrence })
+}
+
+/// What [`parse_label`] reads.
+pub fn format_label(Label { wall_ms, occurrence }: Label) -> String {
+    format(wall_ms) + &occurrence.map(|occurrence| format!("@{occurrence}")).unwrap_or_default()
+}
+
 /// RFC 3339 in UTC, with milliseconds.
 pub fn format(ms: i64) -> String {
     const YEAR_9999_MS: i64 = 253_402_300_799_999;
@@ -29,11 +48,6 @@ pub fn format(ms: i64) -> String {
 /// The time now: in a member, the one that the cluster agrees on.
 pub fn now_ms() -> i64 {
     node::cluster_time::now().0
-}
-
-/// A duration in the unit of these times.
-pub fn millis(duration: Duration) -> i64 {
-    i64::try_from(duration.as_millis()).unwrap_or(i64::MAX)
 }
 
 #[cfg(test)]
@@ -53,6 +67,9 @@ mod tests {
             assert_eq!(parse(text, NOON + 600_000), Ok(NOON), "{text}");
         }
         assert_eq!(parse(&format(NOON + 7), 0), Ok(NOON + 7));
+        let second = Label { wall_ms: NOON, occurrence: Some(2) };
+        assert_eq!(parse_label(&format_label(second), 0), Ok(second));
+        assert!(parse_label("now@0", NOON).is_err());
         for text in ["", "2027-01-31T12:00:00", "10m", "ago", "yesterday", "1000years ago"] {
             assert!(parse(text, NOON).is_err(), "{text}");
         }

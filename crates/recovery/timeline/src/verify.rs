@@ -1,10 +1,15 @@
 //! Proves a timeline: replays its bases and entries, and compares the states with the digests that running replicas have computed.
+//!
+//! A restore goes around damage where it can. A verification reports all that it meets.
 
-use futures_util::TryStreamExt;
-use report::failure::{Failure, chain};
+use futures_util::stream::{self, StreamExt, TryStreamExt};
+use recovery_core::archive::index::{Base, Place, Stream};
+use recovery_core::archive::{FileName, Reader, When};
 
-use crate::index::Base;
-use crate::replay::Replayer;
+use crate::replay::{Shard, failed};
+use crate::{Error, Replayer};
+
+const PIECES_IN_FLIGHT: usize = 16;
 
 /// How much to verify.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -18,7 +23,7 @@ pub enum Depth {
 /// What a verification has found sound.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Proof {
-    /// The latest moment up to which every group has matched a digest. `None` if some group has none yet.
+    /// The latest time of the timeline up to which every group has matched a digest. `None` if some group has none yet.
     pub proved_ms: Option<i64>,
     /// The bases that were loaded, and the copies of keyspaces without a log that were read.
     pub bases: u64,
@@ -28,54 +33,39 @@ pub struct Proof {
     pub digests: u64,
 }
 
+impl Depth {
+    /// The items to verify, of some that are oldest first.
+    fn of<T>(self, items: &[T]) -> &[T] {
+        if self == Depth::Window { items } else { &items[items.len().saturating_sub(1)..] }
+    }
+
+    fn includes(self, ended_ms: Option<i64>) -> bool {
+        self == Depth::Window || ended_ms.is_none()
+    }
+}
+
 impl Replayer {
     /// Replays one shard at a time.
     ///
     /// # Errors
     /// A file is missing or damaged, or a state differs from the cluster's.
-    pub async fn verify(&self, depth: Depth) -> Result<Proof, Failure> {
-        self.moment_at(self.index.end_ms).await?;
+    pub async fn verify(&self, depth: Depth) -> Result<Proof, Error> {
+        self.moment(&When::Newest, None).await?;
         if depth == Depth::Window {
-            self.read_headers().await?;
+            self.check_pieces().await?;
         }
-        let first_of = move |count: usize| if depth == Depth::Window { 0 } else { count.saturating_sub(1) };
         let mut proof = Proof { proved_ms: Some(self.index.end_ms), ..Proof::default() };
-        for copied in
-            self.index.copied.values().filter(|copied| depth == Depth::Window || copied.ended_ms.is_none())
-        {
-            for copy in &copied.copies[first_of(copied.copies.len())..] {
-                self.timeline.read_file(&copy.file).map_ok(drop).try_collect::<()>().await?;
+        for copied in self.index.copied.values().filter(|copied| depth.includes(copied.ended_ms)) {
+            for copy in depth.of(&copied.copies) {
+                self.timeline.read_base(&copy.file).map_ok(drop).try_collect::<()>().await?;
                 proof.bases += 1;
             }
         }
-        self.blocking(move |replayer| {
-            for (&group, stream) in replayer
-                .index
-                .streams
-                .iter()
-                .filter(|(_, it)| depth == Depth::Window || it.ended_ms.is_none())
+        self.with_reader(move |reader, replayer| {
+            let index = replayer.index.clone();
+            for (group, stream) in index.streams.iter().filter(|(_, stream)| depth.includes(stream.ended_ms))
             {
-                // Until a group was created, there is nothing of it to prove.
-                let created_ms =
-                    stream.bases.first().filter(|base| base.file.is_none()).map(|base| base.taken_ms - 1);
-                let mut proved_ms =
-                    created_ms.filter(|ms| replayer.index.start_ms.is_some_and(|start_ms| start_ms <= *ms));
-                for (at, base) in stream.bases.iter().enumerate().skip(first_of(stream.bases.len())) {
-                    let next = stream
-                        .bases
-                        .get(at + 1)
-                        .filter(|next| next.lineage == base.lineage)
-                        .map(|next| next.slot);
-                    // An earlier lineage ends where its entries do.
-                    let last = (base.lineage == stream.lineage).then_some(stream.slot);
-                    replayer.verify_base(
-                        group,
-                        base,
-                        next.map(|next| last.map_or(next, |last| last.min(next))).or(last),
-                        &mut proof,
-                    )?;
-                    proved_ms = proved_ms.max(base.digest.as_ref().map(|digest| digest.moment_ms));
-                }
+                let proved_ms = replayer.verify_stream(reader, *group, stream, depth, &mut proof)?;
                 if stream.ended_ms.is_none() {
                     proof.proved_ms = proof.proved_ms.min(proved_ms);
                 }
@@ -85,32 +75,79 @@ impl Replayer {
         .await
     }
 
+    /// Checks the header of every piece that is kept, and its copy of the index.
+    async fn check_pieces(&self) -> Result<(), Error> {
+        let (timeline, listing) = (self.timeline.clone(), self.timeline.listing().await?);
+        let check = move |file: FileName| {
+            let (timeline, size) = (timeline.clone(), listing.get(&file).copied().unwrap_or(0));
+            async move { timeline.index_in(&file, size).await.map(drop) }
+        };
+        let files = self.index.pieces(0..u64::MAX).into_iter().map(FileName::Log);
+        stream::iter(Vec::from_iter(files)).map(check).buffered(PIECES_IN_FLIGHT).boxed().try_collect().await
+    }
+
+    /// Returns the time up to which it is proved.
+    fn verify_stream(
+        &mut self,
+        reader: &mut Reader,
+        group: u64,
+        stream: &Stream,
+        depth: Depth,
+        proof: &mut Proof,
+    ) -> Result<Option<i64>, Error> {
+        // Until a group was created, there is nothing of it to prove.
+        let created_ms =
+            stream.bases.first().filter(|base| base.file.is_none()).map(|base| base.taken_ms - 1);
+        let mut proved_ms =
+            created_ms.filter(|ms| self.index.start_ms.is_some_and(|start_ms| start_ms <= *ms));
+        let bases = depth.of(&stream.bases);
+        for (position, base) in bases.iter().enumerate() {
+            let next =
+                bases.get(position + 1).filter(|next| next.lineage == base.lineage).map(|next| next.slot);
+            // An earlier lineage ends where its entries do.
+            let last = (base.lineage == stream.lineage).then_some(stream.slot);
+            self.verify_base(reader, group, base, next.into_iter().chain(last).min(), proof)?;
+            proved_ms = proved_ms.max(base.digest.as_ref().map(|digest| digest.moment_ms));
+        }
+        Ok(proved_ms)
+    }
+
     fn verify_base(
-        &self,
+        &mut self,
+        reader: &mut Reader,
         group: u64,
         base: &Base,
         last: Option<u64>,
         proof: &mut Proof,
-    ) -> Result<(), Failure> {
-        let mut shard = self.load(group, base)?;
+    ) -> Result<(), Error> {
+        let mut shard = self.load(group, base)?.map_err(|_| self.unreachable(base.taken_ms))?;
+        let keyspace = self.stream(group)?.keyspace.clone();
+        let mut place = Place { group, lineage: base.lineage, slot: base.slot };
         if let Some(recorded) = &base.digest {
-            self.advance(&mut shard, Some(recorded.slot), u64::MAX)?;
+            place = self.advance(reader, &mut shard, place, Some(recorded.slot))?;
             let found = format!(
                 "{:032x}",
-                shard.replay.machine().digest().map_err(|error| Failure::new(chain(&error)))?
+                shard.replay.machine().digest().map_err(|error| failed(&keyspace, error))?
             );
             if found != recorded.value {
-                let (location, keyspace) = (self.timeline.location(), &self.stream(group)?.keyspace);
-                return Err(Failure::new(format_args!(
-                    "{location} is wrong: keyspace {keyspace} replays to the digest {found} at slot {}, and the cluster had {}",
-                    recorded.slot, recorded.value
-                )));
+                let (location, expected) = (self.timeline.location(), recorded.value.clone());
+                return Err(Error::WrongDigest { location, keyspace, slot: recorded.slot, found, expected });
             }
             proof.digests += 1;
         }
-        self.advance(&mut shard, last, u64::MAX)?;
+        proof.entries += self.advance(reader, &mut shard, place, last)?.slot - base.slot;
         proof.bases += 1;
-        proof.entries += shard.replay.machine().applied().0 - base.slot;
         Ok(())
+    }
+
+    fn advance(
+        &mut self,
+        reader: &mut Reader,
+        shard: &mut Shard,
+        from: Place,
+        last: Option<u64>,
+    ) -> Result<Place, Error> {
+        let route = self.route_after(reader, from, last)?;
+        self.apply(shard, &route)?.map(|()| route.place).map_err(|_| self.unreachable(self.index.end_ms))
     }
 }

@@ -34,6 +34,8 @@ pub struct ArchiveSettings {
     pub verify_interval: Duration,
     /// How much of each log is kept for it past a compaction.
     pub backlog_bytes: u64,
+    /// Whether a timeline that is missing is begun anew, even where the destination may only be unmounted.
+    pub recreates: bool,
 }
 
 impl ArchiveSettings {
@@ -42,8 +44,13 @@ impl ArchiveSettings {
         base_interval: Duration,
     ) -> Result<Option<ArchiveSettings>, Failure> {
         if !settings.is_on("backup-continuous")? {
-            let flags =
-                ["archive-interval", "archive-retention", "archive-verify-interval", "archive-backlog"];
+            let flags = [
+                "archive-interval",
+                "archive-retention",
+                "archive-verify-interval",
+                "archive-backlog",
+                "archive-recreate",
+            ];
             return match flags.into_iter().find(|flag| settings.value(flag).is_some()) {
                 Some(flag) => {
                     Err(Failure::new(format_args!("{} needs the continuous archive", settings.cite(flag)))
@@ -62,6 +69,7 @@ impl ArchiveSettings {
             retention: duration("archive-retention", "168h")?,
             verify_interval: duration("archive-verify-interval", "6h")?,
             backlog_bytes: settings.size("archive-backlog", 1 << 10, 1 << 40)?,
+            recreates: settings.is_on("archive-recreate")?,
         }))
     }
 }

@@ -5,7 +5,7 @@ use std::fmt;
 use sim_kernel::schedule::{Fault, MemberChange};
 
 use crate::report::{Figure, Statistics};
-use crate::{balancer, commit, ensemble, eventual, gossip, locks, pow, sagas, shard};
+use crate::{archive, balancer, commit, ensemble, eventual, gossip, locks, pow, sagas, shard};
 
 /// An algorithm that the simulator runs besides the consensus protocols.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -34,11 +34,13 @@ pub enum Algorithm {
     Saga,
     /// A gateway that runs every balancing policy on the same requests.
     Balancer,
+    /// The continuous archive and its restores, against an object store.
+    Archive,
 }
 
 impl Algorithm {
     /// All of them.
-    pub const ALL: [Algorithm; 12] = [
+    pub const ALL: [Algorithm; 13] = [
         Algorithm::TwoPhase,
         Algorithm::ThreePhase,
         Algorithm::TwoPhaseClassic,
@@ -51,6 +53,7 @@ impl Algorithm {
         Algorithm::Locks,
         Algorithm::Saga,
         Algorithm::Balancer,
+        Algorithm::Archive,
     ];
 
     /// Its name on the command line and in traces.
@@ -68,6 +71,7 @@ impl Algorithm {
             Algorithm::Locks => "locks",
             Algorithm::Saga => "saga",
             Algorithm::Balancer => "balancer",
+            Algorithm::Archive => "archive",
         }
     }
 
@@ -92,7 +96,8 @@ impl Algorithm {
             | Algorithm::ZooKeeper
             | Algorithm::Locks
             | Algorithm::Saga
-            | Algorithm::Balancer => 9,
+            | Algorithm::Balancer
+            | Algorithm::Archive => 9,
             _ => 100,
         }
     }
@@ -108,6 +113,7 @@ impl Algorithm {
             Algorithm::Locks => &locks::INVARIANTS,
             Algorithm::Saga => &sagas::INVARIANTS,
             Algorithm::Balancer => &balancer::INVARIANTS,
+            Algorithm::Archive => &archive::INVARIANTS,
             _ => &commit::INVARIANTS,
         }
     }
@@ -123,6 +129,7 @@ impl Algorithm {
             Algorithm::Locks => locks::figures(statistics),
             Algorithm::Saga => sagas::figures(statistics),
             Algorithm::Balancer => balancer::figures(statistics),
+            Algorithm::Archive => archive::figures(statistics),
             _ => commit::figures(statistics),
         }
     }
@@ -143,7 +150,10 @@ impl Algorithm {
     /// disk of a miner or a replica only loses what was not synced. Session timeouts assume clocks that run alike. Only an
     /// eventually consistent keyspace loses whole disks. It and the balancer change their members.
     pub fn supports(self, fault: &Fault) -> bool {
-        let has_disk = !matches!(self, Algorithm::Swim | Algorithm::ProofOfWork | Algorithm::Balancer);
+        let has_disk = !matches!(
+            self,
+            Algorithm::Swim | Algorithm::ProofOfWork | Algorithm::Balancer | Algorithm::Archive
+        );
         let is_replicated = matches!(self, Algorithm::Redis | Algorithm::ZooKeeper | Algorithm::Locks);
         let is_eventual = self == Algorithm::Eventual;
         match fault {

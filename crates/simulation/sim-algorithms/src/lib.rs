@@ -1,4 +1,4 @@
-//! Deterministic simulation of atomic commit, gossip, proof of work, locks, sagas, load balancing and the other stores under faults.
+//! Deterministic simulation of atomic commit, gossip, proof of work, locks, sagas, load balancing, the archive and the other stores under faults.
 //!
 //! ```text
 //!   Options + seed ──▶ schedule ──▶ Simulation (faults, crashes, pauses) ──▶ System (commit, gossip, pow, …) ──▶ Report
@@ -8,6 +8,7 @@
 //! trace. To add an algorithm, implement `System` and give it a variant.
 
 mod algorithm;
+mod archive;
 mod balancer;
 mod commit;
 mod ensemble;

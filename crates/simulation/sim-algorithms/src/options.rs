@@ -42,6 +42,8 @@ pub enum Planted {
     Replica(leader_log::Planted),
     /// In the ZooKeeper machine, its connections or its timers.
     Znodes(znodes::Planted),
+    /// In the core of the continuous archive.
+    Archive(recovery_core::archive::Planted),
     /// A participant's vote leaves before its record is durable.
     VoteBeforeDurable,
     /// An orphaned branch is left to its transaction's running core, which has its acknowledgement already.

@@ -6,6 +6,7 @@ use sim_kernel::shrink::{Case, Tried};
 use trace::{Details, Header, Kind, Recorder, Stamp};
 use types::{NodeId, Time};
 
+use crate::archive::{self, Archive};
 use crate::balancer::{self, Balancer};
 use crate::commit::{self, Commit};
 use crate::ensemble::Member;
@@ -40,6 +41,7 @@ pub fn run(options: &Options, seed: u64, recorder: Recorder) -> Report {
         Algorithm::Locks => run_system::<Group<locks::Client>>(options, seed, recorder),
         Algorithm::Saga => run_system::<Sagas>(options, seed, recorder),
         Algorithm::Balancer => run_system::<Balancer>(options, seed, recorder),
+        Algorithm::Archive => run_system::<Archive>(options, seed, recorder),
         _ => run_system::<Commit>(options, seed, recorder),
     }
 }
@@ -65,6 +67,7 @@ pub fn schedule_of(options: &Options, seed: u64) -> Schedule {
         Algorithm::Locks => replicated::schedule::<locks::Client>(seed, nodes),
         Algorithm::Saga => sagas::schedule(seed, nodes),
         Algorithm::Balancer => balancer::schedule(seed, nodes),
+        Algorithm::Archive => archive::schedule(seed, nodes),
         _ => commit::schedule(seed, nodes),
     };
     schedule.faults.retain(|timed| options.algorithm.supports(&timed.fault));

@@ -14,6 +14,8 @@ use swim::Planted as SwimBug;
 use trace::Recorder;
 use znodes::Planted as ZnodesBug;
 
+#[path = "seeds/archive.rs"]
+mod archive;
 #[path = "seeds/eventual.rs"]
 mod eventual;
 #[path = "seeds/pow.rs"]

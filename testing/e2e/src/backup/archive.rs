@@ -1,6 +1,7 @@
 //! The continuous archive: mistakes are undone, damage is noticed, and a lost cluster starts from it.
 
 use std::fs;
+use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
@@ -74,13 +75,20 @@ fn undelete_a_keyspace(admin: &Client, location: &str) -> anyhow::Result<()> {
 }
 
 fn damage_files(admin: &Client, location: &str) -> anyhow::Result<()> {
-    let timeline = fs::read_dir(location)?.next().context("there is no timeline")??.path();
+    let list = admin.json(&format!("snapshot list {location} --json"))?;
+    let timeline = Path::new(list["timelines"][0]["location"].as_str().context("there is no timeline")?);
     let verify = format!("snapshot verify {location}");
     for (kind, when_missing) in [("log", "is missing"), ("index", "has no index")] {
-        let files = fs::read_dir(timeline.join(kind))?
+        let mut files = fs::read_dir(timeline.join(kind))?
             .map(|file| Ok(file?.path()))
             .collect::<anyhow::Result<Vec<_>>>()?;
-        let file = files.iter().min().with_context(|| format!("there is no file in {kind}"))?;
+        files.sort();
+        // Earlier ones may have been merged or replaced, and wait only to be deleted.
+        let last_needed = files.len().saturating_sub(if kind == "log" { 2 } else { 1 });
+        let file = files.get(last_needed).with_context(|| format!("there is no file in {kind}"))?;
+        if kind == "index" {
+            files[..last_needed].iter().try_for_each(fs::remove_file)?;
+        }
         let whole = fs::read(file)?;
         let mut altered = whole.clone();
         altered[whole.len() / 2] ^= 1;

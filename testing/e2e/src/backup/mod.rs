@@ -3,12 +3,14 @@
 mod archive;
 mod claims;
 mod data;
+mod histories;
 mod limits;
 mod outages;
 mod repair;
 mod replacement;
 mod restore;
 mod schedule;
+mod undo;
 
 use anyhow::ensure;
 use cluster::tools::Althing;
@@ -18,7 +20,7 @@ use cluster::{Client, items};
 #[derive(Debug, clap::Args)]
 pub struct BackupOptions {
     /// What to run
-    #[arg(value_enum, default_values = ["outages", "restore", "claims", "limits", "repair", "schedule", "archive", "replacement"])]
+    #[arg(value_enum, default_values = ["outages", "restore", "claims", "limits", "repair", "schedule", "undo", "archive", "histories", "replacement"])]
     parts: Vec<Part>,
     /// The keys of each model in `replacement`
     #[arg(long, default_value_t = 20_000)]
@@ -41,8 +43,12 @@ enum Part {
     Repair,
     /// Scheduled backups to a directory: retention, encryption, and what `doctor` says.
     Schedule,
+    /// A `FLUSHALL` is undone from the archive beside a drill, and a cluster starts from a past moment.
+    Undo,
     /// The continuous archive: restores to random moments and before a deletion, `--restore-from`, and a missing segment.
     Archive,
+    /// The archive with lost files, an empty mount point, a copied disk, and a keyspace whose name is used again.
+    Histories,
     /// Every member is replaced; then the cluster is destroyed, and restored from its scheduled backup in S3.
     Replacement,
 }
@@ -60,6 +66,8 @@ pub fn run(althing: &Althing, options: &BackupOptions) -> anyhow::Result<()> {
         Part::LargestValue => limits::largest_value(althing),
         Part::Repair => repair::run(althing),
         Part::Schedule => schedule::run(althing),
+        Part::Undo => undo::run(althing),
+        Part::Histories => histories::run(althing),
         Part::Archive => archive::run(althing),
         Part::Replacement => replacement::run(althing, options.keys),
     })

@@ -1,41 +1,93 @@
-//! `althing snapshot list`, `events` and `verify`. They read a destination, and need no cluster.
+//! `althing snapshot list`, `events` and `verify`. They read a destination, and ask a cluster only which of several histories is its own.
 
 use std::path::Path;
 use std::sync::Arc;
 
+use api_types::backup::archive::{ArchiveStatus, PATH};
 use client::Client;
-use destination::{Destination, Stored};
+use destination::{Destination, DestinationError, Stored};
 use encryption::Keyring;
 use keyspaces::DEFAULT;
-use report::failure::{Failure, Outcome};
+use recovery_core::archive::{Choice, Holding, Own, Preference, When, WriterId};
+use report::failure::{Failure, Outcome, chain};
 use report::output;
 use report::table::Table;
 use serde_json::json;
-use timeline::{Depth, Holding, Kind, Replayer, Survey, When, time};
+use timeline::{Depth, Replayer, Survey, status_of, time};
 
 use super::Location;
 
-/// Lists a destination, or the one timeline or backup that `location` ends with.
-pub async fn survey(location: &str, keys: Option<&Keyring>) -> Result<Survey, Failure> {
-    if !location.contains("://") && !Path::new(location).is_dir() {
-        return Err(Failure::new(format_args!("{location} is not a directory")));
-    }
-    let (destination, only) = Survey::split(location);
-    Survey::of(&Arc::new(Destination::open(destination)?), only, keys).await
+/// A location, and how to read it.
+pub struct Source<'a> {
+    pub location: &'a str,
+    pub keys: Option<&'a Keyring>,
+    /// A member's settings for TLS. Without them, S3 is verified with the system's certificates alone.
+    pub tls: Option<&'a tls::Options>,
 }
 
-pub async fn list(client: &Client, Location { location, key_file }: &Location) -> Outcome {
-    let survey = survey(location, key_file.keys()?.as_ref()).await?;
+impl Source<'_> {
+    /// Lists the destination, or the one timeline or backup that the location ends with.
+    pub async fn survey(&self) -> Result<Survey, Failure> {
+        let (destination, only) = Survey::split(self.location);
+        let directory = if only.is_some_and(|only| only.contains('@')) { destination } else { self.location };
+        if !directory.contains("://") && !Path::new(directory).is_dir() {
+            return Err(Failure::new(format_args!("{directory} is not a directory")));
+        }
+        Ok(Survey::of(&Arc::new(self.open(destination)?), only, self.keys).await?)
+    }
+
+    fn open(&self, destination: &str) -> Result<Destination, DestinationError> {
+        self.tls.map_or_else(
+            || Destination::open(destination),
+            |tls| Destination::open_trusting(destination, tls),
+        )
+    }
+}
+
+/// Asks the cluster for its timeline, if `survey` leaves a choice. One that has none, or cannot say, gets the only history that fits.
+pub async fn preference_of(client: &Client, survey: &Survey) -> Result<Preference, Failure> {
+    let is_named = Survey::split(&survey.location).1.is_some();
+    if is_named || survey.holdings.all().is_empty() {
+        return Ok(Preference::Unique);
+    }
+    let status = client.api_get::<ArchiveStatus>(PATH).await.unwrap_or_default();
+    let Some(timeline) = Survey::split(&status.location).1.map(str::to_owned) else {
+        return Ok(Preference::Unique);
+    };
+    let writers = status.writers.iter().filter_map(|writer| WriterId::parse(writer)).collect();
+    let is_here = status.destination.is_some() && status.destination == survey.destination_id().await?;
+    Ok(Preference::Own(Own { timeline, writers, is_here }))
+}
+
+async fn survey(Location { location, key_file }: &Location) -> Result<Survey, Failure> {
+    Source { location, keys: key_file.keys()?.as_ref(), tls: None }.survey().await
+}
+
+/// The current history. The cluster is asked only if there are several.
+async fn current<'a>(client: &Client, survey: &'a Survey) -> Result<Choice<'a>, Failure> {
+    match survey.choose(&When::Newest, &Preference::Unique) {
+        Err(timeline::Error::Ambiguous(_)) => {
+            Ok(survey.choose(&When::Newest, &preference_of(client, survey).await?)?)
+        }
+        chosen => Ok(chosen?),
+    }
+}
+
+pub async fn list(client: &Client, location: &Location) -> Outcome {
+    let survey = survey(location).await?;
     let mut timelines =
         (Table::new(&["timeline", "from", "to", "size", "keys", "cluster", "state"]), Vec::new());
     let mut backups = (Table::new(&["backup", "begun", "size", "keys", "cluster", "state"]), Vec::new());
-    let mut gaps = Vec::new();
-    for holding @ Holding { location, cluster, keys, .. } in &survey.holdings {
-        let (state, shown_keys) = (state_of(holding), keys.map_or("-".to_owned(), |keys| keys.to_string()));
+    let mut remarks = Vec::new();
+    for holding @ Holding { cluster, .. } in survey.holdings.all() {
+        let (location, keys, state) =
+            (survey.location_of(holding), holding.keys(), state_of(&survey, holding));
+        let shown_keys = keys.map_or("-".to_owned(), |keys| keys.to_string());
         let shown_cluster = if cluster.is_empty() { "-" } else { cluster };
         let last_cells = [shown_keys, shown_cluster.to_owned(), state.to_owned()];
-        match &holding.kind {
-            Kind::Backup(_, stored) => {
+        match (survey.backup(holding), holding.index()) {
+            (None, None) => {}
+            (Some(stored), _) => {
                 let (begun, bytes) =
                     (humantime::format_rfc3339_seconds(stored.begun).to_string(), stored.size_bytes);
                 backups.1.push(json!({ "location": location, "begun": begun, "bytes": bytes, "keys": keys, "cluster": cluster, "state": state }));
@@ -43,19 +95,23 @@ pub async fn list(client: &Client, Location { location, key_file }: &Location) -
                     .0
                     .add_row([location.clone(), begun, output::size(bytes)].into_iter().chain(last_cells));
             }
-            Kind::Timeline(_, index) => {
-                let status = index.status(location.clone());
+            (None, Some(index)) => {
+                let status = status_of(index, location.clone());
+                let origin = index.origin.as_ref();
+                let parent = origin.and_then(|origin| origin.parent.as_ref()).map(|parent| &parent.name);
                 let (from, to) =
                     (status.start_ms.map(time::format), status.start_ms.map(|_| time::format(status.end_ms)));
                 timelines.1.push(json!({
                     "location": location, "from": from, "to": to, "proved": status.proved_ms.map(time::format), "gaps": status.gaps,
                     "from_ms": status.start_ms, "to_ms": status.end_ms, "bytes": status.bytes, "keys": keys, "cluster": cluster, "state": state,
+                    "parent": parent, "cause": origin.map(|origin| origin.cause),
                 }));
                 let [from, to] = [from, to].map(|time| time.unwrap_or_else(|| "-".to_owned()));
                 timelines.0.add_row(
                     [location.clone(), from, to, output::size(status.bytes)].into_iter().chain(last_cells),
                 );
-                gaps.extend(status.gaps.into_iter().map(|gap| {
+                remarks.extend(parent.map(|parent| format!("{} forked from {parent}", holding.address())));
+                remarks.extend(status.gaps.into_iter().map(|gap| {
                     let (what, from) = (
                         gap.keyspace.unwrap_or_else(|| "all keyspaces".to_owned()),
                         time::format(gap.from_ms),
@@ -69,51 +125,44 @@ pub async fn list(client: &Client, Location { location, key_file }: &Location) -
             }
         }
     }
-    survey.unreadable.iter().for_each(|(_, failure)| output::warning(failure.what()));
+    survey.unreadable.iter().for_each(|(_, error)| output::warning(chain(error)));
     if client.json {
         return output::json(&json!({ "backups": backups.1, "timelines": timelines.1 }));
     }
     let mut parts = Vec::from_iter((!timelines.1.is_empty()).then(|| timelines.0.to_string()));
-    parts.extend(gaps);
+    parts.extend(remarks);
     parts.extend((parts.is_empty() || !backups.1.is_empty()).then(|| backups.0.to_string()));
     output::line(parts.join("\n"))
 }
 
-fn state_of(holding: &Holding) -> &'static str {
-    match &holding.kind {
+fn state_of(survey: &Survey, holding: &Holding) -> &'static str {
+    match (holding.index(), survey.backup(holding)) {
         _ if holding.is_empty_successor => "empty",
-        Kind::Timeline(_, index) if index.start_ms.is_none() => "unfinished",
-        Kind::Timeline(_, index) if index.gaps.is_empty() => "continuous",
-        Kind::Timeline(..) => "gaps",
-        Kind::Backup(_, stored) => match **stored {
-            Stored { is_unfinished: true, .. } => "unfinished",
-            Stored { manifest: None, .. } => "damaged",
-            _ if stored.is_complete() => "complete",
-            _ => "partial",
-        },
+        (Some(index), _) if index.start_ms.is_none() => "unfinished",
+        (Some(index), _) if index.gaps.is_empty() => "continuous",
+        (Some(_), _) => "gaps",
+        (None, Some(Stored { is_unfinished: true, .. })) => "unfinished",
+        (None, None | Some(Stored { manifest: None, .. })) => "damaged",
+        (None, Some(stored)) if stored.is_complete() => "complete",
+        (None, Some(_)) => "partial",
     }
 }
 
 pub async fn events(
     client: &Client,
-    Location { location, key_file }: &Location,
+    location: &Location,
     key: Option<&str>,
     since_ms: Option<i64>,
 ) -> Outcome {
-    let mut survey = survey(location, key_file.keys()?.as_ref()).await?;
-    survey.holdings.retain(|holding| holding.index().is_some());
-    let Kind::Timeline(timeline, index) = &survey.choose(&When::Newest)?.kind else {
-        unreachable!("only timelines are left")
-    };
+    let mut survey = survey(location).await?;
+    survey.retain(|holding| holding.head().is_some());
+    let holding = current(client, &survey).await?.holding;
+    let index = holding.head().map(|head| head.index.clone()).unwrap_or_default();
     let user = |user: &Option<String>| user.clone().unwrap_or_else(|| "-".to_owned());
     if let Some(key) = key {
         let scratch = destination::private_directory(&std::env::temp_dir())?;
-        let replayer = Replayer::new(
-            timeline.clone(),
-            (**index).clone(),
-            &built_in::models(),
-            scratch.path().to_owned(),
-        );
+        let replayer =
+            Replayer::new(survey.timeline(holding), index, &built_in::models(), scratch.path().to_owned());
         let changes = replayer
             .showing_progress()
             .changes_of(client.keyspace().unwrap_or(DEFAULT), key.as_bytes(), since_ms)
@@ -125,7 +174,7 @@ pub async fn events(
         }
         return if client.json { output::json(&json!({ "changes": rows })) } else { output::line(table) };
     }
-    let mut events = index.status(timeline.location()).events;
+    let mut events = status_of(&index, String::new()).events;
     events.retain(|event| {
         Some(event.time_ms) >= since_ms && client.keyspace().is_none_or(|name| name == event.keyspace)
     });
@@ -146,26 +195,33 @@ pub async fn events(
     output::line(table)
 }
 
-pub async fn verify(
-    client: &Client,
-    Location { location, key_file }: &Location,
-    is_newest_only: bool,
-) -> Outcome {
-    let keys = key_file.keys()?;
-    let (survey, scratch) =
-        (survey(location, keys.as_ref()).await?, destination::private_directory(&std::env::temp_dir())?);
-    let holding = survey.choose(&When::Newest)?;
-    let Kind::Timeline(timeline, index) = &holding.kind else {
-        let fetched = timeline::fetch(holding, (&When::Newest, None), &[], scratch.path()).await?;
+pub async fn verify(client: &Client, location: &Location, is_newest_only: bool) -> Outcome {
+    let (keys, survey) = (location.key_file.keys()?, survey(location).await?);
+    let scratch = destination::private_directory(&std::env::temp_dir())?;
+    let choice @ Choice { holding, .. } = current(client, &survey).await?;
+    let location = survey.location_of(holding);
+    let Some(head) = holding.head() else {
+        let fetched = timeline::fetch(&survey, choice, (&When::Newest, None), &[], scratch.path()).await?;
         return migrate::status(client, &fetched.directory, keys.as_ref());
     };
-    let replayer =
-        Replayer::new(timeline.clone(), (**index).clone(), &built_in::models(), scratch.path().to_owned());
+    if head.is_rebuilt {
+        return Err(Failure::new(format_args!("{location} is damaged: it has no index that can be read"))
+            .next(
+                "a restore rebuilds the index from the newest segment, and a running cluster writes it again",
+            ));
+    }
+    let index = &head.index;
+    let replayer = Replayer::new(
+        survey.timeline(holding),
+        index.clone(),
+        &built_in::models(),
+        scratch.path().to_owned(),
+    );
     let proof = replayer
         .showing_progress()
         .verify(if is_newest_only { Depth::Newest } else { Depth::Window })
         .await?;
-    let (location, proved) = (&holding.location, proof.proved_ms.map(time::format));
+    let proved = proof.proved_ms.map(|time_ms| time::format(index.wall_ms(time_ms)));
     if !index.gaps.is_empty() {
         output::warning("the window has gaps, which `althing snapshot list` shows");
     }

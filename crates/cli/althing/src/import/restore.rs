@@ -6,15 +6,15 @@ use std::time::{Duration, Instant, SystemTime};
 use clap::Args;
 use client::Client;
 use destination::{KnownRevision, is_remote, new_name};
-use encryption::Keyring;
 use migrate::{Chosen, ImportOptions, Place};
+use recovery_core::archive::{Index, Label, Preference, When};
 use report::failure::{Failure, Outcome};
 use report::output;
 use serde_json::json;
-use timeline::{Fetched, Survey, When, time};
+use timeline::{Fetched, Survey, time};
 
 use super::ImportArgs;
-use super::archive::survey;
+use super::archive::{Source, preference_of};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -24,8 +24,8 @@ pub struct RestoreArgs {
     #[command(flatten)]
     import: ImportArgs,
     /// If SOURCE is a --backup-to: the state at this time, in RFC 3339 or as in "10m ago" [default: the newest]
-    #[arg(long, value_name = "TIME", value_parser = parse_time, conflicts_with_all = ["before", "follow"])]
-    at: Option<i64>,
+    #[arg(long, value_name = "TIME", value_parser = parse_label, conflicts_with_all = ["before", "follow"])]
+    at: Option<Label>,
     /// The state just before this event of `althing snapshot events`
     #[arg(long, value_name = "EVENT", conflicts_with = "follow")]
     before: Option<String>,
@@ -38,6 +38,9 @@ pub struct RestoreArgs {
     /// With --replace, also bring back deleted keys whose lease is still alive. This revives locks that were released since
     #[arg(long, requires = "replace")]
     recreate_leased_keys: bool,
+    /// If several histories fit, take the one that was written last. That may be a drill's, or another cluster's
+    #[arg(long, conflicts_with = "follow")]
+    latest_timeline: bool,
 }
 
 /// Milliseconds since 1970.
@@ -45,9 +48,13 @@ pub fn parse_time(text: &str) -> Result<i64, String> {
     time::parse(text, time::now_ms())
 }
 
+fn parse_label(text: &str) -> Result<Label, String> {
+    time::parse_label(text, time::now_ms())
+}
+
 pub async fn run(
     client: &Client,
-    RestoreArgs { import, at, before, copy, replace, recreate_leased_keys }: &RestoreArgs,
+    RestoreArgs { import, at, before, copy, replace, recreate_leased_keys, latest_timeline }: &RestoreArgs,
 ) -> Outcome {
     let (source, keys) = (&import.source, import.key_file.keys()?);
     let when = at.map(When::At).or(before.clone().map(When::Before)).unwrap_or(When::Newest);
@@ -76,7 +83,12 @@ pub async fn run(
         return super::run(client, import).await;
     }
     let scratch = destination::private_directory(&std::env::temp_dir())?;
-    let fetched = fetch(source, (&when, client.keyspace()), keys.as_ref(), scratch.path()).await?;
+    let source = Source { location: source, keys: keys.as_ref(), tls: None };
+    let preference = async |survey: &Survey| match latest_timeline {
+        true => Ok(Preference::Latest),
+        false => preference_of(client, survey).await,
+    };
+    let fetched = fetch(&source, (&when, client.keyspace()), preference, scratch.path()).await?;
     fetched.notes.iter().for_each(output::warning);
     let moment = time::format(fetched.moment_ms);
     match client.json {
@@ -85,7 +97,7 @@ pub async fn run(
         )?,
         false => output::line(format_args!("restoring {moment} from {}", fetched.location))?,
     };
-    let options = ImportOptions { known_revisions: known_revisions(source, keys.as_ref()).await, ..options };
+    let options = ImportOptions { known_revisions: known_revisions(&source).await, ..options };
     match client.keyspace() {
         Some(name) => migrate::restore_keyspace(client, &chosen(&fetched), (name, &place), &options).await,
         None => migrate::restore_chosen(client, &chosen(&fetched), &options).await,
@@ -94,34 +106,35 @@ pub async fn run(
 
 /// Provides a moment of `source` as a backup directory. `scratch` is an empty directory that must outlive the result.
 pub async fn fetch(
-    source: &str,
+    source: &Source<'_>,
     wanted: (&When, Option<&str>),
-    keys: Option<&Keyring>,
+    preference: impl AsyncFn(&Survey) -> Result<Preference, Failure>,
     scratch: &Path,
 ) -> Result<Fetched, Failure> {
     let begun = Instant::now();
     loop {
-        let survey = survey(source, keys).await?;
-        let holding = survey.choose(wanted.0)?;
+        let survey = source.survey().await?;
+        let choice = survey.choose(wanted.0, &preference(&survey).await?)?;
         // A time of the last few seconds may still be on its way to the destination.
-        let is_coming = |index: &timeline::Index, time_ms: i64| {
-            let patience_ms = 2 * index.interval_ms;
-            index.end_ms < time_ms
-                && time::now_ms() - index.end_ms < patience_ms
+        let is_coming = |index: &Index, label: &Label| {
+            let (end_ms, patience_ms) = (index.wall_ms(index.end_ms), 2 * index.interval_ms);
+            end_ms < label.wall_ms
+                && time::now_ms() - end_ms < patience_ms
                 && time::millis(begun.elapsed()) < patience_ms
         };
-        match (wanted.0, holding.index()) {
-            (When::At(time_ms), Some(index)) if is_coming(index, *time_ms) => {
+        match (wanted.0, choice.holding.index()) {
+            (When::At(label), Some(index)) if is_coming(index, label) => {
                 tokio::time::sleep(POLL_INTERVAL).await
             }
-            _ => return timeline::fetch(holding, wanted, &built_in::models(), scratch).await,
+            _ => return Ok(timeline::fetch(&survey, choice, wanted, &built_in::models(), scratch).await?),
         }
     }
 }
 
 /// What all clusters in the destination of `source` have reached. If that cannot be listed, a restore raises revisions by the clock.
-pub async fn known_revisions(source: &str, keys: Option<&Keyring>) -> Vec<KnownRevision> {
-    survey(Survey::split(source).0, keys).await.map(|survey| survey.revisions()).unwrap_or_default()
+pub async fn known_revisions(source: &Source<'_>) -> Vec<KnownRevision> {
+    let destination = Source { location: Survey::split(source.location).0, ..*source };
+    destination.survey().await.map(|survey| survey.revisions()).unwrap_or_default()
 }
 
 pub fn chosen(fetched: &Fetched) -> Chosen<'_> {

@@ -1,4 +1,4 @@
-//! `--restore-from`: a new cluster starts with the newest moment of a destination.
+//! `--restore-from`: a new cluster starts with a moment of a destination.
 //!
 //! ```text
 //!   empty data directory ──▶ runs without client ports ──▶ the first member restores ──▶ each restarts, and serves
@@ -9,22 +9,27 @@
 
 use std::fs::{self, DirBuilder};
 use std::os::unix::fs::DirBuilderExt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use client::Client;
 use config::Config;
+use config::settings::Settings;
 use config::url::{Address, Url};
 use kv::{AuthChange, AuthTable, Caller, Command};
 use member::Context;
 use migrate::{Chosen, ImportOptions};
+use recovery_core::archive::{Label, Preference, When};
 use report::failure::Failure;
 use serving::client_port::ListenerKind;
-use timeline::{When, time};
+use timeline::{Fetched, Survey, time};
 
+use crate::import::archive::Source;
 use crate::import::restore;
 
 const MARKER: &str = "restoring";
+/// In that directory: the time of `--restore-at`. An age such as "10m ago" must mean the same after an interruption.
+const TIME_FILE: &str = "time";
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 const RETRY_DELAY: Duration = Duration::from_secs(2);
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -33,12 +38,25 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 #[derive(Clone)]
 pub struct Pending {
     source: String,
+    at: Option<Label>,
+    preference: Preference,
     directory: PathBuf,
 }
 
 impl Pending {
     /// `None` for a member that has data, or joins a cluster. Otherwise `config` loses all that serves clients.
-    pub fn begin(source: &str, config: &mut Config) -> Result<Option<Pending>, Failure> {
+    pub fn begin(settings: &Settings, config: &mut Config) -> Result<Option<Pending>, Failure> {
+        let (source, at) = (settings.text("restore-from").trim(), settings.text("restore-at").trim());
+        let takes_latest = settings.is_on("restore-latest-timeline")?;
+        if source.is_empty() && (takes_latest || !at.is_empty()) {
+            let flag = settings.cite(if takes_latest { "restore-latest-timeline" } else { "restore-at" });
+            return Err(
+                Failure::new(format_args!("{flag} needs something to restore")).next("--restore-from=DIR")
+            );
+        }
+        let invalid = |why| Failure::new(format_args!("{}: {why}", settings.cite("restore-at")));
+        let label =
+            (!at.is_empty()).then(|| time::parse_label(at, time::now_ms())).transpose().map_err(invalid)?;
         let directory = config.data_dir.join(MARKER);
         let is_new = !node::holds_member(&config.data_dir);
         if source.is_empty() && directory.exists() {
@@ -53,7 +71,12 @@ impl Pending {
         let cannot = |error| Failure::new(format_args!("cannot create {}: {error}", directory.display()));
         DirBuilder::new().recursive(true).mode(0o700).create(&directory).map_err(cannot)?;
         fs::File::open(&config.data_dir).and_then(|parent| parent.sync_all()).map_err(cannot)?;
-        let pending = Pending { source: source.to_owned(), directory };
+        let at = label
+            .map(|label| first_reading(&directory.join(TIME_FILE), at, label))
+            .transpose()
+            .map_err(cannot)?;
+        let preference = if takes_latest { Preference::Latest } else { Preference::Unique };
+        let pending = Pending { source: source.to_owned(), at, preference, directory };
         config.listen_client.retain(|(_, kind)| *kind == ListenerKind::Metrics);
         config.listen_client.push((
             Url { is_secure: false, address: Address::Unix(pending.socket()) },
@@ -101,19 +124,12 @@ impl Pending {
                 (Some(true), _) if remove_temporary_users(context).await.is_some() => return Ok(()),
                 (None | Some(true), _) => tokio::time::sleep(POLL_INTERVAL).await,
                 (Some(false), None) => {
-                    fs::remove_dir_all(&scratch).ok(); // an earlier start may have left it
-                    fs::create_dir(&scratch).map_err(Failure::new)?;
-                    let found =
-                        restore::fetch(&self.source, (&When::Newest, None), options.keys.as_ref(), &scratch)
-                            .await?;
-                    found.notes.iter().for_each(|note| tracing::warn!("{note}"));
-                    tracing::info!(
-                        source = found.location,
-                        moment = time::format(found.moment_ms),
-                        "restoring the cluster"
-                    );
-                    options.known_revisions =
-                        restore::known_revisions(&self.source, options.keys.as_ref()).await;
+                    let tls = Some(&context.config.outbound_tls);
+                    let source =
+                        Source { location: &self.source, keys: context.config.encryption.as_ref(), tls };
+                    let found = self.fetch(&source, &scratch).await?;
+                    options.known_revisions = restore::known_revisions(&source).await;
+                    archive::record_restore(&context.keyspaces, &found.ancestry).await;
                     fetched = Some(found);
                 }
                 (Some(false), Some(fetched)) => {
@@ -129,8 +145,35 @@ impl Pending {
         }
     }
 
+    async fn fetch(&self, source: &Source<'_>, scratch: &Path) -> Result<Fetched, Failure> {
+        fs::remove_dir_all(scratch).ok(); // an earlier start may have left it
+        fs::create_dir(scratch).map_err(Failure::new)?;
+        let (when, preference) =
+            (self.at.map_or(When::Newest, When::At), async |_: &Survey| Ok(self.preference.clone()));
+        let found = restore::fetch(source, (&when, None), preference, scratch).await?;
+        found.notes.iter().for_each(|note| tracing::warn!("{note}"));
+        let moment = time::format(found.moment_ms);
+        // A member has no exit code with which to say that it serves another moment.
+        if let Some(gap) = found.gaps.first().filter(|_| self.at.is_some()) {
+            return Err(Failure::new(format_args!("{} lacks a part of the moment that --restore-at names: {gap}", found.location))
+                .next(format_args!("choose a time outside the gaps that `althing snapshot list` shows; the last moment before yours is {moment}")));
+        }
+        tracing::info!(source = found.location, moment, "restoring the cluster");
+        Ok(found)
+    }
+
     fn socket(&self) -> String {
         self.directory.join("socket").display().to_string()
+    }
+}
+
+/// What `text` meant when this member first read it. `label` is what it means now.
+fn first_reading(path: &Path, text: &str, label: Label) -> std::io::Result<Label> {
+    let stored = fs::read_to_string(path).unwrap_or_default();
+    let earlier = stored.split_once('\n').filter(|(_, earlier_text)| *earlier_text == text);
+    match earlier.and_then(|(label, _)| time::parse_label(label, 0).ok()) {
+        Some(earlier) => Ok(earlier),
+        None => fs::write(path, format!("{}\n{text}", time::format_label(label))).map(|()| label),
     }
 }
 

@@ -72,7 +72,7 @@ pub fn run_in(args: &ServeArgs, host: Host<impl Future<Output = &'static str>>) 
         tracing::warn!("{warning}");
     }
     let (options, mut config) = configured?;
-    let pending = Pending::begin(settings.text("restore-from").trim(), &mut config)?;
+    let pending = Pending::begin(&settings, &mut config)?;
     spans::recorder().set_memory_bytes(options.traces.memory_bytes);
     if let Some(ratio) = options.traces.sample_ratio {
         spans::recorder().set_sample_ratio(ratio);

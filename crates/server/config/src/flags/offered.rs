@@ -373,10 +373,23 @@ const BACKUPS: &[Flag] = &[
         "Althing only: how much of each log is kept while the archive's destination is away",
     ),
     flag(
+        "archive-recreate",
+        "false",
+        "Althing only: begin a new archive if --backup-to is empty, although its file system may only be unmounted",
+    )
+    .switch(),
+    flag(
         "restore-from",
         "",
         "Althing only: a directory or s3://BUCKET/PREFIX whose newest moment a new cluster starts with",
     ),
+    flag("restore-at", "", "Althing only: with --restore-from, start with the last moment up to this time"),
+    flag(
+        "restore-latest-timeline",
+        "false",
+        "Althing only: with --restore-from, take the history that was written last if several fit",
+    )
+    .switch(),
 ];
 
 const DIAGNOSTICS: &[Flag] = &[

@@ -25,6 +25,12 @@ pub struct ArchiveStatus {
     pub gaps: Vec<Gap>,
     /// Oldest first.
     pub events: Vec<Event>,
+    /// The cluster's last writers of this archive. They tell its history from that of a copy of its disks.
+    #[serde(default)]
+    pub writers: Vec<String>,
+    /// The id of the destination, from cluster version 4 on.
+    #[serde(default)]
+    pub destination: Option<String>,
 }
 
 /// A time within which the archive has only an earlier state.

@@ -1,13 +1,25 @@
 //! The index of a timeline: what it holds, and where. It is stored as JSON, so fields may be added but not renamed.
 //!
-//! Times are milliseconds since 1970.
+//! Its times are *timeline times*, in milliseconds, which only rise. They equal the wall clock unless that has been set back (`clock`).
+//!
+//! **Invariant** (`IndexIsWhole`, asserted by [`Index::check`]): it names a file for every segment that it keeps, no base needs an
+//! earlier segment, and the last cut of each group has a base.
 
-use std::collections::BTreeMap;
+mod clock;
+mod pieces;
+mod retention;
 
-use api_types::backup::archive::{ArchiveStatus, Event, Gap};
+use std::collections::{BTreeMap, BTreeSet};
+
 use serde::{Deserialize, Serialize};
+use types::assert_invariant;
 
-/// See the module's description.
+pub(super) use self::clock::TOLERANCE_MS;
+pub use self::clock::{Era, Label, Reading, Stamp};
+pub use self::pieces::{Merge, Merged, Run};
+use super::{FileName, Origin, WriterId};
+
+/// What a timeline holds.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Index {
     /// The random ids of the members' disks, by which a cluster recognises its timeline.
@@ -40,15 +52,38 @@ pub struct Index {
     pub events: Vec<Located>,
     /// The cluster's own last verification.
     pub verification: Verification,
+    /// Where the timeline comes from. `None` if it was begun before cluster version 4.
+    #[serde(default)]
+    pub origin: Option<Origin>,
+    /// The last changes of writer that led to this index, ascending.
+    #[serde(default)]
+    pub handovers: Vec<Handover>,
+    /// Where the wall clock's offset from the timeline's time has changed, ascending.
+    #[serde(default)]
+    pub eras: Vec<Era>,
+    /// The greatest [`Cut::id`](super::Cut::id) that it holds. `None` stands for `end_ms`.
+    #[serde(default)]
+    pub last_cut_id: Option<i64>,
+    /// The segments below this number were stored when this index was made. The others may still have been on their way.
+    #[serde(default)]
+    pub stored_segments: u64,
+    /// The files that have taken the place of segments, ascending.
+    #[serde(default)]
+    pub merged: Vec<Merged>,
+    /// The uncompressed sizes of the last segments, which may still be merged.
+    #[serde(default)]
+    pub unmerged: Vec<u64>,
 }
 
-/// Consecutive segments of one writer.
+/// The start of one writer.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct Run {
-    /// The first of them.
-    pub first: u64,
-    /// The end of their names.
-    pub writer: String,
+pub struct Handover {
+    /// The new writer.
+    pub writer: WriterId,
+    /// The end of the index that it took over.
+    pub from_ms: i64,
+    /// The wall clock when it began. No earlier writer of its cluster takes a cut after that.
+    pub wall_ms: i64,
 }
 
 /// One cut, and its place.
@@ -171,6 +206,36 @@ pub struct Copy {
     pub gaps: Vec<String>,
 }
 
+/// A time within which the timeline has only an earlier state.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Gap {
+    /// The keyspace that it concerns; `None` for the whole cluster.
+    pub keyspace: Option<String>,
+    /// The last moment before it.
+    pub from_ms: i64,
+    /// The first moment after it; `None` while it lasts.
+    pub to_ms: Option<i64>,
+    /// Its cause, for people.
+    pub reason: String,
+}
+
+/// A flush, a deletion of a range or a keyspace, or another mass change.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Event {
+    /// What [`When::Before`](super::When::Before) takes.
+    pub id: String,
+    /// When it happened, by the wall clock.
+    pub time_ms: i64,
+    /// Where it happened.
+    pub keyspace: String,
+    /// What happened, for people.
+    pub action: String,
+    /// How many keys it changed.
+    pub keys: u64,
+    /// Who did it, if that is known.
+    pub user: Option<String>,
+}
+
 /// An event, and where it is in the logs.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Located {
@@ -185,7 +250,7 @@ pub struct Located {
 }
 
 /// One slot of one log.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Place {
     /// The id of the group.
     pub group: u64,
@@ -236,26 +301,45 @@ impl Index {
         bases.chain(self.copied.values().flat_map(|copied| &copied.copies).map(|copy| &copy.file))
     }
 
-    /// The name of a segment's file; `None` if it is not kept.
-    pub fn segment_name(&self, number: u64) -> Option<String> {
-        let run = self.runs.iter().rfind(|run| run.first <= number)?;
-        (self.first_segment..self.next_segment)
-            .contains(&number)
-            .then(|| format!("{number:012}-{}", run.writer))
+    /// All files that it refers to.
+    pub fn named(&self) -> BTreeSet<FileName> {
+        let pieces = self.pieces(self.first_segment..self.next_segment).into_iter().map(FileName::Log);
+        pieces.chain(self.files().map(|file| FileName::Base(file.name.clone()))).collect()
     }
 
-    /// What operators are shown.
-    pub fn status(&self, location: String) -> ArchiveStatus {
+    /// About the size of those files.
+    pub fn bytes(&self) -> u64 {
         let log_bytes = self.log_bytes.saturating_sub(self.marks.first().map_or(0, |mark| mark.log_bytes));
-        ArchiveStatus {
-            location,
-            start_ms: self.start_ms,
-            end_ms: self.end_ms,
-            proved_ms: self.verification.proved_ms,
-            keys: self.keys(),
-            bytes: log_bytes + self.files().map(|file| file.bytes).sum::<u64>(),
-            gaps: self.gaps.clone(),
-            events: self.events.iter().map(|located| located.event.clone()).collect(),
+        log_bytes + self.files().map(|file| file.bytes).sum::<u64>()
+    }
+
+    /// The keyspaces with a gap that lasts.
+    pub fn lacking(&self) -> impl Iterator<Item = &str> {
+        self.gaps.iter().filter(|gap| gap.to_ms.is_none()).filter_map(|gap| gap.keyspace.as_deref())
+    }
+
+    /// Asserts `IndexIsWhole`.
+    pub fn check(&self) {
+        let Index { first_segment, next_segment, .. } = *self;
+        let has_names =
+            first_segment == next_segment || self.runs.first().is_some_and(|run| run.first <= first_segment);
+        assert_invariant!(has_names, IndexIsWhole, "segment {first_segment} has no writer");
+        for (group, stream) in &self.streams {
+            for Base { segment, slot, .. } in &stream.bases {
+                assert_invariant!(
+                    (first_segment..=next_segment).contains(segment),
+                    IndexIsWhole,
+                    "base {slot} of group {group} needs segment {segment}, outside {first_segment}..={next_segment}"
+                );
+            }
+            let has_base =
+                stream.restorable.is_none_or(|(lineage, slot)| stream.base_for(lineage, slot).is_some());
+            assert_invariant!(
+                has_base,
+                IndexIsWhole,
+                "group {group} has no base for {:?}",
+                stream.restorable
+            );
         }
     }
 }

@@ -1,0 +1,52 @@
+//! Bugs that a test can plant, to prove that the simulator's checks notice them. No shipped build has them.
+
+/// A deliberate bug in the archive's core.
+#[cfg(feature = "planted")]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Planted {
+    /// A restore takes whichever timeline was written last.
+    LastUploaderWins,
+    /// A cluster goes on with its timeline although another cluster writes to it.
+    OutranksRivals,
+    /// A timeline that is not in the destination is begun anew, as on a mount point without its file system.
+    MissingMountIsFirstStart,
+    /// Each upload carries only one of the cuts that wait.
+    OneCutForEachUpload,
+    /// An upload that hangs is not repeated until it fails.
+    WaitsForHungUploads,
+    /// Retention counts a step of the clock as time that has passed.
+    RetentionFollowsTheClock,
+    /// After the clock is set back, cuts keep the times of the clock that was ahead.
+    KeepsFutureTimes,
+    /// The search for a moment fails at any segment that it cannot read.
+    SearchNeedsEverySegment,
+    /// A damaged index loses its timeline.
+    NeedsTheIndex,
+    /// A file is deleted as soon as the index no longer names it.
+    DeletesAtOnce,
+    /// Small segments are never merged.
+    NeverMerges,
+}
+
+/// The bug that is planted. Without the feature `planted` there is none, and this takes no space.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Bugs {
+    /// Which one.
+    #[cfg(feature = "planted")]
+    pub planted: Option<Planted>,
+}
+
+/// Whether `bugs` has this bug: the constant `false` unless the feature is on.
+macro_rules! planted {
+    ($bugs:expr, $bug:ident) => {{
+        #[cfg(feature = "planted")]
+        let planted = $bugs.planted == Some(crate::archive::Planted::$bug);
+        #[cfg(not(feature = "planted"))]
+        let planted = {
+            let _ = &$bugs;
+            false
+        };
+        planted
+    }};
+}
+pub(super) use planted;

@@ -1,0 +1,90 @@
+//! Compares the destination with the index: it finds other writers, files that are missing, and files that can be deleted.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use types::{Time, assert_invariant};
+
+use super::{Stop, Writer};
+use crate::archive::index::Base;
+use crate::archive::planted::planted;
+use crate::archive::{FileName, Index, Inspection};
+
+#[derive(Debug, Default)]
+pub(super) struct Audit {
+    /// Named by the index, and not in the destination.
+    pub(super) missing: BTreeSet<FileName>,
+    /// What was stored when the running audit began. Its listing must have all of that.
+    pub(super) expected: Option<Arc<Index>>,
+    /// When each file that nothing names was first seen so.
+    unnamed: BTreeMap<FileName, Time>,
+}
+
+impl Audit {
+    /// Whether a file is missing that the moments after `base` need.
+    pub(super) fn affects(&self, base: &Base) -> bool {
+        self.missing.iter().any(|file| match file {
+            FileName::Base(name) => base.file.as_ref().is_some_and(|own| own.name == *name),
+            FileName::Log(piece) => piece.last >= base.segment,
+            FileName::Index(_) => false,
+        })
+    }
+}
+
+impl Writer {
+    /// `is_home` says whether the destination still has its marker. Returns the files to delete.
+    pub(super) fn audit(&mut self, now: Time, found: &Inspection, is_home: bool) -> Vec<FileName> {
+        let Some(expected) = self.audit.expected.take() else { return Vec::new() };
+        let mut named = self.recorder.index.named();
+        let is_missing = |file: &FileName| named.contains(file) && !found.listing.contains_key(file);
+        let mut missing: BTreeSet<_> = expected.named().into_iter().filter(is_missing).collect();
+        for stored in expected.files() {
+            let file = FileName::Base(stored.name.clone());
+            missing
+                .extend(found.listing.get(&file).is_some_and(|bytes| *bytes != stored.bytes).then_some(file));
+        }
+        if let Some(stop) = self.reason_to_stop(found, is_home || missing.is_empty()) {
+            self.stop(stop);
+            return Vec::new();
+        }
+        if !missing.is_subset(&self.audit.missing) {
+            // The newest cut may have been in one of them.
+            self.recorder.last_cut = None;
+        }
+        self.audit.missing = missing;
+        // Readers of 0.4.0 know only the index file, so what that names stays too.
+        let Some(index_file) = &self.uploads.index_file else { return Vec::new() };
+        named.extend(index_file.named());
+        named.insert(FileName::Index(self.id.clone()));
+        let unnamed = found
+            .listing
+            .keys()
+            .filter(|file| !named.contains(file) && file.writer().as_ref() <= Some(&self.id));
+        let seen = std::mem::take(&mut self.audit.unnamed);
+        self.audit.unnamed =
+            unnamed.map(|file| (file.clone(), seen.get(file).copied().unwrap_or(now))).collect();
+        let is_due = |since: Time| {
+            now.since(since) >= self.settings.deletion_delay || planted!(self.settings.bugs, DeletesAtOnce)
+        };
+        let due: Vec<_> = self
+            .audit
+            .unnamed
+            .iter()
+            .filter(|(_, since)| is_due(**since))
+            .map(|(file, _)| file.clone())
+            .collect();
+        assert_invariant!(!due.iter().any(|file| named.contains(file)), DeletedLongAfter, "{due:?}");
+        due
+    }
+
+    fn reason_to_stop(&self, found: &Inspection, is_in_place: bool) -> Option<Stop> {
+        let is_outranked = found.heads.first().is_some_and(|main| main.writer > self.id);
+        let is_split = found.heads.len() > 1
+            && self.settings.has_ancestry
+            && !planted!(self.settings.bugs, OutranksRivals);
+        if is_outranked || is_split {
+            return Some(Stop::Rival);
+        }
+        (found.listing.is_empty() || !is_in_place).then_some(Stop::Vanished)
+    }
+}

@@ -1,0 +1,166 @@
+//! Makes this leader the writer of its cluster's timeline, or of a new one.
+//!
+//! ```text
+//!   read the record ──▶ inspect its timeline ──▶ the core decides ──▶ (create a timeline) ──▶ record the new writer
+//! ```
+//!
+//! The record is read after a quorum has confirmed this leader, and is replaced only if it has not changed since. So a greater writer is
+//! always a later leader. Before cluster version 4 there is no record, and the timeline is recognised by the members' disks.
+
+use recovery_core::archive::writer::{Settings, Stop, Writer};
+use recovery_core::archive::{
+    Ancestry, Cause, Decision, FileName, Head, Home, Opening, Origin, Situation, WriterId,
+};
+use report::failure::chain;
+use timeline::{Survey, Timeline, marker, time};
+
+use crate::record::Record;
+use crate::{Archive, Error, lock};
+
+/// A timeline that this leader may write to.
+pub(crate) struct Opened {
+    pub(crate) timeline: Timeline,
+    pub(crate) home: Home,
+    pub(crate) writer: Writer,
+    pub(crate) settings: Settings,
+}
+
+/// The timeline, its new writer, and what that one goes on from.
+struct Claim {
+    home: Home,
+    writer: WriterId,
+    head: Head,
+}
+
+impl Archive {
+    /// `stop` is why this leader's last writer has stopped.
+    pub(crate) async fn open(&self, epoch: u64, stop: Option<Stop>) -> Result<Opened, Error> {
+        let (keyspaces, settings) = (self.cluster.keyspaces(), self.settings());
+        let mut opening = Opening::new(settings, time::now_ms(), self.board.has_met_writer(), stop);
+        self.confirm_leadership(epoch).await?;
+        let record = Record::read(keyspaces)?;
+        let Claim { mut home, writer, head } = match &record.ancestry {
+            Ancestry::Archiving(home) => self.claim(&mut opening, home.clone()).await?,
+            ancestry => self.claim_first(&mut opening, ancestry, settings).await?,
+        };
+        if settings.has_ancestry {
+            home.location = self.destination.location().to_owned();
+            home.destination = Some(self.destination_id(home.destination).await?);
+            record.replace(keyspaces, &Ancestry::Archiving(home.clone())).await?;
+        }
+        let timeline = self.timeline(&home.timeline);
+        tracing::info!(timeline = timeline.location(), "this member writes the continuous archive");
+        if head.is_rebuilt {
+            tracing::warn!(
+                "the index of the continuous archive was lost or damaged, and is rebuilt from its segments"
+            );
+        }
+        self.board.continue_after(head.index.last_cut_id.unwrap_or(head.index.end_ms));
+        lock(&self.findings).note_opened(&home);
+        let index = (*head.index).clone();
+        let writer =
+            Writer::new(self.now(), writer, index, opening.wall_ms(), settings, timeline.current_key());
+        Ok(Opened { timeline, home, writer, settings })
+    }
+
+    /// For a cluster without a recorded timeline.
+    async fn claim_first(
+        &self,
+        opening: &mut Opening,
+        ancestry: &Ancestry,
+        settings: Settings,
+    ) -> Result<Claim, Error> {
+        let survey = self.survey().await?;
+        for (_, error) in &survey.unreadable {
+            tracing::warn!("the continuous archive leaves a timeline alone: {}", chain(error));
+        }
+        match Home::adopt(&survey.holdings, &self.situation()) {
+            Some(home) => self.claim(opening, home).await,
+            None => {
+                let origin = ancestry.first_origin(&survey.holdings, opening.wall_ms());
+                self.begin(Some(origin).filter(|_| settings.has_ancestry)).await
+            }
+        }
+    }
+
+    async fn claim(&self, opening: &mut Opening, mut home: Home) -> Result<Claim, Error> {
+        let timeline = self.timeline(&home.timeline);
+        loop {
+            let found = timeline.inspect().await?;
+            match opening.decide(&home, &self.situation(), &found) {
+                Decision::Continue(head) => {
+                    let greatest = found.listing.keys().filter_map(FileName::writer).max();
+                    let writer = home.add_writer(&head, greatest.as_ref(), encryption::random_id() as u32);
+                    return Ok(Claim { home, writer, head });
+                }
+                Decision::Watch(delay) => tokio::time::sleep(delay).await,
+                Decision::Fork(origin) => {
+                    tracing::warn!(
+                        parent = timeline.location(),
+                        "the continuous archive begins a new timeline: {}",
+                        reason(origin.cause)
+                    );
+                    return self.begin(Some(origin).filter(|_| self.settings().has_ancestry)).await;
+                }
+                Decision::WrongDestination => {
+                    let (location, id) =
+                        (self.destination.location().to_owned(), home.destination.unwrap_or_default());
+                    return Err(Error::WrongDestination { location, timeline: home.timeline, id });
+                }
+            }
+        }
+    }
+
+    async fn begin(&self, origin: Option<Origin>) -> Result<Claim, Error> {
+        let (home, head) =
+            Home::begin(&self.situation(), Timeline::new_name(), origin, encryption::random_id() as u32);
+        self.timeline(&home.timeline).create(&head).await?;
+        Ok(Claim { home, writer: head.writer.clone(), head })
+    }
+
+    /// The id in the destination's marker. If there is none, it gets the `known` one, or a new one.
+    async fn destination_id(&self, known: Option<String>) -> Result<String, Error> {
+        match marker::read(&self.destination).await? {
+            Some(id) => Ok(id),
+            None => Ok(marker::write(&self.destination, known).await?),
+        }
+    }
+
+    fn situation(&self) -> Situation {
+        let mirroring = self.cluster.keyspaces().default_store().mirroring().borrow().clone();
+        Situation {
+            location: self.destination.location().to_owned(),
+            disks: self.cluster.disks(),
+            promotion: mirroring.and_then(|mirroring| Some(mirroring.source.as_ref()?.applied.0)),
+        }
+    }
+
+    pub(crate) async fn survey(&self) -> Result<Survey, Error> {
+        Ok(Survey::of(&self.destination, None, self.cluster.keyspaces().config().encryption.as_ref()).await?)
+    }
+
+    fn timeline(&self, name: &str) -> Timeline {
+        Timeline::new(
+            self.destination.clone(),
+            name.to_owned(),
+            self.cluster.keyspaces().config().encryption.clone(),
+        )
+    }
+}
+
+/// Why a timeline was begun, for operators.
+pub(crate) fn reason(cause: Cause) -> &'static str {
+    match cause {
+        Cause::New => "the cluster had none",
+        Cause::Restored => "the cluster was restored",
+        Cause::Foreign => {
+            "another cluster wrote to the last one, so one of the two runs on a copy of the other's disks"
+        }
+        Cause::Diverged => {
+            "the last one has writes that this cluster lacks, as after a repair or a start from old disks"
+        }
+        Cause::Lost => "the last one was removed or is damaged beyond use, and its moments are lost",
+        Cause::Moved => "--backup-to has changed",
+        Cause::Promoted => "the cluster was a mirror, and has been promoted",
+    }
+}

@@ -1,0 +1,37 @@
+//! The continuous archive.
+
+use recovery_core::archive::Planted as Bug;
+use sim_algorithms::Algorithm::Archive;
+use sim_algorithms::{Options, Planted};
+
+use super::{failed_check, figure, run_seeds};
+
+#[test]
+fn the_archive_holds_through_damage_clock_steps_drills_and_copies() {
+    let statistics = run_seeds(&Options::new(Archive), 17);
+    for key in
+        ["restored", "hung", "lost_files", "clock_steps", "drills", "copies", "successors", "forks", "merges"]
+    {
+        assert!(figure(Archive, &statistics, key) >= 1.0, "{key}");
+    }
+}
+
+#[test]
+fn the_checks_catch_their_planted_bugs() {
+    for (bug, check, seed) in [
+        (Bug::LastUploaderWins, "RestoreIsOwnHistory", 0),
+        (Bug::OutranksRivals, "RestoreIsOwnHistory", 0),
+        (Bug::MissingMountIsFirstStart, "DestinationIsKnown", 11),
+        (Bug::OneCutForEachUpload, "IntervalIsKept", 0),
+        (Bug::WaitsForHungUploads, "IntervalIsKept", 0),
+        (Bug::RetentionFollowsTheClock, "RefusalHasACause", 16),
+        (Bug::KeepsFutureTimes, "RefusalHasACause", 16),
+        (Bug::SearchNeedsEverySegment, "RefusalHasACause", 3),
+        (Bug::NeedsTheIndex, "RefusalHasACause", 9),
+        (Bug::DeletesAtOnce, "RefusalHasACause", 4),
+        (Bug::NeverMerges, "RequestsFollowData", 0),
+    ] {
+        let options = Options { planted: Some(Planted::Archive(bug)), ..Options::new(Archive) };
+        assert_eq!(failed_check(&options, seed), Some(check), "{bug:?}");
+    }
+}

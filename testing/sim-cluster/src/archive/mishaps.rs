@@ -1,0 +1,196 @@
+//! What happens to an archive besides the faults of its cluster. After each mishap, the cluster's next write must become restorable, and a
+//! restore into the cluster must give its own data.
+
+use std::fs;
+use std::net::Ipv4Addr;
+use std::path::{Path, PathBuf};
+use std::thread::sleep;
+use std::time::Duration;
+
+use anyhow::{Context, ensure};
+use cluster::tools::Althing;
+use cluster::wait::eventually;
+use cluster::{Cluster, items};
+use operator::Machines;
+use rustix::process::Signal;
+use sim_env::DiskFaults;
+use sim_kernel::random::millis_between;
+use trace::Kind;
+
+use super::{DIRECTORY, with_key};
+use crate::site::{Site, place};
+use crate::{journal, processes};
+
+type Mishap = fn(&mut Site) -> anyhow::Result<()>;
+
+const MISHAPS: [(&str, Mishap); 5] = [
+    ("the destination is unmounted", unmount),
+    ("the index and the newest segment are lost", lose_files),
+    ("all clocks are two hours ahead", step_clocks),
+    ("a drill archives to the same destination", drill),
+    ("all members start from old copies of their disks", old_disks),
+];
+/// Each takes some simulated seconds, so a run has only so many.
+const MISHAPS_PER_RUN: usize = 2;
+/// In every run. It comes last, since it makes the destination a simulated disk for good.
+const LAST: (&str, Mishap) = ("the destination is slow, fails or hangs", trouble_destination);
+const STORE_IP: Ipv4Addr = Ipv4Addr::new(10, 0, 3, 1);
+const KEY: &str = "archived";
+const COPY: &str = "archived-copy";
+/// Those of `default`, as in the first cluster.
+const DRILL_PORTS: (u16, u16) = (2379, 2380);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+
+/// All workloads must have ended, and authentication must be off.
+pub fn check(site: &mut Site) -> anyhow::Result<()> {
+    let first = (site.setup.seed % MISHAPS.len() as u64) as usize;
+    for (what, mishap) in MISHAPS.into_iter().cycle().skip(first).take(MISHAPS_PER_RUN).chain([LAST]) {
+        journal::record(None, Kind::Net, what);
+        mishap(site).and_then(|()| write_and_restore(site)).with_context(|| format!("after this: {what}"))?;
+        journal::note(None, "checked", format!("archive: {what}"));
+    }
+    Ok(())
+}
+
+/// A restore may be refused, or give an earlier write, until the archive has caught up. It never gives another cluster's.
+fn write_and_restore(site: &mut Site) -> anyhow::Result<()> {
+    let (admin, value) = (site.admin(), format!("own-{}", site.next_key()));
+    eventually(|| admin.run(&format!("put {KEY} {value}")))?;
+    let found = eventually(|| {
+        sleep(POLL_INTERVAL);
+        admin.insist(&format!("keyspace delete {COPY}"), "does not exist")?;
+        admin.run(&format!("snapshot restore {} --keyspace default --as {COPY}", with_key()))?;
+        let found = admin.run(&format!("get {KEY} --keyspace {COPY}"))?;
+        ensure!(
+            found == value || !found.starts_with("own-"),
+            "the newest moment has {found}, and not {value}"
+        );
+        Ok(found)
+    })?;
+    ensure!(found == value, "a restore gives {found:?}, which this cluster has never written");
+    admin.insist(&format!("keyspace delete {COPY}"), "does not exist")
+}
+
+fn write_for_a_while(site: &mut Site) -> anyhow::Result<()> {
+    for _ in 0..3 {
+        eventually(|| site.admin().run(&format!("put {KEY} own-meanwhile")))?;
+        sleep(millis_between(&mut site.rng, 500, 3000));
+    }
+    Ok(())
+}
+
+fn trouble_destination(site: &mut Site) -> anyhow::Result<()> {
+    let store = processes::machine(STORE_IP);
+    store.mount(&std::path::absolute(DIRECTORY)?);
+    store.set_disk_faults(match site.rng.below(3) {
+        0 => DiskFaults { slow: Duration::from_millis(700), ..DiskFaults::default() },
+        1 => DiskFaults { write_fails: true, ..DiskFaults::default() },
+        _ => DiskFaults { hangs: true, ..DiskFaults::default() },
+    });
+    let outcome = write_for_a_while(site);
+    store.set_disk_faults(DiskFaults::default());
+    outcome
+}
+
+fn unmount(site: &mut Site) -> anyhow::Result<()> {
+    let aside = format!("{DIRECTORY}.aside");
+    fs::rename(DIRECTORY, &aside)?;
+    write_for_a_while(site)?;
+    eventually(|| {
+        sleep(POLL_INTERVAL);
+        let said = site.admin().output("doctor --json")?;
+        ensure!(said.contains("is not the destination that holds"), "doctor is silent: {said}");
+        Ok(())
+    })?;
+    // An upload that was under way may have created its own directories.
+    let timelines = if Path::new(DIRECTORY).exists() { files_in(Path::new(DIRECTORY))? } else { Vec::new() };
+    for timeline in &timelines {
+        let is_known = timeline.file_name().is_some_and(|name| Path::new(&aside).join(name).is_dir());
+        ensure!(is_known, "{} was created on the mount point", timeline.display());
+    }
+    fs::remove_dir_all(DIRECTORY).ok(); // it is seldom there
+    Ok(fs::rename(aside, DIRECTORY)?)
+}
+
+fn lose_files(site: &mut Site) -> anyhow::Result<()> {
+    write_for_a_while(site)?;
+    let list = site.admin().json(&format!("snapshot list {} --json", with_key()))?;
+    let current = items(&list["timelines"]).last().and_then(|timeline| timeline["location"].as_str());
+    let timeline = Path::new(current.context("there is no timeline")?);
+    for kind in ["index", "log"] {
+        let newest =
+            files_in(&timeline.join(kind))?.pop().with_context(|| format!("there is no file in {kind}"))?;
+        fs::remove_file(newest)?;
+    }
+    Ok(())
+}
+
+fn step_clocks(site: &mut Site) -> anyhow::Result<()> {
+    const STEP_MS: i64 = 7_200_000;
+    for step_ms in [STEP_MS, -STEP_MS] {
+        site.cluster.all().into_iter().for_each(|node| site.shift_clock(node, step_ms));
+        write_for_a_while(site)?;
+    }
+    Ok(())
+}
+
+/// The drill writes last. Its timeline stays in the destination.
+fn drill(site: &mut Site) -> anyhow::Result<()> {
+    let althing = Althing { binary: site.cluster.program().to_owned(), consensus: site.setup.protocol };
+    let list = site.admin().json(&format!("snapshot list {} --json", with_key()))?;
+    let source = items(&list["timelines"])
+        .last()
+        .and_then(|it| it["location"].as_str())
+        .context("there is no timeline")?;
+    let mut flags = workloads::ladder::flags(DIRECTORY);
+    flags.extend([
+        format!("--restore-from={source}"),
+        format!("--encryption-key-file={}", crate::setup::KEY_FILE),
+    ]);
+    let mut drill = Cluster::plan_at(&althing, &[DRILL_PORTS])?.with_flags(&flags);
+    place(&mut drill, 1)?;
+    drill.spawn(0)?;
+    eventually(|| {
+        sleep(POLL_INTERVAL);
+        drill.althing(0).run(&format!("put {KEY} drill"))
+    })?;
+    sleep(Duration::from_secs(5));
+    write_and_restore(site)?;
+    drill.kill(&[0])
+}
+
+fn old_disks(site: &mut Site) -> anyhow::Result<()> {
+    let members = site.cluster.running();
+    let restart = |site: &mut Site, change: &dyn Fn(&Path, &Path) -> anyhow::Result<()>| {
+        members.iter().try_for_each(|node| site.end(*node, Signal::KILL))?;
+        for &node in &members {
+            let data = site.cluster.nodes[node].data_dir.clone();
+            change(&data, &data.with_extension("copy"))?;
+            site.machine(node).sync_disk();
+        }
+        site.cluster.restart(&members)
+    };
+    restart(site, &|data, copy| copy_tree(data, copy))?;
+    write_and_restore(site)?;
+    restart(site, &|data, copy| {
+        fs::remove_dir_all(data)?;
+        Ok(fs::rename(copy, data)?)
+    })
+}
+
+fn copy_tree(from: &Path, to: &Path) -> anyhow::Result<()> {
+    if !from.is_dir() {
+        return Ok(fs::write(to, fs::read(from)?)?);
+    }
+    fs::create_dir(to)?;
+    files_in(from)?.iter().try_for_each(|file| copy_tree(file, &to.join(file.strip_prefix(from)?)))
+}
+
+/// Ascending, without the files that are still being written.
+fn files_in(directory: &Path) -> anyhow::Result<Vec<PathBuf>> {
+    let mut files =
+        fs::read_dir(directory)?.map(|file| Ok(file?.path())).collect::<anyhow::Result<Vec<_>>>()?;
+    files.retain(|file| !file.to_string_lossy().contains('#'));
+    files.sort();
+    Ok(files)
+}
