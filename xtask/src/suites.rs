@@ -27,6 +27,7 @@ const JOBS: &[&[&str]] = &[
     &["placement"],
     &["placement repair"],
     &["keyspaces"],
+    &["backup undo"],
     &["zookeeper"],
     &["gateway"],
     &["redis"],
