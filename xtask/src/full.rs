@@ -179,6 +179,7 @@ impl Part {
                 suite(&["transactions", "go"])?;
                 suite(&["transactions", "generated"])?;
                 suite(&["transactions", "outbox-bank"])?;
+                suite(&["transactions", "outbox-load"])?;
                 suite(&["transactions", "bank"])
             }
             Part::Gateway => {
