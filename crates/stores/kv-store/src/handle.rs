@@ -15,7 +15,7 @@ use types::{Slot, Wire};
 use crate::Machine;
 use crate::applied::Applied;
 use crate::events::Subscription;
-use crate::holders::Holder;
+use crate::holders::{CONFIRMED, Holder};
 use crate::leases::{LeaseAnswer, LeaseQuestion, LeaseTimes};
 use crate::metrics::StoreMetrics;
 use crate::shared::Shared;
@@ -159,7 +159,7 @@ impl Handle {
     /// # Errors
     /// [`ReadError`] if no leader answered in time.
     pub async fn confirm_holder(&self, holder: &Holder, timeout: Duration) -> Result<bool, ReadError> {
-        self.ask_leader(holder.to_bytes(), timeout, |answer| bool::from_bytes(answer).ok()).await
+        self.ask_leader(holder.to_bytes(), timeout, |answer| Some(answer == CONFIRMED)).await
     }
 
     /// From now on, while this member leads, it writes the remaining time of long leases to the log every few minutes.

@@ -15,7 +15,11 @@ use crate::leases::LeaseQuestion;
 /// Begins the question, and the subject of a key. The lower tags are those of [`LeaseQuestion`].
 const TAG: u8 = 2;
 
-/// One life of a key, on one lease. It is the question, and its answer is a `bool`.
+/// The answers. A zero would mean that the member does not lead.
+pub(crate) const UNCONFIRMED: &[u8] = &[1];
+pub(crate) const CONFIRMED: &[u8] = &[2];
+
+/// One life of a key, on one lease. It is also the question.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Holder {
     /// The key.
@@ -67,7 +71,7 @@ impl Wire for Holder {
 
 /// Whether an answer confirms a holder.
 pub(crate) fn is_confirmed(question: &Bytes, answer: &Bytes) -> bool {
-    question.first() == Some(&TAG) && bool::from_bytes(answer.clone()) == Ok(true)
+    question.first() == Some(&TAG) && answer == CONFIRMED
 }
 
 /// The keys that a command may write or delete. Those that go with a lease are covered by that lease's subject.

@@ -14,7 +14,7 @@ use state_machine::{Fatal, Feature, LeaderTimers, StateMachine};
 use types::{Now, Time, Wire};
 
 use crate::Machine;
-use crate::holders::Holder;
+use crate::holders::{CONFIRMED, Holder, UNCONFIRMED};
 use crate::leases::LeaseQuestion;
 use crate::shared::Shared;
 
@@ -115,7 +115,7 @@ impl LeaderTimers<Machine> for LeaseTimers {
 
     fn answer(&mut self, now: Now, question: Bytes) -> Option<Bytes> {
         if let Ok(holder) = Holder::from_bytes(question.clone()) {
-            return Some(holder.is_in(self.reader.as_ref()?).to_bytes());
+            return Some(if holder.is_in(self.reader.as_ref()?) { CONFIRMED } else { UNCONFIRMED }.into());
         }
         Some(LeaseQuestion::from_bytes(question).ok()?.answer(&mut self.lessor, now.mono).to_bytes())
     }
