@@ -166,7 +166,9 @@ impl<E: Engine> Listing<E> {
             (self.reader.counts(), KeyRange::new(&self.request.key, &self.request.range_end));
         counts.remember(&keys, self.request.revision, self.count);
         if let Some(beyond) = self.beyond.take().filter(|_| self.count > wanted) {
-            counts.remember(&keys.since(beyond), self.request.revision, self.count - wanted);
+            // Whoever asks for one key seldom asks for the next.
+            let remember = if wanted > 1 { Counts::remember_any } else { Counts::remember };
+            remember(counts, &keys.since(beyond), self.request.revision, self.count - wanted);
         }
     }
 

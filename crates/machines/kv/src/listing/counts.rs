@@ -44,7 +44,14 @@ struct Counted {
 
 impl Counts {
     pub(super) fn remember(&self, keys: &KeyRange, revision: Revision, count: i64) {
-        let Some((from, end)) = bounds(keys).filter(|_| count >= KEYS_MIN) else { return };
+        if count >= KEYS_MIN {
+            self.remember_any(keys, revision, count);
+        }
+    }
+
+    /// The same for any number of keys. Even a few are costly to count for every page, if many deleted ones lie among them.
+    pub(super) fn remember_any(&self, keys: &KeyRange, revision: Revision, count: i64) {
+        let Some((from, end)) = bounds(keys) else { return };
         if from.len().max(end.map_or(0, Bytes::len)) > BOUND_BYTES_MAX {
             return;
         }
