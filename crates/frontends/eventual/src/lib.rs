@@ -21,4 +21,4 @@ mod refusal;
 mod stream;
 
 pub use api::Api;
-pub use stream::EventualBackup;
+pub use stream::EventualImporter;

@@ -14,9 +14,9 @@ use crate::refusal;
 const LENGTH_BYTES: usize = size_of::<u32>();
 
 /// Restores the eventual keyspaces of a member.
-pub struct EventualBackup(pub Stores);
+pub struct EventualImporter(pub Stores);
 
-impl Importer for EventualBackup {
+impl Importer for EventualImporter {
     fn is_empty<'a>(&'a self, keyspace: &'a str) -> Pending<'a, Result<bool, ApiError>> {
         Box::pin(is_empty(&self.0, keyspace))
     }

@@ -18,7 +18,7 @@ use keyspaces::export::Export;
 use keyspaces::{DEFAULT, ETCD, KeyspaceError};
 use member::Context;
 use redis_store::RdbKeyspace;
-use service_kit::{ApiError, BackupMethod, Identity, Importer, Route, json};
+use service_kit::{ApiError, Identity, Importer, Route, json};
 use serving::http::Body;
 use serving::routes::{Access, Operation, Outcome, Schema, handler};
 use streams::{Basis, Cluster};
@@ -34,13 +34,13 @@ struct Routes {
     cluster: Arc<Cluster>,
     allows_anonymous: bool,
     /// By the name of the model.
-    importers: BTreeMap<String, BackupMethod>,
+    importers: BTreeMap<&'static str, Option<Arc<dyn Importer>>>,
 }
 
 /// Both need role `root`.
 pub(crate) fn routes(context: &Context, cluster: Arc<Cluster>) -> Vec<Route> {
     let allows_anonymous = context.config.allows_anonymous_backups;
-    let served = Arc::new(Routes { cluster, allows_anonymous, importers: context.backup_methods() });
+    let served = Arc::new(Routes { cluster, allows_anonymous, importers: context.importers() });
     let path = format!("{PATH}{{keyspace}}");
     let routes = vec![
         Route::get(&path, Access::Root, Some(describe_export()), handler(&served, Routes::export)),
@@ -112,9 +112,9 @@ impl Routes {
             DEFAULT => ETCD.to_owned(),
             _ => self.cluster.keyspaces().locate_current(name).await.map_err(refusal)?.keyspace.model,
         };
-        match self.importers.get(&model) {
-            Some(BackupMethod::Streams(importer)) => Ok((model, importer.as_ref())),
-            Some(BackupMethod::ByClient) => Err(ApiError::conflict(format_args!(
+        match self.importers.get(model.as_str()) {
+            Some(Some(importer)) => Ok((model, importer.as_ref())),
+            Some(None) => Err(ApiError::conflict(format_args!(
                 "the keyspace {name:?} has the model {model}, which is backed up by its own API: use althing snapshot"
             ))),
             None => Err(ApiError::conflict(format_args!("this member does not have the model {model}"))),

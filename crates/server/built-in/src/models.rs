@@ -8,8 +8,7 @@ use eventual_store::EventualModel;
 use forwarding::Target;
 use keyspaces::{EtcdModel, Model};
 use member::{Context, Frontend, ServedModel, Setup};
-use redis_store::{RedisBackup, RedisModel};
-use service_kit::BackupMethod;
+use redis_store::{RedisImporter, RedisModel};
 use znode_store::ZookeeperModel;
 
 use crate::etcd_exporter::EtcdExporter;
@@ -60,7 +59,7 @@ fn start_etcd(options: ServerConfig, inspector: Inspector, context: &Context, se
             let port = context.client_port().expect("the client port serves before any etcd keyspace's");
             port.listen_for_keyspace(keyspace, listeners, tasks);
         }),
-        backup: BackupMethod::ByClient,
+        importer: None,
     }
 }
 
@@ -76,10 +75,7 @@ fn start_redis(Context { host, keyspaces, acceptor, .. }: &Context, setup: &mut 
         .extend(Arc::new(admin::RdbRoutes { host: host.clone(), keyspaces: keyspaces.clone() }).routes());
     Frontend {
         serve_port: Box::new(move |_, keyspace, listeners, tasks| ports.serve(keyspace, listeners, tasks)),
-        backup: BackupMethod::Streams(Arc::new(RedisBackup {
-            host: host.clone(),
-            keyspaces: keyspaces.clone(),
-        })),
+        importer: Some(Arc::new(RedisImporter { host: host.clone(), keyspaces: keyspaces.clone() })),
     }
 }
 
@@ -98,7 +94,7 @@ fn start_zookeeper(context: &Context, setup: &mut Setup) -> Frontend {
     setup.add(routes, ports.clone());
     Frontend {
         serve_port: Box::new(move |_, keyspace, listeners, tasks| ports.serve(keyspace, listeners, tasks)),
-        backup: BackupMethod::Streams(api),
+        importer: Some(api),
     }
 }
 
@@ -110,6 +106,6 @@ fn start_eventual(model: &EventualModel, context: &Context, setup: &mut Setup) -
     let ports = resp::eventual::Ports::new(host.users(), keyspaces.clone(), stores.clone(), acceptor.clone());
     Frontend {
         serve_port: Box::new(move |_, keyspace, listeners, tasks| ports.serve(keyspace, listeners, tasks)),
-        backup: BackupMethod::Streams(Arc::new(eventual::EventualBackup(stores))),
+        importer: Some(Arc::new(eventual::EventualImporter(stores))),
     }
 }

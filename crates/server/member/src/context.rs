@@ -6,7 +6,7 @@ use std::sync::{Arc, OnceLock};
 use config::Config;
 use forwarding::Forwarder;
 use keyspaces::Keyspaces;
-use service_kit::{BackupMethod, Host};
+use service_kit::{Host, Importer};
 use serving::Acceptor;
 use serving::client_port::ClientPort;
 use serving::prometheus::Collectors;
@@ -74,10 +74,10 @@ impl Context {
         of_models.chain(of_services).collect()
     }
 
-    /// How clients export and import the keyspaces of each model, by its name. Empty until the services start.
-    pub fn backup_methods(&self) -> BTreeMap<String, BackupMethod> {
+    /// The [`importer`](Frontend::importer) of each model, by its name. Empty until the services start.
+    pub fn importers(&self) -> BTreeMap<&'static str, Option<Arc<dyn Importer>>> {
         let frontends = self.frontends.get().into_iter().flatten();
-        frontends.map(|(model, frontend)| ((*model).to_owned(), frontend.backup.clone())).collect()
+        frontends.map(|(model, frontend)| (*model, frontend.importer.clone())).collect()
     }
 
     pub(crate) fn frontend(&self, model: &str) -> Option<&Frontend> {

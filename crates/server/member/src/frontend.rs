@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use keyspaces::Model;
-use service_kit::BackupMethod;
+use service_kit::Importer;
 use serving::{Listener, Tasks};
 
 use crate::{Context, Setup};
@@ -26,8 +26,8 @@ pub struct ServedModel {
 pub struct Frontend {
     /// Called for each port in `--listen` whose keyspace has the model.
     pub serve_port: ServePort,
-    /// How clients export and import its keyspaces.
-    pub backup: BackupMethod,
+    /// Loads a backup into one of its keyspaces. `None` if a client does that by the model's own API.
+    pub importer: Option<Arc<dyn Importer>>,
 }
 
 impl ServedModel {

@@ -146,7 +146,7 @@ pub trait Model: Send + Sync + 'static {
     }
 
     /// What writes its backup files without a quorum, and from stopped members. Also called without a running member. By default
-    /// there is none, and its keyspaces are backed up only through its front-end.
+    /// there is none, and every backup names its keyspaces as missing.
     fn exporter(&self) -> Option<Arc<dyn Exporter>> {
         None
     }

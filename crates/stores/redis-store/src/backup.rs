@@ -34,14 +34,14 @@ pub struct RdbKeyspace<'a> {
 }
 
 /// Loads RDB files into Redis keyspaces.
-pub struct RedisBackup {
+pub struct RedisImporter {
     /// Reaches the shards.
     pub host: Host,
     /// Finds the keyspace.
     pub keyspaces: Keyspaces,
 }
 
-impl Importer for RedisBackup {
+impl Importer for RedisImporter {
     fn is_empty<'a>(&'a self, keyspace: &'a str) -> Pending<'a, Result<bool, ApiError>> {
         Box::pin(async move {
             Ok(RdbKeyspace::open(&self.host, &self.keyspaces, keyspace).await?.count().await? == (0, 0))

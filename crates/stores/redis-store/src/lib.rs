@@ -29,7 +29,7 @@ mod share;
 
 pub use acl::AclUser;
 pub use admission::admit_command;
-pub use backup::{RdbKeyspace, RedisBackup, check_databases, import_batches, key_batches};
+pub use backup::{RdbKeyspace, RedisImporter, check_databases, import_batches, key_batches};
 pub use binding::Listener;
 pub use freeing::{FreeingCounts, freeing_counts};
 pub use history::note_flush;

@@ -14,7 +14,6 @@
 
 mod access;
 mod accounts;
-mod backup;
 mod branches;
 mod compactor;
 mod error;
@@ -33,7 +32,6 @@ mod users;
 mod watch;
 
 pub use accounts::{AccountError, Accounts, Granted, KeyspaceRights, USERS_LEASE, denial};
-pub use backup::BackupMethod;
 pub use branches::Branches;
 pub use compactor::compact_system;
 pub use error::{ApiError, StoreError};

@@ -13,7 +13,8 @@ use serde_json::Value;
 use super::members;
 
 pub fn run(althing: &Althing) -> anyhow::Result<()> {
-    let (cluster, directory) = (members::start(althing, &[])?, tempfile::tempdir()?);
+    let (cluster, directory) =
+        (members::start(althing, &["--allow-anonymous-backups"])?, tempfile::tempdir()?);
     let (admin, file) = (cluster.althing(0), directory.path().join("backup"));
     let restore = |keyspace: &str| format!("snapshot restore {} --keyspace {keyspace}", file.display());
 

@@ -19,7 +19,7 @@ use member::{Context, Frontend, Member, ServedModel, Service, Setup};
 use node::{Binding, Keyring, MachineHandle, Node, OfflineMember, RepairError, Source, StartError};
 use report::failure::Failure;
 use serde_json::{Value, json};
-use service_kit::{ApiError, BackupMethod, Identity, Importer, Route};
+use service_kit::{ApiError, Identity, Importer, Route};
 use serving::health::{Condition, Report};
 use serving::http::{Body, full_body};
 use serving::prometheus::{Collector, Text};
@@ -91,7 +91,7 @@ fn start(data_dir: &Path) -> (Member, Client) {
         built_in::parts(built_in::Options::from_settings(&settings, &config).unwrap());
     models.push(ServedModel::new(RegisterModel, |context, _| Frontend {
         serve_port: Box::new(|_, _, _, _| {}),
-        backup: BackupMethod::Streams(Arc::new(Registers(context.keyspaces.clone()))),
+        importer: Some(Arc::new(Registers(context.keyspaces.clone()))),
     }));
     services.push(Arc::new(Greeter));
     (Member::start(config, models, services).unwrap(), Client::to(&[clients]))
