@@ -143,8 +143,8 @@ def test_a_statement_that_ends_a_branch_aborts_everything(db: Database, statemen
 def test_a_client_that_skips_the_begin_statements_still_commits() -> None:
     begun = api("transactions/begin", {"enlist": ["pg"]})
     with create_engine(PG.engine.url, poolclass=NullPool).connect() as connection:
-        for statement in ["INSERT INTO sale VALUES (1)", *begun["enlisted"][0]["prepare"]]:
-            connection.exec_driver_sql(statement)
+        statements = ["BEGIN", "INSERT INTO sale VALUES (1)", *begun["enlisted"][0]["prepare"]]
+        connection.execution_options(isolation_level="AUTOCOMMIT").exec_driver_sql("; ".join(statements))
     assert api(f"transactions/{begun['id']}/commit", {})["state"] == "committed"
     assert PG.query("SELECT id FROM sale") == [(1,)]
 

@@ -204,12 +204,12 @@ impl Participant for Postgres {
 /// An SQL expression that is `condition` in the transaction that was begun for `xid`, and fails in any other. Only a cast can raise an
 /// error without a procedure.
 ///
-/// Clients from before the setting may skip `begin`. A session in which it was never set is theirs, and must have a transaction that is
-/// older than this statement. After a transaction that has set it, the setting is empty instead.
+/// Clients from before the setting may skip `begin`. A session in which it was never set is theirs, and cannot be checked. After
+/// a transaction that has set it, the setting is empty instead.
 fn if_unbroken(xid: &Xid, condition: &str) -> String {
     let name = format!("current_setting('{BRANCH_SETTING}', true)");
     format!(
-        "CASE WHEN coalesce({name} = '{xid}', transaction_timestamp() <> statement_timestamp()) THEN ({condition}) \
+        "CASE WHEN coalesce({name} = '{xid}', true) THEN ({condition}) \
          ELSE concat('Althing did not begin this transaction: a COMMIT or ROLLBACK has ended the branch', left({name}, 0))::bool END"
     )
 }
