@@ -1,12 +1,15 @@
 //! Changes the number of shards under redis-py's Cluster client.
 
+use std::collections::BTreeSet;
 use std::io::{BufRead, BufReader};
 use std::path::PathBuf;
 use std::process::{Child, ChildStdout, Command, Stdio};
 
 use anyhow::{Context, ensure};
 use cluster::Cluster;
+use cluster::redis::Connection;
 use cluster::tools::{self, Althing};
+use cluster::wait::eventually;
 use serde_json::Value;
 
 use super::clients::script;
@@ -56,6 +59,40 @@ pub(super) fn features(althing: &Althing) -> anyhow::Result<()> {
     let mut check = Command::new(python);
     check.arg("-B").arg(script("reshard_features.py")).arg(ports(&cluster));
     print!("{}", tools::run(check.arg(&althing.binary).arg(cluster.endpoints()).arg(cluster.dir()))?);
+    split_hides_no_keys(althing)
+}
+
+/// A client that knows only the primaries of before a split still finds every key through them.
+fn split_hides_no_keys(althing: &Althing) -> anyhow::Result<()> {
+    const KEYS: usize = 200;
+    let cluster = members::start(althing, 3)?;
+    members::create_second(&cluster, "--shards 2")?;
+    let mut connections =
+        (0..3).map(|node| cluster.redis(SECOND, node)).collect::<anyhow::Result<Vec<_>>>()?;
+    for key in 0..KEYS {
+        let set = format!("set key{key} 1");
+        eventually(|| {
+            ensure!(
+                connections.iter_mut().any(|it| it.expect(&set, "OK").is_ok()),
+                "no member takes {set:?}"
+            );
+            Ok(())
+        })?;
+    }
+    let listed = |connection: &mut Connection| {
+        let keys = connection.call("keys key*").unwrap_or_default();
+        Vec::from_iter(keys.split_whitespace().map(str::to_owned))
+    };
+    connections.retain_mut(|connection| !listed(connection).is_empty());
+    cluster.admin().run(&format!("keyspace reshard {SECOND} --shards 3"))?;
+    let found: BTreeSet<_> = connections.iter_mut().flat_map(listed).collect();
+    ensure!(
+        found.len() == KEYS,
+        "{} former primaries list {} of {KEYS} keys",
+        connections.len(),
+        found.len()
+    );
+    println!("redis: the former primaries list every key after a split");
     Ok(())
 }
 
