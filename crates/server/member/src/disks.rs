@@ -29,7 +29,7 @@ const TELL_TIMEOUT: Duration = Duration::from_millis(200);
 /// A member whose disk has been full for this long has nothing left to protect, and lets the others go on without it.
 const FULL_TIME: Duration = Duration::from_secs(5);
 
-/// A member that has been short for this long is spared.
+/// A member that has been short for this long is spared, unless `--replace-dead-after` is 0.
 const SHORT_TIME: Duration = Duration::from_secs(10);
 
 /// Another member counts as short for this long after it last said so.
@@ -85,6 +85,7 @@ async fn report(Context { host, keyspaces, config, health, .. }: Context, others
             repeat_at = Instant::now() + REPEAT_INTERVAL;
         }
         let is_spared = short_since.is_some_and(|since| since.elapsed() >= SHORT_TIME)
+            && keyspaces.replace_dead_after().is_some()
             && others.can_do_without_this_one(&keyspaces)
             && !env::is_planted("short-disk-stops-all");
         if health.set_spared(is_spared) && is_spared {
