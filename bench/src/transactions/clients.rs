@@ -57,7 +57,7 @@ impl Client {
                 own.work(script(&["begin"]), account).await?;
                 own.in_parallel(script(&["check", "prepare"])).await?;
                 let id = begun["id"].as_str().context("no id")?;
-                *next =
+                **next =
                     post(api, &format!("transactions/{id}/commit?chain"), json!({})).await?["next"].take();
                 Ok(())
             }
