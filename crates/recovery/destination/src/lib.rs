@@ -19,6 +19,7 @@ mod s3;
 mod scratch;
 #[cfg(test)]
 mod tests;
+mod time_limit;
 mod writing;
 
 use std::path::PathBuf;
@@ -37,11 +38,12 @@ use http_client::Route;
 pub use manifest::{FileFormat, KnownRevision, MANIFEST_BYTES_MAX, Source, file_name, manifest_of, subject};
 pub use reading::Listed;
 pub use scratch::private_directory;
+use time_limit::TimeLimit;
 
 type Result<T, E = DestinationError> = std::result::Result<T, E>;
 
 const S3: &str = "s3://";
-/// For one operation on a directory, which may be on a network file system that hangs.
+/// For one operation on a directory.
 const DIRECTORY_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A place for backups. Cheap to clone.
@@ -52,6 +54,7 @@ pub struct Destination {
     prefix: Path,
     /// `None` for S3.
     directory: Option<PathBuf>,
+    time_limit: TimeLimit,
 }
 
 /// Whether a location is in S3.
@@ -106,7 +109,9 @@ impl Destination {
             }
         };
         let prefix = prefix.map_err(|error| unusable(error.into()))?;
-        Ok(Destination { location: location.trim_end_matches('/').to_owned(), store, prefix, directory })
+        let (location, time_limit) =
+            (location.trim_end_matches('/').to_owned(), TimeLimit::new(DIRECTORY_TIMEOUT));
+        Ok(Destination { location, store, prefix, directory, time_limit })
     }
 
     /// Where it is.
@@ -131,18 +136,11 @@ impl Destination {
     }
 
     /// Limits the time of an operation on a directory. In S3 each HTTP request has a limit of its own.
-    async fn in_time<T>(
+    async fn in_time<T: Send + 'static>(
         &self,
-        operation: impl Future<Output = object_store::Result<T>>,
+        operation: impl Future<Output = object_store::Result<T>> + Send + 'static,
     ) -> object_store::Result<T> {
-        if self.directory.is_none() {
-            return operation.await;
-        }
-        let late = |_| object_store::Error::Generic {
-            store: "directory",
-            source: format!("no answer within {DIRECTORY_TIMEOUT:?}").into(),
-        };
-        tokio::time::timeout(DIRECTORY_TIMEOUT, operation).await.map_err(late)?
+        if self.directory.is_some() { self.time_limit.run(operation).await } else { operation.await }
     }
 
     fn failure(&self, error: object_store::Error) -> DestinationError {

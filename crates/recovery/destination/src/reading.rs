@@ -34,7 +34,11 @@ impl Destination {
     /// The names of its directories, ascending.
     pub fn directories(&self) -> BoxFuture<'_, Result<Vec<String>>> {
         Box::pin(async move {
-            let listing = self.listing(|| self.store.list_with_delimiter(Some(&self.prefix))).await?;
+            let list = || {
+                let (store, prefix) = (self.store.clone(), self.prefix.clone());
+                async move { store.list_with_delimiter(Some(&prefix)).await }
+            };
+            let listing = self.listing(list).await?;
             let mut names: Vec<_> =
                 listing.common_prefixes.iter().filter_map(|path| Some(path.filename()?.to_owned())).collect();
             names.sort();
@@ -65,7 +69,8 @@ impl Destination {
     /// The size of a file.
     pub fn size<'a>(&'a self, directory: &'a str, file: &'a str) -> BoxFuture<'a, Result<u64>> {
         Box::pin(async move {
-            match self.in_time(self.store.head(&self.path(directory).join(file))).await {
+            let (store, path) = (self.store.clone(), self.path(directory).join(file));
+            match self.in_time(async move { store.head(&path).await }).await {
                 Ok(found) => Ok(found.size),
                 Err(object_store::Error::NotFound { .. }) => {
                     Err(DestinationError::Missing { place: self.place(directory, file) })
@@ -102,7 +107,8 @@ impl Destination {
 
     async fn part(&self, directory: &str, file: &str, range: Range<u64>) -> Result<Bytes> {
         let (start, place) = (range.start, self.place(directory, file));
-        match self.in_time(self.store.get_range(&self.path(directory).join(file), range)).await {
+        let (store, path) = (self.store.clone(), self.path(directory).join(file));
+        match self.in_time(async move { store.get_range(&path, range).await }).await {
             Ok(part) => Ok(part),
             Err(object_store::Error::NotFound { .. }) => Err(DestinationError::Missing { place }),
             // Each kind of store has its own words for a range past the end.
@@ -113,7 +119,7 @@ impl Destination {
         }
     }
 
-    async fn listing<T, F: Future<Output = object_store::Result<T>>>(
+    async fn listing<T: Send + 'static, F: Future<Output = object_store::Result<T>> + Send + 'static>(
         &self,
         list: impl Fn() -> F,
     ) -> Result<T> {

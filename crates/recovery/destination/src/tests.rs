@@ -120,5 +120,14 @@ async fn s3(
         }
     });
     let store = Arc::new(store.build().unwrap());
-    (Destination { location: "s3://b/p".to_owned(), store, prefix: "p".into(), directory: None }, requests)
+    (
+        Destination {
+            location: "s3://b/p".to_owned(),
+            store,
+            prefix: "p".into(),
+            directory: None,
+            time_limit: TimeLimit::new(DIRECTORY_TIMEOUT),
+        },
+        requests,
+    )
 }

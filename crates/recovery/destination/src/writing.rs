@@ -30,8 +30,8 @@ impl Destination {
         Box::pin(async move {
             self.in_directory(directory, |path| DirBuilder::new().recursive(true).mode(0o700).create(path))
                 .await?;
-            let path = self.path(directory).join(file);
-            let written = self.in_time(self.store.put(&path, contents.into())).await;
+            let (store, path) = (self.store.clone(), self.path(directory).join(file));
+            let written = self.in_time(async move { store.put(&path, contents.into()).await }).await;
             written.map(drop).map_err(|error| self.failure(error))
         })
     }
@@ -68,7 +68,8 @@ impl Destination {
     /// Removes one file, if it is there.
     pub fn remove<'a>(&'a self, directory: &'a str, file: &'a str) -> BoxFuture<'a, Result<()>> {
         Box::pin(async move {
-            match self.in_time(self.store.delete(&self.path(directory).join(file))).await {
+            let (store, path) = (self.store.clone(), self.path(directory).join(file));
+            match self.in_time(async move { store.delete(&path).await }).await {
                 Ok(()) | Err(object_store::Error::NotFound { .. }) => Ok(()),
                 Err(error) => Err(self.failure(error)),
             }
@@ -84,7 +85,7 @@ impl Destination {
         let Some(path) = self.directory.as_ref().map(|directory| directory.join(name)) else {
             return Ok(None);
         };
-        let done = async {
+        let done = async move {
             let done = tokio::task::spawn_blocking(move || work(path)).await?;
             done.map_err(|error| object_store::Error::Generic { store: "directory", source: error.into() })
         };
