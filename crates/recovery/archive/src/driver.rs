@@ -198,10 +198,12 @@ impl Driver {
         self.reads_in_flight += 1;
         let (cluster, preferred) = (self.archive.cluster.clone(), self.sources.get(&wanted.group).copied());
         let group = GroupId(wanted.group);
+        // No replica answers for an empty range, so the entry that is to be compared is read itself.
+        let is_comparison = wanted.last == wanted.after;
         let request = streams::Wanted {
             group,
-            after: Slot(wanted.after),
-            fingerprint: wanted.fingerprint,
+            after: Slot(wanted.after.saturating_sub(is_comparison.into())),
+            fingerprint: wanted.fingerprint.filter(|_| !is_comparison),
             last: Slot(wanted.last),
             bytes_max: READ_BYTES_MIN.max(READING_BYTES / 2 / self.reads_in_flight),
         };
@@ -215,6 +217,12 @@ impl Driver {
                     return Event::Read(wanted, Read::Unavailable, None);
                 }
             };
+            let fingerprint = entries.records.last().map_or(0, streams::fingerprint);
+            if is_comparison {
+                let same = Read::Entries { records: Vec::new(), fingerprint, changes: Vec::new() };
+                let read = if wanted.fingerprint == Some(fingerprint) { same } else { Read::Replaced };
+                return Event::Read(wanted, read, Some(member));
+            }
             let mut changes = Vec::new();
             for node::Summary { slot, time, action, keys, mut user, client } in entries.summaries {
                 if let Some(client) = client {
@@ -222,7 +230,6 @@ impl Driver {
                 }
                 changes.push(Change { slot: slot.0, wall_ms: time.0, action, keys, user });
             }
-            let fingerprint = entries.records.last().map_or(0, streams::fingerprint);
             Event::Read(
                 wanted,
                 Read::Entries { records: entries.records, fingerprint, changes },

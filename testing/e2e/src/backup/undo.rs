@@ -17,7 +17,10 @@ pub fn run(althing: &Althing) -> anyhow::Result<()> {
     admin.insist(&format!("keyspace create {REDIS} --model redis"), "exists")?;
     eventually(|| production.redis(REDIS, 0)?.expect("MSET a 1 b 2 c 3", "OK"))?;
     let first_moment = put_and_archive(&production, "owner first")?;
-    production.redis(REDIS, 0)?.expect("SET last 4", "OK")?;
+    // The member must go on with its timeline.
+    production.kill(&[0])?;
+    production.restart(&[0])?;
+    eventually(|| production.redis(REDIS, 0)?.expect("SET last 4", "OK"))?;
     production.redis(REDIS, 0)?.expect("FLUSHALL", "OK")?;
     put_and_archive(&production, "owner production")?;
 
