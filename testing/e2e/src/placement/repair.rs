@@ -15,7 +15,7 @@ use super::SECOND;
 const MEMBERS: usize = 4;
 
 pub(super) fn run(althing: &Althing) -> anyhow::Result<()> {
-    let cluster = Cluster::plan(althing, MEMBERS)?.with_flags(&["--replace-dead-after=3s"]);
+    let cluster = Cluster::plan(althing, MEMBERS)?.with_flags(&["--replace-dead-after=5s"]);
     let mut cluster = cluster.with_ports(&[SECOND])?.started()?;
     let admin = cluster.admin();
     admin.run(&format!("keyspace create {SECOND} --model redis --replicas 3"))?;
