@@ -164,6 +164,11 @@ pub const BUGS: &[Bug] = &[
         effect: "A promotion opens the keyspaces without applying the cut that it names",
     },
     Bug {
+        name: "restarted-source-does-not-ask",
+        crates: "mirror",
+        effect: "A restarted source takes writes without asking its mirrors whether one was promoted",
+    },
+    Bug {
         name: "promotion-without-bump",
         crates: "mirror",
         effect: "A forced promotion does not raise revisions, so fences and zxids repeat",
