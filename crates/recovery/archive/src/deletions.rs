@@ -18,7 +18,7 @@ use crate::Archive;
 
 const PREPARE: Method<Deletion, bool> = Method::new("archive.prepare-deletion", Codec::WIRE, Codec::WIRE);
 /// The answer says whether the stored cut has all of the keyspace.
-const DRAIN: Method<String, bool> = Method::new("archive.drain", Codec::WIRE, Codec::WIRE);
+pub(crate) const DRAIN: Method<String, bool> = Method::new("archive.drain", Codec::WIRE, Codec::WIRE);
 
 /// How long a deletion waits for the archive.
 const WAIT_MAX: Duration = Duration::from_secs(8);

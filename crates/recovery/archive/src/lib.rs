@@ -20,6 +20,7 @@ mod jobs;
 mod opening;
 mod record;
 mod status;
+mod stopping;
 mod uploads;
 
 use std::path::PathBuf;
@@ -42,6 +43,7 @@ use self::driver::Driver;
 use self::error::Error;
 use self::findings::Findings;
 pub use self::record::record_restore;
+pub use self::stopping::store_last_writes;
 
 /// A file that nothing names stays for the retention, within these bounds. A restore must end within that time.
 const DELETION_DELAY_MIN: Duration = Duration::from_secs(60);

@@ -131,7 +131,13 @@ impl Archive {
         Situation {
             location: self.destination.location().to_owned(),
             disks: self.cluster.disks(),
-            promotion: mirroring.and_then(|mirroring| Some(mirroring.source.as_ref()?.applied.0)),
+            // A promotion by force leaves no source, but it is a step of a new generation.
+            promotion: mirroring.and_then(|it| {
+                it.source
+                    .as_ref()
+                    .map(|source| source.applied.0)
+                    .or(Some(it.step.generation).filter(|it| *it > 0))
+            }),
         }
     }
 

@@ -167,7 +167,15 @@ impl Survey {
         if let Some((_, error)) = self.unreadable.iter().rfind(|(name, _)| !has_own && !is_replaced(name)) {
             return Err(Error::Unreadable { location: self.location.clone(), cause: chain(error) });
         }
-        self.holdings.choose(when, preference, Bugs::default()).map_err(|error| self.explain(error, when))
+        let choice = self
+            .holdings
+            .choose(when, preference, Bugs::default())
+            .map_err(|error| self.explain(error, when))?;
+        let must_be_newest = *when == When::Newest && !matches!(preference, Preference::Latest);
+        match self.holdings.rival_by_clock(choice.holding, time::now_ms()).filter(|_| must_be_newest) {
+            Some(rival) => Err(self.explain(ChoiceError::Ambiguous(vec![rival, choice.holding]), when)),
+            None => Ok(choice),
+        }
     }
 
     fn explain(&self, error: ChoiceError<'_>, when: &When) -> Error {

@@ -8,16 +8,29 @@ use anyhow::{Context, ensure};
 use cluster::tools::{self, Althing};
 use cluster::wait::{eventually, until};
 use cluster::{Cluster, items};
+use rustix::process::Signal;
 
 use super::undo::{plan, put_and_archive};
 
 pub fn run(althing: &Althing) -> anyhow::Result<()> {
-    let parts: [fn(&Althing, &str) -> anyhow::Result<()>; 4] =
-        [namesake, lost_files, empty_mount_point, copied_disk];
+    let parts: [fn(&Althing, &str) -> anyhow::Result<()>; 5] =
+        [clean_stop, namesake, lost_files, empty_mount_point, copied_disk];
     parts.into_iter().try_for_each(|part| {
         let scratch = tempfile::tempdir()?;
         part(althing, &scratch.path().join("archive").display().to_string())
     })
+}
+
+fn clean_stop(althing: &Althing, location: &str) -> anyhow::Result<()> {
+    let mut cluster =
+        Cluster::plan(althing, 1)?.with_flags(&["--backup-to", location, "--backup-continuous"]).started()?;
+    put_and_archive(&cluster, "state first")?;
+    cluster.althing(0).run("put state last")?;
+    cluster.stop(0, Signal::TERM)?;
+    let restored = Cluster::plan(althing, 1)?.with_flags(&["--restore-from", location]).started()?;
+    eventually(|| restored.althing(0).prints("get state", "last"))?;
+    println!("a member that is stopped stores its last write");
+    Ok(())
 }
 
 fn namesake(althing: &Althing, location: &str) -> anyhow::Result<()> {

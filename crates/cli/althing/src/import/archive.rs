@@ -63,14 +63,24 @@ async fn survey(Location { location, key_file }: &Location) -> Result<Survey, Fa
     Source { location, keys: key_file.keys()?.as_ref(), tls: None }.survey().await
 }
 
-/// The current history. The cluster is asked only if there are several.
+/// The current history. The cluster is asked only if there are several. A warning names the timeline that it has continued.
 async fn current<'a>(client: &Client, survey: &'a Survey) -> Result<Choice<'a>, Failure> {
-    match survey.choose(&When::Newest, &Preference::Unique) {
+    let choice = match survey.choose(&When::Newest, &Preference::Unique) {
         Err(timeline::Error::Ambiguous(_)) => {
-            Ok(survey.choose(&When::Newest, &preference_of(client, survey).await?)?)
+            survey.choose(&When::Newest, &preference_of(client, survey).await?)?
         }
-        chosen => Ok(chosen?),
+        chosen => chosen?,
+    };
+    let parent = choice.holding.index().and_then(|index| index.origin.as_ref()?.parent.as_ref());
+    if let Some(parent) =
+        survey.holdings.all().iter().find(|it| parent.is_some_and(|parent| parent.name == it.name))
+    {
+        let earlier = survey.location_of(parent);
+        output::warning(format_args!(
+            "this covers only the current timeline; for earlier moments, name {earlier}"
+        ));
     }
+    Ok(choice)
 }
 
 pub async fn list(client: &Client, location: &Location) -> Outcome {

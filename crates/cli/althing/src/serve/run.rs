@@ -122,6 +122,7 @@ async fn serve(
     };
     tracing::info!("{why}: stopping");
     notify::tell("STOPPING=1");
+    archive::store_last_writes(&context).await;
     // Closing the state would wait for the end of a merge, and everything is on the disk.
     std::mem::forget(member.stop().await);
     tracing::info!("stopped");

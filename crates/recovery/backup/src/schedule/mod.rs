@@ -110,9 +110,9 @@ impl Schedule {
         }
     }
 
-    /// Whether the continuous archive does the work.
+    /// Whether the continuous archive does the work. A mirror writes none.
     fn is_superseded(&self) -> bool {
-        self.settings.archive.is_some() && self.cluster.can_cut()
+        self.settings.archive.is_some() && self.cluster.can_cut() && !self.cluster.keyspaces().is_read_only()
     }
 
     async fn take_turn(&self, progress: &mut Progress) -> Result<(), BackupError> {

@@ -16,6 +16,9 @@ pub use self::holdings::{Backup, Contents, Holding, Holdings};
 use super::planted::planted;
 use super::{Bugs, Parent, When, WriterId};
 
+/// Between the machine that restores and those that took the backups.
+const CLOCK_SKEW_MAX_MS: i64 = 10 * 60 * 1000;
+
 /// The timeline of the cluster that is restored into.
 #[derive(Clone, Debug)]
 pub struct Own {
@@ -87,6 +90,16 @@ impl Holdings {
             [only] if only.holding.awaits_restore() => any(),
             line => self.choose_own(when, own, line),
         }
+    }
+
+    /// If the backup `chosen` is dated in the future, its clock was wrong, and the last backup that is not may be the newer one.
+    pub fn rival_by_clock(&self, chosen: &Holding, now_ms: i64) -> Option<&Holding> {
+        let is_ahead = |holding: &Holding| holding.end_ms() > now_ms + CLOCK_SKEW_MAX_MS;
+        let rival = self
+            .all()
+            .iter()
+            .rfind(|it| it.start_ms().is_some() && it.cluster == chosen.cluster && !is_ahead(it));
+        rival.filter(|_| chosen.head().is_none() && is_ahead(chosen))
     }
 
     /// The other histories that compete with the timeline `name`, if that were the one to restore.

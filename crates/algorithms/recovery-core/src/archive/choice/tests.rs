@@ -129,6 +129,13 @@ fn backups_of_a_copied_disk_are_never_taken_for_those_of_the_original() {
 }
 
 #[test]
+fn a_backup_from_the_future_is_not_known_to_be_the_newest() {
+    let holdings = Holdings::new(vec![backup("a-right", 5000, true), backup("a-ahead", 9000, true)]);
+    let rival = |now| holdings.rival_by_clock(&holdings.all()[1], now * SECOND).map(|it| &*it.name);
+    assert_eq!([10, 5010, 8990, 9010].map(rival), [None, Some("a-right"), None, None]);
+}
+
+#[test]
 fn a_successor_takes_the_place_of_a_cluster_that_did_not_go_on() {
     let both = [new("lost", 0, 50, None, &[]), new("next", 60, 70, Some(20), &[("lost", 50)])];
     for (when, preference, expected) in [
