@@ -35,3 +35,13 @@ fn the_checks_catch_their_planted_bugs() {
         assert_eq!(failed_check(&options, seed), Some(check), "{bug:?}");
     }
 }
+
+#[test]
+fn seeds_that_found_faults_hold() {
+    for (seed, situation) in [
+        (1113, "a shard is repaired while earlier cuts wait for its entries"),
+        (2150, "a merge is repeated while its first file is being deleted"),
+    ] {
+        assert_eq!(failed_check(&Options::new(Archive), seed), None, "{situation}");
+    }
+}

@@ -81,6 +81,8 @@ pub(super) fn with_hint(failure: Failure) -> Failure {
         what if what.contains("maxmemory") => {
             failure.next("raise it with CONFIG SET maxmemory on the keyspace, and run the import again")
         }
-        _ => failure.next("althing keyspace update NAME --quota SIZE"),
+        _ => failure.next(
+            "althing keyspace update NAME --quota SIZE; the members need that much memory, and with --replace they hold the old data too, unless you FLUSHALL first",
+        ),
     }
 }

@@ -56,6 +56,9 @@ impl Writer {
         let Some(index_file) = &self.uploads.index_file else { return Vec::new() };
         named.extend(index_file.named());
         named.insert(FileName::Index(self.id.clone()));
+        // A merge that seemed to fail may have stored its file, and the next attempt has the same name.
+        let merges = self.jobs.merging.clone().into_iter().chain(self.recorder.index.next_merge(&self.id));
+        named.extend(merges.map(|merge| merge.into.piece.file()));
         let unnamed = found
             .listing
             .keys()

@@ -102,7 +102,7 @@ pub(super) struct Jobs {
     base: Option<BaseJob>,
     /// The id of the keyspace that is being copied.
     copying: Option<u64>,
-    merging: Option<Merge>,
+    pub(super) merging: Option<Merge>,
     /// When each group or keyspace was last tried, so that one that fails does not keep the others waiting.
     tried: BTreeMap<u64, Time>,
     /// The time in the name of the last base. No two get the same.
@@ -246,6 +246,10 @@ impl Writer {
             }
             JobKind::Verify => self.next_verification(),
             JobKind::Merge if !self.settings.has_ancestry || planted!(self.settings.bugs, NeverMerges) => {
+                None
+            }
+            // The deletion may be of a file that an earlier attempt has left.
+            JobKind::Merge if matches!(self.jobs.lanes.get(&JobKind::Delete), Some(Lane::Running { .. })) => {
                 None
             }
             JobKind::Merge => {

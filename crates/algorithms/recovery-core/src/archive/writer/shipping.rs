@@ -123,6 +123,13 @@ impl Writer {
         for (group, feed) in feeds.iter_mut() {
             feed.is_absent = !cut.slots.contains_key(group);
             feed.is_suspect |= feed.is_absent;
+            if feed.is_absent {
+                // If it is being repaired, the slots that are not read yet may get other entries than the earlier cuts had.
+                let read = self.recorder.index.streams.get(group).map_or(0, |stream| stream.slot);
+                for earlier in waiting.iter_mut().filter(|earlier| earlier.slots.get(group) > Some(&read)) {
+                    earlier.slots.remove(group);
+                }
+            }
         }
         for (group, slot) in &cut.slots {
             feeds.entry(*group).or_default().target = *slot;
