@@ -143,10 +143,8 @@ fn drill(site: &mut Site) -> anyhow::Result<()> {
         .and_then(|it| it["location"].as_str())
         .context("there is no timeline")?;
     let mut flags = workloads::ladder::flags(DIRECTORY);
-    flags.extend([
-        format!("--restore-from={source}"),
-        format!("--encryption-key-file={}", crate::setup::KEY_FILE),
-    ]);
+    let key_file = format!("--encryption-key-file={}", crate::setup::KEY_FILE);
+    flags.push(key_file.clone());
     let mut drill = Cluster::plan_at(&althing, &[DRILL_PORTS])?.with_flags(&flags);
     place(&mut drill, 1)?;
     drill.spawn(0)?;
@@ -154,6 +152,8 @@ fn drill(site: &mut Site) -> anyhow::Result<()> {
         sleep(POLL_INTERVAL);
         drill.althing(0).run(&format!("put {KEY} drill"))
     })?;
+    // Not `--restore-from`, which needs a Unix socket: those are not simulated.
+    drill.althing(0).run(&format!("snapshot restore {source} {key_file} --keyspace default --as {COPY}"))?;
     sleep(Duration::from_secs(5));
     write_and_restore(site)?;
     drill.kill(&[0])
