@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use super::world::{Action, Bug, GROUPS, StepNumber, World, urls};
+use super::simulation::{Action, Bug, GROUPS, Simulation, StepNumber, urls};
 use crate::mirror::{
     Change, Holdings, Outcome, Phase, Promote, Promotion, Received, Role, Stage, Start, Supersession,
     Switchover, Versions,
@@ -65,44 +65,44 @@ impl Job {
         self.operations.is_empty()
     }
 
-    pub(super) fn run_next(&mut self, world: &mut World) {
+    pub(super) fn run_next(&mut self, simulation: &mut Simulation) {
         let Some(operation) = self.operations.pop_front() else { return };
         if self.role.generation == 0 {
-            self.role = world.clusters[self.side].role.clone();
+            self.role = simulation.clusters[self.side].role.clone();
         }
-        match self.run(operation, world) {
+        match self.run(operation, simulation) {
             Some(next) => next.into_iter().rev().for_each(|next| self.operations.push_front(next)),
             None => self.operations.clear(),
         }
     }
 
     /// Returns the operations that come next, or `None` if the job has failed.
-    fn run(&self, operation: Operation, world: &mut World) -> Option<Vec<Operation>> {
-        let peer = world.clusters[1 - self.side].role.clone();
+    fn run(&self, operation: Operation, simulation: &mut Simulation) -> Option<Vec<Operation>> {
+        let peer = simulation.clusters[1 - self.side].role.clone();
         match operation {
-            Operation::Drive => Some(self.drive(world)),
-            Operation::Promote { is_forced } => self.promote(is_forced, world),
-            Operation::Start { is_saved } => self.start(is_saved, &peer, world),
+            Operation::Drive => Some(self.drive(simulation)),
+            Operation::Promote { is_forced } => self.promote(is_forced, simulation),
+            Operation::Start { is_saved } => self.start(is_saved, &peer, simulation),
             Operation::TimeOut => (self.role.phase == Phase::Switching).then(|| self.give_up()),
-            Operation::Store { side, change } => world.store(side, &change).then(Vec::new),
+            Operation::Store { side, change } => simulation.store(side, &change).then(Vec::new),
             Operation::Step { side, group, number, action } => {
-                world.clusters[side].groups[group].take(number, action);
+                simulation.clusters[side].groups[group].take(number, action);
                 Some(Vec::new())
             }
-            Operation::Fetch => self.fetch(&peer, world),
+            Operation::Fetch => self.fetch(&peer, simulation),
             Operation::Switch(attempt) => {
-                Some(self.switch(attempt, peer, world).unwrap_or_else(|| self.give_up()))
+                Some(self.switch(attempt, peer, simulation).unwrap_or_else(|| self.give_up()))
             }
-            Operation::AskOutcome => self.ask_outcome(peer, world),
+            Operation::AskOutcome => self.ask_outcome(peer, simulation),
             Operation::Probe { is_reachable } => {
                 let answer = is_reachable.then_some(&peer);
-                Some(vec![self.store(self.role.promote_after_asking(answer, world.next_id()).ok()?)])
+                Some(vec![self.store(self.role.promote_after_asking(answer, simulation.next_id()).ok()?)])
             }
-            Operation::Fence => self.fence(&peer, world),
+            Operation::Fence => self.fence(&peer, simulation),
         }
     }
 
-    fn drive(&self, world: &mut World) -> Vec<Operation> {
+    fn drive(&self, simulation: &mut Simulation) -> Vec<Operation> {
         let every_group = |action| steps(self.side, &self.role, action);
         match self.role.phase {
             Phase::Primary if self.role.has_unfenced_peer() => {
@@ -112,8 +112,8 @@ impl Job {
             Phase::Mirror => vec![Operation::Fetch],
             Phase::Switching => vec![Operation::Switch(Switchover::default())],
             Phase::Forcing => {
-                let cut_ms = world.clusters[self.side].is_complete().then_some(0);
-                vec![self.store(self.role.finish_forcing(cut_ms, world.next_id()))]
+                let cut_ms = simulation.clusters[self.side].is_complete().then_some(0);
+                vec![self.store(self.role.finish_forcing(cut_ms, simulation.next_id()))]
             }
             Phase::Opening => {
                 [every_group(Action::Open), vec![self.store(self.role.finish_opening(false))]].concat()
@@ -123,8 +123,8 @@ impl Job {
         }
     }
 
-    fn promote(&self, is_forced: bool, world: &World) -> Option<Vec<Operation>> {
-        let cut_ms = world.clusters[self.side].is_complete().then_some(0);
+    fn promote(&self, is_forced: bool, simulation: &Simulation) -> Option<Vec<Operation>> {
+        let cut_ms = simulation.clusters[self.side].is_complete().then_some(0);
         let received = Received { received_ms: cut_ms, complete_ms: cut_ms };
         match self.role.promote(Promote { is_forced, until_ms: None }, received).ok()? {
             Promotion::Begin(change) => Some(vec![self.store(change)]),
@@ -133,37 +133,42 @@ impl Job {
         }
     }
 
-    fn start(&self, is_saved: bool, source: &Role, world: &World) -> Option<Vec<Operation>> {
+    fn start(&self, is_saved: bool, source: &Role, simulation: &Simulation) -> Option<Vec<Operation>> {
         self.role.check_source(source, VERSIONS).ok()?;
         let holdings = Holdings {
             used_keyspace: Some("default".to_owned()),
-            is_complete: world.clusters[self.side].is_complete(),
+            is_complete: simulation.clusters[self.side].is_complete(),
             is_declined: false,
         };
         let start = Start { peer: urls(), timeline: source.timeline, delay_ms: None, is_saved, cluster: 0 };
         Some(vec![self.store(self.role.start(start, &holdings).ok()?)])
     }
 
-    fn fetch(&self, source: &Role, world: &mut World) -> Option<Vec<Operation>> {
-        let number = StepNumber { generation: self.role.relay, sequence: world.next_id() };
+    fn fetch(&self, source: &Role, simulation: &mut Simulation) -> Option<Vec<Operation>> {
+        let number = StepNumber { generation: self.role.relay, sequence: simulation.next_id() };
         let step = |group: usize| {
-            let action = Action::Follow(world.clusters[1 - self.side].groups[group].writes);
+            let action = Action::Follow(simulation.clusters[1 - self.side].groups[group].writes);
             Operation::Step { side: self.side, group, number, action }
         };
         source.is_source_of(self.role.timeline).then(|| (0..GROUPS).map(step).collect())
     }
 
     /// `None` if the source refuses.
-    fn switch(&self, mut attempt: Switchover, source: Role, world: &mut World) -> Option<Vec<Operation>> {
+    fn switch(
+        &self,
+        mut attempt: Switchover,
+        source: Role,
+        simulation: &mut Simulation,
+    ) -> Option<Vec<Operation>> {
         let mut work = match attempt.stage() {
             Stage::Prepare => source.check_may_yield(&self.role, VERSIONS).ok().map(|()| Vec::new())?,
-            Stage::LastCut if world.bug == Some(Bug::LastCutSkipped) => Vec::new(),
-            Stage::CatchUp | Stage::LastCut => self.fetch(&source, world)?,
-            Stage::Freeze => self.freeze(source, world)?,
+            Stage::LastCut if simulation.bug == Some(Bug::LastCutSkipped) => Vec::new(),
+            Stage::CatchUp | Stage::LastCut => self.fetch(&source, simulation)?,
+            Stage::Freeze => self.freeze(source, simulation)?,
             Stage::Complete => {
                 return Some(vec![self.store(self.role.commit_switchover(
                     &attempt,
-                    world.next_id(),
+                    simulation.next_id(),
                     Vec::new(),
                 ))]);
             }
@@ -173,16 +178,17 @@ impl Job {
         Some(work)
     }
 
-    fn freeze(&self, mut source: Role, world: &World) -> Option<Vec<Operation>> {
-        if world.bug == Some(Bug::LateFreezeReplacesLaterOne) && source.switchover > self.role.switchover {
+    fn freeze(&self, mut source: Role, simulation: &Simulation) -> Option<Vec<Operation>> {
+        if simulation.bug == Some(Bug::LateFreezeReplacesLaterOne) && source.switchover > self.role.switchover
+        {
             source.switchover = 0;
         }
         let change = source.freeze_for(&self.role, VERSIONS, urls(), 0).ok()?;
         Some(self.stop_peer(&source, change))
     }
 
-    fn ask_outcome(&self, mut mirror: Role, world: &World) -> Option<Vec<Operation>> {
-        if world.bug == Some(Bug::FrozenSourceGivesUp) && mirror.phase == Phase::Switching {
+    fn ask_outcome(&self, mut mirror: Role, simulation: &Simulation) -> Option<Vec<Operation>> {
+        if simulation.bug == Some(Bug::FrozenSourceGivesUp) && mirror.phase == Phase::Switching {
             mirror = mirror.give_up(String::new()).role().clone();
         }
         match self.role.outcome(&mirror) {
@@ -191,14 +197,14 @@ impl Job {
         }
     }
 
-    fn fence(&self, source: &Role, world: &World) -> Option<Vec<Operation>> {
+    fn fence(&self, source: &Role, simulation: &Simulation) -> Option<Vec<Operation>> {
         let mut work = match source.supersede(&self.role, urls()) {
             Supersession::Unaffected if self.role.has_fenced(source) => Vec::new(),
             Supersession::Unaffected | Supersession::Busy => return None,
             Supersession::Stop(change) => self.stop_peer(source, change),
             Supersession::GiveUp(change) => vec![Operation::Store { side: 1 - self.side, change }],
         };
-        let place = if world.bug == Some(Bug::FenceAnsweredBeforeFreeze) { 0 } else { work.len() };
+        let place = if simulation.bug == Some(Bug::FenceAnsweredBeforeFreeze) { 0 } else { work.len() };
         work.insert(place, self.store(self.role.mark_peer_fenced()));
         Some(work)
     }

@@ -5,12 +5,12 @@
 //! message that is lost, late or repeated. After each operation, clients write wherever they can.
 
 mod job;
-mod world;
+mod simulation;
 
 use types::Rng;
 
 use self::job::{Job, Operation};
-use self::world::{Bug, Violation, World};
+use self::simulation::{Bug, Simulation, Violation};
 use super::Phase;
 
 const SEEDS: u64 = 300;
@@ -24,9 +24,9 @@ const BUG_SEEDS: u64 = 3_000;
 fn at_most_one_cluster_takes_writes_unless_a_promotion_was_forced() {
     let (mut switchovers, mut fences) = (0, 0);
     for seed in 0..SEEDS {
-        let world = run(seed, None).unwrap_or_else(|violation| panic!("seed {seed}: {violation:?}"));
-        switchovers += world.switchovers;
-        fences += u64::from(world.was_fenced);
+        let simulation = run(seed, None).unwrap_or_else(|violation| panic!("seed {seed}: {violation:?}"));
+        switchovers += simulation.switchovers;
+        fences += u64::from(simulation.was_fenced);
     }
     assert!(switchovers > SEEDS && fences > SEEDS / 20, "only {switchovers} switchovers and {fences} fences");
 }
@@ -47,9 +47,9 @@ fn each_planted_bug_is_found() {
 }
 
 /// Every third seed lets operators use force.
-fn run(seed: u64, bug: Option<Bug>) -> Result<World, Violation> {
+fn run(seed: u64, bug: Option<Bug>) -> Result<Simulation, Violation> {
     let mut rng = Rng::new(seed);
-    let mut world = World::new(bug);
+    let mut simulation = Simulation::new(bug);
     // A job waits for as many turns as its weight allows, so some messages are very late.
     let mut jobs: Vec<(Job, u64)> = Vec::new();
     for _ in 0..FAULTY_STEPS {
@@ -61,13 +61,13 @@ fn run(seed: u64, bug: Option<Bug>) -> Result<World, Violation> {
         match rng.below(100) {
             0 => drop(jobs.swap_remove(index)),
             1..=3 if jobs.len() < JOBS_MAX => jobs.push((jobs[index].0.clone(), slowness(&mut rng))),
-            _ if rng.below(jobs[index].1) == 0 => jobs[index].0.run_next(&mut world),
+            _ if rng.below(jobs[index].1) == 0 => jobs[index].0.run_next(&mut simulation),
             _ => {}
         }
         jobs.retain(|(job, _)| !job.is_done());
-        world.write_everywhere()?;
+        simulation.write_everywhere()?;
     }
-    settle(world)
+    settle(simulation)
 }
 
 fn first_operation(rng: &mut Rng, may_force: bool) -> Operation {
@@ -86,19 +86,20 @@ fn slowness(rng: &mut Rng) -> u64 {
 }
 
 /// Without faults, the drivers alone must bring one cluster to take writes, and the other to follow.
-fn settle(mut world: World) -> Result<World, Violation> {
+fn settle(mut simulation: Simulation) -> Result<Simulation, Violation> {
     for side in [0, 1].repeat(4) {
         let mut driver = Job::new(side, Operation::Drive);
         while !driver.is_done() {
-            driver.run_next(&mut world);
-            world.write_everywhere()?;
+            driver.run_next(&mut simulation);
+            simulation.write_everywhere()?;
         }
     }
     let has_settled = |primary: usize| {
-        world.clusters[primary].takes_writes() && world.clusters[1 - primary].role.phase == Phase::Mirror
+        simulation.clusters[primary].takes_writes()
+            && simulation.clusters[1 - primary].role.phase == Phase::Mirror
     };
-    if world.forced_promotions > 0 || has_settled(0) || has_settled(1) {
-        Ok(world)
+    if simulation.forced_promotions > 0 || has_settled(0) || has_settled(1) {
+        Ok(simulation)
     } else {
         Err(Violation::Stuck)
     }

@@ -27,7 +27,7 @@ pub(super) enum Violation {
     Stuck,
 }
 
-pub(super) struct World {
+pub(super) struct Simulation {
     pub(super) clusters: [Cluster; 2],
     pub(super) bug: Option<Bug>,
     /// How many writes each group has acknowledged, in either cluster.
@@ -75,14 +75,14 @@ pub(super) enum Action {
     Open,
 }
 
-impl World {
+impl Simulation {
     /// Cluster 1 has become the mirror of cluster 0, and has not copied it yet.
-    pub(super) fn new(bug: Option<Bug>) -> World {
+    pub(super) fn new(bug: Option<Bug>) -> Simulation {
         let source = Role::default().identify(1, 2).unwrap().role().clone();
         let start = Start { peer: urls(), timeline: 2, delay_ms: None, is_saved: false, cluster: 3 };
         let mirror = Role::default().start(start, &Holdings::default()).unwrap().role().clone();
         let frozen = Group { mode: Mode::Frozen, ..Group::default() };
-        World {
+        Simulation {
             clusters: [
                 Cluster { role: source, ..Cluster::default() },
                 Cluster { role: mirror, groups: [frozen; GROUPS] },
