@@ -89,6 +89,8 @@ pub enum Feature {
     ReplicaRepair,
     /// The outbox keeps the messages of a topic in commit order, with a cursor for each subscriber.
     OutboxCursors,
+    /// The gateway's rows may hold trusted proxies, tests of files, address families and the source of an import.
+    GatewayRealIp,
 }
 
 /// Begins the command that raises a group's version. No machine's command begins with its first byte.
@@ -173,7 +175,8 @@ impl Feature {
             Feature::Ancestry
             | Feature::StoredFollowers
             | Feature::ReplicaRepair
-            | Feature::OutboxCursors => Version(4),
+            | Feature::OutboxCursors
+            | Feature::GatewayRealIp => Version(4),
         }
     }
 }
