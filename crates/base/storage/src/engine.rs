@@ -89,6 +89,29 @@ pub type RowOrTombstone = Result<(Bytes, Option<Bytes>), EngineError>;
 /// See [`View::scan_with_tombstones`].
 pub type RowsAndTombstones<'a> = Box<dyn Iterator<Item = RowOrTombstone> + Send + 'a>;
 
+/// What [`View::count`] found.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Tally {
+    /// The rows that were counted.
+    pub rows: usize,
+    /// The key of the first row that was not, if there is one.
+    pub next: Option<Bytes>,
+}
+
+impl Tally {
+    /// Counts up to `rows_max` of a scan's rows.
+    ///
+    /// # Errors
+    /// The scan's.
+    pub fn of(
+        mut scan: impl Iterator<Item = Result<(Bytes, Bytes), EngineError>>,
+        rows_max: usize,
+    ) -> Result<Tally, EngineError> {
+        let rows = scan.by_ref().take(rows_max).try_fold(0, |rows, row| row.map(|_| rows + 1))?;
+        Ok(Tally { rows, next: scan.next().transpose()?.map(|(key, _)| key) })
+    }
+}
+
 /// A consistent, unchanging view of an engine. Cheap to make, clone and drop; does not hold up writers.
 pub trait View: Clone + Send + Sync + 'static {
     /// Returns the value of a key.
@@ -96,6 +119,16 @@ pub trait View: Clone + Send + Sync + 'static {
     /// # Errors
     /// [`EngineError`] if the underlying store cannot be read; likewise below.
     fn get(&self, space: Space, key: &[u8]) -> Result<Option<Bytes>, EngineError>;
+
+    /// As [`get`](View::get), for one of many rows that are each read once. It does not displace the cached rows that are in use.
+    fn get_uncached(&self, space: Space, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
+        self.get(space, key)
+    }
+
+    /// Counts up to `rows_max` rows of a range. An engine may do that without copying them.
+    fn count(&self, scan: Scan, rows_max: usize) -> Result<Tally, EngineError> {
+        Tally::of(self.scan(scan), rows_max)
+    }
 
     /// A hint that these keys are about to be looked up: several are fetched from memory in little more time than one. Changes nothing.
     fn prefetch(&self, _space: Space, _keys: &[&[u8]]) {}

@@ -20,7 +20,7 @@ pub use disk::{
 };
 pub use engine::{
     Engine, EngineError, KEY_LEN_MAX, MemEngine, MemView, RowOrTombstone, RowsAndTombstones, Scan, Space,
-    View, WriteBatch,
+    Tally, View, WriteBatch,
 };
 pub use journal::{Journal, JournalContents};
 #[cfg(feature = "planted")]

@@ -7,7 +7,7 @@ use budget::LongReads;
 use budget::memory::buffer_bytes_max;
 use etcd_proto::ReplyMode;
 use etcd_proto::etcdserverpb as pb;
-use kv::{KvError, Measured, ReadError, ReadLimit};
+use kv::{KvError, ReadError, ReadLimit};
 use tonic::Status;
 
 use crate::call::Call;
@@ -45,18 +45,9 @@ pub(crate) async fn range(
         .then(|| read_quickly(context, &call, |reader| reader.range(&request)))
         .flatten();
     if quick.is_none() && is_in_order(&request) && !request.is_filtered() {
-        let (first_key, limit) = (request.key.clone(), request.limit);
         let started = Instant::now();
-        let measured = Box::pin(long_range::measure(context, &call, request)).await;
-        let measured = finish_read(context, started, measured)?;
-        match &measured {
-            Measured::Whole(_, response) => auth::note_read(context, &call, &response.kvs),
-            Measured::Long(_, rest, _) => {
-                let count = if limit > 0 { rest.count.min(limit) } else { rest.count };
-                auth::note_keys(context, &call, &first_key, count.unsigned_abs());
-            }
-        }
-        return long_range::answer(context, measured);
+        let range = Box::pin(long_range::read(context, &call, request)).await;
+        return long_range::answer(context, finish_read(context, started, range)?);
     }
     let (revision, response) = match quick {
         Some(result) => result?,

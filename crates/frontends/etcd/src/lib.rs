@@ -27,6 +27,7 @@ mod compactor;
 mod config;
 mod context;
 mod convert;
+mod encode;
 mod endpoints;
 mod errors;
 mod forward;

@@ -10,7 +10,7 @@ use crate::auth;
 use crate::branch::{self, BranchId};
 use crate::layout::{LATEST, REVISIONS, VERSIONS, parse_revision_key, parse_version_key, revision_key};
 use crate::lease;
-use crate::range::written;
+use crate::range::WrittenPairs;
 use crate::record::{Change, OldPair, Pair};
 use crate::snapshot::Snapshot;
 use crate::write::Writer;
@@ -141,7 +141,7 @@ impl<E: Engine> Backup<E> {
     /// The put that a key's pair of that revision comes from.
     fn put(&self, key: Bytes, modified: Revision) -> Result<ImportedChange, EngineError> {
         let store = &self.snapshot.store;
-        let pair = written(store, &key, modified)?;
+        let pair = WrittenPairs::default().find(store, &key, modified)?;
         Ok(ImportedChange { kind: EventKind::Put, kv: values::key_value(store, key, &pair)? })
     }
 }

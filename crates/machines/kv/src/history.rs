@@ -5,7 +5,7 @@ mod index;
 use bytes::Bytes;
 use storage::{EngineError, View};
 
-use crate::range::{replaced, written};
+use crate::range::{WrittenPairs, replaced};
 use crate::record::Change;
 use crate::snapshot::Snapshot;
 use crate::{Event, EventKind, KeyRange, KeyValue, Revision, RevisionEvents, values};
@@ -61,6 +61,7 @@ pub(crate) fn events<V: View>(
     let (mut at, mut cost, mut found, mut bytes, mut revision_bytes) = ((from, 0), 0, 0, 0, 0);
     // No segment ends beyond the present, and none can end after the highest revision, which only a forged state has.
     let last = query.upto.min(snapshot.meta.revision).min(Revision::MAX - 1);
+    let mut written = WrittenPairs::default();
     while at.0 <= last {
         let matches = index.matches(snapshot, at, query.ranges)?;
         let is_full = |found, bytes| found >= query.limit.max(1) || bytes >= BYTES_PER_PAGE;
@@ -73,7 +74,7 @@ pub(crate) fn events<V: View>(
                 page.events.push(RevisionEvents { revision, events: Vec::new() });
                 (page.next, revision_bytes) = (revision.saturating_add(1), 0);
             }
-            let event = event(snapshot, revision, change, prev_kv)?;
+            let event = event(snapshot, &mut written, revision, change, prev_kv)?;
             let event_bytes = size_bytes(&event);
             (found, bytes, revision_bytes) = (found + 1, bytes + event_bytes, revision_bytes + event_bytes);
             if revision_bytes > query.revision_bytes_max {
@@ -104,18 +105,21 @@ fn size_bytes(event: &Event) -> usize {
 
 fn event<V: View>(
     Snapshot { meta, store }: &Snapshot<V>,
+    written: &mut WrittenPairs,
     revision: Revision,
     Change { kind, previous, key }: &Change,
     prev_kv: bool,
 ) -> Result<Event, EngineError> {
     // What the key held at `revision - 1` is readable only if that is not compacted.
     let prev_kv = match prev_kv && *previous > 0 && revision > meta.compacted {
-        true => Some(values::key_value(store, key.clone(), &replaced(store, key, *previous)?)?),
+        true => Some(values::key_value_uncached(store, key.clone(), replaced(store, key, *previous)?)?),
         false => None,
     };
     let kv = match kind {
         EventKind::Delete => KeyValue { key: key.clone(), mod_revision: revision, ..KeyValue::default() },
-        EventKind::Put => values::key_value(store, key.clone(), &written(store, key, revision)?)?,
+        EventKind::Put => {
+            values::key_value_uncached(store, key.clone(), written.find(store, key, revision)?)?
+        }
     };
     Ok(Event { kind: *kind, kv, prev_kv })
 }

@@ -14,6 +14,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use storage::{Engine, EngineError};
 
+use crate::layout::LATEST;
 use crate::range::visit_at;
 use crate::read_limit::size_bytes;
 use crate::record::{Pair, Value};
@@ -92,12 +93,12 @@ impl<E: Engine> Listing<E> {
     pub fn page(&mut self, bytes_max: usize) -> Result<Page, ReadError> {
         let (mut kvs, mut bytes) = (Vec::new(), 0_usize);
         let is_last = self.walk(&mut |store, key, pair| {
-            bytes = bytes.saturating_add(size_bytes(key, &pair));
-            let fits = bytes <= bytes_max || kvs.is_empty();
-            if fits {
-                kvs.push(values::key_value(store, key.clone(), &pair)?);
+            bytes = bytes.saturating_add(size_bytes(&key, &pair));
+            if bytes > bytes_max && !kvs.is_empty() {
+                return Ok(Some(key));
             }
-            Ok(fits)
+            kvs.push(values::key_value_uncached(store, key, pair)?);
+            Ok(None)
         })?;
         let totals = if is_last { self.totals() } else { RangeResponse::default() };
         Ok(Page { part: RangeResponse { kvs, ..totals }, is_last })
@@ -113,42 +114,18 @@ impl<E: Engine> Listing<E> {
     fn walk(&mut self, take: &mut Take<'_, E::View>) -> Result<bool, ReadError> {
         let snapshot = self.hold()?;
         let wanted = if self.request.count_only { 0 } else { self.limit().unwrap_or(i64::MAX) };
-        let (mut keys_left, mut stopped_at) = (self.reader.limit().keys.max(1), None);
         let rest = std::mem::replace(&mut self.rest, KeyRange::Empty);
-        let tail = match &mut self.tail {
-            Some(tail) => tail,
-            unknown if wanted == i64::MAX || self.total.is_some() => unknown.insert(None),
-            unknown => unknown.insert(self.reader.counts().tail(&snapshot, &rest, self.request.revision)?),
+        if self.tail.is_none() {
+            self.tail = Some(match wanted == i64::MAX || self.total.is_some() {
+                true => None,
+                false => self.reader.counts().tail(&snapshot, &rest, self.request.revision)?,
+            });
+        }
+        let only_counts = self.count >= wanted && self.total.is_none() && matches!(self.tail, Some(None));
+        let stopped_at = match only_counts && self.request.revision >= snapshot.meta.revision {
+            true => self.count_latest(&snapshot.store, &rest)?,
+            false => self.visit(&snapshot, &rest, wanted, take)?,
         };
-        visit_at(&snapshot.store, &rest, (self.request.revision, snapshot.meta.revision), |key, pair| {
-            if let Some((_, count)) = tail.take_if(|(from, _)| key >= *from) {
-                self.total = Some(self.count + count);
-            }
-            if let Some(total) = self.total.filter(|_| self.count >= wanted) {
-                self.count = total;
-                return Ok(false);
-            }
-            let exists = pair.is_some();
-            let goes_on = match pair.filter(|_| self.count < wanted) {
-                _ if keys_left == 0 => false,
-                None => true,
-                Some(pair) if self.request.keys_only => take(
-                    &snapshot.store,
-                    &key,
-                    Pair { value: Value::Inline(Bytes::new()), ..pair.decode()? },
-                )?,
-                Some(pair) => take(&snapshot.store, &key, pair.decode()?)?,
-            };
-            if goes_on {
-                (keys_left, self.count) = (keys_left - 1, self.count + i64::from(exists));
-                if exists && self.count == wanted {
-                    self.beyond = Some([&key[..], b"\0"].concat().into());
-                }
-            } else {
-                stopped_at = Some(key);
-            }
-            Ok(goes_on)
-        })?;
         if let Some(key) = stopped_at {
             self.rest = rest.since(key);
             return Ok(false);
@@ -158,6 +135,57 @@ impl<E: Engine> Listing<E> {
             self.remember_counts(wanted);
         }
         Ok(true)
+    }
+
+    /// A step that only counts keys of the latest revision. Returns where to go on, unless the range has ended.
+    fn count_latest(
+        &mut self,
+        store: &Store<E::View>,
+        rest: &KeyRange,
+    ) -> Result<Option<Bytes>, EngineError> {
+        let Some(bounds) = rest.bounds() else { return Ok(None) };
+        let tally = store.count(LATEST, bounds, self.reader.limit().keys.max(1))?;
+        self.count += tally.rows as i64;
+        Ok(tally.next)
+    }
+
+    /// Any other step. Returns the same.
+    fn visit(
+        &mut self,
+        snapshot: &Snapshot<E::View>,
+        rest: &KeyRange,
+        wanted: i64,
+        take: &mut Take<'_, E::View>,
+    ) -> Result<Option<Bytes>, EngineError> {
+        let (mut keys_left, mut stopped_at) = (self.reader.limit().keys.max(1), None);
+        let tail = self.tail.get_or_insert(None);
+        visit_at(&snapshot.store, rest, (self.request.revision, snapshot.meta.revision), |key, pair| {
+            if let Some((_, count)) = tail.take_if(|(from, _)| key >= *from) {
+                self.total = Some(self.count + count);
+            }
+            if let Some(total) = self.total.filter(|_| self.count >= wanted) {
+                self.count = total;
+                return Ok(false);
+            }
+            let exists = pair.is_some();
+            let beyond = (exists && self.count + 1 == wanted).then(|| [&key[..], b"\0"].concat().into());
+            stopped_at = match pair.filter(|_| self.count < wanted) {
+                _ if keys_left == 0 => Some(key),
+                None => None,
+                Some(pair) if self.request.keys_only => {
+                    take(&snapshot.store, key, Pair { value: Value::Inline(Bytes::new()), ..pair.decode()? })?
+                }
+                Some(pair) => take(&snapshot.store, key, pair.decode()?)?,
+            };
+            if stopped_at.is_none() {
+                (keys_left, self.count) = (keys_left - 1, self.count + i64::from(exists));
+                if beyond.is_some() {
+                    self.beyond = beyond;
+                }
+            }
+            Ok(stopped_at.is_none())
+        })?;
+        Ok(stopped_at)
     }
 
     /// Remembers the count of the range, and that of the part which the next page will ask for.
@@ -192,8 +220,8 @@ impl<E: Engine> Listing<E> {
     }
 }
 
-/// Is offered a key and its pair, and returns whether it took them.
-type Take<'a, V> = dyn FnMut(&Store<V>, &Bytes, Pair) -> Result<bool, EngineError> + 'a;
+/// Is offered a key and its pair, and returns the key if it does not take them.
+type Take<'a, V> = dyn FnMut(&Store<V>, Bytes, Pair) -> Result<Option<Bytes>, EngineError> + 'a;
 
 /// Counts and sizes a range in steps, without reading separate values.
 pub struct Measure<E: Engine> {
@@ -225,16 +253,16 @@ impl<E: Engine> Measure<E> {
         encoded_len: fn(KeyValue, usize) -> usize,
     ) -> Result<Option<Measured<E>>, ReadError> {
         let has_ended = self.ahead.walk(&mut |_, key, pair| {
-            let len = encoded_len(pair.to_key_value(key.clone(), Bytes::new()), pair.value.len());
-            self.encoded_len = self.encoded_len.saturating_add(len);
-            self.bytes = self.bytes.saturating_add(size_bytes(key, &pair));
+            self.bytes = self.bytes.saturating_add(size_bytes(&key, &pair));
             match &mut self.held {
                 Some(held) if self.bytes <= self.whole_bytes_max || held.is_empty() => {
-                    held.push((key.clone(), pair))
+                    held.push((key.clone(), pair.clone()))
                 }
                 held => *held = None,
             }
-            Ok(true)
+            let len = encoded_len(pair.to_key_value(key, Bytes::new()), pair.value.len());
+            self.encoded_len = self.encoded_len.saturating_add(len);
+            Ok(None)
         })?;
         if !has_ended {
             return Ok(None);
@@ -245,7 +273,7 @@ impl<E: Engine> Measure<E> {
             return Ok(Some(Measured::Long(Box::new(listing), response, self.encoded_len)));
         };
         let snapshot = self.ahead.hold()?;
-        let kvs = held.into_iter().map(|(key, pair)| values::key_value(&snapshot.store, key, &pair));
+        let kvs = held.into_iter().map(|(key, pair)| values::key_value_uncached(&snapshot.store, key, pair));
         response.kvs = kvs.collect::<Result<_, _>>()?;
         Ok(Some(Measured::Whole(self.start.current, response)))
     }

@@ -17,7 +17,7 @@ use crate::store::Store;
 use crate::{KeyRange, KvError, RangeRequest, RangeResponse, ReadError, Revision};
 use collector::Collector;
 use past::visit_past;
-pub(crate) use past::{replaced, written};
+pub(crate) use past::{WrittenPairs, replaced};
 
 /// Serves a range outside of a transaction.
 pub(crate) fn range<V: View>(

@@ -6,7 +6,7 @@ use std::iter::Peekable;
 use std::ops::Bound;
 
 use bytes::Bytes;
-use storage::{EngineError, RowsAndTombstones, Scan, Space, View, WriteBatch};
+use storage::{EngineError, RowsAndTombstones, Scan, Space, Tally, View, WriteBatch};
 use types::{Buggify, buggify};
 
 use crate::arena::Arena;
@@ -116,6 +116,29 @@ impl<V: View> Store<V> {
             Some(change) => Ok(change.clone()),
             None if buggify!(self.buggify, "kv.store.scans_for_a_key") => self.scan_for(space, key),
             None => self.view.get(space, key),
+        }
+    }
+
+    /// See [`View::get_uncached`].
+    pub(crate) fn get_uncached(&self, space: Space, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
+        self.assert_shown(space);
+        match self.changes[usize::from(space.0)].get(key) {
+            Some(change) => Ok(change.clone()),
+            None => self.view.get_uncached(space, key),
+        }
+    }
+
+    /// See [`View::count`].
+    pub(crate) fn count(
+        &self,
+        space: Space,
+        (low, high): (Bound<Bytes>, Bound<Bytes>),
+        rows_max: usize,
+    ) -> Result<Tally, EngineError> {
+        self.assert_shown(space);
+        match self.changes[usize::from(space.0)].is_empty() {
+            true => self.view.count(Scan { space, low, high, descending: false }, rows_max),
+            false => Tally::of(self.scan(space, (low, high)), rows_max),
         }
     }
 

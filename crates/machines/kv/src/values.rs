@@ -28,10 +28,7 @@ const INLINE_BYTES_MAX: usize = 256;
 pub(crate) fn load<V: View>(store: &Store<V>, key: &[u8], pair: &Pair) -> Result<Bytes, EngineError> {
     match &pair.value {
         Value::Inline(value) => Ok(value.clone()),
-        Value::Separate { len } => {
-            let value = store.get(VALUES, &version_key(key, pair.mod_revision))?;
-            value.filter(|value| value.len() == *len).ok_or_else(|| undecodable("value"))
-        }
+        Value::Separate { len } => checked(store.get(VALUES, &version_key(key, pair.mod_revision))?, *len),
     }
 }
 
@@ -39,6 +36,25 @@ pub(crate) fn load<V: View>(store: &Store<V>, key: &[u8], pair: &Pair) -> Result
 pub(crate) fn key_value<V: View>(store: &Store<V>, key: Bytes, pair: &Pair) -> Result<KeyValue, EngineError> {
     let value = load(store, &key, pair)?;
     Ok(pair.to_key_value(key, value))
+}
+
+/// The same for one of many pairs, as in a listing or a replay. See [`View::get_uncached`].
+pub(crate) fn key_value_uncached<V: View>(
+    store: &Store<V>,
+    key: Bytes,
+    mut pair: Pair,
+) -> Result<KeyValue, EngineError> {
+    let value = match &mut pair.value {
+        Value::Inline(value) => std::mem::take(value),
+        Value::Separate { len } => {
+            checked(store.get_uncached(VALUES, &version_key(&key, pair.mod_revision))?, *len)?
+        }
+    };
+    Ok(pair.to_key_value(key, value))
+}
+
+fn checked(value: Option<Bytes>, len: usize) -> Result<Bytes, EngineError> {
+    value.filter(|value| value.len() == len).ok_or_else(|| undecodable("value"))
 }
 
 /// The same pair with its value inside.

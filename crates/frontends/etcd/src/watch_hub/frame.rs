@@ -5,13 +5,17 @@ use std::cell::OnceCell;
 use bytes::Bytes;
 use etcd_proto::{etcdserverpb as pb, mvccpb};
 use kv::{Event, EventKind, Revision};
-use prost::Message;
 use prost::encoding::{WireType, encode_key, encode_varint, encoded_len_varint, key_len};
 
-use crate::convert;
+use crate::encode::{number_len, pair_field_len, put_number, put_pair_field};
 
 /// `WatchResponse.events`.
 const EVENTS_FIELD: u32 = 11;
+
+/// The fields of `mvccpb.Event`.
+const TYPE_FIELD: u32 = 1;
+const KV_FIELD: u32 = 2;
+const PREV_KV_FIELD: u32 = 3;
 
 /// A response: `head` without its `events` and with nothing but the revision in its header.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -119,13 +123,17 @@ pub(crate) fn encode(event: &Event, prev_kv: bool) -> (Bytes, usize) {
         EventKind::Put => mvccpb::event::EventType::Put,
         EventKind::Delete => mvccpb::event::EventType::Delete,
     };
-    let kv = Some(convert::key_value(event.kv.clone()));
-    let mut message = mvccpb::Event { r#type: kind.into(), kv, prev_kv: None };
-    let plain_bytes = message.encoded_len();
-    if prev_kv {
-        message.prev_kv = event.prev_kv.clone().map(convert::key_value);
+    let previous = event.prev_kv.as_ref().filter(|_| prev_kv);
+    let plain_bytes =
+        number_len(TYPE_FIELD, kind as i64) + pair_field_len(KV_FIELD, &event.kv, event.kv.value.len());
+    let previous_bytes = previous.map_or(0, |kv| pair_field_len(PREV_KV_FIELD, kv, kv.value.len()));
+    let mut out = Vec::with_capacity(plain_bytes + previous_bytes);
+    put_number(TYPE_FIELD, kind as i64, &mut out);
+    put_pair_field(KV_FIELD, &event.kv, &mut out);
+    if let Some(kv) = previous {
+        put_pair_field(PREV_KV_FIELD, kv, &mut out);
     }
-    (message.encode_to_vec().into(), plain_bytes)
+    (out.into(), plain_bytes)
 }
 
 #[cfg(test)]

@@ -23,26 +23,47 @@ use crate::{KeyRange, Revision};
 /// Versions that are passed over one by one before a seek is cheaper.
 const SKIPPED_MAX: usize = 32;
 
-/// The pair that a put of `revision` wrote: still the latest, or replaced since.
-pub(crate) fn written<V: View>(
-    store: &Store<V>,
-    key: &[u8],
-    revision: Revision,
-) -> Result<Pair, EngineError> {
-    match latest(store, key)? {
-        Some(pair) if pair.mod_revision == revision => Ok(pair),
-        _ => replaced(store, key, revision),
+/// Finds the pairs that a series of puts wrote: each is still the latest, or was replaced since.
+///
+/// Neighbours in history have mostly shared that fate, so each is looked for first where the last one was.
+#[derive(Default)]
+pub(crate) struct WrittenPairs {
+    was_replaced: bool,
+}
+
+impl WrittenPairs {
+    pub(crate) fn find<V: View>(
+        &mut self,
+        store: &Store<V>,
+        key: &[u8],
+        revision: Revision,
+    ) -> Result<Pair, EngineError> {
+        for is_replaced in [self.was_replaced, !self.was_replaced] {
+            let pair = match is_replaced {
+                true => version(store, key, revision)?,
+                false => store.get_uncached(LATEST, key)?.map(Pair::decode).transpose()?,
+            };
+            if let Some(pair) = pair.filter(|pair| pair.mod_revision == revision) {
+                self.was_replaced = is_replaced;
+                return Ok(pair);
+            }
+        }
+        Err(undecodable("history of a key"))
     }
 }
 
-/// The same of a pair that is known to be replaced or deleted.
+/// The pair that a put wrote, if it is known to be replaced or deleted.
 pub(crate) fn replaced<V: View>(
     store: &Store<V>,
     key: &[u8],
     modified: Revision,
 ) -> Result<Pair, EngineError> {
-    let value = store.get(VERSIONS, &version_key(key, modified))?;
-    Ok(OldPair::decode(value.ok_or_else(|| undecodable("history of a key"))?)?.pair)
+    version(store, key, modified)?.ok_or_else(|| undecodable("history of a key"))
+}
+
+fn version<V: View>(store: &Store<V>, key: &[u8], modified: Revision) -> Result<Option<Pair>, EngineError> {
+    let row = store.get_uncached(VERSIONS, &version_key(key, modified))?;
+    row.map(|row| Ok(OldPair::decode(row)?.pair)).transpose()
 }
 
 /// See [`visit_at`](super::visit_at).

@@ -4,7 +4,7 @@ use std::iter::Peekable;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use storage::{EngineError, RowOrTombstone, RowsAndTombstones, Scan, Space, View};
+use storage::{EngineError, RowOrTombstone, RowsAndTombstones, Scan, Space, Tally, View};
 
 use super::layer::{Change, Layer, LayerScan, Version};
 use super::row_cache::RowCache;
@@ -29,14 +29,65 @@ impl BufferedView {
         std::mem::replace(&mut self.fresh, Arc::new(empty))
     }
 
-    fn merged(&self, scan: &Scan) -> RowsAndTombstones<'_> {
+    fn uncached(&self, space: Space, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
+        let layers = [Some(&self.fresh), self.sealed.as_ref()];
+        let change = layers.into_iter().flatten().find_map(|layer| layer.get(self.version, space, key));
+        change.map_or_else(|| self.base.get(space, key), Ok)
+    }
+
+    fn layers(&self, scan: &Scan) -> Layers {
         let layers = [Some(&self.fresh), self.sealed.as_ref()];
         let layers =
             layers.into_iter().flatten().map(|layer| layer.scan(self.version, scan.clone()).peekable());
-        let mut layers: Vec<_> = layers.collect();
-        layers.retain_mut(|layer| layer.peek().is_some());
-        let (base, descending) = (self.base.scan_with_tombstones(scan.clone()), scan.descending);
-        if layers.is_empty() { base } else { Box::new(Merged { layers, base: base.peekable(), descending }) }
+        let mut scans: Vec<_> = layers.collect();
+        scans.retain_mut(|layer| layer.peek().is_some());
+        Layers { scans, descending: scan.descending }
+    }
+
+    fn merged(&self, scan: &Scan) -> RowsAndTombstones<'_> {
+        let (layers, base) = (self.layers(scan), self.base.scan_with_tombstones(scan.clone()));
+        if layers.scans.is_empty() { base } else { Box::new(Merged { layers, base: base.peekable() }) }
+    }
+
+    fn planned(&self, plan: Plan, scan: Scan) -> RowsAndTombstones<'_> {
+        let keys = match plan {
+            Plan::LookUp(keys) => {
+                let look_up = move |key: Bytes| self.get(scan.space, &key).map(|value| (key, value));
+                return Box::new(keys.into_iter().map(look_up));
+            }
+            Plan::ScanAndList => Some(Vec::new()),
+            Plan::Scan => None,
+        };
+        Box::new(Counted { view: self, rows: self.merged(&scan), scan: Some(scan), keys, live: 0, dead: 0 })
+    }
+
+    /// Counts an ascending scan without copying the rows of the tree.
+    fn count_in_place(&self, scan: &Scan, rows_max: usize) -> Result<Tally, EngineError> {
+        let (mut tally, mut dead) = (Tally::default(), 0);
+        let mut add = |key: &[u8], is_living: bool| {
+            match is_living {
+                false => dead += 1,
+                true if tally.rows < rows_max => tally.rows += 1,
+                true => tally.next = Some(Bytes::copy_from_slice(key)),
+            }
+            tally.next.is_none()
+        };
+        let (mut changes, mut goes_on) = (self.layers(scan).peekable(), true);
+        self.base.visit_keys(scan.clone(), |key, is_living| {
+            while let Some((changed, change)) = changes.next_if(|(changed, _)| changed[..] <= *key) {
+                goes_on = add(&changed, change.is_some());
+                if !goes_on || changed == key {
+                    return goes_on;
+                }
+            }
+            goes_on = add(key, is_living);
+            goes_on
+        })?;
+        if goes_on && changes.all(|(key, change)| add(&key, change.is_some())) {
+            self.sparse.scanned(scan, tally.rows, dead);
+        }
+        self.sparse.count_dead_rows(dead);
+        Ok(tally)
     }
 }
 
@@ -45,13 +96,22 @@ impl View for BufferedView {
         if let Some(known) = self.cache.get(self.version, space, key) {
             return Ok(known);
         }
-        let layers = [Some(&self.fresh), self.sealed.as_ref()];
-        let change = layers.into_iter().flatten().find_map(|layer| layer.get(self.version, space, key));
-        let found = change.map_or_else(|| self.base.get(space, key), Ok)?;
+        let found = self.uncached(space, key)?;
         // A layer that was sealed since says nothing of what was written after that.
         let is_unchanged = || !self.fresh.is_sealed() && !self.fresh.may_have(space, key);
         self.cache.insert(self.version, space, key, &found, is_unchanged);
         Ok(found)
+    }
+
+    fn get_uncached(&self, space: Space, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
+        self.uncached(space, key)
+    }
+
+    fn count(&self, scan: Scan, rows_max: usize) -> Result<Tally, EngineError> {
+        match self.sparse.plan(self.version, &scan) {
+            Plan::Scan if !scan.descending => self.count_in_place(&scan, rows_max),
+            plan => Tally::of(self.planned(plan, scan).filter_map(living), rows_max),
+        }
     }
 
     fn prefetch(&self, space: Space, keys: &[&[u8]]) {
@@ -63,15 +123,7 @@ impl View for BufferedView {
     }
 
     fn scan_with_tombstones(&self, scan: Scan) -> RowsAndTombstones<'_> {
-        let keys = match self.sparse.plan(self.version, &scan) {
-            Plan::LookUp(keys) => {
-                let look_up = move |key: Bytes| self.get(scan.space, &key).map(|value| (key, value));
-                return Box::new(keys.into_iter().map(look_up));
-            }
-            Plan::ScanAndList => Some(Vec::new()),
-            Plan::Scan => None,
-        };
-        Box::new(Counted { view: self, rows: self.merged(&scan), scan: Some(scan), keys, live: 0, dead: 0 })
+        self.planned(self.sparse.plan(self.version, &scan), scan)
     }
 }
 
@@ -118,39 +170,55 @@ impl Drop for Counted<'_> {
     }
 }
 
-/// Merges the changes of layers, newest first, with the rows below them.
-struct Merged<'a> {
-    layers: Vec<Peekable<LayerScan>>,
-    base: Peekable<RowsAndTombstones<'a>>,
+/// The newest change of each key that the layers have.
+struct Layers {
+    /// The newest first.
+    scans: Vec<Peekable<LayerScan>>,
     descending: bool,
+}
+
+impl Layers {
+    fn next_key(&mut self) -> Option<&Bytes> {
+        let descending = self.descending;
+        let keys = self.scans.iter_mut().filter_map(|layer| layer.peek().map(|(key, _)| key));
+        keys.reduce(|a, b| if is_before(b, a, descending) { b } else { a })
+    }
+}
+
+impl Iterator for Layers {
+    type Item = (Bytes, Change);
+
+    fn next(&mut self) -> Option<(Bytes, Change)> {
+        let descending = self.descending;
+        let keys = self.scans.iter_mut().enumerate().filter_map(|(at, layer)| Some((at, &layer.peek()?.0)));
+        let (first, _) = keys.reduce(|a, b| if is_before(b.1, a.1, descending) { b } else { a })?;
+        let (key, change) = self.scans[first].next()?;
+        for older in &mut self.scans[first + 1..] {
+            older.next_if(|(next, _)| *next == key);
+        }
+        Some((key, change))
+    }
+}
+
+/// Merges the changes of the layers with the rows below them.
+struct Merged<'a> {
+    layers: Layers,
+    base: Peekable<RowsAndTombstones<'a>>,
 }
 
 impl Iterator for Merged<'_> {
     type Item = RowOrTombstone;
 
     fn next(&mut self) -> Option<Self::Item> {
-        let descending = self.descending;
-        let keys = self.layers.iter_mut().filter_map(|layer| layer.peek().map(|(key, _)| key));
-        let Some(key) = keys.reduce(|a, b| if is_before(b, a, descending) { b } else { a }) else {
-            return self.base.next();
-        };
+        let descending = self.layers.descending;
+        let Some(key) = self.layers.next_key() else { return self.base.next() };
         match self.base.peek() {
             Some(Err(_)) => return self.base.next(),
             Some(Ok((base, _))) if is_before(base, key, descending) => return self.base.next(),
             Some(Ok((base, _))) if base == key => drop(self.base.next()),
             _ => {}
         }
-        let key = key.clone();
-        let change = self.change(&key);
-        Some(Ok((key, change)))
-    }
-}
-
-impl Merged<'_> {
-    /// The newest change of `key`, passing over it in every layer.
-    fn change(&mut self, key: &Bytes) -> Change {
-        let changes = self.layers.iter_mut().filter_map(|layer| layer.next_if(|(next, _)| next == key));
-        changes.reduce(|newest, _| newest)?.1
+        self.layers.next().map(Ok)
     }
 }
 

@@ -16,7 +16,11 @@ use storage::{EngineError, RowOrTombstone, RowsAndTombstones, Scan, Space, View}
 
 use super::failure::{failed, is_damage};
 use super::old_tables::{Held, OldTables};
+use super::run_merge::RunMerge;
 use super::tree::living;
+
+/// A value of this size is most of its block.
+const SHARED_BYTES_MIN: usize = 8 << 10;
 
 /// Tables in the order of their keys, none of which reaches into another.
 type Run = Vec<Arc<Held>>;
@@ -102,18 +106,44 @@ impl LsmView {
         self.0.merge_bytes
     }
 
-    /// The rows and tombstones between two keys of the tree.
+    /// The rows and tombstones between two keys of the tree, ascending.
     pub(super) fn rows(
         &self,
         bounds: (Bound<Slice>, Bound<Slice>),
-    ) -> impl DoubleEndedIterator<Item = Result<InternalValue, EngineError>> + Send + '_ {
+    ) -> impl Iterator<Item = Result<InternalValue, EngineError>> + Send + '_ {
+        RunMerge::new(self.runs(bounds)).map(|row| row.map_err(|error| self.unreadable(error)))
+    }
+
+    /// See [`TreeView::visit_keys`](super::tree::TreeView::visit_keys).
+    pub(super) fn visit_keys(
+        &self,
+        scan: Scan,
+        mut visit: impl FnMut(&[u8], bool) -> bool,
+    ) -> Result<(), EngineError> {
+        let Some(bounds) = bounds_of(scan) else { return Ok(()) };
+        for row in RunMerge::new(self.runs(bounds)) {
+            let row = row.map_err(|error| self.unreadable(error))?;
+            if !visit(key_of(&row)?, !row.is_tombstone()) {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    fn runs(
+        &self,
+        bounds: (Bound<Slice>, Bound<Slice>),
+    ) -> Vec<impl DoubleEndedIterator<Item = lsm_tree::Result<InternalValue>> + Send + '_> {
         let runs = self.0.runs.iter().map(|run| within(run, &bounds)).filter(|run| !run.is_empty());
         let runs = runs.map(|run| {
             let bounds = bounds.clone();
             run.iter().flat_map(move |table| Box::new(table.range(bounds.clone())))
         });
-        MvccStream::new(Merger::new(runs.collect()))
-            .map(|row| row.map_err(|error| self.noted(failed("read")(error))))
+        runs.collect()
+    }
+
+    fn unreadable(&self, error: lsm_tree::Error) -> EngineError {
+        self.noted(failed("read")(error))
     }
 }
 
@@ -125,10 +155,9 @@ impl View for LsmView {
             if let Some(table) = starting_at(run, &key).first()
                 && *table.metadata.key_range.min() <= key
                 && let Some(row) =
-                    table.get(&key, SeqNo::MAX, hash).map_err(|error| self.noted(failed("read")(error)))?
+                    table.get(&key, SeqNo::MAX, hash).map_err(|error| self.unreadable(error))?
             {
-                // Copied, so that a small value does not keep a block of the tree's cache alive.
-                return Ok((!row.is_tombstone()).then(|| Bytes::copy_from_slice(&row.value)));
+                return Ok(value_of(&row));
             }
         }
         Ok(None)
@@ -139,22 +168,32 @@ impl View for LsmView {
     }
 
     fn scan_with_tombstones(&self, scan: Scan) -> RowsAndTombstones<'_> {
-        if scan.is_empty() {
-            return Box::new(std::iter::empty());
+        let descending = scan.descending;
+        let Some(bounds) = bounds_of(scan) else { return Box::new(std::iter::empty()) };
+        if descending {
+            let rows = MvccStream::new(Merger::new(self.runs(bounds))).rev();
+            return Box::new(rows.map(|row| pair(&row.map_err(|error| self.unreadable(error))?)));
         }
-        let space = scan.space;
-        let bound = |bound: Bound<Bytes>| bound.map(|key| prefixed(space, &key));
-        let low = match scan.low {
-            Bound::Unbounded => Bound::Included(prefixed(space, &[])),
-            low => bound(low),
-        };
-        let high = match (scan.high, space.0.checked_add(1)) {
-            (Bound::Unbounded, Some(next)) => Bound::Excluded(prefixed(Space(next), &[])),
-            (high, _) => bound(high),
-        };
-        let pairs = self.rows((low, high)).map(|row| pair(&row?));
-        if scan.descending { Box::new(pairs.rev()) } else { Box::new(pairs) }
+        Box::new(self.rows(bounds).map(|row| pair(&row?)))
     }
+}
+
+/// A scan's bounds as keys of the tree; `None` if it is empty.
+fn bounds_of(scan: Scan) -> Option<(Bound<Slice>, Bound<Slice>)> {
+    if scan.is_empty() {
+        return None;
+    }
+    let space = scan.space;
+    let bound = |bound: Bound<Bytes>| bound.map(|key| prefixed(space, &key));
+    let low = match scan.low {
+        Bound::Unbounded => Bound::Included(prefixed(space, &[])),
+        low => bound(low),
+    };
+    let high = match (scan.high, space.0.checked_add(1)) {
+        (Bound::Unbounded, Some(next)) => Bound::Excluded(prefixed(Space(next), &[])),
+        (high, _) => bound(high),
+    };
+    Some((low, high))
 }
 
 /// A key of the tree: its space's number, and then the key.
@@ -187,7 +226,19 @@ fn within<'a>(mut run: &'a [Arc<Held>], (low, high): &(Bound<Slice>, Bound<Slice
 }
 
 fn pair(row: &InternalValue) -> RowOrTombstone {
+    Ok((Bytes::copy_from_slice(key_of(row)?), value_of(row)))
+}
+
+#[inline]
+fn key_of(row: &InternalValue) -> Result<&[u8], EngineError> {
     let no_space = || EngineError { operation: "read", reason: "a key without its space".into() };
-    let key = row.key.user_key.get(1..).ok_or_else(no_space)?;
-    Ok((Bytes::copy_from_slice(key), (!row.is_tombstone()).then(|| Bytes::copy_from_slice(&row.value))))
+    row.key.user_key.get(1..).ok_or_else(no_space)
+}
+
+/// A small value is copied, so that it does not keep a block of the tree's cache alive.
+fn value_of(row: &InternalValue) -> Option<Bytes> {
+    (!row.is_tombstone()).then(|| match row.value.len() {
+        SHARED_BYTES_MIN.. => Bytes::from_owner(row.value.clone()),
+        _ => Bytes::copy_from_slice(&row.value),
+    })
 }

@@ -17,6 +17,7 @@ mod prefetch;
 mod row_cache;
 mod row_key;
 mod row_memory;
+mod run_merge;
 mod sparse;
 mod tree;
 mod verify;
@@ -26,7 +27,9 @@ use std::path::Path;
 
 use bytes::Bytes;
 use encryption::Keyring;
-use storage::{Engine, EngineError, MemEngine, MemView, RowsAndTombstones, Scan, Space, View, WriteBatch};
+use storage::{
+    Engine, EngineError, MemEngine, MemView, RowsAndTombstones, Scan, Space, Tally, View, WriteBatch,
+};
 
 pub use buffered::Buffered;
 pub use buffered_view::BufferedView;
@@ -212,6 +215,20 @@ impl View for StateView {
         match self {
             StateView::Disk(disk) => disk.get(space, key),
             StateView::Memory(memory) => memory.get(space, key),
+        }
+    }
+
+    fn get_uncached(&self, space: Space, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
+        match self {
+            StateView::Disk(disk) => disk.get_uncached(space, key),
+            StateView::Memory(memory) => memory.get_uncached(space, key),
+        }
+    }
+
+    fn count(&self, scan: Scan, rows_max: usize) -> Result<Tally, EngineError> {
+        match self {
+            StateView::Disk(disk) => disk.count(scan, rows_max),
+            StateView::Memory(memory) => memory.count(scan, rows_max),
         }
     }
 

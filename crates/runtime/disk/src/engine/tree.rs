@@ -171,6 +171,24 @@ fn scrub_tables(tree: &Lsm, mut go_on: &mut dyn FnMut(u64) -> bool) {
 }
 
 impl TreeView {
+    /// Lends `visit` each key of an ascending scan, with whether it is living, until that returns `false`.
+    pub(super) fn visit_keys(
+        &self,
+        scan: Scan,
+        mut visit: impl FnMut(&[u8], bool) -> bool,
+    ) -> Result<(), EngineError> {
+        if let TreeView::Plain(view) = self {
+            return view.visit_keys(scan, visit);
+        }
+        for row in self.scan_with_tombstones(scan) {
+            let (key, value) = row?;
+            if !visit(&key, value.is_some()) {
+                break;
+            }
+        }
+        Ok(())
+    }
+
     pub(super) fn waiting(&self) -> usize {
         match self {
             TreeView::Plain(view) => view.waiting(),

@@ -104,6 +104,34 @@ fn views_show_what_they_did_through_merges_of_several_levels() {
 }
 
 #[test]
+fn counts_and_uncached_reads_agree_with_memory_across_layers_and_loads() {
+    let directory = tempfile::tempdir().unwrap();
+    let (disk, memory) = (behind(directory.path(), 0), MemEngine::default());
+    let mut rng = Rng::new(3);
+    for number in 1..=35 {
+        let mut batch = scattered(&mut rng);
+        batch.put(ROWS, key(rng.below(KEYS)), vec![number; 10_000].into());
+        disk.write(batch.clone()).unwrap();
+        memory.write(batch).unwrap();
+        if number % 12 == 0 {
+            disk.persist().unwrap();
+        }
+    }
+    let (disk, memory) = (disk.view(), memory.view());
+    for key in (0..KEYS).map(key) {
+        assert_eq!(disk.get_uncached(ROWS, &key).unwrap(), memory.get(ROWS, &key).unwrap());
+    }
+    for _ in 0..500 {
+        let low = rng.below(KEYS);
+        let (low, high) = (Bound::Included(key(low)), Bound::Excluded(key(low + rng.below(100))));
+        let scan = Scan { space: ROWS, low, high, descending: rng.below(8) == 0 };
+        let rows_max = rng.below(40) as usize;
+        let expected = memory.count(scan.clone(), rows_max).unwrap();
+        assert_eq!(disk.count(scan.clone(), rows_max).unwrap(), expected, "{scan:?}");
+    }
+}
+
+#[test]
 fn a_view_keeps_the_tables_that_it_reads_and_no_others() {
     let directory = tempfile::tempdir().unwrap();
     let files = || std::fs::read_dir(directory.path().join("keyspaces/1/tables")).unwrap().count();
