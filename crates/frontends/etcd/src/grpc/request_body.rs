@@ -5,14 +5,13 @@ use std::task::{Context, Poll};
 
 use bytes::Bytes;
 use http_body::Frame;
-use hyper::body::Incoming;
 use tokio::sync::mpsc;
 use tonic::Status;
 
 /// A request's body.
 pub(crate) enum RequestBody {
     /// As a client sends it.
-    Network(Incoming),
+    Network(serving::http::RequestBody),
     /// As the gateway has made it: gRPC messages with their prefixes.
     Buffered(Bytes),
     /// The same, one at a time.

@@ -3,12 +3,12 @@
 use std::sync::Arc;
 
 use http::{Method, Request, Response};
-use hyper::body::Incoming;
 use spans::Span;
 
 use super::{ClientPort, KEYSPACE_HEADER, ListenerKind, has_grpc_content, named_keyspace};
 use crate::http::{
-    Body, Cors, Rejection, Responder, ResponseBody, SiteGuard, from_network, full_body, hold_handshake,
+    Body, Cors, Rejection, RequestBody, Responder, ResponseBody, SiteGuard, from_network, full_body,
+    hold_handshake,
 };
 use crate::routes::Pending;
 use crate::{Handler, Peer, Shutdown, Stream};
@@ -111,7 +111,7 @@ impl Connection {
     fn respond(
         &self,
         api: &Responder,
-        mut request: Request<Incoming>,
+        mut request: Request<RequestBody>,
     ) -> Pending<'static, Response<ResponseBody>> {
         if self.is_forwarded {
             request.extensions_mut().insert(Forwarded);

@@ -8,7 +8,9 @@ use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, Response, StatusCode, header};
 use http_body_util::combinators::UnsyncBoxBody;
 use http_body_util::{BodyExt, Full};
-use hyper::body::{Frame, Incoming, SizeHint};
+use hyper::body::{Frame, SizeHint};
+
+use super::RequestBody;
 
 /// The body of a request to a [`Route`](crate::routes::Route), or of its response. It may be a stream, with trailers.
 pub type Body = UnsyncBoxBody<Bytes, io::Error>;
@@ -35,7 +37,7 @@ pub fn full_body(bytes: impl Into<Bytes>) -> Body {
 }
 
 /// The body of a client's request, as routes take it.
-pub fn from_network(body: Incoming) -> Body {
+pub fn from_network(body: RequestBody) -> Body {
     body.map_err(io::Error::other).boxed_unsync()
 }
 

@@ -2,6 +2,7 @@
 
 mod allow_list;
 mod authority_io;
+mod backlog;
 mod body;
 mod cors;
 mod cross_site;
@@ -9,11 +10,13 @@ mod error;
 mod guarded_io;
 mod handshake;
 pub mod json;
+mod merging_io;
 mod server;
 
 use http::Request;
 
 pub use allow_list::AllowList;
+pub use backlog::RequestBody;
 pub use body::{Body, ResponseBody, from_network, full_body, text_response};
 pub use cors::{Cors, Rejection};
 pub use cross_site::SiteGuard;

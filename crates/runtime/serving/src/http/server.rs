@@ -13,8 +13,10 @@ use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
 
 use super::authority_io::AuthorityIo;
+use super::backlog::{Backlog, RequestBody};
 use super::body::{Body, ResponseBody, from_network};
 use super::guarded_io::GuardedIo;
+use super::merging_io::{FRAME_CHARGE_BYTES, MergingIo};
 use crate::coalescing_io::CoalescingIo;
 use crate::connection::Peer;
 use crate::listener::Stream;
@@ -24,14 +26,15 @@ use crate::shutdown::Shutdown;
 /// HTTP/2 flow control: what a client may send before it must wait, for a stream and for its connection.
 ///
 /// h2 charges each unread frame up to [`FRAME_CHARGE_BYTES`] against half of the connection's window, and closes the connection when
-/// that is spent. So a stream's window must fill first, even with the smallest messages: then a burst waits.
+/// that is spent. So a stream's window must fill first, even with the smallest messages: then a burst waits. [`MergingIo`] keeps the
+/// charge of many streams low.
 const STREAM_WINDOW_BYTES: u32 = 256 << 10;
 const CONNECTION_WINDOW_BYTES: u32 = 32 << 20;
-const FRAME_CHARGE_BYTES: u32 = 256;
 /// The prefix of an empty gRPC message.
 const MESSAGE_BYTES_MIN: u32 = 5;
-const _: () =
-    assert!(STREAM_WINDOW_BYTES / MESSAGE_BYTES_MIN * FRAME_CHARGE_BYTES <= CONNECTION_WINDOW_BYTES / 2);
+const _: () = assert!(
+    STREAM_WINDOW_BYTES / MESSAGE_BYTES_MIN * FRAME_CHARGE_BYTES as u32 <= CONNECTION_WINDOW_BYTES / 2
+);
 
 /// The limits and timeouts of an HTTP connection.
 #[derive(Clone, Copy, Debug)]
@@ -58,7 +61,8 @@ pub struct Keepalive {
 }
 
 /// Answers the requests of one connection.
-pub type Responder = Box<dyn Fn(Request<Incoming>) -> Pending<'static, Response<ResponseBody>> + Send + Sync>;
+pub type Responder =
+    Box<dyn Fn(Request<RequestBody>) -> Pending<'static, Response<ResponseBody>> + Send + Sync>;
 
 /// A responder that works with the body type of routes.
 pub fn responder(
@@ -90,11 +94,12 @@ async fn serve_connection(
     respond: Responder,
 ) {
     let stream = GuardedIo::new(stream, settings.handshake_timeout, settings.ping_interval_min);
-    let io = TokioIo::new(CoalescingIo::new(AuthorityIo::new(stream)));
+    let backlog = Backlog::default();
+    let io = TokioIo::new(CoalescingIo::new(MergingIo::new(AuthorityIo::new(stream), backlog.clone())));
     let builder = builder(&settings);
     let service = service_fn(|mut request: Request<Incoming>| {
         request.extensions_mut().insert(peer.clone());
-        let response = respond(request);
+        let response = respond(request.map(|body| backlog.track(body)));
         async move { Ok::<_, Infallible>(response.await) }
     });
     let connection = builder.serve_connection_with_upgrades(io, service);
