@@ -47,7 +47,7 @@ impl LongRead {
         let shared = &mut *replica.lock();
         let credentials = shared.clients.reserve_reply(&shared.state, self.connection, xid, &request)?;
         Some(Frozen {
-            tree: shared.state.tree.without_indexes(),
+            tree: shared.state.tree.for_reading(),
             zxid: shared.state.zxid,
             credentials,
             ensemble: shared.clients.ensemble.clone(),

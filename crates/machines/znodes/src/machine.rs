@@ -5,14 +5,17 @@ use state_machine::{EntryContext, Fatal, Feature, Header, InstallError, Record, 
 
 use crate::clients::CloseReason;
 use crate::command::{Batch, Command, Connect};
-use crate::data::{Import, ImportError, Session, State, Writer};
+use crate::data::{Change, Import, ImportError, Session, State, Writer};
 use crate::protocol::{ConnectResponse, ErrorCode, Password, Request, SessionId, Write};
 use crate::renewal::Claim;
-use crate::replica::{Replica, Shared};
+use crate::replica::{Guard, Replica, Shared};
 use crate::snapshot::{Loader, Snapshot};
 
 /// Bounds the pause that one sweep causes. It is ZooKeeper's limit too.
 const SWEEP_NODES_MAX: usize = 10_000;
+
+/// An entry deletes so many ephemeral nodes while the replica is locked. Beyond that, pings and reads are answered meanwhile.
+pub(crate) const LOCKED_DELETIONS_MAX: usize = 1_000;
 
 /// One replica of a ZooKeeper keyspace.
 #[derive(Debug, Default)]
@@ -47,8 +50,8 @@ impl StateMachine for Machine {
         commands: Vec<Option<Command>>,
         replies: &mut Vec<Self::Reply>,
     ) -> Result<(), Fatal> {
-        let mut executor =
-            Executor { shared: &mut self.replica.lock(), changes: &mut self.changes, now_ms: at.wall.0 };
+        let shared = self.replica.lock();
+        let mut executor = Executor { shared, changes: &mut self.changes, now_ms: at.wall.0, deleted: 0 };
         executor.shared.state.set_version(at.version);
         replies.extend(
             commands.into_iter().map(|command| command.map_or(Ok(()), |command| executor.execute(command))),
@@ -106,9 +109,11 @@ impl StateMachine for Machine {
 
 /// Executes the commands of one entry.
 struct Executor<'a> {
-    shared: &'a mut Shared,
+    shared: Guard<'a>,
     changes: &'a mut Changes,
     now_ms: i64,
+    /// The ephemeral nodes that this entry has deleted while the replica was locked.
+    deleted: usize,
 }
 
 impl Executor<'_> {
@@ -124,7 +129,7 @@ impl Executor<'_> {
     }
 
     fn connect(&mut self, connect: &Connect) {
-        let Shared { state, clients, .. } = self.shared;
+        let Shared { state, clients, .. } = &mut *self.shared;
         let &Connect { connection, password, timeout_ms, .. } = connect;
         if connect.last_zxid > state.zxid {
             return clients.abort(connection, CloseReason::ClientAhead);
@@ -160,14 +165,17 @@ impl Executor<'_> {
                 }
                 Request::Write(write) if is_owner => self.write(batch, xid, write, packet.len()),
                 // A connection that does not own its session is closed by now, or is marked as moved and is refused.
-                other => self.shared.clients.answer(&self.shared.state, connection, xid, &other),
+                other => {
+                    let Shared { state, clients, .. } = &mut *self.shared;
+                    clients.answer(state, connection, xid, &other);
+                }
             }
         }
     }
 
     /// As in ZooKeeper, the writer's own events come before its reply.
     fn write(&mut self, batch: &Batch, xid: i32, write: Write<'_>, packet_bytes: usize) {
-        let Shared { state, clients, .. } = self.shared;
+        let Shared { state, clients, .. } = &mut *self.shared;
         let mut writer = Writer {
             transaction: state.begin(clients.watches.count() > 0),
             session: batch.claim.session,
@@ -196,7 +204,7 @@ impl Executor<'_> {
 
     fn close_session(&mut self, Claim { session, connection }: Claim, xid: i32) {
         self.remove_session(session, true);
-        let Shared { state, clients, .. } = self.shared;
+        let Shared { state, clients, .. } = &mut *self.shared;
         if let Some(link) = clients.open_link(connection) {
             link.reply(Write::CloseSession.name(), xid, state.zxid, |_| Ok(()));
         }
@@ -215,29 +223,33 @@ impl Executor<'_> {
 
     /// All of its ephemeral nodes go with one zxid.
     fn remove_session(&mut self, session: SessionId, with_ephemerals: bool) {
-        self.shared.state.sessions.remove(&session);
         self.changes.0.push((session, None));
-        let paths: Vec<_> =
-            self.shared.state.tree.ephemerals_of(session).filter(|_| with_ephemerals).collect();
-        self.delete(&paths);
+        let remove = |state: &mut State, reports_changes| {
+            state.sessions.remove(&session);
+            let paths: Vec<_> = state.tree.ephemerals_of(session).filter(|_| with_ephemerals).collect();
+            delete(state, &paths, reports_changes)
+        };
+        let allowed = LOCKED_DELETIONS_MAX - self.deleted;
+        let count = self.shared.state.tree.ephemerals_of(session).take(allowed + 1).count();
+        if count > allowed {
+            // A watch may be set meanwhile.
+            return self.shared.change_unlocked(|state| remove(state, true));
+        }
+        self.deleted += count;
+        let Shared { state, clients, .. } = &mut *self.shared;
+        clients.notify(remove(state, clients.watches.count() > 0));
     }
 
     fn sweep(&mut self, with_containers: bool) {
-        let due = self.shared.state.tree.due_for_sweep(self.now_ms, with_containers);
+        let Shared { state, clients, .. } = &mut *self.shared;
+        let due = state.tree.due_for_sweep(self.now_ms, with_containers);
         for path in due.take(SWEEP_NODES_MAX).collect::<Vec<_>>() {
-            self.delete(&[path]);
+            clients.notify(delete(state, &[path], clients.watches.count() > 0));
         }
     }
 
-    fn delete(&mut self, paths: &[String]) {
-        let Shared { state, clients, .. } = self.shared;
-        let mut transaction = state.begin(clients.watches.count() > 0);
-        paths.iter().for_each(|path| transaction.delete(path));
-        clients.notify(transaction.commit());
-    }
-
     fn import(&mut self, step: Import) -> Result<(), ImportError> {
-        let Shared { state, clients, .. } = self.shared;
+        let Shared { state, clients, .. } = &mut *self.shared;
         if state.import(step)? {
             self.changes.0.extend(state.sessions.iter().map(|(id, session)| (*id, Some(*session))));
             clients.abort_all(CloseReason::StateReplaced);
@@ -252,6 +264,13 @@ impl Executor<'_> {
             .get(&claim.session)
             .is_some_and(|session| session.owner == claim.connection)
     }
+}
+
+/// Deletes nodes with one zxid.
+fn delete(state: &mut State, paths: &[String], reports_changes: bool) -> Vec<Change> {
+    let mut transaction = state.begin(reports_changes);
+    paths.iter().for_each(|path| transaction.delete(path));
+    transaction.commit()
 }
 
 /// Takes the same time wherever they differ.

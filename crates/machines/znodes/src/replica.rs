@@ -9,7 +9,7 @@ use types::{Time, Wire};
 
 use crate::clients::{Clients, CloseReason, ConnectionInfo};
 use crate::data::{
-    Credentials, ImageNode, ImageSession, Lifetime, NodeView, Nodes, Sessions, State, image_chunks,
+    Change, Credentials, ImageNode, ImageSession, Lifetime, NodeView, Nodes, Sessions, State, image_chunks,
 };
 use crate::protocol::{ErrorCode, SessionId, Zxid};
 use crate::renewal::{Claim, Renewal};
@@ -26,7 +26,10 @@ pub(crate) struct Shared {
 }
 
 /// Wakes the connections that have new output, after it has released the lock that they will need.
-pub(crate) struct Guard<'a>(Option<MutexGuard<'a, Shared>>);
+pub(crate) struct Guard<'a> {
+    replica: &'a Replica,
+    shared: Option<MutexGuard<'a, Shared>>,
+}
 
 /// Counts, for monitoring.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -67,7 +70,7 @@ pub struct Export {
 
 impl Replica {
     pub(crate) fn lock(&self) -> Guard<'_> {
-        Guard(Some(self.0.lock().unwrap_or_else(PoisonError::into_inner)))
+        Guard { replica: self, shared: Some(self.0.lock().unwrap_or_else(PoisonError::into_inner)) }
     }
 
     /// The sessions that were heard since the last call; `None` if there are none. Ask the leader its question, and then call
@@ -203,23 +206,49 @@ impl Export {
     }
 }
 
+impl Guard<'_> {
+    /// Makes a long change of the state, and sends its events. Meanwhile the replica is unlocked, and its connections are served from the
+    /// state as it was. Only the machine may call this, since any other change of the state would be lost.
+    pub(crate) fn change_unlocked(&mut self, change: impl FnOnce(&mut State) -> Vec<Change>) {
+        let copy = self.state.for_reading();
+        let mut state = std::mem::replace(&mut self.state, copy);
+        let mut changes = self.unlocked(|| change(&mut state));
+        let copy = std::mem::replace(&mut self.state, state);
+        if self.clients.watches.count() > 0 {
+            self.clients.notify(std::mem::take(&mut changes));
+        }
+        self.unlocked(|| drop((copy, changes)));
+    }
+
+    fn unlocked<T>(&mut self, work: impl FnOnce() -> T) -> T {
+        self.release();
+        let result = work();
+        *self = self.replica.lock();
+        result
+    }
+
+    fn release(&mut self) {
+        let wakers = self.shared.take().map(|mut shared| std::mem::take(&mut shared.clients.wakers));
+        wakers.into_iter().flatten().for_each(Waker::wake);
+    }
+}
+
 impl Deref for Guard<'_> {
     type Target = Shared;
 
     fn deref(&self) -> &Shared {
-        self.0.as_ref().expect("it is held until the guard is dropped")
+        self.shared.as_ref().expect("it is held until the guard is dropped")
     }
 }
 
 impl DerefMut for Guard<'_> {
     fn deref_mut(&mut self) -> &mut Shared {
-        self.0.as_mut().expect("it is held until the guard is dropped")
+        self.shared.as_mut().expect("it is held until the guard is dropped")
     }
 }
 
 impl Drop for Guard<'_> {
     fn drop(&mut self) {
-        let wakers = self.0.take().map(|mut shared| std::mem::take(&mut shared.clients.wakers));
-        wakers.into_iter().flatten().for_each(Waker::wake);
+        self.release();
     }
 }

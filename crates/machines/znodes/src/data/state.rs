@@ -64,6 +64,12 @@ impl State {
         }
     }
 
+    /// A copy that is good only for clients' reads. Takes constant time.
+    pub(crate) fn for_reading(&self) -> State {
+        let (tree, sessions) = (self.tree.for_reading(), self.sessions.clone());
+        State { tree, sessions, upload: Upload::default(), ..*self }
+    }
+
     /// Uses up a zxid.
     pub(crate) fn begin(&mut self, reports_changes: bool) -> Transaction<'_> {
         self.zxid += 1;

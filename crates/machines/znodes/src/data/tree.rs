@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::ops::Bound;
 
-use imbl::OrdMap;
+use imbl::{OrdMap, OrdSet};
 
 use super::acl::AclCache;
 use super::node::{Attachments, Data, Entry, Lifetime, Metadata, Node, Packed};
@@ -71,7 +71,7 @@ impl Nodes {
 pub(crate) struct Tree {
     nodes: Nodes,
     /// The keys of ephemeral nodes, by session.
-    ephemerals: BTreeSet<(SessionId, Vec<u8>)>,
+    ephemerals: OrdSet<(SessionId, Vec<u8>)>,
     /// The keys of childless containers and TTL nodes, by the time after which a sweep removes them.
     sweepable: BTreeSet<(i64, Vec<u8>)>,
     /// The paths that have a quota.
@@ -115,9 +115,10 @@ impl Tree {
         }
     }
 
-    /// A copy that is good only for reading nodes. Takes constant time.
-    pub(crate) fn without_indexes(&self) -> Tree {
-        Tree { nodes: self.nodes.clone(), ..Tree::default() }
+    /// A copy that is good only for reading. Takes constant time.
+    pub(crate) fn for_reading(&self) -> Tree {
+        let (nodes, ephemerals) = (self.nodes.clone(), self.ephemerals.clone());
+        Tree { nodes, ephemerals, size_bytes: self.size_bytes, ..Tree::default() }
     }
 
     pub(crate) fn nodes(&self) -> &Nodes {

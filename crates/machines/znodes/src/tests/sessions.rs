@@ -1,8 +1,11 @@
+use std::sync::{Arc, Mutex};
+use std::task::{Wake, Waker};
 use std::time::Duration;
 
 use super::fixture::*;
-use crate::protocol::{ConnectResponse, ErrorCode, Request};
-use crate::{CloseReason, EXPIRY_GRACE, Status};
+use crate::machine::LOCKED_DELETIONS_MAX;
+use crate::protocol::{ConnectResponse, ErrorCode, EventKind, Request};
+use crate::{CloseReason, EXPIRY_GRACE, Output, Status};
 
 const NO_PATHS: [&str; 0] = [];
 
@@ -93,4 +96,38 @@ fn sweeps_remove_idle_ttl_nodes_and_emptied_containers() {
 
     cluster.pass(Duration::from_secs(60));
     assert_eq!(cluster.paths(), ["/parent", "/unused", "/parent/a"]);
+}
+
+/// Sends a ping and watches a node, when it is woken.
+struct Bystander(Mutex<Client>);
+
+impl Wake for Bystander {
+    fn wake(self: Arc<Bystander>) {
+        let mut client = self.0.lock().unwrap();
+        client.send(&[get("/0", true), Request::Ping]);
+        assert_eq!(client.connection.step(types::Time(0)), None);
+    }
+}
+
+#[test]
+fn other_clients_are_served_while_a_large_session_expires() {
+    let mut cluster = Cluster::new();
+    let (mut large, other) = (cluster.connect(1), cluster.connect(1));
+    let paths: Vec<_> = (0..=LOCKED_DELETIONS_MAX).map(|number| format!("/{number}")).collect();
+    cluster.succeed(&mut large, &paths.iter().map(|path| create(path, 1)).collect::<Vec<_>>());
+    cluster.skip(TIMEOUT + EXPIRY_GRACE);
+    let Some(crate::Command::Expire(mut claims)) = cluster.fire() else { panic!("nothing has expired") };
+    claims.retain(|claim| claim.session == large.session.session);
+
+    // The expiry first closes the large session's connection, whose task is woken as soon as the replica is unlocked.
+    let bystander = Arc::new(Bystander(Mutex::new(other)));
+    large.connection.take_output(cluster.now.mono, &Waker::from(bystander.clone()), &mut Output::default());
+    cluster.commit(&crate::Command::Expire(claims)).unwrap();
+
+    assert_eq!(cluster.paths(), NO_PATHS);
+    cluster.elect();
+    cluster.renew(1);
+    let got = bystander.0.lock().unwrap().output(&cluster);
+    assert!(matches!(got[0], Got::Body(_)), "{got:?}");
+    assert_eq!(got[1..], [Got::Pong, Got::event(EventKind::Deleted, "/0")]);
 }
