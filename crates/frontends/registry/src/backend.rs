@@ -4,13 +4,13 @@ use std::sync::Arc;
 
 use http::Uri;
 use kv::Revision;
-use service_catalog::{Instance, Node, NodeKind};
+use service_catalog::{Instance, Node, NodeKind, Stored};
 use service_kit::{ApiError, Host, MemberInfo, Store};
 
 use crate::feed::{self, MemberClient};
 use crate::local::Local;
 use crate::state::catalog::MEMBERS_SERVICE;
-use crate::state::{CATALOG_VERSION, KV_VERSION, WriteSet};
+use crate::state::{CATALOG_VERSION, KV_VERSION, SESSIONS, Session, WriteSet};
 
 /// The node that all members share, so that a client may register at one member and send heartbeats to another.
 const CLUSTER_NODE: &str = "althing";
@@ -60,6 +60,13 @@ impl Backend {
             Backend::Member(host) => version(&host.system()?, &[CATALOG_VERSION, KV_VERSION]).await,
             Backend::Agent { client, .. } => feed::version(&**client).await,
         }
+    }
+
+    /// Whether the leader has committed a renewal of a session, and nothing that ends it. `false` proves nothing.
+    pub async fn confirms_renewal(&self, session: &Stored<Session>) -> bool {
+        let Backend::Member(host) = self else { return false };
+        let Ok(system) = host.system() else { return false };
+        system.confirms_rewrite(format!("{SESSIONS}{}", session.id).into(), session.create_revision).await
     }
 
     /// Returns the revision of the commit, or `None` after a conflict.

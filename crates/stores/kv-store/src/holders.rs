@@ -3,6 +3,9 @@
 //! The leader looks the key up in what it has applied. Like a lease's renewal, that answer may overtake the committed entries that wait,
 //! unless one of them may end the key.
 //!
+//! A key may also be renewed by writing it again, as a Consul session is. It is confirmed while such a write waits to be applied, unless an
+//! entry may delete the key.
+//!
 //! **Invariant** `NoHolderAfterRevoke`: a key is confirmed only if no committed entry may have deleted it or moved it to another lease.
 
 use bytes::Bytes;
@@ -12,22 +15,36 @@ use types::{Reader, Wire, WireError};
 
 use crate::leases::LeaseQuestion;
 
-/// Begins the question, and the subject of a key. The lower tags are those of [`LeaseQuestion`].
-const TAG: u8 = 2;
+/// They begin the questions. The lower tags are those of [`LeaseQuestion`].
+const ON_LEASE: u8 = 2;
+const REWRITTEN: u8 = 3;
+
+/// They begin the subjects of a key, and differ from those of leases.
+const DELETED: u8 = 2;
+const PUT: u8 = 3;
 
 /// The answers. A zero would mean that the member does not lead.
 pub(crate) const UNCONFIRMED: &[u8] = &[1];
 pub(crate) const CONFIRMED: &[u8] = &[2];
 
-/// One life of a key, on one lease. It is also the question.
+/// One life of a key. It is also the question.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Holder {
     /// The key.
     pub key: Bytes,
     /// The revision that created it.
     pub create_revision: Revision,
-    /// The lease that it is attached to.
-    pub lease: LeaseId,
+    /// What keeps it alive.
+    pub renewal: Renewal,
+}
+
+/// How a [`Holder`] is renewed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Renewal {
+    /// By this lease, to which it is attached.
+    Lease(LeaseId),
+    /// By a put of its key, which the caller has proposed.
+    Rewrite,
 }
 
 impl Holder {
@@ -38,31 +55,47 @@ impl Holder {
             return false;
         }
         let request = RangeRequest { key: self.key.clone(), keys_only: true, ..RangeRequest::default() };
-        let is_same =
-            |kv: &kv::KeyValue| kv.create_revision == self.create_revision && kv.lease == self.lease;
+        let is_same = |kv: &kv::KeyValue| {
+            kv.create_revision == self.create_revision
+                && [Renewal::Rewrite, Renewal::Lease(kv.lease)].contains(&self.renewal)
+        };
         reader.range(&request).is_ok_and(|(_, found)| found.kvs.iter().any(is_same))
     }
 
     /// See [`node::Binding::subjects_of`].
     pub(crate) fn subjects(&self) -> Vec<Bytes> {
-        vec![subject(&self.key), LeaseQuestion::Renew(self.lease).to_bytes()]
+        let deleted = subject(DELETED, &self.key);
+        match self.renewal {
+            Renewal::Lease(id) => vec![deleted, subject(PUT, &self.key), LeaseQuestion::Renew(id).to_bytes()],
+            Renewal::Rewrite => vec![deleted],
+        }
+    }
+
+    /// See [`node::Binding::write_awaited_by`].
+    pub(crate) fn awaited_write(&self) -> Option<Bytes> {
+        (self.renewal == Renewal::Rewrite).then(|| subject(PUT, &self.key))
     }
 }
 
 impl Wire for Holder {
     fn encode(&self, out: &mut Vec<u8>) {
-        out.push(TAG);
+        out.push(if self.renewal == Renewal::Rewrite { REWRITTEN } else { ON_LEASE });
         self.key.encode(out);
         self.create_revision.encode(out);
-        self.lease.encode(out);
+        if let Renewal::Lease(id) = self.renewal {
+            id.encode(out);
+        }
     }
 
     fn decode(input: &mut Reader) -> Result<Holder, WireError> {
         match u8::decode(input)? {
-            TAG => Ok(Holder {
+            tag @ (ON_LEASE | REWRITTEN) => Ok(Holder {
                 key: Bytes::decode(input)?,
                 create_revision: Revision::decode(input)?,
-                lease: LeaseId::decode(input)?,
+                renewal: match tag {
+                    ON_LEASE => Renewal::Lease(LeaseId::decode(input)?),
+                    _ => Renewal::Rewrite,
+                },
             }),
             tag => Err(WireError::Tag { what: "question about a holder", tag }),
         }
@@ -71,17 +104,17 @@ impl Wire for Holder {
 
 /// Whether an answer confirms a holder.
 pub(crate) fn is_confirmed(question: &Bytes, answer: &Bytes) -> bool {
-    question.first() == Some(&TAG) && answer == CONFIRMED
+    matches!(question.first(), Some(&(ON_LEASE | REWRITTEN))) && answer == CONFIRMED
 }
 
 /// The keys that a command may write or delete. Those that go with a lease are covered by that lease's subject.
 pub(crate) fn undone_by(command: &Command) -> Vec<Undone> {
     match command {
-        Command::Put(put) => vec![Undone::One(subject(&put.key))],
+        Command::Put(put) => vec![Undone::One(subject(PUT, &put.key))],
         Command::DeleteRange(delete) => Vec::from_iter(range(&delete.key, &delete.range_end)),
         Command::Txn(txn) => undone_by_txn(txn),
         Command::Branch(BranchCommand::Prepare(prepare)) => {
-            prepare.writes.iter().map(|write| Undone::One(subject(&write.key))).collect()
+            prepare.writes.iter().map(|write| Undone::One(subject(DELETED, &write.key))).collect()
         }
         Command::Import(_) => Vec::from_iter(range(&Bytes::new(), &Bytes::from_static(b"\0"))),
         // A branch that finishes was prepared before: by an entry that waits too, or in the applied state.
@@ -101,7 +134,7 @@ pub(crate) fn undone_by(command: &Command) -> Vec<Undone> {
 fn undone_by_txn(txn: &kv::TxnRequest) -> Vec<Undone> {
     let undone_by_operation = |operation: &RequestOp| match operation {
         RequestOp::Range(_) => Vec::new(),
-        RequestOp::Put(put) => vec![Undone::One(subject(&put.key))],
+        RequestOp::Put(put) => vec![Undone::One(subject(PUT, &put.key))],
         RequestOp::DeleteRange(delete) => Vec::from_iter(range(&delete.key, &delete.range_end)),
         RequestOp::Txn(nested) => undone_by_txn(nested),
     };
@@ -109,16 +142,17 @@ fn undone_by_txn(txn: &kv::TxnRequest) -> Vec<Undone> {
 }
 
 fn range(key: &Bytes, range_end: &Bytes) -> Option<Undone> {
+    let deleted = |key: &[u8]| subject(DELETED, key);
     match KeyRange::new(key, range_end) {
         KeyRange::Empty => None,
-        KeyRange::Point(key) => Some(Undone::One(subject(&key))),
-        KeyRange::Between(from, end) => Some(Undone::Range(subject(&from)..subject(&end))),
-        KeyRange::From(from) => Some(Undone::Range(subject(&from)..Bytes::from_static(&[TAG + 1]))),
+        KeyRange::Point(key) => Some(Undone::One(deleted(&key))),
+        KeyRange::Between(from, end) => Some(Undone::Range(deleted(&from)..deleted(&end))),
+        KeyRange::From(from) => Some(Undone::Range(deleted(&from)..subject(DELETED + 1, &[]))),
     }
 }
 
-fn subject(key: &[u8]) -> Bytes {
-    [&[TAG], key].concat().into()
+fn subject(kind: u8, key: &[u8]) -> Bytes {
+    [&[kind], key].concat().into()
 }
 
 #[cfg(test)]
@@ -131,7 +165,14 @@ mod tests {
 
     #[test]
     fn a_holder_is_not_confirmed_ahead_of_any_command_that_may_end_it() {
-        let question = Holder { key: "job/7".into(), create_revision: 5, lease: 7 }.to_bytes();
+        let question = |renewal| Holder { key: "job/7".into(), create_revision: 5, renewal }.to_bytes();
+        let is_any_of = |subjects: &[Bytes], command: &Command| {
+            let undone = KvBinding::renewals_undone_by(&command.clone().by(kv::Caller::Server));
+            undone.iter().any(|undone| match undone {
+                Undone::One(subject) => subjects.contains(subject),
+                Undone::Range(range) => subjects.iter().any(|subject| range.contains(subject)),
+            })
+        };
         let delete = |key: &'static str, end: &'static str| DeleteRangeRequest {
             key: key.into(),
             range_end: end.into(),
@@ -162,13 +203,21 @@ mod tests {
             (Command::LeaseExpire { ids: vec![6, 7] }, true),
             (Command::LeaseRevoke { id: 8 }, false),
         ] {
-            let subjects = KvBinding::subjects_of(&question);
-            let ends = |undone: &Undone| match undone {
-                Undone::One(subject) => subjects.contains(subject),
-                Undone::Range(range) => subjects.iter().any(|subject| range.contains(subject)),
-            };
-            let undone = KvBinding::renewals_undone_by(&command.clone().by(kv::Caller::Server));
-            assert_eq!(undone.iter().any(ends), may_end, "{command:?}");
+            let subjects = KvBinding::subjects_of(&question(Renewal::Lease(7)));
+            assert_eq!(is_any_of(&subjects, &command), may_end, "{command:?}");
+        }
+
+        let question = question(Renewal::Rewrite);
+        let (subjects, awaited) = (KvBinding::subjects_of(&question), KvBinding::write_awaited_by(&question));
+        for (command, may_end, renews) in [
+            (nested(RequestOp::Put(put("job/7"))), false, true),
+            (nested(RequestOp::Put(put("job/8"))), false, false),
+            (nested(RequestOp::DeleteRange(delete("job/7", ""))), true, false),
+            (Command::DeleteRange(delete("a", "\0")), true, false),
+            (prepare("job/7"), true, false),
+        ] {
+            assert_eq!(is_any_of(&subjects, &command), may_end, "{command:?}");
+            assert_eq!(is_any_of(awaited.as_slice(), &command), renews, "{command:?}");
         }
     }
 }

@@ -35,7 +35,7 @@ pub use binding::KvBinding;
 pub use defragment::DefragmentError;
 pub use events::{AppliedEvents, Next, Subscription};
 pub use handle::{Handle, NodeStatus};
-pub use holders::Holder;
+pub use holders::{Holder, Renewal};
 pub use leases::LeaseTimes;
 pub use prefix_quotas::PrefixQuota;
 pub use running::Node;

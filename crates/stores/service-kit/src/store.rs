@@ -9,7 +9,7 @@ use kv::{
     Caller, Command, KeyValue, KvError, LeaseId, Need, RangeRequest, RangeResponse, RequestOp, Response,
     Revision, TxnRequest, TxnResponse,
 };
-use kv_store::{Handle, Holder, LeaseTimes, StateEngine};
+use kv_store::{Handle, Holder, LeaseTimes, Renewal, StateEngine};
 use node::Feature;
 
 use crate::error::StoreError;
@@ -205,9 +205,18 @@ impl Store {
     /// Whether the leader confirms that a key exists as it was created, on this lease. That does not wait for slow entries about other
     /// keys, as a read does. `false` proves nothing.
     pub async fn confirms(&self, key: Bytes, create_revision: Revision, lease: LeaseId) -> bool {
-        let holder = Holder { key, create_revision, lease };
+        self.confirms_holder(&Holder { key, create_revision, renewal: Renewal::Lease(lease) }).await
+    }
+
+    /// Whether the leader confirms that a put of a key is committed and waits to be applied, and that the key exists as it was created.
+    /// `false` proves nothing.
+    pub async fn confirms_rewrite(&self, key: Bytes, create_revision: Revision) -> bool {
+        self.confirms_holder(&Holder { key, create_revision, renewal: Renewal::Rewrite }).await
+    }
+
+    async fn confirms_holder(&self, holder: &Holder) -> bool {
         self.handle.version().has(Feature::OutboxCursors)
-            && self.handle.confirm_holder(&holder, self.limits.timeout).await == Ok(true)
+            && self.handle.confirm_holder(holder, self.limits.timeout).await == Ok(true)
     }
 
     /// How long a lease still has; `None` if it has ended.

@@ -24,6 +24,9 @@ const LOCK_DELAY_MAX: Duration = Duration::from_secs(60);
 const LOCK_DELAY_NANOS_MIN: u128 = 1000;
 const CHECKS_MAX: usize = 64;
 
+/// How long a renewal waits for its write before it asks the leader too.
+const WRITE_WAIT_MAX: Duration = Duration::from_millis(100);
+
 pub(super) async fn create(call: &Call<'_>) -> Reply {
     call.rights.write_sessions()?;
     let session = parse(call)?;
@@ -37,7 +40,7 @@ pub(super) async fn destroy(call: &Call<'_>, id: &str) -> Reply {
     Ok(call.json(&true))
 }
 
-/// Rewriting the row restarts the leader's timer.
+/// Rewriting the row restarts the leader's timer. If that write waits behind a slow entry, it is enough that it is committed.
 pub(super) async fn renew(call: &Call<'_>, id: &str) -> Reply {
     let plan = |txn: &mut Transaction<'_>| {
         call.rights.write_session(txn.state(), id)?;
@@ -46,7 +49,18 @@ pub(super) async fn renew(call: &Call<'_>, id: &str) -> Reply {
             .ok_or_else(|| ApiError::not_found(format_args!("Session id '{id}' not found")))?;
         Ok(records::session(session))
     };
-    Ok(call.json(&[call.registry.renew(plan).await?]))
+    let confirmed = async {
+        tokio::time::sleep(WRITE_WAIT_MAX).await;
+        let state = call.registry.loaded()?;
+        let session = state.sessions.get(id).filter(|_| call.rights.write_session(&state, id).is_ok())?;
+        call.registry.backend.confirms_renewal(session).await.then(|| records::session(session))
+    };
+    let session = tokio::select! {
+        biased;
+        session = call.registry.renew(plan) => session?,
+        Some(session) = confirmed => session,
+    };
+    Ok(call.json(&[session]))
 }
 
 pub(super) async fn info(call: &Call<'_>, id: &str) -> Reply {

@@ -8,6 +8,8 @@ mod tombstones;
 mod transaction;
 mod view;
 
-pub(crate) use rows::{Behavior, CATALOG_ROWS, CATALOG_VERSION, ENTRIES, Entry, KV_VERSION, ROWS, Session};
+pub(crate) use rows::{
+    Behavior, CATALOG_ROWS, CATALOG_VERSION, ENTRIES, Entry, KV_VERSION, ROWS, SESSIONS, Session,
+};
 pub(crate) use transaction::{Transaction, WriteSet};
 pub(crate) use view::{Script, State, Update};

@@ -18,7 +18,7 @@ pub(crate) const CATALOG_ROWS: &str = "registry/catalog/";
 pub(crate) const CATALOG_VERSION: &str = "registry/catalog/version";
 pub(crate) const KV_VERSION: &str = "registry/kv/version";
 pub(crate) const ENTRIES: &str = "registry/kv/v1/entry/";
-pub(super) const SESSIONS: &str = "registry/kv/v1/session/";
+pub(crate) const SESSIONS: &str = "registry/kv/v1/session/";
 pub(super) const LOCK_DELAYS: &str = "registry/kv/v1/delay/";
 
 /// The content of a key of Consul's KV store.
