@@ -1,6 +1,7 @@
 //! How a registry reaches `system`: directly in a member, over HTTP in an agent.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use http::Uri;
 use kv::Revision;
@@ -62,11 +63,23 @@ impl Backend {
         }
     }
 
-    /// Whether the leader has committed a renewal of a session, and nothing that ends it. `false` proves nothing.
-    pub async fn confirms_renewal(&self, session: &Stored<Session>) -> bool {
-        let Backend::Member(host) = self else { return false };
-        let Ok(system) = host.system() else { return false };
-        system.confirms_rewrite(format!("{SESSIONS}{}", session.id).into(), session.create_revision).await
+    /// See [`Store::touch`].
+    pub async fn touch_session(&self, session: &Stored<Session>) -> bool {
+        let Some(system) = self.system() else { return false };
+        system.touch(format!("{SESSIONS}{}", session.id).into(), session.create_revision).await
+    }
+
+    /// See [`Store::begin_expiry`].
+    pub fn begin_expiry(&self, session: &Stored<Session>, ttl: Duration) -> bool {
+        let key = format!("{SESSIONS}{}", session.id);
+        self.system().is_some_and(|system| system.begin_expiry(key.as_bytes(), session.mod_revision, ttl))
+    }
+
+    fn system(&self) -> Option<Store> {
+        match self {
+            Backend::Member(host) => host.system().ok(),
+            Backend::Agent { .. } => None,
+        }
     }
 
     /// Returns the revision of the commit, or `None` after a conflict.

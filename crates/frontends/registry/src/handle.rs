@@ -278,12 +278,24 @@ impl Registry {
         .await
     }
 
-    /// Ends a session, unless it has been written since `unless_written_after`.
-    pub(crate) async fn end_session(&self, id: &str, unless_written_after: Revision) -> Result<(), ApiError> {
-        let end = |txn: &mut Transaction<'_>| {
-            let is_renewed =
-                txn.session(id).is_some_and(|session| session.mod_revision > unless_written_after);
-            Ok(is_renewed || sessions::end(txn, id))
+    pub(crate) async fn end_session(&self, id: &str) -> Result<(), ApiError> {
+        while !self.update(|txn| Ok(sessions::end(txn, id))).await? {}
+        Ok(())
+    }
+
+    /// Ends a session, unless it has been written since `written`. It fails if the session was renewed without a write within `ttl`.
+    pub(crate) async fn expire_session(
+        &self,
+        id: &str,
+        written: Revision,
+        ttl: Duration,
+    ) -> Result<(), ApiError> {
+        let end = |txn: &mut Transaction<'_>| match txn.session(id) {
+            Some(session) if session.mod_revision > written => Ok(true),
+            Some(session) if !self.backend.begin_expiry(session, ttl) => {
+                Err(ApiError::unavailable("the session was renewed, or this member does not lead"))
+            }
+            _ => Ok(sessions::end(txn, id)),
         };
         while !self.update(end).await? {}
         Ok(())

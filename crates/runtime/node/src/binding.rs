@@ -61,12 +61,6 @@ pub trait Binding: Send + 'static {
         vec![question.clone()]
     }
 
-    /// If the renewal is itself a write: the subject that [`renewals_undone_by`](Binding::renewals_undone_by) lists for that write. Such a
-    /// question is confirmed only while the write is committed and not applied, and gets no other answer.
-    fn write_awaited_by(_question: &Bytes) -> Option<Bytes> {
-        None
-    }
-
     /// The subjects that this command may end. Their renewals get no confirmation while it is committed and not applied.
     fn renewals_undone_by(_command: &CommandOf<Self>) -> Vec<Undone> {
         Vec::new()

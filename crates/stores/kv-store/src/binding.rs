@@ -70,10 +70,6 @@ impl Binding for KvBinding {
             .map_or_else(|_| vec![question.clone()], |holder| holder.subjects())
     }
 
-    fn write_awaited_by(question: &Bytes) -> Option<Bytes> {
-        Holder::from_bytes(question.clone()).ok()?.awaited_write()
-    }
-
     fn renewals_undone_by(proposal: &Proposal) -> Vec<Undone> {
         let leases = leases::renewals_undone_by(&proposal.command).into_iter().map(Undone::One);
         leases.chain(holders::undone_by(&proposal.command)).collect()

@@ -15,7 +15,7 @@ use types::{Slot, Wire};
 use crate::Machine;
 use crate::applied::Applied;
 use crate::events::Subscription;
-use crate::holders::{CONFIRMED, Holder};
+use crate::holders::{self, CONFIRMED, Holder};
 use crate::leases::{LeaseAnswer, LeaseQuestion, LeaseTimes};
 use crate::metrics::StoreMetrics;
 use crate::shared::Shared;
@@ -160,6 +160,15 @@ impl Handle {
     /// [`ReadError`] if no leader answered in time.
     pub async fn confirm_holder(&self, holder: &Holder, timeout: Duration) -> Result<bool, ReadError> {
         self.ask_leader(holder.to_bytes(), timeout, |answer| Some(answer == CONFIRMED)).await
+    }
+
+    /// Whether a key that was last written at `written` may now be deleted for lack of renewals: this member leads, and has confirmed no
+    /// [`Renewal::Touch`](crate::Renewal::Touch) of it within `ttl`. It then confirms none until the key is written again.
+    pub fn begin_expiry(&self, key: &[u8], written: kv::Revision, ttl: Duration) -> bool {
+        self.shared.touches().as_mut().is_some_and(|touches| {
+            touches.prune(|key| holders::may_exist(&self.reader(), key));
+            touches.begin_expiry(key, written, ttl, Instant::now())
+        })
     }
 
     /// From now on, while this member leads, it writes the remaining time of long leases to the log every few minutes.

@@ -3,10 +3,11 @@
 //! The leader looks the key up in what it has applied. Like a lease's renewal, that answer may overtake the committed entries that wait,
 //! unless one of them may end the key.
 //!
-//! A key may also be renewed by writing it again, as a Consul session is. It is confirmed while such a write waits to be applied, unless an
-//! entry may delete the key.
+//! A key without a lease is renewed by the question itself (`touches.rs`). Only a deletion ends it.
 //!
 //! **Invariant** `NoHolderAfterRevoke`: a key is confirmed only if no committed entry may have deleted it or moved it to another lease.
+
+use std::time::Instant;
 
 use bytes::Bytes;
 use kv::{BranchCommand, Command, KeyRange, LeaseId, Need, RangeRequest, RequestOp, Revision};
@@ -14,10 +15,11 @@ use node::{StateEngine, Undone};
 use types::{Reader, Wire, WireError};
 
 use crate::leases::LeaseQuestion;
+use crate::shared::Shared;
 
 /// They begin the questions. The lower tags are those of [`LeaseQuestion`].
 const ON_LEASE: u8 = 2;
-const REWRITTEN: u8 = 3;
+const TOUCH: u8 = 3;
 
 /// They begin the subjects of a key, and differ from those of leases.
 const DELETED: u8 = 2;
@@ -43,23 +45,26 @@ pub struct Holder {
 pub enum Renewal {
     /// By this lease, to which it is attached.
     Lease(LeaseId),
-    /// By a put of its key, which the caller has proposed.
-    Rewrite,
+    /// By being confirmed. See [`Handle::begin_expiry`](crate::Handle::begin_expiry).
+    Touch,
 }
 
 impl Holder {
-    /// Whether it is in the applied state, where no prepared branch is about to write it.
-    pub(crate) fn is_in(&self, reader: &kv::Reader<StateEngine>) -> bool {
+    /// Whether it is in the applied state, where no prepared branch is about to write it. If so, a touch counts.
+    pub(crate) fn confirm(&self, reader: &kv::Reader<StateEngine>, shared: &Shared) -> bool {
         // First, because a branch releases a key only after it has written it.
         if !reader.blockers(|| vec![Need::Read(&self.key, &[])]).is_empty() {
             return false;
         }
-        let request = RangeRequest { key: self.key.clone(), keys_only: true, ..RangeRequest::default() };
-        let is_same = |kv: &kv::KeyValue| {
-            kv.create_revision == self.create_revision
-                && [Renewal::Rewrite, Renewal::Lease(kv.lease)].contains(&self.renewal)
-        };
-        reader.range(&request).is_ok_and(|(_, found)| found.kvs.iter().any(is_same))
+        let Ok(Some(found)) = look_up(reader, &self.key) else { return false };
+        match self.renewal {
+            _ if found.create_revision != self.create_revision => false,
+            Renewal::Lease(id) => found.lease == id,
+            Renewal::Touch => shared.touches().as_mut().is_some_and(|touches| {
+                touches.prune(|key| may_exist(reader, key));
+                touches.touch(&self.key, found.mod_revision, Instant::now())
+            }),
+        }
     }
 
     /// See [`node::Binding::subjects_of`].
@@ -67,19 +72,14 @@ impl Holder {
         let deleted = subject(DELETED, &self.key);
         match self.renewal {
             Renewal::Lease(id) => vec![deleted, subject(PUT, &self.key), LeaseQuestion::Renew(id).to_bytes()],
-            Renewal::Rewrite => vec![deleted],
+            Renewal::Touch => vec![deleted],
         }
-    }
-
-    /// See [`node::Binding::write_awaited_by`].
-    pub(crate) fn awaited_write(&self) -> Option<Bytes> {
-        (self.renewal == Renewal::Rewrite).then(|| subject(PUT, &self.key))
     }
 }
 
 impl Wire for Holder {
     fn encode(&self, out: &mut Vec<u8>) {
-        out.push(if self.renewal == Renewal::Rewrite { REWRITTEN } else { ON_LEASE });
+        out.push(if self.renewal == Renewal::Touch { TOUCH } else { ON_LEASE });
         self.key.encode(out);
         self.create_revision.encode(out);
         if let Renewal::Lease(id) = self.renewal {
@@ -89,12 +89,12 @@ impl Wire for Holder {
 
     fn decode(input: &mut Reader) -> Result<Holder, WireError> {
         match u8::decode(input)? {
-            tag @ (ON_LEASE | REWRITTEN) => Ok(Holder {
+            tag @ (ON_LEASE | TOUCH) => Ok(Holder {
                 key: Bytes::decode(input)?,
                 create_revision: Revision::decode(input)?,
                 renewal: match tag {
                     ON_LEASE => Renewal::Lease(LeaseId::decode(input)?),
-                    _ => Renewal::Rewrite,
+                    _ => Renewal::Touch,
                 },
             }),
             tag => Err(WireError::Tag { what: "question about a holder", tag }),
@@ -102,9 +102,19 @@ impl Wire for Holder {
     }
 }
 
+/// Whether a key is in the applied state, or that cannot be read.
+pub(crate) fn may_exist(reader: &kv::Reader<StateEngine>, key: &Bytes) -> bool {
+    !matches!(look_up(reader, key), Ok(None))
+}
+
+fn look_up(reader: &kv::Reader<StateEngine>, key: &Bytes) -> Result<Option<kv::KeyValue>, kv::ReadError> {
+    let request = RangeRequest { key: key.clone(), keys_only: true, ..RangeRequest::default() };
+    Ok(reader.range(&request)?.1.kvs.pop())
+}
+
 /// Whether an answer confirms a holder.
 pub(crate) fn is_confirmed(question: &Bytes, answer: &Bytes) -> bool {
-    matches!(question.first(), Some(&(ON_LEASE | REWRITTEN))) && answer == CONFIRMED
+    matches!(question.first(), Some(&(ON_LEASE | TOUCH))) && answer == CONFIRMED
 }
 
 /// The keys that a command may write or delete. Those that go with a lease are covered by that lease's subject.
@@ -207,17 +217,14 @@ mod tests {
             assert_eq!(is_any_of(&subjects, &command), may_end, "{command:?}");
         }
 
-        let question = question(Renewal::Rewrite);
-        let (subjects, awaited) = (KvBinding::subjects_of(&question), KvBinding::write_awaited_by(&question));
-        for (command, may_end, renews) in [
-            (nested(RequestOp::Put(put("job/7"))), false, true),
-            (nested(RequestOp::Put(put("job/8"))), false, false),
-            (nested(RequestOp::DeleteRange(delete("job/7", ""))), true, false),
-            (Command::DeleteRange(delete("a", "\0")), true, false),
-            (prepare("job/7"), true, false),
+        let subjects = KvBinding::subjects_of(&question(Renewal::Touch));
+        for (command, may_end) in [
+            (nested(RequestOp::Put(put("job/7"))), false),
+            (nested(RequestOp::DeleteRange(delete("job/7", ""))), true),
+            (Command::DeleteRange(delete("a", "\0")), true),
+            (prepare("job/7"), true),
         ] {
             assert_eq!(is_any_of(&subjects, &command), may_end, "{command:?}");
-            assert_eq!(is_any_of(awaited.as_slice(), &command), renews, "{command:?}");
         }
     }
 }

@@ -17,6 +17,7 @@ use crate::Machine;
 use crate::holders::{CONFIRMED, Holder, UNCONFIRMED};
 use crate::leases::LeaseQuestion;
 use crate::shared::Shared;
+use crate::touches::Touches;
 
 /// Leases revoked at a time, and the pause after they are gone: with the time that a write takes, about 25,000 a second.
 const REVOKES_MAX: usize = 128;
@@ -68,11 +69,13 @@ impl LeaderTimers<Machine> for LeaseTimers {
             self.lessor.resume(now.mono, id, remaining_seconds);
         }
         self.reader = Some(reader.clone());
+        *self.shared.touches() = Some(Touches::default());
         Ok(())
     }
 
     fn follow(&mut self) {
         self.reader = None;
+        *self.shared.touches() = None;
         self.lessor.demote();
     }
 
@@ -115,7 +118,8 @@ impl LeaderTimers<Machine> for LeaseTimers {
 
     fn answer(&mut self, now: Now, question: Bytes) -> Option<Bytes> {
         if let Ok(holder) = Holder::from_bytes(question.clone()) {
-            return Some(if holder.is_in(self.reader.as_ref()?) { CONFIRMED } else { UNCONFIRMED }.into());
+            let is_confirmed = holder.confirm(self.reader.as_ref()?, &self.shared);
+            return Some(if is_confirmed { CONFIRMED } else { UNCONFIRMED }.into());
         }
         Some(LeaseQuestion::from_bytes(question).ok()?.answer(&mut self.lessor, now.mono).to_bytes())
     }

@@ -26,6 +26,7 @@ mod reply_cache;
 mod running;
 mod shared;
 mod sweeps;
+mod touches;
 
 pub use node::*;
 

@@ -1,7 +1,7 @@
 //! What a store's handles share with its binding.
 
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicUsize, Ordering};
-use std::sync::{Mutex, OnceLock, PoisonError};
+use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 
 use kv::Revision;
 use tokio::sync::{broadcast, watch};
@@ -10,6 +10,7 @@ use crate::events::{Published, SUBSCRIBER_GROUPS};
 use crate::metrics::StoreMetrics;
 use crate::prefix_quotas::PrefixQuota;
 use crate::reply_cache::ReplyCache;
+use crate::touches::Touches;
 
 /// See the module's description.
 #[derive(Debug)]
@@ -27,6 +28,8 @@ pub(crate) struct Shared {
     pub(crate) released: watch::Sender<()>,
     /// Signals that the catalog may have changed.
     pub(crate) catalog: watch::Sender<()>,
+    /// `None` unless this member leads.
+    touches: Mutex<Option<Touches>>,
     revision: AtomicI64,
     /// Keeps a subscriber from arriving between the events and their revision: it would miss the first and not yet see the second.
     subscribing: Mutex<()>,
@@ -43,6 +46,7 @@ impl Default for Shared {
             checkpoints_leases: AtomicBool::new(false),
             released: watch::Sender::default(),
             catalog: watch::Sender::default(),
+            touches: Mutex::default(),
             revision: AtomicI64::new(0),
             subscribing: Mutex::default(),
         }
@@ -71,6 +75,10 @@ impl Shared {
     pub(crate) fn subscribe(&self) -> broadcast::Receiver<Published> {
         let _not_advancing = self.subscribing.lock().unwrap_or_else(PoisonError::into_inner);
         self.events.subscribe()
+    }
+
+    pub(crate) fn touches(&self) -> MutexGuard<'_, Option<Touches>> {
+        self.touches.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(crate) fn is_watched(&self) -> bool {

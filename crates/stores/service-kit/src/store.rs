@@ -208,10 +208,15 @@ impl Store {
         self.confirms_holder(&Holder { key, create_revision, renewal: Renewal::Lease(lease) }).await
     }
 
-    /// Whether the leader confirms that a put of a key is committed and waits to be applied, and that the key exists as it was created.
-    /// `false` proves nothing.
-    pub async fn confirms_rewrite(&self, key: Bytes, create_revision: Revision) -> bool {
-        self.confirms_holder(&Holder { key, create_revision, renewal: Renewal::Rewrite }).await
+    /// Renews a key in the leader's memory, if it exists as it was created. That waits neither for slow entries about other keys nor for a
+    /// disk. `false` proves nothing.
+    pub async fn touch(&self, key: Bytes, create_revision: Revision) -> bool {
+        self.confirms_holder(&Holder { key, create_revision, renewal: Renewal::Touch }).await
+    }
+
+    /// See [`Handle::begin_expiry`]. Call it after a [`barrier`](Store::barrier), by which a deposed leader knows that it is.
+    pub fn begin_expiry(&self, key: &[u8], written: Revision, ttl: Duration) -> bool {
+        self.handle.begin_expiry(key, written, ttl)
     }
 
     async fn confirms_holder(&self, holder: &Holder) -> bool {

@@ -3,7 +3,6 @@
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use kv::Revision;
 use serde_json::{Value, json};
 use service_kit::{ApiError, go_duration};
 
@@ -36,11 +35,11 @@ pub(super) async fn create(call: &Call<'_>) -> Reply {
 
 pub(super) async fn destroy(call: &Call<'_>, id: &str) -> Reply {
     call.rights.write_session(&*call.registry.latest().await?, id)?;
-    call.registry.end_session(id, Revision::MAX).await?;
+    call.registry.end_session(id).await?;
     Ok(call.json(&true))
 }
 
-/// Rewriting the row restarts the leader's timer. If that write waits behind a slow entry, it is enough that it is committed.
+/// Rewriting the row restarts the leader's timer. If that write waits for a slow entry or disk, the leader's memory is enough.
 pub(super) async fn renew(call: &Call<'_>, id: &str) -> Reply {
     let plan = |txn: &mut Transaction<'_>| {
         call.rights.write_session(txn.state(), id)?;
@@ -53,7 +52,7 @@ pub(super) async fn renew(call: &Call<'_>, id: &str) -> Reply {
         tokio::time::sleep(WRITE_WAIT_MAX).await;
         let state = call.registry.loaded()?;
         let session = state.sessions.get(id).filter(|_| call.rights.write_session(&state, id).is_ok())?;
-        call.registry.backend.confirms_renewal(session).await.then(|| records::session(session))
+        call.registry.backend.touch_session(session).await.then(|| records::session(session))
     };
     let session = tokio::select! {
         biased;

@@ -101,8 +101,8 @@ impl Job {
     }
 
     async fn fire(&self, registry: &Registry) -> Result<(), ApiError> {
-        if let Job::EndSession { id, written, .. } = self {
-            return registry.end_session(id, *written).await;
+        if let Job::EndSession { id, written, after } = self {
+            return registry.expire_session(id, *written, *after).await;
         }
         registry
             .update_own(|txn| {

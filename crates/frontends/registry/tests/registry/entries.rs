@@ -134,6 +134,24 @@ async fn a_stored_session_expires_and_releases_its_stored_lock() {
 }
 
 #[tokio::test]
+async fn a_session_that_is_renewed_only_in_the_leaders_memory_lives_until_that_stops() {
+    let (cluster, api) = start().await;
+    api.get("/v1/session/list").await;
+    let (system, key) = (cluster.host.system().unwrap(), "registry/kv/v1/session/s");
+    let session = json!({
+        "id": "s", "name": "", "node": "althing", "checks": [], "ttl_ms": 1000, "lock_delay_ms": 0, "behavior": "release",
+    });
+    store_row(&cluster, key, session).await;
+    let created = system.get(key).await.unwrap().unwrap().create_revision;
+    for _ in 0..25 {
+        assert!(system.touch(key.into(), created).await);
+        tokio::time::sleep(std::time::Duration::from_millis(100)).await;
+    }
+    api.watch("/v1/session/list", |sessions| *sessions == json!([])).await;
+    assert!(!system.touch(key.into(), created).await);
+}
+
+#[tokio::test]
 async fn a_deletion_moves_only_the_indexes_of_its_own_key_and_prefixes() {
     let (_cluster, api) = start().await;
     api.put("/v1/txn", ["shop/a", "shop/b", "other"].iter().map(|key| operation("set", key)).collect()).await;

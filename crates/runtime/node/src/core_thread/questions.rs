@@ -41,8 +41,7 @@ impl<P: Driven> CoreThread<P> {
             let may_answer = leads_in(self.core.status()) == Some(epoch)
                 && self.unapplied.may_overtake(&timers.subjects_of(question), read_index, &|payload| {
                     timers.undone_by(payload)
-                })
-                && timers.write_awaited_by(question).is_none_or(|subject| self.unapplied.writes(&subject));
+                });
             // The timers are asked again, because they may have seen a revoke since the renewal arrived.
             let answer = may_answer.then(|| timers.answer(epoch, question)).flatten();
             answer.filter(|answer| timers.confirms_renewal(question, answer))
@@ -51,9 +50,6 @@ impl<P: Driven> CoreThread<P> {
 
     /// Answers a question whose read index is applied. The apply thread does that only while it is about to start or stop the timers.
     pub(super) fn answer(&mut self, ask: Question) {
-        if self.shared.timers.get().is_some_and(|timers| timers.write_awaited_by(&ask.body).is_some()) {
-            return answer_question(ask.reply, NOT_LEADER.into(), &self.peers);
-        }
         match self.ask_timers(&ask.body) {
             Some((_, answer)) => answer_question(ask.reply, answer, &self.peers),
             None => self.apply.push(ApplyInput::Question(ask)),

@@ -61,9 +61,4 @@ impl Unapplied {
         };
         upto <= self.last && !subjects.iter().any(is_undone)
     }
-
-    /// Whether an entry that [`may_overtake`](Unapplied::may_overtake) has decoded names `subject`.
-    pub(super) fn writes(&self, subject: &Bytes) -> bool {
-        self.undone.contains_key(subject)
-    }
 }

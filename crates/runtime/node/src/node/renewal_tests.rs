@@ -14,8 +14,6 @@ use crate::{Binding, Node, ReadError, Source, Undone};
 
 const WAIT_MAX: Duration = Duration::from_secs(60);
 const RENEW: Bytes = Bytes::from_static(b"renew");
-const RENEW_BY_WRITE: Bytes = Bytes::from_static(b"has my write");
-const WRITE: Bytes = Bytes::from_static(b"write");
 const REVOKE: Bytes = Bytes::from_static(b"revoke");
 
 /// Counts questions, and can stall one batch between two meetings at `barrier`.
@@ -60,17 +58,12 @@ impl Binding for Stalling {
     }
 
     fn confirms_renewal(question: &Bytes, _: &Bytes) -> bool {
-        *question == RENEW || *question == RENEW_BY_WRITE
-    }
-
-    fn write_awaited_by(question: &Bytes) -> Option<Bytes> {
-        (*question == RENEW_BY_WRITE).then_some(WRITE)
+        *question == RENEW
     }
 
     fn renewals_undone_by(command: &Append) -> Vec<Undone> {
         match &command[..] {
             b"revoke" => vec![Undone::One(RENEW)],
-            b"write" => vec![Undone::One(WRITE)],
             [b'-', from, end] => vec![Undone::Range(vec![*from].into()..vec![*end].into())],
             _ => Vec::new(),
         }
@@ -126,16 +119,6 @@ async fn a_stalled_deletion_holds_back_only_the_renewals_in_its_range() {
     assert_eq!(are_answered_during("-ar".into(), questions(WAIT_MAX)).await, [true, true]);
     assert_eq!(
         are_answered_during("-rs".into(), questions(Duration::from_millis(500))).await,
-        [false, false]
-    );
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_renewal_that_is_a_write_is_confirmed_only_once_that_is_committed() {
-    let questions = |timeout| [RENEW_BY_WRITE; 2].map(|question| (question, timeout));
-    assert_eq!(are_answered_during(WRITE, questions(WAIT_MAX)).await, [true, true]);
-    assert_eq!(
-        are_answered_during("other".into(), questions(Duration::from_millis(500))).await,
         [false, false]
     );
 }

@@ -32,9 +32,6 @@ pub(crate) trait Answers: Send + Sync {
     /// See [`Binding::subjects_of`].
     fn subjects_of(&self, question: &Bytes) -> Vec<Bytes>;
 
-    /// See [`Binding::write_awaited_by`].
-    fn write_awaited_by(&self, question: &Bytes) -> Option<Bytes>;
-
     /// [`Binding::renewals_undone_by`] of each command in an entry's payload.
     fn undone_by(&self, payload: Bytes) -> Vec<Undone>;
 }
@@ -85,10 +82,6 @@ impl<B: Binding> Answers for SharedTimers<B> {
 
     fn subjects_of(&self, question: &Bytes) -> Vec<Bytes> {
         B::subjects_of(question)
-    }
-
-    fn write_awaited_by(&self, question: &Bytes) -> Option<Bytes> {
-        B::write_awaited_by(question)
     }
 
     fn undone_by(&self, payload: Bytes) -> Vec<Undone> {
