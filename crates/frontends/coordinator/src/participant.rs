@@ -83,10 +83,10 @@ pub trait Enlistable: Sync {
 pub struct Script {
     pub kind: Kind,
     /// Statements to run before the work. Leave out `BEGIN` if the driver sends its own, but none of the others: they mark the
-    /// transaction, so that `prepare` refuses any other.
+    /// transaction, so that `check` refuses any other.
     pub begin: Vec<String>,
-    /// Statements to run just before `prepare`, by a client that has run those of `begin`. Without them, a connection pooler can hide
-    /// that the transaction has ended.
+    /// Statements to run just before `prepare`, by a client that has run those of `begin`. They fail if the transaction has ended.
+    /// Without them, that goes unnoticed if the driver has begun another.
     pub check: Vec<String>,
     /// Statements to run after the work. The connection is then free, and only the coordinator may finish the branch.
     pub prepare: Vec<String>,

@@ -201,16 +201,29 @@ impl Participant for Postgres {
     }
 }
 
-/// An SQL expression that is `condition` in the transaction that was begun for `xid`, and fails in any other. Only a cast can raise an
-/// error without a procedure.
-///
-/// Clients from before the setting may skip `begin`. A session in which it was never set is theirs, and cannot be checked. After
-/// a transaction that has set it, the setting is empty instead.
-fn if_unbroken(xid: &Xid, condition: &str) -> String {
-    let name = format!("current_setting('{BRANCH_SETTING}', true)");
+/// An SQL expression that is `then` if `is_unbroken`, and fails otherwise. Only a cast can raise an error without a procedure.
+fn if_unbroken(is_unbroken: &str, then: &str) -> String {
     format!(
-        "CASE WHEN coalesce({name} = '{xid}', true) THEN ({condition}) \
-         ELSE concat('Althing did not begin this transaction: a COMMIT or ROLLBACK has ended the branch', left({name}, 0))::bool END"
+        "CASE WHEN {is_unbroken} THEN ({then}) \
+         ELSE concat('Althing did not begin this transaction: a COMMIT or ROLLBACK has ended the branch', left(version(), 0))::bool END"
+    )
+}
+
+/// An SQL condition: whether this is the transaction that the `begin` statements of `xid` began.
+fn is_marked(xid: &Xid) -> String {
+    format!("current_setting('{BRANCH_SETTING}', true) = '{xid}'")
+}
+
+/// The same, or whether it may be that of a client from before `check`, which may skip `begin`.
+///
+/// Such a client finds the setting missing, or empty if another has used the session before, as behind a pooler. A rollback leaves it
+/// empty too. So all that can be refused then is a transaction that began with this very query and has written nothing.
+fn may_be_branch(xid: &Xid) -> String {
+    format!(
+        "CASE current_setting('{BRANCH_SETTING}', true) \
+         WHEN '' THEN transaction_timestamp() <> statement_timestamp() OR pg_current_xact_id_if_assigned() IS NOT NULL \
+         ELSE coalesce({}, true) END",
+        is_marked(xid)
     )
 }
 
@@ -218,7 +231,7 @@ impl Enlistable for Postgres {
     fn script<'a>(&'a self, xid: &'a Xid) -> Answer<'a, Script> {
         Box::pin(async move {
             let can_finish = self.guard.get_or_try_init(|| self.can_finish()).await?;
-            let can_finish = if_unbroken(xid, can_finish);
+            let can_finish = if_unbroken(&may_be_branch(xid), can_finish);
             let guard = match self.has_markers {
                 true => markers::mark_statement(xid, &can_finish),
                 false => format!(
@@ -229,7 +242,7 @@ impl Enlistable for Postgres {
             Ok(Script {
                 kind: Kind::Postgresql,
                 begin: vec!["BEGIN".to_owned(), format!("SET LOCAL {BRANCH_SETTING} = '{xid}'")],
-                check: vec![format!("SHOW {BRANCH_SETTING}")],
+                check: vec![format!("SELECT {}", if_unbroken(&is_marked(xid), "true"))],
                 prepare: vec![
                     "SET CONSTRAINTS ALL IMMEDIATE".to_owned(),
                     "SET LOCAL role TO DEFAULT".to_owned(),
