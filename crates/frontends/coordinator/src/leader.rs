@@ -90,6 +90,7 @@ impl Leader {
         tokio::select! {
             () = writer.run(appender) => {}
             () = outbox::save_cursors(&term) => {}
+            () = outbox::release_drained(&term) => {}
             () = term.panicked.notified() => {}
             () = recovery::scan_repeatedly(&term) => {}
             () = archive::expire(store, self.retention) => {}

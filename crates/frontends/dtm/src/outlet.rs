@@ -78,6 +78,7 @@ impl Topics for TopicOutlet {
         let with_defaults = |it: topics::Subscriber| Subscriber {
             name: without_password(&it.url),
             url: it.url,
+            id: it.id,
             accept: it.accept.unwrap_or_default(),
             timeout: Duration::from_secs(it.timeout.unwrap_or(REQUEST_TIMEOUT_SECONDS).into()),
         };

@@ -245,8 +245,9 @@ async fn retry_distant(call: Call, _: Body) -> Reply {
 async fn subscribe(call: Call, _: Body) -> Reply {
     let text = |name| call.parameters.text(name);
     permit(&call.caller, text("topic"))?;
-    let subscriber = call.parameters.subscriber()?;
-    if subscriber.has_options() && !call.dtm.host.has(Feature::OutboxCursors) {
+    let has_cursors = call.dtm.host.has(Feature::OutboxCursors);
+    let subscriber = Subscriber { id: has_cursors.then(rand::random), ..call.parameters.subscriber()? };
+    if subscriber.has_options() && !has_cursors {
         let refusal = "accept and timeout need cluster version 4; run `althing upgrade finalize`";
         return Err(DtmError::Invalid(refusal.to_owned()));
     }
@@ -322,6 +323,7 @@ impl Parameters {
             remark: self.text("remark").to_owned(),
             accept,
             timeout: timeout.transpose()?,
+            id: None,
         })
     }
 

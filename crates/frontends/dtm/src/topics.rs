@@ -35,6 +35,9 @@ pub(crate) struct Subscriber {
     /// Likewise, in seconds.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub timeout: Option<u32>,
+    /// Likewise. See [`service_kit::outbox::Subscriber::id`].
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub id: Option<u64>,
 }
 
 impl Subscriber {
@@ -172,7 +175,10 @@ fn decode(pair: &KeyValue) -> Result<Vec<Subscriber>, DtmError> {
 
 fn row(pair: &KeyValue) -> Result<Value, DtmError> {
     let mut subscribers = decode(pair)?;
-    subscribers.iter_mut().for_each(|subscriber| subscriber.url = without_password(&subscriber.url));
+    for subscriber in &mut subscribers {
+        subscriber.url = without_password(&subscriber.url);
+        subscriber.id = None;
+    }
     let (name, subscribers) = (records::name_in(&pair.key, TOPICS.len()), json!(subscribers).to_string());
     Ok(
         json!({ "id": pair.create_revision, "cat": CATEGORY, "k": name, "v": subscribers, "version": pair.version }),

@@ -74,6 +74,11 @@ pub trait Outlet: Send + Sync {
         destination: &'a Destination,
         batch: &'a [Queued],
     ) -> BoxFuture<'a, Result<(), ApiError>>;
+
+    /// Everything for this destination is delivered. What recognizes a repeated message there may now expire.
+    fn release<'a>(&'a self, _destination: &'a Destination) -> BoxFuture<'a, Result<(), ApiError>> {
+        Box::pin(async { Ok(()) })
+    }
 }
 
 /// Delivers to the subscribers of topics. As an [`Outlet`], it takes the messages of cluster version 3.
@@ -98,7 +103,9 @@ pub trait Topics: Outlet {
 pub struct Subscriber {
     /// What is called. It may hold a password.
     pub url: String,
-    /// The same, as it may be shown.
+    /// Tells it from an earlier subscription of the same URL. Those from before cluster version 4 have none.
+    pub id: Option<u64>,
+    /// The URL, as it may be shown.
     pub name: String,
     /// Which answers mean that it has taken a message.
     pub accept: Accept,

@@ -46,7 +46,7 @@ pub struct Log {
     /// Where the stored messages ended when the subscribers were last read.
     seen: Offset,
     head: Offset,
-    /// By the digest of the subscriber's URL. It is never empty.
+    /// By the digest of the subscription's URL and id. It is never empty.
     cursors: BTreeMap<String, Cursor>,
 }
 

@@ -135,7 +135,7 @@ impl Logs {
 
     /// These subscribers were read under the same lock as this call, and so after the stored messages (NoneMissed).
     pub fn set_subscribers(&mut self, destination: &Destination, subscribers: Vec<Subscriber>) {
-        let keyed: Vec<_> = subscribers.into_iter().map(|it| (digest(&it.url), it)).collect();
+        let keyed: Vec<_> = subscribers.into_iter().map(|it| (reader_of(&it), it)).collect();
         let has_changed = self.change(destination, |open| {
             let readers: Vec<&str> = keyed.iter().map(|(reader, _)| reader.as_str()).collect();
             let has_changed = open.log.set_readers(&readers, *open.stored.borrow());
@@ -155,6 +155,14 @@ impl Logs {
         let since = earlier.as_ref().map_or_else(tokio::time::Instant::now, |failure| failure.since);
         open.failures.insert(reader.to_owned(), Failure { since, error });
         earlier.is_none()
+    }
+
+    /// A reader's call has had no answer since `since`. An earlier failure of the same message says more, and stays.
+    pub fn note_silence(&mut self, destination: &Destination, reader: &str, since: tokio::time::Instant) {
+        if let Some(open) = self.open.get_mut(destination) {
+            let error = "the subscriber has not answered yet".to_owned();
+            open.failures.entry(reader.to_owned()).or_insert(Failure { since, error });
+        }
     }
 
     /// Some of the logs that are to be saved: the first ones after `last`, or else the first of all.
@@ -204,6 +212,11 @@ impl Logs {
         self.charged_bytes = self.charged_bytes - before + charge(&open.log);
         Some(result)
     }
+}
+
+/// The name of a subscription's cursor.
+fn reader_of(Subscriber { url, id, .. }: &Subscriber) -> String {
+    id.map_or_else(|| digest(url), |id| digest(&format!("{id} {url}")))
 }
 
 /// What a log counts against its bound.

@@ -32,7 +32,7 @@ pub use self::backlog::{Backlog, Selection, discard, messages};
 use self::log::Log;
 use self::logs::{Logs, Opened};
 pub use self::redis::RedisOutlet;
-pub use self::relay::save_cursors;
+pub use self::relay::{release_drained, save_cursors};
 use crate::journal::{Published, Publisher};
 use crate::operation::Publication;
 use crate::participant::{BranchError, ErrorKind};
@@ -69,6 +69,9 @@ pub struct Outbox {
     /// Whether an earlier leader has left a log. This member may learn of the cluster's version later than that one did.
     has_inherited_logs: AtomicBool,
     cursors_moved: Notify,
+    /// The destinations whose logs have ended, and that have not been released.
+    drained: Mutex<BTreeSet<Destination>>,
+    has_drained: Notify,
     legacy: legacy::Queues,
 }
 
@@ -80,6 +83,8 @@ impl Outbox {
             logs: Mutex::new(Logs::new(epoch)),
             has_inherited_logs: AtomicBool::new(false),
             cursors_moved: Notify::new(),
+            drained: Mutex::default(),
+            has_drained: Notify::new(),
             legacy: legacy::Queues::default(),
         }
     }
@@ -126,6 +131,10 @@ impl Outbox {
             Destination::Topic(_) => &*self.outlets.topics,
             Destination::Stream { .. } | Destination::List { .. } => &*self.outlets.redis,
         }
+    }
+
+    fn drained(&self) -> MutexGuard<'_, BTreeSet<Destination>> {
+        self.drained.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn logs(&self) -> MutexGuard<'_, Logs> {

@@ -33,7 +33,11 @@ for i = 2, #ARGV, 5 do
     redis.call('HSET', KEYS[2], ARGV[i], ARGV[i + 1])
   end
 end
+redis.call('PERSIST', KEYS[2])
 return 1";
+
+/// Lets the cursor `KEYS[1]` expire after a day. Until then it still stops a batch that a deposed leader has sent.
+const RELEASE: &str = "redis.call('EXPIRE', KEYS[1], 86400) return 1";
 
 /// The outlet for the cluster's Redis keyspaces.
 pub struct RedisOutlet {
@@ -95,11 +99,17 @@ impl RedisOutlet {
     }
 
     async fn append(&self, place: Place<'_>, batch: &[Queued]) -> Result<(), ApiError> {
-        let ((keyspace, layout), sample) = (self.find(place.keyspace)?, place.sample_command());
+        let sample = place.sample_command();
         let spec = redis::table().resolve(&sample).map_err(|error| ApiError::internal(error.0))?;
         admit_command(place.keyspace, spec, &sample)
             .map_err(|shortage| ApiError::unavailable(shortage.cause))?;
-        let (commands, slot) = (script_call(&place, batch), slot_of(place.key.as_bytes()));
+        self.run_script(&place, script_call(&place, batch)).await
+    }
+
+    /// Runs a call of a script that returns 1, in the place's slot.
+    async fn run_script(&self, place: &Place<'_>, commands: Commands) -> Result<(), ApiError> {
+        let (keyspace, layout) = self.find(place.keyspace)?;
+        let slot = slot_of(place.key.as_bytes());
         // During a reshard, the slot may have moved since the layout was recorded.
         for shard in [layout.map.shard_of(slot), layout.destination(slot)] {
             let batch =
@@ -143,6 +153,14 @@ impl Outlet for RedisOutlet {
         batch: &'a [Queued],
     ) -> BoxFuture<'a, Result<(), ApiError>> {
         Box::pin(async move { self.append(Place::of(destination)?, batch).await })
+    }
+
+    fn release<'a>(&'a self, destination: &'a Destination) -> BoxFuture<'a, Result<(), ApiError>> {
+        Box::pin(async move {
+            let (place, mut commands) = (Place::of(destination)?, Commands::default());
+            commands.push(&["EVAL", RELEASE, "1", &cursor_key(&place)].map(str::as_bytes));
+            self.run_script(&place, commands).await
+        })
     }
 }
 

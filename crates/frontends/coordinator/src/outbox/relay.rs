@@ -16,9 +16,10 @@ use futures_util::stream::FuturesUnordered;
 use service_kit::ApiError;
 use service_kit::outbox::Destination;
 use tokio::sync::watch;
+use tokio::time::Instant;
 
 use super::entry::{self, Entry};
-use super::log::SOLE_READER;
+use super::log::{Offset, SOLE_READER};
 use super::logs::Opened;
 use super::{BATCH_MESSAGES_MAX, RETRY_MAX, RETRY_MIN};
 use crate::participant::{BranchError, guarded, within_timeout};
@@ -30,20 +31,33 @@ const READ_SUBSCRIBERS_EVERY: Duration = Duration::from_secs(1);
 /// A message that waits longer for its transaction to end is reported as failing.
 const END_WAIT_MAX: Duration = Duration::from_secs(1);
 
+/// A call that takes longer is reported as failing. A time-out of the default length comes first.
+const SILENCE_MAX: Duration = Duration::from_secs(4);
+const WATCH_CALL_EVERY: Duration = Duration::from_millis(500);
+
+/// How long drained destinations gather before they are released, so that a busy one pays for that seldom.
+const RELEASE_DELAY: Duration = Duration::from_secs(5);
+
 /// Runs until the log has no rows left.
-pub async fn run(term: Arc<Term>, (destination, mut stored): Opened) {
+pub async fn run(term: Arc<Term>, (destination, stored): Opened) {
+    run_readers(&term, &destination, stored).await;
+    term.outbox.drained().insert(destination);
+    term.outbox.has_drained.notify_one();
+}
+
+async fn run_readers(term: &Term, destination: &Destination, mut stored: watch::Receiver<Offset>) {
     let (looked, _) = watch::channel(());
     let (mut running, mut readers) = (BTreeSet::new(), FuturesUnordered::new());
     while stored.has_changed().is_ok() {
         stored.mark_unchanged();
-        read_subscribers(&term, &destination).ok();
-        let names: Vec<String> = match term.outbox.logs().get(&destination) {
+        read_subscribers(term, destination).ok();
+        let names: Vec<String> = match term.outbox.logs().get(destination) {
             Some(open) => open.log.readers().filter(|it| !running.contains(*it)).map(str::to_owned).collect(),
             None => return,
         };
         for name in names {
             running.insert(name.clone());
-            readers.push(Reader { term: &term, destination: &destination, name }.run(looked.subscribe()));
+            readers.push(Reader { term, destination, name }.run(looked.subscribe()));
         }
         looked.send_replace(());
         tokio::select! {
@@ -160,10 +174,29 @@ impl Reader<'_> {
             let call = async {
                 topics.call(&subscriber, number, entry.message()).await.map_err(BranchError::unavailable)
             };
-            guarded(Box::pin(call)).await?;
-            self.taken(std::slice::from_ref(entry));
+            tokio::select! {
+                biased;
+                answer = guarded(Box::pin(call)) => answer.map(|()| self.taken(std::slice::from_ref(entry)))?,
+                () = self.watch_call(entry.index) => {}
+            }
         }
         Ok(())
+    }
+
+    /// Reports a call that takes long. Returns once its message is no longer to be delivered to this reader.
+    async fn watch_call(&self, index: u64) {
+        let since = Instant::now();
+        loop {
+            tokio::time::sleep(WATCH_CALL_EVERY).await;
+            let mut logs = self.term.outbox.logs();
+            if !logs.get(self.destination).is_some_and(|open| open.log.waits(&self.name, index)) {
+                logs.move_cursors(self.destination, |open| open.failures.remove(&self.name));
+                return self.term.outbox.cursors_moved.notify_one();
+            }
+            if since.elapsed() > SILENCE_MAX {
+                logs.note_silence(self.destination, &self.name, since);
+            }
+        }
     }
 
     async fn append_all(&self, mut page: Vec<Entry>) -> Result<(), BranchError> {
@@ -207,5 +240,25 @@ pub async fn save_cursors(term: &Term) {
             Some(_) => term.journal.save_logs(unsaved).await,
             None => term.outbox.cursors_moved.notified().await,
         }
+    }
+}
+
+/// Tells the outlets of the destinations that have stayed drained. Never returns.
+pub async fn release_drained(term: &Term) {
+    loop {
+        term.outbox.has_drained.notified().await;
+        tokio::time::sleep(RELEASE_DELAY).await;
+        let drained = std::mem::take(&mut *term.outbox.drained());
+        let release = |destination: Destination| async move {
+            if term.outbox.logs().get(&destination).is_some() {
+                return;
+            }
+            let outlet = term.outbox.outlet(&destination);
+            let release = async { outlet.release(&destination).await.map_err(BranchError::unavailable) };
+            if let Err(error) = within_timeout(release).await {
+                tracing::debug!("cannot release {destination}: {error}");
+            }
+        };
+        futures_util::stream::iter(drained).for_each_concurrent(BATCH_MESSAGES_MAX, release).await;
     }
 }

@@ -204,14 +204,13 @@ impl Outlet for Services {
     }
 }
 
-/// A call to the subscriber `s` is the step `topic/s`.
+/// A call to the subscriber `s` is the step `topic/s`. Its subscription with the id 1 is `s#1`.
 impl Topics for Services {
     fn subscribers(&self, _: &str) -> Result<Vec<Subscriber>, ApiError> {
-        let subscriber = |name: &&str| Subscriber {
-            url: format!("secret@{name}"),
-            name: (*name).to_owned(),
-            accept: Accept::Dtm,
-            timeout: HOUR,
+        let subscriber = |subscription: &&str| {
+            let (name, id) = subscription.split_once('#').unwrap_or((subscription, ""));
+            let (url, id) = (format!("secret@{name}"), id.parse().ok());
+            Subscriber { url, id, name: name.to_owned(), accept: Accept::Dtm, timeout: HOUR }
         };
         Ok(self.subscribers.lock().unwrap().iter().map(subscriber).collect())
     }
@@ -222,7 +221,12 @@ impl Topics for Services {
         _: u64,
         message: &'a Message,
     ) -> Pending<'a, Result<(), ApiError>> {
-        Box::pin(async move { self.take(&format!("topic/{}", subscriber.name), message, "") })
+        Box::pin(async move {
+            if self.status(&format!("message/{}", message.body)) == HANG {
+                std::future::pending::<()>().await;
+            }
+            self.take(&format!("topic/{}", subscriber.name), message, "")
+        })
     }
 }
 

@@ -185,6 +185,32 @@ async fn the_backlog_of_the_last_subscriber_waits_for_the_next() {
 }
 
 #[tokio::test]
+async fn a_new_subscription_of_the_same_url_does_not_get_the_old_backlog() {
+    let fixture = Fixture::start(HOUR).await;
+    fixture.services.subscribe(&["again#1", "t"]);
+    fixture.services.set("topic/again", StatusCode::BAD_GATEWAY);
+    fixture.client.ok("transactions", publishing("t", &["old"])).await;
+    until_failing(&fixture, "as told").await;
+    fixture.services.subscribe(&["again#2", "t"]);
+    fixture.client.ok("transactions", publishing("u", &["new"])).await;
+    until(async || delivered(&fixture) == ["old", "new"]).await;
+    fixture.services.set("topic/again", StatusCode::OK);
+    until_empty(&fixture).await;
+    assert_eq!(delivered_to(&fixture, "topic/again"), ["new"]);
+}
+
+#[tokio::test]
+async fn a_call_that_hangs_is_shown_and_ends_when_its_message_is_skipped() {
+    let fixture = Fixture::start(HOUR).await;
+    fixture.services.set("message/hangs", HANG);
+    fixture.client.ok("transactions", publishing("t", &["hangs", "next"])).await;
+    until_failing(&fixture, "has not answered").await;
+    fixture.client.ok("outbox/discard", json!({ "destination": "topic:t", "next": true })).await;
+    until_empty(&fixture).await;
+    assert_eq!(delivered(&fixture), ["next"]);
+}
+
+#[tokio::test]
 async fn a_full_log_refuses_messages_and_names_its_slowest_subscriber() {
     let mut fixture = Fixture::start(HOUR).await;
     // The numbers of a log that holds more than any quota, without its rows.
