@@ -1,8 +1,11 @@
 //! What the servers' processes use.
 
+use std::collections::BTreeMap;
+use std::ffi::OsString;
+use std::fs;
 use std::time::Duration;
 
-use anyhow::Context;
+use anyhow::{Context, ensure};
 use cluster::{Cluster, Node};
 
 /// The processes of the members that run.
@@ -13,6 +16,35 @@ pub fn pids(cluster: &Cluster) -> Vec<u32> {
 /// The user and system time of all these processes. Each is counted in ticks of 10 ms.
 pub fn cpu_time(pids: &[u32]) -> anyhow::Result<Duration> {
     pids.iter().map(|pid| Ok(of(*pid)?.cpu)).sum()
+}
+
+/// The CPU time of each thread of some processes, by its id. Unlike [`cpu_time`], it is not rounded to ticks of 10 ms.
+pub struct ThreadTimes(BTreeMap<OsString, Duration>);
+
+impl ThreadTimes {
+    pub fn of(pids: &[u32]) -> anyhow::Result<ThreadTimes> {
+        let mut times = BTreeMap::new();
+        for pid in pids {
+            for thread in fs::read_dir(format!("/proc/{pid}/task"))? {
+                let thread = thread?;
+                // It may have ended.
+                let Ok(stat) = fs::read_to_string(thread.path().join("schedstat")) else { continue };
+                let nanos = stat.split(' ').next().and_then(|nanos| nanos.parse().ok());
+                times.insert(
+                    thread.file_name(),
+                    Duration::from_nanos(nanos.context("schedstat has no time")?),
+                );
+            }
+        }
+        ensure!(!times.is_empty(), "the kernel has no /proc/PID/task/ID/schedstat");
+        Ok(ThreadTimes(times))
+    }
+
+    /// Leaves out the threads that have ended in between.
+    pub fn since(&self, earlier: &ThreadTimes) -> Duration {
+        let before = |id| earlier.0.get(id).copied().unwrap_or_default();
+        self.0.iter().map(|(id, time)| time.saturating_sub(before(id))).sum()
+    }
 }
 
 pub fn resident_bytes(pid: u32) -> anyhow::Result<u64> {

@@ -149,9 +149,9 @@ impl Jobs<'_> {
     ) -> anyhow::Result<()> {
         tokio::time::sleep(SETTLE_TIME).await;
         let pids = usage::pids(&self.stage.cluster);
-        let before = usage::cpu_time(&pids)?;
+        let before = usage::ThreadTimes::of(&pids)?;
         job.await.with_context(|| name.to_owned())?;
-        let took = usage::cpu_time(&pids)? - before;
+        let took = usage::ThreadTimes::of(&pids)?.since(&before);
         self.figures.push(Figure::new(name, took.as_secs_f64() * 1000.0, "ms of CPU"));
         Ok(())
     }

@@ -5,13 +5,14 @@ use e2e::transactions::api::Api;
 use e2e::transactions::databases::{Database, connect_mariadb, connect_postgres};
 use mysql_async::prelude::Queryable;
 use serde_json::{Value, json};
+use tokio_postgres::types::ToSql;
 
 const DEBIT: &str = "UPDATE accounts SET balance = balance - $1 WHERE id = $2";
 const CREDIT: &str = "UPDATE accounts SET balance = balance + ? WHERE id = ?";
 
 /// One client.
 pub enum Client {
-    /// Prepares and commits both branches in parallel, and logs no decision: a crash would leave them prepared.
+    /// Commits both branches in parallel, and logs no decision: a crash would leave them prepared.
     ByHand(Connections),
     /// With the transaction that its last commit has begun, as in the packages.
     Enlisted(Connections, Api, Box<Value>),
@@ -30,12 +31,9 @@ impl Client {
     pub async fn transfer(&mut self, id: u64, account: i32) -> anyhow::Result<()> {
         match self {
             Client::ByHand(own) => {
-                own.work(["BEGIN".to_owned(), format!("XA START '{id}'")], account).await?;
-                own.in_parallel([
-                    format!("PREPARE TRANSACTION '{id}'"),
-                    format!("XA END '{id}'; XA PREPARE '{id}'"),
-                ])
-                .await?;
+                let prepare =
+                    [format!("PREPARE TRANSACTION '{id}'"), format!("XA END '{id}'; XA PREPARE '{id}'")];
+                own.work(["BEGIN".to_owned(), format!("XA START '{id}'")], account, prepare).await?;
                 own.in_parallel([format!("COMMIT PREPARED '{id}'"), format!("XA COMMIT '{id}'")]).await
             }
             Client::Enlisted(own, api, next) => {
@@ -54,8 +52,7 @@ impl Client {
                         statements.filter_map(Value::as_str).collect::<Vec<_>>().join("; ")
                     })
                 };
-                own.work(script(&["begin"]), account).await?;
-                own.in_parallel(script(&["check", "prepare"])).await?;
+                own.work(script(&["begin"]), account, script(&["check", "prepare"])).await?;
                 let id = begun["id"].as_str().context("no id")?;
                 **next =
                     post(api, &format!("transactions/{id}/commit?chain"), json!({})).await?["next"].take();
@@ -79,11 +76,21 @@ impl Connections {
         Ok(Connections { postgres, debit, mariadb: connect_mariadb(&mariadb.url(mariadb.port)).await? })
     }
 
-    async fn work(&mut self, [begin, start]: [String; 2], account: i32) -> anyhow::Result<()> {
-        self.postgres.batch_execute(&begin).await?;
-        self.postgres.execute(&self.debit, &[&1_i64, &account]).await?;
-        self.mariadb.query_drop(start).await?;
-        Ok(self.mariadb.exec_drop(CREDIT, (1, account)).await?)
+    /// Begins, runs and prepares both branches. As in the packages, PostgreSQL's is prepared in the round trip of its last statement.
+    async fn work(&mut self, begin: [String; 2], account: i32, prepare: [String; 2]) -> anyhow::Result<()> {
+        self.mariadb.query_drop(&begin[1]).await?;
+        self.mariadb.exec_drop(CREDIT, (1, account)).await?;
+        self.postgres.batch_execute(&begin[0]).await?;
+        let parameters: [&(dyn ToSql + Sync); 2] = [&1_i64, &account];
+        // The driver sends requests in the order of their first polls.
+        let (debited, first, second) = tokio::join!(
+            self.postgres.execute(&self.debit, &parameters),
+            self.postgres.batch_execute(&prepare[0]),
+            self.mariadb.query_drop(&prepare[1])
+        );
+        debited?;
+        first?;
+        Ok(second?)
     }
 
     async fn in_parallel(&mut self, [first, second]: [String; 2]) -> anyhow::Result<()> {
