@@ -31,7 +31,9 @@ pub(crate) fn range<V: View>(
     if request.revision <= 0 && buggify!(store.buggify, "kv.range.reads_as_if_old") {
         let mut result = Collector::new(store, request, left);
         let keys = KeyRange::new(&request.key, &request.range_end);
-        visit_past(store, &keys, current, &mut |key, pair| result.offer(key, pair.map(Lazy::Pair)))?;
+        visit_past(store, &keys, (current, current), &mut |key, pair| {
+            result.offer(key, pair.map(Lazy::Pair))
+        })?;
         return Ok(result.finish()?);
     }
     Ok(range_unchecked(store, current, request, left)?)
@@ -72,7 +74,7 @@ pub(crate) fn visit_at<V: View>(
     if revision <= 0 || revision >= current {
         visit_latest(store, keys, |key, pair| visit(key, Some(pair)))
     } else {
-        visit_past(store, keys, revision, &mut |key, pair| visit(key, pair.map(Lazy::Pair)))
+        visit_past(store, keys, (revision, current), &mut |key, pair| visit(key, pair.map(Lazy::Pair)))
     }
 }
 

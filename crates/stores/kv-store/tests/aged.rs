@@ -62,6 +62,28 @@ fn a_listing_a_count_and_a_resumed_watch_cost_no_more_than_the_rows_that_they_co
     }
 }
 
+#[test]
+fn a_listing_at_a_recent_revision_does_not_pay_for_old_versions() {
+    let mut store = Store::new();
+    let work = [1, 10].map(|updates| {
+        (0..updates).for_each(|_| store.put(0..KEYS));
+        let moment = store.moment();
+        store.delete(7..9);
+        store.put(20..22);
+        let (revision, before) = (moment.revision, store.engine.work.load(Ordering::Relaxed));
+        let all = store.read(&RangeRequest {
+            key: "k".into(),
+            range_end: "l".into(),
+            revision,
+            ..Default::default()
+        });
+        assert!(all.kvs.iter().map(|kv| kv.key.clone()).eq(moment.keys.into_iter().map(key)));
+        assert!(all.kvs.iter().all(|kv| kv.mod_revision == revision));
+        store.engine.work.load(Ordering::Relaxed) - before
+    });
+    assert!(work.iter().all(|work| *work < KEYS + 100), "{work:?}");
+}
+
 /// The keys that existed at a revision.
 struct Moment {
     revision: Revision,

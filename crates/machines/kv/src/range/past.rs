@@ -3,25 +3,34 @@
 //! A key's pair in `LATEST` is what it held then if it is old enough; otherwise one of its pairs in `VERSIONS` may be. The cost of a key
 //! does not grow with the number of its versions: a long run of them is skipped by a seek.
 //!
+//! `VERSIONS` is scanned only to find the keys that have been deleted since. For a recent revision, as in a listing in pages, history
+//! names those, and old versions cost nothing.
+//!
 //! **Invariant** `NoLookAhead`: neither space is read further than one row beyond the key that is visited. Either may be all tombstones,
 //! after a deletion or a compaction, and a page must not pay for those that follow it.
 
+use std::collections::BTreeSet;
 use std::iter::Peekable;
 use std::ops::Bound;
 
 use bytes::Bytes;
 use storage::{EngineError, RowsAndTombstones, View};
+use types::buggify;
 
 use super::latest;
 use crate::layout::{
-    LATEST, VERSIONS, parse_version_key, undecodable, version_bounds, version_bounds_since, version_key,
+    LATEST, REVISIONS, VERSIONS, parse_version_key, revision_key, undecodable, version_bounds,
+    version_bounds_since, version_key,
 };
-use crate::record::{OldPair, Pair};
+use crate::record::{Change, OldPair, Pair};
 use crate::store::Store;
-use crate::{KeyRange, Revision};
+use crate::{EventKind, KeyRange, Revision};
 
 /// Versions that are passed over one by one before a seek is cheaper.
 const SKIPPED_MAX: usize = 32;
+
+/// A revision is recent if no more changes have followed it.
+const RECENT_CHANGES_MAX: usize = 1024;
 
 /// Finds the pairs that a series of puts wrote: each is still the latest, or was replaced since.
 ///
@@ -70,14 +79,17 @@ fn version<V: View>(store: &Store<V>, key: &[u8], modified: Revision) -> Result<
 pub(super) fn visit_past<V: View>(
     store: &Store<V>,
     keys: &KeyRange,
-    revision: Revision,
-    visit: &mut dyn FnMut(Bytes, Option<Pair>) -> Result<bool, EngineError>,
+    (revision, current): (Revision, Revision),
+    visit: &mut Visit<'_>,
 ) -> Result<(), EngineError> {
     if let KeyRange::Point(key) = keys {
         return visit(key.clone(), pair_at(store, key, revision)?).map(drop);
     }
     let (Some(latest_bounds), Some(bounds)) = (keys.bounds(), version_bounds(keys)) else { return Ok(()) };
     let mut latest = store.scan_with_tombstones(LATEST, latest_bounds);
+    if let Some(deleted) = recently_deleted(store, keys, (revision, current))? {
+        return visit_recent(store, latest, deleted, revision, visit);
+    }
     let rows = store.scan_with_tombstones(VERSIONS, bounds.clone()).peekable();
     let mut versions = Versions { store, high: bounds.1, rows, revision };
     let (mut next_latest, mut next_old) = (latest.next().transpose()?, versions.peek_key()?);
@@ -100,6 +112,66 @@ pub(super) fn visit_past<V: View>(
     }
 }
 
+type Visit<'a> = dyn FnMut(Bytes, Option<Pair>) -> Result<bool, EngineError> + 'a;
+
+/// The keys of a range that were deleted after `revision`; `None` unless that is recent.
+fn recently_deleted<V: View>(
+    store: &Store<V>,
+    keys: &KeyRange,
+    (revision, current): (Revision, Revision),
+) -> Result<Option<BTreeSet<Bytes>>, EngineError> {
+    if current - revision > RECENT_CHANGES_MAX as i64 || buggify!(store.buggify, "kv.range.reads_as_if_old") {
+        return Ok(None);
+    }
+    let mut deleted = BTreeSet::new();
+    let later = (Bound::Excluded(revision_key(revision, u32::MAX)), Bound::Unbounded);
+    for (read, row) in store.scan(REVISIONS, later).enumerate() {
+        if read == RECENT_CHANGES_MAX {
+            return Ok(None);
+        }
+        let Change { kind, key, .. } = Change::decode(row?.1)?;
+        if kind == EventKind::Delete && keys.contains(&key) {
+            deleted.insert(key);
+        }
+    }
+    Ok(Some(deleted))
+}
+
+/// Merges a scan of `LATEST` with the keys that were deleted after `revision`.
+fn visit_recent<V: View>(
+    store: &Store<V>,
+    latest: RowsAndTombstones<'_>,
+    deleted: BTreeSet<Bytes>,
+    revision: Revision,
+    visit: &mut Visit<'_>,
+) -> Result<(), EngineError> {
+    let mut deleted = deleted.into_iter().peekable();
+    let mut visit_key = |key: Bytes, row: Option<Bytes>| {
+        let pair = match row.map(Pair::decode).transpose()?.filter(|pair| pair.mod_revision <= revision) {
+            Some(pair) => Some(pair),
+            None => old_pair_at(store, &key, revision)?,
+        };
+        visit(key, pair)
+    };
+    for row in latest {
+        let (key, row) = row?;
+        while let Some(earlier) = deleted.next_if(|deleted| *deleted < key) {
+            if !visit_key(earlier, None)? {
+                return Ok(());
+            }
+        }
+        if (deleted.next_if_eq(&key).is_some() || row.is_some()) && !visit_key(key, row)? {
+            return Ok(());
+        }
+    }
+    for key in deleted {
+        if !visit_key(key, None)? {
+            break;
+        }
+    }
+    Ok(())
+}
+
 /// What the two spaces hold of one key.
 #[derive(Default)]
 struct Found {
@@ -113,6 +185,14 @@ fn pair_at<V: View>(store: &Store<V>, key: &[u8], revision: Revision) -> Result<
     if let Some(pair) = latest(store, key)?.filter(|pair| pair.mod_revision <= revision) {
         return Ok(Some(pair));
     }
+    old_pair_at(store, key, revision)
+}
+
+fn old_pair_at<V: View>(
+    store: &Store<V>,
+    key: &[u8],
+    revision: Revision,
+) -> Result<Option<Pair>, EngineError> {
     let newest = store.scan(VERSIONS, version_bounds_since(key, revision)).next().transpose()?;
     visible(newest.map(|(_, value)| value), revision)
 }
