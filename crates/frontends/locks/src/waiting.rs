@@ -54,8 +54,7 @@ pub(crate) async fn renew(table: &Table, id: EntryId) -> Result<Standing, LockEr
         Ok(entry) => entry,
         Err(_) => id.find(&table.read().await?)?.clone(),
     };
-    let ttl_seconds = table.renew(id.lease).await?;
-    let queue = read_with(table, &known).await?;
+    let (ttl_seconds, queue) = tokio::try_join!(table.renew(id.lease), read_with(table, &known))?;
     let entry = id.find(&queue)?;
     table.renew_delay(entry).await?;
     Ok(Standing { member: queue.describe_entry(entry), ttl_seconds })
