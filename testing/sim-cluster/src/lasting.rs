@@ -58,10 +58,14 @@ pub enum Lasting {
     UnequalMembers,
     /// A host of a memory-only keyspace dies, and another restarts.
     DeathAndRestart,
+    /// A link carries heartbeats, and drops large packets.
+    LargePackets,
+    /// As `DamagedReplica`, in a keyspace that is on every member.
+    DamagedUnplacedReplica,
 }
 
 impl Lasting {
-    pub const ALL: [Lasting; 9] = [
+    pub const ALL: [Lasting; 11] = [
         Lasting::SlowDisk,
         Lasting::HungDisk,
         Lasting::NearlyFullDisk,
@@ -71,6 +75,8 @@ impl Lasting {
         Lasting::BrokenLink,
         Lasting::UnequalMembers,
         Lasting::DeathAndRestart,
+        Lasting::LargePackets,
+        Lasting::DamagedUnplacedReplica,
     ];
 
     /// Consecutive seeds take turns.
@@ -82,7 +88,11 @@ impl Lasting {
     pub fn members(self, seed: u64) -> usize {
         match self {
             Lasting::SlowDisk | Lasting::HungDisk | Lasting::Flapping | Lasting::UnequalMembers => 4,
-            Lasting::TruncatedFiles | Lasting::BrokenLink | Lasting::DeathAndRestart => 3,
+            Lasting::TruncatedFiles
+            | Lasting::BrokenLink
+            | Lasting::DeathAndRestart
+            | Lasting::LargePackets
+            | Lasting::DamagedUnplacedReplica => 3,
             Lasting::NearlyFullDisk | Lasting::DamagedReplica => 3 + (seed % 2) as usize,
         }
     }
@@ -108,9 +118,9 @@ pub fn run(site: &mut Site, loads: &mut [Running], fault: Lasting) -> anyhow::Re
     for line in ["upgrade finalize", "automation on"] {
         until(site, line, |site| site.admin().run(line).map(drop))?;
     }
+    let placement = if fault == Lasting::DamagedUnplacedReplica { "" } else { " --replicas 3" };
     for name in KEYSPACES {
-        site.admin()
-            .insist(&format!("keyspace create {name} --model redis --replicas 3"), "already exists")?;
+        site.admin().insist(&format!("keyspace create {name} --model redis{placement}"), "already exists")?;
     }
     let all: Vec<_> = (0..site.setup.members).collect();
     checks::clients_recover(site, &all)?;
@@ -126,7 +136,9 @@ pub fn run(site: &mut Site, loads: &mut [Running], fault: Lasting) -> anyhow::Re
     checks::clients_recover(site, &healthy)?;
     match fault {
         Lasting::HungDisk | Lasting::Flapping | Lasting::UnequalMembers => checks::repairs_end(site, victim)?,
-        Lasting::DamagedReplica | Lasting::TruncatedFiles => checks::every_member_may_stop(site)?,
+        Lasting::DamagedReplica | Lasting::DamagedUnplacedReplica | Lasting::TruncatedFiles => {
+            checks::every_member_may_stop(site)?
+        }
         _ => checks::doctor_names(site, victim)?,
     }
     checks::clients_recover(site, &healthy)?;
@@ -137,6 +149,7 @@ pub fn run(site: &mut Site, loads: &mut [Running], fault: Lasting) -> anyhow::Re
     }
 
     site.is_flapping = false;
+    sim_env::drop_large_packets(None);
     site.end_disk_troubles(victim);
     site.release(victim);
     Ok(())
@@ -147,7 +160,7 @@ fn begin(site: &mut Site, fault: Lasting, victim: usize) -> anyhow::Result<()> {
         Lasting::SlowDisk => site.trouble_disk(victim, DiskTrouble::Slow(SLOW_SYNC), FOR_GOOD),
         Lasting::HungDisk => site.trouble_disk(victim, DiskTrouble::Hangs, FOR_GOOD),
         Lasting::NearlyFullDisk => site.trouble_disk(victim, DiskTrouble::NearlyFull, FOR_GOOD),
-        Lasting::DamagedReplica => damage_replica(site, victim)?,
+        Lasting::DamagedReplica | Lasting::DamagedUnplacedReplica => damage_replica(site, victim)?,
         Lasting::TruncatedFiles => truncate_files(site, victim)?,
         Lasting::Flapping => {
             site.is_flapping = true;
@@ -158,6 +171,7 @@ fn begin(site: &mut Site, fault: Lasting, victim: usize) -> anyhow::Result<()> {
             let key = site.next_key();
             locked(&site.network).disturb(key, [(one, other), (other, one)].into(), Disturbance::Cut);
         }
+        Lasting::LargePackets => sim_env::drop_large_packets(Some((site.machine(1), site.machine(victim)))),
         Lasting::UnequalMembers => site.lose_power(victim, FOR_GOOD)?,
         Lasting::DeathAndRestart => {
             site.lose_power(victim, FOR_GOOD)?;

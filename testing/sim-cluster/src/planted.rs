@@ -19,6 +19,11 @@ pub const BUGS: &[Bug] = &[
         effect: "A member whose disk is slow keeps leading, and one whose disk hangs is noticed only by writes to `default`",
     },
     Bug {
+        name: "link-probes-are-small",
+        crates: "keyspaces",
+        effect: "Leaders stay on a link that drops large packets",
+    },
+    Bug {
         name: "short-disk-stops-all",
         crates: "member",
         effect: "One nearly full disk makes all members refuse writes for good",

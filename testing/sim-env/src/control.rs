@@ -73,6 +73,12 @@ pub fn set_alias(from: Machine, address: Ipv4Addr, to: Machine) {
     with(|kernel| kernel.net.aliases.insert((from, address), to));
 }
 
+/// Makes the link between two machines drop large packets, as a wrong MTU does. `None` mends it.
+pub fn drop_large_packets(between: Option<(Machine, Machine)>) {
+    let links = between.map(|(a, b)| [(a.ip(), b.ip()), (b.ip(), a.ip())]);
+    with(|kernel| kernel.net.links.dropping_large = links.into_iter().flatten().collect());
+}
+
 /// Resets both ends of every connection between two machines.
 pub fn reset_connections(a: Machine, b: Machine) {
     let (a, b) = (a.ip(), b.ip());

@@ -94,10 +94,11 @@ impl Catalog {
     pub fn is_retired(&self, id: GroupId, replica: Replica) -> bool {
         match self.group(id) {
             Some((keyspace, _)) if keyspace.is_being_emptied() => true,
-            Some((keyspace, group)) => {
-                keyspace.is_placed()
-                    && replica.serial <= group.last_serial
-                    && group.all_replicas().all(|listed| listed != replica)
+            Some((keyspace, group)) if keyspace.is_placed() => {
+                replica.serial <= group.last_serial && group.all_replicas().all(|listed| listed != replica)
+            }
+            Some((_, group)) => {
+                group.replica_on(replica.member).is_some_and(|listed| listed.serial > replica.serial)
             }
             None => self.is_deleted(id),
         }
@@ -321,6 +322,7 @@ impl Catalog {
                     group.retain_members(is_member);
                     group.cancel_move_unless(|member| eligible.contains(&member));
                 } else {
+                    group.retain_members(is_member);
                     group.set_hosts(&staying);
                 }
             }

@@ -37,7 +37,7 @@ pub struct Group {
 pub struct Replica {
     /// The member that runs it.
     pub member: NodeId,
-    /// Which of the group's moves added it, from 1; 0 if no move did.
+    /// Which of the group's moves added it, from 1; 0 if no move did. In a group on every member: how many rebuilds had begun by then.
     pub serial: u32,
 }
 
@@ -109,8 +109,39 @@ impl Group {
         self.majorities(is_live) == [true; 2]
     }
 
+    /// Gives each of `hosts` a replica. One whose replica was dropped gets a new one.
     pub(crate) fn set_hosts(&mut self, hosts: &[Member]) {
-        self.replicas = hosts.iter().map(|host| Replica { member: host.id, serial: 0 }).collect();
+        let new = |member| Replica { member, serial: self.last_serial };
+        self.replicas = hosts.iter().map(|host| self.replica_on(host.id).unwrap_or(new(host.id))).collect();
+    }
+
+    /// The replica that is leaving.
+    pub(crate) fn source(&self) -> Option<Replica> {
+        self.moving?.from
+    }
+
+    /// The `current` configuration of a group on every member, with the ids of the cluster's `members` for those of their replicas. A
+    /// replica that is being dropped does not count as a voter.
+    pub(crate) fn by_member(&self, current: &[Member], members: &[Member]) -> Vec<Member> {
+        let of_member = |member: &Member| {
+            let mut replicas =
+                (0..=self.last_serial).rev().map(|serial| Replica { member: member.id, serial });
+            replicas.find_map(|replica| {
+                let found = find(current, replica.id())?;
+                Some(Member {
+                    id: member.id,
+                    is_voter: found.is_voter && self.source() != Some(replica),
+                    ..found.clone()
+                })
+            })
+        };
+        if self.last_serial == 0 { current.to_vec() } else { members.iter().filter_map(of_member).collect() }
+    }
+
+    /// Drops the replica of `member` from a group on every member, which then gives it a new one.
+    pub(crate) fn begin_rebuild(&mut self, member: NodeId) {
+        self.begin_move(Some(member), None);
+        self.last_serial += 1;
     }
 
     pub(crate) fn begin_move(&mut self, from: Option<NodeId>, to: Option<NodeId>) {

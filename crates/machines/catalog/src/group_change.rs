@@ -46,13 +46,21 @@ pub enum GroupChange {
     Describe(Member),
 }
 
-/// The changes for a group that runs on every member, from its `current` members towards the `wanted` ones. Each stands alone, so one
+/// The changes for a group that runs on every member, from its `current` members towards a replica on each `staying` member. Each stands alone, so one
 /// that is refused does not hold up the others.
 pub(crate) fn follow_members(
-    wanted: &[Member],
+    group: &Group,
+    staying: &[Member],
     current: &[Member],
     live: &BTreeSet<NodeId>,
 ) -> Vec<GroupChange> {
+    let kept = || group.replicas.iter().filter(|replica| group.source() != Some(**replica));
+    let contact =
+        |replica: &Replica| Some(Member { id: replica.id(), ..find(staying, replica.member)?.clone() });
+    let mut wanted: Vec<_> = kept().filter_map(contact).collect();
+    wanted.sort_by_key(|member| member.id);
+    let live = kept().filter(|replica| live.contains(&replica.member)).map(|replica| replica.id()).collect();
+    let (wanted, live) = (&wanted[..], &live);
     let unwanted = current.iter().filter(|member| !member.is_voter && find(wanted, member.id).is_none());
     let mut changes: Vec<_> = unwanted.map(|member| GroupChange::Remove(member.id)).collect();
     let absent = wanted.iter().filter(|member| find(current, member.id).is_none());

@@ -61,7 +61,7 @@ impl Observation {
         {
             let changes = match self.groups.get(&group.id) {
                 Some(current) if keyspace.is_placed() => follow_placement(group, &self.members, current),
-                Some(current) if !awaits_successor => follow_members(&staying, current, &self.live),
+                Some(current) if !awaits_successor => follow_members(group, &staying, current, &self.live),
                 _ => Vec::new(),
             };
             steps.extend(changes.into_iter().map(|change| Step::Change(group.id, change)));
@@ -92,9 +92,14 @@ impl Observation {
 
     /// RemovedLast.
     fn has_left_all_groups(&self, member: NodeId) -> bool {
-        let has_left = |current: &Vec<Member>| find(current, member).is_none();
+        let has_left = |current: Vec<Member>| find(&current, member).is_none();
         !self.catalog.holds_data(member)
-            && self.unplaced_groups().all(|(_, group)| self.groups.get(&group.id).is_some_and(has_left))
+            && self.unplaced_groups().all(|(_, group)| self.members_of(group).is_some_and(has_left))
+    }
+
+    /// The configuration of a group that runs on every member, by the members' ids. `None` if it could not be read.
+    pub(crate) fn members_of(&self, group: &Group) -> Option<Vec<Member>> {
+        Some(group.by_member(self.groups.get(&group.id)?, &self.members))
     }
 
     /// The ready groups that run on every member.

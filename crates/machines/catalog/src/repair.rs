@@ -8,7 +8,7 @@ use crate::member::{Member, voter_ids};
 impl Catalog {
     /// The catalog in which `survivor` is the only replica of its group. `None` if it is not one of them, or the group is `system`'s.
     ///
-    /// Only a placed group can retire the replica of a member that stays. So a keyspace that was on every member is placed from now
+    /// Only a placed group can have fewer replicas than there are members. So a keyspace that was on every member is placed from now
     /// on, with a replica for each voter.
     pub fn with_survivor(&self, id: GroupId, survivor: Replica, members: &[Member]) -> Option<Catalog> {
         let (keyspace, group) = self.group(id)?;
@@ -29,14 +29,14 @@ impl Catalog {
         Some(next.following(members))
     }
 
-    /// The catalog after `repair-quorum`, in which `survivor` is the only replica of a placed group, even if this catalog had retired it
-    /// or not heard of it yet. Any other group is left as it is.
+    /// The catalog after `repair-quorum`, in which `survivor` is the only replica of its group, even if this catalog had retired it
+    /// or not heard of it yet. A group on every member that was never rebuilt is left as it is.
     #[must_use]
     pub fn with_adopted(mut self, id: GroupId, survivor: Replica) -> Catalog {
-        let placed = self.keyspaces.iter_mut().filter(|keyspace| keyspace.is_placed());
-        if let Some(group) =
-            placed.flat_map(|keyspace| &mut keyspace.groups).find(|it| it.id == id && it.is_ready())
-        {
+        let has_serials = self.group(id).is_some_and(|(keyspace, group)| {
+            keyspace.is_placed() || group.last_serial.max(survivor.serial) > 0
+        });
+        if let Some(group) = self.groups_mut().find(|it| it.id == id && it.is_ready() && has_serials) {
             (group.replicas, group.moving) = (vec![survivor], None);
             group.last_serial = group.last_serial.max(survivor.serial);
         }

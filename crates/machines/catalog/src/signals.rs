@@ -26,6 +26,8 @@ pub struct Signals {
     pub in_memory: BTreeSet<GroupId>,
     /// The replicas that do not work, on members that are up.
     pub faults: BTreeMap<(GroupId, Replica), ReplicaFault>,
+    /// The members whose disks have been slow for `--replace-dead-after`.
+    pub slow: BTreeSet<NodeId>,
     /// The groups that an operator has placed lately. They are repaired, and not balanced.
     pub held: BTreeSet<GroupId>,
     /// The members whose `--leader-priority` is below that of another.

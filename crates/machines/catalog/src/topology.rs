@@ -267,12 +267,16 @@ impl Topology {
         self.catalog.groups_mut().for_each(|group| group.moving = group.moving.filter(|it| !it.is_cancelled));
         let actions = self.catalog.moves_since(&Catalog::default());
         for (position, keyspace) in self.catalog.keyspaces().iter().enumerate() {
-            for (group, moving) in keyspace.groups.iter().filter_map(|group| Some((group, group.moving?))) {
+            let placed = keyspace.groups.iter().filter(|_| keyspace.is_placed());
+            for (group, moving) in placed.filter_map(|group| Some((group, group.moving?))) {
                 let [from, to] = [moving.from, moving.to].map(|end| end.map(|replica| replica.member));
                 Demand::of(position, keyspace, group, signals).settle(from, to, signals);
             }
         }
         self.catalog.groups_mut().for_each(Group::complete_move);
+        let staying = self.catalog.staying(&self.members);
+        let unplaced = self.catalog.keyspaces.iter_mut().filter(|keyspace| !keyspace.is_placed());
+        unplaced.flat_map(|keyspace| &mut keyspace.groups).for_each(|group| group.set_hosts(&staying));
         self.catalog.automation.reasons.clear();
         self.catalog.balance_leaders(&self.members);
         actions

@@ -75,7 +75,7 @@ impl Observation {
     /// Makes the voters the replicas of a keyspace that was on every member. A placed group has no lasting learners.
     fn keep_voters(&self, keyspace: &mut Keyspace) -> Result<(), PlacementError> {
         let voters = voter_ids(&self.members);
-        let has_them = |group: &Group| self.groups.get(&group.id).is_some_and(|now| voter_ids(now) == voters);
+        let has_them = |group: &Group| self.members_of(group).is_some_and(|now| voter_ids(&now) == voters);
         let is_changing = self.catalog.leaving().is_some()
             || self.catalog.next_vote_change(&self.members, &self.live).is_some();
         if is_changing || !keyspace.groups.iter().all(has_them) {

@@ -69,7 +69,7 @@ impl Observation {
         }
         for (keyspace, current) in self.ready_configurations()? {
             if let Some(member) =
-                self.members.iter().find(|member| member.is_voter && !votes(current, member.id))
+                self.members.iter().find(|member| member.is_voter && !votes(&current, member.id))
             {
                 return Err(VoterChangeError::Behind { keyspace: keyspace.to_owned(), member: member.id });
             }
@@ -97,12 +97,12 @@ impl Observation {
             Some(other) => return Err(VoterChangeError::Removing(other)),
             None => {}
         }
-        let mut configurations = vec![&self.members[..]];
+        let mut configurations = vec![self.members.clone()];
         configurations.extend(self.ready_configurations()?.into_iter().map(|(_, current)| current));
         if configurations.iter().all(|current| votes(current, member)) {
             self.check_new_voter()?;
         }
-        for current in configurations.into_iter().filter(|current| votes(current, member)) {
+        for current in configurations.iter().filter(|current| votes(current, member)) {
             check_quorum_without(current, member, &is_reachable)?;
         }
         for (keyspace, group) in self.catalog.placed_groups().filter(|(_, group)| group.is_ready()) {
@@ -126,12 +126,11 @@ impl Observation {
     }
 
     /// The members of each ready group that runs on every member, with the name of its keyspace.
-    fn ready_configurations(&self) -> Result<Vec<(&str, &[Member])>, VoterChangeError> {
+    fn ready_configurations(&self) -> Result<Vec<(&str, Vec<Member>)>, VoterChangeError> {
         let mut configurations = Vec::new();
         for (keyspace, group) in self.unplaced_groups() {
             let unavailable = || VoterChangeError::Unavailable(keyspace.name.clone());
-            configurations
-                .push((&keyspace.name[..], &self.groups.get(&group.id).ok_or_else(unavailable)?[..]));
+            configurations.push((&keyspace.name[..], self.members_of(group).ok_or_else(unavailable)?));
         }
         Ok(configurations)
     }

@@ -20,6 +20,11 @@ pub fn set_rate(bytes_per_second: u64) {
     lock(&PACER).bytes_per_second = bytes_per_second;
 }
 
+/// Whether sending `bytes` must be spread over more than a second.
+pub fn needs_pacing(bytes: u64) -> bool {
+    (1..bytes).contains(&lock(&PACER).bytes_per_second)
+}
+
 /// How long to wait before `bytes` are sent.
 pub fn delay(bytes: u64) -> Duration {
     lock(&PACER).delay(bytes, Instant::now())

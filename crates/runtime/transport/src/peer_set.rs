@@ -194,8 +194,13 @@ impl Peers {
 
     /// Sends one control frame now.
     pub fn send_control(&self, to: NodeId, frame: Bytes) {
+        self.send_one(to, Lane::Control, frame);
+    }
+
+    /// Sends one frame now.
+    pub fn send_one(&self, to: NodeId, lane: Lane, frame: Bytes) {
         if let Some(links) = self.current().iter().find(|links| links.peer == to) {
-            links.send(Lane::Control, &mut VecDeque::from([frame]));
+            links.send(lane, &mut VecDeque::from([frame]));
         }
     }
 

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use catalog::{Keyspace, Member, Move, Reason, Topology, VOTERS_MAX};
+use catalog::{Keyspace, Member, Mode, Move, Reason, Topology, VOTERS_MAX};
 use sim_kernel::Violation;
 use types::NodeId;
 
-use crate::state::{GROUP_0, Simulation};
+use crate::state::{GROUP_0, Simulation, load_of, memory_bytes_of};
 
 impl Simulation {
     pub(crate) fn check_invariants(&self) -> Result<(), Violation> {
@@ -30,11 +30,45 @@ impl Simulation {
             }
             self.check_voters(listed)?;
         }
+        self.check_room()
+    }
+
+    /// By the rule of its admission, the target of a move that has just begun takes writes with all that it holds. A removal must end
+    /// regardless.
+    fn check_room(&self) -> Result<(), Violation> {
+        let [.., before, latest] = &self.history[..] else { return Ok(()) };
+        let catalog = &latest.catalog;
+        for action in catalog.moves_since(&before.catalog).into_iter().filter(|_| catalog.mode() == Mode::On)
+        {
+            let catalog::Action::Move { to: Some(to), reason, group, .. } = action else { continue };
+            let bytes_on_target = |keyspace: &Keyspace| {
+                let held = keyspace.groups.iter().filter(|group| group.replica_on(to).is_some());
+                held.map(|group| load_of(group.id).bytes).sum::<u64>()
+            };
+            let parts: Vec<_> = catalog.keyspaces().iter().map(bytes_on_target).collect();
+            let total: u64 = parts.iter().sum();
+            let is_refused =
+                |part: &u64| *part > capacity::memory_share(memory_bytes_of(to), total - part, parts.len());
+            if reason != Reason::Removal && parts.iter().any(is_refused) {
+                return violation(
+                    "MovesFit",
+                    format!("with group {group}, {to} holds {parts:?} and refuses writes"),
+                );
+            }
+        }
         Ok(())
     }
 
     fn check_unplaced(&self, listed: &catalog::Group) -> Result<(), Violation> {
-        match self.groups[&listed.id].removed.difference(&self.dismissed).next() {
+        let group = &self.groups[&listed.id];
+        let source = listed.moving.and_then(|moving| moving.from);
+        let is_needed = |id: &&NodeId| {
+            let host = group.host(**id);
+            let is_rebuilt =
+                listed.replica_on(host).is_some_and(|now| now.id() != **id || Some(now) == source);
+            !self.dismissed.contains(&host) && !is_rebuilt
+        };
+        match group.removed.iter().find(is_needed) {
             Some(member) => {
                 violation("KeepsHosts", format!("group {} removed {member}, which is not leaving", listed.id))
             }

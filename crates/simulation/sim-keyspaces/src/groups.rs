@@ -113,11 +113,15 @@ impl Simulation {
     }
 
     fn count(&mut self, id: GroupId, change: &GroupChange) {
+        let is_unplaced = self.latest().catalog.group(id).is_some_and(|(keyspace, _)| !keyspace.is_placed());
         let (group, counts) = (&self.groups[&id], &mut self.counts);
         match (change, id) {
             (GroupChange::Remove(_), GROUP_0) => counts.removed += 1,
             (GroupChange::Swap { .. }, GROUP_0) => counts.swapped += 1,
-            (GroupChange::Promote(_), GroupId(1..)) => counts.promoted += 1,
+            (GroupChange::Promote(replica), GroupId(1..)) => {
+                counts.promoted += 1;
+                counts.rebuilt += u64::from(is_unplaced && group.host(*replica) != *replica);
+            }
             (GroupChange::RemoveLearner(_), _) => counts.cancelled += 1,
             (GroupChange::Replace { promote, .. }, _) if group.host(*promote) != *promote => {
                 counts.moved += 1;

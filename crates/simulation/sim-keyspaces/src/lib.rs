@@ -7,7 +7,8 @@
 //! The decisions are those of the `catalog` crate. Members read outdated catalogs, crash and pause, and their steps are lost, repeated
 //! and delayed. Consensus is abstracted: a group executes a request at once if a majority of its voters run it and are connected.
 //! The operator creates keyspaces with and without placement, adds and removes shards, and adds, drains and removes members.
-//! In every fourth seed the cluster also replaces members that are down, and balances by load.
+//! In every fourth seed the cluster also replaces members that are down, rebuilds replicas, and balances by load, on members with
+//! unequal, finite memory.
 //!
 //! Not here: the protocols themselves (`sim-consensus`).
 

@@ -2,10 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use catalog::{GroupChange, GroupId, Observation, ShardLoad, Signals, Step};
-use types::{NodeId, Rng, Time};
+use catalog::{Fault, GroupChange, GroupId, Memory, Mode, Observation, ReplicaFault, Signals, Step};
+use types::{NodeId, Time};
 
-use crate::state::{Bug, Event, FAULT_PHASE, GROUP_0, Operation, Reading, Request, Simulation, TIMEOUT};
+use crate::state::{
+    Bug, Event, FAULT_PHASE, GROUP_0, Operation, Reading, Request, Simulation, TIMEOUT, load_of,
+    memory_bytes_of,
+};
 
 impl Simulation {
     pub(crate) fn reconcile(&mut self, id: NodeId) {
@@ -53,16 +56,31 @@ impl Simulation {
         }
     }
 
-    /// A member is overdue as soon as it is not heard, so it is replaced at the worst moments. Loads follow from the groups' ids.
+    /// A member is overdue as soon as it is not heard, so it is replaced at the worst moments. In keyspaces on every member, some of the
+    /// first replicas are reported as broken although they work: a wrong report must lose nothing.
     pub(crate) fn signals(&self, id: NodeId) -> Signals {
         let live = self.live(id);
-        let load = |group: &GroupId| {
-            let mut rng = Rng::new(group.0);
-            (*group, ShardLoad { bytes: rng.between(1, 8).pow(3) << 20, requests: rng.between(1, 12).pow(3) })
+        let catalog = &self.latest().catalog;
+        let memory = |member: &NodeId| {
+            (*member, Memory { capacity_bytes: memory_bytes_of(*member), headroom_bytes: u64::MAX })
         };
+        let is_finite = catalog.mode() == Mode::On && !self.has(Bug::IgnoresMemory);
+        let unplaced = catalog.groups().filter(|(keyspace, _)| !keyspace.is_placed());
+        let replicas =
+            unplaced.flat_map(|(_, group)| group.replicas.iter().map(|replica| (group.id, *replica)));
+        let broken = replicas.filter(|(group, replica)| {
+            catalog.mode() == Mode::On
+                && replica.serial == 0
+                && (group.0 + replica.member.0).is_multiple_of(5)
+        });
         Signals {
             overdue: self.nodes.keys().copied().filter(|node| !live.contains(node)).collect(),
-            shards: self.groups.keys().map(load).collect(),
+            shards: self.groups.keys().map(|group| (*group, load_of(*group))).collect(),
+            memory: self.nodes.keys().filter(|_| is_finite).map(memory).collect(),
+            in_memory: self.groups.keys().copied().filter(|group| *group != GROUP_0).collect(),
+            faults: broken
+                .map(|key| (key, ReplicaFault { fault: Fault::Failed, is_overdue: true }))
+                .collect(),
             are_rates_settled: true,
             ..Signals::default()
         }

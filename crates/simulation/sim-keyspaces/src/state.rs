@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
 
-use catalog::{Catalog, GroupChange, GroupId, Member, Observation, Replica};
+use catalog::{Catalog, GroupChange, GroupId, Member, Observation, Replica, ShardLoad};
 use sim_kernel::network::Network;
 use sim_kernel::queue::Queue;
 use sim_kernel::schedule::Timed;
@@ -49,6 +49,8 @@ pub enum Bug {
     IgnoresZones,
     /// Hands leadership over whenever another voter could take it.
     HandsOverToAnyVoter,
+    /// Plans without the members' memory.
+    IgnoresMemory,
 }
 
 /// What happened in a run.
@@ -74,6 +76,8 @@ pub struct Counts {
     pub swapped: u64,
     /// Transfers of leadership.
     pub transferred: u64,
+    /// Replicas of keyspaces on every member that were copied again, and voted.
+    pub rebuilt: u64,
 }
 
 pub(crate) struct Simulation {
@@ -219,6 +223,17 @@ impl Simulation {
     pub(crate) fn has(&self, bug: Bug) -> bool {
         self.bug == Some(bug)
     }
+}
+
+/// The load of a group follows from its id.
+pub(crate) fn load_of(group: GroupId) -> ShardLoad {
+    let mut rng = Rng::new(group.0);
+    ShardLoad { bytes: rng.between(1, 8).pow(3) << 20, requests: rng.between(1, 12).pow(3) }
+}
+
+/// What the replicas of a member may take together. The smallest has room for one large shard.
+pub(crate) fn memory_bytes_of(member: NodeId) -> u64 {
+    [4096, 640, 2048, 1024][member.0 as usize % 4] << 20
 }
 
 pub(crate) fn new_member(id: NodeId, is_voter: bool) -> Member {

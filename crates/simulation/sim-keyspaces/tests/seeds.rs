@@ -19,6 +19,7 @@ fn the_groups_follow_the_cluster_under_faults() {
         total(|it| it.cancelled),
         total(|it| it.swapped),
         total(|it| it.transferred),
+        total(|it| it.rebuilt),
     ];
     assert!(totals.iter().all(|total| *total > 0), "the runs do too little: {totals:?}");
 }
@@ -57,6 +58,13 @@ fn each_planted_bug_is_caught() {
         let found = run(seed, schedule(seed), Some(bug)).err().map(|violation| violation.check);
         assert_eq!(found, Some(check), "{bug:?}");
     }
+}
+
+#[test]
+fn a_planner_that_ignores_memory_is_caught() {
+    let mut found =
+        (0..80).step_by(4).filter_map(|seed| run(seed, schedule(seed), Some(Bug::IgnoresMemory)).err());
+    assert_eq!(found.next().map(|violation| violation.check), Some("MovesFit"));
 }
 
 fn sweep(seeds: Range<u64>) -> Vec<Counts> {

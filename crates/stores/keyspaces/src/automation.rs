@@ -98,7 +98,11 @@ impl Keyspaces {
         })
     }
 
-    pub(crate) async fn require_feature(&self, feature: Feature) -> Result<(), KeyspaceError> {
+    /// Waits briefly for a feature that an operator's request needs.
+    ///
+    /// # Errors
+    /// The upgrade is not finalized, or the cluster is Byzantine.
+    pub async fn require_feature(&self, feature: Feature) -> Result<(), KeyspaceError> {
         self.check_not_byzantine()?;
         match self.await_feature(feature).await {
             true => Ok(()),
@@ -173,6 +177,7 @@ impl Keyspaces {
                 actions.push(PastAction::now(what, Reason::Dead));
             }
         }
+        actions.extend(self.cancellations(before, after, "its target is down, full or unable to run it"));
         let mut leaders = after.leaders_since(before);
         if leaders.len() > LISTED_GROUPS_MAX {
             tracing::info!(groups = leaders.len(), "chose other leaders");
@@ -183,7 +188,7 @@ impl Keyspaces {
                 Action::Move { keyspace, shard, from, to, reason, .. } => {
                     tracing::info!(keyspace, shard, from = name(from), to = name(to), %reason, "moving a replica");
                     let what = self.describe_move(&format!("replica of {keyspace}/{shard}"), from, to);
-                    actions.push(PastAction::now(what, reason));
+                    actions.push(PastAction::now(format!("began to {what}"), reason));
                 }
                 Action::Leader { keyspace, shard, to, reason, .. } => {
                     tracing::info!(keyspace, shard, to = self.name_of(to), %reason, "chose another leader");
@@ -194,12 +199,29 @@ impl Keyspaces {
         actions
     }
 
-    /// Says that `thing` was moved, added or dropped.
-    pub(crate) fn describe_move(&self, thing: &str, from: Option<NodeId>, to: Option<NodeId>) -> String {
+    /// The moves that were cancelled between two catalogs, for the history.
+    pub(crate) fn cancellations(&self, before: &Catalog, after: &Catalog, reason: &str) -> Vec<PastAction> {
+        let is_cancelled =
+            |catalog: &Catalog, id| catalog.group(id).and_then(|(_, it)| it.moving).map(|it| it.is_cancelled);
+        let describe = |action| match action {
+            Action::Move { keyspace, shard, group, from, to, .. }
+                if [before, after].map(|catalog| is_cancelled(catalog, group))
+                    == [Some(false), Some(true)] =>
+            {
+                let what = self.describe_move(&format!("replica of {keyspace}/{shard}"), from, to);
+                Some(PastAction::now(format!("gave up trying to {what}"), reason))
+            }
+            _ => None,
+        };
+        after.moves_since(&Catalog::default()).into_iter().filter_map(describe).collect()
+    }
+
+    /// Says what is done to `thing`, as an infinitive.
+    fn describe_move(&self, thing: &str, from: Option<NodeId>, to: Option<NodeId>) -> String {
         match [from, to].map(|member| member.map(|member| self.name_of(member))) {
-            [Some(from), Some(to)] => format!("moved a {thing} from {from} to {to}"),
-            [Some(from), None] => format!("dropped a {thing} on {from}"),
-            [None, to] => format!("added a {thing} on {}", to.unwrap_or_default()),
+            [Some(from), Some(to)] => format!("move a {thing} from {from} to {to}"),
+            [Some(from), None] => format!("drop a {thing} on {from}"),
+            [None, to] => format!("add a {thing} on {}", to.unwrap_or_default()),
         }
     }
 

@@ -17,6 +17,9 @@ pub(crate) const INTERVAL: Duration = Duration::from_secs(1);
 /// A report is used for this many intervals or election timeouts, whichever are longer. A link counts as broken after as many.
 const PATIENCE: u32 = 3;
 
+/// Probes wait behind the log, so they may be this many times as late as reports.
+const PROBE_PATIENCE: u32 = 3;
+
 /// When a replica that served fewer requests per second goes away, the rates stay good enough.
 const NEGLIGIBLE_REQUESTS: u64 = 5;
 
@@ -44,6 +47,10 @@ pub(crate) struct Fitness {
     pub(crate) sync_micros: Option<u64>,
     /// Whether its disk is slow, short or hung, or lately was.
     pub(crate) is_avoided: bool,
+    /// Whether its disk has been slow for `--replace-dead-after`.
+    pub(crate) stays_slow: bool,
+    /// The members whose large packets it does not get.
+    pub(crate) misses_probes_of: Vec<NodeId>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -62,7 +69,7 @@ pub(crate) struct ReplicaLoad {
 
 types::wire_fields! {
     ReplicaLoad { group, bytes, requests }
-    Fitness { memory, in_memory, faults, sync_micros, is_avoided }
+    Fitness { memory, in_memory, faults, sync_micros, is_avoided, stays_slow, misses_probes_of }
     FaultReport { group, replica, fault }
 }
 
@@ -97,6 +104,8 @@ pub(crate) struct Census {
     silences: BTreeMap<NodeId, Downtime>,
     /// The members that are up and have no link with this one, each with the time at which that began.
     unlinked_since: BTreeMap<NodeId, Instant>,
+    /// For each member whose probes are expected: when the last came, or since when they are expected.
+    probed_at: BTreeMap<NodeId, Instant>,
     updated_at: Option<Instant>,
     /// The last event after which the request rates are misleading for a window.
     disturbed_at: Option<Instant>,
@@ -115,6 +124,7 @@ impl Census {
             replace_dead_after,
             silences: BTreeMap::new(),
             unlinked_since: BTreeMap::new(),
+            probed_at: BTreeMap::new(),
             updated_at: None,
             disturbed_at: None,
         }
@@ -129,6 +139,16 @@ impl Census {
             self.disturb(now);
         }
         self.reports.insert(from, (now, vitals));
+    }
+
+    pub(crate) fn record_probe(&mut self, from: NodeId, now: Instant) {
+        self.probed_at.insert(from, now);
+    }
+
+    /// The members whose reports arrive, and whose large probes do not.
+    pub(crate) fn missed_probes(&self, now: Instant) -> Vec<NodeId> {
+        let missed = self.probed_at.iter().filter(|(_, at)| now - **at >= PROBE_PATIENCE * self.patience);
+        missed.map(|(member, _)| *member).filter(|member| self.report(*member, now).is_some()).collect()
     }
 
     pub(crate) fn disturb(&mut self, now: Instant) {
@@ -153,8 +173,13 @@ impl Census {
         };
         self.silences = counted().filter(|_| !is_blind).map(observed).collect();
 
+        let probing = hears.iter().filter(|member| !was_paused && self.fitness(**member, now).is_some());
+        self.probed_at = probing.map(|it| (*it, self.probed_at.get(it).copied().unwrap_or(now))).collect();
+        let missed = self.missed_probes(now);
         let is_linked = |member: &NodeId| {
             hears.contains(member)
+                && !missed.contains(member)
+                && self.fitness(*member, now).is_none_or(|it| !it.misses_probes_of.contains(&self.me))
                 && self.report(*member, now).is_none_or(|report| report.hears.contains(&self.me))
         };
         let unlinked = members.iter().filter(|it| **it != self.me && up.contains(it) && !is_linked(it));
@@ -241,6 +266,26 @@ mod tests {
         assert_eq!((census.broken_links(NodeId(1), now), census.overdue()), (1, [].into()));
         run(&mut census, &mut now, 10, Some(&[1]));
         assert_eq!((census.broken_links(NodeId(1), now), census.overdue()), (0, [NodeId(3)].into()));
+    }
+
+    #[test]
+    fn a_link_that_carries_reports_and_no_large_probes_is_broken() {
+        let (mut census, mut now) = (Census::new(NodeId(1), INTERVAL, None), Instant::now());
+        let probing = Some(Fitness::default());
+        for (fitness, is_arriving, broken) in
+            [(None, false, 0), (probing.clone(), false, 1), (probing, true, 0)]
+        {
+            for _ in 0..15 {
+                now += INTERVAL;
+                let vitals = Vitals { hears: vec![NodeId(1)], fitness: fitness.clone(), ..Vitals::default() };
+                census.record(NodeId(2), vitals, now);
+                if is_arriving {
+                    census.record_probe(NodeId(2), now);
+                }
+                census.update(&MEMBERS[..2], &[], &[NodeId(2)], now);
+            }
+            assert_eq!([census.missed_probes(now).len(), census.broken_links(NodeId(1), now)], [broken; 2]);
+        }
     }
 
     #[test]

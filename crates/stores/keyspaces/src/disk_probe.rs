@@ -116,7 +116,7 @@ fn median(mut times: Vec<Duration>) -> Option<Duration> {
 }
 
 impl Keyspaces {
-    /// What is wrong with this member's disk. It is probed only in a cluster that has a catalog and several members.
+    /// What is wrong with this member's disk. It is probed only in a cluster of several members.
     pub fn disk_fault(&self) -> Option<DiskFault> {
         self.disk_health().fault(Instant::now())
     }
@@ -130,6 +130,21 @@ impl Keyspaces {
         }
     }
 
+    /// Whether a member's syncs take so long that a quorum which needs it would lose its leader again and again.
+    pub fn is_disk_too_slow(&self, member: NodeId) -> bool {
+        let now = Instant::now();
+        let sync_time = match member == self.0.default.id() {
+            true => {
+                let health = self.disk_health();
+                health.pending_for(1, now).max(health.sync_time(now))
+            }
+            false => {
+                self.census().fitness(member, now).and_then(|it| it.sync_micros).map(Duration::from_micros)
+            }
+        };
+        sync_time.is_some_and(|time| 2 * time >= self.0.config.election_timeout)
+    }
+
     pub(crate) fn disk_health(&self) -> MutexGuard<'_, DiskHealth> {
         lock(&self.0.disk_health)
     }
@@ -140,8 +155,7 @@ pub(crate) async fn run(keyspaces: Keyspaces) {
     let Storage::Directory(data_dir) = &keyspaces.config().storage else {
         return std::future::pending().await;
     };
-    let (me, mut changes) = (keyspaces.default_store().id(), keyspaces.changes());
-    while !changes.next().await.is_registered(me) {}
+    keyspaces.wait_to_take_part().await;
     let mut probes = JoinSet::new();
     loop {
         tokio::time::sleep(INTERVAL).await;

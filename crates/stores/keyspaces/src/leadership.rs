@@ -54,8 +54,7 @@ impl NewGroups {
 /// Runs until it is dropped.
 pub(crate) async fn run(keyspaces: Keyspaces) {
     let timeout = keyspaces.0.config.election_timeout;
-    let mut changes = keyspaces.changes();
-    while !changes.next().await.is_registered(keyspaces.default_store().id()) {}
+    keyspaces.wait_to_take_part().await;
     // When each group that this member leads may be handed over. A new leader waits, because its catalog may be older than the last one's.
     let mut not_before: BTreeMap<GroupId, Instant> = BTreeMap::new();
     loop {

@@ -10,11 +10,18 @@ use types::{NodeId, Wire};
 
 use crate::census::{Census, FaultReport, Fitness, INTERVAL, ReplicaLoad, Vitals};
 use crate::cluster::Keyspaces;
+use crate::disk_probe::DiskFault;
 use crate::downtime::Downtime;
 use crate::group::RunningGroup;
 
 /// The channel of group 0's notices that carries the reports.
 const CHANNEL: u8 = 2;
+
+/// The channel of the probes that show whether a link carries large packets.
+const PROBE_CHANNEL: u8 = 3;
+
+/// A probe fills the largest packets in use, which are jumbo frames.
+const PROBE: [u8; 9216] = [0; 9216];
 
 /// A longer time between two measurements means that the whole process was paused, which is not held against a replica.
 const ELAPSED_MAX: Duration = Duration::from_secs(3);
@@ -27,6 +34,11 @@ impl Keyspaces {
     /// The size and the request rate of each group, as its replicas have last reported them. Empty before `Feature::SelfHealing`.
     pub fn shard_loads(&self) -> BTreeMap<GroupId, ShardLoad> {
         self.census().loads(Instant::now())
+    }
+
+    /// The members whose small packets reach this one, and whose large ones do not.
+    pub fn members_losing_large_packets(&self) -> Vec<NodeId> {
+        self.census().missed_probes(Instant::now())
     }
 
     /// What the planner is told, given the `live` members. The rings count as filled until somebody has asked.
@@ -48,6 +60,7 @@ impl Keyspaces {
                 .flat_map(|(_, it)| &it.faults)
                 .map(|it| ((it.group, it.replica), it.fault))
                 .collect(),
+            slow: fitness().filter(|(_, it)| it.stays_slow).map(|(member, _)| member).collect(),
             held,
             followers,
             lacks_sizes: live
@@ -73,7 +86,7 @@ impl Keyspaces {
     }
 
     /// It may wait for the state machines' locks.
-    fn fitness(&self, faults: Vec<FaultReport>) -> Fitness {
+    fn fitness(&self, faults: Vec<FaultReport>, stays_slow: bool) -> Fitness {
         // The registry's copy of `system` is in no replica, and takes from the same memory.
         let memory =
             budget::memory::usage().filter(|_| !env::is_planted("planner-ignores-memory")).map(|usage| {
@@ -89,7 +102,15 @@ impl Keyspaces {
         let in_memory = without_engine.map(|group| group.id).collect();
         let (disk, now) = (self.disk_health(), Instant::now());
         let sync_micros = disk.sync_time(now).map(|time| time.as_micros() as u64);
-        Fitness { memory, in_memory, faults, sync_micros, is_avoided: disk.is_avoided(now) }
+        Fitness {
+            memory,
+            in_memory,
+            faults,
+            sync_micros,
+            is_avoided: disk.is_avoided(now),
+            stays_slow,
+            misses_probes_of: Vec::new(),
+        }
     }
 
     fn report(&self, catalog: &Catalog, replicas: Vec<ReplicaLoad>, fitness: Option<Fitness>) {
@@ -99,12 +120,21 @@ impl Keyspaces {
         let mut census = self.census();
         census.update(&members, catalog.dead(), &hears, now);
         let broken_links = census.broken_links(default.id(), now) as u32;
+        let is_probing = fitness.is_some();
+        let fitness = fitness.map(|it| Fitness { misses_probes_of: census.missed_probes(now), ..it });
         let vitals = Vitals { hears, broken_links, disk_room: budget::disk::room(), replicas, fitness };
         let bytes = vitals.to_bytes();
         census.record(default.id(), vitals, now);
         drop(census);
         for member in members.into_iter().filter(|member| *member != default.id()) {
             default.send_notice(member, CHANNEL, &bytes);
+            if is_probing {
+                default.send_bulk_notice(
+                    member,
+                    PROBE_CHANNEL,
+                    if env::is_planted("link-probes-are-small") { &[] } else { &PROBE },
+                );
+            }
         }
     }
 }
@@ -146,11 +176,12 @@ fn fault_of(RunningGroup { node, .. }: &RunningGroup) -> Option<Fault> {
 
 /// Runs until it is dropped.
 pub(crate) async fn run(keyspaces: Keyspaces) {
-    tokio::join!(measure(&keyspaces), receive(&keyspaces));
+    tokio::join!(measure(&keyspaces), receive(&keyspaces), receive_probes(&keyspaces));
 }
 
 async fn measure(keyspaces: &Keyspaces) {
     let (mut layouts, mut faults, mut measured_at) = (Vec::new(), Faults::default(), Instant::now());
+    let mut slowness = Downtime::new(keyspaces.replace_dead_after());
     loop {
         let now = Instant::now();
         let elapsed = now - std::mem::replace(&mut measured_at, now);
@@ -161,21 +192,34 @@ async fn measure(keyspaces: &Keyspaces) {
             .filter_map(|replica| replica.handle.traffic())
             .for_each(|it| it.tick(now));
         let catalog = keyspaces.catalog();
-        if keyspaces.has(Feature::SelfHealing) && catalog.is_registered(keyspaces.default_store().id()) {
+        if keyspaces.has(Feature::SelfHealing) && keyspaces.takes_part() {
             // A reshard moves requests from one group to another.
             let current: Vec<_> =
                 catalog.keyspaces().iter().map(|it| it.layout.clone()).filter(|it| !it.is_empty()).collect();
             if std::mem::replace(&mut layouts, current) != layouts {
                 keyspaces.census().disturb(now);
             }
+            slowness.observe(
+                matches!(keyspaces.disk_fault(), Some(DiskFault::Slow(_))),
+                elapsed.min(ELAPSED_MAX),
+            );
+            let stays_slow = slowness.is_overdue();
             let measured = keyspaces.clone();
             let faults = keyspaces.has(Feature::ReplicaRepair).then(|| faults.observe(keyspaces, elapsed));
-            let measure = move || (measured.replica_loads(), faults.map(|faults| measured.fitness(faults)));
+            let measure =
+                move || (measured.replica_loads(), faults.map(|faults| measured.fitness(faults, stays_slow)));
             if let Ok((replicas, fitness)) = tokio::task::spawn_blocking(measure).await {
                 keyspaces.report(&catalog, replicas, fitness);
             }
         }
         tokio::time::sleep(INTERVAL).await;
+    }
+}
+
+async fn receive_probes(keyspaces: &Keyspaces) {
+    let mut notices = keyspaces.default_store().notices(PROBE_CHANNEL);
+    while let Some(Notice { from, .. }) = notices.recv().await {
+        keyspaces.census().record_probe(from, Instant::now());
     }
 }
 

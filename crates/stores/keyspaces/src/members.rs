@@ -1,5 +1,6 @@
 //! Changes of the cluster's voters while it has a catalog.
 
+use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use catalog::{Catalog, Group, Keyspace, VOTERS_MAX, VoterChangeError};
@@ -17,6 +18,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// An eventual keyspace that the member is still copying from members that are up.
 const COPYING: Method<(), Option<String>> = Method::new("rings.copying", Codec::EMPTY, Codec::WIRE);
+
+/// Served from `Feature::ReplicaRepair` on.
+pub(crate) const PING: Method<(), ()> = Method::new("keyspaces.ping", Codec::EMPTY, Codec::EMPTY);
 
 impl Keyspaces {
     /// Holds up the removal of other members while `copying` names an eventual keyspace of the current catalog.
@@ -153,6 +157,18 @@ impl Keyspaces {
             }
         }
         Ok(())
+    }
+
+    /// Those of `members` that answer now, and whose disks are in order. Status messages show a death only after some seconds, which
+    /// is too late for a step that makes a quorum depend on them.
+    pub(crate) async fn dependable(&self, members: impl IntoIterator<Item = NodeId>) -> BTreeSet<NodeId> {
+        let ask = |member: NodeId| async move {
+            let answers = member == self.0.default.id()
+                || self.rpc().call(member, &PING, &(), self.0.config.election_timeout).await.is_ok();
+            (answers && !self.is_disk_too_slow(member)).then_some(member)
+        };
+        let asked: Vec<_> = members.into_iter().map(ask).collect();
+        futures_util::future::join_all(asked).await.into_iter().flatten().collect()
     }
 
     fn settle_deadline(&self) -> Instant {

@@ -10,13 +10,14 @@ use catalog::{Catalog, Group, GroupChange, GroupId, Keyspace, Member, Observatio
 use consensus::Change;
 use futures_util::future::join_all;
 use node::MemberContext;
-use types::{NodeId, Wire};
+use types::{NodeId, Slot, Wire};
 
 use crate::actions::PastAction;
 use crate::cluster::{Keyspaces, find_group};
 use crate::error::KeyspaceError;
 use crate::group::RunningGroup;
 use crate::leadership::NewGroups;
+use crate::observe::is_voter;
 
 /// Between two passes: while there is nothing to do, and while there is.
 const IDLE_INTERVAL: Duration = Duration::from_millis(500);
@@ -27,6 +28,9 @@ const RAISE_INTERVAL: Duration = Duration::from_secs(5);
 
 /// How long the source of a move keeps its vote at least: time to see the move in the catalog, and to answer the requests that it has taken.
 const SOURCE_GRACE: Duration = Duration::from_millis(500);
+
+/// How long a copy waits for the checkpoint that it should start from.
+const CHECKPOINT_WAIT: Duration = Duration::from_secs(3);
 
 /// Runs until it is dropped.
 pub(crate) async fn run(keyspaces: Keyspaces) {
@@ -184,8 +188,14 @@ async fn take(
     };
     let Some(group) = keyspaces.group(id) else { return Ok(false) };
     let timeout = keyspaces.0.config.election_timeout;
+    if matches!(change, GroupChange::Remove(_)) && !may_rebuild(keyspaces, catalog, &group).await {
+        return Ok(false);
+    }
     if loses_vote(&change) == Some(group.node.replica_id()) && hand_over(&group, timeout).await {
         return Ok(false);
+    }
+    if matches!(change, GroupChange::AddLearner(_)) && id != GroupId(0) {
+        truncate_log_for_copy(keyspaces, &group).await;
     }
     if matches!(change, GroupChange::Replace { .. }) {
         tokio::time::sleep(SOURCE_GRACE).await;
@@ -208,7 +218,11 @@ async fn take(
                 "changed the members of a group"
             );
             if let (GroupId(0), GroupChange::Swap { promote, demote }) = (id, &change) {
-                let what = keyspaces.describe_move("vote", Some(*demote), Some(*promote));
+                let what = format!(
+                    "moved a vote from {} to {}",
+                    keyspaces.name_of(*demote),
+                    keyspaces.name_of(*promote)
+                );
                 keyspaces.record_actions(vec![PastAction::now(what, reason.unwrap_or_default())]).await;
             }
         }
@@ -217,6 +231,31 @@ async fn take(
         }
     }
     Ok(outcome.is_ok())
+}
+
+/// A replica is dropped for a rebuild only while the other voters are a quorum without it. Any other removal must end regardless.
+async fn may_rebuild(keyspaces: &Keyspaces, catalog: &Catalog, group: &RunningGroup) -> bool {
+    let is_rebuild = matches!(catalog.move_reason(group.id), Some(Reason::Broken | Reason::Operator));
+    let moving = catalog.group(group.id).and_then(|(_, listed)| listed.moving);
+    let Some(source) = moving.filter(|_| is_rebuild).and_then(|moving| moving.from) else { return true };
+    let voters = group.node.members().into_iter().filter(is_voter).map(|voter| voter.id);
+    let others: Vec<_> = voters.filter(|voter| *voter != source.member).collect();
+    let count = others.len();
+    catalog.leaving().is_some() || 2 * keyspaces.dependable(others).await.len() > count
+}
+
+/// `--move-rate` paces only checkpoints: the log must reach a new replica as fast as clients write, or its copy would never end. So a
+/// large shard whose log is still whole takes a checkpoint first, and is copied as that.
+async fn truncate_log_for_copy(keyspaces: &Keyspaces, group: &RunningGroup) {
+    let is_whole = || group.node.replication().first <= Slot(1);
+    let bytes = keyspaces.shard_loads().get(&group.id).map_or(0, |load| load.bytes);
+    if is_whole() && budget::transfers::needs_pacing(bytes) && budget::disk::shortage(bytes).is_none() {
+        group.node.free_space();
+        let deadline = Instant::now() + CHECKPOINT_WAIT;
+        while is_whole() && Instant::now() < deadline {
+            tokio::time::sleep(BUSY_INTERVAL).await;
+        }
+    }
 }
 
 /// A leader that is about to lose its vote lets its successor make the change, which disturbs no request. Returns whether it has one.

@@ -12,6 +12,7 @@ use types::NodeId;
 use crate::automation::from_now;
 use crate::cluster::{Keyspaces, unavailable};
 use crate::error::KeyspaceError;
+use crate::members::PING;
 use crate::replicas::LocalReplica;
 
 /// How long the balancer leaves a leader where an operator has put it.
@@ -174,6 +175,7 @@ impl Keyspaces {
 pub(crate) async fn serve(keyspaces: Keyspaces) {
     let (sampled, leading) = (keyspaces.clone(), keyspaces.clone());
     let _samples = keyspaces.rpc().serve(&SAMPLES, move |name| sampled.clone().own_samples(name));
+    let _ping = keyspaces.rpc().serve(&PING, |()| std::future::ready(Some(())));
     let watching = keyspaces.clone();
     let _gone = keyspaces.rpc().serve(&GONE, move |name| watching.clone().await_gone_here(name));
     let _transfers = keyspaces.rpc().serve(&TRANSFER, move |(group, to)| {

@@ -40,9 +40,14 @@ impl Keyspaces {
             self.require_feature(Feature::ReplicaRepair).await?;
             let topology = self.topology().await?;
             let group = group_of(&topology.catalog, name, shard)?;
+            let dependable =
+                self.dependable(topology.members.iter().map(|member| member.id).collect::<Vec<_>>()).await;
             let change = |catalog: &Catalog, members: &[Member]| {
-                let Outlook { topology, live, signals } =
+                let Outlook { topology, mut live, signals } =
                     self.outlook(Topology { catalog: catalog.clone(), members: members.to_vec() });
+                if let MoveRequest::Rebuild(rebuilt) = request {
+                    live.retain(|member| *member == rebuilt || dependable.contains(member));
+                }
                 topology.with_request(group, request, &live, &signals).map_err(|error| {
                     KeyspaceError::Invalid(format!("shard {shard} of keyspace {name:?}: {error}"))
                 })
@@ -55,7 +60,16 @@ impl Keyspaces {
                 holds.push(Hold { group, until });
             })
             .await?;
-            let moves = self.update_catalog(change).await?.moves_since(&Catalog::default());
+            let changed = self.update_catalog(change).await?;
+            if request == MoveRequest::Cancel {
+                self.record_actions(self.cancellations(
+                    &topology.catalog,
+                    &changed,
+                    "an operator cancelled it",
+                ))
+                .await;
+            }
+            let moves = changed.moves_since(&Catalog::default());
             let is_this =
                 |action: &Action| matches!(action, Action::Move { group: moved, .. } if *moved == group);
             Ok(moves.into_iter().find(is_this).expect("a request that is accepted leaves a move"))

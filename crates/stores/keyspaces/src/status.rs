@@ -1,4 +1,4 @@
-//! The status messages that members send each other once there is a catalog. They tell who is up, who leads, and who could.
+//! The status messages that members send each other. They tell who is up, who leads, and who could.
 //!
 //! They are hints: nothing that is stored or acknowledged depends on them.
 
@@ -8,9 +8,10 @@ use std::sync::{MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use catalog::{Catalog, GroupId, Member};
-use node::{Notice, Outage};
+use node::{Feature, Notice, Outage};
 use types::{NodeId, Wire};
 
+use crate::census;
 use crate::cluster::{Keyspaces, find_group};
 use crate::disk_probe::DiskFault;
 
@@ -119,6 +120,32 @@ impl Reports {
 }
 
 impl Keyspaces {
+    /// Whether this member exchanges status messages and reports. A member that is heard has published its zone, so the planner never takes
+    /// it for one without. A cluster that has only `default` needs them to get its leader off a slow disk or a broken link, unless it was
+    /// told to fall silent when idle.
+    pub(crate) fn takes_part(&self) -> bool {
+        let is_wanted_without_catalog = || {
+            self.has(Feature::ReplicaRepair)
+                && self.0.settings.zone.is_none()
+                && self.0.config.quiesce_after.is_none()
+                && self.0.default.trusts_peers()
+                && self.0.default.members().len() > 1
+                && !self.has_catalog()
+        };
+        self.catalog().is_registered(self.0.default.id()) || is_wanted_without_catalog()
+    }
+
+    pub(crate) async fn wait_to_take_part(&self) {
+        let mut changes = self.changes();
+        changes.next().await;
+        while !self.takes_part() {
+            tokio::select! {
+                _ = changes.next() => {}
+                () = tokio::time::sleep(census::INTERVAL), if self.0.config.quiesce_after.is_none() => {}
+            }
+        }
+    }
+
     /// Whether another member was heard from within the last election timeout. One that hangs or has lost power keeps its connections
     /// open, so requests should go to a responsive one first.
     pub fn is_responsive(&self, member: NodeId) -> bool {
@@ -168,7 +195,7 @@ impl Keyspaces {
     /// Tells the others not to hand any leadership to this member.
     pub(crate) fn refuse_leadership(&self) {
         self.reports().is_stopping = true;
-        if self.catalog().is_registered(self.0.default.id()) {
+        if self.takes_part() {
             self.send_status(&self.status());
         }
     }
@@ -233,9 +260,7 @@ impl Keyspaces {
 
 /// Runs until it is dropped.
 pub(crate) async fn run(keyspaces: Keyspaces) {
-    // A member that is heard has published its zone, so the planner never takes it for one without.
-    let mut changes = keyspaces.changes();
-    while !changes.next().await.is_registered(keyspaces.default_store().id()) {}
+    keyspaces.wait_to_take_part().await;
     keyspaces.reports().listening_since = Some(Instant::now());
     tokio::join!(send(&keyspaces), receive(&keyspaces));
 }

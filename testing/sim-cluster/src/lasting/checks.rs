@@ -14,6 +14,9 @@ use crate::site::Site;
 /// Far above a write with healthy disks, and below one sync of a slow one.
 const USUAL_LATENCY: Duration = Duration::from_millis(200);
 
+/// More than one packet holds.
+const LARGE_BYTES: usize = 4096;
+
 /// A client that has waited this long must show in `doctor`.
 const STALLED_MS: u64 = 10_000;
 
@@ -31,6 +34,9 @@ fn write_through(site: &Site, nodes: &[usize], limit: Duration) -> anyhow::Resul
             let began = sim_env::now();
             add(site, keyspace, node, 1)?;
             let took = sim_env::now() - began;
+            site.cluster
+                .redis(keyspace, node)?
+                .expect(&format!("set large {}", "v".repeat(LARGE_BYTES)), "OK")?;
             ensure!(took <= limit, "a write to {keyspace} takes {took:?} at {name}");
         }
         site.cluster.althing(node).run("put lasting 1").with_context(|| format!("default at {name}"))?;

@@ -237,7 +237,7 @@ impl Net {
             Segment::Syn { .. } => libc::ECONNREFUSED,
             Segment::SynAck | Segment::Data(_) => ECONNRESET,
         };
-        match self.links.arrival(self.now, packet.to, packet.from) {
+        match self.links.arrival(self.now, packet.to, packet.from, 0) {
             Some(at) => self.schedule_tcp(at, Event::Fail(packet.sender, errno)),
             None => self.schedule_tcp(self.now + BACKOFF_MAX, Event::Arrive(packet)),
         }
@@ -262,7 +262,8 @@ impl Net {
                 }
                 return;
             };
-            let Some(at) = self.links.arrival(now, from, to) else {
+            let bytes = if let Segment::Data(bytes) = &segment { bytes.len() } else { 0 };
+            let Some(at) = self.links.arrival(now, from, to, bytes) else {
                 stream.unsent.push_front(segment);
                 let waited = now - *stream.lost_since.get_or_insert(now);
                 if waited < object.options.user_timeout.unwrap_or(GIVE_UP) {

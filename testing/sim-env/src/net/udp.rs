@@ -26,7 +26,7 @@ impl Net {
         let Object { host: here, remote, .. } = *self.object(id)?;
         let to = to.or(remote).ok_or(libc::EDESTADDRREQ)?;
         let (from, host) = (self.source(id, to)?, host_of(here, to));
-        if let Some(at) = self.links.arrival(self.now, here, host) {
+        if let Some(at) = self.links.arrival(self.now, here, host, bytes.len()) {
             self.schedule(at, Event::Udp(Datagram { from, bytes: bytes.to_vec(), host, to }));
         }
         Ok(())

@@ -14,6 +14,7 @@ mod repair;
 mod requests;
 mod room;
 mod spread;
+mod unplaced;
 
 use std::collections::BTreeSet;
 
@@ -97,6 +98,7 @@ impl Catalog {
             Planner::new(self, members, live, if self.mode() == Mode::Off { &unmeasured } else { signals });
         let refused = planner.refused_moves();
         planner.repair();
+        planner.rebuild_unplaced();
         if planner.may_balance() {
             planner.balance_load();
             planner.spread();
@@ -108,9 +110,7 @@ impl Catalog {
             group.cancel_move_unless(|_| false);
         }
         for Proposal { group: id, from, to, reason } in proposals {
-            if let Some(group) = self.groups_mut().find(|group| group.id == id) {
-                group.begin_move(from, to);
-            }
+            self.begin_move(id, from, to);
             self.automation.reasons.retain(|it| it.group != id);
             if self.mode() != Mode::Off {
                 self.automation.reasons.push(MoveReason { group: id, reason });
@@ -120,6 +120,16 @@ impl Catalog {
             self.balance_leaders(members);
         }
         has_moved
+    }
+
+    /// In a group on every member, the only move is a rebuild.
+    fn begin_move(&mut self, id: GroupId, from: Option<NodeId>, to: Option<NodeId>) {
+        let is_placed = self.group(id).is_some_and(|(keyspace, _)| keyspace.is_placed());
+        let Some(group) = self.groups_mut().find(|group| group.id == id) else { return };
+        match from {
+            Some(member) if !is_placed => group.begin_rebuild(member),
+            _ => group.begin_move(from, to),
+        }
     }
 }
 
@@ -247,6 +257,7 @@ impl<'a> Planner<'a> {
     /// Whether a member can take a replica now.
     fn is_open(&self, host: &Host, shard: Shard<'_>, margin: Margin) -> bool {
         self.live.contains(&host.id)
+            && !self.signals.slow.contains(&host.id)
             && self.hosts.has_room(host)
             && host.room.lack(shard.demand, margin).is_none()
     }

@@ -75,8 +75,13 @@ impl Planner<'_> {
                 needs.push((Reason::Dead, Some(host)));
             }
         }
+        // A slow disk delays nobody while the others are a quorum.
+        let is_slow = |host: &NodeId| self.signals.slow.contains(host);
+        let has_slow_quorum =
+            2 * shard.group.replicas.iter().filter(|it| !is_slow(&it.member)).count() <= count;
         let is_broken = |host: &NodeId| {
-            self.signals.fault(shard.group, *host).is_some_and(|fault| fault.is_overdue)
+            (self.signals.fault(shard.group, *host).is_some_and(|fault| fault.is_overdue)
+                || has_slow_quorum && is_slow(host))
                 && self.hosts.host(*host).is_eligible
                 && self.catalog.maintenance_until(*host).is_none()
         };
@@ -95,8 +100,8 @@ impl Planner<'_> {
     /// A replica that is merely slow would be as slow after a rebuild in place, and may still catch up.
     fn replace_broken(&mut self, shard: Shard<'_>, from: Option<NodeId>) {
         let Some(member) = from else { return };
-        let is_stalled = self.signals.fault(shard.group, member).is_some_and(|it| it.fault == Fault::Stalled);
-        if let Some(rebuild) = self.rebuild(shard, member, !is_stalled) {
+        let is_lost = self.signals.fault(shard.group, member).is_some_and(|it| it.fault != Fault::Stalled);
+        if let Some(rebuild) = self.rebuild(shard, member, is_lost) {
             self.propose(shard, from, rebuild.target(), Reason::Broken);
         }
     }

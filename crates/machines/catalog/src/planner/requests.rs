@@ -76,8 +76,7 @@ impl Topology {
         live: &BTreeSet<NodeId>,
         signals: &Signals,
     ) -> Result<Catalog, MoveError> {
-        let (_, listed) =
-            self.catalog.group(id).filter(|(it, _)| it.is_placed()).ok_or(MoveError::NotPlaced)?;
+        let (keyspace, listed) = self.catalog.group(id).ok_or(MoveError::NotPlaced)?;
         let planner = Planner::new(&self.catalog, &self.members, live, signals);
         let shard = |from: NodeId| {
             let idle = planner.idle.iter().copied().find(|shard| shard.group.id == id);
@@ -86,6 +85,11 @@ impl Topology {
             listed.replica_on(from).map(|_| shard).ok_or(MoveError::NoReplica)
         };
         let ends = match request {
+            MoveRequest::Rebuild(from) if !keyspace.is_placed() => {
+                planner.check_unplaced_rebuild(listed, from)?;
+                Some((from, None))
+            }
+            _ if !keyspace.is_placed() => return Err(MoveError::NotPlaced),
             MoveRequest::Move { from, to } => Some((from, Some(planner.check_target(shard(from)?, to)?))),
             MoveRequest::Rebuild(from) => Some((
                 from,
@@ -95,12 +99,13 @@ impl Topology {
             MoveRequest::Cancel => return Err(MoveError::NotMoving),
         };
         let mut next = self.catalog.clone();
-        let group = next.groups_mut().find(|group| group.id == id).expect("it was found above");
         let Some((from, to)) = ends else {
-            group.cancel_move_unless(|_| false);
+            next.groups_mut()
+                .filter(|group| group.id == id)
+                .for_each(|group| group.cancel_move_unless(|_| false));
             return Ok(next);
         };
-        group.begin_move(Some(from), to);
+        next.begin_move(id, Some(from), to);
         next.automation.reasons.retain(|it| it.group != id);
         next.automation.reasons.push(MoveReason { group: id, reason: Reason::Operator });
         next.balance_leaders(&self.members);

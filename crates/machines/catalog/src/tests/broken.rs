@@ -3,7 +3,7 @@
 use types::{NodeId, Wire};
 
 use super::healing::{automatic, without};
-use super::moves::observed;
+use super::moves::{observed, update_catalog};
 use super::placement::{moves, placed};
 use crate::*;
 
@@ -37,6 +37,39 @@ fn a_bad_replica_is_left_alone_until_it_is_overdue_and_while_the_rest_has_no_quo
         (&paused, &[], faulty(&[1], Fault::Failed, true)),
     ] {
         assert_eq!(moves(&topology.plan_with(&without(topology, down), &signals)), []);
+    }
+}
+
+#[test]
+fn a_broken_replica_of_a_keyspace_on_every_member_is_dropped_before_its_files_go_and_its_successor_joins() {
+    let topology = automatic("abc", &[Spec::new("k", "redis", 1)]);
+    let [old, new] = [0, 1].map(|serial| Replica { member: NodeId(1), serial });
+    for (down, fault) in [(&[2][..], Fault::Failed), (&[], Fault::Stalled)] {
+        assert_eq!(moves(&topology.plan_with(&without(&topology, down), &faulty(&[1], fault, true))), []);
+    }
+    let mut seen = Observation { signals: faulty(&[1], Fault::Failed, true), ..observed(topology) };
+    update_catalog(&mut seen);
+    assert_eq!(seen.steps(|_| true), [Step::Change(SHARD, GroupChange::Remove(old.id()))]);
+    assert!(!seen.catalog.is_retired(SHARD, old) && seen.check_new_voter().is_err());
+
+    seen.groups.get_mut(&SHARD).unwrap().remove(0);
+    update_catalog(&mut seen);
+    assert!(seen.catalog.is_retired(SHARD, old) && !seen.catalog.keyspace("k").unwrap().is_placed());
+    let successor = Member { id: new.id(), ..seen.members[0].clone() };
+    assert_eq!(seen.steps(|_| true)[0], Step::Change(SHARD, GroupChange::AddLearner(successor.clone())));
+
+    seen.groups.get_mut(&SHARD).unwrap().push(successor);
+    assert_eq!((seen.steps(|_| true), seen.check_new_voter()), (vec![], Ok(())));
+    seen.catalog = seen.begin_removal(NodeId(1), |_| true).unwrap();
+    assert_eq!(seen.steps(|_| true), [Step::Change(SHARD, GroupChange::Remove(new.id()))]);
+}
+
+#[test]
+fn a_replica_leaves_a_slow_disk_only_if_the_quorum_needs_one_and_a_quick_member_can_take_it() {
+    let topology = automatic("aaaaa", &[placed("k", 1, 3)]);
+    for (slow, moved) in [(&[1][..], 0), (&[1, 2], 1), (&[1, 2, 4, 5], 0)] {
+        let signals = Signals { slow: slow.iter().copied().map(NodeId).collect(), ..Signals::default() };
+        assert_eq!(moves(&topology.plan_with(&without(&topology, &[]), &signals)).len(), moved, "{slow:?}");
     }
 }
 

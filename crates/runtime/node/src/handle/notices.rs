@@ -1,5 +1,6 @@
 //! One-way messages between members, on numbered channels. The node does not look inside them.
 
+use consensus::Lane;
 use tokio::sync::mpsc;
 use transport::answer_frame;
 use types::NodeId;
@@ -14,8 +15,17 @@ impl Handle {
     /// Sends a notice to a peer, once. It is lost if the connection breaks or the channel has no receiver. Members of the first release
     /// ignore notices.
     pub fn send_notice(&self, peer: NodeId, channel: u8, body: &[u8]) {
+        self.send_notice_on(Lane::Control, peer, channel, body);
+    }
+
+    /// Sends a notice over the connection that carries the log, so that it holds up no heartbeat or vote.
+    pub fn send_bulk_notice(&self, peer: NodeId, channel: u8, body: &[u8]) {
+        self.send_notice_on(Lane::Bulk, peer, channel, body);
+    }
+
+    fn send_notice_on(&self, lane: Lane, peer: NodeId, channel: u8, body: &[u8]) {
         let body = [&[channel], body].concat().into();
-        self.peers.send_control(self.replica_on(peer), answer_frame(NOTICE, &body));
+        self.peers.send_one(self.replica_on(peer), lane, answer_frame(NOTICE, &body));
     }
 
     /// Subscribes to the notices of one channel. This replaces an earlier receiver of that channel.
