@@ -75,6 +75,8 @@ pub enum Step {
     Undrain,
     /// `althing keyspace reshard` to so many shards returns.
     Reshard(u64),
+    /// A reshard to so many shards is begun, and cancelled unless it is done by then.
+    CancelReshard(u64),
     /// `althing snapshot save --all` saves everything.
     Backup,
     /// It gets SIGTERM, and is started with the program under test.
@@ -212,6 +214,10 @@ impl Change {
             Step::Undrain => return Ok(self.run(machines, format!("members undrain {name}"))),
             Step::Reshard(shards) => {
                 return Ok(self.run(machines, format!("keyspace reshard {SHARDED} --shards {shards}")));
+            }
+            Step::CancelReshard(shards) => {
+                let client = machines.admin();
+                return Ok(self.ask(machines, move |_, _| requests::cancel_reshard(client.clone(), shards)));
             }
             Step::Run(line) => return Ok(self.run(machines, line.to_owned())),
             Step::Backup => {

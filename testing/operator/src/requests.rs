@@ -36,6 +36,17 @@ pub(crate) async fn run(client: Client, line: String) -> anyhow::Result<()> {
     client.run_async(line).await.map(drop)
 }
 
+/// Either command may fail: the first once it is cancelled, and the second if it comes too early or too late. The workloads judge the data.
+pub(crate) async fn cancel_reshard(client: Client, shards: u64) -> anyhow::Result<()> {
+    let reshard = format!("keyspace reshard {}", workloads::services::SHARDED);
+    let cancel = async {
+        tokio::time::sleep(std::time::Duration::from_millis(1500)).await;
+        run(client.clone(), format!("{reshard} --cancel")).await
+    };
+    drop(tokio::join!(run(client.clone(), format!("{reshard} --shards {shards}")), cancel));
+    Ok(())
+}
+
 /// Saves every keyspace to a directory that is removed again.
 pub(crate) async fn back_up(client: Client) -> anyhow::Result<()> {
     let directory = tempfile::tempdir()?;

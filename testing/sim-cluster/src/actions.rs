@@ -108,7 +108,8 @@ fn drain(site: &mut Site, node: usize, lasts: Duration) -> anyhow::Result<()> {
 }
 
 fn reshard(site: &mut Site, node: usize, lasts: Duration) -> anyhow::Result<()> {
-    site.change(Lane::Shards, node, lasts, &[&[Step::Reshard(3), Step::Hold, Step::Reshard(2)]])
+    let grow = if node == 1 { Step::CancelReshard(4) } else { Step::Reshard(3) };
+    site.change(Lane::Shards, node, lasts, &[&[grow, Step::Hold, Step::Reshard(2)]])
 }
 
 /// Each change restarts the keyspace's replicas.

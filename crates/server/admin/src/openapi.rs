@@ -60,6 +60,14 @@ pub(crate) fn begin_reshard() -> Operation {
         )
 }
 
+/// `DELETE /althing/v1/keyspaces/{name}/reshard`.
+pub(crate) fn cancel_reshard() -> Operation {
+    Operation::new("keyspaces", "cancelReshard", "Cancel a reshard; needs the role root")
+        .description("The slots that have moved stay where they are. Answers 409 if no reshard runs.")
+        .path("name", Schema::STRING, "A keyspace of the model redis.")
+        .response(200, "The reshard ends once the slots on their way have arrived.", Schema::of::<Progress>())
+}
+
 /// `POST /althing/v1/keyspaces/system/restored`.
 pub(crate) fn finish_restore() -> Operation {
     Operation::new(

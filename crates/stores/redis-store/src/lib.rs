@@ -37,7 +37,7 @@ pub use layout::layout_of;
 pub use link::{Link, Observer};
 pub use model::{MODEL, RedisModel};
 pub use remote::Leadership;
-pub use reshard::{ReshardError, begin_reshard, current_layout};
+pub use reshard::{ReshardError, begin_reshard, cancel_reshard, current_layout};
 pub use rights::{is_deniable, refusal_of, rights_from};
 pub use service::start;
 pub use shard::{Mode, RunError, Shard, Summary, unix_ms};

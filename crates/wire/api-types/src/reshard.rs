@@ -31,6 +31,9 @@ pub struct Progress {
     pub slots_moved: usize,
     /// Slots that have to move.
     pub slots_total: usize,
+    /// Whether it was cancelled. The numbers are then those that it will end with, at most.
+    #[serde(default)]
+    pub cancelled: bool,
     /// What holds it up.
     pub waiting_for: Option<String>,
 }

@@ -22,7 +22,7 @@ pub(super) struct Running {
     output: std::io::Lines<BufReader<ChildStdout>>,
 }
 
-/// Kills all members in the middle of a reshard from 2 to 4, while a client writes.
+/// Kills all members in the middle of a reshard from 2 to 4, and cancels the way back, while a client writes.
 pub(super) fn crash(althing: &Althing) -> anyhow::Result<()> {
     let python = python()?;
     let mut cluster = members::start(althing, 3)?;
@@ -41,6 +41,7 @@ pub(super) fn crash(althing: &Althing) -> anyhow::Result<()> {
     let last = if is_done(&at_kill) { at_kill.clone() } else { reshard.progress_until(is_done)? };
     ensure!(last["shards"] == 4 && last["slots_moved"] == 8192, "the reshard ended with {last}");
     reshard.finish()?;
+    cancel(&cluster)?;
 
     drop(client.child.stdin.take());
     let verdict = client.line()?;
@@ -48,6 +49,26 @@ pub(super) fn crash(althing: &Althing) -> anyhow::Result<()> {
     println!(
         "redis: resharded from 2 to 4 through a kill of all members after {} slots; {verdict}",
         at_kill["slots_moved"]
+    );
+    Ok(())
+}
+
+/// The reshard's own command fails if, and only if, the cancellation came in time.
+fn cancel(cluster: &Cluster) -> anyhow::Result<()> {
+    let admin = cluster.admin();
+    let mut reshard =
+        Running::start(admin.bare().args(["--json", "keyspace", "reshard", SECOND, "--shards", "2"]))?;
+    reshard.progress_until(|progress| progress["state"] != "preparing")?;
+    let cancelled = admin.run(&format!("keyspace reshard {SECOND} --cancel"));
+    let last = reshard.progress_until(|progress| progress["state"] == "done")?;
+    ensure!(
+        last["cancelled"] == cancelled.is_ok(),
+        "it ended with {last}, and its cancellation with {cancelled:?}"
+    );
+    ensure!(reshard.finish().is_err() == cancelled.is_ok(), "its exit code does not fit {last}");
+    println!(
+        "redis: a cancelled reshard from 4 to 2 ended with {} shards, after {} slots",
+        last["shards"], last["slots_moved"]
     );
     Ok(())
 }

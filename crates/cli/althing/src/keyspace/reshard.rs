@@ -31,6 +31,9 @@ pub struct ReshardArgs {
     /// The new number of shards, or `auto` to follow the load; without it, watch the reshard that is running
     #[arg(long, value_name = "N", value_parser = parse_shards)]
     shards: Option<Shards>,
+    /// Stop the reshard that is running; the slots that have moved stay where they are
+    #[arg(long, conflicts_with = "shards")]
+    cancel: bool,
 }
 
 /// The value of `--shards`.
@@ -54,7 +57,7 @@ struct Display {
     bar: Option<ProgressBar>,
 }
 
-pub(super) async fn run(client: &Client, ReshardArgs { name, shards }: &ReshardArgs) -> Outcome {
+pub(super) async fn run(client: &Client, ReshardArgs { name, shards, cancel }: &ReshardArgs) -> Outcome {
     let path = path_of(name);
     let first = match *shards {
         Some(Shards::Auto) => return make_elastic(client, name).await,
@@ -64,10 +67,11 @@ pub(super) async fn run(client: &Client, ReshardArgs { name, shards }: &ReshardA
                 .api_send(Method::POST, &path, &ReshardRequest { shards: shards as usize })
                 .await
         }
+        None if *cancel => client.with_timeout(CHANGE_TIMEOUT).api_send(Method::DELETE, &path, &()).await,
         None => client.api_get(&path).await,
     };
     let mut progress: Progress = first.map_err(|error| explain(error, name))?;
-    if progress.shards_before == 1 && progress.shards > 1 {
+    if progress.shards_before == 1 && progress.shards > 1 && !cancel {
         output::warning(format_args!(
             "with several shards, keyspace {name} is a Redis Cluster and needs cluster clients"
         ));
@@ -81,7 +85,11 @@ pub(super) async fn run(client: &Client, ReshardArgs { name, shards }: &ReshardA
         display.show(&progress)?;
         progress = next_change(client, &progress).await?;
     }
-    display.finish(&progress)
+    let outcome = display.finish(&progress);
+    match progress.cancelled && shards.is_some() {
+        true => Err(Failure::new(format_args!("the reshard of keyspace {name} was cancelled"))),
+        false => outcome,
+    }
 }
 
 async fn make_elastic(client: &Client, name: &str) -> Outcome {
@@ -103,15 +111,7 @@ async fn next_change(client: &Client, last: &Progress) -> Result<Progress, Failu
     loop {
         tokio::time::sleep(POLL_INTERVAL).await;
         match client.api_get::<Progress>(&path).await {
-            // The cluster forgets a reshard that is done, and may have begun the next.
-            Ok(now) if (now.shards_before, now.shards) != (last.shards_before, last.shards) => {
-                return Ok(Progress {
-                    state: Phase::Done,
-                    slots_moved: last.slots_total,
-                    waiting_for: None,
-                    ..last.clone()
-                });
-            }
+            Ok(now) if has_ended(last, &now) => return Ok(ended(last, &now)),
             Ok(now) if now != *last => return Ok(now),
             Ok(_) => answered = Instant::now(),
             Err(error @ ApiFailure::Refused { status, .. }) if status.is_client_error() => {
@@ -122,6 +122,26 @@ async fn next_change(client: &Client, last: &Progress) -> Result<Progress, Failu
             }
             Err(_) => {}
         }
+    }
+}
+
+/// The cluster forgets a reshard that is done, and may have begun the next.
+fn has_ended(last: &Progress, now: &Progress) -> bool {
+    let is_same = now.cancelled || (now.shards, false) == (last.shards, last.cancelled);
+    now.state == Phase::Done || now.shards_before != last.shards_before || !is_same
+}
+
+/// How the reshard has ended. If it has left another number of shards than it was to, it was cancelled between two looks.
+fn ended(last: &Progress, now: &Progress) -> Progress {
+    let cancelled = last.cancelled || now.shards_before != last.shards;
+    let slots_moved = if cancelled { last.slots_moved } else { last.slots_total };
+    Progress {
+        state: Phase::Done,
+        shards: now.shards_before,
+        slots_moved,
+        cancelled,
+        waiting_for: None,
+        ..last.clone()
     }
 }
 
@@ -146,6 +166,7 @@ impl Display {
             output::json(&serde_json::json!(progress))?;
         } else if let Some(bar) = &self.bar {
             bar.set_message(waiting);
+            bar.set_length(*slots_total as u64);
             bar.set_position(*slots_moved as u64);
         } else if *state == Phase::Preparing {
             eprintln!("{}", format!("preparing the shards {waiting}").trim_end());
@@ -161,7 +182,11 @@ impl Display {
         let count = if *shards == 1 { "1 shard".to_owned() } else { format!("{shards} shards") };
         if self.is_json {
             output::json(&serde_json::json!(progress))
-        } else if shards_before == shards {
+        } else if progress.cancelled {
+            output::line(format_args!(
+                "cancelled the reshard: keyspace {keyspace} has {count}; `--shards N` spreads its slots evenly again"
+            ))
+        } else if *slots_total == 0 {
             output::line(format_args!("keyspace {keyspace} has {count}, and no reshard is running"))
         } else {
             output::line(format_args!(

@@ -2,15 +2,20 @@
 //!
 //! ```text
 //!   begin ──▶ preparing ──▶ prepared: transfers are recorded ──▶ finish
+//!                               └─ cancel ──▶ all shards enter the next epoch ──▶ settled: the frozen slots move ──▶ finish
 //! ```
 
+use types::{Reader, Wire, WireError};
+
 use super::slot_map::{SlotMap, Transfer};
+use super::slot_set::SlotSet;
+use super::step::Report;
 use crate::slot::ShardPosition;
 
 /// How front-ends find the shard of a slot.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Layout {
-    /// How many reshards have been prepared.
+    /// How many reshards have been prepared, and how many of those were cancelled.
     pub epoch: u32,
     /// Where the slots were when progress was last recorded.
     pub map: SlotMap,
@@ -29,13 +34,58 @@ pub struct Reshard {
     pub slots_total: u32,
     /// Whether every shard has entered the new epoch, and the added ones have the scripts, functions and settings.
     pub is_prepared: bool,
+    /// How far it is cancelled. Only from `Feature::ReplicaRepair` on: an earlier release cannot read that.
+    pub cancellation: Option<Cancellation>,
     /// What it waits for, if it cannot go on.
     pub obstacle: Option<String>,
 }
 
-types::wire_fields! {
-    Layout { epoch, map, reshard }
-    Reshard { shards_before, wanted, slots_total, is_prepared, obstacle }
+/// A cancelled reshard moves no further slots, and leaves those that have moved where they are.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Cancellation {
+    /// A mover may still be at work on the first pending transfer, so that stays in `wanted`.
+    Requested,
+    /// `wanted` is final.
+    Settled,
+}
+
+/// The tag of each in the catalog is its position.
+const STAGES: [(bool, Option<Cancellation>); 5] = [
+    (false, None),
+    (true, None),
+    (false, Some(Cancellation::Settled)),
+    (true, Some(Cancellation::Requested)),
+    (true, Some(Cancellation::Settled)),
+];
+
+types::wire_fields! { Layout { epoch, map, reshard } }
+
+impl Wire for Reshard {
+    fn encode(&self, out: &mut Vec<u8>) {
+        let stage = STAGES.iter().position(|stage| *stage == (self.is_prepared, self.cancellation));
+        self.shards_before.encode(out);
+        self.wanted.encode(out);
+        self.slots_total.encode(out);
+        out.push(stage.expect("no mover runs before a reshard is prepared") as u8);
+        self.obstacle.encode(out);
+    }
+
+    fn decode(input: &mut Reader) -> Result<Reshard, WireError> {
+        let shards_before = Wire::decode(input)?;
+        let wanted = Wire::decode(input)?;
+        let slots_total = Wire::decode(input)?;
+        let tag = u8::decode(input)?;
+        let &(is_prepared, cancellation) =
+            STAGES.get(usize::from(tag)).ok_or(WireError::Tag { what: "stage of a reshard", tag })?;
+        Ok(Reshard {
+            shards_before,
+            wanted,
+            slots_total,
+            is_prepared,
+            cancellation,
+            obstacle: Wire::decode(input)?,
+        })
+    }
 }
 
 impl Layout {
@@ -98,7 +148,11 @@ impl Layout {
 
     /// Begins a reshard. None may be running.
     pub fn begin(&mut self, shards: usize) {
-        let wanted = self.map.resized(shards);
+        self.begin_towards(self.map.resized(shards));
+    }
+
+    /// Begins a reshard to any map. None may be running.
+    pub fn begin_towards(&mut self, wanted: SlotMap) {
         let slots_total: usize =
             self.map.transfers(&wanted).iter().map(|transfer| transfer.slots.len()).sum();
         self.reshard = Some(Reshard {
@@ -106,8 +160,51 @@ impl Layout {
             wanted,
             slots_total: slots_total as u32,
             is_prepared: false,
+            cancellation: None,
             obstacle: None,
         });
+    }
+
+    /// Cancels the running reshard, unless that was done before. The added shards that can have no slot yet are given up.
+    pub fn cancel(&mut self) {
+        let under_way = self.pending().first().copied().filter(|_| self.is_moving());
+        let stage = if self.is_moving() { Cancellation::Requested } else { Cancellation::Settled };
+        if self.cancellation().is_none() {
+            self.narrow(under_way.as_slice(), stage);
+        }
+    }
+
+    /// Gives up the slots that have not begun to move, and enters the next epoch. Each shard that the layout uses must have entered it,
+    /// and `reports` are their answers to that (`CancelledAfterFence`).
+    pub fn settle_cancellation(&mut self, reports: &[Report]) {
+        if self.cancellation() != Some(Cancellation::Requested) {
+            return;
+        }
+        let mut begun = Vec::new();
+        for transfer in self.pending() {
+            let Report { owned, outgoing, .. } = &reports[transfer.source];
+            let mut staying = owned.clone();
+            outgoing.iter().for_each(|attempt| staying.remove(attempt.slots));
+            let leaving = SlotSet::from(transfer.slots).without(&staying);
+            begun.extend(leaving.ranges().iter().map(|&slots| Transfer { slots, ..transfer }));
+        }
+        self.narrow(&begun, Cancellation::Settled);
+        self.epoch += 1;
+    }
+
+    /// How far the running reshard is cancelled.
+    pub fn cancellation(&self) -> Option<Cancellation> {
+        self.reshard.as_ref()?.cancellation
+    }
+
+    /// Makes `kept` the only pending transfers.
+    fn narrow(&mut self, kept: &[Transfer], stage: Cancellation) {
+        let given_up = self.slots_pending() - kept.iter().map(|transfer| transfer.slots.len()).sum::<usize>();
+        let Some(reshard) = &mut self.reshard else { return };
+        reshard.wanted = self.map.clone();
+        kept.iter().for_each(|transfer| reshard.wanted.record(*transfer));
+        reshard.slots_total -= given_up as u32;
+        (reshard.cancellation, reshard.obstacle) = (Some(stage), None);
     }
 
     /// The epoch of the running reshard.

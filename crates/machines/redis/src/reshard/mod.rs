@@ -15,6 +15,7 @@
 //! - CopiedBeforeReleased: the source releases only for its latest attempt, and only a later attempt makes the target discard a copy.
 //! - MovesOnce: within one epoch a slot moves at most once, and a shard takes no step of another epoch. So a step that is repeated, or
 //!   comes late from a former mover, changes nothing.
+//! - CancelledAfterFence: a cancelled reshard gives a slot up only once its source has entered the next epoch with the slot unfrozen.
 //!
 //! Not here: running a mover, and recording its progress (`redis-store`).
 
@@ -27,7 +28,7 @@ mod slot_set;
 mod step;
 
 pub(crate) use apply::{apply, seed_steps};
-pub use layout::{Layout, Reshard};
+pub use layout::{Cancellation, Layout, Reshard};
 pub use mover::{MoveLimits, Mover, Side, SourceKeys};
 pub(crate) use ownership::Ownership;
 pub use slot_map::{SlotMap, Transfer};

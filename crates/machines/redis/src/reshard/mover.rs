@@ -96,6 +96,11 @@ impl Mover {
         Transfer { slots: SlotRange { end: self.next_slot, ..self.transfer.slots }, ..self.transfer }
     }
 
+    /// Whether no slot is on its way, so that the mover can be dropped without delaying a client.
+    pub fn is_between_attempts(&self) -> bool {
+        matches!(self.phase, Phase::Freeze { frozen: None })
+    }
+
     /// The next step; `None` when the transfer is done. `source` must be taken after the last step was applied.
     pub fn next_step(&mut self, SourceKeys(source): SourceKeys) -> Option<(Side, Step)> {
         if self.next_slot >= self.transfer.slots.end {

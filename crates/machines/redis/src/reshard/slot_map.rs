@@ -46,6 +46,11 @@ impl SlotMap {
         self.shards.iter().position(|slots| slots.contains(slot)).unwrap_or(0)
     }
 
+    /// Whether all shards have the same number of slots, give or take one.
+    pub fn is_even(&self) -> bool {
+        self.shards.iter().all(|slots| slots.len().abs_diff(SLOTS / self.shards.len()) <= 1)
+    }
+
     /// The even map of `count` shards that is reached by moving the fewest slots.
     #[must_use]
     pub fn resized(&self, count: usize) -> SlotMap {
@@ -126,6 +131,7 @@ mod tests {
             let (before, count) = (map.shard_count(), rng.between(1, 12) as usize);
             let wanted = map.resized(count);
             assert!((0..count).all(|shard| wanted.slots_of(shard).len().abs_diff(SLOTS / count) <= 1));
+            assert!(wanted.is_even() && SlotMap::initial(count).is_even());
 
             let transfers = map.transfers(&wanted);
             let of_added: usize = (before..count).map(|shard| wanted.slots_of(shard).len()).sum();

@@ -1,11 +1,11 @@
 //! Reshards keyspaces under seeded faults: several movers at once, with outdated layouts; steps that are delayed, lost, or repeated much
-//! later; crashes of movers and shards; and clients that ask any shard.
+//! later; crashes of movers and shards; clients that ask any shard; and, in odd seeds, an operator who cancels.
 
 use std::collections::BTreeMap;
 
-use redis::reshard::{Layout, MoveLimits, Mover, Report, Side, SlotSet, Step};
+use redis::reshard::{Cancellation, Layout, MoveLimits, Mover, Report, Side, SlotSet, Step};
 use redis::{Batch, Request, SLOTS};
-use types::Rng;
+use types::{Rng, Wire};
 
 use crate::replica::{Replica, client, lines, text};
 use crate::reshard::take_step;
@@ -28,6 +28,8 @@ enum Bug {
     UnfencedRelease,
     /// The target activates as soon as it has the copy.
     ActivatesBeforeRelease,
+    /// A cancellation asks the shards where the slots are, and does not stop the movers.
+    UnfencedCancellation,
 }
 
 /// A step on its way to a group.
@@ -61,6 +63,9 @@ struct Simulation {
     sent: Vec<Message>,
     /// The length of each list, by the acknowledged writes.
     lengths: BTreeMap<String, usize>,
+    cancels: bool,
+    /// The answers of the shards that a cancellation has fenced so far.
+    fenced: Vec<Report>,
 }
 
 type Verdict = Result<(), String>;
@@ -88,6 +93,20 @@ fn an_activation_before_the_release_is_caught() {
     assert!(violation.contains("SingleOwner"), "{violation}");
 }
 
+#[test]
+fn a_cancellation_without_its_fence_is_caught() {
+    assert!(first_violation(0..40, Some(Bug::UnfencedCancellation)).is_some());
+}
+
+#[test]
+fn a_reshard_that_is_cancelled_before_it_is_prepared_moves_nothing_and_needs_no_added_shard() {
+    let mut layout = Layout::initial(2);
+    layout.begin(5);
+    layout.cancel();
+    assert_eq!((layout.group_count(), layout.pending()), (2, vec![]));
+    assert_eq!(Layout::from_bytes(layout.to_bytes()), Ok(layout));
+}
+
 fn first_violation(mut seeds: std::ops::Range<u64>, bug: Option<Bug>) -> Option<String> {
     seeds.find_map(|seed| {
         Simulation::new(seed, bug).run().err().map(|violation| format!("seed {seed}: {violation}"))
@@ -108,6 +127,8 @@ impl Simulation {
             drivers: Vec::new(),
             sent: Vec::new(),
             lengths: BTreeMap::new(),
+            cancels: seed % 2 == 1,
+            fenced: Vec::new(),
         }
     }
 
@@ -117,7 +138,7 @@ impl Simulation {
             self.prepare(count);
             self.move_slots()?;
             self.layout.reshard = None;
-            self.shards.truncate(count);
+            self.shards.truncate(self.layout.group_count());
             self.check_all_keys()?;
         }
         Ok(())
@@ -140,8 +161,14 @@ impl Simulation {
 
     fn move_slots(&mut self) -> Verdict {
         for event in 0..EVENTS_MAX {
-            if self.layout.pending().is_empty() {
+            let is_fencing = self.layout.cancellation() == Some(Cancellation::Requested);
+            if is_fencing && self.rng.chance_ppm(100_000) {
+                self.fence_next_shard()?;
+            } else if !is_fencing && self.layout.pending().is_empty() {
                 return Ok(());
+            } else if self.cancels && self.rng.chance_ppm(20_000) {
+                self.layout.cancel();
+                self.shards.truncate(self.layout.group_count());
             }
             if event == FAULTY_EVENTS {
                 self.drivers.clear();
@@ -157,6 +184,25 @@ impl Simulation {
             }
         }
         Err("CopiedBeforeReleased: some slots never arrive".to_owned())
+    }
+
+    fn fence_next_shard(&mut self) -> Verdict {
+        let assign = Step::Assign { epoch: self.layout.epoch + 1, slots: SlotSet::default() };
+        if let Some(&group) = self.shards.get(self.fenced.len()) {
+            let step = if self.bug == Some(Bug::UnfencedCancellation) { Step::Inspect } else { assign };
+            let message = Message { group, step };
+            self.sent.push(message.clone());
+            let report = self.deliver(message)?;
+            self.fenced.push(report);
+            return Ok(());
+        }
+        if self.bug == Some(Bug::UnfencedCancellation) {
+            self.shards.iter().for_each(|group| drop(take_step(&mut self.groups[*group], assign.clone())));
+        }
+        self.layout.settle_cancellation(&std::mem::take(&mut self.fenced));
+        self.shards.truncate(self.layout.group_count());
+        self.past.push((self.layout.clone(), self.shards.clone()));
+        Ok(())
     }
 
     fn start_driver(&mut self, may_be_outdated: bool) {

@@ -1,11 +1,11 @@
-//! Serves `/althing/v1/keyspaces/NAME/reshard`. Any user may read the progress; beginning needs role `root`.
+//! Serves `/althing/v1/keyspaces/NAME/reshard`. Any user may read the progress; beginning and cancelling need the role `root`.
 
 use std::sync::Arc;
 
 use http::{Request, StatusCode};
 use keyspaces::Keyspaces;
 use redis::reshard::Layout;
-use redis_store::{ReshardError, begin_reshard, current_layout};
+use redis_store::{ReshardError, begin_reshard, cancel_reshard, current_layout};
 use service_kit::{ApiError, Host, Identity, Route, json};
 use serving::http::Body;
 use serving::routes::{Access, Outcome, handler, path_parameter};
@@ -31,6 +31,7 @@ impl ReshardRoutes {
         vec![
             Route::get(&path, Access::User, Some(openapi::get_reshard()), handler(self, Self::get)),
             Route::post(&path, Access::Root, Some(openapi::begin_reshard()), handler(self, Self::begin)),
+            Route::delete(&path, Access::Root, Some(openapi::cancel_reshard()), handler(self, Self::cancel)),
             Route::any(&path, Access::User, not_allowed),
         ]
     }
@@ -55,6 +56,13 @@ impl ReshardRoutes {
         Ok(json::ok(&self.progress(&name, &layout)))
     }
 
+    async fn cancel(self: Arc<Self>, caller: Identity, request: Request<Body>) -> Outcome {
+        let name = path_parameter(&request, "name");
+        let layout = cancel_reshard(&self.keyspaces, name).await.map_err(reshard_refusal)?;
+        caller.audit(format_args!("cancelled the reshard of the keyspace {name}"));
+        Ok(json::ok(&self.progress(name, &layout)))
+    }
+
     fn progress(&self, name: &str, layout: &Layout) -> Progress {
         let shards = layout.map.shard_count();
         let done = Progress {
@@ -64,6 +72,7 @@ impl ReshardRoutes {
             shards,
             slots_moved: 0,
             slots_total: 0,
+            cancelled: false,
             waiting_for: None,
         };
         let Some(reshard) = &layout.reshard else { return done };
@@ -73,6 +82,7 @@ impl ReshardRoutes {
             shards: reshard.wanted.shard_count(),
             slots_moved: reshard.slots_total as usize - layout.slots_pending(),
             slots_total: reshard.slots_total as usize,
+            cancelled: reshard.cancellation.is_some(),
             waiting_for: reshard.obstacle.clone().or_else(|| self.leaderless_shard(name)),
             ..done
         }
@@ -88,6 +98,7 @@ impl ReshardRoutes {
 fn reshard_refusal(error: ReshardError) -> ApiError {
     match error {
         ReshardError::Running { .. } => ApiError::new(StatusCode::CONFLICT, "reshard_running", error),
+        ReshardError::NotRunning(_) => ApiError::conflict(error),
         ReshardError::NotRedis(_) | ReshardError::Impossible(_) => ApiError::invalid(error),
         ReshardError::Keyspace(error) => refusal(error),
     }

@@ -1,4 +1,4 @@
-//! Checks a request to reshard, and records it in the catalog.
+//! Checks a request to begin or cancel a reshard, and records it in the catalog.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -14,7 +14,7 @@ use crate::link::Link;
 use crate::model::RedisModel;
 use crate::shard::RunError;
 
-/// Why a reshard does not begin.
+/// Why a reshard does not begin, or is not cancelled.
 #[derive(Debug, thiserror::Error)]
 pub enum ReshardError {
     /// Another one is not done.
@@ -27,6 +27,9 @@ pub enum ReshardError {
         /// Its shards afterwards.
         to: usize,
     },
+    /// There is nothing to cancel.
+    #[error("keyspace {0:?} is not being resharded")]
+    NotRunning(String),
     /// The keyspace has another model.
     #[error("keyspace {0:?} is not a Redis keyspace; only those can be resharded")]
     NotRedis(String),
@@ -59,7 +62,7 @@ pub fn current_layout<'a>(
     })
 }
 
-/// Begins to reshard the keyspace `name`, unless it has `shards` shards. Returns its layout.
+/// Begins to reshard the keyspace `name`, unless it has `shards` even shards. Returns its layout.
 ///
 /// # Errors
 /// [`ReshardError`]. Nothing has changed, unless the [`KeyspaceError`] says so.
@@ -75,15 +78,16 @@ pub fn begin_reshard<'a>(
         if !current.is_cluster() && shards > 1 {
             check_one_database(host, keyspaces, &keyspace).await?;
         }
-        if current.epoch > 0 && shards != current.map.shard_count() {
+        if current.epoch > 0 && !is_as_asked(&keyspace, &current, shards) {
             check_owners(host, keyspaces, &keyspace, &current)
                 .await
                 .map_err(|error| refusal(name, &error))?;
         }
         let has_begun = AtomicBool::new(false);
         let begin = |catalog: &Catalog, members: &[_]| {
-            let layout = catalog.keyspace(name).and_then(|keyspace| check(keyspace, shards).ok());
-            let layout = layout.filter(|layout| layout.map.shard_count() != shards);
+            let layout = catalog.keyspace(name).and_then(|keyspace| {
+                check(keyspace, shards).ok().filter(|layout| !is_as_asked(keyspace, layout, shards))
+            });
             has_begun.store(layout.is_some(), Ordering::Relaxed);
             let Some(mut layout) = layout else { return Ok(catalog.clone()) };
             let grown = match shards.checked_sub(layout.map.shard_count()) {
@@ -105,6 +109,35 @@ pub fn begin_reshard<'a>(
             _ => check(keyspace, shards),
         }
     })
+}
+
+/// Cancels the reshard of the keyspace `name`, and returns its layout. The reshard ends once the slots on their way have arrived.
+///
+/// # Errors
+/// [`ReshardError`]. Nothing has changed, unless the [`KeyspaceError`] says so.
+pub fn cancel_reshard<'a>(
+    keyspaces: &'a Keyspaces,
+    name: &'a str,
+) -> BoxFuture<'a, Result<Layout, ReshardError>> {
+    Box::pin(async move {
+        current_layout(keyspaces, name).await?;
+        keyspaces.require_feature(Feature::ReplicaRepair).await?;
+        let running =
+            |catalog: &Catalog| layout_of(catalog.keyspace(name)?).filter(|it| it.reshard.is_some());
+        let cancel = |catalog: &Catalog, _: &[_]| {
+            let Some(mut layout) = running(catalog) else { return Ok(catalog.clone()) };
+            layout.cancel();
+            let next = catalog.with_layout(name, layout.to_bytes().to_vec())?;
+            next.truncate_shards(name, layout.group_count() as u32)
+        };
+        running(&keyspaces.update_catalog(cancel).await?)
+            .ok_or_else(|| ReshardError::NotRunning(name.to_owned()))
+    })
+}
+
+/// A cancelled reshard leaves uneven shards, and asking again evens them out. Those of an `auto` keyspace are uneven on purpose.
+fn is_as_asked(keyspace: &Keyspace, layout: &Layout, shards: usize) -> bool {
+    layout.map.shard_count() == shards && (layout.map.is_even() || RedisModel::is_elastic(&keyspace.options))
 }
 
 fn check(keyspace: &Keyspace, shards: usize) -> Result<Layout, ReshardError> {

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use futures_util::future::try_join_all;
 use keyspaces::{Catalog, CatalogError, GroupId, Keyspace, Keyspaces};
 use redis::Request;
-use redis::reshard::{Layout, MoveLimits, Mover, Side, Step, Transfer};
+use redis::reshard::{Cancellation, Layout, MoveLimits, Mover, Report, Side, SlotSet, Step, Transfer};
 use service_kit::Host;
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::sleep;
@@ -79,7 +79,8 @@ impl Driver {
         loop {
             let catalog = self.keyspaces.catalog();
             if let Some((keyspace, layout)) = self.find(&catalog)
-                && let Err(Obstacle(reason)) = self.take_turn(keyspace, &layout).await
+                && let (Err(Obstacle(reason)), _) | (_, Err(Obstacle(reason))) =
+                    tokio::join!(self.take_turn(keyspace, &layout), self.fence(keyspace, &layout))
                 && layout.reshard.is_some_and(|reshard| reshard.obstacle.as_ref() != Some(&reason))
             {
                 tracing::warn!(keyspace = self.name, "the reshard waits: {reason}");
@@ -99,12 +100,12 @@ impl Driver {
     /// Does the next part of the work, if this member leads the shard that is in charge of it.
     async fn take_turn(&self, keyspace: &Keyspace, layout: &Layout) -> Result<(), Obstacle> {
         let transfer = layout.pending().first().copied().filter(|_| layout.is_moving());
-        let in_charge = keyspace.groups[transfer.map_or(0, |transfer| transfer.source)].id;
-        let local =
-            Replicas::find(&self.keyspaces, &self.name, in_charge).and_then(|replicas| replicas.local);
-        let Some(shard) = local.filter(is_leader) else { return Ok(()) };
+        let Some(shard) = self.led(keyspace, transfer.map_or(0, |transfer| transfer.source)) else {
+            return Ok(());
+        };
         match transfer {
             Some(transfer) => self.transfer(keyspace, layout, &shard, transfer).await,
+            None if awaits_fence(layout) => Ok(()),
             None if layout.is_moving() => self.finish(keyspace, layout).await,
             None if keyspace.groups.iter().all(|group| group.is_ready()) => {
                 self.prepare(keyspace, layout, &shard).await
@@ -117,13 +118,8 @@ impl Driver {
     async fn prepare(&self, keyspace: &Keyspace, layout: &Layout, first: &Shard) -> Result<(), Obstacle> {
         let links: Vec<_> = (0..keyspace.groups.len()).map(|shard| self.link(keyspace, shard)).collect();
         // Clients are refused from the first assignment until the last, so none is made while a shard is away.
+        send_to_all(&links, &Step::Inspect).await?;
         let shards: Vec<_> = (0..links.len()).collect();
-        for round in shards.chunks(SHARDS_AT_ONCE) {
-            try_join_all(Vec::from_iter(
-                round.iter().map(|&shard| send(&links[shard], shard, Step::Inspect)),
-            ))
-            .await?;
-        }
         self.assign(layout, first, &links[0], 0).await?;
         for round in shards[1..].chunks(SHARDS_AT_ONCE) {
             try_join_all(Vec::from_iter(
@@ -132,6 +128,20 @@ impl Driver {
             .await?;
         }
         self.record(None, Layout::mark_prepared).await
+    }
+
+    /// Stops the movers of a cancelled reshard for good, and records which slots they have left on their way. The leader of shard 0 does it.
+    async fn fence(&self, keyspace: &Keyspace, layout: &Layout) -> Result<(), Obstacle> {
+        if !awaits_fence(layout) || self.led(keyspace, 0).is_none() {
+            return Ok(());
+        }
+        let links: Vec<_> = (0..layout.shard_count()).map(|shard| self.link(keyspace, shard)).collect();
+        // Clients are refused from the first assignment until the record, so none is made while a shard is away.
+        send_to_all(&links, &Step::Inspect).await?;
+        // Every shard has been assigned before, and so keeps its slots.
+        let reports =
+            send_to_all(&links, &Step::Assign { epoch: self.epoch + 1, slots: SlotSet::default() }).await?;
+        self.record(None, |layout| layout.settle_cancellation(&reports)).await
     }
 
     /// Brings one shard into the epoch. An added one is seeded from the `first` before.
@@ -167,16 +177,17 @@ impl Driver {
         transfer: Transfer,
     ) -> Result<(), Obstacle> {
         let target = self.link(keyspace, transfer.target);
-        if layout
-            .reshard
-            .as_ref()
-            .is_some_and(|reshard| reshard.slots_total as usize == layout.slots_pending())
-        {
+        let is_first =
+            layout.reshard.as_ref().is_some_and(|it| it.slots_total as usize == layout.slots_pending());
+        if is_first && layout.cancellation().is_none() {
             sleep(SETTLE_TIME).await;
         }
         let (mut mover, mut recorded) = (Mover::new(self.epoch, transfer, LIMITS), Instant::now());
         let mut refusals = 0;
         while let Some((side, step)) = mover.next_step(source.inspect(|state| state.source_keys()).await) {
+            if mover.is_between_attempts() && self.awaits_fence() {
+                return Ok(());
+            }
             let ends_attempt = matches!(step, Step::Activate { .. });
             let report = match side {
                 Side::Source => {
@@ -186,7 +197,7 @@ impl Driver {
             };
             let is_refused = !mover.on_report(report);
             // Between two attempts no slot is frozen, so stopping or waiting delays no client.
-            if (is_refused || ends_attempt) && !is_leader(source) {
+            if (is_refused || ends_attempt) && (!is_leader(source) || self.awaits_fence()) {
                 return Ok(());
             }
             if is_refused {
@@ -207,12 +218,19 @@ impl Driver {
     }
 
     async fn finish(&self, keyspace: &Keyspace, layout: &Layout) -> Result<(), Obstacle> {
-        if layout.group_count() > layout.shard_count() {
+        // Whoever watches a cancelled reshard gets the time to see that.
+        if layout.group_count() > layout.shard_count() || layout.cancellation().is_some() {
             sleep(SETTLE_TIME).await;
         }
         check_owners(&self.host, &self.keyspaces, keyspace, layout).await?;
         tracing::info!(keyspace = self.name, "all slots of the reshard have moved");
-        self.record(None, |layout| layout.reshard = None).await
+        // After a cancellation that came meanwhile, shards may be in the next epoch already.
+        let end = |layout: &mut Layout| {
+            if !awaits_fence(layout) {
+                layout.reshard = None;
+            }
+        };
+        self.record(None, end).await
     }
 
     async fn record_moved(&self, moved: Transfer) -> Result<(), Obstacle> {
@@ -238,9 +256,31 @@ impl Driver {
         update.await.map(drop).map_err(|error| Obstacle(format!("the catalog cannot be changed: {error}")))
     }
 
+    fn awaits_fence(&self) -> bool {
+        self.find(&self.keyspaces.catalog()).is_some_and(|(_, layout)| awaits_fence(&layout))
+    }
+
+    /// This member's replica of a shard, if it leads.
+    fn led(&self, keyspace: &Keyspace, shard: usize) -> Option<Shard> {
+        Replicas::find(&self.keyspaces, &self.name, keyspace.groups[shard].id)?.local.filter(is_leader)
+    }
+
     fn link(&self, keyspace: &Keyspace, shard: usize) -> Link {
         Link::new(&self.host, &self.keyspaces, keyspace, shard, None)
     }
+}
+
+async fn send_to_all(links: &[Link], step: &Step) -> Result<Vec<Report>, ShardError> {
+    let mut reports = Vec::new();
+    for round in links.chunks(SHARDS_AT_ONCE) {
+        let sends = round.iter().zip(reports.len()..).map(|(link, shard)| send(link, shard, step.clone()));
+        reports.extend(try_join_all(Vec::from_iter(sends)).await?);
+    }
+    Ok(reports)
+}
+
+fn awaits_fence(layout: &Layout) -> bool {
+    layout.cancellation() == Some(Cancellation::Requested)
 }
 
 fn is_leader(shard: &Shard) -> bool {

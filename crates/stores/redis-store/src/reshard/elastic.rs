@@ -8,7 +8,7 @@ use keyspaces::{
     Topology,
 };
 use redis::SLOTS;
-use redis::reshard::{Layout, Reshard, SlotMap};
+use redis::reshard::{Layout, SlotMap};
 use rpc::{Codec, Method};
 use service_kit::Host;
 use supervisor::supervise;
@@ -253,11 +253,9 @@ impl Resizer {
                 .map_err(|error| error.to_string())?;
         }
         let (name, added) = (&keyspace.name, wanted.shard_count().saturating_sub(layout.map.shard_count()));
-        let slots_total =
-            layout.map.transfers(&wanted).iter().map(|transfer| transfer.slots.len() as u32).sum();
-        let shards_before = layout.map.shard_count() as u32;
-        let reshard = Reshard { shards_before, wanted, slots_total, is_prepared: false, obstacle: None };
-        let next = Layout { reshard: Some(reshard), ..layout.clone() }.to_bytes().to_vec();
+        let mut next = layout.clone();
+        next.begin_towards(wanted);
+        let next = next.to_bytes().to_vec();
         let is_same = |now: &Keyspace| {
             now.groups.first().map(|it| it.id) == Some(keyspace.groups[0].id)
                 && now.layout == keyspace.layout

@@ -9,6 +9,6 @@ mod elastic;
 mod policy;
 mod steps;
 
-pub use begin::{ReshardError, begin_reshard, current_layout};
+pub use begin::{ReshardError, begin_reshard, cancel_reshard, current_layout};
 pub(crate) use driver::supervise;
 pub(crate) use elastic::start as start_elastic;
