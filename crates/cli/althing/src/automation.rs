@@ -69,7 +69,16 @@ pub async fn run(client: &Client, args: &AutomationArgs) -> Outcome {
 }
 
 async fn history(client: &Client) -> Outcome {
-    let history: ActionHistory = client.api_get(&format!("{PATH}/history")).await.map_err(failure)?;
+    let history: ActionHistory = match client.api_get(&format!("{PATH}/history")).await {
+        Ok(history) => history,
+        Err(_) => {
+            let known = client.api_get(&format!("{PATH}/history?local=true")).await.map_err(failure)?;
+            output::warning(
+                "no member has confirmed this history with a quorum, so later actions may be missing",
+            );
+            known
+        }
+    };
     if client.json {
         return output::json(&serde_json::json!(history));
     }

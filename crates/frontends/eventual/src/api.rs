@@ -13,7 +13,7 @@ use percent_encoding::percent_decode_str;
 use service_kit::{ApiError, Identity, Route, Users, json};
 use serving::Peer;
 use serving::access_log::Client;
-use serving::health::{Report, Requests};
+use serving::health::{ErrorKind, Report, Requests};
 use serving::http::Body;
 use serving::prometheus::{Collector, Text};
 use serving::routes::{Access, Intercepted, Interceptor, Outcome, Pending, handler, path_parameter};
@@ -142,6 +142,7 @@ impl Collector for Api {
             report.conditions.extend(crate::conditions::of(&store, &status));
             report.conditions.extend(crate::conditions::invariant_broken(&store));
             let (count, errors) = (status.requests, status.quorum_failures);
+            report.count_error("eventual", "too few replicas", ErrorKind::Server, errors);
             report.count(Requests { service: "eventual".to_owned(), count, errors, seconds: 0.0 });
         }
     }

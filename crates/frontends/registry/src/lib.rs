@@ -33,6 +33,7 @@ mod routes;
 mod start;
 mod state;
 mod stats;
+mod unserved;
 mod watchers;
 mod xds;
 

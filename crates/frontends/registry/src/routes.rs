@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use serving::health::Report;
 use serving::prometheus::{Collector, Text};
 use serving::routes::Route;
 
@@ -26,6 +27,10 @@ impl Registry {
 }
 
 impl Collector for Registry {
+    fn report_health(&self, report: &mut Report) {
+        self.stats.unserved.report(&self.loaded().unwrap_or_default().catalog, report);
+    }
+
     fn write_metrics(&self, text: &mut Text) {
         self.stats.write(text);
         stats::write_state(&self.loaded().unwrap_or_default(), text);

@@ -5,6 +5,7 @@ use service_catalog::Status;
 use serving::prometheus::Text;
 
 use crate::state::State;
+use crate::unserved::Unserved;
 
 /// What this process has counted.
 #[derive(Debug, Default)]
@@ -17,6 +18,7 @@ pub(crate) struct Stats {
     pub dns_failures: Counter,
     pub xds_streams: Counter,
     pub xds_rejections: Counter,
+    pub unserved: Unserved,
 }
 
 /// Adds one to a gauge until it is dropped.

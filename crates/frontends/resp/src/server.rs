@@ -7,7 +7,7 @@ use keyspaces::Keyspaces;
 use redis::{Error, Output};
 use redis_store::layout_of;
 use service_kit::Host;
-use serving::health::Report;
+use serving::health::{ErrorKind, Report};
 use serving::prometheus::{Collector, Text, quoted};
 use serving::routes::Pending;
 use serving::{Acceptor, Handler, Listener, Peer, Shutdown, Stream, Tasks, Traffic};
@@ -208,7 +208,10 @@ impl Server {
             Some((Some(client), hub)) => {
                 return Connection::new(stream, Session::new(hub, client, peer)).serve().await;
             }
-            Some((None, _)) => Error::new("max number of clients reached"),
+            Some((None, _)) => {
+                serving::refusals::note(redis_store::MODEL, "the limit maxclients", ErrorKind::Connection);
+                Error::new("max number of clients reached")
+            }
             None => Error::with_code(
                 "LOADING",
                 format_args!("the keyspace '{}' is starting, has no quorum, or does not exist", self.name),

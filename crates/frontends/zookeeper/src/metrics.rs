@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use ::metrics::{Counter, Histogram};
 use keyspaces::Keyspaces;
-use serving::health::Requests;
+use serving::health::{ErrorKind, Report, Requests};
 use serving::prometheus::{Text, quoted};
 use znode_store::Store;
 use znodes::Statistics;
@@ -70,13 +70,20 @@ impl Counters {
         self.reads.get() + self.writes.get() + self.others.get()
     }
 
-    pub(crate) fn requests(&self) -> Requests {
-        Requests {
+    pub(crate) fn report(&self, report: &mut Report) {
+        for (error, kind, counter) in [
+            ("ConnectionLoss", ErrorKind::Server, &self.unavailable),
+            ("AuthFailed", ErrorKind::Credentials, &self.auth_failed),
+            ("the limit on connections (max-client-connections)", ErrorKind::Connection, &self.rejected),
+        ] {
+            report.count_error(znode_store::MODEL, error, kind, counter.get());
+        }
+        report.count(Requests {
             service: znode_store::MODEL.to_owned(),
             count: self.received(),
             errors: self.unavailable.get(),
             seconds: self.write_duration.snapshot().sum_seconds,
-        }
+        });
     }
 
     /// The mean and the longest time of a request, in milliseconds. What does not go through the log counts as 0.

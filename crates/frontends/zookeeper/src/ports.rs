@@ -136,7 +136,7 @@ impl Ports {
 impl Collector for Ports {
     fn report_health(&self, report: &mut Report) {
         for service in self.services().values().filter_map(|current| current.borrow().clone()) {
-            report.count(service.counters.requests());
+            service.counters.report(report);
         }
     }
 

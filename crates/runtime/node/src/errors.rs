@@ -226,7 +226,7 @@ pub enum NodeError {
     },
     /// The disk is full.
     #[error(
-        "the disk that holds {path} is full: {reason}; free space there, then restart: nothing acknowledged is lost"
+        "the disk that holds {path} is full: {reason}; free space there, and it can start again: nothing acknowledged is lost"
     )]
     DiskFull {
         /// The directory.

@@ -14,6 +14,8 @@ use std::{fmt, mem};
 
 use metrics::Counter;
 
+use crate::health::ErrorKind;
+use crate::refusals;
 use audit::RefusalBudget;
 
 /// One in this many keys is recorded, chosen by its hash, and stands for the others.
@@ -114,6 +116,7 @@ impl AccessLog {
 
     /// A client of `protocol` was refused `operation` for lack of a right or a login.
     pub fn denied(&self, client: Client<'_>, protocol: &str, operation: &str) {
+        refusals::note(protocol, "permission denied", ErrorKind::Permission);
         self.audit_refusal("denied", client, format_args!("{protocol}: {operation}"));
         self.record(client, AccessKind::Denied(format!("{protocol}: {}", shorten(operation))));
     }

@@ -109,6 +109,7 @@ struct Connection {
     tls: Option<Arc<ServerTls>>,
     allows_plaintext: bool,
     policy: PortPolicy,
+    port_name: Arc<str>,
 }
 
 impl Acceptor {
@@ -124,13 +125,15 @@ impl Acceptor {
     async fn accept(self, listener: Listener, handler: Box<dyn BoxedHandler>) {
         let Listener { socket, tls, allows_plaintext, policy } = listener;
         let (mut connections, port) = (JoinSet::new(), Port::new(socket.name()));
+        let port_name: Arc<str> = socket.name().into();
         loop {
             tokio::select! {
                 accepted = socket.accept() => match accepted {
                     Ok((stream, address)) => match port.admit(address.ip()) {
                         Ok(permit) => {
                             let tls = tls.as_ref().map(|tls| tls.latest());
-                            let connection = Connection { stream, permit, address, tls, allows_plaintext, policy };
+                            let port_name = port_name.clone();
+                            let connection = Connection { stream, permit, address, tls, allows_plaintext, policy, port_name };
                             connections.spawn(self.clone().serve(connection, handler.duplicate()));
                         }
                         Err(_) if tls.is_some() => {}
@@ -150,7 +153,7 @@ impl Acceptor {
     }
 
     async fn serve(self, connection: Connection, handler: Box<dyn BoxedHandler>) {
-        let Connection { stream, permit, address, mut tls, allows_plaintext, policy } = connection;
+        let Connection { stream, permit, address, mut tls, allows_plaintext, policy, port_name } = connection;
         if allows_plaintext {
             match timeout(self.handshake_timeout, stream.is_plaintext()).await {
                 Ok(Ok(true)) => tls = None,
@@ -180,6 +183,11 @@ impl Acceptor {
                 handler.start(Box::new(stream), peer, certificate).await;
             }
             Ok(Err(error)) => {
+                // A load balancer's check only connects and leaves, which is an error of another kind.
+                if error.kind() == std::io::ErrorKind::InvalidData {
+                    let cause = "a failed TLS handshake";
+                    crate::refusals::note(&port_name, cause, crate::health::ErrorKind::Connection);
+                }
                 let error = tls::explain(&error).unwrap_or_else(|| error.to_string());
                 tracing::warn!(%address, error, "refused a client connection: the TLS handshake failed")
             }

@@ -58,6 +58,10 @@ pub enum ErrorKind {
     Server,
     /// Credentials were missing, wrong, expired or revoked.
     Credentials,
+    /// The client lacked a right, or had not logged in.
+    Permission,
+    /// A connection was turned away.
+    Connection,
 }
 
 /// Counts [`Requests`] from any thread.

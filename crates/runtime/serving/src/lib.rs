@@ -25,6 +25,7 @@ pub mod login;
 pub mod process;
 pub mod profile;
 pub mod prometheus;
+pub mod refusals;
 pub mod routes;
 mod shutdown;
 mod task_failures;

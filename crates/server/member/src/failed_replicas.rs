@@ -27,7 +27,7 @@ impl Collector for FailedReplicas {
         for FailedReplica { keyspace, cause, is_retried } in self.all() {
             let advice = match is_retried {
                 true => {
-                    "remove the cause; the member keeps trying to start the replica, and a placed one is copied again after --replace-dead-after"
+                    "remove the cause; the member keeps trying to start the replica, and it is copied again after --replace-dead-after"
                 }
                 false => "remove the cause, and restart the member",
             };

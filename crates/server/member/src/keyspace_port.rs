@@ -93,4 +93,5 @@ pub async fn create_needed(context: Context, name: &str, model: &str, awaited: A
         tokio::time::sleep(CREATE_AGAIN_AFTER).await;
     }
     context.health.set_unserved(name, None);
+    context.health.note_needed(name);
 }

@@ -6,7 +6,7 @@ use std::time::SystemTime;
 
 use api_types::groups::GroupStatus;
 use api_types::member_status::{MemberStatus, ModelStatus, PATH, ReplicaStatus};
-use keyspaces::{DEFAULT, DiskFault, LocalReplica, RunningGroup, Usage};
+use keyspaces::{DEFAULT, LocalReplica, RunningGroup, Usage};
 use node::Outage;
 use service_kit::{ApiError, Route, json};
 use serving::routes::{Access, Operation, Schema, handler};
@@ -21,7 +21,7 @@ impl Context {
     pub fn status(&self) -> MemberStatus {
         let (default, report) = (self.keyspaces.default_store(), self.collectors.health());
         let (metrics, process) = (default.metrics(), serving::process::read().unwrap_or_default());
-        let latencies = crate::health::recent_latencies(self);
+        let [p50, p99] = [50, 99].map(|percent| crate::health::recent_latencies(self, percent));
         let replicas = self.keyspaces.replicas();
         // With `--peer-client-cert-file` it shows another certificate when it dials.
         let dialing =
@@ -47,13 +47,15 @@ impl Context {
             symptoms: self.health.symptoms(),
             is_disk_unfit: budget::disk::is_full()
                 || self.health.is_spared()
-                || matches!(self.keyspaces.disk_fault(), Some(DiskFault::Hung(_))),
+                || self.keyspaces.is_disk_too_slow(default.id()),
             is_encrypted: self.config.encryption.is_some(),
             heartbeat_interval_ms: Some(self.config.heartbeat.as_millis() as u64),
             election_timeout_ms: Some(self.config.election_timeout.as_millis() as u64),
             clock_seconds: Some(unix_seconds(SystemTime::now())),
-            log_sync_p99_seconds: latencies.log_sync,
-            round_trip_p99_seconds: latencies.round_trip,
+            log_sync_p50_seconds: p50.log_sync,
+            log_sync_p99_seconds: p99.log_sync,
+            round_trip_p50_seconds: p50.round_trip,
+            round_trip_p99_seconds: p99.round_trip,
             files_open: process.open_fds,
             files_max: process.max_fds,
             certificates: certificates.map(|(port, end)| (port.to_owned(), unix_seconds(end))).collect(),
@@ -65,12 +67,8 @@ impl Context {
             rebuilds: metrics.state_rebuilds.get(),
             mismatches: metrics.state_mismatches.get(),
             uptime_seconds: self.health.started.elapsed().as_secs(),
-            silent_members: self
-                .health
-                .silent_members()
-                .iter()
-                .map(|member| format!("{:x}", member.0))
-                .collect(),
+            silent_members: in_hex(&self.health.silent_members()),
+            large_packets_lost_from: in_hex(&self.keyspaces.members_losing_large_packets()),
             restart_obstacles: self.restart_obstacles(),
             ..MemberStatus::default()
         };
@@ -154,4 +152,8 @@ fn group_status(group: &RunningGroup) -> GroupStatus {
 
 fn unix_seconds(time: SystemTime) -> f64 {
     time.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_secs_f64()
+}
+
+fn in_hex(members: &[types::NodeId]) -> Vec<String> {
+    members.iter().map(|member| format!("{:x}", member.0)).collect()
 }

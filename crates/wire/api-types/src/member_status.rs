@@ -38,8 +38,12 @@ pub struct MemberStatus {
     pub election_timeout_ms: Option<u64>,
     /// Its system clock.
     pub clock_seconds: Option<f64>,
+    /// The median of the syncs of the log of `default`, in the last minute.
+    pub log_sync_p50_seconds: Option<f64>,
     /// The 99th percentile of the syncs of the log of `default`, in the last minute.
     pub log_sync_p99_seconds: Option<f64>,
+    /// The median of the round trips to its farthest peer, in the last minute.
+    pub round_trip_p50_seconds: Option<f64>,
     /// The 99th percentile of the round trips to its farthest peer, in the last minute.
     pub round_trip_p99_seconds: Option<f64>,
     /// File descriptors in use.
@@ -56,7 +60,7 @@ pub struct MemberStatus {
     pub is_recovering: bool,
     /// In `default` it has not applied what another member applied a while ago.
     pub is_stalled: bool,
-    /// Its disk hangs, is full, or is so short that the others go on without it. No quorum should depend on it.
+    /// Its syncs take half an election timeout, or its disk is full, or so short that the others go on without it. No quorum should depend on it.
     pub is_disk_unfit: bool,
     /// Damaged records in the log of `default` since its start.
     pub damaged_records: u64,
@@ -68,6 +72,8 @@ pub struct MemberStatus {
     pub uptime_seconds: u64,
     /// The ids of the members that do not answer it, in hexadecimal.
     pub silent_members: Vec<String>,
+    /// The ids of the members whose small packets reach it and whose large ones do not, in hexadecimal.
+    pub large_packets_lost_from: Vec<String>,
     /// Why it could not start again, if it stopped now.
     pub restart_obstacles: Vec<String>,
 }

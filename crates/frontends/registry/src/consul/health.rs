@@ -14,7 +14,11 @@ pub(super) async fn service(call: &Call<'_>, name: &str) -> Reply {
         let is_listed = !only_passing || endpoint.status() == Status::Passing;
         Vec::from_iter(is_listed.then(|| records::service_health(endpoint, &call.names.datacenter)))
     };
-    list_endpoints(call, name, record).await
+    let reply = list_endpoints(call, name, record).await?;
+    if let Some(state) = call.registry.loaded().filter(|_| only_passing) {
+        call.registry.stats.unserved.note_lookup(&state.catalog, name);
+    }
+    Ok(reply)
 }
 
 pub(super) async fn service_checks(call: &Call<'_>, name: &str) -> Reply {

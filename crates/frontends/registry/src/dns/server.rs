@@ -92,6 +92,14 @@ fn respond(registry: &Registry, query: &[u8], transport: Transport, client: IpAd
         transport,
         client,
     )?;
+    if let Some(state) = state.as_ref().filter(|_| response.metadata.response_code == ResponseCode::NXDomain)
+        && let Some(service) = response
+            .queries
+            .first()
+            .and_then(|query| super::zone::service_of(query.name(), &registry.names()))
+    {
+        registry.stats.unserved.note_lookup(&state.catalog, &service);
+    }
     registry.stats.dns_queries.add(1);
     registry.stats.dns_failures.add(u64::from(response.metadata.response_code == ResponseCode::ServFail));
     response.to_vec().inspect_err(|error| tracing::warn!(%error, "cannot encode a DNS response")).ok()

@@ -62,6 +62,14 @@ pub(super) fn labels_below(name: &Name, names: &Names) -> Option<Vec<String>> {
     is_inside.then_some(labels)
 }
 
+/// The service that a name stands for, if it does.
+pub(super) fn service_of(name: &Name, names: &Names) -> Option<String> {
+    match subject(&labels_below(name, names)?, &names.datacenter)? {
+        Subject::Service { name, .. } => Some(name),
+        _ => None,
+    }
+}
+
 impl Zone<'_> {
     /// `None` if the name does not exist.
     pub fn look_up(&self, name: &Name, kind: RecordType) -> Option<Vec<Answer>> {

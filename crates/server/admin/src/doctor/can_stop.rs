@@ -181,7 +181,14 @@ impl fmt::Display for Votes {
 
 fn are_linked(one: &Member, other: &Member) -> bool {
     let misses = |from: &Member, to: &Member| {
-        from.state.as_ref().is_ok_and(|state| state.told.silent_members.contains(&hex(to.id)))
+        from.state.as_ref().is_ok_and(|state| {
+            state
+                .told
+                .silent_members
+                .iter()
+                .chain(&state.told.large_packets_lost_from)
+                .any(|id| *id == hex(to.id))
+        })
     };
     !misses(one, other) && !misses(other, one) || env::is_planted("can-stop-ignores-links")
 }

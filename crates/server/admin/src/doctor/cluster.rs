@@ -3,7 +3,7 @@
 use consensus_dispatch::ProtocolName;
 
 use super::facts::{Facts, Finding, Member, Origin};
-use super::problems::{CONDITION, MEMBERS_DOWN};
+use super::problems::{CONDITION, DISKS_HUNG, DISKS_SLOW, LINKS_BROKEN, MEMBERS_DOWN};
 use client::{CallError, Cause};
 use report::output::size;
 use serving::health::Condition;
@@ -189,7 +189,7 @@ fn complaints(facts: &Facts) -> Vec<Finding> {
             let alarm = Finding::wrong("alarm", format_args!("{name}: {}", error.trim()), next);
             findings.push(alarm.critical().merged_as(error).concerning_member(member));
         }
-        findings.extend(state.told.conditions.iter().map(|condition| of_condition(member, condition)));
+        findings.extend(state.told.conditions.iter().map(|condition| of_condition(facts, member, condition)));
         if state.told.is_recovering {
             let what = format!("{name} cannot vote: its disk lost data or was replaced");
             let next = "wait for the repair; if it does not finish, use althing members remove, then add";
@@ -227,7 +227,7 @@ fn no_space(facts: &Facts, reporter: &Member, error: &str) -> Finding {
     Finding::wrong("alarm", what, next).critical().merged_as(QUOTA_REACHED).concerning_member(member)
 }
 
-fn of_condition(member: &Member, condition: &Condition) -> Finding {
+fn of_condition(facts: &Facts, member: &Member, condition: &Condition) -> Finding {
     let Condition { name, severity, keyspace, subject, route, cause, advice } = condition;
     let finding = Finding::wrong(CONDITION, format_args!("{}: {cause}", member.name), advice);
     let (finding, thing) = match (subject, keyspace) {
@@ -235,7 +235,17 @@ fn of_condition(member: &Member, condition: &Condition) -> Finding {
         (None, Some(keyspace)) => (finding.concerning("keyspace", keyspace), keyspace.as_str()),
         (None, None) => (finding.concerning_member(member), ""),
     };
+    let has = |name: &str| member.state.iter().flat_map(|it| &it.told.conditions).any(|it| it.name == name);
+    let loses_packets = facts.answering().any(|(_, state)| !state.told.large_packets_lost_from.is_empty());
     let origin = match name.as_str() {
+        "disk_hung" => Origin::Shared(DISKS_HUNG.to_owned()),
+        "disk_slow" => Origin::Shared(DISKS_SLOW.to_owned()),
+        "replica_stalled" | "replica_stuck" if has("disk_hung") => Origin::EffectOf(DISKS_HUNG),
+        "replica_stalled" | "replica_stuck" if has("disk_slow") => Origin::EffectOf(DISKS_SLOW),
+        "replica_stalled" | "requests_failing" | "requests_waiting" if loses_packets => {
+            Origin::EffectOf(LINKS_BROKEN)
+        }
+        "route_without_instance" | "service_without_instance" => Origin::Shared(format!("service {thing}")),
         "replica_cut_off" | "replicas_missing" => Origin::Unreachable,
         "requests_failing" | "requests_waiting" => Origin::AnyOutage,
         _ => Origin::Shared(format!("{name} {thing}")),

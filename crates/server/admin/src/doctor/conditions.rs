@@ -85,12 +85,24 @@ fn peers(facts: &Facts) -> Vec<Finding> {
     let slow = |(member, state): (&Member, &State)| {
         let took =
             Duration::from_secs_f64(state.told.round_trip_p99_seconds.filter(|took| took.is_finite())?);
-        (took > facts.heartbeat_interval).then(|| {
-            let what = format!("the p99 round trip from {} to its peers is {took:.1?}", member.name);
-            Finding::wrong("network", what, timings(facts, took))
-        })
+        let finding =
+            judge(took.as_secs_f64(), state.told.round_trip_p50_seconds, facts.heartbeat_interval, facts)?;
+        let what = format!("the p99 round trip from {} to its peers is {took:.1?}", member.name);
+        Some(finding("network", what, timings(facts, took)))
     };
     facts.answering().filter_map(slow).collect()
+}
+
+type NewFinding = fn(&'static str, String, String) -> Finding;
+
+/// Latencies are wrong if most are over `limit`. A few slow ones are a risk, and only if they could cause an election: among the samples of
+/// a minute, the 99th percentile is the single worst. Earlier releases tell no median.
+fn judge(p99_seconds: f64, p50_seconds: Option<f64>, limit: Duration, facts: &Facts) -> Option<NewFinding> {
+    if p50_seconds.unwrap_or(p99_seconds) > limit.as_secs_f64() {
+        Some(Finding::wrong)
+    } else {
+        (p99_seconds > facts.election_timeout.as_secs_f64()).then_some(Finding::risk)
+    }
 }
 
 fn clocks(facts: &Facts) -> Option<Finding> {
@@ -125,14 +137,10 @@ fn clock_source(facts: &Facts) -> Option<Finding> {
 fn log_syncs(facts: &Facts) -> Vec<Finding> {
     let slow = |(member, state): (&Member, &State)| {
         let took = state.told.log_sync_p99_seconds?;
-        (took > facts.election_timeout.as_secs_f64() / 10.0).then(|| {
-            let what = format!("the p99 fsync latency of {} is {:.0} ms or more", member.name, took * 1000.0);
-            Finding::wrong(
-                "disk",
-                what,
-                "run althing doctor --data-dir DIR on its machine; iostat -x 5 shows the disk's load",
-            )
-        })
+        let finding = judge(took, state.told.log_sync_p50_seconds, facts.election_timeout / 10, facts)?;
+        let what = format!("the p99 fsync latency of {} is {:.0} ms or more", member.name, took * 1000.0);
+        let next = "run althing doctor --data-dir DIR on its machine; iostat -x 5 shows the disk's load";
+        Some(finding("disk", what, next.to_owned()))
     };
     facts.answering().filter_map(slow).collect()
 }

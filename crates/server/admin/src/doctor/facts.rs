@@ -122,7 +122,9 @@ pub enum Origin {
     Own,
     /// All findings with this key state the same cause.
     Shared(String),
-    /// It follows from members that are down, or from broken links, if there are any.
+    /// It follows from the findings with this key.
+    EffectOf(&'static str),
+    /// It follows from members that are down, from broken links, or from disks that hang, if there are any.
     Unreachable,
     /// Any outage can cause it.
     AnyOutage,

@@ -55,7 +55,16 @@ fn broken_links(facts: &Facts) -> Vec<Finding> {
         for (other, of_other) in &members[position + 1..] {
             let [forward, back] = [(of_one, other), (of_other, one)]
                 .map(|(from, to)| from.told.silent_members.contains(&format!("{:x}", to.id)));
+            let drops_large_packets = [(of_one, other), (of_other, one)]
+                .iter()
+                .any(|(at, from)| at.told.large_packets_lost_from.contains(&format!("{:x}", from.id)));
             let (one, other) = (&one.name, &other.name);
+            if drops_large_packets {
+                let what = format!("the link between {one} and {other} drops large packets");
+                let next = "compare the MTUs along its path; ping -M do -s 1472 must pass between them";
+                findings.push(Finding::wrong("network", what, next).merged_as(LINKS_BROKEN));
+                continue;
+            }
             let what = match (forward, back) {
                 (true, true) => format!("the link between {one} and {other} is broken, although both are up"),
                 (true, false) => format!("the link from {one} to {other} is broken, although both are up"),
@@ -132,6 +141,8 @@ mod tests {
         says(&facts, "the link from n3 to n1 is broken");
         change(&mut facts, 1, |state| state.told.silent_members = vec!["3".to_owned()]);
         says(&facts, "the link between n1 and n3 is broken");
+        change(&mut facts, 1, |state| state.told.large_packets_lost_from = vec!["3".to_owned()]);
+        says(&facts, "the link between n1 and n3 drops large packets");
         silence(&mut facts, 3, "refused");
         assert_eq!(findings(&facts), []);
     }

@@ -12,6 +12,9 @@ use super::facts::{Finding, Origin, Subject};
 pub const MEMBERS_DOWN: &str = "members down";
 /// The key of the broken links between members that are up.
 pub const LINKS_BROKEN: &str = "links broken";
+/// The keys of the disks that hang, and of those that are slow.
+pub const DISKS_HUNG: &str = "disks hung";
+pub const DISKS_SLOW: &str = "disks slow";
 
 /// The topic of what a member reports about itself. Such a finding begins with the member's name and a colon.
 pub const CONDITION: &str = "condition";
@@ -31,7 +34,7 @@ pub fn problems(findings: &[Finding]) -> Vec<Problem<'_>> {
     // Causes come before what may follow from them.
     waiting.sort_by_key(|finding| match finding.origin {
         Origin::Own | Origin::Shared(_) => (0, Reverse(finding.severity)),
-        Origin::Unreachable => (1, Reverse(finding.severity)),
+        Origin::EffectOf(_) | Origin::Unreachable => (1, Reverse(finding.severity)),
         Origin::AnyOutage => (2, Reverse(finding.severity)),
     });
     let mut problems: Vec<Problem<'_>> = Vec::new();
@@ -57,7 +60,8 @@ fn place_of(finding: &Finding, problems: &[Problem<'_>]) -> Option<usize> {
     match &finding.origin {
         Origin::Own => None,
         Origin::Shared(key) => with_key(key),
-        Origin::Unreachable => with_key(MEMBERS_DOWN).or_else(|| with_key(LINKS_BROKEN)),
+        Origin::EffectOf(key) => with_key(key),
+        Origin::Unreachable => [MEMBERS_DOWN, LINKS_BROKEN, DISKS_HUNG].into_iter().find_map(with_key),
         Origin::AnyOutage => {
             let mut outages =
                 (0..problems.len()).filter(|place| problems[*place].severity() == Severity::Critical);
@@ -206,6 +210,26 @@ mod tests {
         );
         assert_eq!(full["subject"], json!({ "kind": "keyspace", "id": "cache" }));
         assert_eq!(full["effects"], json!(["n1, n2, n3: 9 redis requests failed"]));
+    }
+
+    #[test]
+    fn a_hung_disk_or_a_link_that_drops_large_packets_comes_before_its_effects() {
+        let causes = |harm: fn(&mut Facts)| {
+            let mut facts = healthy();
+            (1..=3).for_each(|id| change(&mut facts, id, |state| state.told.uptime_seconds = 60));
+            report(&mut facts, 1, Condition::critical("requests_waiting", "requests wait", "look"));
+            report(&mut facts, 2, Condition::critical("replica_stalled", "it is behind", "look"));
+            report(&mut facts, 3, Condition::critical("replica_cut_off", "it reaches no leader", "look"));
+            harm(&mut facts);
+            Vec::from_iter(ranked(&facts).iter().map(|problem| problem["cause"].clone()))
+        };
+        let hang =
+            |facts: &mut Facts| report(facts, 2, Condition::critical("disk_hung", "its disk hangs", "look"));
+        assert_eq!(causes(hang), ["n2: its disk hangs"]);
+        let lose = |facts: &mut Facts| {
+            change(facts, 2, |state| state.told.large_packets_lost_from = vec!["1".to_owned()])
+        };
+        assert_eq!(causes(lose), ["the link between n1 and n2 drops large packets"]);
     }
 
     #[test]

@@ -110,6 +110,9 @@ impl DoctorRoutes {
                 let id = member.id.0;
                 let state = match answer {
                     Ok(answer) => Ok(answer.into_state(told_at, self.round_trip(id))),
+                    Err(_) if self.keyspaces.members_losing_large_packets().contains(&member.id) => {
+                        Err(CallError::unreachable("the link to it drops large packets"))
+                    }
                     Err(Cause::Disconnected) => Err(CallError::unreachable("there is no connection to it")),
                     Err(_) if id == self.host.member_id() => {
                         Err(CallError::unreachable("it cannot read its own state"))

@@ -8,7 +8,7 @@ use service_kit::{ApiError, Identity, Route, json};
 use serving::http::Body;
 use serving::routes::{Access, Operation, Outcome, Schema, handler, path_parameter};
 
-use super::placement::{PlacementRoutes, describe_action, parse_id};
+use super::placement::{PlacementRoutes, describe_action, is_local, parse_id};
 use super::routes::refusal;
 
 /// The shard that a path names.
@@ -34,6 +34,11 @@ impl PlacementRoutes {
         );
         let history =
             Operation::new("keyspaces", "listAutomaticActions", "List what the cluster did unasked")
+                .query(
+                    "local",
+                    Schema::literal(r#"{"type": "boolean", "default": false}"#, &[]),
+                    "Answer from this member's copy, which needs no quorum and may be outdated.",
+                )
                 .response(200, "The last 200 actions.", Schema::of::<ActionHistory>());
         let path = format!("{PATH}/moves/{{name}}/{{shard}}");
         vec![
@@ -74,7 +79,10 @@ impl PlacementRoutes {
         Ok(json::ok(&step))
     }
 
-    async fn history(self: Arc<Self>, _: Identity, _: Request<Body>) -> Outcome {
+    async fn history(self: Arc<Self>, _: Identity, request: Request<Body>) -> Outcome {
+        if !is_local(&request)? {
+            self.keyspaces.current_catalog().await.map_err(refusal)?;
+        }
         let actions = self.keyspaces.past_actions().map_err(refusal)?.into_iter();
         let actions = actions.map(|it| PastAction { at: it.at.0 / 1000, action: it.what, reason: it.reason });
         Ok(json::ok(&ActionHistory { actions: actions.collect() }))

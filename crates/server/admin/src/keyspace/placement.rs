@@ -121,10 +121,9 @@ impl PlacementRoutes {
     }
 
     async fn read(&self, request: &Request<()>) -> Result<Placement, ApiError> {
-        let topology = match json::query(request, "local").as_deref() {
-            None | Some("false") => self.keyspaces.topology().await,
-            Some("true") => self.keyspaces.known_topology(),
-            Some(_) => return Err(ApiError::invalid("the parameter local must be true or false")),
+        let topology = match is_local(request)? {
+            true => self.keyspaces.known_topology(),
+            false => self.keyspaces.topology().await,
         };
         let mut topology = topology.map_err(refusal)?;
         let drained = json::query(request, "drain");
@@ -257,4 +256,13 @@ pub(super) fn parse_id(text: &str) -> Result<NodeId, ApiError> {
     let id = u64::from_str_radix(text, 16);
     id.map(NodeId)
         .map_err(|_| ApiError::invalid(format_args!("{text:?} is not a member's id in hexadecimal")))
+}
+
+/// Whether a request is content with this member's copy.
+pub(super) fn is_local<B>(request: &Request<B>) -> Result<bool, ApiError> {
+    match json::query(request, "local").as_deref() {
+        None | Some("false") => Ok(false),
+        Some("true") => Ok(true),
+        Some(_) => Err(ApiError::invalid("the parameter local must be true or false")),
+    }
 }

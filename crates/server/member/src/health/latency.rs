@@ -19,7 +19,7 @@ pub struct Totals {
     round_trips: BTreeMap<NodeId, HistogramSnapshot>,
 }
 
-/// The 99th percentiles, in seconds; `None` without samples.
+/// One percentile of each, in seconds; `None` without samples.
 pub struct Latencies {
     pub log_sync: Option<f64>,
     /// To the farthest peer.
@@ -37,12 +37,15 @@ pub async fn run(context: Context) {
     }
 }
 
-pub fn recent(context: &Context) -> Latencies {
+pub fn recent(context: &Context, percent: u64) -> Latencies {
     let (now, state) = (totals(context), context.health.state());
     let earlier = &state.earlier_totals;
-    let round_trips = now.round_trips.iter().filter_map(|(peer, it)| p99(it, earlier.round_trips.get(peer)));
+    let round_trips = now
+        .round_trips
+        .iter()
+        .filter_map(|(peer, it)| percentile(percent, it, earlier.round_trips.get(peer)));
     Latencies {
-        log_sync: now.log_sync.as_ref().and_then(|it| p99(it, earlier.log_sync.as_ref())),
+        log_sync: now.log_sync.as_ref().and_then(|it| percentile(percent, it, earlier.log_sync.as_ref())),
         round_trip: round_trips.reduce(f64::max),
     }
 }
@@ -55,15 +58,15 @@ fn totals(context: &Context) -> Totals {
     }
 }
 
-/// The bound of the bucket with the 99th percentile of the samples since `earlier`, or the highest bound.
-fn p99(now: &HistogramSnapshot, earlier: Option<&HistogramSnapshot>) -> Option<f64> {
+/// The bound of the bucket with a percentile of the samples since `earlier`, or the highest bound.
+fn percentile(percent: u64, now: &HistogramSnapshot, earlier: Option<&HistogramSnapshot>) -> Option<f64> {
     // A peer that was added again has a new histogram.
     let earlier = earlier.filter(|earlier| earlier.count <= now.count);
     let count = now.count - earlier.map_or(0, |earlier| earlier.count);
     let below =
         |index: usize| now.buckets[index].1.saturating_sub(earlier.map_or(0, |it| it.buckets[index].1));
     let last = now.buckets.len().checked_sub(1)?;
-    let index = (0..last).find(|index| 100 * below(*index) >= 99 * count).unwrap_or(last);
+    let index = (0..last).find(|index| 100 * below(*index) >= percent * count).unwrap_or(last);
     (count > 0).then(|| now.buckets[index].0)
 }
 
@@ -80,6 +83,7 @@ mod tests {
             (0..count).for_each(|_| histogram.record(Duration::from_millis(ms)));
             histogram.snapshot()
         };
+        let p99 = |now, earlier| percentile(99, now, earlier);
         let (started, calm, slow) = (record(100, 500), record(50_000, 1), record(10, 500));
         assert_eq!([p99(&started, None), p99(&calm, Some(&started))], [Some(0.512), Some(0.001)]);
         assert_eq!([p99(&slow, Some(&calm)), p99(&slow, Some(&slow))], [Some(0.512), None]);

@@ -43,6 +43,8 @@ struct State {
     peers: peers::Peers,
     /// The keyspaces that `--listen` needs and that are being created, once for each port.
     awaited: Vec<&'static str>,
+    /// The keyspaces that `--listen` needs and that have existed.
+    needed: BTreeSet<String>,
     /// Why a `--listen` port cannot be served, by the name of its keyspace.
     unserved: BTreeMap<String, String>,
     of_replicas: Vec<Condition>,
@@ -81,6 +83,11 @@ impl Health {
     pub fn await_keyspace(self: &Arc<Self>, name: &'static str) -> AwaitedKeyspace {
         self.state().awaited.push(name);
         AwaitedKeyspace(self.clone(), name)
+    }
+
+    /// Notes that a keyspace which `--listen` needs has been created, so that its deletion is reported.
+    pub fn note_needed(&self, keyspace: &str) {
+        self.state().needed.insert(keyspace.to_owned());
     }
 
     /// Notes why the ports of a keyspace cannot be served, or that they can. The member is not ready meanwhile.
@@ -153,6 +160,7 @@ impl Collector for HealthMetrics {
     }
 
     fn report_health(&self, report: &mut Report) {
+        serving::refusals::report(report);
         let State { of_replicas, of_clock, of_services, unserved, waits, .. } = &*self.0.state();
         report.waits.extend(waits.iter().cloned());
         for (keyspace, cause) in unserved {

@@ -104,7 +104,8 @@ impl Progress {
         let obstacle = match self.last {
             Sample { has_leader: false, .. } => Obstacle::Leader,
             Sample { is_applying: true, .. } => Obstacle::Apply,
-            Sample { has_work: true, .. } => Obstacle::Disk,
+            // Entries that are proposed again keep a healthy disk busy, too.
+            Sample { has_work: true, .. } if self.unmoved_for >= self.unit => Obstacle::Disk,
             Sample { .. } => Obstacle::Quorum,
         };
         (self.last.has_caught_up && self.unanswered_for >= self.unit)

@@ -58,6 +58,7 @@ impl Watch {
             }
         }
         conditions.extend(self.context.keyspaces.catalog().keyspaces().iter().filter_map(recent_loss));
+        conditions.extend(self.missing_keyspaces());
         conditions.extend(self.context.keyspaces.disk_fault().map(of_disk));
         self.context.health.state().waits = self.waits(&groups);
         log_changes(&changed);
@@ -65,6 +66,18 @@ impl Watch {
         let unready = unready.or_else(|| self.context.health.state().unserved.values().next().cloned());
         self.context.health.state().of_replicas = summarized(conditions);
         self.context.health.unready.send_replace(unready);
+    }
+
+    fn missing_keyspaces(&self) -> Vec<Condition> {
+        let catalog = self.context.keyspaces.catalog();
+        let condition = |name: &String| {
+            let cause =
+                format!("the keyspace {name} was deleted, and --listen needs it to serve its clients");
+            let advice = "restore or create it again; a member that restarts creates it empty";
+            Condition::critical("keyspace_missing", cause, advice).in_keyspace(name)
+        };
+        let state = self.context.health.state();
+        state.needed.iter().filter(|name| catalog.keyspace(name).is_none()).map(condition).collect()
     }
 
     /// The longest wait in each keyspace.

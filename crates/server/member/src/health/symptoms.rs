@@ -18,6 +18,11 @@ const HISTORY_INTERVALS: usize = 60;
 const FAILING_INTERVALS: usize = 3;
 const ONE_IN: u64 = 4;
 
+/// Clients that time out or back off do not fail in every interval. Their failures go on if there were some in [`FAILING_INTERVALS`] of
+/// the last `SPARSE_INTERVALS`, and the latest is at most `QUIET_INTERVALS` old.
+const SPARSE_INTERVALS: usize = 20;
+const QUIET_INTERVALS: usize = 6;
+
 /// A request that has waited for so many election timeouts, and seconds, is stalled.
 const STALLED_TIMEOUTS: u32 = 5;
 
@@ -42,12 +47,25 @@ fn conditions(history: &[Report], stalled_after: Duration) -> Vec<Condition> {
     let Some(now) = history.last() else { return Vec::new() };
     let mut conditions =
         summarized(now.waits.iter().filter(|wait| wait.age >= stalled_after).map(stalled).collect());
-    if let Some(recent) = history.last_chunk::<{ FAILING_INTERVALS + 1 }>() {
-        conditions.extend(now.requests.iter().filter_map(|requests| failing(&requests.service, recent)));
-        let of_logins = now.errors.keys().filter(|name| name.kind == ErrorKind::Credentials);
-        conditions.extend(of_logins.filter_map(|name| refused(name, recent)));
-    }
+    let recent = &history[history.len().saturating_sub(SPARSE_INTERVALS + 1)..];
+    conditions.extend(now.requests.iter().filter_map(|requests| failing(&requests.service, recent)));
+    let is_refused = |name: &&ErrorName| name.kind != ErrorKind::Server && goes_on(&increases(name, recent));
+    let refusals: Vec<_> = now.errors.keys().filter(is_refused).collect();
+    // A client that could not log in is denied, too.
+    let repeats_login = |name: &ErrorName| {
+        name.kind == ErrorKind::Permission
+            && refusals
+                .iter()
+                .any(|other| other.kind == ErrorKind::Credentials && other.service == name.service)
+    };
+    conditions.extend(refusals.iter().filter(|name| !repeats_login(name)).map(|name| refused(name, recent)));
     conditions
+}
+
+/// Whether failures go on, given their number in each recent interval.
+fn goes_on(counts: &[u64]) -> bool {
+    counts.iter().filter(|count| **count > 0).count() >= FAILING_INTERVALS
+        && counts.iter().rev().take(QUIET_INTERVALS).any(|count| *count > 0)
 }
 
 fn stalled(Wait { name, service, keyspace, age, cause, advice }: &Wait) -> Condition {
@@ -56,35 +74,56 @@ fn stalled(Wait { name, service, keyspace, age, cause, advice }: &Wait) -> Condi
     Condition::critical(name, cause, advice).in_keyspace(keyspace)
 }
 
+/// Looks back to the last interval in which the service's requests mostly succeeded.
 fn failing(service: &str, recent: &[Report]) -> Option<Condition> {
-    let (mut all, mut failed) = (0, 0);
-    for ends in recent.windows(2) {
+    let (mut all, mut failures) = (0, VecDeque::new());
+    for ends in recent.windows(2).rev() {
         let totals = |end: usize| ends[end].requests.iter().find(|it: &&Requests| it.service == service);
-        let count = totals(1)?.count.checked_sub(totals(0)?.count)?;
-        failed +=
-            totals(1)?.errors.checked_sub(totals(0)?.errors).filter(|it| *it > 0 && it * ONE_IN >= count)?;
-        all += count;
+        let increase = |total: fn(&Requests) -> u64| total(totals(1)?).checked_sub(total(totals(0)?));
+        match (increase(|it| it.count), increase(|it| it.errors)) {
+            (Some(count), Some(errors)) if errors * ONE_IN >= count => {
+                all += count;
+                failures.push_front(errors);
+            }
+            _ => break,
+        }
     }
+    let (failed, recent) = (failures.iter().sum::<u64>(), &recent[recent.len() - failures.len() - 1..]);
     let commonest = commonest_error(recent, |name| name.service == service && name.kind == ErrorKind::Server);
     let mostly = commonest.map(|(name, _)| format!(", mostly with {}", name.error)).unwrap_or_default();
-    Some(Condition::critical(
-        "requests_failing",
-        format_args!("{failed} of the last {} {service} requests failed{mostly}", all.max(failed)),
-        "the errors that clients get, the other findings and the member's log name the cause",
-    ))
-}
-
-/// One application among many may have lost its credentials, so it is enough that the refusals go on.
-fn refused(name: &ErrorName, recent: &[Report]) -> Option<Condition> {
-    let counts: Vec<_> = recent.windows(2).map(|ends| increase(name, ends)).collect();
-    (!counts.contains(&0)).then(|| {
-        let (ErrorName { service, error, .. }, count) = (name, counts.iter().sum::<u64>());
-        Condition::warning(
-            "credentials_refused",
-            format_args!("{service} clients keep being refused for their credentials: {count} recent requests got {error}"),
-            "look for a client whose password has changed, or whose token has expired or was revoked",
+    goes_on(failures.make_contiguous()).then(|| {
+        Condition::critical(
+            "requests_failing",
+            format_args!("{failed} of the last {} {service} requests failed{mostly}", all.max(failed)),
+            "the errors that clients get, the other findings and the member's log name the cause",
         )
     })
+}
+
+/// One application among many may be refused, so it is enough that the refusals go on.
+fn refused(name: &ErrorName, recent: &[Report]) -> Condition {
+    let (ErrorName { service, error, kind }, count) = (name, increase(name, recent));
+    match kind {
+        ErrorKind::Connection => Condition::warning(
+            "connections_refused",
+            format_args!("{service} keeps refusing connections because of {error}: {count} lately"),
+            "the member's log names the clients and the cause",
+        ),
+        ErrorKind::Permission => Condition::warning(
+            "permission_denied",
+            format_args!(
+                "{service} clients keep being denied, for lack of a permission or a login: {count} recent requests"
+            ),
+            "the audit log names the users and their requests; look for a role that has changed",
+        ),
+        ErrorKind::Credentials | ErrorKind::Server => Condition::warning(
+            "credentials_refused",
+            format_args!(
+                "{service} clients keep being refused for their credentials: {count} recent requests got {error}"
+            ),
+            "look for a client whose password has changed, or whose token has expired or was revoked",
+        ),
+    }
 }
 
 /// What each service's clients have met in all of `history`.
@@ -115,10 +154,14 @@ fn commonest_error(history: &[Report], is_wanted: impl Fn(&ErrorName) -> bool) -
         .max_by_key(|(_, count)| *count)
 }
 
-/// A counter that was reset counts for nothing in that interval.
 fn increase(name: &ErrorName, history: &[Report]) -> u64 {
+    increases(name, history).iter().sum()
+}
+
+/// How often an error came in each interval. A counter that was reset counts for nothing in that interval.
+fn increases(name: &ErrorName, history: &[Report]) -> Vec<u64> {
     let total = |report: &Report| report.errors.get(name).copied().unwrap_or(0);
-    history.windows(2).map(|ends| total(&ends[1]).saturating_sub(total(&ends[0]))).sum()
+    history.windows(2).map(|ends| total(&ends[1]).saturating_sub(total(&ends[0]))).collect()
 }
 
 #[cfg(test)]
@@ -150,6 +193,33 @@ mod tests {
         assert!(causes([(0, 0), (10, 1), (20, 2), (30, 3)]).is_empty(), "they are rare");
         assert!(causes([(9, 9); 4]).is_empty(), "it is idle");
         assert!(causes([(90, 90), (99, 99), (5, 5), (9, 9)]).is_empty(), "its counters were reset");
+    }
+
+    #[test]
+    fn a_client_whose_every_request_times_out_is_a_condition_until_one_succeeds_or_it_gives_up() {
+        let mut history = [0, 0, 0, 1, 1, 1, 2, 2, 2, 3].map(|count| failures((count, count))).to_vec();
+        assert_eq!(causes(&history), ["3 of the last 3 redis requests failed, mostly with BUSY"]);
+        assert!(causes(&[&history[..], &[failures((4, 3))]].concat()).is_empty());
+        history.extend(vec![failures((3, 3)); QUIET_INTERVALS]);
+        assert!(causes(&history).is_empty());
+    }
+
+    #[test]
+    fn refused_connections_and_denials_are_named_and_a_wrong_password_only_once() {
+        let causes = |kinds: &[ErrorKind]| {
+            let report = |count| {
+                let mut report = Report::default();
+                kinds.iter().for_each(|kind| report.count_error("redis", "it", *kind, count));
+                report
+            };
+            causes(&[0, 1, 1, 2, 2, 3, 3].map(report))
+        };
+        assert_eq!(
+            causes(&[ErrorKind::Connection]),
+            ["redis keeps refusing connections because of it: 3 lately"]
+        );
+        assert!(causes(&[ErrorKind::Permission])[0].contains("keep being denied"));
+        assert_eq!(causes(&[ErrorKind::Permission, ErrorKind::Credentials]).len(), 1);
     }
 
     #[test]
