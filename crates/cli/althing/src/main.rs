@@ -5,5 +5,9 @@ use std::process::ExitCode;
 use allocator as _;
 
 fn main() -> ExitCode {
+    #[cfg(feature = "planted")]
+    if let Ok(bug) = std::env::var("ALTHING_PLANT") {
+        env::plant(&bug);
+    }
     althing::main()
 }

@@ -6,13 +6,17 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, SystemTime};
 
+use http::{HeaderMap, header};
 use metrics::Counter;
 use os::LogFile;
 use serde::Serialize;
 
+use crate::message::credentials;
 use crate::util::lock;
 
 const BUFFER_BYTES_MAX: usize = 8 << 20;
+/// Of one header, so that a client cannot fill the log faster than others.
+const VALUE_BYTES_MAX: usize = 512;
 const FLUSH_EVERY: Duration = Duration::from_millis(100);
 
 /// Where the access log goes.
@@ -57,6 +61,35 @@ pub(crate) struct HttpEntry<'a> {
     /// Without the query, which often holds secrets.
     pub(crate) path: &'a str,
     pub(crate) status: u16,
+    #[serde(flatten)]
+    pub(crate) caller: &'a Caller,
+}
+
+/// What a request says of who sent it.
+#[derive(Serialize)]
+pub(crate) struct Caller {
+    /// The name that it offers for Basic authentication, whether or not the password is right.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    user: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    user_agent: Option<String>,
+    /// Without the query, like the path.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    referrer: Option<String>,
+}
+
+impl Caller {
+    pub(crate) fn of(headers: &HeaderMap) -> Caller {
+        let text =
+            |bytes: &[u8]| String::from_utf8_lossy(&bytes[..bytes.len().min(VALUE_BYTES_MAX)]).into_owned();
+        let referrer =
+            headers.get(header::REFERER).and_then(|url| url.as_bytes().split(|byte| *byte == b'?').next());
+        Caller {
+            user: credentials(headers).map(|(user, _)| text(&user)),
+            user_agent: headers.get(header::USER_AGENT).map(|agent| text(agent.as_bytes())),
+            referrer: referrer.map(text),
+        }
+    }
 }
 
 #[derive(Serialize)]

@@ -10,7 +10,9 @@
 //!   NoStoreOnThePath  a request waits for the store only for an `Idempotency-Key` or a cluster-wide rate limit
 //!   ChangesCutNothing a request or tunnel keeps the route and the backend that it began with
 //!   RepeatOnlyIfSafe  a request is sent twice only if its method is idempotent, or the backend has said that it did not process it
-//!   AllowedFilesOnly  a file or Unix socket is used only if its real path is in an allowed directory, and a served file in its root
+//!   AllowedFilesOnly  a file or Unix socket is used only if its real path is in an allowed directory
+//!   InterpretedOnce   routing, guards, rules, files and the cache use one host (`Target`) and one path (`DecodedPath`)
+//!   BoundedBodies     what waits in memory for a slow client is counted in a pool, and beyond it stays on disk or in the socket
 //!   OwnThread         a connection to a backend is used only by the worker thread that opened it
 //!
 //! Not here: the fields of routes (`gateway-routes`); the API, the rows and certificates (`gateway-control`);
@@ -19,6 +21,7 @@
 mod access_log;
 mod cache;
 mod files;
+mod memory;
 mod message;
 mod proxy;
 mod proxy_protocol;
@@ -37,5 +40,6 @@ pub use gateway_control::{Acme, Api, Link, ROUTES_PATH, Reply, SnapshotFile, Tra
 pub use gateway_routes as route;
 pub use server::{
     Config, Gateway, Listener, Monitor, RouteStatus, RouteTotals, Sites, StartError, WebOptions,
+    bind_one_family,
 };
 pub use span_sender::SpanSender;

@@ -12,12 +12,14 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 
 use bytes::Bytes;
 
+use crate::memory::{Pool, guarded};
+
 const MEMORY_BYTES_MAX: usize = 256 << 10;
-/// Of all spools together, so that many slow clients fill the disk and not the memory.
-const SHARED_MEMORY_BYTES_MAX: u64 = 16 << 20;
+/// Of all spools and request bodies together, so that many slow clients fill the disk and not the memory.
+const SHARED_MEMORY_BYTES_MAX: usize = 16 << 20;
 /// A piece keeps its connection's read buffer alive, so few are kept however small they are.
 const PIECES_MAX: usize = 32;
-const READ_BYTES_MAX: u64 = 128 << 10;
+const READ_BYTES_MAX: u64 = 64 << 10;
 /// One body takes at most this share of the space.
 const SHARE_DIVISOR: u64 = 4;
 
@@ -27,7 +29,7 @@ pub(crate) struct SpoolSpace {
     directory: PathBuf,
     bytes_max: u64,
     pub(crate) used: AtomicU64,
-    memory_used: AtomicU64,
+    pub(crate) memory: Arc<Pool>,
     /// Whether the latest write failed, so that a full disk is logged once.
     has_failed: AtomicBool,
 }
@@ -51,7 +53,7 @@ impl SpoolSpace {
             directory,
             bytes_max,
             used: AtomicU64::new(0),
-            memory_used: AtomicU64::new(0),
+            memory: Pool::new(SHARED_MEMORY_BYTES_MAX),
             has_failed: AtomicBool::new(false),
         }
     }
@@ -59,6 +61,12 @@ impl SpoolSpace {
 
 fn reserve(used: &AtomicU64, bytes: u64, bytes_max: u64) -> bool {
     used.fetch_update(Relaxed, Relaxed, |used| Some(used + bytes).filter(|sum| *sum <= bytes_max)).is_ok()
+}
+
+/// The next piece between two positions.
+fn read(file: &File, start: u64, end: u64) -> io::Result<Bytes> {
+    let mut data = vec![0; (end - start).min(READ_BYTES_MAX) as usize];
+    file.read_exact_at(&mut data, start).map(|()| data.into())
 }
 
 impl Spool {
@@ -88,10 +96,10 @@ impl Spool {
         if self.written == 0
             && self.memory.len() < PIECES_MAX
             && self.memory_bytes + data.len() <= MEMORY_BYTES_MAX
-            && reserve(&self.space.memory_used, data.len() as u64, SHARED_MEMORY_BYTES_MAX)
+            && let Some(reservation) = self.space.memory.try_reserve(data.len())
         {
             self.memory_bytes += data.len();
-            self.memory.push_back(data);
+            self.memory.push_back(guarded(data, reservation));
         } else if !self.spill(&data) {
             self.overflow = Some(data);
         }
@@ -101,19 +109,32 @@ impl Spool {
     pub(crate) fn pop(&mut self) -> Option<io::Result<Bytes>> {
         if let Some(data) = self.memory.pop_front() {
             self.memory_bytes -= data.len();
-            self.space.memory_used.fetch_sub(data.len() as u64, Relaxed);
             return Some(Ok(data));
         }
         let Some(file) = self.file.as_ref().filter(|_| self.read < self.written) else {
             return self.overflow.take().map(Ok);
         };
-        let mut data = vec![0; (self.written - self.read).min(READ_BYTES_MAX) as usize];
-        let result = file.read_exact_at(&mut data, self.read);
-        self.read += data.len() as u64;
+        let result = read(file, self.read, self.written);
+        self.read = self.written.min(self.read + READ_BYTES_MAX);
         if self.read == self.written {
             self.release();
         }
-        Some(result.map(|()| data.into()))
+        Some(result)
+    }
+
+    /// The piece that begins `offset` bytes into the queue, which stays as it is. `None` at the end.
+    pub(crate) fn peek(&self, mut offset: u64) -> Option<io::Result<Bytes>> {
+        for data in &self.memory {
+            match offset.checked_sub(data.len() as u64) {
+                Some(rest) => offset = rest,
+                None => return Some(Ok(data.slice(offset as usize..))),
+            }
+        }
+        let position = self.read + offset;
+        match self.file.as_ref().filter(|_| position < self.written) {
+            Some(file) => Some(read(file, position, self.written)),
+            None => self.overflow.clone().filter(|data| position == self.written && !data.is_empty()).map(Ok),
+        }
     }
 
     fn spill(&mut self, data: &[u8]) -> bool {
@@ -156,7 +177,6 @@ impl Spool {
 
 impl Drop for Spool {
     fn drop(&mut self) {
-        self.space.memory_used.fetch_sub(self.memory_bytes as u64, Relaxed);
         self.release();
     }
 }
@@ -174,8 +194,8 @@ mod tests {
         let piece = Bytes::from(vec![1; MEMORY_BYTES_MAX]);
         let mut spools: Vec<_> = (0..70).map(|_| Spool::new(space.clone())).collect();
         spools.iter_mut().for_each(|spool| spool.push(piece.clone()));
-        let usage = || [&space.memory_used, &space.used].map(|used| used.load(Relaxed));
-        assert_eq!(usage(), [SHARED_MEMORY_BYTES_MAX, 6 * MEMORY_BYTES_MAX as u64]);
+        let usage = || [space.memory.used_bytes(), space.used.load(Relaxed) as usize];
+        assert_eq!(usage(), [SHARED_MEMORY_BYTES_MAX, 6 * MEMORY_BYTES_MAX]);
         assert_eq!(spools[0].pop().unwrap().unwrap(), piece);
         drop(spools);
         assert_eq!(usage(), [0, 0]);
@@ -200,6 +220,11 @@ mod tests {
                 assert!(space.used.load(Relaxed) <= 512 << 10);
                 assert_eq!(spool.bytes() as usize, pushed.len() - popped.len());
             }
+            let mut rest = Vec::new();
+            while let Some(piece) = spool.peek(rest.len() as u64) {
+                rest.extend_from_slice(&piece.unwrap());
+            }
+            assert!(rest == pushed[popped.len()..], "seed {seed}");
             assert!(pushed.starts_with(&popped) && popped.len() > 1 << 20, "seed {seed}");
             drop(spool);
             assert_eq!(space.used.load(Relaxed), 0);

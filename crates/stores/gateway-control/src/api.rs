@@ -32,6 +32,8 @@ pub struct Api {
 #[serde(deny_unknown_fields)]
 struct ApplyRequest {
     routes: Vec<Spec>,
+    #[serde(default)]
+    remove: Vec<String>,
 }
 
 impl Api {
@@ -90,15 +92,19 @@ impl Api {
     async fn put(self: Arc<Self>, caller: Identity, request: Request<Body>) -> Outcome {
         let name = path_parameter(&request, "name").to_owned();
         let spec = named(json::read(request.into_body()).await?, &name)?;
-        self.apply(&caller, vec![spec]).await
+        self.apply(&caller, ApplyRequest { routes: vec![spec], remove: Vec::new() }).await
     }
 
     async fn put_many(self: Arc<Self>, caller: Identity, request: Request<Body>) -> Outcome {
-        self.apply(&caller, json::read::<ApplyRequest>(request.into_body()).await?.routes).await
+        self.apply(&caller, json::read(request.into_body()).await?).await
     }
 
-    async fn apply(&self, caller: &Identity, specs: Vec<Spec>) -> Outcome {
-        let valid = routes::validate(specs)?;
+    async fn apply(&self, caller: &Identity, request: ApplyRequest) -> Outcome {
+        let (valid, doomed) = (routes::validate(request.routes)?, request.remove);
+        if let Some((route, _)) = valid.iter().find(|(route, _)| doomed.contains(&route.name)) {
+            return Err(ApiError::invalid(format_args!("remove: {:?} is also among the routes", route.name)));
+        }
+        doomed.iter().try_for_each(|name| may_write(caller, name))?;
         valid.iter().try_for_each(|(route, _)| may_write(caller, &route.name))?;
         for (route, _) in &valid {
             let (generation, field) = route.needs;
@@ -108,8 +114,9 @@ impl Api {
         let permit = |stored: &_| {
             caller.policy()?.map_or(Ok(()), |policy| hosts::check(&policy, accounts, &valid, stored))
         };
-        let (revision, applied) = routes::apply(&self.host.system()?, &valid, permit).await?;
+        let (revision, applied) = routes::apply(&self.host.system()?, &valid, &doomed, permit).await?;
         valid.iter().for_each(|(route, _)| caller.audit(format_args!("applied the route {}", route.name)));
+        doomed.iter().for_each(|name| caller.audit(format_args!("deleted the route {name}")));
         Ok(json::ok(&json!({ "revision": revision, "routes": applied })))
     }
 

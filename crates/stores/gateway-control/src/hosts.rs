@@ -39,7 +39,7 @@ pub(crate) fn check(
             let is_free =
                 !granted.iter().any(|grant| grant.key != "*" && host_covers(&grant.key, host.as_bytes()))
                     && !foreign.iter().any(|other| {
-                        takes_from(other, host, route.matching.is_plain().then_some(&route.decoded_path))
+                        takes_from(other, host, route.matching.is_plain().then_some(&route.decoded_path[..]))
                     });
             if !(is_unscoped && (is_kept || is_free)) {
                 return Err(ApiError::denied(format_args!(
@@ -54,9 +54,9 @@ pub(crate) fn check(
 
 /// Whether a route for `host` and `path` could get requests that `other` matches. The more specific host wins, then the longer path.
 /// `None` stands for any other way to match.
-fn takes_from(other: &Route, host: &str, path: Option<&str>) -> bool {
-    let is_below = |path: &str, base: &str| {
-        path.strip_prefix(base).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+fn takes_from(other: &Route, host: &str, path: Option<&[u8]>) -> bool {
+    let is_below = |path: &[u8], base: &[u8]| {
+        path.strip_prefix(base).is_some_and(|rest| rest.is_empty() || rest.starts_with(b"/"))
     };
     let mut covering = other.hosts.iter().filter(|theirs| host_covers(theirs.as_bytes(), host.as_bytes()));
     covering.any(|theirs| {
@@ -77,10 +77,10 @@ mod tests {
         for (host, path) in
             [("*.b.test", "/api/login"), ("x.b.test", ""), ("x.b.test", "/web"), ("*.x.b.test", "/api")]
         {
-            assert!(takes_from(&other, host, Some(path)), "{host}{path}");
+            assert!(takes_from(&other, host, Some(path.as_bytes())), "{host}{path}");
         }
         for (host, path) in [("*.b.test", ""), ("*.b.test", "/apis"), ("ab.test", "/api"), ("*", "/api/v1")] {
-            assert!(!takes_from(&other, host, Some(path)), "{host}{path}");
+            assert!(!takes_from(&other, host, Some(path.as_bytes())), "{host}{path}");
         }
         assert!(takes_from(&other, "*.b.test", None));
     }

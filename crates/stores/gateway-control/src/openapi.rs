@@ -78,7 +78,10 @@ pub(crate) fn apply_routes() -> Operation {
             r##"{
                 "type": "object",
                 "required": ["routes"],
-                "properties": {"routes": {"type": "array", "items": {"$ref": "#/components/schemas/Route"}}}
+                "properties": {
+                    "routes": {"type": "array", "items": {"$ref": "#/components/schemas/Route"}},
+                    "remove": {"type": "array", "items": {"type": "string"}, "description": "Routes to remove in the same step."}
+                }
             }"##,
             &[ROUTE],
         ))
@@ -196,7 +199,7 @@ const ROUTES_APPLIED: Schema = Schema::named(
                 "items": {
                     "type": "object",
                     "required": ["name", "result"],
-                    "properties": {"name": {"type": "string"}, "result": {"enum": ["created", "replaced", "unchanged"]}}
+                    "properties": {"name": {"type": "string"}, "result": {"enum": ["created", "replaced", "unchanged", "removed"]}}
                 }
             }
         }

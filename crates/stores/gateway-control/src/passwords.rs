@@ -3,12 +3,11 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use gateway_routes::HASH_SCHEMES;
 use md5::Md5;
 use sha1::Sha1;
 use sha2::{Digest, Sha256, Sha512};
 
-const SCHEMES: [&str; 10] =
-    ["$2a$", "$2b$", "$2y$", "$apr1$", "$1$", "$5$", "$6$", "{SHA}", "{SSHA}", "{PLAIN}"];
 /// The cost of the crypt schemes grows with a password's length.
 const PASSWORD_BYTES_MAX: usize = 256;
 const ALPHABET: &[u8; 64] = b"./0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz";
@@ -40,12 +39,12 @@ pub fn find_hash<'a>(lines: &mut dyn Iterator<Item = &'a str>, user: &[u8]) -> O
 /// Whether [`verify_password`] knows the scheme of this hash.
 #[inline]
 pub fn is_known_hash(hash: &str) -> bool {
-    SCHEMES.iter().any(|scheme| hash.starts_with(scheme))
+    HASH_SCHEMES.iter().any(|scheme| hash.starts_with(scheme))
 }
 
 /// Whether `password` has this hash. It may take a large part of a second.
 pub fn verify_password(password: &[u8], hash: &str) -> bool {
-    let scheme = SCHEMES.iter().find(|scheme| hash.starts_with(**scheme));
+    let scheme = HASH_SCHEMES.iter().find(|scheme| hash.starts_with(**scheme));
     let Some(scheme) = scheme.filter(|_| password.len() <= PASSWORD_BYTES_MAX) else { return false };
     let rest = &hash[scheme.len()..];
     let (settings, stored) = rest.rsplit_once('$').unwrap_or_default();

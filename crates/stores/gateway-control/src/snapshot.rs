@@ -47,6 +47,9 @@ struct Stored {
     /// These replace the routes of the same keys.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     newer_routes: Vec<Row>,
+    /// These replace both, and need cluster version 4.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    newest_routes: Vec<Row>,
 }
 
 impl Snapshot {
@@ -62,8 +65,9 @@ impl Snapshot {
             reset: true,
             rows: routes.chain(catalog).chain(self.acme.rows()).collect(),
         };
+        let newest_routes = legacy::close_routes_of_version_4(&mut feed.rows);
         let newer_routes = legacy::close_unknown_routes(&mut feed.rows);
-        file.write(&wire::encode(&Stored { feed, newer_routes }))
+        file.write(&wire::encode(&Stored { feed, newer_routes, newest_routes }))
     }
 }
 
@@ -98,8 +102,8 @@ impl SnapshotFile {
     pub fn load(&self) -> io::Result<Option<Feed>> {
         match FileReader::read_all(&self.path, self.keys.as_ref()) {
             Ok(bytes) => {
-                let Stored { mut feed, newer_routes } = serde_json::from_slice(&bytes)?;
-                feed.rows.extend(newer_routes);
+                let Stored { mut feed, newer_routes, newest_routes } = serde_json::from_slice(&bytes)?;
+                feed.rows.extend(newer_routes.into_iter().chain(newest_routes));
                 Ok(Some(feed))
             }
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),

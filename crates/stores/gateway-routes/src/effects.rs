@@ -4,7 +4,9 @@ use crate::reader::Reader;
 use crate::{FIELDS, Generation, InvalidRoute, KeySource, PathMatch, Protocol, Route};
 
 /// Fields, and the field without which they have no effect.
-const DEPENDENT: [(&str, &str); 17] = [
+const DEPENDENT: [(&str, &str); 19] = [
+    ("real_ip_header", "real_ip_from"),
+    ("real_ip_recursive", "real_ip_from"),
     ("order", "regex"),
     ("compress_types", "compress"),
     ("intercept_errors", "error_pages"),
@@ -30,7 +32,7 @@ const DEPENDENT_ON_EITHER: [(&str, [&str; 2]); 4] = [
     ("precompressed", ["root", "alias"]),
     ("basic_auth_realm", ["basic_auth_file", "basic_auth_users"]),
 ];
-/// The fields of [`Generation::WebServer`] that a tcp route may have.
+/// The fields from [`Generation::WebServer`] on that a tcp route may have.
 const FOR_TCP: [&str; 6] =
     ["gateways", "backends", "tls_ca_file", "tls_skip_verify", "close_after", "eject_on"];
 /// What `match: first` cannot have, since only its rules run.
@@ -109,7 +111,7 @@ impl Reader<'_> {
             }
         }
         let is_no_name =
-            |host: &String| host.starts_with(['*', '[']) || host.parse::<std::net::IpAddr>().is_ok();
+            |host: &String| host.starts_with(['*', '[', '(']) || host.parse::<std::net::IpAddr>().is_ok();
         if route.acme && route.hosts.iter().any(is_no_name) {
             return Err(InvalidRoute::new("acme", "needs host names, without wildcards or addresses"));
         }
@@ -121,7 +123,7 @@ impl Reader<'_> {
         }
         let later = FIELDS
             .iter()
-            .filter(|field| field.since == Generation::WebServer && !FOR_TCP.contains(&field.name));
+            .filter(|field| field.since >= Generation::WebServer && !FOR_TCP.contains(&field.name));
         if let Some(field) =
             HTTP_ONLY.into_iter().chain(later.map(|field| field.name)).find(|field| self.has(field))
         {

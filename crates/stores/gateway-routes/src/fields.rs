@@ -27,6 +27,8 @@ pub enum Generation {
     Sites,
     /// `Feature::GatewayWebServer`.
     WebServer,
+    /// `Feature::GatewayRealIp`.
+    RealIp,
 }
 
 /// What a [`Field`] takes.
@@ -69,7 +71,9 @@ pub const FIELDS: &[Field] = &[
     web("order", Number, Some("0"), "Regular expressions of one host are tried in this order"),
     web("internal", Switch, None, "Answer only internal redirects and auth_path; clients get 404"),
     web("gateways", List("NAME"), None, "Serve it only on the gateways with these names"),
-    web("listeners", List("NAME"), None, "Serve it only on the listeners with these names or ports"),
+    web("listeners", List("NAME"), None, "Serve it only on the listeners with these names or ports; 80/ipv4 is one address family"),
+    later("location_name", Text("NAME"), None, "The @NAME by which X-Accel-Redirect finds it, beside the route's name"),
+    later("source", Text("FILE"), None, "The configuration that it was imported from, for `apply --prune`"),
     web("defaults", Text("NAME"), Some("althing"), "Whose defaults apply to the fields that are not given: althing or nginx"),
     field("service", Text("NAME"), None, "The service whose healthy instances get the requests"),
     web("backends", List("ADDRESS"), None, "Fixed backends instead: HOST:PORT or unix:PATH, with an optional =WEIGHT"),
@@ -104,9 +108,12 @@ pub const FIELDS: &[Field] = &[
     web("transparent", Switch, None, "Pass on the client's Forwarded and X-Forwarded-* headers unchecked, and add none"),
     web("drop_underscores", Switch, None, "Drop the client's headers that have an underscore in their names"),
     web("drop_body", Switch, None, "Send requests to the backends without their bodies"),
-    web("buffer_requests", Switch, None, "Read a whole request body before a backend is chosen, except of streams"),
+    web("buffer_requests", Switch, None, "Read a whole request body before a backend is chosen, except of gRPC calls"),
     web("buffer_responses", Switch, None, "Read a response as fast as the backend sends it, except of streams"),
     web("upgrades", Text("KIND"), Some("all"), "Protocol upgrades to pass on: all, websocket or none"),
+    later("real_ip_from", List("RANGE"), None, "Take the client's address from a header if the peer has one of these addresses"),
+    later("real_ip_header", Text("NAME"), Some("X-Real-IP"), "That header, whose last address counts"),
+    later("real_ip_recursive", Switch, None, "Skip the addresses in it that are in real_ip_from too"),
     gated("allow", List("RANGE"), None, "Serve only clients with these addresses or CIDR ranges"),
     gated("deny", List("RANGE"), None, "Refuse clients with these addresses or CIDR ranges, even if allowed"),
     gated("max_body", Text("SIZE"), None, "Largest request body, such as 10MiB; 0: no limit"),
@@ -159,6 +166,9 @@ pub const FIELDS: &[Field] = &[
     field("cache", Switch, None, "Cache responses as their Cache-Control allows"),
 ];
 
+/// The fields of [`Generation::RealIp`] that guard nothing, so that an earlier gateway can serve a route without them.
+pub const DISPENSABLE_FIELDS: [&str; 2] = ["location_name", "source"];
+
 /// What `defaults: nginx` changes.
 pub const NGINX_DEFAULTS: [(&str, &str); 16] = [
     ("match", "prefix"),
@@ -178,6 +188,15 @@ pub const NGINX_DEFAULTS: [(&str, &str); 16] = [
     ("drop_underscores", "true"),
     ("accel_redirect", "true"),
 ];
+
+const fn later(
+    name: &'static str,
+    kind: FieldKind,
+    default: Option<&'static str>,
+    help: &'static str,
+) -> Field {
+    Field { since: Generation::RealIp, ..field(name, kind, default, help) }
+}
 
 const fn web(
     name: &'static str,

@@ -25,14 +25,10 @@ pub struct Files {
 impl Files {
     pub(crate) fn read(fields: &Reader<'_>) -> Result<Option<Files>, InvalidRoute> {
         let is_alias = fields.has("alias");
-        let base = |text: &str| values::file_path(text).and_then(|_| Template::parse(text));
-        let Some(base) = fields.optional(if is_alias { "alias" } else { "root" }, base)? else {
-            return Ok(None);
-        };
-        let start = base.constant_start();
-        let boundary = if base.parts.len() == 1 { start } else { &start[..=start.rfind('/').unwrap_or(0)] };
+        let field = if is_alias { "alias" } else { "root" };
+        let Some(base) = fields.optional(field, Template::parse_file_name)? else { return Ok(None) };
         Ok(Some(Files {
-            boundary: boundary.into(),
+            boundary: base.boundary().into(),
             is_alias,
             index: fields.list("index", NAMES_MAX, values::label)?,
             tries: tries(fields)?,

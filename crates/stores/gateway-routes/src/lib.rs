@@ -15,6 +15,7 @@ mod media;
 mod parse;
 pub mod path;
 mod reader;
+mod real_ip;
 mod rules;
 mod site;
 mod template;
@@ -26,20 +27,23 @@ use std::time::Duration;
 use balancing::{BreakerConfig, Gcra, PoolConfig};
 use http::HeaderName;
 
-pub use fields::{FIELDS, Field, FieldKind, Generation, NGINX_DEFAULTS};
+pub use fields::{DISPENSABLE_FIELDS, FIELDS, Field, FieldKind, Generation, NGINX_DEFAULTS};
 pub use files::Files;
-pub use matching::{Matching, PathMatch};
+pub use matching::{FAMILIES, Matching, NO_HOST, PathMatch, without_family};
 pub use media::{MEDIA_TYPES, MediaTypes};
+pub use real_ip::RealIp;
 pub use rules::{
-    Action, AfterRewrite, Condition, ErrorPage, PageStatus, Pattern, Replacement, Rule, Target, Test,
-    join_words,
+    Action, AfterRewrite, Condition, ErrorPage, FileKind, PageStatus, Pattern, Replacement, Rule, Target,
+    Test, join_words,
 };
-pub use site::{Addresses, BasicAuth, Expires, ForwardAuth, HeaderRule, Site};
+pub use site::{Addresses, BasicAuth, Expires, ForwardAuth, HASH_SCHEMES, HeaderRule, Site};
 pub use template::{Part, Template, split_variable};
-pub use values::{check_name, check_url};
+pub use values::{check_host, check_name, check_url};
 
 /// The most routes that are applied at once.
 pub const BATCH_MAX: usize = 1_000;
+/// The most hosts of one route.
+pub const HOSTS_MAX: usize = 100;
 
 /// A route as users write it.
 pub type Spec = serde_json::Map<String, serde_json::Value>;
@@ -60,10 +64,12 @@ pub struct Route {
     pub name: String,
     /// In lower case; `*.` may begin one. The host `*` matches all.
     pub hosts: Vec<String>,
+    /// `$host` of a request without a `Host`: the first host that is a name, or empty.
+    pub default_host: String,
     /// If it matches by segments, it has no final slash, so the root is empty.
     pub path: String,
     /// `path` without percent-encoding.
-    pub decoded_path: String,
+    pub decoded_path: Vec<u8>,
     pub matching: Matching,
     /// The oldest gateway that can serve it, and the field that says so.
     pub needs: (Generation, &'static str),

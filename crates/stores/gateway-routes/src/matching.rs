@@ -1,12 +1,17 @@
 //! Which requests a route gets, beside its hosts.
 
-use crate::path::decode_path;
+use crate::path::DecodedPath;
 use crate::reader::Reader;
 use crate::rules::Pattern;
 use crate::values::{self, one_of};
 use crate::{InvalidRoute, Route};
 
 const NAMES_MAX: usize = 64;
+
+/// After a listener's name, these select its IPv4 or its IPv6 connections.
+pub const FAMILIES: [&str; 2] = ["/ipv4", "/ipv6"];
+/// As a route's host, this selects the requests that have no `Host`.
+pub const NO_HOST: &str = "(none)";
 
 /// How a route's `path` is compared.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -30,7 +35,10 @@ pub struct Matching {
     pub order: u32,
     /// Empty: all, like `listeners`.
     pub gateways: Vec<String>,
+    /// Each may end in one of [`FAMILIES`].
     pub listeners: Vec<String>,
+    /// The `@NAME` by which a backend's `X-Accel-Redirect` knows it, beside the route's name.
+    pub location_name: Option<String>,
 }
 
 impl Matching {
@@ -48,7 +56,8 @@ impl Matching {
             regex: fields.optional("regex", Pattern::parse)?,
             order: fields.get("order", |text| values::number(text, 0..=u32::MAX))?,
             gateways: fields.list("gateways", NAMES_MAX, values::check_name)?,
-            listeners: fields.list("listeners", NAMES_MAX, values::check_name)?,
+            listeners: fields.list("listeners", NAMES_MAX, listener)?,
+            location_name: fields.optional("location_name", values::label)?,
         };
         if matching.regex.is_some() && !matches!(matching.kind, PathMatch::Segments | PathMatch::Prefix) {
             return Err(InvalidRoute::new("regex", "needs match: segments or prefix"));
@@ -57,19 +66,20 @@ impl Matching {
     }
 
     /// The route's `path` and `decoded_path`. Beside a regular expression, no path is the empty one.
-    pub(crate) fn read_path(&self, fields: &Reader<'_>) -> Result<(String, String), InvalidRoute> {
+    pub(crate) fn read_path(&self, fields: &Reader<'_>) -> Result<(String, Vec<u8>), InvalidRoute> {
         if self.regex.is_some() && !fields.has("path") {
             return Ok(Default::default());
         }
         if self.kind == PathMatch::Segments {
             let path = fields.get("path", values::path)?;
-            let decoded = decode_path(&path).trim_end_matches('/').to_owned();
+            let mut decoded = DecodedPath::decode(&path).to_vec();
+            decoded.pop_if(|last| *last == b'/');
             return Ok((path, decoded));
         }
         // The further letter keeps a final slash, and lets a prefix end in a dot.
         let mut path = fields.get("path", |text| values::path(&format!("{text}x")))?;
         path.pop();
-        Ok((path.clone(), decode_path(&path)))
+        Ok((path.clone(), DecodedPath::decode(&path).to_vec()))
     }
 
     /// Whether gateways of every release choose it for the same requests.
@@ -103,9 +113,22 @@ impl Route {
     /// Whether one listener could serve both.
     pub fn shares_a_listener_with(&self, other: &Route) -> bool {
         let meet = |a: &[String], b: &[String]| {
-            a.is_empty() || b.is_empty() || a.iter().any(|name| b.contains(name))
+            let covers = |wide: &str, narrow: &str| wide == narrow || wide == without_family(narrow);
+            let overlaps = |one: &String| b.iter().any(|other| covers(one, other) || covers(other, one));
+            a.is_empty() || b.is_empty() || a.iter().any(overlaps)
         };
         meet(&self.matching.gateways, &other.matching.gateways)
             && meet(&self.matching.listeners, &other.matching.listeners)
     }
+}
+
+/// The name of the listener in an entry of `listeners`.
+pub fn without_family(listener: &str) -> &str {
+    FAMILIES.iter().find_map(|family| listener.strip_suffix(family)).unwrap_or(listener)
+}
+
+fn listener(text: &str) -> Result<String, String> {
+    values::check_name(without_family(text))
+        .map(|_| text.to_owned())
+        .map_err(|rule| format!("{rule}, and perhaps /ipv4 or /ipv6 after them"))
 }

@@ -5,11 +5,11 @@ use balancing::{BreakerConfig, Gcra, OutlierConfig, Policy, PoolConfig};
 use crate::reader::Reader;
 use crate::values::{self, duration, duration_or_off, key_source, number, one_of};
 use crate::{
-    Addresses, Backends, FIELDS, Generation, Idempotency, InvalidRoute, Matching, Protocol, ProxyVersion,
-    RateLimit, Reuse, Route, Site, Spec, Split, Timeouts, Upgrades,
+    Addresses, Backends, FIELDS, Generation, HOSTS_MAX, Idempotency, InvalidRoute, Matching, NO_HOST,
+    Protocol, ProxyVersion, RateLimit, Reuse, Route, Rule, Site, Spec, Split, Timeouts, Upgrades,
+    without_family,
 };
 
-const HOSTS_MAX: usize = 100;
 const RETRIES_MAX: u32 = 10;
 const COUNT_MAX: u32 = 100_000_000;
 const SERVICES_MAX: usize = 16;
@@ -39,16 +39,27 @@ impl Route {
             .map(|field| (field.since, field.name));
         let by_variables =
             site.check_variables(matching.regex.as_ref())?.map(|field| (Generation::WebServer, field));
+        let by_values = [
+            ("host", hosts.iter().any(|host| host == NO_HOST)),
+            ("listeners", matching.listeners.iter().any(|name| without_family(name) != name)),
+            ("rules", site.rules.iter().any(Rule::tests_a_file)),
+        ];
+        let by_values =
+            by_values.into_iter().filter(|(_, is_new)| *is_new).map(|(field, _)| (Generation::RealIp, field));
+        let default_host = fields.hosts_as_given()?.into_iter().find(|host| !host.starts_with(['*', '(']));
+        fields.optional("source", values::file_path)?;
         let upgrades = [("all", Upgrades::All), ("websocket", Upgrades::Websocket), ("none", Upgrades::None)];
         let versions = [("v1", ProxyVersion::V1), ("v2", ProxyVersion::V2)];
         let route = Route {
             name,
             hosts,
+            default_host: default_host.unwrap_or_default(),
             decoded_path,
             path,
             matching,
             needs: given
                 .chain(by_variables)
+                .chain(by_values)
                 .rev()
                 .max_by_key(|(since, _)| *since)
                 .unwrap_or((Generation::First, "name")),
@@ -151,8 +162,13 @@ impl Reader<'_> {
         Ok(services)
     }
 
+    fn hosts_as_given(&self) -> Result<Vec<String>, InvalidRoute> {
+        let host = |text: &str| if text == NO_HOST { Ok(text.to_owned()) } else { values::check_host(text) };
+        self.list("host", HOSTS_MAX, host)
+    }
+
     fn hosts(&self) -> Result<Vec<String>, InvalidRoute> {
-        let mut hosts = self.list("host", HOSTS_MAX, values::host)?;
+        let mut hosts = self.hosts_as_given()?;
         hosts.sort();
         hosts.dedup();
         Ok(hosts)
@@ -254,6 +270,10 @@ mod tests {
             (json!({ "basic_auth_users": "ann:secret" }), "write USER:HASH"),
             (json!({ "basic_auth_file": null }), "basic_auth_file: has no value"),
             (json!({ "listeners": null }), "listeners: has no value"),
+            (json!({ "listeners": "80/ip4" }), "perhaps /ipv4 or /ipv6"),
+            (json!({ "real_ip_from": null }), "real_ip_from: has no value"),
+            (json!({ "real_ip_header": "X-A" }), "has no effect without real_ip_from"),
+            (json!({ "rules": "if -f $uri break" }), "is not an absolute path"),
             (json!({ "error_pages": "200 /a" }), "needs statuses from 300 on"),
             (json!({ "protocol": "tcp", "listeners": "a" }), "listeners: does not apply to a tcp route"),
             (json!({ "protocol": "tcp", "cache": true }), "cache: does not apply to a tcp route"),
@@ -271,6 +291,11 @@ mod tests {
             (json!({ "request_headers": "A: $uri" }), Generation::WebServer),
             (json!({ "request_headers": "A: ${host}" }), Generation::WebServer),
             (json!({ "buffer_requests": false }), Generation::WebServer),
+            (json!({ "listeners": "80" }), Generation::WebServer),
+            (json!({ "listeners": "80/ipv4" }), Generation::RealIp),
+            (json!({ "host": "(none)" }), Generation::RealIp),
+            (json!({ "rules": "if -f /srv/down return 503" }), Generation::RealIp),
+            (json!({ "real_ip_from": "10.0.0.0/8" }), Generation::RealIp),
         ] {
             assert_eq!(parse(fields.clone()).unwrap().needs.0, expected, "{fields}");
         }

@@ -23,10 +23,17 @@ pub struct Rule {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Condition {
-    pub value: Template,
-    pub test: Test,
-    pub is_negated: bool,
+pub enum Condition {
+    Text { value: Template, test: Test, is_negated: bool },
+    File { name: Template, kind: FileKind, is_negated: bool },
+}
+
+/// What a condition wants to find at a name.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum FileKind {
+    File,
+    Directory,
+    Either,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -104,6 +111,12 @@ impl Pattern {
         })
     }
 
+    /// Whether it matches `text` only if `$` also matches before a final line feed, as it does in PCRE and Python.
+    #[inline]
+    pub fn matches_before_line_feed(&self, text: &[u8]) -> bool {
+        text.strip_suffix(b"\n").is_some_and(|line| self.0.is_match(line) && !self.0.is_match(text))
+    }
+
     #[inline]
     pub fn names(&self) -> impl Iterator<Item = &str> {
         self.0.capture_names().flatten()
@@ -122,24 +135,43 @@ impl Rule {
     pub(crate) fn parse(text: &str) -> Result<Rule, String> {
         let words = split_words(text)?;
         match &words.iter().map(String::as_str).collect::<Vec<_>>()[..] {
+            ["if", test @ ("-f" | "-d" | "-e" | "!-f" | "!-d" | "!-e"), name, action @ ..] => {
+                let kind = match test.trim_start_matches('!') {
+                    "-f" => FileKind::File,
+                    "-d" => FileKind::Directory,
+                    _ => FileKind::Either,
+                };
+                let name = Template::parse_file_name(name)?;
+                let condition = Condition::File { name, kind, is_negated: test.starts_with('!') };
+                Ok(Rule { condition: Some(condition), action: Action::parse(action)? })
+            }
             ["if", value, operator, operand, action @ ..] => {
                 let test = match *operator {
                     "=" | "!=" => Test::Equals(Template::parse(operand)?),
                     "~" | "!~" => Test::Matches(Pattern::parse(operand)?),
                     _ => return Err(format!("{operator:?} is not one of =, !=, ~, !~")),
                 };
-                let condition =
-                    Condition { value: Template::parse(value)?, test, is_negated: operator.starts_with('!') };
+                let condition = Condition::Text {
+                    value: Template::parse(value)?,
+                    test,
+                    is_negated: operator.starts_with('!'),
+                };
                 Ok(Rule { condition: Some(condition), action: Action::parse(action)? })
             }
             action => Ok(Rule { condition: None, action: Action::parse(action)? }),
         }
     }
 
+    pub(crate) fn tests_a_file(&self) -> bool {
+        matches!(self.condition, Some(Condition::File { .. }))
+    }
+
     /// The variables that it can set.
     pub(crate) fn declared(&self) -> Vec<&str> {
-        let mut names: Vec<_> =
-            self.condition.iter().flat_map(|condition| condition.test.declared()).collect();
+        let mut names = match &self.condition {
+            Some(Condition::Text { test, .. }) => test.declared(),
+            Some(Condition::File { .. }) | None => Vec::new(),
+        };
         match &self.action {
             Action::Rewrite { pattern, .. } => names.extend(pattern.names()),
             Action::Set(name, _) => names.push(name),
@@ -150,8 +182,12 @@ impl Rule {
 
     pub(crate) fn templates(&self) -> Vec<&Template> {
         let mut all = Vec::new();
-        if let Some(Condition { value, test, .. }) = &self.condition {
-            all.extend([value].into_iter().chain(test.template()));
+        match &self.condition {
+            Some(Condition::Text { value, test, .. }) => {
+                all.extend([value].into_iter().chain(test.template()))
+            }
+            Some(Condition::File { name, .. }) => all.push(name),
+            None => {}
         }
         if let Action::Rewrite { target: own, .. } | Action::Return(_, Some(own)) | Action::Set(_, own) =
             &self.action
@@ -205,7 +241,7 @@ impl Action {
             ["break"] => Ok(Action::Break),
             ["use", route] if route.starts_with('@') => values::check_name(&route[1..]).map(Action::Use),
             _ => Err("write `rewrite REGEX TARGET [FLAG]`, `return STATUS [TEXT]`, `set NAME VALUE`, `use @ROUTE` or `break`, \
-                      perhaps after `if VALUE OPERATOR OPERAND`"
+                      perhaps after `if VALUE OPERATOR OPERAND` or `if -f FILE`"
                 .to_owned()),
         }
     }

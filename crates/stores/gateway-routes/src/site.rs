@@ -14,11 +14,15 @@ use crate::media::MediaTypes;
 use crate::reader::Reader;
 use crate::rules::{ErrorPage, Pattern, Replacement, Rule};
 use crate::template::{Part, Template};
-use crate::{InvalidRoute, Matching, PathMatch, values};
+use crate::{InvalidRoute, Matching, PathMatch, RealIp, values};
 
 const HEADERS_MAX: usize = 64;
-const RANGES_MAX: usize = 1_000;
+pub(crate) const RANGES_MAX: usize = 1_000;
 const LINES_MAX: usize = 1_000;
+
+/// How the password hashes begin that the gateway can verify.
+pub const HASH_SCHEMES: [&str; 10] =
+    ["$2a$", "$2b$", "$2y$", "$apr1$", "$1$", "$5$", "$6$", "{SHA}", "{SSHA}", "{PLAIN}"];
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Site {
@@ -36,6 +40,7 @@ pub struct Site {
     pub auth: Option<ForwardAuth>,
     pub auth_path: Option<Template>,
     pub basic_auth: Option<BasicAuth>,
+    pub real_ip: Option<RealIp>,
     pub is_internal: bool,
     pub rules: Vec<Rule>,
     pub files: Option<Files>,
@@ -108,6 +113,7 @@ impl Site {
             "basic_auth_users",
             "gateways",
             "listeners",
+            "real_ip_from",
         ];
         if let Some(field) = guards.iter().find(|field| fields.0.get(**field) == Some(&Value::Null)) {
             return Err(InvalidRoute::new(field, "has no value: give one, or remove the field"));
@@ -128,6 +134,7 @@ impl Site {
                 .list("compress_types", LINES_MAX, |text| values::label(&text.to_ascii_lowercase()))?,
             auth_path: fields.optional("auth_path", local_path)?,
             basic_auth: BasicAuth::read(fields)?,
+            real_ip: RealIp::read(fields)?,
             is_internal: fields.is_on("internal")?,
             rules: fields.list("rules", LINES_MAX, Rule::parse)?,
             files: Files::read(fields)?,

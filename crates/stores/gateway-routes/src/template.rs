@@ -1,5 +1,7 @@
 //! Text with variables, for redirects, headers, rules and file names. The variables have nginx's names.
 
+use std::path::Path;
+
 use http::{HeaderName, HeaderValue};
 
 /// Those that gateways before [`Generation::WebServer`](crate::Generation) know.
@@ -91,11 +93,29 @@ impl Template {
     }
 
     /// The text before the first variable.
+    #[inline]
     pub fn constant_start(&self) -> &str {
         match self.parts.first() {
             Some(Part::Text(text)) => text,
             _ => "",
         }
+    }
+
+    /// Reads the name of a file or directory, which must begin with a fixed directory.
+    ///
+    /// # Errors
+    /// Why it is refused.
+    pub fn parse_file_name(text: &str) -> Result<Template, String> {
+        crate::values::file_path(text).and_then(|_| Template::parse(text))
+    }
+
+    /// What a file name with this template stays within: all of it, up to the directory of its first variable.
+    #[inline]
+    pub fn boundary(&self) -> &Path {
+        let start = self.constant_start();
+        // `$uri` begins with a slash.
+        let is_whole = matches!(self.parts.get(1), None | Some(Part::Path));
+        Path::new(if is_whole { start } else { &start[..=start.rfind('/').unwrap_or(0)] })
     }
 
     /// Refuses a variable that is neither built in nor among `declared`.

@@ -41,7 +41,11 @@ pub(crate) fn label(text: &str) -> Result<String, String> {
     Ok(text.to_owned())
 }
 
-pub(crate) fn host(text: &str) -> Result<String, String> {
+/// Checks a route's host, and returns it in its normal form.
+///
+/// # Errors
+/// The rule that it breaks.
+pub fn check_host(text: &str) -> Result<String, String> {
     if let Some(address) = text.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')) {
         let address: std::net::Ipv6Addr =
             address.parse().map_err(|_| format!("{text:?} is not an IPv6 address"))?;
@@ -206,7 +210,7 @@ pub(crate) fn fixed_backend(text: &str) -> Result<FixedBackend, String> {
         });
     }
     let place = address.rsplit_once(':').and_then(|(name, port)| {
-        let name = host(name).ok().filter(|name| !name.starts_with('*'))?;
+        let name = check_host(name).ok().filter(|name| !name.starts_with('*'))?;
         Some(Place::Tcp(
             name.trim_matches(['[', ']']).to_owned(),
             port.parse().ok().filter(|port| *port > 0)?,

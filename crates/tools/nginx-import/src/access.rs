@@ -1,14 +1,47 @@
 //! Who may use a location: addresses, methods, passwords and `auth_request`.
 
+use std::fs::File;
 use std::net::IpAddr;
 
+use gateway_routes::HASH_SCHEMES;
 use ipnet::IpNet;
+use report::input;
 
+use crate::Severity;
 use crate::draft::Draft;
 use crate::syntax::Directive;
 use crate::variables::ASKED_BY;
 
+const PASSWORDS_BYTES_MAX: u64 = 16 << 20;
+/// The length of a hash of the traditional, DES-based `crypt`.
+const DES_HASH_BYTES: usize = 13;
+
 impl<'a> Draft<'a> {
+    /// What holds for a whole server: which headers count, and who the client is.
+    pub(crate) fn add_request_reading(&mut self) {
+        let scope = &self.server.scope;
+        if let Some(underscores) = scope.switched("underscores_in_headers", true) {
+            self.add("drop_underscores", false, underscores);
+        }
+        for proxy in scope.all("set_real_ip_from").into_iter().filter(|proxy| proxy.arg(0) != "unix:") {
+            self.add("real_ip_from", proxy.arg(0), proxy);
+        }
+        if !self.has("real_ip_from") {
+            return;
+        }
+        match scope.one("real_ip_header") {
+            Some(header) if header.arg(0) == "proxy_protocol" => {
+                header
+                    .refuse("remove this and set_real_ip_from, and start the gateway with --proxy-protocol");
+            }
+            Some(header) => self.add("real_ip_header", header.arg(0), header),
+            None => {}
+        }
+        if let Some(recursive) = scope.switched("real_ip_recursive", true) {
+            self.add("real_ip_recursive", true, recursive);
+        }
+    }
+
     pub(crate) fn add_visibility(&mut self) {
         if let Some(internal) = self.location.scope.one("internal") {
             self.add("internal", true, internal);
@@ -24,6 +57,7 @@ impl<'a> Draft<'a> {
         if let (Some(realm), Some(file)) = (scope.unless_off("auth_basic"), scope.one("auth_basic_user_file"))
         {
             let path = self.fixed(file).map(|name| self.allow_file(&name));
+            path.iter().for_each(|path| check_hashes(path, file));
             self.try_add("basic_auth_file", path, file);
             self.try_add("basic_auth_realm", self.fixed(realm), realm);
         }
@@ -101,5 +135,42 @@ impl<'a> Draft<'a> {
         if let Some(line) = denies_rest.filter(|_| !self.has("allow")) {
             self.add("deny", vec!["0.0.0.0/0", "::/0"], line);
         }
+    }
+}
+
+/// Names the users whom the gateway would lock out. The login itself holds, so it closes no route.
+fn check_hashes(path: &str, directive: &Directive) {
+    let read =
+        File::open(path).map_err(Into::into).and_then(|file| input::read_bytes(file, PASSWORDS_BYTES_MAX));
+    let bytes = match read {
+        Ok(bytes) => bytes,
+        Err(error) => {
+            let reason = format_args!(
+                "cannot check {path} for DES and yescrypt hashes, which the gateway does not accept: {error}"
+            );
+            return directive.remark(Severity::Note, reason);
+        }
+    };
+    let is_foreign = |hash: &str| {
+        let is_des = hash.len() >= DES_HASH_BYTES
+            && hash.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"./_".contains(&byte));
+        (is_des || hash.starts_with('$')) && !HASH_SCHEMES.iter().any(|scheme| hash.starts_with(scheme))
+    };
+    let text = String::from_utf8_lossy(&bytes);
+    let lines = text
+        .split(['\n', '\r'])
+        .map(|line| line.trim_start_matches('\u{feff}').trim())
+        .filter(|line| !line.starts_with('#'));
+    let entries = lines.filter_map(|line| line.split_once(':'));
+    let users: Vec<_> = entries
+        .filter(|(_, rest)| rest.split(':').next().is_some_and(is_foreign))
+        .map(|(user, _)| user)
+        .collect();
+    if let [first, others @ ..] = &users[..] {
+        let more = if others.is_empty() { String::new() } else { format!(" and {} more", others.len()) };
+        directive.remark(
+            Severity::Refused,
+            format_args!("the gateway accepts no DES or yescrypt hash, as of the user {first:?}{more}: make new ones with htpasswd -B"),
+        );
     }
 }

@@ -1,9 +1,8 @@
 //! What a location answers with: files, media types, error pages and the headers of responses.
 
 use std::collections::BTreeMap;
-use std::path::Path;
 
-use gateway_routes::{MEDIA_TYPES, join_words};
+use gateway_routes::{MEDIA_TYPES, Template, join_words, split_variable};
 
 use crate::draft::Draft;
 use crate::location::Kind;
@@ -38,9 +37,7 @@ impl<'a> Draft<'a> {
         let base = self.base(source);
         let source = source.unwrap_or(self.location.directive);
         let Some((field, base)) = source.accept(base) else { return };
-        let boundary =
-            base.split_once('$').map_or(&base[..], |(start, _)| &start[..=start.rfind('/').unwrap_or(0)]);
-        self.server.http.needs.borrow_mut().directories.insert(Path::new(boundary).components().collect());
+        self.allow_directory(&base);
         self.add(field, base, source);
         if let Some(try_files) = try_files {
             let entries: Result<Vec<_>, _> = try_files.args.iter().map(|entry| self.target(entry)).collect();
@@ -60,6 +57,44 @@ impl<'a> Draft<'a> {
         if let Some(gzip_static) = scope.switched("gzip_static", true) {
             self.add("precompressed", true, gzip_static);
         }
+    }
+
+    /// Lets the gateway use the files that a route's template names.
+    fn allow_directory(&self, name: &str) {
+        let boundary = Template::parse_file_name(name).map(|name| name.boundary().components().collect());
+        self.server.http.needs.borrow_mut().directories.extend(boundary);
+    }
+
+    /// The name that `if (-f …)` tests.
+    pub(crate) fn tested_file(&mut self, text: &str) -> Result<String, String> {
+        let text = self.fold_constants(text)?;
+        let variable = text.strip_prefix('$').and_then(split_variable);
+        let name = match variable {
+            Some((name @ ("document_root" | "request_filename"), rest)) => {
+                let source = self.location.scope.all_of(&["root", "alias"]).pop();
+                let (_, base) = self.base(source)?;
+                let root = match source.is_some_and(|source| source.name == "alias") {
+                    true if name == "request_filename" && self.location.is_prefix() => {
+                        base.strip_suffix(self.location.text)
+                    }
+                    true => None,
+                    false => Some(base.as_str()),
+                };
+                let root =
+                    root.ok_or("is supported beside alias only if that ends in the location's path")?;
+                let path = if name == "request_filename" { "${uri}" } else { "" };
+                format!("{}{path}{}", root.trim_end_matches('/'), self.rule_template(rest)?)
+            }
+            Some(_) => {
+                return Err(
+                    "the name must begin with a fixed directory, $document_root or $request_filename"
+                        .to_owned(),
+                );
+            }
+            None => self.rule_template(&self.server.http.options.prefix.join(text).display().to_string())?,
+        };
+        self.allow_directory(&name);
+        Ok(name)
     }
 
     /// The field and the value for `root` or `alias`.

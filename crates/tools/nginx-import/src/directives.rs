@@ -25,6 +25,7 @@ const TRANSLATED: &[(Places, usize, usize, &str)] = &[
     (HTTP, 1, 1, "upstream"),
     (HTTP, 2, 2, "map"),
     (HTTP | SERVER, 1, 1, "ssl ssl_certificate ssl_certificate_key underscores_in_headers"),
+    (HTTP | SERVER, 1, 1, "set_real_ip_from real_ip_header real_ip_recursive"),
     (SERVER, 1, MANY, "listen server_name"),
     (SERVER | LOCATION, 1, 2, "location"),
     (SERVER | LOCATION, 1, MANY, "if"),
@@ -106,7 +107,7 @@ const NOTES: [(&str, &str); 9] = [
     ),
 ];
 
-const ADVICE: [(&str, &str); 8] = [
+const ADVICE: [(&str, &str); 7] = [
     (
         "fastcgi_* uwsgi_* scgi_*",
         "the gateway speaks only HTTP to backends: let the application serve HTTP, and use proxy_pass",
@@ -121,10 +122,6 @@ const ADVICE: [(&str, &str); 8] = [
     ),
     ("limit_conn*", "remove this, and give the route `max_concurrent`"),
     (
-        "set_real_ip_from real_ip_*",
-        "remove this, and start the gateway with --trusted-proxies or --proxy-protocol",
-    ),
-    (
         "proxy_ssl_certificate*",
         "remove this, and start the gateway with --backend-cert-file and --backend-key-file",
     ),
@@ -134,7 +131,8 @@ const ADVICE: [(&str, &str); 8] = [
 
 /// A refusal of one of these closes the routes in its block.
 const GUARDS: &str = "include location if rewrite return break set limit_except allow deny internal satisfy auth_* *_pass root alias \
-    try_files ssl_verify_client secure_link* valid_referers *_by_lua* perl js_* modsecurity* disable_symlinks set_real_ip_from";
+    try_files ssl_verify_client secure_link* valid_referers *_by_lua* perl js_* modsecurity* disable_symlinks set_real_ip_from \
+    real_ip_* index client_max_body_size ssl_reject_handshake merge_slashes underscores_in_headers ignore_invalid_headers";
 
 /// Remarks on every directive that no other module translates. Empties the blocks of those, so that each is named once.
 pub(crate) fn check(block: &mut [Directive], place: Places) {
@@ -161,6 +159,13 @@ pub(crate) fn check(block: &mut [Directive], place: Places) {
 
 pub(crate) fn is_guard(directive: &Directive) -> bool {
     is_in(GUARDS, &directive.name)
+}
+
+/// Whether a server takes it over from the `http` block, and it could change what the server admits or answers.
+pub(crate) fn is_inherited(directive: &Directive) -> bool {
+    let is_shared = |places: Places| places & HTTP != 0 && places & SERVER != 0;
+    is_guard(directive)
+        || TRANSLATED.iter().any(|(places, .., names)| is_shared(*places) && is_in(names, &directive.name))
 }
 
 fn is_translated(directive: &Directive, place: Places, takes_block: bool) -> bool {

@@ -24,6 +24,10 @@ pub(crate) struct Draft<'a> {
     pub(crate) proxy_host: Option<String>,
     /// The variables that have their rules in the prelude.
     pub(crate) prepared: BTreeSet<String>,
+    /// The variables that its own rules set.
+    pub(crate) assigned: BTreeSet<String>,
+    /// Whether the text that is being translated is for a rule.
+    pub(crate) is_in_rule: bool,
     pub(crate) uses_captures: bool,
     /// A `map` whose rules overwrite `$1` to `$9`.
     pub(crate) capturing_map: Option<&'a Directive>,
@@ -38,7 +42,6 @@ struct Entry<'a> {
 
 impl<'a> Draft<'a> {
     pub(crate) fn new(server: &'a Server<'a>, location: &Location<'a>, name: String) -> Draft<'a> {
-        let ports: Vec<_> = server.ports.iter().map(u16::to_string).collect();
         let mut draft = Draft {
             server,
             location: location.clone(),
@@ -46,16 +49,22 @@ impl<'a> Draft<'a> {
             entries: Vec::new(),
             proxy_host: None,
             prepared: BTreeSet::new(),
+            assigned: BTreeSet::new(),
+            is_in_rule: false,
             uses_captures: false,
             capturing_map: None,
         };
         draft.place("name", name);
-        draft.place("host", server.hosts.clone());
-        draft.place("listeners", ports);
+        draft.place("host", server.share.hosts.clone());
+        draft.place("listeners", server.listeners.clone());
         draft.place("defaults", "nginx");
         if let Some(gateway) = &server.http.options.gateway {
             draft.place("gateways", vec![gateway.clone()]);
         }
+        if let Some(source) = &server.http.options.source {
+            draft.place("source", source.clone());
+        }
+        draft.add_request_reading();
         draft
     }
 
@@ -121,7 +130,7 @@ impl<'a> Draft<'a> {
             let spec = self.spec(&entries);
             let Err(error) = Route::parse(&spec) else { return Some(spec) };
             let Some(index) = self.culprit(&entries, &error) else {
-                if !self.location.scope.has_refused_guard() {
+                if !self.location.scope.has_refused_guard() || self.closed().is_none() {
                     self.location.directive.refuse(error);
                 }
                 return None;
@@ -151,13 +160,22 @@ impl<'a> Draft<'a> {
 
     /// Takes the result of [`check`](Draft::check).
     pub(crate) fn finish(&self, checked: Option<Spec>) -> Option<(String, Spec)> {
-        let closed = || {
-            let mut spec = self.placement.clone();
-            spec.insert("rules".to_owned(), json!(["return 501"]));
-            Route::parse(&spec).is_ok().then_some(spec)
-        };
-        let spec = checked.filter(|_| !self.location.scope.has_refused_guard()).or_else(closed)?;
+        let is_closed = self.server.is_closed()
+            || self.location.scope.has_refused_guard()
+            || self.entries.iter().any(|entry| {
+                [PRELUDE, "rules"].contains(&entry.field)
+                    && entry.source.name != "server"
+                    && entry.source.is_refused()
+            });
+        let spec = checked.filter(|_| !is_closed).or_else(|| self.closed())?;
         Some((self.location.directive.place(), spec))
+    }
+
+    /// `None` if the gateway cannot tell which requests it gets.
+    fn closed(&self) -> Option<Spec> {
+        let mut spec = self.placement.clone();
+        spec.insert("rules".to_owned(), json!(["return 501"]));
+        Route::parse(&spec).is_ok().then_some(spec)
     }
 
     fn spec(&self, entries: &[Entry<'a>]) -> Spec {

@@ -6,20 +6,24 @@
 //!
 //! Invariants:
 //!   NoSilentDifference  a directive is translated, or has no effect on requests and responses, or is named in a finding
-//!   RefusalsStayClosed  a route answers 501 if a directive that may guard it or choose its content was refused
+//!   RefusalsStayClosed  a route answers 501 if a directive that may guard it or choose its content was refused, and so
+//!                       does whatever would inherit the requests of a refused name, address or location
 
 mod access;
 mod content;
 mod directives;
 mod draft;
+mod hosts;
 mod lengths;
 mod listen;
 mod location;
+mod map;
 mod pattern;
 mod proxy;
 mod rules;
 mod scope;
 mod server;
+mod surroundings;
 mod syntax;
 mod units;
 mod upstream;
@@ -42,6 +46,8 @@ pub struct Options {
     pub prefix: PathBuf,
     /// Binds the routes to the gateways of this name.
     pub gateway: Option<String>,
+    /// The routes' `source`: an absolute path.
+    pub source: Option<String>,
 }
 
 /// What a configuration becomes.
@@ -105,6 +111,9 @@ pub fn import(path: &Path, options: &Options) -> Result<Import, Unreadable> {
     let mut main = syntax::read(path, &options.config_dir)?;
     let is_whole =
         main.iter().any(|directive| matches!(directive.name.as_str(), "http" | "events" | "stream"));
+    if !is_whole {
+        surroundings::add(&mut main, path, &options.config_dir);
+    }
     directives::check(&mut main, if is_whole { directives::MAIN } else { directives::HTTP });
     let http = if is_whole {
         scope::named(&main, "http").next().map_or(&[][..], Directive::children)

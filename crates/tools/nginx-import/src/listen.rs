@@ -1,17 +1,28 @@
 //! `listen`, certificates and `keepalive_timeout`, which become the gateway's flags.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::Ipv4Addr;
+
+use gateway_routes::FAMILIES;
 
 use crate::scope::{Scope, named};
 use crate::syntax::Directive;
 use crate::{Options, Severity, units};
 
+/// Stands for all addresses of a family.
 const EVERYWHERE: &str = "0.0.0.0";
 /// They set socket options, or protocols that the gateway always offers.
 const TUNING: &str =
     "http2 ipv6only deferred reuseport backlog bind so_keepalive fastopen rcvbuf sndbuf accept_filter";
 
-/// How one server listens on one port.
+/// A port in one address family. nginx keeps the names and the default server of each apart.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Socket {
+    pub(crate) port: u16,
+    pub(crate) is_ipv6: bool,
+}
+
+/// How one server, or all of them, listen on a socket.
 #[derive(Default)]
 pub(crate) struct Listen {
     addresses: BTreeSet<String>,
@@ -22,10 +33,22 @@ pub(crate) struct Listen {
 /// The gateway's listeners.
 #[derive(Default)]
 pub(crate) struct Listeners {
-    ports: BTreeMap<u16, Listen>,
+    sockets: BTreeMap<Socket, Listen>,
+    /// Those on which the gateway would send requests to another server than nginx, or take them from other clients.
+    pub(crate) closed: BTreeSet<Socket>,
     certificate: Option<[String; 2]>,
     has_more_certificates: bool,
     idle_millis: Option<u64>,
+}
+
+impl Socket {
+    fn twin(self) -> Socket {
+        Socket { is_ipv6: !self.is_ipv6, ..self }
+    }
+
+    fn family(self) -> &'static str {
+        FAMILIES[usize::from(self.is_ipv6)]
+    }
 }
 
 impl Listeners {
@@ -35,33 +58,44 @@ impl Listeners {
         server: &Directive,
         scope: &Scope<'_>,
         options: &Options,
-    ) -> BTreeMap<u16, Listen> {
-        let mut own = BTreeMap::<u16, Listen>::new();
+    ) -> BTreeMap<Socket, Listen> {
+        let mut own = BTreeMap::<Socket, Listen>::new();
         for listen in named(server.children(), "listen") {
-            let Some((port, address)) = listen.accept(parse(listen)) else { continue };
-            let entry = own.entry(port).or_default();
-            entry.addresses.insert(address);
-            entry.is_secure |= listen.args.iter().any(|arg| arg == "ssl");
-            entry.is_default |= listen.args.iter().any(|arg| arg == "default_server" || arg == "default");
+            let Some((sockets, address)) = listen.accept(parse(listen)) else { continue };
+            for socket in sockets {
+                let entry = own.entry(socket).or_default();
+                entry.addresses.insert(address.clone());
+                entry.is_secure |= listen.args.iter().any(|arg| arg == "ssl");
+                entry.is_default |= listen.args.iter().any(|arg| arg == "default_server" || arg == "default");
+                self.closed.extend(listen.is_refused().then_some(socket));
+            }
         }
         if !server.children().iter().any(|directive| directive.name == "listen") {
-            own.entry(80).or_default().addresses.insert(EVERYWHERE.to_owned());
+            own.entry(Socket { port: 80, is_ipv6: false })
+                .or_default()
+                .addresses
+                .insert(EVERYWHERE.to_owned());
         }
-        own.retain(|port, listen| {
+        own.retain(|socket, listen| {
             let shared = self
-                .ports
-                .entry(*port)
+                .sockets
+                .entry(*socket)
                 .or_insert_with(|| Listen { addresses: listen.addresses.clone(), ..Listen::default() });
-            if shared.addresses != listen.addresses {
+            if shared.addresses != listen.addresses || (shared.is_default && listen.is_default) {
                 server.refuse(format_args!(
-                    "an earlier server has other addresses on port {port}: give each address its own port"
+                    "an earlier server has other addresses on port {}: give each address its own port",
+                    socket.port
                 ));
+                let is_inherited =
+                    shared.addresses.contains(EVERYWHERE) || !shared.addresses.is_disjoint(&listen.addresses);
+                self.closed.extend(is_inherited.then_some(*socket));
                 return false;
             }
             shared.is_secure |= listen.is_secure || scope.switched("ssl", true).is_some();
+            shared.is_default |= listen.is_default;
             true
         });
-        if own.keys().any(|port| self.ports[port].is_secure) {
+        if own.keys().any(|socket| self.sockets[socket].is_secure) {
             self.add_certificate(scope, options);
         }
         if let Some(idle) = scope.one("keepalive_timeout") {
@@ -91,13 +125,46 @@ impl Listeners {
         }
     }
 
+    /// Whether a server is marked as the default on `socket`.
+    pub(crate) fn has_default(&self, socket: Socket) -> bool {
+        self.sockets[&socket].is_default
+    }
+
+    /// A route's `listeners`. A port needs no family if it has both, or only addresses of one.
+    pub(crate) fn names(&self, sockets: &[Socket]) -> Vec<String> {
+        let name = |socket: &Socket| {
+            let is_alone = !self.sockets.contains_key(&socket.twin())
+                && !self.sockets[socket].addresses.contains(EVERYWHERE);
+            let is_whole = is_alone || sockets.contains(&socket.twin());
+            format!("{}{}", socket.port, if is_whole { "" } else { socket.family() })
+        };
+        let mut names: Vec<_> = sockets.iter().map(name).collect();
+        names.dedup();
+        names
+    }
+
     pub(crate) fn flags(&self) -> Vec<String> {
         let mut flags = Vec::new();
-        for (port, Listen { addresses, is_secure, .. }) in &self.ports {
-            let scheme = if *is_secure { "tls://" } else { "" };
-            let needed =
-                addresses.iter().filter(|address| *address == EVERYWHERE || !addresses.contains(EVERYWHERE));
-            flags.extend(needed.map(|address| format!("--listen={scheme}{address}:{port}")));
+        for (socket, Listen { addresses, is_secure, .. }) in &self.sockets {
+            let (scheme, port) = (if *is_secure { "tls://" } else { "" }, socket.port);
+            let is_alike =
+                |twin: &Listen| twin.addresses.contains(EVERYWHERE) && twin.is_secure == *is_secure;
+            let needed = match addresses.contains(EVERYWHERE) {
+                false => addresses.iter().map(|address| format!("{address}:{port}")).collect(),
+                true if self.sockets.get(&socket.twin()).is_some_and(is_alike) => {
+                    vec![format!("{EVERYWHERE}:{port}")]
+                }
+                true => vec![format!(
+                    "{}:{port}{}",
+                    if socket.is_ipv6 { "[::]" } else { EVERYWHERE },
+                    socket.family()
+                )],
+            };
+            for flag in needed.iter().map(|address| format!("--listen={scheme}{address}")) {
+                if !flags.contains(&flag) {
+                    flags.push(flag);
+                }
+            }
         }
         flags.extend(self.certificate.iter().flat_map(|[certificate, key]| {
             [format!("--cert-file={certificate}"), format!("--key-file={key}")]
@@ -111,7 +178,8 @@ impl Listeners {
     }
 }
 
-fn parse(listen: &Directive) -> Result<(u16, String), String> {
+/// A `listen` with an unknown parameter is refused, but still takes its requests from other servers.
+fn parse(listen: &Directive) -> Result<(Vec<Socket>, String), String> {
     let is_known = |name: &str| {
         ["ssl", "default", "default_server"].contains(&name) || TUNING.split(' ').any(|known| known == name)
     };
@@ -123,7 +191,8 @@ fn parse(listen: &Directive) -> Result<(u16, String), String> {
         Some("proxy_protocol") => {
             listen.refuse("remove proxy_protocol, and start the gateway with --proxy-protocol")
         }
-        Some(other) => return Err(format!("{other} is not supported")),
+        Some("quic") => return Err("quic is not supported".to_owned()),
+        Some(other) => listen.refuse(format_args!("{other} is not supported")),
         None => {}
     }
     let text = listen.arg(0);
@@ -133,5 +202,14 @@ fn parse(listen: &Directive) -> Result<(u16, String), String> {
         None => (text, "80"),
     };
     let port = port.parse().ok().filter(|port| *port > 0).ok_or("the gateway listens only on TCP ports")?;
-    Ok((port, if ["*", "[::]"].contains(&address) { EVERYWHERE } else { address }.to_owned()))
+    let is_everywhere = ["*", EVERYWHERE, "[::]"].contains(&address);
+    let families: &[bool] = match address {
+        _ if is_everywhere && env::is_planted("ipv4-site-takes-ipv6") => &[false, true],
+        "[::]" if listen.args.iter().any(|arg| arg == "ipv6only=off") => &[false, true],
+        _ if address.starts_with('[') => &[true],
+        _ if is_everywhere || address.parse::<Ipv4Addr>().is_ok() => &[false],
+        _ => &[false, true],
+    };
+    let sockets = families.iter().map(|is_ipv6| Socket { port, is_ipv6: *is_ipv6 }).collect();
+    Ok((sockets, if is_everywhere { EVERYWHERE } else { address }.to_owned()))
 }

@@ -43,6 +43,10 @@ pub(crate) fn translate<'a>(server: &'a Server<'a>) -> Vec<Draft<'a>> {
     let mut tree = Tree { server, drafts: Vec::new(), paths: Vec::new() };
     let mut first = Draft::new(server, &whole, server.route_name("rules"));
     first.place("match", "first");
+    first.close_lost_names();
+    if server.share.only_closes {
+        return vec![first];
+    }
     let always_returns = first.add_server_rules();
     if first.has_rules() {
         first.add_response_fields(true);
@@ -55,6 +59,7 @@ pub(crate) fn translate<'a>(server: &'a Server<'a>) -> Vec<Draft<'a>> {
             Kind::Named => {
                 let mut draft = Draft::new(server, location, server.named_routes[location.text].clone());
                 draft.place("match", "none");
+                draft.place("location_name", &location.text[1..]);
                 tree.add(draft, location);
             }
             _ => tree.add_path(location, &top, location.kind == Kind::FinalPrefix, &[]),

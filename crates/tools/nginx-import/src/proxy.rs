@@ -1,6 +1,6 @@
 //! `proxy_pass`, `grpc_pass`, and what they change in requests and responses.
 
-use gateway_routes::{Part, join_words};
+use gateway_routes::join_words;
 
 use crate::draft::Draft;
 use crate::location::{Kind, encode};
@@ -42,9 +42,6 @@ impl<'a> Draft<'a> {
         }
         for hidden in scope.all(&format!("{module}_hide_header")) {
             self.add("response_headers", format!("{}:", hidden.arg(0)), hidden);
-        }
-        if let Some(underscores) = scope.switched("underscores_in_headers", true) {
-            self.add("drop_underscores", false, underscores);
         }
         if url.is_secure {
             self.add_tls(module, split_port(authority).0, pass);
@@ -102,9 +99,7 @@ impl<'a> Draft<'a> {
             self.add("rewrite", url.uri.clone(), pass);
             return Ok(());
         }
-        let is_encoded = |name| {
-            matches!(Part::of(name), Part::RequestUri | Part::Header(_) | Part::Cookie(_) | Part::Argument(_))
-        };
+        let is_encoded = |name| self.may_be_encoded(name, 0);
         let has_rules =
             ["rewrite", "break", "if", "try_files"].iter().any(|name| self.own(name).next().is_some());
         if has_rules

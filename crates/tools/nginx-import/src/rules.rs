@@ -147,9 +147,10 @@ impl<'a> Draft<'a> {
             [value, operator @ ("~" | "~*" | "!~" | "!~*"), regex] => {
                 (value, operator.trim_end_matches('*'), pattern::translate(regex, operator.ends_with('*'))?)
             }
-            [test, _] if test.trim_start_matches('!').starts_with('-') => {
-                return Err("tests of files are not supported: use try_files".to_owned());
+            [test @ ("-f" | "-d" | "-e" | "!-f" | "!-d" | "!-e"), name] => {
+                return Ok(vec!["if".to_owned(), test.to_owned(), self.tested_file(name)?]);
             }
+            ["-x" | "!-x", _] => return Err("-x is not supported".to_owned()),
             _ => return Err("the condition is malformed".to_owned()),
         };
         Ok(vec!["if".to_owned(), self.rule_template(value)?, operator.to_owned(), operand])
@@ -171,13 +172,31 @@ impl<'a> Draft<'a> {
         }
     }
 
+    fn redirect_template(&mut self, url: &str) -> Result<String, String> {
+        if url.starts_with("//") && !self.location.scope.is_off("absolute_redirect") {
+            return Err("nginx puts its own host before a URL that begins with //: begin it with $scheme://"
+                .to_owned());
+        }
+        self.rule_template(url)
+    }
+
     fn action(&mut self, rule: &Directive) -> Result<Vec<String>, String> {
         let args = match (rule.name.as_str(), &rule.args[..]) {
             ("rewrite", [regex, target, flag @ ..]) => {
                 if !is_redirect(rule) && variables_in(target).any(|name| name == "request_uri") {
                     return Err("$request_uri is supported only in a redirect, because a rewritten path is encoded anew".to_owned());
                 }
-                let words = [pattern::translate(regex, false)?, self.rule_template(target)?];
+                let (path, query) = target.split_at(target.find('?').unwrap_or(target.len()));
+                if !is_redirect(rule) && variables_in(path).any(|name| name == "is_args") {
+                    return Err("nginx makes the ? of $is_args a part of the path: leave $is_args$args out"
+                        .to_owned());
+                }
+                // A route's target is encoded, and nginx's is not.
+                let own = match is_redirect(rule) {
+                    true => self.redirect_template(target)?,
+                    false => self.rule_template(&format!("{}{query}", path.replace('%', "%25")))?,
+                };
+                let words = [pattern::translate(regex, false)?, own];
                 if !is_redirect(rule) && !self.gives_a_path(regex, target) {
                     return Err("the new path may lack its first /, which nginx passes on as it is: \
                                 begin the replacement with /, or its group, as in ^/app(/.*)$"
@@ -186,14 +205,17 @@ impl<'a> Draft<'a> {
                 [&words, flag].concat()
             }
             ("return", [url]) if is_url(url) => vec!["302".to_owned(), self.rule_template(url)?],
+            ("return", [status, url]) if status.starts_with("30") => {
+                vec![status.clone(), self.redirect_template(url)?]
+            }
             ("return", [status, text]) => vec![status.clone(), self.rule_template(text)?],
             ("set", [variable, value]) => {
                 let name =
                     variable.strip_prefix('$').filter(|name| !is_built_in(name) && *name != "limit_rate");
-                vec![
-                    own_name(name.ok_or_else(|| format!("{variable} cannot be set"))?),
-                    self.rule_template(value)?,
-                ]
+                let name = own_name(name.ok_or_else(|| format!("{variable} cannot be set"))?);
+                let value = self.rule_template(value)?;
+                self.assigned.insert(name.clone());
+                vec![name, value]
             }
             (_, args) => args.to_vec(),
         };

@@ -32,6 +32,12 @@ impl<'a> Scope<'a> {
         self.all(name).pop()
     }
 
+    /// Whether a setting that is not translated is `off`.
+    pub(crate) fn is_off(&self, name: &str) -> bool {
+        let nearest = self.0.iter().copied().flatten().rfind(|directive| directive.name == name);
+        nearest.is_some_and(|directive| directive.arg(0) == "off")
+    }
+
     /// The directive, unless its value is `off`.
     pub(crate) fn unless_off(&self, name: &str) -> Option<&'a Directive> {
         self.one(name).filter(|directive| directive.arg(0) != "off")

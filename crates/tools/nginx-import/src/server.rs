@@ -1,4 +1,4 @@
-//! `server` blocks: which hosts and ports each gets.
+//! `server` blocks: what their routes share, and the names of those.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -6,10 +6,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use gateway_routes::Spec;
 
 use crate::draft::Draft;
-use crate::listen::Listeners;
+use crate::hosts::{self, Assignment, PLACEHOLDER, Share};
+use crate::listen::{Listeners, Socket};
 use crate::scope::{Scope, named};
 use crate::syntax::{Directive, walk};
-use crate::{Needs, Options, Severity, location};
+use crate::{Needs, Options, location};
 
 const NAME_PART_BYTES_MAX: usize = 36;
 
@@ -23,15 +24,17 @@ pub(crate) struct Http<'a> {
     names: RefCell<BTreeSet<String>>,
 }
 
-/// A server on some of its ports.
+/// A server on some of its sockets.
 pub(crate) struct Server<'a> {
     pub(crate) http: &'a Http<'a>,
     pub(crate) directive: &'a Directive,
     pub(crate) scope: Scope<'a>,
     /// `$server_name`.
     pub(crate) name: String,
-    pub(crate) hosts: Vec<String>,
-    pub(crate) ports: Vec<u16>,
+    pub(crate) share: Share,
+    sockets: Vec<Socket>,
+    /// The routes' field of that name.
+    pub(crate) listeners: Vec<String>,
     /// The route of each `@name`.
     pub(crate) named_routes: BTreeMap<&'a str, String>,
     /// Its directives at any depth.
@@ -46,7 +49,9 @@ pub(crate) fn translate_all(
 ) -> (Vec<(String, Spec)>, Vec<String>) {
     let http = Http { block, is_whole, options, needs: RefCell::default(), names: RefCell::default() };
     let mut listeners = Listeners::default();
-    let servers = assign_hosts(&http, &mut listeners);
+    let assignments = hosts::assign(&http, &mut listeners);
+    let servers: Vec<_> =
+        assignments.into_iter().map(|assignment| Server::new(&http, assignment, &listeners)).collect();
     let drafts: Vec<_> = servers.iter().flat_map(location::translate).collect();
     // Every refusal has to be known before a route is finished.
     let specs: Vec<_> = drafts.iter().map(Draft::check).collect();
@@ -55,71 +60,11 @@ pub(crate) fn translate_all(
     (routes, name.chain(listeners.flags()).chain(http.needs.borrow().flags()).collect())
 }
 
-/// On each port, a name belongs to the first server that has it, and `*` to the default server.
-fn assign_hosts<'a>(http: &'a Http<'a>, listeners: &mut Listeners) -> Vec<Server<'a>> {
-    let outer = Scope::default().enter(http.block);
-    let with_ports = |server: &'a Directive| {
-        (server, listeners.add(server, &outer.enter(server.children()), http.options))
-    };
-    let blocks: Vec<_> = named(http.block, "server").map(with_ports).collect();
-    let marked = blocks.iter().flat_map(|(_, ports)| ports).filter(|(_, listen)| listen.is_default);
-    let marked: BTreeSet<u16> = marked.map(|(port, _)| *port).collect();
-    let (mut taken, mut servers) = (BTreeSet::new(), Vec::new());
-    for (directive, ports) in blocks {
-        let (names, mut groups) = (host_names(directive), BTreeMap::<Vec<String>, Vec<u16>>::new());
-        for (port, listen) in ports {
-            // Which server comes first on a port cannot be seen from one included file.
-            let is_nameless =
-                || names.is_empty() && !named(directive.children(), "server_name").any(Directive::is_refused);
-            let is_default =
-                listen.is_default || (!marked.contains(&port) && (http.is_whole || is_nameless()));
-            let wanted = names.iter().cloned().chain(is_default.then(|| "*".to_owned()));
-            groups
-                .entry(wanted.filter(|host| taken.insert((port, host.clone()))).collect())
-                .or_default()
-                .push(port);
-        }
-        groups.remove(&Vec::new());
-        if groups.is_empty() {
-            directive.remark(Severity::Note, "it has no routes, because no request reaches it");
-        }
-        servers.extend(groups.into_iter().map(|(hosts, ports)| {
-            Server::new(http, directive, outer.enter(directive.children()), hosts, ports)
-        }));
-    }
-    servers
-}
-
-fn host_names(server: &Directive) -> Vec<String> {
-    let mut hosts = Vec::new();
-    for directive in named(server.children(), "server_name") {
-        for name in directive
-            .args
-            .iter()
-            .map(|name| name.to_ascii_lowercase())
-            .filter(|name| !["", "_"].contains(&name.as_str()))
-        {
-            match name.strip_prefix('.') {
-                _ if name.starts_with(['~', '$']) || name.ends_with('*') => {
-                    directive
-                        .refuse(format_args!("{name} is not supported: hosts are names, or begin with *."));
-                }
-                Some(domain) => hosts.extend([domain.to_owned(), format!("*.{domain}")]),
-                None => hosts.push(name),
-            }
-        }
-    }
-    hosts
-}
-
 impl<'a> Server<'a> {
-    fn new(
-        http: &'a Http<'a>,
-        directive: &'a Directive,
-        scope: Scope<'a>,
-        hosts: Vec<String>,
-        ports: Vec<u16>,
-    ) -> Server<'a> {
+    fn new(http: &'a Http<'a>, assignment: Assignment<'a>, listeners: &Listeners) -> Server<'a> {
+        let Assignment { server: directive, share, sockets } = assignment;
+        let own_scope = || Scope::default().enter(http.block).enter(directive.children());
+        let scope = if share.only_closes { Scope::default() } else { own_scope() };
         let name = named(directive.children(), "server_name")
             .next()
             .map_or("", |names| names.arg(0).trim_start_matches('.'));
@@ -129,8 +74,9 @@ impl<'a> Server<'a> {
             directive,
             scope,
             name,
-            hosts,
-            ports,
+            share,
+            listeners: listeners.names(&sockets),
+            sockets,
             named_routes: BTreeMap::new(),
             descendants: Vec::new(),
         };
@@ -152,18 +98,47 @@ impl<'a> Server<'a> {
             .filter(move |directive| directive.is_usable && directive.name == name)
     }
 
+    /// RefusalsStayClosed. The requests of a refused location could go to any other, since expressions match anywhere.
+    pub(crate) fn is_closed(&self) -> bool {
+        let is_refused_location =
+            |directive: &&Directive| directive.name == "location" && directive.is_refused();
+        self.share.is_closed || (!self.share.only_closes && self.descendants.iter().any(is_refused_location))
+    }
+
     /// A new name, which stays the same when the configuration is imported again.
     pub(crate) fn route_name(&self, label: &str) -> String {
-        let port = self.ports[0].to_string();
-        let site = self.hosts.iter().find(|host| *host != "*").map_or("default", String::as_str);
-        let parts = self.http.options.gateway.iter().map(String::as_str).chain([site, &port, label]);
-        let name = parts.map(slug).filter(|part| !part.is_empty()).collect::<Vec<_>>().join("-");
+        let hosts = &self.share.hosts;
+        let site = hosts.iter().find(|host| !["*", PLACEHOLDER].contains(&host.as_str()));
+        let site = match site {
+            _ if self.share.only_closes => format!("refused {}", self.share.lost_patterns()),
+            Some(host) => host.clone(),
+            None if hosts.iter().any(|host| host == "*") => "default".to_owned(),
+            None => format!("host {PLACEHOLDER}"),
+        };
+        let family = if self.sockets[0].is_ipv6 { "ipv6" } else { "" };
+        let owners = self.http.options.gateway.iter().chain([&site]).map(|owner| distinct_slug(owner));
+        let parts = owners.chain([self.sockets[0].port.to_string(), family.to_owned(), slug(label)]);
+        let name = parts.filter(|part| !part.is_empty()).collect::<Vec<_>>().join("-");
         let mut candidates =
             std::iter::once(name.clone()).chain((2_u32..).map(|number| format!("{name}-{number}")));
         candidates
             .find(|candidate| self.http.names.borrow_mut().insert(candidate.clone()))
             .unwrap_or_default()
     }
+}
+
+/// Differs for different texts, such as `a.test` and `*.a.test`, since their routes may come from separate imports.
+fn distinct_slug(text: &str) -> String {
+    let mut slug = slug(text);
+    if slug != text {
+        // FNV-1a.
+        let hash = text
+            .bytes()
+            .fold(0x811c_9dc5_u32, |hash, byte| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193));
+        slug.truncate(NAME_PART_BYTES_MAX - 9);
+        slug = format!("{slug}-{hash:08x}").trim_start_matches('-').to_owned();
+    }
+    slug
 }
 
 fn slug(text: &str) -> String {

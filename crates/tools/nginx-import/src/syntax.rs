@@ -1,6 +1,6 @@
 //! nginx's syntax: words, quotes, blocks and `include`.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::fmt::Display;
 use std::fs::File;
 use std::iter::Peekable;
@@ -28,6 +28,8 @@ pub(crate) struct Directive {
     file: Rc<str>,
     line: usize,
     remark: RefCell<Option<(Severity, String)>>,
+    /// Whether the routes lack some of its effect.
+    is_lost: Cell<bool>,
 }
 
 enum Token {
@@ -76,6 +78,10 @@ impl Directive {
         self.block.as_deref().unwrap_or_default()
     }
 
+    pub(crate) fn file(&self) -> &str {
+        &self.file
+    }
+
     pub(crate) fn place(&self) -> String {
         format!("{}:{}", self.file, self.line)
     }
@@ -89,6 +95,7 @@ impl Directive {
     }
 
     pub(crate) fn refuse(&self, reason: impl Display) {
+        self.is_lost.set(true);
         self.remark(Severity::Refused, reason);
     }
 
@@ -97,8 +104,9 @@ impl Directive {
         result.map_err(|reason| self.refuse(reason)).ok()
     }
 
+    /// False for one that has only a remark of that severity, because the routes apply it more strictly than nginx.
     pub(crate) fn is_refused(&self) -> bool {
-        matches!(*self.remark.borrow(), Some((Severity::Refused, _)))
+        self.is_lost.get()
     }
 
     pub(crate) fn finding(&self) -> Option<Finding> {
@@ -173,6 +181,7 @@ impl Reader<'_> {
                 file: lexer.file.clone(),
                 line,
                 remark: RefCell::default(),
+                is_lost: Cell::new(false),
             };
             if directive.name == "include" && directive.args.len() == 1 && directive.block.is_none() {
                 directives.extend(self.include(&directive, depth)?);

@@ -1,8 +1,9 @@
-//! Text with variables. Most of nginx's have the same names in routes; `map` and `auth_request_set` become rules.
+//! Text with variables. Most of nginx's have the same names in routes; `auth_request_set` becomes rules.
 
 use gateway_routes::{Part, split_variable};
 
 use crate::draft::Draft;
+use crate::map::DEPTH_MAX;
 use crate::pattern;
 use crate::scope::named;
 use crate::syntax::Directive;
@@ -66,12 +67,46 @@ fn tidy(text: &str) -> String {
 impl<'a> Draft<'a> {
     /// For a field that is used after the access checks.
     pub(crate) fn template(&mut self, text: &str) -> Result<String, String> {
+        self.is_in_rule = false;
         self.translate(text, true).map(|text| tidy(&text))
     }
 
     /// For a rule, which runs before them.
     pub(crate) fn rule_template(&mut self, text: &str) -> Result<String, String> {
+        self.is_in_rule = true;
+        self.early_template(text)
+    }
+
+    /// For the prelude.
+    pub(crate) fn early_template(&mut self, text: &str) -> Result<String, String> {
         self.translate(text, false).map(|text| tidy(&text))
+    }
+
+    /// Whether a variable may hold text as the client sent it, with its percent-encoding.
+    pub(crate) fn may_be_encoded(&self, name: &str, depth: usize) -> bool {
+        let has_one = |text: &str| {
+            variables_in(text).any(|inner| inner != name && self.may_be_encoded(inner, depth + 1))
+        };
+        let captures = |regex: &String| pattern::group_names(regex).any(|group| group == name);
+        match Part::of(name) {
+            Part::RequestUri | Part::Query | Part::Header(_) | Part::Cookie(_) | Part::Argument(_) => true,
+            Part::Named(_) if depth >= DEPTH_MAX => true,
+            Part::Named(_) => {
+                let is_set =
+                    |set: &Directive| set.arg(0).strip_prefix('$') == Some(name) && has_one(set.arg(1));
+                let is_tested = |test: &Directive| has_one(test.arg(0)) && test.args.iter().any(captures);
+                let is_mapped = |map: &Directive| {
+                    let values = map.children().iter().map(|entry| entry.arg(0));
+                    values
+                        .filter(|value| value.contains('$'))
+                        .any(|value| has_one(value) || has_one(map.arg(0)))
+                };
+                self.server.everywhere("set").any(is_set)
+                    || self.server.everywhere("if").any(is_tested)
+                    || self.map_of(name).is_some_and(is_mapped)
+            }
+            _ => false,
+        }
     }
 
     /// Replaces the variables that have one value at this place, and leaves the others.
@@ -105,8 +140,8 @@ impl<'a> Draft<'a> {
     fn variable(&mut self, name: &str, is_after_access: bool) -> Result<String, String> {
         // The name of a cookie keeps its case.
         let name = &if name.starts_with("cookie_") { name.to_owned() } else { name.to_ascii_lowercase() };
-        let defines = |directive: &&Directive, index| {
-            directive.arg(index).strip_prefix('$').is_some_and(|own| own.eq_ignore_ascii_case(name))
+        let defines = |directive: &&Directive| {
+            directive.arg(0).strip_prefix('$').is_some_and(|own| own.eq_ignore_ascii_case(name))
         };
         let asked: Vec<_> = self
             .server
@@ -135,21 +170,23 @@ impl<'a> Draft<'a> {
                 );
                 Ok(())
             }),
-            _ if asked.iter().any(|set| defines(set, 0)) => {
-                let own = scope.all("auth_request_set").into_iter().rfind(|set| defines(set, 0));
+            _ if asked.iter().any(defines) => {
+                let own = scope.all("auth_request_set").into_iter().rfind(|set| defines(set));
                 match own.filter(|_| is_after_access && scope.unless_off("auth_request").is_some()) {
                     Some(set) => answer_template(set),
                     None => self.prepare(name, |draft, own| {
-                        draft.add_answers(own, asked.iter().copied().filter(|set| defines(set, 0)))
+                        draft.add_answers(own, asked.iter().copied().filter(|set| defines(set)))
                     }),
                 }
             }
-            _ => match named(self.server.http.block, "map").find(|map| defines(map, 1)) {
-                Some(map) => self.prepare(name, |draft, own| draft.add_map(own, map)),
+            _ => match self.map_of(name) {
+                Some(map) => {
+                    self.check_moment(name, map)?;
+                    self.prepare(name, |draft, own| draft.add_map(own, map))
+                }
                 None if self.is_assigned(name) => self.prepare(name, |draft, own| {
                     // A route may use only variables that it sets, so this keeps what an earlier route has set.
-                    let is_set_here = draft.own("set").any(|set| defines(&set, 0)) && !draft.is_branch();
-                    if !is_set_here {
+                    if !draft.assigned.contains(own) {
                         draft.add_to_prelude(&["set", own, &format!("${own}")], draft.location.directive);
                     }
                     Ok(())
@@ -199,66 +236,6 @@ impl<'a> Draft<'a> {
                 set,
             );
         }
-        Ok(())
-    }
-
-    /// Later rules win, so the order is the reverse of nginx's: the default, the expressions from the last, and then the strings.
-    fn add_map(&mut self, own: &str, map: &'a Directive) -> Result<(), String> {
-        let is_map = |name: &str| {
-            named(self.server.http.block, "map").any(|other| other.arg(1).strip_prefix('$') == Some(name))
-        };
-        let rewrites_paths = self
-            .server
-            .everywhere("rewrite")
-            .any(|rewrite| !["redirect", "permanent"].contains(&rewrite.arg(2)));
-        let can_change = |name: &&str| match Part::of(name) {
-            Part::Path | Part::Query | Part::Argument(_) => rewrites_paths,
-            _ => !(is_built_in(name) || is_map(name) || ["https", "server_name"].contains(name)),
-        };
-        if let Some(name) = variables_in(map.arg(0)).find(can_change) {
-            return Err(format!(
-                "the map of {} depends on ${name}, which is unsupported or changes during a request",
-                map.place()
-            ));
-        }
-        let (source, uses_captures) = (self.rule_template(map.arg(0))?, self.uses_captures);
-        let mut rules = vec![(0, vec!["set".to_owned(), own.to_owned(), String::new()])];
-        for entry in map.children().iter().rev().filter(|entry| entry.name != "volatile") {
-            if entry.args.len() != 1 || entry.is_refused() {
-                return Err(format!("{} in the map of {} is not supported", entry.name, map.place()));
-            }
-            let (rank, regex) = match (entry.name.strip_prefix("~*"), entry.name.strip_prefix('~')) {
-                _ if entry.name == "default" => (1, None),
-                (Some(regex), _) => (2, Some(pattern::translate(regex, true)?)),
-                (_, Some(regex)) => (2, Some(pattern::translate(regex, false)?)),
-                _ => (
-                    3,
-                    Some(format!(
-                        "(?i)^{}$",
-                        regex::escape(entry.name.strip_prefix('\\').unwrap_or(&entry.name))
-                    )),
-                ),
-            };
-            if regex
-                .as_deref()
-                .and_then(|regex| gateway_routes::Pattern::parse(regex).ok())
-                .is_some_and(|it| it.0.captures_len() > 1)
-            {
-                self.capturing_map = Some(map);
-            }
-            let condition =
-                regex.into_iter().flat_map(|regex| ["if".to_owned(), source.clone(), "~".to_owned(), regex]);
-            rules.push((
-                rank,
-                condition
-                    .chain(["set".to_owned(), own.to_owned(), self.rule_template(entry.arg(0))?])
-                    .collect(),
-            ));
-        }
-        self.uses_captures = uses_captures;
-        rules.sort_by_key(|(rank, _)| *rank);
-        let has_default = rules.iter().any(|(rank, _)| *rank == 1);
-        rules.iter().skip(has_default.into()).for_each(|(_, words)| self.add_to_prelude(words, map));
         Ok(())
     }
 }

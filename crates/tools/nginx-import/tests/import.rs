@@ -15,7 +15,7 @@ fn import_files(files: &[(&str, &[u8])]) -> Result<Import, Unreadable> {
     }
     nginx_import::import(
         &dir.path().join(files[0].0),
-        &Options { config_dir: dir.path().into(), prefix: "/srv".into(), gateway: None },
+        &Options { config_dir: dir.path().into(), prefix: "/srv".into(), gateway: None, source: None },
     )
 }
 
@@ -41,7 +41,7 @@ fn a_file_imports_alike_however_it_was_saved() {
     let plain = import_files(&[("site", SITE.as_bytes())]).unwrap();
     assert_eq!(
         plain.flags,
-        ["--listen=0.0.0.0:8080", "--allow-outbound=127.0.0.1", "--allow-paths=/srv/html"]
+        ["--listen=0.0.0.0:8080/ipv4", "--allow-outbound=127.0.0.1", "--allow-paths=/srv/html"]
     );
     assert_eq!(
         (&specs(&plain)[0]["rewrite"], &specs(&plain)[0]["add_headers"]),
@@ -98,7 +98,13 @@ fn what_would_behave_differently_is_refused_by_name() {
         ("add_header A b; add_header Keep-Alive 1;", "add_header"),
         ("expires modified 1h;", "expires"),
         ("error_page 404 @nowhere;", "error_page"),
-        ("if (-f $request_filename) { break; }", "if"),
+        ("if (-x $request_filename) { break; }", "if"),
+        ("if (-f $uri) { break; }", "if"),
+        ("set_real_ip_from proxy.test;", "set_real_ip_from"),
+        ("set_real_ip_from 10.0.0.1; real_ip_header proxy_protocol;", "real_ip_header"),
+        ("return 302 //cdn.test/a;", "return"),
+        ("rewrite ^ /a$is_args$args;", "rewrite"),
+        ("location / { set $raw $request_uri; proxy_pass http://a/b$raw; }", "proxy_pass"),
         ("if () { }", "if"),
         ("set $args a;", "set"),
         ("allow 10.0.0.1; deny 10.0.0.0/8;", "deny"),
@@ -122,6 +128,8 @@ fn the_advised_forms_are_accepted() {
     for body in [
         "location /app { rewrite ^/app(/.*)$ $1 break; proxy_pass http://a; }",
         "location /app/ { rewrite ^/app(.*)$ $1 break; proxy_pass http://a; }",
+        "absolute_redirect off; return 302 //cdn.test/a;",
+        "set $a $host; add_header A $a; location /b/ { set $b $a; add_header B $b; proxy_pass http://a; }",
         "auth_request /ask; location / { proxy_pass http://b; } \
          location /ask { internal; proxy_pass http://a; proxy_set_header Content-Length ''; }",
     ] {
@@ -162,4 +170,141 @@ fn the_first_matching_address_decides() {
         let spec = specs(&import_server(lines)).remove(0);
         assert_eq!((&spec["allow"], &spec["deny"]), (&allow, &deny), "{lines}");
     }
+}
+
+fn import_http(body: &str) -> Import {
+    import_files(&[("main", format!("events {{}} http {{\n{body}\n}}").as_bytes())]).unwrap()
+}
+
+/// The values of some fields of each route.
+fn columns(import: &Import, fields: &[&str]) -> Value {
+    specs(import)
+        .iter()
+        .map(|spec| fields.iter().map(|field| spec[field].clone()).collect::<Value>())
+        .collect()
+}
+
+#[test]
+fn each_server_keeps_its_address_families() {
+    let import = import_http(
+        "server { listen 80; server_name a; } server { listen 80; listen [::]:80; server_name b; } \
+         server { listen [::]:81; } server { listen [::]:82 ipv6only=off; } server { listen 127.0.0.1:83; }",
+    );
+    assert_eq!(
+        import.flags[..4],
+        ["--listen=0.0.0.0:80", "--listen=[::]:81/ipv6", "--listen=0.0.0.0:82", "--listen=127.0.0.1:83"]
+    );
+    let expected = json!([
+        [["a", "*"], ["80/ipv4"]],
+        [["b"], ["80/ipv4"]],
+        [["b", "*"], ["80/ipv6"]],
+        [["*"], ["81/ipv6"]],
+        [["*"], ["82"]],
+        [["*"], ["83"]],
+    ]);
+    assert_eq!(columns(&import, &["host", "listeners"]), expected);
+}
+
+#[test]
+fn requests_without_a_host_go_to_the_server_with_the_empty_name() {
+    for nameless in ["server_name \"\";", ""] {
+        let import = import_http(&format!("server {{ server_name a; }} server {{ {nameless} }}"));
+        assert_eq!(columns(&import, &["host"]), json!([[["a", "*"]], [["(none)"]]]));
+    }
+}
+
+#[test]
+fn whatever_would_inherit_refused_requests_is_closed() {
+    let is_closed = |spec: &Value| spec["rules"] == json!(["return 501"]);
+    for body in [
+        "server { listen 80; } server { listen 10.0.0.5:80; deny all; }",
+        "server { listen 80; } server { listen 80 spdy; server_name b; deny all; }",
+        "server { listen 80 proxy_protocol; deny 192.0.2.1; }",
+        "server { location /a { location ~ (?<=x)y { deny all; } } location ~ y { } }",
+    ] {
+        let routes = specs(&import_http(body));
+        assert!(!routes.is_empty() && routes.iter().all(is_closed), "{body}");
+    }
+    let closing = json!([
+        r#"set is_refused_name """#,
+        "if $host ~ (?i)^admin set is_refused_name 1",
+        r#"if $host ~ ^(?:admin)$ set is_refused_name """#,
+        r#"if $is_refused_name = 1 return 501 "this site was not imported""#,
+    ]);
+    let whole =
+        specs(&import_http("server { server_name admin; } server { server_name ~^admin; deny all; }"));
+    assert_eq!(
+        (&whole[0]["match"], &whole[0]["rules"], is_closed(&whole[1])),
+        (&json!("first"), &closing, false)
+    );
+    let alone = import_server("server_name ~^admin; deny all;");
+    assert_eq!(columns(&alone, &["host", "match"]), json!([[["*"], "first"]]));
+}
+
+#[test]
+fn sites_that_are_imported_one_at_a_time_get_different_names() {
+    let hosts = [
+        "a.test",
+        "*.a.test",
+        "a-b.test",
+        "a_b.test",
+        &format!("{}.a.test", "a".repeat(40)),
+        &format!("{}.b.test", "a".repeat(40)),
+    ];
+    let name = |host| specs(&import_server(&format!("server_name {host};")))[0]["name"].to_string();
+    assert_eq!(std::collections::BTreeSet::from(hosts.map(name)).len(), hosts.len());
+    assert_eq!(name("a.test"), "\"a.test-80-root\"");
+}
+
+#[test]
+fn a_single_site_inherits_the_guards_of_the_http_block_that_includes_it() {
+    let site = ("a.site", &b"server { server_name a; }"[..]);
+    let main = b"events {} http { deny 192.0.2.1; proxy_cache_path /x; include *.site; server { server_name b; autoindex on; } }";
+    let import = import_files(&[site, ("nginx.conf", main)]).unwrap();
+    assert_eq!(
+        (columns(&import, &["host", "deny"]), import.findings.len()),
+        (json!([[["a"], ["192.0.2.1/32"]]]), 0)
+    );
+    assert!(import_files(&[site]).unwrap().findings[0].reason.contains("lack what its http block sets"));
+}
+
+#[test]
+fn users_who_would_be_locked_out_are_named_and_the_login_holds() {
+    let site = ("site", &b"server {\nauth_basic a; auth_basic_user_file users; }"[..]);
+    for (line, is_refused) in
+        [("bob:abJnggxhB/yWI", true), ("bob:$y$j9T$a$b:Bob\r", true), ("bob:!", false), ("#bob:$y$a", false)]
+    {
+        let import = import_files(&[site, ("users", format!("ann:$apr1$a$b\n{line}\n").as_bytes())]).unwrap();
+        assert_eq!(refusals(&import).len(), usize::from(is_refused), "{line}");
+        assert!(specs(&import)[0]["basic_auth_file"].is_string());
+    }
+}
+
+#[test]
+fn a_map_of_the_path_is_refused_after_try_files_changes_it() {
+    for (entries, is_refused) in [("$uri $uri.html =404", true), ("$uri $uri/ /index.html", false)] {
+        let import = import_http(&format!(
+            "map $uri $control {{ ~html$ no-store; }} server {{ location / {{ try_files {entries}; add_header Cache-Control $control; }} }}"
+        ));
+        assert_eq!(refusals(&import).len(), usize::from(is_refused), "{entries}");
+    }
+}
+
+#[test]
+fn trusted_proxies_and_tests_of_files_are_translated() {
+    let import = import_server(
+        "root /www/; set_real_ip_from 10.0.0.0/8; real_ip_header X-Forwarded-For; real_ip_recursive on; \
+         if (-f /run/down) { return 503; } if (!-e $request_filename) { return 410; } if (-d $document_root/old) { return 403; }",
+    );
+    let first = &specs(&import)[0];
+    assert_eq!(
+        first["rules"],
+        json!(["if -f /run/down return 503", "if !-e /www${uri} return 410", "if -d /www/old return 403"])
+    );
+    let real_ip = json!([["10.0.0.0/8"], "X-Forwarded-For", true]);
+    assert_eq!(
+        columns(&import, &["real_ip_from", "real_ip_header", "real_ip_recursive"]),
+        json!([real_ip, real_ip])
+    );
+    assert_eq!(import.flags[1], "--allow-paths=/run/down,/www");
 }

@@ -3,15 +3,19 @@
 //! ```text
 //!   successor connects to DATA_DIR/handover.sock
 //!             ◀── one line of JSON with the addresses, and a descriptor for each
-//!   it loads the routes, begins to accept, and takes over handover.sock
-//!             ──▶ its process id, after which the predecessor stops accepting
+//!   it loads the routes, and begins to accept
+//!             ──▶ its process id
+//!             ◀── a confirmation, after which the predecessor stops accepting
+//!   it takes over handover.sock
 //! ```
 //!
-//! A successor that fails before the last step changes nothing.
+//! A successor that fails before it sends its id changes nothing.
+//!
+//! Invariant OneSuccessor: a gateway confirms only the first id, and none once it stops. A successor without a confirmation ends.
 
 use std::convert::Infallible;
 use std::fs::{self, Permissions};
-use std::io::{self, BufRead, BufReader, ErrorKind, IoSlice, IoSliceMut, Write};
+use std::io::{self, ErrorKind, IoSlice, IoSliceMut, Read};
 use std::mem::MaybeUninit;
 use std::net::TcpListener;
 use std::os::fd::{AsFd, OwnedFd};
@@ -39,6 +43,9 @@ const SOCKET_FILE: &str = "handover.sock";
 /// Linux passes at most 253 descriptors in one message.
 const CONTROL_BYTES: usize = rustix::cmsg_space!(ScmRights(253));
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
+/// Follows the line of addresses. A gateway of release 0.4.0 or earlier sends neither this nor a confirmation, and ignores both.
+const WILL_CONFIRM: u8 = b'?';
+const CONFIRMED: u8 = b'!';
 const ACCEPT_PAUSE: Duration = Duration::from_millis(200);
 
 /// Listening sockets, each with the address that its flag gave.
@@ -62,25 +69,26 @@ impl Sockets {
         Ok(())
     }
 
-    /// Returns the id of the process that has taken them over.
-    async fn hand_over(&self, mut stream: tokio::net::UnixStream) -> io::Result<u32> {
+    /// Returns the id of the process once it is ready to take them over.
+    async fn hand_over(&self, stream: &mut tokio::net::UnixStream) -> io::Result<u32> {
         let (addresses, sockets): (Vec<_>, Vec<_>) =
             self.0.iter().map(|(address, socket)| (address, socket.as_fd())).unzip();
-        let line = format!("{}\n", serde_json::json!(addresses)).into_bytes();
+        let mut line = format!("{}\n", serde_json::json!(addresses)).into_bytes();
+        line.push(WILL_CONFIRM);
         let send_first_byte = || {
             let mut space = [MaybeUninit::uninit(); CONTROL_BYTES];
             let mut control = SendAncillaryBuffer::new(&mut space);
             if !control.push(SendAncillaryMessage::ScmRights(&sockets)) {
                 return Err(io::Error::other("there are too many sockets"));
             }
-            Ok(rustix::net::sendmsg(&stream, &[IoSlice::new(&line[..1])], &mut control, SendFlags::empty())?)
+            Ok(rustix::net::sendmsg(&*stream, &[IoSlice::new(&line[..1])], &mut control, SendFlags::empty())?)
         };
         stream.async_io(Interest::WRITABLE, send_first_byte).await?;
         stream.write_all(&line[1..]).await?;
         stream.read_u32().await
     }
 
-    fn receive(stream: &UnixStream) -> io::Result<Sockets> {
+    fn receive(mut stream: &UnixStream) -> io::Result<Sockets> {
         stream.set_read_timeout(Some(ANSWER_TIMEOUT))?;
         let (mut space, mut line) = ([MaybeUninit::uninit(); CONTROL_BYTES], vec![0]);
         let mut control = RecvAncillaryBuffer::new(&mut space);
@@ -92,7 +100,12 @@ impl Sockets {
             }
         }
         sockets.iter().try_for_each(|socket| fcntl_setfd(socket, FdFlags::CLOEXEC))?;
-        BufReader::new(stream).read_until(b'\n', &mut line)?;
+        // Byte by byte, so that what follows the line stays unread.
+        while !line.ends_with(b"\n") {
+            let mut next = [0];
+            stream.read_exact(&mut next)?;
+            line.extend(next);
+        }
         let addresses: Vec<String> = serde_json::from_slice(&line)?;
         if addresses.len() != sockets.len() {
             return Err(io::Error::other("some sockets did not arrive"));
@@ -116,11 +129,18 @@ impl Predecessor {
         }
     }
 
-    /// Tells it to drain.
-    pub(super) fn dismiss(mut self) {
-        if let Err(error) = self.0.write_all(&std::process::id().to_be_bytes()) {
-            tracing::warn!(%error, "the replaced gateway has ended before it was told to");
-        }
+    /// Tells it to drain, and returns whether this process is its successor (OneSuccessor).
+    pub(super) async fn dismiss(self) -> bool {
+        let mut answer = Vec::new();
+        let exchange = async {
+            self.0.set_nonblocking(true)?;
+            let mut stream = tokio::net::UnixStream::from_std(self.0)?;
+            stream.write_u32(std::process::id()).await?;
+            stream.read_to_end(&mut answer).await
+        };
+        // An earlier release resets the connection if it closes it without having read the id.
+        let is_orderly = exchange.await.is_ok();
+        answer == [WILL_CONFIRM, CONFIRMED] || (answer.is_empty() && is_orderly)
     }
 }
 
@@ -136,20 +156,29 @@ pub(super) fn offer(
     async move {
         let Ok(listener) = listener else { return std::future::pending().await };
         // Side by side, so that a frozen successor blocks no other. After a time-out, a slow one could not dismiss this gateway.
-        let mut handovers = FuturesUnordered::<BoxFuture<'_, io::Result<u32>>>::new();
+        let mut handovers =
+            FuturesUnordered::<BoxFuture<'_, io::Result<(u32, tokio::net::UnixStream)>>>::new();
         loop {
             let accepted = tokio::select! {
                 accepted = listener.accept() => accepted,
                 Some(outcome) = handovers.next() => {
                     match outcome {
-                        Ok(pid) => return pid,
+                        Ok((pid, mut stream)) => {
+                            // A successor of an earlier release has closed its end by now.
+                            stream.write_u8(CONFIRMED).await.ok();
+                            return pid;
+                        }
                         Err(error) => tracing::warn!(%error, "a new gateway did not take over, so this one goes on"),
                     }
                     continue;
                 }
             };
             match accepted {
-                Ok((stream, _)) => handovers.push(Box::pin(sockets.hand_over(stream))),
+                Ok((mut stream, _)) => {
+                    let sockets = &sockets;
+                    handovers
+                        .push(Box::pin(async move { Ok((sockets.hand_over(&mut stream).await?, stream)) }));
+                }
                 Err(_) => tokio::time::sleep(ACCEPT_PAUSE).await,
             }
         }
@@ -200,7 +229,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_successor_gets_the_same_socket_and_one_that_fails_changes_nothing() {
+    async fn one_successor_gets_the_same_socket_and_one_that_fails_changes_nothing() {
         let (dir, socket) = (tempfile::tempdir().unwrap(), TcpListener::bind("127.0.0.1:0").unwrap());
         assert!(Predecessor::find(dir.path()).unwrap().is_none());
         let mut own = Sockets::default();
@@ -208,17 +237,27 @@ mod tests {
         let successor = tokio::spawn(offer(dir.path(), own, false));
         let waiting_client = std::net::TcpStream::connect(socket.local_addr().unwrap()).unwrap();
         drop(socket);
-        let take_over = move || {
-            drop(Predecessor::find(dir.path()).unwrap());
-            let _frozen = Predecessor::find(dir.path()).unwrap();
-            let (predecessor, mut sockets) = Predecessor::find(dir.path()).unwrap().unwrap();
-            predecessor.dismiss();
-            sockets.take("web").remove(0).accept().unwrap().1
-        };
-        assert_eq!(
-            tokio::task::spawn_blocking(take_over).await.unwrap(),
-            waiting_client.local_addr().unwrap()
-        );
+
+        drop(find(dir.path()).await);
+        let (late, _) = find(dir.path()).await;
+        let ((one, mut sockets), (other, _)) = (find(dir.path()).await, find(dir.path()).await);
+        let (is_one, is_other) = tokio::join!(one.dismiss(), other.dismiss());
+        assert!(is_one != is_other && !late.dismiss().await);
+        assert_eq!(sockets.take("web").remove(0).accept().unwrap().1, waiting_client.local_addr().unwrap());
         assert_eq!(successor.await.unwrap(), std::process::id());
+    }
+
+    #[tokio::test]
+    async fn a_gateway_that_is_stopped_meanwhile_has_no_successor() {
+        let dir = tempfile::tempdir().unwrap();
+        let running = tokio::spawn(offer(dir.path(), Sockets::default(), false));
+        let (predecessor, _) = find(dir.path()).await;
+        running.abort();
+        assert!(!predecessor.dismiss().await);
+    }
+
+    async fn find(data_dir: &Path) -> (Predecessor, Sockets) {
+        let data_dir = data_dir.to_owned();
+        tokio::task::spawn_blocking(move || Predecessor::find(&data_dir).unwrap().unwrap()).await.unwrap()
     }
 }

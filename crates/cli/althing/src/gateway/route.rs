@@ -6,7 +6,7 @@ use http::Method;
 use serde_json::{Value, json};
 
 use super::route_args::RouteCommand;
-use super::{route_file, route_import};
+use super::{route_file, route_import, route_prune};
 use crate::failure::{Failure, Outcome};
 use crate::output;
 use crate::table::Table;
@@ -25,9 +25,25 @@ pub async fn run(client: &Client, command: &RouteCommand) -> Outcome {
             let mut spec = fields.0.clone();
             spec.insert("name".to_owned(), name.as_str().into());
             Route::parse(&spec).map_err(|error| Failure::new(format_args!("route {name:?}: {error}")))?;
-            apply(client, &[spec]).await
+            apply(client, &json!({ "routes": [spec] })).await
         }
-        RouteCommand::Apply { file } => apply(client, &route_file::read(file)?).await,
+        RouteCommand::Apply { file, prune: false } => {
+            apply(client, &json!({ "routes": route_file::read(file)? })).await
+        }
+        RouteCommand::Apply { file, prune: true } => {
+            let routes = route_file::read(file)?;
+            let stored: Value = client.api_get(ROUTES_PATH).await?;
+            let stored: Vec<&Spec> =
+                stored["routes"].as_array().into_iter().flatten().filter_map(Value::as_object).collect();
+            let stale = route_prune::stale_routes(&routes, &stored).ok_or_else(|| {
+                Failure::new(format_args!(
+                    "{} has no imported route, so --prune cannot tell which are stale",
+                    file.display()
+                ))
+                .next("apply what `althing route import` prints, or use `althing route remove`")
+            })?;
+            apply(client, &json!({ "routes": routes, "remove": stale })).await
+        }
         RouteCommand::Import(args) => route_import::run(args, client.json),
         RouteCommand::List => list(client).await,
         RouteCommand::Show { name } => show(client, name).await,
@@ -42,8 +58,8 @@ pub async fn run(client: &Client, command: &RouteCommand) -> Outcome {
     }
 }
 
-async fn apply(client: &Client, routes: &[Spec]) -> Outcome {
-    let answer: Value = client.api_send(Method::POST, ROUTES_PATH, &json!({ "routes": routes })).await?;
+async fn apply(client: &Client, request: &Value) -> Outcome {
+    let answer: Value = client.api_send(Method::POST, ROUTES_PATH, request).await?;
     if client.json {
         return output::json(&answer);
     }

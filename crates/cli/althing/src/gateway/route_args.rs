@@ -23,6 +23,9 @@ pub enum RouteCommand {
     Apply {
         /// The file, or - for standard input
         file: PathBuf,
+        /// Also remove the routes that an earlier import of the same nginx configuration or sites has left
+        #[arg(long)]
+        prune: bool,
     },
     /// Print the routes for an nginx configuration, and name each directive that they cannot honour
     Import(ImportArgs),

@@ -16,8 +16,11 @@ use crate::output;
 const DIFFERENCES: &str = "In every configuration, unlike nginx, the gateway:
   speaks HTTP/1.1 to backends, adds X-Request-Id, traceparent and Via, and passes on a backend's Server header;
   writes its own errors as JSON, and its redirects to the same site as relative URLs;
-  answers 400 to a path with . or .. segments, or to one that a backend could mistake for a guarded location;
-  follows no symbolic link out of a root, passes on no 103 response, and does not retry a request after its timeout.";
+  answers 400 to a path with . or .. segments, to one that a backend could mistake for another location's, to a raw \", < or >
+    in a query, to a Host with an empty label or an unusual character, and to a repeated header that a rule or a map reads;
+  encodes again what it copies from the decoded path into a URL, and removes the headers that Connection names;
+  follows a symbolic link out of a root only into --allow-paths, and takes request heads of up to 64 KiB;
+  passes on no 103 response, and does not retry a request after its timeout.";
 
 /// `althing route import`.
 #[derive(Debug, clap::Args)]
@@ -45,7 +48,10 @@ pub struct ImportArgs {
 pub(super) fn run(args: &ImportArgs, is_json: bool) -> Outcome {
     let absolute = |path: &Path| std::path::absolute(Path::new(".").join(path)).map_err(Failure::new);
     let config_dir = absolute(args.config_dir.as_deref().or(args.file.parent()).unwrap_or(Path::new(".")))?;
-    let options = Options { config_dir, prefix: absolute(&args.prefix)?, gateway: args.gateway.clone() };
+    let source =
+        args.file.canonicalize().ok().filter(|path| path.is_file()).map(|path| path.display().to_string());
+    let options =
+        Options { config_dir, source, prefix: absolute(&args.prefix)?, gateway: args.gateway.clone() };
     let import = nginx_import::import(&args.file, &options).map_err(Failure::new)?;
     let refused = import.findings.iter().filter(|finding| finding.severity == Severity::Refused).count();
     let is_usable = !import.routes.is_empty() && (refused == 0 || args.keep_going);

@@ -56,11 +56,20 @@ async fn serve(client: &Client, args: &GatewayArgs) -> Outcome {
     let span_sender = SpanSender::new(Arc::new(Members::new(client)), args.trace_name());
     tokio::spawn(serving::supervise("sending spans", span_sender.clone(), SpanSender::run));
     let admin = admin.map(|admin| tokio::spawn(gateway.monitor().serve(admin)));
-    let successor = handover::offer(&args.data_dir, own, predecessor.is_some());
+    let is_successor = predecessor.is_some();
     match predecessor {
-        Some(predecessor) => predecessor.dismiss(),
+        Some(predecessor) => {
+            if !predecessor.dismiss().await {
+                drop(own);
+                gateway.stop(args.drain_timeout).await;
+                return Err(Failure::new(
+                    "the running gateway has another successor, or was stopped, so this one ends",
+                ));
+            }
+        }
         None => drop(tokio::spawn(tell_ready(gateway.monitor()))),
     }
+    let successor = handover::offer(&args.data_dir, own, is_successor);
     for port in args.listen.iter().chain(&args.tcp) {
         tracing::info!(address = port.address, "the gateway is listening");
     }

@@ -18,7 +18,7 @@ use crate::key_file::KeyFileArg;
 /// `althing gateway`.
 #[derive(Debug, clap::Args)]
 pub struct GatewayArgs {
-    /// Addresses for HTTP, gRPC and WebSocket clients: [NAME=]HOST:PORT or [NAME=]tls://HOST:PORT
+    /// Addresses for HTTP, gRPC and WebSocket clients: [NAME=]HOST:PORT or [NAME=]tls://HOST:PORT; 0.0.0.0:80/ipv4 takes no IPv6
     #[arg(long, value_name = "ADDRESS", default_value = "127.0.0.1:8080", value_delimiter = ',', value_parser = GatewayPort::http)]
     pub(super) listen: Vec<GatewayPort>,
     /// Addresses whose connections go to a TCP route

@@ -8,7 +8,7 @@ use http::{HeaderMap, HeaderName, HeaderValue, Method, Response, StatusCode, hea
 use types::Time;
 
 use super::directives::{Directives, seconds};
-use crate::message::elements;
+use crate::message::{Unmodified, elements};
 
 /// Bookkeeping in bytes, roughly, for an entry and for each header.
 const ENTRY_OVERHEAD: usize = 512;
@@ -74,6 +74,16 @@ impl Entry {
 
     pub(crate) fn with_body(self, body: Bytes) -> Entry {
         Entry { body, ..self }
+    }
+
+    /// Whether a 304 is about this response, and not about another that the backend has now (§4.3.4).
+    pub(crate) fn is_selected_by(&self, update: &HeaderMap) -> bool {
+        let opaque = |headers: &HeaderMap| {
+            headers
+                .get(header::ETAG)
+                .map(|tag| tag.as_bytes().strip_prefix(b"W/").unwrap_or(tag.as_bytes()).to_vec())
+        };
+        opaque(update).is_none_or(|tag| opaque(&self.headers) == Some(tag))
     }
 
     /// This response with the headers of a 304 (§4.3.4).
@@ -145,6 +155,9 @@ impl Entry {
         response.headers_mut().insert(header::AGE, self.age(now).as_secs().into());
         if self.status == StatusCode::OK && self.is_known_to(&request.headers) {
             *response.status_mut() = StatusCode::NOT_MODIFIED;
+            let kind = self.headers.get(header::CONTENT_TYPE).cloned();
+            let kind = kind.filter(|_| !self.headers.contains_key(header::CONTENT_ENCODING));
+            response.extensions_mut().insert(Unmodified { kind, length: self.body.len() as u64 });
             for name in [header::CONTENT_LENGTH, header::CONTENT_TYPE, header::CONTENT_ENCODING] {
                 response.headers_mut().remove(name);
             }

@@ -13,11 +13,14 @@ pub(crate) use self::directives::Directives;
 pub(crate) use self::entry::Entry;
 use self::flights::Flights;
 pub(crate) use self::flights::{Flight, Turn};
+use crate::memory::Pool;
 use crate::util::lock;
 
 /// The largest body that is kept.
 pub(crate) const BODY_BYTES_MAX: usize = 1 << 20;
 const CAPACITY_BYTES: u64 = 128 << 20;
+/// For the bodies that are being fetched, and the evicted ones that slow clients still hold.
+const SPARE_BYTES: usize = 32 << 20;
 /// Sizes the eviction policy's bookkeeping.
 const ESTIMATED_URIS: usize = 10_000;
 /// Few, so that each has room for the largest entries.
@@ -41,6 +44,8 @@ type Variants = Arc<[Arc<Entry>]>;
 
 pub(crate) struct Cache {
     pub(crate) flights: Arc<Flights>,
+    /// Of all bodies.
+    pub(crate) memory: Arc<Pool>,
     entries: quick_cache::sync::Cache<Key, Variants, BySize>,
     /// By the key's hash. A response that was requested before an invalidation is not stored after it.
     invalidations: Vec<Mutex<Invalidations>>,
@@ -78,12 +83,13 @@ impl Cache {
                 Default::default(),
                 Default::default(),
             ),
+            memory: Pool::new(CAPACITY_BYTES as usize + SPARE_BYTES),
             flights: Arc::new(Flights::new()),
             invalidations: (0..STRIPES).map(|_| Mutex::default()).collect(),
         }
     }
 
-    /// The newest response whose `Vary` fields match `request`, fresh or not.
+    /// The newest response whose `Vary` fields match `request`, fresh or not. It may be meant for another caller.
     pub(crate) fn get(&self, key: &Key, request: &HeaderMap) -> Option<Arc<Entry>> {
         self.entries.get(key)?.iter().find(|entry| entry.matches(request)).cloned()
     }

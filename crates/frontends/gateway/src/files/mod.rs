@@ -5,6 +5,6 @@ mod body;
 mod response;
 mod store;
 
-pub(crate) use allowed::AllowedPaths;
+pub(crate) use allowed::{AllowedPaths, Links};
 pub(crate) use response::{FileBody, respond};
 pub(crate) use store::{FileStore, Found, StaticFile};

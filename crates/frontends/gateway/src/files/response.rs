@@ -8,7 +8,8 @@ use http::{HeaderMap, HeaderName, HeaderValue, Response, StatusCode, header};
 
 use super::StaticFile;
 use super::body::{Piece, Pieces};
-use crate::message::{Refusal, elements};
+use crate::memory::Pool;
+use crate::message::{Refusal, Unmodified, elements};
 
 /// A request for more gets the whole file.
 const RANGES_MAX: usize = 64;
@@ -25,6 +26,7 @@ pub(crate) fn respond(
     file: Arc<StaticFile>,
     kind: HeaderValue,
     request: Option<&HeaderMap>,
+    memory: &Arc<Pool>,
 ) -> Result<Response<FileBody>, Refusal> {
     let mut response = Response::new(FileBody::Memory(Bytes::new()));
     let mut headers = HeaderMap::with_capacity(HEADERS_EXPECTED);
@@ -37,6 +39,7 @@ pub(crate) fn respond(
         }
         if is_unmodified(&file, request) {
             (*response.status_mut(), *response.headers_mut()) = (StatusCode::NOT_MODIFIED, headers);
+            response.extensions_mut().insert(Unmodified { kind: Some(kind), length: file.length });
             return Ok(response);
         }
         ranges = requested_ranges(&file, request);
@@ -44,7 +47,7 @@ pub(crate) fn respond(
     let (status, kind, body) = match ranges.as_deref() {
         None => {
             headers.extend(request.map(|_| (header::ACCEPT_RANGES, HeaderValue::from_static("bytes"))));
-            (StatusCode::OK, kind, body(&file, 0..file.length))
+            (StatusCode::OK, kind, body(&file, 0..file.length, memory))
         }
         Some([]) => {
             let mut refusal =
@@ -54,11 +57,11 @@ pub(crate) fn respond(
         }
         Some([only]) => {
             headers.insert(header::CONTENT_RANGE, value(content_range(only, file.length)));
-            (StatusCode::PARTIAL_CONTENT, kind, body(&file, only.clone()))
+            (StatusCode::PARTIAL_CONTENT, kind, body(&file, only.clone(), memory))
         }
         Some(several) => {
             let boundary = format!("{:032x}", rand::random::<u128>());
-            let body = multipart(file, several, kind.to_str().unwrap_or_default(), &boundary);
+            let body = multipart(file, several, kind.to_str().unwrap_or_default(), &boundary, memory);
             (StatusCode::PARTIAL_CONTENT, value(format!("multipart/byteranges; boundary={boundary}")), body)
         }
     };
@@ -72,14 +75,20 @@ pub(crate) fn respond(
     Ok(response)
 }
 
-fn body(file: &Arc<StaticFile>, range: Range<u64>) -> FileBody {
+fn body(file: &Arc<StaticFile>, range: Range<u64>, memory: &Arc<Pool>) -> FileBody {
     match file.in_memory() {
         Some(bytes) => FileBody::Memory(bytes.slice(range.start as usize..range.end as usize)),
-        None => FileBody::Pieces(Pieces { file: file.clone(), pieces: [Piece::Range(range)].into() }),
+        None => FileBody::Pieces(Pieces::new(file.clone(), [Piece::Range(range)].into(), memory.clone())),
     }
 }
 
-fn multipart(file: Arc<StaticFile>, ranges: &[Range<u64>], kind: &str, boundary: &str) -> FileBody {
+fn multipart(
+    file: Arc<StaticFile>,
+    ranges: &[Range<u64>],
+    kind: &str,
+    boundary: &str,
+    memory: &Arc<Pool>,
+) -> FileBody {
     let part = |range: &Range<u64>| {
         let extent = content_range(range, file.length);
         let head = format!("\r\n--{boundary}\r\nContent-Type: {kind}\r\nContent-Range: {extent}\r\n\r\n");
@@ -87,7 +96,7 @@ fn multipart(file: Arc<StaticFile>, ranges: &[Range<u64>], kind: &str, boundary:
     };
     let pieces =
         ranges.iter().flat_map(part).chain([Piece::Text(format!("\r\n--{boundary}--\r\n").into())]).collect();
-    FileBody::Pieces(Pieces { file, pieces })
+    FileBody::Pieces(Pieces::new(file, pieces, memory.clone()))
 }
 
 fn passes_preconditions(file: &StaticFile, request: &HeaderMap) -> bool {

@@ -12,14 +12,21 @@ use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 use gateway_control::unix_seconds;
+use gateway_routes::FileKind;
+use gateway_routes::path::has_dot_segment;
 use http::{HeaderValue, StatusCode};
 use quick_cache::Weighter;
 
-use super::AllowedPaths;
+use super::{AllowedPaths, Links};
+use crate::memory::{Pool, guarded};
 use crate::message::Refusal;
 
 const CACHED_BYTES_MAX: u64 = 1 << 20;
 const CAPACITY_BYTES: u64 = 64 << 20;
+/// For the files that slow clients hold after their eviction, and for the pieces of larger ones. Beyond it, files are streamed.
+const SPARE_BYTES: usize = 16 << 20;
+/// What is read at a time while memory is short.
+pub(super) const SMALL_READ_BYTES: u64 = 16 << 10;
 const ESTIMATED_FILES: usize = 4_096;
 /// Few, so that each has room for the largest files.
 const SHARDS: usize = 8;
@@ -31,6 +38,7 @@ const SECONDS_MAX: i64 = 253_402_300_799;
 
 pub(crate) struct FileStore {
     pub(crate) allowed: Arc<AllowedPaths>,
+    pub(crate) memory: Arc<Pool>,
     cache: quick_cache::sync::Cache<Vec<u8>, Arc<StaticFile>, BySize>,
 }
 
@@ -51,6 +59,8 @@ pub(crate) struct StaticFile {
     stamp: Stamp,
     /// What it was found to be within.
     boundary: PathBuf,
+    /// What has let a link lead out of that, if one does.
+    followed: Option<Links>,
 }
 
 enum Data {
@@ -77,13 +87,16 @@ impl FileStore {
         let options = options.build().expect("both capacities are set");
         let cache =
             quick_cache::sync::Cache::with_options(options, BySize, Default::default(), Default::default());
-        FileStore { allowed, cache }
+        FileStore { allowed, memory: Pool::new(CAPACITY_BYTES as usize + SPARE_BYTES), cache }
     }
 
-    /// Looks up `name`, whose real path must be within `boundary` (AllowedFilesOnly).
-    pub(crate) fn find(&self, boundary: &Path, name: &[u8]) -> Result<Found, Refusal> {
+    /// Looks up `name`, whose real path must be within `boundary`, or where `links` may lead (AllowedFilesOnly).
+    pub(crate) fn find(&self, boundary: &Path, links: Links, name: &[u8]) -> Result<Found, Refusal> {
         let path = Path::new(OsStr::from_bytes(name));
-        let cached = self.cache.get(name).filter(|file| file.boundary.as_os_str() == boundary.as_os_str());
+        let cached = self.cache.get(name).filter(|file| {
+            file.boundary.as_os_str() == boundary.as_os_str()
+                && file.followed.is_none_or(|followed| followed == links)
+        });
         if let Some(file) =
             cached.filter(|file| fs::metadata(path).is_ok_and(|now| stamp(&now) == file.stamp))
         {
@@ -92,10 +105,10 @@ impl FileStore {
         if !self.allowed.may_name(boundary) {
             return Err(Refusal::PathNotAllowed);
         }
-        if name.split(|byte| *byte == b'/').any(|segment| segment == b"..") {
+        if name.split(|byte| *byte == b'/').any(|segment| segment == b"..") || !path.starts_with(boundary) {
             return Ok(Found::Missing);
         }
-        match self.open(boundary, path) {
+        match self.open(boundary, links, path) {
             Ok(found) => found,
             Err(error) => match error.kind() {
                 ErrorKind::NotFound
@@ -108,11 +121,29 @@ impl FileStore {
         }
     }
 
-    fn open(&self, boundary: &Path, path: &Path) -> io::Result<Result<Found, Refusal>> {
+    /// Whether there is such a thing at `name`. Links are followed wherever they lead, since the answer may be a guard.
+    pub(crate) fn exists(&self, boundary: &Path, name: &[u8], wanted: FileKind) -> Result<bool, Refusal> {
+        if !self.allowed.may_name(boundary) {
+            return Err(Refusal::PathNotAllowed);
+        }
+        if has_dot_segment(name) {
+            return Err(Refusal::BadRequest("the name of a file has a '.' or '..' segment"));
+        }
+        Ok(fs::metadata(OsStr::from_bytes(name)).is_ok_and(|found| match wanted {
+            FileKind::File => found.is_file(),
+            FileKind::Directory => found.is_dir(),
+            FileKind::Either => found.is_file() || found.is_dir(),
+        }))
+    }
+
+    fn open(&self, boundary: &Path, links: Links, path: &Path) -> io::Result<Result<Found, Refusal>> {
         let kind = fs::metadata(path)?.file_type();
         let Some(root) = self.allowed.resolve(boundary)? else { return Ok(Err(Refusal::PathNotAllowed)) };
         let real = path.canonicalize()?;
-        if !real.starts_with(&root) || !(kind.is_dir() || kind.is_file()) {
+        let followed = (!real.starts_with(&root)).then_some(links);
+        if followed.is_some_and(|links| !self.allowed.may_link(links, &root, &real))
+            || !(kind.is_dir() || kind.is_file())
+        {
             return Ok(Ok(Found::Missing));
         }
         if kind.is_dir() {
@@ -124,14 +155,18 @@ impl FileStore {
         if real.canonicalize()? != real || fs::symlink_metadata(&real)?.ino() != metadata.ino() {
             return Ok(Ok(Found::Missing));
         }
-        let is_small = metadata.len() <= CACHED_BYTES_MAX;
-        let data = match is_small {
-            true => Data::Memory(read(&file, 0..metadata.len())?),
-            false if budget::descriptors::admit_outbound().is_err() => return Ok(Err(Refusal::Overloaded)),
-            false => Data::Disk(file),
+        let reservation = match metadata.len() {
+            length @ ..=SMALL_READ_BYTES => Some(self.memory.reserve(length as usize)),
+            length @ ..=CACHED_BYTES_MAX => self.memory.try_reserve(length as usize),
+            _ => None,
         };
-        let file = Arc::new(StaticFile::new(data, &metadata, boundary));
-        if is_small && metadata.ctime() + SETTLING_SECONDS < unix_seconds().cast_signed() {
+        let data = match reservation {
+            Some(reservation) => Data::Memory(guarded(read(&file, 0..metadata.len())?, reservation)),
+            None if budget::descriptors::admit_outbound().is_err() => return Ok(Err(Refusal::Overloaded)),
+            None => Data::Disk(file),
+        };
+        let file = Arc::new(StaticFile::new(data, &metadata, boundary, followed));
+        if file.in_memory().is_some() && metadata.ctime() + SETTLING_SECONDS < unix_seconds().cast_signed() {
             self.cache.insert(path.as_os_str().as_bytes().to_vec(), file.clone());
         }
         Ok(Ok(Found::File(file)))
@@ -139,7 +174,7 @@ impl FileStore {
 }
 
 impl StaticFile {
-    fn new(data: Data, metadata: &Metadata, boundary: &Path) -> StaticFile {
+    fn new(data: Data, metadata: &Metadata, boundary: &Path, followed: Option<Links>) -> StaticFile {
         let seconds = metadata.mtime().clamp(0, SECONDS_MAX).unsigned_abs();
         let modified = SystemTime::UNIX_EPOCH + Duration::from_secs(seconds);
         let value = |text: String| HeaderValue::try_from(text).expect("made of printable text");
@@ -151,6 +186,7 @@ impl StaticFile {
             etag: value(format!("\"{seconds:x}-{:x}\"", metadata.len())),
             stamp: stamp(metadata),
             boundary: boundary.to_owned(),
+            followed,
         }
     }
 
@@ -178,4 +214,29 @@ fn read(file: &File, range: Range<u64>) -> io::Result<Bytes> {
 
 fn stamp(file: &Metadata) -> Stamp {
     (file.dev(), file.ino(), file.len(), [file.mtime(), file.mtime_nsec(), file.ctime(), file.ctime_nsec()])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn files_that_responses_hold_are_streamed_beyond_the_budget() {
+        let root = tempfile::tempdir().unwrap();
+        let mut store = FileStore::new(Arc::new(AllowedPaths::new(&[root.path().into()])));
+        store.memory = Pool::new(250_000);
+        let find = |name: &str| {
+            let path = root.path().join(name);
+            fs::write(&path, [0; 100_000]).unwrap();
+            let Ok(Found::File(file)) = store.find(root.path(), Links::Nowhere, path.as_os_str().as_bytes())
+            else {
+                panic!("{name}")
+            };
+            file.in_memory().cloned()
+        };
+        let held = ["a", "b", "c"].map(find);
+        assert_eq!(held.each_ref().map(Option::is_some), [true, true, false]);
+        drop(held);
+        assert!(find("d").is_some());
+    }
 }

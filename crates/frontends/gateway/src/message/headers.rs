@@ -3,8 +3,10 @@
 use std::net::{IpAddr, SocketAddr};
 use std::sync::OnceLock;
 
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use gateway_routes::path::decode_path;
+use gateway_routes::path::DecodedPath;
 use gateway_routes::{KeySource, is_hop_by_hop};
 use http::header::{self, AsHeaderName};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Response, Version, request};
@@ -32,6 +34,14 @@ pub(crate) struct Peer {
     first_forwarded: OnceLock<(HeaderValue, usize)>,
 }
 
+/// In the extensions of a 304: the response that it stands for.
+#[derive(Clone)]
+pub(crate) struct Unmodified {
+    /// `None` if it has none, or has a content coding.
+    pub(crate) kind: Option<HeaderValue>,
+    pub(crate) length: u64,
+}
+
 impl Peer {
     pub(crate) fn new(ip: IpAddr, is_secure: bool, trusted: &AllowList) -> Peer {
         let ip = ip.to_canonical();
@@ -42,6 +52,10 @@ impl Peer {
             ip_text: value(ip.to_string().into()),
             first_forwarded: OnceLock::new(),
         }
+    }
+
+    pub(crate) fn ip(&self) -> IpAddr {
+        self.ip
     }
 
     pub(crate) fn scheme(&self) -> &'static str {
@@ -186,7 +200,13 @@ pub(crate) fn is_grpc(head: &request::Parts) -> bool {
 
 /// The `Content-Type` in lower case, without parameters.
 pub(crate) fn media_type(headers: &HeaderMap) -> String {
-    let kind = elements(headers, header::CONTENT_TYPE).next().and_then(|kind| kind.split(';').next());
+    essence(headers.get(header::CONTENT_TYPE))
+}
+
+/// The same of a header's value.
+pub(crate) fn essence(content_type: Option<&HeaderValue>) -> String {
+    let kind = content_type.and_then(|kind| kind.as_bytes().split(|byte| matches!(byte, b';' | b',')).next());
+    let kind = kind.and_then(|kind| str::from_utf8(kind).ok());
     kind.unwrap_or_default().trim().to_ascii_lowercase()
 }
 
@@ -226,8 +246,8 @@ pub(crate) fn request_key(source: &KeySource, head: Option<&request::Parts>, cli
         KeySource::Route => return 0,
         KeySource::Ip => None,
         KeySource::Path => {
-            path = head.map(|head| decode_path(head.uri.path()));
-            path.as_ref().map(String::as_bytes)
+            path = head.map(|head| DecodedPath::decode(head.uri.path()));
+            path.as_deref()
         }
         KeySource::Header(name) => head.and_then(|head| head.headers.get(name)).map(HeaderValue::as_bytes),
         KeySource::Cookie(name) => head.and_then(|head| cookies(&head.headers, name).next()),
@@ -247,6 +267,14 @@ pub(crate) fn elements(
     let parts =
         headers.get_all(name).into_iter().flat_map(|line| line.as_bytes().split(|byte| *byte == b','));
     parts.map(|part| str::from_utf8(part.trim_ascii()).unwrap_or("?")).filter(|element| !element.is_empty())
+}
+
+/// The user and the password that a request offers (RFC 7617).
+pub(crate) fn credentials(headers: &HeaderMap) -> Option<(Vec<u8>, Vec<u8>)> {
+    let (scheme, encoded) = headers.get(header::AUTHORIZATION)?.to_str().ok()?.split_once(' ')?;
+    let decoded = STANDARD.decode(encoded.trim()).ok().filter(|_| scheme.eq_ignore_ascii_case("basic"))?;
+    let colon = decoded.iter().position(|byte| *byte == b':')?;
+    Some((decoded[..colon].to_vec(), decoded[colon + 1..].to_vec()))
 }
 
 /// The values of all cookies of this name.

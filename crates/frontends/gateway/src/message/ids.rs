@@ -9,6 +9,8 @@ pub(crate) struct Ids {
     pub(crate) traceparent: HeaderValue,
     pub(crate) first_attempt: SpanId,
     is_propagated: bool,
+    /// Whether the client has chosen `request_id`.
+    pub(crate) is_clients: bool,
 }
 
 impl Ids {
@@ -20,11 +22,13 @@ impl Ids {
             headers.remove(TRACESTATE);
             own.request_id = spans::request_id(headers).cloned();
         }
+        let is_clients = own.request_id.is_some();
         let (request_id, attempt) = (own.ensure_request_id().clone(), own.child());
         let span = Span::server("gateway", "no route").with_ids(own, caller.map(|caller| caller.span_id));
         (
             Ids {
                 request_id,
+                is_clients,
                 traceparent: attempt.traceparent(),
                 first_attempt: attempt.span_id,
                 is_propagated: attempt.is_propagated(),

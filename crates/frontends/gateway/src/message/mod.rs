@@ -7,10 +7,10 @@ mod request_body;
 mod target;
 
 pub(crate) use headers::{
-    Peer, WEBSOCKET, cookies, elements, is_grpc, is_stream, media_type, offered_upgrade, prepare_request,
-    prepare_response, prepare_transparently, request_key,
+    Peer, Unmodified, WEBSOCKET, cookies, credentials, elements, essence, is_grpc, is_stream, media_type,
+    offered_upgrade, prepare_request, prepare_response, prepare_transparently, request_key,
 };
 pub(crate) use ids::Ids;
 pub(crate) use refusal::Refusal;
 pub(crate) use request_body::{RequestBody, Upload};
-pub(crate) use target::Target;
+pub(crate) use target::{BAD_HOST, Target};

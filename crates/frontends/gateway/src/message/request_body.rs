@@ -13,6 +13,7 @@ use hyper::body::{Body, Frame, Incoming, SizeHint};
 use types::Time;
 
 use super::refusal::Refusal;
+use crate::memory::{Pool, guarded};
 use crate::spool::{Spool, SpoolSpace};
 use crate::util::{instant, lock, now};
 
@@ -26,6 +27,9 @@ const SPOOL_TIMEOUT: Duration = Duration::from_secs(60);
 const LINGER: Duration = Duration::from_secs(5);
 /// A unary gRPC call has no length, but rarely more frames than this.
 const KEPT_FRAMES_MAX: usize = 4;
+/// A body up to this size is read into memory even if its pool is full, and is not counted: its connection's buffer is as large.
+const UNCOUNTED_BYTES_MAX: usize = 8 << 10;
+
 const MALFORMED: Refusal = Refusal::BadRequest("the request body is malformed or incomplete");
 const TOO_LARGE: Refusal = Refusal::TooLarge("the request body is larger than this route allows");
 
@@ -34,7 +38,9 @@ pub(crate) struct RequestBody {
     /// What has been read from the client and not yet sent.
     buffered: Bytes,
     /// What follows `buffered`.
-    spool: Option<Box<Spool>>,
+    spool: Option<Arc<Spool>>,
+    /// How much of `spool` has been sent. Its bytes stay, so that an error page can get them too.
+    spool_offset: u64,
     trailers: Option<Box<HeaderMap>>,
     /// `None` if all has been read.
     rest: Option<(Incoming, Arc<Mutex<Upload>>)>,
@@ -82,6 +88,11 @@ impl RequestBody {
         if self.size_hint().lower() > bytes_max { Err(TOO_LARGE) } else { Ok(()) }
     }
 
+    /// Whether its length was stated, or has become known.
+    pub(crate) fn has_length(&self) -> bool {
+        self.size_hint().exact().is_some()
+    }
+
     /// Reads and drops the rest in the background.
     pub(crate) fn discard(&mut self) {
         if let Some((mut incoming, _)) = self.rest.take() {
@@ -91,22 +102,37 @@ impl RequestBody {
         }
     }
 
-    /// Reads the body into memory, until it ends or exceeds `bytes_max`.
-    pub(crate) async fn buffer(&mut self, bytes_max: usize) -> Result<(), Refusal> {
-        self.buffer_within(bytes_max, READ_TIMEOUT).await
+    /// Reads the body into memory, until it ends, exceeds `bytes_max` or has filled `memory`.
+    pub(crate) async fn buffer(&mut self, bytes_max: usize, memory: &Arc<Pool>) -> Result<(), Refusal> {
+        self.buffer_within(bytes_max, memory, READ_TIMEOUT).await
     }
 
-    async fn buffer_within(&mut self, bytes_max: usize, timeout: Duration) -> Result<(), Refusal> {
+    async fn buffer_within(
+        &mut self,
+        bytes_max: usize,
+        memory: &Arc<Pool>,
+        timeout: Duration,
+    ) -> Result<(), Refusal> {
         if self.size_hint().lower() > bytes_max as u64 || self.spool.is_some() {
             return Ok(());
         }
-        let mut buffer = BytesMut::from(std::mem::take(&mut self.buffered));
+        let (mut buffer, mut reservation) = (BytesMut::from(std::mem::take(&mut self.buffered)), None);
         while buffer.len() <= bytes_max
             && let Some(data) = self.read(timeout).await?
         {
             buffer.extend_from_slice(&data);
+            if buffer.len() > UNCOUNTED_BYTES_MAX {
+                drop(reservation.take());
+                reservation = Some(memory.reserve(buffer.capacity()));
+                if !memory.has_room() && !self.rest.as_ref().is_some_and(|(rest, _)| rest.is_end_stream()) {
+                    break;
+                }
+            }
         }
-        self.buffered = buffer.freeze();
+        self.buffered = match reservation {
+            Some(reservation) => guarded(buffer.freeze(), reservation),
+            None => buffer.freeze(),
+        };
         Ok(())
     }
 
@@ -116,13 +142,22 @@ impl RequestBody {
         memory_bytes_max: usize,
         space: &Arc<SpoolSpace>,
     ) -> Result<(), Refusal> {
-        self.buffer_within(memory_bytes_max, SPOOL_TIMEOUT).await?;
-        while self.spool.as_ref().is_none_or(|spool| spool.has_room())
+        if self.spool.is_some() {
+            return Ok(());
+        }
+        self.buffer_within(memory_bytes_max, &space.memory, SPOOL_TIMEOUT).await?;
+        let mut spool = Spool::new(space.clone());
+        if self.rest.is_some() && !self.buffered.is_empty() {
+            // A copy, since the original would be counted twice. It goes to disk if memory is short.
+            let start = Bytes::copy_from_slice(&std::mem::take(&mut self.buffered));
+            spool.push(start);
+        }
+        while spool.has_room()
             && let Some(data) = self.read(SPOOL_TIMEOUT).await?
         {
-            self.spool.get_or_insert_with(|| Box::new(Spool::new(space.clone()))).push(data);
+            spool.push(data);
         }
-        self.trailers = None;
+        (self.spool, self.trailers) = ((spool.bytes() > 0).then(|| Arc::new(spool)), None);
         Ok(())
     }
 
@@ -148,8 +183,13 @@ impl RequestBody {
         Ok(None)
     }
 
+    /// What has been read, and what is known to follow.
+    pub(crate) fn least_bytes(&self) -> u64 {
+        self.size_hint().lower().max(self.bytes_at_hand())
+    }
+
     fn bytes_at_hand(&self) -> u64 {
-        self.buffered.len() as u64 + self.spool.as_ref().map_or(0, |spool| spool.bytes())
+        self.buffered.len() as u64 + self.spool.as_ref().map_or(0, |spool| spool.bytes() - self.spool_offset)
     }
 
     /// The whole body, if it is in memory.
@@ -157,12 +197,14 @@ impl RequestBody {
         (self.rest.is_none() && self.spool.is_none()).then_some(&self.buffered)
     }
 
-    /// A copy, if the whole body is in memory.
+    /// A copy, if the whole body has been read.
     pub(crate) fn try_clone(&self) -> Option<RequestBody> {
-        Some(RequestBody {
-            buffered: self.bytes()?.clone(),
+        self.rest.is_none().then(|| RequestBody {
+            buffered: self.buffered.clone(),
+            spool: self.spool.clone(),
+            spool_offset: self.spool_offset,
             trailers: self.trailers.clone(),
-            ..RequestBody::default()
+            rest: None,
         })
     }
 
@@ -206,9 +248,11 @@ impl Body for RequestBody {
         if !self.buffered.is_empty() {
             return Poll::Ready(Some(Ok(Frame::data(std::mem::take(&mut self.buffered)))));
         }
-        if let Some(data) = self.spool.as_mut().and_then(|spool| spool.pop()) {
+        if let Some(data) = self.spool.as_ref().and_then(|spool| spool.peek(self.spool_offset)) {
+            self.spool_offset += data.as_ref().map_or(0, Bytes::len) as u64;
             return Poll::Ready(Some(data.map(Frame::data)));
         }
+        (self.spool, self.spool_offset) = (None, 0);
         let Some((incoming, upload)) = &mut self.rest else {
             return Poll::Ready(self.trailers.take().map(|trailers| Ok(Frame::trailers(*trailers))));
         };

@@ -1,11 +1,11 @@
 //! The host that a request asks for, checked so that the gateway and the backend cannot read it differently.
 
-use std::borrow::Cow;
-
 use http::request::Parts;
 use http::{HeaderValue, Method, Uri, Version, header};
 
 use super::refusal::Refusal;
+
+pub(crate) const BAD_HOST: Refusal = Refusal::BadRequest("the Host is missing or malformed");
 
 /// The authority of a request, with its port if it has one. Empty for HTTP/1.0 without `Host`.
 #[derive(Clone)]
@@ -13,11 +13,13 @@ pub(crate) struct Target {
     pub(crate) authority: HeaderValue,
     /// The length of the host at its beginning.
     host_len: usize,
+    /// That host in lower case, if the client has not sent it so.
+    lowered: Option<Box<str>>,
 }
 
 impl Default for Target {
     fn default() -> Target {
-        Target { authority: HeaderValue::from_static(""), host_len: 0 }
+        Target { authority: HeaderValue::from_static(""), host_len: 0, lowered: None }
     }
 }
 
@@ -34,22 +36,24 @@ impl Target {
             (None, Some(host), _) => Some(host.clone()),
             (None, None, _) => (head.version == Version::HTTP_10).then(|| HeaderValue::from_static("")),
         };
-        let target = authority
-            .and_then(|authority| Some(Target { host_len: host_of(authority.as_bytes())?.len(), authority }));
-        let target = target.ok_or(Refusal::BadRequest("the Host is missing or malformed"))?;
+        let target = authority.and_then(Target::parse).ok_or(BAD_HOST)?;
         if head.uri.authority().is_some() {
             head.uri = head.uri.path_and_query().cloned().map_or_else(Uri::default, Uri::from);
         }
         Ok(target)
     }
 
-    /// In lower case, without the port and a final dot.
-    pub(crate) fn host(&self) -> Cow<'_, str> {
-        let host = str::from_utf8(&self.authority.as_bytes()[..self.host_len]).unwrap_or_default();
-        match host.bytes().any(|byte| byte.is_ascii_uppercase()) {
-            true => host.to_ascii_lowercase().into(),
-            false => host.into(),
-        }
+    fn parse(authority: HeaderValue) -> Option<Target> {
+        let host = host_of(authority.as_bytes())?;
+        let lowered =
+            host.bytes().any(|byte| byte.is_ascii_uppercase()).then(|| host.to_ascii_lowercase().into());
+        Some(Target { host_len: host.len(), lowered, authority })
+    }
+
+    /// In lower case, without the port and a final dot. It is empty, or a safe name for a file.
+    pub(crate) fn host(&self) -> &str {
+        let as_sent = || str::from_utf8(&self.authority.as_bytes()[..self.host_len]).unwrap_or_default();
+        self.lowered.as_deref().unwrap_or_else(as_sent)
     }
 }
 
@@ -64,10 +68,20 @@ fn host_of(authority: &[u8]) -> Option<&str> {
         Some(rest) => {
             rest.strip_suffix(']')?.bytes().all(|byte| byte.is_ascii_hexdigit() || b":.".contains(&byte))
         }
-        None => host.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-._~".contains(&byte)),
+        None => authority.is_empty() || is_name(host),
     };
     (is_host && port.bytes().all(|byte| byte.is_ascii_digit()))
         .then(|| host.strip_suffix('.').unwrap_or(host))
+}
+
+/// An empty label is refused, because a file name with `$host` in it would lead to another directory.
+fn is_name(host: &str) -> bool {
+    let mut previous = b'.';
+    let is_valid = |byte: u8| match std::mem::replace(&mut previous, byte) {
+        b'.' if byte == b'.' => env::is_planted("host-may-be-empty"),
+        _ => byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'.' | b'_' | b'~'),
+    };
+    !host.is_empty() && host.bytes().all(is_valid)
 }
 
 #[cfg(test)]
@@ -80,6 +94,12 @@ mod tests {
             ("web.test.:80", Some("web.test")),
             ("[::1]:80", Some("[::1]")),
             ("[::1]", Some("[::1]")),
+            ("", Some("")),
+            (".", None),
+            ("..", None),
+            (":80", None),
+            (".web.test", None),
+            ("web..test", None),
             ("user@web.test", None),
             ("web.test:80:80", None),
             ("a\";for=b", None),

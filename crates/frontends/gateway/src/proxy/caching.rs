@@ -77,9 +77,7 @@ pub(super) async fn serve(
     let may_collapse = request.head.method == Method::GET && wishes.allow_sharing();
     let (mut rounds, mut flight) = (if may_collapse { COLLAPSE_ROUNDS } else { 0 }, None);
     loop {
-        if let Some(entry) =
-            cache.get(&key, &request.head.headers).filter(|entry| entry.satisfies(&wishes, now()))
-        {
+        if let Some(entry) = look_up(client, &key, request).filter(|entry| entry.satisfies(&wishes, now())) {
             route.stats.cache_hits.add(1);
             return Ok(labelled(entry.respond(&request.head, now()).map(Content::from), "althing; hit"));
         }
@@ -107,16 +105,19 @@ async fn fetch(
     trail: &mut Trail,
 ) -> Result<Response<Content>, Refusal> {
     let (cache, is_get) = (&client.shared.cache, request.head.method == Method::GET);
-    let (fill, found) = (cache.begin_fill(&key), cache.get(&key, &request.head.headers));
-    // A backend often compares validators before it looks at who asks, so its 304 does not say that the page suits this caller.
-    let stale =
-        found.filter(|entry| is_get && !entry.validators().is_empty() && suits_caller(entry, request));
+    let (fill, found) = (cache.begin_fill(&key), look_up(client, &key, request));
+    let mut stale = found.filter(|entry| is_get && !entry.validators().is_empty());
     let own_conditions =
         stale.as_ref().map(|entry| swap_conditions(&mut request.head.headers, entry.validators()));
     let requested_at = now();
     let mut response = forward(client, route, request, trail).await?;
     if let Some(own) = own_conditions {
         swap_conditions(&mut request.head.headers, own);
+    }
+    let is_unmodified = response.status() == StatusCode::NOT_MODIFIED;
+    if stale.take_if(|entry| is_unmodified && !entry.is_selected_by(response.headers())).is_some() {
+        drop(response);
+        response = forward(client, route, request, trail).await?;
     }
     let times = (requested_at, now(), SystemTime::now());
     let fits = response.body().size_hint().lower() <= BODY_BYTES_MAX as u64;
@@ -138,19 +139,28 @@ async fn fetch(
         .then(|| Entry::new(&request.head.headers, response.status(), response.headers(), times))
         .filter(admit);
     let Content { buffered, backend, .. } = response.body_mut();
-    if let Some((entry, backend)) = entry.zip(backend.as_mut()) {
+    if let Some((entry, backend)) = entry.zip(backend.as_mut())
+        && let Some(reservation) = cache.memory.try_reserve(buffered.len())
+    {
         let cache = Arc::clone(cache);
-        let on_end = move |body: Vec<u8>| {
-            cache.insert(fill, key, entry.with_body(Bytes::from(body.into_boxed_slice())));
+        let on_end = move |body: Bytes| {
+            cache.insert(fill, key, entry.with_body(body));
             drop(flight);
         };
         backend.0.record(Recorder {
             bytes_max: BODY_BYTES_MAX,
             copy: buffered.to_vec(),
+            reservation,
             on_end: Box::new(on_end),
         });
     }
     Ok(labelled(response, "althing; fwd=miss"))
+}
+
+/// The stored response that suits this caller. No other is revalidated either: a backend often compares validators before it looks at
+/// who asks.
+fn look_up(client: &Client, key: &Key, request: &Outgoing) -> Option<Arc<Entry>> {
+    client.shared.cache.get(key, &request.head.headers).filter(|entry| suits_caller(entry, request))
 }
 
 /// Whether a response can be shared between this request and those of other callers.

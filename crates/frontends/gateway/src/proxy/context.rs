@@ -18,6 +18,7 @@ use super::site::Logins;
 use crate::access_log::AccessLog;
 use crate::cache::Cache;
 use crate::files::FileStore;
+use crate::memory::Pool;
 use crate::message::{Peer, RequestBody, Target};
 use crate::routing::SharedTable;
 use crate::spool::SpoolSpace;
@@ -40,6 +41,8 @@ pub(crate) struct Shared {
     pub(crate) proxy_protocol: AllowList,
     pub(crate) files: FileStore,
     pub(crate) spool_space: Arc<SpoolSpace>,
+    /// For the large read buffers of connections that upload quickly.
+    pub(crate) read_buffers: Arc<Pool>,
     pub(crate) logins: Logins,
     /// The rules of a route that has none.
     pub(crate) blank_site: Site,
@@ -52,7 +55,7 @@ pub(crate) struct Client {
     pub(crate) shared: Arc<Shared>,
     /// The index of the worker thread that serves it.
     pub(crate) lane: usize,
-    /// The index and the port of its listener.
+    /// The index of its listener and address family in the table of routes, and its port.
     pub(crate) listener: usize,
     pub(crate) port: u16,
     pub(crate) peer: Peer,

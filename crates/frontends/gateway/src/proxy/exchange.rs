@@ -18,7 +18,7 @@ use super::content::Content;
 use super::context::{Client, Trail};
 use super::gzip::Gzip;
 use super::site::ResponseEdits;
-use crate::access_log::{AccessLog, Entry, HttpEntry};
+use crate::access_log::{AccessLog, Caller, Entry, HttpEntry};
 use crate::message::{Ids, Refusal};
 use crate::routing::ActiveRoute;
 use crate::util::now;
@@ -37,6 +37,7 @@ pub(super) struct Exchange {
     uri: Uri,
     /// Kept only for the access log.
     host: Option<HeaderValue>,
+    caller: Option<Box<Caller>>,
     status: u16,
     bytes: u64,
     /// Whether the response waits for the client to take more.
@@ -69,6 +70,7 @@ impl Exchange {
             method: head.method.clone(),
             uri: head.uri.clone(),
             host: client.shared.access_log.as_ref().and_then(|_| head.headers.get(header::HOST).cloned()),
+            caller: client.shared.access_log.as_ref().map(|_| Box::new(Caller::of(&head.headers))),
             client_ip: client.peer.client_ip(&head.headers, &client.shared.trusted_proxies),
             refusal: None,
             status: CLIENT_CLOSED,
@@ -98,7 +100,7 @@ impl Exchange {
         self.client.activity.set_blocked(std::mem::replace(&mut self.is_blocked, is_blocked), is_blocked);
     }
 
-    fn log(&self, log: &AccessLog, duration: Duration) {
+    fn log(&self, log: &AccessLog, caller: &Caller, duration: Duration) {
         let Exchange { method, uri, host, progress: Progress { ids, route, trail, .. }, .. } = self;
         let http = HttpEntry {
             request_id: ids.request_id.to_str().unwrap_or_default(),
@@ -107,6 +109,7 @@ impl Exchange {
             host: uri.host().or_else(|| host.as_ref()?.to_str().ok()).unwrap_or_default(),
             path: uri.path(),
             status: self.status,
+            caller,
         };
         log.write(&Entry {
             http: Some(http),
@@ -159,8 +162,8 @@ impl Drop for Exchange {
             }
             None => shared.stats.unrouted.add(1),
         }
-        if let Some(log) = &shared.access_log {
-            self.log(log, duration);
+        if let Some((log, caller)) = shared.access_log.as_ref().zip(self.caller.as_ref()) {
+            self.log(log, caller, duration);
         }
         self.end_span();
     }

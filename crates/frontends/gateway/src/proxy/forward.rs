@@ -53,7 +53,7 @@ pub(super) async fn forward(
         body.bytes().is_none() && (is_idempotent || body.size_hint().exact().is_some())
     };
     if let Some(body) = request.body.as_mut().filter(is_worth_reading) {
-        Box::pin(body.buffer(REPLAY_BYTES_MAX)).await?;
+        Box::pin(body.buffer(REPLAY_BYTES_MAX, &client.shared.spool_space.memory)).await?;
     }
     let slot = route.enter(request.client_ip)?;
     let finished = match (&route.replicas, &route.pools[..]) {

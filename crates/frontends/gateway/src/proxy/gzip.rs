@@ -4,19 +4,33 @@ use std::io::{self, Write};
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
+use budget::memory::Buffer;
 use bytes::Bytes;
 use flate2::Compression;
 use flate2::write::GzEncoder;
-use http::{HeaderMap, HeaderValue, Response, header};
+use http::{HeaderMap, HeaderValue, Method, Response, header};
 use hyper::body::{Body, Frame};
 
 use super::content::Content;
-use crate::message::{elements, is_stream, media_type};
+use crate::message::{Unmodified, elements, essence, is_stream};
 
 /// A shorter body gains nothing.
 const BYTES_MIN: u64 = 256;
 
+/// The window and the tables of an encoder.
+const ENCODER_BYTES: usize = 320 << 10;
+
+/// What a client takes.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Wish {
+    Identity,
+    Gzip,
+    /// It revalidates a response with a weak `ETag`, which compression gives.
+    GzipAgain,
+}
+
 pub(super) struct Gzip {
+    _counted: Buffer,
     /// `None` once it has written its end.
     encoder: Option<GzEncoder<Vec<u8>>>,
     has_unflushed_input: bool,
@@ -35,23 +49,40 @@ pub(super) fn is_accepted(request: &HeaderMap) -> bool {
     verdict("gzip").or_else(|| verdict("*")).unwrap_or(false)
 }
 
+impl Wish {
+    pub(super) fn of(method: &Method, request: &HeaderMap) -> Wish {
+        match method != Method::HEAD && is_accepted(request) {
+            true if elements(request, header::IF_NONE_MATCH).any(|tag| tag.starts_with("W/")) => {
+                Wish::GzipAgain
+            }
+            true => Wish::Gzip,
+            false => Wish::Identity,
+        }
+    }
+}
+
 /// Decides whether to compress, and makes the headers say so. Without `types`, all text is.
-pub(super) fn negotiate(
-    response: &mut Response<Content>,
-    types: &[String],
-    is_accepted: bool,
-) -> Option<Box<Gzip>> {
-    let is_short = response.body().size_hint().exact().is_some_and(|bytes| bytes < BYTES_MIN);
-    let (status, headers) = (response.status().as_u16(), response.headers_mut());
+///
+/// A 206 and a 304 are never compressed, but have the `Vary` of the 200, and the 304 also its `ETag` (RFC 9110 §15.3.7, §15.4.5).
+pub(super) fn negotiate(response: &mut Response<Content>, types: &[String], wish: Wish) -> Option<Box<Gzip>> {
+    let (status, unmodified) = (response.status().as_u16(), response.extensions_mut().remove::<Unmodified>());
+    let length = match &unmodified {
+        Some(unmodified) => Some(unmodified.length),
+        None => response.body().size_hint().exact().filter(|_| status != 304),
+    };
+    let headers = response.headers_mut();
     let lists = |name, token| elements(headers, name).any(|element| element.eq_ignore_ascii_case(token));
-    let kind = media_type(headers);
+    let kind = essence(unmodified.as_ref().map_or(headers.get(header::CONTENT_TYPE), |it| it.kind.as_ref()));
+    // A backend's 304 rarely tells its type, and a response with several ranges has a type of its own.
+    let is_unknown =
+        (status == 304 && unmodified.is_none() && kind.is_empty()) || kind == "multipart/byteranges";
     let is_listed = if types.is_empty() {
         is_text(&kind)
     } else {
         types.iter().any(|listed| listed == "*" || *listed == kind)
     };
-    if matches!(status, ..200 | 204..=206 | 304)
-        || !is_listed
+    if matches!(status, ..200 | 204 | 205)
+        || !(is_listed || is_unknown)
         || is_stream(headers)
         || headers.contains_key(header::CONTENT_ENCODING)
         || lists(header::CACHE_CONTROL, "no-transform")
@@ -61,20 +92,29 @@ pub(super) fn negotiate(
     if !lists(header::VARY, "accept-encoding") {
         headers.append(header::VARY, HeaderValue::from_static("Accept-Encoding"));
     }
-    if is_short || !is_accepted {
+    let is_wanted = if is_unknown { wish == Wish::GzipAgain } else { wish != Wish::Identity };
+    if status == 206 || !is_wanted || length.is_some_and(|bytes| bytes < BYTES_MIN) {
+        return None;
+    }
+    if let Some(tag) = headers.get_mut(header::ETAG).filter(|tag| !tag.as_bytes().starts_with(b"W/"))
+        && let Ok(weak) = HeaderValue::from_bytes(&[b"W/", tag.as_bytes()].concat())
+    {
+        *tag = weak;
+    }
+    if status == 304 {
         return None;
     }
     for name in ["content-length", "accept-ranges", "content-digest", "repr-digest", "content-md5"] {
         headers.remove(name);
     }
     headers.insert(header::CONTENT_ENCODING, HeaderValue::from_static("gzip"));
-    if let Some(tag) = headers.get_mut(header::ETAG).filter(|tag| !tag.as_bytes().starts_with(b"W/"))
-        && let Ok(weak) = HeaderValue::from_bytes(&[b"W/", tag.as_bytes()].concat())
-    {
-        *tag = weak;
-    }
     let encoder = Some(GzEncoder::new(Vec::new(), Compression::fast()));
-    Some(Box::new(Gzip { encoder, has_unflushed_input: false, trailers: None }))
+    Some(Box::new(Gzip {
+        _counted: Buffer::of(ENCODER_BYTES),
+        encoder,
+        has_unflushed_input: false,
+        trailers: None,
+    }))
 }
 
 fn is_text(kind: &str) -> bool {

@@ -92,12 +92,17 @@ pub(super) async fn serve(
     trail: &mut Trail,
 ) -> Result<Response<Content>, Refusal> {
     let mut body = request.body.take().unwrap_or_default();
-    body.buffer(REQUEST_BYTES_MAX).await?;
+    let memory = &client.shared.spool_space.memory;
+    body.buffer(REQUEST_BYTES_MAX, memory).await?;
     let head = std::mem::replace(&mut request.head, Request::new(()).into_parts().0);
-    let (host, uri) = (request.target.host().into_owned(), head.uri.to_string());
+    let (host, uri) = (request.target.host().to_owned(), head.uri.to_string());
     let Some(payload) = body.bytes() else {
+        let is_too_large = body.least_bytes() > REQUEST_BYTES_MAX as u64;
         body.discard();
-        return Err(Refusal::TooLarge("a request with an Idempotency-Key has at most 1 MiB"));
+        return Err(match is_too_large {
+            true => Refusal::TooLarge("a request with an Idempotency-Key has at most 1 MiB"),
+            false => Refusal::Overloaded,
+        });
     };
     let content = [head.method.as_str().as_bytes(), host.as_bytes(), uri.as_bytes(), payload];
     let group = balancing::hash(network_of(request.client_ip).to_string().as_bytes()) % CLIENT_GROUPS;
@@ -157,7 +162,7 @@ async fn run_once(
         }
     }
     let result = match forward(client, route, request, trail).await {
-        Ok(response) if is_stream(response.headers()) => return Ok(pass_stream(link, finish, response)),
+        Ok(response) if is_stream(response.headers()) => return Ok(pass_stream(client, finish, response)),
         Ok(response) => read_ahead(response).await,
         Err(refusal) => Err(refusal),
     };
@@ -172,12 +177,17 @@ async fn run_once(
 }
 
 /// Passes a stream on as it comes. The claim ends with the stream, which can be replayed if it was short and complete.
-fn pass_stream(link: &Link, mut finish: FinishRequest, mut response: Response<Content>) -> Response<Content> {
+fn pass_stream(
+    client: &Client,
+    mut finish: FinishRequest,
+    mut response: Response<Content>,
+) -> Response<Content> {
     let (link, head, (on_end, ended)) =
-        (link.clone(), stored(&response), tokio::sync::oneshot::channel::<Vec<u8>>());
+        (client.shared.link.clone(), stored(&response), tokio::sync::oneshot::channel::<Bytes>());
     if let Some(backend) = &mut response.body_mut().backend {
         let on_end = Box::new(|body| drop(on_end.send(body)));
-        backend.0.record(Recorder { bytes_max: RESPONSE_BYTES_MAX, copy: Vec::new(), on_end });
+        let reservation = client.shared.spool_space.memory.empty_reservation();
+        backend.0.record(Recorder { bytes_max: RESPONSE_BYTES_MAX, copy: Vec::new(), reservation, on_end });
     }
     tokio::spawn(async move {
         finish.response =
@@ -208,7 +218,7 @@ async fn read_ahead(mut response: Response<Content>) -> Result<Response<Content>
             None => content.backend = None,
         }
     }
-    content.buffered = buffer.freeze();
+    content.buffered = budget::memory::counted(buffer.freeze());
     Ok(response)
 }
 

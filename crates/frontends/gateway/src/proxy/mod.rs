@@ -25,6 +25,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
+use gateway_routes::path::DecodedPath;
 use gateway_routes::{Protocol, Route, Upgrades};
 use http::{HeaderValue, Method, Request, Response, StatusCode, Version, header};
 use hyper::body::Incoming;
@@ -38,7 +39,7 @@ use self::exchange::{Exchange, Progress, ResponseBody};
 use self::site::{HangUp, RequestEdits};
 pub(crate) use self::tcp::serve_tcp;
 use crate::message::{self, Refusal, RequestBody, Target, WEBSOCKET};
-use crate::routing::{ActiveRoute, HostRoutes};
+use crate::routing::{ActiveRoute, DOT_SEGMENT, HostRoutes};
 use crate::util::lock;
 
 /// Answers the requests of one connection.
@@ -77,6 +78,7 @@ fn handle(client: Arc<Client>, request: Request<Incoming>) -> Answer {
     Box::pin(async move {
         let Exchange { client, span, progress, .. } = &mut *exchange;
         let result = span.scope(pin!(process(client, &mut request, progress))).await;
+        exchange.client_ip = request.client_ip;
         let mut response = result.unwrap_or_else(|refusal| {
             exchange.refusal = Some(refusal);
             refusal.response(is_grpc).map(Content::from)
@@ -116,8 +118,8 @@ async fn process(
     request.target = Target::take(&mut request.head)?;
     let route = match find(client, &request.target, request.head.uri.path())? {
         Found::Plain(route) => &*progress.route.insert(route),
-        Found::Site(routes, route) => {
-            return Box::pin(site::serve(client, &routes, route, request, progress)).await;
+        Found::Site { routes, route, path } => {
+            return Box::pin(site::serve(client, &routes, route, path, request, progress)).await;
         }
         Found::Challenge(proof) => return Ok(Response::new(Bytes::from(proof).into())),
     };
@@ -157,7 +159,7 @@ async fn dispatch(
         None => forward::forward(client, route, request, trail).await?,
     };
     if let Some(key) = changed.filter(|_| response.status().as_u16() < 400) {
-        caching::invalidate(client, route, &key, &request.target.host(), response.headers());
+        caching::invalidate(client, route, &key, request.target.host(), response.headers());
     }
     Ok(response)
 }
@@ -174,25 +176,22 @@ enum Found {
     /// A route without site rules.
     Plain(Arc<ActiveRoute>),
     /// The host's routes, and the request's unless rules run before the choice.
-    Site(Arc<HostRoutes>, Option<Arc<ActiveRoute>>),
+    Site { routes: Arc<HostRoutes>, route: Option<Arc<ActiveRoute>>, path: DecodedPath<'static> },
     /// The answer to a certificate authority.
     Challenge(String),
 }
 
-fn find(client: &Client, target: &Target, path: &str) -> Result<Found, Refusal> {
+fn find(client: &Client, target: &Target, sent: &str) -> Result<Found, Refusal> {
     let (host, table) = (target.host(), client.shared.table.load());
-    if let Some(proof) = client.shared.certificates.answer_challenge(&host, path) {
+    if let Some(proof) = client.shared.certificates.answer_challenge(host, sent) {
         return Ok(Found::Challenge(proof));
     }
     let routes =
-        table.as_ref().ok_or(Refusal::NotReady)?.of_host(client.listener, &host).ok_or(Refusal::NoRoute)?;
-    if routes.first.is_some() {
-        return Ok(Found::Site(routes.clone(), None));
-    }
-    let route = routes.find(path)?.clone();
-    Ok(if route.settings.site.is_none() {
-        Found::Plain(route)
-    } else {
-        Found::Site(routes.clone(), Some(route))
+        table.as_ref().ok_or(Refusal::NotReady)?.of_host(client.listener, host).ok_or(Refusal::NoRoute)?;
+    let path = DecodedPath::of_request(sent).ok_or(DOT_SEGMENT)?;
+    let route = routes.first.is_none().then(|| routes.find(&path, Some(sent)).cloned()).transpose()?;
+    Ok(match route {
+        Some(route) if route.settings.site.is_none() => Found::Plain(route),
+        route => Found::Site { routes: routes.clone(), route, path: path.into_owned() },
     })
 }

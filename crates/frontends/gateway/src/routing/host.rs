@@ -9,13 +9,15 @@ use std::cmp::Reverse;
 use std::ops::Range;
 use std::sync::Arc;
 
-use gateway_routes::path::{decode_path, lenient_readings, normalize_path};
+use gateway_routes::path::{DecodedPath, normalize_path};
 use gateway_routes::{PathMatch, Route};
 
 use super::active::ActiveRoute;
 use crate::message::Refusal;
 
 pub(crate) const DOT_SEGMENT: Refusal = Refusal::BadRequest("the path has a '.' or '..' segment");
+pub(crate) const AMBIGUOUS: Refusal =
+    Refusal::BadRequest("the path is ambiguous: it can be read as that of another route");
 /// So few routes are compared one by one.
 const SCANNED_MAX: usize = 2;
 
@@ -41,6 +43,8 @@ enum Reading {
     Undecoded,
     /// Express and IIS ignore case.
     AnyCase,
+    /// In PCRE and Python, `$` also matches before a final line feed.
+    BeforeLineFeed,
 }
 
 impl HostRoutes {
@@ -69,26 +73,39 @@ impl HostRoutes {
         host
     }
 
-    /// The route of a path as a client sent it. It is refused if a backend could read it as one that another route guards.
-    pub(crate) fn find(&self, path: &str) -> Result<&Arc<ActiveRoute>, Refusal> {
-        let path = normalize_path(path).ok_or(DOT_SEGMENT)?;
-        if !path.bytes().any(|byte| matches!(byte, b'%' | b';' | b'\\')) {
-            let found = self.find_decoded(&path)?;
-            return self.check_case(&path, found).map(|()| found);
+    /// The route of a path. It is refused if a backend could read it as one that another route guards.
+    ///
+    /// `sent` is the client's spelling of it, unless a rule has made it.
+    pub(crate) fn find(
+        &self,
+        path: &DecodedPath<'_>,
+        sent: Option<&str>,
+    ) -> Result<&Arc<ActiveRoute>, Refusal> {
+        let found = self.choose(path, Reading::Decoded).ok_or(Refusal::NoRoute)?;
+        self.check_case(path, found)?;
+        let is_odd = |byte: &u8| matches!(byte, b';' | b'\\' | b'\n');
+        // A plain path is its own spelling, and has no other reading.
+        if sent.is_some_and(|sent| sent.len() == path.len()) && !path.iter().any(is_odd) {
+            return Ok(found);
         }
-        let decoded = decode_path(&path);
-        let found = self.find_decoded(&decoded)?;
-        self.check_case(&decoded, found)?;
-        check_rival(found, self.choose(&path, Reading::Undecoded), Route::is_guarded)?;
-        for reading in lenient_readings(&path) {
+        if !env::is_planted("line-feed-passes-dollar") {
+            check_rival(found, self.choose(path, Reading::BeforeLineFeed), |_| true)?;
+        }
+        if let Some(normal) = sent.and_then(normalize_path) {
+            check_rival(found, self.choose(normal.as_bytes(), Reading::Undecoded), Route::is_guarded)?;
+        }
+        for reading in path.lenient_readings(sent) {
             check_rival(found, self.choose(&reading, Reading::Decoded), Route::is_guarded)?;
             self.check_case(&reading, found)?;
         }
         Ok(found)
     }
 
-    pub(crate) fn find_decoded(&self, path: &str) -> Result<&Arc<ActiveRoute>, Refusal> {
-        self.choose(path, Reading::Decoded).ok_or(Refusal::NoRoute)
+    /// The route that a backend's `X-Accel-Redirect: @NAME` means.
+    pub(crate) fn of_location(&self, name: &str) -> Option<&Arc<ActiveRoute>> {
+        let is_it =
+            |route: &&Arc<ActiveRoute>| route.settings.matching.location_name.as_deref() == Some(name);
+        self.unmatched.iter().chain(&self.by_path).chain(&self.by_regex).find(is_it)
     }
 
     /// Only among this host's routes, so that a route cannot borrow another site's.
@@ -97,23 +114,26 @@ impl HostRoutes {
         all.find(|route| route.settings.name == name).or_else(|| self.fallback.as_ref()?.named(name))
     }
 
-    fn check_case(&self, path: &str, found: &Arc<ActiveRoute>) -> Result<(), Refusal> {
+    fn check_case(&self, path: &[u8], found: &Arc<ActiveRoute>) -> Result<(), Refusal> {
         if !self.has_restricted_routes {
             return Ok(());
         }
         check_rival(found, self.choose(path, Reading::AnyCase), Route::is_restricted)
     }
 
-    fn choose(&self, path: &str, reading: Reading) -> Option<&Arc<ActiveRoute>> {
+    fn choose(&self, path: &[u8], reading: Reading) -> Option<&Arc<ActiveRoute>> {
         let fits_regex = |route: &Route| {
-            route.matching.regex.as_ref().is_none_or(|regex| regex.0.is_match(path.as_bytes()))
+            route.matching.regex.as_ref().is_none_or(|regex| {
+                regex.0.is_match(path)
+                    || (matches!(reading, Reading::BeforeLineFeed) && regex.matches_before_line_feed(path))
+            })
         };
         let fits = |route: &&Arc<ActiveRoute>| {
             fits_path(&route.settings, path, reading) && fits_regex(&route.settings)
         };
         let longest = self.lengths.iter().find_map(|(length, range)| {
             let group = &self.by_path[range.clone()];
-            let start = path.as_bytes().get(..*length)?;
+            let start = path.get(..*length)?;
             if group.len() <= SCANNED_MAX || matches!(reading, Reading::Undecoded) {
                 return group.iter().find(fits);
             }
@@ -137,15 +157,16 @@ impl HostRoutes {
 
 /// The root is the same prefix with or without its slash.
 fn sort_key(route: &ActiveRoute) -> &[u8] {
-    match route.settings.decoded_path.as_bytes() {
+    match &route.settings.decoded_path[..] {
         b"/" => b"",
         path => path,
     }
 }
 
-fn fits_path(route: &Route, path: &str, reading: Reading) -> bool {
-    let prefix = if matches!(reading, Reading::Undecoded) { &route.path } else { &route.decoded_path };
-    let fits = |(start, rest): (&str, &str)| {
+fn fits_path(route: &Route, path: &[u8], reading: Reading) -> bool {
+    let prefix =
+        if matches!(reading, Reading::Undecoded) { route.path.as_bytes() } else { &route.decoded_path };
+    let fits = |(start, rest): (&[u8], &[u8])| {
         let is_same = if matches!(reading, Reading::AnyCase) {
             start.eq_ignore_ascii_case(prefix)
         } else {
@@ -153,7 +174,7 @@ fn fits_path(route: &Route, path: &str, reading: Reading) -> bool {
         };
         is_same
             && match route.matching.kind {
-                PathMatch::Segments => rest.is_empty() || rest.starts_with('/'),
+                PathMatch::Segments => rest.is_empty() || rest.starts_with(b"/"),
                 PathMatch::Exact => rest.is_empty(),
                 _ => true,
             }
@@ -167,7 +188,7 @@ fn check_rival(
     matters: fn(&Route) -> bool,
 ) -> Result<(), Refusal> {
     match rival.filter(|rival| !Arc::ptr_eq(rival, found) && matters(&rival.settings)) {
-        Some(_) => Err(Refusal::BadRequest("the path is ambiguous: it can be read as that of another route")),
+        Some(_) => Err(AMBIGUOUS),
         None => Ok(()),
     }
 }

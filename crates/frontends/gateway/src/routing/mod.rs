@@ -10,6 +10,6 @@ mod view;
 
 pub(crate) use active::ActiveRoute;
 pub(crate) use follower::Follower;
-pub(crate) use host::{DOT_SEGMENT, HostRoutes};
+pub(crate) use host::{AMBIGUOUS, DOT_SEGMENT, HostRoutes};
 pub(crate) use slots::RouteSlot;
 pub(crate) use table::{Placement, SharedTable};

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
 use arc_swap::ArcSwapOption;
-use gateway_routes::Protocol;
+use gateway_routes::{NO_HOST, Protocol};
 
 use super::active::ActiveRoute;
 use super::host::HostRoutes;
@@ -16,7 +16,7 @@ pub(crate) type SharedTable = Arc<ArcSwapOption<Table>>;
 #[derive(Clone, Default)]
 pub(crate) struct Placement {
     pub(crate) gateway: Option<String>,
-    /// The names by which routes know each listener.
+    /// The names by which routes know each listener: for its IPv4 connections, and then for its IPv6 ones.
     pub(crate) listeners: Vec<Vec<String>>,
     /// Whether a path that a host's own routes lack goes to the routes of its wildcards.
     pub(crate) wildcard_fallback: bool,
@@ -39,17 +39,20 @@ struct Hosts {
 impl Table {
     pub(super) fn new(by_name: BTreeMap<String, Arc<ActiveRoute>>, placement: &Placement) -> Table {
         let http = || by_name.values().filter(|route| route.settings.protocol != Protocol::Tcp);
-        let has_bound_routes = http().any(|route| !route.settings.matching.listeners.is_empty());
+        // Listeners with the same routes share one index.
+        let mut built = HashMap::new();
         let mut by_listener: Vec<Arc<Hosts>> = Vec::new();
         for names in &placement.listeners {
             let is_served = |route: &&Arc<ActiveRoute>| {
                 let bound = &route.settings.matching.listeners;
                 bound.is_empty() || bound.iter().any(|name| names.contains(name))
             };
-            by_listener.push(match by_listener.first().filter(|_| !has_bound_routes) {
-                Some(same) => same.clone(),
-                None => Arc::new(Hosts::new(http().filter(is_served).collect(), placement.wildcard_fallback)),
-            });
+            let served: Vec<_> = http().filter(is_served).collect();
+            let pointers: Vec<_> = served.iter().map(|route| Arc::as_ptr(route)).collect();
+            let hosts = built
+                .entry(pointers)
+                .or_insert_with(|| Arc::new(Hosts::new(served, placement.wildcard_fallback)));
+            by_listener.push(hosts.clone());
         }
         Table { by_name, by_listener }
     }
@@ -66,7 +69,7 @@ impl Table {
     /// The routes of the most specific host that has any. `host` must be normalised.
     pub(crate) fn of_host(&self, listener: usize, host: &str) -> Option<&Arc<HostRoutes>> {
         let hosts = self.by_listener.get(listener)?;
-        hosts.exact.get(host).or_else(|| hosts.covering(host))
+        hosts.exact.get(if host.is_empty() { NO_HOST } else { host }).or_else(|| hosts.covering(host))
     }
 }
 

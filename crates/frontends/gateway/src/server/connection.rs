@@ -50,6 +50,8 @@ pub(super) async fn serve_http(
         stream,
         prefix: Bytes::copy_from_slice(&prefix),
         activity: (!is_http2).then(|| activity.clone()),
+        read_buffers: client.shared.read_buffers.clone(),
+        large_buffer: None,
     };
     if is_http2 {
         let connection = Box::pin(

@@ -7,6 +7,8 @@ use std::time::Duration;
 
 use budget::descriptors;
 use gateway_control::ByName;
+use gateway_routes::FAMILIES;
+use socket2::{Domain, TcpKeepalive, Type};
 use tls::Tls;
 use tls::rustls::ServerConfig;
 use tls::rustls::crypto::aws_lc_rs;
@@ -27,6 +29,10 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 const ACCEPT_PAUSE: Duration = Duration::from_millis(200);
 /// The most connections that are taken from the queue of a listener that closes.
 const LAST_ACCEPTS_MAX: usize = 4096;
+
+/// As on a member's other ports.
+const KEEPALIVE: Duration = Duration::from_secs(30);
+const BACKLOG: i32 = 4096;
 
 /// A socket that clients connect to.
 pub struct Listener {
@@ -66,9 +72,28 @@ enum Handshake {
     SitesOnly(Arc<ServerConfig>),
 }
 
+/// Listens on `address` for its own address family alone, even if it is `0.0.0.0` or `[::]`.
+///
+/// # Errors
+/// It cannot be bound.
+pub fn bind_one_family(address: SocketAddr) -> io::Result<std::net::TcpListener> {
+    let socket = socket2::Socket::new(Domain::for_address(address), Type::STREAM, None)?;
+    if address.is_ipv6() {
+        socket.set_only_v6(true)?;
+    }
+    socket.set_reuse_address(true)?;
+    socket.set_tcp_keepalive(&TcpKeepalive::new().with_time(KEEPALIVE).with_interval(KEEPALIVE))?;
+    socket.bind(&address.into())?;
+    socket.listen(BACKLOG)?;
+    Ok(socket.into())
+}
+
 impl Listener {
-    pub(super) fn names(&self) -> io::Result<Vec<String>> {
-        Ok(self.name.iter().cloned().chain([self.port()?.to_string()]).collect())
+    /// Those by which routes know its IPv4 connections, and its IPv6 ones.
+    pub(super) fn names(&self) -> io::Result<[Vec<String>; 2]> {
+        let names: Vec<String> = self.name.iter().cloned().chain([self.port()?.to_string()]).collect();
+        Ok(FAMILIES
+            .map(|family| names.iter().flat_map(|name| [name.clone(), format!("{name}{family}")]).collect()))
     }
 
     fn port(&self) -> io::Result<u16> {
@@ -165,6 +190,8 @@ impl Port {
         draining: watch::Receiver<bool>,
     ) -> io::Result<()> {
         stream.set_nodelay(true)?;
+        // The family is that of the connection, whatever a PROXY header says of the client.
+        let listener = self.index * FAMILIES.len() + usize::from(ip.is_ipv6());
         let (mut stream, mut ends) = (TcpStream::from_std(stream)?, None);
         if self.shared.proxy_protocol.allows("", ip) {
             ends = Box::pin(tokio::time::timeout(HANDSHAKE_TIMEOUT, proxy_protocol::read(&mut stream)))
@@ -190,7 +217,7 @@ impl Port {
         let client = Arc::new(Client {
             shared: self.shared.clone(),
             lane,
-            listener: self.index,
+            listener,
             port: self.number,
             peer,
             activity: Arc::default(),

@@ -21,11 +21,12 @@ use tokio::runtime::Handle;
 use tokio::sync::{mpsc, watch};
 
 use self::listener::Acceptor;
-pub use self::listener::Listener;
+pub use self::listener::{Listener, bind_one_family};
 pub use self::monitor::{Monitor, RouteStatus, RouteTotals};
 use crate::access_log::{AccessLog, AccessLogTarget};
 use crate::cache::Cache;
 use crate::files::{AllowedPaths, FileStore};
+use crate::memory::Pool;
 use crate::proxy::{Shared, idle_ticks};
 use crate::routing::{Follower, Placement, SharedTable};
 use crate::socket::send_batches;
@@ -167,7 +168,7 @@ impl Gateway {
         let allowed = Arc::new(AllowedPaths::new(&web.allowed_paths));
         let placement = Placement {
             gateway: web.name,
-            listeners: config.listeners.iter().map(Listener::names).collect::<Result<_, _>>()?,
+            listeners: config.listeners.iter().map(Listener::names).collect::<Result<Vec<_>, _>>()?.concat(),
             wildcard_fallback: web.wildcard_fallback,
         };
         let shared = Arc::new(Shared {
@@ -176,6 +177,7 @@ impl Gateway {
                 web.buffer_dir.unwrap_or_else(std::env::temp_dir),
                 web.buffer_bytes,
             )),
+            read_buffers: Pool::new(io::READ_BUFFERS_BYTES_MAX),
             logins: Default::default(),
             blank_site: Default::default(),
             idle_ticks: idle_ticks(web.client_idle_timeout),

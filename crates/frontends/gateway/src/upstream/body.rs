@@ -5,12 +5,17 @@ use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
+use budget::memory::Buffer;
 use bytes::Bytes;
 use hyper::body::{Body, Frame, Incoming, SizeHint};
 use tokio::time::Sleep;
 
 use super::connection::Connection;
 use super::pool::Lease;
+use crate::memory::{Reservation, guarded};
+
+/// What the buffers of both connections hold of a response that is streamed to a slow client.
+const STREAM_BYTES_MAX: u64 = 256 << 10;
 
 pub(crate) struct BackendBody {
     incoming: Incoming,
@@ -21,13 +26,16 @@ pub(crate) struct BackendBody {
     silence: Option<Pin<Box<Sleep>>>,
     has_ended: bool,
     recorder: Option<Box<Recorder>>,
+    _buffers: Buffer,
 }
 
-/// Keeps a copy of a body as it passes, and hands it over if it arrives whole, within the limit and without trailers.
+/// Keeps a copy of a body as it passes, and hands it over if it arrives whole, within the limits and without trailers.
 pub(crate) struct Recorder {
     pub(crate) bytes_max: usize,
     pub(crate) copy: Vec<u8>,
-    pub(crate) on_end: Box<dyn FnOnce(Vec<u8>) + Send>,
+    /// Grows with the copy, and stays with it.
+    pub(crate) reservation: Reservation,
+    pub(crate) on_end: Box<dyn FnOnce(Bytes) + Send>,
 }
 
 impl BackendBody {
@@ -38,7 +46,9 @@ impl BackendBody {
         idle_timeout: Option<Duration>,
     ) -> BackendBody {
         let has_ended = incoming.is_end_stream();
+        let streamed = incoming.size_hint().exact().unwrap_or(u64::MAX).min(STREAM_BYTES_MAX);
         BackendBody {
+            _buffers: Buffer::of(streamed as usize),
             incoming,
             connection: Some(connection),
             lease,
@@ -57,13 +67,20 @@ impl BackendBody {
     fn observe(&mut self, frame: Option<&Frame<Bytes>>) {
         let Some(mut recorder) = self.recorder.take() else { return };
         match frame.map(Frame::data_ref) {
-            Some(Some(data)) if recorder.copy.len() + data.len() <= recorder.bytes_max => {
+            Some(Some(data))
+                if recorder.copy.len() + data.len() <= recorder.bytes_max
+                    && recorder.reservation.try_grow(data.len()) =>
+            {
                 recorder.copy.extend_from_slice(data)
             }
             Some(_) => return,
             None => {}
         }
-        if self.has_ended { (recorder.on_end)(recorder.copy) } else { self.recorder = Some(recorder) }
+        if self.has_ended {
+            (recorder.on_end)(guarded(recorder.copy.into_boxed_slice().into(), recorder.reservation));
+        } else {
+            self.recorder = Some(recorder);
+        }
     }
 }
 

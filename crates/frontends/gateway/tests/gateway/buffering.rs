@@ -7,7 +7,7 @@ use serde_json::json;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-use crate::harness::{Backend, Fixture, header, listen, read_head, until};
+use crate::harness::{Backend, Fixture, header, listen, read_head, reply, until};
 
 /// More than the sockets between a backend and a client hold.
 const LARGE_BYTES: usize = 24 << 20;
@@ -90,4 +90,48 @@ async fn buffering_holds_back_no_part_of_a_response() {
     client.write_all(b"GET / HTTP/1.1\r\nhost: web.test\r\n\r\n").await.unwrap();
     read_head(&mut client).await;
     assert!(read_head(&mut client).await.contains("first"));
+}
+
+#[tokio::test]
+async fn a_client_cannot_turn_buffering_off() {
+    let (fixture, backend) = (Fixture::start().await, Backend::named("app").await);
+    fixture.register(backend.port).await;
+    fixture.route(json!({ "buffer_requests": true })).await;
+    for wish in
+        ["x-accel-buffering: no", "content-type: application/x-ndjson", "content-type: application/grpc"]
+    {
+        let head = format!(
+            "POST / HTTP/1.1\r\nhost: a\r\nconnection: close\r\n{wish}\r\ntransfer-encoding: chunked\r\n\r\n"
+        );
+        fixture.raw(&format!("{head}2\r\nab\r\n0\r\n\r\n")).await;
+        assert_eq!(header(backend.last().headers(), "content-length"), "2", "{wish}");
+    }
+}
+
+#[tokio::test]
+async fn a_named_route_gets_the_whole_upload_after_an_error_or_a_redirect() {
+    let (fixture, other) = (Fixture::start().await, Backend::named("other").await);
+    let first = Backend::start(|request| {
+        let is_missing = request.uri() == "/missing";
+        async move {
+            if is_missing {
+                reply(404, &[], "")
+            } else {
+                reply(200, &[("x-accel-redirect", "@in_nginx")], "")
+            }
+        }
+    })
+    .await;
+    let address = |backend: &Backend| format!("127.0.0.1:{}", backend.port);
+    // As in nginx, its own limit does not apply to a length that the first route has accepted.
+    let named = json!({
+        "name": "other", "location_name": "in_nginx", "match": "none", "defaults": "nginx", "backends": address(&other), "max_body": "1k",
+    });
+    fixture.route(named).await;
+    fixture.route(json!({ "defaults": "nginx", "backends": address(&first), "error_pages": "404 = @other", "intercept_errors": true })).await;
+    let body = "0123456789a".repeat(60_000);
+    for path in ["/missing", "/moved"] {
+        assert_eq!(fixture.send("POST", path, &[], &body).await.body(), "other");
+        assert!(other.last().method() == "POST" && other.last().body() == body.as_bytes(), "{path}");
+    }
 }

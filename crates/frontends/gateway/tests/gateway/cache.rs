@@ -1,6 +1,7 @@
 //! The response cache, seen from outside.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use serde_json::json;
@@ -97,6 +98,42 @@ async fn concurrent_misses_share_one_fetch_unless_the_response_is_private() {
             assert_eq!(request.await.unwrap().body(), "body");
         }
         assert_eq!(backend.count(), expected);
+    }
+}
+
+#[tokio::test]
+async fn a_caller_with_credentials_gets_an_anonymous_response_only_if_it_is_public() {
+    for (headers, expected) in [
+        (&[("cache-control", "max-age=3600")], "althing; fwd=miss"),
+        (&[("cache-control", "public, max-age=3600")], "althing; hit"),
+    ] {
+        let (fixture, _) = start(headers).await;
+        fixture.get("/").await;
+        for credential in [("cookie", "user=ann"), ("authorization", "ann"), ("x-api-key", "ann")] {
+            assert_eq!(
+                header(fixture.send("GET", "/", &[credential], "").await.headers(), "cache-status"),
+                expected
+            );
+        }
+        assert_eq!(header(fixture.get("/").await.headers(), "cache-status"), "althing; hit");
+    }
+}
+
+#[tokio::test]
+async fn a_304_with_another_tag_relabels_nothing() {
+    let (fixture, calls) = (Fixture::start().await, Arc::new(AtomicUsize::new(0)));
+    let backend = Backend::start(move |request| {
+        let version = if calls.fetch_add(1, Ordering::Relaxed) == 0 { "\"old\"" } else { "\"new\"" };
+        let (status, body) =
+            if request.headers().contains_key("if-none-match") { (304, "") } else { (200, version) };
+        std::future::ready(reply(status, &[("cache-control", "no-cache"), ("etag", version)], body))
+    })
+    .await;
+    fixture.register(backend.port).await;
+    fixture.route(json!({ "cache": true })).await;
+    for version in ["\"old\"", "\"new\"", "\"new\""] {
+        let response = fixture.get("/").await;
+        assert_eq!((header(response.headers(), "etag"), response.body().as_str()), (version, version));
     }
 }
 

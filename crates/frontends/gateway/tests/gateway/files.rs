@@ -5,7 +5,7 @@ use std::os::unix::fs::symlink;
 use serde_json::json;
 use tokio::net::UnixListener;
 
-use crate::harness::{Backend, Fixture, header, reply, serve_http};
+use crate::harness::{Backend, Fixture, header, reply, send_for_bytes, serve_http};
 
 #[tokio::test]
 async fn files_have_types_validators_and_ranges() {
@@ -120,4 +120,50 @@ async fn a_unix_socket_is_a_backend_only_in_an_allowed_directory() {
         fixture.route(json!({ "backends": format!("unix:{}", path.display()) })).await;
         assert_eq!(fixture.get("/").await.body() == "socket", is_allowed);
     }
+}
+
+#[tokio::test]
+async fn a_link_may_lead_into_another_allowed_directory() {
+    let (shared, other) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let passwords = other.path().join("passwords");
+    let fixture = Fixture::start_with(|config| {
+        config.web.allowed_paths.extend([shared.path().into(), passwords.clone()])
+    })
+    .await;
+    fixture.file("site/a", "");
+    for (name, target) in
+        [("shared", shared.path().join("a")), ("passwords", passwords), ("beside", fixture.www("a").into())]
+    {
+        std::fs::write(&target, name).unwrap();
+        symlink(target, fixture.www(&format!("site/{name}"))).unwrap();
+    }
+    for (defaults, expected) in [("nginx", [200, 404, 200]), ("althing", [200, 404, 404])] {
+        fixture.route(json!({ "root": fixture.www("site"), "defaults": defaults })).await;
+        for (path, status) in ["/shared", "/passwords", "/beside"].into_iter().zip(expected) {
+            assert_eq!(fixture.get(path).await.status(), status, "{defaults} {path}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn responses_without_the_whole_body_have_the_headers_of_the_compressed_one() {
+    let fixture = Fixture::start().await;
+    fixture.file("a.css", &"a".repeat(1_000));
+    fixture.file("a.png", &"a".repeat(1_000));
+    fixture.route(json!({ "root": fixture.www(""), "compress": true })).await;
+    let gzip = ("accept-encoding", "gzip");
+    for (path, vary) in [("/a.css", "Accept-Encoding"), ("/a.png", "")] {
+        let whole = send_for_bytes(fixture.address, "GET", path, &[gzip], "").await;
+        let (tag, date) = (header(whole.headers(), "etag"), header(whole.headers(), "last-modified"));
+        for condition in [("if-none-match", tag), ("if-modified-since", date)] {
+            let again = fixture.send("GET", path, &[gzip, condition], "").await;
+            assert_eq!(
+                (again.status().as_u16(), header(again.headers(), "etag"), header(again.headers(), "vary")),
+                (304, tag, vary)
+            );
+        }
+        let part = fixture.send("GET", path, &[gzip, ("range", "bytes=0-1")], "").await;
+        assert_eq!((part.body().as_str(), header(part.headers(), "vary")), ("aa", vary));
+    }
+    assert_eq!(header(fixture.send("PUT", "/a.css", &[], "").await.headers(), "allow"), "GET, HEAD");
 }

@@ -9,6 +9,7 @@ mod certificates;
 mod connections;
 mod failures;
 mod files;
+mod guards;
 mod harness;
 mod limits;
 mod logins;

@@ -177,3 +177,42 @@ async fn answers(fixture: &Fixture, count: usize) -> BTreeSet<String> {
     }
     bodies
 }
+
+#[tokio::test]
+async fn one_step_can_remove_a_route_and_give_its_place_to_another() {
+    let fixture = Fixture::start().await;
+    fixture.route(json!({ "name": "old" })).await;
+    let routes = json!([{ "name": "new", "service": "web" }]);
+    let apply = async |request| {
+        service_kit::testing::call(fixture.api(), http::Method::POST, gateway::ROUTES_PATH, &request).await
+    };
+    assert_eq!(apply(json!({ "routes": routes })).await.0, 409);
+    assert_eq!(apply(json!({ "routes": routes, "remove": ["old", "new"] })).await.0, 400);
+    let (_, answer) = apply(json!({ "routes": routes, "remove": ["old", "absent"] })).await;
+    assert_eq!(
+        answer["routes"],
+        json!([{ "name": "new", "result": "created" }, { "name": "old", "result": "removed" }])
+    );
+}
+
+#[tokio::test]
+async fn the_access_log_names_the_user_the_agent_and_the_referrer() {
+    let log = tempfile::NamedTempFile::new().unwrap();
+    let fixture = Fixture::start_with(|config| {
+        config.access_log = Some(gateway::AccessLogTarget::new(log.path().into()))
+    })
+    .await;
+    let headers = [
+        ("authorization", "Basic YW5uOnNlY3JldA=="),
+        ("user-agent", "curl \"8\""),
+        ("referer", "https://a.test/b?token=c"),
+    ];
+    fixture.send("GET", "/", &headers, "").await;
+    let read = || std::fs::read_to_string(log.path()).unwrap();
+    crate::harness::until(|| read().ends_with('\n')).await;
+    let line: serde_json::Value = serde_json::from_str(&read()).unwrap();
+    assert_eq!(
+        [&line["user"], &line["user_agent"], &line["referrer"]],
+        ["ann", "curl \"8\"", "https://a.test/b"]
+    );
+}

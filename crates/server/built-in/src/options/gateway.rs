@@ -1,6 +1,6 @@
 //! `--listen gateway=ADDRESS` and the `--gateway-*` flags: a gateway inside a member.
 
-use std::net::TcpListener;
+use std::net::{SocketAddr, TcpListener};
 use std::num::NonZero;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -10,6 +10,7 @@ use config::ports::Ports;
 use config::settings::Settings;
 use config::values;
 use encryption::{KeyError, Keyring};
+use gateway::route::FAMILIES;
 use gateway::{AccessLogTarget, Acme, Listener, Sites, SnapshotFile, WebOptions};
 use report::failure::Failure;
 use service_kit::AllowList;
@@ -26,8 +27,10 @@ pub const THREADS_MAX: u16 = 256;
 /// An address on which a gateway listens.
 #[derive(Clone, Debug)]
 pub struct GatewayPort {
-    /// `HOST:PORT`.
+    /// `HOST:PORT`, perhaps with `/ipv4` or `/ipv6` after it.
     pub address: String,
+    /// That address, if it is for its own family alone. Otherwise `0.0.0.0` and `[::]` take both.
+    one_family: Option<SocketAddr>,
     /// Whether it was given with `tls://`.
     pub is_secure: bool,
     tcp_route: Option<String>,
@@ -148,13 +151,26 @@ impl GatewayPort {
             Some(("tls" | "https", address)) => (true, address),
             Some((scheme, _)) => return Err(format!("unknown scheme {scheme}://")),
         };
-        if !address
-            .rsplit_once(':')
-            .is_some_and(|(host, port)| !host.is_empty() && port.parse::<NonZero<u16>>().is_ok())
+        let with_family = |(family, is_ipv6)| Some((address.strip_suffix(family)?, is_ipv6));
+        let one_family =
+            FAMILIES.into_iter().zip([false, true]).find_map(with_family).map(|(bare, is_ipv6)| {
+                let parsed = bare
+                    .parse::<SocketAddr>()
+                    .ok()
+                    .filter(|bare| bare.is_ipv6() == is_ipv6 && bare.port() > 0);
+                parsed.ok_or(
+                    "expected an address of that family and a port, as in 0.0.0.0:80/ipv4 or [::]:80/ipv6",
+                )
+            });
+        let one_family = one_family.transpose()?;
+        if one_family.is_none()
+            && !address
+                .rsplit_once(':')
+                .is_some_and(|(host, port)| !host.is_empty() && port.parse::<NonZero<u16>>().is_ok())
         {
             return Err("expected HOST:PORT, with a port from 1 to 65535".to_owned());
         }
-        Ok(GatewayPort { address: address.to_owned(), is_secure, tcp_route: None, name: None })
+        Ok(GatewayPort { address: address.to_owned(), one_family, is_secure, tcp_route: None, name: None })
     }
 
     /// Reads `ROUTE=ADDRESS`.
@@ -183,10 +199,13 @@ impl GatewayPort {
                 Failure::new(format_args!("tls://{} needs a certificate", self.address)).next(tls_advice)
             );
         }
-        let bind = || node::bind_tcp(std::slice::from_ref(&self.address), false);
-        let sockets = if inherited.is_empty() { bind() } else { Ok(vec![inherited]) };
+        let sockets = match self.one_family {
+            _ if !inherited.is_empty() => Ok(vec![inherited]),
+            Some(address) => gateway::bind_one_family(address).map(|socket| vec![vec![socket]]),
+            None => node::bind_tcp(std::slice::from_ref(&self.address), false).map_err(|error| error.source),
+        };
         let sockets = sockets.map_err(|error| {
-            Failure::new(format_args!("cannot listen on {}: {}", self.address, error.source))
+            Failure::new(format_args!("cannot listen on {}: {error}", self.address))
                 .next("use an address of this machine and a free port")
         })?;
         let listener = |socket| Listener {

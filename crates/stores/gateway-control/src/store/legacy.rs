@@ -1,17 +1,62 @@
-//! What a gateway from before cluster version 3 is told of routes that it cannot read.
+//! What a gateway of an earlier release is told of routes that it cannot read.
 //!
 //! It would skip such a route, and keep its old version or send its requests to a route with a shorter path. That could serve a
 //! page without its password, or an internal site in public. So it gets a route that refuses every client instead.
 
 use std::collections::BTreeSet;
 
-use gateway_routes::{Generation, Protocol, Route};
+use gateway_routes::{DISPENSABLE_FIELDS, Generation, NO_HOST, Protocol, Route, Spec, without_family};
 use serde_json::json;
 
 use super::routes::PREFIX;
 use super::wire::Row;
 
-/// `rows` must include all routes. Returns the replaced rows as they were.
+/// What decides which requests a route gets, beside its hosts and listeners.
+const PLACEMENT: [&str; 7] = ["name", "path", "match", "regex", "order", "gateways", "defaults"];
+
+/// For a gateway from before cluster version 4. `rows` must include all routes. Returns the replaced rows as they were.
+///
+/// That gateway sends a request without a `Host` to the routes of `*`, so those are closed if another route should get it.
+pub(crate) fn close_routes_of_version_4(rows: &mut [Row]) -> Vec<Row> {
+    let routes: Vec<(Spec, &mut Row)> = rows
+        .iter_mut()
+        .filter(|row| row.key.starts_with(PREFIX))
+        .filter_map(|row| Some((serde_json::from_str(row.value.as_deref()?).ok()?, row)))
+        .collect();
+    let closes_default =
+        routes.iter().any(|(spec, _)| Route::hosts_of(spec).iter().any(|host| host == NO_HOST));
+    let mut replaced = Vec::new();
+    for (mut spec, row) in routes {
+        let field_count = spec.len();
+        spec.retain(|field, _| !DISPENSABLE_FIELDS.contains(&field.as_str()));
+        let Ok(route) = Route::parse(&spec) else { continue };
+        let is_default = route.protocol != Protocol::Tcp && route.hosts.iter().any(|host| host == "*");
+        if route.needs.0 >= Generation::RealIp || (closes_default && is_default) {
+            spec = closed(spec, &route);
+        } else if spec.len() == field_count {
+            continue;
+        }
+        replaced.push(Row { key: row.key.clone(), value: row.value.replace(json!(spec).to_string()) });
+    }
+    replaced
+}
+
+/// A route that answers 501 to at least the requests of `route`.
+fn closed(mut spec: Spec, route: &Route) -> Spec {
+    spec.retain(|field, _| PLACEMENT.contains(&field.as_str()));
+    let hosts = route.hosts.iter().map(|host| if host == NO_HOST { "*" } else { host });
+    spec.insert("host".to_owned(), hosts.collect());
+    if !route.matching.listeners.is_empty() {
+        spec.insert(
+            "listeners".to_owned(),
+            route.matching.listeners.iter().map(|name| without_family(name)).collect(),
+        );
+    }
+    spec.insert("rules".to_owned(), "return 501".into());
+    spec
+}
+
+/// For a gateway from before cluster version 3. `rows` must include all routes. Returns the replaced rows as they were.
 ///
 /// If a route matches in a new way, its requests can be anywhere on its hosts, so all routes of these hosts are closed.
 pub(crate) fn close_unknown_routes(rows: &mut [Row]) -> Vec<Row> {
@@ -50,6 +95,38 @@ mod tests {
     use serde_json::Value;
 
     use super::*;
+
+    #[test]
+    fn a_gateway_of_version_3_closes_new_guards_and_serves_the_rest() {
+        let closed = |name, host| json!({ "name": name, "host": [host], "rules": "return 501" });
+        let (old, new): (Vec<Value>, Vec<Value>) = [
+            (
+                json!({ "name": "a", "host": "a.test", "service": "a" }),
+                json!({ "name": "a", "host": "a.test", "service": "a", "source": "/etc/nginx/nginx.conf" }),
+            ),
+            (
+                closed("b", "b.test"),
+                json!({ "name": "b", "host": "b.test", "service": "b", "real_ip_from": "10.0.0.1" }),
+            ),
+            (
+                json!({ "name": "c", "host": ["c.test"], "listeners": ["80"], "rules": "return 501" }),
+                json!({ "name": "c", "host": "c.test", "listeners": "80/ipv4", "service": "c" }),
+            ),
+            (closed("d", "*"), json!({ "name": "d", "host": "(none)", "service": "d" })),
+            (closed("e", "*"), json!({ "name": "e", "service": "e" })),
+        ]
+        .into_iter()
+        .unzip();
+        let row =
+            |spec: &Value| Row { key: format!("{PREFIX}{}", spec["name"]), value: Some(spec.to_string()) };
+        let mut rows: Vec<_> = new.iter().map(row).collect();
+        assert_eq!(close_routes_of_version_4(&mut rows).len(), new.len());
+        for (row, expected) in rows.iter().zip(old) {
+            let spec: Spec = serde_json::from_str(row.value.as_deref().unwrap()).unwrap();
+            assert!(Route::parse(&spec).unwrap().needs.0 < Generation::RealIp);
+            assert_eq!(json!(spec), expected);
+        }
+    }
 
     #[test]
     fn an_earlier_gateway_refuses_exactly_the_requests_that_a_new_route_may_get() {

@@ -65,11 +65,14 @@ impl Local {
     pub(crate) async fn feed(&self, request: FeedRequest) -> Result<Feed, ApiError> {
         let mut feed = self.changes(&request).await?;
         let has_routes = feed.rows.iter().any(|row| row.key.starts_with(routes::PREFIX));
-        if has_routes && !request.web_server {
+        if has_routes && !request.real_ip {
             if !feed.reset {
                 feed = self.changes(&FeedRequest { after: None, ..request }).await?;
             }
-            legacy::close_unknown_routes(&mut feed.rows);
+            legacy::close_routes_of_version_4(&mut feed.rows);
+            if !request.web_server {
+                legacy::close_unknown_routes(&mut feed.rows);
+            }
         }
         Ok(feed)
     }
@@ -203,6 +206,7 @@ impl Local {
             Generation::First => return Ok(()),
             Generation::Sites => (Feature::GatewaySites, 2),
             Generation::WebServer => (Feature::GatewayWebServer, 3),
+            Generation::RealIp => (Feature::GatewayRealIp, 4),
         };
         if self.host.has(feature) {
             return Ok(());

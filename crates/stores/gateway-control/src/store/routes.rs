@@ -29,6 +29,7 @@ enum Effect {
     Created,
     Replaced,
     Unchanged,
+    Removed,
 }
 
 /// All routes by name, and the revision at which they were read.
@@ -70,16 +71,17 @@ pub(crate) fn validate(specs: Vec<Spec>) -> Result<Vec<(Route, Spec)>, ApiError>
     Ok(routes)
 }
 
-/// Creates or replaces all of `routes` in one revision, or none. `permit` judges them against the stored ones.
+/// Creates or replaces all of `routes` and removes those of `doomed` in one revision, or does nothing. `permit` judges them against the stored ones.
 pub(crate) async fn apply(
     store: &Store,
     routes: &[(Route, Spec)],
+    doomed: &[String],
     permit: impl Fn(&BTreeMap<String, Spec>) -> Result<(), ApiError>,
 ) -> Result<(Revision, Vec<Applied>), ApiError> {
     for _ in 0..ROUNDS_MAX {
         let (revision, mut others) = list(store).await?;
         permit(&others)?;
-        let (mut applied, mut puts) = (Vec::new(), Vec::new());
+        let (mut applied, mut writes) = (Vec::new(), Vec::new());
         for (route, spec) in routes {
             let result = match others.remove(&route.name) {
                 None => Effect::Created,
@@ -87,16 +89,20 @@ pub(crate) async fn apply(
                 Some(_) => Effect::Replaced,
             };
             if result != Effect::Unchanged {
-                puts.push(ops::put(format!("{PREFIX}{}", route.name), wire::encode(spec)));
+                writes.push(ops::put(format!("{PREFIX}{}", route.name), wire::encode(spec)));
             }
             applied.push(Applied { name: route.name.clone(), result });
         }
+        for name in doomed.iter().filter(|name| others.remove(*name).is_some()) {
+            writes.push(ops::delete(format!("{PREFIX}{name}")));
+            applied.push(Applied { name: name.clone(), result: Effect::Removed });
+        }
         check_together(routes, &others)?;
-        if puts.is_empty() {
+        if writes.is_empty() {
             return Ok((revision, applied));
         }
         let request =
-            TxnRequest { compare: vec![none_written_after(revision)], success: puts, failure: Vec::new() };
+            TxnRequest { compare: vec![none_written_after(revision)], success: writes, failure: Vec::new() };
         let (revision, response) = store.txn(request).await?;
         if response.succeeded {
             return Ok((revision, applied));

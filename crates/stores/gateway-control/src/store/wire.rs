@@ -30,6 +30,9 @@ pub struct FeedRequest {
     /// Whether the gateway knows the fields of cluster version 3. Otherwise the routes that need them refuse every client.
     #[serde(default)]
     pub web_server: bool,
+    /// The same for the fields of cluster version 4.
+    #[serde(default)]
+    pub real_ip: bool,
 }
 
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]

@@ -8,7 +8,7 @@ use gateway_routes::{ForwardAuth, Site, Template};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Response, StatusCode, header};
 use serving::routes::Pending;
 
-use super::variables::Escaping;
+use super::uri::Purpose;
 use super::{MALFORMED, MISCONFIGURED, Next, Step, Walk, redirect};
 use crate::message::{self, Refusal, RequestBody};
 use crate::proxy::content::Content;
@@ -51,7 +51,7 @@ impl Walk<'_> {
         route.check_address(client_ip)?;
         if let Some(port) = site.https_port.filter(|_| self.scheme() != "https") {
             let port = if port == HTTPS_PORT { String::new() } else { format!(":{port}") };
-            let location = format!("https://{}{port}{}", self.request.target.host(), self.request_uri());
+            let location = format!("https://{}{port}{}", self.host(), self.request_uri());
             self.has_edits = false;
             return redirect(StatusCode::PERMANENT_REDIRECT, location.into()).map(Some);
         }
@@ -59,7 +59,9 @@ impl Walk<'_> {
             self.prepare(&route.settings, site)?;
             Box::pin(route.check_rate(&self.client.shared.link, Some(&self.request.head), client_ip)).await?;
         }
-        self.limit_body(site)?;
+        if !route.settings.has_nginx_defaults {
+            self.limit_body(site)?;
+        }
         if route.settings.has_login() {
             let _slot = route.enter(client_ip)?;
             if let Some(step) = Box::pin(self.log_in(route, site)).await? {
@@ -167,14 +169,22 @@ impl Walk<'_> {
                 pool: 0,
                 is_personal: true,
             };
-            let (mut trail, mut route, uri) = (Trail::default(), None, self.render(path, Escaping::Url));
-            let mut walk =
-                Walk::new(self.client, self.routes, &mut request, self.ids, &mut trail, &mut route)?;
+            let (mut trail, mut route, uri) =
+                (Trail::default(), None, self.render_uri(path, Purpose::InternalRedirect));
+            let mut walk = Walk::new(
+                self.client,
+                self.routes,
+                &mut request,
+                self.path.clone(),
+                self.ids,
+                &mut trail,
+                &mut route,
+            );
             walk.make_get();
             (walk.method, walk.parent_method, walk.is_internal) =
                 (Method::GET, Some(self.method.clone()), true);
-            walk.variables = self.variables.clone();
-            walk.set_uri(&uri)?;
+            (walk.variables, walk.random_id) = (self.variables.clone(), self.random_id);
+            walk.set_uri(uri)?;
             walk.run(Next::Start).await
         })
     }

@@ -2,11 +2,13 @@
 
 use std::sync::Arc;
 
-use gateway_routes::{Generation, PathMatch, Route, Site};
+use gateway_routes::path::has_dot_segment;
+use gateway_routes::{Generation, PathMatch, Protocol, Route, Site};
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, Uri, header};
 
 use super::edits::RequestEdits;
-use super::{MALFORMED, Next, Step, Walk, has_dot_segment};
+use super::uri::LocalUri;
+use super::{MALFORMED, Next, Step, Walk};
 use crate::message::{self, Refusal, cookies, is_stream};
 use crate::proxy::forward::REPLAY_BYTES_MAX;
 use crate::proxy::{buffering, dispatch};
@@ -30,7 +32,7 @@ impl Walk<'_> {
         }
         let request = &mut *self.request;
         // An earlier generation's route neither reads the client's headers nor hands the request on.
-        if route.needs.0 == Generation::WebServer {
+        if route.needs.0 >= Generation::WebServer {
             self.original = Some(Box::new(request.head.headers.clone()));
         }
         if site.drop_underscores {
@@ -69,10 +71,13 @@ impl Walk<'_> {
         }
         // A request with an `Idempotency-Key` is read whole anyway.
         let is_keyed = settings.idempotency.is_some() && request.head.headers.contains_key("idempotency-key");
+        // The client must not decide this alone: buffering shields a backend that speaks HTTP/1.
+        let is_call =
+            request.is_grpc || (settings.protocol == Protocol::Http2 && is_stream(&request.head.headers));
         let is_unread = |body: &&mut message::RequestBody| body.bytes().is_none();
         if let Some(body) = request.body.as_mut().filter(is_unread)
             && site.buffer_requests
-            && !(is_keyed || is_stream(&request.head.headers))
+            && !(is_keyed || is_call)
         {
             body.spool(REPLAY_BYTES_MAX, &client.shared.spool_space).await?;
         }
@@ -143,10 +148,17 @@ impl Walk<'_> {
     fn follow_accel_redirect(&mut self, response: &HeaderMap) -> Result<Step, Refusal> {
         KEPT_BY_ACCEL.into_iter().for_each(|name| self.keep_headers(response, name));
         let target = response[&ACCEL_REDIRECT].as_bytes();
-        self.make_get();
-        match target.strip_prefix(b"@") {
-            Some(name) => self.go_to_route(&String::from_utf8_lossy(name)),
-            None => self.set_uri(target).map(|()| Step::Go(Next::Start)),
+        let Some(name) = target.strip_prefix(b"@").map(String::from_utf8_lossy) else {
+            self.make_get();
+            return self.set_uri(LocalUri::parse(target)).map(|()| Step::Go(Next::Start));
+        };
+        // In nginx a named location gets the request as it came.
+        if !self.has_nginx_defaults() || self.request.body.is_none() {
+            self.make_get();
+        }
+        match self.routes.of_location(&name) {
+            Some(route) => Ok(Step::Go(Next::Named(route.clone()))),
+            None => self.go_to_route(&name),
         }
     }
 }
@@ -155,7 +167,7 @@ fn is_accel(name: &str) -> bool {
     name.starts_with("x-accel-")
 }
 
-fn remove_where(headers: &mut HeaderMap, is_doomed: fn(&str) -> bool) {
+pub(super) fn remove_where(headers: &mut HeaderMap, is_doomed: impl Fn(&str) -> bool) {
     let doomed: Vec<HeaderName> = headers.keys().filter(|name| is_doomed(name.as_str())).cloned().collect();
     for name in doomed {
         headers.remove(name);

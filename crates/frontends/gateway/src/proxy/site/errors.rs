@@ -3,7 +3,7 @@
 use gateway_routes::{PageStatus, Target};
 use http::{HeaderValue, Response, StatusCode, Version, header};
 
-use super::variables::Escaping;
+use super::uri::Purpose;
 use super::{Next, Step, Walk, redirect};
 use crate::message::Refusal;
 use crate::proxy::content::Content;
@@ -19,7 +19,7 @@ impl Walk<'_> {
         let may_replace = self.error_page.is_none() && self.parent_method.is_none() && !self.request.is_grpc;
         let site = route.as_ref().and_then(|route| route.settings.site.as_ref()).filter(|_| may_replace);
         let page = site.and_then(|site| site.error_pages.iter().find(|page| page.statuses.contains(&status)));
-        // A named route gets the request as it came, which is impossible once its body has gone to a backend.
+        // A named route gets the request as it came, which is impossible once its body has been streamed to a backend.
         let page =
             page.filter(|page| self.request.body.is_some() || !matches!(page.target, Target::Route(_)));
         let Some(page) = page else { return error.map(Step::Finish) };
@@ -40,12 +40,13 @@ impl Walk<'_> {
         };
         self.error_page = Some(page_status);
         let Target::Path(template) = &page.target else { return self.go_to(&page.target) };
-        let target = self.render(template, Escaping::Url);
+        let target = self.render_location(template);
         if !target.starts_with(b"/") {
             let is_redirect = |status: &StatusCode| matches!(status.as_u16(), 301..=303 | 307 | 308);
             return redirect(page_status.filter(is_redirect).unwrap_or(StatusCode::FOUND), target);
         }
+        let uri = self.render_uri(template, Purpose::InternalRedirect);
         self.make_get();
-        self.set_uri(&target).map(|()| Step::Go(Next::Start))
+        self.set_uri(uri).map(|()| Step::Go(Next::Start))
     }
 }

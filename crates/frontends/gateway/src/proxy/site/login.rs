@@ -3,17 +3,15 @@
 use std::os::unix::ffi::OsStrExt;
 use std::sync::Arc;
 
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use gateway_control::{digest, find_hash, is_known_hash, verify_password};
 use gateway_routes::BasicAuth;
-use http::{HeaderMap, StatusCode, header};
+use http::{StatusCode, header};
 use tokio::sync::Semaphore;
 
 use super::{MISCONFIGURED, Walk};
-use crate::files::Found;
-use crate::message::Refusal;
+use crate::files::{Found, Links};
+use crate::message::{Refusal, credentials};
 
 const FILE_BYTES_MAX: u64 = 16 << 20;
 const VERIFIED_MAX: usize = 10_000;
@@ -69,10 +67,11 @@ impl Walk<'_> {
     fn hash_of(&mut self, auth: &BasicAuth, user: &[u8]) -> Result<Option<String>, Refusal> {
         let mut bytes = Bytes::new();
         if let Some(path) = &auth.file {
-            let read = match self.client.shared.files.find(path, path.as_os_str().as_bytes())? {
-                Found::File(file) if file.length <= FILE_BYTES_MAX => file.read(0..file.length).ok(),
-                _ => None,
-            };
+            let read =
+                match self.client.shared.files.find(path, Links::Nowhere, path.as_os_str().as_bytes())? {
+                    Found::File(file) if file.length <= FILE_BYTES_MAX => file.read(0..file.length).ok(),
+                    _ => None,
+                };
             bytes = read.ok_or_else(|| {
                 self.trail.cause = Some(format!("cannot read {}", path.display()));
                 MISCONFIGURED
@@ -88,12 +87,4 @@ impl Walk<'_> {
         }
         Ok(hash.map(str::to_owned))
     }
-}
-
-/// The user and the password that a request offers.
-pub(super) fn credentials(headers: &HeaderMap) -> Option<(Vec<u8>, Vec<u8>)> {
-    let (scheme, encoded) = headers.get(header::AUTHORIZATION)?.to_str().ok()?.split_once(' ')?;
-    let decoded = STANDARD.decode(encoded.trim()).ok().filter(|_| scheme.eq_ignore_ascii_case("basic"))?;
-    let colon = decoded.iter().position(|byte| *byte == b':')?;
-    Some((decoded[..colon].to_vec(), decoded[colon + 1..].to_vec()))
 }

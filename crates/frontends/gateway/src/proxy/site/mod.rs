@@ -15,26 +15,27 @@ mod edits;
 mod errors;
 mod files;
 mod login;
+mod nginx;
 mod rules;
+mod uri;
 mod variables;
 
-use std::borrow::Cow;
 use std::sync::Arc;
 
-use gateway_routes::path::normalize_path;
+use gateway_routes::path::DecodedPath;
 use gateway_routes::{Site, Target};
 use http::{HeaderMap, HeaderValue, Method, Response, StatusCode, Uri, header};
 
 pub(super) use self::edits::{RequestEdits, ResponseEdits};
 pub(crate) use self::login::Logins;
 pub(crate) use self::rules::HangUp;
-use self::variables::Escaping;
+use self::uri::Purpose;
 use super::content::Content;
 use super::context::{Client, Outgoing, Trail};
 use super::exchange::Progress;
-use super::gzip;
+use super::gzip::Wish;
 use crate::message::{Ids, Refusal, RequestBody};
-use crate::routing::{ActiveRoute, DOT_SEGMENT, HostRoutes};
+use crate::routing::{ActiveRoute, HostRoutes};
 
 /// nginx's limit on internal redirects, and the request itself.
 const HOPS_MAX: usize = 11;
@@ -59,8 +60,8 @@ struct Walk<'a> {
     method: Method,
     /// For a question to an `auth_path`, the method of the request that it is about.
     parent_method: Option<Method>,
-    /// Decoded. With `query`, what rules and internal redirects have made of `uri`.
-    path: Vec<u8>,
+    /// With `query`, what rules and internal redirects have made of `uri`.
+    path: DecodedPath<'static>,
     query: Vec<u8>,
     is_rewritten: bool,
     is_internal: bool,
@@ -76,7 +77,9 @@ struct Walk<'a> {
     extra_headers: Vec<(header::HeaderName, HeaderValue)>,
     /// Set while an error page is served, with the status that replaces the page's own.
     error_page: Option<Option<StatusCode>>,
-    takes_gzip: bool,
+    wish: Wish,
+    /// `$request_id` for routes with nginx's defaults, if the client has chosen the request's own.
+    random_id: Option<u128>,
     has_edits: bool,
 }
 
@@ -86,7 +89,10 @@ enum Next {
     Start,
     /// The path is routed.
     Path,
+    /// The route of the path.
     Route(Arc<ActiveRoute>),
+    /// The route that an `@NAME` leads to.
+    Named(Arc<ActiveRoute>),
 }
 
 /// What one route does with a request. A refusal is the error beside it.
@@ -105,11 +111,15 @@ pub(super) async fn serve(
     client: &Arc<Client>,
     routes: &HostRoutes,
     route: Option<Arc<ActiveRoute>>,
+    path: DecodedPath<'static>,
     request: &mut Outgoing,
     progress: &mut Progress,
 ) -> Result<Response<Content>, Refusal> {
     let Progress { ids, trail, route: current, edits, .. } = progress;
-    let mut walk = Walk::new(client, routes, request, ids, trail, current)?;
+    let mut walk = Walk::new(client, routes, request, path, ids, trail, current);
+    if let Some(start) = route.as_ref().or(routes.first.as_ref()) {
+        walk.begin(start)?;
+    }
     let result = walk.run(route.map_or(Next::Start, Next::Route)).await;
     *edits = walk.response_edits()?;
     result
@@ -120,15 +130,13 @@ impl<'a> Walk<'a> {
         client: &'a Arc<Client>,
         routes: &'a HostRoutes,
         request: &'a mut Outgoing,
+        path: DecodedPath<'static>,
         ids: &'a Ids,
         trail: &'a mut Trail,
         route: &'a mut Option<Arc<ActiveRoute>>,
-    ) -> Result<Walk<'a>, Refusal> {
+    ) -> Walk<'a> {
         let uri = request.head.uri.clone();
-        let normal = normalize_path(uri.path()).ok_or(DOT_SEGMENT)?;
-        let mut path = Cow::from(percent_encoding::percent_decode_str(&normal)).into_owned();
-        path.dedup_by(|a, b| (*a, *b) == (b'/', b'/'));
-        Ok(Walk {
+        Walk {
             admitted_by: None,
             upgrade: request.upgrade.clone(),
             is_secure: client.peer.is_client_secure(&request.head.headers),
@@ -147,7 +155,8 @@ impl<'a> Walk<'a> {
             auth_answer: None,
             extra_headers: Vec::new(),
             error_page: None,
-            takes_gzip: false,
+            wish: Wish::Identity,
+            random_id: ids.is_clients.then(rand::random),
             has_edits: true,
             client,
             routes,
@@ -155,7 +164,21 @@ impl<'a> Walk<'a> {
             ids,
             trail,
             route,
-        })
+        }
+    }
+
+    /// Applies what the first route of a client's request says about reading it.
+    fn begin(&mut self, route: &Arc<ActiveRoute>) -> Result<(), Refusal> {
+        if route.settings.has_nginx_defaults {
+            nginx::check(&self.request.head, &self.request.target)
+                .inspect_err(|_| *self.route = Some(route.clone()))?;
+            nginx::drop_invalid_headers(&mut self.request.head.headers);
+        }
+        Ok(())
+    }
+
+    fn has_nginx_defaults(&self) -> bool {
+        self.route.as_ref().is_some_and(|route| route.settings.has_nginx_defaults)
     }
 
     async fn run(&mut self, mut next: Next) -> Result<Response<Content>, Refusal> {
@@ -194,16 +217,21 @@ impl<'a> Walk<'a> {
             }
             self.is_internal |= self.is_rewritten;
         }
+        let is_named = matches!(next, Next::Named(_));
         let route = match next {
-            Next::Route(route) => route,
-            _ if self.is_rewritten => self.routes.find_decoded(&String::from_utf8_lossy(&self.path))?.clone(),
-            _ => self.routes.find(self.uri.path())?.clone(),
+            Next::Route(route) | Next::Named(route) => route,
+            Next::Start | Next::Path => {
+                self.routes.find(&self.path, (!self.is_rewritten).then(|| self.uri.path()))?.clone()
+            }
         };
         let site = self.enter(&route);
         if site.is_internal && !self.is_internal {
             return Err(Refusal::Status(StatusCode::NOT_FOUND));
         }
-        if route.settings.has_nginx_defaults {
+        // nginx compares a stated length with the limit of each location that it finds by a path, and of no other.
+        if route.settings.has_nginx_defaults
+            && !(is_named && self.request.body.as_ref().is_some_and(RequestBody::has_length))
+        {
             self.limit_body(site)?;
         }
         if let Some(step) = self.run_rules(site)? {
@@ -213,7 +241,7 @@ impl<'a> Walk<'a> {
             return Ok(step);
         }
         if let Some((status, location)) = &site.redirect {
-            return redirect(*status, self.render(location, Escaping::Url));
+            return redirect(*status, self.render_location(location));
         }
         match &site.files {
             Some(files) => match self.try_files(&route.settings, files)? {
@@ -233,7 +261,10 @@ impl<'a> Walk<'a> {
     {
         *self.route = Some(route.clone());
         let site = route.settings.site.as_deref().unwrap_or(&self.client.shared.blank_site);
-        self.takes_gzip = site.compress && self.method != Method::HEAD && gzip::is_accepted(self.headers());
+        self.wish = if site.compress { Wish::of(&self.method, self.headers()) } else { Wish::Identity };
+        if let Some(real_ip) = &site.real_ip {
+            self.request.client_ip = real_ip.client(self.client.peer.ip(), self.headers());
+        }
         if let Some(pattern) = &route.settings.matching.regex {
             self.capture(pattern, &self.path.clone());
         }
@@ -256,9 +287,9 @@ impl<'a> Walk<'a> {
         match target {
             Target::Status(status) => Err(Refusal::Status(*status)),
             Target::Route(name) => self.go_to_route(name),
-            Target::Path(template) => {
-                self.set_uri(&self.render(template, Escaping::Url)).map(|()| Step::Go(Next::Start))
-            }
+            Target::Path(template) => self
+                .set_uri(self.render_uri(template, Purpose::InternalRedirect))
+                .map(|()| Step::Go(Next::Start)),
         }
     }
 
@@ -267,33 +298,7 @@ impl<'a> Walk<'a> {
             self.trail.cause = Some(format!("this host has no route {name:?} on this listener"));
             return Err(MISCONFIGURED);
         };
-        Ok(Step::Go(Next::Route(route.clone())))
-    }
-
-    /// Takes an encoded path and its query.
-    fn set_uri(&mut self, uri: &[u8]) -> Result<(), Refusal> {
-        let mut parts = uri.splitn(2, |byte| *byte == b'?');
-        self.set_path(percent_encoding::percent_decode(parts.next().unwrap_or_default()).collect())?;
-        self.query = parts.next().unwrap_or_default().into();
-        Ok(())
-    }
-
-    /// A capture can bring `..` into a path that had none, as in `/static../secret`.
-    fn set_path(&mut self, path: Vec<u8>) -> Result<(), Refusal> {
-        if path.is_empty() {
-            self.trail.cause = Some("the rewritten path is empty".to_owned());
-            return Err(MISCONFIGURED);
-        }
-        if has_dot_segment(&path) {
-            return Err(DOT_SEGMENT);
-        }
-        // Adding the slash would let `/appadmin` reach what `/app/admin` guards.
-        if path[0] != b'/' {
-            self.trail.cause = Some("the rewritten path does not begin with /".to_owned());
-            return Err(Refusal::Status(StatusCode::NOT_FOUND));
-        }
-        (self.path, self.is_rewritten) = (path, true);
-        Ok(())
+        Ok(Step::Go(Next::Named(route.clone())))
     }
 
     /// Makes the request a GET without a body, as it goes on to an error page or a file.
@@ -315,17 +320,7 @@ impl<'a> Walk<'a> {
     }
 }
 
-fn has_dot_segment(path: &[u8]) -> bool {
-    path.split(|byte| matches!(byte, b'/' | b'\\'))
-        .any(|segment| matches!(segment, b"." | b".." | [b'.', b'.', b';', ..]))
-}
-
-fn redirect(status: StatusCode, mut location: Vec<u8>) -> Result<Step, Refusal> {
-    // A browser reads `//x` and `/\x` as the host x.
-    if location.starts_with(b"/") {
-        let slashes = location.iter().take_while(|byte| matches!(byte, b'/' | b'\\')).count();
-        location.splice(..slashes, *b"/");
-    }
+fn redirect(status: StatusCode, location: Vec<u8>) -> Result<Step, Refusal> {
     let response =
         Response::builder().status(status).header(header::LOCATION, location).body(Content::default());
     response.map(Step::Finish).map_err(|_| MALFORMED)

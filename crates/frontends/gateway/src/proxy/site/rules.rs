@@ -1,12 +1,14 @@
 //! Runs a route's `rules`.
 
-use gateway_routes::{Action, AfterRewrite, Condition, Site, Template, Test};
+use gateway_routes::{Action, AfterRewrite, Condition, Part, Pattern, Site, Template, Test};
 use http::{Response, StatusCode, header};
 
+use super::uri::Purpose;
 use super::variables::Escaping;
 use super::{Next, Step, Walk, redirect};
 use crate::message::Refusal;
 use crate::proxy::content::Content;
+use crate::routing::AMBIGUOUS;
 
 /// nginx's status for closing the connection without a response.
 const NO_RESPONSE: u16 = 444;
@@ -21,23 +23,32 @@ impl Walk<'_> {
     pub(super) fn run_rules(&mut self, site: &Site) -> Result<Option<Step>, Refusal> {
         let mut has_rewritten = false;
         for rule in &site.rules {
-            if !rule.condition.as_ref().is_none_or(|condition| self.holds(condition)) {
+            if let Some(condition) = &rule.condition
+                && !self.holds(condition)?
+            {
                 continue;
             }
             match &rule.action {
                 Action::Rewrite { pattern, target, keeps_query, then } => {
-                    if !self.capture(pattern, &self.path.clone()) {
+                    if !self.matches(pattern, &self.path.clone())? {
                         continue;
                     }
-                    let mut uri = self.render(target, Escaping::Url);
-                    if *keeps_query && !self.query.is_empty() {
-                        uri.push(if uri.contains(&b'?') { b'&' } else { b'?' });
-                        uri.extend_from_slice(&self.query);
-                    }
+                    let kept_query = Some(&self.query).filter(|query| *keeps_query && !query.is_empty());
                     if let AfterRewrite::Redirect(status) = then {
-                        return redirect(*status, uri).map(Some);
+                        let mut url = self.render_location(target);
+                        if let Some(query) = kept_query {
+                            url.push(if url.contains(&b'?') { b'&' } else { b'?' });
+                            url.extend_from_slice(query);
+                        }
+                        return redirect(*status, url).map(Some);
                     }
-                    self.set_uri(&uri)?;
+                    let mut uri = self.render_uri(target, Purpose::Rewrite);
+                    if let Some(kept) = kept_query {
+                        uri.query = Some(
+                            uri.query.map_or_else(|| kept.clone(), |own| [&own, &b"&"[..], kept].concat()),
+                        );
+                    }
+                    self.set_uri(uri)?;
                     has_rewritten = true;
                     match then {
                         AfterRewrite::Last => break,
@@ -46,7 +57,7 @@ impl Walk<'_> {
                     }
                 }
                 Action::Return(status, text) => return self.answer(site, *status, text.as_ref()).map(Some),
-                Action::Set(name, value) => self.set(name, self.render(value, Escaping::None)),
+                Action::Set(name, value) => self.set(name, self.operand(value)?),
                 Action::Break => return Ok(self.stay(has_rewritten)),
                 Action::Use(name) => return self.go_to_route(name).map(Some),
             }
@@ -59,13 +70,41 @@ impl Walk<'_> {
         None
     }
 
-    fn holds(&mut self, condition: &Condition) -> bool {
-        let value = self.render(&condition.value, Escaping::None);
-        let passes = match &condition.test {
-            Test::Equals(other) => value == self.render(other, Escaping::None),
-            Test::Matches(pattern) => self.capture(pattern, &value),
+    fn holds(&mut self, condition: &Condition) -> Result<bool, Refusal> {
+        match condition {
+            Condition::Text { value, test, is_negated } => {
+                let value = self.operand(value)?;
+                let passes = match test {
+                    Test::Equals(other) => value == self.operand(other)?,
+                    Test::Matches(pattern) => self.matches(pattern, &value)?,
+                };
+                Ok(passes != *is_negated)
+            }
+            Condition::File { name, kind, is_negated } => {
+                let exists = self.client.shared.files.exists(name.boundary(), &self.operand(name)?, *kind)?;
+                Ok(exists != *is_negated)
+            }
+        }
+    }
+
+    /// A value that a guard may depend on. Of a repeated header, nginx reads the first line, and since 1.23 all of them.
+    fn operand(&self, template: &Template) -> Result<Vec<u8>, Refusal> {
+        let is_ambiguous = |part: &Part| {
+            matches!(part, Part::Header(name)
+                if name != header::COOKIE && name != "x-forwarded-for" && self.header_lines(name).len() > 1)
         };
-        passes != condition.is_negated
+        if self.has_nginx_defaults() && template.parts.iter().any(is_ambiguous) {
+            return Err(Refusal::BadRequest("the request repeats a header that a rule reads"));
+        }
+        Ok(self.render(template, Escaping::None))
+    }
+
+    /// A final line feed must not take a text past a pattern that ends in `$`.
+    fn matches(&mut self, pattern: &Pattern, text: &[u8]) -> Result<bool, Refusal> {
+        if pattern.matches_before_line_feed(text) && !env::is_planted("line-feed-passes-dollar") {
+            return Err(AMBIGUOUS);
+        }
+        Ok(self.capture(pattern, text))
     }
 
     /// The status of a 200 that has no validators, after the request's preconditions as nginx judges them.
@@ -94,7 +133,7 @@ impl Walk<'_> {
             }
             (400.., None) => return Err(Refusal::Status(status)),
             (301..=303 | 307 | 308, Some(location)) => {
-                return redirect(status, self.render(location, Escaping::Url));
+                return redirect(status, self.render_location(location));
             }
             (204 | 304, _) => {}
             (_, text) => {

@@ -1,0 +1,84 @@
+//! `althing route apply --prune`: which stored routes a new import makes stale.
+//!
+//! A route is stale if it was imported for the same gateways, is not among the new routes, and either has the `source` of a new route
+//! or serves one of its hosts on the same listener. A route that was written by hand is never stale.
+
+use gateway::route::{PathMatch, Route, Spec, without_family};
+use serde_json::Value;
+
+struct Imported<'a> {
+    route: Route,
+    /// `None` for an import by a release before cluster version 4, and for one from a pipe.
+    source: Option<&'a Value>,
+}
+
+/// Their names. `None` if no route of `new` was imported.
+pub(super) fn stale_routes(new: &[Spec], stored: &[&Spec]) -> Option<Vec<String>> {
+    let imported: Vec<_> = new.iter().filter_map(Imported::of).collect();
+    let others = stored.iter().filter(|old| new.iter().all(|spec| spec.get("name") != old.get("name")));
+    let stale = others
+        .filter_map(|old| Imported::of(old))
+        .filter(|old| imported.iter().any(|new| new.supersedes(old)));
+    (!imported.is_empty()).then(|| stale.map(|old| old.route.name).collect())
+}
+
+impl Imported<'_> {
+    /// Without a `source`, an imported route is known by nginx's defaults and by its port in its name.
+    fn of(spec: &Spec) -> Option<Imported<'_>> {
+        let (route, source) =
+            (Route::parse(spec).ok()?, spec.get("source").filter(|source| source.is_string()));
+        let is_in_name = |listener: &String| route.name.contains(&format!("-{}-", without_family(listener)));
+        let looks_imported = route.has_nginx_defaults && route.matching.listeners.iter().any(is_in_name);
+        (source.is_some() || looks_imported).then_some(Imported { route, source })
+    }
+
+    fn supersedes(&self, old: &Imported<'_>) -> bool {
+        let shares_a_site = !(self.may_close_for_others() || old.may_close_for_others())
+            && self.route.shares_a_listener_with(&old.route)
+            && self.route.hosts.iter().any(|host| old.route.hosts.contains(host));
+        self.route.matching.gateways == old.route.matching.gateways
+            && (shares_a_site || (self.source.is_some() && self.source == old.source))
+    }
+
+    /// One file's refused names are closed by such a route, in front of the default server of another file.
+    fn may_close_for_others(&self) -> bool {
+        self.source.is_some() && self.route.matching.kind == PathMatch::First && self.route.hosts == ["*"]
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn only_the_leftovers_of_the_same_import_are_stale() {
+        let route = |fields: Value| {
+            let mut spec = json!({ "name": "old-80-a", "host": "a.test", "listeners": "80", "defaults": "nginx", "rules": "return 204" });
+            spec.as_object_mut().unwrap().extend(fields.as_object().unwrap().clone());
+            spec.as_object().unwrap().clone()
+        };
+        let new = [route(
+            json!({ "name": "new", "source": "/a.conf", "host": ["a.test", "*"], "listeners": "80/ipv4" }),
+        )];
+        for (fields, is_stale) in [
+            (json!({ "source": "/a.conf", "host": "deleted.test" }), true),
+            (json!({ "source": "/moved.conf" }), true),
+            (json!({}), true),
+            (json!({ "name": "new" }), false),
+            (json!({ "name": "by-hand" }), false),
+            (json!({ "source": "/b.conf", "host": "b.test" }), false),
+            (json!({ "source": "/b.conf", "listeners": "80/ipv6" }), false),
+            (json!({ "source": "/b.conf", "host": "*", "match": "first" }), false),
+            (json!({ "source": "/a.conf", "gateways": "other" }), false),
+        ] {
+            assert_eq!(
+                stale_routes(&new, &[&route(fields.clone())]).unwrap().len(),
+                usize::from(is_stale),
+                "{fields}"
+            );
+        }
+        assert_eq!(stale_routes(&[route(json!({ "name": "by-hand" }))], &[]), None);
+    }
+}
