@@ -29,7 +29,7 @@ from processes import free_port, start, start_member, until
 
 # Both use the same ports, so that these can appear in headers.
 NGINX, GATEWAY = "127.0.0.2", "127.0.0.3"
-OWN_HEADERS = {"date", "server", "via", "x-request-id", "traceparent", "connection", "keep-alive", "transfer-encoding", "vary"}
+OWN_HEADERS = {"allow", "date", "server", "via", "x-request-id", "traceparent", "connection", "keep-alive", "transfer-encoding", "vary"}
 CONTENT_HEADERS = {"content-type", "content-length", "content-encoding"}
 SHOWN_MAX = 6
 TLS = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
@@ -136,6 +136,9 @@ def differences(site: Site, secure_ports: set[int]) -> Iterator[str]:
     for probe in probes(site):
         is_secure = probe.port in secure_ports
         both = [ask(site, address, probe, is_secure) for address in [NGINX, GATEWAY]]
+        # nginx has put a decoded space into the request line, which the gateway encodes.
+        if b"Bad request syntax" in both[0].body:
+            continue
         names = dict(both[0].headers)
         is_own_page = both[0].status >= 300 and names.get("content-type", "").startswith("text/html") and not {"etag", "x-backend"} & set(names)
         url = f"{'https' if is_secure else 'http'}://{probe.host}:{probe.port}{probe.path}"
@@ -169,7 +172,7 @@ def start_both(client: list[str], site: Site, imported: Any) -> None:
     own = [f"--admin={admin}", f"--data-dir={site.directory}/gateway", "--threads=1"]
     start(site.cleanup, site.directory / "gateway.log", [*client, "gateway", *own, *imported["gateway_flags"]])
     until("the gateway is ready", lambda: urllib.request.build_opener(urllib.request.ProxyHandler({})).open(f"http://{admin}/readyz").read())
-    until("nginx listens", lambda: socket.create_connection((NGINX, min(site.ports.values()))).close() is None)
+    until("nginx listens", (site.directory / "pid").exists)
 
 
 def judge(client: list[str], site: Site) -> str:

@@ -172,10 +172,10 @@ class Site:
         for name, block in upstreams.items():
             for server in walk(block, "server"):
                 server.words[1] = self.backend(server.arg(1), name)
-        for directive in [*walk(self.http, "proxy_pass"), *walk(self.http, "set")]:
-            url = re.fullmatch(r"http://(unix:[^:]+|[^/$]+)(.*)", directive.arg(-1))
-            if url and url[1] not in upstreams:
-                directive.words[-1] = f"http://{self.backend(url[1])}{url[2]}"
+        for directive in [*walk(self.http, "proxy_pass"), *walk(self.http, "grpc_pass"), *walk(self.http, "set")]:
+            url = re.fullmatch(r"(http|grpc)://(unix:[^:]+|[^/$]+)(.*)", directive.arg(-1))
+            if url and url[2] not in upstreams:
+                directive.words[-1] = f"{url[1]}://{self.backend(url[2])}{url[3]}"
 
     def backend(self, address: str, upstream: str = "") -> str:
         """Starts the one that stands for an address, and returns its own."""

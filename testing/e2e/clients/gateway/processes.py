@@ -15,6 +15,14 @@ def free_port() -> int:
         return int(held.getsockname()[1])
 
 
+def reserve_port(cleanup: ExitStack) -> int:
+    """Servers can listen on it again and again, and meanwhile no connection gets it as its own."""
+    held = cleanup.enter_context(socket.socket())
+    held.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+    held.bind(("0.0.0.0", 0))
+    return int(held.getsockname()[1])
+
+
 def start(cleanup: ExitStack, log: Path, command: list[str]) -> "subprocess.Popen[bytes]":
     with log.open("a") as output:
         process = cleanup.enter_context(subprocess.Popen(command, stdout=output, stderr=output))
@@ -23,12 +31,13 @@ def start(cleanup: ExitStack, log: Path, command: list[str]) -> "subprocess.Pope
 
 
 def until(what: str, holds: Callable[[], object]) -> None:
-    deadline = time.monotonic() + WAIT_SECONDS
+    deadline, pause = time.monotonic() + WAIT_SECONDS, 0.004
     while time.monotonic() < deadline:
         with suppress(OSError, subprocess.CalledProcessError):
             if holds():
                 return
-        time.sleep(0.1)
+        time.sleep(pause)
+        pause = min(2 * pause, 0.1)
     raise TimeoutError(what)
 
 

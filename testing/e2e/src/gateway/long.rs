@@ -113,20 +113,3 @@ pub(super) fn replace_under_load(althing: &Althing) -> anyhow::Result<()> {
     println!("{}", tools::run(&mut python)?.trim_end());
     Ok(())
 }
-
-/// Gives each configuration in `clients/gateway/nginx` to nginx and, imported, to a gateway.
-pub(super) fn compare_with_nginx(althing: &Althing) -> anyhow::Result<()> {
-    let runs = |program: &str, arg: &str| tools::run(Command::new(program).arg(arg)).is_ok();
-    if !runs("nginx", "-v") || !runs("openssl", "version") {
-        tools::install(&["nginx-light", "openssl"])?;
-    }
-    let (scripts, mut python) = (tools::scripts_dir().join("clients/gateway"), Command::new("python3"));
-    python.arg("-B").arg(scripts.join("nginx_diff.py")).arg(&althing.binary).arg(scripts.join("nginx"));
-    let report = tools::run(&mut python)?;
-    ensure!(
-        report.lines().filter(|line| line.starts_with("refused")).count() == 1,
-        "only one should be refused: {report}"
-    );
-    println!("{}", report.trim_end());
-    Ok(())
-}

@@ -3,6 +3,7 @@
 pub mod deployment;
 mod load;
 mod long;
+mod nginx;
 
 use std::time::{Duration, Instant};
 
@@ -24,7 +25,7 @@ const POLICIES: [&str; 8] =
 /// What `e2e gateway` runs.
 #[derive(Clone, Debug, clap::Args)]
 pub struct GatewayOptions {
-    /// 1,000 changes of routes instead of 40; also grpcio, websockets, Pebble, http-cache-tests, nginx, a slow client, and saturation by wrk
+    /// 1,000 changes of routes instead of 40; also grpcio, websockets, Pebble, http-cache-tests, more of nginx, a slow client, and saturation by wrk
     #[arg(long)]
     all: bool,
 }
@@ -40,14 +41,20 @@ pub fn run(althing: &Althing, options: &GatewayOptions) -> anyhow::Result<()> {
     replace_everything(&deployment, &mut backends, route_changes).context("replacing backends and routes")?;
     stay_within_the_budget(&deployment, &backends).context("with every backend failing")?;
     trip_the_breaker(&deployment, &backends).context("tripping the breaker")?;
-    lose_the_quorum(&mut deployment, &backends).context("losing the quorum")?;
+    std::thread::scope(|scope| {
+        // Losing the quorum is mostly waiting.
+        let search =
+            scope.spawn(|| nginx::search(althing, if options.all { nginx::LONG } else { nginx::SHORT }));
+        lose_the_quorum(&mut deployment, &backends).context("losing the quorum")?;
+        search.join().expect("the search does not panic").context("with random nginx configurations")
+    })?;
     if options.all {
         long::saturate(&deployment).context("saturating the gateways")?;
         long::slow_client(&deployment).context("with a slow client")?;
         long::stock_clients(&mut deployment, althing).context("with stock clients")?;
         long::sites(althing).context("with two HTTPS sites")?;
         long::replace_under_load(althing).context("replacing a gateway")?;
-        long::compare_with_nginx(althing).context("comparing with nginx")?;
+        nginx::compare_examples(althing).context("comparing with nginx")?;
     }
     Ok(())
 }
