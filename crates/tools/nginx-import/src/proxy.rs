@@ -111,6 +111,10 @@ impl<'a> Draft<'a> {
                     .to_owned(),
             );
         }
+        pass.remark(
+            Severity::Note,
+            "nginx sends a decoded $1 or $uri as it is, even with a space; the gateway encodes it again",
+        );
         let target = self.rule_template(&url.uri)?.replace("$is_args$args", "?$args");
         self.add_rule(&["rewrite", "^", &format!("{target}?"), "break"], pass);
         Ok(())

@@ -3,6 +3,8 @@
 //! An `if` that is true gives the request a configuration of its own, and the location's later rules still run. Where that matters,
 //! each `if` becomes a route, which holds its rules and those that follow it.
 
+use gateway_routes::{Part, Pattern};
+
 use crate::draft::Draft;
 use crate::location::encode;
 use crate::pattern;
@@ -30,7 +32,34 @@ fn is_url(text: &str) -> bool {
     ["http://", "https://", "$scheme"].iter().any(|start| text.starts_with(start))
 }
 
+fn has_regex(rule: &Directive) -> bool {
+    rule.name == "rewrite"
+        || (rule.name == "if" && rule.args.iter().any(|word| word.trim_start_matches('!').starts_with('~')))
+}
+
+/// Whether it uses `$1` to `$9` of an expression that is not its own.
+fn uses_outer_groups(directive: &Directive) -> bool {
+    let is_group = |name| matches!(Part::of(name), Part::Capture(_));
+    directive.is_usable
+        && !has_regex(directive)
+        && !["proxy_redirect", "proxy_cookie_path", "proxy_cookie_domain"].contains(&directive.name.as_str())
+        && (directive.args.iter().any(|arg| variables_in(arg).any(is_group))
+            || directive.children().iter().any(uses_outer_groups))
+}
+
 impl<'a> Draft<'a> {
+    /// In nginx, an expression that is tried clears the groups of the location's, even if it does not match.
+    fn check_groups(&self, rules: &[&Directive]) {
+        let regex = pattern::translate(self.location.text, false).and_then(|regex| Pattern::parse(&regex));
+        let has_groups = self.location.is_regex() && regex.is_ok_and(|regex| regex.0.captures_len() > 1);
+        let Some(first) = rules.iter().position(|rule| has_groups && has_regex(rule)) else { return };
+        let settings =
+            self.location.directive.children().iter().filter(|it| !RULE_NAMES.contains(&it.name.as_str()));
+        if settings.chain(rules[first..].iter().copied()).any(uses_outer_groups) {
+            rules[first].refuse("nginx clears $1 to $9 here, and the location uses them later: name its groups, as in (?<name>…)");
+        }
+    }
+
     /// Returns whether they answer every request.
     pub(crate) fn add_server_rules(&mut self) -> bool {
         self.add_rules(&rules_in(self.server.directive.children()), &[])
@@ -40,6 +69,7 @@ impl<'a> Draft<'a> {
     pub(crate) fn add_location(&mut self) -> Vec<Draft<'a>> {
         let block = self.location.directive.children();
         let (rules, has_try_files) = (rules_in(block), self.own("try_files").next().is_some());
+        self.check_groups(&rules);
         let needs_route = |branch: &Directive| {
             let configures = branch
                 .children()

@@ -102,6 +102,7 @@ fn what_would_behave_differently_is_refused_by_name() {
         ("if (-f $uri) { break; }", "if"),
         ("set_real_ip_from proxy.test;", "set_real_ip_from"),
         ("set_real_ip_from 10.0.0.1; real_ip_header proxy_protocol;", "real_ip_header"),
+        ("location ~ ^/a/(.*) { if ($args ~ b) { return 403; } alias /c/$1; }", "if"),
         ("return 302 //cdn.test/a;", "return"),
         ("rewrite ^ /a$is_args$args;", "rewrite"),
         ("location / { set $raw $request_uri; proxy_pass http://a/b$raw; }", "proxy_pass"),

@@ -16,10 +16,12 @@ use crate::output;
 const DIFFERENCES: &str = "In every configuration, unlike nginx, the gateway:
   speaks HTTP/1.1 to backends, adds X-Request-Id, traceparent and Via, and passes on a backend's Server header;
   writes its own errors as JSON, and its redirects to the same site as relative URLs;
+  refuses TRACE and malformed requests without their error_page, and without the variables of add_header;
   answers 400 to a path with . or .. segments, to one that a backend could mistake for another location's, to a raw \", < or >
     in a query, to a Host with an empty label or an unusual character, and to a repeated header that a rule or a map reads;
   encodes again what it copies from the decoded path into a URL, and removes the headers that Connection names;
   follows a symbolic link out of a root only into --allow-paths, and takes request heads of up to 64 KiB;
+  sends no request body on to the path of an error page or an X-Accel-Redirect;
   passes on no 103 response, and does not retry a request after its timeout.";
 
 /// `althing route import`.

@@ -43,6 +43,11 @@ impl Target {
         Ok(target)
     }
 
+    /// Whether a `Host` is well-formed and not empty.
+    pub(crate) fn is_valid(host: &HeaderValue) -> bool {
+        host_of(host.as_bytes()).is_some_and(|host| !host.is_empty())
+    }
+
     fn parse(authority: HeaderValue) -> Option<Target> {
         let host = host_of(authority.as_bytes())?;
         let lowered =

@@ -170,8 +170,7 @@ impl<'a> Walk<'a> {
     /// Applies what the first route of a client's request says about reading it.
     fn begin(&mut self, route: &Arc<ActiveRoute>) -> Result<(), Refusal> {
         if route.settings.has_nginx_defaults {
-            nginx::check(&self.request.head, &self.request.target)
-                .inspect_err(|_| *self.route = Some(route.clone()))?;
+            nginx::check(&self.request.head).inspect_err(|_| *self.route = Some(route.clone()))?;
             nginx::drop_invalid_headers(&mut self.request.head.headers);
         }
         Ok(())
@@ -225,15 +224,7 @@ impl<'a> Walk<'a> {
             }
         };
         let site = self.enter(&route);
-        if site.is_internal && !self.is_internal {
-            return Err(Refusal::Status(StatusCode::NOT_FOUND));
-        }
-        // nginx compares a stated length with the limit of each location that it finds by a path, and of no other.
-        if route.settings.has_nginx_defaults
-            && !(is_named && self.request.body.as_ref().is_some_and(RequestBody::has_length))
-        {
-            self.limit_body(site)?;
-        }
+        self.check_entry(site, is_named).inspect_err(|_| self.set_variables(site))?;
         if let Some(step) = self.run_rules(site)? {
             return Ok(step);
         }
@@ -244,6 +235,11 @@ impl<'a> Walk<'a> {
             return redirect(*status, self.render_location(location));
         }
         match &site.files {
+            // nginx cannot tell which part of a rewritten path the alias replaces.
+            Some(files) if files.is_alias && self.is_path_final && self.has_nginx_defaults() => {
+                self.trail.cause = Some("alias cannot follow a rewrite with break".to_owned());
+                Err(MISCONFIGURED)
+            }
             Some(files) => match self.try_files(&route.settings, files)? {
                 Some(step) => Ok(step),
                 None if route.pools.is_empty() => self.serve_file(&route.settings, site, files),
@@ -252,6 +248,16 @@ impl<'a> Walk<'a> {
             None if route.pools.is_empty() => Err(Refusal::Status(StatusCode::NOT_FOUND)),
             None => Box::pin(self.call_backend(&route, site)).await,
         }
+    }
+
+    /// What refuses a request before the route's rules run.
+    fn check_entry(&mut self, site: &Site, is_named: bool) -> Result<(), Refusal> {
+        if site.is_internal && !self.is_internal {
+            return Err(Refusal::Status(StatusCode::NOT_FOUND));
+        }
+        // nginx compares a stated length with the limit of each location that it finds by a path, and of no other.
+        let is_checked = is_named && self.request.body.as_ref().is_some_and(RequestBody::has_length);
+        if self.has_nginx_defaults() && !is_checked { self.limit_body(site) } else { Ok(()) }
     }
 
     /// Moves the request to a route, and returns its rules.

@@ -2,7 +2,7 @@
 
 use gateway_routes::path::has_valid_escapes;
 use http::request::Parts;
-use http::{HeaderMap, HeaderName, Method, StatusCode, header};
+use http::{HeaderMap, HeaderName, Method, StatusCode, Version, header};
 
 use super::backend::remove_where;
 use crate::message::{BAD_HOST, Refusal, Target};
@@ -20,14 +20,15 @@ const UNIQUE: [HeaderName; 8] = [
 ];
 
 /// Refuses what nginx refuses before it looks at its configuration.
-pub(super) fn check(head: &Parts, target: &Target) -> Result<(), Refusal> {
+pub(super) fn check(head: &Parts) -> Result<(), Refusal> {
     if !head.method.as_str().bytes().all(|byte| matches!(byte, b'A'..=b'Z' | b'_' | b'-')) {
         return Err(Refusal::BadRequest("the method is malformed"));
     }
     if !head.uri.path().starts_with('/') || !has_valid_escapes(head.uri.path()) {
         return Err(Refusal::BadRequest("the path is malformed, or holds %00"));
     }
-    if target.authority.is_empty() && head.headers.contains_key(header::HOST) {
+    // Also if the request's URL names the host.
+    if !head.headers.get(header::HOST).map_or(head.version != Version::HTTP_11, Target::is_valid) {
         return Err(BAD_HOST);
     }
     if head.headers.len() > head.headers.keys_len()
@@ -71,6 +72,21 @@ pub(super) fn cookie<'h>(headers: &'h HeaderMap, name: &str) -> Option<&'h [u8]>
     })
 }
 
+/// Decodes the escapes before the query, except of characters that a URL cannot have or that would end its path.
+pub(super) fn decode_printable(mut url: &[u8]) -> Vec<u8> {
+    let mut decoded = Vec::with_capacity(url.len());
+    while let Some(next) = url.first().copied().filter(|next| *next != b'?') {
+        let escaped = url.get(..3).and_then(|escape| percent_encoding::percent_decode(escape).next());
+        let is_printable =
+            |byte: &u8| next == b'%' && matches!(byte, b'&'..=b'~') && !matches!(byte, b'?' | b'\\');
+        let (byte, length) = escaped.filter(is_printable).map_or((next, 1), |byte| (byte, 3));
+        decoded.push(byte);
+        url = &url[length..];
+    }
+    decoded.extend_from_slice(url);
+    decoded
+}
+
 fn is_repeated(headers: &HeaderMap, name: &HeaderName) -> bool {
     headers.get_all(name).iter().nth(1).is_some()
 }
@@ -78,6 +94,11 @@ fn is_repeated(headers: &HeaderMap, name: &HeaderName) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_redirect_loses_only_the_escapes_that_change_nothing_in_its_shape() {
+        assert_eq!(decode_printable(b"/x%2Fy%41%20%2541%3F%5C%zz%?a=%41"), b"/x/yA%20%2541%3F%5C%zz%?a=%41");
+    }
 
     #[test]
     fn a_cookie_is_found_as_nginx_finds_it() {

@@ -35,9 +35,17 @@ impl Walk<'_> {
                     }
                     let kept_query = Some(&self.query).filter(|query| *keeps_query && !query.is_empty());
                     if let AfterRewrite::Redirect(status) = then {
-                        let mut url = self.render_location(target);
+                        let mut url = self.render_rewritten_location(target);
                         if let Some(query) = kept_query {
-                            url.push(if url.contains(&b'?') { b'&' } else { b'?' });
+                            // nginx looks for a query in the template, whatever its variables hold.
+                            let has_query = match self.has_nginx_defaults() {
+                                true => target
+                                    .parts
+                                    .iter()
+                                    .any(|part| matches!(part, Part::Text(text) if text.contains('?'))),
+                                false => url.contains(&b'?'),
+                            };
+                            url.push(if has_query { b'&' } else { b'?' });
                             url.extend_from_slice(query);
                         }
                         return redirect(*status, url).map(Some);
@@ -63,6 +71,16 @@ impl Walk<'_> {
             }
         }
         Ok(has_rewritten.then_some(Step::Go(Next::Path)))
+    }
+
+    /// Runs only the `set` rules at the start, so that the headers of an early refusal have their variables.
+    pub(super) fn set_variables(&mut self, site: &Site) {
+        for rule in &site.rules {
+            let Action::Set(name, value) = &rule.action else { return };
+            if rule.condition.as_ref().is_none_or(|condition| self.holds(condition) == Ok(true)) {
+                self.set(name, self.render(value, Escaping::None));
+            }
+        }
     }
 
     fn stay(&mut self, has_rewritten: bool) -> Option<Step> {

@@ -9,7 +9,7 @@ use http::StatusCode;
 use percent_encoding::percent_decode;
 
 use super::variables::Escaping;
-use super::{MISCONFIGURED, Walk};
+use super::{MISCONFIGURED, Walk, nginx};
 use crate::message::Refusal;
 use crate::routing::DOT_SEGMENT;
 
@@ -86,14 +86,15 @@ impl Walk<'_> {
         uri
     }
 
-    /// The `Location` of a redirect. A browser reads `//x` and `/\x` as the host x, so only the template itself may begin so.
+    /// The `Location` of a redirect.
     pub(super) fn render_location(&self, template: &Template) -> Vec<u8> {
-        let mut location = self.render(template, Escaping::Url);
-        let names_a_host = template.constant_start().strip_prefix("//").is_some_and(|rest| !rest.is_empty());
-        if !names_a_host {
-            merge_first_slashes(&mut location);
-        }
-        location
+        keep_host(template, self.render(template, Escaping::Url))
+    }
+
+    /// The same for a `rewrite`, in which nginx decodes the printable characters of the path.
+    pub(super) fn render_rewritten_location(&self, template: &Template) -> Vec<u8> {
+        let url = self.render(template, Escaping::Url);
+        keep_host(template, if self.has_nginx_defaults() { nginx::decode_printable(&url) } else { url })
     }
 
     pub(super) fn set_uri(&mut self, uri: LocalUri) -> Result<(), Refusal> {
@@ -116,6 +117,14 @@ impl Walk<'_> {
         self.is_rewritten = true;
         Ok(())
     }
+}
+
+/// A browser reads `//x` and `/\x` as the host x, so only the template itself may begin so.
+fn keep_host(template: &Template, mut location: Vec<u8>) -> Vec<u8> {
+    if template.constant_start().strip_prefix("//").is_none_or(str::is_empty) {
+        merge_first_slashes(&mut location);
+    }
+    location
 }
 
 pub(super) fn merge_first_slashes(location: &mut Vec<u8>) {
