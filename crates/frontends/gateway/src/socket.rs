@@ -13,9 +13,10 @@ use std::sync::{Arc, Mutex, Weak};
 use std::task::{Context, Poll, Waker, ready};
 use std::time::Duration;
 
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::io::{AsyncRead, AsyncWrite, Interest, ReadBuf};
 use tokio::net::TcpStream;
-use tokio::task::{AbortHandle, unconstrained};
+use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
+use tokio::task::{AbortHandle, coop, unconstrained};
 
 use crate::util::lock;
 
@@ -33,14 +34,22 @@ struct Batch {
 }
 
 /// Only for a thread that runs [`send_batches`].
-pub(crate) struct Socket(Arc<Mutex<State>>);
+pub(crate) struct Socket {
+    reader: OwnedReadHalf,
+    /// What the latest read has left with the runtime, if it had to wait.
+    waiting: Option<Waker>,
+    state: Arc<Mutex<State>>,
+}
+
+/// Closes without the `shutdown` call that tokio's half would add.
+struct Writer(Option<OwnedWriteHalf>);
 
 /// Reaches a [`Socket`] that hyper owns.
 #[derive(Default)]
 pub(crate) struct SocketHandle(Weak<Mutex<State>>);
 
 struct State {
-    stream: TcpStream,
+    stream: Writer,
     deferred: Vec<u8>,
     failure: Option<io::ErrorKind>,
     /// The task that sends `deferred` when the kernel's buffer was full.
@@ -83,10 +92,24 @@ fn send(socket: &Arc<Mutex<State>>) {
     state.drainer = Some(drainer.abort_handle());
 }
 
+impl Writer {
+    fn half(&mut self) -> Pin<&mut OwnedWriteHalf> {
+        Pin::new(self.0.as_mut().expect("it is taken only when dropped"))
+    }
+}
+
+impl Drop for Writer {
+    fn drop(&mut self) {
+        if let Some(half) = self.0.take() {
+            half.forget();
+        }
+    }
+}
+
 impl State {
     fn poll_send(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         while !self.deferred.is_empty() && self.failure.is_none() {
-            match ready!(Pin::new(&mut self.stream).poll_write(cx, &self.deferred)) {
+            match ready!(self.stream.half().poll_write(cx, &self.deferred)) {
                 Ok(0) => self.failure = Some(io::ErrorKind::WriteZero),
                 Ok(count) => drop(self.deferred.drain(..count)),
                 Err(error) => self.failure = Some(error.kind()),
@@ -111,19 +134,20 @@ impl State {
 
 impl Socket {
     pub(crate) fn new(stream: TcpStream) -> Socket {
+        let (reader, writer) = stream.into_split();
         let state = State {
-            stream,
+            stream: Writer(Some(writer)),
             deferred: Vec::new(),
             failure: None,
             drainer: None,
             writer: None,
             is_dropped: false,
         };
-        Socket(Arc::new(Mutex::new(state)))
+        Socket { reader, waiting: None, state: Arc::new(Mutex::new(state)) }
     }
 
     pub(crate) fn handle(&self) -> SocketHandle {
-        SocketHandle(Arc::downgrade(&self.0))
+        SocketHandle(Arc::downgrade(&self.state))
     }
 }
 
@@ -131,7 +155,8 @@ impl SocketHandle {
     /// Lets the peer leave bytes unread for any time, which the kernel otherwise counts as unacknowledged. Only the first call acts.
     pub(crate) fn allow_stalls(&mut self) {
         if let Some(state) = std::mem::take(&mut self.0).upgrade()
-            && let Ok(copy) = lock(&state).stream.as_fd().try_clone_to_owned()
+            && let Ok(copy) =
+                AsRef::<TcpStream>::as_ref(&*lock(&state).stream.half()).as_fd().try_clone_to_owned()
         {
             os::set_unacknowledged_timeout(&copy.into(), Duration::ZERO).ok();
         }
@@ -140,7 +165,7 @@ impl SocketHandle {
 
 impl Drop for Socket {
     fn drop(&mut self) {
-        let mut state = lock(&self.0);
+        let mut state = lock(&self.state);
         state.is_dropped = true;
         if let Some(drainer) = state.drainer.take() {
             drainer.abort();
@@ -150,13 +175,20 @@ impl Drop for Socket {
 
 impl AsyncRead for Socket {
     fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        let (mut state, before) = (lock(&self.0), buf.filled().len());
-        ready!(Pin::new(&mut state.stream).poll_read(cx, buf))?;
+        let (Socket { reader, waiting, state }, before) = (self.get_mut(), buf.filled().len());
+        // hyper asks several times a request. The runtime still has the waker for as long as the socket is not readable.
+        let is_readable = || AsRef::<TcpStream>::as_ref(reader).try_io(Interest::READABLE, || Ok(())).is_ok();
+        if waiting.as_ref().is_some_and(|waker| waker.will_wake(cx.waker())) && !is_readable() {
+            return Poll::Pending;
+        }
+        let polled = Pin::new(reader).poll_read(cx, buf);
+        // A read that has run out of tokio's budget waits without leaving a waker.
+        *waiting = (polled.is_pending() && coop::has_budget_remaining()).then(|| cx.waker().clone());
+        ready!(polled)?;
         // The kernel reports a reset once. If a write took that report, the reset would pass for an orderly end.
-        Poll::Ready(match state.failure {
-            Some(kind @ io::ErrorKind::ConnectionReset) if buf.filled().len() == before => Err(kind.into()),
-            _ => Ok(()),
-        })
+        let is_reset =
+            buf.filled().len() == before && lock(state).failure == Some(io::ErrorKind::ConnectionReset);
+        Poll::Ready(if is_reset { Err(io::ErrorKind::ConnectionReset.into()) } else { Ok(()) })
     }
 }
 
@@ -170,14 +202,14 @@ impl AsyncWrite for Socket {
         cx: &mut Context<'_>,
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        let (mut state, count) = (lock(&self.0), slices.iter().map(|slice| slice.len()).sum());
+        let (mut state, count) = (lock(&self.state), slices.iter().map(|slice| slice.len()).sum());
         if state.failure.is_some() || state.deferred.len() + count > DEFERRED_BYTES_MAX {
             ready!(state.poll_sent(cx))?;
-            return Pin::new(&mut state.stream).poll_write_vectored(cx, slices);
+            return state.stream.half().poll_write_vectored(cx, slices);
         }
         if state.deferred.is_empty() {
             BATCH.with_borrow_mut(|batch| {
-                batch.sockets.push(self.0.clone());
+                batch.sockets.push(self.state.clone());
                 if let Some(sender) = batch.sender.take() {
                     sender.wake();
                 }
@@ -197,9 +229,9 @@ impl AsyncWrite for Socket {
     }
 
     fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        let mut state = lock(&self.0);
+        let mut state = lock(&self.state);
         ready!(state.poll_sent(cx))?;
-        Pin::new(&mut state.stream).poll_shutdown(cx)
+        state.stream.half().poll_shutdown(cx)
     }
 }
 
@@ -238,7 +270,7 @@ mod tests {
     async fn a_peer_that_does_not_read_cannot_keep_a_dropped_socket_open() {
         let (mut near, _far) = pair().await;
         fill(&mut near).await;
-        let state = Arc::downgrade(&near.0);
+        let state = Arc::downgrade(&near.state);
         drop(near);
         tokio::task::yield_now().await;
         assert_eq!(state.strong_count(), 0);
@@ -254,7 +286,7 @@ mod tests {
     /// Writes until the kernel takes no more.
     async fn fill(socket: &mut Socket) -> Vec<u8> {
         let mut sent = Vec::new();
-        while lock(&socket.0).drainer.is_none() {
+        while lock(&socket.state).drainer.is_none() {
             let piece = sent.len().to_be_bytes().repeat(499);
             socket.write_all(&piece).await.unwrap();
             sent.extend(piece);

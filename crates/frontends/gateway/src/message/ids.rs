@@ -16,14 +16,19 @@ pub(crate) struct Ids {
 impl Ids {
     /// Keeps the client's request id and trace if they are well-formed. Returns the request's span too.
     pub(crate) fn of_request(headers: &mut HeaderMap) -> (Ids, Span) {
-        let caller = Context::from_headers(headers);
+        // One pass over a few names costs less than hashing three of them.
+        let has_ids =
+            headers.keys().any(|name| matches!(name.as_str(), "traceparent" | "tracestate" | "x-request-id"));
+        let caller = has_ids.then(|| Context::from_headers(headers)).flatten();
         let mut own = caller.as_ref().map_or_else(Context::new_trace, Context::child);
-        if caller.is_none() {
+        if has_ids && caller.is_none() {
+            headers.remove(TRACEPARENT);
             headers.remove(TRACESTATE);
             own.request_id = spans::request_id(headers).cloned();
         }
         let is_clients = own.request_id.is_some();
-        let (request_id, attempt) = (own.ensure_request_id().clone(), own.child());
+        let attempt = own.child();
+        let request_id = own.ensure_request_id().clone();
         let span = Span::server("gateway", "no route").with_ids(own, caller.map(|caller| caller.span_id));
         (
             Ids {
@@ -43,7 +48,6 @@ impl Ids {
             self.write(headers);
         } else {
             headers.insert(REQUEST_ID, self.request_id.clone());
-            headers.remove(TRACEPARENT);
         }
     }
 

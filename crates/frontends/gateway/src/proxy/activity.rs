@@ -1,6 +1,7 @@
 //! Finds slow and idle clients. A connection's task calls [`Activity::tick`] periodically, so that no request needs a timer or a
 //! clock for this.
 
+use std::io::BufRead;
 use std::sync::Mutex;
 use std::time::Duration;
 
@@ -144,11 +145,11 @@ impl Activity {
 }
 
 impl HeadScan {
-    fn feed(&mut self, bytes: &[u8]) {
-        for piece in bytes.split_inclusive(|byte| *byte == b'\n') {
-            if self.has_ended {
-                return;
-            }
+    fn feed(&mut self, mut bytes: &[u8]) {
+        while !(bytes.is_empty() || self.has_ended) {
+            // This looks at many bytes at once, and cannot fail on a slice.
+            let start = bytes;
+            let piece = &start[..bytes.skip_until(b'\n').unwrap_or(start.len())];
             let text = piece.trim_ascii_end();
             let expected = CONTENT_LENGTH.get(self.column..).unwrap_or_default();
             self.differs |=

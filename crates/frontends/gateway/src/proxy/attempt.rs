@@ -11,13 +11,12 @@ use bytes::{Bytes, BytesMut};
 use gateway_routes::{Protocol, Route};
 use http::uri::{PathAndQuery, Uri};
 use http::{HeaderName, HeaderValue, Request, Response, StatusCode, Version, header};
-use http_body_util::BodyExt;
 use hyper::body::{Body, Incoming};
 use types::Time;
 
 use super::context::{Client, Outgoing};
 use crate::message::{self, Refusal, RequestBody, Upload};
-use crate::upstream::{Backend, ConnectError, Connection, Demand, Lease};
+use crate::upstream::{ConnectError, Connection, Demand, Lease};
 use crate::util::{instant, lock, now};
 
 /// The response to an idempotent request is held back until its body is there, if that is this small and comes this soon.
@@ -31,6 +30,8 @@ pub(super) struct Attempt<'a> {
     lease: Lease,
     /// Boxed like the reply, because each future on the way would otherwise hold and copy it.
     request: Box<Request<RequestBody>>,
+    /// The protocols that it offers to switch to.
+    offer: Option<Box<HeaderValue>>,
     deadline: Option<Time>,
     /// What the deadline is renewed by.
     timeout: Option<Duration>,
@@ -97,20 +98,20 @@ impl<'a> Attempt<'a> {
             as_http1(&mut request, outgoing.upgrade.as_ref())
         }
         let timeout = route.timeouts.response(outgoing.is_grpc);
-        Attempt { client, route, lease, request, deadline, timeout }
+        let offer = outgoing.upgrade.clone().map(Box::new);
+        Attempt { client, route, lease, request, offer, deadline, timeout }
     }
 
     pub(super) async fn run(self) -> Finished {
-        let Attempt { client, route, mut lease, request, deadline, timeout } = self;
+        let Attempt { client, route, mut lease, request, offer, deadline, timeout } = self;
         let (upload, is_http2) = (request.body().upload(), request.version() == Version::HTTP_2);
         let is_idempotent = request.method().is_idempotent();
-        let offer = request.headers().get(header::UPGRADE).cloned().map(Box::new);
         let result = async {
-            let sending = pin!(send(client, route, &lease.backend, request));
+            let sending = pin!(send(client, route, &lease, request));
             let mut reply = within(client, deadline, timeout, upload.as_deref(), sending).await?;
             check_response(&mut reply.response, offer.as_deref())?;
             if is_idempotent {
-                reply.buffered = read_ahead(reply.response.body_mut()).await?;
+                reply.buffered = read_ahead(&mut reply).await?;
             }
             Ok(reply)
         }
@@ -161,9 +162,10 @@ impl Failure {
 async fn send(
     client: &Client,
     route: &Route,
-    backend: &Backend,
+    lease: &Lease,
     mut request: Box<Request<RequestBody>>,
 ) -> Result<Box<Reply>, Failure> {
+    let backend = &lease.backend;
     let demand = Demand {
         lane: client.lane,
         is_http2: request.version() == Version::HTTP_2,
@@ -175,7 +177,7 @@ async fn send(
     let unsent =
         |error, request: Request<RequestBody>| Failure::Connect(error, Box::new(request.into_body()));
     loop {
-        let mut connection = match backend.reuse(demand) {
+        let mut connection = match backend.reuse(lease.granted_at, demand) {
             Ok(connection) => connection,
             Err(peer) => {
                 match Box::pin(backend.connect(&client.shared.dialer, peer, demand, route.timeouts.connect))
@@ -244,14 +246,19 @@ async fn until<F: Future>(client: &Client, deadline: Time, mut work: Pin<&mut F>
 }
 
 /// Many servers write a response's head and body separately. If one dies in between, the request can still be retried.
-async fn read_ahead(body: &mut Incoming) -> Result<Bytes, Failure> {
+async fn read_ahead(reply: &mut Reply) -> Result<Bytes, Failure> {
+    let (body, connection) = (reply.response.body_mut(), &mut reply.connection);
     let length =
         body.size_hint().exact().filter(|length| *length <= READ_AHEAD_BYTES_MAX).unwrap_or(0) as usize;
     let mut buffer = BytesMut::new();
     let in_one_piece = {
         let mut whole = pin!(async {
             while buffer.len() < length {
-                let Some(Ok(data)) = body.frame().await.transpose()?.map(|frame| frame.into_data()) else {
+                let Some(Ok(data)) = poll_fn(|cx| connection.poll_frame(body, cx))
+                    .await
+                    .transpose()?
+                    .map(|frame| frame.into_data())
+                else {
                     break;
                 };
                 if data.len() == length {

@@ -11,6 +11,7 @@ use http::HeaderValue;
 use http::request::Parts;
 use service_kit::{AllowList, Outbound};
 use tokio::time::Sleep;
+use types::Time;
 
 use super::activity::Activity;
 use super::attempt_spans::AttemptSpans;
@@ -93,6 +94,8 @@ pub(super) struct Trail {
     pub(super) token: Option<u64>,
     /// Why the last failed attempt failed.
     pub(super) cause: Option<String>,
+    /// Since when it has waited for a backend's response, unless a slow upload could be the cause.
+    pub(super) waiting_since: Option<Time>,
     /// Whether a backend may have seen the request.
     pub(super) was_sent: bool,
     pub(super) spans: AttemptSpans,

@@ -21,6 +21,7 @@ use super::site::ResponseEdits;
 use crate::access_log::{AccessLog, Caller, Entry, HttpEntry};
 use crate::message::{Ids, Refusal};
 use crate::routing::ActiveRoute;
+use crate::stats::UNANSWERED_AFTER;
 use crate::util::now;
 
 /// The status of a request whose client left before the response, as in nginx.
@@ -154,11 +155,16 @@ impl Exchange {
 impl Drop for Exchange {
     fn drop(&mut self) {
         self.client.activity.end_request(self.is_blocked);
-        let (duration, shared) = (now().since(self.began), &self.client.shared);
+        let (now, shared) = (now(), &self.client.shared);
+        let duration = now.since(self.began);
         match &self.progress.route {
             Some(route) => {
                 route.stats.count_response(self.status);
                 route.stats.duration.record(duration);
+                if self.progress.trail.waiting_since.is_some_and(|since| now.since(since) >= UNANSWERED_AFTER)
+                {
+                    route.stats.unanswered.add(now);
+                }
             }
             None => shared.stats.unrouted.add(1),
         }

@@ -169,6 +169,8 @@ impl<'a> Call<'a> {
         self.deadline = settings.timeouts.response(self.request.is_grpc).map(|timeout| began + timeout);
         let mut lease = self.upstream.begin(began, self.hash, self.request.affinity)?;
         self.permit = lease.permit();
+        let is_complete = self.request.body.as_ref().is_some_and(|body| body.upload().is_none());
+        self.trail.waiting_since = is_complete.then_some(began);
         let mut hedge_after =
             settings.hedge_after.filter(|_| self.is_repeatable && self.request.upgrade.is_none());
         let (mut retries_left, mut resends_left) = (settings.retries, RESENDS_MAX);
@@ -243,6 +245,10 @@ impl<'a> Call<'a> {
         }
         let result =
             finished.result.as_ref().map(|reply| reply.response.status()).map_err(Failure::to_string);
+        if result.is_ok() {
+            self.trail.waiting_since = None;
+            self.route.stats.unanswered.reset();
+        }
         if let Err(cause) = &result {
             self.trail.cause = Some(cause.clone());
         }

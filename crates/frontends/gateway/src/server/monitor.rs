@@ -12,7 +12,7 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use metrics::{Counter, HistogramSnapshot};
-use serving::health::{Condition, Report, Requests};
+use serving::health::{Condition, ErrorKind, Report, Requests};
 use serving::http::{Body, full_body};
 use serving::prometheus::{self, Collector, Text, quoted};
 use serving::routes::{Access, Handler, NoLogin, Route, RouteTable, handler};
@@ -21,7 +21,8 @@ use tokio::sync::watch;
 
 use crate::proxy::Shared;
 use crate::routing::ActiveRoute;
-use crate::stats::RouteStats;
+use crate::stats::{RouteStats, SERVER_ERRORS, UNANSWERED_AFTER};
+use crate::util::now;
 
 /// Readiness on a member's client port.
 const READY_PATH: &str = "/althing/v1/gateway/ready";
@@ -96,9 +97,12 @@ impl Collector for Monitor {
             let advice = "renew its file, or check --gateway-acme-directory, --allow-outbound, the host's DNS record and port 80";
             report.add(Condition::warning("gateway_certificate", cause, advice));
         }
-        report
-            .conditions
-            .extend(table.by_name.iter().filter_map(|(name, route)| without_instance(name, route)));
+        for (name, route) in &table.by_name {
+            report.conditions.extend(without_instance(name, route).or_else(|| unanswered(name, route)));
+            for (error, counter) in SERVER_ERRORS.into_iter().zip(&route.stats.server_errors) {
+                report.count_error("gateway", error, ErrorKind::Server, counter.get());
+            }
+        }
     }
 
     fn write_metrics(&self, text: &mut Text) {
@@ -273,6 +277,16 @@ fn without_instance(name: &str, route: &ActiveRoute) -> Option<Condition> {
             .about("service", service)
             .failing_route(name)
     })
+}
+
+fn unanswered(name: &str, route: &ActiveRoute) -> Option<Condition> {
+    let (count, seconds) = (route.stats.unanswered.count(now())?, UNANSWERED_AFTER.as_secs());
+    let cause = format!(
+        "the backends of route {name} have left its last {count} requests unanswered for {seconds} s or more"
+    );
+    let advice =
+        "look at the backends' logs, or restart them; an HTTP check would take a hung one out of the route";
+    Some(Condition::critical("route_unanswered", cause, advice).failing_route(name))
 }
 
 fn write_requests(text: &mut Text, routes: &[(String, &ActiveRoute)]) {

@@ -42,8 +42,8 @@ struct State {
 
 impl Backend {
     /// An open connection, or else the address whose turn it is, for [`connect`](Backend::connect).
-    pub(crate) fn reuse(&self, demand: Demand) -> Result<Connection, Option<SocketAddr>> {
-        let (now, mut state) = (now(), self.state(demand.lane));
+    pub(crate) fn reuse(&self, now: Time, demand: Demand) -> Result<Connection, Option<SocketAddr>> {
+        let mut state = self.state(demand.lane);
         let peer = state.addresses.choose(now);
         peer.and_then(|peer| state.take(now, peer, demand)).ok_or(peer)
     }
@@ -201,6 +201,7 @@ impl BackendCache {
             for lane in &backend.lanes {
                 let mut state = lock(&lane.state);
                 state.idle.retain(is_usable);
+                state.idle.iter_mut().for_each(|connection| connection.watch_if_idle(now));
                 state.http2.retain(is_usable);
             }
             true

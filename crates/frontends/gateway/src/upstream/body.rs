@@ -89,7 +89,10 @@ impl Body for BackendBody {
     type Error = io::Error;
 
     fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<io::Result<Frame<Bytes>>>> {
-        let Poll::Ready(frame) = Pin::new(&mut self.incoming).poll_frame(cx) else {
+        let BackendBody { incoming, connection, .. } = &mut *self;
+        let polled =
+            connection.as_mut().map_or(Poll::Ready(None), |connection| connection.poll_frame(incoming, cx));
+        let Poll::Ready(frame) = polled else {
             let Some(timeout) = self.idle_timeout else { return Poll::Pending };
             ready!(
                 self.silence.get_or_insert_with(|| Box::pin(tokio::time::sleep(timeout))).as_mut().poll(cx)

@@ -1,20 +1,24 @@
 //! One connection to a backend, and when it may carry another request.
 
 use std::error::Error;
+use std::future::poll_fn;
 use std::net::SocketAddr;
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
+use std::task::{Context, Poll};
 use std::time::Duration;
 
+use bytes::Bytes;
 use gateway_routes::Reuse;
 use http::{HeaderMap, HeaderName, Request, Response, header};
-use hyper::body::{Body, Incoming};
+use hyper::body::{Body, Frame, Incoming};
 use hyper::client::conn::{http1, http2};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use types::Time;
 
 use super::dialer::ConnectError;
+use super::driver::Driver;
 use crate::message::{RequestBody, elements};
 use crate::socket::SocketHandle;
 use crate::util::{Stream, now};
@@ -29,6 +33,7 @@ const STREAMS_MAX: usize = 1_000;
 const SETTINGS_CHECK_EVERY: Duration = Duration::from_millis(1);
 /// Shorter than any common server's idle time-out. Also the margin to a time-out that a server announces.
 const SAFE_IDLE: Duration = Duration::from_secs(1);
+const UNWATCHED_IDLE_MAX: Duration = Duration::from_millis(500);
 /// A request body up to this size fits the backend's receive buffer, even if nobody reads it.
 const UNREAD_BYTES_MAX: u64 = 32 << 10;
 static KEEP_ALIVE: HeaderName = HeaderName::from_static("keep-alive");
@@ -55,13 +60,17 @@ pub(crate) struct Connection {
 }
 
 enum Sender {
-    Http1 {
-        sender: http1::SendRequest<RequestBody>,
-        idle_since: Time,
-        announced_idle: Option<Duration>,
-        socket: SocketHandle,
-    },
+    Http1(Box<Http1>),
     Http2(http2::SendRequest<RequestBody>, Arc<Streams>),
+}
+
+/// Boxed, because a connection is moved from its pool to a response and back for each request.
+struct Http1 {
+    sender: http1::SendRequest<RequestBody>,
+    driver: Driver,
+    idle_since: Time,
+    announced_idle: Option<Duration>,
+    socket: SocketHandle,
 }
 
 /// Held once by the pool and once by each stream, so its reference count tells how many are open.
@@ -93,14 +102,16 @@ impl Connection {
         request: Box<Request<RequestBody>>,
     ) -> Result<Response<Incoming>, SendError> {
         let sent = match &mut self.sender {
-            Sender::Http1 { sender, announced_idle, socket, .. } => {
+            Sender::Http1(http1) => {
+                let Http1 { sender, driver, announced_idle, socket, .. } = &mut **http1;
                 let is_small =
                     request.body().size_hint().exact().is_some_and(|bytes| bytes <= UNREAD_BYTES_MAX);
                 if !is_small || request.headers().contains_key(header::UPGRADE) {
                     socket.allow_stalls();
+                    driver.detach();
                 }
-                sender
-                    .try_send_request(*request)
+                let mut response = pin!(sender.try_send_request(*request));
+                poll_fn(|cx| driver.poll_for(cx, false, |cx| response.as_mut().poll(cx)))
                     .await
                     .inspect(|response| *announced_idle = keep_alive(response.headers()))
             }
@@ -112,11 +123,33 @@ impl Connection {
         })
     }
 
+    /// The next frame of the body of this connection's response.
+    pub(crate) fn poll_frame(
+        &mut self,
+        body: &mut Incoming,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<hyper::Result<Frame<Bytes>>>> {
+        let mut frame = |cx: &mut Context<'_>| Pin::new(&mut *body).poll_frame(cx);
+        match &mut self.sender {
+            Sender::Http1(http1) => http1.driver.poll_for(cx, true, frame),
+            Sender::Http2(..) => frame(cx),
+        }
+    }
+
+    /// Lets a connection that has been idle for a while notice when its backend closes it.
+    pub(super) fn watch_if_idle(&mut self, now: Time) {
+        if let Sender::Http1(http1) = &mut self.sender
+            && now.since(http1.idle_since) >= UNWATCHED_IDLE_MAX
+        {
+            http1.driver.detach();
+        }
+    }
+
     /// Whether `error` may only mean that the backend closed this connection just as it was reused.
     pub(crate) fn was_stale(&self, error: &hyper::Error) -> bool {
         self.is_reused
             && match &self.sender {
-                Sender::Http1 { .. } => !error.is_parse(),
+                Sender::Http1(_) => !error.is_parse(),
                 Sender::Http2(sender, _) => sender.is_closed(),
             }
     }
@@ -125,7 +158,8 @@ impl Connection {
     pub(super) fn suits(&self, now: Time, demand: &Demand) -> bool {
         now.since(self.opened_at) < demand.reuse.age
             && match &self.sender {
-                Sender::Http1 { sender, idle_since, announced_idle, .. } => {
+                Sender::Http1(http1) => {
+                    let Http1 { sender, idle_since, announced_idle, .. } = &**http1;
                     let assumed = if demand.is_repeatable { Duration::MAX } else { SAFE_IDLE };
                     sender.is_ready()
                         && now.since(*idle_since) < demand.reuse.idle.min(announced_idle.unwrap_or(assumed))
@@ -151,9 +185,12 @@ impl Connection {
     /// Notes the end of a response. Returns the sender of an HTTP/1.1 connection, which has to go back to the pool.
     pub(super) fn end_request(&mut self) -> Option<&mut http1::SendRequest<RequestBody>> {
         match &mut self.sender {
-            Sender::Http1 { sender, idle_since, .. } => {
-                *idle_since = now();
-                Some(sender)
+            Sender::Http1(http1) => {
+                http1.idle_since = now();
+                if !http1.sender.is_ready() {
+                    http1.driver.detach();
+                }
+                Some(&mut http1.sender)
             }
             Sender::Http2(_, streams) => {
                 streams.used_at.store(now().0, Relaxed);
@@ -177,9 +214,8 @@ impl SendError {
 async fn open_http1(io: TokioIo<Stream>, socket: SocketHandle) -> Result<Sender, ConnectError> {
     let (sender, connection) =
         http1::Builder::new().max_buf_size(BUFFER_BYTES_MAX).max_headers(HEADERS_MAX).handshake(io).await?;
-    // Its errors reach the request that it carries.
-    tokio::spawn(connection.with_upgrades());
-    Ok(Sender::Http1 { sender, idle_since: now(), announced_idle: None, socket })
+    let driver = Driver::new(Box::pin(connection.with_upgrades()));
+    Ok(Sender::Http1(Box::new(Http1 { sender, driver, idle_since: now(), announced_idle: None, socket })))
 }
 
 async fn open_http2(io: TokioIo<Stream>) -> Result<Sender, ConnectError> {
@@ -199,7 +235,7 @@ async fn open_http2(io: TokioIo<Stream>) -> Result<Sender, ConnectError> {
     let streams =
         Arc::new(Streams { limit: connection.current_max_send_streams().into(), used_at: now().0.into() });
     let watched = Arc::downgrade(&streams);
-    tokio::spawn(std::future::poll_fn(move |cx| {
+    tokio::spawn(poll_fn(move |cx| {
         if let Some(streams) = watched.upgrade() {
             streams.limit.store(connection.current_max_send_streams(), Relaxed);
         }

@@ -5,6 +5,7 @@ mod backend;
 mod body;
 mod connection;
 mod dialer;
+mod driver;
 mod pool;
 
 pub(crate) use backend::{Backend, BackendCache};

@@ -44,6 +44,7 @@ pub(crate) struct Lease {
     upstream: Arc<Upstream>,
     pub(crate) backend: Arc<Backend>,
     pub(crate) ticket: Ticket,
+    pub(crate) granted_at: Time,
     permit: Option<Permit>,
     is_reported: bool,
 }
@@ -157,7 +158,7 @@ impl Upstream {
             Refusal::BreakerOpen(wait)
         })?;
         budget.deposit(now);
-        Ok(self.lease(backend, ticket, permit))
+        Ok(self.lease(now, backend, ticket, permit))
     }
 
     /// The backend for a retry or a hedge of the request that `permit` admitted, if there is one and the budget allows it.
@@ -180,7 +181,7 @@ impl Upstream {
             self.stats.budget_exhausted.add(1);
             return None;
         }
-        Some(self.lease(backend, ticket, permit))
+        Some(self.lease(now, backend, ticket, permit))
     }
 
     pub(crate) fn status(&self) -> (Census, BreakerState) {
@@ -188,9 +189,15 @@ impl Upstream {
         (state.pool.census(now()), state.breaker.as_ref().map_or(BreakerState::Closed, Breaker::state))
     }
 
-    fn lease(self: &Arc<Self>, backend: Arc<Backend>, ticket: Ticket, permit: Option<Permit>) -> Lease {
+    fn lease(
+        self: &Arc<Self>,
+        granted_at: Time,
+        backend: Arc<Backend>,
+        ticket: Ticket,
+        permit: Option<Permit>,
+    ) -> Lease {
         self.stats.attempts.add(1);
-        Lease { upstream: self.clone(), backend, ticket, permit, is_reported: false }
+        Lease { upstream: self.clone(), backend, ticket, granted_at, permit, is_reported: false }
     }
 
     fn includes(&self, endpoint: &Endpoint) -> bool {
