@@ -160,9 +160,11 @@ func (l *Lock) wait(ctx context.Context) error {
 	}
 }
 
-// keep renews when a third of the TTL has passed. A silent member gets a sixth, which leaves time for the others.
+// keep renews when a third of the TTL has passed. A silent member gets a sixth, which leaves time for the others. They get a third, in
+// case all are slow. A sole one gets all.
 func (l *Lock) keep() {
 	defer l.cancel()
+	var err error
 	for {
 		pause := l.left() - l.ttl*2/3
 		if pause < retryDelay {
@@ -171,7 +173,13 @@ func (l *Lock) keep() {
 		if sleep(l.ctx, pause) != nil || l.Err() != nil {
 			return
 		}
-		if _, err := l.renew(l.ctx, "renew", shorter(l.ttl/6, l.left())); statusOf(err) == http.StatusGone {
+		answerWithin := l.ttl / 6
+		if len(l.client.members) == 1 {
+			answerWithin = l.ttl
+		} else if err != nil {
+			answerWithin = l.ttl / 3
+		}
+		if _, err = l.renew(l.ctx, "renew", shorter(answerWithin, l.left())); statusOf(err) == http.StatusGone {
 			return
 		}
 	}

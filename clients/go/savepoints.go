@@ -1,14 +1,18 @@
 package althing
 
 import (
+	"fmt"
 	"regexp"
 	"strings"
 	"sync"
 )
 
+// gap is white space or a comment.
+const gap = `(?:\s|/\*(?:[^*]|\*+[^*/])*\*+/|(?:--|#)[^\n]*\n)`
+
 // Its groups are SAVEPOINT, ROLLBACK, a quoted name and a plain one.
-var savepointStatement = regexp.MustCompile(
-	`(?i)^\s*(?:(SAVEPOINT)|(?:(ROLLBACK)(?:\s+WORK|\s+TRANSACTION)?\s+TO|RELEASE)(?:\s+SAVEPOINT)?)\s+` + "(?:[\"`]([^\"`]+)|([\\pL\\w$]+))")
+var savepointStatement = regexp.MustCompile(strings.ReplaceAll(
+	`(?i)^ *(?:(SAVEPOINT)|(?:(ROLLBACK)(?: +WORK| +TRANSACTION)? +TO|RELEASE)(?: +SAVEPOINT)?) +`+"(?:[\"`]([^\"`]+)|([\\pL\\w$]+))", " ", gap))
 
 // savepoints follows the savepoints of a transaction's branches, and holds the operations that were made inside one. A rollback in any
 // branch drops those that came after its savepoint.
@@ -17,6 +21,10 @@ type savepoints struct {
 	mutex sync.Mutex
 	open  []savepoint
 	held  []operation
+	// Whether there has been a Put, Delete or Publish.
+	hasWrites bool
+	// Set if it is not known what a rollback should have undone.
+	failure error
 }
 
 type savepoint struct {
@@ -44,6 +52,9 @@ func (s *savepoints) observe(branch *Branch, statement string) {
 		place--
 	}
 	if place < 0 {
+		if undoes && s.hasWrites {
+			s.failure = fmt.Errorf("cannot undo keys and messages: the savepoint %s was not set through ExecContext", name)
+		}
 		return
 	}
 	later := s.open[place:]
@@ -65,6 +76,7 @@ func (s *savepoints) observe(branch *Branch, statement string) {
 func (s *savepoints) hold(op operation) (messages int, isHeld bool) {
 	s.mutex.Lock()
 	defer s.mutex.Unlock()
+	s.hasWrites = true
 	if len(s.open) == 0 {
 		return 0, false
 	}
@@ -87,6 +99,13 @@ func (s *savepoints) lastWrite(key string) (value *string, isFound bool) {
 		}
 	}
 	return value, isFound
+}
+
+// err says why the transaction must not commit.
+func (s *savepoints) err() error {
+	s.mutex.Lock()
+	defer s.mutex.Unlock()
+	return s.failure
 }
 
 // takeHeld is for when no rollback can drop them any more.

@@ -200,6 +200,9 @@ func (tx *Tx) prepare(ctx context.Context) error {
 	if err := ctx.Err(); err != nil {
 		return &AbortedError{ID: tx.id, Kind: "timeout", Cause: err}
 	}
+	if err := tx.savepoints.err(); err != nil {
+		return &AbortedError{ID: tx.id, Kind: "rejected", Cause: err}
+	}
 	if err := tx.sendHeld(ctx); err != nil {
 		return err
 	}

@@ -2,6 +2,7 @@
 
 from contextlib import closing, suppress
 from functools import cached_property
+from importlib import import_module
 from typing import Any, Never
 
 from sqlalchemy import Connection, Engine, event
@@ -9,7 +10,7 @@ from sqlalchemy.orm import Session, SessionTransaction
 
 from ._errors import Aborted, Error
 from ._savepoints import Savepoints
-from ._script import begin_statements, prepare_statements
+from ._script import Parameters, begin_statements, prepare_statements, with_prepare
 
 
 class _HeldListeners:
@@ -72,6 +73,9 @@ class Branch:
         self._script = script
         self._savepoints = savepoints
         self._is_postgres = script["kind"] == "postgresql"
+        # Whether the driver can send several statements at once.
+        self._joins = engine.dialect.driver in ("psycopg", "psycopg2")
+        self._is_prepared = False
         if engine.dialect.name not in (["postgresql"] if self._is_postgres else ["mysql", "mariadb"]):
             raise Error(f"resource {script['resource']} is {script['kind']}, but the engine is for {engine.dialect.name}")
         self.connection = engine.connect()
@@ -92,9 +96,19 @@ class Branch:
         if "session" in vars(self):
             self.session.commit()
 
+    def execute_last(self, statement: str, parameters: Parameters | None) -> None:
+        self.flush()
+        if self._joins:
+            self._run([with_prepare(statement if parameters is None else self._bind(statement, parameters), self._script)])
+            self._prepared()
+        else:
+            self.connection.exec_driver_sql(statement, parameters, {"no_parameters": parameters is None}).close()
+            self.prepare()
+
     def prepare(self) -> None:
-        self._run(prepare_statements(self._script, joined=self.connection.dialect.driver in ("psycopg", "psycopg2")))
-        event.remove(self.connection, "rollback", self._roll_back)
+        if not self._is_prepared:
+            self._run(prepare_statements(self._script, joined=self._joins))
+            self._prepared()
 
     def close(self) -> None:
         """Rolls back what is not prepared. A connection that fails here is discarded, which has the same effect."""
@@ -120,6 +134,24 @@ class Branch:
         event.listen(self.connection, "commit", _refuse_commit)
         event.listen(self.connection, "rollback", self._roll_back)
         event.listen(self.connection, "begin", _refuse_begin)
+
+    def _prepared(self) -> None:
+        self._is_prepared = True
+        event.remove(self.connection, "rollback", self._roll_back)
+        event.listen(self.connection, "before_cursor_execute", self._refuse_statement)
+
+    def _refuse_statement(self, *_: object) -> Never:
+        self._savepoints.failure = Aborted(f"the branch in {self._script['resource']} has had its last statement")
+        raise self._savepoints.failure
+
+    def _bind(self, statement: str, parameters: Parameters) -> str:
+        """Lets the driver quote the parameters, since PostgreSQL binds none in a query of several statements."""
+        connection: Any = self.connection.connection.driver_connection
+        driver: Any = import_module(self.connection.dialect.driver)
+        if driver.__name__ == "psycopg2":
+            return str(connection.cursor().mogrify(statement, parameters), driver.extensions.encodings[connection.encoding])
+        cursor = driver.AsyncClientCursor if self.connection.dialect.is_async else driver.ClientCursor
+        return str(cursor(connection).mogrify(statement, parameters))
 
     def _run(self, statements: list[str]) -> None:
         for statement in statements:

@@ -1,17 +1,22 @@
 """Transactions inside Django's TestCase, which ends by rolling everything back. Nothing is prepared, and the cluster gets no write."""
 
+import json
 import uuid
 from collections.abc import Callable, Mapping
-from typing import Any
+from typing import Any, get_args
 from weakref import WeakKeyDictionary
 
 from django import db
 from django.db import transaction as local
 
 from ._client import Client
-from ._errors import Error
+from ._errors import Aborted, Error, Refused
 from ._savepoints import Operation
-from ._transaction import Transaction, last_write
+from ._transaction import Destination, Transaction, last_write
+
+# What the cluster lets one transaction publish.
+_MESSAGES_MAX = 256
+_MESSAGE_BYTES_MAX = 256 << 10
 
 # By the block of the test or the test class that has committed them.
 _COMMITTED: WeakKeyDictionary[object, list[Operation]] = WeakKeyDictionary()
@@ -34,6 +39,21 @@ def _own_blocks() -> list[object]:
     return blocks
 
 
+def _check(operation: Operation, earlier: list[Operation]) -> None:
+    """Refuses what every cluster would."""
+    for field in ("get", "put", "delete", "value", "publish"):
+        if not isinstance(operation.get(field, ""), str):
+            raise Refused(f"{field} must be a string", 400)
+    if "publish" not in operation:
+        return
+    if operation["to"] not in get_args(Destination):
+        raise Refused("to must be topic, stream or list", 400)
+    messages = [it["message"] for it in (*earlier, operation) if "publish" in it]
+    bodies = [it if isinstance(it, str) else json.dumps(it, ensure_ascii=False, separators=(",", ":")) for it in messages]
+    if len(bodies) > _MESSAGES_MAX or sum(len(body.encode()) for body in bodies) > _MESSAGE_BYTES_MAX:
+        raise Aborted(f"a transaction publishes at most {_MESSAGES_MAX} messages and {_MESSAGE_BYTES_MAX >> 10} KiB")
+
+
 class TestCaseTransaction(Transaction):
     def __init__(self, client: Client, timeout: float, alias: str) -> None:
         super().__init__(client, timeout)
@@ -50,9 +70,14 @@ class TestCaseTransaction(Transaction):
     def _step(self, step: str, body: Mapping[str, Any], answer_within: float) -> dict[str, Any]:
         if step != "operations":
             raise Error("inside a TestCase, only Django's databases can take part; use TransactionTestCase")
-        return {"results": [self._execute(operation) for operation in body["operations"]]}
+        try:
+            return {"results": [self._execute(operation) for operation in body["operations"]]}
+        except Error as error:
+            self._failure = error
+            raise
 
     def _execute(self, operation: Operation) -> dict[str, Any]:
+        _check(operation, self._writes)
         if "get" in operation:
             written = last_write([*committed(), *self._writes], operation["keyspace"], operation["get"])
             return written or dict(self._client.post("transactions", {"operations": [operation]}, repeatable=True)["results"][0])

@@ -70,16 +70,22 @@ class Lock:
         raise LockNotGranted(f"the lock {self.name} is held by another")
 
     def _keep(self) -> None:
-        """Renews when a third of the TTL has passed. A silent member gets a sixth, which leaves time for the others."""
+        """Renews when a third of the TTL has passed.
+
+        A silent member gets a sixth, which leaves time for the others. They get a third, in case all are slow. A sole one gets all.
+        """
+        first_share = 1 / 6 if len(self._client._members) > 1 else 1
+        share = first_share
         while not self._released.wait(max(RETRY_SECONDS, self._valid_until - time.monotonic() - self._ttl * 2 / 3)):
             try:
                 self.check()
-                self._renew("renew", max(0.01, min(self._ttl / 6, self._valid_until - time.monotonic())))
+                self._renew("renew", max(0.01, min(self._ttl * share, self._valid_until - time.monotonic())))
+                share = first_share
             except Refused as refusal:
                 if refusal.status == GONE:
                     self.lost.set()
             except Unavailable:
-                continue
+                share = max(share, 1 / 3)
             except LockLost:
                 return
 

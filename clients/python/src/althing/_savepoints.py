@@ -4,13 +4,17 @@ import re
 from collections.abc import Callable, Hashable
 from typing import Any, NamedTuple
 
+from ._errors import Aborted
+
 Operation = dict[str, Any]
 Hook = Callable[[], object]
 
+# White space or a comment.
+_GAP = r"(?:\s|/\*.*?\*/|(?:--|\#)[^\n]*)"
 _STATEMENT = re.compile(
-    r"""\s*(?:(?P<set>SAVEPOINT)|(?:(?P<undo>ROLLBACK)(?:\s+WORK|\s+TRANSACTION)?\s+TO|RELEASE)(?:\s+SAVEPOINT)?)
-    \s+["`]?(?P<name>(?<=["`])[^"`]+|[\w$]+)""",
-    re.IGNORECASE | re.VERBOSE,
+    rf"""{_GAP}*+(?:(?P<set>SAVEPOINT)|(?:(?P<undo>ROLLBACK)(?:{_GAP}++(?:WORK|TRANSACTION))?{_GAP}++TO|RELEASE)
+    (?:{_GAP}++SAVEPOINT)?){_GAP}++["`]?(?P<name>(?<=["`])[^"`]+|[\w$]+)""",
+    re.IGNORECASE | re.VERBOSE | re.DOTALL,
 )
 
 
@@ -27,6 +31,9 @@ class Savepoints:
     def __init__(self) -> None:
         self.operations: list[Operation] = []
         self.hooks: list[Hook] = []
+        self.has_sent_writes = False
+        # Why a statement has made the transaction unable to commit, even if the application has caught this.
+        self.failure: Aborted | None = None
         self._open: dict[Hashable, list[_Savepoint]] = {}
 
     def is_any_open(self) -> bool:
@@ -46,6 +53,8 @@ class Savepoints:
             if match["undo"]:
                 stack.append(savepoint)
                 self._undo(savepoint.operations, savepoint.hooks)
+        elif match["undo"] and (self.has_sent_writes or self.operations or self.hooks):
+            self.failure = Aborted(f"cannot undo keys, messages and hooks: the savepoint {name} was not set through this package")
 
     def _undo(self, operations: int, hooks: int) -> None:
         del self.operations[operations:]

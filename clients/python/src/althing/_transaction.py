@@ -12,6 +12,7 @@ from ._client import ANSWER_SECONDS, Client, default_client
 from ._errors import Aborted, Error, HeuristicDamage, LockLost, OutcomeUnknown, Refused, Unavailable
 from ._lock import Lock
 from ._savepoints import Operation, Savepoints
+from ._script import Parameters
 
 if TYPE_CHECKING:
     from sqlalchemy import Connection, Engine
@@ -28,6 +29,9 @@ BYTES_MAX = 1_000_000
 
 class Enlisted(Protocol):
     """A branch on one of the application's connections. The methods are called in this order."""
+
+    def execute_last(self, statement: str, parameters: Parameters | None) -> None:
+        """Optional. It also prepares."""
 
     def flush(self) -> None: ...
 
@@ -73,6 +77,13 @@ class Transaction:
     def connection(self, resource: str, engine: Engine) -> Connection:
         """A connection of `engine` inside this transaction. The cluster knows that database as `resource`."""
         return self._branch(resource, engine).connection
+
+    def execute_last(self, resource: str, engine: Engine, statement: str, parameters: Parameters | None = None) -> None:
+        """Runs a branch's last statement, as `exec_driver_sql` would, and prepares the branch. With psycopg, that is one round trip.
+
+        After an error, or another statement in that branch, the transaction aborts.
+        """
+        self._execute_last(resource, self._branch(resource, engine), statement, parameters)
 
     def get(self, key: str) -> str | None:
         """Reads a key. The transaction aborts if the key changes before the commit."""
@@ -149,6 +160,13 @@ class Transaction:
         self._branches[resource, source] = branch
         return branch
 
+    def _execute_last(self, resource: str, branch: Enlisted, statement: str, parameters: Parameters | None) -> None:
+        try:
+            branch.execute_last(statement, parameters)
+        except BaseException:
+            self._failure = self._failure or Aborted(f"the last statement of the branch in {resource} has failed")
+            raise
+
     def _write(self, operation: Operation) -> dict[str, Any] | None:
         """Returns its result, unless it is held back because a savepoint is open."""
         if self._savepoints.is_any_open():
@@ -168,6 +186,7 @@ class Transaction:
 
     def _send(self, operations: list[Operation]) -> list[dict[str, Any]]:
         answer = self._step("operations", {"operations": operations}, self._timeout + ANSWER_SECONDS)
+        self._savepoints.has_sent_writes |= any("get" not in operation for operation in operations)
         self._messages_sent += sum("publish" in operation for operation in operations)
         return list(answer["results"])
 
@@ -185,10 +204,14 @@ class Transaction:
         raise self._failure
 
     def _flush(self) -> None:
-        if self._failure:
-            raise self._failure
+        self._raise_failure()
         for branch in self._in_order():
             branch.flush()
+        self._raise_failure()
+
+    def _raise_failure(self) -> None:
+        if failure := self._failure or self._savepoints.failure:
+            raise failure
 
     def _prepare(self) -> None:
         for branch in self._in_order():

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, TypeVar
 from . import _outcome, _transaction
 from ._client import Client, default_client
 from ._lock import Kind, Lock, join_queue
+from ._script import Parameters
 
 if TYPE_CHECKING:
     from sqlalchemy.ext.asyncio import AsyncConnection, AsyncEngine, AsyncSession
@@ -45,6 +46,10 @@ class Transaction:
 
     async def connection(self, resource: str, engine: AsyncEngine) -> AsyncConnection:
         return (await self._branch(resource, engine)).connection
+
+    async def execute_last(self, resource: str, engine: AsyncEngine, statement: str, parameters: Parameters | None = None) -> None:
+        branch = await self._branch(resource, engine)
+        await self._with_branches(lambda: self._tx._execute_last(resource, branch.sync, statement, parameters))
 
     async def get(self, key: str) -> str | None:
         return await _in_thread(lambda: self._tx.get(key))

@@ -12,10 +12,10 @@ from ._client import Client, default_client
 from ._django_testing import TestCaseTransaction, committed, test_blocks
 from ._errors import Aborted, Error
 from ._savepoints import Savepoints
-from ._script import begin_statements, prepare_statements
+from ._script import Parameters, begin_statements, prepare_statements, with_prepare
 from ._transaction import Destination, Transaction, running
 
-__all__ = ["Published", "atomic", "current", "published"]
+__all__ = ["Published", "atomic", "current", "execute_last", "published"]
 
 F = TypeVar("F", bound=Callable[..., Any])
 
@@ -57,6 +57,17 @@ def current() -> Transaction:
         raise Error("no block of althing.django.atomic is open") from None
 
 
+def execute_last(statement: str, parameters: Parameters | None = None, *, using: str = db.DEFAULT_DB_ALIAS) -> None:
+    """Runs a database's last statement in the current transaction, and prepares its branch. In PostgreSQL, that is one round trip.
+
+    After an error, or another statement in that database, the transaction aborts.
+    """
+    tx, resource = current(), _resource_of(db.connections[using])
+    if (resource, using) not in tx._branches:
+        raise Error(f"the database {using} is not part of the current transaction")
+    tx._execute_last(resource, tx._branches[resource, using], statement, parameters)
+
+
 def published() -> list[Published]:
     """Inside a TestCase: the messages of the transactions that the running test has committed."""
     return [Published(it["publish"], it["message"], it["to"]) for it in committed() if "publish" in it]
@@ -65,7 +76,7 @@ def published() -> list[Published]:
 @contextmanager
 def _atomic(aliases: Sequence[str], timeout: float, client: Client | None) -> Iterator[Transaction]:
     connections = [db.connections[alias] for alias in aliases]
-    resources = [it.settings_dict.get("ALTHING_RESOURCE", it.alias) for it in connections]
+    resources = [_resource_of(it) for it in connections]
     is_test = any(map(test_blocks, connections))
     for connection in connections:
         _refuse_open_transaction(connection)
@@ -79,6 +90,10 @@ def _atomic(aliases: Sequence[str], timeout: float, client: Client | None) -> It
                 tx._add(resource, connection.alias, _Branch(connection, tx._enlist(resource), tx._savepoints))
         tx._open.callback(_CURRENT.reset, _CURRENT.set(tx))
         yield tx
+
+
+def _resource_of(connection: Any) -> str:
+    return str(connection.settings_dict.get("ALTHING_RESOURCE", connection.alias))
 
 
 def _refuse_open_transaction(connection: Any) -> None:
@@ -95,6 +110,7 @@ class _LocalBranch:
         self._resource = resource
         self._savepoints = savepoints
         self._is_kept = False
+        self._has_had_last = False
         self._block = ExitStack()
         try:
             self._block.enter_context(local.atomic(connection.alias))
@@ -102,6 +118,11 @@ class _LocalBranch:
             connection.close()
             raise
         self._block.enter_context(connection.execute_wrapper(self._execute))
+
+    def execute_last(self, statement: str, parameters: Parameters | None) -> None:
+        self.flush()
+        self._run_last(statement, parameters)
+        self._has_had_last = True
 
     def flush(self) -> None:
         if self._connection.needs_rollback or self._connection.closed_in_transaction:
@@ -119,7 +140,14 @@ class _LocalBranch:
     def committed(self) -> None:
         """The hooks stay with the test's own block."""
 
+    def _run_last(self, statement: str, parameters: Parameters | None) -> None:
+        with self._connection.cursor() as cursor:
+            cursor.execute(statement, parameters)
+
     def _execute(self, execute: Callable[..., object], statement: object, *arguments: object) -> object:
+        if self._has_had_last:
+            self._savepoints.failure = Aborted(f"the branch in {self._resource} has had its last statement")
+            raise self._savepoints.failure
         result = execute(statement, *arguments)
         self._savepoints.observe(self, statement)
         return result
@@ -145,7 +173,8 @@ class _Branch(_LocalBranch):
             raise
 
     def prepare(self) -> None:
-        self._run(prepare_statements(self._script, joined=self._is_postgres))
+        if self._hooks is None:
+            self._run(prepare_statements(self._script, joined=self._is_postgres))
         self._hooks = self._connection.run_on_commit
 
     def close(self) -> None:
@@ -159,6 +188,15 @@ class _Branch(_LocalBranch):
     def committed(self) -> None:
         self._connection.run_on_commit = self._hooks
         self._connection.run_and_clear_commit_hooks()
+
+    def _run_last(self, statement: str, parameters: Parameters | None) -> None:
+        if not self._is_postgres:
+            super()._run_last(statement, parameters)
+            return self.prepare()
+        # PostgreSQL binds no parameters in a query of several statements, so the driver quotes them.
+        bound = statement if parameters is None else self._connection.ops.compose_sql(statement, parameters)
+        self._run([with_prepare(bound, self._script)])
+        self._hooks = self._connection.run_on_commit
 
     def _run(self, statements: list[str]) -> None:
         with self._connection.cursor() as cursor:

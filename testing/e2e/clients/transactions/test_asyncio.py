@@ -41,6 +41,7 @@ def test_a_block_commits_and_a_cancelled_one_aborts(driver: str) -> None:
                 async with session.begin_nested():
                     await tx.put(name, "undone")
                     raise KeyError
+            await tx.execute_last("pg", engines["pg"], "SELECT $1::text" if driver == "asyncpg" else "SELECT %s", (name,))
             tx.on_commit(hook)
             if name == dropped:
                 asyncio.current_task().cancel()

@@ -7,7 +7,7 @@ from typing import Any
 
 import althing
 import pytest
-from althing.django import Published, atomic, current, published
+from althing.django import Published, atomic, current, execute_last, published
 from django import db
 from django.db import transaction
 from django.test import TestCase
@@ -94,6 +94,19 @@ def test_a_savepoint_takes_its_messages_and_keys_with_it(name: str, alias: str, 
         current()
 
 
+@pytest.mark.parametrize("has_later_statement", [False, True])
+def test_the_last_statement_prepares_its_database(name: str, has_later_statement: bool) -> None:
+    hooks: list[str] = []
+    with suppress(althing.Aborted), atomic(*ALIASES):
+        for alias in ALIASES:
+            execute_last(f"INSERT INTO {Mark._meta.db_table} VALUES (%s)", (f"{name}%'",), using=alias)
+        transaction.on_commit(lambda: hooks.append(name))
+        if has_later_statement:
+            with suppress(althing.Aborted):
+                Mark.objects.create(id=name)
+    assert (marks(f"{name}%'"), hooks) == (([False, False], []) if has_later_statement else ([True, True], [name]))
+
+
 def test_a_rollback_by_a_statement_aborts_everything(name: str) -> None:
     with pytest.raises(db.Error, match="did not begin this transaction"), atomic(*ALIASES):
         mark(name)
@@ -122,6 +135,9 @@ def test_inside_a_test_case_it_needs_no_cluster_and_leaves_nothing(name: str) ->
                 pass
 
         def test_second(self) -> None:
+            for call in (lambda tx: tx.put("k", 5), lambda tx: tx.publish("t", "", to="queue"), lambda tx: tx.publish("t", "x" * 300_000)):
+                with pytest.raises((althing.Refused, althing.Aborted)), atomic(client=nowhere) as tx:
+                    call(tx)
             assert published() == []
 
     result = unittest.TextTestRunner().run(unittest.defaultTestLoader.loadTestsFromTestCase(Orders))

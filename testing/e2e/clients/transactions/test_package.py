@@ -123,13 +123,51 @@ def test_a_savepoint_takes_its_messages_keys_and_hooks_with_it(db: Database, sub
 def test_the_savepoints_of_two_databases_may_overlap(subscriber: Subscriber) -> None:
     with althing.transaction() as tx:
         connections = {db.name: tx.connection(db.name, db.engine) for db in (MARIA, PG)}
-        steps = "pg:savepoint a|1|maria:SAVEPOINT `B`|2|pg:ROLLBACK TO a|3|maria:rollback work to savepoint b|4|pg:RELEASE a|5"
+        steps = "pg:/* tag */ savepoint a|1|maria:# tag\nSAVEPOINT `B`|2|pg:-- tag\nROLLBACK /* tag */ TO a|3|"
+        steps += "maria:rollback work to savepoint b|4|pg:RELEASE a|5"
         for name, _, statement in (step.partition(":") for step in steps.split("|")):
             if statement:
                 connections[name].exec_driver_sql(statement)
             else:
                 tx.publish(subscriber.topic, name)
     assert [body for _, body in subscriber.received()] == ["4", "5"]
+
+
+def test_a_rollback_to_a_savepoint_that_was_not_seen_aborts(db: Database) -> None:
+    with pytest.raises(althing.Aborted, match="cannot undo"), althing.transaction() as tx:
+        connection = tx.connection(db.name, db.engine)
+        connection.connection.cursor().execute("SAVEPOINT a")
+        tx.put("unseen", "undone")
+        connection.exec_driver_sql("ROLLBACK TO a")
+
+
+@pytest.mark.parametrize("driver", ["psycopg", "psycopg2"])
+def test_the_last_statement_prepares_its_branch(driver: str) -> None:
+    engine, queries = create_engine(PG.engine.url.set(drivername=f"postgresql+{driver}")), []
+    with althing.transaction() as tx:
+        sell(tx, 1, engine)
+        event.listen(engine, "before_cursor_execute", lambda *call: queries.append(call[2]))
+        for name, its_engine in (("pg", engine), ("maria", MARIA.engine)):
+            tx.execute_last(name, its_engine, "INSERT INTO sale VALUES (length(%s)) -- 100%%", ("%s';",))
+        tx.put("after", "the last statement")
+    assert (sales(), len(queries)) == ([1, 4], 1)
+
+
+@pytest.mark.parametrize("cause", ["exception", "failed statement", "later statement", "later change"])
+def test_a_branch_that_has_had_its_last_statement_can_still_abort(db: Database, cause: str) -> None:
+    with pytest.raises((KeyError, althing.Aborted)), althing.transaction() as tx:
+        sell(tx)
+        with suppress(DBAPIError):
+            tx.execute_last(db.name, db.engine, f"INSERT INTO sale VALUES ({1 if cause == 'failed statement' else 2})")
+        match cause:
+            case "exception":
+                raise KeyError
+            case "later statement":
+                with suppress(althing.Aborted):
+                    tx.connection(db.name, db.engine).exec_driver_sql("INSERT INTO sale VALUES (3)")
+            case "later change":
+                tx.session(db.name, db.engine).add(Sale(id=3))
+    assert (sales(), althing.outcome(tx.id)) == ([], althing.Outcome.ABORTED)
 
 
 @pytest.mark.parametrize("statement", ["ROLLBACK", "ROLLBACK AND CHAIN", "ROLLBACK; BEGIN"])
@@ -140,13 +178,30 @@ def test_a_statement_that_ends_a_branch_aborts_everything(db: Database, statemen
     assert sales() == []
 
 
-def test_a_client_that_skips_the_begin_statements_still_commits() -> None:
+@pytest.mark.parametrize("is_session_shared", [False, True])
+@pytest.mark.parametrize("work", ["INSERT INTO sale VALUES (1)", "SELECT 1", "BEGIN; INSERT INTO sale VALUES (1)"])
+def test_a_client_that_skips_the_begin_statements_still_commits(work: str, is_session_shared: bool) -> None:
+    """The package of 0.4.0 does so, and a pooler may give it the session of a client that has run them."""
     begun = api("transactions/begin", {"enlist": ["pg"]})
-    with create_engine(PG.engine.url, poolclass=NullPool).connect() as connection:
-        statements = ["BEGIN", "INSERT INTO sale VALUES (1)", *begun["enlisted"][0]["prepare"]]
-        connection.execution_options(isolation_level="AUTOCOMMIT").exec_driver_sql("; ".join(statements))
+    script, is_one_query = begun["enlisted"][0], work.startswith("BEGIN")
+    with create_engine(PG.engine.url, poolclass=NullPool, isolation_level="AUTOCOMMIT").connect() as connection:
+        if is_session_shared:
+            connection.exec_driver_sql("; ".join([*script["begin"], "COMMIT"]))
+        for statement in ["; ".join([work, *script["prepare"]])] if is_one_query else ["BEGIN", work, *script["prepare"]]:
+            connection.exec_driver_sql(statement)
     assert api(f"transactions/{begun['id']}/commit", {})["state"] == "committed"
-    assert PG.query("SELECT id FROM sale") == [(1,)]
+    assert PG.query("SELECT id FROM sale") == [(1,)] * ("INSERT" in work)
+
+
+def test_a_client_that_skips_the_check_cannot_prepare_after_a_rollback() -> None:
+    begun = api("transactions/begin", {"enlist": ["pg"]})
+    script = begun["enlisted"][0]
+    with create_engine(PG.engine.url, poolclass=NullPool, isolation_level="AUTOCOMMIT").connect() as connection:
+        for statement in [*script["begin"], "INSERT INTO sale VALUES (1)", "ROLLBACK"]:
+            connection.exec_driver_sql(statement)
+        with pytest.raises(DBAPIError, match="did not begin this transaction"):
+            connection.exec_driver_sql("; ".join(script["prepare"]))
+    assert api(f"transactions/{begun['id']}/commit", {})["error"] == "aborted"
 
 
 def test_a_commit_begins_the_next_transaction_of_a_busy_client(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -252,6 +307,22 @@ def test_a_lock_outlives_its_ttl_beside_a_dead_endpoint() -> None:
             pass
     with althing.lock("long", timeout=0):
         pass
+
+
+@pytest.mark.parametrize("members", [1, 3])
+def test_a_lock_is_renewed_although_every_answer_takes_a_quarter_of_its_ttl(members: int) -> None:
+    renewed = threading.Event()
+
+    class Distant(althing.Client):
+        def post(self, path: str, *arguments: Any, **options: Any) -> Any:
+            if path.startswith("locks/renew"):
+                if options["answer_within"] < 3 / 4:
+                    raise althing.Unavailable("timed out")
+                renewed.set()
+            return super().post(path, *arguments, **options)
+
+    with althing.lock("distant", ttl=3, client=Distant([ENDPOINT] * members)):
+        assert renewed.wait(3)
 
 
 def test_a_guard_stops_the_commit_of_a_holder_that_lost_its_lock() -> None:

@@ -136,7 +136,7 @@ func TestASavepointTakesItsMessagesAndKeysWithIt(t *testing.T) {
 	must(http.Get("http://" + strings.TrimPrefix(endpoint, "http://") + "/api/dtmsvr/subscribe?topic=nested&url=" + subscriber.URL)).Body.Close()
 
 	ids := map[string]string{}
-	steps := "0|pg:savepoint a|1|maria:SAVEPOINT `B`|2|pg:ROLLBACK TO a|3|maria:rollback work to savepoint b|4|pg:RELEASE a|5|" +
+	steps := "0|pg:-- name Mark\nsavepoint a|1|maria:SAVEPOINT `B`|2|pg:/* a * b */ ROLLBACK /**/ TO a|3|maria:rollback work to savepoint b|4|pg:RELEASE a|5|" +
 		"maria:RELEASE SAVEPOINT b|6|pg:SAVEPOINT never_released|7"
 	err := client.Transact(ctx, althing.TxOptions{}, func(tx *althing.Tx) error {
 		for _, step := range strings.Split(steps, "|") {
@@ -166,6 +166,18 @@ func TestASavepointTakesItsMessagesAndKeysWithIt(t *testing.T) {
 			check(t, message == ids[name]+" "+name, message, ids)
 		}
 	}
+}
+
+func TestARollbackToASavepointThatWasNotSeenAborts(t *testing.T) {
+	client, databases := setUp(t)
+	err := client.Transact(ctx, althing.TxOptions{}, func(tx *althing.Tx) error {
+		branch := must(tx.Enlist(ctx, databases[0].resource, databases[0].DB, nil))
+		must(0, must(branch.QueryContext(ctx, "SAVEPOINT a")).Close())
+		must(0, tx.Put(ctx, "go-unseen", "undone"))
+		must(branch.ExecContext(ctx, "ROLLBACK TO a"))
+		return nil
+	})
+	check(t, err != nil && strings.Contains(err.Error(), "cannot undo"), err)
 }
 
 func TestABusyClientSavesItsBeginsAndPreparesWithTheLastStatement(t *testing.T) {
