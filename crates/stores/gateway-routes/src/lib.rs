@@ -64,7 +64,7 @@ pub struct Route {
     pub name: String,
     /// In lower case; `*.` may begin one. The host `*` matches all.
     pub hosts: Vec<String>,
-    /// `$host` of a request without a `Host`: the first host that is a name, or empty.
+    /// `$host` of a request without a `Host`: the first host but `*` and `(none)`, or empty.
     pub default_host: String,
     /// If it matches by segments, it has no final slash, so the root is empty.
     pub path: String,

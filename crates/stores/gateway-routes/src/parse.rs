@@ -46,7 +46,7 @@ impl Route {
         ];
         let by_values =
             by_values.into_iter().filter(|(_, is_new)| *is_new).map(|(field, _)| (Generation::RealIp, field));
-        let default_host = fields.hosts_as_given()?.into_iter().find(|host| !host.starts_with(['*', '(']));
+        let default_host = fields.hosts_as_given()?.into_iter().find(|host| host != "*" && host != NO_HOST);
         fields.optional("source", values::file_path)?;
         let upgrades = [("all", Upgrades::All), ("websocket", Upgrades::Websocket), ("none", Upgrades::None)];
         let versions = [("v1", ProxyVersion::V1), ("v2", ProxyVersion::V2)];

@@ -157,11 +157,13 @@ class Rig:
         return f"127.0.0.1:{server.server_address[1]}"
 
     def first_failure(self, http: list[Directive], requests: list[Request], kinds: list[str]) -> Failure | None:
+        # Otherwise a request without a Host may have no `$host`, which the import announces.
+        are_named = all(any(it.arg(1) != "_" for it in walk(server.block or [], "server_name")) for server in walk(http, "server"))
         with self.running(http) as is_complete:
             for request in requests if is_complete is not None else []:
                 theirs, ours = self.ask(request, self.machine.ports[request.port]), self.ask(request, self.gateway_ports[request.port])
                 self.counts.update({"requests": 1, "refusals": theirs.status >= 400})
-                if (kind := judge(request, theirs, ours, bool(is_complete))) in kinds:
+                if (kind := judge(request, theirs, ours, bool(is_complete) and (are_named or request.host is not None))) in kinds:
                     return Failure(str(kind), request, theirs, ours)
         return None
 

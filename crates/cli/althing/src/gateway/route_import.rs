@@ -22,6 +22,7 @@ const DIFFERENCES: &str = "In every configuration, unlike nginx, the gateway:
   encodes again what it copies from the decoded path into a URL, and removes the headers that Connection names;
   follows a symbolic link out of a root only into --allow-paths, and takes request heads of up to 64 KiB;
   sends no request body on to the path of an error page or an X-Accel-Redirect;
+  gives a request without a Host no $host if its server has no name of its own, and serves no file from a root with that $host;
   passes on no 103 response, and does not retry a request after its timeout.";
 
 /// `althing route import`.
