@@ -7,7 +7,7 @@ use allocator as _;
 fn main() -> ExitCode {
     #[cfg(feature = "planted")]
     if let Ok(bug) = std::env::var("ALTHING_PLANT") {
-        env::plant(&bug);
+        env::simulated::plant(&bug);
     }
     althing::main()
 }

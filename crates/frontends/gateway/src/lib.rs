@@ -25,6 +25,7 @@ mod memory;
 mod message;
 mod proxy;
 mod proxy_protocol;
+mod read_limit;
 mod routing;
 mod server;
 mod socket;
@@ -38,6 +39,7 @@ pub use access_log::AccessLogTarget;
 pub use balancing::BreakerState;
 pub use gateway_control::{Acme, Api, Link, ROUTES_PATH, Reply, SnapshotFile, Transport};
 pub use gateway_routes as route;
+pub use memory::watch_process_memory;
 pub use server::{
     Config, Gateway, Listener, Monitor, RouteStatus, RouteTotals, Sites, StartError, WebOptions,
     bind_one_family,

@@ -4,11 +4,14 @@
 //! reference is dropped, so a file that the cache has evicted still counts while a response sends it.
 
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
-use budget::memory::Buffer;
+use budget::memory::{self, Buffer};
 use bytes::Bytes;
 
 use crate::util::lock;
+
+const MEASURE_EVERY: Duration = Duration::from_millis(500);
 
 #[derive(Debug)]
 pub(crate) struct Pool {
@@ -103,6 +106,15 @@ impl Drop for Reservation {
         let mut usage = lock(&self.pool.usage);
         let total = usage.bytes - self.bytes;
         usage.set(total);
+    }
+}
+
+/// Keeps the budget of a process that is only a gateway within the memory of its control group or machine. A member does so itself.
+pub async fn watch_process_memory() {
+    memory::set_limit(None);
+    loop {
+        memory::measure();
+        tokio::time::sleep(MEASURE_EVERY).await;
     }
 }
 

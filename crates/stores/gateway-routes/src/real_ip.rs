@@ -1,6 +1,7 @@
 //! The client's address as a trusted proxy reports it, by the rules of nginx's `set_real_ip_from`.
 
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::net::{IpAddr, Ipv6Addr};
+use std::str::FromStr;
 
 use http::{HeaderMap, HeaderName};
 use ipnet::IpNet;
@@ -50,16 +51,25 @@ impl RealIp {
 /// Some proxies add the client's port.
 fn address(hop: &[u8]) -> Option<IpAddr> {
     let hop = str::from_utf8(hop).ok()?;
-    let usual = hop.parse().or_else(|_| hop.parse().map(|hop: SocketAddr| hop.ip()));
-    usual.ok().or_else(|| with_leading_zeros(hop)).map(|address: IpAddr| address.to_canonical())
+    let with_port = || {
+        let (host, port) = hop.rsplit_once(':')?;
+        number::<u16>(port).filter(|port| *port > 0)?;
+        match host.strip_prefix('[') {
+            Some(rest) => rest.strip_suffix(']')?.parse::<Ipv6Addr>().ok().map(IpAddr::from),
+            None => ipv4(host),
+        }
+    };
+    ipv4(hop).or_else(|| hop.parse().ok()).or_else(with_port).map(|address| address.to_canonical())
 }
 
-fn with_leading_zeros(hop: &str) -> Option<IpAddr> {
-    let octets: Vec<u8> = hop
-        .split('.')
-        .map(|octet| octet.parse().ok().filter(|_| !octet.starts_with('+')))
-        .collect::<Option<_>>()?;
-    Some(Ipv4Addr::from(<[u8; 4]>::try_from(octets).ok()?).into())
+/// nginx allows leading zeros, and reads an empty part as 0.
+fn ipv4(text: &str) -> Option<IpAddr> {
+    let octets: Vec<u8> = text.split('.').map(number).collect::<Option<_>>()?;
+    <[u8; 4]>::try_from(octets).ok().map(IpAddr::from)
+}
+
+fn number<T: FromStr>(digits: &str) -> Option<T> {
+    format!("0{digits}").parse().ok()
 }
 
 #[cfg(test)]
@@ -76,6 +86,9 @@ mod tests {
             ("10.0.0.1", &["192.0.2.1, unknown"], true, "10.0.0.1"),
             ("10.0.0.1", &["[2001:db8::1]:443"], false, "2001:db8::1"),
             ("10.0.0.1", &["192.000.002.001"], false, "192.0.2.1"),
+            ("10.0.0.1", &["192..2.:80"], false, "192.0.2.0"),
+            ("10.0.0.1", &["192.0.2.1:0"], false, "10.0.0.1"),
+            ("10.0.0.1", &["[2001:db8::1%1]:80"], false, "10.0.0.1"),
             ("10.0.0.1", &[], false, "10.0.0.1"),
         ] {
             let header = HeaderName::from_static("x-forwarded-for");

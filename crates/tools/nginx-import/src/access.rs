@@ -1,10 +1,10 @@
 //! Who may use a location: addresses, methods, passwords and `auth_request`.
 
 use std::fs::File;
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr};
 
 use gateway_routes::HASH_SCHEMES;
-use ipnet::IpNet;
+use ipnet::{IpNet, Ipv4Net};
 use report::input;
 
 use crate::Severity;
@@ -12,6 +12,7 @@ use crate::draft::Draft;
 use crate::syntax::Directive;
 use crate::variables::ASKED_BY;
 
+const MAPPED_PREFIX_BITS: u8 = 96;
 const PASSWORDS_BYTES_MAX: u64 = 16 << 20;
 /// The length of a hash of the traditional, DES-based `crypt`.
 const DES_HASH_BYTES: usize = 13;
@@ -118,6 +119,12 @@ impl<'a> Draft<'a> {
             let reached = range.filter(|range| !ranges.iter().any(|(_, earlier, _)| earlier.contains(range)));
             ranges.extend(reached.map(|range| (allows, range, line)));
         }
+        // nginx judges a mapped address by the lines for IPv6 if there is none for IPv4.
+        if self.server.has_mapped_clients && lines.iter().all(|line| line.arg(0).contains(':')) {
+            let mapped =
+                ranges.iter().filter_map(|(allows, range, line)| Some((*allows, unmapped(range)?, *line)));
+            ranges.extend(mapped.collect::<Vec<_>>());
+        }
         for (allows, range, line) in &ranges {
             let mut allowed = ranges.iter().filter(|(allows, ..)| *allows).map(|(_, range, _)| range);
             if *allows && denies_rest.is_some() {
@@ -135,6 +142,15 @@ impl<'a> Draft<'a> {
         if let Some(line) = denies_rest.filter(|_| !self.has("allow")) {
             self.add("deny", vec!["0.0.0.0/0", "::/0"], line);
         }
+    }
+}
+
+/// The IPv4 addresses whose mapped forms are in an IPv6 range.
+fn unmapped(range: &IpNet) -> Option<IpNet> {
+    let IpNet::V6(range) = range else { return None };
+    match range.prefix_len().checked_sub(MAPPED_PREFIX_BITS) {
+        Some(length) => Ipv4Net::new(range.network().to_ipv4_mapped()?, length).ok().map(IpNet::V4),
+        None => range.contains(&Ipv4Addr::UNSPECIFIED.to_ipv6_mapped()).then(IpNet::default),
     }
 }
 
@@ -161,6 +177,13 @@ fn check_hashes(path: &str, directive: &Directive) {
         .split(['\n', '\r'])
         .map(|line| line.trim_start_matches('\u{feff}').trim())
         .filter(|line| !line.starts_with('#'));
+    let has_spaces = |line: &str| line.contains(':') && line.trim() != line && !line.trim().starts_with('#');
+    if text.split(['\n', '\r']).any(has_spaces) {
+        let reason = format_args!(
+            "the gateway ignores the spaces around a line of {path}, and nginx does not: remove them"
+        );
+        directive.remark(Severity::Note, reason);
+    }
     let entries = lines.filter_map(|line| line.split_once(':'));
     let users: Vec<_> = entries
         .filter(|(_, rest)| rest.split(':').next().is_some_and(is_foreign))

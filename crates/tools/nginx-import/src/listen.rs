@@ -11,6 +11,8 @@ use crate::{Options, Severity, units};
 
 /// Stands for all addresses of a family.
 const EVERYWHERE: &str = "0.0.0.0";
+/// That of a server without `listen`.
+const DEFAULT_SOCKET: Socket = Socket { port: 80, is_ipv6: false };
 /// They set socket options, or protocols that the gateway always offers.
 const TUNING: &str =
     "http2 ipv6only deferred reuseport backlog bind so_keepalive fastopen rcvbuf sndbuf accept_filter";
@@ -36,6 +38,8 @@ pub(crate) struct Listeners {
     sockets: BTreeMap<Socket, Listen>,
     /// Those on which the gateway would send requests to another server than nginx, or take them from other clients.
     pub(crate) closed: BTreeSet<Socket>,
+    /// The ports on which nginx sees IPv4 clients as `::ffff:A.B.C.D`.
+    pub(crate) mapping_ports: BTreeSet<u16>,
     certificate: Option<[String; 2]>,
     has_more_certificates: bool,
     idle_millis: Option<u64>,
@@ -68,13 +72,12 @@ impl Listeners {
                 entry.is_secure |= listen.args.iter().any(|arg| arg == "ssl");
                 entry.is_default |= listen.args.iter().any(|arg| arg == "default_server" || arg == "default");
                 self.closed.extend(listen.is_refused().then_some(socket));
+                self.mapping_ports
+                    .extend(listen.args.iter().any(|arg| arg == "ipv6only=off").then_some(socket.port));
             }
         }
         if !server.children().iter().any(|directive| directive.name == "listen") {
-            own.entry(Socket { port: 80, is_ipv6: false })
-                .or_default()
-                .addresses
-                .insert(EVERYWHERE.to_owned());
+            own.entry(DEFAULT_SOCKET).or_default().addresses.insert(EVERYWHERE.to_owned());
         }
         own.retain(|socket, listen| {
             let shared = self
@@ -176,6 +179,42 @@ impl Listeners {
         );
         flags
     }
+}
+
+/// Refuses each `listen` of `own` servers if one of the `others` has other addresses on its port. Routes are bound to a port, so a
+/// gateway that serves both would offer each site on the other's addresses.
+pub(crate) fn check_beside(own: &[Directive], others: &[&Directive]) {
+    let others: Vec<_> = others.iter().map(|other| (other, addresses(other))).collect();
+    for server in named(own, "server") {
+        let mine = addresses(server);
+        for listen in named(server.children(), "listen").filter(|listen| !listen.args.is_empty()) {
+            for socket in parse(listen).map(|(sockets, _)| sockets).unwrap_or_default() {
+                let differs = |theirs: &BTreeSet<String>| mine.get(&socket) != Some(theirs);
+                if let Some((other, _)) =
+                    others.iter().find(|(_, theirs)| theirs.get(&socket).is_some_and(differs))
+                {
+                    listen.refuse(format_args!(
+                        "the server at {} has other addresses on port {}: give each address its own port",
+                        other.place(),
+                        socket.port
+                    ));
+                }
+            }
+        }
+    }
+}
+
+fn addresses(server: &Directive) -> BTreeMap<Socket, BTreeSet<String>> {
+    let mut found = BTreeMap::<_, BTreeSet<_>>::new();
+    let listens: Vec<_> =
+        named(server.children(), "listen").filter(|listen| !listen.args.is_empty()).collect();
+    let default = listens.is_empty().then(|| (vec![DEFAULT_SOCKET], EVERYWHERE.to_owned()));
+    for (sockets, address) in listens.into_iter().filter_map(|listen| parse(listen).ok()).chain(default) {
+        for socket in sockets {
+            found.entry(socket).or_default().insert(address.clone());
+        }
+    }
+    found
 }
 
 /// A `listen` with an unknown parameter is refused, but still takes its requests from other servers.

@@ -35,6 +35,8 @@ pub(crate) struct Server<'a> {
     sockets: Vec<Socket>,
     /// The routes' field of that name.
     pub(crate) listeners: Vec<String>,
+    /// Whether nginx sees its IPv4 clients as `::ffff:A.B.C.D`.
+    pub(crate) has_mapped_clients: bool,
     /// The route of each `@name`.
     pub(crate) named_routes: BTreeMap<&'a str, String>,
     /// Its directives at any depth.
@@ -76,6 +78,7 @@ impl<'a> Server<'a> {
             name,
             share,
             listeners: listeners.names(&sockets),
+            has_mapped_clients: sockets.iter().any(|socket| listeners.mapping_ports.contains(&socket.port)),
             sockets,
             named_routes: BTreeMap::new(),
             descendants: Vec::new(),

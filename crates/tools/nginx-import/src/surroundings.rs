@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use crate::syntax::{self, Directive};
-use crate::{Severity, directives};
+use crate::{Severity, directives, listen};
 
 const MAIN_FILE: &str = "nginx.conf";
 
@@ -18,13 +18,17 @@ pub(crate) fn add(own: &mut Vec<Directive>, path: &Path, config_dir: &Path) {
                 Severity::Note,
                 format_args!(
                     "no {MAIN_FILE} that includes this file was found, so the routes lack what its http block sets, \
-                     such as deny or auth_basic: give its directory with --config-dir"
+                     such as deny or auth_basic, and no other site's addresses were checked: give its directory with --config-dir"
                 ),
             );
         }
         return;
     };
     let own_files = real_files(own);
+    let is_foreign =
+        |directive: &Directive| real_file(directive).is_none_or(|file| !own_files.contains(&file));
+    let other_servers: Vec<_> = http.iter().filter(|it| it.name == "server" && is_foreign(it)).collect();
+    listen::check_beside(own, &other_servers);
     let mut words = String::new();
     syntax::walk(own, &mut |directive| {
         words.extend(directive.args.iter().map(|arg| arg.to_ascii_lowercase()))
@@ -33,9 +37,7 @@ pub(crate) fn add(own: &mut Vec<Directive>, path: &Path, config_dir: &Path) {
         "upstream" => words.contains(&directive.arg(0).to_ascii_lowercase()),
         name => name == "map" || directives::is_inherited(directive),
     };
-    http.retain(|directive| {
-        is_used(directive) && real_file(directive).is_none_or(|file| !own_files.contains(&file))
-    });
+    http.retain(|directive| is_used(directive) && is_foreign(directive));
     own.splice(..0, http);
 }
 

@@ -309,3 +309,30 @@ fn trusted_proxies_and_tests_of_files_are_translated() {
     );
     assert_eq!(import.flags[1], "--allow-paths=/run/down,/www");
 }
+
+#[test]
+fn an_ipv6_range_denies_the_ipv4_clients_of_a_dual_stack_socket() {
+    for (lines, deny) in [
+        ("deny ::ffff:127.0.0.0/104;", json!(["::ffff:127.0.0.0/104", "127.0.0.0/8"])),
+        ("deny ::/0;", json!(["::/0", "0.0.0.0/0"])),
+        ("deny ::/0; deny 10.0.0.0/8;", json!(["::/0", "10.0.0.0/8"])),
+        ("deny 2001:db8::/32;", json!(["2001:db8::/32"])),
+    ] {
+        assert_eq!(
+            specs(&import_server(&format!("listen [::]:80 ipv6only=off; {lines}")))[0]["deny"],
+            deny,
+            "{lines}"
+        );
+    }
+}
+
+#[test]
+fn a_single_site_is_refused_if_another_has_other_addresses_on_its_port() {
+    for (own, is_refused) in [("127.0.0.1:80", true), ("127.0.0.1:81", false), ("80", false)] {
+        let site = format!("server {{ listen {own}; server_name admin; }}");
+        let main = b"events {} http { include a.site; server { listen 80; server_name public; } }";
+        let import = import_files(&[("a.site", site.as_bytes()), ("nginx.conf", main)]).unwrap();
+        assert_eq!(refusals(&import).len(), usize::from(is_refused), "{own}");
+        assert_eq!(specs(&import)[0]["rules"] == json!(["return 501"]), is_refused);
+    }
+}

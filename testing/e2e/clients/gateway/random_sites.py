@@ -1,6 +1,6 @@
 """Small nginx configurations from a seed, over a few names, so that locations, rewrites and guards often meet."""
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 from random import Random
 
@@ -21,6 +21,7 @@ ADDRESS_GUARDS = [
     "deny 127.0.0.0/8;",
     "deny 127.0.0.2;",
     "deny ::1;",
+    "deny ::ffff:127.0.0.2;",
     "allow 127.0.0.2; deny all;",
     "allow 192.0.2.0/24; deny all;",
     "deny 192.0.2.1; allow all;",
@@ -89,6 +90,8 @@ class Writer:
     rng: Random
     machine: Machine
     may_be_refused: bool
+    is_dual_stack: bool
+    used_ports: set[int] = field(default_factory=set)
 
     def maybe(self, share: float, *choices: str) -> str:
         return self.rng.choice(choices) if self.rng.random() < share else ""
@@ -175,6 +178,10 @@ class Writer:
 
     def listens(self, port: int, is_default: bool) -> str:
         forms = [[f"{port}"]] * 3 + [[f"{port}", f"[::]:{port}"]] * 2 * self.machine.has_ipv6 + [[f"[::]:{port}"]] * self.machine.has_ipv6
+        if self.is_dual_stack:
+            # nginx takes the option only once for a port.
+            forms = [[f"[::]:{port}{' ipv6only=off' * (port not in self.used_ports)}"]]
+        self.used_ports.add(port)
         addresses = self.rng.choice(forms + [[f"127.0.0.1:{port}"]] * self.may_be_refused)
         return " ".join(f"listen {address}{' default_server' * is_default};" for address in addresses)
 
@@ -197,7 +204,7 @@ class Writer:
 
 def generate(rng: Random, machine: Machine) -> list[Directive]:
     """The inside of an `http` block. nginx may refuse it."""
-    writer = Writer(rng, machine, may_be_refused=rng.random() < 0.3)
+    writer = Writer(rng, machine, may_be_refused=rng.random() < 0.3, is_dual_stack=machine.has_ipv6 and rng.random() < 0.05)
     names = rng.sample(NAMES, rng.randint(1, 3))
     default = rng.choice([*names, None])
     shared = [rng.choice(MAPS), writer.maybe(0.4, "underscores_in_headers on;"), writer.maybe(0.05, *ADDRESS_GUARDS)]

@@ -4,7 +4,7 @@
 //!   successor connects to DATA_DIR/handover.sock
 //!             ◀── one line of JSON with the addresses, and a descriptor for each
 //!   it loads the routes, and begins to accept
-//!             ──▶ its process id
+//!             ──▶ its process id, and a digest of its routes unless they come from the cluster
 //!             ◀── a confirmation, after which the predecessor stops accepting
 //!   it takes over handover.sock
 //! ```
@@ -12,6 +12,7 @@
 //! A successor that fails before it sends its id changes nothing.
 //!
 //! Invariant OneSuccessor: a gateway confirms only the first id, and none once it stops. A successor without a confirmation ends.
+//! Invariant NoOlderRoutes: a successor with other routes, from a snapshot that lags, is not confirmed.
 
 use std::convert::Infallible;
 use std::fs::{self, Permissions};
@@ -46,6 +47,8 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
 /// Follows the line of addresses. A gateway of release 0.4.0 or earlier sends neither this nor a confirmation, and ignores both.
 const WILL_CONFIRM: u8 = b'?';
 const CONFIRMED: u8 = b'!';
+/// In place of a digest.
+const FROM_THE_CLUSTER: u64 = 0;
 const ACCEPT_PAUSE: Duration = Duration::from_millis(200);
 
 /// Listening sockets, each with the address that its flag gave.
@@ -70,7 +73,11 @@ impl Sockets {
     }
 
     /// Returns the id of the process once it is ready to take them over.
-    async fn hand_over(&self, stream: &mut tokio::net::UnixStream) -> io::Result<u32> {
+    async fn hand_over(
+        &self,
+        stream: &mut tokio::net::UnixStream,
+        routes_digest: &(dyn Fn() -> u64 + Sync),
+    ) -> io::Result<u32> {
         let (addresses, sockets): (Vec<_>, Vec<_>) =
             self.0.iter().map(|(address, socket)| (address, socket.as_fd())).unzip();
         let mut line = format!("{}\n", serde_json::json!(addresses)).into_bytes();
@@ -85,7 +92,12 @@ impl Sockets {
         };
         stream.async_io(Interest::WRITABLE, send_first_byte).await?;
         stream.write_all(&line[1..]).await?;
-        stream.read_u32().await
+        let pid = stream.read_u32().await?;
+        // A successor of an earlier release sends nothing more.
+        match stream.read_u64().await.unwrap_or(FROM_THE_CLUSTER) {
+            theirs if theirs == FROM_THE_CLUSTER || theirs == routes_digest() => Ok(pid),
+            _ => Err(io::Error::other("it cannot reach the cluster, and the snapshot has older routes")),
+        }
     }
 
     fn receive(mut stream: &UnixStream) -> io::Result<Sockets> {
@@ -129,18 +141,25 @@ impl Predecessor {
         }
     }
 
-    /// Tells it to drain, and returns whether this process is its successor (OneSuccessor).
-    pub(super) async fn dismiss(self) -> bool {
-        let mut answer = Vec::new();
+    /// Tells it to drain, and returns whether this process is its successor. `snapshot_digest` is `None` if the routes are current.
+    pub(super) async fn dismiss(mut self, snapshot_digest: Option<u64>) -> bool {
+        let (mut answer, mut will_confirm) = (Vec::new(), false);
         let exchange = async {
             self.0.set_nonblocking(true)?;
+            // It has come together with the addresses, if at all.
+            let mut promise = [0];
+            will_confirm = self.0.read_exact(&mut promise).is_ok() && promise == [WILL_CONFIRM];
+            let mut message = std::process::id().to_be_bytes().to_vec();
+            if will_confirm {
+                message.extend(snapshot_digest.unwrap_or(FROM_THE_CLUSTER).to_be_bytes());
+            }
             let mut stream = tokio::net::UnixStream::from_std(self.0)?;
-            stream.write_u32(std::process::id()).await?;
+            stream.write_all(&message).await?;
             stream.read_to_end(&mut answer).await
         };
         // An earlier release resets the connection if it closes it without having read the id.
         let is_orderly = exchange.await.is_ok();
-        answer == [WILL_CONFIRM, CONFIRMED] || (answer.is_empty() && is_orderly)
+        if will_confirm { answer == [CONFIRMED] } else { is_orderly }
     }
 }
 
@@ -149,6 +168,7 @@ pub(super) fn offer(
     data_dir: &Path,
     sockets: Sockets,
     is_successor: bool,
+    routes_digest: Box<dyn Fn() -> u64 + Send + Sync>,
 ) -> impl Future<Output = u32> + use<> {
     let path = data_dir.join(SOCKET_FILE);
     let listener = listen(&path, is_successor)
@@ -175,9 +195,10 @@ pub(super) fn offer(
             };
             match accepted {
                 Ok((mut stream, _)) => {
-                    let sockets = &sockets;
-                    handovers
-                        .push(Box::pin(async move { Ok((sockets.hand_over(&mut stream).await?, stream)) }));
+                    let (sockets, routes_digest) = (&sockets, &*routes_digest);
+                    handovers.push(Box::pin(async move {
+                        Ok((sockets.hand_over(&mut stream, routes_digest).await?, stream))
+                    }));
                 }
                 Err(_) => tokio::time::sleep(ACCEPT_PAUSE).await,
             }
@@ -234,15 +255,16 @@ mod tests {
         assert!(Predecessor::find(dir.path()).unwrap().is_none());
         let mut own = Sockets::default();
         own.keep("web", &socket).unwrap();
-        let successor = tokio::spawn(offer(dir.path(), own, false));
+        let successor = tokio::spawn(offer(dir.path(), own, false, Box::new(|| 7)));
         let waiting_client = std::net::TcpStream::connect(socket.local_addr().unwrap()).unwrap();
         drop(socket);
 
         drop(find(dir.path()).await);
+        assert!(!find(dir.path()).await.0.dismiss(Some(6)).await, "its snapshot has other routes");
         let (late, _) = find(dir.path()).await;
         let ((one, mut sockets), (other, _)) = (find(dir.path()).await, find(dir.path()).await);
-        let (is_one, is_other) = tokio::join!(one.dismiss(), other.dismiss());
-        assert!(is_one != is_other && !late.dismiss().await);
+        let (is_one, is_other) = tokio::join!(one.dismiss(Some(7)), other.dismiss(None));
+        assert!(is_one != is_other && !late.dismiss(None).await);
         assert_eq!(sockets.take("web").remove(0).accept().unwrap().1, waiting_client.local_addr().unwrap());
         assert_eq!(successor.await.unwrap(), std::process::id());
     }
@@ -250,10 +272,10 @@ mod tests {
     #[tokio::test]
     async fn a_gateway_that_is_stopped_meanwhile_has_no_successor() {
         let dir = tempfile::tempdir().unwrap();
-        let running = tokio::spawn(offer(dir.path(), Sockets::default(), false));
+        let running = tokio::spawn(offer(dir.path(), Sockets::default(), false, Box::new(|| 7)));
         let (predecessor, _) = find(dir.path()).await;
         running.abort();
-        assert!(!predecessor.dismiss().await);
+        assert!(!predecessor.dismiss(None).await);
     }
 
     async fn find(data_dir: &Path) -> (Predecessor, Sockets) {

@@ -23,7 +23,7 @@ pub enum RouteCommand {
     Apply {
         /// The file, or - for standard input
         file: PathBuf,
-        /// Also remove the routes that an earlier import of the same nginx configuration or sites has left
+        /// Also remove the routes that an earlier import of the same nginx configuration has left
         #[arg(long)]
         prune: bool,
     },

@@ -1,7 +1,7 @@
 //! `althing route apply --prune`: which stored routes a new import makes stale.
 //!
-//! A route is stale if it was imported for the same gateways, is not among the new routes, and either has the `source` of a new route
-//! or serves one of its hosts on the same listener. A route that was written by hand is never stale.
+//! A route is stale if it was imported for the same gateways, is not among the new routes, and has the `source` of a new route. Where
+//! one of the two has no `source`, it must serve one of the new route's hosts on the same listener. A route written by hand is never stale.
 
 use gateway::route::{PathMatch, Route, Spec, without_family};
 use serde_json::Value;
@@ -33,16 +33,18 @@ impl Imported<'_> {
     }
 
     fn supersedes(&self, old: &Imported<'_>) -> bool {
-        let shares_a_site = !(self.may_close_for_others() || old.may_close_for_others())
-            && self.route.shares_a_listener_with(&old.route)
-            && self.route.hosts.iter().any(|host| old.route.hosts.contains(host));
-        self.route.matching.gateways == old.route.matching.gateways
-            && (shares_a_site || (self.source.is_some() && self.source == old.source))
-    }
-
-    /// One file's refused names are closed by such a route, in front of the default server of another file.
-    fn may_close_for_others(&self) -> bool {
-        self.source.is_some() && self.route.matching.kind == PathMatch::First && self.route.hosts == ["*"]
+        // Such a route may only close one file's refused names, in front of the default server of another.
+        let closes =
+            |it: &Imported<'_>| it.route.matching.kind == PathMatch::First && it.route.hosts == ["*"];
+        let is_same_import = match self.source.zip(old.source) {
+            Some((new, old)) => new == old,
+            None => {
+                !(closes(self) || (closes(old) && old.source.is_some()))
+                    && self.route.shares_a_listener_with(&old.route)
+                    && self.route.hosts.iter().any(|host| old.route.hosts.contains(host))
+            }
+        };
+        is_same_import && self.route.matching.gateways == old.route.matching.gateways
     }
 }
 
@@ -64,12 +66,12 @@ mod tests {
         )];
         for (fields, is_stale) in [
             (json!({ "source": "/a.conf", "host": "deleted.test" }), true),
-            (json!({ "source": "/moved.conf" }), true),
+            (json!({ "source": "/b.conf" }), false),
             (json!({}), true),
             (json!({ "name": "new" }), false),
             (json!({ "name": "by-hand" }), false),
-            (json!({ "source": "/b.conf", "host": "b.test" }), false),
-            (json!({ "source": "/b.conf", "listeners": "80/ipv6" }), false),
+            (json!({ "host": "b.test" }), false),
+            (json!({ "listeners": "80/ipv6" }), false),
             (json!({ "source": "/b.conf", "host": "*", "match": "first" }), false),
             (json!({ "source": "/a.conf", "gateways": "other" }), false),
         ] {

@@ -46,6 +46,7 @@ async fn serve(client: &Client, args: &GatewayArgs) -> Outcome {
     if args.allow_outbound.is_none() {
         tracing::warn!("no backend can be reached without --allow-outbound");
     }
+    tokio::spawn(gateway::watch_process_memory());
     let link = Link::remote(Arc::new(Members::new(client)));
     let mut gateway = Gateway::prepare(config, link).map_err(|error| Failure::new(chain(&error)))?;
     if predecessor.is_some() {
@@ -56,20 +57,21 @@ async fn serve(client: &Client, args: &GatewayArgs) -> Outcome {
     let span_sender = SpanSender::new(Arc::new(Members::new(client)), args.trace_name());
     tokio::spawn(serving::supervise("sending spans", span_sender.clone(), SpanSender::run));
     let admin = admin.map(|admin| tokio::spawn(gateway.monitor().serve(admin)));
-    let is_successor = predecessor.is_some();
+    let (is_successor, monitor) = (predecessor.is_some(), gateway.monitor());
     match predecessor {
         Some(predecessor) => {
-            if !predecessor.dismiss().await {
+            if !predecessor.dismiss((!monitor.is_following()).then(|| monitor.routes_digest())).await {
                 drop(own);
                 gateway.stop(args.drain_timeout).await;
                 return Err(Failure::new(
-                    "the running gateway has another successor, or was stopped, so this one ends",
+                    "the running gateway has another successor, was stopped, or has newer routes than the snapshot, so this one ends",
                 ));
             }
         }
         None => drop(tokio::spawn(tell_ready(gateway.monitor()))),
     }
-    let successor = handover::offer(&args.data_dir, own, is_successor);
+    let successor =
+        handover::offer(&args.data_dir, own, is_successor, Box::new(move || monitor.routes_digest()));
     for port in args.listen.iter().chain(&args.tcp) {
         tracing::info!(address = port.address, "the gateway is listening");
     }

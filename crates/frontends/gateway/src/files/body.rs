@@ -1,17 +1,14 @@
 //! The body of a response that is read from a file as the client takes it.
-//!
-//! The next part is read only when the last has been sent, so a slow client holds one, however much hyper would buffer.
 
 use std::collections::VecDeque;
 use std::io;
 use std::ops::Range;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll, ready};
+use std::task::{Context, Poll};
 
 use bytes::Bytes;
 use hyper::body::{Body, Frame, SizeHint};
-use tokio::sync::oneshot;
 
 use super::StaticFile;
 use super::store::SMALL_READ_BYTES;
@@ -23,8 +20,6 @@ pub(crate) struct Pieces {
     file: Arc<StaticFile>,
     pieces: VecDeque<Piece>,
     memory: Arc<Pool>,
-    /// Closes when the part that was read last is dropped.
-    sent: Option<oneshot::Receiver<()>>,
 }
 
 pub(super) enum Piece {
@@ -34,7 +29,7 @@ pub(super) enum Piece {
 
 impl Pieces {
     pub(super) fn new(file: Arc<StaticFile>, pieces: VecDeque<Piece>, memory: Arc<Pool>) -> Pieces {
-        Pieces { file, pieces, memory, sent: None }
+        Pieces { file, pieces, memory }
     }
 
     /// Reads the start of `range`, and queues the rest.
@@ -47,9 +42,7 @@ impl Pieces {
         if start + length < end {
             self.pieces.push_front(Piece::Range(start + length..end));
         }
-        let (sending, sent) = oneshot::channel::<()>();
-        self.sent = Some(sent);
-        Ok(guarded(self.file.read(start..start + length)?, (reservation, sending)))
+        Ok(guarded(self.file.read(start..start + length)?, reservation))
     }
 
     pub(super) fn length(&self) -> u64 {
@@ -65,12 +58,7 @@ impl Body for Pieces {
     type Data = Bytes;
     type Error = io::Error;
 
-    fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<io::Result<Frame<Bytes>>>> {
-        let Pieces { sent, pieces, .. } = &mut *self;
-        if let Some(receiver) = sent.as_mut().filter(|_| !pieces.is_empty()) {
-            ready!(Pin::new(receiver).poll(cx)).ok();
-            *sent = None;
-        }
+    fn poll_frame(mut self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<Option<io::Result<Frame<Bytes>>>> {
         Poll::Ready(self.pieces.pop_front().map(|piece| match piece {
             Piece::Text(text) => Ok(Frame::data(text)),
             Piece::Range(range) => self.read(range).map(Frame::data),

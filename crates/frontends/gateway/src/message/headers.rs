@@ -167,9 +167,9 @@ fn end_hop(headers: &mut HeaderMap, is_dropped: impl Fn(&HeaderName) -> bool) ->
 /// The gateway answers `Expect: 100-continue` itself, when it begins to read the body.
 fn is_dropped(name: &HeaderName, peer: &Peer) -> bool {
     let text = name.as_str();
-    // CGI and its heirs read `_` as `-`. No proxy spells its own headers so.
+    // No proxy spells its own headers so.
     let is_disguised =
-        || text.starts_with('x') && text.contains('_') && is_forwarding(&text.replace('_', "-"));
+        || text.starts_with('x') && text.contains(is_odd) && is_forwarding(&usual_spelling(name));
     name == header::EXPECT || (!peer.is_trusted && is_forwarding(text)) || is_disguised()
 }
 
@@ -309,6 +309,15 @@ fn remove_where(headers: &mut HeaderMap, also: impl Fn(&HeaderName) -> bool) {
     for name in doomed {
         headers.remove(name);
     }
+}
+
+/// CGI and its heirs read `_` as `-`, and some of them `.` and other signs too.
+pub(crate) fn usual_spelling(name: &HeaderName) -> String {
+    name.as_str().replace(is_odd, "-")
+}
+
+fn is_odd(letter: char) -> bool {
+    !(letter.is_ascii_alphanumeric() || letter == '-')
 }
 
 fn is_forwarding(name: &str) -> bool {

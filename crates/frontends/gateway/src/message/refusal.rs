@@ -22,6 +22,7 @@ pub(crate) enum Refusal {
     NoRoute,
     RateLimited(Duration),
     Overloaded,
+    ShortOfMemory,
     BreakerOpen(Duration),
     NoBackend,
     NotAllowed,
@@ -67,6 +68,7 @@ impl Refusal {
             Refusal::NoRoute => (404, "no_route", "no route matches this host and path"),
             Refusal::RateLimited(_) => (429, "rate_limited", "the rate limit is exceeded"),
             Refusal::Overloaded => (503, "overloaded", "the route has too many requests in flight"),
+            Refusal::ShortOfMemory => (503, "overloaded", "the gateway has no memory for another long body"),
             Refusal::BreakerOpen(_) => (503, "breaker_open", "the circuit breaker is open"),
             Refusal::NoBackend => (503, "no_backend", "the service has no healthy instance"),
             Refusal::NotAllowed => {

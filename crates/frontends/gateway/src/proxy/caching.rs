@@ -169,6 +169,7 @@ fn suits_caller(entry: &Entry, request: &Outgoing) -> bool {
     let is_identified = request.is_personal || headers.contains_key(header::AUTHORIZATION);
     let has_cookie = headers.contains_key(header::COOKIE) && !env::is_planted("cache-ignores-cookies");
     (!is_identified || entry.is_for_everybody())
+        && (!request.has_moved_credentials || entry.is_public())
         && (!has_cookie || entry.is_public() || entry.varies_by(&header::COOKIE))
 }
 

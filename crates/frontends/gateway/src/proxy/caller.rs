@@ -1,6 +1,6 @@
 //! What in a request tells one caller from another, so that no stored response reaches the wrong one.
 
-use gateway_routes::{KeySource, Route};
+use gateway_routes::{KeySource, Part, Route};
 use http::{HeaderMap, HeaderName, header};
 
 use super::context::Outgoing;
@@ -61,6 +61,19 @@ pub(super) fn is_expected(route: &Route) -> bool {
 /// Whether the response may be meant for this caller alone.
 pub(super) fn is_personal(route: &Route, request: &Outgoing) -> bool {
     route.has_login() || !identity(route, request).is_empty()
+}
+
+/// Whether the request has cookies or an `Authorization`, and the route's header rules may copy from them.
+pub(super) fn moves_credentials(route: &Route, request: &Outgoing) -> bool {
+    let has = |name| request.head.headers.contains_key(name);
+    let rules = route.site.iter().flat_map(|site| &site.request_headers);
+    rules.flat_map(|rule| &rule.value.parts).any(|part| match part {
+        Part::Cookie(_) => has(header::COOKIE),
+        Part::User => has(header::AUTHORIZATION),
+        Part::Header(name) => (name == header::COOKIE || name == header::AUTHORIZATION) && has(name.clone()),
+        Part::Named(_) | Part::Capture(_) => has(header::COOKIE) || has(header::AUTHORIZATION),
+        _ => false,
+    })
 }
 
 fn configured(route: &Route) -> &[KeySource] {

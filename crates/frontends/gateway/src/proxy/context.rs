@@ -82,6 +82,8 @@ pub(super) struct Outgoing {
     pub(super) pool: usize,
     /// Whether it names its caller. Only a route with a cache looks for that.
     pub(super) is_personal: bool,
+    /// Whether a header rule may have passed its cookies or its `Authorization` on under another name.
+    pub(super) has_moved_credentials: bool,
 }
 
 /// What was tried for a request.

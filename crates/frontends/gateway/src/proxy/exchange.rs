@@ -4,7 +4,7 @@ use std::io;
 use std::net::IpAddr;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -12,6 +12,7 @@ use http::request::Parts;
 use http::{HeaderValue, Method, Response, Uri, header};
 use hyper::body::{Body, Frame, SizeHint};
 use spans::Span;
+use tokio::sync::oneshot;
 use types::Time;
 
 use super::content::Content;
@@ -19,6 +20,7 @@ use super::context::{Client, Trail};
 use super::gzip::Gzip;
 use super::site::ResponseEdits;
 use crate::access_log::{AccessLog, Caller, Entry, HttpEntry};
+use crate::memory::guarded;
 use crate::message::{Ids, Refusal};
 use crate::routing::ActiveRoute;
 use crate::stats::UNANSWERED_AFTER;
@@ -26,6 +28,8 @@ use crate::util::now;
 
 /// The status of a request whose client left before the response, as in nginx.
 const CLIENT_CLOSED: u16 = 499;
+/// After a part of this size, the next is fetched only once it has been sent. hyper would queue several for a slow client.
+const LARGE_PART_BYTES: usize = 16 << 10;
 
 pub(super) struct Exchange {
     pub(super) client: Arc<Client>,
@@ -57,6 +61,8 @@ pub(super) struct Progress {
 pub(crate) struct ResponseBody {
     content: Content,
     gzip: Option<Box<Gzip>>,
+    /// Closes when the latest large part is dropped.
+    sent: Option<oneshot::Receiver<()>>,
     exchange: Box<Exchange>,
 }
 
@@ -94,7 +100,7 @@ impl Exchange {
         // A refused gRPC call has the HTTP status 200, which would hide it from the metrics.
         self.status = self.refusal.map_or(response.status(), Refusal::status).as_u16();
         self.set_blocked(true);
-        response.map(|content| ResponseBody { gzip, content, exchange: self })
+        response.map(|content| ResponseBody { gzip, content, sent: None, exchange: self })
     }
 
     fn set_blocked(&mut self, is_blocked: bool) {
@@ -180,10 +186,15 @@ impl Body for ResponseBody {
     type Error = io::Error;
 
     fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<io::Result<Frame<Bytes>>>> {
-        let ResponseBody { content, gzip, exchange } = &mut *self;
-        let polled = match gzip {
+        let ResponseBody { content, gzip, sent, exchange } = &mut *self;
+        // The response stays blocked meanwhile, so that a client that reads nothing is cut off.
+        if let Some(receiver) = sent {
+            ready!(Pin::new(receiver).poll(cx)).ok();
+            *sent = None;
+        }
+        let mut polled = match gzip {
             Some(gzip) => gzip.poll_frame(content, cx),
-            None => Pin::new(content).poll_frame(cx),
+            None => Pin::new(&mut *content).poll_frame(cx),
         };
         exchange.set_blocked(polled.is_ready());
         match &polled {
@@ -193,6 +204,13 @@ impl Body for ResponseBody {
                 exchange.progress.trail.cause = Some(error.to_string());
             }
             Poll::Ready(None) | Poll::Pending => {}
+        }
+        if let Poll::Ready(Some(Ok(frame))) = &mut polled
+            && let Some(data) =
+                frame.data_mut().filter(|data| data.len() >= LARGE_PART_BYTES && !content.is_end_stream())
+        {
+            let (sending, receiver) = oneshot::channel();
+            (*data, *sent) = (guarded(std::mem::take(data), sending), Some(receiver));
         }
         polled
     }

@@ -5,8 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use balancing::{BackendId, Outcome, Permit, Query};
+use budget::memory::{Buffer, admit_buffer};
 use http::{Response, StatusCode};
-use hyper::body::Body;
+use hyper::body::{Body, Incoming};
 use hyper::upgrade::OnUpgrade;
 use types::Time;
 
@@ -14,7 +15,7 @@ use super::attempt::{Attempt, Failure, Finished, Reply};
 use super::content::Content;
 use super::context::{Client, Outgoing, Trail};
 use super::tunnel;
-use crate::message::{Refusal, RequestBody, request_key};
+use crate::message::{Refusal, RequestBody, is_stream, request_key};
 use crate::routing::{ActiveRoute, RouteSlot};
 use crate::upstream::{BackendBody, Lease, Upstream};
 use crate::util::{lock, now};
@@ -23,6 +24,9 @@ use crate::util::{lock, now};
 pub(super) const REPLAY_BYTES_MAX: usize = 64 << 10;
 /// How often a request that an HTTP/2 backend has turned away unprocessed is sent to it again, outside the retry budget.
 const RESENDS_MAX: u32 = 20;
+
+/// What the buffers of both connections hold of a response that is streamed to a slow client.
+const DOWNLOAD_BYTES_MAX: u64 = 128 << 10;
 
 /// The attempts of one request at one pool.
 struct Call<'a> {
@@ -134,10 +138,25 @@ fn respond(
         ));
         return Ok(response.map(|_| Content::default()));
     }
+    let buffers = count_download(&response, request.head.method.is_safe())?;
     Ok(response.map(|incoming| {
-        let body = BackendBody::new(incoming, connection, finished.lease, idle_timeout);
+        let body = BackendBody::new(incoming, connection, finished.lease, idle_timeout, buffers);
         Content { buffered, backend: Some(Box::new((body, slot))), other: None }
     }))
+}
+
+/// Counts a long response in the process's memory (BoundedBodies). If that is short, a request that has changed nothing is refused.
+/// A stream of events holds little, however long it lasts.
+fn count_download(response: &Response<Incoming>, is_safe: bool) -> Result<Buffer, Refusal> {
+    let bytes = match response.body().size_hint().exact() {
+        Some(length) => length.min(DOWNLOAD_BYTES_MAX) as usize,
+        None if is_stream(response.headers()) => 0,
+        None => DOWNLOAD_BYTES_MAX as usize,
+    };
+    match is_safe {
+        true => admit_buffer(bytes, "a download through the gateway").map_err(|_| Refusal::ShortOfMemory),
+        false => Ok(Buffer::of(bytes)),
+    }
 }
 
 impl<'a> Call<'a> {

@@ -101,7 +101,7 @@ pub(super) async fn serve(
         body.discard();
         return Err(match is_too_large {
             true => Refusal::TooLarge("a request with an Idempotency-Key has at most 1 MiB"),
-            false => Refusal::Overloaded,
+            false => Refusal::ShortOfMemory,
         });
     };
     let content = [head.method.as_str().as_bytes(), host.as_bytes(), uri.as_bytes(), payload];

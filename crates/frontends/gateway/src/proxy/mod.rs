@@ -74,6 +74,7 @@ fn handle(client: Arc<Client>, request: Request<Incoming>) -> Answer {
         target: Target::default(),
         pool: 0,
         is_personal: false,
+        has_moved_credentials: false,
     };
     Box::pin(async move {
         let Exchange { client, span, progress, .. } = &mut *exchange;
@@ -144,6 +145,8 @@ async fn dispatch(
     // Header rules come last, since they may replace what tells callers apart.
     let idempotency_key = idempotency::key(route, request)?;
     request.is_personal |= route.settings.cache && caller::is_personal(&route.settings, request);
+    request.has_moved_credentials =
+        route.settings.cache && caller::moves_credentials(&route.settings, request);
     let kept = request.affinity.and_then(|token| route.pool_with(token));
     request.pool = kept.unwrap_or_else(|| route.choose_pool(Some(&request.head), request.client_ip));
     if let Some(edits) = edits {

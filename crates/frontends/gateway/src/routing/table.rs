@@ -26,6 +26,8 @@ pub(crate) struct Placement {
 pub(crate) struct Table {
     pub(crate) by_name: BTreeMap<String, Arc<ActiveRoute>>,
     by_listener: Vec<Arc<Hosts>>,
+    /// Of all routes of the cluster, also those for other gateways.
+    pub(crate) digest: u64,
 }
 
 #[derive(Default)]
@@ -37,7 +39,11 @@ struct Hosts {
 }
 
 impl Table {
-    pub(super) fn new(by_name: BTreeMap<String, Arc<ActiveRoute>>, placement: &Placement) -> Table {
+    pub(super) fn new(
+        by_name: BTreeMap<String, Arc<ActiveRoute>>,
+        digest: u64,
+        placement: &Placement,
+    ) -> Table {
         let http = || by_name.values().filter(|route| route.settings.protocol != Protocol::Tcp);
         // Listeners with the same routes share one index.
         let mut built = HashMap::new();
@@ -54,7 +60,7 @@ impl Table {
                 .or_insert_with(|| Arc::new(Hosts::new(served, placement.wildcard_fallback)));
             by_listener.push(hosts.clone());
         }
-        Table { by_name, by_listener }
+        Table { by_name, by_listener, digest }
     }
 
     /// The hosts that get their certificates by ACME.

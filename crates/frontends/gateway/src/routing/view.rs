@@ -91,7 +91,9 @@ impl View {
                 }
             }
         }
-        self.shared.store(Some(Arc::new(Table::new(self.routes.clone(), &self.placement))));
+        let digest =
+            self.specs.values().fold(0, |sum: u64, json| sum.wrapping_add(balancing::hash(json.as_bytes())));
+        self.shared.store(Some(Arc::new(Table::new(self.routes.clone(), digest, &self.placement))));
         let old_pools = std::mem::take(&mut self.by_service);
         for upstream in self.routes.values().flat_map(|route| route.upstreams()) {
             self.by_service.entry(upstream.service.clone()).or_default().push(upstream.clone());

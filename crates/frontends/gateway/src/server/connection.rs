@@ -19,6 +19,7 @@ use tokio::time::Instant;
 use super::http1::{HEAD_BYTES_MAX, Http1};
 use super::io::ClientIo;
 use crate::proxy::{Activity, Client, Handler, TICK, Verdict};
+use crate::read_limit::LimitedReads;
 use crate::util::Stream;
 
 /// Tells HTTP/2's connection preface from any HTTP/1 request.
@@ -47,11 +48,10 @@ pub(super) async fn serve_http(
     let (is_http2, activity) = (prefix == *HTTP2_PREFIX, client.activity.clone());
     let limits = Limits { idle_ticks: client.shared.idle_ticks, waits_for_quiet: !is_http2 };
     let io = ClientIo {
-        stream,
+        // HTTP/2's buffer does not grow with its reads.
+        stream: LimitedReads::new(stream, (!is_http2).then(|| client.shared.read_buffers.clone())),
         prefix: Bytes::copy_from_slice(&prefix),
         activity: (!is_http2).then(|| activity.clone()),
-        read_buffers: client.shared.read_buffers.clone(),
-        large_buffer: None,
     };
     if is_http2 {
         let connection = Box::pin(

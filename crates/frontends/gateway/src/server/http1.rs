@@ -52,7 +52,7 @@ impl Http1 {
             && let Some(parts) = connection.into_parts()
         {
             let mut io = parts.io.into_inner();
-            io.large_buffer = None;
+            io.stream.release();
             // The beginning of a pipelined request, if there is one.
             io.prefix = [parts.read_buf, io.prefix].concat().into();
             self.state = State::Parked { io, since: now() };

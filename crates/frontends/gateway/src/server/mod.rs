@@ -28,6 +28,7 @@ use crate::cache::Cache;
 use crate::files::{AllowedPaths, FileStore};
 use crate::memory::Pool;
 use crate::proxy::{Shared, idle_ticks};
+use crate::read_limit::READ_BUFFERS_BYTES_MAX;
 use crate::routing::{Follower, Placement, SharedTable};
 use crate::socket::send_batches;
 use crate::spool::SpoolSpace;
@@ -177,7 +178,7 @@ impl Gateway {
                 web.buffer_dir.unwrap_or_else(std::env::temp_dir),
                 web.buffer_bytes,
             )),
-            read_buffers: Pool::new(io::READ_BUFFERS_BYTES_MAX),
+            read_buffers: Pool::new(READ_BUFFERS_BYTES_MAX),
             logins: Default::default(),
             blank_site: Default::default(),
             idle_ticks: idle_ticks(web.client_idle_timeout),

@@ -153,6 +153,11 @@ impl Collector for Monitor {
 }
 
 impl Monitor {
+    /// Equal for gateways that know the same routes.
+    pub fn routes_digest(&self) -> u64 {
+        self.shared.table.load().as_ref().map_or(0, |table| table.digest)
+    }
+
     /// Whether it has routes, from the store or from its snapshot.
     pub fn has_routes(&self) -> bool {
         self.shared.table.load().is_some()

@@ -12,6 +12,7 @@ use types::Time;
 use super::addresses::Addresses;
 use super::connection::{Connection, Demand};
 use super::dialer::{Address, ConnectError, Dialer};
+use crate::read_limit::LimitedReads;
 use crate::util::{Stream, lock, now};
 
 pub(crate) struct Backend {
@@ -62,8 +63,9 @@ impl Backend {
                 return Ok(connection);
             }
             let alpn: &[u8] = if demand.is_http2 { b"h2" } else { b"http/1.1" };
-            let stream = dialer.connect(&self.address, peer, &[], Some(alpn)).await?;
-            let connection = Connection::open(stream, peer, demand).await?;
+            let (stream, socket) = dialer.connect(&self.address, peer, &[], Some(alpn)).await?;
+            let stream = LimitedReads::new(stream, (!demand.is_http2).then(|| dialer.read_buffers.clone()));
+            let connection = Connection::open(stream, socket, peer, demand).await?;
             self.state(demand.lane).http2.extend(connection.share());
             Ok(connection)
         };

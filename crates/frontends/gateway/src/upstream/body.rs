@@ -14,9 +14,6 @@ use super::connection::Connection;
 use super::pool::Lease;
 use crate::memory::{Reservation, guarded};
 
-/// What the buffers of both connections hold of a response that is streamed to a slow client.
-const STREAM_BYTES_MAX: u64 = 256 << 10;
-
 pub(crate) struct BackendBody {
     incoming: Incoming,
     connection: Option<Connection>,
@@ -26,6 +23,7 @@ pub(crate) struct BackendBody {
     silence: Option<Pin<Box<Sleep>>>,
     has_ended: bool,
     recorder: Option<Box<Recorder>>,
+    /// What the connections hold of it while the client is slow.
     _buffers: Buffer,
 }
 
@@ -44,11 +42,11 @@ impl BackendBody {
         connection: Connection,
         lease: Lease,
         idle_timeout: Option<Duration>,
+        buffers: Buffer,
     ) -> BackendBody {
         let has_ended = incoming.is_end_stream();
-        let streamed = incoming.size_hint().exact().unwrap_or(u64::MAX).min(STREAM_BYTES_MAX);
         BackendBody {
-            _buffers: Buffer::of(streamed as usize),
+            _buffers: buffers,
             incoming,
             connection: Some(connection),
             lease,

@@ -20,8 +20,9 @@ use types::Time;
 use super::dialer::ConnectError;
 use super::driver::Driver;
 use crate::message::{RequestBody, elements};
+use crate::read_limit::LimitedReads;
 use crate::socket::SocketHandle;
-use crate::util::{Stream, now};
+use crate::util::now;
 
 /// The most that hyper buffers of a response, which also bounds its headers.
 const BUFFER_BYTES_MAX: usize = 128 << 10;
@@ -88,7 +89,8 @@ pub(crate) struct SendError {
 
 impl Connection {
     pub(super) async fn open(
-        (stream, socket): (Stream, SocketHandle),
+        stream: LimitedReads,
+        socket: SocketHandle,
         peer: SocketAddr,
         demand: Demand,
     ) -> Result<Connection, ConnectError> {
@@ -211,14 +213,14 @@ impl SendError {
     }
 }
 
-async fn open_http1(io: TokioIo<Stream>, socket: SocketHandle) -> Result<Sender, ConnectError> {
+async fn open_http1(io: TokioIo<LimitedReads>, socket: SocketHandle) -> Result<Sender, ConnectError> {
     let (sender, connection) =
         http1::Builder::new().max_buf_size(BUFFER_BYTES_MAX).max_headers(HEADERS_MAX).handshake(io).await?;
     let driver = Driver::new(Box::pin(connection.with_upgrades()));
     Ok(Sender::Http1(Box::new(Http1 { sender, driver, idle_since: now(), announced_idle: None, socket })))
 }
 
-async fn open_http2(io: TokioIo<Stream>) -> Result<Sender, ConnectError> {
+async fn open_http2(io: TokioIo<LimitedReads>) -> Result<Sender, ConnectError> {
     let (sender, mut connection) = http2::Builder::new(TokioExecutor::new())
         .initial_max_send_streams(0)
         .initial_stream_window_size(STREAM_WINDOW_BYTES)

@@ -20,7 +20,9 @@ use tokio::net::{TcpSocket, TcpStream, UnixStream};
 use tokio_rustls::TlsConnector;
 
 use crate::files::AllowedPaths;
+use crate::memory::Pool;
 use crate::message::Refusal;
+use crate::read_limit::READ_BUFFERS_BYTES_MAX;
 use crate::socket::{Socket, SocketHandle};
 use crate::util::{Stream, lock};
 
@@ -69,6 +71,7 @@ pub(crate) enum ConnectError {
 pub(crate) struct Dialer {
     outbound: Outbound,
     allowed: Arc<AllowedPaths>,
+    pub(super) read_buffers: Arc<Pool>,
     options: tls::Options,
     tls: Mutex<HashMap<Trust, Tls<ClientConfig>>>,
 }
@@ -110,7 +113,13 @@ impl Dialer {
         if options.trusted_ca_file.is_some() || options.cert_file.is_some() {
             tls.insert(Trust::GatewaysCas, Tls::dialing(options.clone())?);
         }
-        Ok(Dialer { outbound, allowed, options, tls: Mutex::new(tls) })
+        Ok(Dialer {
+            outbound,
+            allowed,
+            read_buffers: Pool::new(READ_BUFFERS_BYTES_MAX),
+            options,
+            tls: Mutex::new(tls),
+        })
     }
 
     /// The allowed addresses of a backend.

@@ -137,6 +137,26 @@ async fn a_304_with_another_tag_relabels_nothing() {
     }
 }
 
+#[tokio::test]
+async fn a_credential_that_a_header_rule_renames_still_tells_callers_apart() {
+    let (fixture, _) = start(&[("cache-control", "max-age=3600"), ("vary", "cookie")]).await;
+    for (rules, credential, expected) in [
+        (json!(["X-Who: $cookie_id", "Cookie:"]), "cookie", "althing; fwd=miss"),
+        (json!(["X-Who: $http_authorization", "Authorization:"]), "authorization", "althing; fwd=miss"),
+        (json!(["Cookie:"]), "cookie", "althing; hit"),
+    ] {
+        fixture.route(json!({ "cache": true, "request_headers": rules })).await;
+        fixture.send("GET", "/", &[(credential, "id=1")], "").await;
+        for headers in [&[][..], &[(credential, "id=2")]] {
+            assert_eq!(
+                header(fixture.send("GET", "/", headers, "").await.headers(), "cache-status"),
+                expected,
+                "{rules}"
+            );
+        }
+    }
+}
+
 async fn start(headers: &'static [(&'static str, &'static str)]) -> (Fixture, Backend) {
     let fixture = Fixture::start().await;
     let backend = Backend::start(move |request| {

@@ -163,3 +163,16 @@ async fn only_a_template_chooses_the_host_of_a_redirect() {
         assert_eq!(header(fixture.get(path).await.headers(), "location"), location);
     }
 }
+
+#[tokio::test]
+async fn no_spelling_of_a_header_that_the_gateway_vouches_for_reaches_a_backend() {
+    let (fixture, backend, service) =
+        (Fixture::start().await, Backend::named("app").await, Backend::named("yes").await);
+    fixture.register(backend.port).await;
+    fixture
+        .route(json!({ "auth_url": format!("http://127.0.0.1:{}/", service.port), "auth_headers": "x-user" }))
+        .await;
+    let forged = ["x.user", "x_user", "x.forwarded.for", "x~real~ip"].map(|name| (name, "forged"));
+    fixture.send("GET", "/", &forged, "").await;
+    assert!(backend.last().headers().values().all(|value| value != "forged"));
+}

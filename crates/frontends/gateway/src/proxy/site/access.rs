@@ -10,7 +10,7 @@ use serving::routes::Pending;
 
 use super::uri::Purpose;
 use super::{MALFORMED, MISCONFIGURED, Next, Step, Walk, redirect};
-use crate::message::{self, Refusal, RequestBody};
+use crate::message::{self, Refusal, RequestBody, usual_spelling};
 use crate::proxy::content::Content;
 use crate::proxy::context::{Outgoing, Trail};
 use crate::routing::ActiveRoute;
@@ -168,6 +168,7 @@ impl Walk<'_> {
                 target: self.request.target.clone(),
                 pool: 0,
                 is_personal: true,
+                has_moved_credentials: false,
             };
             let (mut trail, mut route, uri) =
                 (Trail::default(), None, self.render_uri(path, Purpose::InternalRedirect));
@@ -196,11 +197,9 @@ impl Walk<'_> {
 
 /// Replaces what the client has sent as `auth_headers` with the service's.
 fn take_identity(headers: &mut HeaderMap, auth: &ForwardAuth, answer: &HeaderMap) {
-    // CGI and its heirs read `_` as `-`.
-    let spelling = |name: &HeaderName| name.as_str().replace('_', "-");
-    let reserved: Vec<String> = auth.headers.iter().map(spelling).collect();
+    let reserved: Vec<String> = auth.headers.iter().map(usual_spelling).collect();
     let forged: Vec<HeaderName> =
-        headers.keys().filter(|name| reserved.contains(&spelling(name))).cloned().collect();
+        headers.keys().filter(|name| reserved.contains(&usual_spelling(name))).cloned().collect();
     for name in forged {
         headers.remove(name);
     }

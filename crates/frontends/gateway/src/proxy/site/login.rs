@@ -55,6 +55,7 @@ impl Logins {
 impl Walk<'_> {
     pub(super) async fn check_password(&mut self, auth: &BasicAuth) -> Result<(), Refusal> {
         if let Some((user, password)) = credentials(self.headers())
+            && !user.is_empty()
             && let Some(hash) = self.hash_of(auth, &user)?
             && self.client.shared.logins.verify(password, hash).await
         {

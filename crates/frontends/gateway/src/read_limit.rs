@@ -1,0 +1,103 @@
+//! Keeps hyper's HTTP/1 read buffer small unless a pool has room for a large one (BoundedBodies).
+//!
+//! hyper doubles the buffer whenever a read fills it, and keeps it while the transfer stalls. Shorter reads keep it at 32 KiB.
+
+use std::io::{self, IoSlice};
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+
+use crate::memory::{Pool, Reservation};
+use crate::util::Stream;
+
+const SMALL_READ_BYTES_MAX: usize = (32 << 10) - 1;
+/// What the buffer of a connection without that limit can grow to, with the earlier ones that a body may hold.
+const LARGE_BUFFER_BYTES: usize = 384 << 10;
+/// Of all such connections of clients together, and again of those to backends.
+pub(crate) const READ_BUFFERS_BYTES_MAX: usize = 24 << 20;
+
+pub(crate) struct LimitedReads {
+    stream: Stream,
+    /// `None`: no limit.
+    pool: Option<Arc<Pool>>,
+    large_buffer: Option<Reservation>,
+}
+
+impl LimitedReads {
+    pub(crate) fn new(stream: Stream, pool: Option<Arc<Pool>>) -> LimitedReads {
+        LimitedReads { stream, pool, large_buffer: None }
+    }
+
+    /// hyper's buffer has been freed.
+    pub(crate) fn release(&mut self) {
+        self.large_buffer = None;
+    }
+}
+
+impl AsyncRead for LimitedReads {
+    fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        let LimitedReads { stream, pool, large_buffer } = self.get_mut();
+        if let Some(pool) =
+            pool.as_ref().filter(|_| buf.remaining() > SMALL_READ_BYTES_MAX && large_buffer.is_none())
+        {
+            *large_buffer = pool.try_reserve(LARGE_BUFFER_BYTES);
+            if large_buffer.is_none() {
+                let mut start = ReadBuf::new(buf.initialize_unfilled_to(SMALL_READ_BYTES_MAX));
+                ready!(Pin::new(stream).poll_read(cx, &mut start))?;
+                let count = start.filled().len();
+                buf.advance(count);
+                return Poll::Ready(Ok(()));
+            }
+        }
+        Pin::new(stream).poll_read(cx, buf)
+    }
+}
+
+impl AsyncWrite for LimitedReads {
+    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.stream).poll_write(cx, bytes)
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        slices: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.stream).poll_write_vectored(cx, slices)
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        self.stream.is_write_vectored()
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_flush(cx)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_shutdown(cx)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn only_as_many_connections_read_much_at_once_as_the_pool_holds() {
+        let (pool, mut connections) = (Pool::new(LARGE_BUFFER_BYTES), Vec::new());
+        for expected in [100_000, SMALL_READ_BYTES_MAX] {
+            let (near, mut far) = tokio::io::duplex(100_000);
+            far.write_all(&vec![1; 100_000]).await.unwrap();
+            let mut near = LimitedReads::new(Box::new(near), Some(pool.clone()));
+            assert_eq!(near.read(&mut vec![0; 100_000]).await.unwrap(), expected);
+            connections.push(near);
+        }
+        connections[0].release();
+        assert_eq!(pool.used_bytes(), 0);
+    }
+}
