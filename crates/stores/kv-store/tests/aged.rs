@@ -68,8 +68,11 @@ fn a_listing_at_a_recent_revision_does_not_pay_for_old_versions() {
     let work = [1, 10].map(|updates| {
         (0..updates).for_each(|_| store.put(0..KEYS));
         let moment = store.moment();
-        store.delete(7..9);
-        store.put(20..22);
+        for early in [7, 700, KEYS - 4] {
+            store.delete(early..early + 2);
+            store.put(early + 1..early + 3);
+        }
+        store.delete(KEYS - 1..KEYS);
         let (revision, before) = (moment.revision, store.engine.work.load(Ordering::Relaxed));
         let all = store.read(&RangeRequest {
             key: "k".into(),
@@ -81,7 +84,7 @@ fn a_listing_at_a_recent_revision_does_not_pay_for_old_versions() {
         assert!(all.kvs.iter().all(|kv| kv.mod_revision == revision));
         store.engine.work.load(Ordering::Relaxed) - before
     });
-    assert!(work.iter().all(|work| *work < KEYS + 100), "{work:?}");
+    assert!(work.iter().all(|work| *work < KEYS + 200), "{work:?}");
 }
 
 /// The keys that existed at a revision.

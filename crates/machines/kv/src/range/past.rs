@@ -3,8 +3,8 @@
 //! A key's pair in `LATEST` is what it held then if it is old enough; otherwise one of its pairs in `VERSIONS` may be. The cost of a key
 //! does not grow with the number of its versions: a long run of them is skipped by a seek.
 //!
-//! `VERSIONS` is scanned only to find the keys that have been deleted since. For a recent revision, as in a listing in pages, history
-//! names those, and old versions cost nothing.
+//! `VERSIONS` is scanned only to find the keys that have been deleted since. History names those too, which is shorter for a recent
+//! revision, as in a listing in pages. So each time that the versions passed have doubled, half as much history is tried.
 //!
 //! **Invariant** `NoLookAhead`: neither space is read further than one row beyond the key that is visited. Either may be all tombstones,
 //! after a deletion or a compaction, and a page must not pay for those that follow it.
@@ -14,8 +14,7 @@ use std::iter::Peekable;
 use std::ops::Bound;
 
 use bytes::Bytes;
-use storage::{EngineError, RowsAndTombstones, View};
-use types::buggify;
+use storage::{EngineError, RowOrTombstone, RowsAndTombstones, View};
 
 use super::latest;
 use crate::layout::{
@@ -29,8 +28,9 @@ use crate::{EventKind, KeyRange, Revision};
 /// Versions that are passed over one by one before a seek is cheaper.
 const SKIPPED_MAX: usize = 32;
 
-/// A revision is recent if no more changes have followed it.
-const RECENT_CHANGES_MAX: usize = 1024;
+/// The changes that are read in the first and in the last try of history.
+const CHANGES_MIN: usize = 64;
+const CHANGES_MAX: usize = 4096;
 
 /// Finds the pairs that a series of puts wrote: each is still the latest, or was replaced since.
 ///
@@ -87,15 +87,20 @@ pub(super) fn visit_past<V: View>(
     }
     let (Some(latest_bounds), Some(bounds)) = (keys.bounds(), version_bounds(keys)) else { return Ok(()) };
     let mut latest = store.scan_with_tombstones(LATEST, latest_bounds);
-    if let Some(deleted) = recently_deleted(store, keys, (revision, current))? {
-        return visit_recent(store, latest, deleted, revision, visit);
-    }
     let rows = store.scan_with_tombstones(VERSIONS, bounds.clone()).peekable();
-    let mut versions = Versions { store, high: bounds.1, rows, revision };
+    let mut versions = Versions { store, high: bounds.1, rows, revision, passed: 0 };
+    let mut changes_max = CHANGES_MIN;
     let (mut next_latest, mut next_old) = (latest.next().transpose()?, versions.peek_key()?);
     loop {
-        let keys = next_latest.iter().map(|(key, _)| key).chain(&next_old);
-        let Some(key) = keys.min().cloned() else { return Ok(()) };
+        let next_keys = next_latest.iter().map(|(key, _)| key).chain(&next_old);
+        let Some(key) = next_keys.min().cloned() else { return Ok(()) };
+        if changes_max <= CHANGES_MAX.min(versions.passed / 2) {
+            if let Some(mut deleted) = recently_deleted(store, keys, (revision, current), changes_max)? {
+                let rest = next_latest.into_iter().map(Ok).chain(latest);
+                return visit_recent(store, rest, deleted.split_off(&key), revision, visit);
+            }
+            changes_max *= 2;
+        }
         let mut found = Found::default();
         if let Some((_, row)) = next_latest.take_if(|(next, _)| *next == key) {
             found.has_row = row.is_some();
@@ -114,19 +119,20 @@ pub(super) fn visit_past<V: View>(
 
 type Visit<'a> = dyn FnMut(Bytes, Option<Pair>) -> Result<bool, EngineError> + 'a;
 
-/// The keys of a range that were deleted after `revision`; `None` unless that is recent.
+/// The keys of a range that were deleted after `revision`; `None` if more than `changes_max` changes have followed it.
 fn recently_deleted<V: View>(
     store: &Store<V>,
     keys: &KeyRange,
     (revision, current): (Revision, Revision),
+    changes_max: usize,
 ) -> Result<Option<BTreeSet<Bytes>>, EngineError> {
-    if current - revision > RECENT_CHANGES_MAX as i64 || buggify!(store.buggify, "kv.range.reads_as_if_old") {
+    if current - revision > changes_max as i64 {
         return Ok(None);
     }
     let mut deleted = BTreeSet::new();
     let later = (Bound::Excluded(revision_key(revision, u32::MAX)), Bound::Unbounded);
     for (read, row) in store.scan(REVISIONS, later).enumerate() {
-        if read == RECENT_CHANGES_MAX {
+        if read == changes_max {
             return Ok(None);
         }
         let Change { kind, key, .. } = Change::decode(row?.1)?;
@@ -140,7 +146,7 @@ fn recently_deleted<V: View>(
 /// Merges a scan of `LATEST` with the keys that were deleted after `revision`.
 fn visit_recent<V: View>(
     store: &Store<V>,
-    latest: RowsAndTombstones<'_>,
+    latest: impl Iterator<Item = RowOrTombstone>,
     deleted: BTreeSet<Bytes>,
     revision: Revision,
     visit: &mut Visit<'_>,
@@ -208,6 +214,8 @@ struct Versions<'s, V> {
     rows: Peekable<RowsAndTombstones<'s>>,
     high: Bound<Bytes>,
     revision: Revision,
+    /// Rows and tombstones so far.
+    passed: usize,
 }
 
 impl<V: View> Versions<'_, V> {
@@ -236,7 +244,9 @@ impl<V: View> Versions<'_, V> {
 
     /// An error is left for the next call of `peek_key`, which [`visit_past`] makes before it visits this key.
     fn next_below(&mut self, end: &Bytes) -> Option<(Bytes, Option<Bytes>)> {
-        self.rows.next_if(|row| row.as_ref().is_ok_and(|(key, _)| key < end))?.ok()
+        let row = self.rows.next_if(|row| row.as_ref().is_ok_and(|(key, _)| key < end))?;
+        self.passed += 1;
+        row.ok()
     }
 
     fn skip_to(&mut self, row: Bytes) {
