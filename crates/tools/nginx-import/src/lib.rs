@@ -35,8 +35,6 @@ use std::path::{Path, PathBuf};
 use gateway_routes::Spec;
 use serde::Serialize;
 
-use self::syntax::Directive;
-
 /// How to read a configuration.
 #[derive(Clone, Debug)]
 pub struct Options {
@@ -115,11 +113,15 @@ pub fn import(path: &Path, options: &Options) -> Result<Import, Unreadable> {
         surroundings::add(&mut main, path, &options.config_dir);
     }
     directives::check(&mut main, if is_whole { directives::MAIN } else { directives::HTTP });
-    let http = if is_whole {
-        scope::named(&main, "http").next().map_or(&[][..], Directive::children)
-    } else {
-        &main
+    let http = match is_whole {
+        true => main
+            .iter_mut()
+            .find(|it| it.is_usable && it.name == "http")
+            .and_then(|http| http.block.as_deref_mut()),
+        false => Some(&mut main[..]),
     };
+    let http = http.unwrap_or_default();
+    listen::spread_dual_stack(http, &[]);
     let (routes, flags) = server::translate_all(http, is_whole, options);
     let mut findings = Vec::new();
     syntax::walk(&main, &mut |directive| findings.extend(directive.finding()));

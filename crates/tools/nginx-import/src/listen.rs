@@ -11,6 +11,7 @@ use crate::{Options, Severity, units};
 
 /// Stands for all addresses of a family.
 const EVERYWHERE: &str = "0.0.0.0";
+const DUAL_STACK: &str = "ipv6only=off";
 /// That of a server without `listen`.
 const DEFAULT_SOCKET: Socket = Socket { port: 80, is_ipv6: false };
 /// They set socket options, or protocols that the gateway always offers.
@@ -73,7 +74,7 @@ impl Listeners {
                 entry.is_default |= listen.args.iter().any(|arg| arg == "default_server" || arg == "default");
                 self.closed.extend(listen.is_refused().then_some(socket));
                 self.mapping_ports
-                    .extend(listen.args.iter().any(|arg| arg == "ipv6only=off").then_some(socket.port));
+                    .extend(listen.args.iter().any(|arg| arg == DUAL_STACK).then_some(socket.port));
             }
         }
         if !server.children().iter().any(|directive| directive.name == "listen") {
@@ -181,6 +182,22 @@ impl Listeners {
     }
 }
 
+/// One `listen` has `ipv6only=off` for all servers of its socket. This writes it into each `listen` of `own` that it applies to.
+pub(crate) fn spread_dual_stack(own: &mut [Directive], others: &[&Directive]) {
+    let is_dual = |listen: &Directive| listen.args.iter().any(|arg| arg == DUAL_STACK);
+    let place =
+        |listen: &Directive| if listen.arg(0) == "[::]" { "[::]:80" } else { listen.arg(0) }.to_owned();
+    let listens = named(own, "server")
+        .chain(others.iter().copied())
+        .flat_map(|server| named(server.children(), "listen"));
+    let dual: BTreeSet<String> = listens.filter(|listen| is_dual(listen)).map(place).collect();
+    for directive in own.iter_mut().filter_map(|server| server.block.as_mut()).flatten() {
+        if directive.name == "listen" && dual.contains(&place(directive)) && !is_dual(directive) {
+            directive.args.push(DUAL_STACK.to_owned());
+        }
+    }
+}
+
 /// Refuses each `listen` of `own` servers if one of the `others` has other addresses on its port. Routes are bound to a port, so a
 /// gateway that serves both would offer each site on the other's addresses.
 pub(crate) fn check_beside(own: &[Directive], others: &[&Directive]) {
@@ -244,7 +261,7 @@ fn parse(listen: &Directive) -> Result<(Vec<Socket>, String), String> {
     let is_everywhere = ["*", EVERYWHERE, "[::]"].contains(&address);
     let families: &[bool] = match address {
         _ if is_everywhere && env::is_planted("ipv4-site-takes-ipv6") => &[false, true],
-        "[::]" if listen.args.iter().any(|arg| arg == "ipv6only=off") => &[false, true],
+        "[::]" if listen.args.iter().any(|arg| arg == DUAL_STACK) => &[false, true],
         _ if address.starts_with('[') => &[true],
         _ if is_everywhere || address.parse::<Ipv4Addr>().is_ok() => &[false],
         _ => &[false, true],

@@ -28,6 +28,7 @@ pub(crate) fn add(own: &mut Vec<Directive>, path: &Path, config_dir: &Path) {
     let is_foreign =
         |directive: &Directive| real_file(directive).is_none_or(|file| !own_files.contains(&file));
     let other_servers: Vec<_> = http.iter().filter(|it| it.name == "server" && is_foreign(it)).collect();
+    listen::spread_dual_stack(own, &other_servers);
     listen::check_beside(own, &other_servers);
     let mut words = String::new();
     syntax::walk(own, &mut |directive| {

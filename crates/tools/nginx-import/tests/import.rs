@@ -207,6 +207,13 @@ fn each_server_keeps_its_address_families() {
 }
 
 #[test]
+fn one_servers_ipv6only_holds_for_all_servers_of_its_socket() {
+    let import =
+        import_http("server { listen [::]:80 ipv6only=off; } server { listen [::]:80; server_name b; }");
+    assert_eq!(columns(&import, &["host", "listeners"]), json!([[["*"], ["80"]], [["b"], ["80"]]]));
+}
+
+#[test]
 fn requests_without_a_host_go_to_the_server_with_the_empty_name() {
     for nameless in ["server_name \"\";", ""] {
         let import = import_http(&format!("server {{ server_name a; }} server {{ {nameless} }}"));
