@@ -115,6 +115,13 @@ class Authenticator(Application):
         return f"HTTP/1.1 {status} -\r\nConnection: close\r\nContent-Length: 0\r\n\r\n".encode()
 
 
+def loses_its_body(http: list[Directive], request: Request, theirs: Answer, ours: Answer) -> bool:
+    """The path of an error page or an X-Accel-Redirect gets no body from the gateway, so only nginx can find the body too large there."""
+    has_page = any(it.arg(-1).startswith("/") for it in walk(http, "error_page"))
+    may_redirect = has_page or dict(request.headers).get("X-Mock", "").startswith("/")
+    return theirs.status == 413 and may_redirect and all(call.method == "GET" for call in ours.calls[len(theirs.calls) :])
+
+
 def judge(request: Request, theirs: Answer, ours: Answer, is_complete: bool) -> str | None:
     """`is_complete` says that the import has refused nothing."""
     is_refused = theirs.status == 0 or theirs.status >= 400
@@ -163,6 +170,8 @@ class Rig:
             for request in requests if is_complete is not None else []:
                 theirs, ours = self.ask(request, self.machine.ports[request.port]), self.ask(request, self.gateway_ports[request.port])
                 self.counts.update({"requests": 1, "refusals": theirs.status >= 400})
+                if loses_its_body(http, request, theirs, ours):
+                    continue
                 if (kind := judge(request, theirs, ours, bool(is_complete) and (are_named or request.host is not None))) in kinds:
                     return Failure(str(kind), request, theirs, ours)
         return None
