@@ -15,7 +15,7 @@ use workloads::{Running, services};
 const MEMORY_MIB: [u32; 7] = [1024, 1024, 1024, 384, 512, 768, 2048];
 const FLAGS: [&str; 2] = ["--replace-dead-after=10s", "--allow-outbound=127.0.0.1"];
 
-/// Redis keyspaces for the measurement, one for each member to lead.
+/// Redis keyspaces for the measurement.
 const CANARIES: [&str; 7] = ["c0", "c1", "c2", "c3", "c4", "c5", "c6"];
 
 /// Below one sync of the slow disk.
@@ -51,15 +51,30 @@ pub(super) fn run(althing: &Althing) -> anyhow::Result<()> {
         })
     };
 
+    // A fault of a member that leads none of them would not show.
+    let make_leader = |node: usize| {
+        let lead =
+            |name: &str| admin.run(&format!("move-leader {} --keyspace {name}", cluster.name(node))).is_ok();
+        ensure!(
+            CANARIES.iter().any(|name| lead(name)),
+            "{} can lead no measured keyspace",
+            cluster.name(node)
+        );
+        affected_for(&cluster, &healthy).map(drop)
+    };
+
+    make_leader(0)?;
     let slow = DelayedSyncs::of(&cluster, 0, "400ms")?;
     println!("placement: a slow disk affected clients for {:.1?}", affected_for(&cluster, &healthy)?);
     // A slow member keeps its replicas. Beside a second fault, a quorum would have to wait for it.
     drop(slow);
 
+    make_leader(1)?;
     let hung = DelayedSyncs::of(&cluster, 1, "3600s")?;
     println!("placement: a hung disk affected clients for {:.1?}", affected_for(&cluster, &healthy)?);
     await_replaced(cluster.name(1))?;
 
+    make_leader(2)?;
     cluster.kill(&[2])?;
     println!("placement: a dead member affected clients for {:.1?}", affected_for(&cluster, &healthy)?);
     await_replaced(cluster.name(2))?;
