@@ -211,6 +211,8 @@ impl<'a> Walk<'a> {
         if let (Next::Start, Some(first)) = (&next, &self.routes.first) {
             let site = self.enter(first);
             match self.run_rules(site)? {
+                // In nginx, a server's rewrite with break holds for the location too.
+                None if self.has_nginx_defaults() => {}
                 None | Some(Step::Go(Next::Path)) => self.is_path_final = false,
                 Some(step) => return Ok(step),
             }
