@@ -238,7 +238,13 @@ impl<'a> Walk<'a> {
         }
         match &site.files {
             // nginx cannot tell which part of a rewritten path the alias replaces.
-            Some(files) if files.is_alias && self.is_path_final && self.has_nginx_defaults() => {
+            Some(files)
+                if files.is_alias
+                    && self.is_path_final
+                    && self.has_nginx_defaults()
+                    && (files.tries.is_some()
+                        || matches!(self.method, Method::GET | Method::HEAD | Method::POST)) =>
+            {
                 self.trail.cause = Some("alias cannot follow a rewrite with break".to_owned());
                 Err(MISCONFIGURED)
             }
