@@ -71,11 +71,9 @@ pub async fn run(client: &Client, args: &AutomationArgs) -> Outcome {
 async fn history(client: &Client) -> Outcome {
     let history: ActionHistory = match client.api_get(&format!("{PATH}/history")).await {
         Ok(history) => history,
-        Err(_) => {
+        Err(error) => {
             let known = client.api_get(&format!("{PATH}/history?local=true")).await.map_err(failure)?;
-            output::warning(
-                "no member has confirmed this history with a quorum, so later actions may be missing",
-            );
+            output::warning(format_args!("later actions may be missing: {}", failure(error).what()));
             known
         }
     };

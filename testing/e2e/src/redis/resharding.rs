@@ -53,13 +53,16 @@ pub(super) fn crash(althing: &Althing) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The reshard's own command fails if, and only if, the cancellation came in time.
+/// The reshard's own command fails if, and only if, the cancellation came in time. Coming too late is the only way for that to fail.
 fn cancel(cluster: &Cluster) -> anyhow::Result<()> {
     let admin = cluster.admin();
     let mut reshard =
         Running::start(admin.bare().args(["--json", "keyspace", "reshard", SECOND, "--shards", "2"]))?;
     reshard.progress_until(|progress| progress["state"] != "preparing")?;
     let cancelled = admin.run(&format!("keyspace reshard {SECOND} --cancel"));
+    if let Err(error) = &cancelled {
+        ensure!(format!("{error:#}").contains("is not being resharded"), "it is not cancelled: {error:#}");
+    }
     let last = reshard.progress_until(|progress| progress["state"] == "done")?;
     ensure!(
         last["cancelled"] == cancelled.is_ok(),

@@ -127,8 +127,9 @@ async fn next_change(client: &Client, last: &Progress) -> Result<Progress, Failu
 
 /// The cluster forgets a reshard that is done, and may have begun the next.
 fn has_ended(last: &Progress, now: &Progress) -> bool {
-    let is_same = now.cancelled || (now.shards, false) == (last.shards, last.cancelled);
-    now.state == Phase::Done || now.shards_before != last.shards_before || !is_same
+    // A cancellation may change the target of the same reshard, and is never taken back.
+    let is_another = !now.cancelled && (last.cancelled || now.shards != last.shards);
+    now.state == Phase::Done || now.shards_before != last.shards_before || is_another
 }
 
 /// How the reshard has ended. If it has left another number of shards than it was to, it was cancelled between two looks.

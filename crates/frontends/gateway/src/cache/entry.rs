@@ -265,8 +265,9 @@ mod tests {
             ("cache-control: min-fresh=20", "cache-control: max-age=60", 40),
             ("pragma: no-cache", "cache-control: max-age=60", 0),
         ] {
-            let (entry, wishes) = (entry(request, response), Directives::of_request(&headers(request)));
-            let fresh = (0..100).take_while(|second| entry.satisfies(&wishes, Time(second * 1_000_000_000)));
+            let (entry, directives) = (entry(request, response), Directives::of_request(&headers(request)));
+            let fresh =
+                (0..100).take_while(|second| entry.satisfies(&directives, Time(second * 1_000_000_000)));
             assert_eq!(fresh.count(), expected_seconds, "{request} | {response}");
         }
     }

@@ -73,15 +73,17 @@ pub(super) async fn serve(
     trail: &mut Trail,
 ) -> Result<Response<Content>, Refusal> {
     let (cache, key) = (&client.shared.cache, key(client, route, request));
-    let wishes = Directives::of_request(&request.head.headers);
-    let may_collapse = request.head.method == Method::GET && wishes.allow_sharing();
+    let directives = Directives::of_request(&request.head.headers);
+    let may_collapse = request.head.method == Method::GET && directives.allow_sharing();
     let (mut rounds, mut flight) = (if may_collapse { COLLAPSE_ROUNDS } else { 0 }, None);
     loop {
-        if let Some(entry) = look_up(client, &key, request).filter(|entry| entry.satisfies(&wishes, now())) {
+        if let Some(entry) =
+            look_up(client, &key, request).filter(|entry| entry.satisfies(&directives, now()))
+        {
             route.stats.cache_hits.add(1);
             return Ok(labelled(entry.respond(&request.head, now()).map(Content::from), "althing; hit"));
         }
-        if wishes.only_if_cached {
+        if directives.only_if_cached {
             return Err(Refusal::NotCached);
         }
         if rounds == 0 {

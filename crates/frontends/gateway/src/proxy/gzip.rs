@@ -20,13 +20,13 @@ const BYTES_MIN: u64 = 256;
 /// The window and the tables of an encoder.
 const ENCODER_BYTES: usize = 320 << 10;
 
-/// What a client takes.
+/// The content coding that a request accepts.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Wish {
+pub(super) enum AcceptedCoding {
     Identity,
     Gzip,
     /// It revalidates a response with a weak `ETag`, which compression gives.
-    GzipAgain,
+    GzipRevalidation,
 }
 
 pub(super) struct Gzip {
@@ -49,14 +49,14 @@ pub(super) fn is_accepted(request: &HeaderMap) -> bool {
     verdict("gzip").or_else(|| verdict("*")).unwrap_or(false)
 }
 
-impl Wish {
-    pub(super) fn of(method: &Method, request: &HeaderMap) -> Wish {
+impl AcceptedCoding {
+    pub(super) fn of(method: &Method, request: &HeaderMap) -> AcceptedCoding {
         match method != Method::HEAD && is_accepted(request) {
             true if elements(request, header::IF_NONE_MATCH).any(|tag| tag.starts_with("W/")) => {
-                Wish::GzipAgain
+                AcceptedCoding::GzipRevalidation
             }
-            true => Wish::Gzip,
-            false => Wish::Identity,
+            true => AcceptedCoding::Gzip,
+            false => AcceptedCoding::Identity,
         }
     }
 }
@@ -64,7 +64,11 @@ impl Wish {
 /// Decides whether to compress, and makes the headers say so. Without `types`, all text is.
 ///
 /// A 206 and a 304 are never compressed, but have the `Vary` of the 200, and the 304 also its `ETag` (RFC 9110 §15.3.7, §15.4.5).
-pub(super) fn negotiate(response: &mut Response<Content>, types: &[String], wish: Wish) -> Option<Box<Gzip>> {
+pub(super) fn negotiate(
+    response: &mut Response<Content>,
+    types: &[String],
+    accepted_coding: AcceptedCoding,
+) -> Option<Box<Gzip>> {
     let (status, unmodified) = (response.status().as_u16(), response.extensions_mut().remove::<Unmodified>());
     let length = match &unmodified {
         Some(unmodified) => Some(unmodified.length),
@@ -92,7 +96,11 @@ pub(super) fn negotiate(response: &mut Response<Content>, types: &[String], wish
     if !lists(header::VARY, "accept-encoding") {
         headers.append(header::VARY, HeaderValue::from_static("Accept-Encoding"));
     }
-    let is_wanted = if is_unknown { wish == Wish::GzipAgain } else { wish != Wish::Identity };
+    let is_wanted = if is_unknown {
+        accepted_coding == AcceptedCoding::GzipRevalidation
+    } else {
+        accepted_coding != AcceptedCoding::Identity
+    };
     if status == 206 || !is_wanted || length.is_some_and(|bytes| bytes < BYTES_MIN) {
         return None;
     }

@@ -97,14 +97,14 @@ async fn a_client_cannot_turn_buffering_off() {
     let (fixture, backend) = (Fixture::start().await, Backend::named("app").await);
     fixture.register(backend.port).await;
     fixture.route(json!({ "buffer_requests": true })).await;
-    for wish in
+    for streaming_header in
         ["x-accel-buffering: no", "content-type: application/x-ndjson", "content-type: application/grpc"]
     {
         let head = format!(
-            "POST / HTTP/1.1\r\nhost: a\r\nconnection: close\r\n{wish}\r\ntransfer-encoding: chunked\r\n\r\n"
+            "POST / HTTP/1.1\r\nhost: a\r\nconnection: close\r\n{streaming_header}\r\ntransfer-encoding: chunked\r\n\r\n"
         );
         fixture.raw(&format!("{head}2\r\nab\r\n0\r\n\r\n")).await;
-        assert_eq!(header(backend.last().headers(), "content-length"), "2", "{wish}");
+        assert_eq!(header(backend.last().headers(), "content-length"), "2", "{streaming_header}");
     }
 }
 

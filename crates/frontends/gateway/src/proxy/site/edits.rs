@@ -11,7 +11,7 @@ use super::{MALFORMED, Walk};
 use crate::message::{Refusal, media_type};
 use crate::proxy::content::Content;
 use crate::proxy::context::Outgoing;
-use crate::proxy::gzip::{self, Gzip, Wish};
+use crate::proxy::gzip::{self, AcceptedCoding, Gzip};
 
 /// The types to which nginx adds a charset.
 const CHARSET_TYPES: [&str; 6] = [
@@ -38,7 +38,7 @@ pub(in crate::proxy) struct ResponseEdits {
     replaced: Headers,
     added: Headers,
     added_always: Headers,
-    wish: Wish,
+    accepted_coding: AcceptedCoding,
 }
 
 impl Walk<'_> {
@@ -59,7 +59,7 @@ impl Walk<'_> {
             replaced: self.render_headers(&site.response_headers)?,
             added: self.render_headers(&site.add_headers)?,
             added_always: self.render_headers(&site.add_headers_always)?,
-            wish: self.wish,
+            accepted_coding: self.accepted_coding,
         })))
     }
 
@@ -171,7 +171,7 @@ impl ResponseEdits {
             set_expiry(headers, expires);
         }
         append(headers, self.added.into_iter().filter(|_| is_success).chain(self.added_always));
-        site.compress.then(|| gzip::negotiate(response, &site.compress_types, self.wish))?
+        site.compress.then(|| gzip::negotiate(response, &site.compress_types, self.accepted_coding))?
     }
 }
 

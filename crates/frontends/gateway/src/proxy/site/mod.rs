@@ -33,7 +33,7 @@ use self::uri::Purpose;
 use super::content::Content;
 use super::context::{Client, Outgoing, Trail};
 use super::exchange::Progress;
-use super::gzip::Wish;
+use super::gzip::AcceptedCoding;
 use crate::message::{Ids, Refusal, RequestBody};
 use crate::routing::{ActiveRoute, HostRoutes};
 
@@ -77,7 +77,7 @@ struct Walk<'a> {
     extra_headers: Vec<(header::HeaderName, HeaderValue)>,
     /// Set while an error page is served, with the status that replaces the page's own.
     error_page: Option<Option<StatusCode>>,
-    wish: Wish,
+    accepted_coding: AcceptedCoding,
     /// `$request_id` for routes with nginx's defaults, if the client has chosen the request's own.
     random_id: Option<u128>,
     has_edits: bool,
@@ -155,7 +155,7 @@ impl<'a> Walk<'a> {
             auth_answer: None,
             extra_headers: Vec::new(),
             error_page: None,
-            wish: Wish::Identity,
+            accepted_coding: AcceptedCoding::Identity,
             random_id: ids.is_clients.then(rand::random),
             has_edits: true,
             client,
@@ -275,7 +275,11 @@ impl<'a> Walk<'a> {
     {
         *self.route = Some(route.clone());
         let site = route.settings.site.as_deref().unwrap_or(&self.client.shared.blank_site);
-        self.wish = if site.compress { Wish::of(&self.method, self.headers()) } else { Wish::Identity };
+        self.accepted_coding = if site.compress {
+            AcceptedCoding::of(&self.method, self.headers())
+        } else {
+            AcceptedCoding::Identity
+        };
         if let Some(real_ip) = &site.real_ip {
             self.request.client_ip = real_ip.client(self.client.peer.ip(), self.headers());
         }
