@@ -91,6 +91,12 @@ pub enum Feature {
     OutboxCursors,
     /// The gateway's rows may hold trusted proxies, tests of files, address families and the source of an import.
     GatewayRealIp,
+    /// Redis commands and scripts store and answer what Redis 7.4 does, where they used to follow Redis 7.0.
+    Redis74Results,
+    /// A Redis or memcached keyspace with an eviction policy also evicts for its members' memory limits.
+    MemberEviction,
+    /// A user can be disabled, can get a first password later, and can be granted channels and single commands.
+    AclUsers,
 }
 
 /// Begins the command that raises a group's version. No machine's command begins with its first byte.
@@ -176,7 +182,10 @@ impl Feature {
             | Feature::StoredFollowers
             | Feature::ReplicaRepair
             | Feature::OutboxCursors
-            | Feature::GatewayRealIp => Version(4),
+            | Feature::GatewayRealIp
+            | Feature::Redis74Results
+            | Feature::MemberEviction
+            | Feature::AclUsers => Version(4),
         }
     }
 }
