@@ -139,6 +139,16 @@ impl AuthRow {
 }
 
 impl AuthTable {
+    /// Whether it has rows that only members with `Feature::AclUsers` can read.
+    pub fn has_acl_rows(&self) -> bool {
+        self.rows.iter().any(|AuthRow { key, value }| match key.first() {
+            Some(&USER) => User::from_bytes(value.clone()).is_ok_and(|user| user.acl.is_some()),
+            Some(&GRANTS) => Vec::<Grant>::from_bytes(value.clone())
+                .is_ok_and(|grants| grants.iter().any(|grant| matches!(grant.scope, Scope::Acl(_)))),
+            _ => false,
+        })
+    }
+
     /// The copy for the store of `keyspace`: of the scoped permissions it has only that keyspace's, as its own.
     #[must_use]
     pub fn for_keyspace(mut self, keyspace: &str) -> AuthTable {

@@ -149,6 +149,7 @@ impl<V: View> Group<V> {
         match command {
             Command::Auth(AuthChange::Scoped { .. }) => self.meta.active.has(Feature::ScopedPermissions),
             Command::Auth(AuthChange::Credential { .. }) => self.meta.active.has(Feature::Credentials),
+            Command::Auth(AuthChange::Acl(_)) => self.meta.active.has(Feature::AclUsers),
             Command::LeaseCheckpoint { .. } => self.meta.active.has(Feature::LeaseCheckpoints),
             Command::Cluster(ClusterChange::SetCatalogRows { .. }) => {
                 // A mirror's own entries have no time. They run under its source's version, which may be older, but its catalog is its own.

@@ -91,6 +91,7 @@ pub use usage::Usage;
 pub use users::{
     ANONYMOUS_ROLE, BACKUP_ROLE, BUILT_IN_ROLES, MIRROR_ROLE, MONITORING_ROLE, Policy, Rule, Verb,
 };
+pub use users::{AclAccount, AclChange, AclState};
 pub use users::{AuthChange, AuthError, AuthStatus, Caller, Permission, PermissionKind, ROOT, Secret, User};
 pub use users::{COMMAND_CATEGORIES, COMMAND_PREFIX, Grant, GrantError, Scope, host_covers};
 pub use users::{CredentialChange, CredentialError, OldPassword, TOKENS_MAX, Token};

@@ -420,6 +420,17 @@ impl<E: Engine> Reader<E> {
         Ok(Guard::new(store, status, &self.shared.rights, &self.caller)??.policy())
     }
 
+    /// The same for a Redis connection that has logged in. As in Redis, it stays when `ACL SETUSER` disables its user or removes its
+    /// password.
+    ///
+    /// # Errors
+    /// As for [`policy`](Self::policy).
+    pub fn connection_policy(&self) -> Result<Option<Arc<Policy>>, ReadError> {
+        let Snapshot { meta, store } = &*self.snapshot()?;
+        let status = AuthStatus { enabled: true, ..meta.auth };
+        Ok(Guard::of_connection(store, status, &self.shared.rights, &self.caller)??.policy())
+    }
+
     /// What tokens are signed with; `None` if users were never told apart.
     pub fn token_secret(&self) -> Result<Option<Secret>, ReadError> {
         Ok(auth::token_secret(&self.permitted(|| vec![Need::Root])?.store)?)

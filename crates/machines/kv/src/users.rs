@@ -1,5 +1,6 @@
 //! Users, roles, permissions and their changes, as data. `auth` stores and enforces them.
 
+mod acl;
 mod credentials;
 mod policy;
 mod scope;
@@ -9,6 +10,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+pub use acl::{AclAccount, AclChange, AclState};
 pub use credentials::{CredentialChange, CredentialError, OldPassword, TOKENS_MAX, Token};
 pub use policy::{
     ANONYMOUS_ROLE, BACKUP_ROLE, BUILT_IN_ROLES, MIRROR_ROLE, MONITORING_ROLE, Policy, Rule, Verb,
@@ -24,7 +26,7 @@ pub const ROOT: &str = "root";
 pub struct AuthStatus {
     /// Whether it is on.
     pub enabled: bool,
-    /// One more with every change; 1 at first, as in etcd.
+    /// One more with every change, and two with an [`AclChange`]; 1 at first, as in etcd.
     pub revision: u64,
 }
 
@@ -74,6 +76,8 @@ pub struct User {
     pub old_password: Option<OldPassword>,
     /// Their lasting tokens, oldest first.
     pub tokens: Vec<Token>,
+    /// Set once Redis' `ACL SETUSER` has changed the user.
+    pub acl: Option<AclState>,
 }
 
 /// What a permission lets one do.
@@ -134,6 +138,8 @@ pub enum AuthChange {
         /// What changes.
         change: CredentialChange,
     },
+    /// Replace or delete a Redis user.
+    Acl(AclChange),
     /// Give a user a role.
     UserGrantRole {
         /// The user's name.

@@ -230,6 +230,13 @@ fn validate_change(change: &AuthChange) -> Result<(), KvError> {
     };
     match change {
         AuthChange::UserAdd { name, .. } => named(name, AuthError::UserEmpty),
+        AuthChange::Acl(change) => {
+            let passwords = change.account.as_ref().map_or(0, |account| account.passwords.len());
+            if change.name == crate::ROOT || passwords > crate::AclAccount::PASSWORDS_MAX {
+                return Err(AuthError::InvalidManagement.into());
+            }
+            named(&change.name, AuthError::UserEmpty)
+        }
         AuthChange::Scoped { grant, revokes: false, .. } => {
             grant.validate().map_err(|_| AuthError::InvalidManagement.into())
         }

@@ -36,6 +36,9 @@ pub struct TokenList {
     pub tokens: Vec<TokenInfo>,
     /// The users whose old password still works.
     pub old_passwords: Vec<String>,
+    /// The users that Redis' `ACL SETUSER` has switched off. Neither their passwords nor their tokens work.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub disabled_users: Vec<String>,
 }
 
 /// What is known of a token.

@@ -8,8 +8,8 @@ use super::rows::{grants, put_role, put_user, role, user, users};
 use crate::layout::{AUTH, GRANTS, ROLE, TOKEN_SECRET_KEY, USER, named_key};
 use crate::store::Store;
 use crate::users::{
-    ANONYMOUS_ROLE, AuthChange, AuthError, AuthStatus, BUILT_IN_ROLES, Grant, MIRROR_ROLE, Permission, ROOT,
-    User,
+    ANONYMOUS_ROLE, AclAccount, AclChange, AuthChange, AuthError, AuthStatus, BUILT_IN_ROLES, Grant,
+    MIRROR_ROLE, Permission, ROOT, User,
 };
 use crate::write::Fallible;
 
@@ -55,8 +55,8 @@ pub(crate) fn change<V: View>(
             Ok(Changed::Yes)
         })?,
         AuthChange::UserChangePassword { name, password } => with_user(store, &name, |store, user| {
-            // Whoever has no password stays without, but has to show anew who they are.
-            let password = user.password.is_some().then_some(password);
+            // As in etcd, a user that was added without a password stays without, and has to log in again.
+            let password = (user.password.is_some() || user.acl.is_some()).then_some(password);
             put_user(store, &name, &User { password, since: next, old_password: None, ..user });
             Ok(Changed::Yes)
         })?,
@@ -65,6 +65,16 @@ pub(crate) fn change<V: View>(
             put_user(store, &user, &found);
             Ok(Changed::Yes)
         })?,
+        AuthChange::Acl(change) if change.revision != status.revision => Err(AuthError::OldRevision),
+        AuthChange::Acl(AclChange { name, account, .. }) => {
+            match account {
+                Some(account) => put_account(store, &name, &account, next)?,
+                None => delete_account(store, &name)?,
+            }
+            // `User::set_account` needs two revisions.
+            status.revision = next.saturating_add(1);
+            return Ok(Ok(()));
+        }
         AuthChange::UserGrantRole { user, role } => grant_role(store, version, &user, role)?,
         AuthChange::Scoped { role, grant, revokes } => change_grant(store, &role, grant, revokes)?,
         AuthChange::UserRevokeRole { user, role } if status.enabled && user == ROOT && role == ROOT => {
@@ -170,11 +180,43 @@ fn change_grant<V: View>(
         Some(at) => all[at] = grant,
         None => all.push(grant),
     }
-    match all.is_empty() {
-        true => store.remove(AUTH, named_key(GRANTS, name)),
-        false => store.put(AUTH, named_key(GRANTS, name), all.to_bytes()),
-    }
+    put_grants(store, name, &all);
     Ok(Ok(Changed::Yes))
+}
+
+fn put_grants<V: View>(store: &mut Store<V>, role: &str, all: &Vec<Grant>) {
+    match all.is_empty() {
+        true => store.remove(AUTH, named_key(GRANTS, role)),
+        false => store.put(AUTH, named_key(GRANTS, role), all.to_bytes()),
+    }
+}
+
+/// Adds the user and its role if they are missing.
+fn put_account<V: View>(
+    store: &mut Store<V>,
+    name: &str,
+    account: &AclAccount,
+    revision: u64,
+) -> Result<(), EngineError> {
+    if role(store, name)?.is_none() {
+        put_role(store, name, &Vec::new());
+    }
+    put_grants(store, name, &account.grants);
+    let mut user = user(store, name)?.unwrap_or(User { since: revision, ..User::default() });
+    user.set_account(account, revision);
+    if let Err(at) = user.roles.binary_search_by(|role| role.as_str().cmp(name)) {
+        user.roles.insert(at, name.to_owned());
+    }
+    put_user(store, name, &user);
+    Ok(())
+}
+
+/// Either of the user and its role may be missing.
+fn delete_account<V: View>(store: &mut Store<V>, name: &str) -> Result<(), EngineError> {
+    if user(store, name)?.is_some() {
+        store.remove(AUTH, named_key(USER, name));
+    }
+    delete_role(store, name).map(drop)
 }
 
 /// Role `root` and the built-in roles can be given without being made.

@@ -17,6 +17,7 @@ impl Wire for AuthChange {
             AuthChange::UserRevokeRole { user, role } => tagged(7, &[user, role], out),
             AuthChange::Credential { user, change } => tagged(12, &[user, change], out),
             AuthChange::Scoped { role, grant, revokes } => tagged(13, &[role, grant, revokes], out),
+            AuthChange::Acl(change) => tagged(14, &[change], out),
             AuthChange::RoleAdd { name } => tagged(8, &[name], out),
             AuthChange::RoleDelete { name } => tagged(9, &[name], out),
             AuthChange::RoleGrantPermission { role, permission } => tagged(10, &[role, permission], out),
@@ -51,6 +52,7 @@ impl Wire for AuthChange {
                 grant: Wire::decode(input)?,
                 revokes: bool::decode(input)?,
             },
+            14 => AuthChange::Acl(Wire::decode(input)?),
             tag => return Err(WireError::Tag { what: "change of users and roles", tag }),
         })
     }

@@ -70,6 +70,22 @@ impl<'s, V: View> Guard<'s, V> {
         }
     }
 
+    /// As [`Guard::new`], for a Redis connection that has logged in, while authentication is on.
+    pub(crate) fn of_connection(
+        store: &'s Store<V>,
+        status: AuthStatus,
+        cache: &RightsCache,
+        caller: &Caller,
+    ) -> Fallible<Guard<'s, V>> {
+        if let Caller::User { name, revision } = caller
+            && let Some(rights) = cache.of(store, status, name)?
+            && rights.user.keeps_connection(*revision)
+        {
+            return Ok(Ok(Guard { store, who: Who::User(Some(name.clone()), rights) }));
+        }
+        Guard::new(store, status, cache, caller)
+    }
+
     fn meets(&self, need: &Need<'_>) -> Result<bool, EngineError> {
         let Who::User(name, rights) = &self.who else { return Ok(true) };
         if rights.is_root {

@@ -108,6 +108,7 @@ fn of_change(change: &AuthChange) -> Vec<Need<'_>> {
         | AuthChange::UserDelete { .. }
         | AuthChange::UserChangePassword { .. }
         | AuthChange::Credential { .. }
+        | AuthChange::Acl(_)
         | AuthChange::UserGrantRole { .. }
         | AuthChange::UserRevokeRole { .. }
         | AuthChange::RoleAdd { .. }

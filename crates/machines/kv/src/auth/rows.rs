@@ -7,7 +7,7 @@ use types::{Reader, Wire, WireError};
 use crate::NAME_LEN_MAX;
 use crate::layout::{AUTH, GRANTS, ROLE, TOKEN_SECRET_KEY, USER, named_bounds, named_key, undecodable};
 use crate::store::Store;
-use crate::users::{Grant, Permission, PermissionKind, Secret, User};
+use crate::users::{AclState, Grant, Permission, PermissionKind, Secret, User};
 
 pub(crate) fn user<V: View>(store: &Store<V>, name: &str) -> Result<Option<User>, EngineError> {
     row(store, USER, name)?.map(|row| decode(row, "user")).transpose()
@@ -97,9 +97,13 @@ impl Wire for User {
         self.since.encode(out);
         self.roles.encode(out);
         // Without these, the row is that of version 1.
-        if self.old_password.is_some() || !self.tokens.is_empty() {
+        if self.old_password.is_some() || !self.tokens.is_empty() || self.acl.is_some() {
             self.old_password.encode(out);
             self.tokens.encode(out);
+        }
+        // Without this, it is that of versions 2 and 3.
+        if let Some(acl) = &self.acl {
+            acl.encode(out);
         }
     }
 
@@ -109,7 +113,8 @@ impl Wire for User {
             0 => (None, Vec::new()),
             _ => (Option::decode(input)?, Vec::decode(input)?),
         };
-        Ok(User { password, since, roles, old_password, tokens })
+        let acl = (input.remaining() > 0).then(|| AclState::decode(input)).transpose()?;
+        Ok(User { password, since, roles, old_password, tokens, acl })
     }
 }
 

@@ -30,7 +30,7 @@ pub struct OldPassword {
     /// Its hash.
     pub hash: Secret,
     /// The auth revision of the rotation.
-    replaced_at: u64,
+    pub(super) replaced_at: u64,
 }
 
 /// A change of one user's credentials.
@@ -91,8 +91,16 @@ impl OldPassword {
 }
 
 impl User {
-    /// Whether the login of a [`Caller`](crate::Caller) with this revision still holds: its password or token has not been withdrawn.
+    /// Whether the login of a [`Caller`](crate::Caller) with this revision still holds: its password or token has not been withdrawn,
+    /// and the user is enabled.
     pub fn accepts(&self, revision: u64) -> bool {
+        // A token's revision is above every auth revision.
+        self.acl.is_none_or(|acl| !acl.is_disabled && acl.withdrawn_at <= revision)
+            && self.keeps_connection(revision)
+    }
+
+    /// The same for a Redis connection that has logged in. It outlasts what `ACL SETUSER` withdraws (`ConnectionsStay`).
+    pub(crate) fn keeps_connection(&self, revision: u64) -> bool {
         match revision & TAG_MASK {
             TOKEN_TAG => self.tokens.iter().any(|token| token.login_revision() == revision),
             _ => self.since <= revision,

@@ -97,6 +97,13 @@ impl Policy {
         })
     }
 
+    /// The rules of Redis' `ACL` in a keyspace, role by role and in order. Each one's text is the permission's key.
+    pub fn acl_in(&self, keyspace: &str) -> impl Iterator<Item = &Rule> {
+        self.rules
+            .iter()
+            .filter(move |rule| matches!(&rule.scope, Some(Scope::Acl(name)) if name == keyspace))
+    }
+
     pub(crate) fn names(&self, scope: &Scope, verb: Verb) -> Intervals {
         let mut names = Intervals::default();
         self.rules.iter().for_each(|rule| names.add_range(&rule.range(scope, verb)));
@@ -142,7 +149,9 @@ fn unscoped(keys: KeyRange, scope: &Scope) -> KeyRange {
         Scope::Sessions => all_by("registry/sessions"),
         Scope::Gateway => all_by("/althing/gateway"),
         Scope::Traces => all_by("/althing/traces"),
-        Scope::Hosts | Scope::Resources | Scope::Sagas | Scope::DeniedCommands(_) => KeyRange::Empty,
+        Scope::Hosts | Scope::Resources | Scope::Sagas | Scope::DeniedCommands(_) | Scope::Acl(_) => {
+            KeyRange::Empty
+        }
     }
 }
 

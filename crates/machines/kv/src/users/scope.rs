@@ -66,6 +66,9 @@ pub enum Scope {
     Traces,
     /// Categories of Redis commands that are refused, in one keyspace or in all.
     DeniedCommands(Option<String>),
+    /// The rules of Redis' `ACL` in one keyspace that are no range of keys. Each grant's key is one rule, and their order matters.
+    /// Only an [`AclChange`](super::AclChange) writes them.
+    Acl(String),
 }
 
 /// A permission that holds in one scope only.
@@ -101,6 +104,9 @@ pub enum GrantError {
     /// Redis has no such category.
     #[error("unknown category of commands: use one of {}", COMMAND_CATEGORIES.join(", "))]
     Category,
+    /// Only a Redis port can check such a rule.
+    #[error("change the rules of a Redis user with ACL SETUSER")]
+    Acl,
 }
 
 const KINDS: [(Scope, &str); 10] = [
@@ -120,7 +126,7 @@ impl Scope {
     /// The keyspace that it names.
     pub fn keyspace(&self) -> Option<&str> {
         match self {
-            Scope::Keyspace(name) | Scope::DeniedCommands(Some(name)) => Some(name),
+            Scope::Keyspace(name) | Scope::DeniedCommands(Some(name)) | Scope::Acl(name) => Some(name),
             _ => None,
         }
     }
@@ -151,6 +157,7 @@ impl Grant {
             COMMAND_CATEGORIES.iter().any(|name| key == name) || key.starts_with(COMMAND_PREFIX.as_bytes())
         };
         Err(match self.scope {
+            Scope::Acl(_) => GrantError::Acl,
             Scope::Sessions | Scope::Gateway if is_limited => GrantError::NotByName,
             // The catalog is read as a whole.
             Scope::Services | Scope::Nodes if is_limited && *kind == PermissionKind::Read => {
@@ -197,6 +204,7 @@ impl fmt::Display for Scope {
         match self {
             Scope::Keyspace(name) => write!(f, "keyspace:{name}"),
             Scope::DeniedCommands(Some(name)) => write!(f, "denied-commands:{name}"),
+            Scope::Acl(name) => write!(f, "acl:{name}"),
             Scope::DeniedCommands(None) => f.write_str("denied-commands"),
             kind => {
                 f.write_str(KINDS.iter().find(|(scope, _)| scope == kind).expect("every kind is listed").1)
@@ -212,6 +220,7 @@ impl FromStr for Scope {
         match text.split_once(':').filter(|(_, name)| (1..=NAME_LEN_MAX).contains(&name.len())) {
             Some(("keyspace", name)) => Ok(Scope::Keyspace(name.to_owned())),
             Some(("denied-commands", name)) => Ok(Scope::DeniedCommands(Some(name.to_owned()))),
+            Some(("acl", name)) => Ok(Scope::Acl(name.to_owned())),
             _ if text == "denied-commands" => Ok(Scope::DeniedCommands(None)),
             _ => KINDS
                 .into_iter()

@@ -3,6 +3,7 @@
 //! 4.4 KV, 4.5 Watch, 4.6 Lease (`docs/services/etcd.md` explains the differences).
 #![allow(clippy::unwrap_used)]
 
+mod acl;
 mod alarm;
 mod apply;
 mod auth;

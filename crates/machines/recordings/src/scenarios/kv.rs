@@ -16,7 +16,7 @@ type Writer = super::Writer<<Kv as Player>::Machine>;
 
 pub fn all() -> Vec<Scenario> {
     let (users, copy) = users();
-    vec![random(), users, copy, cluster(), import(), large_values()]
+    vec![random(), users, copy, cluster(), import(), large_values(), acl_users()]
 }
 
 /// Values that are stored apart from their pairs, and the checkpoint of their lease.
@@ -227,6 +227,34 @@ fn users() -> (Scenario, Scenario) {
         }
     }
     (log.scenario, copy.scenario)
+}
+
+/// A Redis user is created, rotates its password, is disabled and is deleted.
+fn acl_users() -> Scenario {
+    let mut log = Writer::new::<Kv>("acl-users");
+    let reader = log.applier.machine().reader();
+    let account = |is_disabled, passwords: &[&str]| kv::AclAccount {
+        is_disabled,
+        passwords: passwords.iter().map(|hash| Secret(bytes(hash))).collect(),
+        grants: vec![kv::Grant {
+            scope: kv::Scope::Acl("redis".to_owned()),
+            permission: Permission {
+                kind: PermissionKind::ReadWrite,
+                key: bytes("+@all"),
+                range_end: bytes(""),
+            },
+        }],
+    };
+    let accounts = [account(false, &[]), account(false, &["old", "new"]), account(true, &["new"])];
+    for account in accounts.into_iter().map(Some).chain([None]) {
+        let change =
+            kv::AclChange { name: "ann@redis".to_owned(), revision: reader.auth_status().revision, account };
+        // The second time its revision is outdated.
+        for _ in 0..2 {
+            log.run(&Command::Auth(AuthChange::Acl(change.clone())).by(Caller::Server));
+        }
+    }
+    log.scenario
 }
 
 /// Members, the catalog and alarms.

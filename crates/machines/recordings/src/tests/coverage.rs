@@ -19,7 +19,8 @@ use crate::players::{Kv, Player, Redis, Znodes, apply};
 use crate::scenarios::{self, Scenario};
 
 /// The commands that no release has. Each must be behind a `Feature`. Empty this when a release is recorded.
-const UNRELEASED: &[&str] = &["kv::Command::Cluster(ClusterChange::SetRecord { .. })"];
+const UNRELEASED: &[&str] =
+    &["kv::Command::Auth(AuthChange::Acl(_))", "kv::Command::Cluster(ClusterChange::SetRecord { .. })"];
 
 #[test]
 fn every_kv_command_is_recorded() {
@@ -103,6 +104,7 @@ variants! { kv_name, KV, kv::Command:
     kv::Command::Auth(AuthChange::UserChangePassword { .. }),
     kv::Command::Auth(AuthChange::Credential { .. }),
     kv::Command::Auth(AuthChange::Scoped { .. }),
+    kv::Command::Auth(AuthChange::Acl(_)),
     kv::Command::Auth(AuthChange::UserGrantRole { .. }),
     kv::Command::Auth(AuthChange::UserRevokeRole { .. }),
     kv::Command::Auth(AuthChange::RoleAdd { .. }),

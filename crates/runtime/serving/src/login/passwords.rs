@@ -89,6 +89,12 @@ impl Passwords {
         hash.map(Bytes::from).map_err(|_| PasswordError::TooLong)
     }
 
+    /// Whether `hash` is that of `password`. It is not throttled, so it is only for callers who may set the password.
+    pub async fn is_hash_of(&self, hash: &[u8], password: String) -> Result<bool, PasswordError> {
+        let hash = String::from_utf8_lossy(hash).into_owned();
+        self.work(move || is_password_of(&password, &hash)).await
+    }
+
     /// The index of the hash that `password` matches.
     pub async fn check(
         &self,
