@@ -99,20 +99,19 @@ impl Context {
 
     /// The `traceparent` that names this span.
     pub fn traceparent(&self) -> HeaderValue {
-        let mut text = Vec::with_capacity(TRACEPARENT_BYTES);
-        text.extend_from_slice(b"00");
-        for field in [&self.trace_id.to_bytes()[..], &self.span_id.to_bytes(), &[self.flags]] {
-            text.push(b'-');
-            push_hex(&mut text, field);
-        }
+        let mut text = [b'-'; TRACEPARENT_BYTES];
+        write_hex(&mut text[..2], &[0]);
+        write_hex(&mut text[3..35], &self.trace_id.to_bytes());
+        write_hex(&mut text[36..52], &self.span_id.to_bytes());
+        write_hex(&mut text[53..], &[self.flags]);
         header_value(text)
     }
 
     /// The request's id. One is made up if there is none.
     pub fn ensure_request_id(&mut self) -> &HeaderValue {
         self.request_id.get_or_insert_with(|| {
-            let mut text = Vec::with_capacity(32);
-            push_hex(&mut text, &rand::random::<u128>().to_be_bytes());
+            let mut text = [0; 32];
+            write_hex(&mut text, &rand::random::<u128>().to_be_bytes());
             header_value(text)
         })
     }
@@ -188,15 +187,18 @@ fn trace_state(headers: &HeaderMap) -> Option<HeaderValue> {
     HeaderValue::try_from(text).ok().filter(|state| !state.is_empty())
 }
 
-fn push_hex(out: &mut Vec<u8>, bytes: &[u8]) {
-    const DIGITS: &[u8; 16] = b"0123456789abcdef";
-    for byte in bytes {
-        out.extend([DIGITS[usize::from(byte >> 4)], DIGITS[usize::from(byte & 15)]]);
+/// Computes the digits instead of looking them up, so that the compiler can write many at once.
+#[inline]
+fn write_hex(out: &mut [u8], bytes: &[u8]) {
+    let digit = |nibble: u8| nibble + if nibble < 10 { b'0' } else { b'a' - 10 };
+    for (pair, byte) in out.as_chunks_mut().0.iter_mut().zip(bytes) {
+        *pair = [digit(byte >> 4), digit(byte & 15)];
     }
 }
 
-fn header_value(text: Vec<u8>) -> HeaderValue {
-    HeaderValue::from_maybe_shared(Bytes::from(text)).expect("hex digits and dashes")
+/// With an owner, the value takes one allocation. A `Vec` would take a second when it is cloned.
+fn header_value<const LEN: usize>(text: [u8; LEN]) -> HeaderValue {
+    HeaderValue::from_maybe_shared(Bytes::from_owner(text)).expect("hex digits and dashes")
 }
 
 #[cfg(test)]

@@ -180,13 +180,19 @@ fn is_dropped(name: &HeaderName, peer: &Peer) -> bool {
 pub(crate) fn prepare_response<B>(response: &mut Response<B>) -> Result<(), ()> {
     let version = std::mem::replace(response.version_mut(), Version::HTTP_11);
     let headers = response.headers_mut();
-    if headers.contains_key(header::TRANSFER_ENCODING) {
+    if has(headers, &header::TRANSFER_ENCODING) {
         check_codings(headers)?;
         headers.remove(header::CONTENT_LENGTH);
     }
     remove_where(headers, |_| false);
     headers.append(header::VIA, via(version));
     Ok(())
+}
+
+/// For a standard name that most messages lack. Comparing their few names with it costs less than hashing it.
+#[inline]
+pub(crate) fn has(headers: &HeaderMap, name: &HeaderName) -> bool {
+    headers.keys().any(|key| key == name)
 }
 
 pub(crate) fn is_grpc(head: &request::Parts) -> bool {
@@ -223,7 +229,7 @@ pub(crate) fn offered_upgrade(head: &request::Parts) -> Option<HeaderValue> {
     let lists =
         |name, token| elements(&head.headers, name).any(|element| element.eq_ignore_ascii_case(token));
     if head.version != Version::HTTP_11
-        || !head.headers.contains_key(header::UPGRADE)
+        || !has(&head.headers, &header::UPGRADE)
         || !lists(header::CONNECTION, "upgrade")
     {
         return None;

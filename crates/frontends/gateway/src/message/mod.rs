@@ -7,8 +7,9 @@ mod request_body;
 mod target;
 
 pub(crate) use headers::{
-    Peer, Unmodified, WEBSOCKET, cookies, credentials, elements, essence, is_grpc, is_stream, media_type,
-    offered_upgrade, prepare_request, prepare_response, prepare_transparently, request_key, usual_spelling,
+    Peer, Unmodified, WEBSOCKET, cookies, credentials, elements, essence, has, is_grpc, is_stream,
+    media_type, offered_upgrade, prepare_request, prepare_response, prepare_transparently, request_key,
+    usual_spelling,
 };
 pub(crate) use ids::Ids;
 pub(crate) use refusal::Refusal;

@@ -12,6 +12,8 @@ pub(crate) const TICK: Duration = Duration::from_secs(5);
 const HEAD_TICKS: u32 = 3;
 /// A client may leave a response unread for 60 to 65 s.
 const UNREAD_TICKS: u32 = 13;
+/// Enough for the whole head of most requests.
+const KEPT_BYTES_MAX: usize = 1024;
 const CONTENT_LENGTH: &[u8] = b"content-length:";
 
 /// What is going on on one connection.
@@ -24,7 +26,7 @@ struct State {
     /// Responses that wait for the client to take more.
     blocked: u32,
     /// The HTTP/1 request head that is being received.
-    head: Option<HeadScan>,
+    head: Option<Head>,
     /// Since the last progress.
     ticks: u32,
     /// Whether nothing has happened since [`Activity::begin_probe`].
@@ -33,6 +35,12 @@ struct State {
     has_answered_early: bool,
     /// Whether bytes have passed since [`Activity::has_been_quiet`].
     has_had_traffic: bool,
+}
+
+/// Few requests need a scan, so a short first piece is only kept.
+enum Head {
+    Kept(Vec<u8>),
+    Scanned(HeadScan),
 }
 
 /// Looks for `Content-Length` in the bytes of a head, because hyper hides it when `Transfer-Encoding` is there too. A pipelined
@@ -70,7 +78,14 @@ impl Activity {
             if state.head.is_none() {
                 state.ticks = 0;
             }
-            state.head.get_or_insert_default().feed(bytes);
+            state.head = Some(match state.head.take() {
+                None if bytes.len() <= KEPT_BYTES_MAX => Head::Kept(bytes.to_vec()),
+                earlier => {
+                    let mut scan = earlier.map(Head::scan).unwrap_or_default();
+                    scan.feed(bytes);
+                    Head::Scanned(scan)
+                }
+            });
         }
     }
 
@@ -121,12 +136,12 @@ impl Activity {
         }
     }
 
-    /// Returns whether the request's head was seen to have a `Content-Length`.
-    pub(super) fn begin_request(&self) -> bool {
+    /// Returns whether the request has a `Content-Length` beside its `Transfer-Encoding`.
+    pub(super) fn begin_request(&self, has_transfer_encoding: bool) -> bool {
         let mut state = lock(&self.0);
         state.requests += 1;
         state.is_quiet = false;
-        state.head.take().is_some_and(|head| head.saw_content_length)
+        state.head.take().is_some_and(|head| has_transfer_encoding && head.scan().saw_content_length)
     }
 
     /// Notes that a response now waits for the client, or for the backend.
@@ -141,6 +156,19 @@ impl Activity {
         state.requests -= 1;
         state.blocked -= u32::from(was_blocked);
         state.ticks = 0;
+    }
+}
+
+impl Head {
+    fn scan(self) -> HeadScan {
+        match self {
+            Head::Scanned(scan) => scan,
+            Head::Kept(bytes) => {
+                let mut scan = HeadScan::default();
+                scan.feed(&bytes);
+                scan
+            }
+        }
     }
 }
 
@@ -184,7 +212,7 @@ mod tests {
     #[test]
     fn a_slow_backend_is_waited_for_and_a_client_that_does_not_read_is_not() {
         let activity = Activity::default();
-        activity.begin_request();
+        activity.begin_request(false);
         assert!((0..100).all(|_| activity.tick(IDLE_TICKS) == Verdict::Alive));
         activity.set_blocked(false, true);
         assert_eq!(first_verdict(&activity), (UNREAD_TICKS, Verdict::Stalled));
@@ -202,7 +230,7 @@ mod tests {
             for size in 1..=text.len() {
                 let activity = Activity::default();
                 text.as_bytes().chunks(size).for_each(|chunk| activity.received(chunk));
-                assert_eq!(activity.begin_request(), expected, "{size}");
+                assert_eq!(activity.begin_request(true), expected, "{size}");
             }
         }
     }

@@ -4,8 +4,10 @@ use std::sync::Arc;
 
 use http::{HeaderMap, HeaderValue, StatusCode};
 use spans::{Context, Kind, SpanId, SpanRecord, TRACEPARENT, Tick};
+use types::Time;
 
-use crate::upstream::Backend;
+use crate::upstream::{Backend, Lease};
+use crate::util::now;
 
 #[derive(Default)]
 pub(super) struct AttemptSpans {
@@ -18,13 +20,14 @@ struct AttemptSpan {
     /// `None` for the first attempt, whose id the request has had from the start, and if backends get no `traceparent`.
     context: Option<Context>,
     backend: Arc<Backend>,
-    start: Tick,
-    end: Option<(Tick, Result<StatusCode, String>)>,
+    /// On the gateway's clock, which the lease has read anyway.
+    start: Time,
+    end: Option<(Time, Result<StatusCode, String>)>,
 }
 
 impl AttemptSpans {
     /// An attempt begins. If it is not the first, the request's `headers` get a new `traceparent`.
-    pub(super) fn begin(&mut self, backend: &Arc<Backend>, headers: &mut HeaderMap) {
+    pub(super) fn begin(&mut self, lease: &Lease, headers: &mut HeaderMap) {
         let previous = if self.attempts.is_empty() { None } else { Context::from_headers(headers) };
         let context = previous.map(|previous| previous.child());
         if let Some(context) = &context {
@@ -32,15 +35,20 @@ impl AttemptSpans {
         }
         // Most requests have one attempt, and `push` would make room for four.
         self.attempts.reserve_exact(1);
-        self.attempts.push(AttemptSpan { context, backend: backend.clone(), start: Tick::now(), end: None });
+        self.attempts.push(AttemptSpan {
+            context,
+            backend: lease.backend.clone(),
+            start: lease.granted_at,
+            end: None,
+        });
     }
 
-    /// The running attempt at `backend` has ended.
-    pub(super) fn end(&mut self, backend: &Arc<Backend>, result: Result<StatusCode, String>) {
+    /// The running attempt of `lease` has ended.
+    pub(super) fn end(&mut self, lease: &Lease, result: Result<StatusCode, String>) {
         let is_running =
-            |attempt: &AttemptSpan| attempt.end.is_none() && Arc::ptr_eq(&attempt.backend, backend);
+            |attempt: &AttemptSpan| attempt.end.is_none() && Arc::ptr_eq(&attempt.backend, &lease.backend);
         if let Some(index) = self.attempts.iter().position(is_running) {
-            self.attempts[index].end = Some((Tick::now(), result));
+            self.attempts[index].end = Some((lease.reported_at.unwrap_or_else(now), result));
             self.answered = Some(index);
         }
     }
@@ -56,13 +64,15 @@ impl AttemptSpans {
 
     /// Adds a span for each attempt, below `request`.
     pub(super) fn record(&self, request: &SpanRecord, first_id: SpanId, out: &mut Vec<SpanRecord>) {
+        let (now, tick) = (now(), Tick::now());
+        let as_tick = |time: Time| Tick(tick.0.saturating_sub(now.0.saturating_sub(time.0)));
         let answered_at = self.answered.and_then(|index| self.attempts[index].ended_at());
         for (resends, attempt) in self.attempts.iter().enumerate() {
             // One that was still running lost to a hedged attempt, or its client left.
             let lost_at = answered_at.filter(|at| attempt.end.is_none() && *at > attempt.start);
-            let end = attempt.ended_at().or(lost_at).unwrap_or_else(Tick::now);
+            let end = attempt.ended_at().or(lost_at).unwrap_or(now);
             let name = format!("attempt {}", attempt.backend.authority);
-            let mut span = request.child("gateway", name, attempt.start, end);
+            let mut span = request.child("gateway", name, as_tick(attempt.start), as_tick(end));
             let unnamed = if resends == 0 { first_id } else { span.span_id };
             span.span_id = attempt.context.as_ref().map_or(unnamed, |context| context.span_id);
             (span.kind, span.error) = (Kind::Client, attempt.error());
@@ -84,7 +94,7 @@ impl AttemptSpans {
 }
 
 impl AttemptSpan {
-    fn ended_at(&self) -> Option<Tick> {
+    fn ended_at(&self) -> Option<Time> {
         self.end.as_ref().map(|(at, _)| *at)
     }
 

@@ -21,7 +21,7 @@ use super::gzip::Gzip;
 use super::site::ResponseEdits;
 use crate::access_log::{AccessLog, Caller, Entry, HttpEntry};
 use crate::memory::guarded;
-use crate::message::{Ids, Refusal};
+use crate::message::{self, Ids, Refusal};
 use crate::routing::ActiveRoute;
 use crate::stats::UNANSWERED_AFTER;
 use crate::util::now;
@@ -52,7 +52,8 @@ pub(super) struct Exchange {
 /// What the stages of a request read and fill in.
 pub(super) struct Progress {
     pub(super) ids: Ids,
-    pub(super) saw_content_length: bool,
+    /// Whether it has both `Content-Length` and `Transfer-Encoding`.
+    pub(super) has_two_lengths: bool,
     pub(super) route: Option<Arc<ActiveRoute>>,
     pub(super) trail: Trail,
     pub(super) edits: Option<Box<ResponseEdits>>,
@@ -69,11 +70,12 @@ pub(crate) struct ResponseBody {
 impl Exchange {
     pub(super) fn begin(client: Arc<Client>, head: &mut Parts) -> Box<Exchange> {
         let (ids, span) = Ids::of_request(&mut head.headers);
-        let saw_content_length = client.activity.begin_request();
+        let has_two_lengths =
+            client.activity.begin_request(message::has(&head.headers, &header::TRANSFER_ENCODING));
         Box::new(Exchange {
             began: now(),
             span,
-            progress: Progress { ids, saw_content_length, route: None, edits: None, trail: Trail::default() },
+            progress: Progress { ids, has_two_lengths, route: None, edits: None, trail: Trail::default() },
             method: head.method.clone(),
             uri: head.uri.clone(),
             host: client.shared.access_log.as_ref().and_then(|_| head.headers.get(header::HOST).cloned()),

@@ -249,7 +249,7 @@ impl<'a> Call<'a> {
         self.latest = Some(lease.ticket.backend);
         self.trail.attempts += 1;
         self.trail.backend = Some(lease.backend.clone());
-        self.trail.spans.begin(&lease.backend, &mut self.request.head.headers);
+        self.trail.spans.begin(&lease, &mut self.request.head.headers);
         let body = &mut self.request.body;
         let body = body.as_ref().and_then(RequestBody::try_clone).or_else(|| body.take()).unwrap_or_default();
         let own_timeout = self.route.settings.timeouts.attempt.filter(|_| self.is_repeatable);
@@ -271,7 +271,7 @@ impl<'a> Call<'a> {
         if let Err(cause) = &result {
             self.trail.cause = Some(cause.clone());
         }
-        self.trail.spans.end(&finished.lease.backend, result);
+        self.trail.spans.end(&finished.lease, result);
         if let Err(Failure::Connect(_, unsent)) = &mut finished.result {
             self.request.body = Some(std::mem::take(&mut **unsent));
             return true;

@@ -113,7 +113,7 @@ async fn process(
     request: &mut Outgoing,
     progress: &mut Progress,
 ) -> Result<Response<Content>, Refusal> {
-    if progress.saw_content_length && request.head.headers.contains_key(header::TRANSFER_ENCODING) {
+    if progress.has_two_lengths {
         return Err(Refusal::BadRequest("the request has both Content-Length and Transfer-Encoding"));
     }
     request.target = Target::take(&mut request.head)?;

@@ -45,8 +45,8 @@ pub(crate) struct Lease {
     pub(crate) backend: Arc<Backend>,
     pub(crate) ticket: Ticket,
     pub(crate) granted_at: Time,
+    pub(crate) reported_at: Option<Time>,
     permit: Option<Permit>,
-    is_reported: bool,
 }
 
 impl Role {
@@ -197,7 +197,7 @@ impl Upstream {
         permit: Option<Permit>,
     ) -> Lease {
         self.stats.attempts.add(1);
-        Lease { upstream: self.clone(), backend, ticket, granted_at, permit, is_reported: false }
+        Lease { upstream: self.clone(), backend, ticket, granted_at, permit, reported_at: None }
     }
 
     fn includes(&self, endpoint: &Endpoint) -> bool {
@@ -242,9 +242,9 @@ impl Lease {
 
     /// Tells the pool how this attempt went. `cause` is logged if it leads to an ejection.
     pub(crate) fn report(&mut self, outcome: Outcome, cause: &dyn Display) {
-        self.is_reported = true;
+        let now = *self.reported_at.insert(now());
         let Upstream { route, stats, state, .. } = &*self.upstream;
-        let (now, mut state) = (now(), lock(state));
+        let mut state = lock(state);
         let ejected = state.pool.report(now, self.ticket, outcome);
         // A success is always the last attempt, so one turn of the lock serves the breaker too.
         if outcome == Outcome::Success {
@@ -298,7 +298,7 @@ impl Lease {
 
 impl Drop for Lease {
     fn drop(&mut self) {
-        if !self.is_reported {
+        if self.reported_at.is_none() {
             // Clients that give up first would otherwise keep a dead connection or a frozen backend in use for ever.
             if lock(&self.upstream.state).pool.is_silent(now(), self.ticket) {
                 self.backend.retire_http2();
