@@ -134,6 +134,9 @@ def judge(request: Request, theirs: Answer, ours: Answer, is_complete: bool) -> 
     # These get no error page, and their headers no variables.
     if (ours.status == theirs.status == 400) or (request.method == "TRACE" and ours.status == 405):
         return None
+    # nginx ends the header at a line break that it has decoded, and the gateway encodes that again.
+    if ours.status == theirs.status and ours.calls == theirs.calls and re.match(re.escape(theirs.location) + rb"\s*[\r\n]", ours.location):
+        return None
     head = request.encode().split(b"\r\n\r\n")[0].decode()
     if ours.status == 400 and not ours.calls[len(theirs.calls) :]:
         # A response to HEAD has no reason, and neither has one from the parser.
