@@ -10,13 +10,17 @@
 mod accounts;
 mod buffers;
 mod caches;
+mod resident;
 
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
 
-pub use accounts::{Account, Allowance, admit_write, hear, keyspace_bytes, shortages};
+pub use accounts::{Account, Allowance, admit_write, evicting_keyspaces, hear, keyspace_bytes, shortages};
 pub use buffers::{Buffer, admit_buffer, buffer_bytes_max, counted, refuse_buffer};
 pub use caches::{Cache, CacheShare};
+use resident::Resident;
+pub use resident::{Footprint, footprint, set_fragmented_bytes};
 
 /// The reserve is this much and an eighth of the limit, and at most half of it.
 const RESERVE_BYTES: u64 = 256 << 20;
@@ -25,12 +29,13 @@ const RESERVE_BYTES: u64 = 256 << 20;
 const KEYSPACES_STOP_PERCENT: u64 = 85;
 const BUFFERS_STOP_PERCENT: u64 = 90;
 
+/// Keyspaces that evict shrink above this much.
+const CACHES_SHRINK_PERCENT: u64 = 80;
+
 const UNLIMITED: u64 = u64::MAX;
 
 env::process_local! {
     static LIMIT: AtomicU64 = AtomicU64::new(UNLIMITED);
-    static KEYSPACE_BYTES: AtomicU64 = AtomicU64::new(0);
-    static HEADROOM: AtomicU64 = AtomicU64::new(0);
 }
 
 /// The memory of this process.
@@ -46,6 +51,8 @@ pub struct Usage {
     pub headroom_bytes: u64,
     /// Large requests and replies.
     pub buffer_bytes: u64,
+    /// Whether so much is resident that keyspaces which evict are shrinking.
+    pub is_under_pressure: bool,
 }
 
 /// Sets the limit: `None` is that of the control group or the machine, and 0 is no limit.
@@ -57,15 +64,13 @@ pub fn set_limit(bytes: Option<u64>) {
 pub fn measure() -> Vec<Allowance> {
     return_freed_memory();
     let limit = LIMIT.load(Relaxed);
-    let resident = os::anonymous_memory().unwrap_or(0);
-    let headroom = |percent: u64| (limit / 100 * percent).saturating_sub(resident);
-    let (used, allowances) = accounts::divide(keyspace_bytes_max(limit), headroom(KEYSPACES_STOP_PERCENT));
-    KEYSPACE_BYTES.store(used, Relaxed);
-    HEADROOM.store(headroom(KEYSPACES_STOP_PERCENT), Relaxed);
+    let resident = Resident::measure(limit);
+    let (used, allowances) = accounts::divide(keyspace_bytes_max(limit), resident);
+    resident.publish(used);
     caches::divide(cache_pool_bytes());
     buffers::set_capacity(
         pool_bytes(limit) - used.min(keyspace_bytes_max(limit)),
-        headroom(BUFFERS_STOP_PERCENT),
+        resident.headroom(BUFFERS_STOP_PERCENT),
     );
     allowances
 }
@@ -79,12 +84,15 @@ fn return_freed_memory() {
 /// The last measurement; `None` without a limit.
 pub fn usage() -> Option<Usage> {
     let limit_bytes = LIMIT.load(Relaxed);
+    let footprint = footprint();
+    let resident = Resident { bytes: footprint.resident_bytes, limit_bytes, elapsed: Duration::ZERO };
     (limit_bytes != UNLIMITED).then(|| Usage {
         limit_bytes,
-        keyspace_bytes: KEYSPACE_BYTES.load(Relaxed),
+        keyspace_bytes: footprint.keyspace_bytes,
         keyspace_bytes_max: keyspace_bytes_max(limit_bytes),
-        headroom_bytes: HEADROOM.load(Relaxed),
+        headroom_bytes: resident.headroom(KEYSPACES_STOP_PERCENT),
         buffer_bytes: buffers::held_bytes(),
+        is_under_pressure: resident.headroom(CACHES_SHRINK_PERCENT) == 0,
     })
 }
 
