@@ -30,6 +30,10 @@ impl Error {
         Error::fixed("OOM command not allowed when used memory > the keyspace's quota.");
     pub(crate) const OUT_OF_MEMORY: Error =
         Error::fixed("OOM command not allowed when used memory > 'maxmemory'.");
+    pub(crate) const KEY_DENIED: Error =
+        Error::fixed("NOPERM this user has no permissions to access one of the keys used as arguments");
+    pub(crate) const CHANNEL_DENIED: Error =
+        Error::fixed("NOPERM this user has no permissions to access one of the channels used as arguments");
     pub(crate) const REPLY_TOO_LONG: Error = Error::fixed("ERR the reply exceeds the size limit");
 
     /// An error whose text includes its code.

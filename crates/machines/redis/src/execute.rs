@@ -9,7 +9,8 @@ use crate::settings::Policy;
 use crate::spec::{Handler, Spec, flag};
 
 pub(crate) fn execute(cx: &mut Context<'_>, spec: &Spec, args: &[&[u8]], out: &mut Output) -> Result {
-    if let Some(rights) = cx.caller.rights {
+    // The front-end checks a client's own UNWATCH, and sends one itself for DISCARD.
+    if let Some(rights) = cx.caller.rights.filter(|rights| rights.acl.is_none() || spec.name != "unwatch") {
         spec.authorise(rights, args)?;
     }
     // An import has no client.

@@ -12,6 +12,7 @@
 //!
 //! Not here: sockets, the parsing of requests, and the commands that concern one connection or member (`resp`).
 
+mod acl;
 mod answers;
 pub mod args;
 mod batch;
@@ -59,6 +60,7 @@ mod usage;
 mod view;
 mod words;
 
+pub use acl::Acl;
 pub use blocking::ORIGIN_TIMEOUT_MS;
 pub use commands::table;
 pub use error::{Error, Result, excerpt};

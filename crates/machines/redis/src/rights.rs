@@ -3,8 +3,13 @@
 use bytes::Bytes;
 use types::{Reader, Wire, WireError};
 
+use crate::acl::Acl;
+use crate::glob::literal_prefix;
+
 /// Stands where the number of readable ranges would, before [`CommandRights`]. No older entry has so many.
 const HAS_COMMAND_RIGHTS: u32 = u32::MAX;
+/// The same before an [`Acl`], which comes first.
+const HAS_ACL: u32 = u32::MAX - 1;
 
 /// The keys and channels that a user may read and write.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -14,6 +19,9 @@ pub struct Rights {
     /// With these, listings show the readable keys. Without them, they need the right to every key. Set them only once the cluster
     /// has `Feature::ScopedPermissions`.
     pub commands: Option<CommandRights>,
+    /// With this, the user's commands and channels are those that it names, and keys are checked as in Redis. It needs
+    /// `Feature::AclUsers`.
+    pub acl: Option<Acl>,
 }
 
 /// Which commands a user may run, whatever their keys.
@@ -41,6 +49,10 @@ types::wire_fields! {
 
 impl Wire for Rights {
     fn encode(&self, out: &mut Vec<u8>) {
+        if let Some(acl) = &self.acl {
+            HAS_ACL.encode(out);
+            acl.encode(out);
+        }
         if let Some(commands) = &self.commands {
             HAS_COMMAND_RIGHTS.encode(out);
             commands.encode(out);
@@ -50,11 +62,15 @@ impl Wire for Rights {
     }
 
     fn decode(input: &mut Reader) -> Result<Rights, WireError> {
-        let (commands, read) = match u32::decode(input)? {
+        let (acl, first) = match u32::decode(input)? {
+            HAS_ACL => (Some(Acl::decode(input)?), u32::decode(input)?),
+            first => (None, first),
+        };
+        let (commands, read) = match first {
             HAS_COMMAND_RIGHTS => (Some(CommandRights::decode(input)?), Vec::decode(input)?),
             count => (None, (0..count).map(|_| KeyRange::decode(input)).collect::<Result<_, _>>()?),
         };
-        Ok(Rights { read, write: Vec::decode(input)?, commands })
+        Ok(Rights { read, write: Vec::decode(input)?, commands, acl })
     }
 }
 
@@ -76,8 +92,27 @@ impl Rights {
         }
     }
 
-    /// Whether `key` is in a granted range.
+    /// Whether `key` is in a granted range, or matches a granted pattern.
     pub fn allows(&self, access: Access, key: &[u8]) -> bool {
+        let Some(acl) = &self.acl else { return self.has_in_range(access, key) };
+        // The range of `~*` starts at "\0".
+        self.has_in_range(access, if key.is_empty() { b"\0" } else { key }) || acl.allows_key(access, key)
+    }
+
+    /// Without an [`Acl`], a channel needs the same rights as a key of its name.
+    pub(crate) fn allows_channel(&self, access: Access, name: &[u8]) -> bool {
+        self.acl.as_ref().map_or_else(|| self.allows(access, name), |acl| acl.allows_channel(name))
+    }
+
+    /// Without an [`Acl`], subscribing to a pattern needs the rights to all keys that it could match.
+    pub(crate) fn allows_channel_pattern(&self, pattern: &[u8]) -> bool {
+        match &self.acl {
+            Some(acl) => acl.allows_channel_pattern(pattern),
+            None => self.allows_prefix(Access::Read, literal_prefix(pattern)),
+        }
+    }
+
+    fn has_in_range(&self, access: Access, key: &[u8]) -> bool {
         self.ranges(access)
             .iter()
             .any(|range| *range.start <= *key && range.end.as_deref().is_none_or(|end| key < end))
@@ -85,6 +120,9 @@ impl Rights {
 
     /// Whether `SCAN`, `KEYS` and `RANDOMKEY` show `key`, once they are allowed to run.
     pub fn lists(&self, key: &[u8]) -> bool {
+        if self.acl.is_some() {
+            return self.allows(Access::Read, key) || self.allows(Access::Write, key);
+        }
         self.commands.is_none() || self.allows(Access::Read, if key.is_empty() { b"\0" } else { key })
     }
 
@@ -98,7 +136,7 @@ impl Rights {
             .any(|range| starts_before(&range.start) && range.end.as_deref().is_none_or(ends_after))
     }
 
-    fn ranges(&self, access: Access) -> &[KeyRange] {
+    pub(crate) fn ranges(&self, access: Access) -> &[KeyRange] {
         match access {
             Access::Read => &self.read,
             Access::Write => &self.write,

@@ -195,12 +195,12 @@ impl Spec {
 
     /// Checks that `rights` allow the command. Scripts are checked when they call commands.
     pub fn authorise(&self, rights: &Rights, args: &[&[u8]]) -> Result {
+        if let Some(acl) = &rights.acl {
+            return acl.authorise(rights, self, args);
+        }
         let access = if self.has(flag::WRITE) { Access::Write } else { Access::Read };
         if !self.is_runnable(rights, access) {
-            return Err(Error::with_code(
-                "NOPERM",
-                format_args!("this user has no permissions to run the '{}' command", self.name),
-            ));
+            return Err(self.denial());
         }
         let is_allowed = |(position, key): (usize, &[u8])| {
             let is_destination = match self.keys {
@@ -218,10 +218,18 @@ impl Spec {
         if self.group == "scripting" || self.keys_of(args).enumerate().all(is_allowed) {
             return Ok(());
         }
-        Err(Error::fixed("NOPERM this user has no permissions to access one of the keys used as arguments"))
+        Err(Error::KEY_DENIED)
     }
 
-    /// Its ACL categories, without the `@`.
+    /// The refusal for a user who may not run it.
+    pub(crate) fn denial(&self) -> Error {
+        Error::with_code(
+            "NOPERM",
+            format_args!("this user has no permissions to run the '{}' command", self.name),
+        )
+    }
+
+    /// The categories by which a role denies it, without the `@`.
     pub fn categories(&self) -> impl Iterator<Item = &'static str> {
         let command = self.name.split('|').next().unwrap_or_default();
         let is_sort = matches!(command, "sort" | "sort_ro");
@@ -266,7 +274,7 @@ impl Spec {
         self.name.strip_prefix(name).is_some_and(|rest| rest.is_empty() || rest.starts_with('|'))
     }
 
-    fn is_denied_by(&self, rule: &str) -> bool {
+    pub(crate) fn is_denied_by(&self, rule: &str) -> bool {
         match rule.strip_prefix("command:") {
             Some(name) => self.belongs_to(name),
             None => self.categories().any(|category| category == rule),

@@ -87,7 +87,7 @@ impl<'a> Caller<'a> {
         if self.rights.is_none_or(|rights| rights.allows(access, key)) {
             return Ok(());
         }
-        Err(Error::fixed("NOPERM this user has no permissions to access one of the keys used as arguments"))
+        Err(Error::KEY_DENIED)
     }
 
     /// Whether a blocking command may use `key` now.

@@ -6,12 +6,10 @@ use std::time::Duration;
 use futures_util::future::{BoxFuture, join_all};
 use keyspaces::{ETCD, Feature};
 use rpc::{Codec, Method};
-use service_kit::USERS_LEASE;
 
 use crate::forwarder::Forwarder;
 
 const COPY_USERS: Method<(), ()> = Method::new("copy-users", Codec::EMPTY, Codec::EMPTY);
-const LEARN_USERS: Method<(), ()> = Method::new("learn-users", Codec::EMPTY, Codec::EMPTY);
 
 /// A host that takes longer makes its copy later, and refuses the keyspace's clients from when it has learned of the change.
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -24,17 +22,9 @@ impl Forwarder {
         })
     }
 
-    /// A member that does not answer stops trusting its copy by itself, when its lease ends.
     async fn tell_members(&self) {
-        if !self.keyspaces.has(Feature::ScopedPermissions) {
-            return;
-        }
-        let lease_end = tokio::time::sleep(USERS_LEASE);
-        let others = self.host.members().into_iter().filter(|member| member.id != self.me());
-        let calls: Vec<_> =
-            others.map(|member| self.host.rpc().call(member.id, &LEARN_USERS, &(), USERS_LEASE)).collect();
-        if join_all(calls).await.iter().any(Result::is_err) {
-            lease_end.await;
+        if self.keyspaces.has(Feature::ScopedPermissions) {
+            self.host.announce_users().await;
         }
     }
 
@@ -56,11 +46,7 @@ impl Forwarder {
     }
 
     pub(crate) fn serve_users(&self) {
-        let default = self.keyspaces.default_store().clone();
-        self.host.serve_peers(&LEARN_USERS, move |()| {
-            let default = default.clone();
-            async move { default.read_barrier(USERS_LEASE).await.ok() }
-        });
+        self.host.serve_user_announcements(self.keyspaces.default_store().clone());
         let keyspaces = self.keyspaces.clone();
         self.host.serve_peers(&COPY_USERS, move |()| {
             let keyspaces = keyspaces.clone();

@@ -1,14 +1,17 @@
 //! What the cluster's roles mean for a Redis keyspace.
 
 use kv::{KeyRange, PermissionKind};
-use redis::{Access, CommandRights, Rights};
+use redis::{Access, Acl, CommandRights, Rights};
 use service_kit::KeyspaceRights;
 
 /// The rights of a user whose roles have these permissions.
 pub fn rights_from(granted: &KeyspaceRights) -> Rights {
     let mut rights = Rights::default();
     let mut denied = granted.denied_commands.clone();
-    if granted.permissions.is_empty() {
+    if !granted.acl_rules.is_empty() {
+        let acl = rights.acl.insert(Acl::default());
+        granted.acl_rules.iter().for_each(|rule| acl.add_rule(rule));
+    } else if granted.permissions.is_empty() {
         // Running or killing a script needs no key, but stops the keyspace's own users.
         denied.push("scripting".to_owned());
     }

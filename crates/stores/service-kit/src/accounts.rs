@@ -92,6 +92,18 @@ impl Accounts {
         Box::pin(async move { self.0.passwords.hash(password).await })
     }
 
+    /// Whether a stored hash is that of `password`. It is not throttled, so it is only for callers who may set the password.
+    ///
+    /// # Errors
+    /// [`PasswordError`].
+    pub fn is_hash_of<'a>(
+        &'a self,
+        hash: &'a [u8],
+        password: String,
+    ) -> BoxFuture<'a, Result<bool, PasswordError>> {
+        Box::pin(self.0.passwords.is_hash_of(hash, password))
+    }
+
     /// Checks a password, an old password or a lasting token of `name`. The caller has the final verdict [recorded](Self::record_login).
     pub(crate) async fn check_password(
         &self,
@@ -104,7 +116,7 @@ impl Accounts {
         }
         // Read before the password: if that changes in between, the login is void.
         let current = self.0.reader.auth_status().revision;
-        let user = self.0.reader.user(name)?.unwrap_or_default();
+        let user = self.enabled_user(name)?;
         let new = user.password.iter().map(|hash| (&hash.0[..], current));
         let old = user.old_password.iter().map(|old| (&old.hash.0[..], old.login_revision()));
         let (hashes, revisions): (Vec<_>, Vec<_>) = new.chain(old).unzip();
@@ -179,9 +191,14 @@ impl Accounts {
 
     fn check_lasting_token(&self, token: &str) -> Result<Option<Bearer>, ReadError> {
         let Some(name) = lasting::claimed_user(token) else { return Ok(None) };
-        let (user, hash) = (self.0.reader.user(&name)?.unwrap_or_default(), lasting::hash(token));
+        let (user, hash) = (self.enabled_user(&name)?, lasting::hash(token));
         let found = user.tokens.iter().find(|token| token.hash.0 == hash[..]);
         Ok(found.map(|token| Bearer { name: name.into(), revision: token.login_revision() }))
+    }
+
+    /// A user that is missing or disabled has no password and no token.
+    fn enabled_user(&self, name: &str) -> Result<kv::User, ReadError> {
+        Ok(self.0.reader.user(name)?.filter(|user| !user.is_disabled()).unwrap_or_default())
     }
 
     /// The user that a client's certificate names.

@@ -3,14 +3,17 @@
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use rpc::{CallError, Method, Registration};
+use rpc::{CallError, Codec, Method, Registration};
 
+use crate::accounts::USERS_LEASE;
 use crate::error::StoreError;
 use crate::host::Host;
 use crate::store::Store;
 
 /// How often a waiting request checks that its leader still leads.
 const LEADER_CHECK_INTERVAL: Duration = Duration::from_millis(100);
+
+const LEARN_USERS: Method<(), ()> = Method::new("learn-users", Codec::EMPTY, Codec::EMPTY);
 
 /// What one other member said.
 #[derive(Debug)]
@@ -33,6 +36,26 @@ impl Host {
         F: Future<Output = Option<R>> + Send + 'static,
     {
         self.keep_serving(self.rpc().serve(method, handler));
+    }
+
+    /// Returns when no member that reaches a quorum acts on older users and roles than this one has. A member that does not answer
+    /// stops trusting its copy by itself, when its lease ends. Needs `Feature::ScopedPermissions`.
+    pub async fn announce_users(&self) {
+        let lease_end = tokio::time::sleep(USERS_LEASE);
+        let others = self.members().into_iter().filter(|member| member.id.0 != self.member_id());
+        let calls: Vec<_> =
+            others.map(|member| self.rpc().call(member.id, &LEARN_USERS, &(), USERS_LEASE)).collect();
+        if join_all(calls).await.iter().any(Result::is_err) {
+            lease_end.await;
+        }
+    }
+
+    /// Answers the other members' [`announce_users`](Host::announce_users), once `default` has caught up.
+    pub fn serve_user_announcements(&self, default: kv_store::Handle) {
+        self.serve_peers(&LEARN_USERS, move |()| {
+            let default = default.clone();
+            async move { default.read_barrier(USERS_LEASE).await.ok() }
+        });
     }
 
     /// Holds a registration until this member stops.

@@ -6,7 +6,7 @@ use crate::clients::Topic::{self, Channel, Pattern, ShardChannel};
 use crate::clients::size_of_names;
 use crate::context::Context;
 use crate::error::{Error, Result};
-use crate::glob::{Glob, literal_prefix};
+use crate::glob::Glob;
 use crate::output::Output;
 use crate::rights::Access;
 use crate::spec::flag::{FAST, NO_SCRIPT};
@@ -35,15 +35,12 @@ pub(super) const COMMANDS: &[Spec] = &[
     Spec::front_end("pubsub|help", 2, 0),
 ];
 
-/// A channel needs the same rights as a key of its name, and a pattern those of all keys that it could match.
 fn check_channel(caller: &Caller<'_>, access: Access, topic: Topic, name: &[u8]) -> Result {
     let is_allowed = caller.rights.is_none_or(|rights| match topic {
-        Pattern => rights.allows_prefix(access, literal_prefix(name)),
-        Channel | ShardChannel => rights.allows(access, name),
+        Pattern => rights.allows_channel_pattern(name),
+        Channel | ShardChannel => rights.allows_channel(access, name),
     });
-    is_allowed.then_some(()).ok_or(Error::fixed(
-        "NOPERM this user has no permissions to access one of the channels used as arguments",
-    ))
+    is_allowed.then_some(()).ok_or(Error::CHANNEL_DENIED)
 }
 
 fn confirm(cx: &Context<'_>, command: &[u8], topic: Topic, name: Option<&[u8]>, out: &mut Output) {

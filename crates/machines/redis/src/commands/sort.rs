@@ -10,7 +10,7 @@ use crate::limits::{COMMAND_BYTES_MAX, REPEATS_MAX, REPLY_BYTES_MAX};
 use crate::long_script::LOOKUP_FUEL;
 use crate::number::parse_f64;
 use crate::output::Output;
-use crate::rights::Access;
+use crate::rights::{Access, Rights};
 use crate::spec::flag::GROWS;
 use crate::spec::{Keys, Spec};
 use crate::store::{Blob, Element, End, Kind, List, Value};
@@ -56,8 +56,13 @@ impl<'a> Query<'a> {
     }
 
     fn run<'v>(&self, view: View<'v>, key: &[u8]) -> Result<Vec<Option<Element<'v>>>> {
-        let has_patterns = self.by.is_some() || !self.gets.is_empty();
-        if has_patterns && view.caller.rights.is_some_and(|rights| !rights.allows_prefix(Access::Read, b"")) {
+        let is_denied = |rights: &Rights| {
+            // A pattern without `*` names no key.
+            let needs_keys = |by: &[u8]| rights.acl.is_none() || by.contains(&b'*');
+            (self.by.is_some_and(needs_keys) || !self.gets.is_empty())
+                && !rights.allows_prefix(Access::Read, b"")
+        };
+        if view.caller.rights.is_some_and(is_denied) {
             return Err(Error::new("BY and GET options of SORT denied due to insufficient ACL permissions."));
         }
         if self.by.iter().chain(&self.gets).any(|pattern| pattern.contains(&b'*')) {

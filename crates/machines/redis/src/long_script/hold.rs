@@ -130,9 +130,11 @@ pub(crate) fn answer_while_held(cx: &mut Context<'_>, args: &[&[u8]], out: &mut 
     let is_overdue = |hold: &&Hold| hold.status(cx.state).busy_ms <= cx.at.wall.0;
     let Some(hold) = cx.state.hold.as_ref().filter(is_overdue) else { return false };
     let (id, family) = (hold.id, hold.family());
-    // The log names no users, so equal rights stand for the script's owner.
+    // The log names no users, so equal rights stand for the script's owner. An `ACL` user needs only the command.
     let may_kill = cx.caller.rights.is_none_or(|rights| {
-        rights.allows_prefix(Access::Write, b"") || hold.batch.rights.as_ref() == Some(rights)
+        rights.acl.is_some()
+            || rights.allows_prefix(Access::Write, b"")
+            || hold.batch.rights.as_ref() == Some(rights)
     });
     let busy = || {
         Error::with_code(

@@ -52,7 +52,7 @@ impl StateGuard<'_> {
             let is_allowed = spec.is_some_and(|spec| {
                 state.check_routing(batch.shard, spec, &args).is_ok()
                     && batch.rights.as_ref().is_none_or(|rights| {
-                        spec.authorise(rights, &args).is_ok() && rights.allows(Access::Write, args[1])
+                        spec.authorise(rights, &args).is_ok() && rights.allows_channel(Access::Write, args[1])
                     })
             });
             if !is_allowed {

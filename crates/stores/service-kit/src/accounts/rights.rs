@@ -26,6 +26,8 @@ pub struct KeyspaceRights {
     pub permissions: Vec<Permission>,
     /// The categories of Redis commands that are refused there.
     pub denied_commands: Vec<String>,
+    /// The rules of Redis' `ACL` that are not among `permissions`, role by role and in order.
+    pub acl_rules: Vec<bytes::Bytes>,
     /// Whether the caller has the built-in role for monitoring.
     pub monitors: bool,
     /// Whether the cluster has `Feature::ScopedPermissions`, so that a log entry may carry more than `permissions`.
@@ -41,6 +43,7 @@ impl KeyspaceRights {
         KeyspaceRights {
             permissions: policy.permissions_in(keyspace),
             denied_commands: denied.collect(),
+            acl_rules: policy.acl_in(keyspace).map(|rule| rule.permission.key.clone()).collect(),
             monitors: policy.has_built_in(MONITORING_ROLE),
             has_scopes,
         }
@@ -53,7 +56,28 @@ impl Accounts {
     /// # Errors
     /// The users cannot be read.
     pub fn granted(&self, caller: &Caller, keyspace: &str) -> Result<Granted, ReadError> {
-        let policy = match self.policy(caller) {
+        self.granted_by(self.policy(caller), caller, keyspace)
+    }
+
+    /// The same for a Redis connection that has logged in with `AUTH`. It stays when `ACL SETUSER` disables its user or removes its
+    /// password.
+    ///
+    /// # Errors
+    /// The users cannot be read.
+    pub fn granted_to_connection(&self, caller: &Caller, keyspace: &str) -> Result<Granted, ReadError> {
+        if !self.is_enabled() {
+            return Ok(Granted::Everything);
+        }
+        self.granted_by(self.0.reader.by(caller.clone()).connection_policy(), caller, keyspace)
+    }
+
+    fn granted_by(
+        &self,
+        policy: Result<Option<Arc<Policy>>, ReadError>,
+        caller: &Caller,
+        keyspace: &str,
+    ) -> Result<Granted, ReadError> {
+        let policy = match policy {
             Ok(Some(policy)) => policy,
             Ok(None) => return Ok(Granted::Everything),
             Err(ReadError::Kv(KvError::Auth(_))) => return Ok(Granted::Nothing),
