@@ -74,6 +74,8 @@ pub(crate) struct Running {
     pub(crate) catalog: Option<Arc<Catalog>>,
     /// Ascending by id, group 0 first.
     pub(crate) groups: Vec<Arc<RunningGroup>>,
+    /// Whether replicas that were found on the disk at the start are still being opened.
+    pub(crate) is_loading: bool,
     pub(crate) failed: Vec<FailedReplica>,
     /// Which replicas those are.
     pub(crate) failed_groups: Vec<(GroupId, Replica)>,
@@ -192,6 +194,12 @@ impl Keyspaces {
     /// The catalog as this member last saw it; empty while the member catches up after its start.
     pub fn catalog(&self) -> Arc<Catalog> {
         self.0.running.borrow().catalog.clone().unwrap_or_default()
+    }
+
+    /// Whether this member has not yet caught up after its start, or opened all its replicas. It serves those that it has opened.
+    pub fn is_starting(&self) -> bool {
+        let running = self.0.running.borrow();
+        running.catalog.is_none() || running.is_loading
     }
 
     /// The catalog, with every change that was acknowledged before this call.

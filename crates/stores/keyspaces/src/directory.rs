@@ -62,6 +62,15 @@ pub(crate) fn replica_directory(data_dir: &Path, id: GroupId, serial: u32) -> Pa
     data_dir.join(GROUPS).join(if serial == 0 { id.to_string() } else { format!("{id}-{serial}") })
 }
 
+/// The size of the files below `path`. What cannot be read counts as empty.
+pub(crate) fn size_bytes(path: &Path) -> u64 {
+    let size = |entry: fs::DirEntry| match entry.metadata() {
+        Ok(metadata) if metadata.is_dir() => size_bytes(&entry.path()),
+        metadata => metadata.map_or(0, |metadata| metadata.len()),
+    };
+    fs::read_dir(path).into_iter().flatten().flatten().map(size).sum()
+}
+
 /// The directories of all groups but group 0, ascending by id and serial.
 pub(crate) fn replica_directories(data_dir: &Path) -> io::Result<Vec<ReplicaDirectory>> {
     let parse = |path: PathBuf| {

@@ -2,6 +2,8 @@
 //!
 //! After a restart, group 0 replays its log through outdated catalogs. Until it has caught up, only groups that have a directory are
 //! started, and none is created. A retired replica stays retired, so an outdated catalog is enough to remove one.
+//!
+//! The stored replicas load in the background. Nothing touches the files of one that is loading: a repair or a removal waits for it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -22,6 +24,7 @@ use crate::directory::{self, ReplicaDirectory};
 use crate::error::GroupFailure;
 use crate::group::RunningGroup;
 use crate::group_config::group_config;
+use crate::loading::{Load, Loading};
 use crate::mirror::definition;
 use crate::model::{Model, QUOTA_OPTION, RESTORING_OPTION, Started};
 use crate::replicas::LocalReplica;
@@ -35,6 +38,9 @@ const FAILED_INTERVAL: Duration = Duration::from_millis(200);
 /// While many replicas start, the front-ends are told of them this often.
 const PUBLISH_INTERVAL: Duration = Duration::from_millis(200);
 
+/// How long the first catalog waits for the stored replicas. Front-ends then usually find all of them at once.
+const LOADING_GRACE: Duration = Duration::from_millis(250);
+
 /// A younger process does not restart itself for a replica, so one that keeps failing cannot keep the others down.
 const UPTIME_BEFORE_RESTART: Duration = Duration::from_secs(300);
 
@@ -42,6 +48,9 @@ const UPTIME_BEFORE_RESTART: Duration = Duration::from_secs(300);
 pub(crate) struct Host {
     keyspaces: Keyspaces,
     replicas: BTreeMap<GroupId, Hosted>,
+    loading: Loading<(Starting, Opened)>,
+    /// Those that have loaded, until all have.
+    loaded: Vec<GroupId>,
     /// Replicas that their groups have removed.
     left: BTreeSet<(GroupId, Replica)>,
     /// The last failure of each replica, also after it has started again.
@@ -63,9 +72,11 @@ struct Hosted {
 }
 
 /// A replica that is about to be opened.
-struct Starting<'a> {
+struct Starting {
     model: Arc<dyn Model>,
-    keyspace: &'a Keyspace,
+    /// One that has its group.
+    catalog: Catalog,
+    id: GroupId,
     shard: usize,
     replica: Replica,
     hosts: Arc<ReplicaHosts>,
@@ -79,6 +90,8 @@ impl Host {
         Host {
             keyspaces,
             replicas: BTreeMap::new(),
+            loading: Loading::default(),
+            loaded: Vec::new(),
             left: BTreeSet::new(),
             restarts: BTreeMap::new(),
             may_restart_at: Instant::now() + UPTIME_BEFORE_RESTART,
@@ -101,11 +114,17 @@ impl Host {
             tokio::select! {
                 _ = &mut stop => break,
                 first = first_failure(&self.replicas) => self.retire_failed(first).await,
+                () = self.loading.one() => {
+                    let are_many = self.loading.replicas().len() > LISTED_GROUPS_MAX;
+                    self.take_loaded(if are_many { PUBLISH_INTERVAL } else { Duration::ZERO }).await;
+                    self.followed = None; // their options may have changed meanwhile
+                }
                 Ok(()) = catalog_changes.changed() => {}
                 () = keyspaces.0.wake_host.notified() => {}
                 () = tokio::time::sleep(keyspaces.scaled(interval)), if has_failed || !is_current => {}
             }
         }
+        self.take_loaded(Duration::MAX).await;
         let ids: Vec<_> = self.replicas.keys().copied().collect();
         self.stop(&ids).await;
         Ok(())
@@ -115,6 +134,9 @@ impl Host {
     async fn run_repairs(&mut self) {
         let repairs = std::mem::take(&mut *self.keyspaces.repairs());
         for repair in repairs {
+            if self.loading.replicas().contains_key(&repair.group) {
+                self.take_loaded(Duration::MAX).await;
+            }
             let key = (repair.group, repair.replica);
             let keyspace = self.replicas.get(&repair.group).map(|hosted| hosted.group.keyspace.clone());
             self.stop(&[repair.group]).await;
@@ -136,6 +158,9 @@ impl Host {
         }
         if generation > 0 {
             self.keyspaces.scale_to(&catalog, self.member());
+            if self.loading.replicas().iter().any(|(id, replica)| catalog.is_retired(*id, *replica)) {
+                self.take_loaded(Duration::MAX).await;
+            }
             self.inform_replicas(&catalog);
             let groups = self.replicas.values().map(|hosted| &hosted.group);
             let retired = groups.filter(|group| catalog.is_retired(group.id, group.replica));
@@ -190,7 +215,8 @@ impl Host {
     /// Returns the replicas that have data and do not run, ascending.
     async fn update_files(&self, catalog: &Catalog) -> Result<Vec<ReplicaDirectory>, GroupFailure> {
         let (config, catalog, member) = (self.keyspaces.0.config.clone(), catalog.clone(), self.member());
-        let running: BTreeSet<_> = self.replicas.keys().copied().collect();
+        let running: BTreeSet<_> =
+            self.replicas.keys().chain(self.loading.replicas().keys()).copied().collect();
         let stored = tokio::task::spawn_blocking(move || {
             let raised = config.port.version.raise(Version::BASE);
             let Some(data_dir) = data_dir(&config) else { return Ok(Vec::new()) };
@@ -209,30 +235,35 @@ impl Host {
     /// Starts the replicas that should run and do not. All members take them in the same order, so a new group soon has a quorum.
     async fn start_missing(&mut self, catalog: &Catalog, stored: &[ReplicaDirectory], is_current: bool) {
         let (keyspaces, mut jobs) = (self.keyspaces.clone(), Vec::new());
+        let is_restart = keyspaces.0.running.borrow().catalog.is_none() && self.loading.replicas().is_empty();
+        let mut loads = Vec::new();
         for keyspace in catalog.keyspaces() {
             for (shard, group) in keyspace.groups.iter().enumerate() {
-                if self.replicas.contains_key(&group.id) {
+                if self.replicas.contains_key(&group.id) || self.loading.replicas().contains_key(&group.id) {
                     continue;
                 }
                 let replica = self.stored_replica(catalog, group, stored);
+                let queue = if is_restart && replica.is_some() { &mut loads } else { &mut jobs };
                 let replica = replica.or_else(|| is_current.then(|| self.new_replica(keyspace, group))?);
                 let may_start =
                     |key| !self.left.contains(&key) && self.restarts.get(&key).is_none_or(Restart::is_due);
                 if let Some(replica) = replica.filter(|replica| may_start((group.id, *replica))) {
-                    jobs.extend(
-                        self.prepare(keyspace, shard, replica).map(|it| it.open(&keyspaces, catalog)),
-                    );
+                    queue.extend(self.prepare(catalog, keyspace, shard, replica));
                 }
             }
+        }
+        if !loads.is_empty() {
+            self.begin_loading(loads).await;
         }
         if jobs.is_empty() {
             return;
         }
         let pause = if jobs.len() > LISTED_GROUPS_MAX { PUBLISH_INTERVAL } else { Duration::ZERO };
+        let jobs = Vec::from_iter(jobs.into_iter().map(|starting| starting.open(keyspaces.clone())));
         let mut opened = start_in_turn(jobs, !stored.is_empty());
         let (mut started, mut published) = (Vec::new(), Instant::now());
         while let Some((starting, outcome)) = opened.next().await {
-            started.extend(self.add(catalog, starting, outcome));
+            started.extend(self.add(starting, outcome));
             if published.elapsed() >= pause {
                 self.publish_groups();
                 published = Instant::now();
@@ -242,16 +273,56 @@ impl Host {
         self.log_each(&started, "started a group");
     }
 
+    async fn begin_loading(&mut self, replicas: Vec<Starting>) {
+        // An etcd keyspace stays on the disk, so it opens quickly at any size.
+        let in_memory = replicas.iter().filter(|it| it.keyspace().model != crate::ETCD);
+        let directories = Vec::from_iter(in_memory.filter_map(|it| {
+            let path =
+                directory::replica_directory(data_dir(&self.keyspaces.0.config)?, it.id, it.replica.serial);
+            Some((it.keyspace().name.clone(), path))
+        }));
+        let sizes = tokio::task::spawn_blocking(move || {
+            let mut sizes = BTreeMap::<String, u64>::new();
+            for (keyspace, path) in directories {
+                *sizes.entry(keyspace).or_default() += directory::size_bytes(&path);
+            }
+            sizes
+        });
+        let sizes = sizes.await.unwrap_or_default();
+        let load = |starting: Starting| Load {
+            group: starting.id,
+            replica: starting.replica,
+            keyspace_bytes: sizes.get(&starting.keyspace().name).copied().unwrap_or(0),
+            open: starting.open(self.keyspaces.clone()),
+        };
+        self.loading = Loading::start(replicas.into_iter().map(load).collect());
+        self.take_loaded(LOADING_GRACE).await;
+    }
+
+    /// Waits up to `limit` for the replicas that are loading, and takes in those that have.
+    async fn take_loaded(&mut self, limit: Duration) {
+        tokio::time::timeout(limit, self.loading.all()).await.ok();
+        for (starting, outcome) in self.loading.take() {
+            let started = self.add(starting, outcome);
+            self.loaded.extend(started);
+        }
+        self.publish_groups();
+        if self.loading.replicas().is_empty() {
+            let mut started = std::mem::take(&mut self.loaded);
+            started.retain(|id| self.replicas.contains_key(id));
+            self.log_each(&started, "started a group");
+        }
+    }
+
     /// Takes in a replica that was opened. Returns its group if it runs.
-    fn add(&mut self, catalog: &Catalog, starting: Starting<'_>, outcome: Opened) -> Option<GroupId> {
-        let Starting { model, keyspace, shard, replica, hosts } = starting;
-        let (id, name) = (keyspace.groups[shard].id, &keyspace.name);
+    fn add(&mut self, starting: Starting, outcome: Opened) -> Option<GroupId> {
+        let (name, options) = (&starting.keyspace().name.clone(), start_options(starting.keyspace()));
+        let Starting { model, catalog, id, shard, replica, hosts } = starting;
         match outcome {
             Ok(Ok(Started { node, handle })) => {
                 let local = LocalReplica { model: model.name(), keyspace: name.clone(), shard, handle };
                 let group = Arc::new(RunningGroup::new(id, replica, node.handle(), local));
                 group.node.set_full_member(catalog.is_full_member(replica.member));
-                let (options, catalog) = (start_options(keyspace), catalog.clone());
                 self.replicas.insert(id, Hosted { node, group, options, catalog, hosts });
                 return Some(id);
             }
@@ -315,7 +386,13 @@ impl Host {
     }
 
     /// `None` if this program cannot run the replica.
-    fn prepare<'a>(&self, keyspace: &'a Keyspace, shard: usize, replica: Replica) -> Option<Starting<'a>> {
+    fn prepare(
+        &self,
+        catalog: &Catalog,
+        keyspace: &Keyspace,
+        shard: usize,
+        replica: Replica,
+    ) -> Option<Starting> {
         let Some(model) = self.keyspaces.model(&keyspace.model).cloned() else {
             tracing::error!(
                 keyspace = keyspace.name,
@@ -326,7 +403,14 @@ impl Host {
         };
         let hosts = Arc::default();
         record_hosts(&hosts, keyspace.groups[shard].all_replicas().chain([replica]));
-        Some(Starting { model, keyspace, shard, replica, hosts })
+        Some(Starting {
+            model,
+            catalog: catalog.clone(),
+            id: keyspace.groups[shard].id,
+            shard,
+            replica,
+            hosts,
+        })
     }
 
     fn member(&self) -> NodeId {
@@ -410,19 +494,24 @@ impl Host {
         self.keyspaces.0.running.send_modify(|running| {
             running.failed = self.failed().map(|restart| restart.failed.clone()).collect();
             running.failed_groups = self.restarts.keys().copied().filter(|key| self.is_down(key)).collect();
+            running.is_loading = !self.loading.replicas().is_empty();
             running.groups.truncate(1);
             running.groups.extend(self.replicas.values().map(|replica| replica.group.clone()));
         });
     }
 }
 
-impl<'a> Starting<'a> {
-    /// Opens the replica on a thread that may block. `catalog` is the one that has its keyspace.
-    async fn open(self, keyspaces: &Keyspaces, catalog: &Catalog) -> (Starting<'a>, Opened) {
-        let Starting { keyspace, shard, replica, .. } = self;
-        let group = &keyspace.groups[shard];
-        let config = group_config(keyspaces, keyspace, group, replica, self.hosts.clone());
-        let (id, model, catalog) = (group.id, self.model.clone(), catalog.clone());
+impl Starting {
+    fn keyspace(&self) -> &Keyspace {
+        self.catalog.group(self.id).expect("the group is from this catalog").0
+    }
+
+    /// Opens the replica on a thread that may block.
+    async fn open(self, keyspaces: Keyspaces) -> (Starting, Opened) {
+        let Starting { id, shard, replica, .. } = self;
+        let keyspace = self.keyspace();
+        let config = group_config(&keyspaces, keyspace, &keyspace.groups[shard], replica, self.hosts.clone());
+        let (model, catalog) = (self.model.clone(), self.catalog.clone());
         let (quota_bytes, data_dir) =
             (keyspaces.quota_bytes(keyspace), data_dir(&keyspaces.0.config).map(Path::to_owned));
         let data_dir = data_dir.filter(|_| !keyspace.is_memory_only());

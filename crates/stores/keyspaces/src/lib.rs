@@ -36,6 +36,7 @@ mod group_config;
 pub mod history;
 mod host;
 mod leadership;
+mod loading;
 mod locate;
 mod measure;
 mod members;

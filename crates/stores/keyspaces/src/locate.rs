@@ -107,9 +107,7 @@ impl Keyspaces {
 
     /// The error for a keyspace that exists, and that this member does not serve yet.
     pub(crate) fn not_ready(&self, name: &str) -> KeyspaceError {
-        // The host publishes its first catalog when it has opened all replicas.
-        let is_starting = self.0.running.borrow().catalog.is_none();
-        let why = if is_starting { ", which is still loading its keyspaces" } else { "" };
+        let why = if self.is_starting() { ", which is still loading its keyspaces" } else { "" };
         KeyspaceError::Unavailable(format!("keyspace {name:?} is not ready on this member{why}"))
     }
 }

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use futures_util::FutureExt;
 use keyspaces::{DEFAULT, DiskFault, ETCD, GroupId, LISTED_GROUPS_MAX, RunningGroup};
 use node::Outage;
 use serving::health::{Condition, Wait};
@@ -99,9 +98,7 @@ impl Watch {
 
     fn awaited(&self) -> Option<String> {
         let Context { keyspaces, health, .. } = &self.context;
-        if keyspaces.default_store().waiting().is_some()
-            || keyspaces.changes().next().now_or_never().is_none()
-        {
+        if keyspaces.default_store().waiting().is_some() || keyspaces.is_starting() {
             return Some("the keyspaces are starting".to_owned());
         }
         health.state().awaited.first().map(|name| format!("the keyspace {name} is being created"))
