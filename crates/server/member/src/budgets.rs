@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use budget::memory::{self, Allowance};
-use budget::{Resource, disk};
+use budget::memory::{self, Allowance, Footprint};
+use budget::{Resource, Shortage, disk};
 use config::Config;
 use futures_util::future::ready;
 use rpc::{Codec, Method};
@@ -24,6 +24,9 @@ const DISK_NEAR_BYTES: u64 = 256 << 20;
 const MEASURE_NEAR_EVERY: Duration = Duration::from_millis(20);
 
 const NEARLY_FULL_PERCENT: u64 = 90;
+
+/// Fragmentation is reported once it takes one part in this many of the member's memory.
+const FRAGMENTED_SHARE: u64 = 8;
 
 const TELL_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -151,15 +154,34 @@ impl Collector for Budgets {
             }
         };
         disk::shortage(0).into_iter().for_each(|cause| add(Resource::Disk, cause));
-        memory::shortages().into_values().for_each(|shortage| add(shortage.resource, shortage.cause));
+        let resident = describe_resident().map(|text| format!("; {text}")).unwrap_or_default();
+        for Shortage { resource, cause } in memory::shortages().into_values() {
+            add(resource, if resource == Resource::Memory { cause + &resident } else { cause });
+        }
         // ZooKeeper refuses the write that would pass an allowance, so its keyspaces stop just short of a shortage.
         let (name, advice) = describe(Resource::Memory);
+        let (caches, usage) = (memory::evicting_keyspaces(), memory::usage());
         for Allowance { keyspace, size_bytes, bytes_max, .. } in self.0.borrow().iter() {
             let percent = size_bytes * 100 / bytes_max;
+            let cause = match caches.contains(keyspace) {
+                false => {
+                    format!("keyspace {keyspace} has used {percent}% of its share of the memory{resident}")
+                }
+                true if usage.is_some_and(|usage| usage.is_under_pressure) => {
+                    format!("keyspace {keyspace} evicts more than its limits ask, to free memory{resident}")
+                }
+                true => continue, // it is meant to be full
+            };
             if percent >= NEARLY_FULL_PERCENT && reported.insert(name) {
-                let cause = format!("keyspace {keyspace} has used {percent}% of its share of the memory");
                 report.add(Condition::warning(name, cause, advice));
             }
+        }
+        let fragmented_bytes = memory::footprint().fragmented_bytes;
+        if usage.is_some_and(|usage| fragmented_bytes > usage.limit_bytes / FRAGMENTED_SHARE) {
+            let cause = format!("the member's memory is fragmented{resident}");
+            let advice =
+                "wait: the member moves values together, except while a checkpoint or a backup reads them";
+            report.add(Condition::warning("memory_fragmented", cause, advice));
         }
         // These leave no state to look at.
         for resource in [Resource::Descriptors, Resource::Memory] {
@@ -173,6 +195,17 @@ impl Collector for Budgets {
             }
         }
     }
+}
+
+/// What the member's resident memory consists of, if that is known.
+fn describe_resident() -> Option<String> {
+    let Footprint { resident_bytes, keyspace_bytes, fragmented_bytes } = memory::footprint();
+    let limit_bytes = memory::usage().filter(|_| resident_bytes > 0)?.limit_bytes;
+    let [resident, limit, keyspaces, fragmented] =
+        [resident_bytes, limit_bytes, keyspace_bytes, fragmented_bytes].map(|bytes| bytes >> 20);
+    Some(format!(
+        "{resident} of {limit} MiB are resident here: {keyspaces} for keyspaces, {fragmented} lost to fragmentation"
+    ))
 }
 
 /// The name of a resource's condition, and what to do about it.
