@@ -17,6 +17,7 @@ pub mod client_port;
 mod coalescing_io;
 mod connection;
 mod counted_io;
+mod fair_share;
 mod hangup;
 pub mod health;
 pub mod http;
@@ -32,6 +33,7 @@ mod task_failures;
 
 pub use connection::{Acceptor, Handler, Peer};
 pub use counted_io::Traffic;
+pub use fair_share::FairShare;
 pub use hangup::HangupCheck;
 pub use listener::{Listener, Stream};
 pub use shutdown::{Shutdown, Tasks};

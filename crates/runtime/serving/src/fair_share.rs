@@ -1,0 +1,127 @@
+//! Limits how long one port's connections keep a thread from the other sockets.
+//!
+//! The runtime runs ready tasks in order. Behind fifty connections with deep pipelines, another port's request would wait for all of them.
+//! So a thread does one *share* of a port's work, and then looks at the sockets again. Meanwhile the port's connections wait in the order
+//! in which they came, so none of them gets a second turn before the others have had their first.
+
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use tokio::sync::Mutex;
+
+/// The commands in one share. They take a few times as long as the system call that ends it.
+const SHARE: usize = 256;
+
+/// This many bytes of requests count as one more command.
+const BYTES_PER_COMMAND: usize = 1 << 10;
+
+/// Threads beyond this number share their accounts.
+const ACCOUNTS: usize = 32;
+
+env::process_local! {
+    static THREADS: AtomicUsize = AtomicUsize::new(0);
+}
+
+thread_local! {
+    static ACCOUNT: usize = THREADS.fetch_add(1, Ordering::Relaxed) % ACCOUNTS;
+}
+
+/// What the connections of one port have taken of each thread.
+#[derive(Debug, Default)]
+pub struct FairShare([Account; ACCOUNTS]);
+
+/// Aligned to a cache line, so that threads do not contend.
+#[derive(Debug, Default)]
+#[repr(align(64))]
+struct Account {
+    spent: AtomicUsize,
+    /// Its waiters are the connections that wait for the next share.
+    queue: Mutex<()>,
+}
+
+impl FairShare {
+    /// Charges the port for commands that one of its connections is about to run.
+    #[inline]
+    pub fn spend(&self, commands: usize, bytes: usize) {
+        self.account().spent.fetch_add(commands + bytes / BYTES_PER_COMMAND, Ordering::Relaxed);
+    }
+
+    /// Whether a connection must wait for its [`turn`](Self::turn) before it takes up more commands.
+    #[inline]
+    pub fn is_spent(&self) -> bool {
+        self.account().is_spent()
+    }
+
+    /// Waits until the port has some of its share left. Cancel safe.
+    pub async fn turn(&self) {
+        let account = self.account();
+        let _first = account.queue.lock().await;
+        if account.is_spent() {
+            // Unlike a plain wake-up, this has the runtime look at the sockets first.
+            tokio::task::yield_now().await;
+            account.spent.store(0, Ordering::Relaxed);
+        }
+    }
+
+    #[inline]
+    fn account(&self) -> &Account {
+        &self.0[ACCOUNT.with(|account| *account)]
+    }
+}
+
+impl Account {
+    #[inline]
+    fn is_spent(&self) -> bool {
+        self.spent.load(Ordering::Relaxed) >= SHARE
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::Write;
+    use std::os::unix::net::UnixStream;
+    use std::sync::Arc;
+
+    use tokio::io::AsyncReadExt;
+    use tokio::task::JoinSet;
+
+    use super::*;
+
+    /// Fifty connections always have a pipeline ready. The first of them sends the neighbour its request.
+    #[tokio::test]
+    async fn a_neighbour_waits_for_one_share_and_each_connection_gets_its_turn() {
+        const PIPELINE: usize = SHARE / 2;
+        let (client, server) = UnixStream::pair().unwrap();
+        server.set_nonblocking(true).unwrap();
+        let mut server = tokio::net::UnixStream::from_std(server).unwrap();
+        let (share, client) = (Arc::<FairShare>::default(), Arc::new(client));
+        let turns = Arc::<std::sync::Mutex<Vec<usize>>>::default();
+        let seen = turns.clone();
+        let neighbour = tokio::spawn(async move {
+            server.read_u8().await.unwrap();
+            (seen.lock().unwrap().len(), server)
+        });
+        let mut flood = JoinSet::new();
+        for connection in 0..50 {
+            let (share, turns, client) = (share.clone(), turns.clone(), client.clone());
+            flood.spawn(async move {
+                for _ in 0..3 {
+                    if share.is_spent() {
+                        share.turn().await;
+                    }
+                    share.spend(PIPELINE, 0);
+                    turns.lock().unwrap().push(connection);
+                    if connection == 0 {
+                        (&*client).write_all(b"x").unwrap();
+                    }
+                    tokio::task::yield_now().await;
+                }
+            });
+        }
+        flood.join_all().await;
+        let (turns_before_neighbour, _server) = neighbour.await.unwrap();
+        assert!(turns_before_neighbour * PIPELINE <= 2 * SHARE, "{turns_before_neighbour}");
+        let turns = turns.lock().unwrap();
+        let last_first_turn = turns.iter().position(|connection| *connection == 49).unwrap();
+        assert!(last_first_turn < 100, "{turns:?}");
+    }
+}
