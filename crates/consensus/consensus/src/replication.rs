@@ -28,6 +28,10 @@ pub trait Consensus:
     /// The features of this protocol. The conformance suite tests that these work and that all others are refused.
     const CAPABILITIES: Capabilities;
 
+    /// Whether [`Request::Applied`] can give the next flush something to do. If not, a driver may leave out the flush of a batch that has
+    /// no other input.
+    const NEEDS_FLUSH_AFTER_APPLIED: bool = true;
+
     /// Returns this replica's role, epoch and log positions.
     fn status(&self) -> Status;
 

@@ -214,6 +214,14 @@ impl Submitter {
         self.writes.retain(|_, write| !is_unwanted(write.ticket));
     }
 
+    /// Has all further attempts of the commands whose tickets are `is_withdrawn` carry the empty command, which does nothing. They keep
+    /// their numbers, so either an earlier attempt executes or the empty command does (`AtMostOnce`), and the reply tells which.
+    pub fn withdraw_if(&mut self, is_withdrawn: impl Fn(u64) -> bool) {
+        for write in self.writes.values_mut().filter(|write| is_withdrawn(write.ticket)) {
+            write.body = Bytes::new();
+        }
+    }
+
     /// Completes every command and read as if its deadline had passed.
     pub fn expire_all(&mut self, outcomes: &mut Vec<Outcome>) {
         self.expire(Time(u64::MAX), outcomes);

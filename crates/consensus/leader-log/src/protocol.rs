@@ -95,6 +95,8 @@ macro_rules! protocol {
         impl consensus::Consensus for $core {
             const NAME: &'static str = $name;
             const CAPABILITIES: consensus::Capabilities = $crate::CAPABILITIES;
+            // `on_applied` asks for its checkpoint itself, and nothing in `end_batch` waits for the applied slot.
+            const NEEDS_FLUSH_AFTER_APPLIED: bool = false;
 
             fn status(&self) -> consensus::Status {
                 $crate::Replica::status(self, $crate::Core::campaign(self))

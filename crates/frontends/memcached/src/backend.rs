@@ -7,8 +7,9 @@ use std::time::Duration;
 use keyspaces::{Feature, Keyspace, Keyspaces};
 use redis::memcached::{self, Action, Batch, Operation, Reply, Status};
 use redis::{ClientId, DbKey, Request, Rights};
-use redis_store::{Link, MODEL, Mode, RedisModel, Summary};
+use redis_store::{Company, Link, MODEL, Mode, RedisModel, Rounds, Summary};
 use service_kit::Host;
+use serving::FairShare;
 
 use crate::stats::Stats;
 
@@ -30,7 +31,10 @@ pub(crate) struct Unavailable(pub String);
 pub(crate) struct Backend {
     pub host: Host,
     pub stats: Stats,
+    pub share: FairShare,
     keyspaces: Keyspaces,
+    /// Where the connections' writes meet.
+    rounds: Arc<Rounds>,
     /// To the keyspace as it was last seen; it may have been deleted and created again.
     link: Mutex<Option<Arc<Link>>>,
     /// Read without the log, and not reported yet.
@@ -45,7 +49,15 @@ impl Unavailable {
 
 impl Backend {
     pub(crate) fn new(host: Host, keyspaces: Keyspaces) -> Backend {
-        Backend { host, stats: Stats::new(), keyspaces, link: Mutex::default(), used: Mutex::default() }
+        Backend {
+            host,
+            stats: Stats::new(),
+            share: FairShare::default(),
+            keyspaces,
+            rounds: Rounds::new(),
+            link: Mutex::default(),
+            used: Mutex::default(),
+        }
     }
 
     /// Returns the replies to the first operations, at least one.
@@ -64,9 +76,15 @@ impl Backend {
             operations.truncate(first);
         }
         operations.iter_mut().for_each(|operation| self.limit_join(&mut operation.action));
-        let mode = if operations.iter().all(Operation::is_read) { Mode::Read } else { Mode::Log };
+        let is_read = operations.iter().all(Operation::is_read);
         let mut request = Request::Memcached(Batch { rights, quota_bytes: 0, operations });
-        let outcome = self.link().await?.run(&mut request, mode).await.map_err(Unavailable::of)?;
+        let link = self.link().await?;
+        let outcome = if is_read {
+            link.run(&mut request, Mode::Read).await
+        } else {
+            self.rounds.run(&link, &mut request, Company { is_anonymous: true, is_gated: false }).await
+        };
+        let outcome = outcome.map_err(Unavailable::of)?;
         self.note_used(outcome.used);
         Ok(outcome.memcached)
     }

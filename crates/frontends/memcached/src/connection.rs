@@ -77,6 +77,9 @@ impl<'c, P: Protocol, S: AsyncRead + AsyncWrite + Send + Unpin> Connection<'c, P
             .map_err(io::Error::other)?;
         self.caller = users.certified(self.peer).unwrap_or(Caller::Nobody);
         loop {
+            if self.backend.share.is_spent() && !self.input.is_empty() {
+                Box::pin(self.backend.share.turn()).await;
+            }
             // Looked up anew each time, so that a change of roles reaches open connections.
             users.accounts().confirm().await;
             let permissions = if users.is_enabled() {
@@ -111,6 +114,7 @@ impl<'c, P: Protocol, S: AsyncRead + AsyncWrite + Send + Unpin> Connection<'c, P
             && !matches!(commands.last(), Some(Command::LogIn { .. } | Command::Close))
             && self.protocol.decode(&mut self.input, needs_login, &mut commands)
         {}
+        self.backend.share.spend(commands.len(), available - self.input.len());
         commands
     }
 

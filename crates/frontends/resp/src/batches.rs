@@ -3,7 +3,7 @@
 use std::sync::LazyLock;
 
 use redis::{Commands, Error, Outcome, Reader, Request};
-use redis_store::{Mode, RunError, unix_ms};
+use redis_store::{Company, Mode, RunError, unix_ms};
 
 use crate::session::Session;
 
@@ -54,10 +54,14 @@ pub(crate) async fn execute(
         *commands = batch.commands;
         return Ok(outcome);
     }
-    let is_gated = mode == Mode::Log && session.shards.count() > 1;
-    let _pass = if is_gated { Some(session.hub.write_gate.pass().await) } else { None };
     let mut request = Request::Batch(batch);
-    let result = link.run(&mut request, mode).await;
+    let result = if mode == Mode::Log {
+        let is_anonymous = !session.is_subscriber() && !session.tracking.ignores_own_writes;
+        let company = Company { is_anonymous, is_gated: session.shards.count() > 1 };
+        session.hub.rounds.run(link, &mut request, company).await
+    } else {
+        link.run(&mut request, mode).await
+    };
     if let Request::Batch(batch) = request {
         *commands = batch.commands;
     }

@@ -99,6 +99,9 @@ impl Connection {
 
     async fn converse(&mut self) -> Result<(), Gone> {
         loop {
+            if self.session.hub.share.is_spent() && !self.input.is_empty() {
+                Box::pin(self.session.hub.share.turn()).await;
+            }
             self.session.login.confirm().await;
             if self.session.login.refresh() && self.session.has_standing_request() {
                 // What it asked for was allowed by rights that it may have lost.
@@ -197,6 +200,8 @@ impl Connection {
 
     /// Runs the pipeline, unless its client leaves while there is no leader.
     async fn flush(&mut self) -> Result<(), Gone> {
+        let pipeline = &self.session.pipeline;
+        self.session.hub.share.spend(pipeline.steps.len(), pipeline.commands.size());
         if self.session.pipeline.mode() != Mode::Log || env::is_planted("abandoned-command-runs") {
             flush(&mut self.session).await;
             return Ok(());

@@ -10,9 +10,9 @@ use std::time::Instant;
 use keyspaces::{Keyspace, Keyspaces};
 use redis::reshard::Layout;
 use redis::{ClientId, Event, EventKind, Origin, Settings};
-use redis_store::{Link, Listener, Observer, unix_ms};
+use redis_store::{Link, Listener, Observer, Rounds, unix_ms};
 use service_kit::Host;
-use serving::Traffic;
+use serving::{FairShare, Traffic};
 use tokio::sync::watch;
 use types::NodeId;
 
@@ -38,8 +38,9 @@ pub(crate) struct Hub {
     pub(crate) started: Instant,
     pub(crate) traffic: Arc<Traffic>,
     pub(crate) statistics: Statistics,
-    /// Writes pass it while there are several shards.
-    pub(crate) write_gate: Arc<node::WriteGate>,
+    /// Where the connections' writes meet.
+    pub(crate) rounds: Arc<Rounds>,
+    pub(crate) share: FairShare,
     /// The figures of this member's replicas as of the last second, for readers that cannot wait for a script to end.
     pub(crate) recent_statistics: Mutex<Vec<redis::Statistics>>,
     pub(crate) tracker: Mutex<Tracker>,
@@ -75,7 +76,8 @@ impl Hub {
             started: Instant::now(),
             traffic,
             statistics: Statistics::new(),
-            write_gate: node::WriteGate::new(),
+            rounds: Rounds::new(),
+            share: FairShare::default(),
             recent_statistics: Mutex::default(),
             tracker: Mutex::default(),
             pause: watch::Sender::default(),

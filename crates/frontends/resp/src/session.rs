@@ -97,6 +97,8 @@ pub(crate) struct ReadTracking {
     pub(crate) by_default: bool,
     /// `CLIENT CACHING`, for the next command or transaction.
     pub(crate) next: Option<bool>,
+    /// `NOLOOP`. A shard must then know which writes are this client's.
+    pub(crate) ignores_own_writes: bool,
 }
 
 pub(crate) struct Session {

@@ -18,6 +18,10 @@ const STREAK_MIN: u32 = 4;
 /// The streak is kept up to this length, and a late entry halves it. So one pause does not end a busy period, and two do.
 const STREAK_MAX: u32 = 3 * STREAK_MIN;
 
+/// While commands are merged, the next entry may take this many commits' time. Their clients are answered together and write again
+/// together, so it comes later than the first of them would have sent it.
+const MERGED_PATIENCE: u32 = 4;
+
 /// Decides whether commit notices wait.
 #[derive(Debug, Default)]
 pub(crate) struct CommitNotices {
@@ -26,6 +30,8 @@ pub(crate) struct CommitNotices {
     /// When the first notice after that entry was ready.
     notice_at: Option<Time>,
     streak: u32,
+    /// For how many more entries [`MERGED_PATIENCE`] applies.
+    patient_entries: u32,
     /// `None` while no notice waits.
     deadline: Option<Time>,
 }
@@ -34,6 +40,11 @@ impl CommitNotices {
     /// A follower has forwarded writes, and waits for their commit.
     pub(crate) fn forwarded(&mut self) {
         self.streak = 0;
+    }
+
+    /// A command for several clients has arrived.
+    pub(crate) fn merged(&mut self) {
+        self.patient_entries = STREAK_MIN;
     }
 
     /// Whether a batch that sends nothing but notices keeps them back. `is_new` if it has added one.
@@ -55,10 +66,12 @@ impl CommitNotices {
             return;
         }
         if let Some(notice_at) = self.notice_at.take() {
-            let was_soon = now.since(notice_at) <= notice_at.since(self.entry_at).min(WAIT_MAX);
+            let patience = if self.patient_entries > 0 { MERGED_PATIENCE } else { 1 };
+            let was_soon = now.since(notice_at) <= (notice_at.since(self.entry_at) * patience).min(WAIT_MAX);
             self.streak = if was_soon { (self.streak + 1).min(STREAK_MAX) } else { self.streak / 2 };
         }
         self.entry_at = now;
+        self.patient_entries = self.patient_entries.saturating_sub(1);
     }
 
     /// When the waiting notices leave at the latest.
@@ -94,6 +107,17 @@ mod tests {
         assert_eq!(commit(&mut CommitNotices::default(), &mut Time(0), 20, COMMIT * 2), 0);
         let (mut notices, mut now) = busy();
         assert_eq!(commit(&mut notices, &mut now, 20, COMMIT * 2), 1);
+    }
+
+    #[test]
+    fn notices_wait_for_later_entries_only_while_commands_are_merged() {
+        let (mut notices, mut now) = (CommitNotices::default(), Time(0));
+        let merged = |_| {
+            notices.merged();
+            commit(&mut notices, &mut now, 1, COMMIT * 3)
+        };
+        assert_eq!((0..20).map(merged).sum::<usize>(), 20 - STREAK_MIN as usize);
+        assert_eq!(commit(&mut notices, &mut now, 20, COMMIT * 3), STREAK_MIN as usize);
     }
 
     #[test]

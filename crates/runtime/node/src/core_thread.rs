@@ -9,6 +9,8 @@
 //! A sender that finds it idle runs the batch itself ([`crate::combining_lock`]). Under load, writes may wait for a later
 //! batch ([`crate::write_batcher`], [`crate::group_commit`]), and so may commit notices ([`crate::commit_notices`]).
 //!
+//! A batch that brings only apply reports needs no flush, unless something has waited for them.
+//!
 //! The core sees nothing but `Input`s, the clocks and its seed.
 //!
 //! Invariants:
@@ -23,9 +25,10 @@
 //! - `ClientsBeforePeers`: a leader that is about to answer its own clients does so before it sends its peers the commit slot. Its bulk
 //!   frames leave with the next batch, at the latest with the apply thread's report. Control frames never wait.
 //! - `NoRetryWithoutClient`: a command whose client has left is not retried, because it could overwrite what that client has since
-//!   written through another member.
+//!   written through another member. A command of several clients is [withdrawn](crate::merged) when one of them has left.
 
 mod commit_times;
+mod instants;
 mod log_cache;
 mod memory_log;
 mod outputs;
@@ -50,6 +53,7 @@ use transport::{Outbox, Peers};
 use types::{Epoch, Now, Slot, Time};
 
 use self::commit_times::CommitTimes;
+use self::instants::Instants;
 use self::log_cache::LogCache;
 pub(crate) use self::memory_log::MemoryLog;
 use self::requests::Write;
@@ -75,6 +79,7 @@ pub(crate) struct CoreThread<P: Driven> {
     core: P,
     out: Out<P>,
     heartbeat_interval: Duration,
+    instants: Instants,
     submitter: Submitter,
     /// Client writes that have not been passed to the submitter yet.
     write_batcher: WriteBatcher<Write>,
@@ -177,6 +182,7 @@ impl<P: Driven> CoreThread<P> {
             core: start.core,
             out: start.out,
             heartbeat_interval: start.heartbeat_interval,
+            instants: Instants::read(start.shared.clock),
             submitter: start.submitter,
             write_batcher: WriteBatcher::default(),
             group_commit: GroupCommit::default(),
@@ -356,6 +362,21 @@ impl<P: Driven> CoreThread<P> {
         }
     }
 
+    /// Ends a batch of apply reports without the timers and the flush, if neither has anything to do. Returns whether it did. A timer
+    /// that is due starts a batch of its own.
+    fn finish_reports(&mut self, now: Now) -> bool {
+        let is_serving = self.waiting_log.is_none() && !self.draining;
+        let has_requests = self.writes() > 0 || !self.forwarded.is_empty() || self.submitter.has_due();
+        let has_outputs = !self.out.actions.is_empty() || !self.outcomes.is_empty();
+        if P::NEEDS_FLUSH_AFTER_APPLIED || !is_serving || has_requests || has_outputs {
+            return false;
+        }
+        self.release_writes(now); // there are none, but the batcher learns that its clients have been answered
+        self.dispatch(now); // the frames that waited for those answers (`ClientsBeforePeers`)
+        self.publish_status(self.core.status());
+        true
+    }
+
     /// Flushes the core, checks its invariants and dispatches its outputs, until the submitter has nothing more to send.
     fn finish_batch(&mut self, now: Now) {
         let status = loop {
@@ -364,8 +385,11 @@ impl<P: Driven> CoreThread<P> {
             if !self.restart_gate.is_open() {
                 self.restart_gate.poll(now.mono, self.core.status().leader.is_some(), &mut self.submitter);
             }
-            for request in self.submitter.poll(now.mono) {
-                self.step(now, Input::Request(request));
+            // Without a deadline it has no request at all, which is usual on a follower.
+            if self.submitter.deadline().is_some() || self.submitter.has_due() {
+                for request in self.submitter.poll(now.mono) {
+                    self.step(now, Input::Request(request));
+                }
             }
             self.core.flush(now, &mut self.out);
             // Before the lease and every output, so that nobody acts on a broken state (`CheckBeforeOutput`).
@@ -532,12 +556,16 @@ impl<P: Driven> Worker for CoreThread<P> {
         if is_open {
             self.budget = budget;
             let now = self.shared.clock.now();
+            self.instants.renew(self.shared.clock, now.mono);
             let has_only_writes = !inputs.is_empty() && inputs.iter().all(CoreInput::is_client_write);
+            let has_only_reports = !inputs.is_empty() && inputs.iter().all(CoreInput::is_apply_report);
             for input in inputs.drain(..) {
                 self.input(now, input);
             }
             // Writes that only join those which wait give the core nothing to do.
-            if !has_only_writes || self.release_writes(now) {
+            let is_finished = (has_only_writes && !self.release_writes(now))
+                || (has_only_reports && self.finish_reports(now));
+            if !is_finished {
                 self.timers(now);
                 self.finish_batch(now);
             }
@@ -562,7 +590,7 @@ impl<P: Driven> Worker for CoreThread<P> {
             self.log_cache.deadline(),
             awaiting_apply,
         ];
-        all.into_iter().flatten().min().and_then(|time| self.shared.clock.instant(time))
+        self.instants.of(all.iter().filter_map(|time| *time).min()?)
     }
 
     /// Answers every request that still waits (`OneAnswerPerRequest`), and drops the outputs that were not dispatched.

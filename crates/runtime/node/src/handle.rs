@@ -24,6 +24,7 @@ use types::NodeId;
 use crate::dispatcher::dispatch_soon;
 use crate::inputs::{ClientInput, ClientPort, NOT_LEADER, Question, QuestionReply, WriteReply};
 use crate::mailbox::Rejected;
+use crate::merged::Merged;
 use crate::metrics::Metrics;
 use crate::replies::{AdminError, Applied, IncompleteState, ProposeError, ReadError};
 use crate::shared::Shared;
@@ -108,17 +109,22 @@ impl Handle {
     /// [`ProposeError`]; it is safe to try again.
     pub async fn raise_version(&self, version: Version, timeout: Duration) -> Result<(), ProposeError> {
         if self.version() < version {
-            self.propose_encoded(version.to_command(), timeout).await?;
+            self.propose_encoded(version.to_command(), None, timeout).await?;
         }
         Ok(())
     }
 
-    async fn propose_encoded(&self, body: Bytes, timeout: Duration) -> Result<Applied, ProposeError> {
+    async fn propose_encoded(
+        &self,
+        body: Bytes,
+        merged: Option<Merged>,
+        timeout: Duration,
+    ) -> Result<Applied, ProposeError> {
         if self.refuses() {
             return health::refuse(ProposeError::NoLeader).await;
         }
         let (reply, answer) = oneshot::channel();
-        let reply = WriteReply::Client(reply);
+        let reply = WriteReply::Client(reply, merged);
         let write = ClientInput::Write { body, timeout, reply };
         let traced = spans::begin_write(self.cluster_id());
         let applied = match self.offer(write) {

@@ -23,6 +23,7 @@ use types::{Epoch, NodeId, SessionId, Slot};
 use crate::driven::Driven;
 use crate::inline_apply::Lookups;
 use crate::mailbox::{BlockingBudget, Mailbox, Rejected};
+use crate::merged::Merged;
 use crate::replies::{AdminError, Applied, ProposeError, ReadError};
 use crate::sync_mode::JournalEvent;
 use crate::tap::{LogEnd, LogRequest, Visit};
@@ -51,7 +52,11 @@ pub(crate) enum CoreInput<P: Consensus> {
 
 impl<P: Consensus> CoreInput<P> {
     pub(crate) fn is_client_write(&self) -> bool {
-        matches!(self, CoreInput::Client(ClientInput::Write { reply: WriteReply::Client(_), .. }))
+        matches!(self, CoreInput::Client(ClientInput::Write { reply: WriteReply::Client(..), .. }))
+    }
+
+    pub(crate) fn is_apply_report(&self) -> bool {
+        matches!(self, CoreInput::Applied(_))
     }
 }
 
@@ -80,14 +85,25 @@ pub(crate) type AdminReply = oneshot::Sender<Result<(), AdminError>>;
 
 /// The recipient of a command's outcome.
 pub(crate) enum WriteReply {
-    /// A client.
-    Client(oneshot::Sender<Result<Applied, ProposeError>>),
+    /// A client, or the task that has merged the requests of several.
+    Client(oneshot::Sender<Result<Applied, ProposeError>>, Option<Merged>),
     /// The node itself, which publishes its name and client URLs.
     Publication,
     /// The audit thread, which ignores the outcome: the next audit raises the alarm again.
     Alarm,
     /// The timers of this epoch's leader, which ignore the outcome: they fire again if they need to.
     Timer(Epoch),
+}
+
+impl WriteReply {
+    /// How many requests the command stands for.
+    pub(crate) fn requests(&self) -> usize {
+        if let WriteReply::Client(_, Some(merged)) = self { merged.requests } else { 1 }
+    }
+
+    pub(crate) fn is_withdrawn(&self) -> bool {
+        matches!(self, WriteReply::Client(_, Some(merged)) if merged.withdrawal.is_withdrawn())
+    }
 }
 
 /// A question for the leader's timers, such as a lease renewal. A read round comes first, so the

@@ -21,6 +21,8 @@ use tokio::sync::oneshot;
 pub(crate) struct Waiters {
     /// With the time at which each was submitted.
     writes: HashMap<u64, (WriteReply, Tick)>,
+    /// How many requests `writes` stand for.
+    write_requests: usize,
     /// The commands among `writes` that a leader's timers proposed, with the epoch that it led in.
     timer_writes: BTreeMap<u64, Epoch>,
     reads: HashMap<u64, ReadWaiter>,
@@ -72,7 +74,12 @@ impl Waiters {
         if let WriteReply::Timer(epoch) = reply {
             self.timer_writes.insert(ticket, epoch);
         }
+        self.write_requests += reply.requests();
         self.writes.insert(ticket, (reply, submitted));
+    }
+
+    fn remove_write(&mut self, ticket: u64) -> Option<(WriteReply, Tick)> {
+        self.writes.remove(&ticket).inspect(|(reply, _)| self.write_requests -= reply.requests())
     }
 
     pub(crate) fn add_read(&mut self, ticket: u64, read: ReadWaiter) {
@@ -83,9 +90,9 @@ impl Waiters {
         self.admin_requests.insert(ticket, admin);
     }
 
-    /// How many commands wait.
+    /// How many writes wait. A merged command counts once for each of its clients.
     pub(crate) fn writes(&self) -> usize {
-        self.writes.len()
+        self.write_requests
     }
 
     /// Whether any request waits for a slot to be applied.
@@ -95,13 +102,13 @@ impl Waiters {
 
     /// A command was executed.
     pub(crate) fn applied(&mut self, ticket: u64, mut applied: Result<Applied, ProposeError>) -> Ended {
-        let Some((reply, submitted)) = self.writes.remove(&ticket) else { return Ended::Answered };
+        let Some((reply, submitted)) = self.remove_write(ticket) else { return Ended::Answered };
         if let Ok(applied) = &mut applied {
             applied.timing.submitted = submitted;
         }
         match reply {
             // The client may have gone away; its command is executed all the same.
-            WriteReply::Client(reply) => drop(reply.send(applied)),
+            WriteReply::Client(reply, _) => drop(reply.send(applied)),
             WriteReply::Publication if applied.is_err() => return Ended::PublicationFailed,
             WriteReply::Publication => return Ended::Published,
             WriteReply::Timer(_) => drop(self.timer_writes.remove(&ticket)),
@@ -186,8 +193,8 @@ impl Waiters {
         peers: &Peers,
         metrics: &Metrics,
     ) -> Ended {
-        if self.writes.contains_key(&ticket) {
-            metrics.proposals_failed.add(1);
+        if let Some((reply, _)) = self.writes.get(&ticket) {
+            metrics.proposals_failed.add(reply.requests() as u64);
             return self.applied(ticket, Err(propose_error(refusal)));
         }
         if let Some(read) = self.reads.remove(&ticket) {
@@ -217,8 +224,13 @@ impl Waiters {
 
     /// Forgets a command if its client has left, and returns whether it has.
     pub(crate) fn forget_if_unwanted(&mut self, ticket: u64) -> bool {
-        matches!(self.writes.get(&ticket), Some((WriteReply::Client(reply), _)) if reply.is_closed())
-            && self.writes.remove(&ticket).is_some()
+        matches!(self.writes.get(&ticket), Some((WriteReply::Client(reply, _), _)) if reply.is_closed())
+            && self.remove_write(ticket).is_some()
+    }
+
+    /// Whether one of the clients of a merged command has left.
+    pub(crate) fn is_withdrawn(&self, ticket: u64) -> bool {
+        self.writes.get(&ticket).is_some_and(|(reply, _)| reply.is_withdrawn())
     }
 
     /// Whether a timer's command is outstanding.
@@ -237,7 +249,7 @@ impl Waiters {
             is_ours
         });
         for ticket in &forgotten {
-            self.writes.remove(ticket);
+            self.remove_write(*ticket);
         }
         forgotten
     }
@@ -245,7 +257,7 @@ impl Waiters {
     /// Answers every waiting request with `Stopped`.
     pub(crate) fn stop(self, peers: &Peers) {
         for (reply, _) in self.writes.into_values() {
-            if let WriteReply::Client(reply) = reply {
+            if let WriteReply::Client(reply, _) = reply {
                 drop(reply.send(Err(ProposeError::Stopped)));
             }
         }

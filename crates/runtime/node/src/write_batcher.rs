@@ -27,6 +27,8 @@ const DECAY: usize = 16;
 #[derive(Debug)]
 pub(crate) struct WriteBatcher<W> {
     writes: Vec<W>,
+    /// How many clients' requests they stand for. All rules count these.
+    requests: usize,
     wait_max: Duration,
     /// When the first of them has waited long enough.
     deadline: Option<Time>,
@@ -46,6 +48,7 @@ impl<W> WriteBatcher<W> {
     pub(crate) fn new(wait_max: Duration) -> WriteBatcher<W> {
         WriteBatcher {
             writes: Vec::new(),
+            requests: 0,
             wait_max,
             deadline: None,
             concurrency: 0,
@@ -53,13 +56,15 @@ impl<W> WriteBatcher<W> {
         }
     }
 
-    pub(crate) fn add(&mut self, now: Time, write: W) {
+    /// Adds a write that stands for this many requests.
+    pub(crate) fn add_merged(&mut self, now: Time, write: W, requests: usize) {
         self.deadline.get_or_insert(now + self.wait_max);
+        self.requests += requests;
         self.writes.push(write);
     }
 
     pub(crate) fn len(&self) -> usize {
-        self.writes.len()
+        self.requests
     }
 
     /// When [`due`](WriteBatcher::due) must be asked again at the latest, if any wait.
@@ -71,7 +76,7 @@ impl<W> WriteBatcher<W> {
     /// Returns the writes to submit now, given the number `in_flight`: all of them, or none. `is_entry_due` says that the leader is
     /// about to append an entry anyway, so that waiting would save nothing.
     pub(crate) fn due(&mut self, now: Time, in_flight: usize, is_entry_due: bool) -> impl Iterator<Item = W> {
-        let waiting = self.writes.len();
+        let waiting = self.requests;
         self.concurrency = self.concurrency.max(in_flight + waiting);
         let may_release = is_entry_due
             || if self.concurrency < CONCURRENCY_MIN {
@@ -83,8 +88,9 @@ impl<W> WriteBatcher<W> {
         if are_due {
             self.anticipation.released(now, in_flight, waiting);
             self.concurrency -= self.concurrency.div_ceil(DECAY);
+            self.requests = 0;
         }
-        self.writes.drain(..if are_due { waiting } else { 0 })
+        self.writes.drain(..if are_due { self.writes.len() } else { 0 })
     }
 }
 
@@ -93,6 +99,12 @@ mod tests {
     use super::*;
 
     const START: Time = Time(0);
+
+    impl<W> WriteBatcher<W> {
+        fn add(&mut self, now: Time, write: W) {
+            self.add_merged(now, write, 1);
+        }
+    }
 
     /// A batcher that has just released a hundred writes, and holds `waiting` more.
     fn under_load(waiting: usize) -> WriteBatcher<usize> {
@@ -140,6 +152,15 @@ mod tests {
         write_batcher.add(START, 46);
         assert!(write_batcher.due(START, 10, false).eq(0..47));
         assert_eq!((write_batcher.len(), write_batcher.deadline()), (0, None));
+    }
+
+    #[test]
+    fn a_merged_write_counts_once_for_each_of_its_clients() {
+        let mut write_batcher = under_load(0);
+        write_batcher.add_merged(START, 0, 40);
+        assert_eq!(write_batcher.due(START, 10, false).count(), 0);
+        write_batcher.add_merged(START, 1, 7);
+        assert!(write_batcher.due(START, 10, false).eq(0..2));
     }
 
     /// A deadline in the past would make the core spin.

@@ -1,6 +1,7 @@
 //! This member's replica of one shard.
 
 mod long_script;
+mod merged;
 mod mirror;
 pub(crate) mod publish;
 mod quota;

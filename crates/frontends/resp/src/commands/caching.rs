@@ -137,7 +137,11 @@ fn tracking(session: &mut Session, current: Option<TrackingOptions>, args: &[&[u
         new.prefixes.extend(kept);
     }
     check_overlaps(&new.prefixes)?;
-    session.tracking = ReadTracking { by_default: new.prefixes.is_empty() && !new.is_opt_in, next: None };
+    session.tracking = ReadTracking {
+        by_default: new.prefixes.is_empty() && !new.is_opt_in,
+        next: None,
+        ignores_own_writes: new.ignores_own_writes,
+    };
     let mut tracker = lock(&session.hub.tracker);
     tracker.clients.insert(session.client.id, new);
     session.hub.update_change_reports(&tracker);

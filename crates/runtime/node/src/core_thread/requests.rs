@@ -26,7 +26,8 @@ pub(super) struct Write {
 
 impl Write {
     pub(super) fn submit(self, now: Now, clock: Clock, submitter: &mut Submitter, waiters: &mut Waiters) {
-        let ticket = submitter.submit(now.mono, SubmitRequest::Write(self.body), self.deadline);
+        let body = if self.reply.is_withdrawn() { Bytes::new() } else { self.body };
+        let ticket = submitter.submit(now.mono, SubmitRequest::Write(body), self.deadline);
         waiters.add_write(ticket, self.reply, clock.tick(now.mono));
     }
 }
@@ -62,13 +63,17 @@ impl<P: Driven> CoreThread<P> {
         let is_full = self.writes() >= WRITES_OUTSTANDING_MAX;
         let deadline = now.mono + timeout;
         match reply {
-            WriteReply::Client(reply) if is_full || self.draining => {
+            WriteReply::Client(reply, _) if is_full || self.draining => {
                 let error = if is_full { ProposeError::Busy } else { ProposeError::Stopped };
                 drop(reply.send(Err(error))); // the client may have left
             }
-            WriteReply::Client(_) => {
+            WriteReply::Client(..) => {
+                let requests = reply.requests();
+                if requests > 1 {
+                    self.commit_notices.merged();
+                }
                 self.group_commit.add(body.len());
-                self.write_batcher.add(now.mono, Write { body, deadline, reply });
+                self.write_batcher.add_merged(now.mono, Write { body, deadline, reply }, requests);
             }
             // The node's own commands skip the batcher: a timer's command can only be abandoned once the submitter has it.
             _ => Write { body, deadline, reply }.submit(
@@ -124,9 +129,10 @@ impl<P: Driven> CoreThread<P> {
     /// Stops retrying the commands whose clients have left (`NoRetryWithoutClient`).
     pub(super) fn abandon_unwanted_writes(&mut self) {
         self.submitter.abandon_if(|ticket| self.waiters.forget_if_unwanted(ticket));
+        self.submitter.withdraw_if(|ticket| self.waiters.is_withdrawn(ticket));
     }
 
-    /// How many commands have no answer yet.
+    /// How many writes have no answer yet.
     pub(super) fn writes(&self) -> usize {
         self.waiters.writes() + self.write_batcher.len()
     }

@@ -15,6 +15,7 @@ use crate::inline_apply::{Lookups, can_apply_inline};
 use crate::inputs::ClientInput;
 use crate::mailbox::Mailbox;
 use crate::member_file::MemberIdentity;
+use crate::merged::{Merged, Withdrawal};
 use crate::shared::Clock;
 use crate::state_store::StateStore;
 use crate::toy::ToyBinding;
@@ -84,6 +85,7 @@ impl Protocol for Scripted {
 
 impl Consensus for Scripted {
     const NAME: &'static str = "scripted";
+    const NEEDS_FLUSH_AFTER_APPLIED: bool = false;
 
     const CAPABILITIES: Capabilities =
         Capabilities { fault: FaultModel::Crash, reads: &[], reconfigure: &[], extras: &[] };
@@ -260,6 +262,44 @@ fn a_command_is_attempted_again_only_while_its_client_waits() {
     }
 }
 
+/// The others' requests may then be proposed again, because the empty command excludes the merged one (`NoRetryWithoutClient`).
+#[test]
+fn a_merged_command_is_retried_as_the_empty_one_once_one_of_its_clients_has_left() {
+    for (leaves_at_ms, attempts) in [(0, ["", ""]), (10, ["merged", ""]), (20, ["merged", "merged"])] {
+        let (mut thread, withdrawal) = (thread(), Withdrawal::default());
+        let (reply, _answer) = oneshot::channel();
+        let reply = WriteReply::Client(reply, Some(Merged { requests: 3, withdrawal: withdrawal.clone() }));
+        let write = ClientInput::Write { body: "merged".into(), timeout: Duration::from_secs(3), reply };
+        for (ms, input) in [(0, new_epoch(2)), (1, CoreInput::Client(write)), (10, new_epoch(4))] {
+            if leaves_at_ms <= ms {
+                withdrawal.withdraw();
+            }
+            thread.batch(ms, [input]);
+        }
+        let proposed = thread.core.proposed.iter().filter(|(_, command)| command.number == 1);
+        assert_eq!(Vec::from_iter(proposed.map(|(_, command)| command.body.clone())), attempts);
+        assert_eq!(thread.writes(), 3);
+    }
+}
+
+#[test]
+fn apply_reports_skip_the_flush_only_if_nothing_waits_for_it() {
+    let skips = |change: fn(&mut CoreThread<Scripted>)| {
+        let mut thread = thread();
+        thread.batch(0, [new_epoch(1)]);
+        (thread.waiting_log, thread.submitter) =
+            (None, Submitter::new(SessionId(1), SubmitterConfig::default()));
+        change(&mut thread);
+        thread.finish_reports(at(1))
+    };
+    assert!(skips(|_| ()));
+    assert!(!skips(|it| it.input(at(1), revoke(1))), "a command waits");
+    assert!(!skips(|it| it.read(at(1), Duration::from_secs(1), ReadReply::Client(oneshot::channel().0))));
+    assert!(!skips(|it| it.forwarded.push(Input::Timer)), "a follower's command waits");
+    assert!(!skips(|it| it.input(at(1), new_epoch(2))), "the core has an output");
+    assert!(!skips(|it| it.draining = true));
+}
+
 #[test]
 fn a_command_that_was_sent_and_is_given_up_has_an_unknown_outcome() {
     let (mut thread, mut answer) = with_a_waiting_client();
@@ -318,7 +358,7 @@ fn with_a_waiting_client()
     thread.batch(0, [new_epoch(2)]);
     thread.batch(
         1,
-        [CoreInput::Client(ClientInput::Write { body, timeout, reply: WriteReply::Client(reply) })],
+        [CoreInput::Client(ClientInput::Write { body, timeout, reply: WriteReply::Client(reply, None) })],
     );
     thread.batch(10, []);
     (thread, answer)
@@ -371,7 +411,7 @@ fn a_revoke_is_not_tried_elsewhere() {
 #[test]
 fn a_write_that_waits_for_company_goes_on_in_time_and_a_revoke_does_not_wait() {
     let write = |body| {
-        let reply = WriteReply::Client(oneshot::channel().0);
+        let reply = WriteReply::Client(oneshot::channel().0, None);
         CoreInput::Client(ClientInput::Write { body, timeout: Duration::from_secs(3), reply })
     };
     let is_proposed =
@@ -422,7 +462,7 @@ fn peers_wait_only_for_an_answer_that_is_about_to_be_given() {
     let do_peers_wait = |change: fn(&mut CoreThread<Scripted>)| {
         let mut thread = thread();
         thread.batch(0, [new_epoch(1)]);
-        thread.waiters.add_write(1, WriteReply::Client(oneshot::channel().0), spans::Tick(0));
+        thread.waiters.add_write(1, WriteReply::Client(oneshot::channel().0, None), spans::Tick(0));
         thread.budget = BlockingBudget::Medium;
         thread.apply = vec![committed(1, put(1))];
         change(&mut thread);

@@ -106,7 +106,7 @@ impl Handle {
         if !self.version().has(Feature::TimeReset) {
             return Ok(false);
         }
-        self.propose_encoded(Bytes::from_static(RESET_TIME), timeout).await.map(|_| true)
+        self.propose_encoded(Bytes::from_static(RESET_TIME), None, timeout).await.map(|_| true)
     }
 
     pub(super) fn refuses(&self) -> bool {

@@ -9,6 +9,7 @@ use types::Slot;
 
 use super::Handle;
 use crate::binding::encode_checked;
+use crate::merged::Merged;
 use crate::replies::{Applied, ProposeError};
 
 /// Commands and reads of a node's machine. It dereferences to the node's [`Handle`].
@@ -31,6 +32,29 @@ impl<M: StateMachine> MachineHandle<M> {
         command: &M::Command,
         timeout: Duration,
     ) -> impl Future<Output = Result<(Slot, M::Reply), ProposeError>> + use<'a, M> {
+        self.propose_for(command, None, timeout)
+    }
+
+    /// As [`propose`](Self::propose), for a command that carries the requests of several clients. If it was withdrawn in time, the reply
+    /// is the machine's to the empty command.
+    ///
+    /// # Errors
+    /// [`ProposeError`].
+    pub fn propose_merged<'a>(
+        &'a self,
+        command: &M::Command,
+        merged: Merged,
+        timeout: Duration,
+    ) -> impl Future<Output = Result<(Slot, M::Reply), ProposeError>> + use<'a, M> {
+        self.propose_for(command, Some(merged), timeout)
+    }
+
+    fn propose_for<'a>(
+        &'a self,
+        command: &M::Command,
+        merged: Option<Merged>,
+        timeout: Duration,
+    ) -> impl Future<Output = Result<(Slot, M::Reply), ProposeError>> + use<'a, M> {
         let (node, body) = (&self.node, encode_checked(command));
         let is_deferred = node.defers_writes() && !M::is_local(command);
         let is_refused = node.is_read_only() && !M::is_local(command);
@@ -41,7 +65,7 @@ impl<M: StateMachine> MachineHandle<M> {
             if is_refused || is_deferred && node.is_read_only() {
                 return Err(ProposeError::ReadOnly);
             }
-            let Applied { slot, reply, .. } = node.propose_encoded(body, timeout).await?;
+            let Applied { slot, reply, .. } = node.propose_encoded(body, merged, timeout).await?;
             match reply.downcast() {
                 Ok(reply) => Ok((slot, *reply)),
                 Err(refusal) => Err(*refusal.downcast().expect("a node runs the machine of its handle")),

@@ -96,7 +96,7 @@ impl Handle {
     ) -> Result<(), ProposeError> {
         self.raise_version(cluster_version, timeout).await?;
         if self.version().has(Feature::Mirrors) {
-            self.propose_encoded(command.to_command(), timeout).await?;
+            self.propose_encoded(command.to_command(), None, timeout).await?;
         }
         Ok(())
     }

@@ -4,9 +4,11 @@ mod attach;
 mod route;
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use keyspaces::{GroupId, Keyspace, Keyspaces};
+use node::Merged;
 use redis::reshard::SlotSet;
 use redis::{Batch, ClientId, Outcome, Request};
 use service_kit::Host;
@@ -26,6 +28,12 @@ pub struct Link {
     route: Arc<Route>,
     /// Ends when the link is dropped.
     _attacher: JoinSet<()>,
+}
+
+/// This member's replica, for a request that may outlive the link.
+pub(crate) struct LocalReplica {
+    shard: Shard,
+    route: Arc<Route>,
 }
 
 /// A shard's part of an RDB file.
@@ -76,6 +84,12 @@ impl Link {
     pub fn local(&self) -> Option<Shard> {
         self.route
             .look(|replica| if let Replica::Local(shard) = replica { Some(shard.clone()) } else { None })
+    }
+
+    /// The same, while it knows a leader.
+    pub(crate) fn local_with_leader(&self) -> Option<LocalReplica> {
+        let shard = self.local().filter(|shard| shard.node().metrics().has_leader.load(Ordering::Relaxed))?;
+        Some(LocalReplica { shard, route: self.route.clone() })
     }
 
     /// The member that leads the shard, as far as the replica in use knows.
@@ -177,6 +191,18 @@ impl Link {
         }
         let found = Box::pin(tokio::time::timeout(TIMEOUT, self.route.replica())).await;
         found.map_err(|_| RunError::Unavailable("no member that hosts the shard answers".to_owned()))
+    }
+}
+
+impl LocalReplica {
+    /// [`Shard::run_merged`].
+    pub(crate) async fn run_merged(
+        &self,
+        request: &mut Request,
+        merged: Merged,
+    ) -> Result<Outcome, RunError> {
+        let _use = Use(&self.route);
+        self.shard.run_merged(request, merged).await
     }
 }
 

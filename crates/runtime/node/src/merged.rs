@@ -1,0 +1,32 @@
+//! A command that carries the requests of several clients.
+//!
+//! A command is not retried once its client has left (`NoRetryWithoutClient`). If one of several has left, the others still need to know
+//! whether their requests ran. So a merged command is *withdrawn* instead: its further attempts carry the empty command under the same
+//! number. Whichever of the two executes first excludes the other, and the machine's reply tells which one it was.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+/// What a node must know of a merged command.
+#[derive(Clone, Debug)]
+pub struct Merged {
+    /// How many clients wait for it. Batching and admission count it as that many writes.
+    pub requests: usize,
+    /// Shared with those clients.
+    pub withdrawal: Withdrawal,
+}
+
+/// Lets each client of a merged command withdraw it.
+#[derive(Clone, Debug, Default)]
+pub struct Withdrawal(Arc<AtomicBool>);
+
+impl Withdrawal {
+    /// From now on no attempt carries the command. One that is on its way may still execute.
+    pub fn withdraw(&self) {
+        self.0.store(true, Ordering::SeqCst);
+    }
+
+    pub(crate) fn is_withdrawn(&self) -> bool {
+        self.0.load(Ordering::SeqCst)
+    }
+}

@@ -1,0 +1,171 @@
+//! Joins the plain writes of several clients into one request, and splits its outcome.
+//!
+//! ```text
+//!   A: SET SET ─┐                                            ┌─▶ steps 0..2
+//!   B: INCR ────┼──▶ SET SET INCR HSET ──▶ +OK +OK :7 :1 ────┼─▶ steps 2..3
+//!   C: HSET ────┘                                            └─▶ steps 3..4
+//! ```
+//!
+//! The result is an ordinary batch, so the log's format is the same, and replicas of any version run it.
+//!
+//! Invariants:
+//! - `SameAsSeparate`: each client gets the replies, and the shard reaches the state, that the requests would give one after the other.
+//!   So a plain command neither reads nor changes anything of its connection, and merged requests agree in all but their commands.
+//! - `RepliesAreShort`: a request's replies share one limit, and are discarded together. No reply of a plain command holds a stored
+//!   value, so those of a merged request never reach that limit.
+//! - `UnansweredNeverRan`: a shard runs a request's steps in order and stops at the first that it refuses. So a client that gets no part
+//!   of the outcome may send its request again.
+
+use std::ops::Range;
+
+use redis::args::is;
+use redis::memcached::{self, Action};
+use redis::{Batch, ClientId, Commands, Outcome, Request, table};
+
+/// A longer pipeline gains little from company, and would use up a merged request alone.
+const PART_MAX: Size = Size { steps: 16, bytes: 2 << 10 };
+
+/// Two of these fill an entry.
+const MERGED_MAX: Size = Size { steps: 64, bytes: 8 << 10 };
+
+/// How much a request holds.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct Size {
+    steps: usize,
+    bytes: usize,
+}
+
+/// A client's request that may be merged.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Plain<'a> {
+    request: &'a Request,
+    size: Size,
+}
+
+/// The requests of one or more clients, as one.
+#[derive(Debug)]
+pub(super) struct MergedRequest {
+    pub(super) request: Request,
+    pub(super) clients: usize,
+    size: Size,
+}
+
+impl Size {
+    fn is_within(self, limit: Size) -> bool {
+        self.steps <= limit.steps && self.bytes <= limit.bytes
+    }
+}
+
+impl<'a> Plain<'a> {
+    /// `None` if the request must be proposed by itself.
+    pub(super) fn of(request: &'a Request) -> Option<Plain<'a>> {
+        let size = match request {
+            Request::Batch(batch) if batch.commands.size() <= PART_MAX.bytes => {
+                size_if_plain(&batch.commands)?
+            }
+            Request::Memcached(batch) => memcached_size_if_plain(&batch.operations)?,
+            _ => return None,
+        };
+        (size.steps > 0 && size.is_within(PART_MAX)).then_some(Plain { request, size })
+    }
+}
+
+impl MergedRequest {
+    /// Returns it, and the steps of its first client.
+    pub(super) fn starting_with(first: Plain<'_>) -> (MergedRequest, Range<usize>) {
+        let mut request = first.request.clone();
+        if let Request::Batch(batch) = &mut request {
+            // No connection has this number.
+            batch.client = ClientId { number: 0, ..batch.client };
+        }
+        (MergedRequest { request, clients: 1, size: first.size }, 0..first.size.steps)
+    }
+
+    /// Appends another client's request, and returns its steps. `None` if it does not fit, or would run differently here.
+    pub(super) fn append(&mut self, next: Plain<'_>) -> Option<Range<usize>> {
+        let size =
+            Size { steps: self.size.steps + next.size.steps, bytes: self.size.bytes + next.size.bytes };
+        match (&mut self.request, next.request) {
+            _ if !size.is_within(MERGED_MAX) => return None,
+            (Request::Batch(merged), Request::Batch(next)) if run_alike(merged, next) => {
+                merged.commands.extend(&next.commands);
+            }
+            (Request::Memcached(merged), Request::Memcached(next)) if merged.rights == next.rights => {
+                merged.operations.extend_from_slice(&next.operations);
+            }
+            _ => return None,
+        }
+        self.clients += 1;
+        Some(std::mem::replace(&mut self.size, size).steps..size.steps)
+    }
+}
+
+/// The outcome of `steps` in that of a merged request. `None` if none of them has run (`UnansweredNeverRan`).
+pub(super) fn part_of(whole: &Outcome, steps: Range<usize>) -> Option<Outcome> {
+    let answered = steps.start..steps.end.min(whole.ends.len().max(whole.memcached.len()));
+    if answered.is_empty() {
+        return None;
+    }
+    let mut part = Outcome { sequence: whole.sequence, db: whole.db, ..Outcome::default() };
+    if answered.end < steps.end {
+        part.refusal = whole.refusal;
+    }
+    if steps.start == 0 {
+        // They are only added up.
+        (part.hits, part.misses) = (whole.hits, whole.misses);
+    }
+    if whole.memcached.is_empty() {
+        let start = steps.start.checked_sub(1).map_or(0, |before| whole.ends[before]);
+        part.replies = whole.replies[start..whole.ends[answered.end - 1]].to_vec();
+        part.ends = whole.ends[answered].iter().map(|end| end - start).collect();
+    } else {
+        part.memcached = whole.memcached[answered].to_vec();
+    }
+    Some(part)
+}
+
+/// It names every field, so that a new one cannot be overlooked. The replica fills in the quota, and only a transaction has watches.
+fn run_alike(merged: &Batch, next: &Batch) -> bool {
+    let Batch { client, db, is_resp3, rights, shard, watches: _, quota_bytes: _, commands: _ } = next;
+    (merged.client.origin, merged.db, merged.is_resp3, merged.shard)
+        == (client.origin, *db, *is_resp3, *shard)
+        && merged.rights == *rights
+}
+
+fn size_if_plain(commands: &Commands) -> Option<Size> {
+    let (mut cursor, mut args, mut steps) = (commands.cursor(), Vec::with_capacity(8), 0);
+    while cursor.read(&mut args) {
+        if !is_plain(&args) {
+            return None;
+        }
+        steps += 1;
+    }
+    Some(Size { steps, bytes: commands.size() })
+}
+
+/// Whether a command is a write whose reply is a status, a number, an id or an error (`SameAsSeparate`, `RepliesAreShort`).
+fn is_plain(args: &[&[u8]]) -> bool {
+    match table().named(args[0]).map_or("", |spec| spec.name) {
+        "set" => !args.iter().skip(3).any(|option| is(option, "get")),
+        "setex" | "psetex" | "setnx" | "mset" | "msetnx" | "append" | "setbit" => true,
+        "incr" | "incrby" | "decr" | "decrby" => true,
+        "del" | "unlink" | "expire" | "pexpire" | "expireat" | "pexpireat" | "persist" => true,
+        "hset" | "hmset" | "hsetnx" | "hdel" | "hincrby" => true,
+        "lpush" | "rpush" | "lpushx" | "rpushx" | "ltrim" => true,
+        "sadd" | "srem" | "zadd" | "zincrby" | "zrem" | "pfadd" => true,
+        "xadd" | "xack" | "xdel" => true,
+        _ => false,
+    }
+}
+
+fn memcached_size_if_plain(operations: &[memcached::Operation]) -> Option<Size> {
+    let bytes = |operation: &memcached::Operation| match &operation.action {
+        Action::Store(store) | Action::Join(store, _) => Some(operation.key.len() + store.value.len()),
+        Action::Delete(_) | Action::Count(_) => Some(operation.key.len()),
+        Action::Get(_) | Action::Flush(_) | Action::LimitMemory(_) => None,
+    };
+    Some(Size { steps: operations.len(), bytes: operations.iter().map(bytes).sum::<Option<usize>>()? })
+}
+
+#[cfg(test)]
+mod tests;
