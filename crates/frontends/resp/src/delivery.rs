@@ -6,7 +6,7 @@ use redis::{Commands, Error, Outcome, Output, Request, slot_of};
 use redis_store::Mode;
 
 use crate::batches::{Failure, execute, propose};
-use crate::client::{Mail, lock};
+use crate::client::Mail;
 use crate::pipeline::Step;
 use crate::session::{Blocked, Session, WaitPlace, Watches};
 use crate::{commands, moves};
@@ -174,8 +174,8 @@ fn deliver(session: &mut Session, shard: usize, outcome: Outcome, elapsed: Durat
     if is_moved {
         out.bytes = outcome.replies;
     }
-    if outcome.hits + outcome.misses == 0 {
-        pipeline.script_keys.iter().for_each(|key| lock(&hub.tracker).withdraw_read(session.client.id, key));
+    if pipeline.has_tracked_script {
+        hub.invalidate(|tracker| tracker.end_scripts(session.client.id, &outcome.script_reads));
     }
     hub.statistics.spikes.observe(elapsed);
     hub.statistics.hits.add(outcome.hits);

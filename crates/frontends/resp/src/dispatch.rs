@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering;
 use std::time::Instant;
 
 use redis::args::is;
-use redis::{Error, Output, Request, Result, Route, Spec, flag, table};
+use redis::{Error, Keys, Output, Request, Result, Route, Spec, flag, table};
 
 use crate::batches::propose;
 use crate::client::lock;
@@ -156,16 +156,18 @@ fn enqueue(session: &mut Session, Admitted { spec, slot }: Admitted, args: &[&[u
     session.pipeline.add_step(Step { spec, is_muted: session.is_muted && !is_subscription(spec) });
 }
 
-/// Registers the keys before they are read, so that no change after the read can be missed.
+/// Registers the keys before they are read, so that no change after the read can be missed. A script's keys are known only
+/// afterwards, so the tracker remembers the changes until then.
 fn track_reads(session: &mut Session, spec: &Spec, args: &[&[u8]]) {
     if session.tracking.next.unwrap_or(session.tracking.by_default)
         && (spec.has(flag::READ) || spec.group == "scripting")
     {
         let mut tracker = lock(&session.hub.tracker);
-        for key in spec.keys_of(args) {
-            if tracker.note_read(session.client.id, key) && spec.group == "scripting" {
-                session.pipeline.script_keys.push(key.to_vec());
-            }
+        if spec.group != "scripting" {
+            spec.keys_of(args).for_each(|key| tracker.note_read(session.client.id, key));
+        } else if spec.keys != Keys::None {
+            tracker.begin_scripts(session.client.id);
+            session.pipeline.has_tracked_script = true;
         }
     }
 }

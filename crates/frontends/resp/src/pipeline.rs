@@ -26,8 +26,8 @@ pub(crate) struct Pipeline {
     /// `None` while no command has a key.
     pub(crate) shard: Option<usize>,
     pub(crate) watches: u32,
-    /// The declared keys of scripts, which are tracked in advance in case a script reads anything.
-    pub(crate) script_keys: Vec<Vec<u8>>,
+    /// The client tracks the keys that a script of this batch reads.
+    pub(crate) has_tracked_script: bool,
     /// The last step is a subscription.
     pub(crate) has_subscriptions: bool,
     has_read_only_script: bool,

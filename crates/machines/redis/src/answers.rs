@@ -7,6 +7,7 @@ use crate::limits::DATABASES;
 use crate::memcached::{Item, Reply, Status};
 use crate::reader::Statistics;
 use crate::request::{Event, EventKind, Outcome, Refusal};
+use crate::script_reads::ScriptReads;
 use crate::state::Counters;
 
 types::wire_fields! {
@@ -77,6 +78,7 @@ impl Wire for Outcome {
             hits: Wire::decode(input)?,
             misses: Wire::decode(input)?,
             used: Wire::decode(input)?,
+            script_reads: ScriptReads::UNKNOWN,
             memcached: Wire::decode(input)?,
         })
     }

@@ -73,6 +73,7 @@ pub(crate) fn run_batch(cx: &mut Context<'_>, batch: &Batch, reply_bytes_max: us
         subscriptions: cx.state.clients.subscription_counts(batch.client),
         hits: cx.caller.hits.get(),
         misses: cx.caller.misses.get(),
+        script_reads: cx.caller.script_reads.take(),
         ..outcome
     }
 }

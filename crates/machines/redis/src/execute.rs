@@ -4,6 +4,7 @@ use crate::context::{Class, Context};
 use crate::error::{Error, Result};
 use crate::expiry::expire_operands;
 use crate::long_script::{LOOKUP_FUEL, is_script_call};
+use crate::number::Notation;
 use crate::output::Output;
 use crate::settings::Policy;
 use crate::spec::{Handler, Spec, flag};
@@ -23,6 +24,7 @@ pub(crate) fn execute(cx: &mut Context<'_>, spec: &Spec, args: &[&[u8]], out: &m
         cx.state.advance_time(cx.at.wall.0);
     }
     cx.effects.script.before_command(cx.state, cx.caller.db, spec, args);
+    out.notation = Notation::of(cx.at.version);
     let now_ms = cx.now_ms();
     if cx.database().has_expired(now_ms) {
         expire_operands(cx, spec, args);

@@ -4,6 +4,7 @@ use crate::args::is;
 use crate::long_script::scan_count;
 use crate::spec::Spec;
 use crate::state::State;
+use crate::store::{Group, Stream, StreamId};
 use crate::usage;
 use crate::view::View;
 
@@ -102,4 +103,34 @@ pub(crate) fn long_script_fuel(view: View<'_>, spec: &Spec, args: &[&[u8]]) -> u
 /// What a script pays in version 2 for the memory that a command has filled or freed.
 pub(crate) fn growth_fuel(before: u64, after: u64) -> u64 {
     before.abs_diff(after) / 32
+}
+
+/// A score, or a number that a script passes to a command, without `Feature::Redis74Results`.
+pub(crate) fn format_f64(number: f64) -> String {
+    crate::number::format_general(number, 17)
+}
+
+/// What scripts may not call without `Feature::Redis74Results`, besides the commands with `NO_SCRIPT`.
+pub(crate) fn is_refused_in_scripts(spec: &Spec) -> bool {
+    matches!(spec.name, "blpop" | "brpop" | "brpoplpush" | "blmove" | "bzpopmin" | "bzpopmax")
+}
+
+/// A group's count of read entries once it has read `ids`, without `Feature::Redis74Results`.
+pub(crate) fn entries_read(
+    stream: &Stream,
+    group: &Group,
+    ids: impl Iterator<Item = StreamId>,
+) -> Option<u64> {
+    ids.fold(group.entries_read, |read, id| match read {
+        Some(read) if !stream.has_gap_from(id) => Some(read.saturating_add(1)),
+        _ => stream.entries_added_through(id),
+    })
+}
+
+/// A group's lag without `Feature::Redis74Results`.
+pub(crate) fn lag(stream: &Stream, group: &Group) -> Option<i64> {
+    let counted =
+        group.entries_read.filter(|_| stream.entries_added > 0 && !stream.has_gap_from(group.last_id));
+    let read = counted.or_else(|| stream.entries_added_through(group.last_id));
+    read.map(|read| stream.entries_added.wrapping_sub(read) as i64)
 }

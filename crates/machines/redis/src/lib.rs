@@ -48,6 +48,7 @@ mod request;
 pub mod reshard;
 mod rights;
 mod script_cache;
+mod script_reads;
 mod settings;
 mod slot;
 mod snapshot;
@@ -79,6 +80,7 @@ pub use request::{
     Batch, ClientId, Commands, Cursor, DbKey, Event, EventKind, Origin, Outcome, Refusal, Request,
 };
 pub use rights::{Access, CommandRights, KeyRange, Rights};
+pub use script_reads::ScriptReads;
 pub use settings::Settings;
 pub use slot::{SLOTS, ShardPosition, slot_of};
 pub use snapshot::Snapshot;

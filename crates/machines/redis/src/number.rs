@@ -1,5 +1,10 @@
 //! Numbers as Redis reads and prints them.
 
+use state_machine::{Feature, Version};
+
+/// Whole numbers up to this magnitude are printed without an exponent.
+const PLAIN_INTEGER_MAX: f64 = (1_u64 << 62) as f64;
+
 /// `INCRBYFLOAT` keeps this many decimal places.
 const DECIMAL_PLACES: u32 = 17;
 
@@ -52,9 +57,49 @@ pub(crate) fn format_general(number: f64, digits: usize) -> String {
     trim_fraction(&format!("{number:.*}", (digits as i32 - 1 - exponent) as usize)).to_owned()
 }
 
-/// Formats a score.
-pub(crate) fn format_f64(number: f64) -> String {
-    format_general(number, 17)
+/// How scores, and the numbers that scripts pass to commands, become text.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Notation {
+    /// With the fewest digits that read back as the same number.
+    #[default]
+    Shortest,
+    /// Without `Feature::Redis74Results`.
+    Legacy,
+}
+
+impl Notation {
+    pub(crate) fn of(version: Version) -> Notation {
+        if version.has(Feature::Redis74Results) { Notation::Shortest } else { Notation::Legacy }
+    }
+
+    pub(crate) fn format(self, number: f64) -> String {
+        match self {
+            Notation::Shortest => format_shortest(number),
+            Notation::Legacy => crate::legacy::format_f64(number),
+        }
+    }
+}
+
+/// Chooses between plain and scientific notation as Redis 7.4 does.
+fn format_shortest(number: f64) -> String {
+    if !number.is_finite() || number == 0.0 {
+        return number.to_string().to_lowercase();
+    }
+    if number.fract() == 0.0 && number.abs() <= PLAIN_INTEGER_MAX {
+        return (number as i64).to_string();
+    }
+    if (1e-3..1e4).contains(&number.abs()) {
+        return number.to_string();
+    }
+    let scientific = format!("{number:e}");
+    let (mantissa, exponent) = scientific.split_once('e').unwrap_or((&scientific, "0"));
+    let exponent: i32 = exponent.parse().unwrap_or(0);
+    let digits = mantissa.bytes().filter(u8::is_ascii_digit).count() as i32;
+    // The power of ten of the last digit: at most 6 decimal places, or 7 trailing zeros, are written out.
+    if (-6..=7).contains(&(exponent + 1 - digits)) {
+        return number.to_string();
+    }
+    format!("{mantissa}e{exponent:+}")
 }
 
 pub(crate) fn trim_fraction(text: &str) -> &str {
@@ -105,8 +150,32 @@ mod tests {
     }
 
     #[test]
-    fn scores_print_with_17_digits() {
-        let printed = [0.1, 3.0, -1.5, 1e17, 1e-5, f64::NEG_INFINITY].map(format_f64);
+    fn scores_print_with_the_fewest_digits() {
+        for (number, text) in [
+            (19.99, "19.99"),
+            (-0.0, "-0"),
+            (0.1 + 0.2, "0.30000000000000004"),
+            (0.001_234_567_8, "0.0012345678"),
+            (0.000_123_4, "1.234e-4"),
+            (1e-6, "0.000001"),
+            (-1e-7, "-1e-7"),
+            (12_345.678_901, "12345.678901"),
+            (12_345.678_901_2, "1.23456789012e+4"),
+            (4e18, "4000000000000000000"),
+            (5e18, "5e+18"),
+            (1.234_567_890_123e19, "12345678901230000000"),
+            (1.234_567_890_12e19, "1.23456789012e+19"),
+            (f64::MAX, "1.7976931348623157e+308"),
+            (f64::NEG_INFINITY, "-inf"),
+            (f64::NAN, "nan"),
+        ] {
+            assert_eq!(Notation::Shortest.format(number), text);
+        }
+    }
+
+    #[test]
+    fn scores_of_earlier_versions_print_with_17_digits() {
+        let printed = [0.1, 3.0, -1.5, 1e17, 1e-5, f64::NEG_INFINITY].map(|it| Notation::Legacy.format(it));
         assert_eq!(printed, ["0.10000000000000001", "3", "-1.5", "1e+17", "1.0000000000000001e-05", "-inf"]);
     }
 

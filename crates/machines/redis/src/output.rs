@@ -2,7 +2,7 @@
 
 use crate::error::{Error, Result};
 use crate::limits::REPLY_BYTES_MAX;
-use crate::number::format_f64;
+use crate::number::Notation;
 
 /// A reply of up to this size is given even past the limit, so that a write that took effect is not reported as failed.
 const SHORT_REPLY_BYTES: usize = 64;
@@ -14,6 +14,8 @@ pub struct Output {
     pub bytes: Vec<u8>,
     /// Whether the client speaks RESP3.
     pub is_resp3: bool,
+    /// Whoever runs a command sets that of the group's version.
+    pub(crate) notation: Notation,
     has_overflowed: bool,
     bytes_max: usize,
     /// A reply was too long for a limit of this member's own.
@@ -35,7 +37,14 @@ impl Output {
     /// With a limit of this member's own, so no effect may depend on what it holds.
     pub(crate) fn within(is_resp3: bool, bytes_max: usize) -> Output {
         let bytes_max = bytes_max.min(REPLY_BYTES_MAX);
-        Output { bytes: Vec::new(), is_resp3, has_overflowed: false, bytes_max, is_cut: false }
+        Output {
+            bytes: Vec::new(),
+            is_resp3,
+            notation: Notation::default(),
+            has_overflowed: false,
+            bytes_max,
+            is_cut: false,
+        }
     }
 
     /// Whether the rest of the current reply would be dropped.
@@ -177,7 +186,7 @@ impl Output {
     }
 
     pub(crate) fn double(&mut self, number: f64) {
-        let text = format_f64(number);
+        let text = self.notation.format(number);
         if self.is_resp3 { self.line(b',', text.as_bytes()) } else { self.text(&text) }
     }
 

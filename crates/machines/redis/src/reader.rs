@@ -18,6 +18,7 @@ use crate::blocking::next_deadline_ms;
 use crate::commands::table_of;
 use crate::error::Result;
 use crate::limits::DATABASES;
+use crate::number::Notation;
 use crate::output::Output;
 use crate::rdb::Export;
 use crate::request::{Batch, ClientId, Commands, DbKey, Origin, Outcome};
@@ -216,6 +217,7 @@ impl StateGuard<'_> {
         let view = View { state, caller: &caller, now_ms: now_ms.max(state.now_ms) };
         let (mut outcome, mut out) =
             (Outcome::with_room_for(&batch.commands), Output::within(batch.is_resp3, limit.reply_bytes));
+        out.notation = Notation::of(state.version());
         out.bytes.reserve(batch.commands.size());
         let (mut cursor, mut args) = (batch.commands.cursor(), Vec::new());
         gets::read_gets(view, &mut cursor, limit.reply_bytes, &mut out, &mut outcome.ends);
@@ -269,6 +271,7 @@ impl StateGuard<'_> {
             return None;
         }
         let subscriptions = state.clients.subscription_counts(batch.client);
+        outcome.script_reads = caller.script_reads.take();
         Some(Ok(Outcome { replies: out.bytes, db: batch.db, subscriptions, hits, misses, ..outcome }))
     }
 

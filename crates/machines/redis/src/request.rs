@@ -9,6 +9,7 @@ use crate::memcached;
 use crate::rdb::Import;
 use crate::reshard::Step;
 use crate::rights::Rights;
+use crate::script_reads::ScriptReads;
 use crate::slot::ShardPosition;
 
 /// One run of one member's front-end.
@@ -297,6 +298,8 @@ pub struct Outcome {
     pub misses: u64,
     /// Keys that a read without the log used, to be reported in a [`Request::Touch`].
     pub used: Vec<DbKey>,
+    /// The keys that scripts read. They are not part of an outcome's encoding, which earlier versions must decode.
+    pub script_reads: ScriptReads,
     /// The replies to a [`Request::Memcached`].
     pub memcached: Vec<memcached::Reply>,
 }
@@ -317,8 +320,10 @@ impl Outcome {
         self.replies.append(&mut next.replies);
         self.ends.extend(next.ends.iter().map(|end| offset + end));
         self.gaps.extend(next.gaps.iter().map(|gap| offset + gap));
-        let Outcome { replies, ends, gaps, hits, misses, .. } = std::mem::take(self);
-        *self = Outcome { replies, ends, gaps, hits: hits + next.hits, misses: misses + next.misses, ..next };
+        self.script_reads.append(&next.script_reads);
+        let Outcome { replies, ends, gaps, hits, misses, script_reads, .. } = std::mem::take(self);
+        let (hits, misses) = (hits + next.hits, misses + next.misses);
+        *self = Outcome { replies, ends, gaps, hits, misses, script_reads, ..next };
     }
 }
 

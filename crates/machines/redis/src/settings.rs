@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use state_machine::{Feature, Version};
 use types::{Reader, Wire, WireError};
 
 use crate::number::parse_i64;
@@ -60,8 +61,8 @@ const STORED: &[(&str, &str, Syntax)] = &[
     ("set-max-intset-entries", "512", COUNT),
     ("zset-max-listpack-entries", "128", COUNT),
     ("zset-max-listpack-value", "64", Syntax::Memory),
-    // These tune Redis' internals. Tools set them, so they are stored, but they have no effect.
     ("list-max-listpack-size", "-2", Syntax::Integer(i32::MIN as i64, i32::MAX as i64)),
+    // These tune Redis' internals. Tools set them, so they are stored, but they have no effect.
     ("list-compress-depth", "0", COUNT),
     ("stream-node-max-bytes", "4096", Syntax::Memory),
     ("lazyfree-lazy-eviction", "no", YES_OR_NO),
@@ -78,6 +79,10 @@ const STORED: &[(&str, &str, Syntax)] = &[
     ("min-replicas-to-write", "0", Syntax::Fixed),
     ("proto-max-bulk-len", "16777216", Syntax::Fixed),
 ];
+
+/// What `Feature::Redis74Results` adds. They only change what OBJECT ENCODING reports.
+const STORED_7_4: &[(&str, &str, Syntax)] =
+    &[("set-max-listpack-entries", "128", COUNT), ("set-max-listpack-value", "64", COUNT)];
 
 /// Older names, and the current ones.
 const ALIASES: [(&str, &str); 6] = [
@@ -128,8 +133,14 @@ impl Settings {
         parameter(name).is_some_and(|(name, ..)| EFFECTIVE.iter().any(|(known, ..)| *known == name))
     }
 
-    pub(crate) fn names() -> impl Iterator<Item = &'static str> {
-        EFFECTIVE.iter().chain(STORED).map(|(name, ..)| *name).chain(ALIASES.map(|(alias, _)| alias))
+    pub(crate) fn names(version: Version) -> impl Iterator<Item = &'static str> {
+        let added = if version.has(Feature::Redis74Results) { STORED_7_4 } else { &[] };
+        EFFECTIVE
+            .iter()
+            .chain(STORED)
+            .chain(added)
+            .map(|(name, ..)| *name)
+            .chain(ALIASES.map(|(alias, _)| alias))
     }
 
     /// The settings that have been set, with their values.
@@ -179,7 +190,7 @@ impl Wire for Settings {
 
 fn parameter(name: &str) -> Option<(&'static str, &'static str, Syntax)> {
     let name = ALIASES.iter().find(|(alias, _)| *alias == name).map_or(name, |(_, current)| current);
-    EFFECTIVE.iter().chain(STORED).find(|(known, ..)| *known == name).copied()
+    EFFECTIVE.iter().chain(STORED).chain(STORED_7_4).find(|(known, ..)| *known == name).copied()
 }
 
 fn normalise(syntax: Syntax, default: &str, value: &str) -> Result<String, String> {

@@ -10,7 +10,9 @@ use crate::clients::{Blocked, Wait};
 use crate::error::{Error, Result};
 use crate::request::{Batch, ClientId, Commands, DbKey};
 use crate::rights::{Access, Rights};
+use crate::script_reads::ScriptReads;
 use crate::slot::ShardPosition;
+use crate::spec::{Spec, flag};
 use crate::state::State;
 use crate::store::{Database, Entry, Hash, Kind, LiveFields};
 
@@ -34,6 +36,7 @@ pub(crate) struct Caller<'a> {
     pub(crate) needs_log: Cell<bool>,
     pub(crate) hits: Cell<u64>,
     pub(crate) misses: Cell<u64>,
+    pub(crate) script_reads: RefCell<ScriptReads>,
     /// What the current command has reported with [`spend`](Caller::spend).
     pub(crate) work: Cell<u64>,
 }
@@ -54,6 +57,7 @@ impl<'a> Caller<'a> {
             needs_log: Cell::new(false),
             hits: Cell::new(0),
             misses: Cell::new(0),
+            script_reads: RefCell::default(),
             work: Cell::new(0),
         }
     }
@@ -76,6 +80,13 @@ impl<'a> Caller<'a> {
                 .saturating_add((count as u64).saturating_mul(price))
                 .min(crate::long_script::FUEL_MAX),
         );
+    }
+
+    /// Notes the keys of a command that a script calls, unless the caller may not read them.
+    pub(crate) fn note_script_read(&self, spec: &Spec, args: &[&[u8]]) {
+        if spec.has(flag::READ) && self.rights.is_none_or(|rights| spec.authorise(rights, args).is_ok()) {
+            self.script_reads.borrow_mut().extend(spec.keys_of(args));
+        }
     }
 
     /// A random number below `bound`.
@@ -127,6 +138,11 @@ impl<'a> View<'a> {
     /// Whether commands answer as in Redis 7.4, where that differs from 7.0.
     pub(crate) fn is_redis_7_4(self) -> bool {
         self.state.version().has(Feature::Redis74)
+    }
+
+    /// Whether the group has `Feature::Redis74Results`.
+    pub(crate) fn has_7_4_results(self) -> bool {
+        self.state.version().has(Feature::Redis74Results)
     }
 
     pub(crate) fn is_live(self, entry: &Entry) -> bool {

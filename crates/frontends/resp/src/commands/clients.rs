@@ -141,7 +141,11 @@ fn kill(session: &Session, args: &[&[u8]], out: &mut Output) -> Result {
             }
             ("user", _) => clients.retain(|client| client.profile().user.as_bytes() == value),
             ("maxage", _) => {
-                let seconds = integer(value)?;
+                let seconds =
+                    parse_i64(value).ok_or(Error::fixed("ERR maxage is not an integer or out of range"))?;
+                if seconds <= 0 {
+                    return Err(Error::new("maxage should be greater than 0"));
+                }
                 clients.retain(|client| client.connected.elapsed().as_secs() as i64 >= seconds);
             }
             ("skipme", choice @ ("yes" | "no")) => skips_caller = choice == "yes",

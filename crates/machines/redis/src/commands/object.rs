@@ -7,7 +7,7 @@ use crate::output::Output;
 use crate::settings::{Policy, Settings};
 use crate::spec::flag::NO_TOUCH;
 use crate::spec::{Keys, Spec};
-use crate::store::Value;
+use crate::store::{List, Value};
 use crate::usage;
 use crate::view::View;
 
@@ -24,26 +24,39 @@ pub(super) const COMMANDS: &[Spec] = &[
 ];
 
 fn encoding(view: View<'_>, args: &[&[u8]], out: &mut Output) -> Result {
-    out.optional(view.entry(args[2]).map(|entry| encoding_of(&entry.value, &view.state.settings).as_bytes()));
+    out.optional(view.entry(args[2]).map(|entry| encoding_of(&entry.value, view).as_bytes()));
     Ok(())
 }
 
 /// The encoding that Redis would choose for this content.
-fn encoding_of(value: &Value, settings: &Settings) -> &'static str {
+fn encoding_of(value: &Value, view: View<'_>) -> &'static str {
+    let (settings, is_7_4) = (&view.state.settings, view.has_7_4_results());
     let fits = |len: usize, setting: &str| len as i64 <= settings.number(setting);
     match value {
         Value::String(bytes) if parse_i64(bytes).is_some() => "int",
         Value::String(bytes) if bytes.len() <= 44 => "embstr",
         Value::String(_) => "raw",
+        Value::List(list) if is_7_4 && fits_one_listpack(list, settings) => "listpack",
         Value::List(_) => "quicklist",
         Value::Set(set) if fits(set.len(), "set-max-intset-entries") && set.has_only_integers() => "intset",
+        Value::Set(set)
+            if is_7_4
+                && fits(set.len(), "set-max-listpack-entries")
+                && set.iter().all(|member| fits(member.len(), "set-max-listpack-value")) =>
+        {
+            "listpack"
+        }
         Value::Hash(hash)
             if fits(hash.len(), "hash-max-listpack-entries")
                 && hash.range(0..hash.len()).all(|field| {
                     fits(field.name.len().max(field.value.len()), "hash-max-listpack-value")
                 }) =>
         {
-            "listpack"
+            if is_7_4 && hash.first_deadline().is_some() {
+                "listpackex"
+            } else {
+                "listpack"
+            }
         }
         Value::Set(_) | Value::Hash(_) => "hashtable",
         Value::SortedSet(set)
@@ -55,6 +68,20 @@ fn encoding_of(value: &Value, settings: &Settings) -> &'static str {
         Value::SortedSet(_) => "skiplist",
         Value::Stream(_) => "stream",
     }
+}
+
+/// A positive `list-max-listpack-size` limits the length. The values from -1 to -5 limit the size, to 4 KiB and its doubles.
+fn fits_one_listpack(list: &List, settings: &Settings) -> bool {
+    const ELEMENT_OVERHEAD: usize = 2;
+    let (len_max, bytes_max) = match settings.number("list-max-listpack-size") {
+        len @ 0.. => (len.max(1) as usize, 8_usize << 10),
+        class => (usize::MAX, 2_048_usize << class.unsigned_abs().min(5)),
+    };
+    list.len() <= len_max
+        && list
+            .iter()
+            .try_fold(bytes_max, |left, item| left.checked_sub(item.len() + ELEMENT_OVERHEAD))
+            .is_some()
 }
 
 fn refcount(view: View<'_>, args: &[&[u8]], out: &mut Output) -> Result {

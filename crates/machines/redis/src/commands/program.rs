@@ -8,6 +8,7 @@ use super::script::{parse_flags, split_shebang};
 use super::{function, table_of};
 use crate::args::integer;
 use crate::error::{Error, Result, excerpt};
+use crate::legacy;
 use crate::lua::{Entry, Invocation, Source, sha1_hex};
 use crate::spec::Spec;
 use crate::spec::flag::{NO_SCRIPT, READ, WRITE};
@@ -99,6 +100,10 @@ impl<'a> Callable<'a> {
     }
 }
 
+pub(super) fn is_wait(spec: &Spec) -> bool {
+    matches!(spec.name, "wait" | "waitaof")
+}
+
 /// The command that a script calls with `args`, if it may. The caller's rights are not checked here.
 pub(crate) fn admit_from_script(view: View<'_>, args: &[&[u8]], may_write: bool) -> Result<&'static Spec> {
     const NOT_ALLOWED: Error = Error::fixed("ERR This Redis command is not allowed from script");
@@ -113,7 +118,10 @@ pub(crate) fn admit_from_script(view: View<'_>, args: &[&[u8]], may_write: bool)
     if spec.name == "info" && view.state.version().has(Feature::LongScripts) {
         return Ok(spec);
     }
-    if spec.has(NO_SCRIPT) {
+    if is_wait(spec) && view.has_7_4_results() {
+        return Ok(spec);
+    }
+    if spec.has(NO_SCRIPT) || (!view.has_7_4_results() && legacy::is_refused_in_scripts(spec)) {
         return Err(NOT_ALLOWED);
     }
     if !may_write && (spec.has(WRITE) || spec.name.ends_with("publish")) {

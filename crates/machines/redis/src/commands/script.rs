@@ -2,9 +2,9 @@
 
 use state_machine::Feature;
 
-use super::program::{Program, admit_from_script};
+use super::program::{Program, admit_from_script, is_wait};
 use super::server::accept_flush_mode;
-use crate::args::is;
+use crate::args::{integer, is};
 use crate::context::Context;
 use crate::error::{Error, Result, excerpt};
 use crate::execute::execute;
@@ -166,11 +166,15 @@ struct ScriptHost<'a, 'b> {
 impl ScriptHost<'_, '_> {
     fn run(&mut self, args: &[&[u8]], out: &mut Output, fuel: &mut u64) -> Result {
         let spec = admit_from_script(self.cx.view(), args, self.may_write)?;
-        if spec.name == "info" {
+        if spec.name == "info" || is_wait(spec) {
             self.cx.caller.rights.map_or(Ok(()), |rights| spec.authorise(rights, args))?;
+            if is_wait(spec) {
+                return wait(spec, args, out);
+            }
             out.text(&replicated_info(self.cx.view(), &args[1..]));
             return Ok(());
         }
+        self.cx.caller.note_script_read(spec, args);
         if spec.has(GROWS) {
             self.room.clone()?;
         }
@@ -188,6 +192,17 @@ impl ScriptHost<'_, '_> {
         *fuel += fuel_after(self.cx.view(), memory_before);
         result
     }
+}
+
+/// `WAIT` and `WAITAOF` cannot wait in a script, so they confirm no copy of its writes.
+fn wait(spec: &Spec, args: &[&[u8]], out: &mut Output) -> Result {
+    args[1..].iter().try_for_each(|number| integer(number).map(drop))?;
+    if spec.name == "waitaof" {
+        out.array(2);
+        out.count(0);
+    }
+    out.count(0);
+    Ok(())
 }
 
 /// The part of `INFO` that is the same on every replica.

@@ -143,7 +143,7 @@ fn config_get(view: View<'_>, args: &[&[u8]], out: &mut Output) -> Result {
     let mut names = BTreeSet::new();
     for pattern in &args[2..] {
         let pattern = Glob::new(&pattern.to_ascii_lowercase())?;
-        names.extend(Settings::names().filter(|name| pattern.matches(name.as_bytes())));
+        names.extend(Settings::names(view.state.version()).filter(|name| pattern.matches(name.as_bytes())));
     }
     out.map(names.len());
     names.into_iter().for_each(|name| out.field(name).text(view.state.settings.text(name)));
@@ -155,7 +155,7 @@ fn config_set(cx: &mut Context<'_>, args: &[&[u8]], out: &mut Output) -> Result 
     let (mut settings, mut seen) = (Settings::clone(&cx.state.settings), BTreeSet::new());
     for [name, value] in pairs {
         let name = excerpt(name).to_lowercase();
-        if !Settings::names().any(|known| known == name) {
+        if !Settings::names(cx.at.version).any(|known| known == name) {
             return Err(Error::new(format_args!(
                 "Unknown option or number of arguments for CONFIG SET - '{name}'"
             )));

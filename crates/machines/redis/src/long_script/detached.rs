@@ -103,6 +103,7 @@ impl LongScript {
                 (cx.caller.db, cx.state.clients.subscription_counts(batch.client));
         }
         (outcome.hits, outcome.misses) = (cx.caller.hits.get(), cx.caller.misses.get());
+        outcome.script_reads = cx.caller.script_reads.take();
         let last = ScriptStep { id, writes: parts.pop().unwrap_or_default(), is_last: true };
         let steps =
             parts.into_iter().map(|writes| ScriptStep { id, writes, is_last: false }).chain([last]).collect();

@@ -3,7 +3,7 @@
 use mlua::{IntoLua, Lua, Result, Table, Value};
 
 use super::meter::{DEPTH_MAX, charge, check_reply, failure};
-use crate::number::{format_f64, parse_f64, parse_i64};
+use crate::number::{Notation, parse_f64, parse_i64};
 use crate::output::Output;
 
 /// The price of converting one element.
@@ -69,10 +69,10 @@ impl KeyCensus {
 }
 
 /// A command's argument; `None` unless the value is a string or a number.
-pub(super) fn to_argument(value: &Value) -> Option<Vec<u8>> {
+pub(super) fn to_argument(value: &Value, notation: Notation) -> Option<Vec<u8>> {
     match value {
         Value::String(text) => Some(text.as_bytes().to_vec()),
-        other => number_of(other).map(|number| format_f64(number).into_bytes()),
+        other => number_of(other).map(|number| notation.format(number).into_bytes()),
     }
 }
 

@@ -12,6 +12,8 @@ use std::collections::VecDeque;
 use std::fmt;
 use std::mem::{Discriminant, discriminant};
 
+use state_machine::Version;
+
 use super::meter::{Abort, FirstAttempt, MEMORY_MAX, Mode};
 use super::natives::sha1_hex;
 use super::vm::{Entry, Failure, Host, HostReply, Invocation, Source, Vm};
@@ -40,19 +42,24 @@ thread_local! {
 /// A used interpreter.
 struct Warm {
     mode: Discriminant<Mode>,
-    redis_version: &'static str,
+    version: Version,
     vm: Box<Vm>,
     /// Its memory after its last collection.
     live_bytes: usize,
 }
 
-#[derive(Default)]
 pub(crate) struct Engine {
     mode: Mode,
-    /// What scripts see as `redis.REDIS_VERSION`.
-    redis_version: &'static str,
+    /// The group's.
+    version: Version,
     /// The last short script that was hashed, and its SHA-1. Clients of `EVAL` send the same text again and again.
     last_hashed: Option<(Vec<u8>, String)>,
+}
+
+impl Default for Engine {
+    fn default() -> Engine {
+        Engine { mode: Mode::default(), version: Version::SUPPORTED, last_hashed: None }
+    }
 }
 
 impl fmt::Debug for Engine {
@@ -96,8 +103,8 @@ impl Engine {
         self.mode = mode;
     }
 
-    pub(crate) fn set_version(&mut self, version: state_machine::Version) {
-        self.redis_version = crate::limits::redis_version(version.has(state_machine::Feature::Redis74));
+    pub(crate) fn set_version(&mut self, version: Version) {
+        self.version = version;
     }
 
     /// A script's SHA-1, in hexadecimal.
@@ -118,7 +125,7 @@ impl Engine {
     pub(crate) fn register(&mut self, source: Source<'_>) -> Result<Vec<Function>> {
         // A library that loads outside the log must also load in it.
         if matches!(self.mode, Mode::Detached(_)) {
-            return Engine { mode: Mode::Inline, redis_version: self.redis_version, ..Engine::default() }
+            return Engine { mode: Mode::Inline, version: self.version, ..Engine::default() }
                 .register(source);
         }
         self.attempt(MEMORY_MAX, |vm, _| vm.register(source)).map_err(|failure| match failure {
@@ -158,7 +165,7 @@ impl Engine {
     ) -> Attempt<T> {
         // Outside the log a script need not do the same twice, so it gets one attempt.
         if !matches!(self.mode, Mode::Detached(_)) {
-            let mut warm = Warm::take(&self.mode, self.redis_version);
+            let mut warm = Warm::take(&self.mode, self.version);
             limit_memory(&warm.vm, warm.vm.lua.used_memory() + WARM_ALLOWANCE);
             let result = work(&mut warm.vm, true);
             warm.put_back();
@@ -166,7 +173,7 @@ impl Engine {
                 return result;
             }
         }
-        let mut vm = new_vm(&self.mode, self.redis_version);
+        let mut vm = new_vm(&self.mode, self.version);
         limit_memory(&vm, memory_max);
         work(&mut vm, false)
     }
@@ -174,15 +181,10 @@ impl Engine {
 
 impl Warm {
     /// This thread's, or a new one.
-    fn take(mode: &Mode, redis_version: &'static str) -> Warm {
-        let fits = |warm: &Warm| warm.mode == discriminant(mode) && warm.redis_version == redis_version;
+    fn take(mode: &Mode, version: Version) -> Warm {
+        let fits = |warm: &Warm| warm.mode == discriminant(mode) && warm.version == version;
         WARM.with_borrow_mut(|all| all.iter().position(fits).map(|at| all.swap_remove(at))).unwrap_or_else(
-            || Warm {
-                mode: discriminant(mode),
-                redis_version,
-                vm: new_warm_vm(mode, redis_version),
-                live_bytes: 0,
-            },
+            || Warm { mode: discriminant(mode), version, vm: new_warm_vm(mode, version), live_bytes: 0 },
         )
     }
 
@@ -202,17 +204,16 @@ impl Warm {
     }
 }
 
-fn new_vm(mode: &Mode, redis_version: &str) -> Vm {
-    let vm =
-        Vm::new(mode.clone(), redis_version).expect("the sandbox is valid Lua and has no memory limit yet");
+fn new_vm(mode: &Mode, version: Version) -> Vm {
+    let vm = Vm::new(mode.clone(), version).expect("the sandbox is valid Lua and has no memory limit yet");
     // `mlua` panics if its stack of references cannot grow. It never shrinks, so it is grown before there is a limit.
     let references: Vec<_> = (0..REFERENCES_MAX).map(|_| vm.lua.create_string("")).collect();
     drop(references);
     vm
 }
 
-fn new_warm_vm(mode: &Mode, redis_version: &str) -> Box<Vm> {
-    let mut vm = Box::new(new_vm(mode, redis_version));
+fn new_warm_vm(mode: &Mode, version: Version) -> Box<Vm> {
+    let mut vm = Box::new(new_vm(mode, version));
     vm.lua.set_app_data(FirstAttempt);
     if matches!(mode, Mode::Inline) {
         vm.prepare().expect("the sandbox has its entry points and no memory limit yet");

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use mlua::Lua;
+use state_machine::Version;
 use types::Rng;
 
 /// The budget of a script in the log, in Lua instructions. Work in libraries and commands is charged in the same unit.
@@ -77,7 +78,9 @@ pub(super) struct FirstAttempt;
 /// The state of one run. Nothing in it outlives the run.
 pub(super) struct Run {
     mode: Mode,
+    pub(super) version: Version,
     fuel: u64,
+    pub(super) fuel_spent: u64,
     next_collection: usize,
     /// The buffers of the library calls that are waiting for a callback.
     suspended_bytes: usize,
@@ -104,7 +107,7 @@ pub(super) struct JsonSettings {
 pub(super) const DEPTH_MAX: usize = 128;
 
 impl Run {
-    pub(super) fn new(mode: Mode, fuel: u64, seed: u64) -> Run {
+    pub(super) fn new(mode: Mode, version: Version, fuel: u64, seed: u64) -> Run {
         let json = JsonSettings {
             encode_depth_max: DEPTH_MAX,
             decode_depth_max: DEPTH_MAX,
@@ -114,8 +117,10 @@ impl Run {
         };
         Run {
             mode,
+            version,
             suspended_bytes: 0,
             fuel,
+            fuel_spent: 0,
             next_collection: FIRST_COLLECTION_BYTES,
             abort: None,
             has_overflowed: false,
@@ -146,6 +151,7 @@ pub(super) fn fuel_left(lua: &Lua) -> mlua::Result<u64> {
 /// Takes `fuel` from the budget. Fails if it is used up, or the script has been ended.
 pub(super) fn charge(lua: &Lua, fuel: usize) -> mlua::Result<()> {
     let may_go_on = with_run(lua, |run| {
+        run.fuel_spent = run.fuel_spent.saturating_add(fuel as u64);
         if let Mode::Detached(is_stopped) = &run.mode {
             return (fuel as u64) < run.fuel && run.abort.is_none() && !is_stopped.load(Ordering::Relaxed);
         }

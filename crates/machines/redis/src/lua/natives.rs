@@ -5,11 +5,17 @@ use mlua::{Error as LuaError, Function, Lua, LuaString, Result, Table, Value};
 use sha1::{Digest, Sha1};
 use types::Rng;
 
-use super::meter::{Abort, BYTES_PER_FUEL, FirstAttempt, abort, charge, failure, is_legacy, with_run};
+use super::meter::{
+    Abort, BYTES_PER_FUEL, FirstAttempt, MEMORY_MAX, abort, charge, check_buffer, failure, is_legacy,
+    with_run,
+};
 use super::{json, keys, msgpack, pack, strings};
 
 /// Lua 5.1's parser does not keep its chunk's name alive, so the interpreter holds on to every name that is used.
 pub(super) const CHUNK_NAMES: [&str; 3] = ["@user_script", "@user_function", "=loadstring"];
+
+/// About what an interpreter does in a second.
+const FUEL_PER_SECOND: f64 = 1e8;
 
 pub(crate) fn sha1_hex(bytes: &[u8]) -> String {
     let digest: [u8; 20] = Sha1::digest(bytes).into();
@@ -119,6 +125,26 @@ pub(super) fn create(lua: &Lua, redis_version: &str) -> Result<Table> {
     pack::register(lua, &native)?;
     strings::register(lua, &native)?;
     Ok(native)
+}
+
+/// What `redis_7_4.lua` builds on. Earlier versions go without, since every allocation moves the place where memory runs out.
+pub(super) fn add_7_4(lua: &Lua, native: &Table) -> Result<()> {
+    native.set("clock", lua.create_function(clock)?)?;
+    native.set("rep", lua.create_function(repeat)?)
+}
+
+/// `os.clock`: the seconds of work in this run, estimated from its fuel so that all replicas agree.
+fn clock(lua: &Lua, (): ()) -> Result<f64> {
+    charge(lua, 20)?;
+    with_run(lua, |run| run.fuel_spent as f64 / FUEL_PER_SECOND)
+}
+
+fn repeat(lua: &Lua, (text, count): (LuaString, f64)) -> Result<LuaString> {
+    let (text, count) = (text.as_bytes(), count as usize);
+    let len = text.len().saturating_mul(count).min(MEMORY_MAX + 1);
+    charge(lua, len / 8)?;
+    check_buffer(lua, len)?;
+    lua.create_string(text.repeat(count))
 }
 
 /// What the C library would compute differently on different platforms.

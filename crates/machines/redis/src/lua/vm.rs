@@ -5,15 +5,17 @@ use mlua::state::{GcIncParams, GcMode};
 use mlua::{Function, HookTriggers, Lua, LuaOptions, LuaString, StdLib, Table, Value, VmState};
 use scoped_tls_hkt::scoped_thread_local;
 use smallvec::SmallVec;
+use state_machine::{Feature, Version};
 
 use super::convert::{ELEMENT_FUEL, ReplyWriter, from_reply, to_argument, wrapped};
 use super::meter::{
     Abort, BYTES_PER_FUEL, HOOK_INTERVAL, LOAD_FUEL, Mode, Run, abort, charge, converting, failure,
-    fuel_left, note_reply, on_hook, overshooting,
+    fuel_left, note_reply, on_hook, overshooting, with_run,
 };
 use super::natives::{self, CHUNK_NAMES, OUT_OF_MEMORY, compile, message_of};
 use crate::error::{Error, Result};
-use crate::limits::{COMMAND_BYTES_MAX, FUNCTION_METADATA_BYTES_MAX};
+use crate::limits::{COMMAND_BYTES_MAX, FUNCTION_METADATA_BYTES_MAX, redis_version};
+use crate::number::Notation;
 use crate::output::Output;
 use crate::state;
 
@@ -87,6 +89,7 @@ struct Prepared {
 pub(super) struct Vm {
     pub(super) lua: Lua,
     mode: Mode,
+    version: Version,
     sandbox: Table,
     prepared: Option<Prepared>,
     /// Compiled chunks, by SHA-1.
@@ -97,22 +100,28 @@ pub(super) struct Vm {
 }
 
 impl Vm {
-    pub(super) fn new(mode: Mode, redis_version: &str) -> mlua::Result<Vm> {
+    pub(super) fn new(mode: Mode, version: Version) -> mlua::Result<Vm> {
         let lua = Lua::new_with(StdLib::TABLE | StdLib::STRING | StdLib::MATH, LuaOptions::default())?;
         lua.gc_stop();
         if !matches!(mode, Mode::Legacy) {
             // Turns on the patches of `build.rs`. No string exists yet that is long enough for its hash to change.
             lua.gc_set_mode(GcMode::Incremental(GcIncParams::default().step_multiplier(0)));
         }
-        let native = natives::create(&lua, redis_version)?;
+        let native = natives::create(&lua, redis_version(version.has(Feature::Redis74)))?;
         if matches!(mode, Mode::Detached(_)) {
             native.set("is_detached", true)?;
         }
         let additions = if matches!(mode, Mode::Legacy) { "" } else { include_str!("long_scripts.lua") };
-        let text = [include_str!("sandbox.lua"), additions, include_str!("entry_points.lua")].concat();
+        let mut text = [include_str!("sandbox.lua"), additions].concat();
+        if version.has(Feature::Redis74Results) {
+            natives::add_7_4(&lua, &native)?;
+            text += include_str!("redis_7_4.lua");
+        }
+        text += include_str!("entry_points.lua");
         let sandbox = lua.load(text).set_name("=sandbox").call(native)?;
         Ok(Vm {
             mode,
+            version,
             chunks: lua.create_table()?,
             lua,
             sandbox,
@@ -145,7 +154,7 @@ impl Vm {
         self.metered(source, LOAD_FUEL, 0, |vm, chunk| {
             Ok(match vm.sandbox.raw_get::<Function>("register")?.call(chunk)? {
                 (true, Value::Table(functions)) => Ok(describe_all(&functions)?),
-                (_, error) => Err(raised(&error)?),
+                (_, error) => Err(raised(&error, vm.version)?),
             })
         })
     }
@@ -162,10 +171,11 @@ impl Vm {
                 None => vm.enter(chunk, call, host)?,
             };
             if !is_ok {
-                return Ok(Err(raised(&value)?));
+                return Ok(Err(raised(&value, vm.version)?));
             }
             let write = |has_booleans| {
                 let mut out = Output::new(call.is_resp3);
+                out.notation = Notation::of(vm.version);
                 ReplyWriter { lua, out: &mut out, has_booleans }.write(&value, 0)?;
                 Ok(Ok(out))
             };
@@ -214,7 +224,7 @@ impl Vm {
         seed: u64,
         work: impl FnOnce(&Vm, Function) -> mlua::Result<Result<T>>,
     ) -> std::result::Result<T, Failure> {
-        self.lua.set_app_data(Run::new(self.mode.clone(), fuel, seed));
+        self.lua.set_app_data(Run::new(self.mode.clone(), self.version, fuel, seed));
         let result = self.chunk(source).and_then(|chunk| {
             // Setting the hook also restarts its count.
             let triggers = HookTriggers::new().every_nth_instruction(HOOK_INTERVAL);
@@ -282,14 +292,14 @@ fn list(lua: &Lua, items: &[&[u8]]) -> mlua::Result<Table> {
 }
 
 /// The error reply for a value that a script raised.
-fn raised(value: &Value) -> mlua::Result<Error> {
+fn raised(value: &Value, version: Version) -> mlua::Result<Error> {
     Ok(match value {
         Value::Table(table) => match table.raw_get("err")? {
             Value::String(text) => Error(text.to_string_lossy().into()),
             _ => Error::new("unknown error"),
         },
         other => Error::new(
-            to_argument(other)
+            to_argument(other, Notation::of(version))
                 .map_or("unknown error".into(), |text| String::from_utf8_lossy(&text).into_owned()),
         ),
     })
@@ -336,7 +346,7 @@ fn call_host(
         let start = buffer.len();
         match args.raw_get(index)? {
             Value::String(text) => buffer.extend_from_slice(&text.as_bytes()),
-            other => match to_argument(&other) {
+            other => match to_argument(&other, with_run(lua, |run| Notation::of(run.version))?) {
                 Some(number) => buffer.extend_from_slice(&number),
                 None => {
                     if fuel > 0 {
@@ -393,7 +403,7 @@ mod tests {
 
     #[test]
     fn a_prepared_interpreter_runs_out_of_fuel_exactly_where_a_new_one_does() {
-        let mut vms = [(); 2].map(|()| Vm::new(Mode::Inline, crate::limits::VERSION).unwrap());
+        let mut vms = [(); 2].map(|()| Vm::new(Mode::Inline, Version::SUPPORTED).unwrap());
         vms[0].prepare().unwrap();
         let source = Source {
             sha: "a",

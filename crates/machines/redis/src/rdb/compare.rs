@@ -8,7 +8,7 @@ use bytes::Bytes;
 use super::file::{RdbFile, RdbKey};
 use crate::error::excerpt;
 use crate::follow::KeyTimes;
-use crate::store::{Group, Stream, Value};
+use crate::store::{Field, Group, Hash, Stream, Value};
 
 /// How a copy relates to its source.
 #[derive(Debug, Default)]
@@ -49,7 +49,7 @@ impl fmt::Display for Difference {
 
 impl RdbFile {
     /// Compares this copy with the files of its source's primaries, and returns a result for each. It passes over the names for which
-    /// `is_skipped` holds. A key that has expired by `now_ms` need not be on both sides.
+    /// `is_skipped` holds. A key or field that has expired by `now_ms` need not be on both sides.
     pub fn compare<'a>(
         &self,
         sources: &[&'a RdbFile],
@@ -62,7 +62,6 @@ impl RdbFile {
             .filter(|key| !is_skipped(&key.name))
             .map(|key| ((key.db, &key.name[..]), key))
             .collect();
-        let is_live = |key: &RdbKey| key.expires_ms.is_none_or(|ms| ms >= now_ms);
         let difference = |key: &RdbKey, what| Difference { db: key.db, key: key.name.clone(), what };
         let mut results = Vec::new();
         for source in sources {
@@ -70,12 +69,12 @@ impl RdbFile {
             for key in source.keys.iter().filter(|key| !is_skipped(&key.name)) {
                 result.compared += 1;
                 let Some(copy) = copies.remove(&(key.db, &key.name[..])) else {
-                    result
-                        .differences
-                        .extend(is_live(key).then(|| difference(key, "it is missing in the copy")));
+                    result.differences.extend(
+                        source.is_live(key, now_ms).then(|| difference(key, "it is missing in the copy")),
+                    );
                     continue;
                 };
-                match likeness((source, key), (self, copy)) {
+                match likeness((source, key), (self, copy), now_ms) {
                     Likeness::Same => {}
                     Likeness::Stale => result.stale.push(key),
                     Likeness::Differs(what) => result.differences.push(difference(key, what)),
@@ -91,15 +90,29 @@ impl RdbFile {
             last.differences.extend(
                 copies
                     .into_values()
-                    .filter(|key| is_live(key))
+                    .filter(|key| self.is_live(key, now_ms))
                     .map(|key| difference(key, "only the copy has it")),
             );
         }
         results
     }
+
+    /// A hash goes with its last field.
+    fn is_live(&self, key: &RdbKey, now_ms: i64) -> bool {
+        key.expires_ms.is_none_or(|ms| ms >= now_ms)
+            && !matches!(self.value(key), Ok(Value::Hash(hash)) if live_fields(&hash, now_ms).next().is_none())
+    }
 }
 
-fn likeness((source, key): (&RdbFile, &RdbKey), (copy, copied_key): (&RdbFile, &RdbKey)) -> Likeness {
+fn live_fields(hash: &Hash, now_ms: i64) -> impl Iterator<Item = Field<'_>> {
+    hash.range(0..hash.len()).filter(move |field| hash.expires_ms(&field.name).is_none_or(|ms| ms >= now_ms))
+}
+
+fn likeness(
+    (source, key): (&RdbFile, &RdbKey),
+    (copy, copied_key): (&RdbFile, &RdbKey),
+    now_ms: i64,
+) -> Likeness {
     if source.encoded(key) == copy.encoded(copied_key) {
         return Likeness::Same;
     }
@@ -118,7 +131,7 @@ fn likeness((source, key): (&RdbFile, &RdbKey), (copy, copied_key): (&RdbFile, &
         (Value::SortedSet(theirs), Value::SortedSet(ours)) => theirs.iter().eq(ours.iter()),
         (Value::Hash(theirs), Value::Hash(ours)) => {
             let [theirs, ours] = [theirs, ours].map(|hash| {
-                hash.range(0..hash.len()).map(|it| (it.name, it.value, hash.expires_ms(&it.name)))
+                live_fields(hash, now_ms).map(|it| (it.name, it.value, hash.expires_ms(&it.name)))
             });
             theirs.eq(ours)
         }

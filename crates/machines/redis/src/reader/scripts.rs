@@ -11,6 +11,7 @@ use crate::commands::{Callable, admit_from_script, replicated_info, table_of};
 use crate::error::{Error, Result};
 use crate::long_script::{command_fuel, is_script_call};
 use crate::lua::{Engine, Host, HostReply, Mode, Stop};
+use crate::number::Notation;
 use crate::output::Output;
 use crate::request::{Batch, DbKey};
 use crate::spec::{Handler, Route, Spec};
@@ -104,6 +105,8 @@ impl ReadingHost<'_, '_> {
         let mut spec = admit_from_script(view, args, false)?;
         view.caller.rights.map_or(Ok(()), |rights| spec.authorise(rights, args))?;
         note_used_keys(view, spec, args, self.used);
+        self.view.caller.note_script_read(spec, args);
+        out.notation = Notation::of(view.state.version());
         if spec.name == "touch" {
             spec = table_of(view.state.version()).named(b"exists").unwrap_or(spec);
         }

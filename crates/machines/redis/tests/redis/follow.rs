@@ -63,18 +63,6 @@ fn deliveries_and_uses_keep_the_times_of_the_source() {
 
 #[test]
 fn a_comparison_tells_lost_data_from_what_is_not_replicated() {
-    let file_of = |commands: &str| {
-        let (mut replica, mut trailer) = (Replica::new(), RdbTrailer::default());
-        replica.run("hset same a 1 b 2; xadd x 1-1 f v; xgroup create x g 0; copy x y; xreadgroup group g c streams x >");
-        replica.run(commands);
-        let export = replica.reader().lock().export();
-        let mut bytes = export.preamble();
-        bytes.extend(
-            export.into_keys(&SlotSet::from(SlotRange { start: 0, end: redis::SLOTS as u16 })).flatten(),
-        );
-        trailer.follow(&bytes);
-        RdbFile::parse([bytes, trailer.finish()].concat().into()).unwrap()
-    };
     let source = file_of(
         "hdel same a; hset same a 1; set missing v; set gone v pxat 1700000000001; rpush list a b; set timed v ex 9; xreadgroup group g c streams y >",
     );
@@ -93,6 +81,32 @@ fn a_comparison_tells_lost_data_from_what_is_not_replicated() {
     assert_eq!(differences, expected.map(|(key, what)| format!("{key:?} in database 0: {what}")));
     assert_eq!(Vec::from_iter(result.stale.iter().map(|key| &key.name)), ["x"]);
     assert_eq!(Vec::from_iter(result.times.iter().map(|times| &times.key)), ["timed"]);
+}
+
+#[test]
+fn a_comparison_ignores_fields_that_have_expired() {
+    let source =
+        file_of("hset some a 1 b 2; hset all a 1; hpexpire some 5 fields 1 a; hpexpire all 5 fields 1 a");
+    let copy = file_of("hset some b 2");
+    for (first, second) in [(&source, &copy), (&copy, &source)] {
+        let differences = |now_ms| first.compare(&[second], now_ms, &|_| false).remove(0).differences.len();
+        assert_eq!([differences(1_700_000_000_005), differences(1_700_000_000_006)], [2, 0]);
+    }
+}
+
+/// An export of some keys that all files share, after `commands`.
+fn file_of(commands: &str) -> RdbFile {
+    let (mut replica, mut trailer) = (Replica::new(), RdbTrailer::default());
+    replica.run(
+        "hset same a 1 b 2; xadd x 1-1 f v; xgroup create x g 0; copy x y; xreadgroup group g c streams x >",
+    );
+    replica.run(commands);
+    let export = replica.reader().lock().export();
+    let mut bytes = export.preamble();
+    bytes
+        .extend(export.into_keys(&SlotSet::from(SlotRange { start: 0, end: redis::SLOTS as u16 })).flatten());
+    trailer.follow(&bytes);
+    RdbFile::parse([bytes, trailer.finish()].concat().into()).expect("an export is valid")
 }
 
 fn following() -> Replica {

@@ -1,6 +1,6 @@
 //! The sandbox and the limits of Lua.
 
-use redis::Request;
+use redis::{Refusal, Request};
 use state_machine::Version;
 
 use crate::replica::{Replica, batch, client};
@@ -161,4 +161,38 @@ fn a_function_keeps_no_state_between_calls() {
     replica.apply(&Request::Batch(load));
     assert_eq!(replica.run("fcall next 0; fcall next 0"), ":1 :1");
     assert_eq!(replica.restored().run("fcall next 0"), ":1");
+}
+
+#[test]
+fn an_outcome_names_the_keys_that_scripts_read_whether_declared_or_not() {
+    const READS: &str = "redis.call('mget', 'a', 'b') redis.call('set', 'written', 1)";
+    let mut replica = Replica::new();
+    let mut call = |script: &str| {
+        let commands = [vec!["get", "plain"], vec!["eval", script, "1", "declared"]];
+        replica.apply(&Request::Batch(batch(client(1, 1), &commands)))
+    };
+    assert!(call(READS).script_reads.keys().unwrap().eq([b"a", b"b"]));
+    let refusal = call(&format!("for _ = 1, 1e6 do end {READS}")).refusal;
+    let Some(Refusal::LongScript(id)) = refusal else { panic!("{refusal:?}") };
+    assert!(replica.run_detached(id).outcome.script_reads.keys().unwrap().eq([b"a", b"b"]));
+}
+
+#[test]
+fn a_long_repetition_is_exact_and_bounded() {
+    let mut replica = Replica::new();
+    assert_eq!(replica.eval("return #string.rep('abc', '30000000')"), ":90000000");
+    assert_eq!(
+        replica.eval("return string.rep('abc', 2000.9):sub(-4) .. #('abc'):rep(2000.9)"),
+        "$8 cabc6000"
+    );
+    assert!(replica.eval("return #string.rep('a', 1e300)").contains("memory limit"));
+}
+
+#[test]
+fn the_clock_of_a_script_counts_its_work() {
+    let script = "local start = os.clock() for _ = 1, 1e5 do end return (os.clock() - start) * 1e6";
+    assert_eq!(
+        Replica::new().eval(&format!("return math.floor((function() {script} end)() / 100 + 0.5)")),
+        ":10"
+    );
 }

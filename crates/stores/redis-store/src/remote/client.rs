@@ -112,7 +112,7 @@ impl Remote {
     pub(crate) async fn run(&self, request: &Request, mode: Mode) -> Result<Outcome, CallError> {
         let request = request.to_bytes();
         let reserved = reserve(&self.send_window, request.len()).await;
-        let Ran { outcome, events_before } = match self.forward(request, mode).await? {
+        let Ran { outcome, events_before, .. } = match self.forward(request, mode).await? {
             Answer::Large { download, len } => self.fetch_outcome(download, len as usize, mode).await?,
             answer => self.decode(answer).await?,
         };

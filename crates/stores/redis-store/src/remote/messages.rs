@@ -77,6 +77,8 @@ pub(super) struct Ran {
     pub(super) outcome: Outcome,
     /// How many events the session had by then. They must be delivered before the outcome.
     pub(super) events_before: u64,
+    /// Whether the keys that scripts read follow, which members of earlier versions cannot decode.
+    pub(super) has_script_reads: bool,
 }
 
 impl Ran {
@@ -128,9 +130,28 @@ types::wire_fields! {
     Open { keyspace, group, origin }
     Opened { session, leadership }
     Polled { leadership, events }
-    Ran { outcome, events_before }
     Exported { slots, download }
     Leadership { leader, epoch, voters }
+}
+
+impl Wire for Ran {
+    fn encode(&self, out: &mut Vec<u8>) {
+        self.outcome.encode(out);
+        self.events_before.encode(out);
+        if self.has_script_reads {
+            self.outcome.script_reads.encode(out);
+        }
+    }
+
+    fn decode(input: &mut Reader) -> Result<Ran, WireError> {
+        let mut outcome = Outcome::decode(input)?;
+        let events_before = Wire::decode(input)?;
+        let has_script_reads = input.remaining() > 0;
+        if has_script_reads {
+            outcome.script_reads = Wire::decode(input)?;
+        }
+        Ok(Ran { outcome, events_before, has_script_reads })
+    }
 }
 
 fn tagged(tag: u8, body: &impl Wire, out: &mut Vec<u8>) {

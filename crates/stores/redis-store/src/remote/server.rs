@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use keyspaces::Keyspaces;
+use node::Feature;
 use redis::Request;
 use service_kit::Host;
 use types::Wire;
@@ -78,7 +79,10 @@ impl Server {
                     return Some(Answer::Failed(RunError::Unavailable(shortage.cause)));
                 }
                 let outcome = session.shard.run(&mut request, mode).await;
-                outcome.map(|outcome| Ran { outcome, events_before: session.event_count() }.into_bytes())
+                let has_script_reads =
+                    wants_changes && session.shard.node().version().has(Feature::Redis74Results);
+                let events_before = session.event_count();
+                outcome.map(|outcome| Ran { outcome, events_before, has_script_reads }.into_bytes())
             }
             Operation::Export(scope) => {
                 let exported = Pieces::export(&session.shard, &scope).await;

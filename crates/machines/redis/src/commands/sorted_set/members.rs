@@ -7,15 +7,14 @@ use crate::commands::pop::{MultiPop, first_existing};
 use crate::commands::scan::{Sample, ScanOptions};
 use crate::context::{Class, Context};
 use crate::error::{Error, Result};
-use crate::number::format_f64;
 use crate::output::Output;
-use crate::spec::flag::{BLIND, BLOCKING, FAST, GROWS, NO_SCRIPT};
+use crate::spec::flag::{BLIND, BLOCKING, FAST, GROWS};
 use crate::spec::{Keys, Spec};
 use crate::store::End::{self, Back, Front};
 use crate::store::{Blob, SortedSet};
 use crate::view::View;
 
-const WAITS: u16 = BLOCKING | NO_SCRIPT | FAST;
+const WAITS: u16 = BLOCKING | FAST;
 
 pub(in crate::commands) const COMMANDS: &[Spec] = &[
     Spec::write("zadd", -4, Keys::ONE, GROWS | FAST, zadd),
@@ -229,7 +228,8 @@ fn zscan(view: View<'_>, args: &[&[u8]], out: &mut Output) -> Result {
     }
     out.array(members.len() * 2);
     for (member, score) in members {
-        out.field_bytes(&member).text(&format_f64(score));
+        let score = out.notation.format(score);
+        out.field_bytes(&member).text(&score);
     }
     Ok(())
 }

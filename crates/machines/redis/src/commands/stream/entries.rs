@@ -186,6 +186,10 @@ fn xtrim(cx: &mut Context<'_>, args: &[&[u8]], out: &mut Output) -> Result {
 }
 
 fn xdel(cx: &mut Context<'_>, args: &[&[u8]], out: &mut Output) -> Result {
+    if cx.view().has_7_4_results() && cx.get::<Stream>(args[1])?.is_none() {
+        out.count(0);
+        return Ok(());
+    }
     let ids = args[2..].iter().map(|id| parse_id(id)).collect::<Result<Vec<_>>>()?;
     let removed =
         cx.edit::<Stream>(args[1])?.map_or(0, |stream| ids.iter().filter(|id| stream.delete(**id)).count());

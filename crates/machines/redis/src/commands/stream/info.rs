@@ -1,8 +1,10 @@
 //! `XINFO`.
 
+use super::progress;
 use super::syntax::{no_group_in, write_entries, write_entry, write_id};
 use crate::args::Options;
 use crate::error::{Error, Result};
+use crate::legacy;
 use crate::output::Output;
 use crate::spec::{Keys, Spec};
 use crate::store::{Group, Stream};
@@ -63,13 +65,11 @@ fn stream(view: View<'_>, args: &[&[u8]], out: &mut Output) -> Result {
 }
 
 /// Writes three fields.
-fn write_progress(stream: &Stream, group: &Group, out: &mut Output) {
-    let counted =
-        group.entries_read.filter(|_| stream.entries_added > 0 && !stream.has_gap_from(group.last_id));
-    let read = counted.or_else(|| stream.entries_added_through(group.last_id));
+fn write_progress(view: View<'_>, stream: &Stream, group: &Group, out: &mut Output) {
+    let lag = if view.has_7_4_results() { progress::lag } else { legacy::lag };
     write_id(group.last_id, out.field("last-delivered-id"));
     out.field("entries-read").optional_integer(group.entries_read.map(|read| read as i64));
-    out.field("lag").optional_integer(read.map(|read| stream.entries_added.wrapping_sub(read) as i64));
+    out.field("lag").optional_integer(lag(stream, group));
 }
 
 fn write_full_group(
@@ -82,7 +82,7 @@ fn write_full_group(
 ) {
     out.map(7);
     out.field("name").bulk(name);
-    write_progress(stream, group, out);
+    write_progress(view, stream, group, out);
     out.field("pel-count").count(group.pending().len());
     out.field("pending").array(group.pending().len().min(count));
     for (id, delivery) in group.pending().range(0..count) {
@@ -121,7 +121,7 @@ fn groups(view: View<'_>, args: &[&[u8]], out: &mut Output) -> Result {
         out.field("name").bulk(name);
         out.field("consumers").count(group.consumers().len());
         out.field("pending").count(group.pending().len());
-        write_progress(stream, group, out);
+        write_progress(view, stream, group, out);
     }
     Ok(())
 }

@@ -24,6 +24,12 @@ pub(in crate::commands) const COMMANDS: &[Spec] = &[
 const ATTEMPTS_PER_CLAIM: usize = 10;
 
 fn xack(cx: &mut Context<'_>, args: &[&[u8]], out: &mut Output) -> Result {
+    if cx.view().has_7_4_results()
+        && cx.get::<Stream>(args[1])?.is_none_or(|it| !it.groups.contains_key(args[2]))
+    {
+        out.count(0);
+        return Ok(());
+    }
     let ids = args[3..].iter().map(|id| parse_id(id)).collect::<Result<Vec<_>>>()?;
     let group = cx.edit::<Stream>(args[1])?.and_then(|stream| stream.groups.get_mut(args[2]));
     out.count(group.map_or(0, |group| ids.into_iter().filter(|id| group.acknowledge(*id)).count()));
@@ -135,6 +141,19 @@ impl<'a> Claim<'a> {
         })
     }
 
+    /// Creates the consumer, or notes that it is alive, whether or not it claims anything.
+    fn begin(&self, cx: &mut Context<'_>) -> Result {
+        if !cx.view().has_7_4_results() {
+            return Ok(());
+        }
+        let now_ms = cx.clock_ms();
+        let group = cx.edit::<Stream>(self.key)?.and_then(|stream| stream.groups.get_mut(self.group));
+        if group.is_some_and(|group| group.see(self.consumer, now_ms)) {
+            cx.notify(Class::Stream, "xgroup-createconsumer", self.key);
+        }
+        Ok(())
+    }
+
     fn attempt(&self, cx: &mut Context<'_>, id: StreamId) -> Result<Attempt> {
         let (now_ms, records_activity) = (cx.clock_ms(), cx.view().is_redis_7_4());
         let stream = cx.edit::<Stream>(self.key)?.ok_or(Error::NO_SUCH_KEY)?;
@@ -209,6 +228,7 @@ fn xclaim(cx: &mut Context<'_>, args: &[&[u8]], out: &mut Output) -> Result {
     if let Some(group) = cx.edit::<Stream>(claim.key)?.and_then(|stream| stream.groups.get_mut(claim.group)) {
         group.last_id = last_id;
     }
+    claim.begin(cx)?;
     let mut claimed = Vec::new();
     for id in ids {
         if claim.attempt(cx, id)? == Attempt::Claimed {
@@ -233,6 +253,7 @@ fn xautoclaim(cx: &mut Context<'_>, args: &[&[u8]], out: &mut Output) -> Result 
         return Err(Error::new(BAD_COUNT));
     }
     let pending = find_group(cx.view(), args)?.pending().clone();
+    claim.begin(cx)?;
     let mut candidates =
         pending.range(pending.partition_point(|id| *id < start)..usize::MAX).map(|(id, _)| *id);
     let (mut claimed, mut deleted) = (Vec::new(), Vec::new());

@@ -2,11 +2,13 @@
 
 use bytes::Bytes;
 
+use super::progress;
 use super::syntax::{check_name, parse_id, write_entry};
 use crate::args::Options;
 use crate::clients::Wait;
 use crate::context::{Class, Context};
 use crate::error::{Error, Result, excerpt};
+use crate::legacy;
 use crate::limits::REPLY_BYTES_MAX;
 use crate::number::parse_i64;
 use crate::output::Output;
@@ -37,7 +39,7 @@ struct Query<'a> {
 }
 
 impl<'a> Query<'a> {
-    fn parse(args: &'a [&'a [u8]], caller: &Caller<'_>) -> Result<Query<'a>> {
+    fn parse(args: &'a [&'a [u8]], view: View<'_>) -> Result<Query<'a>> {
         let (mut query, mut options) = (Query { count: usize::MAX, ..Query::default() }, Options(&args[1..]));
         let command = excerpt(args[0]).to_lowercase();
         loop {
@@ -48,7 +50,7 @@ impl<'a> Query<'a> {
                         .filter(|count| *count > 0)
                         .unwrap_or(usize::MAX)
                 }
-                "block" if caller.is_in_script => {
+                "block" if view.caller.is_in_script && !view.has_7_4_results() => {
                     return Err(Error::new(format_args!(
                         "{command} command is not allowed with BLOCK option from scripts"
                     )));
@@ -116,7 +118,7 @@ fn entries_after(stream: &Stream, id: StreamId, count: usize) -> Entries {
 }
 
 fn xread(view: View<'_>, args: &[&[u8]], out: &mut Output) -> Result {
-    let query = Query::parse(args, view.caller)?;
+    let query = Query::parse(args, view)?;
     let (mut found, mut resolved_ids, mut total) = (Vec::new(), Vec::new(), 0);
     for (key, id) in query.keys.iter().zip(query.ids).filter(|(key, _)| view.caller.may_use(key)) {
         let stream = view.get::<Stream>(key)?;
@@ -149,7 +151,7 @@ fn xread(view: View<'_>, args: &[&[u8]], out: &mut Output) -> Result {
 }
 
 fn xreadgroup(cx: &mut Context<'_>, args: &[&[u8]], out: &mut Output) -> Result {
-    let query = Query::parse(args, &cx.caller)?;
+    let query = Query::parse(args, cx.view())?;
     let (group, consumer) = query.reader.ok_or(Error::fixed("ERR Missing GROUP option for XREADGROUP"))?;
     check_name(consumer)?;
     let mut sources = Vec::new();
@@ -168,12 +170,15 @@ fn xreadgroup(cx: &mut Context<'_>, args: &[&[u8]], out: &mut Output) -> Result 
     }
     let (now_ms, mut found, mut total) = (cx.clock_ms(), Vec::new(), 0);
     let records_activity = cx.view().is_redis_7_4();
+    let has_7_4_results = cx.view().has_7_4_results();
     for (key, history_after) in sources {
         let stream = cx.edit::<Stream>(key)?.ok_or(Error::NO_SUCH_KEY)?;
         let is_new = stream.groups.get_mut(group).is_some_and(|group| group.see(consumer, now_ms));
         let entries = match history_after {
             Some(after) => redeliver(stream, &query, after, now_ms),
-            None => deliver_new(stream, &query, now_ms).filter(|entries| !entries.is_empty()),
+            None => {
+                deliver_new(stream, &query, now_ms, has_7_4_results).filter(|entries| !entries.is_empty())
+            }
         };
         if let Some(group) = stream
             .groups
@@ -197,7 +202,8 @@ fn xreadgroup(cx: &mut Context<'_>, args: &[&[u8]], out: &mut Output) -> Result 
 }
 
 fn check_group(cx: &Context<'_>, key: &[u8], group: &[u8]) -> Result {
-    match (cx.get::<Stream>(key), cx.caller.ready_key.is_some()) {
+    // Earlier versions have errors of their own for a command that was blocked.
+    match (cx.get::<Stream>(key), cx.caller.ready_key.is_some() && !cx.view().has_7_4_results()) {
         (Ok(Some(stream)), _) if stream.groups.contains_key(group) => Ok(()),
         (Ok(Some(_)), true) => {
             Err(Error::fixed("NOGROUP the consumer group this client was blocked on no longer exists"))
@@ -215,14 +221,20 @@ fn check_group(cx: &Context<'_>, key: &[u8], group: &[u8]) -> Result {
     }
 }
 
-fn deliver_new(stream: &mut Stream, query: &Query<'_>, now_ms: i64) -> Option<Entries> {
+fn deliver_new(
+    stream: &mut Stream,
+    query: &Query<'_>,
+    now_ms: i64,
+    has_7_4_results: bool,
+) -> Option<Entries> {
     let (name, consumer) = query.reader?;
     let group = stream.groups.get(name)?;
     let entries = entries_after(stream, group.last_id, query.count);
-    let entries_read = entries.iter().fold(group.entries_read, |read, (id, _)| match read {
-        Some(read) if !stream.has_gap_from(*id) => Some(read.saturating_add(1)),
-        _ => stream.entries_added_through(*id),
-    });
+    let ids = entries.iter().map(|(id, _)| *id);
+    let entries_read = match has_7_4_results {
+        true => progress::entries_read(stream, group, ids),
+        false => legacy::entries_read(stream, group, ids),
+    };
     let group = stream.groups.get_mut(name)?;
     group.entries_read = entries_read;
     for (id, _) in &entries {
