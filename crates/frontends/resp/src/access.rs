@@ -27,10 +27,24 @@ pub(crate) enum Grant {
     Everything,
 }
 
+impl Grant {
+    /// Fails unless it allows the command.
+    pub(crate) fn check(&self, spec: &Spec, args: &[&[u8]]) -> Result {
+        match self {
+            Grant::Everything => Ok(()),
+            Grant::Some(rights) => spec.authorise(rights, args),
+            Grant::Nothing if matches!(spec.name, "auth" | "hello" | "quit" | "reset") => Ok(()),
+            Grant::Nothing => Err(Error::fixed("NOAUTH Authentication required.")),
+        }
+    }
+}
+
 pub(crate) struct Login {
     keyspace: String,
     peer: Peer,
     caller: Caller,
+    /// Whether `caller` has shown a password or a token, and not only a certificate.
+    has_logged_in: bool,
     pub(crate) grant: Grant,
     /// The state of users and roles that `grant` follows from.
     checked: Option<AuthStatus>,
@@ -57,6 +71,7 @@ impl Login {
             keyspace: keyspace.to_owned(),
             peer,
             caller,
+            has_logged_in: false,
             grant: Grant::Nothing,
             checked: None,
             users: table,
@@ -86,12 +101,14 @@ impl Login {
         Client { address: self.peer.address.ip(), user }
     }
 
-    /// The cluster's users. While authentication is off, every connection is the user `default`.
+    /// The cluster's users, of whom only `root` sees more than the keyspace's own. While authentication is off, every connection is the user `default`.
     pub(crate) fn user_names(&self) -> Result<Vec<String>> {
         if !self.accounts.is_enabled() {
             return Ok(vec!["default".to_owned()]);
         }
-        Ok(self.users.users().map_err(Error::new)?.into_iter().map(|(name, _)| name).collect())
+        let suffix = format!("@{}", self.keyspace);
+        let names = self.users.users().map_err(Error::new)?.into_iter().map(|(name, _)| name);
+        Ok(names.filter(|name| self.grant == Grant::Everything || name.ends_with(&suffix)).collect())
     }
 
     /// Whether this port demands a user.
@@ -110,12 +127,7 @@ impl Login {
     /// Checks the user's rights, and records refusals and reads for intrusion detection.
     pub(crate) fn authorise(&self, log: &AccessLog, spec: &Spec, args: &[&[u8]]) -> Result {
         let client = self.as_logged();
-        let verdict = match &self.grant {
-            Grant::Everything => Ok(()),
-            Grant::Some(rights) => spec.authorise(rights, args),
-            Grant::Nothing if matches!(spec.name, "auth" | "hello" | "quit" | "reset") => Ok(()),
-            Grant::Nothing => Err(Error::fixed("NOAUTH Authentication required.")),
-        };
+        let verdict = self.grant.check(spec, args);
         if verdict.is_err() {
             log.denied(client, "redis", spec.name);
         } else if is_administrative(spec) {
@@ -124,6 +136,11 @@ impl Login {
             spec.keys_of(args).for_each(|key| log.read(client, key, 1));
         }
         verdict
+    }
+
+    /// Checks a command against this member's users as they are now.
+    pub(crate) fn check_again(&self, args: &[&[u8]]) -> Result {
+        self.look_up().map_err(Error::new)?.check(redis::table().resolve(args)?, args)
     }
 
     /// Whether [`authorise`](Self::authorise) allows this command with any arguments, and records nothing.
@@ -136,7 +153,7 @@ impl Login {
         self.accounts.confirm().await;
     }
 
-    /// Takes changes of users and roles into account. Returns whether the connection's rights differ from before.
+    /// Takes changes of users and roles into account. Returns whether the connection may have lost the right to a standing request.
     pub(crate) fn refresh(&mut self) -> bool {
         let status = self.users.auth_status();
         if self.checked == Some(status) {
@@ -145,7 +162,10 @@ impl Login {
         let grant = self.look_up();
         self.checked = grant.is_ok().then_some(status);
         let grant = grant.unwrap_or(Grant::Nothing);
-        std::mem::replace(&mut self.grant, grant) != self.grant
+        match (std::mem::replace(&mut self.grant, grant), &self.grant) {
+            (Grant::Some(earlier), Grant::Some(rights)) => !rights.keep_standing_requests_of(&earlier),
+            (earlier, grant) => earlier != *grant,
+        }
     }
 
     /// `AUTH`. A right password is accepted while authentication is off too, so that clients can be given theirs first.
@@ -165,7 +185,7 @@ impl Login {
         }
         let users = users.on_port(&self.peer);
         match (self.check(&users, name, password).await, name) {
-            (Ok(caller), _) => (self.caller, self.checked) = (caller, None),
+            (Ok(caller), _) => (self.caller, self.has_logged_in, self.checked) = (caller, true, None),
             (Err(_), Some(b"default")) if !users.is_enabled() => {}
             (Err(_), None) if !users.is_enabled() => return Err(NO_PASSWORD),
             (Err(LoginError::WrongPassword | LoginError::InvalidToken), _) => return Err(WRONG_PASSWORD),
@@ -201,7 +221,11 @@ impl Login {
     }
 
     fn look_up(&self) -> std::result::Result<Grant, kv::ReadError> {
-        Ok(match self.accounts.granted(&self.caller, &self.keyspace)? {
+        let granted = match self.has_logged_in {
+            true => self.accounts.granted_to_connection(&self.caller, &self.keyspace)?,
+            false => self.accounts.granted(&self.caller, &self.keyspace)?,
+        };
+        Ok(match granted {
             Granted::Nothing => Grant::Nothing,
             Granted::Some(permissions) => Grant::Some(rights_from(&permissions)),
             Granted::Everything => Grant::Everything,

@@ -28,7 +28,7 @@ mod service;
 mod shard;
 mod share;
 
-pub use acl::AclUser;
+pub use acl::{AclError, AclLogin, AclPassword, AclPermissions, AclRule, AclUser, NamedPassword};
 pub use admission::admit_command;
 pub use backup::{RdbKeyspace, RedisImporter, check_databases, import_batches, key_batches};
 pub use binding::Listener;
@@ -39,7 +39,7 @@ pub use link::{Link, Observer};
 pub use model::{MODEL, RedisModel};
 pub use remote::Leadership;
 pub use reshard::{ReshardError, begin_reshard, cancel_reshard, current_layout};
-pub use rights::{is_deniable, refusal_of, rights_from};
+pub use rights::{allows_key, is_deniable, refusal_of, rights_from};
 pub use rounds::{Company, Rounds};
 pub use service::start;
 pub use shard::{Mode, RunError, Shard, Summary, unix_ms};

@@ -1,6 +1,6 @@
 //! What the cluster's roles mean for a Redis keyspace.
 
-use kv::{KeyRange, PermissionKind};
+use kv::{KeyRange, PermissionKind, Verb};
 use redis::{Access, Acl, CommandRights, Rights};
 use service_kit::KeyspaceRights;
 
@@ -32,6 +32,11 @@ pub fn rights_from(granted: &KeyspaceRights) -> Rights {
         }
     }
     rights
+}
+
+/// Whether such a user may read or write `key`, by a range or by a pattern.
+pub fn allows_key(granted: &KeyspaceRights, verb: Verb, key: &[u8]) -> bool {
+    rights_from(granted).allows(if verb == Verb::Read { Access::Read } else { Access::Write }, key)
 }
 
 /// Whether a role can deny `rule`: a category, or `command:NAME`.

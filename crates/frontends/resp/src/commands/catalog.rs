@@ -78,7 +78,7 @@ fn filtered(filter: &[&[u8]]) -> Result<Vec<&'static Spec>> {
         [] => {}
         [word, kind, value] if is(word, "filterby") => match Keyword::new(kind).as_str() {
             "module" => specs.clear(),
-            "aclcat" => specs.retain(|spec| spec.categories().any(|category| is(value, category))),
+            "aclcat" => specs.retain(|spec| spec.acl_categories().any(|category| is(value, category))),
             "pattern" => {
                 let pattern = Glob::new(&value.to_ascii_lowercase())?;
                 specs.retain(|spec| pattern.matches(spec.name.as_bytes()));
@@ -117,7 +117,7 @@ fn describe(spec: &Spec, out: &mut Output) {
     out.set(flags.len());
     flags.into_iter().for_each(|flag| out.status(flag));
     positions.into_iter().for_each(|position| out.integer(position));
-    let (categories, subcommands) = (spec.categories().collect::<Vec<_>>(), subcommands(spec.name));
+    let (categories, subcommands) = (spec.acl_categories().collect::<Vec<_>>(), subcommands(spec.name));
     out.set(categories.len());
     categories.into_iter().for_each(|category| out.status(&format!("@{category}")));
     // No tips and no key specifications: clients then use the positions, or COMMAND GETKEYS.

@@ -24,7 +24,10 @@ pub(crate) async fn run(session: &mut Session, args: &[&[u8]], out: &mut Output)
 }
 
 async fn dispatch(session: &mut Session, args: &[&[u8]], out: &mut Output) -> Result {
-    let name = table().resolve(args)?.name;
+    let spec = table().resolve(args)?;
+    // The user's rights may have changed since the command was queued in a transaction.
+    session.login.grant.check(spec, args)?;
+    let name = spec.name;
     match name.split_once('|').unwrap_or((name, "")) {
         (command, "help") => catalog::help(command, out),
         ("replconf", _) => download::replconf(session, args, out)?,
@@ -37,7 +40,7 @@ async fn dispatch(session: &mut Session, args: &[&[u8]], out: &mut Output) -> Re
         ("acl", "cat") => catalog::list_categories(&args[2..], out)?,
         ("acl", "users") => out.bulks(session.login.user_names()?.iter().map(String::as_bytes)),
         ("acl", subcommand) if subcommand != "whoami" => {
-            Box::pin(acl::run(session, subcommand, &args[2..], out)).await?
+            Box::pin(acl::run(session, subcommand, args, out)).await?
         }
         ("cluster", subcommand) => topology::cluster(&session.hub, &session.shards, subcommand, args, out)?,
         ("sentinel", subcommand) => topology::sentinel(&session.hub, &session.shards, subcommand, args, out)?,

@@ -1,16 +1,23 @@
 //! `ACL`, on the cluster's users and roles. The Redis user `NAME` is the user and the role `NAME@KEYSPACE`.
 //!
-//! A rule that a role cannot express exactly is refused, and then nothing changes.
+//! A rule that cannot be honoured exactly is refused, and then nothing changes. Only users whose rights end at this keyspace are read
+//! or changed, so the right to run `ACL SETUSER` reaches no further.
 
-use kv::{AuthChange, Command, Grant, Secret, User};
+mod change;
+mod legacy;
+
+use kv::{Grant, Secret, User};
 use redis::{Error, Output, Result, excerpt, parse_i64, table};
-use redis_store::{AclUser, refusal_of};
-use service_kit::KeyspaceRights;
+use redis_store::{AclPermissions, refusal_of};
+use service_kit::{Accounts, KeyspaceRights};
 
 use crate::session::Session;
 
 /// What everybody is while authentication is off.
 const OPEN_USER: [&str; 5] = ["on", "nopass", "~*", "&*", "+@all"];
+
+/// Marks a stored hash of a password's SHA-256, which is all that `#digest` tells.
+const SHA256_PREFIX: &[u8] = b"sha256:";
 
 const NO_FILE: Error = Error::fixed(
     "ERR This instance is not configured to use an ACL file. Users are replicated and stored as they change.",
@@ -20,7 +27,13 @@ const NOT_ENFORCED: Error = Error::fixed(
     "ERR this port does not check users, so their rules would not hold: run `althing auth enable`, or give the port `?auth=required`",
 );
 
-pub(super) async fn run(session: &mut Session, subcommand: &str, args: &[&[u8]], out: &mut Output) -> Result {
+pub(super) async fn run(
+    session: &mut Session,
+    subcommand: &str,
+    command: &[&[u8]],
+    out: &mut Output,
+) -> Result {
+    let args = &command[2..];
     match subcommand {
         "genpass" => return generate_password(args, out),
         "load" | "save" => return Err(NO_FILE),
@@ -32,23 +45,22 @@ pub(super) async fn run(session: &mut Session, subcommand: &str, args: &[&[u8]],
         _ if !session.login.is_checked() => return without_users(subcommand, args, out),
         _ => {}
     }
-    let users = Users { session };
-    session
-        .hub
-        .host
-        .keyspace(service_kit::DEFAULT)
-        .map_err(Error::new)?
-        .barrier()
-        .await
-        .map_err(unavailable)?;
+    let users = Users { session, command };
+    users.store()?.barrier().await.map_err(unavailable)?;
     match subcommand {
         "setuser" => {
-            users.set(&users.full_name(args[0])?, &args[1..]).await?;
+            let name = users.full_name(args[0])?;
+            let rules = args[1..].iter().map(|rule| str::from_utf8(rule).map_err(|_| Error::SYNTAX));
+            let rules = rules.collect::<Result<Vec<_>>>()?;
+            match users.is_upgraded() {
+                true => users.set(&name, &rules).await?,
+                false => users.legacy_set(&name, &rules).await?,
+            }
             out.ok();
         }
         "deluser" => out.count(users.delete(args).await?),
-        "getuser" => match users.find(&users.full_name(args[0])?)? {
-            Some((_, _, user)) => describe(&user.flags(), &user.rules(), out),
+        "getuser" => match users.describe(&users.full_name(args[0])?)? {
+            Some(user) => describe(&[user.flag], &user.rules, out),
             None => out.null(),
         },
         "list" => out.bulks(users.list()?.iter()),
@@ -105,9 +117,32 @@ fn unavailable(error: impl std::fmt::Display) -> Error {
     Error::with_code("TRYAGAIN", error)
 }
 
-/// The users of a session's keyspace.
+fn refusal(why: impl std::fmt::Display) -> Error {
+    Error::new(format_args!("Error in ACL SETUSER: {why}"))
+}
+
+fn inexpressible(name: &str) -> Error {
+    Error::new(format_args!("'{name}' has rights that ACL rules cannot express: use `althing role`"))
+}
+
+/// The users of a session's keyspace, during one command.
 struct Users<'a> {
     session: &'a Session,
+    command: &'a [&'a [u8]],
+}
+
+/// What the cluster has under one name.
+#[derive(PartialEq, Eq)]
+struct Stored {
+    user: Option<User>,
+    /// Those of the role.
+    grants: Vec<Grant>,
+}
+
+/// A user as `ACL GETUSER` and `ACL LIST` show it.
+struct Description {
+    flag: &'static str,
+    rules: Vec<String>,
 }
 
 impl Users<'_> {
@@ -134,16 +169,44 @@ impl Users<'_> {
         Ok(full_name)
     }
 
-    /// A user, the grants of its role, and both as rules.
-    fn find(&self, name: &str) -> Result<Option<(User, Vec<Grant>, AclUser)>> {
-        let Some(stored) = self.table().user(name).map_err(unavailable)? else { return Ok(None) };
-        let grants = self.grants_of(name)?;
-        let user = AclUser::of_grants(self.keyspace(), &grants, stored.password.is_some())
-            .filter(|_| stored.roles.iter().all(|role| role == name));
-        let user = user.ok_or_else(|| {
-            Error::new(format_args!("'{name}' has rights that ACL rules cannot express: use `althing role`"))
-        })?;
-        Ok(Some((stored, grants, user)))
+    fn store(&self) -> Result<service_kit::Store> {
+        self.session.hub.host.keyspace(service_kit::DEFAULT).map_err(Error::new)
+    }
+
+    fn accounts(&self) -> &Accounts {
+        self.session.hub.host.users().accounts()
+    }
+
+    /// Whether the cluster stores rules as they are.
+    fn is_upgraded(&self) -> bool {
+        self.session.hub.host.has(node::Feature::AclUsers)
+    }
+
+    fn read(&self, name: &str) -> Result<Stored> {
+        let user = self.table().user(name).map_err(unavailable)?;
+        if user.iter().flat_map(|user| &user.roles).any(|role| role != name) {
+            return Err(inexpressible(name));
+        }
+        Ok(Stored { user, grants: self.grants_of(name)? })
+    }
+
+    /// A role with rights beyond this keyspace is refused, also if it has no user yet.
+    fn permissions(&self, name: &str, stored: &Stored) -> Result<AclPermissions> {
+        let permissions =
+            AclPermissions::of_grants(self.keyspace(), &stored.grants).ok_or_else(|| inexpressible(name))?;
+        Ok(if stored.user.is_some() { permissions } else { AclPermissions::default() })
+    }
+
+    fn describe(&self, name: &str) -> Result<Option<Description>> {
+        if self.table().user(name).map_err(unavailable)?.is_none() {
+            return Ok(None);
+        }
+        let stored = self.read(name)?;
+        let rules = match self.is_upgraded() {
+            true => self.permissions(name, &stored)?.rules(),
+            false => self.legacy_user(name, &stored)?.rules(),
+        };
+        Ok(Some(Description { flag: if stored.is_on() { "on" } else { "off" }, rules }))
     }
 
     fn grants_of(&self, role: &str) -> Result<Vec<Grant>> {
@@ -160,9 +223,9 @@ impl Users<'_> {
         let (mut lines, suffix) = (Vec::new(), format!("@{}", self.keyspace()));
         for full_name in self.session.login.user_names()? {
             if let Some(name) = full_name.strip_suffix(&suffix)
-                && let Some((_, _, user)) = self.find(&full_name)?
+                && let Some(user) = self.describe(&full_name)?
             {
-                lines.push(format!("user {name} {} {}", user.flags().join(" "), user.rules().join(" ")));
+                lines.push(format!("user {name} {} {}", user.flag, user.rules.join(" ")));
             }
         }
         Ok(lines)
@@ -170,7 +233,8 @@ impl Users<'_> {
 
     fn dry_run(&self, args: &[&[u8]], out: &mut Output) -> Result {
         let name = self.full_name(args[0])?;
-        self.find(&name)?.ok_or_else(|| Error::new(format_args!("User '{}' not found", excerpt(args[0]))))?;
+        self.describe(&name)?
+            .ok_or_else(|| Error::new(format_args!("User '{}' not found", excerpt(args[0]))))?;
         let rights =
             KeyspaceRights::of(&self.table().role_policy(&name).map_err(unavailable)?, self.keyspace(), true);
         match refusal_of(&rights, &args[1..])? {
@@ -180,84 +244,34 @@ impl Users<'_> {
         Ok(())
     }
 
-    /// The steps are in an order in which a failure leaves no right that neither the old nor the new rules give.
-    async fn set(&self, name: &str, rules: &[&[u8]]) -> Result {
-        let (stored, old_grants, mut user) = match self.find(name)? {
-            Some((stored, grants, user)) => (Some(stored), grants, user),
-            None => (None, self.grants_of(name)?, AclUser::default()),
-        };
-        let rules: Vec<_> = rules
-            .iter()
-            .map(|rule| str::from_utf8(rule))
-            .collect::<std::result::Result<_, _>>()
-            .map_err(|_| Error::SYNTAX)?;
-        user.change_exactly(&rules).map_err(|why| Error::new(format_args!("Error in ACL SETUSER: {why}")))?;
-        let (mut changes, owned) = (Vec::new(), || name.to_owned());
-        if self.table().role(name).map_err(unavailable)?.is_none() {
-            changes.push(AuthChange::RoleAdd { name: owned() });
-        }
-        let new_grants = user.grants(self.keyspace());
-        // Granting a range again replaces its kind.
-        let is_same_range = |a: &Grant, b: &Grant| {
-            (&a.scope, &a.permission.key, &a.permission.range_end)
-                == (&b.scope, &b.permission.key, &b.permission.range_end)
-        };
-        let removed = old_grants
-            .iter()
-            .filter(|old| !new_grants.iter().any(|new| is_same_range(old, new)))
-            .map(|grant| (grant, true));
-        let added = new_grants.iter().filter(|grant| !old_grants.contains(grant)).map(|grant| (grant, false));
-        let mut steps: Vec<_> = removed.chain(added).collect();
-        steps.sort_by_key(|(grant, revokes)| matches!(grant.scope, kv::Scope::DeniedCommands(_)) == *revokes);
-        changes.extend(steps.into_iter().map(|(grant, revokes)| AuthChange::Scoped {
-            role: owned(),
-            grant: grant.clone(),
-            revokes,
-        }));
-
-        let password = match user.new_password() {
-            Some(digest) => Some(self.hash(digest).await?),
-            None => None,
-        };
-        let loses_password =
-            user.password().is_none() && stored.as_ref().is_some_and(|stored| stored.password.is_some());
-        changes.extend(loses_password.then(|| AuthChange::UserDelete { name: owned() }));
-        let stored = stored.filter(|_| !loses_password);
-        match (&stored, password) {
-            (None, password) => changes.push(AuthChange::UserAdd { name: owned(), password }),
-            (Some(_), Some(password)) => {
-                changes.push(AuthChange::UserChangePassword { name: owned(), password })
-            }
-            (Some(_), None) => {}
-        }
-        if stored.is_none_or(|stored| stored.roles.is_empty()) {
-            changes.push(AuthChange::UserGrantRole { user: owned(), role: owned() });
-        }
-        self.propose(changes).await
-    }
-
     async fn hash(&self, sha256: &str) -> Result<Secret> {
-        let hash =
-            self.session.hub.host.users().accounts().hash(sha256.to_owned()).await.map_err(unavailable)?;
-        Ok(Secret([&b"sha256:"[..], &hash].concat().into()))
+        let hash = self.accounts().hash(sha256.to_owned()).await.map_err(unavailable)?;
+        Ok(Secret([SHA256_PREFIX, &hash].concat().into()))
     }
 
     async fn delete(&self, names: &[&[u8]]) -> Result<usize> {
-        let (mut changes, mut deleted) = (Vec::new(), Vec::new());
+        let mut deleted = Vec::new();
         for name in names {
             if *name == b"default" {
                 return Err(Error::new("The 'default' user cannot be removed"));
             }
             let name = self.full_name(name)?;
-            if !deleted.contains(&name) && self.find(&name)?.is_some() {
-                changes.push(AuthChange::UserDelete { name: name.clone() });
-                if self.table().role(&name).map_err(unavailable)?.is_some() {
-                    changes.push(AuthChange::RoleDelete { name: name.clone() });
-                }
+            if !deleted.contains(&name) && self.describe(&name)?.is_some() {
                 deleted.push(name);
             }
         }
-        self.propose(changes).await?;
+        if deleted.is_empty() {
+            return Ok(0);
+        }
+        // The client's own user goes last, since it needs its rights for the others.
+        deleted.sort_by_key(|name| **name == *self.session.login.user());
+        for name in &deleted {
+            match self.is_upgraded() {
+                true => self.delete_one(name).await?,
+                false => self.legacy_delete(name).await?,
+            }
+        }
+        self.publish().await;
         for client in self.session.hub.clients() {
             if deleted.iter().any(|name| **name == *client.profile().user) {
                 client.close();
@@ -267,20 +281,18 @@ impl Users<'_> {
     }
 
     /// Returns once no member goes by the earlier rights.
-    async fn propose(&self, changes: Vec<AuthChange>) -> Result {
+    async fn publish(&self) {
         let hub = &self.session.hub;
-        if changes.is_empty() {
-            return Ok(());
-        }
-        if !hub.host.has(node::Feature::Redis74) {
-            return Err(Error::new("changing users with ACL needs `althing upgrade finalize` first"));
-        }
-        let store =
-            hub.host.keyspace(service_kit::DEFAULT).map_err(Error::new)?.by(self.session.login.caller());
-        for change in changes {
-            store.propose(Command::Auth(change)).await.map_err(Error::new)?;
-        }
-        tokio::join!(hub.keyspaces.publish_users(), tokio::time::sleep(service_kit::USERS_LEASE));
-        Ok(())
+        tokio::join!(hub.keyspaces.publish_users(), hub.host.announce_users());
+    }
+}
+
+impl Stored {
+    /// Before `Feature::AclUsers`, `off` was stored as having nothing to log in with.
+    fn is_on(&self) -> bool {
+        self.user.as_ref().is_some_and(|user| match user.acl {
+            Some(acl) => !acl.is_disabled,
+            None => user.password.is_some() || !user.tokens.is_empty(),
+        })
     }
 }

@@ -1,15 +1,21 @@
-//! Translates the rules of a Redis ACL user into a role. What a role cannot express is left out or refused, so the user never gains a
-//! key or a command.
+//! Translates the rules of a Redis ACL user into ranges of keys and denials of commands, which every cluster version can store. What
+//! these cannot express is left out or refused, so the user never gains a key or a command.
+//!
+//! `ACL SETUSER` uses it without `Feature::AclUsers`, and the import of a `redis.conf` always does.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use kv::{COMMAND_CATEGORIES, COMMAND_PREFIX, Grant, Permission, PermissionKind, Scope};
 use redis::{Spec, flag, table};
-use sha2::{Digest, Sha256};
+
+use super::pattern::Pattern;
+use super::rule::{NamedPassword, is_absent_command};
 
 /// Stands for a password that is stored already, whose digest is unknown.
 const STORED_PASSWORD: &str = "stored";
+
+const FUNCTIONS: &str = "SCRIPT FLUSH and changes of functions";
 
 /// A user after some rules.
 #[derive(Debug, Default)]
@@ -21,58 +27,15 @@ pub struct AclUser {
     keys: BTreeMap<Pattern, KeyAccess>,
     channels: Vec<Pattern>,
     commands: BTreeSet<&'static str>,
+    /// Those of its commands in Redis that are administrative only here.
+    function_commands: BTreeSet<&'static str>,
     unsupported: BTreeSet<String>,
-}
-
-/// The globs that are a range of keys.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-struct Pattern {
-    text: String,
-    is_prefix: bool,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
 struct KeyAccess {
     reads: bool,
     writes: bool,
-}
-
-impl std::fmt::Display for Pattern {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "{}{}", self.text, if self.is_prefix { "*" } else { "" })
-    }
-}
-
-impl Pattern {
-    /// The key and the end of the range in a permission.
-    fn range(&self) -> (Bytes, Bytes) {
-        let (key, range_end) = match self.text.as_bytes() {
-            [] => (vec![0], vec![0]),
-            // UTF-8 has no byte 0xff.
-            key @ [start @ .., last] if self.is_prefix => (key.to_vec(), [start, &[last + 1]].concat()),
-            key => (key.to_vec(), Vec::new()),
-        };
-        (key.into(), range_end.into())
-    }
-
-    fn of_range(Permission { key, range_end, .. }: &Permission) -> Option<Pattern> {
-        let text = str::from_utf8(key).ok()?;
-        let globs = [text.to_owned(), format!("{text}*"), "*".to_owned()];
-        globs
-            .iter()
-            .filter_map(|glob| Pattern::parse(glob))
-            .find(|pattern| pattern.range() == (key.clone(), range_end.clone()))
-    }
-
-    fn parse(glob: &str) -> Option<Pattern> {
-        let text = glob.trim_end_matches('*');
-        let is_range = !glob.is_empty() && !text.contains(['*', '?', '[', '\\']);
-        is_range.then(|| Pattern { text: text.to_owned(), is_prefix: text != glob })
-    }
-
-    fn covers(&self, other: &Pattern) -> bool {
-        self == other || (self.is_prefix && other.text.starts_with(&self.text))
-    }
 }
 
 impl AclUser {
@@ -173,11 +136,6 @@ impl AclUser {
         if is_in_selector { Err("a selector lacks its closing parenthesis".to_owned()) } else { Ok(()) }
     }
 
-    /// `on` or `off`.
-    pub fn flags(&self) -> [&'static str; 1] {
-        [if self.is_on { "on" } else { "off" }]
-    }
-
     /// Its keys, channels and commands, as `ACL LIST` shows them.
     pub fn rules(&self) -> Vec<String> {
         let keys = self.keys.iter().map(|(pattern, access)| match (access.reads, access.writes) {
@@ -263,7 +221,13 @@ impl AclUser {
                 vec!["logins without a password (see the role althing:anonymous)"]
             }
             None => vec!["all rules, since it cannot log in"],
-            Some(_) => self.losses(),
+            Some(_) => {
+                let mut losses = self.losses();
+                if !self.function_commands.is_empty() && !losses.contains(&FUNCTIONS) {
+                    losses.push(FUNCTIONS);
+                }
+                losses
+            }
         }
     }
 
@@ -284,10 +248,7 @@ impl AclUser {
                 has(|spec| spec.has(flag::ADMIN) && spec.group != "scripting"),
                 "administrative commands, such as CONFIG SET, CLIENT LIST and SYNC",
             ),
-            (
-                has(|spec| spec.has(flag::ADMIN) && spec.group == "scripting"),
-                "SCRIPT FLUSH and changes of functions",
-            ),
+            (has(|spec| spec.has(flag::ADMIN) && spec.group == "scripting"), FUNCTIONS),
             (channels.0 && has(uses_channels), channels.1),
         ];
         let losses = losses.into_iter().filter_map(|(is_lost, what)| is_lost.then_some(what));
@@ -319,10 +280,7 @@ impl AclUser {
             (_, "resetkeys") => self.keys.clear(),
             (_, "resetchannels") => self.channels.clear(),
             (_, "sanitize-payload" | "skip-sanitize-payload" | "clearselectors" | "alldbs") => {}
-            (">" | "<", _) => self.set_password(
-                Sha256::digest(rest).iter().map(|byte| format!("{byte:02x}")).collect(),
-                sign == ">",
-            ),
+            (">" | "<", _) => self.set_password(NamedPassword::of_text(rest).digest, sign == ">"),
             ("#" | "!", _) if rest.len() == 64 && rest.bytes().all(|byte| byte.is_ascii_hexdigit()) => {
                 self.set_password(lower[1..].to_owned(), sign == "#")
             }
@@ -362,10 +320,18 @@ impl AclUser {
             None => spec.belongs_to(name),
         };
         let named: BTreeSet<_> = commands().filter(is_named).map(|spec| spec.name).collect();
-        if named.is_empty() {
+        if named.is_empty() && (is_allowed || !is_absent_command(name)) {
             self.leave_out(&format!("the rule for {name}, which does not exist here"));
         }
         self.commands = if is_allowed { &self.commands | &named } else { &self.commands - &named };
+        for spec in commands().filter(|spec| spec.has(flag::ADMIN) && spec.group == "scripting") {
+            let applies = is_named(&spec) && !matches!(name, "@admin" | "@dangerous");
+            if applies && is_allowed {
+                self.function_commands.insert(spec.name);
+            } else if applies {
+                self.function_commands.remove(spec.name);
+            }
+        }
     }
 
     fn leave_out(&mut self, what: &str) {
@@ -396,8 +362,8 @@ mod tests {
         .unwrap();
         assert!(user.password().unwrap().starts_with("ca978112"));
         assert_eq!(user.denied_commands(), ["hash", "admin", "command:get"]);
-        assert_eq!(Vec::from_iter(user.keys.keys().map(|keys| &keys.text)), ["app:"]);
-        assert_eq!(user.left_out(), ["selectors", "~*:x"]);
+        assert_eq!(Vec::from_iter(user.keys.keys().map(Pattern::to_string)), ["app:*"]);
+        assert_eq!(user.left_out(), ["selectors", "~*:x", FUNCTIONS]);
         assert_eq!(AclUser::parse(["on", "secret"], false).unwrap_err(), "rule 2 is not a valid ACL rule");
     }
 

@@ -1,0 +1,21 @@
+//! Redis' `ACL` users as the cluster's users and roles.
+//!
+//! ```text
+//!   text ──rule.rs──▶ AclRule ──┬─ permissions.rs ─▶ AclPermissions ─▶ the grants of the role
+//!                               └─ login.rs ───────▶ AclLogin ───────▶ the user's flag and passwords
+//! ```
+//!
+//! Invariant `ExactOrRefused`: a rule means what it does in Redis 7.4, or the whole change is refused.
+//!
+//! Not here: hashing and proposing (`resp`), and checking commands (`redis`).
+
+mod legacy;
+mod login;
+mod pattern;
+mod permissions;
+mod rule;
+
+pub use legacy::AclUser;
+pub use login::{AclLogin, AclPassword};
+pub use permissions::AclPermissions;
+pub use rule::{AclError, AclRule, NamedPassword};
