@@ -54,7 +54,7 @@ pub enum Part {
     Gateway,
     /// Ten agents across restarts, with a wrong key, and with authentication on
     Gossip,
-    /// Redis keyspaces, judged by Redis 7.0's TCL suite, redis-py, Celery, ioredis and BullMQ, and under repeated crashes
+    /// Redis keyspaces, judged by Redis' TCL suite, generators, redis-py, Celery, ioredis and BullMQ, and under repeated crashes
     Redis,
     /// Eventual keyspaces under crashes and changes of members; their backups, logins and TLS; redis-py
     Eventual,

@@ -31,6 +31,7 @@ const JOBS: &[&[&str]] = &[
     &["zookeeper"],
     &["gateway"],
     &["redis"],
+    &["redis generated"],
     &["registry crashes"],
     &["budgets"],
     &["eventual"],

@@ -8,15 +8,22 @@ import tempfile
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from typing import Any
+from typing import Any, NamedTuple
 
 
 class Refusal(str):
     """An error reply."""
 
 
+class Typed(NamedTuple):
+    """A reply of a type that only RESP3 has."""
+
+    kind: str
+    value: Any
+
+
 class Connection:
-    """RESP2 without a library's conversions."""
+    """RESP2 and RESP3 without a library's conversions."""
 
     def __init__(self, port: int) -> None:
         self.port = port
@@ -32,19 +39,39 @@ class Connection:
         self.socket.sendall("".join(f"{line}\r\n" for line in lines).encode())
         return [self.read() for _ in lines]
 
+    def exchange(self, commands: list[list[str]]) -> list[Any]:
+        """As `pipeline`, for arguments of any content."""
+        frames = (f"*{len(it)}\r\n" + "".join(f"${len(word)}\r\n{word}\r\n" for word in it) for it in commands)
+        self.socket.sendall("".join(frames).encode("latin-1"))
+        return [self.read() for _ in commands]
+
+    def close(self) -> None:
+        self.input.close()
+        self.socket.close()
+
     def read(self) -> Any:
         line = self.input.readline().decode("latin-1")
+        if not line:
+            raise ConnectionError("the server closed the connection")
         kind, text = line[0], line[1:-2]
         if kind in "+-:":
             return {"+": str, "-": Refusal, ":": int}[kind](text)
-        if text == "-1":
+        if kind in ",#(":
+            return Typed(kind, text)
+        if text == "-1" or kind == "_":
             return None
+        if kind == "=":
+            return Typed(kind, self.input.read(int(text) + 2)[:-2].decode("latin-1"))
+        if kind == "%":
+            return Typed(kind, [[self.read(), self.read()] for _ in range(int(text))])
+        if kind == "~":
+            return Typed(kind, [self.read() for _ in range(int(text))])
         if kind == "$":
             return self.input.read(int(text) + 2)[:-2].decode("latin-1")
         return [self.read() for _ in range(int(text))]
 
     def info(self, name: str) -> str:
-        return self.call("info").split(f"\n{name}:")[1].split()[0]
+        return str(self.call("info").split(f"\n{name}:")[1].split()[0])
 
 
 def wait_until(condition: Callable[[], object], seconds: float = 120) -> None:
@@ -55,14 +82,14 @@ def wait_until(condition: Callable[[], object], seconds: float = 120) -> None:
 
 
 def free_port() -> int:
-    """Below the range that the kernel gives to outgoing connections."""
+    """Above the ports of the test clusters, and below those that the kernel gives to outgoing connections."""
     while True:
         with socket.socket() as probe:
             try:
-                probe.bind(("127.0.0.1", random.randrange(12_000, 20_000)))
+                probe.bind(("127.0.0.1", random.randrange(19_000, 20_000)))
             except OSError:
                 continue
-            return probe.getsockname()[1]
+            return int(probe.getsockname()[1])
 
 
 @contextmanager
@@ -92,6 +119,7 @@ def content(connection: Connection, key: str) -> Any:
     """A key's type, value and expiry times, in a form that is the same on every server."""
     call = connection.call
     kind, expiry = connection.pipeline([f"type {key}", f"pexpiretime {key}"])
+    value: Any
     if kind == "hash":
         fields = sorted(call(f"hkeys {key}"))
         names = " ".join(fields)

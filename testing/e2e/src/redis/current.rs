@@ -1,4 +1,4 @@
-//! Beside Redis 8 and Valkey 9: the same answers, moving in from them, and costs.
+//! Beside Redis 8 and Valkey 9: moving in from them, and costs.
 
 use std::process::Command;
 
@@ -7,10 +7,6 @@ use cluster::tools::{self, Althing};
 
 use super::clients::{NODE_PACKAGES, script};
 use super::members::{self, SECOND};
-
-pub(super) fn differential(althing: &Althing) -> anyhow::Result<()> {
-    run_on_new_member(althing, "differential.py", &["100000"])
-}
 
 pub(super) fn moving(althing: &Althing) -> anyhow::Result<()> {
     super::programs::tool("redis-cli")?;
@@ -63,7 +59,7 @@ fn run_on_new_member(althing: &Althing, name: &str, args: &[&str]) -> anyhow::Re
     run(python(name)?.arg(cluster.port("redis", 0).to_string()).args(args))
 }
 
-fn python(name: &str) -> anyhow::Result<Command> {
+pub(super) fn python(name: &str) -> anyhow::Result<Command> {
     let mut command = Command::new("python3");
     command.env("REDIS_SERVER", tools::conda_programs("redis8", &["redis-server=8.8"])?.join("redis-server"));
     command.env("VALKEY_SERVER", super::programs::valkey()?.join("valkey-server"));
@@ -71,7 +67,7 @@ fn python(name: &str) -> anyhow::Result<Command> {
     Ok(command)
 }
 
-fn run(command: &mut Command) -> anyhow::Result<()> {
+pub(super) fn run(command: &mut Command) -> anyhow::Result<()> {
     ensure!(command.status()?.success(), "{command:?} failed");
     Ok(())
 }

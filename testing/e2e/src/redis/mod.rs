@@ -2,6 +2,7 @@
 
 pub mod bullmq;
 mod clients;
+mod compared;
 mod config;
 mod crashes;
 mod current;
@@ -13,7 +14,6 @@ pub mod programs;
 mod redis_py;
 mod reshard_faults;
 mod resharding;
-mod tcl;
 mod tls;
 
 use std::path::PathBuf;
@@ -56,13 +56,15 @@ enum Part {
     ReshardFeatures,
     /// A member without a replica, while each host is killed and the shard moves
     Forwarding,
-    /// Redis 7.0's TCL suite
+    /// The tests of Redis' TCL suite that Redis 7.4 passes
     Suite,
     /// redis-py (also for Sentinel and Cluster), Celery, ioredis and BullMQ
     Clients,
     /// redis-py's own tests, against Redis and against one member
     RedisPy,
-    /// Generated commands, against Redis 8 and Valkey 9
+    /// A few seconds of generated commands, scripts and `ACL` sequences, against Redis 7.4
+    Generated,
+    /// The same for minutes, and generated commands against Redis 8 and Valkey 9
     Differential,
     /// `import --follow` from Redis 6.2 to 8, Valkey 9, a cluster and a running BullMQ application
     Moving,
@@ -88,11 +90,16 @@ pub fn run(althing: &Althing, options: &RedisOptions) -> anyhow::Result<()> {
         Part::Reshard => resharding::crash(althing),
         Part::ReshardFeatures => resharding::features(althing).and_then(|()| reshard_faults::run(althing)),
         Part::Forwarding => forwarding::run(althing),
-        Part::Suite if options.isolated => tcl::run(althing, &options.only),
-        Part::Suite => programs::source().and_then(|_| run_isolated(althing, "suite", &options.only)),
+        Part::Suite if options.isolated => compared::suite(althing, &options.only),
+        Part::Suite => {
+            programs::redis_7_4()?;
+            programs::source()?;
+            run_isolated(althing, "suite", &options.only)
+        }
         Part::RedisPy if options.isolated => redis_py::run(althing),
         Part::RedisPy => redis_py::install().and_then(|_| run_isolated(althing, "redis-py", &[])),
-        Part::Differential => current::differential(althing),
+        Part::Generated => compared::briefly(althing),
+        Part::Differential => compared::at_length(althing),
         Part::Moving => current::moving(althing),
         Part::Acl => current::acl(althing),
         Part::Costs => current::costs(althing),

@@ -1,4 +1,4 @@
-//! Redis' own programs and source, from Debian.
+//! Redis' own programs and source, from Debian and conda-forge.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -11,8 +11,8 @@ use cluster::tools::{install, run, tools_dir};
 
 use super::members::wait_until_serving;
 
-/// Bookworm is the release with Redis 7.0.
-const SOURCES: &str = "deb-src [signed-by=/usr/share/keyrings/debian-archive-keyring.gpg] http://deb.debian.org/debian bookworm main";
+/// No release of Debian has Redis 7.4. Trixie has the next one, 8.0, whose suite also runs against 7.4.
+const SOURCES: &str = "deb-src [signed-by=/usr/share/keyrings/debian-archive-keyring.gpg] http://deb.debian.org/debian trixie main";
 
 /// The path of `redis-cli`, `redis-benchmark` or `redis-check-rdb`, which are installed on first use.
 ///
@@ -44,6 +44,11 @@ pub fn server() -> anyhow::Result<PathBuf> {
 /// The package cannot be had.
 pub fn valkey() -> anyhow::Result<PathBuf> {
     cluster::tools::conda_programs("valkey9", &["valkey-server=9.1"])
+}
+
+/// The server of the version that a keyspace reports, from conda-forge.
+pub(super) fn redis_7_4() -> anyhow::Result<PathBuf> {
+    Ok(cluster::tools::conda_programs("redis74", &["redis-server=7.4"])?.join("redis-server"))
 }
 
 /// A server, running. Dropping it kills it.
@@ -79,10 +84,10 @@ impl Redis {
     }
 }
 
-/// The source of Redis 7.0 with Debian's patches, which add some tests.
+/// The source of Redis, for its test suite.
 pub(super) fn source() -> anyhow::Result<PathBuf> {
-    let dir = tools_dir()?.join("redis-source");
-    let source = dir.join("patched");
+    let dir = tools_dir()?.join("redis-suite");
+    let source = dir.join("source");
     if !source.join("runtest").is_file() {
         fs::create_dir_all(dir.join("lists/partial"))?;
         fs::write(dir.join("sources.list"), SOURCES)?;
@@ -92,17 +97,14 @@ pub(super) fn source() -> anyhow::Result<PathBuf> {
             format!("Dir::State::Lists={}/lists", dir.display()),
             format!("Dir::Cache={}", dir.display()),
         ];
-        for arguments in [&["update"][..], &["source", "--download-only", "redis"]] {
+        for arguments in [&["update"][..], &["source", "--download-only", "--tar-only", "redis"]] {
             let options = options.iter().flat_map(|option| ["--option", option]);
             run(Command::new("apt-get").current_dir(&dir).args(options).args(arguments))
                 .context("cannot fetch Debian's source package redis")?;
         }
-        if !Path::new("/usr/bin/dpkg-source").is_file() {
-            install(&["dpkg-dev"])?;
-        }
-        run(Command::new("bash")
-            .current_dir(&dir)
-            .args(["-c", "dpkg-source --extract redis_7.0*.dsc patched"]))?;
+        fs::create_dir_all(&source)?;
+        let extract = "tar --extract --strip-components 1 --directory source --file redis_8.0*.orig.tar.gz";
+        run(Command::new("bash").current_dir(&dir).args(["-c", extract]))?;
     }
     if !Path::new("/usr/bin/tclsh").is_file() {
         install(&["tcl"])?;

@@ -1,0 +1,46 @@
+//! The same answers as real servers give: to generated input, and in Redis' own test suite. Each script starts its own member.
+
+use std::process::Command;
+
+use cluster::tools::Althing;
+
+use super::clients::script;
+use super::current::{self, run};
+use super::programs;
+
+/// For the gate, which must also pass where Redis 7.4 cannot be had.
+pub(super) fn briefly(althing: &Althing) -> anyhow::Result<()> {
+    if Command::new("micromamba").arg("--version").output().is_err() {
+        println!("NOT RUN: the comparisons with Redis 7.4 need micromamba: see https://mamba.readthedocs.io");
+        return Ok(());
+    }
+    generate(althing, "5", "3")
+}
+
+pub(super) fn at_length(althing: &Althing) -> anyhow::Result<()> {
+    generate(althing, "300", "60")?;
+    ["redis", "valkey"].into_iter().try_for_each(|peer| {
+        run(with_member(&mut current::python("differential.py")?, althing).args([peer, "--rounds", "125"]))
+    })
+}
+
+pub(super) fn suite(althing: &Althing, only: &[String]) -> anyhow::Result<()> {
+    let only = only.iter().flat_map(|file| ["--only", file]);
+    run(python("suite.py", althing)?.arg(programs::source()?).args(only))
+}
+
+fn generate(althing: &Althing, command_rounds: &str, acl_seconds: &str) -> anyhow::Result<()> {
+    run(python("differential.py", althing)?.args(["redis74", "--rounds", command_rounds]))?;
+    let redis = programs::redis_7_4()?;
+    run(python("acl_fuzz.py", althing)?.args(["--seconds", acl_seconds, "--redis-server"]).arg(redis))
+}
+
+fn python(name: &str, althing: &Althing) -> anyhow::Result<Command> {
+    let mut command = Command::new("python3");
+    with_member(command.env("REDIS74_SERVER", programs::redis_7_4()?).arg("-B").arg(script(name)), althing);
+    Ok(command)
+}
+
+fn with_member<'a>(command: &'a mut Command, althing: &Althing) -> &'a mut Command {
+    command.arg(&althing.binary).env("ETCD_CONSENSUS", althing.consensus.to_string())
+}
