@@ -159,10 +159,12 @@ fn revision(revision: Revision, number: u32) -> Vec<u8> {
 }
 
 fn user_row((name, user): (String, User)) -> Row {
+    // etcd cannot disable a user, so such a one has no password there.
+    let password = user.password.clone().filter(|_| !user.is_disabled());
     let message = authpb::User {
         name: name.clone().into(),
-        options: Some(authpb::UserAddOptions { no_password: user.password.is_none() }),
-        password: user.password.map(|password| password.0).unwrap_or_default(),
+        options: Some(authpb::UserAddOptions { no_password: password.is_none() }),
+        password: password.map(|password| password.0).unwrap_or_default(),
         roles: user.roles,
     };
     (name.into_bytes(), message.encode_to_vec())

@@ -158,8 +158,11 @@ async fn restore_users(cluster: Arc<Cluster>, caller: Identity, request: Request
         ));
     }
     let table = default.reader().by(Caller::Server).auth_table(false).map_err(StoreError::from)?;
-    let command =
-        Command::Cluster(ClusterChange::CopyAuth(table.with_backup(rows).map_err(ApiError::invalid)?));
+    let table = table.with_backup(rows).map_err(ApiError::invalid)?;
+    if table.has_acl_rows() && !default.version().has(Feature::AclUsers) {
+        return Err(not_upgraded("users of Redis' ACL can be restored after `althing upgrade finalize`"));
+    }
+    let command = Command::Cluster(ClusterChange::CopyAuth(table));
     let applied = default.propose(command.by(Caller::Server), TIMEOUT).await.map_err(StoreError::from)?;
     if applied.result.map_err(StoreError::from)? != (kv::Response::Cluster { is_changed: true }) {
         return Err(ApiError::unavailable("users or roles were changed meanwhile"));

@@ -71,6 +71,7 @@ impl CredentialRoutes {
         let users = self.keyspaces.default_store().reader().by(identity.caller).users();
         let mut list = TokenList::default();
         for (name, user) in users.map_err(StoreError::from)? {
+            list.disabled_users.extend(user.is_disabled().then(|| name.clone()));
             let describe = |token: kv::Token| TokenInfo {
                 user: name.clone(),
                 name: token.name,

@@ -256,6 +256,7 @@ fn range_as_json(Rule { role, scope, permission }: &Rule) -> Value {
 fn access(rule: &Rule) -> &'static str {
     match rule.permission.kind {
         _ if matches!(rule.scope, Some(Scope::DeniedCommands(_))) => "deny",
+        _ if matches!(rule.scope, Some(Scope::Acl(_))) => "acl",
         PermissionKind::Read => "read",
         PermissionKind::Write => "write",
         PermissionKind::ReadWrite => "readwrite",
@@ -265,6 +266,7 @@ fn access(rule: &Rule) -> &'static str {
 fn keys(Rule { scope, permission, .. }: &Rule) -> String {
     match scope {
         Some(Scope::DeniedCommands(_)) => describe_denial(&readable(&permission.key)),
+        Some(Scope::Acl(_)) => readable(&permission.key),
         _ => describe_range(&permission.key, &permission.range_end),
     }
 }

@@ -64,11 +64,15 @@ async fn list(client: &Client, owner: Option<&str>) -> Outcome {
     if let Some(owner) = owner {
         list.tokens.retain(|token| token.user == owner);
         list.old_passwords.retain(|user| user == owner);
+        list.disabled_users.retain(|user| user == owner);
     }
     if client.json {
         return output::json(&json!(list));
     }
-    for user in &list.old_passwords {
+    for user in &list.disabled_users {
+        output::warning(format_args!("user {user:?} is disabled, so its passwords and tokens do not work"));
+    }
+    for user in list.old_passwords.iter().filter(|user| !list.disabled_users.contains(user)) {
         output::warning(format_args!("the old password of user {user:?} still works"));
     }
     if list.tokens.is_empty() {

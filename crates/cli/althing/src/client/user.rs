@@ -10,8 +10,11 @@ use super::show::{confirm, names};
 use super::{password, role};
 use crate::failure::{Failure, Outcome};
 use crate::output;
-use api_types::credentials::{DISCARD_PATH, DiscardOldPassword, ROTATE_PATH, RotatePassword};
+use api_types::credentials::{
+    DISCARD_PATH, DiscardOldPassword, ROTATE_PATH, RotatePassword, TOKENS_PATH, TokenList,
+};
 use client::Client;
+use client::api::ApiFailure;
 use client::proto::pb;
 
 /// `althing user`.
@@ -164,6 +167,22 @@ pub async fn roles(client: &Client, name: &str) -> Result<Vec<String>, Failure> 
     Ok(client.read(&request).await?.roles)
 }
 
+/// Whether Redis' `ACL SETUSER` has switched a user off. Only `root` can tell, but no other caller can ask about a disabled user.
+///
+/// # Errors
+/// No answer.
+pub async fn is_disabled(client: &Client, name: &str) -> Result<bool, Failure> {
+    // Redis users are called NAME@KEYSPACE.
+    if !name.contains('@') {
+        return Ok(false);
+    }
+    match client.api_get::<TokenList>(TOKENS_PATH).await {
+        // The caller is not `root`, or the server is etcd.
+        Err(ApiFailure::Refused { status, .. }) if status.is_client_error() => Ok(false),
+        list => Ok(list?.disabled_users.iter().any(|user| user == name)),
+    }
+}
+
 async fn add(client: &Client, name: &str, no_password: bool, source: &PasswordArgs) -> Outcome {
     // As in etcdctl, a name may contain a colon if the password is given in another way.
     let inline = name.split_once(':').filter(|_| !no_password && source.new_user_password.is_none());
@@ -192,9 +211,16 @@ async fn get(client: &Client, name: &str, detail: bool) -> Outcome {
         }
         fields["permissions"] = permissions.iter().map(role::as_json).collect();
     }
+    let mut state = "";
+    if is_disabled(client, name).await? {
+        fields["disabled"] = true.into();
+        state = "is disabled, and ";
+    }
     match roles.is_empty() {
-        true => confirm(client, fields, format_args!("user {name} has no roles"))?,
-        false => confirm(client, fields, format_args!("user {name} has the roles: {}", roles.join(", ")))?,
+        true => confirm(client, fields, format_args!("user {name} {state}has no roles"))?,
+        false => {
+            confirm(client, fields, format_args!("user {name} {state}has the roles: {}", roles.join(", ")))?
+        }
     };
     if client.json || permissions.is_empty() {
         return Ok(ExitCode::SUCCESS);

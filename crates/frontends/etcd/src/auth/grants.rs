@@ -22,6 +22,9 @@ pub(crate) async fn change_grant(
         scope: grant.scope.parse().map_err(invalid)?,
         permission: permission(given.ok_or(errors::PERMISSION_NOT_GIVEN)?),
     };
+    if matches!(grant.scope, Scope::Acl(_)) {
+        return Err(invalid(GrantError::Acl));
+    }
     context.barrier(&call).await?;
     if !context.handle.version().has(Feature::ScopedPermissions) {
         return Err(Status::failed_precondition(

@@ -55,7 +55,10 @@ struct Decision {
 pub async fn run(client: &Client, args: &CheckArgs) -> Outcome {
     let usual = if matches!(args.action, Action::Run) { "redis" } else { DEFAULT };
     let scope = args.scope.resolve(client)?.unwrap_or(Scope::Keyspace(usual.to_owned()));
-    let Decision { is_allowed, reason, rules } = match (policy_of(client, &args.name).await?, args.action) {
+    let policy = policy_of(client, &args.name).await?;
+    let is_disabled = user::is_disabled(client, &args.name).await?;
+    let Decision { is_allowed, reason, rules } = match (policy, args.action) {
+        _ if is_disabled => Decision::plain(false, "the user is disabled"),
         (None, _) => Decision::plain(true, "the role root may do everything"),
         (Some(policy), Action::Read) => decide(&policy, &scope, Verb::Read, args),
         (Some(policy), Action::Write) => decide(&policy, &scope, Verb::Write, args),
@@ -108,6 +111,13 @@ fn decide(policy: &Policy, scope: &Scope, verb: Verb, args: &CheckArgs) -> Decis
         rules.retain(|rule| rule.allows(scope, verb, &key));
     }
     let (name, keys) = (&args.name, role::describe_range(&key, &range_end));
+    if let Some(keyspace) = scope.keyspace().filter(|_| !is_allowed && args.range.is_single())
+        && policy.acl_in(keyspace).next().is_some()
+        && redis_store::allows_key(&KeyspaceRights::of(policy, keyspace, true), verb, &key)
+    {
+        let reason = format!("one of these ACL rules lets {name} {verb} {keys} in {scope}");
+        return Decision { is_allowed: true, reason, rules: policy.acl_in(keyspace).cloned().collect() };
+    }
     let subject = if is_allowed { "these permissions let" } else { "no permission lets" };
     let note = match scope {
         Scope::Resources if !is_allowed => {
@@ -132,7 +142,8 @@ fn decide_command(policy: &Policy, scope: &Scope, args: &CheckArgs) -> Result<De
         return Ok(Decision::plain(false, "anonymous callers have no permission in this keyspace"));
     }
     let refusal = redis_store::refusal_of(&granted, &words).map_err(|error| Failure::new(error.0))?;
-    let rules = rules_in(policy, scope).into_iter().chain(policy.denials_in(keyspace).cloned()).collect();
+    let about_commands = policy.denials_in(keyspace).chain(policy.acl_in(keyspace));
+    let rules = rules_in(policy, scope).into_iter().chain(about_commands.cloned()).collect();
     Ok(Decision {
         is_allowed: refusal.is_none(),
         reason: refusal.unwrap_or_else(|| format!("{} may run it in {scope}", args.name)),

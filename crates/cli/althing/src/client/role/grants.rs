@@ -106,7 +106,7 @@ fn permission(message: authpb::Permission) -> Permission {
 
 fn parse_kind(text: &str) -> Result<Scope, GrantError> {
     match text.parse()? {
-        Scope::DeniedCommands(_) => Err(GrantError::UnknownScope),
+        Scope::DeniedCommands(_) | Scope::Acl(_) => Err(GrantError::UnknownScope),
         scope => Ok(scope),
     }
 }
