@@ -1,5 +1,7 @@
 //! What commands cost, in counted work: the rows that they read, the bytes that they allocate, and the memory that data takes.
 
+mod bulk;
+
 use std::cell::Cell;
 use std::collections::BTreeSet;
 

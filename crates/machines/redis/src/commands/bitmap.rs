@@ -15,6 +15,12 @@ use crate::view::View;
 /// How many bits a script may have read for the price of one instruction.
 const BITS_PER_FUEL: usize = 256;
 
+/// So many bytes are compared or summed at once.
+const STRIDE: usize = 256;
+
+/// A shorter result is copied into an allocation of its own size.
+const MOVED_BYTES_MIN: usize = 4 << 10;
+
 pub(super) const COMMANDS: &[Spec] = &[
     Spec::write("setbit", 4, Keys::ONE, GROWS, setbit),
     Spec::read("getbit", 3, Keys::ONE, FAST, getbit),
@@ -85,14 +91,56 @@ fn masked(bytes: &[u8], (first, last): (usize, usize), flip: u8) -> impl Iterato
     })
 }
 
+/// The first of the [`masked`] bytes that is not 0.
+fn first_masked(bytes: &[u8], (first, last): (usize, usize), flip: u8) -> Option<(usize, u8)> {
+    let find = |span| masked(bytes, span, flip).find(|(_, byte)| *byte != 0);
+    find((first, last.min(first | 7))).or_else(|| {
+        let (strides, _) = bytes[first / 8 + 1..=last / 8].as_chunks::<STRIDE>();
+        let empty = [flip; STRIDE];
+        let start = (first / 8 + 1 + STRIDE * strides.iter().take_while(|it| **it == empty).count()) * 8;
+        (start <= last).then(|| find((start, last))).flatten()
+    })
+}
+
+/// Adds three words bit by bit. Returns the low and the high bits of the sums.
+#[inline(always)]
+fn add_bits(a: u64, b: u64, c: u64) -> (u64, u64) {
+    (a ^ b ^ c, a & b | (a ^ b) & c)
+}
+
+/// Sums eight words with carry-save adders, and counts only the carries (Harley and Seal). A portable build has no instruction that counts.
+fn count_in_strides(strides: &[[u8; STRIDE]]) -> usize {
+    const LANES: usize = STRIDE / 64;
+    let [mut ones, mut twos, mut fours, mut eights] = [[0_u64; LANES]; 4];
+    for stride in strides {
+        let words = stride.as_chunks::<8>().0;
+        for lane in 0..LANES {
+            let word = |at: usize| u64::from_le_bytes(words[at * LANES + lane]);
+            let mut add_four = |at: usize| {
+                let (sum, first) = add_bits(ones[lane], word(at), word(at + 1));
+                let (sum, second) = add_bits(sum, word(at + 2), word(at + 3));
+                let carry;
+                (ones[lane], (twos[lane], carry)) = (sum, add_bits(twos[lane], first, second));
+                carry
+            };
+            let carry;
+            (fours[lane], carry) = add_bits(fours[lane], add_four(0), add_four(4));
+            eights[lane] += u64::from(carry.count_ones());
+        }
+    }
+    let count = |words: [u64; LANES]| words.iter().map(|word| word.count_ones() as usize).sum::<usize>();
+    count(ones) + 2 * count(twos) + 4 * count(fours) + 8 * eights.iter().sum::<u64>() as usize
+}
+
 fn count_ones(bytes: &[u8], (first, last): (usize, usize)) -> usize {
-    let (words, tail) = bytes[first / 8..=last / 8].as_chunks::<8>();
+    let (strides, rest) = bytes[first / 8..=last / 8].as_chunks::<STRIDE>();
+    let (words, tail) = rest.as_chunks::<8>();
     let counts = words
         .iter()
         .map(|word| u64::from_le_bytes(*word).count_ones())
         .chain(tail.iter().map(|byte| byte.count_ones()));
     let outside = (first / 8 * 8..first).chain(last + 1..(last / 8 + 1) * 8).filter(|at| bit(bytes, *at));
-    counts.map(|count| count as usize).sum::<usize>() - outside.count()
+    count_in_strides(strides) + counts.map(|count| count as usize).sum::<usize>() - outside.count()
 }
 
 fn bitcount(view: View<'_>, args: &[&[u8]], out: &mut Output) -> Result {
@@ -119,7 +167,7 @@ fn bitpos(view: View<'_>, args: &[&[u8]], out: &mut Output) -> Result {
         return Ok(());
     };
     let position = parse_span(&args[3..], bytes.len())?.and_then(|span| {
-        let found = masked(bytes, span, if wanted { 0 } else { 0xff }).find(|(_, byte)| *byte != 0);
+        let found = first_masked(bytes, span, if wanted { 0 } else { 0xff });
         view.caller.spend(found.map_or(span.1, |(at, _)| at * 8).saturating_sub(span.0) / BITS_PER_FUEL, 1);
         // Without an end, the string counts as padded with zeros.
         let padding = (!wanted && args.len() < 5).then_some(span.1 + 1);
@@ -131,18 +179,22 @@ fn bitpos(view: View<'_>, args: &[&[u8]], out: &mut Output) -> Result {
 
 fn bitop(cx: &mut Context<'_>, args: &[&[u8]], out: &mut Output) -> Result {
     let (operation, is_current) = (Keyword::new(args[1]), cx.view().has_current_commands());
-    let (initial, combine): (u8, fn(u64, u64) -> u64) = match operation.as_str() {
+    let (initial, combine): (u8, Merge) = match operation.as_str() {
         name @ ("diff" | "diff1" | "andor") if is_current && args.len() == 4 => {
             return Err(Error::new(format_args!(
                 "BITOP {} must be called with at least two source keys.",
                 name.to_uppercase()
             )));
         }
-        "diff" | "diff1" | "andor" | "one" if is_current => (0, |left, right| left | right),
-        "and" => (0xff, |left, right| left & right),
-        "or" => (0, |left, right| left | right),
-        "xor" => (0, |left, right| left ^ right),
-        "not" if args.len() == 4 => (0xff, |left, right| left ^ right),
+        "diff" | "diff1" | "andor" | "one" if is_current => {
+            (0, |result, source| merge(result, source, |left, right| left | right))
+        }
+        "and" => (0xff, |result, source| merge(result, source, |left, right| left & right)),
+        "or" => (0, |result, source| merge(result, source, |left, right| left | right)),
+        "xor" => (0, |result, source| merge(result, source, |left, right| left ^ right)),
+        "not" if args.len() == 4 => {
+            (0xff, |result, source| merge(result, source, |left, right| left ^ right))
+        }
         "not" => return Err(Error::new("BITOP NOT must be called with a single source key.")),
         _ => return Err(Error::SYNTAX),
     };
@@ -150,10 +202,10 @@ fn bitop(cx: &mut Context<'_>, args: &[&[u8]], out: &mut Output) -> Result {
     let sources = args[3..].iter().map(source).collect::<Result<Vec<_>>>()?;
     let mut result = vec![initial; sources.iter().map(|source| source.len()).max().unwrap_or(0)];
     // These combine the first source with the union of the others.
-    let last_step: Option<fn(u64, u64) -> u64> = match operation.as_str() {
-        "diff" => Some(|others, first| first & !others),
-        "diff1" => Some(|others, first| others & !first),
-        "andor" => Some(|others, first| others & first),
+    let last_step: Option<Merge> = match operation.as_str() {
+        "diff" => Some(|result, source| merge(result, source, |others, first| first & !others)),
+        "diff1" => Some(|result, source| merge(result, source, |others, first| others & !first)),
+        "andor" => Some(|result, source| merge(result, source, |others, first| others & first)),
         _ => None,
     };
     // For `ONE`, the bits that several sources have.
@@ -163,29 +215,57 @@ fn bitop(cx: &mut Context<'_>, args: &[&[u8]], out: &mut Output) -> Result {
             .iter_mut()
             .zip(result.iter().zip(*source))
             .for_each(|(byte, (seen, new))| *byte |= seen & new);
-        merge(&mut result, source, combine);
+        combine(&mut result, source);
     }
     result.iter_mut().zip(repeated).for_each(|(byte, repeated)| *byte &= !repeated);
     if let Some(combine) = last_step {
-        merge(&mut result, sources[0], combine);
+        combine(&mut result, sources[0]);
     }
     out.count(result.len());
     if result.is_empty() {
         cx.delete(args[2]);
     } else {
-        cx.store(args[2], Value::string(&result), Class::String, "set");
+        let value = if result.len() < MOVED_BYTES_MIN { Blob::new(&result) } else { Blob::growable(result) };
+        cx.store(args[2], Value::String(value), Class::String, "set");
     }
     Ok(())
 }
 
-/// Combines `source`, padded with zeros, into `result`, a word at a time.
-fn merge(result: &mut [u8], source: &[u8], combine: fn(u64, u64) -> u64) {
-    let (words, tail) = source.as_chunks::<8>();
-    let (front, back) = result.split_at_mut(words.len() * 8);
-    for (word, other) in front.as_chunks_mut::<8>().0.iter_mut().zip(words) {
-        *word = combine(u64::from_le_bytes(*word), u64::from_le_bytes(*other)).to_le_bytes();
-    }
-    for (byte, other) in back.iter_mut().zip(tail.iter().chain(std::iter::repeat(&0))) {
-        *byte = combine((*byte).into(), (*other).into()) as u8;
+/// [`merge`] with one operation, for which the compiler uses vector instructions.
+type Merge = fn(&mut [u8], &[u8]);
+
+/// Combines `source`, padded with zeros, into `result`.
+#[inline(always)]
+fn merge(result: &mut [u8], source: &[u8], combine: impl Fn(u8, u8) -> u8) {
+    let (front, back) = result.split_at_mut(source.len());
+    front.iter_mut().zip(source).for_each(|(byte, other)| *byte = combine(*byte, *other));
+    back.iter_mut().for_each(|byte| *byte = combine(*byte, 0));
+}
+
+#[cfg(test)]
+mod tests {
+    use types::Rng;
+
+    use super::*;
+
+    #[test]
+    fn strides_count_and_find_what_single_bits_do() {
+        let mut rng = Rng::new(1);
+        for round in 0..300 {
+            let (len, flip) = (1 + rng.below(5 * STRIDE as u64), [0, 0xff][round % 2]);
+            let mut bytes = vec![flip; len as usize];
+            for _ in 0..[0, 1, 3, 2_000][round / 2 % 4] {
+                bytes[rng.below(len) as usize] = rng.below(256) as u8;
+            }
+            let mut ends =
+                [rng.below(len * 8) as usize, [rng.below(len * 8), len * 8 - 1][round % 3 / 2] as usize];
+            ends.sort_unstable();
+            let (span, bits) = (ends.into(), ends[0]..=ends[1]);
+            assert_eq!(count_ones(&bytes, span), bits.clone().filter(|at| bit(&bytes, *at)).count());
+            assert_eq!(
+                first_masked(&bytes, span, flip).map(|(at, byte)| at * 8 + byte.leading_zeros() as usize),
+                bits.into_iter().find(|at| bit(&bytes, *at) == (flip == 0))
+            );
+        }
     }
 }

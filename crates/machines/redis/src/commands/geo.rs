@@ -255,18 +255,13 @@ impl<'a> Query<'a> {
                 .ok_or(Error::fixed("ERR could not decode requested zset member"))?,
         };
         let rank = |bound: f64| set.count_below(bound, false);
-        let candidates = shape
-            .cover(centre)
-            .into_iter()
-            .flat_map(|scores| set.range(rank(scores.start)..rank(scores.end)));
+        let area = shape.around(centre);
+        let candidates =
+            area.cover().into_iter().flat_map(|scores| set.range(rank(scores.start)..rank(scores.end)));
         let inside = candidates.filter_map(|(member, score)| {
             view.caller.spend(1, crate::long_script::ELEMENT_FUEL);
-            let point = Point::from_score(score);
-            shape.contains(centre, point).then(|| Found {
-                member,
-                score,
-                distance: centre.distance(point) / unit,
-            })
+            let metres = area.distance_inside(Point::from_score(score))?;
+            Some(Found { member, score, distance: metres / unit })
         });
         let count = self.count.unwrap_or(usize::MAX);
         let mut found: Vec<_> = inside.take(if self.takes_any { count } else { usize::MAX }).collect();
@@ -312,10 +307,10 @@ fn store(cx: &mut Context<'_>, args: &[&[u8]], out: &mut Output, form: Form) -> 
     let query = Query::parse(args, form)?;
     let Some(destination) = query.destination else { return list(cx.view(), args, out, form) };
     cx.caller.check_key(Access::Write, destination)?;
-    let mut result = SortedSet::default();
-    for found in query.run(cx.view())? {
-        result.insert(&found.member, if query.stores_distance { found.distance } else { found.score });
-    }
+    let members = query.run(cx.view())?.into_iter();
+    let result = SortedSet::of_distinct(
+        members.map(|found| (found.member, if query.stores_distance { found.distance } else { found.score })),
+    );
     out.count(result.len());
     cx.store(
         destination,

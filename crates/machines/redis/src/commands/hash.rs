@@ -37,7 +37,7 @@ fn set_fields(cx: &mut Context<'_>, args: &[&[u8]]) -> Result<usize> {
         return Err(Error::arity(&excerpt(args[0]).to_lowercase()));
     };
     let hash = cx.edit_or_create::<Hash>(args[1])?;
-    let added = pairs.iter().filter(|[field, value]| hash.insert(field, value)).count();
+    let added = hash.insert_all(pairs);
     for [field, _] in pairs {
         hash.persist(field);
     }
@@ -109,8 +109,12 @@ fn hget(view: View<'_>, args: &[&[u8]], out: &mut Output) -> Result {
 fn hmget(view: View<'_>, args: &[&[u8]], out: &mut Output) -> Result {
     let hash = view.hash(args[1])?;
     out.array(args.len() - 2);
-    for field in &args[2..] {
-        out.optional(hash.and_then(|hash| hash.get(field)).as_deref());
+    let Some(hash) = hash else {
+        args[2..].iter().for_each(|_| out.null());
+        return Ok(());
+    };
+    for (field, value) in args[2..].iter().zip(hash.stored.get_each(&args[2..])) {
+        out.optional(value.filter(|_| hash.shows(field)).as_deref());
     }
     Ok(())
 }

@@ -8,7 +8,7 @@ use crate::long_script::LOOKUP_FUEL;
 use crate::output::Output;
 use crate::spec::flag::{BLIND, FAST, GROWS, MAY_GROW, STORE};
 use crate::spec::{Keys, Spec};
-use crate::store::{Element, Kind, Set};
+use crate::store::{CHUNK_LEN_MAX, Element, Kind, Set, chunks};
 use crate::view::{Caller, View};
 
 pub(super) const COMMANDS: &[Spec] = &[
@@ -39,7 +39,7 @@ pub(super) const COMMANDS: &[Spec] = &[
 
 fn add_members(cx: &mut Context<'_>, key: &[u8], members: &[&[u8]]) -> Result<usize> {
     let set = cx.edit_or_create::<Set>(key)?;
-    let added = members.iter().filter(|member| set.insert(member)).count();
+    let added = set.insert_all(members.iter());
     if added > 0 {
         cx.changed(key, Class::Set, "sadd");
     }
@@ -112,14 +112,17 @@ fn scard(view: View<'_>, args: &[&[u8]], out: &mut Output) -> Result {
 }
 
 fn sismember(view: View<'_>, args: &[&[u8]], out: &mut Output) -> Result {
-    let set = view.get::<Set>(args[1])?;
-    args[2..].iter().for_each(|member| out.flag(set.is_some_and(|set| set.contains(member))));
+    out.flag(view.get::<Set>(args[1])?.is_some_and(|set| set.contains(args[2])));
     Ok(())
 }
 
 fn smismember(view: View<'_>, args: &[&[u8]], out: &mut Output) -> Result {
     out.array(args.len() - 2);
-    sismember(view, args, out)
+    match view.get::<Set>(args[1])? {
+        Some(set) => set.contains_each(&args[2..]).into_iter().for_each(|flag| out.flag(flag)),
+        None => args[2..].iter().for_each(|_| out.flag(false)),
+    }
+    Ok(())
 }
 
 fn smembers(view: View<'_>, args: &[&[u8]], out: &mut Output) -> Result {
@@ -160,20 +163,44 @@ fn operands<'a>(view: View<'a>, keys: &[&[u8]]) -> Result<Vec<Option<&'a Set>>> 
     keys.iter().map(|key| view.get::<Set>(key)).collect()
 }
 
+/// Keeps the members that are in `set`, or those that are not.
+fn filter(members: &mut Vec<Element<'_>>, set: &Set, keeps_common: bool) {
+    let mut flags = set.contains_each(members).into_iter();
+    members.retain(|_| flags.next() == Some(keeps_common));
+}
+
+/// The first `limit` of `elements` that `filter` leaves in the lists that it gets. It takes no element beyond the last of those.
+pub(super) fn first_passing<T>(
+    mut elements: impl Iterator<Item = T>,
+    mut limit: usize,
+    mut filter: impl FnMut(&mut Vec<T>),
+) -> impl Iterator<Item = T> {
+    let lists = std::iter::from_fn(move || {
+        let mut list = Vec::from_iter(elements.by_ref().take(limit.min(CHUNK_LEN_MAX)));
+        (!list.is_empty()).then(|| {
+            filter(&mut list);
+            limit -= list.len();
+            list
+        })
+    });
+    lists.flatten()
+}
+
 fn common_members<'a>(
-    sets: &'a [Option<&'a Set>],
-    caller: &'a Caller<'_>,
+    sets: &[Option<&'a Set>],
+    limit: usize,
+    caller: &Caller<'_>,
 ) -> impl Iterator<Item = Element<'a>> {
     let smallest = sets.iter().copied().min_by_key(|set| set.map(Set::len)).flatten();
-    smallest
-        .into_iter()
-        .flat_map(Set::iter)
-        .inspect(|_| caller.spend(sets.len(), LOOKUP_FUEL))
-        .filter(|member| sets.iter().flatten().all(|set| set.contains(member)))
+    let is_other = move |set: &&&Set| smallest.is_some_and(|smallest| !std::ptr::eq(**set, smallest));
+    first_passing(smallest.into_iter().flat_map(Set::iter), limit, move |members| {
+        caller.spend(members.len() * sets.len(), LOOKUP_FUEL);
+        sets.iter().flatten().filter(is_other).for_each(|set| filter(members, set, true));
+    })
 }
 
 fn intersection(sets: &[Option<&Set>], caller: &Caller<'_>) -> Set {
-    common_members(sets, caller).collect()
+    common_members(sets, usize::MAX, caller).collect()
 }
 
 fn union(sets: &[Option<&Set>], caller: &Caller<'_>) -> Set {
@@ -181,10 +208,8 @@ fn union(sets: &[Option<&Set>], caller: &Caller<'_>) -> Set {
     let mut sets: Vec<_> = sets.iter().flatten().collect();
     sets.sort_by_key(|set| set.len());
     let mut all = sets.pop().map(|set| Set::clone(set)).unwrap_or_default();
-    for member in sets.iter().flat_map(|set| set.iter()) {
-        caller.spend(1, LOOKUP_FUEL);
-        all.insert(&member);
-    }
+    caller.spend(sets.iter().map(|set| set.len()).sum(), LOOKUP_FUEL);
+    all.insert_all(sets.iter().flat_map(|set| set.iter()));
     all
 }
 
@@ -195,10 +220,11 @@ fn difference(sets: &[Option<&Set>], caller: &Caller<'_>) -> Set {
         (first.len() * others.clone().count(), others.clone().map(|set| set.len()).sum());
     caller.spend(to_keep.min(to_remove), LOOKUP_FUEL);
     if to_keep < to_remove {
-        return first.iter().filter(|member| !others.clone().any(|set| set.contains(member))).collect();
+        let is_own = |members: &mut Vec<_>| others.clone().for_each(|set| filter(members, set, false));
+        return first_passing(first.iter(), usize::MAX, is_own).collect();
     }
-    for member in others.flat_map(|set| set.iter()) {
-        first.remove(&member);
+    for members in chunks(others.flat_map(|set| set.iter()), |member| member.len()) {
+        first.remove_all(&members);
     }
     first
 }
@@ -227,7 +253,7 @@ fn sintercard(view: View<'_>, args: &[&[u8]], out: &mut Output) -> Result {
         .split_at_checked(key_count)
         .ok_or(Error::fixed("ERR Number of keys can't be greater than number of args"))?;
     let limit = cardinality_limit(Options(rest))?;
-    out.count(common_members(&operands(view, keys)?, view.caller).take(limit).count());
+    out.count(common_members(&operands(view, keys)?, limit, view.caller).count());
     Ok(())
 }
 

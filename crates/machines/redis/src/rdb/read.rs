@@ -107,35 +107,27 @@ fn list_nodes(kind: u8, input: &mut Input<'_>) -> Result<Vec<Blob>> {
 
 fn list(items: Vec<Blob>) -> Value {
     let mut list = List::default();
-    items.into_iter().for_each(|item| list.push(End::Back, &item));
+    list.push_all(End::Back, &items);
     list.into_value()
 }
 
 fn set(members: Vec<Blob>) -> Value {
-    let mut set = Set::default();
-    for member in members {
-        set.insert(&member);
-    }
-    set.into_value()
+    Set::from_iter(members).into_value()
 }
 
 fn hash(items: Vec<Blob>) -> Result<Value> {
     let (pairs, []) = items.as_chunks() else { return Err(RdbError::Malformed("a hash")) };
     let mut hash = Hash::default();
-    for [field, value] in pairs {
-        hash.insert(field, value);
-    }
+    hash.insert_all(pairs);
     Ok(hash.into_value())
 }
 
 fn expiring_hash(kind: u8, input: &mut Input<'_>) -> Result<Value> {
     const BAD_HASH: RdbError = RdbError::Malformed("a hash");
-    let mut hash = Hash::default();
+    let (mut pairs, mut times_ms) = (Vec::new(), Vec::new());
     let mut add = |field: &[u8], value: &[u8], expires_ms: i64| {
-        hash.insert(field, value);
-        if expires_ms > 0 {
-            hash.expire_at(field, expires_ms);
-        }
+        pairs.push([field, value].map(Blob::new));
+        times_ms.push(expires_ms);
     };
     if kind == kind::VALKEY_EXPIRING_HASH {
         for _ in 0..input.length()? {
@@ -155,11 +147,16 @@ fn expiring_hash(kind: u8, input: &mut Input<'_>) -> Result<Value> {
             add(field, value, parse_i64(expires_ms).ok_or(BAD_HASH)?);
         }
     }
+    let mut hash = Hash::default();
+    hash.insert_all(&pairs);
+    for ([field, _], expires_ms) in pairs.iter().zip(times_ms).filter(|(_, ms)| *ms > 0) {
+        hash.expire_at(field, expires_ms);
+    }
     Ok(hash.into_value())
 }
 
 fn plain_sorted_set(kind: u8, input: &mut Input<'_>) -> Result<Value> {
-    let mut set = SortedSet::default();
+    let mut members = Vec::new();
     for _ in 0..input.length()? {
         let member = input.string()?;
         let score = if kind == kind::SORTED_SET {
@@ -171,18 +168,21 @@ fn plain_sorted_set(kind: u8, input: &mut Input<'_>) -> Result<Value> {
                 len => parse_f64(input.take(len.into())?),
             }
         };
-        set.insert(&member, score.ok_or(BAD_SCORE)?);
+        members.push((member, score.ok_or(BAD_SCORE)?));
     }
-    Ok(set.into_value())
+    Ok(sorted_set(members))
 }
 
 fn packed_sorted_set(items: Vec<Blob>) -> Result<Value> {
     let (pairs, []) = items.as_chunks() else { return Err(BAD_SCORE) };
+    let members = pairs.iter().map(|[member, score]| Ok((member, parse_f64(score).ok_or(BAD_SCORE)?)));
+    members.collect::<Result<_>>().map(sorted_set)
+}
+
+fn sorted_set(members: Vec<(impl AsRef<[u8]>, f64)>) -> Value {
     let mut set = SortedSet::default();
-    for [member, score] in pairs {
-        set.insert(member, parse_f64(score).ok_or(BAD_SCORE)?);
-    }
-    Ok(set.into_value())
+    set.insert_all(members.into_iter());
+    set.into_value()
 }
 
 fn id(input: &mut Input<'_>) -> Result<StreamId> {

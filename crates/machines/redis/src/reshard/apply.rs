@@ -13,7 +13,7 @@ use crate::execute::execute;
 use crate::output::Output;
 use crate::request::{ClientId, Commands, EventKind};
 use crate::slot::slot_of;
-use crate::snapshot::Piece;
+use crate::snapshot::{Assembly, Piece};
 use crate::state::State;
 use crate::store::Database;
 
@@ -133,20 +133,21 @@ fn load(ownership: &mut Ownership, staged: &mut Database, chunk: &Chunk) -> Opti
 
 /// Adds pieces to the staged keys, and returns the name of the last key. `None` if they are malformed.
 fn stage(staged: &mut Database, continued: Option<Bytes>, pieces: Bytes) -> Option<Bytes> {
-    let mut open = continued.and_then(|key| staged.remove(&key).map(|entry| (key, entry)));
+    let mut open = continued.and_then(|key| staged.remove(&key).map(|entry| (key, Assembly::new(entry))));
     let mut input = Reader::new(pieces);
     while input.remaining() > 0 {
         match Piece::decode(&mut input).ok()? {
             Piece::Head(key, entry) => {
-                if let Some((key, entry)) = open.replace((Bytes::copy_from_slice(&key), entry)) {
-                    staged.insert(&key, entry);
+                if let Some((key, entry)) = open.replace((Bytes::copy_from_slice(&key), Assembly::new(entry)))
+                {
+                    staged.insert(&key, entry.finish());
                 }
             }
-            piece => piece.add_to(&mut open.as_mut()?.1.value)?,
+            piece => open.as_mut()?.1.add(piece)?,
         }
     }
     let Some((key, entry)) = open else { return Some(Bytes::new()) };
-    staged.insert(&key, entry);
+    staged.insert(&key, entry.finish());
     Some(key)
 }
 

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use state_machine::{Fatal, Header, Record};
 use types::{Reader, Wire, WireError};
 
+use super::assembly::Assembly;
 use super::piece::{
     EVICTABLE_SCRIPTS, FOLLOWING, FORMAT, HOLD, KEYS, LIBRARIES, OFFERS, Piece, SCRIPTS, SERVER, SESSIONS,
 };
@@ -14,7 +15,7 @@ use crate::limits::DATABASES;
 use crate::lua::sha1_hex;
 use crate::request::{ClientId, Commands, DbKey};
 use crate::state::{Libraries, Library, State};
-use crate::store::{Blob, Entry};
+use crate::store::Blob;
 
 const MISPLACED: WireError = WireError::Range { what: "record of a Redis snapshot" };
 
@@ -25,7 +26,7 @@ pub(crate) struct Loader {
     libraries: Libraries,
     staged: Vec<Arc<Commands>>,
     /// The database, name and entry of the key whose pieces are being read.
-    open_key: Option<(usize, Blob, Entry)>,
+    open_key: Option<(usize, Blob, Assembly)>,
 }
 
 impl Loader {
@@ -99,7 +100,7 @@ impl Loader {
         let last = database.entries().len().checked_sub(1).and_then(|rank| database.entries().at(rank));
         self.open_key = last
             .map(|(key, _)| Blob::new(key))
-            .and_then(|key| database.remove(&key).map(|entry| (db, key, entry)));
+            .and_then(|key| database.remove(&key).map(|entry| (db, key, Assembly::new(entry))));
     }
 
     fn into_state(mut self) -> State {
@@ -146,13 +147,9 @@ impl Loader {
             match Piece::decode(&mut input)? {
                 Piece::Head(key, entry) => {
                     self.close_key();
-                    self.open_key = Some((db, key, entry));
+                    self.open_key = Some((db, key, Assembly::new(entry)));
                 }
-                piece => self
-                    .open_key
-                    .as_mut()
-                    .and_then(|(.., entry)| piece.add_to(&mut entry.value))
-                    .ok_or(MISPLACED)?,
+                piece => self.open_key.as_mut().and_then(|(.., entry)| entry.add(piece)).ok_or(MISPLACED)?,
             }
         }
         Ok(())
@@ -160,7 +157,7 @@ impl Loader {
 
     fn close_key(&mut self) {
         if let Some((db, key, entry)) = self.open_key.take() {
-            self.state.databases.get_mut(db).unwrap_or(&mut self.state.staged).insert(&key, entry);
+            self.state.databases.get_mut(db).unwrap_or(&mut self.state.staged).insert(&key, entry.finish());
         }
     }
 }

@@ -13,10 +13,12 @@
 //! | 8 | position | the hold of a long script, then the parts of its writes |
 //! | 9 | 0 | the positions of an import that follows another server |
 
+mod assembly;
 mod load;
 mod piece;
 mod save;
 
+pub(crate) use assembly::Assembly;
 pub(crate) use load::Loader;
 pub(crate) use piece::{Piece, write_key};
 pub use save::Snapshot;

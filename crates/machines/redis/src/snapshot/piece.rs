@@ -1,7 +1,5 @@
 //! A key as a sequence of small pieces, so that a value of any size can be split between records.
 
-use std::sync::Arc;
-
 use state_machine::Space;
 use state_machine::varint::{self, put_bytes, put_signed, put_unsigned};
 use types::{Reader, Wire, WireError};
@@ -244,26 +242,8 @@ impl Piece {
         Ok(Piece::Head(key, Entry::new(value, (expires_ms != 0).then_some(expires_ms), usage)))
     }
 
-    /// Adds a piece to the value that its head started. Returns `None` if it does not belong there.
-    pub(crate) fn add_to(self, value: &mut Value) -> Option<()> {
-        match (self, value) {
-            (Piece::Element(bytes), Value::String(string)) => string.to_mut().extend_from_slice(&bytes),
-            (Piece::Element(item), Value::List(list)) => list.push(crate::store::End::Back, &item),
-            (Piece::Element(member), Value::Set(set)) => drop(set.insert(&member)),
-            (Piece::Field(name, value, order, expires_ms), Value::Hash(hash)) => {
-                hash.insert_in_order(&name, &value, order);
-                if let Some(ms) = expires_ms {
-                    hash.expire_at(&name, ms);
-                }
-            }
-            (Piece::Scored(member, score), Value::SortedSet(set)) => set.insert(&member, score),
-            (piece, Value::Stream(stream)) => piece.add_to_stream(Arc::make_mut(stream))?,
-            _ => return None,
-        }
-        Some(())
-    }
-
-    fn add_to_stream(self, stream: &mut Stream) -> Option<()> {
+    /// Returns `None` if it does not belong there.
+    pub(super) fn add_to_stream(self, stream: &mut Stream) -> Option<()> {
         match self {
             Piece::StreamEntry(id, fields) => stream.entries.insert(id, fields.iter().map(|field| &**field)),
             Piece::Group(name, group) => stream.groups.insert(&name, group),

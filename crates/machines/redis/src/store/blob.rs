@@ -2,12 +2,15 @@
 
 use std::cmp::Ordering;
 use std::ops::Deref;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use crate::slot::{SLOTS, slot_of};
 
 const BLOB_INLINE_MAX: usize = 22;
 const NAME_INLINE_MAX: usize = 26;
+
+/// A shorter HyperLogLog is counted too quickly to be worth the memory of a [`Growable`].
+const CACHED_LEN_MIN: usize = 128;
 
 /// The hash of a key has its slot above this many bits.
 pub(super) const SLOT_SHIFT: u32 = u32::BITS - SLOTS.ilog2();
@@ -17,26 +20,50 @@ pub(super) const SLOT_SHIFT: u32 = u32::BITS - SLOTS.ilog2();
 pub(crate) enum Blob {
     Inline(u8, [u8; BLOB_INLINE_MAX]),
     Shared(triomphe::Arc<[u8]>),
-    /// Has been edited in place, and may be again.
-    Growable(Arc<Vec<u8>>),
+    /// Has been edited in place and may be again, or is a HyperLogLog.
+    Growable(Arc<Growable>),
+}
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Growable {
+    bytes: Vec<u8>,
+    /// What `PFCOUNT` has computed from these bytes. It is not part of the replicated state.
+    cardinality: OnceLock<i64>,
 }
 
 impl Blob {
     pub(crate) fn new(bytes: &[u8]) -> Blob {
         match inline(bytes) {
             Some((len, array)) => Blob::Inline(len, array),
+            None if bytes.len() >= CACHED_LEN_MIN && bytes.starts_with(b"HYLL") => {
+                Blob::growable(bytes.to_vec())
+            }
             None => Blob::Shared(bytes.into()),
         }
     }
 
+    /// Takes over a buffer, with its spare capacity.
+    pub(crate) fn growable(bytes: Vec<u8>) -> Blob {
+        Blob::Growable(Arc::new(Growable { bytes, cardinality: OnceLock::new() }))
+    }
+
     pub(crate) fn to_mut(&mut self) -> &mut Vec<u8> {
         match self {
-            Blob::Growable(bytes) => Arc::make_mut(bytes),
+            Blob::Growable(shared) => {
+                let growable = Arc::make_mut(shared);
+                growable.cardinality.take();
+                &mut growable.bytes
+            }
             _ => {
-                *self = Blob::Growable(Arc::new(self.to_vec()));
+                *self = Blob::growable(self.to_vec());
                 self.to_mut()
             }
         }
+    }
+
+    /// Where a HyperLogLog keeps its count until it changes.
+    pub(crate) fn cardinality(&self) -> Option<&OnceLock<i64>> {
+        if let Blob::Growable(growable) = self { Some(&growable.cardinality) } else { None }
     }
 }
 
@@ -65,7 +92,7 @@ impl Deref for Blob {
         match self {
             Blob::Inline(len, array) => &array[..usize::from(*len)],
             Blob::Shared(bytes) => bytes,
-            Blob::Growable(bytes) => bytes,
+            Blob::Growable(growable) => &growable.bytes,
         }
     }
 }

@@ -31,6 +31,8 @@ pub(super) trait Layout: Clone + 'static {
     const STRINGS: usize;
     /// Whether a block has room for a number of its owner's.
     const HAS_COUNTER: bool = false;
+    /// Whether [`key`](Layout::key) hashes the row, which costs more than reading it.
+    const HASHES_KEY: bool = false;
 
     /// In a sorted table, a row with a lower key comes first.
     fn key(row: Row<'_>) -> u64;
@@ -38,6 +40,18 @@ pub(super) trait Layout: Clone + 'static {
 
 #[derive(Clone, Debug)]
 pub(crate) struct Block<L>(Arc<[u8]>, PhantomData<L>);
+
+/// Encoded rows, and their place in a table.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Splice {
+    /// They come before the row that has this rank.
+    pub(super) rank: usize,
+    /// Whether that row is removed.
+    pub(super) replaces: bool,
+    /// Where they begin in their buffer.
+    pub(super) start: usize,
+    pub(super) tally: Tally,
+}
 
 #[inline]
 pub(super) fn read_row<'a, L: Layout>(input: &mut &'a [u8]) -> Row<'a> {
@@ -47,11 +61,41 @@ pub(super) fn read_row<'a, L: Layout>(input: &mut &'a [u8]) -> Row<'a> {
     [first, second, if L::COLUMNS > 2 { Cell::read(input) } else { Cell::UNUSED }]
 }
 
+#[inline]
+pub(super) fn write_row<L: Layout>(row: Row<'_>, out: &mut Buffer) -> Tally {
+    let start = out.len();
+    row[..L::COLUMNS].iter().for_each(|cell| cell.write(out));
+    tally_of_row::<L>(row, out.len() - start)
+}
+
+#[inline]
+fn tally_of_row<L: Layout>(row: Row<'_>, encoded: usize) -> Tally {
+    let mut tally = Tally { len: 1, encoded: encoded as u64, ..Tally::default() };
+    for cell in &row[..L::STRINGS] {
+        match *cell {
+            Cell::Bytes(bytes) => tally.add_string(bytes),
+            // The text of a number is too short to count as an allocation.
+            Cell::Number(number) => {
+                let digits = number.unsigned_abs().checked_ilog10().unwrap_or(0) + 1;
+                tally.bytes += u64::from(digits) + u64::from(number < 0);
+            }
+        }
+    }
+    tally
+}
+
+/// Reads one row.
+#[inline]
+fn take_tally<L: Layout>(data: &mut &[u8]) -> Tally {
+    let before = data.len();
+    let row = read_row::<L>(data);
+    tally_of_row::<L>(row, before - data.len())
+}
+
 fn tally_of<L: Layout>(mut data: &[u8]) -> Tally {
-    let mut tally = Tally { encoded: data.len() as u64, ..Tally::default() };
+    let mut tally = Tally::default();
     while !data.is_empty() {
-        tally.len += 1;
-        read_row::<L>(&mut data)[..L::STRINGS].iter().for_each(|cell| tally.add_string(&cell.element()));
+        tally = tally + take_tally::<L>(&mut data);
     }
     tally
 }
@@ -76,6 +120,25 @@ impl<L: Layout> Block<L> {
 
     fn of_data(data: &[u8]) -> Block<L> {
         Block::of(&[data], tally_of::<L>(data), 0)
+    }
+
+    /// Cuts `len` encoded rows into few blocks of about one size.
+    fn cut(mut data: &[u8], len: usize) -> Vec<Block<L>> {
+        let count = data.len().div_ceil(BYTES_MAX).max(len.div_ceil(ROWS_MAX));
+        let (bytes_aim, len_aim) = (data.len().div_ceil(count), len.div_ceil(count));
+        let (mut blocks, mut tally, mut rest) = (Vec::with_capacity(count), Tally::default(), data);
+        while !rest.is_empty() {
+            let row = take_tally::<L>(&mut rest);
+            let bytes = tally.encoded as usize;
+            let has_enough = bytes >= bytes_aim && tally.len >= len_aim;
+            if tally.len > 0 && (has_enough || !fits(tally.len + 1, bytes + row.encoded as usize)) {
+                blocks.push(Block::of(&[&data[..bytes]], tally, 0));
+                (data, tally) = (&data[bytes..], Tally::default());
+            }
+            tally = tally + row;
+        }
+        blocks.push(Block::of(&[data], tally, 0));
+        blocks
     }
 
     #[inline]
@@ -142,6 +205,23 @@ impl<L: Layout> Block<L> {
 
     /// The row that compares equal and its rank, or the rank at which it would be inserted.
     pub(super) fn search(&self, compare: impl Fn(Row<'_>) -> Ordering) -> Result<(usize, Row<'_>), usize> {
+        if L::HASHES_KEY {
+            return self.bisect(compare);
+        }
+        let mut rest = self.data();
+        for rank in 0..self.len() {
+            let row = read_row::<L>(&mut rest);
+            match compare(row) {
+                Ordering::Less => {}
+                Ordering::Equal => return Ok((rank, row)),
+                Ordering::Greater => return Err(rank),
+            }
+        }
+        Err(self.len())
+    }
+
+    /// As [`search`](Block::search). It reads all rows, and compares few.
+    fn bisect(&self, compare: impl Fn(Row<'_>) -> Ordering) -> Result<(usize, Row<'_>), usize> {
         let (data, mut starts) = (self.data(), [0_u16; ROWS_MAX]);
         let (mut rest, starts) = (data, &mut starts[..self.len()]);
         for start in starts.iter_mut() {
@@ -155,13 +235,11 @@ impl<L: Layout> Block<L> {
     /// Puts `row`, if any, in the place of `ranks`. If the rows then need several blocks, it returns those after this one.
     pub(super) fn splice(&mut self, ranks: Range<usize>, row: Option<Row<'_>>) -> Vec<Block<L>> {
         let mut new = Buffer::new();
-        if let Some(row) = row {
-            row[..L::COLUMNS].iter().for_each(|cell| cell.write(&mut new));
-        }
+        let added = row.map_or_else(Tally::default, |row| write_row::<L>(row, &mut new));
         let (data, from) = (self.data(), self.data_from(ranks.start));
         let after = skip::<L>(from, ranks.len());
         let (before, old) = (&data[..data.len() - from.len()], &from[..from.len() - after.len()]);
-        let tally = self.tally() + tally_of::<L>(&new) - tally_of::<L>(old);
+        let tally = self.tally() + added - tally_of::<L>(old);
         if tally.len <= 1 || row.is_none() || fits(tally.len, tally.encoded as usize) {
             *self = Block::of(&[before, &new, after], tally, self.counter());
             return Vec::new();
@@ -182,14 +260,50 @@ impl<L: Layout> Block<L> {
         blocks
     }
 
+    /// As [`splice`](Block::splice), for several places in ascending order, whose rows are in `data`. Its first row has the rank `first`.
+    pub(super) fn splice_each(&mut self, first: usize, splices: &[Splice], data: &[u8]) -> Vec<Block<L>> {
+        let rows_of = |splice: &Splice| &data[splice.start..][..splice.tally.encoded as usize];
+        // A collection that grows at an end keeps its blocks full.
+        if let [only @ Splice { replaces: false, rank, tally, .. }] = splices
+            && (*rank == first || *rank == first + self.len())
+            && !fits(self.len() + tally.len, self.data().len() + tally.encoded as usize)
+        {
+            let mut blocks = Block::cut(rows_of(only), tally.len);
+            if *rank == first {
+                let old = std::mem::replace(self, blocks.remove(0));
+                blocks.extend((old.len() > 0).then_some(old));
+            }
+            return blocks;
+        }
+        let (mut rest, mut next, mut new, mut tally) = (self.data(), first, Buffer::new(), self.tally());
+        for splice in splices {
+            let from =
+                if splice.rank == first + self.len() { &[] } else { skip::<L>(rest, splice.rank - next) };
+            new.extend_from_slice(&rest[..rest.len() - from.len()]);
+            new.extend_from_slice(rows_of(splice));
+            (rest, next, tally) = (from, splice.rank, tally + splice.tally);
+            if splice.replaces {
+                (next, tally) = (next + 1, tally - take_tally::<L>(&mut rest));
+            }
+        }
+        if fits(tally.len, tally.encoded as usize) {
+            *self = Block::of(&[&new, rest], tally, self.counter());
+            return Vec::new();
+        }
+        new.extend_from_slice(rest);
+        let mut blocks = Block::cut(&new, tally.len);
+        *self = blocks.remove(0);
+        blocks
+    }
+
     /// Removes the rows with these ranks, which must exist and ascend.
     pub(super) fn remove_each(&mut self, ranks: impl Iterator<Item = usize>) {
         let (mut rest, mut next, mut kept, mut tally) = (self.data(), 0, Buffer::new(), self.tally());
         for rank in ranks {
             let from = skip::<L>(rest, rank - next);
             kept.extend_from_slice(&rest[..rest.len() - from.len()]);
-            (rest, next) = (skip::<L>(from, 1), rank + 1);
-            tally = tally - tally_of::<L>(&from[..from.len() - rest.len()]);
+            (rest, next) = (from, rank + 1);
+            tally = tally - take_tally::<L>(&mut rest);
         }
         *self = Block::of(&[&kept, rest], tally, self.counter());
     }

@@ -36,6 +36,7 @@ impl<'a> Cell<'a> {
     /// Fills the columns that a layout does not use.
     pub(super) const UNUSED: Cell<'static> = Cell::Number(0);
 
+    #[inline]
     pub(super) fn of(bytes: &'a [u8]) -> Cell<'a> {
         if bytes.len() > DIGITS_MAX {
             Cell::Bytes(bytes)
@@ -53,18 +54,21 @@ impl<'a> Cell<'a> {
         Cell::Bytes(&bits[..8 - u64::from_le_bytes(*bits).leading_zeros() as usize / 8])
     }
 
+    #[inline]
     pub(super) fn score(self) -> f64 {
         match self {
             Cell::Number(whole) => whole as f64,
-            Cell::Bytes(trimmed) => {
-                let mut bits = [0; 8];
-                bits[..trimmed.len()].copy_from_slice(trimmed);
-                f64::from_be_bytes(bits)
-            }
+            Cell::Bytes(trimmed) => f64::from_bits(match trimmed.first_chunk() {
+                Some(bits) => u64::from_be_bytes(*bits),
+                None => {
+                    (1..).zip(trimmed).fold(0, |bits, (at, byte)| bits | u64::from(*byte) << (64 - 8 * at))
+                }
+            }),
         }
     }
 
     /// For a column that holds only counts.
+    #[inline]
     pub(super) fn count(self) -> u64 {
         if let Cell::Number(number) = self { number.unsigned_abs() } else { 0 }
     }
@@ -83,6 +87,7 @@ impl<'a> Cell<'a> {
         }
     }
 
+    #[inline]
     pub(super) fn write(self, out: &mut Buffer) {
         let mut head = match self {
             Cell::Bytes(bytes) => (bytes.len() as u64) << 2,

@@ -7,7 +7,7 @@ use super::blob::{Name, hash_of};
 use super::block::{Block, Layout, Row};
 use super::cell::{Cell, Element};
 use super::live_fields::LiveFields;
-use super::rows::{BATCH_LEN_MIN, Rows, Table};
+use super::rows::{Additions, BATCH_LEN_MIN, Rows, Table, by_hash, chunks, is_few};
 use super::size::Size;
 use super::tree::Tree;
 
@@ -31,6 +31,7 @@ impl Layout for Columns {
     const COLUMNS: usize = 3;
     const STRINGS: usize = 2;
     const HAS_COUNTER: bool = true;
+    const HASHES_KEY: bool = true;
 
     fn key([name, ..]: Row<'_>) -> u64 {
         hash_of(&name.element()).into()
@@ -62,6 +63,16 @@ pub(crate) struct Field<'a> {
     pub(crate) value: Element<'a>,
     /// How many fields had been inserted before it.
     pub(crate) order: u64,
+}
+
+/// Where a field that is written goes.
+#[derive(Clone, Copy)]
+struct Target {
+    /// The rank of the old field, or the rank for a new one.
+    rank: Result<usize, usize>,
+    order: u64,
+    /// The position of the last pair with its name.
+    last: usize,
 }
 
 fn field_of([name, value, order]: Row<'_>) -> Field<'_> {
@@ -114,6 +125,68 @@ impl Hash {
         self.table().find_name(field).map(|[_, value, _]| value.element())
     }
 
+    /// As [`get`](Hash::get) for each field.
+    pub(crate) fn get_each(&self, fields: &[&[u8]]) -> Vec<Option<Element<'_>>> {
+        let mut values = vec![None; fields.len()];
+        self.table().find_names(fields, |position, [_, value, _]| values[position] = Some(value.element()));
+        values
+    }
+
+    /// As [`insert`](Hash::insert) for each field and value in turn. Returns how many fields are new.
+    pub(crate) fn insert_all<N: AsRef<[u8]>>(&mut self, pairs: &[[N; 2]]) -> usize {
+        let pairs = pairs.iter().map(|pair| pair.each_ref().map(N::as_ref));
+        if is_few(&pairs) {
+            return pairs.filter(|[field, value]| self.insert(field, value)).count();
+        }
+        let (len, mut insertions) = (self.len(), self.insertions());
+        for chunk in chunks(pairs, |[field, value]| field.len() + value.len()) {
+            self.insert_chunk(&chunk, |_| {
+                insertions += 1;
+                insertions - 1
+            });
+        }
+        self.set_insertions(insertions);
+        self.len() - len
+    }
+
+    /// The same for pairs that come with their [`Field::order`]. It does not count them as insertions.
+    pub(crate) fn insert_all_in_order<N: AsRef<[u8]>>(&mut self, fields: &[([N; 2], u64)]) {
+        let pairs = Vec::from_iter(fields.iter().map(|(pair, _)| pair.each_ref().map(N::as_ref)));
+        self.insert_chunk(&pairs, |position| fields[position].1);
+    }
+
+    /// `new_order` gets the position at which each new field first comes, in ascending order.
+    fn insert_chunk(&mut self, pairs: &[[&[u8]; 2]], mut new_order: impl FnMut(usize) -> u64) {
+        let (mut wanted, mut last) = (by_hash(pairs, |[field, _]| field), Vec::from_iter(0..pairs.len()));
+        wanted.dedup_by(|later, first| {
+            let is_repeated = first.is_same(later);
+            if is_repeated {
+                last[first.position] = later.position;
+            }
+            is_repeated
+        });
+        let mut targets = vec![None; pairs.len()];
+        self.table().find_each_name(&wanted, |field, place| {
+            let (rank, order) =
+                (place.map(|(rank, _)| rank), place.map_or(0, |(_, [.., order])| order.count()));
+            targets[field.position] = Some(Target { rank, order, last: last[field.position] });
+        });
+        for (position, target) in targets.iter_mut().enumerate() {
+            if let Some(Target { rank: Err(_), order, .. }) = target {
+                *order = new_order(position);
+            }
+        }
+        let mut additions = Additions::new();
+        for Target { rank, order, last } in wanted.iter().filter_map(|field| targets[field.position]) {
+            let row = [Cell::of(pairs[last][0]), Cell::of(pairs[last][1]), Cell::Number(order as i64)];
+            match rank {
+                Ok(rank) => additions.replace(rank, row),
+                Err(rank) => additions.insert(rank, row),
+            }
+        }
+        self.edit(|rows| rows.add(&additions));
+    }
+
     /// Returns whether the field is new. An old one keeps its expiry time.
     pub(crate) fn insert(&mut self, field: &[u8], value: &[u8]) -> bool {
         let is_new = self.insert_in_order(field, value, self.insertions());
@@ -123,7 +196,7 @@ impl Hash {
         is_new
     }
 
-    pub(crate) fn insert_in_order(&mut self, field: &[u8], value: &[u8], order: u64) -> bool {
+    fn insert_in_order(&mut self, field: &[u8], value: &[u8], order: u64) -> bool {
         let found = self.table().search_name(field).map(|(rank, [.., order])| (rank, order.count()));
         let row = |order: u64| [Cell::of(field), Cell::of(value), Cell::Number(order as i64)];
         self.edit(|rows| match found {

@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use super::block::{Layout, Row};
 use super::cell::{Cell, Element};
-use super::rows::Rows;
+use super::rows::{Additions, Rows, chunks, is_few};
 use super::size::Size;
 
 const SLOT_SIZE: u64 = 28;
@@ -85,6 +85,22 @@ impl List {
     /// Removes the items with these ranks, which must exist.
     pub(crate) fn remove(&mut self, ranks: Range<usize>) {
         self.0.remove(ranks);
+    }
+
+    /// As [`push`](List::push) for each item in turn.
+    pub(crate) fn push_all<N: AsRef<[u8]>>(&mut self, end: End, items: &[N]) {
+        let items = items.iter().map(N::as_ref);
+        if is_few(&items) {
+            return items.for_each(|item| self.push(end, item));
+        }
+        for mut chunk in chunks(items, |item| item.len()) {
+            if end == End::Front {
+                chunk.reverse();
+            }
+            let (rank, mut additions) = (if end == End::Front { 0 } else { self.len() }, Additions::new());
+            chunk.into_iter().for_each(|item| additions.insert(rank, row_of(item)));
+            self.0.add(&additions);
+        }
     }
 
     pub(crate) fn push(&mut self, end: End, item: &[u8]) {

@@ -34,6 +34,7 @@ pub(crate) use hash::{Field, Hash};
 pub(crate) use key_tree::PREFETCH_MAX;
 pub(crate) use list::{End, List};
 pub(crate) use live_fields::LiveFields;
+pub(crate) use rows::{CHUNK_LEN_MAX, chunks, is_full_chunk};
 pub(crate) use set::Set;
 pub(crate) use size::Size;
 pub(crate) use sorted_set::SortedSet;

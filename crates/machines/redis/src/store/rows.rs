@@ -2,6 +2,7 @@
 //!
 //! A small collection is a single block. A range of rows is removed by dropping whole subtrees.
 
+mod add;
 mod batch;
 
 use std::cmp::Ordering;
@@ -9,7 +10,9 @@ use std::marker::PhantomData;
 use std::ops::Range;
 use std::sync::Arc;
 
-pub(super) use self::batch::{BATCH_LEN_MIN, sorted_by_hash};
+pub(super) use self::add::Additions;
+pub(super) use self::batch::{BATCH_LEN_MIN, Wanted, by_hash, is_few, rank_of};
+pub(crate) use self::batch::{CHUNK_LEN_MAX, chunks, is_full_chunk};
 use super::block::{Block, Layout, Row, read_row};
 use super::size::Tally;
 

@@ -5,7 +5,7 @@ use std::ops::Range;
 use super::blob::{Blob, hash_of};
 use super::block::{Layout, Row};
 use super::cell::{Cell, Element};
-use super::rows::{BATCH_LEN_MIN, Rows, Table};
+use super::rows::{Additions, BATCH_LEN_MIN, Rows, Table, by_hash, chunks, is_few};
 use super::size::Size;
 use crate::number::parse_i64;
 
@@ -25,6 +25,7 @@ struct Members;
 impl Layout for Members {
     const COLUMNS: usize = 1;
     const STRINGS: usize = 1;
+    const HASHES_KEY: bool = true;
 
     fn key([member, ..]: Row<'_>) -> u64 {
         hash_of(&member.element()).into()
@@ -62,6 +63,32 @@ impl Set {
         self.0.table().find_name(member).is_some()
     }
 
+    /// Whether it [`contains`](Set::contains) each member.
+    pub(crate) fn contains_each<N: AsRef<[u8]>>(&self, members: &[N]) -> Vec<bool> {
+        let mut flags = vec![false; members.len()];
+        self.0.table().find_names(members, |position, _| flags[position] = true);
+        flags
+    }
+
+    /// Returns how many members are new.
+    pub(crate) fn insert_all<N: AsRef<[u8]>>(&mut self, members: impl Iterator<Item = N>) -> usize {
+        if is_few(&members) {
+            return members.filter(|member| self.insert(member.as_ref())).count();
+        }
+        let len = self.len();
+        for chunk in chunks(members, |member| member.as_ref().len()) {
+            let (mut wanted, mut additions) = (by_hash(&chunk, N::as_ref), Additions::new());
+            wanted.dedup_by(|later, first| first.is_same(later));
+            self.0.table().find_each_name(&wanted, |member, place| {
+                if let Err(rank) = place {
+                    additions.insert(rank, [Cell::of(member.name), Cell::UNUSED, Cell::UNUSED]);
+                }
+            });
+            self.0.add(&additions);
+        }
+        self.len() - len
+    }
+
     /// Returns whether the member is new.
     pub(crate) fn insert(&mut self, member: &[u8]) -> bool {
         let Err(rank) = self.0.table().search_name(member) else { return false };
@@ -76,9 +103,9 @@ impl Set {
     }
 
     /// Returns how many of `members` it had.
-    pub(crate) fn remove_all(&mut self, members: &[&[u8]]) -> usize {
+    pub(crate) fn remove_all<N: AsRef<[u8]>>(&mut self, members: &[N]) -> usize {
         if members.len() < BATCH_LEN_MIN {
-            return members.iter().filter(|member| self.remove(member)).count();
+            return members.iter().filter(|member| self.remove(member.as_ref())).count();
         }
         let ranks = self.0.table().ranks_of_names(members);
         self.0.remove_each(&ranks);
@@ -120,12 +147,10 @@ impl Set {
     }
 }
 
-impl<'a> FromIterator<Element<'a>> for Set {
-    fn from_iter<I: IntoIterator<Item = Element<'a>>>(members: I) -> Set {
+impl<N: AsRef<[u8]>> FromIterator<N> for Set {
+    fn from_iter<I: IntoIterator<Item = N>>(members: I) -> Set {
         let mut set = Set::default();
-        for member in members {
-            set.insert(&member);
-        }
+        set.insert_all(members.into_iter());
         set
     }
 }

@@ -4,14 +4,17 @@
 //!
 //! A long range of members leaves the ranking at once, and the index in later steps. No result depends on how far those have got.
 
+mod batch;
+
 use std::cmp::Ordering;
 use std::ops::Range;
 use std::sync::Arc;
 
+use self::batch::{index_of, remove_from_index};
 use super::blob::{hash_of, heap_size};
 use super::block::{Block, Layout, Row};
 use super::cell::{Cell, Element};
-use super::rows::{BATCH_LEN_MIN, Rows, Table, sorted_by_hash};
+use super::rows::{Rows, Table};
 use super::size::{Size, packed_size};
 
 const SLOT_SIZE: u64 = 88;
@@ -20,7 +23,7 @@ const ROW_SIZE: u64 = 7;
 /// A longer set has an index. It loses it at half this length.
 const UNINDEXED_LEN_MAX: usize = 128;
 
-/// How many rows of the index one removal updates, in about a millisecond.
+/// How many rows of the index one removal updates, in less than a millisecond.
 const REINDEXED_ROWS_MAX: usize = if cfg!(test) { 100 } else { 1_000 };
 
 /// The hash in a row of the index.
@@ -105,27 +108,16 @@ impl Table<'_, Index> {
         };
         self.row_of(hash, Some(member)).ok().or_else(left_out)
     }
-
-    /// For each member that may have a row: the key of that row's score, the member, and the row's rank. The ranking must confirm each.
-    fn candidates<'m>(self, members: &[&'m [u8]]) -> Vec<(u64, &'m [u8], usize)> {
-        let (mut wanted, mut rows) = (sorted_by_hash(members), Vec::with_capacity(members.len()));
-        for is_stored in [true, false] {
-            let mut is_found = vec![false; wanted.len()];
-            let tie =
-                |row: Row<'_>, member: &[u8]| stored_member(row).as_deref().cmp(&is_stored.then_some(member));
-            self.find_each(&wanted, tie, |at, rank, row| {
-                is_found[at] = true;
-                rows.push((key_of_score(row[1].score()), wanted[at].1, rank));
-            });
-            let mut is_found = is_found.into_iter();
-            wanted.retain(|(_, member)| is_found.next() == Some(false) && is_long(member));
-        }
-        rows
-    }
 }
 
 fn is_long(member: &[u8]) -> bool {
     heap_size(member) > 0
+}
+
+/// `member` is `None` if it is left out.
+fn index_row<'a>(member: Option<&'a [u8]>, score: &'a [u8; 8], hash: u64) -> Row<'a> {
+    let marked_hash = hash << 1 | u64::from(member.is_none());
+    [member.map_or(Cell::UNUSED, Cell::of), Cell::of_score(score), Cell::Number(marked_hash as i64)]
 }
 
 /// Adds the member that has `rank` in `ranking` to `index`.
@@ -141,26 +133,7 @@ fn add_to_index(
     let is_left_out = is_long(member)
         && ranking.range(around(rank, 2)).filter(|row| row[1].score() == score).count() == 1
         && index.table().range(around(at, 1)).all(|row| Index::key(row) != hash);
-    let (stored, marked_hash) =
-        (if is_left_out { Cell::UNUSED } else { Cell::of(member) }, hash << 1 | u64::from(is_left_out));
-    index.insert(at, [stored, Cell::of_score(&score.to_be_bytes()), Cell::Number(marked_hash as i64)]);
-}
-
-/// Removes the members that have `ranks` in `ranking` from `index`.
-fn remove_from_index(index: &mut Rows<Index>, ranking: Table<'_, Ranking>, ranks: Range<usize>) {
-    for (member, _) in ranking.range(ranks).map(decode) {
-        if let Some((at, _)) = index.table().find(&member, |_| true) {
-            index.remove(at..at + 1);
-        }
-    }
-}
-
-fn index_of(ranking: Table<'_, Ranking>) -> Rows<Index> {
-    let mut index = Rows::default();
-    for (rank, (member, score)) in ranking.range(0..ranking.len()).map(decode).enumerate() {
-        add_to_index(&mut index, ranking, rank, (&member, score));
-    }
-    index
+    index.insert(at, index_row((!is_left_out).then_some(member), &score.to_be_bytes(), hash));
 }
 
 impl Large {
@@ -235,8 +208,13 @@ impl SortedSet {
         }
     }
 
+    #[cfg(test)]
     pub(crate) fn insert(&mut self, member: &[u8], score: f64) {
-        self.remove(member);
+        self.insert_all([(member, score)].into_iter());
+    }
+
+    /// The set must not have the member.
+    fn insert_new(&mut self, member: &[u8], score: f64) {
         let (Ok(rank) | Err(rank)) = self.ranking().rank_of(score, member);
         self.edit(|large| {
             large.prune_member(member);
@@ -260,28 +238,6 @@ impl SortedSet {
             ranking.remove(rank..rank + 1);
         });
         true
-    }
-
-    /// Returns how many of `members` it had.
-    pub(crate) fn remove_all(&mut self, members: &[&[u8]]) -> usize {
-        let Some(index) = self.index().filter(|_| members.len() >= BATCH_LEN_MIN) else {
-            return members.iter().filter(|member| self.remove(member)).count();
-        };
-        let mut candidates = index.candidates(members);
-        candidates.sort_unstable();
-        let wanted = Vec::from_iter(candidates.iter().map(|(key, member, _)| (*key, *member)));
-        let (mut ranks, mut rows) = (Vec::new(), Vec::new());
-        let tie = |[other, ..]: Row<'_>, member: &[u8]| (*other.element()).cmp(member);
-        self.ranking().find_each(&wanted, tie, |at, rank, _| {
-            ranks.push(rank);
-            rows.push(candidates[at].2);
-        });
-        rows.sort_unstable();
-        self.edit(|Large { ranking, index, .. }| {
-            index.iter_mut().for_each(|index| index.remove_each(&rows));
-            ranking.remove_each(&ranks);
-        });
-        ranks.len()
     }
 
     /// Removes the members with these ranks, which must exist.

@@ -2,7 +2,7 @@
 
 use super::reply::write_members;
 use crate::args::{Options, integer};
-use crate::commands::set::cardinality_limit;
+use crate::commands::set::{cardinality_limit, first_passing};
 use crate::context::{Class, Context};
 use crate::error::{Error, Result, excerpt};
 use crate::long_script::LOOKUP_FUEL;
@@ -10,7 +10,7 @@ use crate::number::parse_f64;
 use crate::output::Output;
 use crate::spec::flag::{GROWS, STORE};
 use crate::spec::{Keys, Spec};
-use crate::store::{Element, Kind, Set, SortedSet, Value};
+use crate::store::{Element, Kind, Set, SortedSet, Value, chunks};
 use crate::view::View;
 
 const STORED: Keys = Keys::DestinationAndCounted;
@@ -59,18 +59,22 @@ impl<'a> Operand<'a> {
         self.plain.map_or(0, Set::len) + self.sorted.map_or(0, SortedSet::len)
     }
 
-    /// It may be NaN.
-    fn score(&self, member: &[u8]) -> Option<f64> {
-        let plain = self.plain.and_then(|set| set.contains(member).then_some(1.0));
-        plain.or_else(|| self.sorted?.score(member)).map(|score| score * self.weight)
+    /// The weighted score of each of `members` that it has. It may be NaN.
+    fn scores(&self, members: &[(Element<'_>, f64)]) -> Vec<Option<f64>> {
+        let names = Vec::from_iter(members.iter().map(|(member, _)| &**member));
+        let mut scores = match (self.plain, self.sorted) {
+            (Some(set), _) => set.contains_each(&names).into_iter().map(|has| has.then_some(1.0)).collect(),
+            (_, Some(set)) => set.scores(&names),
+            _ => vec![None; names.len()],
+        };
+        scores.iter_mut().flatten().for_each(|score| *score *= self.weight);
+        scores
     }
 
-    fn members(self, view: View<'a>) -> impl Iterator<Item = (Element<'a>, f64)> {
+    fn members(self) -> impl Iterator<Item = (Element<'a>, f64)> {
         let plain = self.plain.into_iter().flat_map(Set::iter).map(|member| (member, 1.0));
         let members = plain.chain(self.sorted.into_iter().flat_map(SortedSet::iter));
-        members
-            .inspect(move |_| view.caller.spend(1, LOOKUP_FUEL))
-            .map(move |(member, score)| (member, or_zero(score * self.weight)))
+        members.map(move |(member, score)| (member, or_zero(score * self.weight)))
     }
 }
 
@@ -125,53 +129,77 @@ fn combine(view: View<'_>, args: &[&[u8]], at: usize, operation: Operation) -> R
             _ => return Err(Error::SYNTAX),
         }
     }
-    let mut result = SortedSet::default();
-    match operation {
-        Operation::Union => {
-            // Redis adds up the smallest set first, which matters among infinities.
-            if view.is_redis_7_4() {
-                operands.sort_by_key(Operand::len);
-            }
-            for (member, score) in operands.iter().flat_map(|operand| operand.members(view)) {
-                result.insert(&member, result.score(&member).map_or(score, |old| aggregate(old, score)));
-            }
+    let result = match operation {
+        Operation::Union => union(view, &mut operands, aggregate),
+        Operation::Intersection => {
+            SortedSet::of_distinct(intersect(view, &mut operands, aggregate, usize::MAX))
         }
-        Operation::Intersection => intersect(view, &mut operands, aggregate)
-            .for_each(|(member, score)| result.insert(&member, score)),
-        // Whichever takes fewer lookups.
-        Operation::Difference
-            if operands.iter().map(Operand::len).sum::<usize>()
-                < operands[0].len() * (operands.len() / 2) =>
-        {
-            operands[0].members(view).for_each(|(member, score)| result.insert(&member, score));
-            for (member, _) in operands[1..].iter().flat_map(|operand| operand.members(view)) {
-                result.remove(&member);
-            }
-        }
-        Operation::Difference => {
-            let kept = operands[0]
-                .members(view)
-                .filter(|(member, _)| operands[1..].iter().all(|other| other.score(member).is_none()));
-            kept.for_each(|(member, score)| result.insert(&member, score));
-        }
-    }
+        Operation::Difference => difference(view, &operands),
+    };
     Ok((result, with_scores))
 }
 
+fn union(view: View<'_>, operands: &mut [Operand<'_>], aggregate: Aggregate) -> SortedSet {
+    // Redis adds up the smallest set first, which matters among infinities.
+    if view.is_redis_7_4() {
+        operands.sort_by_key(Operand::len);
+    }
+    view.caller.spend(operands.iter().map(Operand::len).sum(), LOOKUP_FUEL);
+    let mut result = SortedSet::default();
+    result.update_all(operands.iter().flat_map(|operand| operand.members()), |old, score| {
+        Some(old.map_or(score, |old| aggregate(old, score)))
+    });
+    result
+}
+
+/// The first `limit` common members.
 fn intersect<'a>(
     view: View<'a>,
     operands: &mut [Operand<'a>],
     aggregate: Aggregate,
+    limit: usize,
 ) -> impl Iterator<Item = (Element<'a>, f64)> {
     operands.sort_by_key(Operand::len);
-    operands[0].members(view).filter_map(move |(member, score)| {
-        let total = operands[1..].iter().try_fold(score, |total, other| {
-            view.caller.spend(1, LOOKUP_FUEL);
-            let score = other.score(&member)?;
-            Some(aggregate(total, if view.is_redis_7_4() { score } else { or_zero(score) }))
-        })?;
-        Some((member, total))
+    let is_redis_7_4 = view.is_redis_7_4();
+    first_passing(operands[0].members(), limit, move |members| {
+        view.caller.spend(members.len(), LOOKUP_FUEL);
+        for other in &operands[1..] {
+            view.caller.spend(members.len(), LOOKUP_FUEL);
+            let mut scores = other.scores(members).into_iter();
+            members.retain_mut(|(_, total)| {
+                let Some(score) = scores.next().flatten() else { return false };
+                *total = aggregate(*total, if is_redis_7_4 { score } else { or_zero(score) });
+                true
+            });
+        }
     })
+}
+
+fn difference(view: View<'_>, operands: &[Operand<'_>]) -> SortedSet {
+    let (first, others) = (operands[0], &operands[1..]);
+    let total_len = operands.iter().map(Operand::len).sum::<usize>();
+    // A script pays for reading all operands where that takes fewer lookups than searching them would.
+    view.caller.spend(
+        if total_len < first.len() * (operands.len() / 2) { total_len } else { first.len() },
+        LOOKUP_FUEL,
+    );
+    let is_read = |other: &&Operand<'_>| other.len() < first.len() / 2;
+    let searched = Vec::from_iter(others.iter().filter(|other| !is_read(other)));
+    let mut result = match first.sorted.filter(|_| searched.is_empty()) {
+        // The result shares its blocks.
+        Some(set) => set.clone(),
+        None => SortedSet::of_distinct(first_passing(first.members(), usize::MAX, |members| {
+            for other in &searched {
+                let mut scores = other.scores(members).into_iter();
+                members.retain(|_| scores.next().flatten().is_none());
+            }
+        })),
+    };
+    let removed = others.iter().filter(is_read).flat_map(|other| other.members()).map(|(member, _)| member);
+    for members in chunks(removed, |member| member.len()) {
+        result.remove_all(&members);
+    }
+    result
 }
 
 fn list(view: View<'_>, args: &[&[u8]], out: &mut Output, operation: Operation) -> Result {
@@ -189,6 +217,6 @@ fn store(cx: &mut Context<'_>, args: &[&[u8]], out: &mut Output, operation: Oper
 
 fn zintercard(view: View<'_>, args: &[&[u8]], out: &mut Output) -> Result {
     let (mut operands, options) = operands(view, args, 1)?;
-    out.count(intersect(view, &mut operands, SUM).take(cardinality_limit(options)?).count());
+    out.count(intersect(view, &mut operands, SUM, cardinality_limit(options)?).count());
     Ok(())
 }

@@ -128,18 +128,18 @@ pub(in crate::commands) fn add_members(
     } else {
         Some(cx.edit_or_create::<SortedSet>(key)?)
     };
-    let (mut added, mut changed, mut last_score) = (0, 0, None);
+    let (mut added, mut changed, mut last_score) = (0, 0, Ok(None));
     if let Some(set) = set {
-        for (member, given) in members {
-            let old = set.score(member);
-            last_score = options.new_score(old, *given)?;
-            if let Some(score) = last_score.filter(|score| Some(*score) != old) {
-                set.insert(member, score);
-                added += usize::from(old.is_none());
-                changed += 1;
-            }
-        }
+        set.update_all(members.iter().copied(), |old, given| {
+            // Only an increment can fail or is answered with its score, and it has a single member.
+            last_score = options.new_score(old, given);
+            let score = last_score.clone().ok().flatten().filter(|score| Some(*score) != old)?;
+            added += usize::from(old.is_none());
+            changed += 1;
+            Some(score)
+        });
     }
+    let last_score = last_score?;
     if changed > 0 {
         cx.changed(key, Class::SortedSet, if options.increments { "zincr" } else { "zadd" });
     }
@@ -166,14 +166,17 @@ fn zcard(view: View<'_>, args: &[&[u8]], out: &mut Output) -> Result {
 }
 
 fn zscore(view: View<'_>, args: &[&[u8]], out: &mut Output) -> Result {
-    let set = view.get::<SortedSet>(args[1])?;
-    args[2..].iter().for_each(|member| out.optional_double(set.and_then(|set| set.score(member))));
+    out.optional_double(view.get::<SortedSet>(args[1])?.and_then(|set| set.score(args[2])));
     Ok(())
 }
 
 fn zmscore(view: View<'_>, args: &[&[u8]], out: &mut Output) -> Result {
     out.array(args.len() - 2);
-    zscore(view, args, out)
+    match view.get::<SortedSet>(args[1])? {
+        Some(set) => set.scores(&args[2..]).into_iter().for_each(|score| out.optional_double(score)),
+        None => args[2..].iter().for_each(|_| out.null()),
+    }
+    Ok(())
 }
 
 fn zrank(view: View<'_>, args: &[&[u8]], out: &mut Output, from: End) -> Result {

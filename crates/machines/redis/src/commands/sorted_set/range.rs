@@ -193,10 +193,8 @@ fn zrangestore(cx: &mut Context<'_>, args: &[&[u8]], out: &mut Output) -> Result
     if query.with_scores {
         return Err(Error::SYNTAX);
     }
-    let mut result = SortedSet::default();
-    if let Some(set) = cx.get::<SortedSet>(args[2])? {
-        set.range(query.ranks_in(set)).for_each(|(member, score)| result.insert(&member, score));
-    }
+    let source = cx.get::<SortedSet>(args[2])?;
+    let result = source.map(|set| SortedSet::of_distinct(set.range(query.ranks_in(set)))).unwrap_or_default();
     cx.caller.spend(result.len(), LOOKUP_FUEL);
     out.count(result.len());
     cx.store(args[1], result.into_value(), Class::SortedSet, "zrangestore");
