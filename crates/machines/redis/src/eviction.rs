@@ -1,12 +1,14 @@
 //! Frees memory: expired keys first, then scripts from `EVAL`, then keys chosen by `maxmemory-policy`.
 //!
-//! Sizes, usage and random choices are all replicated, so every replica evicts the same keys at the same command.
+//! Sizes, usage and random choices are all replicated, so every replica evicts the same keys at the same command. So are the
+//! limits: `maxmemory` is a setting, and each request carries the quota, lowered to what the members' memory allows.
 
 use state_machine::Feature;
 
 use crate::context::{Class, Context};
 use crate::error::{Error, Result};
 use crate::expiry::expire_keys;
+use crate::reader::StateGuard;
 use crate::settings::Policy;
 use crate::state::State;
 use crate::store::{Blob, Database};
@@ -46,22 +48,43 @@ impl EvictionBudget {
     }
 }
 
-/// Evicts until the data fits `maxmemory`, or the budget is used up. Fails if there is nothing more to evict, or the data exceeds the quota,
-/// for which no key is evicted.
+impl StateGuard<'_> {
+    /// Whether the policy lets any key be evicted.
+    pub fn has_victims(&self) -> bool {
+        self.0.has_victims()
+    }
+
+    /// As [`check_room`](Self::check_room), for a request that would carry this quota.
+    ///
+    /// # Errors
+    /// Likewise.
+    pub fn check_room_with(&self, quota_bytes: u64) -> Result {
+        self.0.check_room_with(quota_bytes)
+    }
+}
+
+/// Evicts until the data fits its limits, or the budget is used up. Fails if there is nothing more to evict. Before
+/// `Feature::MemberEviction`, no key is evicted for the quota.
 pub(crate) fn make_room(cx: &mut Context<'_>) -> Result {
     if cx.state.keeps_every_key() {
         return cx.state.check_room();
     }
     cx.effects.evictions.keys = cx.effects.evictions.keys.saturating_add(EVICTIONS_PER_COMMAND);
-    while cx.state.is_over_maxmemory() {
-        if !cx.effects.evictions.take(cx.state.used_memory(), cx.state.memory_limit()) {
+    while let Some(limit) = cx.state.eviction_limit()
+        && let used = cx.state.used_memory()
+        && used > limit
+    {
+        if !cx.effects.evictions.take(used, limit) && !is_near_hard_limit(cx.state, used) {
             return cx.state.check_room();
         }
-        if expire_keys(cx, 1) > 0 || cx.state.scripts.evict_above(cx.state.settings.memory_max / SCRIPT_SHARE)
-        {
+        let (whole_limit, refusal) = match cx.state.is_over_maxmemory() {
+            true => (cx.state.settings.memory_max, Error::OUT_OF_MEMORY),
+            false => (limit, Error::OVER_QUOTA),
+        };
+        if expire_keys(cx, 1) > 0 || cx.state.scripts.evict_above(whole_limit / SCRIPT_SHARE) {
             continue;
         }
-        let Some((db, key)) = choose_victim(cx) else { return Err(Error::OUT_OF_MEMORY) };
+        let Some((db, key)) = choose_victim(cx) else { return Err(refusal) };
         cx.in_database(db, |cx| {
             cx.discard(&key);
             cx.state.counters.evicted += 1;
@@ -77,6 +100,13 @@ pub(crate) fn make_room(cx: &mut Context<'_>) -> Result {
         }
     }
     Ok(())
+}
+
+/// Whether a cache must evict beyond its budget, or else refuse writes. Members lower its quota gradually, so this is rare.
+fn is_near_hard_limit(state: &State, used: u64) -> bool {
+    state.evicts_for_quota()
+        && state.quota_bytes > 0
+        && used > state.quota_bytes.saturating_add(state.quota_margin() / 2)
 }
 
 /// The most expendable of a sample from each database.

@@ -43,6 +43,8 @@ struct Shared {
     used_memory: AtomicU64,
     sequence: AtomicU64,
     has_flagged_programs: AtomicBool,
+    is_cache: AtomicBool,
+    maxmemory: AtomicU64,
 }
 
 impl Reader {
@@ -81,6 +83,16 @@ impl Reader {
         self.0.used_memory.load(Ordering::Relaxed)
     }
 
+    /// Whether a lower quota would make it evict, and not refuse writes, as of the last entry. It does not wait.
+    pub fn is_cache(&self) -> bool {
+        self.0.is_cache.load(Ordering::Relaxed)
+    }
+
+    /// The setting of that name, as of the last entry; 0 is none. It does not wait.
+    pub fn maxmemory(&self) -> u64 {
+        self.0.maxmemory.load(Ordering::Relaxed)
+    }
+
     /// False if only commands that end in `_RO` call read-only scripts. It does not wait.
     pub fn has_flagged_programs(&self) -> bool {
         self.0.has_flagged_programs.load(Ordering::Relaxed)
@@ -97,6 +109,8 @@ impl Reader {
 
     pub(crate) fn publish_used_memory(&self, state: &State) {
         self.0.has_flagged_programs.store(state.has_flagged_programs(), Ordering::Relaxed);
+        self.0.is_cache.store(state.is_cache(), Ordering::Relaxed);
+        self.0.maxmemory.store(state.settings.memory_max, Ordering::Relaxed);
         self.0.used_memory.store(state.used_memory(), Ordering::Relaxed);
     }
 

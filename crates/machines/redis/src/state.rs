@@ -31,7 +31,7 @@ pub(crate) struct State {
     pub(crate) now_ms: i64,
     pub(crate) databases: [Database; DATABASES],
     pub(crate) settings: Arc<Settings>,
-    /// The quota that came with the last request; 0 is none.
+    /// The quota that came with the last request, or what the members' memory allowed if that was less; 0 is none.
     pub(crate) quota_bytes: u64,
     pub(crate) memory_share: MemoryShare,
     pub(crate) scripts: Scripts,
@@ -71,6 +71,15 @@ impl State {
         self.version = Some(version);
     }
 
+    pub(crate) fn set_settings(&mut self, settings: Settings) {
+        let evicted_before = self.evicts_for_quota();
+        self.settings = Arc::new(settings);
+        // The request's quota may be only what the other shards have left. The next one brings that of a cache.
+        if self.evicts_for_quota() && !evicted_before && self.is_over_quota() {
+            self.quota_bytes = self.used_memory();
+        }
+    }
+
     /// The estimate that `maxmemory` and the quota limit.
     pub(crate) fn used_memory(&self) -> u64 {
         let keys = self
@@ -95,23 +104,58 @@ impl State {
         self.following.is_some() && self.version().has(Feature::ExactImports)
     }
 
-    /// Whether the data exceeds `maxmemory` only until later entries have evicted more.
-    pub(crate) fn is_evicting(&self) -> bool {
-        let has_victims = |database: &Database| match self.settings.policy {
+    /// Whether the policy applies to the quota as it does to `maxmemory`.
+    pub(crate) fn evicts_for_quota(&self) -> bool {
+        self.settings.policy != Policy::NoEviction
+            && self.following.is_none()
+            && self.version().has(Feature::MemberEviction)
+    }
+
+    /// Whether a lower quota would make it evict, and not refuse writes.
+    pub(crate) fn is_cache(&self) -> bool {
+        self.evicts_for_quota() && (!self.settings.evicts_only_volatile || self.has_victims())
+    }
+
+    /// Whether the policy lets any key be evicted.
+    pub(crate) fn has_victims(&self) -> bool {
+        self.databases.iter().any(|database| match self.settings.policy {
             Policy::NoEviction => false,
             _ if self.settings.evicts_only_volatile => database.expiring_len() > 0,
             _ => !database.entries().is_empty(),
-        };
-        self.is_over_maxmemory()
-            && self.version().has(Feature::BoundedRedisWork)
-            && self.following.is_none()
-            && self.databases.iter().any(has_victims)
+        })
     }
 
-    /// Fails if the data exceeds `maxmemory`, so that keys of an import would be evicted.
+    /// The size above which keys are evicted, if the policy finds any.
+    pub(crate) fn eviction_limit(&self) -> Option<u64> {
+        self.eviction_limit_with(self.quota_bytes)
+    }
+
+    fn eviction_limit_with(&self, quota_bytes: u64) -> Option<u64> {
+        let maxmemory = (self.settings.memory_max > 0).then(|| self.memory_limit());
+        let quota = (quota_bytes > 0 && self.evicts_for_quota()).then_some(quota_bytes);
+        maxmemory.into_iter().chain(quota).min()
+    }
+
+    /// Whether the data exceeds its [`eviction_limit`](Self::eviction_limit) only until later entries have evicted more.
+    pub(crate) fn is_evicting(&self) -> bool {
+        self.is_evicting_with(self.quota_bytes)
+    }
+
+    fn is_evicting_with(&self, quota_bytes: u64) -> bool {
+        self.eviction_limit_with(quota_bytes).is_some_and(|limit| self.used_memory() > limit)
+            && self.version().has(Feature::BoundedRedisWork)
+            && self.following.is_none()
+            && self.has_victims()
+    }
+
+    /// Fails if the data exceeds a limit for which keys of an import would be evicted.
     pub(crate) fn check_import_fits(&self) -> error::Result {
         if !self.is_over_maxmemory() {
-            return Ok(());
+            return if self.evicts_for_quota() && self.is_over_quota() {
+                Err(Error::OVER_QUOTA)
+            } else {
+                Ok(())
+            };
         }
         let (used, limit) = (self.used_memory(), self.memory_limit());
         Err(Error::with_code(
@@ -133,16 +177,32 @@ impl State {
 
     /// Fails if commands that need memory are to be refused.
     pub(crate) fn check_room(&self) -> error::Result {
-        if self.is_over_maxmemory() && !self.is_evicting() && !self.keeps_every_key() {
+        self.check_room_with(self.quota_bytes)
+    }
+
+    /// The same for a request that would carry this quota.
+    pub(crate) fn check_room_with(&self, quota_bytes: u64) -> error::Result {
+        let is_evicting = || self.is_evicting_with(quota_bytes);
+        if self.is_over_maxmemory() && !is_evicting() && !self.keeps_every_key() {
             return Err(Error::OUT_OF_MEMORY);
         }
-        if self.is_over_quota() { Err(Error::OVER_QUOTA) } else { Ok(()) }
+        let is_over_quota = quota_bytes > 0 && self.used_memory() > quota_bytes;
+        if is_over_quota && !(self.evicts_for_quota() && is_evicting()) {
+            Err(Error::OVER_QUOTA)
+        } else {
+            Ok(())
+        }
+    }
+
+    /// How far the hard limit is above the quota.
+    pub(crate) fn quota_margin(&self) -> u64 {
+        QUOTA_MARGIN_MIN.max(self.quota_bytes / 4)
     }
 
     /// Fails if nothing at all may grow. Between the quota and this limit, scripts and transactions finish, consumers drain their
     /// queues and clients subscribe, as Redis lets them above `maxmemory`.
     pub(crate) fn check_hard_limit(&self) -> error::Result {
-        let limit = self.quota_bytes.saturating_add(QUOTA_MARGIN_MIN.max(self.quota_bytes / 4));
+        let limit = self.quota_bytes.saturating_add(self.quota_margin());
         if self.quota_bytes > 0 && self.used_memory() > limit { Err(Error::OVER_QUOTA) } else { Ok(()) }
     }
 
@@ -244,6 +304,6 @@ pub struct Counters {
     pub changes: u64,
     /// Keys removed because they expired.
     pub expired: u64,
-    /// Keys removed because of `maxmemory`.
+    /// Keys evicted for a limit on memory.
     pub evicted: u64,
 }

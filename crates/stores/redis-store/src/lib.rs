@@ -27,6 +27,7 @@ mod saved_config;
 mod service;
 mod shard;
 mod share;
+mod shedding;
 
 pub use acl::{AclError, AclLogin, AclPassword, AclPermissions, AclRule, AclUser, NamedPassword};
 pub use admission::admit_command;

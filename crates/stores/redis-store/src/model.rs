@@ -189,7 +189,19 @@ impl Model for RedisModel {
         let listeners = Listeners::default();
         let (node, handle) = Node::start(&config, RedisBinding::new(shard, listeners.clone()))?;
         let reader = handle.reader().clone();
-        let account = budget::memory::Account::open(&keyspace.name, shard, move || reader.used_memory());
+        let replica = handle.clone();
+        // A mirror takes its source's entries as they are, so it cannot evict for its own members.
+        let evicts = move || {
+            replica.reader().is_cache()
+                && !replica.is_read_only()
+                && !env::is_planted("cache-refuses-at-its-share")
+        };
+        let account = budget::memory::Account::open_evicting(
+            &keyspace.name,
+            shard,
+            move || reader.used_memory(),
+            evicts,
+        );
         if keyspace.is_memory_only() {
             account.set_without_disk();
         }
@@ -213,7 +225,9 @@ impl Model for RedisModel {
 
 impl ReplicaHandle for Shard {
     fn usage(&self) -> Usage {
-        Usage { size_bytes: self.reader().used_memory(), quota_bytes: self.quota_bytes() }
+        // `doctor` and the alerts take a replica near its quota for one that is about to refuse writes.
+        let quota_bytes = if self.evicts_at_quota() { 0 } else { self.quota_bytes() };
+        Usage { size_bytes: self.reader().used_memory(), quota_bytes }
     }
 
     fn update(&self, keyspace: &Keyspace, quota_bytes: u64) -> bool {

@@ -4,9 +4,10 @@ use keyspaces::Keyspaces;
 use service_kit::Host;
 use supervisor::supervise;
 
-use crate::{remote, reshard, saved_config, shard, share};
+use crate::shard::Shard;
+use crate::{remote, reshard, saved_config, shard, share, shedding};
 
-/// Answers the front-ends of other members, shares limits among shards, and carries out reshards, until the member stops.
+/// Answers the front-ends of other members, shares limits among shards, frees memory, and carries out reshards, until the member stops.
 pub fn start(host: &Host, keyspaces: &Keyspaces) {
     remote::Server::start(host, keyspaces);
     shard::publish::start(host, keyspaces);
@@ -16,5 +17,19 @@ pub fn start(host: &Host, keyspaces: &Keyspaces) {
         reshard::supervise(host, keyspaces)
     }));
     host.spawn(supervise("sharing Redis limits", keyspaces.clone(), share::run));
+    host.spawn(supervise("shrinking caches", keyspaces.clone(), shedding::run));
     reshard::start_elastic(host, keyspaces);
+}
+
+/// This member's replicas of Redis shards, once it has any.
+pub(crate) async fn await_local_shards(keyspaces: &Keyspaces) -> Vec<Shard> {
+    let mut changes = keyspaces.changes();
+    loop {
+        changes.next().await;
+        let shards =
+            Vec::from_iter(keyspaces.groups().iter().filter_map(|group| group.machine::<Shard>().cloned()));
+        if !shards.is_empty() {
+            return shards;
+        }
+    }
 }

@@ -248,14 +248,6 @@ impl Shard {
         .await
     }
 
-    /// The quota, or what the members' memory allows if that is less.
-    fn bytes_max(&self) -> u64 {
-        Some(if self.shares_quota() { self.0.quota.unused_by_others() } else { self.0.quota.equal_part() })
-            .filter(|bytes| *bytes > 0)
-            .unwrap_or(u64::MAX)
-            .min(self.0.account.bytes_max())
-    }
-
     /// The time at which reads see the keys. A mirror adds none to its source's, so it expires nothing by its own clock.
     pub(crate) fn read_time_ms(&self) -> i64 {
         if self.node().is_read_only() { 0 } else { unix_ms() }

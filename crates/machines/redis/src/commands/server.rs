@@ -1,7 +1,6 @@
 //! Commands on whole databases and on settings, and those that concern the connection but may run in a transaction or script.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 
 use crate::args::{Options, database_index};
 use crate::clients::size_of_names;
@@ -169,7 +168,7 @@ fn config_set(cx: &mut Context<'_>, args: &[&[u8]], out: &mut Output) -> Result 
             Error::new(format_args!("CONFIG SET failed (possibly related to argument '{name}') - {reason}"))
         })?;
     }
-    cx.state.settings = Arc::new(settings);
+    cx.state.set_settings(settings);
     out.ok();
     Ok(())
 }

@@ -1,6 +1,7 @@
 //! The machine through its public interface. Redis' own suite (`cargo xtask full redis`) judges what each command answers.
 
 mod bounded_work;
+mod caches;
 mod clients;
 mod collections;
 mod determinism;

@@ -10,7 +10,7 @@ const OVER_QUOTA: &str = "-OOM command not allowed when used memory > the keyspa
 fn above_the_quota_writes_are_refused_and_nothing_is_evicted() {
     let mut replica = Replica::new();
     replica.quota_bytes = 100_000;
-    replica.run("config set maxmemory-policy allkeys-lru; xadd jobs 1-1 f v; xgroup create jobs g 0");
+    replica.run("xadd jobs 1-1 f v; xgroup create jobs g 0");
     assert_eq!(replica.run("setrange big 100000 x"), ":100001");
     assert_eq!(replica.run("set more 1"), OVER_QUOTA);
     assert!(replica.run("multi; set more 1; exec").ends_with(&OVER_QUOTA[1..]));
