@@ -174,10 +174,10 @@ fn track_reads(session: &mut Session, spec: &Spec, args: &[&[u8]]) {
 
 fn queue(session: &mut Session, Admitted { spec, slot }: Admitted, args: &[&[u8]]) -> Result {
     if spec.has(flag::GROWS)
-        && session.hub.is_full.load(Ordering::Relaxed)
-        && let Some(shard) = session.shards.link(0).local()
+        && (session.shards.is_cluster() || session.hub.is_full.load(Ordering::Relaxed))
+        && let Some(shard) = session.shards.link(shard_of(session, slot).unwrap_or(0)).local()
     {
-        shard.reader().try_lock().map_or(Ok(()), |state| state.check_room())?;
+        shard.check_room()?;
     }
     let spans_shards = session.shards.is_cluster() && sharded::spans_shards(spec);
     let Some(transaction) = &mut session.transaction else { return Ok(()) };
