@@ -31,7 +31,7 @@ const JOBS: &[&[&str]] = &[
     &["zookeeper"],
     &["gateway"],
     &["redis"],
-    &["redis generated"],
+    &["redis generated acl"],
     &["registry crashes"],
     &["budgets"],
     &["eventual"],

@@ -144,6 +144,13 @@ fn count_ones(bytes: &[u8], (first, last): (usize, usize)) -> usize {
 }
 
 fn bitcount(view: View<'_>, args: &[&[u8]], out: &mut Output) -> Result {
+    if view.has_7_4_results() {
+        // The arguments are checked even if there is no such key.
+        if args.len() == 3 {
+            return Err(Error::SYNTAX);
+        }
+        parse_span(&args[2..], 0)?;
+    }
     let Some(bytes) = view.get::<Blob>(args[1])? else {
         out.count(0);
         return Ok(());
@@ -162,6 +169,9 @@ fn bitpos(view: View<'_>, args: &[&[u8]], out: &mut Output) -> Result {
         wanted @ (0 | 1) => wanted == 1,
         _ => return Err(Error::new("The bit argument must be 1 or 0.")),
     };
+    if view.has_7_4_results() {
+        parse_span(&args[3..], 0)?;
+    }
     let Some(bytes) = view.get::<Blob>(args[1])? else {
         out.integer(if wanted { -1 } else { 0 });
         return Ok(());

@@ -8,13 +8,12 @@ use crate::error::{Error, Result, excerpt};
 use crate::garbage::copy_before_removal;
 use crate::long_script::{COMPARISON_FUEL, LOOKUP_FUEL};
 use crate::output::Output;
-use crate::spec::flag::{BLIND, BLOCKING, FAST, GROWS, NO_SCRIPT};
+use crate::spec::flag::{BLIND, BLOCKING, FAST, GROWS};
 use crate::spec::{Keys, Spec};
 use crate::store::End::{self, Back, Front};
 use crate::store::{Blob, List};
 use crate::view::View;
 
-const WAITS: u16 = BLOCKING | NO_SCRIPT;
 const ENDS: [&str; 2] = ["left", "right"];
 
 pub(super) const COMMANDS: &[Spec] = &[
@@ -24,20 +23,22 @@ pub(super) const COMMANDS: &[Spec] = &[
     Spec::write("rpushx", -3, Keys::ONE, GROWS | BLIND | FAST, |cx, args, out| pushx(cx, args, out, Back)),
     Spec::write("lpop", -2, Keys::ONE, FAST, |cx, args, out| pop(cx, args, out, Front)),
     Spec::write("rpop", -2, Keys::ONE, FAST, |cx, args, out| pop(cx, args, out, Back)),
-    Spec::write("blpop", -3, Keys::Range(1, -2, 1), WAITS, |cx, args, out| {
+    Spec::write("blpop", -3, Keys::Range(1, -2, 1), BLOCKING, |cx, args, out| {
         blocking_pop(cx, args, out, Front)
     }),
-    Spec::write("brpop", -3, Keys::Range(1, -2, 1), WAITS, |cx, args, out| blocking_pop(cx, args, out, Back)),
+    Spec::write("brpop", -3, Keys::Range(1, -2, 1), BLOCKING, |cx, args, out| {
+        blocking_pop(cx, args, out, Back)
+    }),
     Spec::write("lmpop", -4, Keys::Counted(1), 0, |cx, args, out| multi_pop(cx, args, out, false)),
     Spec::write("blmpop", -5, Keys::Counted(2), BLOCKING, |cx, args, out| multi_pop(cx, args, out, true)),
     Spec::write("rpoplpush", 3, Keys::TWO, GROWS, |cx, args, out| {
         transfer(cx, args, out, [Back, Front], None)
     }),
-    Spec::write("brpoplpush", 4, Keys::TWO, GROWS | WAITS, |cx, args, out| {
+    Spec::write("brpoplpush", 4, Keys::TWO, GROWS | BLOCKING, |cx, args, out| {
         transfer(cx, args, out, [Back, Front], Some(args[3]))
     }),
     Spec::write("lmove", 5, Keys::TWO, GROWS, lmove),
-    Spec::write("blmove", 6, Keys::TWO, GROWS | WAITS, lmove),
+    Spec::write("blmove", 6, Keys::TWO, GROWS | BLOCKING, lmove),
     Spec::read("llen", 2, Keys::ONE, FAST, llen),
     Spec::read("lindex", 3, Keys::ONE, 0, lindex),
     Spec::read("lrange", 4, Keys::ONE, 0, lrange),

@@ -61,7 +61,7 @@ fn a_script_sees_no_addresses_and_leaves_nothing_behind() {
         ("rawset(_G, 'leak', 1)", "readonly table"),
         ("table.insert(math, 1)", "readonly table"),
         ("getmetatable('').__index.rep = nil", "attempt to index"),
-        ("return os.time()", "nonexistent global variable 'os'"),
+        ("return os.time()", "attempt to call field 'time'"),
         ("return getfenv(0)", "nonexistent global variable 'getfenv'"),
         ("cjson.encode_number_precision(1) return cjson.encode(1.25)", "$1 1"),
         ("return cjson.encode(1.25)", "$4 1.25"),
