@@ -1,12 +1,15 @@
 //! `althing route`: adds, lists, shows and removes the gateway's routes.
 
+use std::path::Path;
+
+use api_types::upgrade::{self, UpgradeStatus};
 use gateway::ROUTES_PATH;
 use gateway::route::{FIELDS, Route, Spec};
 use http::Method;
 use serde_json::{Value, json};
 
 use super::route_args::RouteCommand;
-use super::{route_file, route_import, route_prune};
+use super::{route_file, route_import, route_legacy, route_prune};
 use crate::failure::{Failure, Outcome};
 use crate::output;
 use crate::table::Table;
@@ -25,25 +28,9 @@ pub async fn run(client: &Client, command: &RouteCommand) -> Outcome {
             let mut spec = fields.0.clone();
             spec.insert("name".to_owned(), name.as_str().into());
             Route::parse(&spec).map_err(|error| Failure::new(format_args!("route {name:?}: {error}")))?;
-            apply(client, &json!({ "routes": [spec] })).await
+            print_applied(client, &apply(client, &[spec], &[]).await?)
         }
-        RouteCommand::Apply { file, prune: false } => {
-            apply(client, &json!({ "routes": route_file::read(file)? })).await
-        }
-        RouteCommand::Apply { file, prune: true } => {
-            let routes = route_file::read(file)?;
-            let stored: Value = client.api_get(ROUTES_PATH).await?;
-            let stored: Vec<&Spec> =
-                stored["routes"].as_array().into_iter().flatten().filter_map(Value::as_object).collect();
-            let stale = route_prune::stale_routes(&routes, &stored).ok_or_else(|| {
-                Failure::new(format_args!(
-                    "{} has no imported route, so --prune cannot tell which are stale",
-                    file.display()
-                ))
-                .next("apply what `althing route import` prints, or use `althing route remove`")
-            })?;
-            apply(client, &json!({ "routes": routes, "remove": stale })).await
-        }
+        RouteCommand::Apply { file, prune } => apply_file(client, file, *prune).await,
         RouteCommand::Import(args) => route_import::run(args, client.json),
         RouteCommand::List => list(client).await,
         RouteCommand::Show { name } => show(client, name).await,
@@ -58,10 +45,53 @@ pub async fn run(client: &Client, command: &RouteCommand) -> Outcome {
     }
 }
 
-async fn apply(client: &Client, request: &Value) -> Outcome {
-    let answer: Value = client.api_send(Method::POST, ROUTES_PATH, request).await?;
+async fn apply_file(client: &Client, file: &Path, prune: bool) -> Outcome {
+    let routes = route_file::read(file)?;
+    let has_imports = route_prune::has_imports(&routes);
+    if prune && !has_imports {
+        let what =
+            format!("{} has no imported route, so --prune cannot tell which are stale", file.display());
+        return Err(Failure::new(what)
+            .next("apply what `althing route import` prints, or use `althing route remove`"));
+    }
+    if !has_imports {
+        return print_applied(client, &apply(client, &routes, &[]).await?);
+    }
+    let stored: Value = client.api_get(ROUTES_PATH).await?;
+    let stored: Vec<&Spec> =
+        stored["routes"].as_array().into_iter().flatten().filter_map(Value::as_object).collect();
+    let stale = if prune { route_prune::stale_routes } else { route_prune::renamed_routes };
+    let refusal = match apply(client, &routes, &stale(&routes, &stored)).await {
+        Ok(answer) => return print_applied(client, &answer),
+        Err(refusal) => refusal,
+    };
+    let converted = route_legacy::for_version_3(&routes);
+    if converted == routes || !is_before_exact_imports(client).await {
+        return Err(refusal);
+    }
+    let answer = apply(client, &converted, &stale(&converted, &stored)).await?;
+    output::warning(route_legacy::DIFFERENCES);
+    print_applied(client, &answer)
+}
+
+/// False if the cluster does not say.
+async fn is_before_exact_imports(client: &Client) -> bool {
+    let status = client.api_get::<UpgradeStatus>(upgrade::PATH).await;
+    status.is_ok_and(|status| status.version < route_legacy::EXACT_IMPORTS_SINCE)
+}
+
+async fn apply(client: &Client, routes: &[Spec], remove: &[String]) -> Result<Value, Failure> {
+    let mut request = json!({ "routes": routes });
+    // Members of 0.4.0 do not know this field.
+    if !remove.is_empty() {
+        request["remove"] = remove.into();
+    }
+    Ok(client.api_send(Method::POST, ROUTES_PATH, &request).await?)
+}
+
+fn print_applied(client: &Client, answer: &Value) -> Outcome {
     if client.json {
-        return output::json(&answer);
+        return output::json(answer);
     }
     let applied = answer["routes"].as_array().into_iter().flatten();
     let lines: Vec<String> =

@@ -9,6 +9,7 @@ use serde_json::json;
 
 use super::route::yaml_lines;
 use super::route_file::FILE_BYTES_MAX;
+use super::route_legacy;
 use crate::failure::{Failure, Outcome};
 use crate::output;
 
@@ -19,7 +20,7 @@ const DIFFERENCES: &str = "In every configuration, unlike nginx, the gateway:
   refuses TRACE and malformed requests without their error_page, and without the variables of add_header;
   answers 400 to a path with . or .. segments, to one that a backend could mistake for another location's, to a raw \", < or >
     in a query, to a Host with an empty label or an unusual character, and to a repeated header that a rule or a map reads;
-  encodes again what it copies from the decoded path into a URL, and removes the headers that Connection names;
+  encodes again what it copies from the decoded path into a URL, line breaks included, and removes the headers that Connection names;
   follows a symbolic link out of a root only into --allow-paths, and takes request heads of up to 64 KiB;
   sends no request body on to the path of an error page or an X-Accel-Redirect;
   gives a request without a Host no $host if its server has no name of its own, and serves no file from a root with that $host;
@@ -42,6 +43,9 @@ pub struct ImportArgs {
     /// Where the relative paths of root and alias begin
     #[arg(long, value_name = "DIR", default_value = "/usr/share/nginx")]
     prefix: PathBuf,
+    /// Print routes that a cluster can store before its upgrade from 0.4.0 is finalized; `route apply` converts them by itself
+    #[arg(long)]
+    for_version_3: bool,
 }
 
 /// Needs no cluster.
@@ -55,7 +59,10 @@ pub(super) fn run(args: &ImportArgs, is_json: bool) -> Outcome {
         args.file.canonicalize().ok().filter(|path| path.is_file()).map(|path| path.display().to_string());
     let options =
         Options { config_dir, source, prefix: absolute(&args.prefix)?, gateway: args.gateway.clone() };
-    let import = nginx_import::import(&args.file, &options).map_err(Failure::new)?;
+    let mut import = nginx_import::import(&args.file, &options).map_err(Failure::new)?;
+    if args.for_version_3 {
+        convert_for_version_3(&mut import);
+    }
     let refused = import.findings.iter().filter(|finding| finding.severity == Severity::Refused).count();
     let is_usable = !import.routes.is_empty() && (refused == 0 || args.keep_going);
     let printed = if is_json {
@@ -82,6 +89,15 @@ pub(super) fn run(args: &ImportArgs, is_json: bool) -> Outcome {
         _ => Err(Failure::new(format_args!("directives that cannot be honoured: {refused}"))
             .next("change them, or add --keep-going")),
     }
+}
+
+fn convert_for_version_3(import: &mut Import) {
+    let specs: Vec<_> = import.routes.iter().map(|(_, spec)| spec.clone()).collect();
+    let mut converted = route_legacy::for_version_3(&specs).into_iter().peekable();
+    import.routes.retain_mut(|(_, spec)| {
+        converted.next_if(|next| next.get("name") == spec.get("name")).map(|next| *spec = next).is_some()
+    });
+    output::warning(route_legacy::DIFFERENCES);
 }
 
 /// The refusals come last, where they are seen.

@@ -12,14 +12,36 @@ struct Imported<'a> {
     source: Option<&'a Value>,
 }
 
-/// Their names. `None` if no route of `new` was imported.
-pub(super) fn stale_routes(new: &[Spec], stored: &[&Spec]) -> Option<Vec<String>> {
+pub(super) fn has_imports(specs: &[Spec]) -> bool {
+    specs.iter().any(|spec| Imported::of(spec).is_some())
+}
+
+/// Their names.
+pub(super) fn stale_routes(new: &[Spec], stored: &[&Spec]) -> Vec<String> {
+    replaced_routes(new, stored, |new, old| new.supersedes(old))
+}
+
+/// The names under which 0.4.0 imported some of `new`. They go even without `--prune`, because both would match the same requests.
+pub(super) fn renamed_routes(new: &[Spec], stored: &[&Spec]) -> Vec<String> {
+    replaced_routes(new, stored, |new, old| {
+        old.source.is_none()
+            && new.route.hosts == old.route.hosts
+            && new.route.claim().is_some_and(|claim| old.route.claim() == Some(claim))
+            && new.supersedes(old)
+    })
+}
+
+fn replaced_routes(
+    new: &[Spec],
+    stored: &[&Spec],
+    replaces: impl Fn(&Imported<'_>, &Imported<'_>) -> bool,
+) -> Vec<String> {
     let imported: Vec<_> = new.iter().filter_map(Imported::of).collect();
     let others = stored.iter().filter(|old| new.iter().all(|spec| spec.get("name") != old.get("name")));
-    let stale = others
+    let replaced = others
         .filter_map(|old| Imported::of(old))
-        .filter(|old| imported.iter().any(|new| new.supersedes(old)));
-    (!imported.is_empty()).then(|| stale.map(|old| old.route.name).collect())
+        .filter(|old| imported.iter().any(|new| replaces(new, old)));
+    replaced.map(|old| old.route.name).collect()
 }
 
 impl Imported<'_> {
@@ -76,11 +98,17 @@ mod tests {
             (json!({ "source": "/a.conf", "gateways": "other" }), false),
         ] {
             assert_eq!(
-                stale_routes(&new, &[&route(fields.clone())]).unwrap().len(),
+                stale_routes(&new, &[&route(fields.clone())]).len(),
                 usize::from(is_stale),
                 "{fields}"
             );
         }
-        assert_eq!(stale_routes(&[route(json!({ "name": "by-hand" }))], &[]), None);
+        assert!(!has_imports(&[route(json!({ "name": "by-hand" }))]));
+
+        let renamed = |fields| renamed_routes(&new, &[&route(fields)]).len();
+        assert_eq!(renamed(json!({ "host": ["a.test", "*"] })), 1);
+        assert_eq!(renamed(json!({ "host": ["a.test", "*"], "path": "/api" })), 0);
+        assert_eq!(renamed(json!({ "host": ["a.test", "*"], "source": "/a.conf" })), 0);
+        assert_eq!(renamed(json!({})), 0);
     }
 }
