@@ -50,8 +50,8 @@ impl Target {
 
     fn parse(authority: HeaderValue) -> Option<Target> {
         let host = host_of(authority.as_bytes())?;
-        let lowered =
-            host.bytes().any(|byte| byte.is_ascii_uppercase()).then(|| host.to_ascii_lowercase().into());
+        let lower = || String::from_utf8_lossy(host).to_ascii_lowercase().into();
+        let lowered = host.iter().any(u8::is_ascii_uppercase).then(lower);
         Some(Target { host_len: host.len(), lowered, authority })
     }
 
@@ -63,30 +63,28 @@ impl Target {
 }
 
 /// The host of a well-formed authority.
-fn host_of(authority: &[u8]) -> Option<&str> {
-    let authority = str::from_utf8(authority).ok()?;
-    let (host, port) = match authority.rsplit_once(':') {
-        Some(parts) if !authority.ends_with(']') => parts,
-        _ => (authority, ""),
+fn host_of(authority: &[u8]) -> Option<&[u8]> {
+    let (host, port) = match authority.iter().rposition(|byte| *byte == b':') {
+        Some(colon) if !authority.ends_with(b"]") => (&authority[..colon], &authority[colon + 1..]),
+        _ => (authority, &[][..]),
     };
-    let is_host = match host.strip_prefix('[') {
+    let is_host = match host.strip_prefix(b"[") {
         Some(rest) => {
-            rest.strip_suffix(']')?.bytes().all(|byte| byte.is_ascii_hexdigit() || b":.".contains(&byte))
+            rest.strip_suffix(b"]")?.iter().all(|byte| byte.is_ascii_hexdigit() || b":.".contains(byte))
         }
         None => authority.is_empty() || is_name(host),
     };
-    (is_host && port.bytes().all(|byte| byte.is_ascii_digit()))
-        .then(|| host.strip_suffix('.').unwrap_or(host))
+    (is_host && port.iter().all(u8::is_ascii_digit)).then(|| host.strip_suffix(b".").unwrap_or(host))
 }
 
 /// An empty label is refused, because a file name with `$host` in it would lead to another directory.
-fn is_name(host: &str) -> bool {
+fn is_name(host: &[u8]) -> bool {
     let mut previous = b'.';
     let is_valid = |byte: u8| match std::mem::replace(&mut previous, byte) {
         b'.' if byte == b'.' => env::is_planted("host-may-be-empty"),
         _ => byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'.' | b'_' | b'~'),
     };
-    !host.is_empty() && host.bytes().all(is_valid)
+    !host.is_empty() && host.iter().copied().all(is_valid)
 }
 
 #[cfg(test)]
@@ -109,7 +107,7 @@ mod tests {
             ("web.test:80:80", None),
             ("a\";for=b", None),
         ] {
-            assert_eq!(host_of(authority.as_bytes()), expected, "{authority}");
+            assert_eq!(host_of(authority.as_bytes()), expected.map(str::as_bytes), "{authority}");
         }
     }
 }

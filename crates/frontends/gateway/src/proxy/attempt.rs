@@ -107,7 +107,7 @@ impl<'a> Attempt<'a> {
         let (upload, is_http2) = (request.body().upload(), request.version() == Version::HTTP_2);
         let is_idempotent = request.method().is_idempotent();
         let result = async {
-            let sending = pin!(send(client, route, &lease, request));
+            let sending = pin!(send(client, route, &lease, request, offer.is_some()));
             let mut reply = within(client, deadline, timeout, upload.as_deref(), sending).await?;
             check_response(&mut reply.response, offer.as_deref())?;
             if is_idempotent {
@@ -164,6 +164,7 @@ async fn send(
     route: &Route,
     lease: &Lease,
     mut request: Box<Request<RequestBody>>,
+    is_upgrade: bool,
 ) -> Result<Box<Reply>, Failure> {
     let backend = &lease.backend;
     let demand = Demand {
@@ -188,7 +189,7 @@ async fn send(
                 }
             }
         };
-        let failed = match connection.send(request).await {
+        let failed = match connection.send(request, is_upgrade).await {
             Ok(response) => return Ok(Box::new(Reply { response, buffered: Bytes::new(), connection })),
             Err(failed) => failed,
         };

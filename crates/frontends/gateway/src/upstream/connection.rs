@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use gateway_routes::Reuse;
-use http::{HeaderMap, HeaderName, Request, Response, header};
+use http::{HeaderMap, HeaderName, Request, Response};
 use hyper::body::{Body, Frame, Incoming};
 use hyper::client::conn::{http1, http2};
 use hyper_util::rt::{TokioExecutor, TokioIo};
@@ -19,7 +19,7 @@ use types::Time;
 
 use super::dialer::ConnectError;
 use super::driver::Driver;
-use crate::message::{RequestBody, elements};
+use crate::message::{RequestBody, elements, has};
 use crate::read_limit::LimitedReads;
 use crate::socket::SocketHandle;
 use crate::util::now;
@@ -102,13 +102,14 @@ impl Connection {
     pub(crate) async fn send(
         &mut self,
         request: Box<Request<RequestBody>>,
+        is_upgrade: bool,
     ) -> Result<Response<Incoming>, SendError> {
         let sent = match &mut self.sender {
             Sender::Http1(http1) => {
                 let Http1 { sender, driver, announced_idle, socket, .. } = &mut **http1;
                 let is_small =
                     request.body().size_hint().exact().is_some_and(|bytes| bytes <= UNREAD_BYTES_MAX);
-                if !is_small || request.headers().contains_key(header::UPGRADE) {
+                if !is_small || is_upgrade {
                     socket.allow_stalls();
                     driver.detach();
                 }
@@ -248,7 +249,7 @@ async fn open_http2(io: TokioIo<LimitedReads>) -> Result<Sender, ConnectError> {
 
 /// How long a connection can safely be idle, by `Keep-Alive: timeout=N`.
 fn keep_alive(headers: &HeaderMap) -> Option<Duration> {
-    headers.get(&KEEP_ALIVE)?;
+    has(headers, &KEEP_ALIVE).then_some(())?;
     let seconds =
         elements(headers, &KEEP_ALIVE).find_map(|element| element.strip_prefix("timeout=")?.parse().ok())?;
     let timeout = Duration::from_secs(seconds);
