@@ -51,19 +51,17 @@ pub(crate) fn begin(session: &mut Session, args: &[&[u8]], size: usize) -> Optio
         }
     };
     session.last_command = (spec.name, size);
-    if spec.name == "exec" && !spec.accepts(args.len()) {
-        session.transaction = None;
-        unwatch(session);
-        session.refuse(
-            Some(spec),
-            Error::fixed(
-                "EXECABORT Transaction discarded because of: wrong number of arguments for 'exec' command",
-            ),
-        );
-        return None;
-    }
     let command = match admit(session, spec, args) {
         Ok(command) => command,
+        Err(error) if spec.name == "exec" && (session.transaction.is_some() || !spec.accepts(args.len())) => {
+            session.transaction = None;
+            unwatch(session);
+            let cause = error.0.trim_start_matches("ERR ");
+            let error =
+                Error::with_code("EXECABORT", format_args!("Transaction discarded because of: {cause}"));
+            session.refuse(Some(spec), error);
+            return None;
+        }
         Err(error) => {
             session.refuse(Some(spec), error);
             return None;

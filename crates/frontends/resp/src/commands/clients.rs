@@ -133,13 +133,17 @@ fn kill(session: &Session, args: &[&[u8]], out: &mut Output) -> Result {
             ("addr", _) => clients.retain(|client| has_address(client, value)),
             ("laddr", _) if local_address(&session.hub).as_bytes() == value => {}
             ("laddr", _) => clients.clear(),
-            ("user", _)
-                if value != b"default"
-                    && !session.login.user_names()?.iter().any(|name| name.as_bytes() == value) =>
-            {
-                return Err(Error::new(format_args!("No such user '{}'", excerpt(value))));
+            ("user", _) => {
+                // As for `AUTH`, the keyspace's own user comes first.
+                let (users, local) =
+                    (session.login.user_names()?, [value, b"@", session.hub.name.as_bytes()].concat());
+                let exists =
+                    |name: &&[u8]| *name == b"default" || users.iter().any(|user| user.as_bytes() == *name);
+                let name = [&local[..], value].into_iter().find(exists);
+                let name =
+                    name.ok_or_else(|| Error::new(format_args!("No such user '{}'", excerpt(value))))?;
+                clients.retain(|client| client.profile().user.as_bytes() == name);
             }
-            ("user", _) => clients.retain(|client| client.profile().user.as_bytes() == value),
             ("maxage", _) => {
                 let seconds =
                     parse_i64(value).ok_or(Error::fixed("ERR maxage is not an integer or out of range"))?;
