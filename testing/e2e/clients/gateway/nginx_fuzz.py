@@ -17,7 +17,7 @@ import time
 from collections import Counter
 from collections.abc import Iterator
 from contextlib import ExitStack, closing, contextmanager, suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from http.client import HTTPConnection, HTTPException, HTTPResponse
 from itertools import count
 from pathlib import Path
@@ -133,6 +133,9 @@ def judge(request: Request, theirs: Answer, ours: Answer, is_complete: bool) -> 
         return None
     # These get no error page, and their headers no variables.
     if (ours.status == theirs.status == 400) or (request.method == "TRACE" and ours.status == 405):
+        return None
+    # A relative URL cannot begin with two slashes.
+    if replace(theirs, location=re.sub(rb"^/+", b"/", theirs.location)) == ours:
         return None
     # nginx ends the header at a line break that it has decoded, and the gateway encodes that again.
     if ours.status == theirs.status and ours.calls == theirs.calls and re.match(re.escape(theirs.location) + rb"\s*[\r\n]", ours.location):

@@ -16,7 +16,7 @@ use crate::output;
 /// They apply to every configuration.
 const DIFFERENCES: &str = "In every configuration, unlike nginx, the gateway:
   speaks HTTP/1.1 to backends, adds X-Request-Id, traceparent and Via, and passes on a backend's Server header;
-  writes its own errors as JSON, and its redirects to the same site as relative URLs;
+  writes its own errors as JSON, and its redirects to the same site as relative URLs with one leading slash;
   refuses TRACE and malformed requests without their error_page, and without the variables of add_header;
   answers 400 to a path with . or .. segments, to one that a backend could mistake for another location's, to a raw \", < or >
     in a query, to a Host with an empty label or an unusual character, and to a repeated header that a rule or a map reads;
