@@ -44,6 +44,7 @@ mod outbox;
 mod output;
 mod rdb;
 mod reader;
+mod relocation;
 mod request;
 pub mod reshard;
 mod rights;
@@ -76,6 +77,7 @@ pub use reader::cost::padded_bytes;
 pub use reader::publish::Publication;
 pub use reader::scripts::Interpreter;
 pub use reader::{ReadLimit, Reader, StateGuard, Statistics, TooLong};
+pub use relocation::{Relocation, RelocationCursor};
 pub use request::{
     Batch, ClientId, Commands, Cursor, DbKey, Event, EventKind, Origin, Outcome, Refusal, Request,
 };
@@ -86,5 +88,6 @@ pub use slot::{SLOTS, ShardPosition, slot_of};
 pub use snapshot::Snapshot;
 pub use spec::{Keys, Route, Spec, Table, flag};
 pub use state::Counters;
+pub use store::{Allocation, Mover};
 pub use timers::Timers;
 pub use words::split_words;

@@ -53,6 +53,8 @@ pub(crate) struct State {
     version: Option<Version>,
     /// Not replicated.
     pub(crate) counters: Counters,
+    /// Counts its clones.
+    clones: Arc<()>,
 }
 
 impl State {
@@ -69,6 +71,11 @@ impl State {
 
     pub(crate) fn set_version(&mut self, version: Version) {
         self.version = Some(version);
+    }
+
+    /// Whether a clone shares its data.
+    pub(crate) fn has_clones(&self) -> bool {
+        Arc::strong_count(&self.clones) > 1
     }
 
     pub(crate) fn set_settings(&mut self, settings: Settings) {

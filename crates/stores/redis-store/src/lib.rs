@@ -11,6 +11,7 @@ mod acl;
 mod admission;
 mod backup;
 mod binding;
+mod defragmentation;
 mod export;
 mod freeing;
 mod history;
@@ -33,6 +34,7 @@ pub use acl::{AclError, AclLogin, AclPassword, AclPermissions, AclRule, AclUser,
 pub use admission::admit_command;
 pub use backup::{RdbKeyspace, RedisImporter, check_databases, import_batches, key_batches};
 pub use binding::Listener;
+pub use defragmentation::{DefragmentationCounts, defragmentation_counts};
 pub use freeing::{FreeingCounts, freeing_counts};
 pub use history::note_flush;
 pub use layout::layout_of;

@@ -5,7 +5,7 @@ use service_kit::Host;
 use supervisor::supervise;
 
 use crate::shard::Shard;
-use crate::{remote, reshard, saved_config, shard, share, shedding};
+use crate::{defragmentation, remote, reshard, saved_config, shard, share, shedding};
 
 /// Answers the front-ends of other members, shares limits among shards, frees memory, and carries out reshards, until the member stops.
 pub fn start(host: &Host, keyspaces: &Keyspaces) {
@@ -18,6 +18,7 @@ pub fn start(host: &Host, keyspaces: &Keyspaces) {
     }));
     host.spawn(supervise("sharing Redis limits", keyspaces.clone(), share::run));
     host.spawn(supervise("shrinking caches", keyspaces.clone(), shedding::run));
+    host.spawn(supervise("defragmenting memory", keyspaces.clone(), defragmentation::run));
     reshard::start_elastic(host, keyspaces);
 }
 

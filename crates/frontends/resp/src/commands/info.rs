@@ -125,7 +125,18 @@ fn memory(page: &mut Page<'_>) {
     page.add_size("maxmemory", settings.number("maxmemory").unsigned_abs());
     page.add("maxmemory_policy", settings.text("maxmemory-policy"));
     page.add_size("althing_quota", page.quota_bytes);
+    let shards = page.hub.shards();
+    let allowances = shards.links.iter().filter_map(|it| it.link.local()?.allowance_bytes());
+    page.add_size("althing_memory_share", allowances.fold(0, u64::saturating_add));
     page.add("mem_not_counted_for_evict", 0);
+    // Keyspaces share the process's memory, so these count them all.
+    let footprint = budget::memory::footprint();
+    let ratio = |extra_bytes: u64| 1.0 + extra_bytes as f64 / footprint.keyspace_bytes.max(1) as f64;
+    page.add("allocator_frag_ratio", format_args!("{:.2}", ratio(footprint.fragmented_bytes)));
+    page.add("allocator_frag_bytes", footprint.fragmented_bytes);
+    page.add("mem_fragmentation_ratio", format_args!("{:.2}", ratio(footprint.overhead_bytes())));
+    page.add("mem_fragmentation_bytes", footprint.overhead_bytes());
+    page.add("active_defrag_running", u8::from(redis_store::defragmentation_counts().is_moving));
     let freeing = redis_store::freeing_counts();
     page.add("lazyfree_pending_objects", freeing.pending);
     page.add("lazyfreed_objects", freeing.freed);
@@ -153,6 +164,7 @@ fn stats(page: &mut Page<'_>) {
     page.add("rejected_connections", statistics.rejected_connections.get());
     page.add("expired_keys", page.total(|shard| shard.counters.expired));
     page.add("evicted_keys", page.total(|shard| shard.counters.evicted));
+    page.add("active_defrag_hits", redis_store::defragmentation_counts().moved);
     page.add("keyspace_hits", statistics.hits.get());
     page.add("keyspace_misses", statistics.misses.get());
     page.add("total_error_replies", lock(&statistics.errors).values().sum::<u64>());

@@ -4,6 +4,8 @@ use std::cmp::Ordering;
 use std::ops::Deref;
 use std::sync::{Arc, OnceLock};
 
+use super::relocation::Walk;
+use super::size::{allocation_size, slack};
 use crate::slot::{SLOTS, slot_of};
 
 const BLOB_INLINE_MAX: usize = 22;
@@ -58,6 +60,14 @@ impl Blob {
                 *self = Blob::growable(self.to_vec());
                 self.to_mut()
             }
+        }
+    }
+
+    pub(super) fn relocate(&mut self, walk: &mut Walk<'_>) {
+        match self {
+            Blob::Inline(..) => {}
+            Blob::Shared(bytes) => walk.bytes(bytes),
+            Blob::Growable(shared) => walk.node(shared, 0).into_iter().for_each(|it| walk.vec(&mut it.bytes)),
         }
     }
 
@@ -184,4 +194,16 @@ pub(crate) fn murmur64(bytes: &[u8], seed: u64) -> u64 {
 pub(super) fn heap_size(bytes: &[u8]) -> u64 {
     const ALLOCATION_OVERHEAD: u64 = 24;
     if bytes.len() <= BLOB_INLINE_MAX { 0 } else { bytes.len() as u64 + ALLOCATION_OVERHEAD }
+}
+
+/// What the allocator adds to a string of its own, besides what [`heap_size`] counts.
+pub(super) fn heap_slack(bytes: &[u8]) -> u64 {
+    const COUNT_SIZE: u64 = 8;
+    if bytes.len() <= BLOB_INLINE_MAX { 0 } else { slack(COUNT_SIZE + bytes.len() as u64) }
+}
+
+/// The memory that a [`Name`] takes outside of its slot.
+pub(super) fn name_heap_size(bytes: &[u8]) -> u64 {
+    const COUNTS_SIZE: u64 = 16;
+    if bytes.len() <= NAME_INLINE_MAX { 0 } else { allocation_size(COUNTS_SIZE + bytes.len() as u64) }
 }

@@ -11,6 +11,7 @@ use std::ops::Range;
 use triomphe::Arc;
 
 use super::cell::{Buffer, Cell};
+use super::relocation::Walk;
 use super::size::Tally;
 use super::visits;
 
@@ -106,6 +107,10 @@ impl<L: Layout> Block<L> {
 
     pub(super) fn empty() -> Block<L> {
         Block::of(&[], Tally::default(), 0)
+    }
+
+    pub(super) fn relocate(&mut self, walk: &mut Walk<'_>) {
+        walk.bytes(&mut self.0);
     }
 
     /// A block with the rows of `parts`, whose tally is `tally`.

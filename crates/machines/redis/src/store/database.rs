@@ -7,6 +7,7 @@ use state_machine::Version;
 use super::blob::{Blob, Name, SLOT_SHIFT, hash_of_key};
 use super::entry::{Entry, Measure};
 use super::key_tree::{KeyTree, PREFETCH_MAX};
+use super::relocation::{Resume, Walk};
 use super::size::Size;
 use super::tree::Tree;
 use super::value::Value;
@@ -154,6 +155,25 @@ impl Database {
     /// See [`KeyTree::unshare_leaf`].
     pub(crate) fn unshare_leaf(&mut self, rank: usize) -> Option<usize> {
         self.entries.unshare_leaf(rank)
+    }
+
+    /// Takes one step of a walk over the keys and then their expiry times. Returns where to go on, unless it has reached the end.
+    pub(crate) fn relocate(&mut self, from: Resume, walk: &mut Walk<'_>) -> Option<Resume> {
+        let deadline = match from {
+            Resume::Key { hash, equal_hashes_before, element } => {
+                let rank = self.entries.count_below(hash.into()) + equal_hashes_before;
+                let is_same_key = self.entries.at(rank).is_some_and(|(_, entry)| entry.key_hash == hash);
+                walk.element = if is_same_key { element } else { 0 };
+                if let Some(next) = self.entries.relocate(rank, walk) {
+                    let hash = self.entries.at(next)?.1.key_hash;
+                    let equal_hashes_before = next - self.entries.count_below(hash.into());
+                    return Some(Resume::Key { hash, equal_hashes_before, element: walk.element });
+                }
+                0
+            }
+            Resume::Deadline(rank) => rank,
+        };
+        self.deadlines.relocate(deadline, walk, |(), _| ()).map(Resume::Deadline)
     }
 
     /// Stores `entry`, and returns the one that it replaces.

@@ -2,7 +2,7 @@
 
 use std::num::NonZeroI64;
 
-use super::blob::heap_size;
+use super::blob::{heap_size, heap_slack};
 use super::size::Size;
 use super::value::Value;
 use crate::legacy;
@@ -10,6 +10,10 @@ use crate::legacy;
 /// A slot with its share of the key tree.
 const KEY_SIZE: u64 = 56;
 const DEADLINE_SIZE: u64 = 16;
+
+/// A key of this length has an allocation of its own, and takes so much more for that.
+const LONG_KEY_BYTES: usize = 255;
+const LONG_KEY_SIZE: u64 = 40;
 
 #[derive(Clone, Debug)]
 pub(crate) struct Entry {
@@ -66,8 +70,11 @@ impl Entry {
     pub(crate) fn measure(&self, key: &[u8]) -> Measure {
         let expires = u64::from(self.expires_ms.is_some());
         let earlier = legacy::KEY_SIZE + heap_size(key) + expires * legacy::DEADLINE_SIZE;
-        let own =
-            Size { packed: KEY_SIZE + key.len() as u64 + expires * DEADLINE_SIZE, ..Size::uniform(earlier) };
+        let own = Size {
+            packed: KEY_SIZE + key.len() as u64 + expires * DEADLINE_SIZE,
+            slack: if key.len() < LONG_KEY_BYTES { 0 } else { LONG_KEY_SIZE + heap_slack(key) },
+            ..Size::uniform(earlier)
+        };
         Measure {
             size: own + self.value.size(),
             field_deadline_ms: self.field_deadline_ms(),

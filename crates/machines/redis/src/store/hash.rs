@@ -3,10 +3,11 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use super::blob::{Name, hash_of};
+use super::blob::{Name, hash_of, name_heap_size};
 use super::block::{Block, Layout, Row};
 use super::cell::{Cell, Element};
 use super::live_fields::LiveFields;
+use super::relocation::{Walk, after};
 use super::rows::{Additions, BATCH_LEN_MIN, Rows, Table, by_hash, chunks, is_few};
 use super::size::Size;
 use super::tree::Tree;
@@ -15,6 +16,10 @@ const SLOT_SIZE: u64 = 72;
 const ROW_SIZE: u64 = 4;
 const DEADLINE_SIZE: u64 = 88;
 const DEADLINES_SIZE: u64 = 176;
+
+/// What the two trees take besides that: for a field, and for a hash.
+const DEADLINE_SLACK: u64 = 10;
+const DEADLINES_SLACK: u64 = 64;
 
 #[derive(Clone, Debug)]
 pub(crate) enum Hash {
@@ -55,6 +60,8 @@ pub(crate) struct Large {
 struct Deadlines {
     by_name: Tree<Name, i64>,
     by_time: Tree<(i64, Name), ()>,
+    /// What the long names take, which both trees share.
+    names_size: u64,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -84,11 +91,34 @@ impl Hash {
         self.table().len()
     }
 
+    pub(super) fn relocate(&mut self, from: usize, walk: &mut Walk<'_>) -> Option<usize> {
+        let Large { rows, deadlines, .. } = match self {
+            Hash::Small(block) => {
+                block.relocate(walk);
+                return None;
+            }
+            Hash::Large(large) => walk.node(large, from)?,
+        };
+        rows.relocate(from, walk).or_else(|| {
+            let Deadlines { by_name, by_time, .. } = &mut **deadlines.as_mut()?;
+            after(rows.table().len(), from, |from| {
+                let next = by_name.relocate(from, walk, |_, _| ());
+                next.or_else(|| after(by_name.len(), from, |from| by_time.relocate(from, walk, |_, _| ())))
+            })
+        })
+    }
+
     pub(super) fn size(&self) -> Size {
         let size = self.table().tally().size(SLOT_SIZE, ROW_SIZE);
         let Some(deadlines) = self.deadlines() else { return size };
         let more = DEADLINES_SIZE + deadlines.by_name.len() as u64 * DEADLINE_SIZE;
-        Size { small_packed: size.unpacked + more, packed: size.packed + more, ..size }
+        let slack = DEADLINES_SLACK + deadlines.by_name.len() as u64 * DEADLINE_SLACK + deadlines.names_size;
+        Size {
+            small_packed: size.unpacked + more,
+            packed: size.packed + more,
+            slack: size.slack + slack,
+            ..size
+        }
     }
 
     pub(crate) fn insertions(&self) -> u64 {
@@ -250,6 +280,8 @@ impl Hash {
         let (deadlines, name) = (self.large().deadlines.get_or_insert_default(), Name::new(field));
         if let Some(old) = deadlines.by_name.insert(name.clone(), time_ms) {
             deadlines.by_time.remove(&(old, name.clone()));
+        } else {
+            deadlines.names_size += name_heap_size(field);
         }
         deadlines.by_time.insert((time_ms, name), ());
     }
@@ -259,6 +291,7 @@ impl Hash {
         let Some(old) = self.expires_ms(field) else { return false };
         self.large().deadlines.take_if(|deadlines| {
             let name = Name::new(field);
+            deadlines.names_size -= name_heap_size(field);
             deadlines.by_name.remove(&name);
             deadlines.by_time.remove(&(old, name));
             deadlines.by_name.is_empty()

@@ -13,6 +13,7 @@ use std::sync::Arc;
 use self::leaf::{LEAF_MAX, Leaf, Pair};
 use super::blob::Name;
 use super::entry::Entry;
+use super::relocation::Walk;
 use super::visits;
 
 /// A branch is split when it has this many children.
@@ -136,6 +137,10 @@ impl KeyTree {
         }
     }
 
+    pub(super) fn relocate(&mut self, from: usize, walk: &mut Walk<'_>) -> Option<usize> {
+        if from < self.len() { self.root.relocate(from, walk) } else { None }
+    }
+
     /// How many keys have a lower hash.
     pub(super) fn count_below(&self, hash: u64) -> usize {
         let Ok(hash) = u32::try_from(hash) else { return self.len() };
@@ -240,6 +245,19 @@ impl Child {
     fn branch(bounds: Vec<Name>, children: Vec<Child>) -> Child {
         let len = children.iter().map(|child| child.len).sum();
         Child { len, node: Node::Branch(Arc::new(Branch { hashes: hashes_of(&bounds), bounds, children })) }
+    }
+
+    fn relocate(&mut self, from: usize, walk: &mut Walk<'_>) -> Option<usize> {
+        match &mut self.node {
+            Node::Leaf(leaf) => walk.node(leaf, from)?.relocate(from, walk),
+            Node::Branch(branch) => {
+                let Branch { bounds, children, .. } = walk.node(branch, from)?;
+                if from == 0 {
+                    walk.vec(bounds);
+                }
+                walk.children(children, from, |child| child.len, Child::relocate)
+            }
+        }
     }
 
     fn width(&self) -> usize {

@@ -4,6 +4,7 @@ use std::ops::Range;
 
 use super::block::{Layout, Row};
 use super::cell::{Cell, Element};
+use super::relocation::Walk;
 use super::rows::{Additions, Rows, chunks, is_few};
 use super::size::Size;
 
@@ -47,6 +48,10 @@ impl End {
 impl List {
     pub(crate) fn len(&self) -> usize {
         self.0.table().len()
+    }
+
+    pub(super) fn relocate(&mut self, from: usize, walk: &mut Walk<'_>) -> Option<usize> {
+        self.0.relocate(from, walk)
     }
 
     pub(super) fn size(&self) -> Size {

@@ -14,6 +14,7 @@ pub(super) use self::add::Additions;
 pub(super) use self::batch::{BATCH_LEN_MIN, Wanted, by_hash, is_few, rank_of};
 pub(crate) use self::batch::{CHUNK_LEN_MAX, chunks, is_full_chunk};
 use super::block::{Block, Layout, Row, read_row};
+use super::relocation::Walk;
 use super::size::Tally;
 
 const FANOUT_MAX: usize = 48;
@@ -94,6 +95,26 @@ impl<L: Layout> Rows<L> {
         taken.remove(0..ranks.start);
         self.remove(ranks);
         taken
+    }
+
+    pub(super) fn relocate(&mut self, from: usize, walk: &mut Walk<'_>) -> Option<usize> {
+        match self {
+            Rows::Leaf(block) => {
+                if from == 0 {
+                    block.relocate(walk);
+                }
+                None
+            }
+            Rows::Branch(branch) => {
+                let children = &mut walk.node(branch, from)?.children;
+                walk.children(
+                    children,
+                    from,
+                    |child| child.len,
+                    |child, from, walk| child.rows.relocate(from, walk),
+                )
+            }
+        }
     }
 
     fn edit(&mut self, ranks: Range<usize>, row: Option<Row<'_>>) {

@@ -5,6 +5,7 @@ use std::ops::Range;
 use super::blob::{Blob, hash_of};
 use super::block::{Layout, Row};
 use super::cell::{Cell, Element};
+use super::relocation::Walk;
 use super::rows::{Additions, BATCH_LEN_MIN, Rows, Table, by_hash, chunks, is_few};
 use super::size::Size;
 use crate::number::parse_i64;
@@ -53,6 +54,10 @@ impl<'a, L: Layout> Table<'a, L> {
 impl Set {
     pub(crate) fn len(&self) -> usize {
         self.0.table().len()
+    }
+
+    pub(super) fn relocate(&mut self, from: usize, walk: &mut Walk<'_>) -> Option<usize> {
+        self.0.relocate(from, walk)
     }
 
     pub(super) fn size(&self) -> Size {

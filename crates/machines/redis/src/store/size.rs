@@ -11,6 +11,9 @@ use crate::legacy;
 /// What a collection of one block takes besides its rows.
 const BLOCK_SIZE: u64 = 28;
 
+/// What the allocation of a block holds besides its rows.
+const BLOCK_HEADER_SIZE: u64 = 14;
+
 /// What a collection of several blocks takes besides them.
 const TREE_SIZE: u64 = 96;
 
@@ -24,7 +27,10 @@ pub(crate) struct Size {
     pub(crate) unpacked: u64,
     /// Memory in version 2, which packed only small collections.
     pub(crate) small_packed: u64,
+    /// Memory in version 3.
     pub(crate) packed: u64,
+    /// What later versions count besides `packed`. Most of it is lost to the allocator's size classes.
+    pub(crate) slack: u64,
 }
 
 /// Sums over the rows of a collection.
@@ -42,12 +48,14 @@ pub(super) struct Tally {
 impl Size {
     /// Of something that every version counts alike.
     pub(super) fn uniform(bytes: u64) -> Size {
-        Size { unpacked: bytes, small_packed: bytes, packed: bytes }
+        Size { unpacked: bytes, small_packed: bytes, packed: bytes, slack: 0 }
     }
 
     /// The estimate of memory that `version` uses.
     pub(crate) fn in_version(self, version: Version) -> u64 {
-        if version.has(Feature::BoundedRedisWork) {
+        if version.has(Feature::MemberEviction) {
+            self.packed + self.slack
+        } else if version.has(Feature::BoundedRedisWork) {
             self.packed
         } else if version.has(Feature::CompactCollections) {
             self.small_packed
@@ -68,7 +76,19 @@ impl Tally {
     pub(super) fn size(self, slot: u64, row: u64) -> Size {
         let (unpacked, small_packed) =
             legacy::collection_sizes(self.len as u64, (self.bytes, self.heap), (slot, row));
-        Size { unpacked, small_packed, packed: packed_size(self.len, self.encoded) }
+        Size { unpacked, small_packed, packed: packed_size(self.len, self.encoded), slack: self.slack() }
+    }
+
+    #[inline]
+    fn slack(self) -> u64 {
+        if self.len <= 1 || (self.len <= ROWS_MAX && self.encoded <= BYTES_MAX as u64) {
+            slack(BLOCK_HEADER_SIZE + self.encoded)
+        } else if self.encoded > (self.len * BYTES_MAX / 4) as u64 {
+            // Few such rows fit into a block, so there are more blocks than `packed_size` expects.
+            self.encoded / 8
+        } else {
+            0
+        }
     }
 }
 
@@ -80,6 +100,24 @@ pub(super) fn packed_size(len: usize, encoded: u64) -> u64 {
     // Blocks are two thirds full on average, and the allocator rounds each one up.
     let blocks = (encoded / BYTES_MAX as u64).max((len / ROWS_MAX) as u64) * 3 / 2;
     TREE_SIZE + encoded + encoded / 16 + blocks.min(len as u64) * LEAF_SIZE
+}
+
+/// What the allocator sets aside for a request of `bytes`: it has four size classes for each doubling, and gives whole pages of the system
+/// to a large one.
+#[inline]
+pub(super) fn allocation_size(bytes: u64) -> u64 {
+    let step = match bytes {
+        0..=128 => 16,
+        129..=0x8_0000 => 1 << ((bytes - 1).ilog2() - 2),
+        _ => 4096,
+    };
+    (bytes + step - 1) & !(step - 1)
+}
+
+/// What is lost of an allocation of `bytes`.
+#[inline]
+pub(super) fn slack(bytes: u64) -> u64 {
+    allocation_size(bytes) - bytes
 }
 
 macro_rules! fieldwise {
@@ -105,6 +143,6 @@ macro_rules! fieldwise {
 }
 
 fieldwise! {
-    Size { unpacked, small_packed, packed }
+    Size { unpacked, small_packed, packed, slack }
     Tally { len, bytes, heap, encoded }
 }

@@ -14,6 +14,7 @@ use self::batch::{index_of, remove_from_index};
 use super::blob::{hash_of, heap_size};
 use super::block::{Block, Layout, Row};
 use super::cell::{Cell, Element};
+use super::relocation::{Walk, after};
 use super::rows::{Rows, Table};
 use super::size::{Size, packed_size};
 
@@ -178,6 +179,18 @@ impl SortedSet {
         self.ranking().len()
     }
 
+    pub(super) fn relocate(&mut self, from: usize, walk: &mut Walk<'_>) -> Option<usize> {
+        let Large { ranking, index, .. } = match self {
+            SortedSet::Small(block) => {
+                block.relocate(walk);
+                return None;
+            }
+            SortedSet::Large(large) => walk.node(large, from)?,
+        };
+        let next = ranking.relocate(from, walk);
+        next.or_else(|| after(ranking.table().len(), from, |from| index.as_mut()?.relocate(from, walk)))
+    }
+
     pub(super) fn size(&self) -> Size {
         let tally = self.ranking().tally();
         let size = tally.size(SLOT_SIZE, ROW_SIZE);
@@ -187,7 +200,28 @@ impl SortedSet {
         // Which long members the index repeats depends on history. Half of them are counted.
         let index_bytes =
             (tally.encoded + tally.len as u64 * HASH_SIZE).saturating_sub(tally.heap.min(tally.bytes) / 2);
-        Size { packed: size.packed + packed_size(tally.len, index_bytes), ..size }
+        let repeated = match tally.heap.min(tally.bytes) {
+            0 => 0,
+            long_bytes => {
+                long_bytes / tally.len as u64 * self.tied_len().saturating_sub(tally.len as u64 / 2)
+            }
+        };
+        let slack = size.slack + repeated + repeated / 4;
+        Size { packed: size.packed + packed_size(tally.len, index_bytes), slack, ..size }
+    }
+
+    /// How many members must repeat a score, if all scores are whole numbers as the lowest and the highest are. The index has a copy of
+    /// each such member. An exact count would make the removal of a range read all its rows.
+    fn tied_len(&self) -> u64 {
+        let score_at =
+            |rank: usize| self.ranking().range(rank..rank + 1).next().map_or(0.0, |row| row[1].score());
+        let (lowest, highest) = (score_at(0), score_at(self.len() - 1));
+        let scores = match lowest == highest {
+            true => 1,
+            false if lowest.fract() == 0.0 && highest.fract() == 0.0 => (highest - lowest + 1.0) as u64,
+            false => u64::MAX,
+        };
+        (self.len() as u64).saturating_sub(scores)
     }
 
     pub(crate) fn score(&self, member: &[u8]) -> Option<f64> {

@@ -10,6 +10,7 @@ use state_machine::varint::{put_bytes, put_unsigned};
 
 use super::blob::heap_size;
 use super::cell::{take_bytes, take_number};
+use super::relocation::Walk;
 use super::size::Size;
 use super::stream::StreamId;
 use super::tree::Tree;
@@ -124,6 +125,12 @@ impl Block {
 impl Entries {
     pub(crate) fn len(&self) -> usize {
         self.len
+    }
+
+    pub(super) fn relocate(&mut self, from: usize, walk: &mut Walk<'_>) -> Option<usize> {
+        self.blocks.relocate(from, walk, |block, walk| {
+            walk.node(&mut block.bytes, 0).into_iter().for_each(|bytes| walk.vec(bytes))
+        })
     }
 
     pub(crate) fn get(&self, id: StreamId) -> Option<Fields> {

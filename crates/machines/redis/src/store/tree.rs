@@ -8,6 +8,7 @@ use std::cmp::Ordering;
 use std::ops::Range;
 use std::sync::Arc;
 
+use super::relocation::Walk;
 use super::visits;
 
 const FANOUT_MAX: usize = 48;
@@ -142,6 +143,16 @@ impl<K: Clone, V: Clone> Tree<K, V> {
         Iter { tree: self, ranks: ranks.start..ranks.end.min(self.len), front: &[], back: &[] }
     }
 
+    /// `relocate_value` moves what a value holds.
+    pub(super) fn relocate(
+        &mut self,
+        from: usize,
+        walk: &mut Walk<'_>,
+        relocate_value: fn(&mut V, &mut Walk<'_>),
+    ) -> Option<usize> {
+        if from < self.len { Node::relocate(&mut self.root, from, walk, relocate_value) } else { None }
+    }
+
     fn leaf_of(&self, mut rank: usize) -> (&[(K, V)], usize) {
         let mut node = &*self.root;
         loop {
@@ -205,6 +216,31 @@ impl<K: Clone, V: Clone> Node<K, V> {
         match self {
             Node::Leaf(items) => items.len(),
             Node::Branch(children) => children.len(),
+        }
+    }
+
+    fn relocate(
+        node: &mut Arc<Self>,
+        from: usize,
+        walk: &mut Walk<'_>,
+        relocate_value: fn(&mut V, &mut Walk<'_>),
+    ) -> Option<usize> {
+        match walk.node(node, from)? {
+            Node::Leaf(items) => walk.children(
+                items,
+                from,
+                |_| 1,
+                |(_, value), _, walk| {
+                    relocate_value(value, walk);
+                    None
+                },
+            ),
+            Node::Branch(children) => walk.children(
+                children,
+                from,
+                |child| child.len,
+                |child, from, walk| Node::relocate(&mut child.node, from, walk, relocate_value),
+            ),
         }
     }
 

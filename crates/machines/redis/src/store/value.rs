@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use super::blob::{Blob, heap_size};
+use super::blob::{Blob, heap_size, heap_slack};
+use super::relocation::Walk;
 use super::size::Size;
 use super::stream::Stream;
 use super::{Hash, List, Set, SortedSet};
@@ -48,9 +49,23 @@ impl Value {
         }
     }
 
+    pub(super) fn relocate(&mut self, from: usize, walk: &mut Walk<'_>) -> Option<usize> {
+        match self {
+            Value::String(bytes) => {
+                bytes.relocate(walk);
+                None
+            }
+            Value::List(list) => list.relocate(from, walk),
+            Value::Hash(hash) => hash.relocate(from, walk),
+            Value::Set(set) => set.relocate(from, walk),
+            Value::SortedSet(set) => set.relocate(from, walk),
+            Value::Stream(stream) => walk.node(stream, from)?.entries.relocate(from, walk),
+        }
+    }
+
     pub(super) fn size(&self) -> Size {
         match self {
-            Value::String(bytes) => Size::uniform(heap_size(bytes)),
+            Value::String(bytes) => Size { slack: heap_slack(bytes), ..Size::uniform(heap_size(bytes)) },
             Value::List(list) => list.size(),
             Value::Hash(hash) => hash.size(),
             Value::Set(set) => set.size(),

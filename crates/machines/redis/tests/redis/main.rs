@@ -8,6 +8,7 @@ mod determinism;
 mod follow;
 mod long_scripts;
 mod quota;
+mod relocation;
 mod replica;
 mod reshard;
 mod reshard_simulation;

@@ -2,6 +2,7 @@
 
 use super::leaf::LEAF_MAX;
 use crate::store::blob::Blob;
+use crate::store::relocation::Walk;
 
 /// The length that stands for a key in `long`.
 const LONG: u8 = u8::MAX;
@@ -63,6 +64,12 @@ impl Keys {
         if self.bytes.len() < self.bytes.capacity() / 2 {
             self.bytes = self.bytes.to_vec();
         }
+    }
+
+    pub(super) fn relocate(&mut self, walk: &mut Walk<'_>) {
+        walk.vec(&mut self.bytes);
+        walk.vec(&mut self.long);
+        self.long.iter_mut().for_each(|key| key.relocate(walk));
     }
 
     /// Reads from its own cache lines. The result means nothing.

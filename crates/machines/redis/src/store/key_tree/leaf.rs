@@ -5,6 +5,7 @@
 use super::keys::Keys;
 use crate::store::blob::Blob;
 use crate::store::entry::Entry;
+use crate::store::relocation::Walk;
 
 /// A leaf is split when it has this many keys.
 pub(super) const LEAF_MAX: usize = 56;
@@ -128,6 +129,21 @@ impl Leaf {
         );
         *self = Leaf::of(Vec::new());
         pairs
+    }
+
+    /// If it stops within a value, it returns the rank of that key, and leaves the place in [`Walk::element`].
+    pub(super) fn relocate(&mut self, from: usize, walk: &mut Walk<'_>) -> Option<usize> {
+        if from == 0 {
+            self.chunks.iter_mut().flatten().for_each(|chunk| walk.boxed(chunk));
+            self.keys.relocate(walk);
+        }
+        (from..self.len).find(|rank| {
+            if *rank > from && walk.should_stop() {
+                return true;
+            }
+            let element = std::mem::take(&mut walk.element);
+            self.entry_mut(*rank).value.relocate(element, walk).map(|next| walk.element = next).is_some()
+        })
     }
 
     /// Reads from each of its cache lines. The result means nothing.
