@@ -32,7 +32,7 @@ pub const KEYSPACES: [&str; 4] = ["ka", "kb", "kc", "kd"];
 const SLOW_SYNC: Duration = Duration::from_millis(400);
 
 /// The small member has the memory for three of the [`KEYSPACES`] at this size, and not for four.
-const SMALL_MEMORY: &str = "--memory-limit=128MiB";
+pub const SMALL_MEMORY: &str = "--memory-limit=128MiB";
 const VALUES_PER_KEYSPACE: usize = 104;
 const VALUE_BYTES: usize = 128 << 10;
 

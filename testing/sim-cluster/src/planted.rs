@@ -114,6 +114,16 @@ pub const BUGS: &[Bug] = &[
         effect: "A Redis shard stops to free each large value that is deleted",
     },
     Bug {
+        name: "cache-refuses-at-its-share",
+        crates: "redis-store",
+        effect: "A keyspace with an eviction policy refuses writes at its share of a member's memory",
+    },
+    Bug {
+        name: "idle-cache-keeps-its-size",
+        crates: "redis-store",
+        effect: "A cache evicts for a lowered limit only when it is written to",
+    },
+    Bug {
         name: "restore-presumes-abort",
         crates: "coordinator",
         effect: "A restored cluster rolls back a prepared branch that was decided after the backup",

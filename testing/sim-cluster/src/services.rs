@@ -12,7 +12,7 @@ use workloads::limited_users::LimitedUsers;
 use workloads::locks::Locks;
 use workloads::memcached::Items;
 use workloads::outbox::Outbox;
-use workloads::redis::{MemoryOnly, RedisKeys, Scripts, Structures};
+use workloads::redis::{Cache, MemoryOnly, RedisKeys, Scripts, Structures};
 use workloads::registry::{Instances, Routes};
 use workloads::sagas::Sagas;
 use workloads::services::{ETCD_LOAD, SHARDED, start_etcd};
@@ -55,6 +55,9 @@ pub const MEMORY_ONLY_KEYSPACE: &str = "volatile";
 pub const LIMITED_USERS: &str = "limited-users";
 pub const CLIENT_TLS: &str = "client-tls";
 
+/// It needs a small member, so it runs only when it is named.
+pub const CACHE: &str = "evicting-cache";
+
 /// What a seed adds to its services. Their keyspaces are not placed, so they leave the seed's schedule as it is.
 pub const EXTRAS: &[Service] = &[
     Service {
@@ -74,6 +77,12 @@ pub const EXTRAS: &[Service] = &[
         port: client_tls::KEYSPACE,
         create: Some("--model redis"),
         start: |cluster| Ok(Running::start(CLIENT_TLS, Handshakes::new(cluster)?, cluster)),
+    },
+    Service {
+        name: CACHE,
+        port: "lru",
+        create: Some("--model redis"),
+        start: |cluster| Ok(Running::start(CACHE, Cache("lru"), cluster)),
     },
 ];
 

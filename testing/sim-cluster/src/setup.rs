@@ -10,8 +10,8 @@ use types::Rng;
 
 use crate::args::Options;
 use crate::dialogues::DIALOGUES;
-use crate::lasting::Lasting;
-use crate::services::{EXTRAS, LIMITED_USERS, MEMORY_ONLY, SERVICES, Service};
+use crate::lasting::{Lasting, SMALL_MEMORY};
+use crate::services::{CACHE, EXTRAS, LIMITED_USERS, MEMORY_ONLY, SERVICES, Service};
 use crate::{archive, attrition};
 
 /// Holds the key of clusters that encrypt their data.
@@ -96,6 +96,9 @@ impl Setup {
             flags.retain(|flag| !flag.starts_with("--trace-sample-ratio"));
         }
         flags.push("--allow-outbound=10.0.0.0/8".to_owned());
+        if options.service.iter().any(|name| name == CACHE) {
+            flags.retain(|flag| !flag.starts_with("--memory-limit"));
+        }
         if options.lasting {
             flags.retain(|flag| !flag.starts_with("--memory-limit") && !flag.starts_with("--disk-reserve"));
         }
@@ -163,6 +166,12 @@ impl Setup {
         })
     }
 
+    /// Further flags of `althing serve` for one member.
+    pub fn flags_of(&self, node: usize) -> Option<String> {
+        let is_small = self.has_service(CACHE) && node == 0;
+        self.lasting.and_then(|fault| fault.flags(node)).or(is_small.then(|| SMALL_MEMORY.to_owned()))
+    }
+
     pub fn has_archive(&self) -> bool {
         self.flags.iter().any(|flag| flag == "--backup-continuous")
     }
@@ -219,7 +228,8 @@ fn choose_extras(
         let is_drawn = rng.below(3) == 0;
         // Only a quarter of the seeds have authentication.
         let is_drawn = if extra.name == LIMITED_USERS { has_authentication && !is_drawn } else { is_drawn };
-        (seed_chooses && is_drawn) || options.service.iter().any(|name| name == extra.name)
+        (seed_chooses && is_drawn && extra.name != CACHE)
+            || options.service.iter().any(|name| name == extra.name)
     };
     EXTRAS.iter().filter(is_chosen).collect()
 }

@@ -133,7 +133,7 @@ impl Site {
             cluster = cluster.with_zones(&["a", "b", "c", "d", "a", "b", "c", "d"]);
         }
         for (index, node) in cluster.nodes.iter_mut().enumerate() {
-            node.flags.extend(setup.lasting.and_then(|fault| fault.flags(index)));
+            node.flags.extend(setup.flags_of(index));
         }
         place(&mut cluster, subnet)?;
         let network = Arc::new(Mutex::new(Network::new(setup.seed, NetworkProfile::RELIABLE)));

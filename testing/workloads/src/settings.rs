@@ -178,7 +178,7 @@ impl History {
 }
 
 /// The request of `althing keyspace update --set`.
-fn update(member: SocketAddr, keyspace: &str, option: &str, value: &str) -> anyhow::Result<()> {
+pub(crate) fn update(member: SocketAddr, keyspace: &str, option: &str, value: &str) -> anyhow::Result<()> {
     let target = format!("PATCH /althing/v1/keyspaces/{keyspace}");
     net::json(member, &target, &json!({ "options": { option: value } })).map(drop)
 }

@@ -28,10 +28,10 @@ WRITES_MAX = 2_400  # more than a member's memory
 
 @dataclass
 class Filled:
-    """A keyspace that takes no more."""
+    """A keyspace that grows no more."""
 
     refusal: str
-    cause: str  # a pattern for what the doctor says
+    cause: str | None  # a pattern for what the doctor says; a full cache is no fault
     reads: list[bytes]  # pipelines
 
 
@@ -93,8 +93,10 @@ def memcached(port: int, _elements: int) -> Iterator[Filled]:
     client = Lines(port)
     assert client.call(b"cache_memlimit 2000\r\n") == "OK"
     store = b" 0 0 %d\r\n%s\r\n" % (len(VALUE), VALUE)
-    refusal = until_refused(lambda number: client.call(b"set v%d" % number + store), "STORED", "out of memory")
-    yield Filled(refusal, "keyspace memcached has used .* its share of the memory", [(b"get" + b" v0" * 500 + b"\r\n") * 8])
+    for number in range(WRITES_MAX):
+        reply = client.call(b"set v%d" % number + store)
+        assert reply == "STORED", reply
+    yield Filled("nothing, and evicted", None, [(b"get" + b" v%d" % (WRITES_MAX - 1) * 500 + b"\r\n") * 8])
     assert client.call(b"flush_all\r\n") == "OK"
 
 

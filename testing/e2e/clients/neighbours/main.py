@@ -62,7 +62,8 @@ def main() -> None:
         if name in greedy.FILLS:
             with greedy.FILLS[name](port, elements) as filled:
                 report(f"{name} writes", f"refused {filled.refusal}")
-                doctor_says(filled.cause)
+                if filled.cause:
+                    doctor_says(filled.cause)
                 measure()
                 report(f"{name} reads", f"{greedy.read(port, filled.reads, SECONDS) >> 20} MiB read")
             deadline = time.monotonic() + 60

@@ -1,5 +1,6 @@
 //! A member that runs short of descriptors, memory or disk refuses with the cause, and goes on. So it does when one replica fails.
 
+mod caches;
 mod disk;
 pub mod neighbours;
 
@@ -20,6 +21,7 @@ pub fn run(althing: &Althing) -> anyhow::Result<()> {
     descriptors(althing)?;
     hangup(althing)?;
     memory(althing)?;
+    caches::run(althing)?;
     disk::nearly_full(althing)?;
     disk::failed_replicas(althing)
 }
@@ -76,9 +78,20 @@ fn memory(althing: &Althing) -> anyhow::Result<()> {
     doctor_says(&cluster, "keyspace redis has used up its share of the memory")?;
     eventually(|| cluster.redis("other", 2)?.expect("set a 1", "OK"))?;
     cluster.althing(2).run("put a 1")?;
+    writer.expect("config set maxmemory-policy allkeys-lru", "OK")?;
+    answers(&cluster, 0, "set a 1", "OK")?;
+    for copy in 0..40 {
+        writer.expect(&format!("setrange more{copy} 3999999 x"), "4000000")?;
+    }
+    until("the cache is within the smallest member's share", || {
+        Ok(writer.info("used_memory")?.parse::<u64>()? <= 126 << 20)
+    })?;
+    writer.expect("config set maxmemory-policy noeviction", "OK")?;
     writer.expect("flushall", "OK")?;
     answers(&cluster, 0, "set a 1", "OK")?;
-    println!("the smallest member's memory limits a keyspace and its replies, and the other keyspaces go on");
+    println!(
+        "the smallest member's memory limits a keyspace and its replies, a cache evicts for it, and the other keyspaces go on"
+    );
     Ok(())
 }
 

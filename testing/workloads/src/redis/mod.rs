@@ -1,6 +1,7 @@
 //! Keyspaces that speak Redis' protocol.
 
 mod abandoned;
+mod cache;
 mod channel;
 mod counter;
 mod expiry;
@@ -13,6 +14,7 @@ mod sentinels;
 mod structures;
 
 pub use abandoned::Abandoned;
+pub use cache::Cache;
 pub use channel::Channel;
 pub use expiry::Expiry;
 pub use keys::RedisKeys;
