@@ -135,7 +135,7 @@ def judge(request: Request, theirs: Answer, ours: Answer, is_complete: bool) -> 
     if (ours.status == theirs.status == 400) or (request.method == "TRACE" and ours.status == 405):
         return None
     # A relative URL cannot begin with two slashes.
-    if replace(theirs, location=re.sub(rb"^/+", b"/", theirs.location)) == ours:
+    if replace(theirs, location=re.sub(rb"^/[/\\]+", b"/", theirs.location)) == ours:
         return None
     # nginx ends the header at a line break that it has decoded, and the gateway encodes that again.
     if ours.status == theirs.status and ours.calls == theirs.calls and re.match(re.escape(theirs.location) + rb"\s*[\r\n]", ours.location):
