@@ -109,6 +109,11 @@ pub const BUGS: &[Bug] = &[
         effect: "A read-only script runs beside the log without waiting for earlier writes",
     },
     Bug {
+        name: "reply-to-wrong-connection",
+        crates: "redis-store",
+        effect: "Connections whose writes were merged all get the replies of the first one",
+    },
+    Bug {
         name: "shard-frees-large-values",
         crates: "redis-store",
         effect: "A Redis shard stops to free each large value that is deleted",

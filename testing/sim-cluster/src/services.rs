@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use cluster::Cluster;
 use workloads::Running;
+use workloads::crowd::{HashFields, WithCrowd};
 use workloads::etcd::{Etcd, WithClients};
 use workloads::eventual::Eventual;
 use workloads::inserts::Inserts;
@@ -103,7 +104,9 @@ pub const SERVICES: &[Service] = &[
         name: "redis",
         port: "redis",
         create: None,
-        start: |cluster| Ok(Running::start("redis", structures("redis"), cluster)),
+        start: |cluster| {
+            Ok(Running::start("redis", WithCrowd(structures("redis"), HashFields("redis")), cluster))
+        },
     },
     Service {
         name: "placed-redis",
@@ -115,7 +118,13 @@ pub const SERVICES: &[Service] = &[
         name: "sharded-redis",
         port: SHARDED,
         create: Some("--model redis --shards 2 --replicas 3"),
-        start: |cluster| Ok(Running::start("sharded-redis", Inserts(RedisKeys(SHARDED)), cluster)),
+        start: |cluster| {
+            Ok(Running::start(
+                "sharded-redis",
+                WithCrowd(Inserts(RedisKeys(SHARDED)), HashFields(SHARDED)),
+                cluster,
+            ))
+        },
     },
     Service {
         name: "scripts",
@@ -136,7 +145,7 @@ pub const SERVICES: &[Service] = &[
         name: "memcached",
         port: "memcached",
         create: None,
-        start: |cluster| Ok(Running::start("memcached", Inserts(Items), cluster)),
+        start: |cluster| Ok(Running::start("memcached", WithCrowd(Inserts(Items), Items), cluster)),
     },
     Service {
         name: "zookeeper",

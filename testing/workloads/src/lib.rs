@@ -11,6 +11,7 @@
 //! A workload knows only addresses. Its keyspaces must exist, and every member must be up when it finishes. The faults are the
 //! caller's.
 
+pub mod crowd;
 pub mod digests;
 pub mod etcd;
 pub mod eventual;

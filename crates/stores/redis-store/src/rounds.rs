@@ -185,6 +185,10 @@ impl Rounds {
     }
 
     async fn run_round(self: Arc<Self>) {
+        if env::is_simulated() {
+            // Simulated threads take no time, so requests would hardly ever be ready together.
+            tokio::time::sleep(TICK).await;
+        }
         let (round, pass) = loop {
             let_ready_tasks_run().await;
             if let Some(released) = self.release() {
