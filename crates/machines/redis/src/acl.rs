@@ -8,7 +8,7 @@ use bytes::Bytes;
 use crate::args::{Keyword, is};
 use crate::error::{self, Error};
 use crate::glob::{Glob, matches_once};
-use crate::rights::{Access, Rights};
+use crate::rights::{Access, KeyRange, Rights, lowest_if_empty};
 use crate::spec::{Keys, Spec, flag};
 
 /// The rules of an `ACL` user, apart from the key patterns that are ranges of its [`Rights`].
@@ -32,6 +32,7 @@ enum Need {
     Either,
     Read,
     Write,
+    /// One pattern must give both: a `%R` and a different `%W` do not add up.
     Both,
 }
 
@@ -71,7 +72,7 @@ impl Acl {
                 Need::Either => has(Access::Read) || has(Access::Write),
                 Need::Read => has(Access::Read),
                 Need::Write => has(Access::Write),
-                Need::Both => has(Access::Read) && has(Access::Write),
+                Need::Both => self.allows_both(rights, key),
             }
         };
         if !spec.keys_of(args).enumerate().all(allows_key) {
@@ -102,6 +103,18 @@ impl Acl {
 
     pub(crate) fn allows_key(&self, access: Access, key: &[u8]) -> bool {
         self.key_patterns(access).iter().any(|pattern| matches_once(pattern, key))
+    }
+
+    fn allows_both(&self, rights: &Rights, key: &[u8]) -> bool {
+        let is_writable = |range: &KeyRange| rights.ranges(Access::Write).contains(range);
+        rights
+            .ranges(Access::Read)
+            .iter()
+            .any(|range| range.contains(lowest_if_empty(key)) && is_writable(range))
+            || self
+                .readable
+                .iter()
+                .any(|pattern| matches_once(pattern, key) && self.writable.contains(pattern))
     }
 
     pub(crate) fn allows_channel(&self, name: &[u8]) -> bool {
@@ -242,6 +255,7 @@ mod tests {
             "copy r w; zadd w 1 m; exists r w; rename b1 w; bitfield r get u8 0; set w v; eval_ro x 1 r; flushall",
             "copy w b1; zincrby w 1 m; exists b; rename r w; bitfield r set u8 0 1; set w v get; eval x 1 r",
         );
+        assert_verdicts("+@all %R~a* %W~ab* %R~c %W~c", "get ab; set ab v; incr c", "incr ab");
     }
 
     #[test]

@@ -83,6 +83,17 @@ pub enum Access {
     Write,
 }
 
+impl KeyRange {
+    pub(crate) fn contains(&self, key: &[u8]) -> bool {
+        *self.start <= *key && self.end.as_deref().is_none_or(|end| key < end)
+    }
+}
+
+/// No range can start below the key "\0", which therefore stands for the empty key too.
+pub(crate) fn lowest_if_empty(key: &[u8]) -> &[u8] {
+    if key.is_empty() { b"\0" } else { key }
+}
+
 impl Rights {
     /// Adds a range.
     pub fn grant(&mut self, access: Access, range: KeyRange) {
@@ -95,8 +106,7 @@ impl Rights {
     /// Whether `key` is in a granted range, or matches a granted pattern.
     pub fn allows(&self, access: Access, key: &[u8]) -> bool {
         let Some(acl) = &self.acl else { return self.has_in_range(access, key) };
-        // The range of `~*` starts at "\0".
-        self.has_in_range(access, if key.is_empty() { b"\0" } else { key }) || acl.allows_key(access, key)
+        self.has_in_range(access, lowest_if_empty(key)) || acl.allows_key(access, key)
     }
 
     /// Without an [`Acl`], a channel needs the same rights as a key of its name.
@@ -113,9 +123,7 @@ impl Rights {
     }
 
     fn has_in_range(&self, access: Access, key: &[u8]) -> bool {
-        self.ranges(access)
-            .iter()
-            .any(|range| *range.start <= *key && range.end.as_deref().is_none_or(|end| key < end))
+        self.ranges(access).iter().any(|range| range.contains(key))
     }
 
     /// Whether `SCAN`, `KEYS` and `RANDOMKEY` show `key`, once they are allowed to run.
@@ -123,7 +131,7 @@ impl Rights {
         if self.acl.is_some() {
             return self.allows(Access::Read, key) || self.allows(Access::Write, key);
         }
-        self.commands.is_none() || self.allows(Access::Read, if key.is_empty() { b"\0" } else { key })
+        self.commands.is_none() || self.allows(Access::Read, lowest_if_empty(key))
     }
 
     /// Whether one granted range holds every key that starts with `prefix`.

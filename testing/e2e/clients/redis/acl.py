@@ -43,7 +43,7 @@ def logs_in(login: str) -> bool:
 
 def logs_in_over_http(name: str, password: str) -> bool:
     login = base64.b64encode(f"{name}:{password}".encode()).decode()
-    url = f"http://{ENDPOINT.removeprefix('http://')}/v1/catalog/services"
+    url = f"http://{ENDPOINT.removeprefix('http://')}/althing/v1/keyspaces"
     try:
         with urllib.request.urlopen(urllib.request.Request(url, headers={"Authorization": f"Basic {login}"})):
             return True

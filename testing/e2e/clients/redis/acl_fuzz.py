@@ -193,6 +193,11 @@ class Generator:
     def sequence(self, seed: int) -> list[Step]:
         self.random.seed(seed)
         steps: list[Step] = []
+        # Most users start with a login and with commands, since few random rules would give them both.
+        for user in USERS:
+            if self.random.random() < 0.8:
+                start = ("on", ">one", self.random.choice(["+@all", "+@all", "+@read", "+@write"]), "~app:*")
+                steps += [Step("setuser", user, start), Step("auth", user, ("one",))]
         for _ in range(12):
             user, dice = self.random.choice(USERS), self.random.random()
             change = Step("setuser", user, tuple(self.rule() for _ in range(self.random.randrange(9))))
@@ -238,6 +243,7 @@ class Comparison:
     def __init__(self, redis: Connection, member: Member) -> None:
         self.redis, self.member = redis, member
         self.sessions: dict[str, list[Connection]] = {}
+        self.passwords: dict[str, str] = {}
         self.counts: dict[str, int] = {}
 
     def first_difference(self, steps: list[Step]) -> tuple[int, Difference] | None:
@@ -274,6 +280,7 @@ class Comparison:
                 if self.compare(connections, [f"auth {user} {line}"]) != ["allowed"]:
                     return "logins refused"
                 self.sessions.setdefault(user, connections)
+                self.passwords[user] = line
                 return "logins"
             case "dryrun":
                 replies = [admin.pipeline([f"acl dryrun {user} {line}"])[0] for admin in admins]
@@ -285,7 +292,9 @@ class Comparison:
         forms = {"run": [line], "multi": ["multi", line, "exec"], "script": [f"eval return(redis.call(unpack(ARGV))) 0 {line}"]}
         verdicts = self.compare(self.sessions[user], forms[step.kind])
         if step.words[0].endswith("subscribe"):
-            del self.sessions[user]
+            # The connections may now be subscribers, which cannot run other commands.
+            self.sessions.pop(user)
+            self.run(Step("auth", user, (self.passwords[user],)))
         return "commands denied" if "denied" in verdicts else "commands allowed"
 
     def compare(self, connections: list[Connection], lines: list[str]) -> list[str]:
