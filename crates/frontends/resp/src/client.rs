@@ -145,6 +145,9 @@ impl Client {
     /// Takes the mail that `is_due` selects, in order.
     pub(crate) fn take_mail(&self, mut is_due: impl FnMut(&Mail) -> bool) -> Vec<Mail> {
         let mut mailbox = lock(&self.mailbox);
+        if mailbox.mail.is_empty() {
+            return Vec::new();
+        }
         let due: Vec<_> = mailbox.mail.extract_if(.., |mail| is_due(mail)).collect();
         mailbox.size -= due.iter().map(Mail::size).sum::<usize>();
         due

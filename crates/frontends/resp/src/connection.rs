@@ -7,15 +7,16 @@ use std::time::{Duration, Instant};
 
 use budget::memory::{Buffer, refuse_buffer};
 use redis::Request;
-use redis_store::Mode;
+use redis_store::{Answer, Mode};
 use serving::{HangupCheck, Stream};
 use tokio::io::{AsyncReadExt, AsyncWrite};
 use tokio::time::{sleep, timeout, timeout_at};
 
 use crate::access::Grant;
+use crate::batches::take_seat;
 use crate::client::PUSH_BACKLOG_MAX;
 use crate::commands::download::Download;
-use crate::delivery::{flush, read_mail, wake_blocked};
+use crate::delivery::{deliver_merged, finish_merged, flush, read_mail, wake_blocked};
 use crate::oversized::{Oversized, too_large};
 use crate::parser::{Limits, Parser};
 use crate::session::{Blocked, Session};
@@ -48,6 +49,8 @@ pub(crate) struct Connection {
     /// What arrived while a write waited for a leader.
     read_ahead: Vec<u8>,
     hangup: HangupCheck,
+    /// When the round of the last pipeline ended, which saves a look at the clock.
+    answered_at: Option<Instant>,
     /// Counts the input, an open transaction and the output.
     held: Buffer,
     /// How much of the session's output has been written.
@@ -68,6 +71,7 @@ impl Connection {
             input: Vec::new(),
             read_ahead: Vec::new(),
             hangup: HangupCheck::default(),
+            answered_at: None,
             held: Buffer::default(),
             sent: 0,
             needs_flush: false,
@@ -171,7 +175,7 @@ impl Connection {
         }
         if start > 0 {
             self.input.drain(..start);
-            self.session.publish_profile(Instant::now());
+            self.session.publish_profile(self.answered_at.take().unwrap_or_else(Instant::now));
         }
         if self.input.is_empty() {
             self.input.shrink_to(IDLE_CAPACITY_MAX);
@@ -202,15 +206,41 @@ impl Connection {
     async fn flush(&mut self) -> Result<(), Gone> {
         let pipeline = &self.session.pipeline;
         self.session.hub.share.spend(pipeline.steps.len(), pipeline.commands.size());
+        self.answered_at = None;
         if self.session.pipeline.mode() != Mode::Log || env::is_planted("abandoned-command-runs") {
             flush(&mut self.session).await;
             return Ok(());
         }
-        let (shards, shard) = (self.session.shards.clone(), self.session.pipeline.shard.unwrap_or(0));
+        let shard = self.session.pipeline.shard.unwrap_or(0);
+        let Some(seat) = take_seat(&mut self.session) else {
+            return self.unless_abandoned(shard, None).await;
+        };
+        let is_leaderless = || self.session.shards.link(shard).leader().is_none();
+        let answer = tokio::select! {
+            biased;
+            answer = seat.answer() => answer,
+            () = self.hangup.abandoned(&mut self.stream, &mut self.read_ahead, is_leaderless) => return Err(Gone),
+        };
+        if deliver_merged(&mut self.session, answer) {
+            self.answered_at = Some(answer.at());
+            return Ok(());
+        }
+        self.unless_abandoned(shard, Some(answer)).await
+    }
+
+    /// Runs a pipeline of writes by itself, or what is left of it after the `answer` to a merged proposal.
+    async fn unless_abandoned(&mut self, shard: usize, answer: Option<Answer<'_>>) -> Result<(), Gone> {
+        let (shards, session) = (self.session.shards.clone(), &mut self.session);
         let is_leaderless = || shards.link(shard).leader().is_none();
+        let run = async {
+            match answer {
+                Some(answer) => Box::pin(finish_merged(session, answer)).await,
+                None => flush(session).await,
+            }
+        };
         tokio::select! {
             biased;
-            () = flush(&mut self.session) => return Ok(()),
+            () = run => return Ok(()),
             () = self.hangup.abandoned(&mut self.stream, &mut self.read_ahead, is_leaderless) => {}
         }
         self.session.is_in_doubt = true;

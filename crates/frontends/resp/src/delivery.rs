@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use redis::{Commands, Error, Outcome, Output, Request, slot_of};
-use redis_store::Mode;
+use redis_store::{Answer, Mode, Replies};
 
 use crate::batches::{Failure, execute, propose};
 use crate::client::Mail;
@@ -53,6 +53,33 @@ pub(crate) async fn flush(session: &mut Session) {
             }
             deliver(session, shard, outcome, started.elapsed());
         }
+        Err(failure) => fail(session, failure),
+    }
+    session.pipeline.clear();
+}
+
+/// Writes the replies to a pipeline that was merged with others. Returns `false` if it needs [`finish_merged`] instead.
+pub(crate) fn deliver_merged(session: &mut Session, answer: Answer<'_>) -> bool {
+    let Some(replies) = answer.replies() else { return false };
+    write_replies(session, replies, false);
+    count_batch(session, replies, answer.elapsed());
+    session.pipeline.clear();
+    true
+}
+
+/// Runs those commands of a merged pipeline that have not run, unless that is unknown, and writes all replies.
+pub(crate) async fn finish_merged(session: &mut Session, answer: Answer<'_>) {
+    let result = match answer.outcome() {
+        Ok(None) => return flush(session).await,
+        Ok(Some(outcome)) => {
+            let shard = session.pipeline.shard.unwrap_or(0);
+            let commands = session.pipeline.commands.clone();
+            moves::finish_refused(session, shard, &commands, Mode::Log, outcome).await
+        }
+        Err(error) => Err(error.into()),
+    };
+    match result {
+        Ok((shard, outcome)) => deliver(session, shard, outcome, answer.elapsed() + answer.at().elapsed()),
         Err(failure) => fail(session, failure),
     }
     session.pipeline.clear();
@@ -145,19 +172,32 @@ fn deliver(session: &mut Session, shard: usize, outcome: Outcome, elapsed: Durat
         let is_earlier = |mail: &Mail| matches!(mail, Mail::Message { shard: from, sequence, .. } if *from != shard || *sequence < outcome.sequence);
         session.client.take_mail(is_earlier).into_iter().for_each(|mail| write_push(session, mail));
     }
-    let Session { hub, shards, pipeline, out, login, .. } = session;
-    let nanoseconds = elapsed.as_nanos() as u64 / pipeline.steps.len() as u64;
-    // All threads share the counters, so a run of one command updates them once.
-    for run in pipeline.steps.chunk_by(|step, next| step.spec.index == next.spec.index) {
-        hub.statistics.count_calls(run[0].spec, run.len() as u64, nanoseconds);
-    }
+    let pipeline = &session.pipeline;
     let is_moved = outcome.replies.len() > COPIED_BYTES_MAX
-        && out.bytes.is_empty()
+        && session.out.bytes.is_empty()
         && pipeline.interjections.is_empty()
         && pipeline.steps.iter().all(|step| !step.is_muted);
-    let (mut start, mut interjections) = (0, pipeline.interjections.iter().peekable());
-    for (count, (step, end)) in (1..).zip(pipeline.steps.iter().zip(&outcome.ends)) {
-        let reply = &outcome.replies[start..*end];
+    write_replies(session, Replies::of(&outcome), is_moved);
+    count_batch(session, Replies::of(&outcome), elapsed);
+    if is_moved {
+        session.out.bytes = outcome.replies;
+    }
+    if session.pipeline.has_tracked_script {
+        session.hub.invalidate(|tracker| tracker.end_scripts(session.client.id, &outcome.script_reads));
+    }
+    if !session.skips_touch {
+        session.shards.links[shard].note_used(outcome.used);
+    }
+    (session.db, session.subscriptions) = (outcome.db, outcome.subscriptions);
+}
+
+/// Counts the errors among the replies, and copies the replies to the output unless their buffer `is_moved` there.
+#[inline]
+fn write_replies(session: &mut Session, replies: Replies<'_>, is_moved: bool) {
+    let Session { hub, pipeline, out, login, .. } = session;
+    let (mut start, mut interjections) = (replies.start, pipeline.interjections.iter().peekable());
+    for (count, (step, end)) in (1..).zip(pipeline.steps.iter().zip(replies.ends)) {
+        let reply = &replies.bytes[start..*end];
         hub.statistics.count_if_failed(step.spec, reply);
         // What a script touches is known only once it has run.
         if reply.starts_with(b"-NOPERM") {
@@ -171,25 +211,26 @@ fn deliver(session: &mut Session, shard: usize, outcome: Outcome, elapsed: Durat
         }
         start = *end;
     }
-    if is_moved {
-        out.bytes = outcome.replies;
-    }
-    if pipeline.has_tracked_script {
-        hub.invalidate(|tracker| tracker.end_scripts(session.client.id, &outcome.script_reads));
+}
+
+/// Adds the pipeline to the statistics and the slow log.
+#[inline]
+fn count_batch(session: &Session, replies: Replies<'_>, elapsed: Duration) {
+    let Session { hub, pipeline, .. } = session;
+    let nanoseconds = elapsed.as_nanos() as u64 / pipeline.steps.len() as u64;
+    // All threads share the counters, so a run of one command updates them once.
+    for run in pipeline.steps.chunk_by(|step, next| step.spec.index == next.spec.index) {
+        hub.statistics.count_calls(run[0].spec, run.len() as u64, nanoseconds);
     }
     hub.statistics.spikes.observe(elapsed);
-    hub.statistics.hits.add(outcome.hits);
-    hub.statistics.misses.add(outcome.misses);
-    if !session.skips_touch {
-        shards.links[shard].note_used(outcome.used);
-    }
+    hub.statistics.hits.add(replies.hits);
+    hub.statistics.misses.add(replies.misses);
     if hub.is_slow(nanoseconds / 1000) {
         let (mut cursor, mut args) = (pipeline.commands.cursor(), Vec::new());
         while cursor.read(&mut args) {
             hub.log_slow(&session.client, &args, nanoseconds / 1000);
         }
     }
-    (session.db, session.subscriptions) = (outcome.db, outcome.subscriptions);
 }
 
 /// Acts on all mail.

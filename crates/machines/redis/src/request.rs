@@ -212,10 +212,16 @@ impl<'a> Cursor<'a> {
     /// Skips a command, and returns its name.
     #[inline]
     pub(crate) fn skip(&mut self) -> Option<&'a [u8]> {
+        self.skip_counted().map(|(name, _)| name)
+    }
+
+    /// Skips a command, and returns its name and its number of arguments, which includes the name.
+    #[inline]
+    pub fn skip_counted(&mut self) -> Option<(&'a [u8], usize)> {
         let count = self.length()?;
         let name = self.argument()?;
         (1..count).try_for_each(|_| self.argument().map(drop))?;
-        Some(name)
+        Some((name, count))
     }
 
     /// The argument of each command that is nearly always its first key. It ends at a command without one.

@@ -110,10 +110,10 @@ impl Binding for RedisBinding {
     fn cost(request: &Request) -> Option<usize> {
         match request {
             Request::Batch(batch) => {
-                let (mut cursor, mut args, mut lookups) = (batch.commands.cursor(), Vec::new(), 0);
-                while cursor.read(&mut args) {
-                    table().named(args[0]).filter(|spec| is_quick(spec, args.len()))?;
-                    lookups += args.len().div_ceil(4);
+                let (mut cursor, mut lookups) = (batch.commands.cursor(), 0);
+                while let Some((name, count)) = cursor.skip_counted() {
+                    table().named(name).filter(|spec| is_quick(spec, count))?;
+                    lookups += count.div_ceil(4);
                 }
                 Some(lookups)
             }

@@ -12,26 +12,29 @@
 //! Whatever is unusual is left to each connection: if the shard has not run its request, for whatever reason, it proposes that itself.
 //!
 //! Invariants:
-//! - `OneRequestPerClient`: a client waits in [`Rounds::run`] until its request has run or never will, so its writes keep their order.
+//! - `OneRequestPerClient`: a client waits until its request has run or never will, so its writes keep their order.
 //! - `LeavingWithdraws`: a client that stops waiting withdraws the merged command, so that no retry carries its write. The others learn
 //!   whether an earlier attempt ran, and propose their own requests if not.
 
 mod merge;
+mod seat;
 
 use std::future::poll_fn;
-use std::ops::Range;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::Poll;
 use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
 use keyspaces::GroupId;
-use node::{GatePass, Merged, Withdrawal, WriteGate};
+use node::{GatePass, Merged, WriteGate};
 use redis::{Outcome, Request};
 use tokio::sync::{Notify, SetOnce};
 use types::Time;
 
-use self::merge::{MergedRequest, Plain, part_of};
+pub use self::merge::Replies;
+use self::merge::{MergedRequest, Plain};
+use self::seat::Proposed;
+pub use self::seat::{Answer, Seat};
 use crate::link::{Link, LocalReplica};
 use crate::shard::{Mode, RunError, lock};
 
@@ -67,8 +70,8 @@ struct State {
 }
 
 /// The writes that have not been released.
-#[derive(Default)]
 struct Round {
+    opened: Instant,
     proposals: Vec<Proposal>,
     /// Tells the writes that are not merged of their release.
     release: Option<Arc<SetOnce<GatePass>>>,
@@ -83,36 +86,13 @@ struct Proposal {
     group: GroupId,
     replica: LocalReplica,
     merged: MergedRequest,
-    answer: Arc<Answer>,
-}
-
-/// What the clients of a proposal share.
-#[derive(Default)]
-struct Answer {
-    /// An empty outcome if nothing has run.
-    result: SetOnce<Result<Outcome, RunError>>,
-    withdrawal: Withdrawal,
-}
-
-/// A client's part in a proposal.
-struct Seat {
-    answer: Arc<Answer>,
-    steps: Range<usize>,
+    shared: Proposed,
 }
 
 /// Counts a write that is proposed by itself as in flight, until it is dropped.
 struct InFlight<'a> {
     rounds: &'a Rounds,
     pass: GatePass,
-}
-
-/// What becomes of a write that joins.
-enum Place {
-    Merged(Seat),
-    /// It is proposed by itself, now.
-    Released(GatePass),
-    /// The same, with the round.
-    Waiting(Arc<SetOnce<GatePass>>),
 }
 
 impl Rounds {
@@ -131,57 +111,75 @@ impl Rounds {
         request: &mut Request,
         company: Company,
     ) -> Result<Outcome, RunError> {
-        let pass = match self.join(link, request, company) {
-            Some(Place::Merged(seat)) => match seat.answer.result.wait().await {
-                Ok(whole) => match part_of(whole, seat.steps.clone()) {
-                    Some(outcome) => return Ok(outcome),
-                    None => None,
-                },
-                Err(error) => return Err(error.clone()),
+        let pass = match self.seat(link, request, company) {
+            Some(seat) => match seat.answer().await.outcome()? {
+                Some(outcome) => return Ok(outcome),
+                None => None,
             },
-            Some(Place::Released(pass)) => Some(pass),
-            Some(Place::Waiting(release)) => Some(*release.wait().await),
-            None => None,
+            None => self.pass(company).await,
         };
         let _in_flight = pass.map(|pass| InFlight { rounds: self, pass });
         link.run(request, Mode::Log).await
     }
 
-    /// `None` if the write has nothing to gain from a round.
-    fn join(self: &Arc<Self>, link: &Link, request: &Request, company: Company) -> Option<Place> {
-        let plain = if company.is_anonymous { Plain::of(request) } else { None };
-        if plain.is_none() && !company.is_gated {
-            return None;
-        }
-        let mut guard = lock(&self.state);
-        let state = &mut *guard;
-        let is_first = state.open.is_none();
-        if is_first && !company.is_gated && link.local().is_none() {
-            return None;
-        }
-        if is_first {
-            let now = self.now();
-            state.gate.add(now, 1);
-            let is_alone = !state.was_shared && state.gate.in_flight(now) == 0;
-            if is_alone && let Some(pass) = state.gate.release(now, company.is_gated) {
-                return Some(Place::Released(pass));
+    /// Merges a request with those of the open round. `None` if it cannot be merged, or has no company: it must then be
+    /// [`run`](Rounds::run).
+    pub fn seat(self: &Arc<Self>, link: &Link, request: &Request, company: Company) -> Option<Seat> {
+        let plain = Plain::of(request).filter(|_| company.is_anonymous)?;
+        let mut state = lock(&self.state);
+        let seat = if let Some(round) = &mut state.open {
+            round.seat(link, plain)?
+        } else {
+            let mut round = Round::new(Instant::now());
+            if state.is_alone(self.time(round.opened)) {
+                return None;
             }
-        }
-        let round = state.open.get_or_insert_with(|| Round { reported: 1, ..Round::default() });
+            let seat = round.seat(link, plain)?;
+            state.open = Some(round);
+            seat
+        };
+        self.count_in(state, company);
+        Some(seat)
+    }
+
+    /// Waits until a write that is not merged may be proposed. `None` if the gate does not count it.
+    async fn pass(self: &Arc<Self>, company: Company) -> Option<GatePass> {
+        let release = {
+            let mut state = lock(&self.state);
+            if state.open.is_none() {
+                let mut round = Round::new(Instant::now());
+                let now = self.time(round.opened);
+                if !company.is_gated || state.is_alone(now) {
+                    state.gate.add(now, 1);
+                    round.reported = 1;
+                    if let Some(pass) = state.gate.release(now, company.is_gated) {
+                        return Some(pass);
+                    }
+                }
+                state.open = Some(round);
+            } else if !company.is_gated {
+                return None;
+            }
+            let release = state.open.as_mut()?.release.get_or_insert_default().clone();
+            self.count_in(state, company);
+            release
+        };
+        Some(*release.wait().await)
+    }
+
+    /// Counts a write that has joined the open round.
+    fn count_in(self: &Arc<Self>, mut state: MutexGuard<'_, State>, company: Company) {
+        let Some(round) = &mut state.open else { return };
         round.writes += 1;
         round.is_gated = company.is_gated;
-        let place = match plain.and_then(|plain| round.seat(link, plain)) {
-            Some(seat) => Place::Merged(seat),
-            None => Place::Waiting(round.release.get_or_insert_default().clone()),
-        };
-        drop(guard);
+        let is_first = round.writes == 1;
+        drop(state);
         if is_first {
             // A task of its own, so that no write depends on whether another client's future is polled again.
             tokio::spawn(self.clone().run_round());
         } else if company.is_gated {
             self.changed.notify_one();
         }
-        Some(place)
     }
 
     async fn run_round(self: Arc<Self>) {
@@ -199,13 +197,14 @@ impl Rounds {
         if let Some(release) = &round.release {
             release.set(pass).ok();
         }
-        join_all(round.proposals.into_iter().map(|proposal| self.propose(proposal, pass))).await;
+        join_all(round.proposals.into_iter().map(|proposal| self.propose(proposal, pass, round.opened)))
+            .await;
     }
 
     /// Closes the open round, unless the gate holds it.
     fn release(&self) -> Option<(Round, GatePass)> {
         let mut guard = lock(&self.state);
-        let (state, now) = (&mut *guard, self.now());
+        let (state, now) = (&mut *guard, self.time(Instant::now()));
         let round = state.open.as_mut()?;
         state.gate.add(now, round.writes - std::mem::replace(&mut round.reported, round.writes));
         let pass = state.gate.release(now, round.is_gated)?;
@@ -213,17 +212,17 @@ impl Rounds {
         Some((state.open.take()?, pass))
     }
 
-    async fn propose(&self, mut proposal: Proposal, pass: GatePass) {
-        let merged =
-            Merged { requests: proposal.merged.clients, withdrawal: proposal.answer.withdrawal.clone() };
+    async fn propose(&self, mut proposal: Proposal, pass: GatePass, opened: Instant) {
+        let merged = Merged { requests: proposal.merged.clients, withdrawal: proposal.shared.withdrawal() };
         let result = proposal.replica.run_merged(&mut proposal.merged.request, merged).await;
-        self.answered(pass, proposal.merged.clients);
-        proposal.answer.result.set(result).ok();
+        let now = Instant::now();
+        self.answered(now, pass, proposal.merged.clients);
+        proposal.shared.end(result, opened..now);
     }
 
-    fn answered(&self, pass: GatePass, writes: usize) {
+    fn answered(&self, now: Instant, pass: GatePass, writes: usize) {
         let mut state = lock(&self.state);
-        state.gate.answered(self.now(), pass, writes);
+        state.gate.answered(self.time(now), pass, writes);
         let is_awaited = state.open.as_ref().is_some_and(|round| round.is_gated);
         drop(state);
         if is_awaited {
@@ -231,12 +230,23 @@ impl Rounds {
         }
     }
 
-    fn now(&self) -> Time {
-        Time(0) + self.started.elapsed()
+    fn time(&self, instant: Instant) -> Time {
+        Time(0) + instant.duration_since(self.started)
+    }
+}
+
+impl State {
+    /// Whether the next write is unlikely to find company in a round.
+    fn is_alone(&mut self, now: Time) -> bool {
+        !self.was_shared && self.gate.in_flight(now) == 0
     }
 }
 
 impl Round {
+    fn new(opened: Instant) -> Round {
+        Round { opened, proposals: Vec::new(), release: None, writes: 0, reported: 0, is_gated: false }
+    }
+
     /// Merges a request into a proposal for its shard. `None` if the shard is on another member, or has no leader.
     fn seat(&mut self, link: &Link, plain: Plain<'_>) -> Option<Seat> {
         let group = link.group();
@@ -245,37 +255,21 @@ impl Round {
         for proposal in candidates.take(CANDIDATES_MAX) {
             if let Some(steps) = proposal.merged.append(plain) {
                 let steps = if env::is_planted("reply-to-wrong-connection") { 0..steps.len() } else { steps };
-                return Some(Seat { answer: proposal.answer.clone(), steps });
+                return Some(proposal.shared.seat(steps));
             }
         }
         let replica = link.local_with_leader()?;
-        let ((merged, steps), answer) = (MergedRequest::starting_with(plain), Arc::<Answer>::default());
-        self.proposals.push(Proposal { group, replica, merged, answer: answer.clone() });
-        Some(Seat { answer, steps })
-    }
-}
-
-impl Drop for Proposal {
-    /// Its task may have panicked, or been dropped with the runtime.
-    fn drop(&mut self) {
-        if !self.answer.result.initialized() {
-            self.answer.result.set(Err(RunError::Unknown)).ok();
-        }
-    }
-}
-
-impl Drop for Seat {
-    /// `LeavingWithdraws`.
-    fn drop(&mut self) {
-        if !self.answer.result.initialized() {
-            self.answer.withdrawal.withdraw();
-        }
+        let (merged, steps) = MergedRequest::starting_with(plain);
+        let shared = Proposed::default();
+        let seat = shared.seat(steps);
+        self.proposals.push(Proposal { group, replica, merged, shared });
+        Some(seat)
     }
 }
 
 impl Drop for InFlight<'_> {
     fn drop(&mut self) {
-        self.rounds.answered(self.pass, 1);
+        self.rounds.answered(Instant::now(), self.pass, 1);
     }
 }
 

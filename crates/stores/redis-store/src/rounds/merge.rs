@@ -20,7 +20,7 @@ use std::ops::Range;
 
 use redis::args::is;
 use redis::memcached::{self, Action};
-use redis::{Batch, ClientId, Commands, Outcome, Request, table};
+use redis::{Batch, ClientId, Commands, Cursor, Outcome, Request, table};
 
 /// A longer pipeline gains little from company, and would use up a merged request alone.
 const PART_MAX: Size = Size { steps: 16, bytes: 2 << 10 };
@@ -48,6 +48,30 @@ pub(super) struct MergedRequest {
     pub(super) request: Request,
     pub(super) clients: usize,
     size: Size,
+}
+
+/// One client's replies in an outcome.
+#[derive(Clone, Copy, Debug)]
+pub struct Replies<'a> {
+    /// The replies to all clients.
+    pub bytes: &'a [u8],
+    /// Where this client's first reply starts.
+    pub start: usize,
+    /// Where each of its replies ends.
+    pub ends: &'a [usize],
+    /// How many keys were read and found.
+    pub hits: u64,
+    /// How many keys were read and not found.
+    pub misses: u64,
+}
+
+impl Replies<'_> {
+    /// All replies of an outcome.
+    #[inline]
+    pub fn of(outcome: &Outcome) -> Replies<'_> {
+        let Outcome { replies, ends, hits, misses, .. } = outcome;
+        Replies { bytes: replies, start: 0, ends, hits: *hits, misses: *misses }
+    }
 }
 
 impl Size {
@@ -110,18 +134,28 @@ pub(super) fn part_of(whole: &Outcome, steps: Range<usize>) -> Option<Outcome> {
     if answered.end < steps.end {
         part.refusal = whole.refusal;
     }
-    if steps.start == 0 {
-        // They are only added up.
-        (part.hits, part.misses) = (whole.hits, whole.misses);
-    }
-    if whole.memcached.is_empty() {
-        let start = steps.start.checked_sub(1).map_or(0, |before| whole.ends[before]);
-        part.replies = whole.replies[start..whole.ends[answered.end - 1]].to_vec();
-        part.ends = whole.ends[answered].iter().map(|end| end - start).collect();
-    } else {
-        part.memcached = whole.memcached[answered].to_vec();
+    match replies_of(whole, answered.clone()) {
+        Some(Replies { bytes, start, ends, hits, misses }) => {
+            part.replies = bytes[start..*ends.last()?].to_vec();
+            part.ends = ends.iter().map(|end| end - start).collect();
+            (part.hits, part.misses) = (hits, misses);
+        }
+        None => part.memcached = whole.memcached[answered].to_vec(),
     }
     Some(part)
+}
+
+/// The replies to `steps` of a merged Redis batch. `None` unless all of them have run.
+#[inline]
+pub(super) fn replies_of(whole: &Outcome, steps: Range<usize>) -> Option<Replies<'_>> {
+    let ends = whole.ends.get(steps.clone())?;
+    Some(match steps.start.checked_sub(1) {
+        // Hits and misses are only added up, so the first client gets them all.
+        None => Replies { ends, ..Replies::of(whole) },
+        Some(before) => {
+            Replies { bytes: &whole.replies, start: whole.ends[before], ends, hits: 0, misses: 0 }
+        }
+    })
 }
 
 /// It names every field, so that a new one cannot be overlooked. The replica fills in the quota, and only a transaction has watches.
@@ -133,9 +167,16 @@ fn run_alike(merged: &Batch, next: &Batch) -> bool {
 }
 
 fn size_if_plain(commands: &Commands) -> Option<Size> {
-    let (mut cursor, mut args, mut steps) = (commands.cursor(), Vec::with_capacity(8), 0);
-    while cursor.read(&mut args) {
-        if !is_plain(&args) {
+    let (mut cursor, mut steps) = (commands.cursor(), 0);
+    loop {
+        let command = cursor;
+        let Some((name, count)) = cursor.skip_counted() else { break };
+        let is_plain = if name.eq_ignore_ascii_case(b"set") {
+            count <= 3 || !has_get_option(command)
+        } else {
+            is_always_plain(name)
+        };
+        if !is_plain {
             return None;
         }
         steps += 1;
@@ -143,19 +184,39 @@ fn size_if_plain(commands: &Commands) -> Option<Size> {
     Some(Size { steps, bytes: commands.size() })
 }
 
+/// Whether the `SET` at the cursor answers with the old value.
+fn has_get_option(mut set: Cursor<'_>) -> bool {
+    let mut args = Vec::with_capacity(8);
+    set.read(&mut args) && args.iter().skip(3).any(|option| is(option, "get"))
+}
+
 /// Whether a command is a write whose reply is a status, a number, an id or an error (`SameAsSeparate`, `RepliesAreShort`).
-fn is_plain(args: &[&[u8]]) -> bool {
-    match table().named(args[0]).map_or("", |spec| spec.name) {
-        "set" => !args.iter().skip(3).any(|option| is(option, "get")),
-        "setex" | "psetex" | "setnx" | "mset" | "msetnx" | "append" | "setbit" => true,
-        "incr" | "incrby" | "decr" | "decrby" => true,
-        "del" | "unlink" | "expire" | "pexpire" | "expireat" | "pexpireat" | "persist" => true,
-        "hset" | "hmset" | "hsetnx" | "hdel" | "hincrby" => true,
-        "lpush" | "rpush" | "lpushx" | "rpushx" | "ltrim" => true,
-        "sadd" | "srem" | "zadd" | "zincrby" | "zrem" | "pfadd" => true,
-        "xadd" | "xack" | "xdel" => true,
-        _ => false,
-    }
+fn is_always_plain(name: &[u8]) -> bool {
+    table().named(name).is_some_and(|spec| match spec.group {
+        "string" => matches!(
+            spec.name,
+            "setex"
+                | "psetex"
+                | "setnx"
+                | "mset"
+                | "msetnx"
+                | "append"
+                | "incr"
+                | "incrby"
+                | "decr"
+                | "decrby"
+        ),
+        "generic" => matches!(
+            spec.name,
+            "del" | "unlink" | "expire" | "pexpire" | "expireat" | "pexpireat" | "persist"
+        ),
+        "hash" => matches!(spec.name, "hset" | "hmset" | "hsetnx" | "hdel" | "hincrby"),
+        "list" => matches!(spec.name, "lpush" | "rpush" | "lpushx" | "rpushx" | "ltrim"),
+        "set" => matches!(spec.name, "sadd" | "srem"),
+        "sorted-set" => matches!(spec.name, "zadd" | "zincrby" | "zrem"),
+        "stream" => matches!(spec.name, "xadd" | "xack" | "xdel"),
+        _ => matches!(spec.name, "setbit" | "pfadd"),
+    })
 }
 
 fn memcached_size_if_plain(operations: &[memcached::Operation]) -> Option<Size> {
