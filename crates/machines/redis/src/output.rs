@@ -226,6 +226,8 @@ impl Output {
         self.has_overflowed |= self.bytes.len() + bytes.len() > self.bytes_max;
         if !self.has_overflowed {
             self.header(kind, prefix.len() + bytes.len());
+            // Otherwise the line break would move a long string that has just filled the buffer.
+            self.bytes.reserve(prefix.len() + bytes.len() + 2);
             if !prefix.is_empty() {
                 self.bytes.extend_from_slice(prefix);
             }

@@ -17,6 +17,9 @@ const SPARSE_VALUE_MAX: u8 = 32;
 const SHORT_ZEROS_MAX: usize = 64;
 const VALUE_RUN_MAX: usize = 4;
 
+/// So many words of eight registers are unpacked or packed at a time.
+const PART_WORDS: usize = 128;
+
 const INVALID: Error = Error::fixed("WRONGTYPE Key is not a valid HyperLogLog string value.");
 const CORRUPT: Error = Error::fixed("INVALIDOBJ Corrupted HLL object detected");
 
@@ -101,23 +104,35 @@ pub(super) fn set_dense_register(value: &mut [u8], index: usize, register: u8) {
         .for_each(|(byte, bits)| *byte ^= bits);
 }
 
-/// Eight registers from their six bytes.
+/// Eight registers, one in each byte, from the six bytes at the low end of `packed`.
 #[inline]
-fn unpack(packed: &[u8; 6]) -> [u8; 8] {
-    let [a, b, c, d, e, f] = *packed;
-    let word =
-        u64::from(u32::from_le_bytes([a, b, c, 0])) | u64::from(u32::from_le_bytes([d, e, f, 0])) << 32;
+fn unpack(packed: u64) -> u64 {
+    let word = packed & 0x00ff_ffff | packed << 8 & 0x00ff_ffff_0000_0000;
     let word = word & 0x0000_0fff_0000_0fff | word << 4 & 0x0fff_0000_0fff_0000;
-    (word & 0x003f_003f_003f_003f | word << 2 & 0x3f00_3f00_3f00_3f00).to_le_bytes()
+    word & 0x003f_003f_003f_003f | word << 2 & 0x3f00_3f00_3f00_3f00
 }
 
 #[inline]
-fn pack(registers: &[u8; 8]) -> [u8; 6] {
-    let word = u64::from_le_bytes(*registers);
-    let word = word & 0x003f_003f_003f_003f | word >> 2 & 0x0fc0_0fc0_0fc0_0fc0;
+fn pack(registers: u64) -> u64 {
+    let word = registers & 0x003f_003f_003f_003f | registers >> 2 & 0x0fc0_0fc0_0fc0_0fc0;
     let word = word & 0x0000_0fff_0000_0fff | word >> 4 & 0x00ff_f000_00ff_f000;
-    let [a, b, c, d, e, f, ..] = (word & 0x00ff_ffff | word >> 8 & 0xffff_ff00_0000).to_le_bytes();
-    [a, b, c, d, e, f]
+    word & 0x00ff_ffff | word >> 8 & 0xffff_ff00_0000
+}
+
+/// Gives `visit` the registers of a dense value in parts, each with the index of its first.
+///
+/// Every loop here and in [`encode`] does one thing to whole words, so that the compiler uses vector instructions.
+#[inline]
+fn visit_dense(value: &[u8], mut visit: impl FnMut(usize, &[u8])) {
+    let mut words = [[0; 8]; PART_WORDS];
+    for (number, part) in value[HEADER_LEN..].as_chunks::<{ 6 * PART_WORDS }>().0.iter().enumerate() {
+        for (four, packed) in words.as_chunks_mut::<4>().0.iter_mut().zip(part.as_chunks::<24>().0) {
+            let load = |at: usize| u64::from_le_bytes(std::array::from_fn(|byte| packed[at + byte]));
+            *four = [load(0), load(6), load(12), load(16) >> 16].map(u64::to_le_bytes);
+        }
+        words.iter_mut().for_each(|word| *word = unpack(u64::from_le_bytes(*word)).to_le_bytes());
+        visit(number * 8 * PART_WORDS, words.as_flattened());
+    }
 }
 
 /// Gives `visit` each run of a sparse value with the index of its first register.
@@ -137,12 +152,12 @@ fn visit_runs(value: &[u8], mut visit: impl FnMut(usize, Run)) -> Result {
 /// Raises `registers` to those of a value.
 pub(super) fn merge_into(registers: &mut [u8], value: &[u8]) -> Result {
     if is_dense(value)? {
-        for (eight, packed) in
-            registers.as_chunks_mut::<8>().0.iter_mut().zip(value[HEADER_LEN..].as_chunks().0)
-        {
-            let new = unpack(packed);
-            *eight = std::array::from_fn(|at| eight[at].max(new[at]));
-        }
+        visit_dense(value, |first, part| {
+            registers[first..]
+                .iter_mut()
+                .zip(part)
+                .for_each(|(register, new)| *register = (*register).max(*new));
+        });
         return Ok(());
     }
     visit_runs(value, |index, run| {
@@ -156,34 +171,39 @@ pub(super) fn merge_into(registers: &mut [u8], value: &[u8]) -> Result {
 }
 
 pub(super) fn histogram(registers: &[u8]) -> Histogram {
-    count_registers(registers.as_chunks().0.iter().copied())
+    // Most registers have one of a few values, and additions to one counter would wait for each other.
+    let mut lanes = [[0; 64]; 8];
+    for eight in registers.as_chunks::<8>().0 {
+        lanes.iter_mut().zip(eight).for_each(|(lane, register)| lane[usize::from(register & 0x3f)] += 1);
+    }
+    std::array::from_fn(|value| lanes.iter().map(|lane| lane[value]).sum())
 }
 
 pub(super) fn histogram_of(value: &[u8]) -> Result<Histogram> {
     if is_dense(value)? {
-        return Ok(count_registers(value[HEADER_LEN..].as_chunks().0.iter().map(unpack)));
+        let mut registers = Vec::with_capacity(REGISTERS);
+        visit_dense(value, |_, part| registers.extend_from_slice(part));
+        return Ok(histogram(&registers));
     }
     let mut histogram = [0; 64];
     visit_runs(value, |_, run| histogram[usize::from(run.value)] += run.len as u32).map(|()| histogram)
 }
 
-#[inline]
-fn count_registers(words: impl Iterator<Item = [u8; 8]>) -> Histogram {
-    // Most registers have one of a few values, and additions to one counter would wait for each other.
-    let mut lanes = [[0; 64]; 8];
-    for registers in words {
-        lanes.iter_mut().zip(registers).for_each(|(lane, register)| lane[usize::from(register & 0x3f)] += 1);
-    }
-    std::array::from_fn(|value| lanes.iter().map(|lane| lane[value]).sum())
-}
-
 /// A sparse value if that has at most `sparse_len_max` bytes, and otherwise a dense one.
 pub(super) fn encode(registers: &[u8], sparse_len_max: usize) -> Vec<u8> {
     encode_sparse(registers, sparse_len_max).unwrap_or_else(|| {
-        let mut value = vec![0; DENSE_LEN];
+        let (mut value, mut words) = (vec![0; DENSE_LEN], [0; PART_WORDS]);
         value[..HEADER_LEN].copy_from_slice(&header(DENSE));
-        for (packed, eight) in value[HEADER_LEN..].as_chunks_mut().0.iter_mut().zip(registers.as_chunks().0) {
-            *packed = pack(eight);
+        let parts = value[HEADER_LEN..].chunks_mut(6 * PART_WORDS).zip(registers.chunks(8 * PART_WORDS));
+        for (packed, part) in parts {
+            words
+                .iter_mut()
+                .zip(part.as_chunks().0)
+                .for_each(|(word, it)| *word = pack(u64::from_le_bytes(*it)));
+            for (bytes, [a, b, c, d]) in packed.as_chunks_mut::<24>().0.iter_mut().zip(words.as_chunks().0) {
+                let joined = [a | b << 48, b >> 16 | c << 32, c >> 32 | d << 16].map(u64::to_le_bytes);
+                bytes.copy_from_slice(joined.as_flattened());
+            }
         }
         value
     })
