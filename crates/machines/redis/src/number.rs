@@ -80,9 +80,9 @@ impl Notation {
     }
 }
 
-/// Chooses between plain and scientific notation as Redis 7.4 does.
+/// Chooses between plain and scientific notation as Redis 7.4 does. Zero has no sign, so that it is a valid integer.
 fn format_shortest(number: f64) -> String {
-    if !number.is_finite() || number == 0.0 {
+    if !number.is_finite() {
         return number.to_string().to_lowercase();
     }
     if number.fract() == 0.0 && number.abs() <= PLAIN_INTEGER_MAX {
@@ -153,7 +153,7 @@ mod tests {
     fn scores_print_with_the_fewest_digits() {
         for (number, text) in [
             (19.99, "19.99"),
-            (-0.0, "-0"),
+            (-0.0, "0"),
             (0.1 + 0.2, "0.30000000000000004"),
             (0.001_234_567_8, "0.0012345678"),
             (0.000_123_4, "1.234e-4"),

@@ -57,6 +57,9 @@ def is_same(ours: Any, theirs: Any) -> bool:
         return False
     if isinstance(ours, list | tuple):
         return len(ours) == len(theirs) and all(map(is_same, ours, theirs))
+    # Redis keeps the sign of a zero score in some replies.
+    if (ours, theirs) == ("0", "-0"):
+        return True
     # For about one number in a thousand, Redis finds a text that is as exact but not the shortest.
     if isinstance(ours, str) and all(re.fullmatch(r"-?\d*\.\d+(e[+-]\d+)?", it) and len(it) > 15 for it in (ours, theirs)):
         return float(ours) == float(theirs) and len(ours) <= len(theirs)

@@ -20,7 +20,7 @@ math.floor($d / $n); tostring(math.fmod($d, $n)); bit.bxor($i, bit.lshift($n, $n
 cjson.encode({$d, '$m', {k = $n / 7}, true}); cjson.decode('[$i, "$m", [$d]]'); cmsgpack.pack({$i, $d, '$v'})
 cmsgpack.unpack(cmsgpack.pack({$i, '$m'})); struct.pack('>i2Bd', $i, $n, $f); table.concat({$f, '$m', $i}, '-')
 {double = $f}; {double = $d / 7}; {map = {$n}}; {big_number = '$n'}; {$i, nil, $n}; redis.status_reply('$m')
-redis.error_reply('$m'); redis.pcall('echo', $f); redis.pcall('echo', $d / 7 * 10 ^ $i); type(os.clock())
+redis.error_reply('$m'); redis.pcall('echo', $f); redis.pcall('incrby', 'n', -tonumber('$i')); redis.pcall('echo', $d / 7 * 10 ^ $i); type(os.clock())
 """
 
 # Outlasts the budget of a script in the log, so that one replica runs it and replicates its writes.

@@ -1,6 +1,6 @@
-"""Runs Redis' own test suite against Redis 7.4 and against a member.
+"""Runs Redis' own test suite against a member.
 
-Every test that Redis 7.4 passes must pass here too, or stand with its reason in suite_differences.txt.
+Every test must pass, or stand with its reason in suite_differences.txt.
 The suite flushes whatever it finds on its ports, so this needs a network namespace of its own.
 """
 
@@ -11,13 +11,11 @@ import shutil
 import subprocess
 import sys
 import tempfile
-from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from pathlib import Path
 
 from member import new_member
-from peers import server
 
 # The others run only against a server that the suite starts itself. The slowest come first.
 FILES = [
@@ -29,8 +27,8 @@ FILES = [
 
 TAGS = "-slow -needs:debug -needs:repl -needs:save -needs:pfdebug"
 
-# Files that run at once, each against servers of its own.
-JOBS = 3
+# Files that run at once, each against its own member. They mostly wait for replies.
+JOBS = 4
 
 # The suite's own ports. Each file gets a range.
 BASE_PORT = 11_000
@@ -46,19 +44,10 @@ class Listed:
 
 
 @dataclass(frozen=True)
-class Result:
-    # Some names stand for several tests.
-    passed: Counter[str]
-    # By the name of a test that failed.
-    messages: dict[str, str]
-    # Why the file did not run to its end.
-    interruptions: list[str]
-
-
-@dataclass(frozen=True)
 class Tally:
-    total: int
+    passed: int
     listed: int
+    # A file that does not run to its end counts as one.
     unexplained: int
 
 
@@ -68,7 +57,7 @@ def listed_differences() -> list[Listed]:
     return [Listed(file.split()[0], test, file.endswith("(left out)")) for file, test in rows]
 
 
-def run(source: Path, file: str, port: int, left_out: list[str]) -> Result:
+def run(source: Path, file: str, port: int, left_out: list[str]) -> str:
     command = ["tclsh", "tests/test_helper.tcl", "--single", f"unit/{file}", "--host", "127.0.0.1", "--port", str(port)]
     command += ["--baseport", str(BASE_PORT + FILES.index(file) * PORTS_PER_FILE), "--portcount", "10", "--clients", "1"]
     command += ["--tags", TAGS, "--timeout", "600", "--ignore-encoding", "--ignore-digest", "--durable"]
@@ -77,46 +66,38 @@ def run(source: Path, file: str, port: int, left_out: list[str]) -> Result:
         # The suite empties its tests/tmp when it starts, so each run gets a copy.
         shutil.copytree(source / "tests", Path(directory) / "tests")
         done = subprocess.run(command, cwd=directory, env=os.environ | {"TERM": "dumb"}, capture_output=True, check=False)
-    output = done.stdout.decode(errors="replace")
-    interruptions = re.findall(r"^\[(?:exception|TIMEOUT)].*\n.*", output, re.MULTILINE)
-    return Result(
-        Counter(re.findall(r"^\[ok]: (.*) \(\d+ ms\)$", output, re.MULTILINE)),
-        dict(re.findall(r"^\[err]: (.*) in tests/\S+\n(.*)", output, re.MULTILINE)),
-        interruptions or ([] if "The End" in output else [done.stderr.decode(errors="replace")]),
-    )
+    return (done.stdout + done.stderr).decode(errors="replace")
 
 
 def judge(althing: str, source: Path, file: str) -> Tally:
     listed = {it.test: it for it in listed_differences() if it.file == file}
-    with server("redis74") as redis:
-        theirs = run(source, file, redis.port, [])
-    assert theirs.passed and not theirs.interruptions, f"{file} does not run against Redis: {theirs.interruptions}"
     with new_member(althing) as member:
-        ours = run(source, file, member.port, [test for test, it in listed.items() if it.is_left_out])
+        output = run(source, file, member.port, [test for test, it in listed.items() if it.is_left_out])
         assert member.process.poll() is None, f"{file} ended the member:\n{member.log.read_text()[-4000:]}"
-    failed = theirs.passed - ours.passed
-    unexplained = Counter({test: count for test, count in failed.items() if test not in listed})
-    total = theirs.passed.total()
-    report = [f"{file}: {total - failed.total()} of {total}", *ours.interruptions]
-    report += [f"    FAILS: {test}\n        {ours.messages.get(test, 'it was not reached'):.300}" for test in unexplained]
-    report += [f"    listed, but did not fail: {test}" for test in listed if test not in failed]
+    passed = len(re.findall(r"^\[ok]", output, re.MULTILINE))
+    failures = re.findall(r"^\[(?:err|skip)]: (.*?)(?: in tests/\S+\n(.*))?$", output, re.MULTILINE)
+    explained = [test for test, _ in failures if test in listed]
+    unexplained = [f"{test}\n        {message:.300}" for test, message in failures if test not in listed]
+    if "The End" not in output or re.search(r"^\[(exception|TIMEOUT)]", output, re.MULTILINE):
+        unexplained.append(f"the file did not run to its end\n{output[-1500:]}")
+    report = [f"{file}: {passed} of {passed + len(failures)}", *(f"    FAILS: {it}" for it in unexplained)]
+    report += [f"    listed, but did not fail: {test}" for test in listed if test not in explained]
     print("\n".join(report), flush=True)
-    return Tally(total, failed.total() - unexplained.total(), unexplained.total())
+    return Tally(passed, len(explained), len(unexplained))
 
 
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("althing", help="the program; REDIS74_SERVER names that of Redis")
+    parser.add_argument("althing", help="the program")
     parser.add_argument("source", type=Path, help="the directory of Redis' source")
     parser.add_argument("--only", action="append", choices=FILES, metavar="FILE", help="such as type/zset")
     options = parser.parse_args()
     with ThreadPoolExecutor(JOBS) as pool:
         tallies = list(pool.map(lambda file: judge(options.althing, options.source, file), options.only or FILES))
-    total = sum(it.total for it in tallies)
+    passed = sum(it.passed for it in tallies)
     listed = sum(it.listed for it in tallies)
     unexplained = sum(it.unexplained for it in tallies)
-    print(f"Of the {total} tests that Redis 7.4 passes, {total - listed - unexplained} pass, {listed} fail for a listed reason, "
-          f"and {unexplained} fail for none.")
+    print(f"{passed} tests pass, {listed} fail for a listed reason, and {unexplained} fail for none")
     return int(unexplained > 0)
 
 

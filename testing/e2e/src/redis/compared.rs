@@ -26,19 +26,20 @@ pub(super) fn at_length(althing: &Althing) -> anyhow::Result<()> {
 
 pub(super) fn suite(althing: &Althing, only: &[String]) -> anyhow::Result<()> {
     let only = only.iter().flat_map(|file| ["--only", file]);
-    run(python("suite.py", althing)?.arg(programs::source()?).args(only))
+    run(python("suite.py", althing).arg(programs::source()?).args(only))
 }
 
 fn generate(althing: &Althing, command_rounds: &str, acl_seconds: &str) -> anyhow::Result<()> {
-    run(python("differential.py", althing)?.args(["redis74", "--rounds", command_rounds]))?;
     let redis = programs::redis_7_4()?;
-    run(python("acl_fuzz.py", althing)?.args(["--seconds", acl_seconds, "--redis-server"]).arg(redis))
+    let mut commands = python("differential.py", althing);
+    run(commands.env("REDIS74_SERVER", &redis).args(["redis74", "--rounds", command_rounds]))?;
+    run(python("acl_fuzz.py", althing).args(["--seconds", acl_seconds, "--redis-server"]).arg(redis))
 }
 
-fn python(name: &str, althing: &Althing) -> anyhow::Result<Command> {
+fn python(name: &str, althing: &Althing) -> Command {
     let mut command = Command::new("python3");
-    with_member(command.env("REDIS74_SERVER", programs::redis_7_4()?).arg("-B").arg(script(name)), althing);
-    Ok(command)
+    with_member(command.arg("-B").arg(script(name)), althing);
+    command
 }
 
 fn with_member<'a>(command: &'a mut Command, althing: &Althing) -> &'a mut Command {

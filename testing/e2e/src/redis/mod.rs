@@ -56,7 +56,7 @@ enum Part {
     ReshardFeatures,
     /// A member without a replica, while each host is killed and the shard moves
     Forwarding,
-    /// The tests of Redis' TCL suite that Redis 7.4 passes
+    /// Redis' TCL suite
     Suite,
     /// redis-py (also for Sentinel and Cluster), Celery, ioredis and BullMQ
     Clients,
@@ -91,11 +91,7 @@ pub fn run(althing: &Althing, options: &RedisOptions) -> anyhow::Result<()> {
         Part::ReshardFeatures => resharding::features(althing).and_then(|()| reshard_faults::run(althing)),
         Part::Forwarding => forwarding::run(althing),
         Part::Suite if options.isolated => compared::suite(althing, &options.only),
-        Part::Suite => {
-            programs::redis_7_4()?;
-            programs::source()?;
-            run_isolated(althing, "suite", &options.only)
-        }
+        Part::Suite => programs::source().and_then(|_| run_isolated(althing, "suite", &options.only)),
         Part::RedisPy if options.isolated => redis_py::run(althing),
         Part::RedisPy => redis_py::install().and_then(|_| run_isolated(althing, "redis-py", &[])),
         Part::Generated => compared::briefly(althing),

@@ -60,6 +60,7 @@ fn results_are_those_of_redis_7_4_from_version_4_on() {
         ("eval return(redis.call('bzpopmin','z',0)) 0", [REFUSED, "$1 m"]),
         ("eval return(redis.call('xread','block',0,'streams','x','$')) 0", [REFUSED, "$-1"]),
         ("eval return(redis.call('waitaof',0,1,0)) 0", [REFUSED, "*2 :0 :0"]),
+        ("eval return(redis.call('incrby','n',-tonumber(ARGV[1]))) 0 0", ["not an integer", ":0"]),
         ("eval return(type(os.clock())) 0", ["nonexistent global", "number"]),
         ("xautoclaim x g c 0 0; xinfo groups x", ["consumers :0", "consumers :1"]),
         ("xclaim x g c 0 1-1; xinfo groups x", ["consumers :0", "consumers :1"]),
