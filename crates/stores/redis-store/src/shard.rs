@@ -6,6 +6,7 @@ mod mirror;
 pub(crate) mod publish;
 mod quota;
 mod traffic;
+mod window;
 
 use std::collections::BTreeMap;
 use std::pin::pin;
@@ -19,6 +20,7 @@ use spans::Span;
 
 use self::publish::Publisher;
 use self::quota::Quota;
+use self::window::Window;
 use crate::binding::{Listener, Listeners};
 use crate::reads::Reads;
 
@@ -106,6 +108,7 @@ struct Shared {
     listeners: Listeners,
     publisher: Publisher,
     quota: Quota,
+    window: Window,
     /// The options that it was started with, and cannot change.
     start_options: BTreeMap<String, String>,
     account: Arc<Account>,
@@ -133,6 +136,7 @@ impl Shard {
             listeners,
             publisher: Publisher::default(),
             quota,
+            window: Window::new(budget::memory::usage().map(|usage| usage.limit_bytes)),
             start_options,
             account,
             reads,
@@ -280,6 +284,10 @@ impl Shard {
     }
 
     async fn propose_within(&self, request: &Request, limit: Duration) -> Result<Outcome, RunError> {
+        let _turn = match window::large_bytes(request) {
+            Some(bytes) => Some(Box::pin(self.0.window.enter(bytes)).await?),
+            None => None,
+        };
         let mut first_refusal = None;
         loop {
             match self.0.handle.propose(request, limit).await {
