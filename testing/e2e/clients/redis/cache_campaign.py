@@ -279,7 +279,7 @@ def main() -> None:
     parser.add_argument("--valkey", default="valkey-server")
     parser.add_argument("--memcached", default="memcached")
     parser.add_argument("--minutes", type=float, default=15)
-    parser.add_argument("--limit-mib", type=int, default=384, help="of each member")
+    parser.add_argument("--limit-mib", type=int, default=192, help="of each member")
     options = parser.parse_args()
     with contextlib.ExitStack() as cleanup:
         directory = Path(cleanup.enter_context(tempfile.TemporaryDirectory()))
