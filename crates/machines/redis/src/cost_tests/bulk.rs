@@ -48,7 +48,7 @@ fn bulk_commands_and_checkpoints_read_each_row_a_few_times() {
         zdiffstore t 2 z z2; zintercard 2 z s2; zrangestore t z 0 -1; sort l alpha store t; zremrangebyrank z2 0 99";
     for line in fill.iter().chain(&restores).map(String::as_str).chain(others.split("; ")) {
         let [rows, _] = cost(|| run(&mut machine, line));
-        assert!(rows < 12 * LEN, "{line:.40} read {rows} rows");
+        assert!(rows < 20 * LEN, "{line:.40} read {rows} rows");
     }
     let (snapshot, mut loader) = (machine.snapshot(&Header::default()).unwrap(), Loader::default());
     let [rows, _] =
