@@ -46,6 +46,8 @@ pub(crate) struct Login {
     /// Whether `caller` has shown a password or a token, and not only a certificate.
     has_logged_in: bool,
     pub(crate) grant: Grant,
+    /// Whether the last change took away the login of an `ACL` user. Redis closes such a connection.
+    pub(crate) is_withdrawn: bool,
     /// The state of users and roles that `grant` follows from.
     checked: Option<AuthStatus>,
     users: kv::Reader<kv_store::StateEngine>,
@@ -73,6 +75,7 @@ impl Login {
             caller,
             has_logged_in: false,
             grant: Grant::Nothing,
+            is_withdrawn: false,
             checked: None,
             users: table,
             accounts: users.accounts().clone(),
@@ -162,6 +165,8 @@ impl Login {
         let grant = self.look_up();
         self.checked = grant.is_ok().then_some(status);
         let grant = grant.unwrap_or(Grant::Nothing);
+        self.is_withdrawn =
+            grant == Grant::Nothing && self.rights().is_some_and(|rights| rights.acl.is_some());
         match (std::mem::replace(&mut self.grant, grant), &self.grant) {
             (Grant::Some(earlier), Grant::Some(rights)) => !rights.keep_standing_requests_of(&earlier),
             (earlier, grant) => earlier != *grant,

@@ -107,7 +107,9 @@ impl Connection {
                 Box::pin(self.session.hub.share.turn()).await;
             }
             self.session.login.confirm().await;
-            if self.session.login.refresh() && self.session.has_standing_request() {
+            if self.session.login.refresh()
+                && (self.session.login.is_withdrawn || self.session.has_standing_request())
+            {
                 // What it asked for was allowed by rights that it may have lost.
                 return Ok(());
             }

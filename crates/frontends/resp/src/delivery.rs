@@ -200,7 +200,7 @@ fn write_replies(session: &mut Session, replies: Replies<'_>, is_moved: bool) {
         let reply = &replies.bytes[start..*end];
         hub.statistics.count_if_failed(step.spec, reply);
         // What a script touches is known only once it has run.
-        if reply.starts_with(b"-NOPERM") {
+        if reply.starts_with(b"-NOPERM") || reply.starts_with(b"-ERR ACL failure in script") {
             hub.host.users().access_log().denied(login.as_logged(), "redis", step.spec.name);
         }
         if !step.is_muted && !is_moved {

@@ -48,6 +48,8 @@ pub(crate) struct Hub {
     pub(crate) is_paused: AtomicBool,
     /// Whether the first shard refuses to grow.
     pub(crate) is_full: AtomicBool,
+    /// The newest auth revision that `ACL` has seen every member go by.
+    pub(crate) published_users: AtomicU64,
     clients: Mutex<BTreeMap<u64, Arc<Client>>>,
     last_client_id: AtomicU64,
     is_closed: AtomicBool,
@@ -83,6 +85,7 @@ impl Hub {
             pause: watch::Sender::default(),
             is_paused: AtomicBool::new(false),
             is_full: AtomicBool::new(false),
+            published_users: AtomicU64::new(0),
             clients: Mutex::default(),
             last_client_id: AtomicU64::new(0),
             is_closed: AtomicBool::new(false),

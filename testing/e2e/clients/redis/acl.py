@@ -61,11 +61,12 @@ def enable_authentication(root: Connection) -> None:
 
 def rules(root: Connection) -> None:
     for _ in range(2):
-        root.call("acl setuser ann on >secret ~app:* %R~shared %R~*:public &news +@read +set +copy -shutdown")
+        root.call("acl setuser ann on >secret ~app:* %R~shared %R~*:public &news +@read +set +copy +eval -shutdown")
     ann = logged_in("ann secret")
     assert ann.pipeline(["set app:1 v", "get shared", "copy shared app:2"]) == ["OK", None, 0]
     for line in ("set shared v", "del app:1", "acl list"):
         assert refusal(ann, line).startswith("NOPERM")
+    assert refusal(ann, "eval return(redis.call('get','other')) 0").startswith("ERR ACL failure in script")
     assert root.call("acl dryrun ann get app:1") == "OK" and "no permissions" in root.call("acl dryrun ann get other")
     assert althing("auth check ann@redis read a:public --keyspace redis").startswith("allowed")
 
@@ -94,7 +95,7 @@ def passwords(root: Connection) -> None:
         assert ann.call("get shared") is None
 
     althing("user passwd ann@redis --new-user-password leaked")
-    assert refusal(ann, "get shared").startswith("NOAUTH")
+    assert ann.input.read() == b""
     root.call("acl setuser ann >leaked >last <leaked")
     assert not logs_in("ann leaked") and logs_in("ann last")
 

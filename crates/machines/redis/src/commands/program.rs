@@ -104,7 +104,7 @@ pub(super) fn is_wait(spec: &Spec) -> bool {
     matches!(spec.name, "wait" | "waitaof")
 }
 
-/// The command that a script calls with `args`, if it may. The caller's rights are not checked here.
+/// The command that a script calls with `args`, if it may. Only an `ACL` user's rights are checked here.
 pub(crate) fn admit_from_script(view: View<'_>, args: &[&[u8]], may_write: bool) -> Result<&'static Spec> {
     const NOT_ALLOWED: Error = Error::fixed("ERR This Redis command is not allowed from script");
     let table = table_of(view.state.version());
@@ -115,14 +115,20 @@ pub(crate) fn admit_from_script(view: View<'_>, args: &[&[u8]], may_write: bool)
     if !spec.accepts(args.len()) {
         return Err(Error::new("Wrong number of args calling Redis command from script"));
     }
-    if spec.name == "info" && view.state.version().has(Feature::LongScripts) {
-        return Ok(spec);
-    }
-    if is_wait(spec) && view.has_7_4_results() {
-        return Ok(spec);
-    }
-    if spec.has(NO_SCRIPT) || (!view.has_7_4_results() && legacy::is_refused_in_scripts(spec)) {
+    let is_emulated = (spec.name == "info" && view.state.version().has(Feature::LongScripts))
+        || (is_wait(spec) && view.has_7_4_results());
+    if !is_emulated
+        && (spec.has(NO_SCRIPT) || (!view.has_7_4_results() && legacy::is_refused_in_scripts(spec)))
+    {
         return Err(NOT_ALLOWED);
+    }
+    if let Some(rights) = view.caller.rights.filter(|rights| rights.acl.is_some()) {
+        spec.authorise(rights, args).map_err(|denial| {
+            Error::new(format_args!("ACL failure in script: {}", denial.0.trim_start_matches("NOPERM ")))
+        })?;
+    }
+    if is_emulated {
+        return Ok(spec);
     }
     if !may_write && (spec.has(WRITE) || spec.name.ends_with("publish")) {
         return Err(Error::new("Write commands are not allowed from read-only scripts."));

@@ -6,6 +6,8 @@
 mod change;
 mod legacy;
 
+use std::sync::atomic::Ordering;
+
 use kv::{Grant, Secret, User};
 use redis::{Error, Output, Result, excerpt, parse_i64, table};
 use redis_store::{AclPermissions, refusal_of};
@@ -280,10 +282,14 @@ impl Users<'_> {
         Ok(deleted.len())
     }
 
-    /// Returns once no member goes by the earlier rights.
+    /// Returns once no member goes by the earlier rights. That takes a lease while a member is down, so it is done once for each revision.
     async fn publish(&self) {
         let hub = &self.session.hub;
-        tokio::join!(hub.keyspaces.publish_users(), hub.host.announce_users());
+        let revision = self.table().auth_status().revision;
+        if hub.published_users.load(Ordering::Acquire) < revision {
+            tokio::join!(hub.keyspaces.publish_users(), hub.host.announce_users());
+            hub.published_users.fetch_max(revision, Ordering::AcqRel);
+        }
     }
 }
 
