@@ -286,9 +286,9 @@ impl Users<'_> {
     async fn publish(&self) {
         let hub = &self.session.hub;
         let revision = self.table().auth_status().revision;
-        if hub.published_users.load(Ordering::Acquire) < revision {
+        if hub.published_users.load(Ordering::Acquire) != revision {
             tokio::join!(hub.keyspaces.publish_users(), hub.host.announce_users());
-            hub.published_users.fetch_max(revision, Ordering::AcqRel);
+            hub.published_users.store(revision, Ordering::Release);
         }
     }
 }
