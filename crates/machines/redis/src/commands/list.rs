@@ -52,7 +52,7 @@ pub(super) const COMMANDS: &[Spec] = &[
 /// Returns the list's new length.
 fn push_all(cx: &mut Context<'_>, key: &[u8], end: End, items: &[&[u8]]) -> Result<usize> {
     let list = cx.edit_or_create::<List>(key)?;
-    list.push_all(end, items);
+    list.push_all(end, items.iter());
     let len = list.len();
     cx.changed(key, Class::List, if end == Front { "lpush" } else { "rpush" });
     Ok(len)

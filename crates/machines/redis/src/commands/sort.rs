@@ -164,7 +164,7 @@ fn sort(cx: &mut Context<'_>, args: &[&[u8]], out: &mut Output) -> Result {
     if sizes().any(|size| size > COMMAND_BYTES_MAX) || sizes().sum::<usize>() > REPLY_BYTES_MAX {
         return Err(Error::new("the result of SORT is too large to store"));
     }
-    list.push_all(End::Back, &Vec::from_iter(elements.into_iter().map(Option::unwrap_or_default)));
+    list.push_all(End::Back, elements.into_iter().map(Option::unwrap_or_default));
     out.count(list.len());
     cx.store(destination, list.into_value(), Class::List, "sortstore");
     Ok(())

@@ -6,7 +6,9 @@ use super::input::{Input, RdbError, Result, kind};
 use super::packed::{intset, listpack, ziplist};
 use crate::limits::{ELEMENT_BYTES_MAX, STREAM_NAME_BYTES_MAX};
 use crate::number::{parse_f64, parse_i64};
-use crate::store::{Blob, End, Fields, Group, Hash, Kind, List, Set, SortedSet, Stream, StreamId, Value};
+use crate::store::{
+    Blob, End, Entry, Fields, Group, Hash, Kind, List, Set, SortedSet, Stream, StreamId, Value,
+};
 
 const BAD_STREAM: RdbError = RdbError::Malformed("a stream");
 const BAD_SCORE: RdbError = RdbError::Malformed("a score");
@@ -38,7 +40,9 @@ pub(crate) fn restore_libraries(body: &[u8]) -> Result<Vec<Vec<u8>>> {
 
 pub(super) fn read_value(kind: u8, input: &mut Input<'_>) -> Result<Value> {
     let value = decode_value(kind, input)?;
-    if largest_element(&value) > ELEMENT_BYTES_MAX {
+    // Only a value that is large as a whole needs to be read again.
+    let is_large = Entry::new(value.clone(), None, 0).size(b"") > ELEMENT_BYTES_MAX as u64;
+    if is_large && largest_element(&value) > ELEMENT_BYTES_MAX {
         return Err(RdbError::OverLimit("an element of a collection takes more than 32 MiB"));
     }
     Ok(value)
@@ -63,7 +67,7 @@ fn largest_element(value: &Value) -> usize {
 fn decode_value(kind: u8, input: &mut Input<'_>) -> Result<Value> {
     match kind {
         kind::STRING => Ok(Value::string(&input.string()?)),
-        kind::LIST => strings(input, 1).map(list),
+        kind::LIST => plain_list(input),
         kind::LIST_ZIPLIST => ziplist(input).map(list),
         kind::LIST_ZIPLISTS | kind::LIST_LISTPACKS => list_nodes(kind, input).map(list),
         kind::SET => strings(input, 1).map(set),
@@ -105,9 +109,17 @@ fn list_nodes(kind: u8, input: &mut Input<'_>) -> Result<Vec<Blob>> {
     Ok(items)
 }
 
-fn list(items: Vec<Blob>) -> Value {
+/// A count and as many strings, which go into the list as they are read.
+fn plain_list(input: &mut Input<'_>) -> Result<Value> {
+    let (count, mut result) = (input.length()?, Ok(()));
+    let items = (0..count).map_while(|_| input.string().map_err(|error| result = Err(error)).ok());
+    let value = list(items.fuse());
+    result.map(|()| value)
+}
+
+fn list(items: impl IntoIterator<Item: AsRef<[u8]>>) -> Value {
     let mut list = List::default();
-    list.push_all(End::Back, &items);
+    list.push_all(End::Back, items.into_iter());
     list.into_value()
 }
 

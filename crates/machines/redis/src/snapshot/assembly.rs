@@ -62,7 +62,7 @@ impl Assembly {
 
     fn flush(&mut self) {
         match &mut self.entry.value {
-            Value::List(list) => list.push_all(End::Back, &std::mem::take(&mut self.elements)),
+            Value::List(list) => list.push_all(End::Back, self.elements.drain(..)),
             Value::Set(set) => drop(set.insert_all(self.elements.drain(..))),
             Value::SortedSet(set) => set.insert_all(self.scored.drain(..)),
             Value::Hash(hash) => {

@@ -11,6 +11,9 @@ use super::size::Size;
 const SLOT_SIZE: u64 = 28;
 const ROW_SIZE: u64 = 1;
 
+/// Items need no sorting, so they are added in portions that stay in the processor's cache.
+const PUSHED_LEN_MAX: usize = 2_048;
+
 /// An end of a list (left, right) or of a sorted set (lowest, highest).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum End {
@@ -93,17 +96,18 @@ impl List {
     }
 
     /// As [`push`](List::push) for each item in turn.
-    pub(crate) fn push_all<N: AsRef<[u8]>>(&mut self, end: End, items: &[N]) {
-        let items = items.iter().map(N::as_ref);
+    pub(crate) fn push_all<N: AsRef<[u8]>>(&mut self, end: End, mut items: impl Iterator<Item = N>) {
         if is_few(&items) {
-            return items.for_each(|item| self.push(end, item));
+            return items.for_each(|item| self.push(end, item.as_ref()));
         }
-        for mut chunk in chunks(items, |item| item.len()) {
+        loop {
+            let portion = items.by_ref().take(PUSHED_LEN_MAX);
+            let Some(mut chunk) = chunks(portion, |item| item.as_ref().len()).next() else { return };
             if end == End::Front {
                 chunk.reverse();
             }
             let (rank, mut additions) = (if end == End::Front { 0 } else { self.len() }, Additions::new());
-            chunk.into_iter().for_each(|item| additions.insert(rank, row_of(item)));
+            chunk.iter().for_each(|item| additions.insert(rank, row_of(item.as_ref())));
             self.0.add(&additions);
         }
     }
