@@ -110,8 +110,11 @@ pub(crate) fn trim_fraction(text: &str) -> &str {
 ///
 /// Redis adds in `long double`, which differs between platforms. Decimal arithmetic gives the sums that its users expect, such as
 /// 0.1 + 0.2 = 0.3, on all of them.
-pub(crate) fn add_decimals(left: &[u8], right: &[u8]) -> Option<String> {
-    let exact = || to_fixed_point(left)?.checked_add(to_fixed_point(right)?);
+pub(crate) fn add_decimals(left: &[u8], right: &[u8], notation: Notation) -> Option<String> {
+    // Earlier versions kept all the places of a number that rounds to 0.
+    let is_tiny = |text| notation == Notation::Shortest && parse_f64(text).is_some_and(|it| it.abs() < 1e-18);
+    let fixed = |text| to_fixed_point(text).or_else(|| is_tiny(text).then_some(0));
+    let exact = || fixed(left)?.checked_add(fixed(right)?);
     if let Some(sum) = exact() {
         let (unit, magnitude) = (10_u128.pow(DECIMAL_PLACES), sum.unsigned_abs());
         let sign = if sum < 0 { "-" } else { "" };
@@ -181,8 +184,8 @@ mod tests {
 
     #[test]
     fn decimal_sums_are_exact() {
-        assert_eq!(add_decimals(b"0.1", b"0.2").unwrap(), "0.3");
-        assert_eq!(add_decimals(b"5.0e3", b"-5200").unwrap(), "-200");
-        assert_eq!(add_decimals(b"1", b"inf"), None);
+        assert_eq!(add_decimals(b"0.1", b"0.2", Notation::Shortest).unwrap(), "0.3");
+        assert_eq!(add_decimals(b"5.0e3", b"-5200", Notation::Shortest).unwrap(), "-200");
+        assert_eq!(add_decimals(b"1", b"inf", Notation::Shortest), None);
     }
 }

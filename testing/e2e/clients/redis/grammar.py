@@ -32,7 +32,7 @@ hexpireat $H ($t|$t|$t|1) [nx|xx|gt|lt] fields (1 $m|2 a b); hpexpireat $H $t000
 (hexpiretime|hpexpiretime|hpersist) $H fields (1 $m|2 a c); (httl|hpttl) $H fields 1 none
 (lpush|rpush|lpushx|rpushx) $L $v [$v]; rpush $L $v $v $v; (lpop|rpop) $L [$n]; llen $L; (lrange|ltrim) $L $i $i; lindex $L $i
 (lset|lrem) $L $i $v; linsert $L (before|after) $v $v; lpos $L $v [rank -1] [count $n]; lmove $L $L (left|right) (left|right)
-lmpop 2 $L $L (left|right) [count $n]; sort ($L|$U|$Z) [limit $n $i] [desc] alpha; sort {k}Z0 by nosort [limit 0 $n] [desc]
+lmpop 2 $L $L (left|right) [count $n]; sort ($L|$U|$Z) [limit $n $i] [desc] alpha; zadd {k}N $d $m; sort {k}N by nosort [limit 0 $n] [desc]
 sadd $U $m $m [$v]; sadd $U $v; (srem|sismember) $U $m; smismember $U $m $m; (scard|smembers) $U; smove $U $U $m
 (sinter|sunion|sdiff) $U $U [$U]; (sinterstore|sunionstore|sdiffstore) $U $U $U; sintercard 2 $U $U [limit $n]
 zadd $Z [nx|xx|gt|lt] [ch] $f $m $f $v; zadd $Z [incr] $f $m; zincrby $Z $f $m; (zrem|zscore) $Z $m; zmscore $Z $m $m; zcard $Z

@@ -69,7 +69,8 @@ fn getbit(view: View<'_>, args: &[&[u8]], out: &mut Output) -> Result {
 }
 
 /// Reads `[start [end [BYTE|BIT]]]`, and returns the first and last bit, unless the range is empty.
-fn parse_span(args: &[&[u8]], len: usize) -> Result<Option<(usize, usize)>> {
+/// With `clamps_start`, two negative ends before the string mean its first unit even if they are in the wrong order.
+fn parse_span(args: &[&[u8]], len: usize, clamps_start: bool) -> Result<Option<(usize, usize)>> {
     let unit_bits = match args.get(2..).unwrap_or_default() {
         [] => 8,
         [unit] if Keyword::new(unit).as_str() == "byte" => 8,
@@ -78,7 +79,9 @@ fn parse_span(args: &[&[u8]], len: usize) -> Result<Option<(usize, usize)>> {
     };
     let start = args.first().map_or(Ok(0), |start| integer(start))?;
     let end = args.get(1).map_or(Ok(-1), |end| integer(end))?;
-    let span = clamp_span(start, end, len as i64 * 8 / unit_bits);
+    let units = len as i64 * 8 / unit_bits;
+    let start = if clamps_start && start < 0 { (start + units).max(0) } else { start };
+    let span = clamp_span(start, end, units);
     Ok(span.map(|(start, end)| ((start * unit_bits) as usize, ((end + 1) * unit_bits - 1) as usize)))
 }
 
@@ -149,7 +152,7 @@ fn bitcount(view: View<'_>, args: &[&[u8]], out: &mut Output) -> Result {
         if args.len() == 3 {
             return Err(Error::SYNTAX);
         }
-        parse_span(&args[2..], 0)?;
+        parse_span(&args[2..], 0, false)?;
     }
     let Some(bytes) = view.get::<Blob>(args[1])? else {
         out.count(0);
@@ -158,7 +161,7 @@ fn bitcount(view: View<'_>, args: &[&[u8]], out: &mut Output) -> Result {
     if args.len() == 3 {
         return Err(Error::SYNTAX);
     }
-    let span = parse_span(&args[2..], bytes.len())?;
+    let span = parse_span(&args[2..], bytes.len(), false)?;
     view.caller.spend(span.map_or(0, |(first, last)| (last - first) / BITS_PER_FUEL), 1);
     out.count(span.map_or(0, |span| count_ones(bytes, span)));
     Ok(())
@@ -170,13 +173,13 @@ fn bitpos(view: View<'_>, args: &[&[u8]], out: &mut Output) -> Result {
         _ => return Err(Error::new("The bit argument must be 1 or 0.")),
     };
     if view.has_7_4_results() {
-        parse_span(&args[3..], 0)?;
+        parse_span(&args[3..], 0, true)?;
     }
     let Some(bytes) = view.get::<Blob>(args[1])? else {
         out.integer(if wanted { -1 } else { 0 });
         return Ok(());
     };
-    let position = parse_span(&args[3..], bytes.len())?.and_then(|span| {
+    let position = parse_span(&args[3..], bytes.len(), view.has_7_4_results())?.and_then(|span| {
         let found = first_masked(bytes, span, if wanted { 0 } else { 0xff });
         view.caller.spend(found.map_or(span.1, |(at, _)| at * 8).saturating_sub(span.0) / BITS_PER_FUEL, 1);
         // Without an end, the string counts as padded with zeros.

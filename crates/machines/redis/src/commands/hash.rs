@@ -89,7 +89,7 @@ fn hincrbyfloat(cx: &mut Context<'_>, args: &[&[u8]], out: &mut Output) -> Resul
     }
     let old = field(cx.view(), args)?.unwrap_or(Element::Bytes(b"0"));
     parse_f64(&old).ok_or(Error::fixed("ERR hash value is not a float"))?;
-    let sum = add_decimals(&old, args[3]).ok_or(Error::NOT_FINITE)?;
+    let sum = add_decimals(&old, args[3], out.notation).ok_or(Error::NOT_FINITE)?;
     cx.edit_or_create::<Hash>(args[1])?.insert(args[2], sum.as_bytes());
     cx.changed(args[1], Class::Hash, "hincrbyfloat");
     out.text(&sum);

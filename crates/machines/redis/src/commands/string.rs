@@ -307,7 +307,7 @@ fn incrbyfloat(cx: &mut Context<'_>, args: &[&[u8]], out: &mut Output) -> Result
     let old = cx.get::<Blob>(args[1])?.map_or(&b"0"[..], |value| value);
     float(old)?;
     float(args[2])?;
-    let sum = add_decimals(old, args[2]).ok_or(Error::NOT_FINITE)?;
+    let sum = add_decimals(old, args[2], out.notation).ok_or(Error::NOT_FINITE)?;
     *cx.edit_or_create(args[1])? = Blob::new(sum.as_bytes());
     cx.changed(args[1], Class::String, "incrbyfloat");
     out.text(&sum);

@@ -101,16 +101,29 @@ fn zadd(cx: &mut Context<'_>, args: &[&[u8]], out: &mut Output) -> Result {
     if options.increments && pairs.len() > 1 {
         return Err(Error::new("INCR option supports a single increment-element pair"));
     }
-    let members =
-        pairs.iter().map(|[score, member]| Ok((*member, float(score)?))).collect::<Result<Vec<_>>>()?;
+    let members = pairs
+        .iter()
+        .map(|[score, member]| Ok((*member, parse_score(cx.view(), score)?)))
+        .collect::<Result<Vec<_>>>()?;
     add_members(cx, args[1], &members, options, out)
 }
 
+/// From `Feature::Redis74Results` on, a number that is too small to tell from 0 is refused.
+fn parse_score(view: View<'_>, text: &[u8]) -> Result<f64> {
+    let score = float(text)?;
+    let mut mantissa = text.iter().take_while(|byte| !byte.eq_ignore_ascii_case(&b'e'));
+    if score == 0.0 && view.has_7_4_results() && mantissa.any(|byte| matches!(byte, b'1'..=b'9')) {
+        return Err(Error::NOT_FLOAT);
+    }
+    Ok(score)
+}
+
 fn zincrby(cx: &mut Context<'_>, args: &[&[u8]], out: &mut Output) -> Result {
+    let increment = parse_score(cx.view(), args[2])?;
     add_members(
         cx,
         args[1],
-        &[(args[3], float(args[2])?)],
+        &[(args[3], increment)],
         AddOptions { increments: true, ..AddOptions::default() },
         out,
     )
