@@ -53,7 +53,12 @@ pub(crate) fn begin(session: &mut Session, args: &[&[u8]], size: usize) -> Optio
     session.last_command = (spec.name, size);
     let command = match admit(session, spec, args) {
         Ok(command) => command,
-        Err(error) if spec.name == "exec" && (session.transaction.is_some() || !spec.accepts(args.len())) => {
+        Err(error)
+            if spec.name == "exec"
+                && (session.transaction.is_some()
+                    || is_in_subscriber_mode(session)
+                    || !spec.accepts(args.len())) =>
+        {
             session.transaction = None;
             unwatch(session);
             let cause = error.0.trim_start_matches("ERR ");

@@ -66,7 +66,7 @@ def rules(root: Connection) -> None:
     assert ann.pipeline(["set app:1 v", "get shared", "copy shared app:2"]) == ["OK", None, 0]
     for line in ("set shared v", "del app:1", "acl list"):
         assert refusal(ann, line).startswith("NOPERM")
-    assert refusal(ann, "eval return(redis.call('get','other')) 0").startswith("ERR ACL failure in script")
+    assert refusal(ann, "eval return(redis.call(unpack(ARGV))) 0 get other").startswith("ERR ACL failure in script")
     assert root.call("acl dryrun ann get app:1") == "OK" and "no permissions" in root.call("acl dryrun ann get other")
     assert althing("auth check ann@redis read a:public --keyspace redis").startswith("allowed")
 
