@@ -60,14 +60,16 @@ fn merges_go_on_after_the_last_load_until_no_level_is_too_full() {
     let directory = tempfile::tempdir().unwrap();
     let engine = Buffered::start(Lsm::tiny(directory.path()));
     let mut rng = Rng::new(1);
-    for _ in 0..100 {
-        engine.write(scattered(&mut rng)).unwrap();
-        engine.persist().unwrap();
+    // In two parts, because a single late merge would put all loads into the last level, which is never too full.
+    for _ in 0..2 {
+        for _ in 0..50 {
+            engine.write(scattered(&mut rng)).unwrap();
+            engine.persist().unwrap();
+        }
+        until("the loads are merged", || engine.view().base.waiting() < 32);
     }
-    until("the first level holds 32 tables' worth at most", || {
-        engine.view().base.waiting() < 32
-            && matches!(engine.shared.lsm.levels()[..], [first, _] if first <= 32 * (8 << 10))
-    });
+    let is_settled = || matches!(engine.shared.lsm.levels()[..], [first, _] if first <= 32 * (8 << 10));
+    until("the first level holds 32 tables' worth at most", is_settled);
 }
 
 #[test]
