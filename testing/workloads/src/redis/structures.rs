@@ -5,9 +5,9 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use anyhow::ensure;
+use anyhow::{bail, ensure};
 
-use cluster::redis::Connection;
+use cluster::redis::{Connection, Reply};
 
 use super::counter::{CounterCall, check_counter};
 use crate::target::locked;
@@ -41,6 +41,8 @@ pub struct History {
     increments_sent: AtomicU64,
     counter: Mutex<Vec<CounterCall>>,
     pushed: Mutex<Vec<u64>>,
+    /// For lack of disk space or memory. As in Redis, the rest of such a pipeline may still run.
+    refused: Mutex<Vec<u64>>,
     stream_ids: Mutex<Vec<String>>,
     holdings: Mutex<Vec<Holding>>,
     /// By member.
@@ -88,7 +90,7 @@ impl Workload for Structures {
         let (ids, holdings) = (recorded(&history.stream_ids), recorded(&history.holdings));
         check_counter(&counter, history.increments_sent.load(Ordering::SeqCst))?;
         for found in &history.found {
-            check_sequence(&found.sequence, &pushed)?;
+            check_sequence(&found.sequence, &pushed, &recorded(&history.refused))?;
             ensure!(
                 ids.iter().all(|id| found.stream_ids.contains(id)),
                 "an acknowledged stream entry is lost"
@@ -135,8 +137,18 @@ fn push_pipeline(history: &History, connection: &mut Connection) -> anyhow::Resu
     let first = history.next_number.fetch_add(1, Ordering::SeqCst) * PIPELINE_LEN;
     (first..first + PIPELINE_LEN)
         .try_for_each(|number| connection.send_lines(&[format!("rpush sequence {number}")]))?;
-    (first..first + PIPELINE_LEN)
-        .try_for_each(|number| connection.read_text().map(|_| record(&history.pushed, number)))
+    let mut refusal = None;
+    for number in first..first + PIPELINE_LEN {
+        match connection.read()? {
+            Reply::Error(error) if error.starts_with("OOM") => {
+                record(&history.refused, number);
+                refusal = Some(error);
+            }
+            Reply::Error(error) => bail!(error),
+            _ => record(&history.pushed, number),
+        }
+    }
+    refusal.map_or(Ok(()), |error| bail!(error))
 }
 
 fn add_entry(history: &History, connection: &mut Connection) -> anyhow::Result<()> {
@@ -179,12 +191,14 @@ fn hold(history: &History, connection: &mut Connection, token: &str, sent: Insta
     connection.read_text().map(drop)
 }
 
-/// Of each pipeline, a prefix is stored, in order, and it holds what was acknowledged.
-fn check_sequence(stored: &[u64], acknowledged: &[u64]) -> anyhow::Result<()> {
+/// Of the pushes of each pipeline that were not refused, a prefix is stored, in order, and it holds what was acknowledged.
+fn check_sequence(stored: &[u64], acknowledged: &[u64], refused: &[u64]) -> anyhow::Result<()> {
     let mut seen = BTreeSet::new();
     for number in stored {
+        ensure!(!refused.contains(number), "push {number} ran although it was refused");
+        let previous = (number - number % PIPELINE_LEN..*number).rfind(|earlier| !refused.contains(earlier));
         ensure!(
-            number % PIPELINE_LEN == 0 || seen.contains(&(number - 1)),
+            previous.is_none_or(|previous| seen.contains(&previous)),
             "push {number} ran before the one that was sent before it"
         );
         ensure!(seen.insert(*number), "push {number} ran twice");
@@ -231,9 +245,12 @@ mod tests {
         assert!(check_counter(&[call(0, true, 1), call(0, true, 1)], 2).is_err(), "a lost update");
         assert!(check_counter(&[call(0, true, 2)], 1).is_err(), "a repeated write");
 
-        assert!(check_sequence(&[0, 1, 8, 2], &[0, 1, 8]).is_ok());
-        assert!(check_sequence(&[1, 0], &[]).is_err(), "reordered");
-        assert!(check_sequence(&[0], &[0, 1]).is_err(), "lost");
+        assert!(check_sequence(&[0, 1, 8, 2], &[0, 1, 8], &[]).is_ok());
+        assert!(check_sequence(&[0, 2], &[0, 2], &[1]).is_ok());
+        assert!(check_sequence(&[2, 0], &[], &[1]).is_err(), "reordered around a refusal");
+        assert!(check_sequence(&[0], &[], &[0]).is_err(), "refused, but stored");
+        assert!(check_sequence(&[1, 0], &[], &[]).is_err(), "reordered");
+        assert!(check_sequence(&[0], &[0, 1], &[]).is_err(), "lost");
 
         let holding = |from, until| Holding { from: at(from), until: at(until) };
         assert!(check_holdings(vec![holding(0, 5), holding(5, 9)]).is_ok());
