@@ -1,5 +1,5 @@
 //! The search for planted bugs. Every bug gets the same runs: each long fault at each member, the deaths of `--attrition`,
-//! each fault of `--lasting`, a cache beside a small member, then ordinary seeds. The bugs of the crate `mirror` get seeds of `--mirror` instead.
+//! each fault of `--lasting`, a cache beside a small member, ACL users, then ordinary seeds. The bugs of the crate `mirror` get seeds of `--mirror` instead.
 
 use std::process::ExitCode;
 
@@ -10,7 +10,7 @@ use crate::child::{Failure, Job};
 use crate::lasting::Lasting;
 use crate::planted::{BUGS, Bug};
 use crate::schedule;
-use crate::services::CACHE;
+use crate::services::{ACL_USERS, CACHE};
 
 const DEFAULT_SEEDS: u64 = 500;
 
@@ -18,7 +18,7 @@ const DEFAULT_SEEDS: u64 = 500;
 const LONG_FAULTS_SEED: u64 = 3;
 
 const ATTRITION_SEED: u64 = 2;
-const CACHE_SEED: u64 = 1;
+const NAMED_SERVICE_SEED: u64 = 1;
 
 struct Run {
     job: Job,
@@ -68,15 +68,15 @@ fn plan(args: &Args, first: &Job) -> anyhow::Result<Vec<Run>> {
         options: Options { lasting: true, ..first.options.clone() },
         ..first.clone()
     });
-    let cache = Job {
-        seed: CACHE_SEED,
-        options: Options { service: vec![CACHE.to_owned()], ..first.options.clone() },
+    let named = [CACHE, ACL_USERS].map(|name| Job {
+        seed: NAMED_SERVICE_SEED,
+        options: Options { service: vec![name.to_owned()], ..first.options.clone() },
         ..first.clone()
-    };
+    });
     Ok(faults
         .chain([attrition])
         .chain(lasting)
-        .chain([cache])
+        .chain(named)
         .map(|job| Run { job, holds_without_bug: None })
         .chain(seeds(args, &first))
         .collect())

@@ -13,7 +13,7 @@ use workloads::limited_users::LimitedUsers;
 use workloads::locks::Locks;
 use workloads::memcached::Items;
 use workloads::outbox::Outbox;
-use workloads::redis::{Cache, MemoryOnly, RedisKeys, Scripts, Structures};
+use workloads::redis::{AclUsers, Cache, MemoryOnly, RedisKeys, Scripts, Structures};
 use workloads::registry::{Instances, Routes};
 use workloads::sagas::Sagas;
 use workloads::services::{ETCD_LOAD, SHARDED, start_etcd};
@@ -23,6 +23,7 @@ use workloads::zookeeper::Znodes;
 
 use crate::client_tls::{self, Handshakes};
 use crate::restarts;
+use crate::scenario::ROOT;
 use crate::sql::Application;
 
 /// A workload, and what it needs of a cluster.
@@ -59,6 +60,9 @@ pub const CLIENT_TLS: &str = "client-tls";
 /// It needs a small member, so it runs only when it is named.
 pub const CACHE: &str = "evicting-cache";
 
+/// It needs authentication and the newest cluster version, so it runs only when it is named.
+pub const ACL_USERS: &str = "acl-users";
+
 /// What a seed adds to its services. Their keyspaces are not placed, so they leave the seed's schedule as it is.
 pub const EXTRAS: &[Service] = &[
     Service {
@@ -84,6 +88,14 @@ pub const EXTRAS: &[Service] = &[
         port: "lru",
         create: Some("--model redis"),
         start: |cluster| Ok(Running::start(CACHE, Cache("lru"), cluster)),
+    },
+    Service {
+        name: ACL_USERS,
+        port: "guarded",
+        create: Some("--model redis"),
+        start: |cluster| {
+            Ok(Running::start(ACL_USERS, AclUsers { keyspace: "guarded", login: ROOT }, cluster))
+        },
     },
 ];
 

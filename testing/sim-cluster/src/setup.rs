@@ -11,7 +11,7 @@ use types::Rng;
 use crate::args::Options;
 use crate::dialogues::DIALOGUES;
 use crate::lasting::{Lasting, SMALL_MEMORY};
-use crate::services::{CACHE, EXTRAS, LIMITED_USERS, MEMORY_ONLY, SERVICES, Service};
+use crate::services::{ACL_USERS, CACHE, EXTRAS, LIMITED_USERS, MEMORY_ONLY, SERVICES, Service};
 use crate::{archive, attrition};
 
 /// Holds the key of clusters that encrypt their data.
@@ -125,10 +125,11 @@ impl Setup {
             services = SERVICES.iter().filter(|service| service.name == "etcd").collect();
         }
         let allows_authentication = services.iter().all(|it| it.allows_authentication());
-        let needs_authentication = options.service.iter().any(|name| name == LIMITED_USERS);
+        let needs_authentication =
+            options.service.iter().any(|name| name == LIMITED_USERS || name == ACL_USERS);
         anyhow::ensure!(
             allows_authentication || !needs_authentication,
-            "{LIMITED_USERS} cannot run with etcd-clients or a dialogue, which do not log in"
+            "{LIMITED_USERS} and {ACL_USERS} cannot run with etcd-clients or a dialogue, which do not log in"
         );
         let has_authentication = (wants_authentication || needs_authentication) && allows_authentication;
         let extras = choose_extras(seed, options, !names_services && !is_bft(protocol), has_authentication);
@@ -228,7 +229,7 @@ fn choose_extras(
         let is_drawn = rng.below(3) == 0;
         // Only a quarter of the seeds have authentication.
         let is_drawn = if extra.name == LIMITED_USERS { has_authentication && !is_drawn } else { is_drawn };
-        (seed_chooses && is_drawn && extra.name != CACHE)
+        (seed_chooses && is_drawn && ![CACHE, ACL_USERS].contains(&extra.name))
             || options.service.iter().any(|name| name == extra.name)
     };
     EXTRAS.iter().filter(is_chosen).collect()

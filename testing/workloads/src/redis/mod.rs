@@ -1,6 +1,7 @@
 //! Keyspaces that speak Redis' protocol.
 
 mod abandoned;
+mod acl;
 mod cache;
 mod channel;
 mod counter;
@@ -14,6 +15,7 @@ mod sentinels;
 mod structures;
 
 pub use abandoned::Abandoned;
+pub use acl::AclUsers;
 pub use cache::Cache;
 pub use channel::Channel;
 pub use expiry::Expiry;

@@ -69,7 +69,8 @@ impl Users<'_> {
                 AclPassword::New(digest) => self.hash(&digest).await?,
             });
         }
-        Ok(AclAccount { is_disabled: !login.is_on, passwords, grants: permissions.grants(self.keyspace()) })
+        let is_disabled = !login.is_on && !env::is_planted("acl-user-stays-on");
+        Ok(AclAccount { is_disabled, passwords, grants: permissions.grants(self.keyspace()) })
     }
 
     /// The digest of the password that has this hash, if one of `rules` names it.
