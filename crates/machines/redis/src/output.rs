@@ -14,7 +14,7 @@ pub struct Output {
     pub bytes: Vec<u8>,
     /// Whether the client speaks RESP3.
     pub is_resp3: bool,
-    /// Whoever runs a command sets that of the group's version.
+    /// Set for each command, according to the group's version.
     pub(crate) notation: Notation,
     has_overflowed: bool,
     bytes_max: usize,
