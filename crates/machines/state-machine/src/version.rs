@@ -97,6 +97,8 @@ pub enum Feature {
     MemberEviction,
     /// A user can be disabled, can get a first password later, and can be granted channels and single commands.
     AclUsers,
+    /// A Redis shard can record the effects of its writes, for Redis replicas that follow it.
+    RedisFollowers,
 }
 
 /// Begins the command that raises a group's version. No machine's command begins with its first byte.
@@ -185,7 +187,8 @@ impl Feature {
             | Feature::GatewayRealIp
             | Feature::Redis74Results
             | Feature::MemberEviction
-            | Feature::AclUsers => Version(4),
+            | Feature::AclUsers
+            | Feature::RedisFollowers => Version(4),
         }
     }
 }
