@@ -24,10 +24,10 @@ pub fn target_dir() -> PathBuf {
 /// How a program is compiled before it is run.
 #[derive(Clone, Copy)]
 pub enum Profile {
-    /// The README's build, which benchmarks measure.
+    /// What users install, what is packaged and what benchmarks measure.
     Release,
-    /// What is packaged: the profile `packaged`, with link-time optimisation and debug information.
-    Package,
+    /// As optimised as `Release`, but linked in seconds: for programs that are not measured.
+    Tuning,
     /// What `cargo test --workspace` builds.
     Test,
     /// A server that is fast enough for end-to-end tests: `.cargo/server.toml`.
@@ -41,7 +41,7 @@ impl Profile {
     pub fn dir(self) -> PathBuf {
         target_dir().join(match self {
             Profile::Release => "release",
-            Profile::Package => "packaged",
+            Profile::Tuning => "tuning",
             Profile::Test => "debug",
             Profile::Server | Profile::Simulator => "quick/debug",
         })
@@ -54,7 +54,7 @@ impl Profile {
     pub fn build(self, arguments: &[&str]) -> anyhow::Result<()> {
         let config = match self {
             Profile::Release => return cargo(&[&["build", "--release"], arguments].concat()),
-            Profile::Package => return run(packaged_build().arg("--locked").args(arguments)),
+            Profile::Tuning => return cargo(&[&["build", "--profile", "tuning"], arguments].concat()),
             Profile::Test => return cargo(&[&["build", "--workspace"], arguments].concat()),
             Profile::Server => ".cargo/server.toml",
             Profile::Simulator => ".cargo/simulator.toml",
@@ -67,17 +67,6 @@ impl Profile {
             .env("CARGO_BUILD_BUILD_DIR", target_dir())
             .env("CARGO_TARGET_DIR", target_dir().join("quick")))
     }
-}
-
-/// `cargo build` with the profile `packaged`. A profile cannot drop the settings that it inherits for single crates, so the crates that
-/// `release` does not optimise are overridden here.
-pub fn packaged_build() -> Command {
-    let unoptimised =
-        include_str!("../../Cargo.toml").lines().filter_map(|line| line.strip_suffix(" = { opt-level = 0 }"));
-    let mut cargo = Command::new(cargo_program());
-    cargo.args(["build", "--profile", "packaged"]);
-    cargo.args(unoptimised.map(|name| format!("--config=profile.packaged.package.{name}.opt-level=3")));
-    cargo
 }
 
 /// Runs commands in the time that nobody else wants.
@@ -173,12 +162,6 @@ mod tests {
         assert!(background.run(Path::new("false"), &[]).is_err());
         background.cancel();
         assert!(background.run(Path::new("sleep"), &["60"]).is_err());
-    }
-
-    #[test]
-    fn a_package_optimises_what_a_release_build_does_not() {
-        let line = readable(&packaged_build());
-        assert!(line.contains(" --config=profile.packaged.package.althing.opt-level=3"), "{line}");
     }
 
     #[test]

@@ -13,7 +13,7 @@ use std::process::Command;
 
 use anyhow::{Context, ensure};
 
-use crate::command::{output, packaged_build, run, target_dir};
+use crate::command::{cargo_program, output, run, target_dir};
 use crate::dev_cluster;
 
 /// What the members do while they are watched: many clients and one, in a hurry and at a steady rate, writes and reads.
@@ -73,10 +73,10 @@ impl Compiler {
 
     /// Returns where `althing` is. With a target, flags are for the program alone, and not for what runs while it is built.
     fn build(&self, dir: &Path, flags: &str) -> anyhow::Result<PathBuf> {
-        let mut cargo = packaged_build();
-        cargo.args(["--package", "althing", "--target", &self.host]);
+        let mut cargo = Command::new(cargo_program());
+        cargo.args(["build", "--release", "--package", "althing", "--target", &self.host]);
         run(cargo.env("RUSTFLAGS", flags).env("CARGO_TARGET_DIR", dir))?;
-        Ok(dir.join(&self.host).join("packaged/althing"))
+        Ok(dir.join(&self.host).join("release/althing"))
     }
 }
 

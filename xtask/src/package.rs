@@ -46,8 +46,8 @@ pub fn run(binary: Option<PathBuf>) -> anyhow::Result<PathBuf> {
     let binary = match binary {
         Some(path) => path.canonicalize().with_context(|| format!("cannot find {}", path.display()))?,
         None => {
-            Profile::Package.build(&["--package", "althing"])?;
-            Profile::Package.dir().join("althing")
+            Profile::Release.build(&["--locked", "--package", "althing"])?;
+            Profile::Release.dir().join("althing")
         }
     };
     let (out, staging) = (target_dir().join("package"), tempfile::tempdir()?);

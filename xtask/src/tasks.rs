@@ -73,8 +73,8 @@ pub fn sim(arguments: &[String]) -> anyhow::Result<()> {
 /// The build fails.
 pub fn sim_cluster() -> anyhow::Result<PathBuf> {
     // With the features that the libraries have in the gate's seeds.
-    Profile::Release.build(&["--workspace", "--bin", "sim-cluster"])?;
-    Ok(Profile::Release.dir().join("sim-cluster"))
+    Profile::Tuning.build(&["--workspace", "--bin", "sim-cluster"])?;
+    Ok(Profile::Tuning.dir().join("sim-cluster"))
 }
 
 /// `althing sim --seed N --trace FILE`, from the line that a failure printed.
