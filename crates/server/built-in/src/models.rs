@@ -34,9 +34,9 @@ pub(crate) fn served(etcd_options: ServerConfig, inspector: Inspector) -> Vec<Se
 fn start_etcd(options: ServerConfig, inspector: Inspector, context: &Context, setup: &mut Setup) -> Frontend {
     // This is the first front-end, so no port serves yet.
     mirror::defer_writes(&context.keyspaces);
-    let unready = match context.config.awaits_restore {
-        true => tokio::sync::watch::channel(Some("--restore-from has not finished".to_owned())).1,
-        false => context.unready(),
+    let unready = match context.config.awaits {
+        Some(awaited) => tokio::sync::watch::channel(Some(awaited.to_owned())).1,
+        None => context.unready(),
     };
     let config = ServerConfig {
         election_timeout: context.config.election_timeout,

@@ -91,8 +91,8 @@ pub struct Config {
     pub budgets: Budgets,
     /// The schedule of backups, if there is one.
     pub backup: Option<BackupSettings>,
-    /// Whether the member runs only so that `--restore-from` can fill it. It is then never ready.
-    pub awaits_restore: bool,
+    /// What a member that runs without its client ports waits for. It is then never ready.
+    pub awaits: Option<&'static str>,
     /// Whether a backup without a login may hold znodes that ACLs protect: by its flag, or because every client has a certificate.
     pub allows_anonymous_backups: bool,
     /// Where services may connect.
@@ -159,7 +159,7 @@ impl Config {
             jwt: JwtOptions::from_settings(settings)?,
             budgets: Budgets::from_settings(settings)?,
             backup: BackupSettings::from_settings(settings)?,
-            awaits_restore: false,
+            awaits: None,
             allows_anonymous_backups: settings.is_on("allow-anonymous-backups")?
                 || requires_client_certificates(settings),
             allow_outbound: settings.text("allow-outbound").parse().map_err(|error| {

@@ -55,6 +55,9 @@ pub enum Support {
 /// The flag whose values are the protocols' names.
 pub const CONSENSUS: &str = "consensus";
 
+/// The flag that makes a new cluster start with authentication on.
+pub const INITIAL_ROOT_HASH_FILE: &str = "initial-root-hash-file";
+
 /// All flags, the offered ones first and in the order of `--help`.
 pub fn all() -> impl Iterator<Item = &'static Flag> {
     SECTIONS.iter().flat_map(|(_, flags)| flags.iter()).chain(unsupported::FLAGS)

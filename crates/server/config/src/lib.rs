@@ -10,6 +10,7 @@ mod api;
 pub mod backup;
 mod budgets;
 mod certificates;
+pub mod check;
 mod config;
 mod data_dir;
 mod discovery;

@@ -124,6 +124,11 @@ impl Ports {
         self.advertise.iter().find(|port| port.name == name).map(|port| &port.url)
     }
 
+    /// The TLS settings of the ports that have a certificate of their own.
+    pub(crate) fn own_certificates(&self) -> impl Iterator<Item = tls::Options> {
+        self.listen.iter().filter_map(|port| port.options.tls(&self.client_tls))
+    }
+
     /// Binds every port. `tls` is that of the client port.
     ///
     /// # Errors

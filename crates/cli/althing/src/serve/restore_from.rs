@@ -83,7 +83,7 @@ impl Pending {
             ListenerKind::Everything,
         ));
         (config.ports, config.backup, config.jwt) = Default::default();
-        config.awaits_restore = true;
+        config.awaits = Some("--restore-from has not finished");
         tracing::info!(source, "clients are served once the cluster is restored");
         Ok(Some(pending))
     }

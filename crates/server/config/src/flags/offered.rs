@@ -1,6 +1,6 @@
 //! The flags that work, with their defaults and help texts.
 
-use super::{CONSENSUS, Flag, Support};
+use super::{CONSENSUS, Flag, INITIAL_ROOT_HASH_FILE, Support};
 
 const fn flag(name: &'static str, default: &'static str, help: &'static str) -> Flag {
     Flag::new(name, Support::Offered { default, help })
@@ -18,6 +18,7 @@ pub const SECTIONS: &[(&str, &[Flag])] = &[
     ("Cluster", CLUSTER),
     ("History", HISTORY),
     ("TLS", TLS),
+    ("TLS between members", PEER_TLS),
     ("Access", ACCESS),
     ("Services", SERVICES),
     ("Memory and disk", BUDGETS),
@@ -180,6 +181,13 @@ const TLS: &[Flag] = &[
     ),
     flag("trusted-ca-file", "", "PEM CA of client certificates; setting it requires them"),
     flag("auto-tls", "false", "Generate a self-signed certificate for client connections").switch(),
+    flag("self-signed-cert-validity", "1", "Years for which a generated certificate is valid"),
+    flag("cipher-suites", "", "Allowed TLS 1.2 cipher suites, comma-separated (default: all supported)"),
+    flag("tls-min-version", "TLS1.2", "Oldest TLS version for clients and peers: TLS1.2 or TLS1.3"),
+    flag("tls-max-version", "TLS1.3", "Newest TLS version for clients and peers: TLS1.2 or TLS1.3"),
+];
+
+const PEER_TLS: &[Flag] = &[
     flag("peer-cert-file", "", "PEM certificate for connections between members"),
     flag("peer-key-file", "", "PEM key of --peer-cert-file"),
     flag(
@@ -198,13 +206,14 @@ const TLS: &[Flag] = &[
     ),
     flag("peer-auto-tls", "false", "Generate a self-signed certificate for peers, and verify none").switch(),
     flag("peer-crl-file", "", "Revocation list for members' certificates"),
-    flag("self-signed-cert-validity", "1", "Years for which a generated certificate is valid"),
-    flag("cipher-suites", "", "Allowed TLS 1.2 cipher suites, comma-separated (default: all supported)"),
-    flag("tls-min-version", "TLS1.2", "Oldest TLS version for clients and peers: TLS1.2 or TLS1.3"),
-    flag("tls-max-version", "TLS1.3", "Newest TLS version for clients and peers: TLS1.2 or TLS1.3"),
 ];
 
 const ACCESS: &[Flag] = &[
+    flag(
+        INITIAL_ROOT_HASH_FILE,
+        "",
+        "Althing only: file with the bcrypt hash of root's first password; a new cluster turns authentication on before it serves clients",
+    ),
     flag("cors", "*", "Origins allowed to make cross-origin requests, comma-separated; *: all"),
     flag("host-whitelist", "*", "Host headers allowed without TLS, comma-separated; *: all"),
     flag(
