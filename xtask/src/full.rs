@@ -98,8 +98,12 @@ pub enum Part {
     ClusterBugbank,
     /// The manual builds with mdBook; its tutorial, each service's first example and the runbooks run as written
     Manual,
-    /// The tarball, unpacked outside the checkout: its own copy of the tutorial, and Patroni on it
+    /// The release workflow, and the tarball outside the checkout: its own copy of the tutorial, and Patroni on it
     Package,
+    /// The Debian package under systemd: the unit's sandbox, and configured paths and ports; needs root
+    Systemd,
+    /// The Helm chart and the image on a real kubelet, under load, and upgrades from the released chart; needs root
+    Kubelet,
 }
 
 /// Runs `parts`, or all parts if there are none. A part that fails does not stop the others.
@@ -274,7 +278,12 @@ impl Part {
                 suite(&["manual"])?;
                 suite(&["runbooks", "--released", &released::build(released::LATEST)?])
             }
-            Part::Package => try_tarball(&package::run(None)?),
+            Part::Package => {
+                package::checks::workflow()?;
+                try_tarball(&package::run(None)?.tarball)
+            }
+            Part::Systemd => package::checks::systemd(),
+            Part::Kubelet => package::checks::kubelet(),
         }
     }
 }

@@ -38,7 +38,7 @@ enum Task {
         /// Only these parts [default: all]
         parts: Vec<full::Part>,
     },
-    /// Write a tarball and a .deb to target/package
+    /// Write a tarball, a .deb, a container image and their checksums to target/package
     Package {
         /// Package this build, such as target/dist/althing, instead of compiling one
         #[arg(long, value_name = "FILE")]

@@ -1,6 +1,10 @@
-//! `cargo xtask package`: a tarball, a Debian package and the binary's debug information, in `target/package/`.
+//! `cargo xtask package`: the files of a release, in `target/package/`.
 //!
-//! Both packages hold the same tree. The tarball is unpacked into `/usr/local`, and the Debian package installs it in `/usr`.
+//! They are a tarball, a Debian package, a container image, the binary's debug information, and their checksums. The first two
+//! hold the same tree: the tarball is unpacked into `/usr/local`, and the Debian package installs it in `/usr`.
+
+pub mod checks;
+mod image;
 
 use std::env::consts::{ARCH, OS};
 use std::fs;
@@ -8,7 +12,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use anyhow::Context;
+use anyhow::{Context, ensure};
 
 use crate::command::{self, Profile, output, root, target_dir};
 
@@ -16,6 +20,9 @@ use crate::command::{self, Profile, output, root, target_dir};
 pub const MAINTAINER_SCRIPTS: [&str; 3] = ["ops/debian/postinst", "ops/debian/prerm", "ops/debian/postrm"];
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
+
+/// Lists the files of the last run. The release workflow publishes those.
+const CHECKSUMS: &str = "SHA256SUMS";
 
 /// Files of the repository, and their places below the prefix.
 const COPIED: [(&str, &str); 5] = [
@@ -38,11 +45,21 @@ const GENERATED: [(&[&str], &str); 4] = [
     (&["completions", "fish"], "share/fish/vendor_completions.d/althing.fish"),
 ];
 
-/// Packages `binary`, or else a new build. Returns the tarball.
+/// The files that users install.
+pub struct Packages {
+    /// For `/usr/local`.
+    pub tarball: PathBuf,
+    /// For Debian and Ubuntu.
+    pub deb: PathBuf,
+    /// An OCI archive.
+    pub image: PathBuf,
+}
+
+/// Packages `binary`, or else the release build.
 ///
 /// # Errors
-/// The build fails, or `objcopy`, `objdump`, `tar` or `dpkg-deb` is missing.
-pub fn run(binary: Option<PathBuf>) -> anyhow::Result<PathBuf> {
+/// The build fails, the binary is of another version, or `objcopy`, `objdump`, `tar` or `dpkg-deb` is missing.
+pub fn run(binary: Option<PathBuf>) -> anyhow::Result<Packages> {
     let binary = match binary {
         Some(path) => path.canonicalize().with_context(|| format!("cannot find {}", path.display()))?,
         None => {
@@ -50,8 +67,10 @@ pub fn run(binary: Option<PathBuf>) -> anyhow::Result<PathBuf> {
             Profile::Release.dir().join("althing")
         }
     };
+    check_version(&output(Command::new(&binary).arg("version"))?)?;
     let (out, staging) = (target_dir().join("package"), tempfile::tempdir()?);
-    fs::create_dir_all(&out)?;
+    // A run that fails must not leave the checksums of earlier files.
+    install(&out.join(CHECKSUMS), "", 0o644)?;
     let name = format!("althing-{VERSION}-{ARCH}-{OS}");
     let (prefix, debug) = (staging.path().join(&name), out.join(format!("{name}.debug")));
     stage(&binary, &prefix, &debug)?;
@@ -68,9 +87,40 @@ pub fn run(binary: Option<PathBuf>) -> anyhow::Result<PathBuf> {
     )?;
     report(tarball.display(), &tarball)?;
     report(debug.display(), &debug)?;
-    let deb = build_deb(&prefix, &staging.path().join("deb"), &out)?;
+    let symbols = output(Command::new("objdump").arg("-T").arg(&binary))?;
+    let glibc = newest_glibc(&symbols).context("the binary is not linked against glibc")?;
+    let tree = staging.path().join("deb");
+    let deb = build_deb(&prefix, glibc, &tree, &out)?;
     report(deb.display(), &deb)?;
-    Ok(tarball)
+    let image = out.join(format!("{name}.oci.tar"));
+    image::build(&tree.join("usr/bin/althing"), glibc, &image)
+        .context("the tarball and the .deb are written, but not the image")?;
+    report(image.display(), &image)?;
+    install(&out.join(CHECKSUMS), checksums(&[&tarball, &deb, &image, &debug])?, 0o644)?;
+    println!("{:>9}  {}", "", out.join(CHECKSUMS).display());
+    Ok(Packages { tarball, deb, image })
+}
+
+/// The files are named for the workspace's version, so `althing version` must have printed that one.
+fn check_version(printed: &str) -> anyhow::Result<()> {
+    let is_ours = printed.split_whitespace().take(2).eq(["althing", VERSION]);
+    ensure!(is_ours, "the packages would be named {VERSION}, but the binary is {:?}", printed.trim());
+    Ok(())
+}
+
+/// The lines that `sha256sum --check` reads in the files' directory.
+fn checksums(files: &[&Path]) -> anyhow::Result<String> {
+    let line = |file: &&Path| {
+        let name = file.file_name().context("a file has a name")?;
+        Ok(format!("{}  {}\n", sha256(file)?, name.display()))
+    };
+    files.iter().map(line).collect()
+}
+
+/// A file's checksum, in hexadecimal.
+fn sha256(file: &Path) -> anyhow::Result<String> {
+    let printed = output(Command::new("sha256sum").stdin(fs::File::open(file)?))?;
+    Ok(printed.split(' ').next().context("sha256sum printed nothing")?.to_owned())
 }
 
 /// Lays out the installed tree below `prefix`, and moves the binary's symbols into `debug`.
@@ -96,7 +146,7 @@ fn stage(binary: &Path, prefix: &Path, debug: &Path) -> anyhow::Result<()> {
 }
 
 /// Moves `prefix` into the package tree `tree`, and builds the package from it.
-fn build_deb(prefix: &Path, tree: &Path, out: &Path) -> anyhow::Result<PathBuf> {
+fn build_deb(prefix: &Path, glibc: (u32, u32), tree: &Path, out: &Path) -> anyhow::Result<PathBuf> {
     let architecture = output(Command::new("dpkg").arg("--print-architecture"))
         .context("the tarball is written, but a .deb needs dpkg")?;
     let (architecture, usr) = (architecture.trim(), tree.join("usr"));
@@ -110,10 +160,8 @@ fn build_deb(prefix: &Path, tree: &Path, out: &Path) -> anyhow::Result<PathBuf> 
         let place = script.replace("ops/debian", "DEBIAN");
         install(&tree.join(place), fs::read(root().join(script))?, 0o755)?;
     }
-    let binary = usr.join("bin/althing");
-    let symbols = output(Command::new("objdump").arg("-T").arg(&binary))?;
-    let (major, minor) = newest_glibc(&symbols).context("the binary is not linked against glibc")?;
-    let size_kib = fs::metadata(&binary)?.len() / 1024;
+    let (major, minor) = glibc;
+    let size_kib = fs::metadata(usr.join("bin/althing"))?.len() / 1024;
     let control = format!(
         "Package: althing\n\
          Version: {VERSION}\n\
@@ -163,5 +211,22 @@ mod tests {
             "(GLIBC_2.9) pipe2\n(GLIBC_2.34) pthread_create\n(GLIBC_2.2.5) read\n(GLIBC_PRIVATE) x\n";
         assert_eq!(newest_glibc(symbols), Some((2, 34)));
         assert_eq!(newest_glibc("(GCC_3.0) _Unwind_Resume"), None);
+    }
+
+    #[test]
+    fn a_binary_of_another_version_is_refused() {
+        assert!(check_version(&format!("althing {VERSION} (speaks the etcd v3 API)\n")).is_ok());
+        assert!(check_version(&format!("althing {VERSION}1 (speaks the etcd v3 API)\n")).is_err());
+        assert!(check_version("").is_err());
+    }
+
+    /// The checksum is the first example of FIPS 180-2.
+    #[test]
+    fn checksums_name_files_without_their_directory() {
+        let dir = tempfile::tempdir().unwrap();
+        let file = dir.path().join("a.deb");
+        fs::write(&file, "abc").unwrap();
+        let expected = "ba7816bf8f01cfea414140de5dae2223b00361a396177a9cb410ff61f20015ad  a.deb\n";
+        assert_eq!(checksums(&[&file]).unwrap(), expected);
     }
 }
