@@ -1,6 +1,7 @@
 //! `althing serve`: a process that runs one member, started by etcd's own flags.
 
 mod args;
+mod first_start;
 #[cfg(feature = "fuzzing")]
 pub mod fuzzing;
 pub mod notify;

@@ -23,8 +23,8 @@ use serving::client_port::ListenerKind;
 use tokio::runtime::Runtime;
 
 use super::args::ServeArgs;
+use super::first_start::Pending;
 use super::notify;
-use super::restore_from::Pending;
 use super::signals::shutdown_requested;
 use crate::failure::{Failure, Outcome};
 use crate::{logging, output};
@@ -113,9 +113,9 @@ async fn serve(
     let why = tokio::select! {
         why = host.shutdown => why,
         fault = member.failed() => return Err(ended(member, fault, config, host.restart).await),
-        restored = announced => {
-            restored?;
-            tracing::info!("the cluster is restored: restarting to serve clients");
+        prepared = announced => {
+            prepared?;
+            tracing::info!("the new cluster is prepared: restarting to serve clients");
             std::mem::forget(member.stop().await);
             return Err(Failure::new(format_args!("this process cannot restart itself: {}", (host.restart)())).next("start the member again"));
         }
