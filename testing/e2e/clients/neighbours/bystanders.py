@@ -1,14 +1,23 @@
 """The well-behaved clients of the same member. They run in a process of their own, so the greedy one's Python does not delay them."""
 
 import time
+from dataclasses import dataclass
 from multiprocessing.connection import Connection
 
 from kazoo.client import KazooClient
 from wire import Http, Lines, resp
 
 
+@dataclass
+class Served:
+    """What the bystanders got in one phase."""
+
+    rounds: int  # each is one request of every kind
+    p99_ms: dict[str, float]
+
+
 def serve(ports: dict[str, int], control: Connection) -> None:
-    """Holds a lease and a session. Answers each message with the p99 of each kind of request since the last, in milliseconds."""
+    """Holds a lease and a session. Answers each message with what was served since the last."""
     etcd, redis = Http(ports["client"], "127.0.0.1"), Lines(ports["quiet"], "127.0.0.1")
     zookeeper = KazooClient(f"127.0.0.1:{ports['zookeeper']}", timeout=4)
     zookeeper.start(60)
@@ -28,4 +37,5 @@ def serve(ports: dict[str, int], control: Connection) -> None:
                 assert request(), f"a bystander's {name} failed"
                 times[name].append(1000 * (time.monotonic() - started))
         control.recv()
-        control.send({name: sorted(taken)[len(taken) * 99 // 100] for name, taken in times.items()})
+        p99_ms = {name: sorted(taken)[len(taken) * 99 // 100] for name, taken in times.items()}
+        control.send(Served(len(times["put"]), p99_ms))

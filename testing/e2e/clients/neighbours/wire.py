@@ -44,7 +44,8 @@ class Http:
         return response.status, response.read().decode()
 
     def etcd(self, path: str, **fields: Any) -> dict[str, Any]:
-        return json.loads(self.call("POST", "/v3/" + path, etcd_json(fields))[1])
+        reply: dict[str, Any] = json.loads(self.call("POST", "/v3/" + path, etcd_json(fields))[1])
+        return reply
 
 
 def etcd_json(fields: dict[str, Any]) -> bytes:

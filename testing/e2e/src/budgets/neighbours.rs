@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::process::Command;
 
-use anyhow::ensure;
+use anyhow::{Context, ensure};
 use cluster::Cluster;
 use cluster::tools::{self, Althing};
 
@@ -23,7 +23,7 @@ pub struct NeighboursOptions {
 /// Runs the suite, and prints the other clients' latency.
 ///
 /// # Errors
-/// A member ends or exceeds its memory, a lease or session expires, or the doctor misses a cause.
+/// A member ends or exceeds its memory, a lease or session expires, the other clients wait behind the greedy one, or the doctor misses a cause.
 pub fn run(althing: &Althing, options: &NeighboursOptions) -> anyhow::Result<()> {
     let python = tools::python_with("python-kazoo", &["kazoo==2.11.0"])?;
     let mut cluster = Cluster::plan(althing, 3)?
@@ -36,10 +36,11 @@ pub fn run(althing: &Althing, options: &NeighboursOptions) -> anyhow::Result<()>
     }
     let mut ports = BTreeMap::from(PORTS.map(|name| (name, cluster.port(name, 0))));
     ports.extend([("client", cluster.nodes[0].client_port), ("peer", cluster.nodes[0].peer_port)]);
+    let pid = cluster.pid(0).context("the first member has ended")?;
     let status = Command::new(python)
         .arg("-B")
         .arg(tools::scripts_dir().join("clients/neighbours/main.py"))
-        .args([serde_json::to_string(&ports)?, options.elements.to_string()])
+        .args([serde_json::to_string(&ports)?, pid.to_string(), options.elements.to_string()])
         .args(&options.ports)
         .env("ALTHING", cluster.program())
         .env("ALTHING_ENDPOINTS", cluster.endpoints())
