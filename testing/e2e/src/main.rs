@@ -105,6 +105,10 @@ enum Suite {
     Budgets,
     /// Each port in turn has a greedy client; no member ends, and the other clients keep their leases and sessions.
     Neighbours(e2e::budgets::neighbours::NeighboursOptions),
+    /// While a busy keyspace's sync hangs, its member answers PING, reads another keyspace and keeps leases alive.
+    HungSync,
+    /// The allocations and system calls of a SET, a GET and a put are within their budgets.
+    RequestCosts(e2e::request_costs::RequestCostsOptions),
     /// Data directories that the released version wrote open whole.
     Released(e2e::released::ReleasedOptions),
     /// Replace released members one at a time under load, go back, and finalize; nothing acknowledged may be lost.
@@ -156,6 +160,8 @@ fn main() -> anyhow::Result<()> {
         Suite::Tracing => e2e::tracing::run(&althing),
         Suite::Budgets => e2e::budgets::run(&althing),
         Suite::Neighbours(options) => e2e::budgets::neighbours::run(&althing, &options),
+        Suite::HungSync => e2e::hung_sync::run(&althing),
+        Suite::RequestCosts(options) => e2e::request_costs::run(&althing, &options),
         Suite::BadInput => e2e::bad_input::run(&althing),
     }
 }

@@ -1,12 +1,11 @@
 //! The leader's disk is stuck: what is asked of the others has a quorum without it, and must not wait for it.
 
-use std::fs;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
 use cluster::Cluster;
 use cluster::tools::Althing;
-use cluster::tracer::Tracer;
+use cluster::tracer::{Tracer, is_traced};
 use etcd_proto::etcdserverpb as pb;
 use pb::KvClient;
 use tokio::runtime::Runtime;
@@ -57,15 +56,4 @@ async fn write(endpoint: &str) -> anyhow::Result<()> {
             .with_context(|| format!("write {number} still waits after {WRITE_LIMIT:?}"))??;
     }
     Ok(())
-}
-
-/// Whether every thread of a process is traced.
-fn is_traced(pid: u32) -> anyhow::Result<bool> {
-    for thread in fs::read_dir(format!("/proc/{pid}/task"))? {
-        let Ok(status) = fs::read_to_string(thread?.path().join("status")) else { continue }; // it has ended
-        if status.lines().any(|line| line.split_whitespace().eq(["TracerPid:", "0"])) {
-            return Ok(false);
-        }
-    }
-    Ok(true)
 }
