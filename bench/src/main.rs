@@ -5,6 +5,7 @@
 mod client;
 mod complaints;
 mod etcd;
+mod instructions;
 mod machine;
 mod peers;
 mod protocols;
@@ -25,6 +26,8 @@ enum Bench {
     Peers(peers::Flags),
     /// Measure nothing, and write the saved results of `peers` into the manual and the README again
     Page,
+    /// The instructions that a request takes, under callgrind; fails if one is 3 % over its budget
+    Instructions(instructions::Flags),
     /// Compaction, large ranges, watches and leases: what etcd's users complain about, brought about on both
     Complaints(complaints::Flags),
     /// Every protocol, with so many replicas that one, two and three faults are survived
@@ -37,6 +40,7 @@ fn main() -> anyhow::Result<()> {
     match Bench::parse() {
         Bench::Peers(flags) => peers::run(&flags),
         Bench::Page => peers::page::write(),
+        Bench::Instructions(flags) => instructions::run(&flags),
         Bench::Complaints(flags) => complaints::run(&flags),
         Bench::Protocols(flags) => protocols::run(&flags),
         Bench::Transactions(flags) => transactions::run(&flags),

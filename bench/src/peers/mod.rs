@@ -2,9 +2,11 @@
 
 mod etcd;
 mod failover;
+mod hung_sync;
 mod idle;
 mod memcached;
 mod memory;
+mod neighbours;
 mod nginx;
 pub mod page;
 mod results;
@@ -74,6 +76,10 @@ enum Part {
     Nginx,
     /// The time from a leader's SIGKILL to the next acknowledged write
     Failover,
+    /// The latency of a quiet client while others flood the server
+    Neighbours,
+    /// The latency of other requests while a keyspace's sync hangs
+    HungSync,
 }
 
 /// # Errors
@@ -140,11 +146,16 @@ impl Part {
                 failover::measure(run);
                 Ok(())
             }
+            Part::Neighbours => neighbours::measure(run),
+            Part::HungSync => {
+                hung_sync::measure(run);
+                Ok(())
+            }
         }
     }
 
     /// As on the command line.
     fn name(self) -> String {
-        format!("{self:?}").to_lowercase()
+        self.to_possible_value().expect("no part is hidden").get_name().to_owned()
     }
 }

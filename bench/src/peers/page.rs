@@ -22,7 +22,7 @@ struct Comparison {
     introduction: &'static str,
 }
 
-const COMPARISONS: [Comparison; 4] = [
+const COMPARISONS: [Comparison; 6] = [
     Comparison {
         kind: Kind::Throughput,
         title: "Throughput",
@@ -46,6 +46,38 @@ const COMPARISONS: [Comparison; 4] = [
         title: "Failover",
         noun: "failover time",
         introduction: "The figures are the milliseconds for which no write succeeds after the leader is killed, so a lower ratio is better.",
+    },
+    Comparison {
+        kind: Kind::Latency,
+        title: "Latency of a neighbour",
+        noun: "p99 latency",
+        introduction: "The figures are the 99th percentile of a quiet client's requests, in microseconds, so a lower ratio is better.",
+    },
+    Comparison {
+        kind: Kind::Slowdown,
+        title: "Slowdown of a neighbour",
+        noun: "slowdown by a flood",
+        introduction: "The figures are that percentile divided by the one without a flood, so a lower ratio is better.",
+    },
+];
+
+/// A table of figures that have no peer.
+struct Solo {
+    kind: Kind,
+    title: &'static str,
+    introduction: &'static str,
+}
+
+const SOLOS: [Solo; 2] = [
+    Solo {
+        kind: Kind::Shards,
+        title: "Shards",
+        introduction: "These figures show what more shards cost on three members. Each shard is one consensus group.",
+    },
+    Solo {
+        kind: Kind::HungSync,
+        title: "A hung sync",
+        introduction: "The figures are the longest request, in milliseconds, while a sync of a busy keyspace hangs for 5 s.",
     },
 ];
 
@@ -131,12 +163,13 @@ fn sections(results: &Results) -> String {
         text += &section(title, introduction, &titles.collect::<Vec<_>>(), rows);
     }
     let titles: Vec<_> = ["Figure", "Althing"].into_iter().chain(baseline).map(str::to_owned).collect();
-    let rows = of_kind(results, Kind::Shards).map(|row| {
-        vec![row.workload.clone(), figure(row.ours), row.baseline.map(figure).unwrap_or_default()]
-    });
-    let introduction =
-        "These figures show what more shards cost on three members. Each shard is one consensus group.";
-    text + &section("Shards", introduction, &titles, rows)
+    for Solo { kind, title, introduction } in SOLOS {
+        let rows = of_kind(results, kind).map(|row| {
+            vec![row.workload.clone(), figure(row.ours), row.baseline.map(figure).unwrap_or_default()]
+        });
+        text += &section(title, introduction, &titles, rows);
+    }
+    text
 }
 
 /// Nothing if there are no rows. Cells that have no title are left out.

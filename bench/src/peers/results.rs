@@ -54,8 +54,14 @@ pub enum Kind {
     Memory,
     /// Milliseconds.
     Failover,
+    /// The 99th percentile, in microseconds.
+    Latency,
+    /// The 99th percentile beside a flood, divided by the usual one.
+    Slowdown,
     /// It has no peer, and its workload names the unit.
     Shards,
+    /// The longest request, in milliseconds. It has no peer.
+    HungSync,
 }
 
 impl Build {

@@ -218,10 +218,37 @@ impl Target<'_> {
     }
 }
 
-/// The client's own rate, which leaves out its start and end. It fails at the first error reply.
+/// The client's own rate, which leaves out its start and end.
 fn benchmark(port: u16, arguments: &str, extent: &Extent) -> anyhow::Result<f64> {
+    benchmark_column(port, arguments, "rps", extent)
+}
+
+/// One column of `valkey-benchmark`'s report. It fails at the first error reply.
+pub fn benchmark_column(port: u16, arguments: &str, name: &str, extent: &Extent) -> anyhow::Result<f64> {
     let arguments = format!("-h 127.0.0.1 -p {port} --csv {arguments}");
     let output = tools::run(client(program("valkey-benchmark")?, extent).args(arguments.split(' ')))?;
-    let rate = output.lines().find_map(|line| line.split("\",\"").nth(1)?.parse().ok());
-    rate.with_context(|| format!("valkey-benchmark printed no rate: {output}"))
+    column(&output, name).with_context(|| format!("valkey-benchmark printed no {name}: {output}"))
+}
+
+/// Every cell is quoted. In cluster mode, other lines come first.
+fn column(output: &str, name: &str) -> Option<f64> {
+    let mut rows =
+        output.lines().filter_map(|line| Some(line.strip_prefix('"')?.strip_suffix('"')?.split("\",\"")));
+    let place = rows.next()?.position(|title| title == name)?;
+    rows.next()?.nth(place)?.parse().ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_column_is_found_by_its_title() {
+        let output =
+            "Cluster has 3 nodes\n\"test\",\"rps\",\"p99_latency_ms\"\n\"eval f(a,b)\",\"500.5\",\"0.25\"\n";
+        assert_eq!(
+            ["rps", "p99_latency_ms", "p50"].map(|name| column(output, name)),
+            [Some(500.5), Some(0.25), None]
+        );
+    }
 }
