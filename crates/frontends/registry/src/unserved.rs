@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use service_catalog::{Catalog, Status};
+use service_catalog::{Catalog, Status, list_command};
 use serving::health::{Condition, Report};
 
 /// How long after the last lookup a service is reported.
@@ -28,8 +28,7 @@ impl Unserved {
         for service in lookups.keys() {
             let cause =
                 format!("clients look up the service {service}, and all of its instances fail their checks");
-            let advice =
-                format!("start or mend an instance; althing service list {service} shows their checks");
+            let advice = format!("start or mend an instance; {} shows their checks", list_command(service));
             report.add(
                 Condition::critical("service_without_instance", cause, advice).about("service", service),
             );

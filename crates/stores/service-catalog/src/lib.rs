@@ -8,11 +8,13 @@
 //! structure: a clone costs a few reference counts, a change copies only the paths that it touches, and two versions can be
 //! compared in time proportional to their difference.
 
+mod advice;
 mod catalog;
 mod model;
 mod rows;
 mod service;
 
+pub use advice::list_command;
 pub use catalog::{Catalog, Indexes};
 pub use model::{
     Check, CheckKind, FromFiles, HttpCheck, Instance, Key, Node, NodeKind, Schedule, Status, Weights,

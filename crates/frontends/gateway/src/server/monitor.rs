@@ -12,6 +12,7 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use metrics::{Counter, HistogramSnapshot};
+use service_catalog::list_command;
 use serving::health::{Condition, ErrorKind, Report, Requests};
 use serving::http::{Body, full_body};
 use serving::prometheus::{self, Collector, Text, quoted};
@@ -276,8 +277,7 @@ fn without_instance(name: &str, route: &ActiveRoute) -> Option<Condition> {
     let mut censuses = route.pools.iter().map(|pool| pool.status().0);
     censuses.all(|census| census.available + census.ejected == 0).then(|| {
         let cause = format!("the route {name} has no healthy instance of {service}, and answers 503");
-        let advice =
-            format!("start or register an instance; althing service list {service} shows their checks");
+        let advice = format!("start or register an instance; {} shows their checks", list_command(service));
         Condition::critical("route_without_instance", cause, advice)
             .about("service", service)
             .failing_route(name)

@@ -5,6 +5,7 @@ use consensus_dispatch::ProtocolName;
 use super::facts::{Facts, Finding, Member, Origin};
 use super::problems::{CONDITION, DISKS_HUNG, DISKS_SLOW, LINKS_BROKEN, MEMBERS_DOWN};
 use client::{CallError, Cause};
+use report::escape::shell_word;
 use report::output::size;
 use serving::health::Condition;
 
@@ -132,7 +133,8 @@ fn silent(member: &Member) -> Option<Finding> {
     let finding = match cause {
         _ if !member.has_started => {
             let next = format!(
-                "start it with the command from althing members add, or run althing members remove {name}"
+                "start it with the command from althing members add, or run althing members remove {}",
+                shell_word(name)
             );
             Finding::wrong("member", format_args!("{name} was added and has never started"), next)
         }
