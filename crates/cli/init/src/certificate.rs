@@ -1,0 +1,118 @@
+//! A member's certificate: kept while it works, and otherwise issued or requested for the key that the member has.
+
+use std::path::{Path, PathBuf};
+
+use rcgen::{CertificateParams, ExtendedKeyUsagePurpose, IsCa, KeyUsagePurpose};
+use report::failure::{Failure, chain};
+use tls::rustls::pki_types::ServerName;
+use tls::rustls::{ClientConnection, Connection, ServerConnection};
+use tls::{Options, Tls};
+
+use crate::authority::{self, Authority, DAY, Purpose};
+use crate::files::{Access, Directory};
+use crate::roster::Member;
+
+const VALID_DAYS: u32 = 365;
+
+/// One of a member's two certificates.
+pub struct Identity<'a> {
+    pub member: &'a Member,
+    pub authority: &'a Authority,
+}
+
+pub enum Issued {
+    Valid,
+    /// The CA's key is elsewhere. `why` says why `certificate` has to be replaced.
+    Requested {
+        request: String,
+        certificate: PathBuf,
+        why: String,
+    },
+}
+
+impl Identity<'_> {
+    /// Gives the member a key if it has none, and a certificate if it `renews` or has none that works.
+    pub fn prepare(&self, credentials: &mut Directory, renews: bool) -> Result<Issued, Failure> {
+        let (file, key) = (self.file("pem"), authority::create_key(credentials, &self.file("key"))?);
+        let why = match self.verify(credentials) {
+            _ if !credentials.file(&file).exists() => "new".to_owned(),
+            Err(failure) => failure.what().to_owned(),
+            Ok(()) if renews => "to renew it".to_owned(),
+            Ok(()) => return Ok(Issued::Valid),
+        };
+        let requested = self.params()?;
+        let mut params = requested.clone();
+        params.serial_number = authority::serial_number();
+        params.is_ca = IsCa::ExplicitNoCa;
+        params.use_authority_key_identifier_extension = true;
+        let Some(issued) = self.authority.sign(&params, &key)? else {
+            let request =
+                requested.serialize_request(&key).and_then(|request| request.pem()).map_err(Failure::new)?;
+            return Ok(Issued::Requested { request, certificate: credentials.file(&file), why });
+        };
+        self.verify_file(credentials, credentials.scratch(&issued)?.path()).map_err(|failure| {
+            let (ca, name) = (self.authority.purpose.certificate_file(), &self.member.name);
+            Failure::new(format_args!(
+                "the CA in {ca} cannot issue a certificate for {name}: {}",
+                failure.what()
+            ))
+        })?;
+        credentials.update(&file, &issued, Access::Public)?;
+        Ok(Issued::Valid)
+    }
+
+    /// Checks that whoever trusts the authority accepts the member's certificate at its address.
+    pub fn verify(&self, credentials: &Directory) -> Result<(), Failure> {
+        self.verify_file(credentials, &credentials.file(&self.file("pem")))
+    }
+
+    fn verify_file(&self, credentials: &Directory, certificate: &Path) -> Result<(), Failure> {
+        let trusted = credentials.scratch(&self.authority.trusted())?;
+        let options = Options {
+            cert_file: Some(certificate.to_owned()),
+            key_file: Some(credentials.file(&self.file("key"))),
+            trusted_ca_file: Some(trusted.path().to_owned()),
+            // A member presents its peer certificate when it dials, too.
+            requires_certificate: self.authority.purpose == Purpose::Peers,
+            ..Options::default()
+        };
+        shake_hands(options, &self.member.address)
+            .map_err(|error| Failure::new(tls::explain(&*error).unwrap_or_else(|| chain(&*error))))
+    }
+
+    fn params(&self) -> Result<CertificateParams, Failure> {
+        let mut hosts = vec![self.member.name.clone(), self.member.address.clone()];
+        hosts.dedup();
+        let mut params = authority::params(&self.member.name, VALID_DAYS * DAY);
+        params.subject_alt_names = CertificateParams::new(hosts).map_err(Failure::new)?.subject_alt_names;
+        params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
+        params.extended_key_usages =
+            vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
+        Ok(params)
+    }
+
+    fn file(&self, ending: &str) -> String {
+        format!("{}.{ending}", self.authority.purpose.identity())
+    }
+}
+
+/// A handshake in memory, by the code that members and clients use.
+fn shake_hands(options: Options, host: &str) -> Result<(), Box<dyn std::error::Error>> {
+    let name = ServerName::try_from(host.to_owned())?;
+    let mut receiver = Connection::from(ServerConnection::new(Tls::accepting(options.clone())?.latest())?);
+    let mut sender = Connection::from(ClientConnection::new(Tls::dialing(options)?.latest(), name)?);
+    while sender.is_handshaking() || receiver.is_handshaking() {
+        let mut flight = Vec::new();
+        while sender.wants_write() {
+            sender.write_tls(&mut flight)?;
+        }
+        assert!(!flight.is_empty(), "the two sides of a handshake take turns");
+        let mut unread = &flight[..];
+        while !unread.is_empty() {
+            receiver.read_tls(&mut unread)?;
+            receiver.process_new_packets()?;
+        }
+        std::mem::swap(&mut sender, &mut receiver);
+    }
+    Ok(())
+}

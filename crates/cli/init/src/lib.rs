@@ -1,0 +1,155 @@
+//! `althing init`: the configuration, certificates and keys of a secured cluster.
+//!
+//! ```text
+//!   cluster.yaml (the members) ─┐      ┌─▶ NAME/althing.yaml   a member's /etc/althing.yaml
+//!   member.yaml (the settings) ─┼──────┼─▶ NAME/althing/       its /etc/althing
+//!   the CAs, keys and password ─┘      └─▶ admin.env, deploy   for the administrator
+//! ```
+//!
+//! Every run brings the right side up to date with the left, and creates what a new cluster lacks. So an interrupted run can be repeated.
+//!
+//! Invariants:
+//! - `KeysStay`: no key is overwritten or deleted, and one that a cluster has lost is not replaced by a new one.
+//! - `CheckedFirst`: nothing is written for members or settings that are refused.
+//! - `Verified`: a certificate is written only after a TLS handshake with it has succeeded.
+//!
+//! Not here: it contacts no member. The script `deploy` copies the files.
+
+mod admin_env;
+mod args;
+mod authority;
+mod certificate;
+mod files;
+mod roster;
+mod secrets;
+mod template;
+
+use std::path::Path;
+use std::process::ExitCode;
+
+use report::escape::shell_word;
+use report::failure::{Failure, Outcome};
+use report::output;
+
+pub use args::InitArgs;
+use authority::{Authority, Purpose};
+use certificate::{Identity, Issued};
+use files::{Access, Directory};
+use roster::{Member, Roster};
+use template::Template;
+
+const DEPLOY: &str = "deploy";
+/// In a member's directory, which becomes its `/etc`.
+const CONFIGURATION: &str = "althing.yaml";
+const CREDENTIALS: &str = "althing";
+
+/// Brings the directory up to date, and prints what has changed.
+///
+/// # Errors
+/// A member or a setting is refused, a file cannot be read or written, or a certificate has to be signed elsewhere.
+pub fn run(args: &InitArgs) -> Outcome {
+    let mut top = Directory::at(args.dir.clone());
+    let stored = Roster::read(&top)?;
+    let is_new = stored.is_none();
+    let roster = Roster::next(stored, &args.members, args.add.as_ref())?;
+    let template = Template::read(&top)?.with_services(&args.services).with_settings(&args.set);
+    let configurations = template.configurations(&roster)?;
+    let environment = admin_env::text(top.path(), &template, &roster)?;
+
+    let has_created_key = secrets::prepare(&mut top, is_new)?;
+    let mut authorities = Vec::new();
+    for purpose in Purpose::ALL {
+        authorities.push(prepare_authority(&mut top, purpose, args, &roster, is_new)?);
+    }
+    template.write(&mut top)?;
+    roster.write(&mut top)?;
+    top.update(admin_env::FILE, &environment, Access::Private)?;
+    top.create_if_missing(DEPLOY, Access::Executable, || Ok(include_str!("deploy.sh").to_owned()))?;
+    if has_created_key {
+        let key = top.file(secrets::DATA_KEY);
+        output::line(format_args!(
+            "keep a copy of {}: without it, no data or backup can be read",
+            shown(&key)
+        ))?;
+    }
+
+    let mut requests = Vec::new();
+    for (member, configuration) in roster.members().iter().zip(&configurations) {
+        requests.extend(write_member(&mut top, member, configuration, &authorities, args.renew)?);
+    }
+    if !requests.is_empty() {
+        return Err(Failure::new(format_args!(
+            "your CA has to sign these requests:\n  {}",
+            requests.join("\n  ")
+        ))
+        .next("save each certificate, followed by any intermediate ones, and run `althing init` again"));
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+fn prepare_authority(
+    top: &mut Directory,
+    purpose: Purpose,
+    args: &InitArgs,
+    roster: &Roster,
+    is_new: bool,
+) -> Result<Authority, Failure> {
+    let mut authority = Authority::open(top, purpose, is_new)?;
+    if args.new_ca.contains(&purpose) {
+        authority = authority.add_successor(top)?;
+        output::line(format_args!("{}: added a new CA", purpose.certificate_file()))?;
+    }
+    if args.drop_old_ca.contains(&purpose) {
+        authority = authority.without_predecessors()?;
+        for member in roster.members() {
+            let credentials = top.below(&member.name).below(CREDENTIALS);
+            Identity { member, authority: &authority }.verify(&credentials).map_err(|failure| {
+                Failure::new(format_args!("{} still needs the old CA: {}", member.name, failure.what()))
+                    .next("run `althing init --renew`, and deploy every member")
+            })?;
+        }
+        top.update(purpose.certificate_file(), &authority.trusted(), Access::Public)?;
+        output::line(format_args!("{}: only the new CA is left", purpose.certificate_file()))?;
+    }
+    Ok(authority)
+}
+
+/// Returns a line for each certificate that has to be signed elsewhere.
+fn write_member(
+    top: &mut Directory,
+    member: &Member,
+    configuration: &str,
+    authorities: &[Authority],
+    renews: bool,
+) -> Result<Vec<String>, Failure> {
+    let mut etc = top.below(&member.name);
+    let mut credentials = etc.below(CREDENTIALS);
+    let is_new = !etc.path().exists();
+    secrets::copy(top, &mut credentials)?;
+    let mut requests = Vec::new();
+    for authority in authorities {
+        credentials.update(authority.purpose.certificate_file(), &authority.trusted(), Access::Public)?;
+        match (Identity { member, authority }).prepare(&mut credentials, renews)? {
+            Issued::Valid => {}
+            Issued::Requested { request, certificate, why } => {
+                let file = format!("{}-{}.csr", member.name, authority.purpose.identity());
+                top.update(&file, &request, Access::Public)?;
+                requests.push(format!("{}, for {} ({why})", shown(&top.file(&file)), shown(&certificate)));
+            }
+        }
+    }
+    etc.update(CONFIGURATION, configuration, Access::Public)?;
+    let changed = [etc.written(), credentials.written()].concat();
+    let state = match (is_new, changed.is_empty()) {
+        (true, _) => "created".to_owned(),
+        (false, true) => "unchanged".to_owned(),
+        (false, false) => format!("changed {}", changed.join(", ")),
+    };
+    output::line(format_args!("{}: {state}", member.name))?;
+    Ok(requests)
+}
+
+/// A path as the user would type it.
+fn shown(path: &Path) -> String {
+    shell_word(path.strip_prefix(".").unwrap_or(path).display())
+}
