@@ -1,7 +1,9 @@
 //! The command line: the commands, and which of them list the client options in their help.
 
 mod aliases;
+mod headings;
 pub mod help;
+pub mod hints;
 
 use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, CommandFactory, Parser, Subcommand};
@@ -28,6 +30,8 @@ pub struct Cli {
 pub enum Command {
     /// Run one cluster member; accepts etcd's flags and variables
     Serve(serve::ServeArgs),
+    /// Write the configuration, certificates and keys of a secured cluster
+    Init(init::InitArgs),
     /// Run a local cluster for development and testing
     Dev(dev::DevArgs),
     /// Run a proxy that verifies a PBFT cluster's responses
@@ -161,7 +165,7 @@ pub enum Command {
 /// each command that uses one gets a visible copy, which takes the place of the inherited one.
 pub fn command() -> clap::Command {
     let options = client::ClientArgs::options();
-    help::group(help::add_examples(aliases::add(Cli::command(), ""), "althing"))
+    help::group(help::add_examples(headings::add(aliases::add(Cli::command(), ""), ""), "althing"))
         .mut_args(|option| option.hide(true))
         .mut_subcommands(|command| {
             let used: Vec<Arg> =
@@ -236,7 +240,8 @@ pub fn refuse_misplaced_options(matches: &ArgMatches) -> Result<(), Failure> {
 fn uses(command: &str, option: &Arg) -> bool {
     let option = option.get_id().as_str();
     match command {
-        "serve" | "dev" | "repair-quorum" | "lab" | "help" | "completions" | "man" | "lock-watchdog" => false,
+        "serve" | "init" | "dev" | "repair-quorum" | "lab" | "help" | "completions" | "man"
+        | "lock-watchdog" => false,
         "sim" | "version" => option == "json",
         "agent" => !matches!(option, "endpoints" | "json" | "keyspace"),
         "gateway" => !matches!(option, "json" | "keyspace"),

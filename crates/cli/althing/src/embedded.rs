@@ -23,7 +23,7 @@ pub fn run(
         let cli = Cli::from_arg_matches(&matches).map_err(Failure::new)?;
         crate::check_options(&matches)?;
         match &cli.command {
-            Command::Serve(args) => {
+            Command::Serve(args) if !args.only_checks => {
                 serve::run_in(args, Host { start_logging: |_| Ok(()), shutdown, restart })
             }
             _ => crate::run(cli),

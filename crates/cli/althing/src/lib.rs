@@ -45,7 +45,7 @@ pub use dev::built_in::BUILT_IN;
 
 /// Runs the command that the process was started with.
 pub fn main() -> ExitCode {
-    let matches = cli::command().get_matches_from(serve::command_line(std::env::args_os()));
+    let matches = cli::hints::matches(cli::command(), serve::command_line(std::env::args_os()));
     let cli = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
     check_options(&matches).and_then(|()| run(cli)).unwrap_or_else(|failure| failure.report())
 }
@@ -70,6 +70,8 @@ fn run(cli: Cli) -> Outcome {
         pages::stay_small();
     }
     match command {
+        Command::Init(args) => init::run(&args),
+        Command::Serve(args) if args.only_checks => serve::check::run(&args),
         Command::Serve(args) => serve::run(&args),
         Command::Dev(args) => dev::run(&args),
         Command::Proxy(args) => proxy::run(&client, &args),

@@ -22,6 +22,9 @@ use crate::failure::Failure;
 
 /// What these say below a warning is about their own files, and no news to anybody here.
 const LIBRARIES: [&str; 2] = ["fjall", "lsm_tree"];
+/// Names in `--log-outputs`. Under systemd, standard error is the journal.
+const STDERR: [&str; 4] = ["default", "stderr", "/dev/stderr", "systemd/journal"];
+const STDOUT: [&str; 2] = ["stdout", "/dev/stdout"];
 
 /// Starts logging to standard error.
 ///
@@ -40,16 +43,7 @@ pub fn init(level: &str, format: &str) -> Result<(), Failure> {
 /// # Errors
 /// An unknown level or format, or a file that cannot be opened.
 pub fn init_to(level: &str, format: &str, outputs: &[&str]) -> Result<(), Failure> {
-    let filter = match level.trim().to_ascii_lowercase().as_str() {
-        "debug" => LevelFilter::DEBUG,
-        "info" => LevelFilter::INFO,
-        "warn" | "warning" => LevelFilter::WARN,
-        "error" | "dpanic" | "panic" | "fatal" => LevelFilter::ERROR,
-        _ => {
-            return Err(Failure::new(format_args!("--log-level is {level:?}"))
-                .next("--log-level with one of: debug, info, warn, error, panic, fatal"));
-        }
-    };
+    let (filter, format) = (parse_level(level)?, parse_format(format)?);
     let filter = LIBRARIES.into_iter().fold(Targets::new().with_default(filter), |filter, library| {
         filter.with_target(library, Level::WARN)
     });
@@ -60,17 +54,48 @@ pub fn init_to(level: &str, format: &str, outputs: &[&str]) -> Result<(), Failur
         .log_internal_errors(false)
         .with_writer(Mutex::new(Outputs::open(outputs)?));
     let registry = tracing_subscriber::registry().with(filter);
-    let started = match format.trim() {
-        "json" => registry.with(layer.event_format(Zap)).try_init(),
-        "console" => registry.with(layer.with_ansi(false).event_format(Console)).try_init(),
-        _ => {
-            return Err(Failure::new(format_args!("--log-format is {format:?}"))
-                .next("--log-format with one of: json, console"));
-        }
+    let started = match format {
+        LogFormat::Json => registry.with(layer.event_format(Zap)).try_init(),
+        LogFormat::Console => registry.with(layer.with_ansi(false).event_format(Console)).try_init(),
     };
     started.map_err(Failure::new)?;
     reopen_on_signal()
         .map_err(|error| Failure::new(format_args!("cannot listen for SIGHUP and SIGUSR1: {error}")))
+}
+
+/// Checks the arguments of [`init_to`], and returns those of `outputs` that are files.
+///
+/// # Errors
+/// An unknown level or format.
+pub fn check<'a>(level: &str, format: &str, outputs: &[&'a str]) -> Result<Vec<&'a str>, Failure> {
+    parse_level(level)?;
+    parse_format(format)?;
+    Ok(outputs.iter().copied().filter(|name| !STDERR.contains(name) && !STDOUT.contains(name)).collect())
+}
+
+fn parse_level(level: &str) -> Result<LevelFilter, Failure> {
+    match level.trim().to_ascii_lowercase().as_str() {
+        "debug" => Ok(LevelFilter::DEBUG),
+        "info" => Ok(LevelFilter::INFO),
+        "warn" | "warning" => Ok(LevelFilter::WARN),
+        "error" | "dpanic" | "panic" | "fatal" => Ok(LevelFilter::ERROR),
+        _ => Err(Failure::new(format_args!("--log-level is {level:?}"))
+            .next("--log-level with one of: debug, info, warn, error, panic, fatal")),
+    }
+}
+
+enum LogFormat {
+    Json,
+    Console,
+}
+
+fn parse_format(format: &str) -> Result<LogFormat, Failure> {
+    match format.trim() {
+        "json" => Ok(LogFormat::Json),
+        "console" => Ok(LogFormat::Console),
+        _ => Err(Failure::new(format_args!("--log-format is {format:?}"))
+            .next("--log-format with one of: json, console")),
+    }
 }
 
 /// On a thread of its own, so that these signals end nothing even while the server starts.
@@ -97,16 +122,14 @@ struct Outputs(Vec<Box<dyn Write + Send>>);
 
 impl Outputs {
     fn open(names: &[&str]) -> Result<Outputs, Failure> {
-        // Under systemd, standard error is the journal.
-        let is_stderr =
-            |name: &&str| matches!(*name, "default" | "stderr" | "/dev/stderr" | "systemd/journal");
+        let is_stderr = |name: &&str| STDERR.contains(name);
         let mut outputs: Vec<Box<dyn Write + Send>> = Vec::new();
         if names.is_empty() || names.iter().any(is_stderr) {
             outputs.push(Box::new(io::stderr()));
         }
         for name in names.iter().filter(|name| !is_stderr(name)) {
             outputs.push(match *name {
-                "stdout" | "/dev/stdout" => Box::new(io::stdout()),
+                name if STDOUT.contains(&name) => Box::new(io::stdout()),
                 path => Box::new(LogFile::open(path).map_err(|error| {
                     Failure::new(format_args!("--log-outputs: cannot open {path}: {error}"))
                         .next("use stderr, stdout or a writable file")

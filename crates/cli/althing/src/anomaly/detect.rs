@@ -1,8 +1,7 @@
 //! `althing anomaly detect`: scores the time series of a file.
 
-use std::borrow::Cow;
 use std::fs::File;
-use std::io::{self, IsTerminal};
+use std::io;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
@@ -125,14 +124,10 @@ fn csv_rows<'a>(
     rows: impl Iterator<Item = (&'a Sample, f64)>,
     has_names: bool,
 ) -> Result<Vec<u8>, Failure> {
-    let is_terminal = io::stdout().is_terminal();
     let mut table = csv::Writer::from_writer(Vec::new());
     for (sample, score) in rows {
         if has_names {
-            let name = export.name(sample);
-            let name: Cow<'_, str> =
-                if is_terminal { report::escape::controls(name).into() } else { name.into() };
-            table.write_field(&*name).map_err(Failure::new)?;
+            table.write_field(inert(export.name(sample))).map_err(Failure::new)?;
         }
         let value = if sample.value.is_nan() { String::new() } else { sample.value.to_string() };
         table
@@ -140,6 +135,15 @@ fn csv_rows<'a>(
             .map_err(Failure::new)?;
     }
     table.into_inner().map_err(Failure::new)
+}
+
+/// A name comes from the input, and must not act in a terminal or in the spreadsheet that opens the output.
+fn inert(name: &str) -> String {
+    let is_formula = |text: &str| text.trim_start().starts_with(['=', '+', '-', '@']);
+    // Some spreadsheets begin a new cell at a semicolon.
+    let cells =
+        name.split(';').map(|cell| if is_formula(cell) { format!("'{cell}") } else { cell.to_owned() });
+    report::escape::controls(cells.collect::<Vec<_>>().join(";"))
 }
 
 fn draw(title: &str, export: &Export<'_>, path: &Path, as_json: bool) -> Outcome {

@@ -8,7 +8,7 @@ use crate::failure::Outcome;
 
 /// The headings of `althing --help`, with their commands.
 pub const GROUPS: &[(&str, &[&str])] = &[
-    ("Servers", &["dev", "serve", "agent", "gateway", "proxy"]),
+    ("Servers", &["dev", "init", "serve", "agent", "gateway", "proxy"]),
     ("Keys", &["put", "get", "del", "watch", "txn", "lease"]),
     ("Locks and elections", &["lock", "locks", "elect"]),
     ("Distributed transactions", &["tx", "saga", "resource"]),
@@ -70,7 +70,10 @@ pub fn add_examples(parent: Command, path: &str) -> Command {
 /// # Errors
 /// None: clap prints the help, or its suggestions for an unknown command, and exits.
 pub fn run(root: Command, words: &[String]) -> Outcome {
-    root.get_matches_from(["althing"].into_iter().chain(words.iter().map(String::as_str)).chain(["--help"]));
+    super::hints::matches(
+        root,
+        ["althing"].into_iter().chain(words.iter().map(String::as_str)).chain(["--help"]),
+    );
     Ok(ExitCode::SUCCESS)
 }
 

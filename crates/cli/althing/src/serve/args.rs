@@ -29,6 +29,8 @@ pub struct ServeArgs {
     pub given: BTreeMap<&'static str, String>,
     /// `--config-file`.
     pub config_file: Option<String>,
+    /// `--check`. It is not in the table of flags, so that no file or variable can make a member exit instead of serving.
+    pub only_checks: bool,
     /// Whether the server stops when its standard input ends: how `dev` makes sure that none outlives it.
     pub stop_with_stdin: bool,
     /// `--version`.
@@ -81,6 +83,10 @@ impl Args for ServeArgs {
                 "YAML or JSON file with flag names as keys; overrides variables [env: ETCD_CONFIG_FILE]",
             ))
             .arg(
+                switch("check")
+                    .help("Check the configuration and the files that it names, and exit; starts nothing"),
+            )
+            .arg(
                 switch("stop-with-stdin")
                     .help("Stop when standard input ends, as when the parent process dies"),
             )
@@ -106,6 +112,7 @@ impl FromArgMatches for ServeArgs {
         Ok(ServeArgs {
             given: flags::all().filter_map(|flag| Some((flag.name, values(flag.name)?))).collect(),
             config_file: value("config-file"),
+            only_checks: matches.get_flag("check"),
             stop_with_stdin: matches.get_flag("stop-with-stdin"),
             version: matches.get_flag("version"),
             client_flags: client_flags.filter_map(|flag| flag.get_long().map(str::to_owned)).collect(),

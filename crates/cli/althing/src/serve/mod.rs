@@ -1,9 +1,11 @@
 //! `althing serve`: a process that runs one member, started by etcd's own flags.
 
 mod args;
+pub mod check;
 mod first_start;
 #[cfg(feature = "fuzzing")]
 pub mod fuzzing;
+mod initial_root;
 pub mod notify;
 mod restore_from;
 mod run;

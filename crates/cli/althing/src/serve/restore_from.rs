@@ -4,11 +4,9 @@
 //!   empty data directory ──▶ runs without client ports ──▶ the first member restores ──▶ each restarts, and serves
 //! ```
 //!
-//! **Invariant:** no client is served before the restore is complete. A directory in the data directory marks a member that waits for
-//! it, so a restore that is interrupted goes on at the next start.
+//! A directory in the data directory [marks](super::first_start) a member that waits for the restore.
 
-use std::fs::{self, DirBuilder};
-use std::os::unix::fs::DirBuilderExt;
+use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -24,6 +22,7 @@ use report::failure::Failure;
 use serving::client_port::ListenerKind;
 use timeline::{Fetched, Survey, time};
 
+use super::first_start::{is_founding, mark};
 use crate::import::archive::Source;
 use crate::import::restore;
 
@@ -36,16 +35,18 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A restore that this member waits for.
 #[derive(Clone)]
-pub struct Pending {
+pub struct Restore {
     source: String,
+    /// `--restore-at`, as it is written.
+    at_text: String,
     at: Option<Label>,
     preference: Preference,
     directory: PathBuf,
 }
 
-impl Pending {
-    /// `None` for a member that has data, or joins a cluster. Otherwise `config` loses all that serves clients.
-    pub fn begin(settings: &Settings, config: &mut Config) -> Result<Option<Pending>, Failure> {
+impl Restore {
+    /// `None` for a member that has data, or joins a cluster. Writes nothing.
+    pub fn find(settings: &Settings, config: &Config) -> Result<Option<Restore>, Failure> {
         let (source, at) = (settings.text("restore-from").trim(), settings.text("restore-at").trim());
         let takes_latest = settings.is_on("restore-latest-timeline")?;
         if source.is_empty() && (takes_latest || !at.is_empty()) {
@@ -58,40 +59,47 @@ impl Pending {
         let label =
             (!at.is_empty()).then(|| time::parse_label(at, time::now_ms())).transpose().map_err(invalid)?;
         let directory = config.data_dir.join(MARKER);
-        let is_new = !node::holds_member(&config.data_dir);
         if source.is_empty() && directory.exists() {
             return Err(Failure::new(
                 "this member was started with --restore-from, and that restore has not finished",
             )
             .next("give the flag again, or delete the data directories of all members"));
         }
-        if source.is_empty() || !(directory.exists() || is_new && config.founding) {
+        if source.is_empty() || !(directory.exists() || is_founding(config)) {
             return Ok(None);
         }
-        let cannot = |error| Failure::new(format_args!("cannot create {}: {error}", directory.display()));
-        DirBuilder::new().recursive(true).mode(0o700).create(&directory).map_err(cannot)?;
-        fs::File::open(&config.data_dir).and_then(|parent| parent.sync_all()).map_err(cannot)?;
-        let at = label
-            .map(|label| first_reading(&directory.join(TIME_FILE), at, label))
-            .transpose()
-            .map_err(cannot)?;
         let preference = if takes_latest { Preference::Latest } else { Preference::Unique };
-        let pending = Pending { source: source.to_owned(), at, preference, directory };
-        config.listen_client.retain(|(_, kind)| *kind == ListenerKind::Metrics);
-        config.listen_client.push((
-            Url { is_secure: false, address: Address::Unix(pending.socket()) },
-            ListenerKind::Everything,
-        ));
-        (config.ports, config.backup, config.jwt) = Default::default();
+        Ok(Some(Restore {
+            source: source.to_owned(),
+            at_text: at.to_owned(),
+            at: label,
+            preference,
+            directory,
+        }))
+    }
+
+    /// Marks the data directory, and gives `config` the socket through which the data is written.
+    pub fn begin(&mut self, config: &mut Config) -> Result<(), Failure> {
+        mark(&self.directory)?;
+        let file = self.directory.join(TIME_FILE);
+        let at = self.at.map(|label| first_reading(&file, &self.at_text, label)).transpose();
+        self.at =
+            at.map_err(|error| Failure::new(format_args!("cannot create {}: {error}", file.display())))?;
+        let socket = Url { is_secure: false, address: Address::Unix(self.socket()) };
+        config.listen_client.push((socket, ListenerKind::Everything));
         config.awaits = Some("--restore-from has not finished");
-        tracing::info!(source, "clients are served once the cluster is restored");
-        Ok(Some(pending))
+        tracing::info!(source = self.source, "clients are served once the cluster is restored");
+        Ok(())
+    }
+
+    /// What marks the data directory.
+    pub fn marker(&self) -> &Path {
+        &self.directory
     }
 
     /// Returns once the cluster has its data.
     pub async fn finish(&self, context: &Context) -> Result<(), Failure> {
         let members = &context.config.members;
-        context.ready().await;
         if members.all.keys().next() == Some(&members.name) {
             // The client's futures stay on one thread.
             let ((sender, outcome), pending, context) =
@@ -110,9 +118,7 @@ impl Pending {
         while is_restored(context).await != Some(true) {
             tokio::time::sleep(POLL_INTERVAL).await;
         }
-        fs::remove_dir_all(&self.directory).map_err(|error| {
-            Failure::new(format_args!("cannot remove {}: {error}", self.directory.display()))
-        })
+        Ok(())
     }
 
     async fn restore(&self, context: &Context) -> Result<(), Failure> {

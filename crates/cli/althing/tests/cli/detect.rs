@@ -38,3 +38,12 @@ fn a_larger_series_does_not_hide_an_incident() {
     assert_eq!(alarms.len(), 1, "{alarms:?}");
     assert!(alarms[0]["series"] == "a" && alarms[0]["unix_seconds"] == JUMP_AT, "{alarms:?}");
 }
+
+#[test]
+fn names_from_the_input_are_neither_formulas_nor_escapes_in_the_csv() {
+    let (header, rows) = ("time,=1+1,a\x1b[2Jb,c;@d", rows(|time, load| format!("{time},{load},7,9")));
+    let csv = detect(&[], header, &rows);
+    let names: Vec<_> = csv.lines().skip(1).take(3).map(|line| line.split(',').next().unwrap()).collect();
+    assert_eq!(names, ["'=1+1", r"a\u{1b}[2Jb", "c;'@d"]);
+    assert!(detect(&["--json"], header, &rows).contains(r#""series":"=1+1""#));
+}

@@ -3,10 +3,13 @@
 
 mod admin;
 mod alerts;
+mod check;
 mod commands;
 mod detect;
 mod dev;
 mod extension;
+mod first_start;
+mod init;
 mod invariants;
 mod keyspace_operations;
 mod keyspace_update;

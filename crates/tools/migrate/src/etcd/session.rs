@@ -88,6 +88,11 @@ impl Session {
     /// Lets the backup's users in, and removes all traces of the restore.
     pub async fn finish(self, auth: &Auth) -> Result<(), Failure> {
         Users::of(&self.client).restore(auth).await?;
+        if !auth.is_enabled && self.was_locked && auth.users.iter().any(|user| user.name == ROOT) {
+            // Authentication stays on, and the backup's `root` has never needed its role.
+            let grant = pb::AuthUserGrantRoleRequest { user: ROOT.to_owned(), role: ROOT.to_owned() };
+            Remote::new(self.client.clone()).call(&grant).await.map_err(|status| refused(&status))?;
+        }
         self.clean_up().await.map_err(|status| refused(&status))
     }
 

@@ -1,0 +1,97 @@
+//! `--initial-root-hash-file`: a new cluster is never open, and any other cluster is left alone.
+
+use std::fs;
+
+use tempfile::TempDir;
+
+use crate::process::{Running, Server, althing, free_port, run, wait_for};
+
+const QUICK: [&str; 3] = ["--heartbeat-interval=20", "--election-timeout=200", "--bcrypt-cost=4"];
+const ROOT: &str = "--user=root:first";
+
+/// The data and the hash of a test.
+struct Files(TempDir);
+
+impl Files {
+    fn new() -> Files {
+        let files = Files(tempfile::tempdir().unwrap());
+        fs::write(files.path("hash"), bcrypt::hash("first", 4).unwrap()).unwrap();
+        files
+    }
+
+    fn path(&self, name: &str) -> String {
+        self.0.path().join(name).display().to_string()
+    }
+
+    fn setting(&self) -> String {
+        format!("--initial-root-hash-file={}", self.path("hash"))
+    }
+
+    fn start(&self, data: &str, flags: &[&str]) -> Server {
+        let data_dir = format!("--data-dir={}", self.path(data));
+        Server::start_with(&[&QUICK[..], &[&data_dir], flags].concat())
+    }
+}
+
+fn is_open(server: &Server) -> bool {
+    run(&server.with_endpoint(&["user", "list"])).status.success()
+}
+
+#[test]
+fn later_starts_keep_what_the_operator_has_changed() {
+    let files = Files::new();
+    let mut server = files.start("data", &[&files.setting()]);
+    assert!(!is_open(&server));
+    server.client(&[ROOT, "user", "passwd", "root", "--new-user-password=second"]);
+    server.client(&["--user=root:second", "auth", "disable"]);
+    // As for a member that went down before it saw authentication on.
+    fs::create_dir(files.path("data/awaiting-authentication")).unwrap();
+    server.kill_and_restart();
+    server.client(&["auth", "enable"]);
+    server.client(&["--user=root:second", "user", "list"]);
+
+    fs::remove_file(files.path("hash")).unwrap();
+    server.kill_and_restart();
+    server.client_failure(&[ROOT, "user", "list"]);
+}
+
+#[test]
+fn a_cluster_that_has_served_ignores_it() {
+    let files = Files::new();
+    drop(files.start("data", &[]));
+    assert!(is_open(&files.start("data", &[&files.setting()])));
+}
+
+#[test]
+fn no_client_port_is_open_while_authentication_cannot_be_turned_on() {
+    let files = Files::new();
+    let [client, peer, absent, metrics] = [(); 4].map(|()| format!("127.0.0.1:{}", free_port()));
+    let mut command =
+        althing(&["serve", "--name=a", &files.setting(), &format!("--data-dir={}", files.path("data"))]);
+    command.arg(format!("--initial-cluster=a=http://{peer},b=http://{absent}"));
+    for (kind, address) in [("client", &client), ("peer", &peer), ("metrics", &metrics)] {
+        command.arg(format!("--listen-{kind}-urls=http://{address}"));
+    }
+    let _member = Running::start(command);
+    // The peer port is bound after all ports for clients.
+    wait_for("the peer port", || std::net::TcpStream::connect(&peer).ok());
+    assert!(std::net::TcpStream::connect(&metrics).is_ok() && std::net::TcpStream::connect(&client).is_err());
+}
+
+#[test]
+fn a_backup_without_authentication_is_restored_into_a_cluster_that_has_it() {
+    let files = Files::new();
+    let (source, backup) = (files.start("source", &[]), files.path("backup"));
+    source.client(&["put", "a", "1"]);
+    source.client(&["user", "add", "root:unused"]);
+    source.client(&["snapshot", "save", "--all", &backup]);
+
+    let at_start = files.start("at-start", &[&files.setting(), &format!("--restore-from={backup}")]);
+    assert!(!is_open(&at_start));
+    assert_eq!(at_start.client(&[ROOT, "get", "a"]).trim(), "1");
+
+    let by_command = files.start("by-command", &[&files.setting()]);
+    by_command.client(&[ROOT, "snapshot", "restore", &backup]);
+    assert!(!is_open(&by_command));
+    assert_eq!(by_command.client(&["--user=root:unused", "get", "a"]).trim(), "1");
+}
