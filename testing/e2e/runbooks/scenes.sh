@@ -6,26 +6,29 @@
 
 set -E
 
-# Builds the cluster of the production guide by that guide's own commands. A sed script may change them first.
+# Builds the cluster of the production guide by that guide's own commands: production [SETTINGS [COMMANDS]].
+# These are sed scripts, which change member.yaml before it is deployed, and the commands.
 production() {
+    local settings=${1:-}
+    configure() { sed -i "$settings" member.yaml && althing init; }
     # shellcheck disable=SC1090
-    source <(sed "${1:-}" "$SCENE/production.sh")
+    source <(sed -e '/^..deploy/i configure' -e "${2:-}" "$SCENE/production.sh")
     cluster_is_ready
 }
 
 # The same with only the Redis port and without backups, which starts faster.
 small() {
-    production "/ - \(memcached\|zookeeper\|gateway\|dns\|gossip\)=/d; /^backup-/d; ${1:-}"
+    production "/ - \(memcached\|zookeeper\|gateway\|dns\|gossip\)=/d; /^backup-/d; ${1:-}" "${2:-}"
 }
 
 # The same with n1 alone, for pages on which the number of members does not matter.
 single() {
-    production "s/,n2=.*//; s/,https:..n2[^ ]*//; s/ n2 n3;/;/; /^..prepare-member n[23]/d; /^backup-/d; ${1:-}"
+    production "/^backup-/d; ${1:-}" 's/ n2=[^ ]* n3=[^ ]*//; s/ n2 n3//'
 }
 
 # A sed script that leaves authentication off.
 # shellcheck disable=SC2034
-WITHOUT_LOGINS='/^althing user add root/d; /^althing auth enable/d; /^export ALTHING_USER/d'
+WITHOUT_LOGINS='/^initial-root-hash-file/d'
 
 # A member on this machine, with the package's configuration and these further lines.
 packaged() {
@@ -112,10 +115,9 @@ END
 
 # Adds the member nNUMBER in a zone: join NUMBER ZONE.
 join() {
-    local members
-    members=$(althing members add "n$1" --peer-urls "https://10.0.0.$1:2380" | sed -n 's/.* --initial-cluster //p')
-    sed "s|^initial-cluster:.*|initial-cluster: $members\ninitial-cluster-state: existing|" member.yaml >joining.yaml
-    ./prepare-member "n$1" "10.0.0.$1" "$2" joining.yaml
+    althing members add "n$1" --peer-urls "https://10.0.0.$1:2380"
+    althing init --add "n$1=10.0.0.$1@$2"
+    ./deploy "n$1"
     ssh "n$1" systemctl start althing
     await "n$1 +voter" members
 }
@@ -134,11 +136,13 @@ lose_a_shard() {
     sleep 8
 }
 
-# The production cluster on the last release.
+# The production cluster on the last release. That has no `init`, and ignores the setting that turns authentication on.
 last_release() {
-    for machine in admin n1 n2 n3; do ssh $machine dpkg -i althing_0.4.0_amd64.deb; done
     touch althing_0.4.0_amd64.deb althing_0.5.0_amd64.deb
-    small
+    downgrade() { for machine in admin n1 n2 n3; do ssh $machine dpkg -i althing_0.4.0_amd64.deb; done; }
+    small '' '/^..deploy/a downgrade'
+    althing user add root <root.password
+    althing auth enable
 }
 
 # Another program fills the disk of n3, while clients write.
