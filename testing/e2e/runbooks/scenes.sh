@@ -139,7 +139,7 @@ lose_a_shard() {
 # The production cluster on the last release. That has no `init`, and ignores the setting that turns authentication on.
 last_release() {
     touch althing_0.4.0_amd64.deb althing_0.5.0_amd64.deb
-    downgrade() { for machine in admin n1 n2 n3; do ssh $machine dpkg -i althing_0.4.0_amd64.deb; done; }
+    downgrade() { for machine in admin n1 n2 n3; do ssh "$machine" dpkg -i althing_0.4.0_amd64.deb; done; }
     small '' '/^..deploy/a downgrade'
     althing user add root <root.password
     althing auth enable
