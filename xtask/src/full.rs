@@ -62,6 +62,8 @@ pub enum Part {
     Memcached,
     /// A greedy client on each port in turn, on members with 1 GiB and 1,024 descriptors
     Neighbours,
+    /// A member whose sync hangs still answers PING, reads other keyspaces and keeps leases alive
+    HungSync,
     /// The manual's recipe for two teams; tokens after a restore, logins without group 0, outbound certificates
     Login,
     /// The ZooKeeper port, judged by kazoo's suite, ZooKeeper itself, zkCli.sh and Curator; crashes, and the import
@@ -161,6 +163,7 @@ impl Part {
                 debian::install(&["python3-venv"])?;
                 suite(&["neighbours"])
             }
+            Part::HungSync => debian::provide("strace", "strace").and_then(|()| suite(&["hung-sync"])),
             Part::Zookeeper => {
                 debian::install(&["python3-venv", "zookeeper"])?;
                 suite(&["zookeeper", "smoke", "features", "settings", "kazoo", "differential"])?;

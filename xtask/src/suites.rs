@@ -37,6 +37,7 @@ const JOBS: &[&[&str]] = &[
     &["eventual"],
     &["memcached"],
     &["login"],
+    &["request-costs"],
 ];
 
 /// These claim that something happens within a time, so they share the machine with no other suite.

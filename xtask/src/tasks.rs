@@ -150,7 +150,7 @@ pub fn bench(what: &str, arguments: &[String]) -> anyhow::Result<()> {
     if what == "peers" {
         debian::provide_protoc()?;
         Profile::Release.build(&["--package", "stock-client", "--features", "etcd-client"])?;
-        debian::install(&["memcached", "libmemcached-tools", "nginx-light", "nghttp2-client"])?;
+        debian::install(&["memcached", "libmemcached-tools", "nginx-light", "nghttp2-client", "strace"])?;
     }
     // Where temporary files often are, in memory, a durable write costs nothing.
     let data = Profile::Release.dir().join("bench-data");
