@@ -32,7 +32,7 @@ impl Grant {
     pub(crate) fn check(&self, spec: &Spec, args: &[&[u8]]) -> Result {
         match self {
             Grant::Everything => Ok(()),
-            Grant::Some(rights) => spec.authorise(rights, args),
+            Grant::Some(rights) => spec.authorise_client(rights, args),
             Grant::Nothing if matches!(spec.name, "auth" | "hello" | "quit" | "reset") => Ok(()),
             Grant::Nothing => Err(Error::fixed("NOAUTH Authentication required.")),
         }

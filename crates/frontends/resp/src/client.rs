@@ -76,6 +76,7 @@ pub(crate) struct Profile {
     pub(crate) is_blocked: bool,
     pub(crate) is_paused: bool,
     pub(crate) is_monitor: bool,
+    pub(crate) is_follower: bool,
     /// The bytes of the last command.
     pub(crate) input_bytes: usize,
     pub(crate) unsent_bytes: usize,
@@ -112,6 +113,7 @@ impl Client {
             is_blocked: false,
             is_paused: false,
             is_monitor: false,
+            is_follower: false,
             input_bytes: 0,
             unsent_bytes: 0,
         };

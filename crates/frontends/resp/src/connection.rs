@@ -119,6 +119,9 @@ impl Connection {
             if self.session.is_downloading {
                 return Box::pin(self.send_file()).await;
             }
+            if let Some(start) = self.session.follower.take() {
+                return Box::pin(self.serve_follower(*start)).await;
+            }
             if self.count_buffers() {
                 Box::pin(self.shed_buffers()).await?;
             }
@@ -292,6 +295,13 @@ impl Connection {
             self.drain(0).await?;
         }
         Ok(())
+    }
+
+    async fn serve_follower(&mut self, start: crate::followers::Start) -> Result<(), Gone> {
+        self.drain(0).await?;
+        crate::followers::serve(&mut self.session, &mut self.stream, std::mem::take(&mut self.input), start)
+            .await;
+        Err(Gone)
     }
 
     fn unsent(&self) -> usize {

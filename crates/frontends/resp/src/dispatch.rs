@@ -188,7 +188,7 @@ fn queue(session: &mut Session, Admitted { spec, slot }: Admitted, args: &[&[u8]
         session.reply(|_| Err(Error::new("WATCH inside MULTI is not allowed")));
         return Ok(());
     }
-    if spans_shards || matches!(spec.name, "save" | "sync" | "monitor" | "hello" | "client|reply") {
+    if spans_shards || matches!(spec.name, "save" | "sync" | "psync" | "monitor" | "hello" | "client|reply") {
         return Err(Error::new("Command not allowed inside a transaction"));
     }
     if slot.is_some_and(|slot| *transaction.slot.get_or_insert(slot) != slot) && session.shards.count() > 1 {

@@ -204,8 +204,11 @@ async fn every_second(hub: Arc<Hub>) {
 fn close_idle_clients(hub: &Hub, idle_max: Duration) {
     for client in hub.clients() {
         let profile = client.profile().clone();
-        let is_waiting =
-            profile.is_blocked || profile.is_paused || profile.is_monitor || profile.is_subscriber();
+        let is_waiting = profile.is_blocked
+            || profile.is_paused
+            || profile.is_monitor
+            || profile.is_follower
+            || profile.is_subscriber();
         if !is_waiting && profile.last_active.elapsed() > idle_max {
             client.close();
         }

@@ -17,6 +17,7 @@ use tokio::sync::watch;
 use types::NodeId;
 
 use crate::client::{Client, Mail, lock};
+use crate::followers::Followers;
 use crate::shards::{ShardLink, Shards};
 use crate::statistics::{SlowEntry, Statistics, abbreviated, redacted};
 use crate::tracking::{Invalidation, Tracker};
@@ -41,6 +42,7 @@ pub(crate) struct Hub {
     /// Where the connections' writes meet.
     pub(crate) rounds: Arc<Rounds>,
     pub(crate) share: FairShare,
+    pub(crate) followers: Followers,
     /// The figures of this member's replicas as of the last second, for readers that cannot wait for a script to end.
     pub(crate) recent_statistics: Mutex<Vec<redis::Statistics>>,
     pub(crate) tracker: Mutex<Tracker>,
@@ -80,6 +82,7 @@ impl Hub {
             statistics: Statistics::new(),
             rounds: Rounds::new(),
             share: FairShare::default(),
+            followers: Followers::default(),
             recent_statistics: Mutex::default(),
             tracker: Mutex::default(),
             pause: watch::Sender::default(),

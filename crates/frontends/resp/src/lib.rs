@@ -20,6 +20,7 @@ mod delivery;
 mod dispatch;
 mod endpoints;
 pub mod eventual;
+mod followers;
 mod greeting;
 mod health;
 mod housekeeping;

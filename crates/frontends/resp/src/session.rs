@@ -10,6 +10,7 @@ use tokio::sync::watch;
 
 use crate::access::Login;
 use crate::client::{Client, lock};
+use crate::followers::{self, Capabilities};
 use crate::hub::Hub;
 use crate::pipeline::{Pipeline, Transaction};
 use crate::shards::Shards;
@@ -124,8 +125,9 @@ pub(crate) struct Session {
     pub(crate) reads_any_shard: bool,
     /// `CLIENT NO-TOUCH`: its reads do not count for eviction.
     pub(crate) skips_touch: bool,
-    /// `REPLCONF rdb-only`.
-    pub(crate) wants_only_rdb: bool,
+    pub(crate) capabilities: Capabilities,
+    /// The connection serves a follower from here on.
+    pub(crate) follower: Option<Box<followers::Start>>,
     /// An RDB file is sent before the connection is closed.
     pub(crate) is_downloading: bool,
     /// The keyspace's limit when the client connected.
@@ -165,7 +167,8 @@ impl Session {
             is_muted: false,
             reads_any_shard: false,
             skips_touch: false,
-            wants_only_rdb: false,
+            capabilities: Capabilities::default(),
+            follower: None,
             is_downloading: false,
             last_command: ("NULL", 0),
             is_closing: false,

@@ -47,6 +47,7 @@ pub(crate) fn run_batch(cx: &mut Context<'_>, batch: &Batch, reply_bytes_max: us
             break;
         }
         cx.caller.room = make_room(cx);
+        cx.end_replicated_step();
         let (reply_start, gap_count) = (out.bytes.len(), outcome.gaps.len());
         let mut run =
             |cx: &mut Context<'_>| run_step(cx, &args, queued, expected_watches, &mut out, &mut outcome.gaps);
@@ -63,6 +64,7 @@ pub(crate) fn run_batch(cx: &mut Context<'_>, batch: &Batch, reply_bytes_max: us
             cx.state.clients.block(batch.client, batch.is_resp3, blocked);
         }
         outcome.ends.push(out.bytes.len());
+        cx.end_replicated_step();
         serve_ready_keys(cx, Some(batch.client.origin));
     }
     Outcome {

@@ -13,6 +13,7 @@ use crate::glob::matches_once;
 use crate::long_script::Tracker;
 use crate::lua::Engine;
 use crate::outbox::Outbox;
+use crate::replication::Recorder;
 use crate::request::{ClientId, DbKey, EventKind};
 use crate::settings::Policy;
 use crate::spec::Table;
@@ -44,6 +45,7 @@ pub(crate) struct Effects {
     pub(crate) outbox: Outbox,
     pub(crate) script: Tracker,
     pub(crate) garbage: Garbage,
+    pub(crate) recorder: Recorder,
     pub(crate) evictions: EvictionBudget,
     /// Keys that changed while clients wait for them.
     pub(crate) ready: VecDeque<DbKey>,
@@ -76,6 +78,7 @@ impl Context<'_> {
         View { state: self.state, caller: &self.caller, now_ms: self.state.now_ms }
     }
 
+    /// Followers do not learn of a change that is made through this, unless the caller replicates it.
     pub(crate) fn database(&mut self) -> &mut Database {
         &mut self.state.databases[usize::from(self.caller.db)]
     }
@@ -107,7 +110,9 @@ impl Context<'_> {
         }
         entry.usage =
             usage::after_use(entry.usage, &self.state.settings, clock_ms, self.caller.rng.get_mut());
-        T::of_mut(&mut entry.value).map(Some).ok_or(Error::WRONG_TYPE)
+        let value = T::of_mut(&mut entry.value).ok_or(Error::WRONG_TYPE)?;
+        self.effects.recorder.touch(self.caller.db, key);
+        Ok(Some(value))
     }
 
     /// Like [`edit`](Self::edit), but creates an empty value if there is none.
@@ -138,6 +143,7 @@ impl Context<'_> {
         entry.usage = usage::after_use(entry.usage, settings, clock_ms, rng);
         let after = entry.measure(key);
         database.resized(key, before, after);
+        self.effects.recorder.touch(self.caller.db, key);
         Ok(())
     }
 
@@ -184,6 +190,7 @@ impl Context<'_> {
 
     fn insert(&mut self, key: &[u8], entry: Entry) {
         self.settle();
+        self.effects.recorder.touch(self.caller.db, key);
         match self.database().insert(key, entry) {
             Some(old) => self.effects.garbage.add_entry(old),
             None => self.notify(Class::New, "new", key),
@@ -203,7 +210,7 @@ impl Context<'_> {
     /// Removes a key without reporting it.
     pub(crate) fn take(&mut self, key: &[u8]) -> Option<Entry> {
         self.settle();
-        self.database().remove(key)
+        self.database().remove(key).inspect(|_| self.effects.recorder.touch(self.caller.db, key))
     }
 
     /// As [`take`](Self::take), for a value that is not needed. Returns whether the key existed.
@@ -225,7 +232,7 @@ impl Context<'_> {
         if time_ms <= self.now_ms() {
             self.delete(key);
         } else if self.entry(key).is_some() {
-            self.database().set_expiry(key, Some(time_ms));
+            self.set_expiry(key, Some(time_ms));
             self.changed(key, Class::Generic, "expire");
         }
     }
@@ -234,10 +241,15 @@ impl Context<'_> {
     pub(crate) fn persist(&mut self, key: &[u8]) -> bool {
         let had_expiry = self.entry(key).and_then(Entry::expires_ms).is_some();
         if had_expiry {
-            self.database().set_expiry(key, None);
+            self.set_expiry(key, None);
             self.changed(key, Class::Generic, "persist");
         }
         had_expiry
+    }
+
+    fn set_expiry(&mut self, key: &[u8], expires_ms: Option<i64>) {
+        self.database().set_expiry(key, expires_ms);
+        self.effects.recorder.touch(self.caller.db, key);
     }
 
     /// Counts as a use of `key` for eviction.

@@ -6,6 +6,7 @@ use crate::expiry::expire_operands;
 use crate::long_script::{LOOKUP_FUEL, is_script_call};
 use crate::number::Notation;
 use crate::output::Output;
+use crate::replication::replicate_command;
 use crate::settings::Policy;
 use crate::spec::{Handler, Spec, flag};
 
@@ -46,8 +47,18 @@ pub(crate) fn execute(cx: &mut Context<'_>, spec: &Spec, args: &[&[u8]], out: &m
                 cx.effects.script.record(&mut cx.caller, args);
             }
             let work_before = cx.caller.work.get();
+            cx.replicate_touched();
+            let changes_before = cx.state.counters.changes;
             let result = run(cx, args, out);
             cx.settle();
+            if cx.is_followed() {
+                replicate_command(
+                    cx,
+                    spec,
+                    args,
+                    result.is_ok() || cx.state.counters.changes != changes_before,
+                );
+            }
             if spec.has(flag::GROWS) && cx.database().has_stale_indexes() {
                 // Stale rows are not counted as memory, so they must go as fast as new members can come.
                 let reported = cx.caller.work.get().saturating_sub(work_before) / LOOKUP_FUEL;

@@ -49,6 +49,7 @@ fn expire(cx: &mut Context<'_>, key: &[u8], fields_max: usize, named: &[&[u8]]) 
     let Some(entry) = cx.view().database().get(key) else { return 0 };
     if entry.is_expired(now_ms) {
         cx.discard(key);
+        cx.replicate_touched();
         cx.state.counters.expired += 1;
         cx.invalidate(key, None);
         cx.notify(Class::Expired, "expired", key);
@@ -60,6 +61,7 @@ fn expire(cx: &mut Context<'_>, key: &[u8], fields_max: usize, named: &[&[u8]]) 
     let (is_emptied, mut count) = (entry.has_only_expired_fields(now_ms), 1);
     if is_emptied {
         cx.discard(key);
+        cx.replicate_touched();
     } else if cx.at.has(Feature::BoundedRedisWork) {
         count = remove_fields(cx, key, fields_max, named);
     } else {
@@ -76,20 +78,27 @@ fn expire(cx: &mut Context<'_>, key: &[u8], fields_max: usize, named: &[&[u8]]) 
 
 fn remove_fields(cx: &mut Context<'_>, key: &[u8], limit: usize, named: &[&[u8]]) -> usize {
     let (now_ms, mut removed) = (cx.now_ms(), 0);
-    let Some(mut entry) = cx.take(key) else { return 0 };
+    let (is_followed, mut gone) = (cx.is_followed(), Vec::new());
+    cx.settle();
+    let Some(mut entry) = cx.database().remove(key) else { return 0 };
     if let Value::Hash(hash) = &mut entry.value {
         for field in named {
             if hash.is_expired(field, now_ms) {
                 hash.remove(field);
+                gone.extend(is_followed.then(|| Blob::new(field)));
             }
         }
         while removed < limit
             && let Some((_, field)) = hash.first_deadline().filter(|(ms, _)| *ms < now_ms).cloned()
         {
             hash.remove(&field);
+            gone.extend(is_followed.then(|| Blob::new(&field)));
             removed += 1;
         }
     }
     cx.database().insert(key, entry);
+    if !gone.is_empty() {
+        cx.replicate_with(&[b"HDEL", key], gone.iter());
+    }
     removed
 }

@@ -140,6 +140,7 @@ fn adjust(cx: &mut Context<'_>, times: &KeyTimes) {
     if let Some((entry, usage)) = database.get_mut(&times.key).zip(usage) {
         entry.usage = usage;
     }
+    cx.replicate_lifetime(times.db, &times.key);
 }
 
 fn advance(cx: &mut Context<'_>, end: &Position, changes: &[Change]) -> error::Result {

@@ -45,6 +45,7 @@ mod output;
 mod rdb;
 mod reader;
 mod relocation;
+pub mod replication;
 mod request;
 pub mod reshard;
 mod rights;
@@ -72,7 +73,10 @@ pub use long_script::{HoldStatus, LongScript, SCRIPT_LEASE_MS, ScriptRun, Script
 pub use machine::Machine;
 pub use number::parse_i64;
 pub use output::Output;
-pub use rdb::{Comparison, Difference, Export, Import, Part, RdbError, RdbFile, RdbKey, RdbTrailer, Setting};
+pub use rdb::{
+    Comparison, Difference, Export, FollowerSnapshot, Import, Part, RdbDialect, RdbError, RdbFile, RdbKey,
+    RdbTrailer, Setting,
+};
 pub use reader::cost::padded_bytes;
 pub use reader::publish::Publication;
 pub use reader::scripts::Interpreter;

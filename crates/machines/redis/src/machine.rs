@@ -19,6 +19,7 @@ use crate::limits::DATABASES;
 use crate::long_script::{apply_step, end_if_abandoned};
 use crate::lua::{Engine, Mode};
 use crate::reader::Reader;
+use crate::replication::{Backlog, Mark};
 use crate::request::{ClientId, Event, Outcome, Refusal, Request};
 use crate::snapshot::{Loader, Snapshot};
 use crate::state::State;
@@ -93,6 +94,8 @@ impl StateMachine for Machine {
         self.engine.set_mode(if at.has(Feature::LongScripts) { Mode::Inline } else { Mode::Legacy });
         self.engine.set_version(at.version);
         self.effects.evictions = EvictionBudget::for_entry(&state);
+        let backlog = self.shared.backlog();
+        start_recording(backlog, &mut self.effects, &state);
         for (position, request) in (0..).zip(&requests) {
             if (position as usize).is_multiple_of(PREFETCH_MAX) {
                 prefetch(&state, &requests[position as usize..]);
@@ -112,11 +115,16 @@ impl StateMachine for Machine {
                 table: table_of(at.version),
             };
             let bytes_max = self.replies.bytes_max(position as usize);
-            let outcome = request.as_ref().map(|request| run(&mut cx, request, bytes_max.unwrap_or(0)));
+            let outcome = request.as_ref().map(|request| match request {
+                Request::Mark(mark) => apply_mark(&mut cx, mark, backlog),
+                _ => run(&mut cx, request, bytes_max.unwrap_or(0)),
+            });
+            cx.end_replicated_step();
             let outcome = outcome.filter(|_| bytes_max.is_some()).unwrap_or_default();
             self.replies.spend(outcome.replies.len());
             replies.push(self.effects.outbox.finish_request(outcome));
         }
+        finish_recording(backlog, &mut self.effects);
         self.shared.publish_sequence(self.effects.outbox.sequence());
         self.shared.publish_used_memory(&state);
         self.unsharing.after_writes(&state);
@@ -159,6 +167,7 @@ impl StateMachine for Machine {
         }
         let (header, state) = loader.finish()?;
         self.shared.publish_used_memory(&state);
+        self.shared.backlog().interrupt();
         let replaced = std::mem::replace(&mut *self.shared.write(), state);
         drop(replaced);
         Ok(header)
@@ -168,15 +177,24 @@ impl StateMachine for Machine {
         Loader::is_readable(record)
     }
 
+    /// A mirror has its own followers, and records nothing for those of its source.
+    fn is_local(request: &Request) -> bool {
+        matches!(request, Request::Mark(_))
+    }
+
     /// No counter needs a bump: stream ids and memcached's CAS values follow the clock.
     fn mirror(&mut self, change: MirrorChange<'_>) -> Result<bool, Fatal> {
         let mut state = self.shared.write();
         let is_taken = match change {
             MirrorChange::Clear => {
+                self.shared.backlog().interrupt();
                 *state = State::default();
                 true
             }
-            MirrorChange::Load { records, source } => Loader::extend(&mut state, records, source),
+            MirrorChange::Load { records, source } => {
+                self.shared.backlog().interrupt();
+                Loader::extend(&mut state, records, source)
+            }
             MirrorChange::Loaded | MirrorChange::Open { .. } => true,
         };
         self.shared.publish_used_memory(&state);
@@ -193,12 +211,34 @@ fn prefetch(state: &State, requests: &[Option<Request>]) {
     }));
 }
 
+fn start_recording(backlog: &Backlog, effects: &mut Effects, state: &State) {
+    if backlog.is_recording() {
+        effects.recorder.start(state);
+    }
+}
+
+fn finish_recording(backlog: &Backlog, effects: &mut Effects) {
+    if let Some(recorded) = effects.recorder.finish() {
+        backlog.append(recorded);
+    }
+}
+
+/// A mark changes no replicated state. Every replica that records adds the same bytes for it, whether or not it takes note of it.
+fn apply_mark(cx: &mut Context<'_>, mark: &Mark, backlog: &Backlog) -> Outcome {
+    finish_recording(backlog, cx.effects);
+    backlog.note(mark);
+    start_recording(backlog, cx.effects, cx.state);
+    cx.effects.recorder.global_command(mark.command());
+    Outcome::default()
+}
+
 fn run(cx: &mut Context<'_>, request: &Request, reply_bytes_max: usize) -> Outcome {
     let mut outcome = Outcome::default();
     let mut live = None;
     end_if_abandoned(cx, request);
     let is_held = cx.state.hold.is_some();
     match request {
+        Request::Mark(_) => unreachable!("a mark must not evict, or end a hold"),
         Request::Touch(_) | Request::Tick if is_held => {}
         Request::Memcached(_) | Request::Import { .. } | Request::Follow { .. } | Request::Reshard(_)
             if is_held =>

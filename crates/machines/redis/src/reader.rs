@@ -21,6 +21,7 @@ use crate::limits::DATABASES;
 use crate::number::Notation;
 use crate::output::Output;
 use crate::rdb::Export;
+use crate::replication::Backlog;
 use crate::request::{Batch, ClientId, Commands, DbKey, Origin, Outcome};
 use crate::reshard::{SourceKeys, Step, seed_steps};
 use crate::settings::{Policy, Settings};
@@ -45,6 +46,7 @@ struct Shared {
     has_flagged_programs: AtomicBool,
     is_cache: AtomicBool,
     maxmemory: AtomicU64,
+    backlog: Backlog,
 }
 
 impl Reader {
@@ -101,6 +103,11 @@ impl Reader {
     /// The [`Outcome::sequence`] of the last request that was applied. It stands still while the state is locked.
     pub fn sequence(&self) -> u64 {
         self.0.sequence.load(Ordering::Relaxed)
+    }
+
+    /// The stream for followers. While the state is locked, it ends with the effects of the last entry that was applied.
+    pub fn backlog(&self) -> &Backlog {
+        &self.0.backlog
     }
 
     pub(crate) fn publish_sequence(&self, sequence: u64) {

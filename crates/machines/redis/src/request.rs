@@ -80,6 +80,8 @@ pub enum Request {
         /// As in a [`Batch`].
         quota_bytes: u64,
     },
+    /// Starts or renews the stream for this shard's followers.
+    Mark(crate::replication::Mark),
 }
 
 impl Request {
@@ -422,6 +424,7 @@ impl Wire for Request {
             }
             Request::Reshard(step) => tagged(8, step, out),
             Request::Script(step) => tagged(9, step, out),
+            Request::Mark(mark) => tagged(11, mark, out),
             Request::Follow { step, quota_bytes } => {
                 tagged(10, step, out);
                 quota_bytes.encode(out);
@@ -442,6 +445,7 @@ impl Wire for Request {
             8 => Step::decode(input).map(Request::Reshard),
             9 => ScriptStep::decode(input).map(Request::Script),
             10 => Ok(Request::Follow { step: Wire::decode(input)?, quota_bytes: u64::decode(input)? }),
+            11 => Wire::decode(input).map(Request::Mark),
             tag => Err(WireError::Tag { what: "Redis request", tag }),
         }
     }

@@ -221,6 +221,27 @@ impl Spec {
         Err(Error::KEY_DENIED)
     }
 
+    /// As [`authorise`](Self::authorise), for a command that a client sends. The commands of followers give away all data, and need the
+    /// right to read it instead of an administrator's.
+    ///
+    /// # Errors
+    /// `NOPERM`.
+    pub fn authorise_client(&self, rights: &Rights, args: &[&[u8]]) -> Result {
+        if !self.has(flag::ADMIN) || !matches!(self.name, "psync" | "sync" | "replconf") {
+            return self.authorise(rights, args);
+        }
+        let mut denied = rights.commands.iter().flat_map(|commands| &commands.denied);
+        match &rights.acl {
+            Some(acl) => acl.authorise(rights, self, args)?,
+            None if denied.any(|rule| rule == "read" || self.is_denied_by(rule)) => return Err(self.denial()),
+            None => {}
+        }
+        if rights.allows_prefix(Access::Read, b"") {
+            return Ok(());
+        }
+        Err(Error::with_code("NOPERM", format_args!("'{}' needs the right to read all keys", self.name)))
+    }
+
     /// The refusal for a user who may not run it.
     pub(crate) fn denial(&self) -> Error {
         Error::with_code(

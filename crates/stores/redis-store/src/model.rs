@@ -189,6 +189,7 @@ impl Model for RedisModel {
         let listeners = Listeners::default();
         let (node, handle) = Node::start(&config, RedisBinding::new(shard, listeners.clone()))?;
         let reader = handle.reader().clone();
+        crate::feed::open(reader.backlog());
         let replica = handle.clone();
         // A mirror takes its source's entries as they are, so it cannot evict for its own members.
         let evicts = move || {

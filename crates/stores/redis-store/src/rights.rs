@@ -52,7 +52,7 @@ pub fn is_deniable(rule: &str) -> bool {
 pub fn refusal_of(granted: &KeyspaceRights, args: &[&[u8]]) -> Result<Option<String>, redis::Error> {
     Ok(redis::table()
         .resolve(args)?
-        .authorise(&rights_from(granted), args)
+        .authorise_client(&rights_from(granted), args)
         .err()
         .map(|error| error.0.into_owned()))
 }

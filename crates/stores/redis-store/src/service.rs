@@ -5,12 +5,13 @@ use service_kit::Host;
 use supervisor::supervise;
 
 use crate::shard::Shard;
-use crate::{defragmentation, remote, reshard, saved_config, shard, share, shedding};
+use crate::{defragmentation, feed, remote, reshard, saved_config, shard, share, shedding};
 
 /// Answers the front-ends of other members, shares limits among shards, frees memory, and carries out reshards, until the member stops.
 pub fn start(host: &Host, keyspaces: &Keyspaces) {
     remote::Server::start(host, keyspaces);
     shard::publish::start(host, keyspaces);
+    feed::start(host, keyspaces);
     let state = (host.clone(), keyspaces.clone());
     host.spawn(supervise("saving Redis settings", state.clone(), saved_config::run));
     host.spawn(serving::supervise("starting reshards", state, |(host, keyspaces)| {

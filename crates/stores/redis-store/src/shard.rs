@@ -283,7 +283,11 @@ impl Shard {
         self.propose_within(request, TIMEOUT).await
     }
 
-    async fn propose_within(&self, request: &Request, limit: Duration) -> Result<Outcome, RunError> {
+    pub(crate) async fn propose_within(
+        &self,
+        request: &Request,
+        limit: Duration,
+    ) -> Result<Outcome, RunError> {
         let _turn = match window::large_bytes(request) {
             Some(bytes) => Some(Box::pin(self.0.window.enter(bytes)).await?),
             None => None,

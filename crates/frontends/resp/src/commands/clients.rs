@@ -46,6 +46,7 @@ fn describe(hub: &Hub, local_address: &str, client: &Client) -> String {
     let profile = client.profile().clone();
     let flags = [
         ('O', profile.is_monitor),
+        ('S', profile.is_follower),
         ('P', profile.is_subscriber()),
         ('x', profile.queued.is_some()),
         ('b', profile.is_blocked || profile.is_paused),
@@ -77,10 +78,13 @@ fn describe(hub: &Hub, local_address: &str, client: &Client) -> String {
 
 fn keep_type(clients: &mut Vec<Arc<Client>>, name: &[u8]) -> Result {
     match Keyword::new(name).as_str() {
-        kind @ ("normal" | "pubsub") => {
-            clients.retain(|client| client.profile().is_subscriber() == (kind == "pubsub"))
-        }
-        "master" | "replica" | "slave" => clients.clear(),
+        "normal" => clients.retain(|client| {
+            let profile = client.profile();
+            !profile.is_subscriber() && !profile.is_follower
+        }),
+        "pubsub" => clients.retain(|client| client.profile().is_subscriber()),
+        "replica" | "slave" => clients.retain(|client| client.profile().is_follower),
+        "master" => clients.clear(),
         _ => return Err(Error::new(format_args!("Unknown client type '{}'", excerpt(name)))),
     }
     Ok(())

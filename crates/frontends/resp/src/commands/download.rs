@@ -1,8 +1,7 @@
-//! `SYNC`, as far as `redis-cli --rdb` needs it: the whole keyspace as an RDB file, and no stream of writes after it.
+//! What `redis-cli --rdb` gets: the whole keyspace as an RDB file, and no stream of writes after it.
 
 use http_body_util::BodyExt;
-use redis::args::is;
-use redis::{Error, Output, Result};
+use redis::Error;
 use redis_store::RdbKeyspace;
 use serving::http::Body;
 use types::Rng;
@@ -13,29 +12,6 @@ use crate::session::Session;
 pub(crate) struct Download {
     file: Body,
     mark: String,
-}
-
-pub(super) fn replconf(session: &mut Session, args: &[&[u8]], out: &mut Output) -> Result {
-    let (options, []) = args[1..].as_chunks() else { return Err(Error::SYNTAX) };
-    for [name, value] in options {
-        if is(name, "rdb-only") {
-            session.wants_only_rdb = *value == b"1";
-        } else if !is(name, "capa") {
-            return Err(Error::new(format_args!("Unrecognized REPLCONF option: {}", redis::excerpt(name))));
-        }
-    }
-    out.ok();
-    Ok(())
-}
-
-pub(super) fn sync(session: &mut Session) -> Result {
-    if !session.wants_only_rdb {
-        return Err(Error::new(
-            "a keyspace takes no replicas; `redis-cli --rdb` and `althing snapshot save` fetch its data",
-        ));
-    }
-    (session.is_downloading, session.is_closing) = (true, true);
-    Ok(())
 }
 
 impl Download {

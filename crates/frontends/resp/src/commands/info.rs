@@ -11,6 +11,7 @@ use types::NodeId;
 use super::clients::open_clients;
 use super::topology::node_id;
 use crate::client::{Profile, lock};
+use crate::followers::report::{FollowerReport, Report};
 use crate::hub::Hub;
 use crate::shards::Shards;
 
@@ -22,6 +23,7 @@ struct Page<'a> {
     shards: Vec<Statistics>,
     /// Their quotas together.
     quota_bytes: u64,
+    replication: Report,
     text: String,
 }
 
@@ -44,7 +46,15 @@ const SECTIONS: [(&str, Section); 12] = [
 
 pub(super) async fn info(hub: &Hub, shards: &Shards, requested: &[&[u8]], out: &mut Output) {
     let (is_cluster, leads) = (shards.is_cluster(), shards.is_led_by(0, hub.member()));
-    let mut page = Page { hub, is_cluster, leads, shards: Vec::new(), quota_bytes: 0, text: String::new() };
+    let mut page = Page {
+        hub,
+        is_cluster,
+        leads,
+        shards: Vec::new(),
+        quota_bytes: 0,
+        replication: Report::default(),
+        text: String::new(),
+    };
     for shard in (0..shards.count()).filter(|shard| shards.count() == 1 || hub.is_primary(shards, *shard)) {
         if let Ok(summary) = shards.link(shard).summary(hub.own_id()).await {
             page.shards.push(summary.statistics);
@@ -55,6 +65,9 @@ pub(super) async fn info(hub: &Hub, shards: &Shards, requested: &[&[u8]], out: &
     for (title, write) in SECTIONS {
         let is_default = title != "Commandstats" && (requested.is_empty() || is_requested("default"));
         if is_default || [title, "all", "everything"].into_iter().any(is_requested) {
+            if title == "Replication" {
+                page.replication = Box::pin(Report::of(hub, shards)).await;
+            }
             page.text += &format!("{}# {title}\r\n", if page.text.is_empty() { "" } else { "\r\n" });
             write(&mut page);
         }
@@ -162,6 +175,9 @@ fn stats(page: &mut Page<'_>) {
     page.add("total_net_input_bytes", hub.traffic.received_bytes.get());
     page.add("total_net_output_bytes", hub.traffic.sent_bytes.get());
     page.add("rejected_connections", statistics.rejected_connections.get());
+    page.add("sync_full", hub.followers.full_syncs.get());
+    page.add("sync_partial_ok", hub.followers.resumptions.get());
+    page.add("sync_partial_err", hub.followers.failed_resumptions.get());
     page.add("expired_keys", page.total(|shard| shard.counters.expired));
     page.add("evicted_keys", page.total(|shard| shard.counters.evicted));
     page.add("active_defrag_hits", redis_store::defragmentation_counts().moved);
@@ -197,8 +213,25 @@ fn replication(page: &mut Page<'_>) {
         }
         None => page.add("role", "master"),
     }
-    page.add("connected_slaves", 0);
-    page.add("master_repl_offset", 0);
+    let Report { id, has_backlog, start, end, is_stale, followers } = std::mem::take(&mut page.replication);
+    page.add("connected_slaves", followers.len());
+    for (number, follower) in followers.iter().enumerate() {
+        let FollowerReport { host, port, acknowledged, behind_bytes, .. } = follower;
+        let state = if follower.is_online { "online" } else { "send_bulk" };
+        let lag = follower.silence.as_secs();
+        page.add(
+            &format!("slave{number}"),
+            format_args!(
+                "ip={host},port={port},state={state},offset={acknowledged},lag={lag},behind={behind_bytes}"
+            ),
+        );
+    }
+    page.add("master_replid", id.unwrap_or_else(|| "0".repeat(40)));
+    page.add("master_repl_offset", end);
+    page.add("repl_backlog_active", u8::from(has_backlog));
+    page.add("repl_backlog_first_byte_offset", if has_backlog { start + 1 } else { 0 });
+    page.add("repl_backlog_histlen", end - start);
+    page.add("althing_repl_offset_stale", u8::from(is_stale));
     page.add("althing_leader", u8::from(page.leads));
 }
 

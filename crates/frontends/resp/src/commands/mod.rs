@@ -13,6 +13,7 @@ mod topology;
 
 use redis::{Output, Result, table};
 
+use crate::followers;
 use crate::session::Session;
 
 /// Runs a command that has been admitted, and writes its reply.
@@ -30,8 +31,11 @@ async fn dispatch(session: &mut Session, args: &[&[u8]], out: &mut Output) -> Re
     let name = spec.name;
     match name.split_once('|').unwrap_or((name, "")) {
         (command, "help") => catalog::help(command, out),
-        ("replconf", _) => download::replconf(session, args, out)?,
-        ("sync", _) => download::sync(session)?,
+        ("replconf", _) => followers::replconf(session, args, out)?,
+        ("sync", _) => Box::pin(followers::sync(session)).await?,
+        ("psync", _) => Box::pin(followers::psync(session, args, out)).await?,
+        ("wait", _) => Box::pin(followers::report::wait(session, args, out)).await?,
+        ("role", _) => Box::pin(server::role(&session.hub, out)).await,
         ("auth", _) => connection::auth(session, args, out).await?,
         ("hello", _) => connection::hello(session, args, out).await?,
         ("info", _) => info::info(&session.hub, &session.shards, &args[1..], out).await,

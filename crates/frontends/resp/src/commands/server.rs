@@ -1,10 +1,11 @@
-//! The slow log, and Redis' commands for persistence and replication, whose work the replicated log has always done already.
+//! The slow log, `ROLE`, and Redis' commands for persistence, whose work the replicated log has always done already.
 
 use redis::args::integer;
 use redis::{Error, Output, Result, parse_i64};
 use redis_store::unix_ms;
 
 use crate::client::lock;
+use crate::followers::report::Report;
 use crate::hub::Hub;
 
 pub(super) fn run(hub: &Hub, name: &str, args: &[&[u8]], out: &mut Output) -> Result {
@@ -14,12 +15,6 @@ pub(super) fn run(hub: &Hub, name: &str, args: &[&[u8]], out: &mut Output) -> Re
         "slowlog|reset" => {
             lock(&hub.statistics.slow_log).entries.clear();
             out.ok();
-        }
-        "role" => role(hub, out),
-        "wait" => {
-            args[1..].iter().try_for_each(|number| integer(number).map(drop))?;
-            // Every acknowledged write is on a majority of the voters: on the leader, and on this many others.
-            out.count(hub.shards().link(0).leadership().voters as usize / 2);
         }
         "waitaof" => wait_for_disks(hub, args, out)?,
         "lastsave" => out.integer(unix_ms() / 1000),
@@ -38,16 +33,25 @@ pub(super) fn run(hub: &Hub, name: &str, args: &[&[u8]], out: &mut Output) -> Re
 }
 
 /// Sentinel's clients check that a server has the role that they were told.
-fn role(hub: &Hub, out: &mut Output) {
+pub(super) async fn role(hub: &Hub, out: &mut Output) {
     let shards = hub.shards();
+    let report = Report::of(hub, &shards).await;
     let Some(master) = hub.followed_master(&shards) else {
         out.array(3);
-        out.field("master").integer(0);
-        return out.array(0);
+        out.field("master").count(report.end as usize);
+        let online = Vec::from_iter(report.followers.iter().filter(|it| it.is_online));
+        out.array(online.len());
+        for follower in online {
+            out.bulks(
+                [follower.host.clone(), follower.port.to_string(), follower.acknowledged.to_string()].iter(),
+            );
+        }
+        return;
     };
     out.array(5);
     out.field("slave").field(&master.host).count(master.port.into());
-    out.field(if hub.is_in_sync(&shards, 0, hub.member()) { "connected" } else { "connect" }).integer(0);
+    out.field(if hub.is_in_sync(&shards, 0, hub.member()) { "connected" } else { "connect" })
+        .count(report.end as usize);
 }
 
 /// Every acknowledged write is on the disks of a majority already, unless the keyspace never waits for them.

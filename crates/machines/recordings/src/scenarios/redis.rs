@@ -26,7 +26,7 @@ const ARGUMENTS: &str = "0 0 0 1 1 1 1 2 2 3 -1 -1 -2 10 100 1.5 inf -inf 922337
 pub fn all() -> Vec<Scenario> {
     let (source, target) = reshard();
     let mut all: Vec<_> = include_str!("redis.txt").split("\n## ").skip(1).map(scripted).collect();
-    all.extend([random(), limits(), memcached(), import(), follow(), source, target]);
+    all.extend([random(), limits(), memcached(), import(), follow(), marks(), source, target]);
     all
 }
 
@@ -69,6 +69,16 @@ fn follow() -> Scenario {
     {
         log.run(&Request::Follow { step, quota_bytes: 0 });
     }
+    log.scenario
+}
+
+/// Marks for followers, which must not evict or expire as other entries do.
+fn marks() -> Scenario {
+    let mut log = Writer::new::<Redis>("marks");
+    run(&mut log, "set brief v px 10");
+    log.now_ms += 20;
+    let anchor = Some(redis::replication::Anchor { stream: 1, nonce: 2, offset: 3 });
+    log.run(&Request::Mark(redis::replication::Mark { nonce: 2, anchor, ..Default::default() }));
     log.scenario
 }
 

@@ -19,8 +19,11 @@ use crate::players::{Kv, Player, Redis, Znodes, apply};
 use crate::scenarios::{self, Scenario};
 
 /// The commands that no release has. Each must be behind a `Feature`. Empty this when a release is recorded.
-const UNRELEASED: &[&str] =
-    &["kv::Command::Auth(AuthChange::Acl(_))", "kv::Command::Cluster(ClusterChange::SetRecord { .. })"];
+const UNRELEASED: &[&str] = &[
+    "kv::Command::Auth(AuthChange::Acl(_))",
+    "kv::Command::Cluster(ClusterChange::SetRecord { .. })",
+    "Request::Mark(_)",
+];
 
 #[test]
 fn every_kv_command_is_recorded() {
@@ -138,6 +141,7 @@ variants! { request_name, REQUESTS, Request:
     Request::Touch(_),
     Request::Tick,
     Request::Follow { .. },
+    Request::Mark(_),
     Request::Script(_),
     Request::Memcached(_),
     Request::Import { .. },

@@ -86,6 +86,8 @@ pub(super) const SERVER_7_4: &[Spec] = &[
     Spec::front_end("acl|save", 2, ADMIN),
 ];
 
+pub(super) const FOLLOWERS: &[Spec] = &[Spec::front_end("psync", -3, ADMIN)];
+
 pub(super) const CLUSTER: &[Spec] = &[
     Spec::front_end("asking", 1, FAST),
     Spec::front_end("readonly", 1, FAST),

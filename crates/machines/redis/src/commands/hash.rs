@@ -79,6 +79,7 @@ fn hincrby(cx: &mut Context<'_>, args: &[&[u8]], out: &mut Output) -> Result {
     let sum = old.checked_add(amount).ok_or(Error::OVERFLOW)?;
     cx.edit_or_create::<Hash>(args[1])?.insert(args[2], sum.to_string().as_bytes());
     cx.changed(args[1], Class::Hash, "hincrby");
+    cx.replicate_fields(args[1], [args[2]]);
     out.integer(sum);
     Ok(())
 }
@@ -92,6 +93,7 @@ fn hincrbyfloat(cx: &mut Context<'_>, args: &[&[u8]], out: &mut Output) -> Resul
     let sum = add_decimals(&old, args[3], out.notation).ok_or(Error::NOT_FINITE)?;
     cx.edit_or_create::<Hash>(args[1])?.insert(args[2], sum.as_bytes());
     cx.changed(args[1], Class::Hash, "hincrbyfloat");
+    cx.replicate_fields(args[1], [args[2]]);
     out.text(&sum);
     Ok(())
 }

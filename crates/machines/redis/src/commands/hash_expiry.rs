@@ -102,6 +102,7 @@ fn change_each(
     }
     if let Some(event) = event {
         cx.changed(key, Class::Hash, event);
+        cx.replicate_fields(key, fields.iter().copied());
     }
     Ok(())
 }
@@ -200,6 +201,7 @@ fn hsetex(cx: &mut Context<'_>, args: &[&[u8]], out: &mut Output) -> Result {
         event = change(hash, field, expiry.unwrap_or(Expiry::Clear), now_ms);
     }
     cx.changed(key, Class::Hash, "hset");
+    cx.replicate_fields(key, pairs.iter().map(|[field, _]| *field));
     if let Some(event) = event.filter(|_| expiry.is_some()) {
         cx.notify(Class::Hash, event, key);
     }

@@ -92,13 +92,16 @@ fn add_to_sparse(cx: &Context<'_>, key: &[u8], elements: &[&[u8]]) -> Result<Opt
 
 fn pfadd(cx: &mut Context<'_>, args: &[&[u8]], out: &mut Output) -> Result {
     let (key, elements) = (args[1], &args[2..]);
-    let has_changed = if cx.get::<Blob>(key)?.map_or(Ok(false), |value| is_dense(value))? {
+    let was_dense = cx.get::<Blob>(key)?.map_or(Ok(false), |value| is_dense(value))?;
+    let has_changed = if was_dense {
         add_to_dense(cx.edit_or_create(key)?, elements)
     } else {
         add_to_sparse(cx, key, elements)?.map(|value| save(cx, key, &value)).transpose()?.is_some()
     };
     if has_changed {
         cx.changed(key, Class::String, "pfadd");
+        // Redis encodes a sparse value differently, and makes it dense by a setting of its own.
+        if was_dense { cx.replicate(args) } else { cx.replicate_value(cx.caller.db, key) }
     }
     out.flag(has_changed);
     Ok(())

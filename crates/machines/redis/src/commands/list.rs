@@ -55,6 +55,7 @@ fn push_all(cx: &mut Context<'_>, key: &[u8], end: End, items: &[&[u8]]) -> Resu
     list.push_all(end, items.iter());
     let len = list.len();
     cx.changed(key, Class::List, if end == Front { "lpush" } else { "rpush" });
+    cx.replicate_with(&[if end == Front { b"LPUSH" } else { b"RPUSH" }, key], items.iter());
     Ok(len)
 }
 
@@ -68,6 +69,7 @@ fn take(cx: &mut Context<'_>, key: &[u8], end: End, count: usize) -> Result<Opti
     }
     if !items.is_empty() {
         cx.changed(key, Class::List, pop_event(end));
+        cx.replicate_numbers(&[if end == Front { b"LPOP" } else { b"RPOP" }, key], &[items.len()]);
     }
     Ok(Some(items))
 }
@@ -270,6 +272,10 @@ fn lrem(cx: &mut Context<'_>, args: &[&[u8]], out: &mut Output) -> Result {
     }
     if !found.is_empty() {
         cx.changed(args[1], Class::List, "lrem");
+        if cx.is_followed() {
+            let count = if count < 0 { -1 } else { 1 } * found.len() as i64;
+            cx.replicate(&[b"LREM", args[1], count.to_string().as_bytes(), args[3]]);
+        }
     }
     out.count(found.len());
     Ok(())

@@ -86,14 +86,20 @@ const CURRENT: &[(&str, &[Spec])] = &[
 const REDIS_7_4: &[(&str, &[Spec])] =
     &[("connection", front_end::CONNECTION_7_4), ("server", front_end::SERVER_7_4)];
 
+/// What `Feature::RedisFollowers` adds.
+const FOLLOWERS: &[(&str, &[Spec])] = &[("server", front_end::FOLLOWERS)];
+
 static BASE_TABLE: LazyLock<Table> = LazyLock::new(|| Table::new(BASE));
 static VERSION_2_TABLE: LazyLock<Table> = LazyLock::new(|| Table::new(&[BASE, CURRENT].concat()));
-static TABLE: LazyLock<Table> = LazyLock::new(|| Table::new(&[BASE, CURRENT, REDIS_7_4].concat()));
+static REDIS_7_4_TABLE: LazyLock<Table> = LazyLock::new(|| Table::new(&[BASE, CURRENT, REDIS_7_4].concat()));
+static TABLE: LazyLock<Table> = LazyLock::new(|| Table::new(&[BASE, CURRENT, REDIS_7_4, FOLLOWERS].concat()));
 
 /// The commands that a group has in `version`.
 pub(crate) fn table_of(version: Version) -> &'static Table {
-    if version.has(Feature::Redis74) {
+    if version.has(Feature::RedisFollowers) {
         &TABLE
+    } else if version.has(Feature::Redis74) {
+        &REDIS_7_4_TABLE
     } else if version.has(Feature::CurrentRedisCommands) {
         &VERSION_2_TABLE
     } else {

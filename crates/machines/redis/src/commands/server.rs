@@ -90,8 +90,17 @@ fn replace_database(cx: &mut Context<'_>, db: u8, contents: Database) {
 }
 
 pub(crate) fn flush_database(cx: &mut Context<'_>, db: u8) {
-    replace_database(cx, db, Database::default());
+    empty_database(cx, db);
     report_flush(cx);
+}
+
+fn empty_database(cx: &mut Context<'_>, db: u8) {
+    // A follower may still have a key whose removal is not recorded yet.
+    cx.replicate_touched();
+    if !cx.state.databases[usize::from(db)].entries().is_empty() {
+        cx.effects.recorder.flush(db);
+    }
+    replace_database(cx, db, Database::default());
 }
 
 fn report_flush(cx: &mut Context<'_>) {
@@ -106,7 +115,7 @@ fn flush(cx: &mut Context<'_>, args: &[&[u8]], out: &mut Output, databases: &[u8
     if cx.state.ownership.as_ref().is_some_and(|ownership| ownership.outgoing.is_some()) {
         return Err(Error::RESHARDING);
     }
-    databases.iter().for_each(|db| replace_database(cx, *db, Database::default()));
+    databases.iter().for_each(|db| empty_database(cx, *db));
     report_flush(cx);
     out.ok();
     Ok(())
@@ -125,6 +134,7 @@ fn swapdb(cx: &mut Context<'_>, args: &[&[u8]], out: &mut Output) -> Result {
         let [for_second, for_first] = [first, second].map(|db| cx.state.databases[usize::from(db)].clone());
         replace_database(cx, first, for_first);
         replace_database(cx, second, for_second);
+        cx.replicate(args);
         report_flush(cx);
     }
     out.ok();

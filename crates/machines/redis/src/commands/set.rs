@@ -93,6 +93,7 @@ fn spop(cx: &mut Context<'_>, args: &[&[u8]], out: &mut Output) -> Result {
         .map_or_else(Vec::new, |set| ranks.iter().map(|rank| set.remove_at(*rank)).collect());
     if !members.is_empty() {
         cx.changed(args[1], Class::Set, "spop");
+        cx.replicate_with(&[b"SREM", args[1]], members.iter());
     }
     match count {
         Some(_) => write_set(members, out),

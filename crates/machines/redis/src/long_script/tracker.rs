@@ -87,6 +87,7 @@ pub(crate) fn run_or_undo(cx: &mut Context<'_>, step: impl FnOnce(&mut Context<'
         return true;
     };
     journal.undo(cx.state);
+    cx.effects.recorder.undo_step();
     cx.effects.outbox.truncate(events);
 
     (cx.caller.db, cx.state.counters) = (db, counters);

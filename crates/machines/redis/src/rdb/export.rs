@@ -11,8 +11,8 @@ use crate::limits::{DATABASES, redis_version};
 use crate::reshard::SlotSet;
 use crate::state::State;
 
-const HEADER: &[u8] = b"REDIS0010";
-const CHUNK_BYTES: usize = 256 << 10;
+pub(super) const HEADER: &[u8] = b"REDIS0010";
+pub(super) const CHUNK_BYTES: usize = 256 << 10;
 
 /// A shard's state at one moment. Later writes do not show in it.
 #[derive(Debug)]

@@ -8,6 +8,7 @@ use crate::error::{Error, Result};
 use crate::execute::execute;
 use crate::limits::DATABASES;
 use crate::output::Output;
+use crate::replication::replicate_command;
 use crate::reshard::Ownership;
 use crate::slot::slot_of;
 use crate::store::Blob;
@@ -54,13 +55,16 @@ fn load_part(cx: &mut Context<'_>, Part { key, expires_ms, offset, is_last, byte
             if cx.get::<Blob>(key)?.map(|collected| collected.len() as u64) != Some(*offset) {
                 return Err(Error::new("a large value was changed or evicted while it was being imported"));
             }
+            let append = [&b"append"[..], key, bytes];
             if cx.at.has(Feature::LargeImports) {
                 // `APPEND` stops at the longest string, which the payload of a collection may exceed.
+                cx.replicate_touched();
                 cx.edit_or_create::<Blob>(key)?.to_mut().extend_from_slice(bytes);
                 cx.changed(key, Class::String, "append");
                 cx.settle();
+                replicate_command(cx, cx.table.resolve(&append)?, &append, true);
             } else {
-                call(cx, &[b"append", key, bytes])?;
+                call(cx, &append)?;
             }
             let payload = cx.get::<Blob>(key)?.filter(|_| *is_last).cloned();
             payload.map_or(Ok(()), |payload| restore(cx, &payload))

@@ -147,6 +147,17 @@ pub(crate) fn dump_value(value: &Value) -> Vec<u8> {
     seal_payload(writer.0)
 }
 
+/// A payload that Redis and Valkey both restore.
+pub(crate) fn dump_without_field_times(value: &Value) -> Vec<u8> {
+    let Value::Hash(hash) = value else { return dump_value(value) };
+    let mut writer = Writer(Vec::new());
+    writer.collection(kind::HASH, hash.listing().into_iter(), |writer, field| {
+        writer.string(&field.name);
+        writer.string(&field.value);
+    });
+    seal_payload(writer.0)
+}
+
 pub(crate) fn dump_libraries<'a>(codes: impl Iterator<Item = &'a [u8]>) -> Vec<u8> {
     let mut writer = Writer(Vec::new());
     for code in codes {

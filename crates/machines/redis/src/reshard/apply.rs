@@ -45,6 +45,10 @@ pub(crate) fn apply(cx: &mut Context<'_>, step: &Step) -> Report {
             ownership.activate(*attempt).then(|| adopt_staged(cx.state, *now_ms)).is_some()
         }
     };
+    if is_accepted && matches!(step, Step::Release(_) | Step::Activate { .. }) {
+        // Followers keep what they have. In the streams of two shards, a removal could overtake its copy.
+        cx.effects.recorder.interrupt();
+    }
     cx.state.ownership.as_ref().unwrap_or(&Ownership::default()).report(is_accepted, cx.state.now_ms)
 }
 

@@ -58,6 +58,11 @@ impl Database {
         self.deadlines.len()
     }
 
+    /// Whether any field of a hash expires.
+    pub(crate) fn has_expiring_fields(&self) -> bool {
+        !self.field_deadlines.is_empty()
+    }
+
     /// One of the keys that expire, soonest first, and then in the order of the key tree.
     pub(crate) fn expiring_at(&self, rank: usize) -> Option<(&[u8], &Entry)> {
         let (deadline, ()) = self.deadlines.at(rank)?;

@@ -6,6 +6,7 @@ mod clients;
 mod collections;
 mod determinism;
 mod follow;
+mod followers;
 mod long_scripts;
 mod quota;
 mod relocation;

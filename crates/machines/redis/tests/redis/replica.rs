@@ -56,6 +56,11 @@ impl Replica {
         self.append(request.to_bytes()).expect("the session is open")
     }
 
+    /// Applies an entry with the empty command.
+    pub fn skip_entry(&mut self) {
+        self.append(Bytes::new());
+    }
+
     pub fn run_as(&mut self, client: ClientId, commands: &str) -> String {
         self.run_batch(lines(client, commands))
     }

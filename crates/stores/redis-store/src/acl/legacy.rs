@@ -246,7 +246,7 @@ impl AclUser {
             (self.passwords.len() > 1, "all passwords but the last"),
             (
                 has(|spec| spec.has(flag::ADMIN) && spec.group != "scripting"),
-                "administrative commands, such as CONFIG SET, CLIENT LIST and SYNC",
+                "administrative commands, such as CONFIG SET and CLIENT LIST",
             ),
             (has(|spec| spec.has(flag::ADMIN) && spec.group == "scripting"), FUNCTIONS),
             (channels.0 && has(uses_channels), channels.1),

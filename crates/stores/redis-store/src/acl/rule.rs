@@ -13,7 +13,7 @@ const ABSENT_COMMANDS: &str = "cluster|addslots cluster|addslotsrange cluster|bu
     cluster|getkeysinslot cluster|links cluster|meet cluster|myshardid cluster|replicas cluster|replicate cluster|reset \
     cluster|saveconfig cluster|set-config-epoch cluster|setslot cluster|slaves command|docs command|getkeysandflags debug failover \
     latency|graph lolwut memory|doctor memory|malloc-stats memory|purge memory|stats migrate module module|help module|list \
-    module|load module|loadex module|unload pfdebug pfselftest psync replicaof restore-asking script|debug shutdown slaveof";
+    module|load module|loadex module|unload pfdebug pfselftest replicaof restore-asking script|debug shutdown slaveof";
 
 /// One argument of `ACL SETUSER`.
 #[derive(Clone, PartialEq, Eq)]

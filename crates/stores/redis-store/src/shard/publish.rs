@@ -112,7 +112,7 @@ async fn connect_replicas(keyspaces: Arc<Keyspaces>) {
 }
 
 /// The replica that this member's front-end listens to.
-fn serving_replica(keyspaces: &Keyspaces, group: GroupId) -> Option<Shard> {
+pub(crate) fn serving_replica(keyspaces: &Keyspaces, group: GroupId) -> Option<Shard> {
     Replicas::find(keyspaces, &keyspaces.group(group)?.keyspace, group)?.local
 }
 

@@ -155,6 +155,7 @@ pub(in crate::commands) fn add_members(
     let last_score = last_score?;
     if changed > 0 {
         cx.changed(key, Class::SortedSet, if options.increments { "zincr" } else { "zadd" });
+        cx.replicate_scores(key, members.iter().map(|(member, _)| *member));
     }
     if options.increments {
         out.optional_double(last_score);
@@ -261,6 +262,7 @@ fn take(cx: &mut Context<'_>, key: &[u8], end: End, count: usize) -> Result<Vec<
     }
     if !members.is_empty() {
         cx.changed(key, Class::SortedSet, if end == Front { "zpopmin" } else { "zpopmax" });
+        cx.replicate_numbers(&[if end == Front { b"ZPOPMIN" } else { b"ZPOPMAX" }, key], &[members.len()]);
     }
     Ok(members)
 }

@@ -219,6 +219,7 @@ fn remove(cx: &mut Context<'_>, args: &[&[u8]], out: &mut Output, by: By, event:
     }
     if !ranks.is_empty() {
         cx.changed(args[1], Class::SortedSet, event);
+        cx.replicate_numbers(&[b"ZREMRANGEBYRANK", args[1]], &[ranks.start, ranks.end - 1]);
     }
     out.count(ranks.len());
     Ok(())

@@ -102,11 +102,11 @@ impl Trim {
             }
         }
         let references = self.references.unwrap_or_default();
-        let (mut looked_at, groups) = (0, stream.groups.len());
+        let (mut looked_at, groups, mut ids) = (0, stream.groups.len(), Vec::new());
         if references == References::Keep {
             stream.entries.remove_first(count);
         } else {
-            let ids: Vec<_> = old()
+            ids = old()
                 .inspect(|_| looked_at += 1)
                 .filter(|id| !references.protect(stream, *id))
                 .take(count)
@@ -121,10 +121,19 @@ impl Trim {
             }
             count = ids.len();
         }
+        let len = stream.len();
         cx.caller.spend(count, COMPARISON_FUEL);
         cx.caller.spend(looked_at * (1 + groups), LOOKUP_FUEL);
         if count > 0 {
             cx.changed(key, Class::Stream, "xtrim");
+            if looked_at == ids.len() {
+                cx.replicate_numbers(&[b"XTRIM", key, b"MAXLEN"], &[len]);
+            } else {
+                cx.replicate_numbers(&[b"XDEL", key], &ids);
+            }
+            if references == References::Delete {
+                cx.replicate_releases(key, &ids);
+            }
         }
         Ok(count)
     }
@@ -169,6 +178,9 @@ fn xadd(cx: &mut Context<'_>, args: &[&[u8]], out: &mut Output) -> Result {
     stream.last_id = id;
     stream.entries_added = stream.entries_added.saturating_add(1);
     cx.changed(key, Class::Stream, "xadd");
+    if cx.is_followed() {
+        cx.replicate_with(&[b"XADD", key, id.to_string().as_bytes()], fields.iter());
+    }
     trim.apply(cx, key)?;
     write_id(id, out);
     Ok(())

@@ -64,6 +64,7 @@ fn create(cx: &mut Context<'_>, args: &[&[u8]], out: &mut Output) -> Result {
     }
     groups.insert(args[3], Group::new(id, entries_read));
     cx.changed(args[2], Class::Stream, "xgroup-create");
+    cx.replicate_progress(args[2], args[3], true);
     out.ok();
     Ok(())
 }
@@ -74,6 +75,7 @@ fn setid(cx: &mut Context<'_>, args: &[&[u8]], out: &mut Output) -> Result {
     let group = group(cx, args)?;
     group.last_id = if args[4] == b"$" { last_id } else { parse_start(args[4])? };
     group.entries_read = entries_read;
+    cx.replicate_progress(args[2], args[3], false);
     cx.notify(Class::Stream, "xgroup-setid", args[2]);
     cx.mark_ready(DbKey::new(cx.caller.db, args[2]));
     out.ok();

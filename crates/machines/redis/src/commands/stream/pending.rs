@@ -150,6 +150,7 @@ impl<'a> Claim<'a> {
         let group = cx.edit::<Stream>(self.key)?.and_then(|stream| stream.groups.get_mut(self.group));
         if group.is_some_and(|group| group.see(self.consumer, now_ms)) {
             cx.notify(Class::Stream, "xgroup-createconsumer", self.key);
+            cx.replicate(&[b"XGROUP", b"CREATECONSUMER", self.key, self.group, self.consumer]);
         }
         Ok(())
     }
@@ -160,7 +161,11 @@ impl<'a> Claim<'a> {
         let exists = stream.entries.get(id).is_some();
         let group = stream.groups.get_mut(self.group).ok_or(Error::NO_SUCH_KEY)?;
         if !exists {
-            return Ok(if group.acknowledge(id) { Attempt::Deleted } else { Attempt::Skipped });
+            if !group.acknowledge(id) {
+                return Ok(Attempt::Skipped);
+            }
+            cx.replicate_numbers(&[b"XACK", self.key, self.group], &[id]);
+            return Ok(Attempt::Deleted);
         }
         let count = match group.pending().get(&id) {
             Some(delivery) if now_ms.saturating_sub(delivery.time_ms).max(0) >= self.idle_min_ms => {
@@ -178,6 +183,7 @@ impl<'a> Claim<'a> {
         if is_new {
             cx.notify(Class::Stream, "xgroup-createconsumer", self.key);
         }
+        cx.replicate_deliveries(self.key, self.group, [id].into_iter());
         Ok(Attempt::Claimed)
     }
 
@@ -225,8 +231,9 @@ fn xclaim(cx: &mut Context<'_>, args: &[&[u8]], out: &mut Output) -> Result {
     if !(0..=now_ms).contains(&claim.delivered_ms) {
         claim.delivered_ms = now_ms;
     }
-    if let Some(group) = cx.edit::<Stream>(claim.key)?.and_then(|stream| stream.groups.get_mut(claim.group)) {
-        group.last_id = last_id;
+    let group = cx.edit::<Stream>(claim.key)?.and_then(|stream| stream.groups.get_mut(claim.group));
+    if group.is_some_and(|group| std::mem::replace(&mut group.last_id, last_id) != last_id) {
+        cx.replicate_progress(claim.key, claim.group, false);
     }
     claim.begin(cx)?;
     let mut claimed = Vec::new();

@@ -190,6 +190,16 @@ fn xreadgroup(cx: &mut Context<'_>, args: &[&[u8]], out: &mut Output) -> Result 
         cx.settle();
         if is_new {
             cx.notify(Class::Stream, "xgroup-createconsumer", key);
+            cx.replicate(&[b"XGROUP", b"CREATECONSUMER", key, group, consumer]);
+        }
+        if let Some(entries) = &entries {
+            if history_after.is_some() || !query.skips_acknowledgement {
+                let existing = entries.iter().filter(|(_, fields)| fields.is_some());
+                cx.replicate_deliveries(key, group, existing.map(|(id, _)| *id));
+            }
+            if history_after.is_none() {
+                cx.replicate_progress(key, group, false);
+            }
         }
         total += entries.as_ref().map_or(0, Vec::len);
         if total > ENTRIES_MAX {

@@ -77,7 +77,7 @@ fn delete(
     out: &mut Output,
 ) -> Result {
     let mut stream = cx.edit::<Stream>(key)?;
-    let ((references, ids), mut has_deleted) = (parse(Options(options))?, false);
+    let ((references, ids), mut deleted) = (parse(Options(options))?, Vec::new());
     let mut delete_one = |stream: &mut Stream, id: StreamId| {
         if group.is_some_and(|name| !stream.groups.get_mut(name).is_some_and(|group| group.acknowledge(id))) {
             return NOT_FOUND;
@@ -87,15 +87,19 @@ fn delete(
         }
         references.release(stream, id);
         let existed = stream.delete(id);
-        has_deleted |= existed;
+        deleted.extend(existed.then_some(id));
         if existed || group.is_some() { DELETED } else { NOT_FOUND }
     };
     out.array(ids.len());
-    for id in ids {
-        out.integer(stream.as_mut().map_or(NOT_FOUND, |stream| delete_one(stream, id)));
+    for id in &ids {
+        out.integer(stream.as_mut().map_or(NOT_FOUND, |stream| delete_one(stream, *id)));
     }
-    if has_deleted {
+    if !deleted.is_empty() {
         cx.changed(key, Class::Stream, "xdel");
+        cx.replicate_numbers(&[b"XDEL", key], &deleted);
+    }
+    if group.is_some() || references == References::Delete {
+        cx.replicate_releases(key, &ids);
     }
     Ok(())
 }

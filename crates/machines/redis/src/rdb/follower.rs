@@ -1,0 +1,97 @@
+//! Writes the RDB file with which a follower begins.
+
+use super::export::{CHUNK_BYTES, Export, HEADER, RdbTrailer};
+use super::input::{kind, opcode};
+use super::write::Writer;
+use crate::store::{Database, Entry, Value};
+
+/// Valkey 9 reads hash fields that expire only in a file of its own version.
+const VALKEY_9_HEADER: &[u8] = b"VALKEY080";
+
+/// Whose form of hash fields that expire a file has. All else is in the forms of Redis 7.0.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RdbDialect {
+    /// That of Redis 7.4.
+    Redis,
+    /// That of Valkey 9.
+    Valkey,
+}
+
+/// The keys and functions of some shards. It has keys that have expired too, since a follower leaves their removal to its primary.
+#[derive(Debug)]
+pub struct FollowerSnapshot {
+    /// The shards.
+    pub shards: Vec<Export>,
+    /// What the follower reads.
+    pub dialect: RdbDialect,
+}
+
+impl FollowerSnapshot {
+    /// Whether any field of a hash has an expiry time.
+    pub fn has_expiring_fields(&self) -> bool {
+        self.shards.iter().flat_map(|shard| &shard.0.databases).any(Database::has_expiring_fields)
+    }
+
+    /// The whole file, a chunk at a time. Every call gives the same bytes.
+    pub fn chunks(&self) -> impl Iterator<Item = Vec<u8>> + Send + use<> {
+        let (dialect, mut trailer) = (self.dialect, Some(RdbTrailer::default()));
+        let databases = self.shards.iter().flat_map(|shard| shard.0.databases.iter().cloned().enumerate());
+        let keys = Vec::from_iter(databases).into_iter().flat_map(move |(db, database)| {
+            let mut rank = 0;
+            std::iter::from_fn(move || write_keys(db, &database, &mut rank, dialect))
+        });
+        let mut body = std::iter::once(self.preamble()).chain(keys);
+        std::iter::from_fn(move || {
+            let Some(chunk) = body.next() else { return trailer.take().map(RdbTrailer::finish) };
+            trailer.as_mut()?.follow(&chunk);
+            Some(chunk)
+        })
+    }
+
+    fn preamble(&self) -> Vec<u8> {
+        let needs_valkey_9 = self.dialect == RdbDialect::Valkey && self.has_expiring_fields();
+        let mut writer = Writer(if needs_valkey_9 { VALKEY_9_HEADER } else { HEADER }.to_vec());
+        for library in self.shards.iter().take(1).flat_map(|shard| shard.0.libraries().values()) {
+            writer.0.push(kind::LIBRARY);
+            writer.string(&library.code);
+        }
+        writer.0
+    }
+}
+
+/// The next keys from `rank` on, which it moves past them.
+fn write_keys(db: usize, database: &Database, rank: &mut usize, dialect: RdbDialect) -> Option<Vec<u8>> {
+    if *rank == database.entries().len() {
+        return None;
+    }
+    let mut writer = Writer(vec![opcode::DATABASE]);
+    writer.count(db);
+    for (name, entry) in database.entries().range(*rank..usize::MAX) {
+        write_key(name, entry, dialect, &mut writer);
+        *rank += 1;
+        if writer.0.len() >= CHUNK_BYTES {
+            break;
+        }
+    }
+    Some(writer.0)
+}
+
+fn write_key(name: &[u8], entry: &Entry, dialect: RdbDialect, writer: &mut Writer) {
+    if let Some(expires_ms) = entry.expires_ms() {
+        writer.0.push(opcode::EXPIRY_MS);
+        writer.0.extend(expires_ms.to_le_bytes());
+    }
+    match &entry.value {
+        Value::Hash(hash) if dialect == RdbDialect::Valkey && hash.first_deadline().is_some() => {
+            writer.0.push(kind::VALKEY_EXPIRING_HASH);
+            writer.string(name);
+            writer.count(hash.len());
+            for field in hash.listing() {
+                writer.string(&field.name);
+                writer.string(&field.value);
+                writer.0.extend(hash.expires_ms(&field.name).unwrap_or(-1).to_le_bytes());
+            }
+        }
+        value => writer.named_value(name, value),
+    }
+}
