@@ -1,7 +1,7 @@
 # docs/operating/kubernetes.md explains these values. values.schema.json refuses any others.
 
 image:
-  # Required: where you pushed the image that the Containerfile builds.
+  # Required: where you pushed the image that `cargo xtask package` writes.
   repository: ""
   # Default: the chart's appVersion.
   tag: ""
@@ -19,8 +19,9 @@ initialMembers: null
 clusterDomain: cluster.local
 
 storage:
-  # At least three times the quota (2 GiB for each keyspace by default), plus the log.
-  size: 10Gi
+  # Unset, an installation gets three times the quota plus 1 GiB for each keyspace: `default`, `system` and those in `ports`.
+  # With the default quota that is 7Gi each. `helm upgrade` keeps the installed size. Under `helm template` it is 10Gi, so set it.
+  size: ""
   # Default: the cluster's default class. "-" asks for volumes without a class.
   className: ""
 
@@ -37,6 +38,28 @@ oneMemberPerNode: true
 #   redis: { port: 6379, tls: true }
 #   events: { port: 2479 }
 ports: {}
+
+# The Service for clients.
+service:
+  # ClusterIP, NodePort or LoadBalancer. Default: ClusterIP.
+  type: ""
+  annotations: {}
+
+# Lets only members reach the peer port, and only those listed here the other ports. Needs a network plugin that enforces policies.
+networkPolicy:
+  enabled: false
+  # Entries of a NetworkPolicy's `from`, for the client ports and gossip. An empty list admits nobody. Default: this namespace's pods.
+  clients:
+    - podSelector: {}
+  # The same for the port `metrics`. Default: the pods of all namespaces.
+  monitoring:
+    - namespaceSelector: {}
+
+# Needs the Prometheus Operator.
+serviceMonitor:
+  enabled: false
+  # The labels by which your Prometheus selects ServiceMonitors.
+  labels: {}
 
 # Secrets with tls.crt, tls.key and ca.crt, as cert-manager writes them.
 tls:
@@ -86,8 +109,13 @@ stopWaitSeconds: 120
 login:
   secretName: ""
 
+# A member sizes its budgets by its memory limit. In production, set limits.memory, and request as much.
 resources:
   requests: { cpu: 250m, memory: 512Mi }
+
+# The memory limit if `resources` has none; "" sets none. It applies only to a cluster that `helm install` created without data,
+# and not to one that a chart up to 0.4.0 installed, nor under `helm template`.
+defaultMemoryLimit: 4Gi
 
 # On OpenShift, which assigns them, set the three ids to null.
 podSecurityContext:

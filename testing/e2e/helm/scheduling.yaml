@@ -9,6 +9,11 @@ resources:
 podSecurityContext: { runAsUser: null, runAsGroup: null, fsGroup: null }
 podAnnotations: { prometheus.io/port: "2381" }
 podLabels: { team: storage }
+service: { type: LoadBalancer, annotations: { example.test/internal: "true" } }
+networkPolicy:
+  enabled: true
+  clients: [{ ipBlock: { cidr: 10.0.1.0/24 } }, { podSelector: { matchLabels: { app: shop } } }]
+  monitoring: []
 nodeSelector: { disk: nvme }
 tolerations: [{ key: dedicated, operator: Exists }]
 priorityClassName: system-cluster-critical

@@ -6,6 +6,7 @@ tls:
   peer: { secretName: althing-tls }
 encryption: { secretName: althing-encryption }
 gossip: { secretName: althing-gossip }
+networkPolicy: { enabled: true }
 ports:
   redis: { port: 6379, tls: true }
   memcached: { port: 11211 }

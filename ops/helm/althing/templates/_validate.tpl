@@ -4,7 +4,7 @@
 {{- $replicas := int .Values.replicas }}
 
 {{- if not .Values.image.repository }}
-  {{- fail "image.repository is required: build the Containerfile, push the image, and name it here" }}
+  {{- fail "image.repository is required: push the image that `cargo xtask package` writes, and name it here" }}
 {{- end }}
 {{- if gt (len $name) 52 }}
   {{- fail (printf "the name %s is longer than the 52 characters that a StatefulSet allows: shorten the release's name" $name) }}
@@ -55,6 +55,14 @@
 {{- range $flag, $_ := .Values.flags }}
   {{- if has $flag $managed }}
     {{- fail (printf "flags.%s: the chart sets this flag itself, from its other values" $flag) }}
+  {{- end }}
+{{- end }}
+
+{{- /* Kubernetes would refuse the StatefulSet only after Helm has changed the other objects. */}}
+{{- with include "althing.installedStorageSize" . }}
+  {{- $wanted := include "althing.storageSize" $ }}
+  {{- if ne (include "althing.bytes" .) (include "althing.bytes" $wanted) }}
+    {{- fail (printf "storage.size would change from %s to %s: enlarge the claims and run `kubectl delete statefulset %s --cascade=orphan` first" . $wanted $name) }}
   {{- end }}
 {{- end }}
 

@@ -9,7 +9,8 @@ metadata:
   namespace: {{ .Release.Namespace | quote }}
   labels: {{- include "althing.labels" . | nindent 4 }}
 data:
-  # The next `helm upgrade` reads these two.
+  # The next `helm upgrade` reads these three.
+  has-default-memory-limit: {{ include "althing.hasDefaultMemoryLimit" . | quote }}
   initial-members: {{ quote $initialMembers }}
   peer-urls: {{ include "althing.peerUrl" (list . "*") | quote }}
   {{- range $ordinal := until $replicas }}

@@ -5,7 +5,13 @@ metadata:
   name: {{ include "althing.name" . }}
   namespace: {{ .Release.Namespace | quote }}
   labels: {{- include "althing.labels" . | nindent 4 }}
+  {{- with (.Values.service).annotations }}
+  annotations: {{- toYaml . | nindent 4 }}
+  {{- end }}
 spec:
+  {{- with (.Values.service).type }}
+  type: {{ . }}
+  {{- end }}
   selector: {{- include "althing.selector" . | nindent 4 }}
   ports: {{- include "althing.clientPorts" . | nindent 4 }}
 ---

@@ -186,7 +186,7 @@ spec:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
             capabilities: { drop: [ALL] }
-          {{- with .Values.resources }}
+          {{- with include "althing.resources" . | fromYaml }}
           resources: {{- toYaml . | nindent 12 }}
           {{- end }}
           volumeMounts:
@@ -212,4 +212,4 @@ spec:
         storageClassName: {{ eq . "-" | ternary "" . | quote }}
         {{- end }}
         resources:
-          requests: { storage: {{ .Values.storage.size }} }
+          requests: { storage: {{ include "althing.storageSize" . }} }

@@ -12,13 +12,16 @@ use super::control_plane::Kubernetes;
 const VARIANTS: [&str; 3] = ["secure.yaml", "five.yaml", "scheduling.yaml"];
 
 /// An argument of `--set`, and a part of the refusal.
-const REFUSALS: [(&str, &str); 18] = [
+const REFUSALS: [(&str, &str); 21] = [
     ("image.repository=", "image.repository is required"),
     ("replica=3", "replica"),
     ("replicas=0", "replicas"),
     ("replicas=1000", "replicas"),
     ("initialMembers=4", "initialMembers exceeds replicas"),
     ("storage.size=10GB", "size"),
+    ("defaultMemoryLimit=4GB", "defaultMemoryLimit"),
+    ("service.type=ExternalName", "type"),
+    ("networkPolicy.clients[0].podselector.matchLabels.app=shop", "podselector"),
     ("zones.byPod={a,b}", "names 2 zones for 3 pods"),
     ("tls.client.requireCertificates=true", "needs tls.client.secretName"),
     ("ports.redis.port=80", "port"),

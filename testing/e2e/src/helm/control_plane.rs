@@ -100,7 +100,7 @@ fn volume(index: usize) -> Value {
         "kind": "PersistentVolume",
         "metadata": { "name": format!("volume-{index}") },
         "spec": {
-            "capacity": { "storage": "10Gi" },
+            "capacity": { "storage": "100Gi" },
             "accessModes": ["ReadWriteOnce"],
             "hostPath": { "path": format!("/volumes/{index}") },
         },

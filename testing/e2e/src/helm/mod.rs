@@ -6,6 +6,8 @@
 //!              `kubelet` ──▶ `container` ──▶ althing          stand-ins that run the real binary as the pods say
 //! ```
 //!
+//! The stand-ins make six nodes in three zones. `testing/e2e/packages/chart.py` runs the chart on one real kubelet.
+//!
 //! The suite needs root. It runs in network and mount namespaces of its own, and so does each pod.
 
 mod chart;

@@ -182,13 +182,13 @@ impl Scenario<'_> {
             format!("https://{name}.{}:2380", self.release.kubelet.service_name(&format!("{NAME}-members")));
         self.release.upgrade("initialMembers=0")?;
         self.release.althing(&format!("members remove {name}"))?;
-        self.release.althing(&format!("members add {name} --peer-urls {url}"))?;
         self.release.kubelet.kubectl(&[
             "delete",
             &format!("pvc/data-{name}"),
             &format!("pod/{name}"),
             "--wait=false",
         ])?;
+        self.release.althing(&format!("members add {name} --peer-urls {url}"))?;
         self.release.wait_until_ready(MEMBERS)?;
         self.check_data()?;
         println!("an initial member whose volume is lost joins again");
