@@ -14,5 +14,7 @@ for member; do
     [ $status != 1 ] || echo "error: $member has another key in /etc/althing/data.key, so nothing was copied to it" >&2
     [ $status = 0 ] || exit $status
     scp -q -r "$member/althing.yaml" "$member/althing" "$member:/etc/"
-    ssh "$member" 'chown -R althing /etc/althing && cd / && runuser -u althing -- althing serve --check --config-file /etc/althing.yaml'
+    # systemd would prepare /var/lib/althing only at the first start, and the check needs it now.
+    ssh "$member" 'mkdir -p /var/lib/althing && chown althing: /var/lib/althing && chown -R althing /etc/althing &&
+        cd / && runuser -u althing -- althing serve --check --config-file /etc/althing.yaml'
 done

@@ -14,6 +14,7 @@ use base64::prelude::BASE64_STANDARD;
 use config::Config;
 use config::flags::INITIAL_ROOT_HASH_FILE;
 use config::settings::Settings;
+use keyspaces::{KeyspaceError, Keyspaces};
 use kv::{AuthChange, Caller, Command, ROOT, Secret, User};
 use member::Context;
 use report::failure::Failure;
@@ -94,6 +95,7 @@ impl InitialRoot {
                 Ok(true)
             }
             Step::Propose(changes) => {
+                raise_version(&context.keyspaces).await?;
                 for change in changes {
                     // A refusal means that another member was faster. The next reading tells.
                     store
@@ -104,6 +106,19 @@ impl InitialRoot {
                 Ok(false)
             }
         }
+    }
+}
+
+/// A new cluster raises its version by itself only until a member restarts, and every member does so once authentication is on.
+async fn raise_version(keyspaces: &Keyspaces) -> Result<(), Failure> {
+    let store = keyspaces.default_store();
+    if !store.trusts_peers() || store.version() >= keyspaces.supported_version() {
+        return Ok(());
+    }
+    match keyspaces.finalize().await {
+        // Beside a member of an older release, the cluster stays at that release's version.
+        Ok(_) | Err(KeyspaceError::NotUpgraded(_)) => Ok(()),
+        Err(error) => Err(Failure::new(error)),
     }
 }
 

@@ -1,10 +1,11 @@
 //! `--initial-root-hash-file`: a new cluster is never open, and any other cluster is left alone.
 
 use std::fs;
+use std::net::TcpStream;
 
 use tempfile::TempDir;
 
-use crate::process::{Running, Server, althing, free_port, run, wait_for};
+use crate::process::{Running, Server, althing, failure_of, free_port, run, stdout_of, wait_for};
 
 const QUICK: [&str; 3] = ["--heartbeat-interval=20", "--election-timeout=200", "--bcrypt-cost=4"];
 const ROOT: &str = "--user=root:first";
@@ -63,19 +64,31 @@ fn a_cluster_that_has_served_ignores_it() {
 }
 
 #[test]
-fn no_client_port_is_open_while_authentication_cannot_be_turned_on() {
+fn members_open_no_client_port_until_authentication_is_on_and_the_version_is_raised() {
     let files = Files::new();
-    let [client, peer, absent, metrics] = [(); 4].map(|()| format!("127.0.0.1:{}", free_port()));
-    let mut command =
-        althing(&["serve", "--name=a", &files.setting(), &format!("--data-dir={}", files.path("data"))]);
-    command.arg(format!("--initial-cluster=a=http://{peer},b=http://{absent}"));
-    for (kind, address) in [("client", &client), ("peer", &peer), ("metrics", &metrics)] {
-        command.arg(format!("--listen-{kind}-urls=http://{address}"));
-    }
-    let _member = Running::start(command);
+    let addresses = || [(); 3].map(|()| format!("127.0.0.1:{}", free_port()));
+    let (clients, peers) = (addresses(), addresses());
+    let start = |index: usize| {
+        let mut command = althing(&["serve", &files.setting(), &format!("--name=n{index}")]);
+        command.args(QUICK).current_dir(&files.0).args([
+            format!("--initial-cluster=n0=http://{},n1=http://{},n2=http://{}", peers[0], peers[1], peers[2]),
+            format!("--listen-client-urls=http://{}", clients[index]),
+            format!("--listen-peer-urls=http://{}", peers[index]),
+        ]);
+        Running::start(command)
+    };
+    let first = start(0);
     // The peer port is bound after all ports for clients.
-    wait_for("the peer port", || std::net::TcpStream::connect(&peer).ok());
-    assert!(std::net::TcpStream::connect(&metrics).is_ok() && std::net::TcpStream::connect(&client).is_err());
+    wait_for("the peer port", || TcpStream::connect(&peers[0]).ok());
+    assert!(TcpStream::connect(&clients[0]).is_err());
+
+    let mut members = [first, start(1), start(2)];
+    for (member, endpoint) in members.iter_mut().zip(&clients) {
+        member.wait_for_line("ready to serve client requests");
+        assert!(failure_of(&["--endpoints", endpoint, "user", "list"]).contains("user name is empty"));
+    }
+    // Tokens need a raised version.
+    stdout_of(&["--endpoints", &clients[0], ROOT, "token", "create", "root", "test"]);
 }
 
 #[test]
