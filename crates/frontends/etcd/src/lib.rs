@@ -61,6 +61,8 @@ pub use api::Api;
 pub use config::{AutoCompaction, ETCD_API_VERSION, ETCD_CLUSTER_VERSION, ServerConfig};
 pub use endpoints::endpoint_routes;
 pub use inspector::Inspector;
+pub use limits::REQUEST_BYTES_MAX;
+pub use method::has_method;
 pub use snapshot::write_snapshot;
 // The types of `ServerConfig`'s fields.
 pub use serving::admission::{PrefixError, Prefixes, Priority};

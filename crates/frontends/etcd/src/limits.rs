@@ -10,7 +10,7 @@ use tonic::Status;
 use crate::errors;
 
 /// The largest write, whatever `--max-request-bytes` says. The rest of a frame is for the commands or rows beside it.
-pub(crate) const REQUEST_BYTES_MAX: usize = 60 << 20;
+pub const REQUEST_BYTES_MAX: usize = 60 << 20;
 
 /// Members of a cluster, started or not. Each takes threads and connections at every other.
 pub(crate) const MEMBERS_MAX: usize = 64;

@@ -132,6 +132,11 @@ methods! {
     }
 }
 
+/// Whether a path such as `/etcdserverpb.KV/Put` is served.
+pub fn has_method(path: &str) -> bool {
+    Method::find(path).is_some()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -37,7 +37,7 @@ mod unserved;
 mod watchers;
 mod xds;
 
-pub use consul::Definitions;
+pub use consul::{Definitions, compatibility};
 pub use feed::{MemberClient, MemberResponse};
 pub use handle::Registry;
 pub use local::{DataDir, ReadDefinitions};

@@ -9,6 +9,7 @@
 mod bump;
 mod consul;
 mod directory;
+mod endpoint;
 mod etcd;
 mod eventual;
 mod file;
@@ -24,10 +25,13 @@ mod znode_image;
 mod zookeeper;
 
 pub use self::zookeeper::{ZookeeperConfig, export as export_to_zookeeper};
+pub use consul::{Consul, ConsulNode, is_url as is_consul_url, read_catalog};
 pub use directory::{Chosen, is_backup, restore_chosen, save as save_all_from};
+pub use endpoint::{Endpoint, Stream};
 pub use etcd::RESTORE_USER_PREFIX;
 pub use one_keyspace::{Place, restore_keyspace};
-pub use rdb::{RedisConfig, promote};
+pub use rdb::{RedisConfig, endpoint as redis_endpoint, is_url as is_redis_url, promote};
+pub use znode_image::download as download_znodes;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -200,7 +204,7 @@ pub fn import<'a>(
         let format = format::of_file(path, keys)?;
         let is_zookeeper = options.log_dir.is_some() || zookeeper::is_source(path);
         if options.follow && rdb::is_url(source) {
-            rdb::follow(client, source).await
+            rdb::follow(client, source, &options.source_credentials).await
         } else if options.follow {
             if is_zookeeper || format.model() == Some(redis_store::MODEL) {
                 return Err(Failure::new("--follow works only with a running etcd or Redis")
@@ -211,7 +215,7 @@ pub fn import<'a>(
             // Our own formats are known by their magic bytes, and ignore `log_dir`.
             zookeeper::import(client, path, options.log_dir.as_deref(), options.bump_revision).await
         } else if rdb::is_url(source) {
-            rdb::import_url(client, source).await
+            rdb::import_url(client, source, &options.source_credentials).await
         } else {
             format.import(client, path, options).await
         }

@@ -31,7 +31,7 @@ use crate::stats::InFlight;
 use crate::watchers::Topic;
 
 /// Consul's limit on a KV value and on a transaction. It applies to every request here.
-const BODY_BYTES_MAX: usize = 512 << 10;
+pub(super) const BODY_BYTES_MAX: usize = 512 << 10;
 /// How long the rest of a body that is too large is read and discarded.
 const DISCARD_TIMEOUT: Duration = Duration::from_secs(2);
 /// Names the agent that forwarded a request.

@@ -23,7 +23,7 @@ pub(super) enum Layout {
 }
 
 /// The body of `register`.
-struct Registration {
+pub(super) struct Registration {
     node: Node,
     skips_node_update: bool,
     instance: Option<Instance>,
@@ -118,6 +118,10 @@ impl Registration {
     fn parse(call: &Call<'_>) -> Result<Registration, ApiError> {
         let mut fields = Fields::parse(&call.body)?;
         read_scope(call, &mut fields)?;
+        Registration::read(fields)
+    }
+
+    pub(super) fn read(mut fields: Fields) -> Result<Registration, ApiError> {
         let mut node = Node {
             name: definitions::path_segment(&mut fields, "Node")?,
             id: definitions::name(&mut fields, "ID")?.unwrap_or_default(),

@@ -4,6 +4,7 @@ mod agent;
 mod agent_info;
 mod call;
 mod catalog;
+pub mod compatibility;
 mod definitions;
 mod entries;
 mod errors;

@@ -20,7 +20,7 @@ use crate::handle::Registry;
 use crate::local_callers;
 use crate::rights::Caller;
 
-const BASE_PATH: &str = "/v1/";
+pub(super) const BASE_PATH: &str = "/v1/";
 
 /// What an agent passes on to a member, because it keeps only the catalog.
 const FORWARDED: [&str; 4] = ["kv/", "txn", "session/", "status/"];
@@ -28,7 +28,7 @@ const FORWARDED: [&str; 4] = ["kv/", "txn", "session/", "status/"];
 const FORWARD_TIMEOUT: Duration = Duration::from_secs(11 * 60);
 
 /// What Consul has and Althing does not. docs/migrating/consul.md lists the same.
-const UNSUPPORTED: [&str; 26] = [
+pub(super) const UNSUPPORTED: [&str; 26] = [
     "acl",
     "agent/connect",
     "agent/host",

@@ -12,4 +12,5 @@ pub(crate) use rows::{
     Behavior, CATALOG_ROWS, CATALOG_VERSION, ENTRIES, Entry, KV_VERSION, ROWS, SESSIONS, Session,
 };
 pub(crate) use transaction::{Transaction, WriteSet};
+pub use view::entry_bytes;
 pub(crate) use view::{Script, State, Update};

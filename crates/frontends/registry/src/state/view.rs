@@ -98,7 +98,7 @@ impl State {
     /// About the size of a listing of the entries with a prefix.
     pub fn prefix_bytes(&self, prefix: &str, with_values: bool) -> usize {
         let size = |(key, entry): (&String, &Stored<Entry>)| {
-            if with_values { entry_bytes(key, entry) } else { key.len() }
+            if with_values { entry_bytes(key, &entry.value.value) } else { key.len() }
         };
         self.entries_with_prefix(prefix).map(size).sum()
     }
@@ -134,15 +134,17 @@ impl State {
         if entry.is_none() {
             self.tombstones.insert(key, self.catalog.revision());
         }
-        let size = |entry: Option<&Stored<Entry>>| entry.map_or(0, |entry| entry_bytes(key, entry));
+        let size =
+            |entry: Option<&Stored<Entry>>| entry.map_or(0, |entry| entry_bytes(key, &entry.value.value));
         self.entries_bytes = self.entries_bytes + size(entry.as_ref()) - size(self.entries.get(key));
         set(&mut self.entries, key, entry);
     }
 }
 
-fn entry_bytes(key: &str, entry: &Entry) -> usize {
+/// The memory that a key of Consul's KV store takes, with its value in base64.
+pub fn entry_bytes(key: &str, value: &str) -> usize {
     const OVERHEAD_BYTES: usize = 200;
-    OVERHEAD_BYTES + key.len() + entry.value.len()
+    OVERHEAD_BYTES + key.len() + value.len()
 }
 
 fn set<V: Clone>(table: &mut OrdMap<String, V>, key: &str, row: Option<V>) {

@@ -78,7 +78,7 @@ impl Credentials {
                     let proved = self.identities.iter().filter(|identity| identity.scheme != Identity::SUPER);
                     resolved.extend(proved.cloned().map(named));
                 }
-                _ if is_valid(&entry) => resolved.push(entry),
+                _ if entry.is_valid() => resolved.push(entry),
                 _ => return Err(ErrorCode::InvalidAcl),
             }
             size_bytes += acl_bytes(&resolved[first_new..]);
@@ -116,14 +116,18 @@ pub(crate) fn visible_acl<'a>(acl: &'a [Acl], credentials: &Credentials) -> Cow<
     acl.iter().map(masked).collect()
 }
 
-fn is_valid(Acl { scheme, id, .. }: &Acl) -> bool {
-    match scheme.as_str() {
-        "world" => id == "anyone",
-        "digest" => id.trim_end_matches(':').matches(':').count() == 1,
-        "ip" => Network::parse(id).is_some(),
-        "x509" => id.contains('='),
-        "sasl" => !id.is_empty(),
-        _ => false,
+impl Acl {
+    /// Whether a node can be given this entry. No client matches any other.
+    pub fn is_valid(&self) -> bool {
+        let id = &self.id;
+        match self.scheme.as_str() {
+            "world" => id == "anyone",
+            "digest" => id.trim_end_matches(':').matches(':').count() == 1,
+            "ip" => Network::parse(id).is_some(),
+            "x509" => id.contains('='),
+            "sasl" => !id.is_empty(),
+            _ => false,
+        }
     }
 }
 

@@ -19,7 +19,7 @@ pub use credentials::{Credentials, Grant, Identity, Rights};
 pub use image::{Image, ImageError, ImageNode, ImageSession};
 pub use image_file::{ImageReader, image_chunks};
 pub use import::{Import, ImportError};
-pub use node::Lifetime;
+pub use node::{Lifetime, node_bytes};
 pub use path::is_valid_path;
 pub(crate) use path::{CONFIG, ancestors};
 pub(crate) use state::{Session, Sessions, State, Upload};

@@ -8,7 +8,7 @@ use state_machine::varint::put_unsigned;
 
 use super::acl::{SharedAcl, acl_bytes};
 use super::path;
-use crate::protocol::{SessionId, Stat, Zxid};
+use crate::protocol::{Acl, SessionId, Stat, Zxid};
 
 /// Larger data gets an allocation of its own, so that a change of the metadata does not copy it.
 const INLINE_BYTES_MAX: usize = 256;
@@ -172,8 +172,13 @@ impl<'a> Node<'a> {
 
     /// What it counts against the quota. A shared ACL counts for every node.
     pub(crate) fn size_bytes(&self) -> u64 {
-        (OVERHEAD_BYTES + self.key.len() + self.data().map_or(0, <[u8]>::len) + acl_bytes(self.acl)) as u64
+        node_bytes(self.key.len() + self.data().map_or(0, <[u8]>::len), self.acl)
     }
+}
+
+/// What a node counts against the quota, if its path and data have `content_bytes` together.
+pub fn node_bytes(content_bytes: usize, acl: &[Acl]) -> u64 {
+    (OVERHEAD_BYTES + content_bytes + acl_bytes(acl)) as u64
 }
 
 impl Packed {

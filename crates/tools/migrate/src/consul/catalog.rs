@@ -32,13 +32,21 @@ const SERVICE_FIELDS: [&str; 13] = [
 ];
 const CHECK_FIELDS: [&str; 6] = ["CheckID", "Name", "Notes", "Status", "Output", "ServiceID"];
 
-pub(super) struct Node {
-    record: Value,
-    services: Vec<Value>,
-    checks: Vec<Value>,
+/// A node of the catalog, in the records of Consul's API.
+pub struct Node {
+    /// The node itself.
+    pub record: Value,
+    /// Its instances.
+    pub services: Vec<Value>,
+    /// Its own checks, and those of its instances.
+    pub checks: Vec<Value>,
 }
 
-pub(super) async fn read(consul: &Consul) -> Result<Vec<Node>, Failure> {
+/// Reads the nodes that an import copies, one request at a time.
+///
+/// # Errors
+/// As for [`Consul::get`].
+pub async fn read(consul: &Consul) -> Result<Vec<Node>, Failure> {
     let records: Vec<Value> = consul.get("catalog/nodes?consistent").await?;
     let (bar, mut nodes) = (output::progress_bar(records.len() as u64, "nodes read"), Vec::new());
     for record in bar.wrap_iter(records.into_iter()) {
@@ -84,44 +92,63 @@ impl Node {
         self.checks.iter().any(|check| check["CheckID"] == LIVENESS_CHECK)
     }
 
-    /// Writes the node with its own checks, or an instance with its checks.
+    /// The body of `/v1/catalog/register` for the node with its own checks, or for an instance with its checks.
+    pub fn registration(&self, service: Option<&Value>) -> Value {
+        let copy = |check: &Value| {
+            let mut copy = select(check, &CHECK_FIELDS);
+            if is_probed(check) || self.has_agent() {
+                copy["Status"] = "critical".into();
+                copy["Output"] = "Imported from Consul, and not checked since".into();
+            }
+            copy
+        };
+        let mut body = select(&self.record, &["ID", "Node", "Address", "TaggedAddresses", "Locality"]);
+        body["NodeMeta"] = self.record["Meta"].clone();
+        body["Service"] = json!(service.map(|service| select(service, &SERVICE_FIELDS)));
+        body["Checks"] = self.checks_of(service).map(copy).collect();
+        body
+    }
+
+    /// The checks that a monitor outside Consul runs by their `Definition`. Nobody runs those here.
+    pub fn external_probes(&self) -> impl Iterator<Item = &Value> {
+        self.checks.iter().filter(|check| is_probed(check) && !self.has_agent())
+    }
+
+    fn checks_of(&self, service: Option<&Value>) -> impl Iterator<Item = &Value> {
+        let id = id_of(service);
+        self.checks.iter().filter(move |check| check["ServiceID"] == id)
+    }
+
     async fn register(
         &self,
         client: &Client,
         service: Option<&Value>,
         summary: &mut Summary,
     ) -> Result<bool, Failure> {
-        let (name, id) =
-            (&self.record["Node"], service.and_then(|service| service["ID"].as_str()).unwrap_or_default());
-        let mut checks = Vec::new();
-        for check in self.checks.iter().filter(|check| check["ServiceID"] == id) {
-            let mut copy = select(check, &CHECK_FIELDS);
-            let is_probed = ["HTTP", "TCP"]
-                .iter()
-                .any(|kind| check["Definition"][kind].as_str().is_some_and(|target| !target.is_empty()));
-            if is_probed && !self.has_agent() {
-                summary.warnings.push(format!(
-                    "check {} on node {name} is critical: its Definition is not supported",
-                    check["CheckID"]
-                ));
-            }
-            if is_probed || self.has_agent() {
-                copy["Status"] = "critical".into();
-                copy["Output"] = "Imported from Consul, and not checked since".into();
-            }
-            checks.push(copy);
+        let (name, id) = (&self.record["Node"], id_of(service));
+        for check in self.external_probes().filter(|check| check["ServiceID"] == id) {
+            summary.warnings.push(format!(
+                "check {} on node {name} is critical: its Definition is not supported",
+                check["CheckID"]
+            ));
         }
-        let mut body = select(&self.record, &["ID", "Node", "Address", "TaggedAddresses", "Locality"]);
-        body["NodeMeta"] = self.record["Meta"].clone();
-        body["Service"] = json!(service.map(|service| select(service, &SERVICE_FIELDS)));
-        body["Checks"] = json!(checks);
         let what =
             if id.is_empty() { format!("node {name}") } else { format!("instance {id:?} on node {name}") };
-        let is_taken =
-            summary.record(what, client.api_send(Method::PUT, "/v1/catalog/register", &body).await)?;
-        summary.checks += if is_taken { checks.len() } else { 0 };
+        let written = client.api_send(Method::PUT, "/v1/catalog/register", &self.registration(service)).await;
+        let is_taken = summary.record(what, written)?;
+        summary.checks += if is_taken { self.checks_of(service).count() } else { 0 };
         Ok(is_taken)
     }
+}
+
+fn id_of(service: Option<&Value>) -> &str {
+    service.and_then(|service| service["ID"].as_str()).unwrap_or_default()
+}
+
+fn is_probed(check: &Value) -> bool {
+    ["HTTP", "TCP"]
+        .iter()
+        .any(|kind| check["Definition"][kind].as_str().is_some_and(|target| !target.is_empty()))
 }
 
 fn select(record: &Value, fields: &[&str]) -> Value {

@@ -6,6 +6,9 @@ mod catalog;
 mod keys;
 mod source;
 
+pub use catalog::{Node as ConsulNode, read as read_catalog};
+pub use source::Consul;
+
 use client::Client;
 use client::api::ApiFailure;
 use http::StatusCode;
@@ -15,7 +18,6 @@ use serde::Serialize;
 use serde_json::{Value, json};
 
 use crate::ImportOptions;
-use source::Consul;
 
 /// Listings of what the registry has no place for.
 const NOT_COPIED: [(&str, &str); 4] = [
@@ -36,6 +38,7 @@ struct Summary {
     refused: Vec<String>,
 }
 
+/// Whether `source` names a Consul.
 pub fn is_url(source: &str) -> bool {
     source.starts_with("consul://") || source.starts_with("consuls://")
 }
@@ -71,7 +74,7 @@ pub async fn import(client: &Client, source: &str, options: &ImportOptions) -> O
             summary.warnings.push(format!("not copied: {what} ({count})"));
         }
     }
-    summary.report(client, &consul.address)
+    summary.report(client, &consul.endpoint.to_string())
 }
 
 impl Summary {

@@ -5,7 +5,7 @@
 use std::io;
 use std::time::{Duration, Instant};
 
-use client::Client;
+use client::{Client, Credentials};
 use futures_util::future::LocalBoxFuture;
 use futures_util::future::try_join_all;
 use http_body_util::BodyExt;
@@ -20,7 +20,7 @@ use types::Wire;
 use super::Target;
 use super::dump::Dump;
 use super::replication::{Primary, Replication, Stretch, clock_offset_ms, local_ms, primaries};
-use super::source::Server;
+use super::source::{Server, endpoint};
 use super::upload::{upload, with_hint};
 use super::verify::{Changed, Reference, verify};
 use crate::target::RETRY_DELAY;
@@ -77,8 +77,9 @@ struct Feed {
 ///
 /// # Errors
 /// The keyspace is not empty, the source cannot be read, it has something that the keyspace cannot hold, or the copy differs.
-pub async fn follow(client: &Client, url: &str) -> Outcome {
-    let (seed, asked_ms, target) = (Server::of_url(url)?, local_ms(), Target::open(client).await?);
+pub async fn follow(client: &Client, url: &str, credentials: &Credentials) -> Outcome {
+    let seed = Server(endpoint(url, credentials)?);
+    let (asked_ms, target) = (local_ms(), Target::open(client).await?);
     let clock_offset_ms = target.contents.time_ms.map_or(0, |time_ms| clock_offset_ms(time_ms, asked_ms));
     if target.contents.time_ms.is_none() {
         output::warning(format_args!(
@@ -293,10 +294,7 @@ impl Follower {
         let (mut feeds, mut dumps) = (Vec::new(), Vec::new());
         for primary in primaries {
             let mut stream = primary.replicate(None).await?;
-            let dump = Dump::parse(
-                stream.snapshot().await?,
-                &format!("the data of {}:{}", primary.server.host, primary.server.port),
-            )?;
+            let dump = Dump::parse(stream.snapshot().await?, &format!("the data of {}", primary.server.0))?;
             redis_store::check_databases(&dump.0, self.target.contents.cluster).map_err(Failure::new)?;
             stream.position.db = dump.0.stream_db;
             feeds.push(Feed::start(stream, readers));

@@ -18,12 +18,12 @@ mod verify;
 
 pub use config::RedisConfig;
 pub use follow::{follow, promote};
-pub use source::is_url;
+pub use source::{endpoint, is_url};
 
 use std::path::Path;
 
 use api_types::rdb::Contents;
-use client::Client;
+use client::{Client, Credentials};
 use encryption::Keyring;
 use report::failure::{Failure, Outcome};
 use tonic::async_trait;
@@ -120,9 +120,9 @@ impl BackupFile for DumpFile {
 ///
 /// # Errors
 /// The source cannot be read, the keyspace is not empty, or it refuses something.
-pub async fn import_url(client: &Client, url: &str) -> Outcome {
+pub async fn import_url(client: &Client, url: &str, credentials: &Credentials) -> Outcome {
     let target = Target::empty(client).await?;
-    let dump = source::fetch(url).await?;
+    let dump = source::fetch(url, credentials).await?;
     upload(&target, &dump).await.inspect_err(warn_of_incomplete_import)?;
     upload_uses(&target, &dump.0).await;
     dump.totals().print(client, "imported", None)

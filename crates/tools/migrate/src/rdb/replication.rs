@@ -84,7 +84,7 @@ pub(super) async fn primaries(seed: &Server) -> io::Result<Vec<Primary>> {
         if !flags.contains("myself") {
             let (host, port) =
                 address.split('@').next().and_then(|it| it.rsplit_once(':')).ok_or_else(unexpected)?;
-            (server.host, server.port) = (host.to_owned(), port.parse().map_err(|_| unexpected())?);
+            (server.0.host, server.0.port) = (host.to_owned(), port.parse().map_err(|_| unexpected())?);
         }
         let clock_offset_ms = server.connect().await?.clock_offset_ms().await?;
         found.push(Primary { server, slots: slots.join(" "), clock_offset_ms });

@@ -2,16 +2,12 @@
 
 use std::io;
 
-use percent_encoding::percent_decode_str;
+use client::Credentials;
 use redis::Output;
-use tls::Tls;
-use tls::rustls::pki_types::ServerName;
-use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader};
-use tokio::net::TcpStream;
-use tokio_rustls::TlsConnector;
-use url::Url;
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 
 use super::dump::Dump;
+use crate::endpoint::{Endpoint, Stream};
 use crate::file::{SILENCE_MAX, bytes_bar};
 use report::failure::Failure;
 
@@ -20,18 +16,8 @@ const LINE_LEN_MAX: u64 = 4096;
 const READ_BYTES: u64 = 256 << 10;
 
 /// A Redis server and a login.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Server {
-    pub(super) host: String,
-    pub(super) port: u16,
-    is_secure: bool,
-    /// The arguments of `AUTH`.
-    login: Vec<Vec<u8>>,
-}
-
-pub(super) trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
-
-impl<S: AsyncRead + AsyncWrite + Send + Unpin> Stream for S {}
+#[derive(Clone, Debug)]
+pub(super) struct Server(pub(super) Endpoint);
 
 pub(super) struct Connection(pub(super) BufReader<Box<dyn Stream>>);
 
@@ -40,10 +26,18 @@ pub fn is_url(source: &str) -> bool {
     source.starts_with("redis://") || source.starts_with("rediss://")
 }
 
+/// The server that a `redis://` or `rediss://` URL names.
+///
+/// # Errors
+/// As for [`Endpoint::of_url`].
+pub fn endpoint(url: &str, credentials: &Credentials) -> Result<Endpoint, Failure> {
+    Endpoint::of_url(url, "redis", PORT, credentials)
+}
+
 /// No message repeats the URL, which may hold a password.
-pub(super) async fn fetch(url: &str) -> Result<Dump, Failure> {
-    let server = Server::of_url(url)?;
-    let name = format!("{}:{}", server.host, server.port);
+pub(super) async fn fetch(url: &str, credentials: &Credentials) -> Result<Dump, Failure> {
+    let server = Server(endpoint(url, credentials)?);
+    let name = server.0.to_string();
     let bytes = server.download().await.map_err(|error| {
         Failure::new(format_args!("cannot fetch the data of {name}: {error}"))
             .next("check the URL, or import an RDB file of that server")
@@ -52,25 +46,6 @@ pub(super) async fn fetch(url: &str) -> Result<Dump, Failure> {
 }
 
 impl Server {
-    pub(super) fn of_url(url: &str) -> Result<Server, Failure> {
-        Server::parse(url).map_err(|why| Failure::new(why).next("redis://[[USER]:PASSWORD@]HOST[:PORT]"))
-    }
-
-    fn parse(text: &str) -> Result<Server, String> {
-        let url = Url::parse(text).map_err(|error| format!("the URL is malformed: {error}"))?;
-        if !matches!(url.path(), "" | "/" | "/0") || url.query().is_some() {
-            return Err("the URL has a database or options, but an import copies all databases".to_owned());
-        }
-        let parts =
-            [url.username(), url.password().unwrap_or_default()].into_iter().filter(|part| !part.is_empty());
-        Ok(Server {
-            host: url.host_str().ok_or("the URL has no host")?.trim_matches(['[', ']']).to_owned(),
-            port: url.port().unwrap_or(PORT),
-            is_secure: url.scheme() == "rediss",
-            login: parts.map(|part| percent_decode_str(part).collect()).collect(),
-        })
-    }
-
     async fn download(&self) -> io::Result<Vec<u8>> {
         let mut connection = self.connect().await?;
         if connection.is_cluster().await? {
@@ -84,17 +59,10 @@ impl Server {
 
     /// Connects and logs in.
     pub(super) async fn connect(&self) -> io::Result<Connection> {
-        let mut stream: Box<dyn Stream> =
-            Box::new(timed(TcpStream::connect((self.host.as_str(), self.port))).await?);
-        if self.is_secure {
-            let tls = Tls::dialing(tls::Options::default()).map_err(io::Error::other)?;
-            let name = ServerName::try_from(self.host.clone()).map_err(io::Error::other)?;
-            stream = Box::new(timed(TlsConnector::from(tls.latest()).connect(name, stream)).await?);
-        }
-        let mut connection = Connection(BufReader::new(stream));
-        if !self.login.is_empty() {
+        let mut connection = Connection(BufReader::new(self.0.connect().await?));
+        if !self.0.login.is_empty() {
             let command: Vec<&[u8]> =
-                [&b"AUTH"[..]].into_iter().chain(self.login.iter().map(Vec::as_slice)).collect();
+                [&b"AUTH"[..]].into_iter().chain(self.0.login.iter().map(Vec::as_slice)).collect();
             connection.call(&command).await?;
         }
         Ok(connection)
@@ -135,11 +103,9 @@ impl Connection {
             match line.trim_end() {
                 "" => {}
                 error if error.starts_with('-') => {
-                    return Err(io::Error::other(format!(
-                        "it refuses {}: {}",
-                        command.escape_ascii(),
-                        &error[1..]
-                    )));
+                    // The refusal of an unknown command repeats its arguments, which may be a password.
+                    let why = error[1..].split(", with args").next().unwrap_or_default();
+                    return Err(io::Error::other(format!("it refuses {}: {why}", command.escape_ascii())));
                 }
                 reply => return Ok(reply.to_owned()),
             }
@@ -164,22 +130,4 @@ impl Connection {
 
 async fn timed<T>(step: impl Future<Output = io::Result<T>>) -> io::Result<T> {
     tokio::time::timeout(SILENCE_MAX, step).await?
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_url_names_a_server_and_a_login_but_no_database() {
-        let expected = Server {
-            host: "::1".to_owned(),
-            port: 7000,
-            is_secure: true,
-            login: vec![b"ann".to_vec(), b"p@ss".to_vec()],
-        };
-        assert_eq!(Server::parse("rediss://ann:p%40ss@[::1]:7000/0"), Ok(expected));
-        assert_eq!(Server::parse("redis://:pw@localhost").unwrap().login, [b"pw"]);
-        assert!(Server::parse("redis://localhost/3").unwrap_err().contains("all databases"));
-    }
 }

@@ -13,8 +13,6 @@ use report::output;
 
 /// It names the old servers, to which Curator would switch.
 const CONFIG: &str = "/zookeeper/config";
-/// Clients prove these here as they do to ZooKeeper.
-const SCHEMES: [&str; 5] = ["world", "digest", "ip", "sasl", "x509"];
 
 /// ZooKeeper seeds a session's password with its id and this.
 const PASSWORD_SALT: i64 = 0xB341_5C00;
@@ -83,7 +81,7 @@ fn warn_about_schemes(nodes: &[ImageNode]) {
         ));
     }
     let mut affected = nodes.iter().filter_map(|node| {
-        let entry = node.acl.iter().find(|entry| !SCHEMES.contains(&entry.scheme.as_str()))?;
+        let entry = node.acl.iter().find(|entry| !entry.is_valid())?;
         Some((&node.path, &entry.scheme))
     });
     if let Some((path, scheme)) = affected.next() {

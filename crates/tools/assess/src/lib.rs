@@ -1,0 +1,128 @@
+//! Examines a running Redis, etcd, ZooKeeper, Consul or memcached, and compares it with a keyspace.
+//!
+//! ```text
+//!   source ──▶ one module for each system ──┬──▶ Assessment (findings, sizing) ──▶ print
+//!                                           └──▶ compare: one pass, then rechecks of what differed
+//! ```
+//!
+//! Invariants:
+//! - OnlyReads: nothing that is sent to a source changes its data. One batch is under way at a time, and a pause follows it (`pace`).
+//! - NoValues: a report has names, counts and sizes. It has no value, password or token, and no refusal that could repeat one.
+//! - AsksTheServer: what Althing lacks comes from the server's own tables and parsers, or from running a request on a state machine in
+//!   this process (`rehearsal`). The few lists here that restate its behaviour are tested against it.
+//! - SilenceIsNoApproval: whatever was not examined is named, and a verdict covers only the rest.
+//!
+//! Not here: flags, and the copying of data (`migrate`).
+
+mod assessment;
+mod compare;
+mod consul;
+mod etcd;
+mod memcached;
+mod pace;
+mod print;
+mod redis;
+mod rehearsal;
+mod sizing;
+mod source;
+mod zookeeper;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use client::{Client, Credentials};
+use futures_util::future::LocalBoxFuture;
+use report::failure::{Failure, Outcome};
+use report::output;
+
+use self::assessment::Assessment;
+use self::source::Source;
+
+/// How long the checks may delay an import, whose writers may be waiting.
+const IMPORT_DELAY_MAX: Duration = Duration::from_secs(5);
+
+/// How to assess.
+#[derive(Clone, Default)]
+pub struct Options {
+    /// The certificates for the source, and the user for an etcd.
+    pub credentials: Arc<Credentials>,
+    /// The keyspace in the suggested commands, if it is not the usual one.
+    pub keyspace: Option<String>,
+    /// How long to sample the source's traffic.
+    pub watch: Option<Duration>,
+}
+
+/// Examines a source and prints the report. The exit code is 0 for "ready", 3 for "blocked" and 1 for "failed".
+///
+/// # Errors
+/// `source` names no running system, or standard output cannot be written.
+pub fn assess<'a>(source: &'a str, options: &'a Options, as_json: bool) -> LocalBoxFuture<'a, Outcome> {
+    Box::pin(async move {
+        let source = Source::parse(source, &options.credentials)?;
+        let mut assessment = Assessment::new(source.system(), source.address());
+        examine(&source, options, &mut assessment).await;
+        if as_json {
+            output::json(&print::json(&assessment))?
+        } else {
+            output::line(print::text(&assessment))?
+        };
+        Ok(assessment.verdict().exit_code())
+    })
+}
+
+/// Runs the same checks before an import, and warns of their findings. A source that cannot be read is left for the import to report.
+pub fn warn<'a>(source: &'a str, options: &'a Options) -> LocalBoxFuture<'a, ()> {
+    Box::pin(async move {
+        let Ok(source) = Source::parse(source, &options.credentials) else { return };
+        if !matches!(source, Source::Redis(_) | Source::Etcd(_) | Source::Consul(_)) {
+            return;
+        }
+        let mut assessment = Assessment::new(source.system(), source.address());
+        let ended = tokio::time::timeout(IMPORT_DELAY_MAX, examine(&source, options, &mut assessment)).await;
+        assessment.blockers.iter().chain(&assessment.warnings).for_each(output::warning);
+        if ended.is_err() && assessment.version.is_some() {
+            output::warning(
+                "the source was checked only in part, to save time; `althing assess` does the rest",
+            );
+        }
+    })
+}
+
+/// Compares a source with the client's keyspace, and prints the result. The exit code is 0 for "same", 3 for "different" and 4 for
+/// "incomplete".
+///
+/// # Errors
+/// One side cannot be read, or the system cannot be compared.
+pub fn compare<'a>(
+    client: &'a Client,
+    source: &'a str,
+    credentials: &'a Arc<Credentials>,
+) -> LocalBoxFuture<'a, Outcome> {
+    Box::pin(async move {
+        let source = Source::parse(source, credentials)?;
+        let mut sides: Box<dyn compare::Sides + '_> = match &source {
+            Source::Redis(endpoint) => Box::new(self::redis::Sides::open(endpoint, client).await?),
+            Source::Etcd(etcd) => Box::new(self::etcd::Sides { source: etcd, ours: client }),
+            Source::Zookeeper(endpoint) => Box::new(zookeeper::Sides { source: endpoint, ours: client }),
+            Source::Consul(consul) => Box::new(consul::Sides::open(consul, client).await?),
+            Source::Memcached(_) => {
+                return Err(Failure::new(
+                    "memcached cannot be compared: nothing copies its items, and reading them would change which it evicts",
+                )
+                .next("compare the hit ratios in `stats` of both sides"));
+            }
+        };
+        compare::run(&mut *sides).await?.print(source.system(), &source.address(), client.json)
+    })
+}
+
+async fn examine(source: &Source, options: &Options, assessment: &mut Assessment) {
+    let result = match source {
+        Source::Redis(endpoint) => self::redis::examine(endpoint, options, assessment).await,
+        Source::Etcd(etcd) => self::etcd::examine(etcd, options, assessment).await,
+        Source::Zookeeper(endpoint) => zookeeper::examine(endpoint, options, assessment).await,
+        Source::Consul(consul) => consul::examine(consul, options, assessment).await,
+        Source::Memcached(endpoint) => self::memcached::examine(endpoint, options, assessment).await,
+    };
+    assessment.errors.extend(result.err());
+}

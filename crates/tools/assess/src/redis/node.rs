@@ -1,0 +1,200 @@
+//! The servers that hold a Redis' data, and the walk over their keys.
+
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
+
+use migrate::Endpoint;
+use report::failure::Failure;
+
+use super::connection::{Connection, Reply};
+
+/// Keys for each `SCAN`, and so for each batch.
+pub(super) const BATCH_KEYS: usize = 200;
+/// How many databases are tried if `INFO` does not list them.
+const PROBED_DATABASES_MAX: u32 = 256;
+
+/// A single server, or a primary of a Redis Cluster.
+pub(super) struct Node {
+    pub(super) connection: Connection,
+    /// The fields of `INFO`, or why it was refused.
+    pub(super) info: Result<Info, String>,
+}
+
+pub(super) struct Info {
+    pub(super) fields: BTreeMap<String, String>,
+    pub(super) modules: Vec<String>,
+}
+
+/// A primary, as `CLUSTER NODES` lists it.
+pub(super) struct Primary {
+    pub(super) endpoint: Endpoint,
+    pub(super) slots: Vec<RangeInclusive<usize>>,
+    pub(super) is_moving_slots: bool,
+}
+
+/// The position of a `SCAN`.
+#[derive(Default)]
+pub(super) struct Scan {
+    cursor: Option<Vec<u8>>,
+}
+
+impl Node {
+    pub(super) async fn open(endpoint: &Endpoint) -> Result<Node, Failure> {
+        let mut connection = Connection::open(endpoint).await?;
+        let reply = connection.call("INFO ALL").await?;
+        let info = reply.refusal("INFO").map_or_else(|| Ok(Info::parse(&reply.text())), Err);
+        let node = Node { connection, info };
+        if node.field("redis_mode").or(node.field("server_mode")) == Some("sentinel") {
+            return Err(Failure::new(format_args!("{endpoint} is a Sentinel"))
+                .next("name the primary that it watches"));
+        }
+        Ok(node)
+    }
+
+    pub(super) fn field(&self, name: &str) -> Option<&str> {
+        self.info.as_ref().ok()?.fields.get(name).map(String::as_str)
+    }
+
+    pub(super) fn number(&self, name: &str) -> Option<u64> {
+        self.field(name)?.parse().ok()
+    }
+
+    /// Whether it is known to be older than Redis 7, which brought functions and the statistics of subcommands.
+    pub(super) fn is_before_7(&self) -> bool {
+        let major = self.field("redis_version").and_then(|version| version.split('.').next()?.parse().ok());
+        major.is_some_and(|major: u32| major < 7)
+    }
+
+    /// `None` outside a Redis Cluster.
+    pub(super) async fn primaries(&mut self) -> Result<Option<Vec<Primary>>, Failure> {
+        if self.field("cluster_enabled") == Some("0") {
+            return Ok(None);
+        }
+        let reply = self.connection.call("CLUSTER NODES").await?;
+        match (reply.refusal("CLUSTER NODES"), self.field("cluster_enabled")) {
+            (Some(why), Some(_)) => {
+                Err(Failure::new(format_args!("cannot list the cluster's primaries: {why}")))
+            }
+            (Some(_), None) => Ok(None),
+            (None, _) => match parse_primaries(&reply.text(), &self.connection.endpoint) {
+                Some(primaries) if !primaries.is_empty() => Ok(Some(primaries)),
+                _ => Err(Failure::new("CLUSTER NODES lists no primary that has slots")),
+            },
+        }
+    }
+
+    /// The databases that may have keys, and how many each has, as far as the server tells.
+    pub(super) async fn databases(&mut self) -> Result<BTreeMap<u32, u64>, Failure> {
+        if let Ok(info) = &self.info {
+            let sizes = info.fields.iter().filter_map(|(name, value)| {
+                Some((name.strip_prefix("db")?.parse().ok()?, part(value, "keys")?.parse().ok()?))
+            });
+            // Database 0 is always read, in case a proxy's INFO does not describe the data.
+            return Ok([(0, 0)].into_iter().chain(sizes).collect());
+        }
+        let mut sizes = BTreeMap::new();
+        for db in 0..PROBED_DATABASES_MAX {
+            if self.select(db).await?.is_some() {
+                break;
+            }
+            match self.connection.call("DBSIZE").await?.count() {
+                Some(0) if db > 0 => {}
+                count => drop(sizes.insert(db, count.unwrap_or(0))),
+            }
+        }
+        Ok(sizes)
+    }
+
+    /// Returns the reason if that is not possible.
+    pub(super) async fn select(&mut self, db: u32) -> Result<Option<String>, Failure> {
+        // A server that refuses SELECT has left the connection in database 0.
+        Ok(self.connection.call(&format!("SELECT {db}")).await?.refusal("SELECT").filter(|_| db > 0))
+    }
+
+    /// The code of its function libraries by their names, or why they cannot be listed.
+    pub(super) async fn libraries(&mut self) -> Result<Result<BTreeMap<String, Vec<u8>>, String>, Failure> {
+        if self.is_before_7() {
+            return Ok(Ok(BTreeMap::new()));
+        }
+        let reply = self.connection.call("FUNCTION LIST WITHCODE").await?;
+        let library =
+            |it: &Reply| (it.field("library_name").text(), it.field("library_code").bytes().to_vec());
+        Ok(reply
+            .refusal("FUNCTION LIST")
+            .map_or_else(|| Ok(reply.items().iter().map(library).collect()), Err))
+    }
+}
+
+impl Scan {
+    pub(super) fn is_complete(&self) -> bool {
+        self.cursor.as_deref() == Some(b"0")
+    }
+
+    /// The next keys of the selected database. A key may come twice.
+    pub(super) async fn next(&mut self, connection: &mut Connection) -> Result<Vec<Vec<u8>>, Failure> {
+        let (cursor, count) = (self.cursor.as_deref().unwrap_or(b"0"), BATCH_KEYS.to_string());
+        let reply = connection.call_with(vec![b"SCAN", cursor, b"COUNT", count.as_bytes()]).await?;
+        let [cursor, keys] = reply.items() else {
+            let why = reply.refusal("SCAN").unwrap_or_else(|| "SCAN has an unexpected reply".to_owned());
+            return Err(Failure::new(format_args!("cannot list the keys of {}: {why}", connection.endpoint)));
+        };
+        self.cursor = Some(cursor.bytes().to_vec());
+        Ok(keys.items().iter().map(|key| key.bytes().to_vec()).collect())
+    }
+}
+
+impl Info {
+    fn parse(text: &str) -> Info {
+        let pairs = || text.lines().filter_map(|line| line.split_once(':'));
+        let modules =
+            pairs().filter(|(name, _)| *name == "module").filter_map(|(_, value)| part(value, "name"));
+        Info {
+            modules: modules.map(str::to_owned).collect(),
+            fields: pairs().map(|(name, value)| (name.to_owned(), value.to_owned())).collect(),
+        }
+    }
+}
+
+/// Of a field such as `keys=3,expires=0`.
+pub(super) fn part<'a>(field: &'a str, name: &str) -> Option<&'a str> {
+    field.split(',').find_map(|part| part.strip_prefix(name)?.strip_prefix('='))
+}
+
+fn parse_primaries(listing: &str, seed: &Endpoint) -> Option<Vec<Primary>> {
+    let mut primaries = Vec::new();
+    for line in listing.lines() {
+        let words: Vec<_> = line.split_ascii_whitespace().collect();
+        let [_, address, flags, _, _, _, _, _, ranges @ ..] = &words[..] else { return None };
+        if ranges.is_empty() {
+            continue;
+        }
+        let mut endpoint = seed.clone();
+        if !flags.contains("myself") {
+            let (host, port) = address.split('@').next()?.rsplit_once(':')?;
+            (endpoint.host, endpoint.port) = (host.to_owned(), port.parse().ok()?);
+        }
+        let slots = ranges.iter().filter_map(|range| {
+            let (first, last) = range.split_once('-').unwrap_or((range, range));
+            Some(first.parse().ok()?..=last.parse().ok()?)
+        });
+        let is_moving_slots = ranges.iter().any(|range| range.starts_with('['));
+        primaries.push(Primary { endpoint, slots: slots.collect(), is_moving_slots });
+    }
+    Some(primaries)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_primaries_are_the_nodes_with_slots() {
+        let seed = migrate::redis_endpoint("redis://seed:1", &client::Credentials::default()).unwrap();
+        let listing = "a :1@2 myself,master - 0 0 1 connected 0-9 12\n\
+            b 10.0.0.2:3@4,name master - 0 0 2 connected 10-11 [12-<-a]\n\
+            c 10.0.0.3:5@6 slave a 0 0 1 connected";
+        let describe = |it: &Primary| format!("{} {:?} {}", it.endpoint, it.slots, it.is_moving_slots);
+        let found = Vec::from_iter(parse_primaries(listing, &seed).unwrap().iter().map(describe));
+        assert_eq!(found, ["seed:1 [0..=9, 12..=12] false", "10.0.0.2:3 [10..=11] true"]);
+    }
+}

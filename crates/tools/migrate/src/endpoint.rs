@@ -1,0 +1,180 @@
+//! Where a running source is, and connections to it.
+
+use std::sync::Arc;
+use std::{fmt, io};
+
+use bytes::Bytes;
+use client::Credentials;
+use http::{Request, Response, header};
+use http_body_util::Empty;
+use hyper::body::Incoming;
+use hyper_util::rt::TokioIo;
+use percent_encoding::percent_decode_str;
+use report::failure::{Failure, chain};
+use tls::Tls;
+use tls::rustls::ClientConfig;
+use tls::rustls::pki_types::ServerName;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+use tokio_rustls::TlsConnector;
+use url::Url;
+
+use crate::file::SILENCE_MAX;
+
+/// A connection, with or without TLS.
+pub trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
+
+impl<S: AsyncRead + AsyncWrite + Send + Unpin> Stream for S {}
+
+/// A server of another system. It prints as `HOST:PORT`, without its login.
+#[derive(Clone)]
+pub struct Endpoint {
+    /// A name, or an address without brackets.
+    pub host: String,
+    /// Its TCP port.
+    pub port: u16,
+    /// The user and the password of its URL, as far as it has them.
+    pub login: Vec<Vec<u8>>,
+    tls: Option<TlsConnector>,
+}
+
+impl Endpoint {
+    /// With `is_secure`, connections use the certificates of `credentials`, or else the system's.
+    ///
+    /// # Errors
+    /// The system's certificates cannot be read.
+    pub fn new(
+        host: &str,
+        port: u16,
+        is_secure: bool,
+        credentials: &Credentials,
+    ) -> Result<Endpoint, Failure> {
+        let config = match &credentials.tls {
+            _ if !is_secure => None,
+            Some(tls) => Some(tls.latest()),
+            None => Some(Tls::dialing(tls::Options::default()).map_err(Failure::new)?.latest()),
+        };
+        let tls = config.map(|config| {
+            let mut config = ClientConfig::clone(&config);
+            config.alpn_protocols.clear();
+            Arc::new(config).into()
+        });
+        Ok(Endpoint { host: host.trim_matches(['[', ']']).to_owned(), port, login: Vec::new(), tls })
+    }
+
+    /// Reads `SCHEME://[[USER]:PASSWORD@]HOST[:PORT]`. Any scheme but `plain_scheme` means TLS.
+    ///
+    /// # Errors
+    /// The URL has another form. No message repeats it, since it may hold a password.
+    pub fn of_url(
+        text: &str,
+        plain_scheme: &str,
+        default_port: u16,
+        credentials: &Credentials,
+    ) -> Result<Endpoint, Failure> {
+        let malformed = |why: &str| {
+            Failure::new(why).next(format_args!("{plain_scheme}://[[USER]:PASSWORD@]HOST[:PORT]"))
+        };
+        let url = Url::parse(text).map_err(|error| malformed(&format!("the URL is malformed: {error}")))?;
+        if !matches!(url.path(), "" | "/" | "/0") || url.query().is_some() || url.fragment().is_some() {
+            return Err(malformed("the URL has a path or options, but all databases and keys are read"));
+        }
+        let host = url.host_str().ok_or_else(|| malformed("the URL has no host"))?;
+        let parts = [url.username(), url.password().unwrap_or_default()];
+        let login = parts.into_iter().filter(|part| !part.is_empty());
+        Ok(Endpoint {
+            login: login.map(|part| percent_decode_str(part).collect()).collect(),
+            ..Endpoint::new(
+                host,
+                url.port().unwrap_or(default_port),
+                url.scheme() != plain_scheme,
+                credentials,
+            )?
+        })
+    }
+
+    /// Whether its connections use TLS.
+    pub fn is_secure(&self) -> bool {
+        self.tls.is_some()
+    }
+
+    /// Connects, and sends nothing but the handshake of TLS.
+    ///
+    /// # Errors
+    /// It cannot be reached, or TLS fails.
+    pub async fn connect(&self) -> io::Result<Box<dyn Stream>> {
+        let stream = timeout(SILENCE_MAX, TcpStream::connect((self.host.as_str(), self.port))).await??;
+        stream.set_nodelay(true)?;
+        let Some(tls) = &self.tls else { return Ok(Box::new(stream)) };
+        let name = ServerName::try_from(self.host.clone()).map_err(io::Error::other)?;
+        match timeout(SILENCE_MAX, tls.connect(name, stream)).await? {
+            Ok(stream) => Ok(Box::new(stream)),
+            Err(error) => {
+                let why = tls::explain(&error).unwrap_or_else(|| chain(&error));
+                Err(io::Error::new(error.kind(), format!("TLS failed: {why}")))
+            }
+        }
+    }
+
+    /// Sends a `GET` over HTTP/1.1, on a connection of its own.
+    ///
+    /// # Errors
+    /// As for [`connect`](Endpoint::connect), or no response comes.
+    pub async fn get(&self, path: &str, headers: &[(&str, &str)]) -> io::Result<Response<Incoming>> {
+        let mut request = Request::get(path).header(header::HOST, self.to_string());
+        for (name, value) in headers {
+            request = request.header(*name, *value);
+        }
+        let request = request.body(Empty::<Bytes>::new()).map_err(io::Error::other)?;
+        let handshake = hyper::client::conn::http1::handshake(TokioIo::new(self.connect().await?));
+        let (mut sender, connection) = handshake.await.map_err(io::Error::other)?;
+        tokio::spawn(connection);
+        timeout(SILENCE_MAX, sender.send_request(request)).await?.map_err(io::Error::other)
+    }
+}
+
+impl fmt::Display for Endpoint {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.host.contains(':') {
+            true => write!(f, "[{}]:{}", self.host, self.port),
+            false => write!(f, "{}:{}", self.host, self.port),
+        }
+    }
+}
+
+impl fmt::Debug for Endpoint {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Display::fmt(self, f)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_url_names_a_server_and_a_login() {
+        let endpoint = parse("rediss://ann:p%40ss@[::1]:7000/0").unwrap();
+        assert_eq!(endpoint.to_string(), "[::1]:7000");
+        assert_eq!(endpoint.login, [&b"ann"[..], b"p@ss"]);
+        assert!(endpoint.is_secure());
+        let endpoint = parse("redis://:pw@localhost").unwrap();
+        assert_eq!(endpoint.to_string(), "localhost:6379");
+        assert_eq!(endpoint.login, [b"pw"]);
+        assert!(!endpoint.is_secure());
+    }
+
+    #[test]
+    fn a_refusal_repeats_no_part_of_the_url() {
+        for url in
+            ["redis://a/7", "redis://ann:7/x@a", "redis://ann:7#x@a", "redis://ann:7?x@a", "redis://:7x/@a"]
+        {
+            assert!(!parse(url).unwrap_err().to_string().contains('7'), "{url}");
+        }
+    }
+
+    fn parse(url: &str) -> Result<Endpoint, Failure> {
+        Endpoint::of_url(url, "redis", 6379, &Credentials::default())
+    }
+}
