@@ -30,6 +30,8 @@ pub enum Part {
     Certificates,
     /// Import from etcd, and backups restored into etcd
     Import,
+    /// `assess` and `compare` against all five systems, the predicted sizes, and a move from etcd and back
+    Moving,
     /// The client libraries of Go, Python, Node and Rust
     Clients,
     /// A Kubernetes control plane, with its events in a second keyspace
@@ -146,6 +148,12 @@ impl Part {
                 suite(&["redis", "reshard", "reshard-features", "forwarding"])?;
                 command::cargo(&["test", "--package", "redis", "--test", "redis", "--", "--ignored"])?;
                 suite(&["redis", "--rounds", "5", "crashes", "features", "clients", "redis-py", "suite"])
+            }
+            Part::Moving => {
+                suite(&["moving", "assess", "compare", "etcd"])?;
+                Profile::Release.build(&["--package", "althing"])?;
+                let optimised = Profile::Release.dir().join("althing");
+                suite(&["moving", "memory", "--althing", &optimised.to_string_lossy()])
             }
             Part::Eventual => {
                 debian::install(&["python3-venv"])?;

@@ -28,6 +28,7 @@ pub mod login;
 pub mod manual;
 pub mod members;
 pub mod memcached;
+pub mod moving;
 pub mod patroni;
 pub mod placement;
 pub mod plug;

@@ -37,6 +37,8 @@ enum Suite {
     Certificates,
     /// Move a real etcd into Althing, running and from a file; everything must be there.
     Import(e2e::import::ImportOptions),
+    /// `assess` and `compare` against real Redis, etcd, ZooKeeper, Consul and memcached; from etcd to Althing and back.
+    Moving(e2e::moving::MovingOptions),
     /// Client libraries of Go, Python, Node and Rust, unchanged, against Althing.
     Clients(e2e::clients::ClientsOptions),
     /// Kubernetes' API server, controllers and scheduler, which keep everything they know in etcd, on Althing.
@@ -125,6 +127,7 @@ fn main() -> anyhow::Result<()> {
         Suite::Differential(options) => e2e::differential::run(&althing, &options),
         Suite::Certificates => e2e::certificates::run(&althing),
         Suite::Import(options) => e2e::import::run(&althing, &options),
+        Suite::Moving(options) => e2e::moving::run(&althing, &options),
         Suite::Clients(options) => e2e::clients::run(&althing, &options),
         Suite::Kubernetes(options) => e2e::kubernetes::run(&althing, &options),
         Suite::Helm(options) => e2e::helm::run(&althing, &options),

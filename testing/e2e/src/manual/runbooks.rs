@@ -9,11 +9,12 @@ use cluster::tools::{self, Althing};
 use crate::registry::setup::conda_program;
 
 /// Files that the pages need, and their Debian packages.
-const PACKAGES: [(&str, &str); 10] = [
+const PACKAGES: [(&str, &str); 11] = [
     ("/usr/bin/curl", "curl"),
     ("/usr/bin/dig", "bind9-dnsutils"),
     ("/usr/bin/ip", "iproute2"),
     ("/usr/bin/jq", "jq"),
+    ("/usr/bin/memcached", "memcached"),
     ("/usr/bin/nc", "netcat-openbsd"),
     ("/usr/bin/openssl", "openssl"),
     ("/usr/bin/python3", "python3"),

@@ -47,7 +47,7 @@ pub fn valkey() -> anyhow::Result<PathBuf> {
 }
 
 /// The server of the version that a keyspace reports, from conda-forge.
-pub(super) fn redis_7_4() -> anyhow::Result<PathBuf> {
+pub(crate) fn redis_7_4() -> anyhow::Result<PathBuf> {
     Ok(cluster::tools::conda_programs("redis74", &["redis-server=7.4"])?.join("redis-server"))
 }
 

@@ -1,0 +1,129 @@
+"""`althing compare` finds every planted difference, and none that is only a follower's lag."""
+
+import json
+import signal
+import subprocess
+import sys
+import threading
+from collections.abc import Callable
+
+from servers import (
+    Member,
+    Redis,
+    Zookeeper,
+    consul,
+    etcd,
+    member,
+    memcached,
+    program,
+    redis,
+    wait_until,
+    zookeeper,
+)
+
+EXIT_CODES = {"same": 0, "different": 3, "incomplete": 4}
+
+
+def compare(ours: Member, source: str, verdict: str, keys: str = "") -> None:
+    done = ours.run("compare", source, "--json")
+    assert done.returncode == EXIT_CODES[verdict], done
+    result = json.loads(done.stdout)
+    found = {it.get("key", "functions") for it in result["different"] + result["not_compared"]}
+    assert result["verdict"] == verdict and found == set(keys.split()), result
+    print(f"ok   {result['system']}: {verdict}, {result['equal']} equal {keys}", flush=True)
+
+
+def under_writes(write: Callable[[int], object], pause: float, check: Callable[[], object]) -> None:
+    is_done = threading.Event()
+
+    def repeat() -> None:
+        number = 0
+        while not is_done.wait(pause):
+            write(number := number + 1)
+
+    thread = threading.Thread(target=repeat)
+    thread.start()
+    try:
+        check()
+    finally:
+        is_done.set()
+        thread.join()
+
+
+def check_redis() -> None:
+    with redis() as source, member("redis") as ours:
+        source.pipeline([("set", f"k{number}", number) for number in range(1000)])
+        source.pipeline([("hset", "hash", "a", 1, "b", 2), ("zadd", "scores", 1.5, "a"), ("pfadd", "count", *range(500))])
+        source.pipeline([("xadd", "stream", "*", "f", "v"), ("xgroup", "create", "stream", "g", 0), ("pfcount", "count")])
+        source.pipeline([("xreadgroup", "group", "g", "c", "streams", "stream", ">"), ("set", "session", 1, "ex", 900)])
+        source.pipeline([("select", 3), ("sadd", "set", "a", "b"), ("select", 0)])
+        with subprocess.Popen([program("althing"), "import", "--follow", source.source, ours.endpoints], stderr=subprocess.DEVNULL) as follow:
+            copy = Redis(ours.ports["redis"])
+            wait_until(lambda: copy.call("dbsize") == source.call("dbsize"))
+            under_writes(
+                lambda number: source.pipeline([("incr", f"k{number % 500}"), ("set", f"job{number}", 1), ("del", f"job{number - 20}")]),
+                0.005,
+                lambda: compare(ours, source.source, "same"),
+            )
+            follow.send_signal(signal.SIGINT)
+        assert follow.returncode == 0
+        under_writes(lambda _: source.call("incr", "k1"), 0.01, lambda: compare(ours, source.source, "incomplete", "k1"))
+        copy.pipeline([("del", "k2"), ("set", "extra", 1), ("hset", "hash", "b", 3), ("persist", "session")])
+        copy.pipeline([("pfadd", "count", *range(500, 600)), ("xack", "stream", "g", source.call("xrange", "stream", "-", "+")[0][0])])
+        copy.pipeline([("function", "load", "#!lua name=a\nredis.register_function('f', function() end)"), ("select", 3), ("del", "set")])
+        compare(ours, source.source, "different", "k1 k2 extra hash session count stream set functions")
+
+
+def check_etcd() -> None:
+    with etcd() as source, member() as ours:
+        source.put_all([(f"k{number}", b"v") for number in range(3000)])
+        ours.must("import", source.source)
+        under_writes(
+            lambda number: (source.put(f"k{number}", "w"), ours.etcd.put(f"k{number}", "w")),
+            0.005,
+            lambda: compare(ours, source.source, "same"),
+        )
+        ours.etcd.put("k2997", "v", int(ours.etcd.call("POST", "/v3/lease/grant", {"TTL": 900})["ID"]))
+        ours.etcd.put("k2998", "other")
+        ours.etcd.delete("k2999")
+        ours.etcd.put("extra", "")
+        compare(ours, source.source, "different", "k2997 k2998 k2999 extra")
+
+
+def check_zookeeper() -> None:
+    with zookeeper() as source, member("zookeeper") as ours:
+        source.put_all([("/a", b""), *((f"/a/{number}", b"v") for number in range(500))])
+        ours.must("import", str(source.directory))
+        compare(ours, source.source, "same")
+        source.put_all([("/hidden", b"")], [(31, "digest", "ann:hash")])
+        compare(ours, source.source, "incomplete", "/hidden")
+        copy = Zookeeper(ours.ports["zookeeper"])
+        copy.set("/a/1", b"other")
+        copy.put_all([("/acl", b""), ("/extra", b"")], [(1, "world", "anyone")])
+        source.put_all([("/acl", b"")])
+        compare(ours, source.source, "different", "/a/1 /acl /extra /hidden")
+
+
+def check_consul() -> None:
+    with consul() as source, member() as ours:
+        source.put_all([(f"k{number}", b"v") for number in range(500)] + [("empty", b"")])
+        ours.must("keyspace", "create", "system")
+        ours.must("import", source.source)
+        compare(ours, source.source, "same")
+        ours.consul.put_all([("k1", b"other"), ("extra", b"")])
+        ours.consul.call("PUT", "/v1/kv/k2?flags=1", b"v")
+        ours.consul.call("DELETE", "/v1/kv/k3")
+        compare(ours, source.source, "different", "k1 k2 k3 extra")
+
+
+def check_memcached() -> None:
+    with memcached() as source, member() as ours:
+        done = ours.run("compare", source.source)
+        assert done.returncode == 1 and "cannot be compared" in done.stderr, done
+
+
+CHECKS = {name.removeprefix("check_"): check for name, check in globals().items() if name.startswith("check_")}
+
+if __name__ == "__main__":
+    for name in sys.argv[1:] or CHECKS:
+        CHECKS[name]()

@@ -1,0 +1,104 @@
+"""The sizes that `althing assess` predicts are within a third of what an import then takes. The server must be an optimised build."""
+
+import json
+import os
+import random
+import re
+import shlex
+import sys
+import time
+from collections.abc import Callable
+from pathlib import Path
+
+from servers import (
+    Member,
+    Memcached,
+    althing,
+    consul,
+    etcd,
+    member,
+    memcached,
+    redis,
+    wait_until,
+    zookeeper,
+)
+
+SETTLING_SECONDS = 4
+misses: list[str] = []
+
+
+def pairs(prefix: str, count: int, sizes: list[int]) -> list[tuple[str, bytes]]:
+    return [(f"{prefix}{number}", os.urandom(random.choice(sizes))) for number in range(count)]
+
+
+def resident_bytes(ours: Member) -> int:
+    return int(re.findall(r"RssAnon:\s*(\d+)", Path(f"/proc/{ours.process.pid}/status").read_text())[0]) << 10
+
+
+def data_bytes(ours: Member) -> int:
+    in_memory = int(re.findall(rb"\nalthing_memory_keyspace_bytes (\d+)", ours.etcd.send("GET", "/metrics")[1])[0])
+    return in_memory or int(ours.etcd.call("POST", "/v3/maintenance/status", {})["dbSizeInUse"])
+
+
+def measure(source: str, ours: Member, load: Callable[[], object]) -> None:
+    """Also runs the report's command that creates the keyspace, under another name where the member has created it already."""
+    report = json.loads(althing("assess", source, "--json").stdout)
+    if create := [it for it in report["commands"] if it.startswith("althing keyspace create")]:
+        words = shlex.split(create[0])[1:]
+        ours.must(*words[:2], words[2] if words[2] not in ours.ports else "other", *words[3:])
+    time.sleep(1)
+    before = resident_bytes(ours)
+    load()
+    time.sleep(SETTLING_SECONDS)
+    for name, measured in (("data_bytes", data_bytes(ours)), ("memory_bytes", resident_bytes(ours) - before)):
+        predicted = report["needs"][name]
+        line = f"{report['system']}: {name}: predicted {predicted / 2**20:.1f} MiB, measured {measured / 2**20:.1f} MiB"
+        is_near = abs(predicted - measured) <= measured / 3
+        print("ok  " if is_near else "FAIL", line, flush=True)
+        misses.extend([] if is_near else [line])
+
+
+def check_redis() -> None:
+    with redis() as source, member("redis") as ours:
+        source.pipeline([("set", key, value, "ex", 3600) for key, value in pairs("session:", 30_000, [20, 200, 1500])])
+        source.pipeline([("hset", f"user:{number}", "name", os.urandom(12), "age", number) for number in range(15_000)])
+        source.pipeline([("zadd", "scores", number / 7, f"player{number}") for number in range(60_000)])
+        source.pipeline([("hset", "index", key, value) for key, value in pairs("field", 60_000, [30])])
+        source.pipeline([("rpush", f"queue{number % 3}", os.urandom(150)) for number in range(20_000)])
+        source.pipeline([("xadd", "events", "*", "body", os.urandom(100)) for _ in range(20_000)])
+        measure(source.source, ours, lambda: ours.must("import", source.source))
+
+
+def check_etcd() -> None:
+    with etcd() as source, member() as ours:
+        source.put_all(pairs("/registry/pods/", 8_000, [200, 1000, 5000]))
+        measure(source.source, ours, lambda: ours.must("import", source.source))
+
+
+def check_zookeeper() -> None:
+    with zookeeper() as source, member("zookeeper") as ours:
+        source.put_all(pairs("/node", 20_000, [0, 100, 3000]))
+        measure(source.source, ours, lambda: ours.must("import", str(source.directory)))
+
+
+def check_consul() -> None:
+    with consul() as source, member() as ours:
+        source.put_all(pairs("config/", 6_000, [50, 500, 4000]))
+        measure(source.source, ours, lambda: ours.must("import", source.source))
+
+
+def check_memcached() -> None:
+    """Nothing imports memcached's items, so the same ones are written."""
+    items = pairs("page:", 20_000, [50, 700, 4000])
+    with memcached() as source, member("memcached") as ours:
+        source.put_all(items)
+        wait_until(lambda: Memcached(ours.ports["memcached"]).call("get a") == "END")
+        measure(source.source, ours, lambda: Memcached(ours.ports["memcached"]).put_all(items))
+
+
+CHECKS = {name.removeprefix("check_"): check for name, check in globals().items() if name.startswith("check_")}
+
+if __name__ == "__main__":
+    for name in sys.argv[1:] or CHECKS:
+        CHECKS[name]()
+    assert not misses, misses

@@ -1,0 +1,304 @@
+"""The five systems and Althing on the loopback interface, each with the little of a client that the checks need."""
+
+import base64
+import http.client
+import json
+import os
+import random
+import socket
+import struct
+import subprocess
+import tempfile
+import time
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Any
+
+Acl = tuple[int, str, str]
+OPEN: Acl = (31, "world", "anyone")
+taken_ports: set[int] = set()
+
+
+def program(name: str) -> str:
+    """The driver names each program in a variable, such as ETCD or REDIS_SERVER."""
+    return os.environ[name.upper().replace("-", "_")]
+
+
+def free_port() -> int:
+    """Above the ports of the test clusters, and below those that the kernel gives to outgoing connections."""
+    while True:
+        port = random.randrange(19_000, 20_000)
+        with socket.socket() as probe:
+            if port not in taken_ports and probe.connect_ex(("127.0.0.1", port)):
+                taken_ports.add(port)
+                return port
+
+
+def wait_until(condition: Callable[[], object], seconds: float = 90) -> None:
+    deadline = time.monotonic() + seconds
+    while True:
+        try:
+            if condition():
+                return
+        except (OSError, http.client.HTTPException, AssertionError):
+            pass
+        assert time.monotonic() < deadline, "waited too long"
+        time.sleep(0.05)
+
+
+@contextmanager
+def running(command: Sequence[str], files: dict[str, str] | None = None) -> Iterator[tuple[subprocess.Popen[bytes], Path]]:
+    with tempfile.TemporaryDirectory() as name, open(f"{name}/log", "w") as log:
+        for file, text in (files or {}).items():
+            Path(name, file).write_text(text)
+        with subprocess.Popen(command, cwd=name, stdout=log, stderr=log) as process:
+            try:
+                yield process, Path(name)
+            finally:
+                process.kill()
+
+
+class Http:
+    def __init__(self, port: int) -> None:
+        self.port = port
+        self.connection = http.client.HTTPConnection("127.0.0.1", port, timeout=60)
+
+    def send(self, method: str, path: str, body: Any = None) -> tuple[int, bytes]:
+        try:
+            self.connection.request(method, path, body if body is None or isinstance(body, bytes) else json.dumps(body))
+            response = self.connection.getresponse()
+            return response.status, response.read()
+        except (OSError, http.client.HTTPException):
+            self.connection.close()
+            raise
+
+    def call(self, method: str, path: str, body: Any = None) -> Any:
+        status, answer = self.send(method, path, body)
+        assert status in (200, 201), f"{path:.100}: {status} {answer[:200]!r}"
+        return json.loads(answer or "null")
+
+
+def encode(data: str | bytes) -> str:
+    return base64.b64encode(data.encode() if isinstance(data, str) else data).decode()
+
+
+class Etcd(Http):
+    """The JSON gateway of etcd, or of Althing."""
+
+    @property
+    def source(self) -> str:
+        return f"http://127.0.0.1:{self.port}"
+
+    def put(self, key: str, value: str | bytes, lease: int = 0) -> int:
+        body = {"key": encode(key), "value": encode(value), "lease": lease}
+        return int(self.call("POST", "/v3/kv/put", body)["header"]["revision"])
+
+    def put_all(self, pairs: Sequence[tuple[str, bytes]]) -> None:
+        for start in range(0, len(pairs), 100):
+            puts = [{"request_put": {"key": encode(key), "value": encode(value)}} for key, value in pairs[start : start + 100]]
+            self.call("POST", "/v3/kv/txn", {"success": puts})
+
+    def delete(self, key: str) -> int:
+        return int(self.call("POST", "/v3/kv/deleterange", {"key": encode(key)})["header"]["revision"])
+
+    def revision(self) -> int:
+        return int(self.call("POST", "/v3/kv/range", {"key": encode("\0")})["header"]["revision"])
+
+
+class Consul(Http):
+    """Consul's API, or Althing's."""
+
+    @property
+    def source(self) -> str:
+        return f"consul://127.0.0.1:{self.port}"
+
+    def put_all(self, pairs: Sequence[tuple[str, bytes]]) -> None:
+        for start in range(0, len(pairs), 64):
+            sets = [{"KV": {"Verb": "set", "Key": key, "Value": encode(value)}} for key, value in pairs[start : start + 64]]
+            self.call("PUT", "/v1/txn", sets)
+
+
+class Lines:
+    def __init__(self, port: int) -> None:
+        self.port = port
+        self.socket = socket.create_connection(("127.0.0.1", port), timeout=60)
+        self.input = self.socket.makefile("rb")
+
+
+class Redis(Lines):
+    @property
+    def source(self) -> str:
+        return f"redis://127.0.0.1:{self.port}"
+
+    def call(self, *words: object) -> Any:
+        return self.pipeline([words])[0]
+
+    def pipeline(self, commands: Sequence[Sequence[object]]) -> list[Any]:
+        """An error is a text that starts with a minus."""
+        replies: list[Any] = []
+        for start in range(0, len(commands), 500):
+            batch = [[it if isinstance(it, bytes) else str(it).encode() for it in words] for words in commands[start : start + 500]]
+            frames = (b"*%d\r\n" % len(words) + b"".join(b"$%d\r\n%s\r\n" % (len(it), it) for it in words) for words in batch)
+            self.socket.sendall(b"".join(frames))
+            replies += [self.read() for _ in batch]
+        return replies
+
+    def read(self) -> Any:
+        line = self.input.readline().decode("latin-1").rstrip()
+        assert line, "the server closed the connection"
+        if line[0] in "+-:" or line[1:] == "-1":
+            return line
+        if line[0] == "$":
+            return self.input.read(int(line[1:]) + 2)[:-2].decode("latin-1")
+        return [self.read() for _ in range(int(line[1:]))]
+
+    def info(self, name: str) -> str:
+        return str(self.call("info", "everything").split(f"\n{name}:")[1].split()[0])
+
+
+class Memcached(Lines):
+    @property
+    def source(self) -> str:
+        return f"memcached://127.0.0.1:{self.port}"
+
+    def call(self, line: str) -> str:
+        self.socket.sendall(f"{line}\r\n".encode())
+        return self.input.readline().decode().strip()
+
+    def put_all(self, pairs: Sequence[tuple[str, bytes]]) -> None:
+        for start in range(0, len(pairs), 500):
+            batch = pairs[start : start + 500]
+            self.socket.sendall(b"".join(b"set %s 0 0 %d\r\n%s\r\n" % (key.encode(), len(value), value) for key, value in batch))
+            assert all(self.input.readline() == b"STORED\r\n" for _ in batch)
+
+
+def buffer(data: bytes) -> bytes:
+    return struct.pack("!i", len(data)) + data
+
+
+class Zookeeper(Lines):
+    def __init__(self, port: int, directory: Path | None = None) -> None:
+        super().__init__(port)
+        self.directory = directory
+        self.socket.settimeout(5)
+        self.socket.sendall(buffer(struct.pack("!iqiq", 0, 0, 40_000, 0) + buffer(bytes(16))))
+        self.read()
+        self.socket.settimeout(60)
+
+    @property
+    def source(self) -> str:
+        return f"zookeeper://127.0.0.1:{self.port}"
+
+    def read(self) -> bytes:
+        header = self.input.read(4)
+        assert header, "the server closed the connection"
+        return self.input.read(struct.unpack("!i", header)[0])
+
+    def pipeline(self, opcode: int, bodies: Sequence[bytes]) -> list[int]:
+        """Returns the error codes."""
+        errors: list[int] = []
+        for start in range(0, len(bodies), 200):
+            batch = bodies[start : start + 200]
+            self.socket.sendall(b"".join(buffer(struct.pack("!ii", 1, opcode) + body) for body in batch))
+            errors += [struct.unpack("!iqi", self.read()[:16])[2] for _ in batch]
+        return errors
+
+    def create(self, pairs: Sequence[tuple[str, bytes]], acl: Sequence[Acl] = (OPEN,)) -> list[int]:
+        entries = b"".join(struct.pack("!i", bits) + buffer(scheme.encode()) + buffer(name.encode()) for bits, scheme, name in acl)
+        rest = struct.pack("!i", len(acl)) + entries + bytes(4)
+        return self.pipeline(1, [buffer(path.encode()) + buffer(data) + rest for path, data in pairs])
+
+    def put_all(self, pairs: Sequence[tuple[str, bytes]], acl: Sequence[Acl] = (OPEN,)) -> None:
+        assert not any(self.create(pairs, acl))
+
+    def set(self, path: str, data: bytes) -> None:
+        assert self.pipeline(5, [buffer(path.encode()) + buffer(data) + struct.pack("!i", -1)]) == [0]
+
+
+def urls(client: int, peer: int) -> list[str]:
+    flags = [f"--{it}-client-urls=http://127.0.0.1:{client}" for it in ("listen", "advertise")]
+    return flags + [f"--{it}-peer-urls=http://127.0.0.1:{peer}" for it in ("listen", "initial-advertise")]
+
+
+@contextmanager
+def etcd(*flags: str) -> Iterator[Etcd]:
+    client, peer = Etcd(free_port()), free_port()
+    with running([program("etcd"), *urls(client.port, peer), f"--initial-cluster=default=http://127.0.0.1:{peer}", *flags]):
+        wait_until(client.revision)
+        yield client
+
+
+@contextmanager
+def redis(*flags: str, name: str = "redis-server") -> Iterator[Redis]:
+    port = free_port()
+    with running([program(name), "--bind", "127.0.0.1", "--port", str(port), "--save", "", "--repl-diskless-sync-delay", "0", *flags]):
+        wait_until(lambda: Redis(port))
+        yield Redis(port)
+
+
+@contextmanager
+def memcached(*flags: str) -> Iterator[Memcached]:
+    port = free_port()
+    with running([program("memcached"), "-u", "root", "-l", "127.0.0.1", "-p", str(port), "-m", "256", *flags]):
+        wait_until(lambda: Memcached(port))
+        yield Memcached(port)
+
+
+@contextmanager
+def zookeeper(*properties: str) -> Iterator[Zookeeper]:
+    port = free_port()
+    settings = f"tickTime=2000\ndataDir=./data\nclientPort={port}\nclientPortAddress=127.0.0.1\nadmin.enableServer=false\nforceSync=no\n"
+    java = ["java", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xmx600m", "-cp", os.environ["ZOOKEEPER_CLASS_PATH"]]
+    main = ["org.apache.zookeeper.server.ZooKeeperServerMain", "./zoo.cfg"]
+    with running([*java, *(f"-D{it}" for it in properties), *main], {"zoo.cfg": settings}) as (_, directory):
+        wait_until(lambda: Zookeeper(port))
+        yield Zookeeper(port, directory / "data")
+
+
+@contextmanager
+def consul(*settings: str) -> Iterator[Consul]:
+    client = Consul(free_port())
+    command = [program("consul"), "agent", "-dev", "-bind=127.0.0.1", "-node=app1", "-log-level=warn", f"-http-port={client.port}"]
+    command += [f"-{it}-port={free_port()}" for it in ("server", "serf-lan", "serf-wan")] + ["-dns-port=-1", "-grpc-port=-1"]
+    with running(command + [f"-hcl={it}" for it in ("disable_update_check=true", *settings)]):
+        wait_until(lambda: client.call("GET", "/v1/status/leader"))
+        yield client
+
+
+def althing(*words: str) -> subprocess.CompletedProcess[str]:
+    return subprocess.run([program("althing"), *words], capture_output=True, text=True, check=False, timeout=300)
+
+
+class Member:
+    """A cluster of one."""
+
+    def __init__(self, process: subprocess.Popen[bytes], port: int, ports: dict[str, int]) -> None:
+        self.process, self.ports = process, ports
+        self.etcd, self.consul = Etcd(port), Consul(port)
+        self.endpoints = f"--endpoints=127.0.0.1:{port}"
+
+    def run(self, *words: str) -> subprocess.CompletedProcess[str]:
+        return althing(*words, self.endpoints)
+
+    def must(self, *words: str) -> subprocess.CompletedProcess[str]:
+        done = self.run(*words)
+        assert done.returncode == 0, done
+        return done
+
+
+@contextmanager
+def member(*keyspaces: str) -> Iterator[Member]:
+    """Has a port for each of these keyspaces."""
+    port, ports = free_port(), {name: free_port() for name in keyspaces}
+    command = [program("althing-server"), "serve", "--data-dir=data", *urls(port, free_port())]
+    with running(command + [f"--listen={name}=127.0.0.1:{it}" for name, it in ports.items()]) as (process, _):
+        started = Member(process, port, ports)
+        wait_until(lambda: started.etcd.send("GET", "/readyz")[0] == 200)
+
+        def are_ready() -> bool:
+            listed = started.etcd.call("GET", "/althing/v1/keyspaces")["keyspaces"]
+            return set(keyspaces) <= {it["name"] for it in listed if it["state"] == "ready"}
+
+        wait_until(are_ready)
+        yield started
