@@ -1,0 +1,69 @@
+"""What new and existing installations get from the chart. No pod of these releases is scheduled."""
+
+import json
+from pathlib import Path
+
+from machine import check, eventually, expect_failure, run
+from node import Json
+from release import CHART, Release
+
+UNSCHEDULED = {"nodeSelector": {"no": "node"}}
+NO_VOLUMES = {"storage": {"className": "none"}}
+
+
+def check_new_installations() -> None:
+    cases: list[tuple[Json, str, str | None]] = [
+        ({}, "14Gi", "4Gi"),
+        ({"ports": {"redis": {"port": 6379}, "dns": {"port": 8600}}}, "21Gi", "4Gi"),
+        ({"flags": {"quota-backend-bytes": "8GiB"}, "resources": {"requests": {"memory": "16Gi"}}}, "50Gi", "16Gi"),
+        ({"flags": {"quota-backend-bytes": 1 << 30}, "resources": {"limits": {"memory": "1Gi"}}}, "8Gi", "1Gi"),
+        ({"storage": {"size": "1.5Ti"}, "defaultMemoryLimit": ""}, "1.5Ti", None),
+        ({"backup": {"restoreFrom": "s3://bucket/althing"}}, "14Gi", None),
+    ]
+    release = Release("new", {})
+    for values, size, limit in cases:
+        release.values = {"image": {"repository": "althing"}, **values}
+        manifests = json.loads(release.helm("install", "--dry-run=server", "--output=json"))["manifest"]
+        found = sizes(stateful_set_in(manifests))
+        check(found == (size, limit), f"{values} gives the volume and limit {found}")
+    print(f"{len(cases)} new installations get the volume of the sizing rule, and a memory limit unless they restore data or decline it")
+
+
+def stateful_set_in(manifests: str) -> Json:
+    manifest = next(document for document in manifests.split("\n---\n") if "\nkind: StatefulSet\n" in document)
+    return json.loads(run("kubectl", "patch", "--local", "--type=merge", "--patch={}", "--filename=-", "--output=json", stdin=manifest))
+
+
+def check_existing_installation(released_chart: Path) -> None:
+    release = Release("existing", {**UNSCHEDULED, **NO_VOLUMES, "ports": {"redis": {"port": 6379}}})
+    release.helm("install", chart=released_chart)
+    installed = release.stateful_set()["spec"]
+    release.values["image"]["tag"] = installed["template"]["spec"]["containers"][0]["image"].rsplit(":", 1)[1]
+    earlier, now = (stateful_set_in(release.helm("template", chart=chart))["spec"] for chart in (released_chart, CHART))
+    check(earlier == now, f"`helm template` has changed the StatefulSet from {earlier} to {now}")
+    for flags in (["--reuse-values"], []):
+        notes = release.helm("upgrade", *flags)
+        check(release.stateful_set()["spec"] == installed, f"an upgrade with {flags} has changed the StatefulSet")
+        check("would need 21Gi" in notes and "no memory limit" in notes, f"the notes do not warn:\n{notes}")
+        check(not release.get("networkpolicies", "apis/networking.k8s.io/v1")["items"], "an upgrade has added a NetworkPolicy")
+    print("an upgrade from the released chart leaves the StatefulSet as it is, also with --reuse-values or `helm template`, and warns")
+
+    release.helm("upgrade", "--reset-values", chart=released_chart)
+    release.helm("upgrade", "--reuse-values", "--set=networkPolicy.enabled=true,resources.limits.memory=8Gi")
+    check(sizes(release.stateful_set()) == ("10Gi", "8Gi"), "the memory limit is not set")
+    rules = release.get("networkpolicies/althing", "apis/networking.k8s.io/v1")["spec"]["ingress"]
+    check({"port": 6379, "protocol": "TCP"} in rules[1]["ports"], "with reused values, the policy shuts the clients out")
+
+    eventually(lambda: check(len(release.pods()) == 3, "the pods are not created"))
+    release.values["storage"] = {**NO_VOLUMES["storage"], "size": "21Gi"}
+    expect_failure(lambda: release.helm("upgrade"), "storage.size would change from 10Gi to 21Gi")
+    release.kubectl("delete", "statefulset", "althing", "--cascade=orphan")
+    release.helm("upgrade")
+    check(sizes(release.stateful_set()) == ("21Gi", None), "the volumes' size has not changed")
+    print("it can opt into a limit and a policy; a new size is refused until the StatefulSet is deleted without its pods")
+
+
+def sizes(stateful_set: Json) -> tuple[str, str | None]:
+    """The size of the volumes, and the memory limit."""
+    claim, pod = stateful_set["spec"]["volumeClaimTemplates"][0]["spec"], stateful_set["spec"]["template"]["spec"]
+    return claim["resources"]["requests"]["storage"], pod["containers"][0]["resources"].get("limits", {}).get("memory")
