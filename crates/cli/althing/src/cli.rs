@@ -123,6 +123,10 @@ pub enum Command {
     /// List or clear alarms, such as NOSPACE
     #[command(subcommand)]
     Alarm(client::maintenance::AlarmCommand),
+    /// Check a running Redis, etcd, ZooKeeper, Consul or memcached
+    Assess(crate::assess::AssessArgs),
+    /// Compare a keyspace with the system that it was copied from
+    Compare(crate::assess::CompareArgs),
     /// Import from etcd, Redis, ZooKeeper, Consul or a backup
     Import(import::ImportArgs),
     /// Save, inspect and restore snapshots
@@ -246,6 +250,7 @@ fn uses(command: &str, option: &Arg) -> bool {
         "agent" => !matches!(option, "endpoints" | "json" | "keyspace"),
         "gateway" => !matches!(option, "json" | "keyspace"),
         "route" | "saga" | "trace" | "anomaly" => option != "keyspace",
+        "assess" => matches!(option, "json" | "keyspace"),
         "proxy" => option == "endpoints",
         "bench" => matches!(option, "endpoints" | "json"),
         "keyspace" | "automation" | "mirror" | "upgrade" | "resource" | "user" | "token" | "service" => {

@@ -40,11 +40,11 @@ pub struct ImportArgs {
 
 /// How to reach a running source. `--cacert`, `--cert`, `--key` and `--user` are the target's.
 #[derive(Clone, Debug, Args)]
-struct SourceLogin {
-    /// CA certificates that verify a running etcd, in PEM [default: the system's]
+pub struct SourceLogin {
+    /// CA certificates that verify a running source, in PEM [default: the system's]
     #[arg(long, value_name = "FILE")]
     source_cacert: Option<PathBuf>,
-    /// Client certificate for a running etcd, in PEM
+    /// Client certificate for a running source, in PEM
     #[arg(long, value_name = "FILE", requires = "source_key")]
     source_cert: Option<PathBuf>,
     /// Private key of that certificate, in PEM
@@ -56,7 +56,11 @@ struct SourceLogin {
 }
 
 impl SourceLogin {
-    fn credentials(&self, source: &str) -> Result<client::Credentials, Failure> {
+    /// Reads the certificates.
+    ///
+    /// # Errors
+    /// A file cannot be read, or the user has no password.
+    pub fn credentials(&self, source: &str) -> Result<client::Credentials, Failure> {
         let options = tls::Options {
             trusted_ca_file: self.source_cacert.clone(),
             cert_file: self.source_cert.clone(),
@@ -204,7 +208,7 @@ pub async fn run_snapshot(client: &Client, command: &SnapshotCommand) -> Outcome
     }
 }
 
-/// Imports everything, and says what that was.
+/// Warns of what a running source uses and Althing lacks, imports everything, and says what that was.
 ///
 /// # Errors
 /// As for [`migrate::import`], or the key file cannot be read.
@@ -218,5 +222,7 @@ pub async fn run(client: &Client, args: &ImportArgs) -> Outcome {
         source_credentials: login.credentials(source)?.into(),
         ..migrate::ImportOptions::default()
     };
+    let credentials = options.source_credentials.clone();
+    assess::warn(source, &assess::Options { credentials, ..assess::Options::default() }).await;
     migrate::import(client, source, &options).await
 }

@@ -3,6 +3,7 @@
 
 mod agent;
 mod anomaly;
+mod assess;
 mod automation;
 mod bench;
 mod cli;
@@ -111,6 +112,8 @@ fn run(cli: Cli) -> Outcome {
         Command::Compact(args) => client.run(async |c| client::maintenance::compact(c, &args).await),
         Command::Defrag(args) => client.run(async |c| client::maintenance::defrag(c, &args).await),
         Command::Alarm(command) => client.run(async |c| client::maintenance::alarm(c, &command).await),
+        Command::Assess(args) => client.run(async |c| assess::run(c, &args).await),
+        Command::Compare(args) => client.run(async |c| assess::compare(c, &args).await),
         Command::Import(args) => client.run(async |c| import::run(c, &args).await),
         Command::Snapshot(command) => client.run(async |c| import::run_snapshot(c, &command).await),
         Command::RepairQuorum(args) => repair::run(&args),

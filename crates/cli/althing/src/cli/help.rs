@@ -18,7 +18,7 @@ pub const GROUPS: &[(&str, &[&str])] = &[
         "Cluster",
         &["members", "keyspace", "automation", "mirror", "move-leader", "upgrade", "compact", "defrag"],
     ),
-    ("Backup and migration", &["snapshot", "import", "repair-quorum"]),
+    ("Backup and migration", &["snapshot", "assess", "import", "compare", "repair-quorum"]),
     ("Access control", &["user", "role", "token", "auth"]),
     ("Simulation and benchmarks", &["sim", "lab", "bench"]),
     ("Other", &["help", "completions", "version"]),
