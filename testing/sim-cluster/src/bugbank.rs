@@ -10,7 +10,7 @@ use crate::child::{Failure, Job};
 use crate::lasting::Lasting;
 use crate::planted::{BUGS, Bug};
 use crate::schedule;
-use crate::services::{ACL_USERS, CACHE};
+use crate::services::{ACL_USERS, CACHE, FOLLOWERS};
 
 const DEFAULT_SEEDS: u64 = 500;
 
@@ -68,7 +68,7 @@ fn plan(args: &Args, first: &Job) -> anyhow::Result<Vec<Run>> {
         options: Options { lasting: true, ..first.options.clone() },
         ..first.clone()
     });
-    let named = [CACHE, ACL_USERS].map(|name| Job {
+    let named = [CACHE, ACL_USERS, FOLLOWERS].map(|name| Job {
         seed: NAMED_SERVICE_SEED,
         options: Options { service: vec![name.to_owned()], ..first.options.clone() },
         ..first.clone()

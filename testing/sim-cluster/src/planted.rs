@@ -128,6 +128,11 @@ pub const BUGS: &[Bug] = &[
         crates: "redis-store",
         effect: "A cache evicts for a lowered limit only when it is written to",
     },
+    Bug {
+        name: "follower-skips-backlog",
+        crates: "redis-store",
+        effect: "A Redis follower that resumes does not get the writes that it has missed",
+    },
     Bug { name: "acl-user-stays-on", crates: "resp", effect: "`ACL SETUSER` accepts `off` and ignores it" },
     Bug {
         name: "restore-presumes-abort",

@@ -18,7 +18,7 @@ use workloads::{Running, digests, net};
 use crate::child::Failure;
 use crate::processes::{self, Launcher};
 use crate::schedule::FAULT_PHASE;
-use crate::services::{ACL_USERS, CACHE, CLIENT_TLS, MEMORY_ONLY};
+use crate::services::{ACL_USERS, CACHE, CLIENT_TLS, FOLLOWERS, MEMORY_ONLY};
 use crate::setup::{KEY_FILE, Setup};
 use crate::site::Site;
 use crate::{
@@ -142,7 +142,7 @@ fn start(site: &mut Site) -> anyhow::Result<Vec<Running>> {
 
 fn create_keyspaces(admin: &Client, setup: &Setup) -> anyhow::Result<()> {
     await_replicas(admin)?;
-    if [MEMORY_ONLY, CACHE, ACL_USERS].into_iter().any(|name| setup.has_service(name)) {
+    if [MEMORY_ONLY, CACHE, ACL_USERS, FOLLOWERS].into_iter().any(|name| setup.has_service(name)) {
         // If the first start was interrupted, the cluster has not enabled the feature by itself.
         admin.insist("upgrade finalize", "pbft stays at version")?;
     }

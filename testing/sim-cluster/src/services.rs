@@ -13,7 +13,7 @@ use workloads::limited_users::LimitedUsers;
 use workloads::locks::Locks;
 use workloads::memcached::Items;
 use workloads::outbox::Outbox;
-use workloads::redis::{AclUsers, Cache, MemoryOnly, RedisKeys, Scripts, Structures};
+use workloads::redis::{AclUsers, Cache, Followers, MemoryOnly, RedisKeys, Scripts, Structures};
 use workloads::registry::{Instances, Routes};
 use workloads::sagas::Sagas;
 use workloads::services::{ETCD_LOAD, SHARDED, start_etcd};
@@ -63,6 +63,9 @@ pub const CACHE: &str = "evicting-cache";
 /// It needs authentication and the newest cluster version, so it runs only when it is named.
 pub const ACL_USERS: &str = "acl-users";
 
+/// It needs the newest cluster version, so it runs only when it is named.
+pub const FOLLOWERS: &str = "redis-followers";
+
 /// What a seed adds to its services. Their keyspaces are not placed, so they leave the seed's schedule as it is.
 pub const EXTRAS: &[Service] = &[
     Service {
@@ -96,6 +99,12 @@ pub const EXTRAS: &[Service] = &[
         start: |cluster| {
             Ok(Running::start(ACL_USERS, AclUsers { keyspace: "guarded", login: ROOT }, cluster))
         },
+    },
+    Service {
+        name: FOLLOWERS,
+        port: "followed",
+        create: Some("--model redis"),
+        start: |cluster| Ok(Running::start(FOLLOWERS, Followers("followed"), cluster)),
     },
 ];
 

@@ -11,7 +11,7 @@ use types::Rng;
 use crate::args::Options;
 use crate::dialogues::DIALOGUES;
 use crate::lasting::{Lasting, SMALL_MEMORY};
-use crate::services::{ACL_USERS, CACHE, EXTRAS, LIMITED_USERS, MEMORY_ONLY, SERVICES, Service};
+use crate::services::{ACL_USERS, CACHE, EXTRAS, FOLLOWERS, LIMITED_USERS, MEMORY_ONLY, SERVICES, Service};
 use crate::{archive, attrition};
 
 /// Holds the key of clusters that encrypt their data.
@@ -229,7 +229,7 @@ fn choose_extras(
         let is_drawn = rng.below(3) == 0;
         // Only a quarter of the seeds have authentication.
         let is_drawn = if extra.name == LIMITED_USERS { has_authentication && !is_drawn } else { is_drawn };
-        (seed_chooses && is_drawn && ![CACHE, ACL_USERS].contains(&extra.name))
+        (seed_chooses && is_drawn && ![CACHE, ACL_USERS, FOLLOWERS].contains(&extra.name))
             || options.service.iter().any(|name| name == extra.name)
     };
     EXTRAS.iter().filter(is_chosen).collect()

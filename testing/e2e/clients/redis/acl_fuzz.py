@@ -285,6 +285,9 @@ class Comparison:
             case "dryrun":
                 replies = [admin.pipeline([f"acl dryrun {user} {line}"])[0] for admin in admins]
                 theirs, ours = ("error" if isinstance(reply, Refusal) else reply == "OK" for reply in replies)
+                if theirs is True and step.words[0] in ("sync", "psync", "replconf"):
+                    # The manual lists this difference: a follower must be allowed to read all keys.
+                    theirs = not {"~*", "%R~*"}.isdisjoint(fields(self.redis, user)["keys"].split())
                 expect_same(theirs, ours, replies)
                 return "dry runs"
             case _ if user not in self.sessions:

@@ -14,7 +14,8 @@ pub(super) fn briefly(althing: &Althing) -> anyhow::Result<()> {
         println!("NOT RUN: the comparisons with Redis 7.4 need micromamba: see https://mamba.readthedocs.io");
         return Ok(());
     }
-    generate(althing, "5", "3")
+    generate(althing, "5", "3")?;
+    run(python("followers.py", althing).env("REDIS74_SERVER", programs::redis_7_4()?).arg("--briefly"))
 }
 
 pub(super) fn at_length(althing: &Althing) -> anyhow::Result<()> {
@@ -27,6 +28,17 @@ pub(super) fn at_length(althing: &Althing) -> anyhow::Result<()> {
 pub(super) fn suite(althing: &Althing, only: &[String]) -> anyhow::Result<()> {
     let only = only.iter().flat_map(|file| ["--only", file]);
     run(python("suite.py", althing).arg(programs::source()?).args(only))
+}
+
+pub(super) fn followers(althing: &Althing) -> anyhow::Result<()> {
+    let (redis, valkey) = (programs::redis_7_4()?, programs::valkey()?);
+    let mut command = python("followers.py", althing);
+    command.env("REDIS74_SERVER", redis).env("VALKEY_SERVER", valkey.join("valkey-server"));
+    run(command.arg("--cli").arg(valkey.join("valkey-cli")))
+}
+
+pub(super) fn round_trip(althing: &Althing) -> anyhow::Result<()> {
+    run(python("round_trip.py", althing).env("VALKEY_SERVER", programs::valkey()?.join("valkey-server")))
 }
 
 fn generate(althing: &Althing, command_rounds: &str, acl_seconds: &str) -> anyhow::Result<()> {

@@ -70,6 +70,10 @@ enum Part {
     Moving,
     /// `ACL` commands, and a command that is too large
     Acl,
+    /// Redis 7.4 and Valkey 9 as followers under generated commands, kills and changes of leader; tools, shards and rights
+    Followers,
+    /// From Valkey to a keyspace and back, under a job queue and sessions
+    RoundTrip,
     /// Memory and CPU time beside Valkey 9; needs an optimised build
     Costs,
     /// A reader's longest wait during large removals, beside Valkey 9; needs an optimised build
@@ -98,6 +102,8 @@ pub fn run(althing: &Althing, options: &RedisOptions) -> anyhow::Result<()> {
         Part::Differential => compared::at_length(althing),
         Part::Moving => current::moving(althing),
         Part::Acl => current::acl(althing),
+        Part::Followers => compared::followers(althing),
+        Part::RoundTrip => compared::round_trip(althing),
         Part::Costs => current::costs(althing),
         Part::Stalls => current::stalls(althing),
         Part::Bullmq => {

@@ -216,13 +216,14 @@ fn replication(page: &mut Page<'_>) {
     let Report { id, has_backlog, start, end, is_stale, followers } = std::mem::take(&mut page.replication);
     page.add("connected_slaves", followers.len());
     for (number, follower) in followers.iter().enumerate() {
-        let FollowerReport { host, port, acknowledged, behind_bytes, .. } = follower;
+        let FollowerReport { host, port, acknowledged, .. } = follower;
         let state = if follower.is_online { "online" } else { "send_bulk" };
         let lag = follower.silence.as_secs();
+        let behind = follower.behind_bytes.map_or(-1, i128::from);
         page.add(
             &format!("slave{number}"),
             format_args!(
-                "ip={host},port={port},state={state},offset={acknowledged},lag={lag},behind={behind_bytes}"
+                "ip={host},port={port},state={state},offset={acknowledged},lag={lag},behind={behind}"
             ),
         );
     }

@@ -10,7 +10,7 @@ use redis::{Error, Output, Result};
 use redis_store::Feed;
 use tokio::time::{Instant, timeout, timeout_at};
 
-use super::Follower;
+use super::{Follower, Part};
 use crate::client::lock;
 use crate::hub::Hub;
 use crate::session::Session;
@@ -42,8 +42,8 @@ pub(crate) struct FollowerReport {
     pub(crate) port: u16,
     pub(crate) is_online: bool,
     pub(crate) acknowledged: u64,
-    /// How much of its own shards' streams it has not acknowledged.
-    pub(crate) behind_bytes: u64,
+    /// How much of its own shards' streams it has not acknowledged; `None` if this member cannot tell.
+    pub(crate) behind_bytes: Option<u64>,
     pub(crate) silence: Duration,
 }
 
@@ -64,8 +64,11 @@ impl Report {
         let all = followed(hub, shards, &Vec::from_iter(scope), Instant::now() + CATCH_UP_MAX).await;
         let followed = Vec::from_iter(all.iter().filter(|it| led.contains(&it.shard)));
         let describe = |follower: &Follower| {
-            let own = all.iter().filter(|it| follower.parts.iter().any(|part| part.shard == it.shard));
-            let end: u64 = own.map(|it| it.span.offsets.end).sum();
+            let end_of = |part: &Part| {
+                let own = all.iter().find(|it| it.shard == part.shard && it.span.stream == part.stream)?;
+                own.is_current.then_some(own.span.offsets.end)
+            };
+            let end: Option<u64> = follower.parts.iter().map(end_of).sum();
             let progress = lock(&follower.progress);
             let acknowledged = progress.acknowledged.unwrap_or(0);
             FollowerReport {
@@ -73,7 +76,9 @@ impl Report {
                 port: follower.port,
                 is_online: progress.is_online,
                 acknowledged,
-                behind_bytes: end.saturating_sub(acknowledged),
+                behind_bytes: end
+                    .filter(|_| progress.acknowledged.is_some())
+                    .map(|end| end.saturating_sub(acknowledged)),
                 silence: progress.heard.elapsed(),
             }
         };

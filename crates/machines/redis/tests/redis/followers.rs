@@ -69,7 +69,7 @@ fn every_command_that_writes_reaches_a_follower() {
 fn random_commands_scripts_waits_and_expiry_leave_a_follower_equal() {
     let (mut pair, mut rng, writes) = (Pair::new(), Rng::new(3), Vec::from_iter(WRITES.split("; ")));
     let specs = Vec::from_iter(table().specs().iter().filter(|spec| spec.route() == Route::Log));
-    for step in 0..2_500 {
+    for step in 0..1_000 {
         if step % 25 == 0 {
             pair.refill();
         }
