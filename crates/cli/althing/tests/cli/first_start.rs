@@ -94,12 +94,16 @@ fn members_open_no_client_port_until_authentication_is_on_and_the_version_is_rai
 #[test]
 fn a_backup_without_authentication_is_restored_into_a_cluster_that_has_it() {
     let files = Files::new();
-    let (source, backup) = (files.start("source", &[]), files.path("backup"));
+    let source = files.start("source", &[]);
+    let destination = files.path("backups");
+    // `--restore-from` finds only backups that are named as scheduled ones are.
+    let backup = format!("{destination}/20260101T000000Z-0001");
+    fs::create_dir(&destination).unwrap();
     source.client(&["put", "a", "1"]);
     source.client(&["user", "add", "root:unused"]);
     source.client(&["snapshot", "save", "--all", &backup]);
 
-    let at_start = files.start("at-start", &[&files.setting(), &format!("--restore-from={backup}")]);
+    let at_start = files.start("at-start", &[&files.setting(), &format!("--restore-from={destination}")]);
     assert!(!is_open(&at_start));
     assert_eq!(at_start.client(&[ROOT, "get", "a"]).trim(), "1");
 
