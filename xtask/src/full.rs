@@ -145,6 +145,7 @@ impl Part {
                 debian::install(&["python3-venv", "iproute2"])?;
                 suite(&["redis-import"])?;
                 suite(&["redis", "differential", "moving", "acl"])?;
+                suite(&["redis", "followers", "round-trip"])?;
                 suite(&["redis", "reshard", "reshard-features", "forwarding"])?;
                 command::cargo(&["test", "--package", "redis", "--test", "redis", "--", "--ignored"])?;
                 suite(&["redis", "--rounds", "5", "crashes", "features", "clients", "redis-py", "suite"])
@@ -279,6 +280,7 @@ impl Part {
                 command::run(Command::new(&program).args(["--seeds", "5", "--all-services", "--attrition"]))?;
                 command::run(Command::new(&program).args(["--seeds", "45", "--lasting"]))?;
                 command::run(Command::new(&program).args(["--seeds", "50", "--mirror"]))?;
+                command::run(Command::new(&program).args(["--seeds", "30", "--service", "redis-followers"]))?;
                 command::run(Command::new(&program).args(["--minutes", "15"]))
             }
             Part::Bugbank => command::run(Command::new(Simulator::build()?.bugbank).args(BUGBANK_SEARCH)),
