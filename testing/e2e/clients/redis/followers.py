@@ -187,6 +187,17 @@ def tools(cluster: Cluster, cli: str) -> None:
     print("redis-cli --replica shows the effects of writes")
 
 
+def imports(cluster: Cluster, followers: list[Connection], cli: str) -> None:
+    """The file has a value that is imported in parts."""
+    port, file = cluster.ports[0], str(cluster.directory / "dump.rdb")
+    write(port, [["setrange", "large", "3000000", "x"]])
+    subprocess.run([cli, "-p", str(port), "--rdb", file], check=True, capture_output=True)
+    write(port, [["flushall"], ["function", "flush"]])
+    cluster.run("import", file)
+    assert settle(followers) > 1
+    print("an import of what `--rdb` had saved reached the followers")
+
+
 def import_from(cluster: Cluster, port: int, keyspace: str, meanwhile: Callable[[], object]) -> None:
     command = cluster.command("import", "--keyspace", keyspace, "--follow", f"redis://127.0.0.1:{port}")
     with subprocess.Popen(command, stderr=subprocess.PIPE, stdout=subprocess.DEVNULL, text=True) as process:
@@ -231,6 +242,45 @@ def shards(cluster: Cluster, followers: list[Connection]) -> None:
     write(cluster.ports[0], [["flushall"], ["function", "flush"]])
     import_from(cluster, port, "redis", work)
     print("three shards reached one follower across a break, a flush and a reshard, and `import --follow` copied them")
+
+
+def one_shard_each(cluster: Cluster, followers: list[Connection]) -> None:
+    """A follower keeps its shard when the leader moves, and its data when a reshard takes slots from it."""
+    cluster.run("keyspace", "create", "second", "--model", "redis", "--shards", "2")
+    wait_until(lambda: all(map(serves, cluster.second_ports)))
+    ports = cluster.second_ports[:2]
+
+    def lead(members: list[int]) -> None:
+        for shard, member in enumerate(members):
+            cluster.run("move-leader", f"n{member}", "--keyspace", "second", "--shard", str(shard))
+
+    def write_and_await(round_number: int) -> None:
+        # The first key is in the first half of the slots, and the other in the second.
+        keys = ["b", "a"]
+        for follower, key in zip(followers, keys, strict=True):
+
+            def has_arrived(follower: Connection = follower, key: str = key) -> bool:
+                for port in ports:
+                    write(port, [["set", key, str(round_number)]])
+                return bool(follower.pipeline([f"get {key}", "keys *"]) == [str(round_number), [key]])
+
+            wait_until(has_arrived)
+
+    lead([0, 1])
+    for follower, port in zip(followers, ports, strict=True):
+        follower.call(f"replicaof 127.0.0.1 {port}")
+    write_and_await(1)
+    lead([1, 0])
+    for follower in followers:
+        follower.call("client kill type master")
+    write_and_await(2)
+    assert [info(port, "stats")["sync_full"] for port in ports] == ["1", "1"]
+    cluster.run("keyspace", "reshard", "second", "--shards", "3")
+    with closing(Connection(ports[0])) as client:
+        known = followers[0].info("master_replid")
+        wait_until(lambda: "a reshard has changed" in client.pipeline([f"psync {known} 1"])[0], 20)
+    assert [(it.info("master_link_status"), it.call("dbsize")) for it in followers] == [("down", 1)] * 2
+    print("followers kept their shards across leader moves, and their data across a reshard")
 
 
 def rights(cluster: Cluster) -> None:
@@ -289,11 +339,14 @@ def main() -> None:
         holds_only_committed_writes(cluster, followers)
         reports(cluster, followers)
         eviction(cluster, followers)
+        one_shard_each(cluster, followers)
     with new_cluster(options.althing, 1) as cluster:
         cuts_off_a_slow_follower(cluster)
         tools(cluster, options.cli)
         with ExitStack() as stack:
-            shards(cluster, start_followers(stack, cluster))
+            followers = start_followers(stack, cluster)
+            imports(cluster, followers, options.cli)
+            shards(cluster, followers)
         rights(cluster)
 
 
