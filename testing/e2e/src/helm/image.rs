@@ -78,7 +78,7 @@ impl Image {
 }
 
 fn repository() -> PathBuf {
-    tools::scripts_dir().join("..")
+    tools::scripts_dir().join("../..")
 }
 
 /// The shared libraries of `binary`, each at its own path.
