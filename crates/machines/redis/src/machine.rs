@@ -212,8 +212,8 @@ fn prefetch(state: &State, requests: &[Option<Request>]) {
 }
 
 fn start_recording(backlog: &Backlog, effects: &mut Effects, state: &State) {
-    if backlog.is_recording() {
-        effects.recorder.start(state);
+    if let Some(bytes_max) = backlog.room() {
+        effects.recorder.start(state, bytes_max);
     }
 }
 

@@ -11,7 +11,7 @@ use std::future::poll_fn;
 use std::ops::Range;
 use std::time::Duration;
 
-use budget::memory::Buffer;
+use budget::memory::{Buffer, buffer_bytes_max};
 use bytes::Bytes;
 use futures_util::future::join_all;
 use keyspaces::{GroupId, Keyspaces};
@@ -43,6 +43,10 @@ const IDLE_INTERVALS_MAX: u32 = 24;
 
 /// How long another host may take to answer.
 const PEER_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// How often the other hosts are asked for their stream while none answers, and the pause in between.
+const LOCATE_ATTEMPTS: usize = 5;
+const LOCATE_PAUSE: Duration = Duration::from_millis(300);
 
 /// Asks where a stream stood at a mark.
 struct Locate {
@@ -101,6 +105,7 @@ pub(crate) fn open(backlog: &Backlog) {
         resume_bytes: RESUME_BYTES,
         lag_bytes_max: LAG_BYTES_MAX,
         idle_sweeps_max: IDLE_INTERVALS_MAX,
+        entry_bytes_max: buffer_bytes_max,
         meter: Box::new(move |bytes| {
             held.set(bytes);
             !held.is_over_share()
@@ -242,12 +247,25 @@ impl Feed {
         let mark = new_mark(&self.shard);
         let locate = Locate { group: self.group, nonce: mark.nonce };
         propose(&self.shard, mark).await?;
-        let calls = self.peers().map(|peer| self.keyspaces.rpc().call(peer, &LOCATE, &locate, PEER_TIMEOUT));
-        // A host that does not answer can only cost its followers a new copy, when they come here.
-        if let Some(anchor) = join_all(Vec::from_iter(calls)).await.into_iter().flatten().flatten().next() {
+        if let Some(anchor) = self.locate(&locate).await {
             self.backlog().adopt(anchor);
         }
         Ok(self.span().is_none().then_some(locate.nonce))
+    }
+
+    /// A host that does not answer can only cost its followers a new copy, when they come here. A member that has just started may reach
+    /// none yet, so it asks again.
+    async fn locate(&self, locate: &Locate) -> Option<Anchor> {
+        for _ in 0..LOCATE_ATTEMPTS {
+            let calls =
+                self.peers().map(|peer| self.keyspaces.rpc().call(peer, &LOCATE, locate, PEER_TIMEOUT));
+            let answers = join_all(Vec::from_iter(calls)).await;
+            if answers.is_empty() || answers.iter().any(Result::is_ok) {
+                return answers.into_iter().flatten().flatten().next();
+            }
+            sleep(LOCATE_PAUSE).await;
+        }
+        None
     }
 
     /// A part of a stream, from the other hosts.
@@ -273,6 +291,6 @@ impl Feed {
 
     fn peers(&self) -> impl Iterator<Item = NodeId> + Send {
         let node = self.shard.node();
-        node.voters().0.into_iter().filter(|host| *host != node.id() && self.keyspaces.is_responsive(*host))
+        node.voters().0.into_iter().filter(|host| *host != node.id())
     }
 }

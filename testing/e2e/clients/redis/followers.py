@@ -79,7 +79,7 @@ def under_faults(cluster: Cluster, followers: list[Connection], seed: int, round
 
 
 def resumes_elsewhere(cluster: Cluster, followers: list[Connection]) -> None:
-    """The second member has restarted, so it fetches what the followers have missed from the third."""
+    """The second member has restarted, so it fetches what the followers have missed from another."""
     first, second = 0, 1
     for follower in followers:
         follower.call(f"replicaof 127.0.0.1 {cluster.ports[first]}")
@@ -88,10 +88,12 @@ def resumes_elsewhere(cluster: Cluster, followers: list[Connection]) -> None:
     cluster.kill(second)
     write(cluster.ports[2], generate(1, 100))
     cluster.restart(second)
+    # One comes before the second member has heard of the others, and one after the first has died.
+    followers[0].call(f"replicaof 127.0.0.1 {cluster.ports[second]}")
+    catch_up(followers[0], cluster.ports[second])
     cluster.kill(first)
     wait_until(lambda: serves(cluster.ports[second]))
-    for follower in followers:
-        follower.call(f"replicaof 127.0.0.1 {cluster.ports[second]}")
+    followers[1].call(f"replicaof 127.0.0.1 {cluster.ports[second]}")
     settle(followers)
     stats = info(cluster.ports[second], "stats")
     assert (stats["sync_full"], stats["sync_partial_ok"]) == ("0", "2"), stats

@@ -108,7 +108,7 @@ fn catch_up(follower: &mut Follower, address: SocketAddr) -> anyhow::Result<[Dat
     let before = read_data(&mut connection)?;
     let mut link = follower.connect(address)?;
     let end = connection.info("master_repl_offset")?.parse()?;
-    while follower.offset() < end {
+    while follower.offset() < end && follower.faults.is_empty() {
         follower.step(&mut link)?;
     }
     ensure!(read_data(&mut connection)? == before, "the data still changes");

@@ -54,6 +54,8 @@ pub struct Retention {
     pub lag_bytes_max: usize,
     /// The recording ends after this many [sweeps](Backlog::sweep) without a mark.
     pub idle_sweeps_max: u32,
+    /// How large the effects of the next entry may be, by the member's free memory. Larger ones end the recording.
+    pub entry_bytes_max: fn() -> usize,
     /// Is told how much is held, and returns whether the member has the memory for it.
     pub meter: Box<dyn FnMut(usize) -> bool + Send>,
 }
@@ -191,8 +193,17 @@ impl Backlog {
     }
 
     #[inline]
-    pub(crate) fn is_recording(&self) -> bool {
+    fn is_recording(&self) -> bool {
         self.0.is_recording.load(Ordering::Relaxed)
+    }
+
+    /// How much the next entry may add. `None` while nothing is recorded.
+    #[inline]
+    pub(crate) fn room(&self) -> Option<usize> {
+        if !self.is_recording() {
+            return None;
+        }
+        self.lock().retention.as_ref().map(|it| it.lag_bytes_max.min((it.entry_bytes_max)()))
     }
 
     /// Notes a mark that is being applied. All that comes before it must have been appended.
@@ -274,7 +285,7 @@ impl Recording {
         (self.stream, self.end, self.flush_end) = (Some(anchor.stream), rebased(self.end), 0);
     }
 
-    fn push(&mut self, bytes: Vec<u8>) {
+    fn push(&mut self, mut bytes: Vec<u8>) {
         let start = self.end;
         self.end += bytes.len() as u64;
         if let Some(last) = self.blocks.back_mut() {
@@ -283,6 +294,7 @@ impl Recording {
             }
             last.bytes.shrink_to_fit();
         }
+        bytes.shrink_to_fit();
         self.blocks.push_back(Block { start, bytes });
     }
 
@@ -461,6 +473,7 @@ mod tests {
             resume_bytes: 2 * BLOCK_BYTES,
             lag_bytes_max: 8 * BLOCK_BYTES,
             idle_sweeps_max: 2,
+            entry_bytes_max: || usize::MAX,
             meter: Box::new(move |bytes| {
                 reported.store(bytes, Ordering::Relaxed);
                 bytes <= memory_bytes

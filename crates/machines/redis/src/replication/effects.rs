@@ -1,6 +1,5 @@
 //! Expresses what keys hold now as commands for followers. Every function does nothing while the recorder is off.
 
-use super::LAG_BYTES_MAX;
 use crate::context::Context;
 use crate::number::Notation;
 use crate::rdb;
@@ -60,7 +59,7 @@ impl Context<'_> {
         let Some(entry) = self.state.databases[usize::from(db)].get(key) else {
             return recorder.command(db, &[b"DEL", key]);
         };
-        if entry.measure(key).size.packed > LAG_BYTES_MAX as u64 {
+        if !recorder.has_room(entry.measure(key).size.packed) {
             return recorder.interrupt();
         }
         let expiry = entry.expires_ms().map(|ms| ms.to_string());

@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use super::LAG_BYTES_MAX;
 use crate::output::Output;
 use crate::state::{Libraries, State};
 use crate::store::Name;
@@ -15,6 +14,8 @@ const EXEC: &[u8] = b"*1\r\n$4\r\nEXEC\r\n";
 pub(crate) struct Recorder {
     is_on: bool,
     out: Output,
+    /// Beyond this it gives up.
+    bytes_max: usize,
     /// The keys that may have changed, and whose changes have not been recorded, each with its database.
     touched: Vec<(u8, Name)>,
     /// The followers' database. Every entry selects its own, so a follower can begin at any.
@@ -41,8 +42,9 @@ pub(crate) enum Recorded {
 }
 
 impl Recorder {
-    pub(crate) fn start(&mut self, state: &State) {
-        *self = Recorder { is_on: true, libraries: Some(state.libraries().clone()), ..Recorder::default() };
+    pub(crate) fn start(&mut self, state: &State, bytes_max: usize) {
+        let libraries = Some(state.libraries().clone());
+        *self = Recorder { is_on: true, bytes_max, libraries, ..Recorder::default() };
     }
 
     /// Turns it off. `None` if it has not been started.
@@ -61,6 +63,11 @@ impl Recorder {
     #[inline]
     pub(crate) fn is_on(&self) -> bool {
         self.is_on
+    }
+
+    /// Whether so many more bytes may be recorded.
+    pub(super) fn has_room(&self, bytes: u64) -> bool {
+        self.out.bytes.len() as u64 + bytes <= self.bytes_max as u64
     }
 
     /// Gives up: what happens from here on cannot be sent.
@@ -152,7 +159,7 @@ impl Recorder {
         head.iter().for_each(|arg| self.out.bulk(arg));
         tail.for_each(|arg| self.out.bulk(arg.as_ref()));
         self.step_commands += 1;
-        if self.out.bytes.len() > LAG_BYTES_MAX || self.out.has_overflowed() {
+        if !self.has_room(0) || self.out.has_overflowed() {
             self.interrupt();
         }
     }

@@ -150,6 +150,20 @@ fn a_mark_changes_no_replicated_state_and_a_late_replica_records_the_same_bytes(
 }
 
 #[test]
+fn effects_beyond_the_members_memory_end_the_stream_and_not_the_write() {
+    let mut pair = Pair::new();
+    pair.primary.run("setrange source 99999 x");
+    let copies = |count: usize| vec!["bitop or copy source"; count].join("; ");
+    pair.primary.run(&copies(5));
+    assert_eq!(pair.cursor.check(), Ok(()));
+    assert_eq!(
+        pair.primary.run(&format!("{}; del copy", copies(11))),
+        format!("{}:1", ":100000 ".repeat(11))
+    );
+    assert_eq!(pair.cursor.check(), Err(Lost::Gap));
+}
+
+#[test]
 fn slots_that_leave_end_the_stream() {
     let (mut pair, slots) = (Pair::new(), SlotRange::ALL);
     pair.primary.apply(&Request::Reshard(reshard::Step::Assign { epoch: 1, slots: slots.into() }));
@@ -278,6 +292,7 @@ fn opened() -> Replica {
         resume_bytes: 1 << 20,
         lag_bytes_max: LAG_BYTES_MAX,
         idle_sweeps_max: 1,
+        entry_bytes_max: || 1 << 20,
         meter: Box::new(|_| true),
     });
     replica
