@@ -71,7 +71,7 @@ fn needs(needs: &Needs) -> [String; 4] {
     let size = output::size;
     [
         format!(
-            "data     {}, which count {} against the quota",
+            "data     {}, {} as the quota counts",
             counted(needs.items, needs.noun),
             size(needs.data_bytes)
         ),

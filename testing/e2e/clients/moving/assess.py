@@ -115,6 +115,9 @@ def check_hosted_redis() -> None:
         assess("failed", server.source, says="needs a password")
         assess("failed", url.format(f"x{SECRET}"), says="password is wrong")
         assert assess("ready", url.format(SECRET), "--watch=1s", says="CONFIG GET is disabled")["needs"]["data_bytes"] > 1000
+    with redis() as server:
+        server.pipeline([("set", "mine", 1), ("set", "theirs", bytes(5_000_000)), ("acl", "setuser", "ann", "on", ">a", "~mine", "+@all")])
+        assert assess("ready", server.source.replace("//", "//ann:a@"), says="may not read every key")["needs"]["data_bytes"] > 3_000_000
     with redis(*without("INFO", "AUTH")) as server:
         assess("failed", server.source.replace("//", f"//:{SECRET}@"), says="AUTH disabled")
         assert assess("failed", server.source, says="which commands")["needs"]

@@ -28,7 +28,7 @@ def compare(ours: Member, source: str, verdict: str, keys: str = "") -> None:
     done = ours.run("compare", source, "--json")
     assert done.returncode == EXIT_CODES[verdict], done
     result = json.loads(done.stdout)
-    found = {it.get("key", "functions") for it in result["different"] + result["not_compared"]}
+    found = {it.get("key") or min(it) for it in result["different"] + result["not_compared"]}
     assert result["verdict"] == verdict and found == set(keys.split()), result
     print(f"ok   {result['system']}: {verdict}, {result['equal']} equal {keys}", flush=True)
 
@@ -72,6 +72,19 @@ def check_redis() -> None:
         copy.pipeline([("pfadd", "count", *range(500, 600)), ("xack", "stream", "g", source.call("xrange", "stream", "-", "+")[0][0])])
         copy.pipeline([("function", "load", "#!lua name=a\nredis.register_function('f', function() end)"), ("select", 3), ("del", "set")])
         compare(ours, source.source, "different", "k1 k2 extra hash session count stream set functions")
+
+
+def check_restricted_redis() -> None:
+    with redis() as source, member("redis") as ours:
+        source.pipeline([("hset", "hash", "a", 1), ("hexpire", "hash", 900, "fields", 1, "a")])
+        ours.must("import", source.source)
+        source.call("acl", "setuser", "ann", "on", ">a", "~*", "+@read", "+@connection")
+        restricted = source.source.replace("//", "//ann:a@")
+        compare(ours, restricted, "same")
+        source.pipeline([("acl", "setuser", "ann", "-select"), ("select", 5), ("set", "extra", 1), ("select", 0)])
+        compare(ours, restricted, "incomplete", "databases")
+        source.call("hpersist", "hash", "fields", 1, "a")
+        assert "the expiry time of a field differs" in ours.run("compare", source.source).stdout
 
 
 def check_etcd() -> None:

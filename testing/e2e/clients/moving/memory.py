@@ -23,7 +23,8 @@ from servers import (
     zookeeper,
 )
 
-SETTLING_SECONDS = 4
+# The buffers of an import return to the system within this time.
+SETTLING_SECONDS = 8
 misses: list[str] = []
 
 
@@ -36,6 +37,7 @@ def resident_bytes(ours: Member) -> int:
 
 
 def data_bytes(ours: Member) -> int:
+    ours.etcd.connection.close()  # the member closes an idle one
     in_memory = int(re.findall(rb"\nalthing_memory_keyspace_bytes (\d+)", ours.etcd.send("GET", "/metrics")[1])[0])
     return in_memory or int(ours.etcd.call("POST", "/v3/maintenance/status", {})["dbSizeInUse"])
 

@@ -47,6 +47,8 @@ pub(crate) enum Item {
     Key { db: u32, name: Vec<u8> },
     /// All of Redis' function libraries.
     Functions,
+    /// The databases of a Redis that cannot be listed.
+    Databases,
 }
 
 /// The result of reading both sides once.
@@ -136,7 +138,7 @@ impl Item {
     pub(crate) fn name(&self) -> Option<&[u8]> {
         match self {
             Item::Key { name, .. } => Some(name),
-            Item::Functions => None,
+            Item::Functions | Item::Databases => None,
         }
     }
 }
@@ -147,6 +149,7 @@ impl fmt::Display for Item {
             Item::Key { db: 0, name } => write!(f, "\"{}\"", excerpt(name)),
             Item::Key { db, name } => write!(f, "\"{}\" in database {db}", excerpt(name)),
             Item::Functions => f.write_str("the function libraries"),
+            Item::Databases => f.write_str("further databases"),
         }
     }
 }

@@ -91,5 +91,6 @@ fn item_json((item, why): &(Item, String)) -> Value {
     match item {
         Item::Key { db, name } => json!({ "key": output::json_bytes(name), "database": db, "why": why }),
         Item::Functions => json!({ "functions": true, "why": why }),
+        Item::Databases => json!({ "databases": true, "why": why }),
     }
 }

@@ -58,8 +58,8 @@ pub(crate) async fn examine(
     if options.keyspace.as_deref().is_some_and(|name| name != keyspaces::SYSTEM) {
         return Err(Failure::new("Consul's data goes to the keyspace system").next("leave out --keyspace"));
     }
-    assessment.member_flags.push("--strict-consul".to_owned());
     check_agent(&agent(consul).await?, assessment);
+    assessment.member_flags.push("--strict-consul".to_owned());
     if let Some(duration) = options.watch {
         traffic::watch(consul, duration, assessment).await;
     } else {

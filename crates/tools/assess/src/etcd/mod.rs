@@ -37,6 +37,9 @@ const READ_BYTES_MAX: usize = 256 << 20;
 /// What a put takes besides its key and value.
 const REQUEST_OVERHEAD_BYTES: usize = 64;
 
+/// Only etcd's file tells the size of the history, and its pages are about this full.
+const PAGE_FILL_PERCENT: u64 = 80;
+
 /// One member of an etcd.
 pub(crate) struct Etcd {
     pub(crate) address: String,
@@ -144,7 +147,7 @@ pub(crate) async fn examine(
     let needs = Needs::of(Data {
         noun: "key",
         items: total.unwrap_or(0),
-        bytes: (status.db_size_in_use.unsigned_abs()).max(sizes.bytes as u64),
+        bytes: (status.db_size_in_use.unsigned_abs() / 100 * PAGE_FILL_PERCENT).max(sizes.bytes as u64),
         limit_bytes: flags.quota_bytes,
         storage: Storage::Disk,
     });

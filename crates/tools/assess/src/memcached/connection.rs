@@ -12,6 +12,7 @@ use crate::pace::{lost, timed, unexpected, unreachable};
 const LINE_BYTES_MAX: u64 = 8 << 10;
 const STATISTICS_MAX: usize = 100_000;
 
+const HEADER_BYTES: usize = 24;
 const REQUEST_MAGIC: u8 = 0x80;
 const RESPONSE_MAGIC: u8 = 0x81;
 const OPCODE_STAT: u8 = 0x10;
@@ -87,7 +88,8 @@ impl Connection {
         if self.is_binary {
             self.send_packet(OPCODE_STAT, group.as_bytes(), &[]).await?;
         } else {
-            self.send(format!("{}\r\n", format!("stats {group}").trim_end()).as_bytes()).await?;
+            // A server that speaks only the binary protocol would wait for the rest of a header.
+            self.send(format!("{:<HEADER_BYTES$}\r\n", format!("stats {group}")).as_bytes()).await?;
         }
         let mut stats = Stats::new();
         for _ in 0..STATISTICS_MAX {
@@ -127,7 +129,7 @@ impl Connection {
     }
 
     async fn send_packet(&mut self, opcode: u8, key: &[u8], value: &[u8]) -> io::Result<()> {
-        let mut header = [0; 24];
+        let mut header = [0; HEADER_BYTES];
         header[..2].copy_from_slice(&[REQUEST_MAGIC, opcode]);
         header[2..4].copy_from_slice(&(key.len() as u16).to_be_bytes());
         header[8..12].copy_from_slice(&((key.len() + value.len()) as u32).to_be_bytes());
@@ -143,7 +145,7 @@ impl Connection {
     }
 
     async fn read_packet(&mut self) -> io::Result<Packet> {
-        let mut header = [0; 24];
+        let mut header = [0; HEADER_BYTES];
         self.stream.read_exact(&mut header).await?;
         let [magic, _, key_high, key_low, extras, _, status_high, status_low, a, b, c, d, ..] = header;
         let len = u32::from_be_bytes([a, b, c, d]);

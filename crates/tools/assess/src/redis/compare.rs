@@ -19,7 +19,7 @@ use redis_store::unix_ms;
 use report::failure::Failure;
 
 use super::connection::Reply;
-use super::node::{BATCH_KEYS, Node, Primary, Scan};
+use super::node::{BATCH_KEYS, Databases, Node, Primary, Scan};
 use crate::compare::{self, Item, ONLY_IN_ALTHING, ONLY_IN_SOURCE, Pass, Suspect, digest};
 use crate::rehearsal::Rehearsal;
 
@@ -35,11 +35,14 @@ const RDB_DATABASE: u8 = 0xfe;
 /// The end marker, and the checksum that stands for none.
 const RDB_END: [u8; 9] = [0xff, 0, 0, 0, 0, 0, 0, 0, 0];
 const RDB_STRING: u8 = 0;
+/// Valkey's, and Redis' two.
+const RDB_EXPIRING_HASHES: [u8; 3] = [22, 24, 25];
 /// A payload of `DUMP` ends with a version and a checksum.
 const PAYLOAD_TRAILER_BYTES: usize = 10;
 
 pub(crate) struct Sides {
     primaries: Vec<Primary>,
+    is_cluster: bool,
     ours: Client,
     path: String,
     /// How far the cluster's clock is ahead of this machine's.
@@ -50,7 +53,7 @@ pub(crate) struct Sides {
 #[derive(Default)]
 struct Dumps {
     files: Vec<RdbFile>,
-    /// The keys that are in no file, because they cannot be read or a keyspace cannot hold them.
+    /// The keys and databases that are in no file, because they cannot be read or a keyspace cannot hold them.
     others: BTreeMap<Item, Suspect>,
     /// Their code, or why they cannot be listed. `None` if they were not asked for.
     libraries: Option<Result<BTreeSet<Bytes>, String>>,
@@ -60,7 +63,9 @@ impl Sides {
     pub(crate) async fn open(endpoint: &Endpoint, client: &Client) -> Result<Sides, Failure> {
         let alone =
             || vec![Primary { endpoint: endpoint.clone(), slots: vec![0..=SLOTS], is_moving_slots: false }];
-        let primaries = Node::open(endpoint).await?.primaries().await?.unwrap_or_else(alone);
+        let listed = Node::open(endpoint).await?.primaries().await?;
+        let is_cluster = listed.is_some();
+        let primaries = listed.unwrap_or_else(alone);
         if primaries.iter().any(|primary| primary.is_moving_slots) {
             return Err(Failure::new("the source's slots are being moved").next("compare when that is done"));
         }
@@ -76,7 +81,7 @@ impl Sides {
             failure => failure.into(),
         })?;
         let clock_offset_ms = contents.time_ms.map_or(0, |time_ms| time_ms - unix_ms());
-        Ok(Sides { primaries, ours, path, clock_offset_ms })
+        Ok(Sides { primaries, is_cluster, ours, path, clock_offset_ms })
     }
 
     fn now_ms(&self) -> i64 {
@@ -103,6 +108,9 @@ impl Sides {
                 self.dump_all(node, &mut dumps).await?;
                 continue;
             };
+            if items.contains(&Item::Databases) {
+                self.databases(node, &mut dumps).await?;
+            }
             let mut databases: BTreeMap<u32, Vec<Vec<u8>>> = BTreeMap::new();
             for item in items {
                 if let Item::Key { db, name } = item
@@ -127,8 +135,15 @@ impl Sides {
         Ok(dumps)
     }
 
+    /// The databases to read. If the node may have others, that is noted.
+    async fn databases(&self, node: &mut Node, dumps: &mut Dumps) -> Result<Vec<u32>, Failure> {
+        let Databases { sizes, hidden } = node.databases(self.is_cluster).await?;
+        dumps.others.extend(hidden.map(|why| (Item::Databases, Suspect::Unreadable(why))));
+        Ok(sizes.into_keys().collect())
+    }
+
     async fn dump_all(&self, node: &mut Node, dumps: &mut Dumps) -> Result<(), Failure> {
-        for db in node.databases().await?.into_keys() {
+        for db in self.databases(node, dumps).await? {
             select(node, db).await?;
             let (mut scan, mut seen) = (Scan::default(), HashSet::new());
             while !scan.is_complete() {
@@ -253,6 +268,9 @@ fn judge(dumps: Dumps, ours: &RdbFile, now_ms: i64, is_skipped: &dyn Fn(&[u8]) -
             ([None, _] | [_, None], None) => continue,
             ([None, _], Some(_)) => Some(ONLY_IN_ALTHING),
             ([_, None], Some(_)) => Some(ONLY_IN_SOURCE),
+            ([Some(theirs), Some(ours)], Some(_)) if have_same_fields(&payload(theirs), &payload(ours)) => {
+                Some("the expiry time of a field differs")
+            }
             (_, Some(what)) => Some(*what),
             ([Some((_, theirs)), Some((_, ours))], None) => {
                 lifetimes_differ(theirs.expires_ms, ours.expires_ms).then_some("its lifetime differs")
@@ -265,10 +283,12 @@ fn judge(dumps: Dumps, ours: &RdbFile, now_ms: i64, is_skipped: &dyn Fn(&[u8]) -
             pass.suspects.insert(item, Suspect::Differs { what, state });
         }
     }
-    pass.keys += dumps.others.len() as u64;
+    pass.keys += dumps.others.keys().filter_map(Item::name).count() as u64;
     pass.suspects.extend(dumps.others);
-    pass.left_out
-        .push("idle times, the times and counts of stream consumers, scripts, settings and users".to_owned());
+    pass.left_out.push(
+        "the delivery counts and times of pending entries, idle times, scripts, settings and users"
+            .to_owned(),
+    );
     judge_libraries(dumps.libraries, ours, &mut pass);
     pass
 }
@@ -295,6 +315,21 @@ fn lifetimes_differ(theirs: Option<i64>, ours: Option<i64>) -> bool {
         (Some(theirs), Some(ours)) => theirs.abs_diff(ours) > LIFETIME_TOLERANCE_MS,
         _ => theirs != ours,
     }
+}
+
+/// Whether these are hashes with expiring fields that have the same fields and values.
+fn have_same_fields(theirs: &[u8], ours: &[u8]) -> bool {
+    let fields = |payload: &[u8]| {
+        let mut rehearsal = Rehearsal::new();
+        rehearsal
+            .run(&[b"restore", b"a", b"0", payload])
+            .and_then(|_| rehearsal.run(&[b"hgetall", b"a"]))
+            .ok()
+    };
+    [theirs, ours]
+        .iter()
+        .any(|payload| payload.first().is_some_and(|kind| RDB_EXPIRING_HASHES.contains(kind)))
+        && fields(theirs).is_some_and(|theirs| Some(theirs) == fields(ours))
 }
 
 /// Equal HyperLogLogs can have different bytes. They have the same count, which their union has too.

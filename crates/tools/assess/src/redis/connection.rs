@@ -148,7 +148,9 @@ impl Reply {
     /// If this is an error, why the server refuses `command`.
     pub(super) fn refusal(&self, command: &str) -> Option<String> {
         let Reply::Error(error) = self else { return None };
-        Some(if error.starts_with("NOPERM") {
+        Some(if error.starts_with("NOPERM") && error.contains("to access") {
+            "the user may not read every key".to_owned()
+        } else if error.starts_with("NOPERM") {
             format!("the user may not run {command}")
         } else if is_unknown(error) {
             format!("{command} is disabled, renamed, or not in this version")

@@ -6,7 +6,7 @@ use redis::limits::DATABASES;
 use report::failure::Failure;
 
 use super::Largest;
-use super::node::{BATCH_KEYS, Node, Scan};
+use super::node::{BATCH_KEYS, Databases, Node, Scan};
 use super::weigh::{Key, Scale};
 use crate::assessment::{Assessment, Finding};
 
@@ -48,10 +48,18 @@ struct Tally {
     is_complete: bool,
 }
 
-pub(super) async fn examine(nodes: &mut [Node], assessment: &mut Assessment) -> Result<Census, Failure> {
+pub(super) async fn examine(
+    nodes: &mut [Node],
+    is_cluster: bool,
+    assessment: &mut Assessment,
+) -> Result<Census, Failure> {
     let mut databases = Vec::new();
     for node in nodes.iter_mut() {
-        databases.push(node.databases().await?);
+        let Databases { sizes, hidden } = node.databases(is_cluster).await?;
+        if let Some(why) = hidden {
+            assessment.not_seen(format_args!("further databases: {why}"));
+        }
+        databases.push(sizes);
     }
     let total = databases.iter().flat_map(BTreeMap::values).sum::<u64>();
     let stride = total.min(LISTED_KEYS_MAX).div_ceil(SAMPLE_KEYS).max(1);
@@ -78,8 +86,9 @@ pub(super) async fn examine(nodes: &mut [Node], assessment: &mut Assessment) -> 
             source_bytes += factor * tally.sum(|group| group.source_bytes as f64);
             is_complete &= tally.is_complete;
         }
-        // A few huge keys among those that were not listed show only in the server's total.
-        let dataset_bytes = node.number("used_memory_dataset").filter(|_| !is_complete && scale.has_sizes);
+        // Keys that cannot be read, and a few huge ones among those that were not listed, show only in the server's total.
+        let has_gaps = !is_complete || scale.unweighed_keys > 0;
+        let dataset_bytes = node.number("used_memory_dataset").filter(|_| has_gaps && scale.has_sizes);
         census.bytes += (bytes * dataset_bytes.map_or(1.0, |it| (it as f64 / source_bytes).max(1.0))) as u64;
         if !is_complete {
             assessment.not_seen(format_args!(

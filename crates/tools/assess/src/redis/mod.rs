@@ -71,7 +71,7 @@ pub(crate) async fn examine(
     users::examine(first, assessment).await?;
     scripts::examine(first, &calls, assessment).await?;
 
-    let census = keys::examine(&mut nodes, assessment).await?;
+    let census = keys::examine(&mut nodes, storage != Storage::Memory, assessment).await?;
     let may_be_appended =
         ["append", "setbit", "setrange", "bitfield"].iter().any(|it| calls.contains_key(*it));
     let sizes = [Largest { may_be_appended, ..census.largest }, traffic.largest];

@@ -32,6 +32,13 @@ pub(super) struct Primary {
     pub(super) is_moving_slots: bool,
 }
 
+pub(super) struct Databases {
+    /// Those that may have keys, and how many each has, as far as the server tells.
+    pub(super) sizes: BTreeMap<u32, u64>,
+    /// Why there may be others.
+    pub(super) hidden: Option<String>,
+}
+
 /// The position of a `SCAN`.
 #[derive(Default)]
 pub(super) struct Scan {
@@ -83,26 +90,34 @@ impl Node {
         }
     }
 
-    /// The databases that may have keys, and how many each has, as far as the server tells.
-    pub(super) async fn databases(&mut self) -> Result<BTreeMap<u32, u64>, Failure> {
+    /// `is_cluster` says whether [`primaries`](Node::primaries) has found a Redis Cluster.
+    pub(super) async fn databases(&mut self, is_cluster: bool) -> Result<Databases, Failure> {
+        // Database 0 is always read, in case a proxy's INFO does not describe the data.
+        let mut databases = Databases { sizes: [(0, 0)].into(), hidden: None };
         if let Ok(info) = &self.info {
-            let sizes = info.fields.iter().filter_map(|(name, value)| {
-                Some((name.strip_prefix("db")?.parse().ok()?, part(value, "keys")?.parse().ok()?))
-            });
-            // Database 0 is always read, in case a proxy's INFO does not describe the data.
-            return Ok([(0, 0)].into_iter().chain(sizes).collect());
+            databases.sizes.extend(info.fields.iter().filter_map(|(name, value)| {
+                Some((
+                    name.strip_prefix("db")?.parse::<u32>().ok()?,
+                    part(value, "keys")?.parse::<u64>().ok()?,
+                ))
+            }));
+            return Ok(databases);
         }
-        let mut sizes = BTreeMap::new();
         for db in 0..PROBED_DATABASES_MAX {
-            if self.select(db).await?.is_some() {
-                break;
+            let reply = self.connection.call(&format!("SELECT {db}")).await?;
+            if let Some(why) = reply.refusal("SELECT").filter(|_| db > 0) {
+                let is_end = why.contains("out of range") || (is_cluster && why.contains("cluster mode"));
+                databases.hidden = (!is_end).then(|| format!("INFO does not list them, and {why}"));
+                return Ok(databases);
             }
             match self.connection.call("DBSIZE").await?.count() {
-                Some(0) if db > 0 => {}
-                count => drop(sizes.insert(db, count.unwrap_or(0))),
+                Some(0) => {}
+                count => databases.sizes.extend([(db, count.unwrap_or(0))]),
             }
         }
-        Ok(sizes)
+        databases.hidden =
+            Some(format!("INFO does not list them, and only {PROBED_DATABASES_MAX} are tried"));
+        Ok(databases)
     }
 
     /// Returns the reason if that is not possible.

@@ -120,7 +120,10 @@ async fn monitor(
 }
 
 fn collect_keywords(docs: &Reply, keywords: &mut BTreeSet<Vec<u8>>) {
-    keywords.extend(Some(docs.field("token").bytes().to_ascii_uppercase()).filter(|token| !token.is_empty()));
+    keywords.extend(
+        Some(docs.field("token").bytes().to_ascii_uppercase())
+            .filter(|token| token.first().is_some_and(u8::is_ascii_alphabetic)),
+    );
     docs.items().iter().for_each(|item| collect_keywords(item, keywords));
 }
 
