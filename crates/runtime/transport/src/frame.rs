@@ -372,6 +372,13 @@ pub fn next_frame(buffer: &mut BytesMut) -> Result<Option<Frame>, FrameError> {
 
 /// As [`next_frame`], but leaves its kind and payload undecoded. They are never empty.
 pub(crate) fn next_body(buffer: &mut BytesMut) -> Result<Option<Bytes>, FrameError> {
+    let Some(len) = first_body(buffer)?.map(<[u8]>::len) else { return Ok(None) };
+    buffer.advance(HEADER_LEN);
+    Ok(Some(buffer.split_to(len).freeze()))
+}
+
+/// As [`next_body`], but takes nothing away. The body follows [`HEADER_LEN`] bytes.
+pub(crate) fn first_body(buffer: &[u8]) -> Result<Option<&[u8]>, FrameError> {
     let Some((header, rest)) = buffer.split_first_chunk::<HEADER_LEN>() else { return Ok(None) };
     check_seal(header)?;
     let [a, b, c, d, e, f, g, h, ..] = *header;
@@ -380,13 +387,9 @@ pub(crate) fn next_body(buffer: &mut BytesMut) -> Result<Option<Bytes>, FrameErr
     if len == 0 || len > FRAME_LEN_MAX {
         return Err(FrameError::Length { len });
     }
-    if rest.len() < len {
-        // The buffer doubles as bytes arrive. Allocating the announced length would let a bare header claim memory.
-        return Ok(None);
-    }
-    buffer.advance(HEADER_LEN);
-    let body = buffer.split_to(len).freeze();
-    let computed = crc32c::crc32c(&body);
+    // The buffer doubles as bytes arrive. Allocating the announced length would let a bare header claim memory.
+    let Some(body) = rest.get(..len) else { return Ok(None) };
+    let computed = crc32c::crc32c(body);
     if crc != computed {
         return Err(FrameError::Checksum { found: crc, computed });
     }

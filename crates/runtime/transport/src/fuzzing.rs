@@ -69,7 +69,7 @@ fn signals(stream: &[u8]) {
         if let Ok(Some((signal, channel))) = Signal::decode(&body) {
             let mut written = Vec::new();
             signal.encode(channel, &mut written);
-            assert_eq!(Signal::decode(&written.split_off(HEADER_LEN).into()), Ok(Some((signal, channel))));
+            assert_eq!(Signal::decode(&written.split_off(HEADER_LEN)), Ok(Some((signal, channel))));
         }
     }
 }

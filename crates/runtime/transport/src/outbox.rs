@@ -39,19 +39,19 @@ impl Outbox {
 
     /// Sends everything, control frames first. Frames for nodes that are not peers, or no longer, go nowhere.
     pub fn flush(&mut self) {
-        self.send(&[Lane::Control, Lane::Bulk]);
-        self.is_empty = true;
+        if !std::mem::replace(&mut self.is_empty, true) {
+            self.send(&[Lane::Control, Lane::Bulk]);
+        }
     }
 
     /// Sends the control frames, and keeps the others for the next flush.
     pub fn flush_control(&mut self) {
-        self.send(&[Lane::Control]);
+        if !self.is_empty {
+            self.send(&[Lane::Control]);
+        }
     }
 
     fn send(&mut self, lanes: &[Lane]) {
-        if self.is_empty {
-            return;
-        }
         let links = self.peers.current();
         let of = |peer: NodeId| links.iter().find(|links| links.peer == peer);
         self.frames.retain(|(peer, _)| of(*peer).is_some());

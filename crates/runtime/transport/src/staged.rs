@@ -7,6 +7,9 @@ use bytes::Bytes;
 /// Shorter frames are copied together. Each would otherwise take a slice of the call, and under TLS a record.
 const COPIED_BYTES_MAX: usize = 4 << 10;
 
+/// The next round reuses this much of the buffer.
+const KEPT_BYTES_MAX: usize = 64 << 10;
+
 #[derive(Debug, Default)]
 pub(crate) struct Staged {
     frames: VecDeque<Bytes>,
@@ -21,7 +24,6 @@ impl Staged {
     }
 
     pub(crate) fn push(&mut self, header: impl FnOnce(&mut Vec<u8>), frames: &[Bytes]) {
-        self.tail.reserve(256);
         header(&mut self.tail);
         for frame in frames {
             if frame.len() <= COPIED_BYTES_MAX {
@@ -36,13 +38,17 @@ impl Staged {
 
     pub(crate) fn take(&mut self) -> VecDeque<Bytes> {
         self.end_tail();
-        std::mem::take(self).frames
+        self.frame_bytes = 0;
+        std::mem::take(&mut self.frames)
     }
 
     fn end_tail(&mut self) {
         if !self.tail.is_empty() {
             self.frame_bytes += self.tail.len();
-            self.frames.push_back(std::mem::take(&mut self.tail).into());
+            // One copy of the right size costs less than growing a new buffer in every round.
+            self.frames.push_back(Bytes::copy_from_slice(&self.tail));
+            self.tail.clear();
+            self.tail.shrink_to(KEPT_BYTES_MAX);
         }
     }
 }

@@ -3,12 +3,12 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use bytes::{Bytes, BytesMut};
+use bytes::{Buf, Bytes, BytesMut};
 use consensus::Lane;
 use types::NodeId;
 
 use super::{Channel, SharedLinks, Signal};
-use crate::frame::{Frame, FrameError, HEADER_LEN, next_body};
+use crate::frame::{Frame, FrameError, HEADER_LEN, first_body};
 use crate::port::GroupAcceptor;
 
 /// The state of one connection's reader.
@@ -20,6 +20,8 @@ pub(crate) struct Demux<'a> {
     urls: Vec<String>,
     /// What the last signal named; `None` if its frames go nowhere.
     channel: Option<Channel>,
+    /// The channel's replica, if its signal came in this round. A replica may stop between two rounds.
+    replica: Option<Arc<dyn GroupAcceptor>>,
     frames: Vec<Frame>,
     bytes: u64,
 }
@@ -27,7 +29,16 @@ pub(crate) struct Demux<'a> {
 impl<'a> Demux<'a> {
     pub(crate) fn new(links: &'a SharedLinks, member: NodeId, lane: Lane) -> Demux<'a> {
         links.accepted(member);
-        Demux { links, member, lane, urls: Vec::new(), channel: None, frames: Vec::new(), bytes: 0 }
+        Demux {
+            links,
+            member,
+            lane,
+            urls: Vec::new(),
+            channel: None,
+            replica: None,
+            frames: Vec::new(),
+            bytes: 0,
+        }
     }
 
     /// Delivers the whole frames in `buffer` as one round, so that the groups' answers leave together.
@@ -39,14 +50,17 @@ impl<'a> Demux<'a> {
             self.links.poke();
         }
         scheduler::round(|| {
-            while let Some(body) = next_body(buffer)? {
-                if let Some((signal, channel)) = Signal::decode(&body)? {
+            let mut taken = 0;
+            while let Some(body) = first_body(&buffer[taken..])? {
+                taken += HEADER_LEN + body.len();
+                if let Some((signal, channel)) = Signal::decode(body)? {
                     self.end_channel();
-                    self.channel = self.on_signal(signal, channel).then_some(channel);
+                    self.replica = self.on_signal(signal, channel);
+                    self.channel = self.replica.is_some().then_some(channel);
                     continue;
                 }
                 // A copy, because a quiet group's cached entry would otherwise keep the frames of busy groups in memory.
-                match Frame::decode(Bytes::copy_from_slice(&body))? {
+                match Frame::decode(Bytes::copy_from_slice(body))? {
                     Frame::Introduction(urls) => self.urls = urls,
                     frame if self.channel.is_some() => {
                         self.bytes += (HEADER_LEN + body.len()) as u64;
@@ -56,35 +70,37 @@ impl<'a> Demux<'a> {
                 }
             }
             self.end_channel();
+            buffer.advance(taken);
             Ok(())
         })
     }
 
-    /// Returns whether a replica takes the frames that follow.
-    fn on_signal(&self, signal: Signal, channel: Channel) -> bool {
+    /// Returns the replica that takes the frames that follow, if any.
+    fn on_signal(&self, signal: Signal, channel: Channel) -> Option<Arc<dyn GroupAcceptor>> {
         if signal == Signal::Ping {
-            return false;
+            return None;
         }
         let answer = match self.receiver(channel) {
             Some(replica) if replica.peers().hear(channel.from, (self.member, &self.urls), signal) => {
                 if signal != Signal::Open {
-                    return true;
+                    return Some(replica);
                 }
                 Signal::Opened
             }
-            _ if !signal.wants_refusal() => return false,
+            _ if !signal.wants_refusal() => return None,
             Some(_) => Signal::Removed,
             None => Signal::Closed,
         };
         self.links.send(self.member, answer, channel.reversed(), &[]);
-        false
+        None
     }
 
     /// Delivers the frames that were collected. Nonsense costs only its group these frames, not all groups the connection.
     fn end_channel(&mut self) {
         let bytes = std::mem::take(&mut self.bytes);
+        let replica = self.replica.take();
         if let Some(channel) = self.channel.filter(|_| !self.frames.is_empty())
-            && let Some(replica) = self.receiver(channel)
+            && let Some(replica) = replica.or_else(|| self.receiver(channel))
         {
             let counters = replica.peers().metrics().of(channel.from);
             counters.received_bytes.add(bytes);

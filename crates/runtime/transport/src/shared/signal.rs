@@ -6,12 +6,14 @@
 //!
 //! Each names a group and two of its replicas, and the ordinary frames that follow it travel between these.
 
-use bytes::Bytes;
-use types::{NodeId, Reader, Wire, WireError};
+use types::{NodeId, WireError};
 
 use crate::frame::{HEADER_LEN, seal_frame};
 
 const FRAME_KIND: u8 = 4;
+
+/// The kind, the tag and four numbers.
+const BODY_LEN: usize = 2 + 4 * size_of::<u64>();
 
 /// One direction between two replicas.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -68,26 +70,31 @@ impl Signal {
             Signal::Bulk { sent } => (6, sent),
             Signal::Credit { upto } => (7, upto),
         };
-        let start = out.len();
-        out.extend_from_slice(&[0; HEADER_LEN]);
-        out.extend_from_slice(&[FRAME_KIND, tag]);
-        for number in [channel.cluster, channel.from.0, channel.to.0, value] {
-            number.encode(out);
-        }
-        seal_frame(&mut out[start..]);
+        let mut frame = [0; HEADER_LEN + BODY_LEN];
+        let (kind_and_tag, numbers) = frame[HEADER_LEN..].split_at_mut(2);
+        kind_and_tag.copy_from_slice(&[FRAME_KIND, tag]);
+        numbers.copy_from_slice(
+            [channel.cluster, channel.from.0, channel.to.0, value].map(u64::to_le_bytes).as_flattened(),
+        );
+        seal_frame(&mut frame);
+        out.extend_from_slice(&frame);
     }
 
     /// Reads a frame's body. `None` if it is an ordinary frame.
-    pub(crate) fn decode(body: &Bytes) -> Result<Option<(Signal, Channel)>, WireError> {
+    pub(crate) fn decode(body: &[u8]) -> Result<Option<(Signal, Channel)>, WireError> {
         if body.first() != Some(&FRAME_KIND) {
             return Ok(None);
         }
-        let mut input = Reader::new(body.slice(1..));
-        let (tag, cluster) = (u8::decode(&mut input)?, u64::decode(&mut input)?);
-        let channel = Channel { cluster, from: NodeId::decode(&mut input)?, to: NodeId::decode(&mut input)? };
-        let value = u64::decode(&mut input)?;
-        input.finish()?;
-        let signal = match tag {
+        let Some(([_, tag, numbers @ ..], rest)) = body.split_first_chunk::<BODY_LEN>() else {
+            return Err(WireError::Truncated { needed: BODY_LEN as u64, left: body.len() as u64 });
+        };
+        if !rest.is_empty() {
+            return Err(WireError::Trailing { left: rest.len() as u64 });
+        }
+        let [cluster, from, to, value] =
+            std::array::from_fn(|at| u64::from_le_bytes(std::array::from_fn(|byte| numbers[8 * at + byte])));
+        let channel = Channel { cluster, from: NodeId(from), to: NodeId(to) };
+        let signal = match *tag {
             0 => Signal::Ping,
             1 => Signal::Open,
             2 => Signal::Opened,
@@ -125,11 +132,14 @@ mod tests {
         ];
         let mut bytes = Vec::new();
         signals.iter().for_each(|signal| signal.encode(channel, &mut bytes));
+        let last = [&[FRAME_KIND, 7][..], [1, 2, 3, 6].map(u64::to_le_bytes).as_flattened()].concat();
+        assert!(bytes.ends_with(&last), "the layout has changed");
         let mut buffer = BytesMut::from(&bytes[..]);
         for signal in signals {
             let body = next_body(&mut buffer).unwrap().unwrap();
             assert_eq!(Signal::decode(&body), Ok(Some((signal, channel))));
-            assert!(Signal::decode(&body.slice(..body.len() - 1)).is_err());
+            assert!(Signal::decode(&body[..body.len() - 1]).is_err());
+            assert!(Signal::decode(&[&body[..], &[0]].concat()).is_err());
         }
     }
 }
