@@ -112,7 +112,9 @@ impl Binding for RedisBinding {
             Request::Batch(batch) => {
                 let (mut cursor, mut lookups) = (batch.commands.cursor(), 0);
                 while let Some((name, count)) = cursor.skip_counted() {
-                    table().named(name).filter(|spec| is_quick(spec, count))?;
+                    if !name.eq_ignore_ascii_case(b"set") {
+                        table().named(name).filter(|spec| is_quick(spec, count))?;
+                    }
                     lookups += count.div_ceil(4);
                 }
                 Some(lookups)
@@ -127,10 +129,9 @@ impl Binding for RedisBinding {
     }
 }
 
-/// Whether a command's work is bounded by its number of arguments, which includes its name.
+/// Whether the work of a command other than `SET` is bounded by its number of arguments, which includes its name.
 fn is_quick(spec: &Spec, arguments: usize) -> bool {
     match spec.name {
-        "set" => true,
         // Redis calls these fast, although a count or a threshold may name millions of elements.
         "lpop" | "rpop" | "spop" | "zpopmin" | "zpopmax" => arguments == 2,
         "xautoclaim" => false,
