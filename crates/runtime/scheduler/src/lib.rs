@@ -10,6 +10,7 @@
 //! A pool prefers to let one thread run several tasks in a row, because a wake-up takes longer than most tasks. It adds a thread when
 //! the running ones have stalled, so a slow task delays the others by milliseconds at most.
 
+mod crowding;
 mod pool;
 mod round;
 mod timers;
@@ -43,7 +44,12 @@ pub struct Scheduler {
     workers: Arc<Pool>,
     background: Arc<Pool>,
     timers: Arc<Timers>,
+    /// How many threads of a pool compute at a time.
+    busy_max: usize,
 }
+
+/// With fewer computing threads in a pool, the readers of peers' connections and the journal's thread are not what limits a member.
+const RELIEVING_THREADS_MIN: usize = 4;
 
 impl Scheduler {
     /// Starts the timers' thread. The pools start theirs when they have work, and let `at_disk_max` of them wait for disks.
@@ -60,7 +66,7 @@ impl Scheduler {
         };
         let (core, workers, background) =
             (pool("core", 4, 10), pool("worker", 48, 5), pool("background", 24, 20));
-        Ok(Scheduler { core, workers, background, timers })
+        Ok(Scheduler { core, workers, background, timers, busy_max })
     }
 
     /// Queues a task. Within a [`round`], no thread is woken before the round ends.
@@ -71,6 +77,12 @@ impl Scheduler {
             Class::Disk => self.workers.submit(task, true),
             Class::Background => self.background.submit(task, false),
         }
+    }
+
+    /// Counts one more group in this thread's [`round`], and says whether its work should be submitted instead of done here. That is so
+    /// if the thread's rounds are crowded and the machine has cores to spare.
+    pub fn relieves_round(&self) -> bool {
+        self.busy_max >= RELIEVING_THREADS_MIN && crowding::count_group()
     }
 
     /// A timer that is not set yet.

@@ -41,6 +41,7 @@ struct End;
 impl Drop for End {
     fn drop(&mut self) {
         IS_OPEN.set(false);
+        crate::crowding::end_round();
         let mut deferred = DEFERRED.take();
         deferred.drain(..).for_each(Flush::flush);
         DEFERRED.set(deferred); // reuses the allocation
