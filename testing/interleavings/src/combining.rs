@@ -6,7 +6,7 @@ use shuttle::sync::{Arc, Weak, mpsc};
 use shuttle::thread::spawn;
 
 use crate::combining_lock::{Worker, batches_of};
-use crate::mailbox::BlockingBudget::{self, Long, Medium, Short};
+use crate::mailbox::BlockingBudget::{self, Long, Medium, Nothing, Short};
 use crate::mailbox::{Mailbox, Owner};
 use crate::shared::Shared;
 use crate::{assert_caught, check};
@@ -24,6 +24,12 @@ fn every_item_is_worked_on_once_and_in_order() {
     for bug in ["leftovers-wake-nobody", "close-is-overlooked", "offer-is-not-dispatched"] {
         assert_caught(bug, all_kinds_of_senders, &["deadlock"]);
     }
+}
+
+#[test]
+fn a_crowded_thread_hands_its_work_to_the_owner() {
+    check(crowded_senders);
+    assert_caught("leftovers-wake-nobody", crowded_senders, &["deadlock"]);
 }
 
 #[test]
@@ -52,6 +58,22 @@ fn all_kinds_of_senders() {
         inbox.bring(HEAVY, Short);
     };
     run(&[peer, client, node], &[10, 11, 20, 21, 30, HEAVY]);
+}
+
+/// Each sender is crowded for one of its items, and may run the worker for the other.
+fn crowded_senders() {
+    let reader: Sender = |inbox| {
+        inbox.bring_all([10], 1, Nothing);
+        inbox.bring_all([11], 1, Medium);
+    };
+    let client: Sender = |inbox| {
+        for (item, budget) in [(20, Medium), (21, Nothing)] {
+            if inbox.offer(item).unwrap() {
+                inbox.dispatch(budget);
+            }
+        }
+    };
+    run(&[reader, client], &[10, 11, 20, 21]);
 }
 
 fn timer() {
@@ -120,6 +142,7 @@ impl Worker for Reporter {
         let (mut items, mut is_open) = (Vec::new(), true);
         match budget {
             BlockingBudget::Owner => is_open = self.inbox.take_now(&mut items),
+            Nothing => unreachable!("a sender without a budget ran the worker"),
             Short | Medium | Long => self.inbox.take_if(&mut items, |items| !items.contains(&HEAVY)),
         }
         for item in items {

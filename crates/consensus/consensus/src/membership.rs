@@ -200,9 +200,9 @@ impl Membership {
     /// # Source
     /// Raft §5.3 and Figure 2, "Rules for Servers: Leaders"; §6 for joint configurations.
     pub fn quorum_value<T: Ord + Copy>(&self, value: impl Fn(NodeId) -> T) -> Option<T> {
-        let new = majority_value(self.voters().map(&value).collect())?;
+        let new = majority_value(self.voters().map(&value))?;
         match self.is_joint() {
-            true => Some(new.min(majority_value(self.outgoing.iter().copied().map(&value).collect())?)),
+            true => Some(new.min(majority_value(self.outgoing.iter().copied().map(&value))?)),
             false => Some(new),
         }
     }
@@ -305,12 +305,22 @@ impl Member {
     }
 }
 
-/// The greatest value that a majority has reached.
-fn majority_value<T: Ord>(mut values: Vec<T>) -> Option<T> {
-    values.sort_unstable_by(|a, b| b.cmp(a));
-    // In descending order, the values up to and including this index are a majority.
-    let majority = values.len() / 2;
-    (majority < values.len()).then(|| values.swap_remove(majority))
+/// The greatest value that a majority has reached. A leader asks after every acknowledgement, so usual groups need no allocation.
+fn majority_value<T: Ord + Copy>(mut values: impl Iterator<Item = T>) -> Option<T> {
+    const USUAL_VOTERS_MAX: usize = 7;
+    let of = |values: &mut [T]| {
+        values.sort_unstable_by(|a, b| b.cmp(a));
+        // In descending order, the values up to and including this index are a majority.
+        values[values.len() / 2]
+    };
+    let mut usual = [values.next()?; USUAL_VOTERS_MAX];
+    for count in 1..USUAL_VOTERS_MAX {
+        match values.next() {
+            Some(value) => usual[count] = value,
+            None => return Some(of(&mut usual[..count])),
+        }
+    }
+    Some(of(&mut Vec::from_iter(usual.into_iter().chain(values))))
 }
 
 /// Encodes the member count; each member's id, standing, incarnation and context; and then the outgoing voters.

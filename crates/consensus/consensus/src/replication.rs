@@ -28,10 +28,6 @@ pub trait Consensus:
     /// The features of this protocol. The conformance suite tests that these work and that all others are refused.
     const CAPABILITIES: Capabilities;
 
-    /// Whether [`Request::Applied`] can give the next flush something to do. If not, a driver may leave out the flush of a batch that has
-    /// no other input.
-    const NEEDS_FLUSH_AFTER_APPLIED: bool = true;
-
     /// Returns this replica's role, epoch and log positions.
     fn status(&self) -> Status;
 
@@ -45,7 +41,13 @@ pub trait Consensus:
         false
     }
 
-    /// Whether `message` only tells a follower of a commit. A driver may delay it until the next entry.
+    /// Whether `input`, if it were stepped now, could give the next flush something to do. A driver may leave out the flush of a batch
+    /// that has no such input, and no output.
+    fn needs_flush_after(&self, _input: &crate::Input<Self>) -> bool {
+        true
+    }
+
+    /// Whether `message` only tells a follower of a commit. A driver may delay it until the next entry, and drop it then.
     fn is_commit_notice(_message: &Self::Message) -> bool {
         false
     }

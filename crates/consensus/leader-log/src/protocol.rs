@@ -95,8 +95,6 @@ macro_rules! protocol {
         impl consensus::Consensus for $core {
             const NAME: &'static str = $name;
             const CAPABILITIES: consensus::Capabilities = $crate::CAPABILITIES;
-            // `on_applied` asks for its checkpoint itself, and nothing in `end_batch` waits for the applied slot.
-            const NEEDS_FLUSH_AFTER_APPLIED: bool = false;
 
             fn status(&self) -> consensus::Status {
                 $crate::Replica::status(self, $crate::Core::campaign(self))
@@ -108,6 +106,21 @@ macro_rules! protocol {
 
             fn is_lazy_meta(stored: &$meta, meta: &$meta) -> bool {
                 <Self as $crate::Core>::is_lazy(stored, meta)
+            }
+
+            fn needs_flush_after(&self, input: &consensus::Input<Self>) -> bool {
+                type Own = $message;
+                match input {
+                    // `on_applied` asks for its checkpoint itself, and nothing in `end_batch` waits for the applied slot.
+                    consensus::Input::Request(consensus::Request::Applied { .. }) => false,
+                    consensus::Input::Durable { .. } => {
+                        !self.is_sync_routine::<Self>($crate::Core::campaign(self))
+                    }
+                    consensus::Input::Recv { from, message: Own::Common(message) } => {
+                        !self.is_late_acknowledgement(*from, message)
+                    }
+                    _ => true,
+                }
             }
 
             fn is_commit_notice(message: &$message) -> bool {

@@ -24,6 +24,7 @@ mod read;
 mod reconfigure;
 pub(crate) mod recovery;
 pub(crate) mod replicate;
+mod routine;
 mod transfer;
 
 use std::sync::Arc;

@@ -102,6 +102,9 @@ struct ApplyBatch {
 /// half as much. Such a machine gains nothing from a long batch, and the first clients can write again while later commands are applied.
 pub(crate) const MEMORY_ENTRY_BYTES_MAX: u64 = 16 << 10;
 
+/// The next batch reuses the room of this many entries.
+const KEPT_ENTRIES_MAX: usize = 16;
+
 /// How many session ids one run of the node may use, counted from its first.
 const SESSIONS_OF_A_RUN: u128 = 1 << 32;
 
@@ -237,10 +240,15 @@ impl<B: Binding> ApplyThread<B> {
     }
 
     fn apply_pending(&mut self) -> Result<(), NodeError> {
-        let pending = std::mem::take(&mut self.pending);
-        if pending.entries.is_empty() {
-            return Ok(());
-        }
+        let mut pending = std::mem::take(&mut self.pending);
+        let applied = if pending.entries.is_empty() { Ok(()) } else { self.apply(&pending) };
+        pending.entries.clear();
+        pending.entries.shrink_to(KEPT_ENTRIES_MAX);
+        self.pending.entries = pending.entries;
+        applied
+    }
+
+    fn apply(&mut self, pending: &ApplyBatch) -> Result<(), NodeError> {
         let started = Instant::now();
         self.binding.before_apply(self.applier.machine_mut());
         if let Some(replies) = self.applier.machine_mut().reply_budget().filter(|_| !self.builds_all_replies)
@@ -455,5 +463,8 @@ fn own_outcomes<R: Send + 'static>(
         };
         Some(OwnOutcome { session, number, outcome })
     };
-    executed.into_iter().filter_map(own).collect()
+    // Not `collect`: it would reuse the memory of `executed`, and resize that even for a follower, which has no outcomes.
+    let mut outcomes = Vec::new();
+    outcomes.extend(executed.into_iter().filter_map(own));
+    outcomes
 }

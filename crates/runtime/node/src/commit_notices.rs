@@ -1,4 +1,4 @@
-//! Lets a busy leader's commit notices travel with its next entry.
+//! Lets a busy leader's next entry take the place of its commit notices.
 //!
 //! A notice of its own costs each follower a wake-up and a batch. A leader whose next entry is imminent saves that by keeping the notice
 //! until then. It does so only while no follower forwards writes, because a follower answers its clients when it learns of the commit.

@@ -9,7 +9,7 @@
 //! A sender that finds it idle runs the batch itself ([`crate::combining_lock`]). Under load, writes may wait for a later
 //! batch ([`crate::write_batcher`], [`crate::group_commit`]), and so may commit notices ([`crate::commit_notices`]).
 //!
-//! A batch that brings only apply reports needs no flush, unless something has waited for them.
+//! Most batches of steady replication need no flush ([`batches`]).
 //!
 //! The core sees nothing but `Input`s, the clocks and its seed.
 //!
@@ -27,10 +27,12 @@
 //! - `NoRetryWithoutClient`: a command whose client has left is not retried, because it could overwrite what that client has since
 //!   written through another member. A command of several clients is [withdrawn](crate::merged) when one of them has left.
 
+mod batches;
 mod commit_times;
 mod instants;
 mod log_cache;
 mod memory_log;
+mod notices;
 mod outputs;
 mod questions;
 mod requests;
@@ -41,11 +43,11 @@ mod waiting_log;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::Bytes;
 use consensus::{
-    Event, GateQueue, Input, Membership, Out, Outcome, Request, RestartGate, Role, Standing, Status,
+    Action, Event, GateQueue, Input, Membership, Out, Outcome, Request, RestartGate, Role, Standing, Status,
     Submitter, Waiting, WriteSeq,
 };
 use tokio::sync::oneshot;
@@ -59,7 +61,6 @@ pub(crate) use self::memory_log::MemoryLog;
 use self::requests::Write;
 use self::unapplied::Unapplied;
 use self::waiting_log::WaitingLog;
-use crate::combining_lock::Worker;
 use crate::commit_notices::CommitNotices;
 use crate::driven::Driven;
 use crate::group_commit::GroupCommit;
@@ -78,6 +79,8 @@ use crate::write_batcher::WriteBatcher;
 pub(crate) struct CoreThread<P: Driven> {
     core: P,
     out: Out<P>,
+    /// Whether an input since the last flush has given the next one something to do.
+    needs_flush: bool,
     heartbeat_interval: Duration,
     instants: Instants,
     submitter: Submitter,
@@ -85,6 +88,8 @@ pub(crate) struct CoreThread<P: Driven> {
     write_batcher: WriteBatcher<Write>,
     group_commit: GroupCommit,
     commit_notices: CommitNotices,
+    /// The notices that wait for the next entry.
+    held_notices: Vec<Action<P>>,
     /// Until when a cut delays new writes.
     held_until: Option<Time>,
     /// Writes from followers that wait for the next group commit.
@@ -146,9 +151,6 @@ pub(crate) struct CoreThread<P: Driven> {
 const APPLYING_BYTES_MAX: u64 = 32 << 20;
 const APPLYING_BYTES_RESUME: u64 = 8 << 20;
 
-/// How often reads that wait for their read index to be applied are checked for timeouts.
-const READ_EXPIRY_INTERVAL: Duration = Duration::from_millis(50);
-
 /// How long one attempt to publish may take, and the pause after a failed one.
 const PUBLISH_TIMEOUT: Duration = Duration::from_secs(5);
 const PUBLISH_PAUSE: Duration = Duration::from_millis(100);
@@ -181,12 +183,14 @@ impl<P: Driven> CoreThread<P> {
         CoreThread {
             core: start.core,
             out: start.out,
+            needs_flush: true,
             heartbeat_interval: start.heartbeat_interval,
             instants: Instants::read(start.shared.clock),
             submitter: start.submitter,
             write_batcher: WriteBatcher::default(),
             group_commit: GroupCommit::default(),
             commit_notices: CommitNotices::default(),
+            held_notices: Vec::new(),
             held_until: None,
             forwarded: Vec::new(),
             waiters: Waiters::default(),
@@ -225,13 +229,6 @@ impl<P: Driven> CoreThread<P> {
             inputs: Vec::new(),
             budget: BlockingBudget::Short,
         }
-    }
-
-    /// Dispatches the outputs of recovery.
-    #[cold]
-    fn first_batch(&mut self) {
-        self.on_membership(&self.core.status().membership);
-        self.finish_batch(self.shared.clock.now());
     }
 
     fn timers(&mut self, now: Now) {
@@ -284,6 +281,7 @@ impl<P: Driven> CoreThread<P> {
     }
 
     fn step(&mut self, now: Now, input: Input<P>) {
+        self.needs_flush = self.needs_flush || self.core.needs_flush_after(&input);
         self.core.step(now, input, &mut self.out);
     }
 
@@ -359,61 +357,6 @@ impl<P: Driven> CoreThread<P> {
             Ended::Answered => {}
             Ended::PublicationFailed => self.publish_at = Some(now.mono + PUBLISH_PAUSE),
             Ended::Published => self.is_published = true,
-        }
-    }
-
-    /// Ends a batch of apply reports without the timers and the flush, if neither has anything to do. Returns whether it did. A timer
-    /// that is due starts a batch of its own.
-    fn finish_reports(&mut self, now: Now) -> bool {
-        let is_serving = self.waiting_log.is_none() && !self.draining;
-        let has_requests = self.writes() > 0 || !self.forwarded.is_empty() || self.submitter.has_due();
-        let has_outputs = !self.out.actions.is_empty() || !self.outcomes.is_empty();
-        if P::NEEDS_FLUSH_AFTER_APPLIED || !is_serving || has_requests || has_outputs {
-            return false;
-        }
-        self.release_writes(now); // there are none, but the batcher learns that its clients have been answered
-        self.dispatch(now); // the frames that waited for those answers (`ClientsBeforePeers`)
-        self.publish_status(self.core.status());
-        true
-    }
-
-    /// Flushes the core, checks its invariants and dispatches its outputs, until the submitter has nothing more to send.
-    fn finish_batch(&mut self, now: Now) {
-        let status = loop {
-            self.abandon_timer_writes();
-            self.release_writes(now);
-            if !self.restart_gate.is_open() {
-                self.restart_gate.poll(now.mono, self.core.status().leader.is_some(), &mut self.submitter);
-            }
-            // Without a deadline it has no request at all, which is usual on a follower.
-            if self.submitter.deadline().is_some() || self.submitter.has_due() {
-                for request in self.submitter.poll(now.mono) {
-                    self.step(now, Input::Request(request));
-                }
-            }
-            self.core.flush(now, &mut self.out);
-            // Before the lease and every output, so that nobody acts on a broken state (`CheckBeforeOutput`).
-            if let Err(broken) = self.core.check_invariants() {
-                broken.panic();
-            }
-            let status = self.core.status();
-            self.note_appended(now, &status);
-            if self.lease_reads {
-                // Before any message leaves, so that the lease's slot covers every write that a peer may acknowledge.
-                self.shared.read_lease.publish(self.core.lease_until(now), status.committed);
-            }
-            self.dispatch(now);
-            self.finish_outcomes(now);
-            if !self.complete_memory_log(now) && !self.submitter.has_due() {
-                break status;
-            }
-        };
-        self.publish_status(status);
-        self.publish_readiness(now.mono);
-        if self.writes() == 0
-            && let Some(drained) = self.drained.take()
-        {
-            drained.send(()).ok();
         }
     }
 
@@ -541,63 +484,5 @@ impl<P: Driven> CoreThread<P> {
         if moved {
             self.shared.leadership(leader, leading);
         }
-    }
-}
-
-impl<P: Driven> Worker for CoreThread<P> {
-    const NAME: &'static str = "core";
-
-    fn work(&mut self, budget: BlockingBudget) -> bool {
-        if !std::mem::replace(&mut self.is_started, true) {
-            self.first_batch();
-        }
-        let mut inputs = std::mem::take(&mut self.inputs);
-        let is_open = self.mailboxes.core.take_now(&mut inputs);
-        if is_open {
-            self.budget = budget;
-            let now = self.shared.clock.now();
-            self.instants.renew(self.shared.clock, now.mono);
-            let has_only_writes = !inputs.is_empty() && inputs.iter().all(CoreInput::is_client_write);
-            let has_only_reports = !inputs.is_empty() && inputs.iter().all(CoreInput::is_apply_report);
-            for input in inputs.drain(..) {
-                self.input(now, input);
-            }
-            // Writes that only join those which wait give the core nothing to do.
-            let is_finished = (has_only_writes && !self.release_writes(now))
-                || (has_only_reports && self.finish_reports(now));
-            if !is_finished {
-                self.timers(now);
-                self.finish_batch(now);
-            }
-            if !self.applying_paused {
-                self.peers.grant_credit();
-            }
-        }
-        self.inputs = inputs;
-        is_open
-    }
-
-    fn wakes_at(&self) -> Option<Instant> {
-        let awaiting_apply =
-            self.waiters.has_awaiting_apply().then(|| self.shared.clock.mono() + READ_EXPIRY_INTERVAL);
-        let all = [
-            self.core.deadline(),
-            self.submitter.deadline(),
-            self.writes_deadline(),
-            self.commit_notices.deadline(),
-            self.publish_at,
-            self.restart_gate.deadline(),
-            self.log_cache.deadline(),
-            awaiting_apply,
-        ];
-        self.instants.of(all.iter().filter_map(|time| *time).min()?)
-    }
-
-    /// Answers every request that still waits (`OneAnswerPerRequest`), and drops the outputs that were not dispatched.
-    fn end(self) {
-        // Handles outlive the replica, and must not go on reading by its lease. The core may be broken, so it is not asked for a slot.
-        self.shared.read_lease.publish(None, Slot(u64::MAX));
-        self.mailboxes.core.discard();
-        self.waiters.stop(&self.peers); // writes still in the batcher get the same answer when their reply is dropped
     }
 }

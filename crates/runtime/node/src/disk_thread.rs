@@ -72,6 +72,9 @@ pub(crate) struct DiskThread<P: Driven, D: Disk> {
     inputs: Vec<DiskInput<P>>,
 }
 
+/// Room for what a record holds besides its payload, so that encoding it copies the payload once.
+const RECORD_HEADER_BYTES: usize = 32;
+
 /// The inputs of one batch, merged.
 #[derive(Default)]
 struct Batch {
@@ -363,7 +366,12 @@ fn push(outbox: &mut Outbox, HeldFrame { to, lane, bytes }: &HeldFrame) {
 fn log_op<P: Driven>(op: StoreOp<P>) -> LogOp {
     match op {
         StoreOp::SetMeta(meta) => LogOp::SetMeta(meta.to_bytes()),
-        StoreOp::Put(slot, record) => LogOp::Put(slot, record.to_bytes()),
+        StoreOp::Put(slot, record) => {
+            let payload_bytes = P::entry(&record).map_or(0, |entry| entry.payload.len());
+            let mut bytes = Vec::with_capacity(RECORD_HEADER_BYTES + payload_bytes);
+            record.encode(&mut bytes);
+            LogOp::Put(slot, bytes.into())
+        }
         StoreOp::TruncateFrom(slot) => LogOp::TruncateFrom(slot),
         StoreOp::CompactTo(slot) => LogOp::CompactTo(slot),
         StoreOp::ResetTo { at } => LogOp::ResetTo { at },

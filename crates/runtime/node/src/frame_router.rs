@@ -61,11 +61,14 @@ impl<P: Driven> FrameRouter<P> {
                 Frame::Protocol(message) => {
                     let bytes = message.len();
                     // Signatures are checked here, off the core thread. A message that fails is dropped, and its connection stays open.
-                    let message = P::verify(&self.config, from, P::Message::from_bytes(message)?);
-                    inputs.extend(message.map(|message| match (lane, is_leading) {
+                    let Some(message) = P::verify(&self.config, from, P::Message::from_bytes(message)?)
+                    else {
+                        continue;
+                    };
+                    inputs.push(match (lane, is_leading) {
                         (Lane::Bulk, true) => CoreInput::Forwarded { from, message, bytes },
                         _ => CoreInput::Recv { from, message },
-                    }));
+                    });
                 }
                 Frame::Question { id, body }
                     if body == audit::QUESTION || body == audit::DIVERGED_QUESTION =>
@@ -118,7 +121,7 @@ impl<P: Driven> Deliver for FrameRouter<P> {
     ) -> Result<(), FrameError> {
         let inputs = self.route(from, (lane, self.shared.is_leading()), frames)?;
         if !inputs.is_empty() {
-            self.mailboxes.core.bring_all(inputs, bytes, BlockingBudget::Short);
+            self.mailboxes.core.bring_all(inputs, bytes, self.mailboxes.core.budget_in_round());
         }
         Ok(())
     }

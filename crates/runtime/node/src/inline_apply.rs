@@ -6,7 +6,7 @@
 use std::cell::OnceCell;
 
 use consensus::{Entry, EntryKind};
-use types::{Batch, Wire};
+use types::{Command, Reader, WallTime, Wire};
 
 use crate::binding::{Binding, CommandOf};
 use crate::inputs::ApplyInput;
@@ -46,11 +46,14 @@ fn lookups_of<B: Binding>(Entry { kind, payload }: &Entry) -> Option<usize> {
     if *kind != EntryKind::Commands || payload.len() > ENTRY_BYTES_MAX {
         return None;
     }
-    let Batch { commands, .. } = Batch::from_bytes(payload.clone()).ok()?;
-    if commands.len() > lookups_max::<B>() {
-        return None;
-    }
-    sum::<B>(commands.into_iter().map(|command| B::cost(&CommandOf::<B>::from_bytes(command.body).ok()?)))
+    // As `Batch` is decoded, but without collecting its commands.
+    let mut input = Reader::new(payload.clone());
+    WallTime::decode(&mut input).ok()?;
+    let count = input.count(1).ok().filter(|count| *count <= lookups_max::<B>())?;
+    sum::<B>((0..count).map(|_| {
+        let Command { body, .. } = Command::decode(&mut input).ok()?;
+        B::cost(CommandOf::<B>::from_bytes(body).as_ref().ok()?)
+    }))
 }
 
 /// Stops at the first part that is too much.
@@ -65,7 +68,7 @@ fn lookups_max<B: Binding>() -> usize {
 #[cfg(test)]
 pub(crate) mod tests {
     use consensus::CommittedEntry;
-    use types::{Epoch, SessionId, Slot, WallTime};
+    use types::{Batch, Epoch, SessionId, Slot};
 
     use super::*;
     use crate::toy::{Append, ToyBinding};
@@ -87,7 +90,7 @@ pub(crate) mod tests {
     /// An entry of one command.
     pub(crate) fn committed(slot: u64, command: Append) -> ApplyInput {
         let body = command.to_bytes();
-        let commands = vec![types::Command { session: SessionId(1), number: 1, acked_below: 0, body }];
+        let commands = vec![Command { session: SessionId(1), number: 1, acked_below: 0, body }];
         let payload = Batch { wall: WallTime(0), commands }.to_bytes();
         let entry = Entry { kind: EntryKind::Commands, payload };
         ApplyInput::Committed {

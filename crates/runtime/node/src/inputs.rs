@@ -55,6 +55,11 @@ impl<P: Consensus> CoreInput<P> {
         matches!(self, CoreInput::Client(ClientInput::Write { reply: WriteReply::Client(..), .. }))
     }
 
+    /// Whether it may be no more than news of an entry's progress.
+    pub(crate) fn is_progress(&self) -> bool {
+        matches!(self, CoreInput::Recv { .. } | CoreInput::Durable { .. } | CoreInput::Applied(_))
+    }
+
     pub(crate) fn is_apply_report(&self) -> bool {
         matches!(self, CoreInput::Applied(_))
     }
@@ -207,7 +212,7 @@ impl<P: Driven> ClientPort for Mailbox<CoreInput<P>> {
     }
 
     fn dispatch(&self) {
-        Mailbox::dispatch(self, BlockingBudget::Short);
+        Mailbox::dispatch(self, self.budget_in_round());
     }
 }
 
@@ -255,7 +260,7 @@ impl<P: Consensus> Mailboxes<P> {
     /// Dispatches the work that a batch with this budget has passed on, and the work that follows from it.
     pub(crate) fn finish(&self, budget: BlockingBudget) {
         match budget {
-            BlockingBudget::Owner | BlockingBudget::Short => {}
+            BlockingBudget::Nothing | BlockingBudget::Owner | BlockingBudget::Short => {}
             BlockingBudget::Medium => drop(self.apply.dispatch(budget)),
             // Not `||`, because both must run. Applying comes first, or this member's clients would wait for the sync of later entries.
             BlockingBudget::Long => while self.apply.dispatch(budget) | self.disk.dispatch(budget) {},

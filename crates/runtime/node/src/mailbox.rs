@@ -24,6 +24,8 @@ use consensus::Lane;
 /// How long a thread may block while it runs a worker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum BlockingBudget {
+    /// It runs no worker, because others wait for it and there are threads to spare.
+    Nothing,
     /// The thread of a pool. It does all of its own worker's work, and of another's only what never blocks.
     Owner,
     /// Only work that never blocks.
@@ -54,6 +56,11 @@ pub(crate) trait Owner: Send + Sync {
 
     /// Has a thread call [`Mailbox::ring`] at this time, instead of the one that was set before.
     fn set_alarm(&self, at: Instant);
+
+    /// Whether the calling thread, which serves many groups in one round, should leave this worker to the pool.
+    fn relieves_round(&self) -> bool {
+        false
+    }
 }
 
 /// How many batches a combiner runs in a row. Then it leaves the rest to the owner, because it has work of its own.
@@ -224,6 +231,15 @@ impl<T> Mailbox<T> {
     pub(crate) fn dispatch(&self, budget: BlockingBudget) -> bool {
         let inner = self.lock();
         !inner.items.is_empty() && self.combine(inner, budget)
+    }
+
+    /// The budget of a thread that all groups share: a connection's reader, the journal's thread, or the one that dispatches clients'
+    /// requests. It asks once for each group that it serves.
+    pub(crate) fn budget_in_round(&self) -> BlockingBudget {
+        match self.worker.get() {
+            Some(worker) if worker.owner.relieves_round() => BlockingBudget::Nothing,
+            _ => BlockingBudget::Short,
+        }
     }
 
     /// Runs one batch as the owner. Returns whether the worker is queued again.

@@ -77,6 +77,11 @@ impl Owner for Scheduled {
     fn set_alarm(&self, at: Instant) {
         self.timer.set(at);
     }
+
+    fn relieves_round(&self) -> bool {
+        // A simulated member has two CPUs, and few busy groups.
+        if env::is_simulated() { rand::random::<u8>() < u8::MAX / 4 } else { self.scheduler.relieves_round() }
+    }
 }
 
 impl<T: Send> Task for Mailbox<T> {

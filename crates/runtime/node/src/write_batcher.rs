@@ -35,6 +35,7 @@ pub(crate) struct WriteBatcher<W> {
     /// The recent peak of waiting and in-flight writes. It decays slowly, because clients that were just answered will soon write again.
     concurrency: usize,
     anticipation: Anticipation,
+    is_at_rest: bool,
 }
 
 impl<W> Default for WriteBatcher<W> {
@@ -53,18 +54,25 @@ impl<W> WriteBatcher<W> {
             deadline: None,
             concurrency: 0,
             anticipation: Anticipation::default(),
+            is_at_rest: true,
         }
     }
 
     /// Adds a write that stands for this many requests.
     pub(crate) fn add_merged(&mut self, now: Time, write: W, requests: usize) {
         self.deadline.get_or_insert(now + self.wait_max);
+        self.is_at_rest = false;
         self.requests += requests;
         self.writes.push(write);
     }
 
     pub(crate) fn len(&self) -> usize {
         self.requests
+    }
+
+    /// Whether it has seen all of its writes answered. [`due`](WriteBatcher::due) need not be asked before the next one is added.
+    pub(crate) fn is_at_rest(&self) -> bool {
+        self.is_at_rest
     }
 
     /// When [`due`](WriteBatcher::due) must be asked again at the latest, if any wait.
@@ -77,6 +85,7 @@ impl<W> WriteBatcher<W> {
     /// about to append an entry anyway, so that waiting would save nothing.
     pub(crate) fn due(&mut self, now: Time, in_flight: usize, is_entry_due: bool) -> impl Iterator<Item = W> {
         let waiting = self.requests;
+        self.is_at_rest = in_flight + waiting == 0;
         self.concurrency = self.concurrency.max(in_flight + waiting);
         let may_release = is_entry_due
             || if self.concurrency < CONCURRENCY_MIN {

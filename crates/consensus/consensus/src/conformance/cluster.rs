@@ -192,10 +192,23 @@ impl<P: Consensus> Cluster<P> {
     fn step_and_flush(&mut self, id: u64, inputs: Vec<Input<P>>) {
         let node = self.node(id);
         if node.is_up && !node.is_suspended {
+            let mut is_flush_missed = false;
             self.run_core(id, |node, clock, out| {
+                let is_routine = matches!(&inputs[..], [input] if !node.core.needs_flush_after(input));
+                let before = is_routine.then(|| node.core.clone());
                 inputs.into_iter().for_each(|input| node.core.step(clock, input, out));
+                let was_silent = out.actions.is_empty();
                 node.core.flush(clock, out);
+                // A change of membership may take several flushes. Output that would have come without the input does not count.
+                if let Some(mut core) = before.filter(|_| was_silent && !out.actions.is_empty()) {
+                    let mut left_over = Out::default();
+                    core.flush(clock, &mut left_over);
+                    is_flush_missed = left_over.actions.is_empty();
+                }
             });
+            if is_flush_missed {
+                self.checker.report(format!("node {id} had output in a flush that it said it did not need"));
+            }
         }
     }
 

@@ -1,6 +1,6 @@
 //! Sends a batch's outputs to the apply thread, the peers and the disk.
 
-use consensus::{Action, CommittedEntry, Event, Lane, WriteSeq};
+use consensus::{Action, CommittedEntry, Event, WriteSeq};
 use transport::protocol_frame;
 use types::Now;
 
@@ -16,8 +16,14 @@ impl<P: Driven> CoreThread<P> {
     pub(super) fn dispatch(&mut self, now: Now) {
         let mut actions = std::mem::take(&mut self.out.actions);
         let are_notices_held = self.holds_notices(now, &actions);
+        if !are_notices_held {
+            self.release_notices(&actions);
+        }
         for action in actions.drain(..) {
-            self.action(action);
+            match action {
+                Action::Send { .. } if are_notices_held => self.held_notices.push(action),
+                _ => self.action(action),
+            }
         }
         self.out.actions = actions; // reuses the allocation
         let must_bulk_wait = are_notices_held || self.is_about_to_answer();
@@ -33,24 +39,6 @@ impl<P: Driven> CoreThread<P> {
             // Writes for the journal are handed over by this thread.
             _ => self.mailboxes.disk.bring_all(self.disk.drain(..), 0, BlockingBudget::Short),
         }
-    }
-
-    /// Whether `actions` send nothing but commit notices, and those should wait for the next entry.
-    fn holds_notices(&mut self, now: Now, actions: &[Action<P>]) -> bool {
-        let (mut has_notice, mut has_other, mut has_entry) = (false, false, false);
-        for action in actions {
-            match action {
-                Action::Send { message, .. } if P::is_commit_notice(message) => has_notice = true,
-                Action::Send { lane, .. } => {
-                    (has_other, has_entry) = (true, has_entry || *lane == Lane::Bulk)
-                }
-                _ => {}
-            }
-        }
-        if has_other {
-            self.commit_notices.release(now.mono, has_entry);
-        }
-        !has_other && self.commit_notices.holds(now.mono, has_notice)
     }
 
     /// Whether this thread is about to apply entries inline and answer local clients, so that bulk frames should wait
@@ -83,7 +71,7 @@ impl<P: Driven> CoreThread<P> {
         }
     }
 
-    fn action(&mut self, action: Action<P>) {
+    pub(super) fn action(&mut self, action: Action<P>) {
         match action {
             Action::Persist { seq, ops } => match &mut self.memory_log {
                 Some(log) => log.write(seq, ops),

@@ -99,8 +99,12 @@ impl<P: Driven> CoreThread<P> {
             }
         }
         let is_entry_due = !self.forwarded.is_empty();
+        self.needs_flush |= is_entry_due;
         for input in self.forwarded.drain(..) {
             self.core.step(now, input, &mut self.out);
+        }
+        if self.write_batcher.is_at_rest() {
+            return true;
         }
         for write in self.write_batcher.due(now.mono, self.waiters.writes(), is_entry_due) {
             write.submit(now, self.shared.clock, &mut self.submitter, &mut self.waiters);

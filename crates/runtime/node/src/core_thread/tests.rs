@@ -1,5 +1,7 @@
 //! Tests the core thread against a scripted core.
 
+use std::time::Instant;
+
 use consensus::{
     Action, Capabilities, Consensus, Entry, FaultModel, Input, Protocol, Recovered, Status, SubmitterConfig,
     WriteSeq,
@@ -9,6 +11,7 @@ use transport::{Hello, LinkEvents, PeersConfig, Purpose, Roster, UNSIGNED};
 use types::{Command, Fingerprinter, NodeId, SessionId, WallTime};
 
 use super::*;
+use crate::combining_lock::Worker;
 use crate::errors::NodeError;
 use crate::inline_apply::tests::{committed, put};
 use crate::inline_apply::{Lookups, can_apply_inline};
@@ -24,6 +27,7 @@ use crate::toy::ToyBinding;
 #[derive(Clone, Debug)]
 struct Scripted {
     epoch: u64,
+    flushes: usize,
     /// The commands that were proposed to it, each with its epoch at the time.
     proposed: Vec<(u64, Command)>,
 }
@@ -50,7 +54,7 @@ impl Protocol for Scripted {
         _: Now,
         _: &mut Out<Scripted>,
     ) -> Scripted {
-        Scripted { epoch: 0, proposed: Vec::new() }
+        Scripted { epoch: 0, flushes: 0, proposed: Vec::new() }
     }
 
     fn step(&mut self, _: Now, input: Input<Scripted>, out: &mut Out<Scripted>) {
@@ -69,7 +73,9 @@ impl Protocol for Scripted {
         }
     }
 
-    fn flush(&mut self, _: Now, _: &mut Out<Scripted>) {}
+    fn flush(&mut self, _: Now, _: &mut Out<Scripted>) {
+        self.flushes += 1;
+    }
 
     fn deadline(&self) -> Option<Time> {
         None
@@ -85,7 +91,6 @@ impl Protocol for Scripted {
 
 impl Consensus for Scripted {
     const NAME: &'static str = "scripted";
-    const NEEDS_FLUSH_AFTER_APPLIED: bool = false;
 
     const CAPABILITIES: Capabilities =
         Capabilities { fault: FaultModel::Crash, reads: &[], reconfigure: &[], extras: &[] };
@@ -107,6 +112,19 @@ impl Consensus for Scripted {
 
     fn entry(_: &Self::Record) -> Option<Entry> {
         None
+    }
+
+    fn needs_flush_after(&self, input: &Input<Scripted>) -> bool {
+        !matches!(
+            input,
+            Input::Request(Request::Applied { .. })
+                | Input::Durable { upto: ROUTINE_WRITE }
+                | Input::Recv { .. }
+        )
+    }
+
+    fn is_commit_notice(message: &u64) -> bool {
+        *message == NOTICE
     }
 
     fn credit(&self) -> u64 {
@@ -137,6 +155,12 @@ impl LinkEvents for NoEvents {
 /// The scripted core leads in this epoch, and fails its check.
 const BROKEN_EPOCH: u64 = 13;
 
+/// The scripted core needs no flush after this write.
+const ROUTINE_WRITE: WriteSeq = WriteSeq(1);
+
+const NOTICE: u64 = 100;
+const ENTRY: u64 = 101;
+
 const REVOKE: &[u8] = b"revoke";
 
 fn at(ms: u64) -> Now {
@@ -154,7 +178,7 @@ fn thread() -> CoreThread<Scripted> {
         is_removed: false,
         known: Membership::default(),
     };
-    let core = Scripted { epoch: 0, proposed: Vec::new() };
+    let core = Scripted { epoch: 0, flushes: 0, proposed: Vec::new() };
     let shared =
         Arc::new(Shared::new(identity, None, Clock::start(), StateStore::Nowhere, None, core.status()));
     let me = Hello {
@@ -283,21 +307,66 @@ fn a_merged_command_is_retried_as_the_empty_one_once_one_of_its_clients_has_left
 }
 
 #[test]
-fn apply_reports_skip_the_flush_only_if_nothing_waits_for_it() {
-    let skips = |change: fn(&mut CoreThread<Scripted>)| {
+fn progress_skips_the_flush_only_if_nothing_waits_for_it() {
+    let report =
+        || CoreInput::Applied(AppliedReport { upto: Slot(1), bytes: 0, own: Vec::new(), skipped: false });
+    let sync = |upto| CoreInput::Durable { upto };
+    let skips = |input, change: fn(&mut CoreThread<Scripted>)| {
         let mut thread = thread();
         thread.batch(0, [new_epoch(1)]);
         (thread.waiting_log, thread.submitter) =
             (None, Submitter::new(SessionId(1), SubmitterConfig::default()));
         change(&mut thread);
-        thread.finish_reports(at(1))
+        let flushes = thread.core.flushes;
+        thread.run_batch(at(1), &mut vec![input]);
+        thread.core.flushes == flushes
     };
-    assert!(skips(|_| ()));
-    assert!(!skips(|it| it.input(at(1), revoke(1))), "a command waits");
-    assert!(!skips(|it| it.read(at(1), Duration::from_secs(1), ReadReply::Client(oneshot::channel().0))));
-    assert!(!skips(|it| it.forwarded.push(Input::Timer)), "a follower's command waits");
-    assert!(!skips(|it| it.input(at(1), new_epoch(2))), "the core has an output");
-    assert!(!skips(|it| it.draining = true));
+    assert!(skips(report(), |_| ()));
+    assert!(skips(sync(ROUTINE_WRITE), |_| ()));
+    assert!(!skips(sync(ROUTINE_WRITE.next()), |_| ()), "the core asks for it");
+    assert!(!skips(new_epoch(2), |_| ()), "the core has an output");
+    assert!(!skips(report(), |it| it.input(at(1), revoke(1))), "a command waits");
+    assert!(!skips(report(), |it| {
+        it.read(at(1), Duration::from_secs(1), ReadReply::Client(oneshot::channel().0));
+    }));
+    assert!(!skips(report(), |it| it.forwarded.push(Input::Timer)), "a follower's command waits");
+    assert!(!skips(report(), |it| it.draining = true));
+    assert!(!skips(sync(ROUTINE_WRITE), |it| {
+        let reply = WriteReply::Client(oneshot::channel().0, None);
+        it.write(at(1), Bytes::new(), Duration::from_secs(1), reply);
+    }));
+}
+
+/// The messages wait for a write here, so that they show in the disk's inbox.
+#[test]
+fn a_held_notice_is_dropped_only_if_its_receiver_is_sent_an_entry() {
+    let send = |thread: &mut CoreThread<Scripted>, ms, to, message| {
+        let (to, lane) = (consensus::Dest::Node(NodeId(to)), consensus::Lane::Bulk);
+        thread.out.actions.push(Action::Send { to, message, after: WriteSeq(1), lane });
+        thread.batch(ms, []);
+    };
+    let receivers = |thread: &CoreThread<Scripted>| {
+        let mut inputs = Vec::new();
+        thread.mailboxes.disk.take_now(&mut inputs);
+        Vec::from_iter(inputs.iter().filter_map(|input| match input {
+            DiskInput::Send { frame, .. } => Some(frame.to.nodes()[0].0),
+            _ => None,
+        }))
+    };
+    for (entry_to, expected) in [(Some(2), &[2][..]), (Some(3), &[2, 3]), (None, &[2])] {
+        let mut thread = thread();
+        for ms in 0..8 {
+            send(&mut thread, ms, 2, ENTRY);
+            receivers(&thread);
+            send(&mut thread, ms + 1, 2, NOTICE);
+        }
+        assert_eq!(receivers(&thread), [0; 0], "the leader is busy, so the notice waits");
+        match entry_to {
+            Some(to) => send(&mut thread, 8, to, ENTRY),
+            None => thread.batch(20, []),
+        }
+        assert_eq!(receivers(&thread), expected);
+    }
 }
 
 #[test]

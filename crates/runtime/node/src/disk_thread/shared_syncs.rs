@@ -11,7 +11,7 @@ use super::{DiskThread, op_bytes};
 use crate::driven::Driven;
 use crate::errors::NodeError;
 use crate::inputs::DiskInput;
-use crate::mailbox::{BlockingBudget, Mailbox};
+use crate::mailbox::Mailbox;
 use crate::sync_mode::{JournalEvent, SyncMode};
 
 /// A log holds at most about this much in memory before it syncs itself. So a flush is short.
@@ -22,7 +22,7 @@ const JOURNALED_BYTES_MAX: u64 = 128 << 10;
 
 /// Runs on the journal's thread, which writes nothing meanwhile. So it does only the work that never blocks.
 pub(super) fn tell<P: Driven>(inbox: &Arc<Mailbox<DiskInput<P>>>, event: JournalEvent) {
-    inbox.bring(DiskInput::Journal(event), BlockingBudget::Short);
+    inbox.bring(DiskInput::Journal(event), inbox.budget_in_round());
 }
 
 impl<P: Driven, D: Disk> DiskThread<P, D> {

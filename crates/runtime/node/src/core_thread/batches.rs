@@ -1,0 +1,171 @@
+//! Runs one batch of the core's inputs, with only the stages that those can affect.
+//!
+//! | The batch has only | It skips the timers and the flush |
+//! |---|---|
+//! | Clients' writes | If they join writes that wait |
+//! | Syncs, messages and apply reports | If the core needs no flush after them, and they release no request |
+//!
+//! A timer that is due starts a batch of its own.
+
+use std::time::{Duration, Instant};
+
+use consensus::Input;
+use types::{Now, Slot, Time};
+
+use super::CoreThread;
+use crate::combining_lock::Worker;
+use crate::driven::Driven;
+use crate::inputs::CoreInput;
+use crate::mailbox::BlockingBudget;
+
+/// How often reads that wait for their read index to be applied are checked for timeouts.
+const READ_EXPIRY_INTERVAL: Duration = Duration::from_millis(50);
+
+impl<P: Driven> CoreThread<P> {
+    /// Dispatches the outputs of recovery.
+    #[cold]
+    fn first_batch(&mut self) {
+        self.on_membership(&self.core.status().membership);
+        self.finish_batch(self.shared.clock.now());
+    }
+
+    /// Leaves `inputs` empty.
+    pub(super) fn run_batch(&mut self, now: Now, inputs: &mut Vec<CoreInput<P>>) {
+        let has_only_writes = !inputs.is_empty() && inputs.iter().all(CoreInput::is_client_write);
+        let has_only_progress = !inputs.is_empty() && inputs.iter().all(CoreInput::is_progress);
+        let has_reports = inputs.iter().any(CoreInput::is_apply_report);
+        for input in inputs.drain(..) {
+            self.input(now, input);
+        }
+        // An answered write may let the submitter send one that it has held back.
+        let may_resume_writes = has_reports && self.writes() > 0;
+        let is_finished = (has_only_writes && !self.release_writes(now))
+            || (has_only_progress && !may_resume_writes && self.finish_without_flush(now));
+        if !is_finished {
+            self.timers(now);
+            self.finish_batch(now);
+        }
+    }
+
+    /// Takes the reports of the entries that the last batch has applied inline, which saves a turn through the combining lock.
+    fn take_inline_reports(&mut self, now: Now, inputs: &mut Vec<CoreInput<P>>) {
+        if self.applying_bytes == 0 {
+            return;
+        }
+        self.mailboxes.core.take_if(inputs, |inputs| inputs.iter().all(CoreInput::is_apply_report));
+        if !inputs.is_empty() && !self.shared.is_halted() {
+            // Only a write's trace and its batching would notice how long the applying took.
+            let now = if self.writes() > 0 { self.shared.clock.now() } else { now };
+            self.run_batch(now, inputs);
+        }
+        inputs.clear();
+    }
+
+    /// Ends a batch without the timers and the flush, if neither has anything to do. Returns whether it did.
+    fn finish_without_flush(&mut self, now: Now) -> bool {
+        let is_serving = self.waiting_log.is_none() && !self.draining;
+        let has_outputs = !self.out.actions.is_empty() || !self.outcomes.is_empty();
+        if self.needs_flush || has_outputs || !is_serving || !self.forwarded.is_empty() {
+            return false;
+        }
+        let waiting = self.write_batcher.len();
+        self.release_writes(now); // also tells the batcher that its clients have been answered
+        if self.write_batcher.len() < waiting || self.submitter.has_due() {
+            return false;
+        }
+        self.dispatch(now); // what has waited for a sync, or for clients' answers (`ClientsBeforePeers`)
+        self.publish_status(self.core.status());
+        true
+    }
+
+    /// Flushes the core, checks its invariants and dispatches its outputs, until the submitter has nothing more to send.
+    pub(super) fn finish_batch(&mut self, now: Now) {
+        let status = loop {
+            self.abandon_timer_writes();
+            self.release_writes(now);
+            if !self.restart_gate.is_open() {
+                self.restart_gate.poll(now.mono, self.core.status().leader.is_some(), &mut self.submitter);
+            }
+            // Without a deadline it has no request at all, which is usual on a follower.
+            if self.submitter.deadline().is_some() || self.submitter.has_due() {
+                for request in self.submitter.poll(now.mono) {
+                    self.step(now, Input::Request(request));
+                }
+            }
+            self.core.flush(now, &mut self.out);
+            self.needs_flush = false;
+            // Before the lease and every output, so that nobody acts on a broken state (`CheckBeforeOutput`).
+            if let Err(broken) = self.core.check_invariants() {
+                broken.panic();
+            }
+            let status = self.core.status();
+            self.note_appended(now, &status);
+            if self.lease_reads {
+                // Before any message leaves, so that the lease's slot covers every write that a peer may acknowledge.
+                self.shared.read_lease.publish(self.core.lease_until(now), status.committed);
+            }
+            self.dispatch(now);
+            self.finish_outcomes(now);
+            if !self.complete_memory_log(now) && !self.submitter.has_due() {
+                break status;
+            }
+        };
+        self.publish_status(status);
+        self.publish_readiness(now.mono);
+        if self.writes() == 0
+            && let Some(drained) = self.drained.take()
+        {
+            drained.send(()).ok();
+        }
+    }
+}
+
+impl<P: Driven> Worker for CoreThread<P> {
+    const NAME: &'static str = "core";
+
+    fn work(&mut self, budget: BlockingBudget) -> bool {
+        if !std::mem::replace(&mut self.is_started, true) {
+            self.first_batch();
+        }
+        let mut inputs = std::mem::take(&mut self.inputs);
+        let is_open = self.mailboxes.core.take_now(&mut inputs);
+        if is_open {
+            self.budget = budget;
+            let now = self.shared.clock.now();
+            self.instants.renew(self.shared.clock, now.mono);
+            self.run_batch(now, &mut inputs);
+            self.take_inline_reports(now, &mut inputs);
+            if !self.applying_paused {
+                self.peers.grant_credit();
+            }
+        }
+        self.inputs = inputs;
+        is_open
+    }
+
+    fn wakes_at(&self) -> Option<Instant> {
+        let awaiting_apply =
+            self.waiters.has_awaiting_apply().then(|| self.shared.clock.mono() + READ_EXPIRY_INTERVAL);
+        let all = [
+            self.core.deadline(),
+            self.submitter.deadline(),
+            self.writes_deadline(),
+            self.commit_notices.deadline(),
+            self.publish_at,
+            self.restart_gate.deadline(),
+            self.log_cache.deadline(),
+            awaiting_apply,
+        ];
+        let never = Time(u64::MAX);
+        let first = all.into_iter().fold(never, |first, time| first.min(time.unwrap_or(never)));
+        self.instants.of(Some(first).filter(|first| *first < never)?)
+    }
+
+    /// Answers every request that still waits (`OneAnswerPerRequest`), and drops the outputs that were not dispatched.
+    fn end(self) {
+        // Handles outlive the replica, and must not go on reading by its lease. The core may be broken, so it is not asked for a slot.
+        self.shared.read_lease.publish(None, Slot(u64::MAX));
+        self.mailboxes.core.discard();
+        self.waiters.stop(&self.peers); // writes still in the batcher get the same answer when their reply is dropped
+    }
+}
