@@ -31,8 +31,6 @@ use crate::{logging, output};
 
 /// What a process ends with whose member was removed: restarting it is of no use.
 const EXIT_REMOVED: u8 = 3;
-/// Threads for clients' connections, at most one per two cores: the core, the disk and the state have their own.
-const CLIENT_THREADS_MAX: usize = 8;
 
 /// Before a restart that may well fill the disk again.
 const FULL_DISK_PAUSE: Duration = Duration::from_secs(5);
@@ -190,7 +188,8 @@ fn announce(config: &Config) {
 pub fn runtime() -> Result<Runtime, Failure> {
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     tokio::runtime::Builder::new_multi_thread()
-        .worker_threads((cores / 2).clamp(1, CLIENT_THREADS_MAX))
+        // The other half of the cores runs the replicas.
+        .worker_threads((cores / 2).max(1))
         .thread_name("clients")
         // The blocking pool uses its threads in turn. With the default, periodic jobs would keep all those of a burst alive.
         .thread_keep_alive(Duration::from_millis(400))
