@@ -203,8 +203,10 @@ def check_memcached() -> None:
     for flags in ((), ("-B", "binary")):
         with memcached(*flags) as server:
             assess("ready", server.source)
-    with memcached("-U", str(free_port()), "-I", "64m", "-M", "-o", "ext_path=./store:64M") as server:
-        assess("blocked", server.source, names="UDP, max-item-size, disable-evictions, extstore")
+    with memcached("-U", str(free_port()), "-I", "32m", "-M") as server:
+        assess("blocked", server.source, names="UDP, max-item-size, disable-evictions")
+    with memcached("-o", "ext_path=./store:64M") as server:
+        assess("blocked", server.source, names="extstore")
     with tempfile.TemporaryDirectory() as directory:
         Path(directory, "users").write_text(f"ann:{SECRET}\n")
         with memcached("-Y", f"{directory}/users", "-I", "2m") as server:
