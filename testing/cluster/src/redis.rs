@@ -17,7 +17,7 @@ pub enum Reply {
     Text(String),
     /// An error.
     Error(String),
-    /// An array.
+    /// An array, a push, or the keys and values of a map.
     List(Vec<Reply>),
 }
 
@@ -86,8 +86,9 @@ impl Connection {
             "+" | ":" => Reply::Text(rest.to_owned()),
             "-" => Reply::Error(rest.to_owned()),
             _ if rest == "-1" => Reply::Null,
-            "*" => {
-                Reply::List((0..rest.parse::<usize>()?).map(|_| self.read()).collect::<anyhow::Result<_>>()?)
+            "*" | ">" | "%" => {
+                let items = rest.parse::<usize>()? * if kind == "%" { 2 } else { 1 };
+                Reply::List((0..items).map(|_| self.read()).collect::<anyhow::Result<_>>()?)
             }
             _ => {
                 let mut bytes = vec![0; rest.parse::<usize>()? + 2];

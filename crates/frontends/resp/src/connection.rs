@@ -158,7 +158,7 @@ impl Connection {
                 }
             };
             let name = self.parser.arguments(&self.input[start..]).next().unwrap_or_default();
-            if self.session.pipeline.must_end_before(name, self.session.shards.is_cluster()) {
+            if self.session.pipeline.must_end_before(name) {
                 self.flush().await?;
             }
             if !self.session.is_closing {

@@ -169,8 +169,7 @@ async fn fill_gaps(session: &mut Session, outcome: &mut Outcome) {
 fn deliver(session: &mut Session, shard: usize, outcome: Outcome, elapsed: Duration) {
     if session.is_subscriber() {
         // Messages that were published before this batch come before its replies: after UNSUBSCRIBE they would be unexpected.
-        let is_earlier = |mail: &Mail| matches!(mail, Mail::Message { shard: from, sequence, .. } if *from != shard || *sequence < outcome.sequence);
-        session.client.take_mail(is_earlier).into_iter().for_each(|mail| write_push(session, mail));
+        deliver_messages(session, |from, sequence| from != shard || sequence < outcome.sequence);
     }
     let pipeline = &session.pipeline;
     let is_moved = outcome.replies.len() > COPIED_BYTES_MAX
@@ -189,6 +188,13 @@ fn deliver(session: &mut Session, shard: usize, outcome: Outcome, elapsed: Durat
         session.shards.links[shard].note_used(outcome.used);
     }
     (session.db, session.subscriptions) = (outcome.db, outcome.subscriptions);
+}
+
+/// Writes the published messages that `is_due` selects by their shard and sequence number.
+pub(crate) fn deliver_messages(session: &mut Session, is_due: impl Fn(usize, u64) -> bool) {
+    let is_due =
+        |mail: &Mail| matches!(mail, Mail::Message { shard, sequence, .. } if is_due(*shard, *sequence));
+    session.client.take_mail(is_due).into_iter().for_each(|mail| write_push(session, mail));
 }
 
 /// Counts the errors among the replies, and copies the replies to the output unless their buffer `is_moved` there.

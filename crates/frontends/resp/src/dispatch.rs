@@ -9,7 +9,7 @@ use redis::{Error, Keys, Output, Request, Result, Route, Spec, flag, table};
 use crate::batches::propose;
 use crate::client::lock;
 use crate::commands;
-use crate::delivery::{fail, flush};
+use crate::delivery::{deliver_messages, fail, flush};
 use crate::pipeline::{Step, Transaction, is_subscription};
 use crate::session::{Blocked, ReadTracking, ReplyMode, Session, Watches};
 use crate::sharded::{self, CROSS_SLOT};
@@ -383,6 +383,7 @@ async fn reset(session: &mut Session) {
     }
     session.hub.stop_tracking(session.client.id);
     session.hub.set_monitor(&session.client, false);
+    deliver_messages(session, |_, _| true);
     session.client.take_mail(|_| true);
     session.login.reset(&session.hub);
     session.client.profile().user = session.login.user();

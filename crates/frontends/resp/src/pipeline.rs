@@ -61,17 +61,16 @@ impl Pipeline {
     /// Whether it must be run before the command `name` is looked at.
     ///
     /// Subscriptions share a batch only with each other, since they decide which commands are allowed, and in a cluster go to all shards.
+    /// A message that the connection has published itself must also reach it before a later `UNSUBSCRIBE` is confirmed.
     /// Read-only scripts share none with writes, which would take them into the log.
     #[inline]
-    pub(crate) fn must_end_before(&self, name: &[u8], is_cluster: bool) -> bool {
+    pub(crate) fn must_end_before(&self, name: &[u8]) -> bool {
         let may_matter = self.has_subscriptions
             || self.has_read_only_script
             || (name.len() >= "eval_ro".len() && !self.steps.is_empty());
         let Some(next) = may_matter.then(|| redis::table().named(name)) else { return false };
         match next {
-            Some(next) if is_subscription(next) => {
-                self.has_read_only_script || (is_cluster && !self.has_subscriptions)
-            }
+            Some(next) if is_subscription(next) => !self.has_subscriptions,
             _ if self.has_subscriptions => true,
             Some(next) if is_read_only_script(next) => self.needs_log,
             next => self.has_read_only_script && next.is_some_and(|next| next.route() != Route::Read),

@@ -114,7 +114,20 @@ fn events_cross_members(cluster: &mut Cluster) -> anyhow::Result<()> {
     receives(&mut subscriber, "message __keyevent@0__:expired brief")?;
     cache.expect("get cached", "nil")?;
     writer.call("set cached 1")?;
-    receives(&mut subscriber, "message __redis__:invalidate cached")
+    receives(&mut subscriber, "message __redis__:invalidate cached")?;
+    own_messages_precede_the_end_of_a_subscription(cluster)
+}
+
+fn own_messages_precede_the_end_of_a_subscription(cluster: &Cluster) -> anyhow::Result<()> {
+    for (end, confirmation) in [("unsubscribe own", "unsubscribe own 0"), ("reset", "RESET")] {
+        let mut connection = cluster.redis("redis", 0)?;
+        connection.call("hello 3")?;
+        connection.send_lines(&["subscribe own", "publish own news", end])?;
+        for reply in ["subscribe own 1", "1", "message own news", confirmation] {
+            receives(&mut connection, reply)?;
+        }
+    }
+    Ok(())
 }
 
 fn block_on(cluster: &Cluster, member: usize) -> anyhow::Result<Connection> {
