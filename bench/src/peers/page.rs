@@ -81,6 +81,23 @@ const SOLOS: [Solo; 2] = [
     },
 ];
 
+/// A row that the README repeats.
+struct Headline {
+    setup: &'static str,
+    kind: Kind,
+    workload: &'static str,
+}
+
+/// The default set-up, three members, comes first.
+const HEADLINES: [Headline; 6] = [
+    Headline { setup: "Three members", kind: Kind::Throughput, workload: "`SET`, leader of 3 members" },
+    Headline { setup: "Three members", kind: Kind::Throughput, workload: "`GET`, leader of 3 members" },
+    Headline { setup: "Three members", kind: Kind::Cpu, workload: "put" },
+    Headline { setup: "Three members", kind: Kind::Failover, workload: "put" },
+    Headline { setup: "One member", kind: Kind::Throughput, workload: "`SET`" },
+    Headline { setup: "One member", kind: Kind::Memory, workload: "key with a string of 10 bytes" },
+];
+
 /// Rewrites everything that is generated from the saved results.
 pub fn write() -> anyhow::Result<()> {
     for (path, text) in files(&Results::load()?)? {
@@ -187,24 +204,31 @@ fn section(
     format!("\n## {title}\n\n{introduction}\n\n{}{}|\n{rows}", line(titles), "|---".repeat(titles.len()))
 }
 
-/// The best and the worst ratio of each table.
+/// The headlines, and then the worst rows of throughput, CPU time and memory.
 fn summary(results: &Results) -> String {
     let mut text = format!(
-        "These are the best and the worst ratios of Althing {} in the [benchmarks](docs/reference/benchmarks.md), where servers and\n\
-         stock clients shared {} cores. Writes are synced to disk unless noted.\n\n| | Best | Worst |\n|---|---|---|\n",
+        "These ratios of Althing {} come from the [benchmarks](docs/reference/benchmarks.md), where servers and stock clients shared {} cores.\n\
+         Althing syncs every write. Valkey syncs too, but does not wait for its replicas. Failover follows a killed process.\n\n\
+         | Set-up | Figure | Peer | Althing ÷ peer | Better is |\n|---|---|---|---|---|\n",
         results.build.version, results.machine.cores
     );
+    let line = |setup: &str, row: &Row| {
+        let noun = COMPARISONS.iter().find(|it| it.kind == row.kind).map(|it| it.noun).unwrap_or_default();
+        let better = if row.kind == Kind::Throughput { "higher" } else { "lower" };
+        format!(
+            "| {setup} | {noun}: {} | {} | **{}** | {better} |\n",
+            row.workload,
+            row.peer,
+            ratio(row.ratio())
+        )
+    };
+    for Headline { setup, kind, workload } in HEADLINES {
+        text.extend(of_kind(results, kind).find(|row| row.workload == workload).map(|row| line(setup, row)));
+    }
     let order =
         |a: &&Row, b: &&Row| a.advantage().unwrap_or_default().total_cmp(&b.advantage().unwrap_or_default());
-    let cell = |row: &Row| format!("**{}** × that of {} ({})", ratio(row.ratio()), row.peer, row.workload);
-    for Comparison { kind, title, .. } in COMPARISONS {
-        if let Some((best, worst)) =
-            of_kind(results, kind).max_by(order).zip(of_kind(results, kind).min_by(order))
-        {
-            let best =
-                if std::ptr::eq(best, worst) { "Only one was measured".to_owned() } else { cell(best) };
-            text += &format!("| {title} | {best} | {} |\n", cell(worst));
-        }
+    for kind in [Kind::Throughput, Kind::Cpu, Kind::Memory] {
+        text.extend(of_kind(results, kind).min_by(order).map(|row| line("The worst row", row)));
     }
     text
 }
@@ -259,14 +283,20 @@ mod tests {
     }
 
     #[test]
-    fn the_best_row_has_the_most_throughput_or_the_least_time() {
+    fn the_worst_row_has_the_least_throughput_or_the_most_time() {
         let rows = |kind| [row(kind, "less", 5.0), row(kind, "equal", 10.0), row(kind, "more", 20.0)];
         let text = summary(&results("a", [Kind::Throughput, Kind::Cpu].into_iter().flat_map(rows).collect()));
-        let (less, more) = ("**0.50** × that of Valkey (less)", "**2.00** × that of Valkey (more)");
-        assert!(
-            text.ends_with(&format!("| Throughput | {more} | {less} |\n| CPU time | {less} | {more} |\n")),
-            "{text}"
-        );
+        let worst = "| The worst row | throughput: less | Valkey | **0.50** | higher |\n\
+                     | The worst row | CPU time: more | Valkey | **2.00** | lower |\n";
+        assert!(text.ends_with(worst), "{text}");
+    }
+
+    #[test]
+    fn every_headline_has_a_saved_row() {
+        let saved = Results::load().unwrap();
+        for Headline { kind, workload, .. } in HEADLINES {
+            assert!(of_kind(&saved, kind).any(|row| row.workload == workload), "{workload}");
+        }
     }
 
     #[test]
