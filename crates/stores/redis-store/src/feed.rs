@@ -263,6 +263,9 @@ impl Feed {
             if answers.is_empty() || answers.iter().any(Result::is_ok) {
                 return answers.into_iter().flatten().flatten().next();
             }
+            for error in answers.into_iter().filter_map(Result::err) {
+                tracing::info!(%error, "cannot ask another host for its replication stream");
+            }
             sleep(LOCATE_PAUSE).await;
         }
         None
@@ -282,7 +285,11 @@ impl Feed {
                 };
                 match self.keyspaces.rpc().call(peer, &FETCH, &fetch, PEER_TIMEOUT).await {
                     Ok(Some(piece)) => bytes.extend_from_slice(&piece),
-                    Ok(None) | Err(_) => break,
+                    Ok(None) => break,
+                    Err(error) => {
+                        tracing::info!(%peer, %error, "cannot fetch what a follower has missed from this host");
+                        break;
+                    }
                 }
             }
         }
