@@ -202,7 +202,7 @@ fn read_key(directory: &Directory, name: &str) -> Result<Option<KeyPair>, Failur
     })
 }
 
-/// Each CA has a name of its own, so that an old and a new one can be told apart.
+/// Each CA has a unique subject name, which distinguishes an old CA from its replacement.
 fn self_signed(purpose: Purpose, key: &KeyPair) -> Result<String, Failure> {
     let name = format!("Althing {} CA {:08x}", purpose.identity(), rand::random::<u32>());
     let mut params = params(&name, VALID_DAYS * DAY);

@@ -61,7 +61,7 @@ impl Identity<'_> {
         Ok(Issued::Valid)
     }
 
-    /// Checks that whoever trusts the authority accepts the member's certificate at its address.
+    /// Verifies the member's certificate against the CA, for the member's address.
     pub fn verify(&self, credentials: &Directory) -> Result<(), Failure> {
         self.verify_file(credentials, &credentials.file(&self.file("pem")))
     }

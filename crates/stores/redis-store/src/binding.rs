@@ -112,6 +112,7 @@ impl Binding for RedisBinding {
             Request::Batch(batch) => {
                 let (mut cursor, mut lookups) = (batch.commands.cursor(), 0);
                 while let Some((name, count)) = cursor.skip_counted() {
+                    // `SET` is always quick, and common enough to be spared the lookup.
                     if !name.eq_ignore_ascii_case(b"set") {
                         table().named(name).filter(|spec| is_quick(spec, count))?;
                     }

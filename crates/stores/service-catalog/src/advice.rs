@@ -1,6 +1,6 @@
 //! The command that findings about a service suggest.
 
-/// The command that lists a service's instances. Whoever registers a service chooses its name, so that is quoted for a shell.
+/// The command that lists a service's instances. The name is a client's input, so it is quoted for a shell.
 pub fn list_command(service: &str) -> String {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "_-.".contains(c);
     match service.chars().all(is_plain) && !service.starts_with('-') {
