@@ -227,13 +227,14 @@ fn title(kind: Kind) -> &'static str {
         Kind::Bugbank => "of planted bugs (`cargo xtask bugbank`)",
         Kind::Corruption => "of log corruption (`corrupt`)",
         Kind::Fuzz => "of fuzzing (`cargo xtask fuzz`)",
+        Kind::Cluster => "of whole simulated servers (`cargo xtask sim cluster`)",
         Kind::Nemesis => "on real processes (`cargo xtask nemesis`)",
     }
 }
 
 fn unit(kind: Kind) -> &'static str {
     match kind {
-        Kind::Sim => "seeds",
+        Kind::Sim | Kind::Cluster => "seeds",
         Kind::Explore => "states",
         Kind::Bugbank => "searches",
         Kind::Fuzz => "inputs",

@@ -71,14 +71,16 @@ pub enum Kind {
     Corruption,
     /// An input a case.
     Fuzz,
+    /// Whole servers under simulation, a seed a case.
+    Cluster,
     /// A run of real processes a case.
     Nemesis,
 }
 
 impl Kind {
-    /// Whether a campaign of this kind tries a protocol, and not only what all of them share.
+    /// Whether a campaign of this kind tries one protocol, and not several or only what all of them share.
     pub fn has_protocol(self) -> bool {
-        !matches!(self, Kind::Corruption | Kind::Fuzz)
+        !matches!(self, Kind::Corruption | Kind::Fuzz | Kind::Cluster)
     }
 }
 
