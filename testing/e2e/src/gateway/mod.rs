@@ -28,11 +28,17 @@ pub struct GatewayOptions {
     /// 1,000 changes of routes instead of 40; also grpcio, websockets, Pebble, http-cache-tests, more of nginx, a slow client, and saturation by wrk
     #[arg(long)]
     all: bool,
+    /// Only the HTTPS sites: Pebble, HAProxy and http-cache-tests
+    #[arg(long, conflicts_with = "all")]
+    sites: bool,
 }
 
 /// # Errors
 /// A request fails that should not, or the reverse.
 pub fn run(althing: &Althing, options: &GatewayOptions) -> anyhow::Result<()> {
+    if options.sites {
+        return long::sites(althing);
+    }
     let mut deployment = Deployment::start(althing)?;
     let mut backends = (0..BACKENDS).map(|_| Backend::start()).collect::<anyhow::Result<Vec<_>>>()?;
     backends.iter().try_for_each(|backend| deployment.register("web", backend.port))?;
