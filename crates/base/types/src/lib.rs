@@ -1,6 +1,6 @@
 //! Ids, slots, epochs, times, commands and their wire form: plain data that every crate shares.
 //!
-//! Nothing here decides anything, and nothing here is tied to a protocol or a front-end.
+//! It also has the helpers for locks and for errors as text. Nothing here decides anything, and nothing here is tied to a protocol or a front-end.
 //! **Invariant:** no clock, no ambient randomness, no `usize` in anything that is encoded or hashed.
 
 mod bank;
@@ -12,6 +12,8 @@ pub mod fuzzing;
 mod ids;
 mod invariant;
 mod rng;
+mod sources;
+pub mod sync;
 mod time;
 mod wire;
 
@@ -22,6 +24,7 @@ pub use fingerprint::Fingerprinter;
 pub use ids::{Epoch, NodeId, Slot};
 pub use invariant::BrokenInvariant;
 pub use rng::Rng;
+pub use sources::with_sources;
 pub use time::{Now, Time, WallTime};
 pub use wire::{Reader, Wire, WireError};
 

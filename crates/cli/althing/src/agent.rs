@@ -3,13 +3,14 @@
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::PathBuf;
-use std::process::{Command, ExitCode};
+use std::process::ExitCode;
 
 use agent::{Files, Setting};
+use nix::sys::utsname::uname;
 use service_kit::{AllowList, Outbound};
 
 use crate::client::ClientArgs;
-use crate::failure::{Failure, Outcome, chain};
+use crate::failure::{Failure, Outcome};
 use crate::logging;
 use crate::serve::shutdown_requested;
 use membership::{LISTENER, PORT};
@@ -148,8 +149,8 @@ impl AgentArgs {
         if let Some(name) = &self.name {
             return Ok(name.clone());
         }
-        let output = Command::new("uname").arg("-n").output().map_err(|error| error.to_string());
-        let name = output.and_then(|output| parse_name(String::from_utf8_lossy(&output.stdout).trim()));
+        let system = uname().map_err(|error| error.to_string());
+        let name = system.and_then(|system| parse_name(&system.nodename().to_string_lossy()));
         name.map_err(|why| Failure::new(format_args!("cannot use the host name: {why}")).next("--name NAME"))
     }
 
@@ -183,7 +184,7 @@ impl AgentArgs {
             ..tls::Options::default()
         };
         Outbound::with_tls(self.allow_outbound.clone().unwrap_or_default(), &tls)
-            .map_err(|error| Failure::new(chain(&error)))
+            .map_err(|error| Failure::new(types::with_sources(&error)))
     }
 
     fn listener(&self, wanted: &str) -> Option<SocketAddr> {

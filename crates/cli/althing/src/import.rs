@@ -73,7 +73,7 @@ impl SourceLogin {
         let tls = is_secure
             .then(|| tls::Tls::dialing(options))
             .transpose()
-            .map_err(|error| Failure::new(report::failure::chain(&error)))?;
+            .map_err(|error| Failure::new(types::with_sources(&error)))?;
         let user = self.source_user.as_deref().filter(|user| !user.is_empty());
         let user = user
             .map(|user| {

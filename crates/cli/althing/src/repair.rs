@@ -14,7 +14,7 @@ use node::{OfflineMember, Standing, Survey};
 use types::NodeId;
 
 use self::survivors::{Summary, Survivors};
-use crate::failure::{Failure, Outcome, chain};
+use crate::failure::{Failure, Outcome};
 use crate::key_file::KeyFileArg;
 use crate::output;
 use crate::table::Table;
@@ -44,7 +44,7 @@ pub struct RepairArgs {
 /// Data that cannot be repaired, or no consent.
 pub fn run(args: &RepairArgs) -> Outcome {
     let dir = report::escape::shell_word(args.data_dir.display());
-    let failed = |error: node::RepairError| Failure::new(chain(&error));
+    let failed = |error: node::RepairError| Failure::new(types::with_sources(&error));
     let (keys, key_flag) = (args.key_file.keys()?, args.key_file.repeated());
     member::check_keys(&args.data_dir, keys.as_ref())?;
     let survivor = Survivor::open(&args.data_dir, keys.as_ref()).map_err(failed)?;
@@ -125,7 +125,7 @@ fn repair<'a>(
     survivors: &Survivors,
 ) -> Result<(), Failure> {
     let (me, members) = (survivor.member.survey().member, survivors.members());
-    let failed = |error: node::RepairError| Failure::new(chain(&error));
+    let failed = |error: node::RepairError| Failure::new(types::with_sources(&error));
     let aside = |survey: &Survey| format!("before-repair-{}-{}", survey.last_epoch, survey.last);
     for (stored, mut group) in groups {
         if members.len() > 1
@@ -184,7 +184,7 @@ fn open_groups(stored: &[StoredGroup], keys: Option<&Keyring>) -> Result<Vec<Off
         let found = models.iter().find(|known| known.name() == model);
         let opened =
             found.ok_or_else(|| refusal(format!("unknown model {model:?}")))?.open_offline(path, keys);
-        opened.map_err(|error| refusal(chain(&error)))
+        opened.map_err(|error| refusal(types::with_sources(&error)))
     };
     stored.iter().map(open).collect()
 }

@@ -3,10 +3,11 @@
 use std::path::{Path, PathBuf};
 
 use rcgen::{CertificateParams, ExtendedKeyUsagePurpose, IsCa, KeyUsagePurpose};
-use report::failure::{Failure, chain};
+use report::failure::Failure;
 use tls::rustls::pki_types::ServerName;
 use tls::rustls::{ClientConnection, Connection, ServerConnection};
 use tls::{Options, Tls};
+use types::with_sources;
 
 use crate::authority::{self, Authority, DAY, Purpose};
 use crate::files::{Access, Directory};
@@ -77,7 +78,7 @@ impl Identity<'_> {
             ..Options::default()
         };
         shake_hands(options, &self.member.address)
-            .map_err(|error| Failure::new(tls::explain(&*error).unwrap_or_else(|| chain(&*error))))
+            .map_err(|error| Failure::new(tls::explain(&*error).unwrap_or_else(|| with_sources(&*error))))
     }
 
     fn params(&self) -> Result<CertificateParams, Failure> {

@@ -5,7 +5,7 @@ use std::fs::File;
 use std::path::Path;
 
 use bytes::Bytes;
-use report::failure::{Failure, chain};
+use report::failure::Failure;
 use report::input::{self, InputError};
 use report::output::size;
 use trace::{ReadError, Reader};
@@ -25,7 +25,7 @@ const NUMBER_MAX: u64 = 1 << 53;
 pub enum TraceFileError {
     #[error(transparent)]
     Input(#[from] InputError),
-    #[error("{}", chain(.0))]
+    #[error("{}", types::with_sources(.0))]
     Format(#[from] ReadError),
     #[error("line {0} is longer than the limit of {limit}", limit = size(LINE_BYTES_MAX))]
     LineTooLong(usize),

@@ -12,11 +12,11 @@ use indicatif::ProgressBar;
 use sim_consensus::compare::{self, Aim, Figures, Measured, Recovery, Scenario};
 use sim_consensus::{ProtocolName, Report};
 
-use super::search::lock;
 use super::{JOBS_MAX, count, interrupt, seed_range, thread_count};
 use report::failure::{Failure, Outcome};
 use report::output::{self, progress_bar};
 use report::table::{Cell, Table};
+use types::sync::lock;
 
 /// The measurements of every run are kept in memory.
 const SEEDS_MAX: u64 = 10_000;

@@ -5,12 +5,13 @@ use std::collections::BTreeMap;
 use std::hash::Hasher;
 use std::io::{self, Write};
 use std::path::Path;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use report::failure::Failure;
 use sim_consensus::{Options, Report};
 use trace::{Header, Recorder};
 use types::Fingerprinter;
+use types::sync::lock;
 
 /// The version in the header of a hashed trace. It is fixed, so that the hashes of different releases can be compared.
 pub const BUILD: &str = "0.1.0";
@@ -25,7 +26,7 @@ pub fn run_hashed(options: &Options, seed: u64) -> (Report, u128) {
 pub fn digest<R>(header: &Header, run: impl FnOnce(Recorder) -> R) -> (R, u128) {
     let digest = Digest::default();
     let report = run(Recorder::lines(header, digest.clone()).unwrap_or_else(|_| Recorder::off()));
-    let hash = digest.0.lock().unwrap_or_else(PoisonError::into_inner).finish128();
+    let hash = lock(&digest.0).finish128();
     (report, hash)
 }
 
@@ -45,7 +46,7 @@ struct Digest(Arc<Mutex<Fingerprinter>>);
 
 impl Write for Digest {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).write(bytes);
+        lock(&self.0).write(bytes);
         Ok(bytes.len())
     }
     fn flush(&mut self) -> io::Result<()> {

@@ -4,7 +4,8 @@ use std::path::PathBuf;
 
 use clap::Args;
 use report::campaign::Campaign;
-use report::failure::{Failure, chain};
+use report::failure::Failure;
+use types::with_sources;
 
 /// Where the results of a campaign are recorded.
 #[derive(Clone, Debug, Default, Args)]
@@ -21,6 +22,6 @@ impl LedgerArgs {
     /// The file cannot be written.
     pub fn append(&self, campaign: &Campaign) -> Result<(), Failure> {
         let Some(path) = &self.ledger else { return Ok(()) };
-        campaign.append(path).map_err(|error| Failure::new(chain(&error)))
+        campaign.append(path).map_err(|error| Failure::new(with_sources(&error)))
     }
 }

@@ -4,13 +4,14 @@ use std::fs::File;
 use std::io::{self, BufWriter, Write};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use report::escape::shell_word;
 use report::failure::{Failure, Outcome};
 use report::output;
 use sim_consensus::{Options, Report};
 use trace::{Header, Recorder};
+use types::sync::lock;
 
 /// Runs one seed. Succeeds if every invariant held.
 ///
@@ -64,7 +65,7 @@ struct Sink(Arc<Mutex<BufWriter<File>>>);
 
 impl Sink {
     fn file(&self) -> MutexGuard<'_, BufWriter<File>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.0)
     }
 }
 

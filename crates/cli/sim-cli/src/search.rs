@@ -16,6 +16,7 @@ use super::{hashes, interrupt, replay};
 use report::failure::{Failure, Outcome};
 use report::output::{self, bad, progress_bar};
 use report::table::{Cell, Table};
+use types::sync::lock;
 
 /// The search ends when it has found this many failures: more of the same would help nobody.
 pub const FAILURES_MAX: usize = 10;
@@ -151,11 +152,6 @@ impl Search {
             ..Campaign::ended(Kind::Sim, begun)
         }
     }
-}
-
-/// A thread that panicked outside a run has said so; what was found until then still counts.
-pub(super) fn lock<T>(found: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
-    found.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
 }
 
 impl Found {

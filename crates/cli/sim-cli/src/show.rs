@@ -7,10 +7,11 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use clap::Args;
-use report::failure::{Failure, Outcome, chain};
+use report::failure::{Failure, Outcome};
 use report::input::{InputError, decode_stream};
 use report::output;
 use trace::{Filter, Format, Kind, OpId, Reader, ShowError};
+use types::with_sources;
 use types::{NodeId, Time};
 
 /// `althing sim show`.
@@ -57,7 +58,7 @@ pub fn run(args: &ShowArgs) -> Outcome {
     args.check()?;
     // A pipe can be read only once.
     if !args.nodes.is_empty() && args.file.is_file() {
-        let reader = Reader::new(open()?).map_err(|error| wrong(chain(&error)))?;
+        let reader = Reader::new(open()?).map_err(|error| wrong(with_sources(&error)))?;
         check_nodes(&args.nodes, &reader.header().nodes)?;
     }
     let exports = [(Format::Perfetto, &args.perfetto), (Format::ShiViz, &args.shiviz)];
@@ -79,7 +80,7 @@ pub fn run(args: &ShowArgs) -> Outcome {
         }
         // Whoever reads us has seen enough.
         Err(ShowError::Write(error)) if error.kind() == io::ErrorKind::BrokenPipe => Ok(ExitCode::SUCCESS),
-        Err(error) => Err(wrong(chain(&error))),
+        Err(error) => Err(wrong(with_sources(&error))),
     }
 }
 
@@ -97,7 +98,7 @@ fn export(
     let mut out = BufWriter::new(File::create(path).map_err(unwritten)?);
     let counts = trace::export(format, input, filter, &mut out).map_err(|error| match error {
         ShowError::Write(error) => unwritten(error),
-        error => wrong(chain(&error)),
+        error => wrong(with_sources(&error)),
     })?;
     io::Write::flush(&mut out).map_err(unwritten)?;
     Ok(counts)

@@ -15,11 +15,12 @@ use sim_consensus::{DiskFault, Options, ProtocolName};
 use types::NodeId;
 
 use super::ledger::LedgerArgs;
-use super::search::{broken_cell, lock};
+use super::search::broken_cell;
 use super::{JOBS_MAX, count, interrupt, thread_count};
 use report::failure::{Failure, Outcome};
 use report::output::{self, progress_bar};
 use report::table::{Cell, Table};
+use types::sync::lock;
 
 /// More findings than this help nobody.
 const FINDINGS_MAX: usize = 20;

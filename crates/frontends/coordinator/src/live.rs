@@ -2,13 +2,14 @@
 
 use std::fmt::Display;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::time::Duration;
 
 use schemars::JsonSchema;
 use serde::Deserialize;
 use spans::{Kind, Span};
 use tokio::sync::{mpsc, oneshot, watch};
+use types::sync::lock;
 
 use crate::operation::{Operation, Target};
 use crate::participant::Script;
@@ -91,7 +92,7 @@ impl Live {
     }
 
     pub fn record(&self) -> MutexGuard<'_, Record> {
-        self.record.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.record)
     }
 
     /// A span for a step that the transaction's task takes for the last request.
@@ -103,7 +104,7 @@ impl Live {
     }
 
     fn trace(&self) -> MutexGuard<'_, Option<spans::Context>> {
-        self.trace.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.trace)
     }
 
     /// Does nothing if the transaction is no longer active.

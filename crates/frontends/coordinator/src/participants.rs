@@ -1,10 +1,11 @@
 //! Finds the participant for a name, and keeps its connections for the length of an epoch.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use kv::KeyValue;
 use service_kit::{ApiError, Host, Identity, Store, ops};
+use types::sync::lock;
 
 use crate::keyspace::Keyspaces;
 use crate::operation::Target;
@@ -98,7 +99,7 @@ impl Participants {
     }
 
     fn opened(&self) -> MutexGuard<'_, BTreeMap<String, Opened>> {
-        self.resources.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.resources)
     }
 }
 

@@ -11,7 +11,6 @@ use serving::http::Body;
 use serving::prometheus::{Collector, Text};
 use serving::routes::{Access, Methods, Outcome, handler};
 use spans::Span;
-use tokio::time::Instant;
 
 use crate::api::message::{Call, FORWARD, Head, Reply, unknown_outcome};
 use crate::api::openapi;
@@ -127,15 +126,8 @@ impl Coordinator {
 
     async fn serve(&self, caller: Caller, request: Request<Body>) -> Result<Reply, ApiError> {
         let call = Coordinator::read(caller, request).await?;
-        let give_up = Instant::now() + LEADER_WAIT;
-        loop {
-            match self.ask_leader(&call).await {
-                Err(error) if error.status == StatusCode::SERVICE_UNAVAILABLE && Instant::now() < give_up => {
-                    tokio::time::sleep(LEADER_RETRY_DELAY).await;
-                }
-                result => return result,
-            }
-        }
+        let lacks_leader = |error: &ApiError| error.status == StatusCode::SERVICE_UNAVAILABLE;
+        timing::retry_until(LEADER_WAIT, LEADER_RETRY_DELAY, || self.ask_leader(&call), lacks_leader).await
     }
 
     async fn ask_leader(&self, call: &Call) -> Result<Reply, ApiError> {

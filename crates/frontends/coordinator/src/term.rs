@@ -2,11 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use service_kit::{ApiError, Feature, Host, Store};
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
+use types::sync::lock;
 
 use crate::admission::{Census, UNCONTENDED_MAX};
 use crate::journal::{End, Fence, Journal};
@@ -247,7 +248,7 @@ impl Term {
 
     /// Open transactions whose record cannot be read. They may have committed, so their branches are left alone.
     pub fn unreadable(&self) -> MutexGuard<'_, BTreeSet<TransactionId>> {
-        self.unreadable.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.unreadable)
     }
 
     /// Whether the branch is ours, and no open transaction will finish it. That includes a branch that its transaction has
@@ -277,7 +278,7 @@ impl Term {
     }
 
     pub fn scans(&self) -> MutexGuard<'_, BTreeMap<Target, Scan>> {
-        self.scans.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.scans)
     }
 
     fn with_census(
@@ -288,7 +289,7 @@ impl Term {
         if open.len() < UNCONTENDED_MAX {
             return Ok(());
         }
-        let mut census = self.census.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut census = lock(&self.census);
         census.take_if(|census| census.is_outdated());
         check(census.get_or_insert_with(|| {
             let mut census = Census::new();
@@ -326,6 +327,6 @@ impl Term {
     }
 
     fn table(&self) -> MutexGuard<'_, HashMap<TransactionId, Arc<Live>>> {
-        self.open.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.open)
     }
 }

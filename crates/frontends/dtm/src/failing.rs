@@ -1,11 +1,12 @@
 //! The transactions whose calls keep failing, for `doctor`.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
 use saga::Transaction;
 use serving::health::Condition;
+use types::sync::lock;
 
 /// A service that restarts is back sooner.
 const FAILING_FOR_MAX: Duration = Duration::from_secs(30);
@@ -52,7 +53,7 @@ impl Failing {
     }
 
     fn failures(&self) -> MutexGuard<'_, BTreeMap<String, Failure>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.0)
     }
 }
 

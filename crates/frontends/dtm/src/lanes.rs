@@ -2,10 +2,11 @@
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use saga::Answer;
 use tokio::sync::Semaphore;
+use types::sync::lock;
 
 /// So that a takeover of many transactions does not use up the member's sockets.
 const CALLS_MAX: usize = 512;
@@ -63,16 +64,13 @@ impl Lanes {
     }
 
     pub(crate) fn forget_idle(&self) {
-        self.lanes
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .retain(|_, lane| Arc::strong_count(lane) > 1);
+        lock(&self.lanes).retain(|_, lane| Arc::strong_count(lane) > 1);
     }
 
     fn lane(&self, user: Option<&str>, destination: Option<&str>, calls_max: usize) -> Arc<Lane> {
         let key = (user.map(str::to_owned), destination.map(str::to_owned));
         let new = || Arc::new(Lane { permits: Semaphore::new(calls_max), is_failing: false.into() });
-        self.lanes.lock().unwrap_or_else(PoisonError::into_inner).entry(key).or_insert_with(new).clone()
+        lock(&self.lanes).entry(key).or_insert_with(new).clone()
     }
 }
 

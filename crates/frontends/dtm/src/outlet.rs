@@ -2,7 +2,7 @@
 
 mod legacy;
 
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 use std::time::Duration;
 
 use kv::{Scope, Verb};
@@ -11,6 +11,7 @@ use service_kit::outbox::{Destination, Message, Outlet, Queued, Subscriber, Topi
 use service_kit::{ApiError, Feature, Host, Identity};
 use serving::routes::Pending;
 use tokio::time::Instant;
+use types::sync::lock;
 
 use crate::delivery::{CatalogSource, Delivery, without_password};
 use crate::error::DtmError;
@@ -38,7 +39,7 @@ impl TopicOutlet {
     }
 
     fn forget_idle_lanes(&self) {
-        let mut forgotten_at = self.lanes_forgotten_at.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut forgotten_at = lock(&self.lanes_forgotten_at);
         if forgotten_at.elapsed() > FORGET_LANES_EVERY {
             *forgotten_at = Instant::now();
             self.lanes.forget_idle();

@@ -3,12 +3,13 @@
 //! It is in memory only: after a change of leader, each call is a trace of its own.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use rpc::{Codec, Method};
 use service_kit::{Host, Store};
 use spans::Context;
+use types::sync::lock;
 
 /// Tells a member the parent for a gid.
 const SHARE: Method<(String, Context), ()> = Method::new("dtm-trace", Codec::JSON, Codec::EMPTY);
@@ -60,6 +61,6 @@ impl Parents {
     }
 
     fn lock(&self) -> MutexGuard<'_, Generations> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.0)
     }
 }

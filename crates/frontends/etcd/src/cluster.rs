@@ -4,7 +4,7 @@
 //! address, a second learner. What takes the leader's knowledge, the leader judges.
 
 use std::collections::BTreeSet;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use consensus::{Change, ChangeRefusal, Refusal, Standing};
 use etcd_proto::etcdserverpb as pb;
@@ -59,7 +59,7 @@ pub(crate) async fn member_add(
     if !request.is_learner && standby_of.is_none() {
         check_new_voter(context).await?;
     }
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    let now = timing::unix_now();
     let node = node::added_member_id(&peer_urls, context.handle.cluster_id(), now.as_nanos());
     let member = MemberContext::at(peer_urls.clone()).to_bytes();
     let change = match request.is_learner || standby_of.is_some() {

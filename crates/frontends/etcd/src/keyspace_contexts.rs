@@ -1,12 +1,13 @@
 //! The services' state for each etcd keyspace other than `default`, from its creation to its deletion.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::{Arc, RwLock};
 use std::time::Duration;
 
 use keyspaces::{DEFAULT, ETCD, KeyspaceError, Keyspaces, OpenKeyspace};
 use serving::Tasks;
 use serving::prometheus::Collectors;
+use types::sync::IgnorePoison;
 
 use crate::background;
 use crate::config::ServerConfig;
@@ -28,7 +29,7 @@ impl Contexts {
 
     /// The contexts that run now.
     pub(crate) fn all(&self) -> Vec<Arc<ServerContext>> {
-        let others = self.others.read().unwrap_or_else(PoisonError::into_inner);
+        let others = self.others.read().ignore_poison();
         [&self.default].into_iter().chain(others.values()).cloned().collect()
     }
 
@@ -37,7 +38,7 @@ impl Contexts {
         if name == DEFAULT {
             return Ok(self.default.clone());
         }
-        if let Some(context) = self.others.read().unwrap_or_else(PoisonError::into_inner).get(name) {
+        if let Some(context) = self.others.read().ignore_poison().get(name) {
             return Ok(context.clone());
         }
         let keyspaces =
@@ -70,7 +71,7 @@ impl Contexts {
         let (name, group) = (open.keyspace.name.clone(), open.groups[0].clone());
         let handle = group.kv()?.clone();
         let quota_bytes = keyspaces::quota_bytes(&open.keyspace).unwrap_or(self.default.config.quota_bytes);
-        let mut others = self.others.write().unwrap_or_else(PoisonError::into_inner);
+        let mut others = self.others.write().ignore_poison();
         if let Some(context) =
             others.get(&name).filter(|context| context.handle.cluster_id() == handle.cluster_id())
         {
@@ -97,9 +98,6 @@ impl Contexts {
     }
 
     fn forget(&self, context: &Arc<ServerContext>) {
-        self.others
-            .write()
-            .unwrap_or_else(PoisonError::into_inner)
-            .retain(|_, other| !Arc::ptr_eq(other, context));
+        self.others.write().ignore_poison().retain(|_, other| !Arc::ptr_eq(other, context));
     }
 }

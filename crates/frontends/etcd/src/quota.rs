@@ -6,14 +6,15 @@
 //! The files shrink later. That goes at full speed when a client asks for a defragmentation, or when a compaction leaves them larger than
 //! the quota and mostly garbage. Otherwise it goes slowly, when `garbage.rs` finds it due.
 
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use kv_store::{DefragmentError, Handle};
 use serving::Shutdown;
 use tokio::sync::{Notify, oneshot};
 use tonic::Status;
+use types::sync::lock;
 
 use crate::errors;
 use crate::garbage::Garbage;
@@ -100,13 +101,13 @@ impl Quota {
     /// Asks for a defragmentation that begins after this call. It goes on if the caller stops waiting.
     pub(crate) async fn defragment(&self) -> Result<(), Status> {
         let (reply, outcome) = oneshot::channel();
-        self.waiting.lock().unwrap_or_else(PoisonError::into_inner).push(reply);
+        lock(&self.waiting).push(reply);
         self.wake.notify_one();
         outcome.await.map_err(|_| errors::STOPPED)?.map_err(errors::of_defragment)
     }
 
     fn take_waiting(&self) -> Vec<Reply> {
-        std::mem::take(&mut self.waiting.lock().unwrap_or_else(PoisonError::into_inner))
+        std::mem::take(&mut lock(&self.waiting))
     }
 }
 

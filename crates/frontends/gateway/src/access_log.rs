@@ -10,9 +10,9 @@ use http::{HeaderMap, header};
 use metrics::Counter;
 use os::LogFile;
 use serde::Serialize;
+use types::sync::lock;
 
 use crate::message::credentials;
-use crate::util::lock;
 
 const BUFFER_BYTES_MAX: usize = 8 << 20;
 /// Of one header, so that a client cannot fill the log faster than others.

@@ -8,8 +8,7 @@ use std::time::Duration;
 
 use budget::memory::{self, Buffer};
 use bytes::Bytes;
-
-use crate::util::lock;
+use types::sync::lock;
 
 const MEASURE_EVERY: Duration = Duration::from_millis(500);
 

@@ -2,12 +2,13 @@
 //!
 //! hyper doubles the buffer whenever a read fills it, and keeps it while the transfer stalls. Shorter reads keep it at 32 KiB.
 
-use std::io::{self, IoSlice};
+use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use serving::{HookedIo, Hooks};
+use tokio::io::{AsyncRead, ReadBuf};
 
 use crate::memory::{Pool, Reservation};
 use crate::util::Stream;
@@ -18,16 +19,17 @@ const LARGE_BUFFER_BYTES: usize = 384 << 10;
 /// Of all such connections of clients together, and again of those to backends.
 pub(crate) const READ_BUFFERS_BYTES_MAX: usize = 24 << 20;
 
-pub(crate) struct LimitedReads {
-    stream: Stream,
+pub(crate) type LimitedReads = HookedIo<Stream, ReadLimit>;
+
+pub(crate) struct ReadLimit {
     /// `None`: no limit.
     pool: Option<Arc<Pool>>,
     large_buffer: Option<Reservation>,
 }
 
-impl LimitedReads {
-    pub(crate) fn new(stream: Stream, pool: Option<Arc<Pool>>) -> LimitedReads {
-        LimitedReads { stream, pool, large_buffer: None }
+impl ReadLimit {
+    pub(crate) fn new(pool: Option<Arc<Pool>>) -> ReadLimit {
+        ReadLimit { pool, large_buffer: None }
     }
 
     /// hyper's buffer has been freed.
@@ -36,48 +38,27 @@ impl LimitedReads {
     }
 }
 
-impl AsyncRead for LimitedReads {
-    fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        let LimitedReads { stream, pool, large_buffer } = self.get_mut();
+impl Hooks for ReadLimit {
+    fn poll_read(
+        &mut self,
+        stream: Pin<&mut impl AsyncRead>,
+        cx: &mut Context<'_>,
+        buf: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        let ReadLimit { pool, large_buffer } = self;
         if let Some(pool) =
             pool.as_ref().filter(|_| buf.remaining() > SMALL_READ_BYTES_MAX && large_buffer.is_none())
         {
             *large_buffer = pool.try_reserve(LARGE_BUFFER_BYTES);
             if large_buffer.is_none() {
                 let mut start = ReadBuf::new(buf.initialize_unfilled_to(SMALL_READ_BYTES_MAX));
-                ready!(Pin::new(stream).poll_read(cx, &mut start))?;
+                ready!(stream.poll_read(cx, &mut start))?;
                 let count = start.filled().len();
                 buf.advance(count);
                 return Poll::Ready(Ok(()));
             }
         }
-        Pin::new(stream).poll_read(cx, buf)
-    }
-}
-
-impl AsyncWrite for LimitedReads {
-    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.stream).poll_write(cx, bytes)
-    }
-
-    fn poll_write_vectored(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        slices: &[IoSlice<'_>],
-    ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.stream).poll_write_vectored(cx, slices)
-    }
-
-    fn is_write_vectored(&self) -> bool {
-        self.stream.is_write_vectored()
-    }
-
-    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_flush(cx)
-    }
-
-    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_shutdown(cx)
+        stream.poll_read(cx, buf)
     }
 }
 
@@ -93,11 +74,11 @@ mod tests {
         for expected in [100_000, SMALL_READ_BYTES_MAX] {
             let (near, mut far) = tokio::io::duplex(100_000);
             far.write_all(&vec![1; 100_000]).await.unwrap();
-            let mut near = LimitedReads::new(Box::new(near), Some(pool.clone()));
+            let mut near = HookedIo::new(near, ReadLimit::new(Some(pool.clone())));
             assert_eq!(near.read(&mut vec![0; 100_000]).await.unwrap(), expected);
             connections.push(near);
         }
-        connections[0].release();
+        connections[0].hooks.release();
         assert_eq!(pool.used_bytes(), 0);
     }
 }

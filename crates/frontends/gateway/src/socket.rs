@@ -17,8 +17,7 @@ use tokio::io::{AsyncRead, AsyncWrite, Interest, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::task::{AbortHandle, coop, unconstrained};
-
-use crate::util::lock;
+use types::sync::lock;
 
 /// More than this is written at once, without a copy.
 const DEFERRED_BYTES_MAX: usize = 4096;

@@ -1,7 +1,7 @@
 //! The clock, locks and streams that the whole crate uses.
 
 use std::net::{IpAddr, Ipv6Addr};
-use std::sync::{LazyLock, Mutex, MutexGuard, PoisonError};
+use std::sync::LazyLock;
 use std::time::Instant;
 
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -26,11 +26,6 @@ pub(crate) fn now() -> Time {
 /// A time of [`now`]'s clock, as tokio's timers take it.
 pub(crate) fn instant(time: Time) -> tokio::time::Instant {
     (*LazyLock::force(&START) + time.since(Time::default())).into()
-}
-
-/// Locks even after a panic: one failed request must not take the others down.
-pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// What one client controls: an IPv4 address, or a /64 of IPv6.

@@ -3,9 +3,10 @@
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 
 use encryption::{FileReader, FileWriter, Keyring};
+use types::sync::lock;
 
 use crate::silences::Silence;
 use crate::state::{Monitor, now_ms};
@@ -73,7 +74,7 @@ impl Monitor {
     /// A failure is only logged: a bad disk may be the very thing to silence.
     pub(crate) async fn save_silences(self: Arc<Self>) {
         let save = move || {
-            let mut file = self.file.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut file = lock(&self.file);
             let silences = self.state().silences.all();
             file.write(silences)
         };

@@ -3,13 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasher, RandomState};
 use std::path::Path;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use anomaly::{Cause, EventLog, Observer};
 use encryption::Keyring;
 use service_kit::Host;
 use tokio::sync::Notify;
+use types::sync::lock;
 
 use crate::silence_file::SilenceFile;
 use crate::silences::Silences;
@@ -76,7 +76,7 @@ impl Monitor {
     }
 
     pub(crate) fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.state)
     }
 
     /// This member's name, or its id until the cluster has learnt that.
@@ -92,5 +92,5 @@ pub(crate) fn name_or_id(name: String, id: u64) -> String {
 }
 
 pub(crate) fn now_ms() -> u64 {
-    SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |time| time.as_millis() as u64)
+    timing::unix_now().as_millis() as u64
 }

@@ -1,7 +1,7 @@
 //! How an agent learns the rights of a local client: it shows the client's credentials to a member.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use base64::Engine;
@@ -11,6 +11,7 @@ use http::{HeaderMap, HeaderValue, Request, StatusCode};
 use kv::Policy;
 use service_kit::{ApiError, json};
 use types::Wire;
+use types::sync::lock;
 
 use crate::feed::{BASE_PATH, MemberClient};
 
@@ -31,7 +32,7 @@ impl KnownCallers {
     /// Records a member's verdict, or returns the last one if there is none.
     pub fn or_last_known(&self, credentials: &HeaderMap, verdict: Verdict) -> Verdict {
         let key = CREDENTIAL_HEADERS.map(|name| Some(credentials.get(name)?.as_bytes().to_vec()));
-        let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = lock(&self.0);
         match &verdict {
             Err(error) if error.status == StatusCode::SERVICE_UNAVAILABLE => {
                 return known.get(&key).cloned().unwrap_or(verdict);

@@ -1,11 +1,12 @@
 //! The services that clients look up and that have no healthy instance. One that nobody asks for harms no client, and is not reported.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
 use service_catalog::{Catalog, Status, list_command};
 use serving::health::{Condition, Report};
+use types::sync::lock;
 
 /// How long after the last lookup a service is reported.
 const REPORTED_FOR: Duration = Duration::from_secs(30);
@@ -36,7 +37,7 @@ impl Unserved {
     }
 
     fn lookups(&self) -> MutexGuard<'_, BTreeMap<String, Instant>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.0)
     }
 }
 

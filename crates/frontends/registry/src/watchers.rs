@@ -1,10 +1,11 @@
 //! Wakes the blocking queries that a change concerns. The others cost a write nothing.
 
 use std::collections::HashMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 
 use kv::Revision;
 use tokio::sync::watch;
+use types::sync::lock;
 
 use crate::state::{ENTRIES, State, Update};
 
@@ -88,7 +89,7 @@ impl Watchers {
     }
 
     fn topics(&self) -> MutexGuard<'_, HashMap<Topic, watch::Sender<()>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.0)
     }
 }
 

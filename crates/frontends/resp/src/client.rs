@@ -1,19 +1,16 @@
 //! What other tasks may know of a connection, and how they reach it.
 
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::{Context, Poll, Waker};
 use std::time::Instant;
 
 use bytes::Bytes;
 use redis::Commands;
+use types::sync::lock;
 
 /// A subscriber, tracking client or monitor that is this far behind is disconnected.
 pub(crate) const PUSH_BACKLOG_MAX: usize = 32 << 20;
-
-pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
 
 /// Something for a connection to act on.
 #[derive(Debug)]

@@ -5,9 +5,9 @@ use std::time::Instant;
 
 use redis::args::is;
 use redis::{Error, Keys, Output, Request, Result, Route, Spec, flag, table};
+use types::sync::lock;
 
 use crate::batches::propose;
-use crate::client::lock;
 use crate::commands;
 use crate::delivery::{deliver_messages, fail, flush};
 use crate::pipeline::{Step, Transaction, is_subscription};

@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 use redis_store::Listener;
 use serving::health::{Condition, ErrorKind, Report, Requests, Wait};
 use tokio::time::sleep;
+use types::sync::lock;
 
-use crate::client::lock;
 use crate::hub::Hub;
 
 const INTERVAL: Duration = Duration::from_millis(500);

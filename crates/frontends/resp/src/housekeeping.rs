@@ -9,8 +9,9 @@ use redis::{Batch, ORIGIN_TIMEOUT_MS, Request};
 use redis_store::{Mode, layout_of};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
+use types::sync::lock;
 
-use crate::client::{Mail, lock};
+use crate::client::Mail;
 use crate::endpoints::Endpoint;
 use crate::health;
 use crate::hub::Hub;

@@ -15,8 +15,9 @@ use service_kit::Host;
 use serving::{FairShare, Traffic};
 use tokio::sync::watch;
 use types::NodeId;
+use types::sync::lock;
 
-use crate::client::{Client, Mail, lock};
+use crate::client::{Client, Mail};
 use crate::followers::Followers;
 use crate::shards::{ShardLink, Shards};
 use crate::statistics::{SlowEntry, Statistics, abbreviated, redacted};

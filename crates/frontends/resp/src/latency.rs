@@ -5,8 +5,8 @@ use std::sync::Mutex;
 use std::time::Duration;
 
 use redis_store::unix_ms;
+use types::sync::lock;
 
-use crate::client::lock;
 use crate::statistics::Count;
 
 /// The last bucket ends at about a minute, and takes whatever is longer.

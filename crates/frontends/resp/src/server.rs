@@ -13,8 +13,8 @@ use serving::routes::Pending;
 use serving::{Acceptor, Handler, Listener, Peer, Shutdown, Stream, Tasks, Traffic};
 use tokio::io::AsyncWriteExt;
 use tokio::sync::watch;
+use types::sync::lock;
 
-use crate::client::lock;
 use crate::connection::Connection;
 use crate::housekeeping;
 use crate::hub::Hub;

@@ -7,9 +7,10 @@ use redis::{Batch, ClientId, Commands, Error, Output, Result, Spec};
 use redis_store::RedisModel;
 use serving::Peer;
 use tokio::sync::watch;
+use types::sync::lock;
 
 use crate::access::Login;
-use crate::client::{Client, lock};
+use crate::client::Client;
 use crate::followers::{self, Capabilities};
 use crate::hub::Hub;
 use crate::pipeline::{Pipeline, Transaction};

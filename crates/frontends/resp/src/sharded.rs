@@ -5,9 +5,9 @@ use std::time::{Duration, Instant};
 use futures_util::future::join_all;
 use redis::{Commands, Error, Outcome, Output, Result, Route, Spec, flag, parse_i64, slot_of};
 use redis_store::Mode;
+use types::sync::lock;
 
 use crate::batches::{Failure, execute};
-use crate::client::lock;
 use crate::delivery::fail;
 use crate::moves::{PAUSE_MAX, WAIT_MAX, follow_layout};
 use crate::pipeline::is_subscription;

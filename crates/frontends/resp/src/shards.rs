@@ -9,8 +9,7 @@ use redis::{DbKey, SLOTS};
 use redis_store::Link;
 use tokio::sync::Notify;
 use types::NodeId;
-
-use crate::client::lock;
+use types::sync::lock;
 
 /// The most keys that are reported as used between two reports. Eviction is approximate, so the rest can be left out.
 const USED_KEYS_MAX: usize = 4_096;

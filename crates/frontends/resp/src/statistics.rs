@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use redis::args::is;
 use redis::{Spec, table};
+use types::sync::lock;
 
-use crate::client::lock;
 use crate::latency::{Histogram, Spikes};
 
 /// Scripts can make up error codes, so only this many are counted apart.

@@ -1,7 +1,7 @@
 //! Serves a keyspace's port, whether or not the keyspace exists yet. A member without a replica relays the connection to a host.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use bytes::BytesMut;
@@ -16,6 +16,7 @@ use tls::rustls::pki_types::CertificateDer;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::watch;
 use tokio::time::timeout;
+use types::sync::lock;
 use znode_store::Store;
 
 use crate::client::{Client, HANDSHAKE_TIMEOUT};
@@ -129,7 +130,7 @@ impl Ports {
     }
 
     fn services(&self) -> MutexGuard<'_, BTreeMap<String, Current>> {
-        self.services.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.services)
     }
 }
 

@@ -4,10 +4,11 @@ use std::collections::BTreeMap;
 use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use bytes::Bytes;
 use storage::{Engine, EngineError};
+use types::sync::lock;
 use types::{Buggify, Epoch, Slot, WallTime, Wire, buggify};
 
 use crate::alarm::{self, Raised};
@@ -152,7 +153,7 @@ impl<E: Engine> Reader<E> {
     }
 
     pub(crate) fn locks(&self) -> MutexGuard<'_, Locks> {
-        self.shared.locks.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.shared.locks)
     }
 
     pub(crate) fn meter(&self) -> &Meter {
@@ -558,6 +559,6 @@ impl<E: Engine> Reader<E> {
     }
 
     fn lock(&self) -> MutexGuard<'_, Latest<E::View>> {
-        self.shared.latest.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.shared.latest)
     }
 }

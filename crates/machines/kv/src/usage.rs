@@ -14,7 +14,7 @@ mod stored;
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 
 use state_machine::Feature;
 use storage::{Engine, EngineError, View};
@@ -26,6 +26,7 @@ use crate::meta::Meta;
 use crate::record::{OldPair, Pair};
 use crate::store::Store;
 use stored::Stored;
+use types::sync::lock;
 
 /// Charged for sessions, members, users and roles together. An empty store is not of size 0, as in etcd.
 const BASE_BYTES: u64 = 4096;
@@ -180,7 +181,7 @@ impl Meter {
     }
 
     pub(crate) fn update<T>(&self, change: impl FnOnce(&mut Ledger) -> T) -> T {
-        let mut ledger = self.ledger.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut ledger = lock(&self.ledger);
         let result = change(&mut ledger);
         self.publish(&ledger);
         result

@@ -7,10 +7,11 @@ pub(crate) mod scripts;
 
 use std::ops::{Deref, DerefMut};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
+use std::sync::{Arc, Mutex, MutexGuard, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use std::task::{Context, Poll, Waker};
 
 use types::Rng;
+use types::sync::{IgnorePoison, lock};
 
 use self::cost::scanned_bytes;
 use self::scripts::{Interpreter, read_only_callable};
@@ -67,7 +68,7 @@ impl Reader {
 
     /// The state, once no entry is being applied.
     pub fn lock(&self) -> StateGuard<'_> {
-        StateGuard(self.0.state.read().unwrap_or_else(PoisonError::into_inner))
+        StateGuard(self.0.state.read().ignore_poison())
     }
 
     /// A copy of the state that later entries neither change nor wait for. It shares the keys, so it is cheap to take.
@@ -126,16 +127,13 @@ impl Reader {
     }
 
     pub(crate) fn write(&self) -> WriteGuard<'_> {
-        WriteGuard {
-            state: self.0.state.write().unwrap_or_else(PoisonError::into_inner),
-            _wake: WakeOnDrop(&self.0),
-        }
+        WriteGuard { state: self.0.state.write().ignore_poison(), _wake: WakeOnDrop(&self.0) }
     }
 }
 
 impl Shared {
     fn waiting(&self) -> MutexGuard<'_, Vec<Waker>> {
-        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.waiting)
     }
 }
 

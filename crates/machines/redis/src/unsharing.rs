@@ -3,7 +3,9 @@
 //! A write copies its leaf of the key tree while a snapshot shares it. The allocator returns only whole pages, so the few leaves that no write
 //! has reached would keep nearly all the memory of the old tree. Once many leaves are copied, the others are therefore copied too.
 
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Mutex, Weak};
+
+use types::sync::{IgnorePoison, lock};
 
 use crate::garbage::Garbage;
 use crate::state::State;
@@ -44,14 +46,13 @@ fn next_sample(state: &State) -> u64 {
 
 impl Unsharing {
     pub(crate) fn watch(&self, snapshot: &Arc<State>) {
-        *self.watched.lock().unwrap_or_else(PoisonError::into_inner) =
-            Some((Arc::downgrade(snapshot), next_sample(snapshot)));
+        *lock(&self.watched) = Some((Arc::downgrade(snapshot), next_sample(snapshot)));
     }
 
     /// Plans a pass if writes have copied many leaves of the watched snapshot.
     #[inline]
     pub(crate) fn after_writes(&mut self, state: &State) {
-        let watched = self.watched.get_mut().unwrap_or_else(PoisonError::into_inner);
+        let watched = self.watched.get_mut().ignore_poison();
         if self.pass.is_some() {
             return;
         }

@@ -1,10 +1,11 @@
 //! One member's nodes and connections, behind one lock.
 
 use std::ops::{Bound, Deref, DerefMut};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::Waker;
 
 use bytes::Bytes;
+use types::sync::lock;
 use types::{Time, Wire};
 
 use crate::clients::{Clients, CloseReason, ConnectionInfo};
@@ -70,7 +71,7 @@ pub struct Export {
 
 impl Replica {
     pub(crate) fn lock(&self) -> Guard<'_> {
-        Guard { replica: self, shared: Some(self.0.lock().unwrap_or_else(PoisonError::into_inner)) }
+        Guard { replica: self, shared: Some(lock(&self.0)) }
     }
 
     /// The sessions that were heard since the last call; `None` if there are none. Ask the leader its question, and then call

@@ -15,8 +15,9 @@ use streams::Cut;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::Instant;
 use types::Slot;
+use types::sync::lock;
 
-use crate::{Archive, lock};
+use crate::Archive;
 
 const NOTICE: Method<FullNotice, bool> = Method::new("archive.notice-with-clock", Codec::WIRE, Codec::WIRE);
 /// Release 0.4.0 has only this one, and takes ids for times.

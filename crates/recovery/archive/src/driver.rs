@@ -11,12 +11,13 @@ use recovery_core::archive::{self as core, Change, FileName, Layout};
 use streams::{Cut, Entries, ReadError};
 use tokio::task::{JoinError, JoinSet};
 use tokio::time::Instant;
+use types::sync::lock;
 use types::{NodeId, Slot, Time};
 
 use crate::board::Heard;
 use crate::opening::Opened;
 use crate::uploads::{Uploaded, Uploads};
-use crate::{Archive, Error, lock};
+use crate::{Archive, Error};
 
 /// All reads that are under way together ask for about this much, and each for no less than the minimum.
 const READING_BYTES: u64 = 8 << 20;

@@ -7,13 +7,14 @@ use std::time::Duration;
 
 use api_types::backup::archive::ArchiveStatus;
 use recovery_core::archive::{Cause, Home, Index, millis};
-use report::failure::chain;
 use serving::health::{Condition, Report};
 use timeline::{marker, time};
 use tokio::time::Instant;
+use types::sync::lock;
+use types::with_sources;
 
 use crate::opening::reason;
-use crate::{Archive, Error, lock};
+use crate::{Archive, Error};
 
 /// An unplanned fork is reported for the retention, and no longer than this.
 const FORK_NOTICE_MAX: Duration = Duration::from_secs(24 * 3600);
@@ -137,7 +138,7 @@ impl Archive {
             if let Some(own) = own {
                 match self.rivals_of(&own).await {
                     Ok(rivals) => lock(&self.findings).rivals = rivals,
-                    Err(error) => tracing::debug!("cannot survey the destination: {}", chain(&error)),
+                    Err(error) => tracing::debug!("cannot survey the destination: {}", with_sources(&error)),
                 }
             }
             rest = (SURVEY_INTERVALS * self.configured.interval)

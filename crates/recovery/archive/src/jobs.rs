@@ -10,14 +10,15 @@ use keyspaces::export::{Chunks, Export};
 use recovery_core::archive::Index;
 use recovery_core::archive::index::{Copy, Merge};
 use recovery_core::archive::writer::{Count, Done, Job, JobKind, Measured};
-use report::failure::chain;
 use sha2::{Digest, Sha256};
 use streams::{Cluster, Cut};
 use timeline::{Depth, Replayer, Timeline};
 use types::Slot;
+use types::sync::lock;
+use types::with_sources;
 
 use crate::driver::{Driver, Event};
-use crate::{Archive, Error, lock};
+use crate::{Archive, Error};
 
 const COUNT_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -120,7 +121,7 @@ async fn merge(timeline: &Timeline, merge: &Merge) -> Result<Done, Error> {
         Ok(()) => Ok(Done::Merge(true)),
         // Segments under a key that was withdrawn cannot be merged either.
         Err(error) if error.is_damage() || matches!(error, timeline::Error::Key(_)) => {
-            tracing::error!("segments of the continuous archive stay unmerged: {}", chain(&error));
+            tracing::error!("segments of the continuous archive stay unmerged: {}", with_sources(&error));
             Ok(Done::Merge(false))
         }
         Err(error) => Err(error.into()),

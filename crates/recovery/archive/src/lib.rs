@@ -24,7 +24,7 @@ mod stopping;
 mod uploads;
 
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use config::backup::ArchiveSettings;
@@ -34,9 +34,11 @@ use member::{Context, Setup};
 use metrics::Counter;
 use recovery_core::archive::Bugs;
 use recovery_core::archive::writer::Settings;
-use report::failure::{Failure, chain};
+use report::failure::Failure;
 use streams::Cluster;
 use tokio::time::Instant;
+use types::sync::lock;
+use types::with_sources;
 
 use self::board::Board;
 use self::driver::Driver;
@@ -162,11 +164,7 @@ impl Archive {
     }
 
     fn fail(&self, verb: &str, error: &Error) {
-        tracing::error!("cannot {verb} the continuous archive: {}", chain(error));
+        tracing::error!("cannot {verb} the continuous archive: {}", with_sources(error));
         self.failures.add(1);
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -11,11 +11,12 @@ use recovery_core::archive::writer::{Settings, Stop, Writer};
 use recovery_core::archive::{
     Ancestry, Cause, Decision, FileName, Head, Home, Opening, Origin, Situation, WriterId,
 };
-use report::failure::chain;
 use timeline::{Survey, Timeline, marker, time};
+use types::sync::lock;
+use types::with_sources;
 
 use crate::record::Record;
-use crate::{Archive, Error, lock};
+use crate::{Archive, Error};
 
 /// A timeline that this leader may write to.
 pub(crate) struct Opened {
@@ -72,7 +73,7 @@ impl Archive {
     ) -> Result<Claim, Error> {
         let survey = self.survey().await?;
         for (_, error) in &survey.unreadable {
-            tracing::warn!("the continuous archive leaves a timeline alone: {}", chain(error));
+            tracing::warn!("the continuous archive leaves a timeline alone: {}", with_sources(error));
         }
         match Home::adopt(&survey.holdings, &self.situation()) {
             Some(home) => self.claim(opening, home).await,

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use keyspaces::{Feature, Keyspaces};
 use recovery_core::archive::Ancestry;
-use report::failure::chain;
 use tokio::time::Instant;
+use types::with_sources;
 
 use crate::Error;
 
@@ -53,7 +53,7 @@ pub async fn record_restore(keyspaces: &Keyspaces, ancestry: &Ancestry) {
             match recorded.await {
                 Ok(()) => return,
                 Err(error) => {
-                    tracing::warn!("cannot record the source of the restore yet: {}", chain(&error))
+                    tracing::warn!("cannot record the source of the restore yet: {}", with_sources(&error))
                 }
             }
         } else if Instant::now() >= deadline {

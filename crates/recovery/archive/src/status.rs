@@ -14,8 +14,9 @@ use serving::http::Body;
 use serving::prometheus::{Collector, Text};
 use serving::routes::{Access, Operation, Outcome, Schema, handler};
 use timeline::time;
+use types::sync::lock;
 
-use crate::{Archive, lock};
+use crate::Archive;
 
 /// The answer is an [`ArchiveStatus`] in JSON.
 const STATUS: Method<bool, String> = Method::new("archive.status", Codec::WIRE, Codec::WIRE);

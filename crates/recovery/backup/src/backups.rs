@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use api_types::backup::manifest::Manifest;
@@ -12,6 +12,7 @@ use serving::health::{Condition, Report};
 use serving::prometheus::{Collector, Text};
 use streams::{Basis, Cluster, Count, Moment};
 use tokio::time::Instant;
+use types::sync::lock;
 
 /// A client verifies each file before it asks for the next.
 const OFFER_IDLE_MAX: Duration = Duration::from_secs(300);
@@ -140,7 +141,7 @@ impl Backups {
     }
 
     fn offers(&self) -> MutexGuard<'_, BTreeMap<u64, Offer>> {
-        self.offers.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.offers)
     }
 }
 

@@ -1,7 +1,7 @@
 //! Finds the shards of a keyspace that have lost their quorum, and lets the survivor with the newest log go on alone.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use api_types::backup::repair::{PATH, RepairReport, RepairRequest, ShardReport};
 use futures_util::future::join_all;
@@ -149,9 +149,6 @@ async fn call(
 
 async fn restart(keyspaces: &Keyspaces, group: GroupId, goes_on_alone: bool) -> Result<LogEnd, String> {
     let survey = keyspaces.repair(group, goes_on_alone).await.map_err(|error| error.to_string())?;
-    let started = Instant::now();
-    while keyspaces.group(group).is_none() && started.elapsed() < TIMEOUT {
-        tokio::time::sleep(START_PAUSE).await;
-    }
+    timing::wait_until(TIMEOUT, START_PAUSE, || keyspaces.group(group).is_some()).await;
     Ok((survey.last_epoch, survey.last.0))
 }

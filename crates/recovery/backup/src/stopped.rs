@@ -5,7 +5,7 @@ use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use api_types::backup::manifest::{Entry, Manifest};
 use bytes::Bytes;
@@ -14,11 +14,13 @@ use encryption::Keyring;
 use keyspaces::export::{Export, Exporter, Shards, Stopped};
 use keyspaces::{Catalog, Group, Keyspace, Model, Replica, Survivor};
 use node::{Journal, Survey};
-use report::failure::{Failure, chain};
+use report::failure::Failure;
 use serving::routes::Pending;
 use tempfile::TempDir;
 use tonic::async_trait;
 use types::NodeId;
+use types::sync::IgnorePoison;
+use types::with_sources;
 
 /// Stopped members of one cluster.
 pub struct StoppedMembers {
@@ -72,7 +74,7 @@ impl StoppedMembers {
             member::check_keys(data_dir, keys.as_ref())?;
             copy_member(data_dir, &path).map_err(|error| refuse(&error.to_string()))?;
             let Survivor { member, catalog, .. } =
-                Survivor::open(&path, keys.as_ref()).map_err(|error| refuse(&chain(&error)))?;
+                Survivor::open(&path, keys.as_ref()).map_err(|error| refuse(&with_sources(&error)))?;
             if replicas.iter().any(|(_, other)| other.cluster != member.survey().cluster) {
                 return Err(refuse("it belongs to another cluster"));
             }
@@ -98,7 +100,7 @@ impl StoppedMembers {
                 }
                 match model.open_offline(&stored.path, self.keys.as_ref()) {
                     Ok(opened) => replicas.push((stored.path, opened.survey().clone())),
-                    Err(error) => refusal = chain(&error),
+                    Err(error) => refusal = with_sources(&error),
                 }
             }
         }
@@ -139,7 +141,7 @@ impl Source for StoppedMembers {
             exporter: &*exporter,
             chosen: Mutex::default(),
         };
-        exporter.assemble(&shards).await.map(Some).map_err(|error| Failure::new(chain(&error)))
+        exporter.assemble(&shards).await.map(Some).map_err(|error| Failure::new(with_sources(&error)))
     }
 }
 
@@ -160,7 +162,7 @@ impl Choice {
 impl StoppedShards<'_> {
     fn part(&self, shard: usize, scope: Bytes) -> io::Result<Export> {
         let StoppedShards { members: all, keyspace, .. } = *self;
-        let mut chosen = self.chosen.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut chosen = self.chosen.lock().ignore_poison();
         if let Some(group) = keyspace.and_then(|keyspace| keyspace.groups.get(shard))
             && !chosen.contains_key(&shard)
         {

@@ -4,8 +4,9 @@ use std::error::Error;
 use std::io;
 use std::path::PathBuf;
 
-use report::failure::{Failure, chain};
+use report::failure::Failure;
 use service_kit::OutboundError;
+use types::with_sources;
 
 pub(crate) type Cause = Box<dyn Error + Send + Sync>;
 
@@ -110,7 +111,7 @@ fn is_refusal(error: &(dyn Error + 'static)) -> bool {
 
 impl From<DestinationError> for Failure {
     fn from(error: DestinationError) -> Failure {
-        let failure = Failure::new(chain(&error));
+        let failure = Failure::new(with_sources(&error));
         match error {
             DestinationError::NoManifest { .. } => failure.next("althing snapshot list s3://BUCKET/PREFIX"),
             DestinationError::NoCredentials => failure.next(

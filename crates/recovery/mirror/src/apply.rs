@@ -11,14 +11,15 @@ use recovery_core::mirror::{Moment, Progress, Seal, Shard};
 use state_machine::mirror::{Action, StepNumber};
 use timeline::time::now_ms;
 use tokio::time::Instant;
+use types::sync::lock;
 
+use crate::Result;
 use crate::conform::{Keyspaces, conform};
 use crate::driver::Session;
 use crate::error::Error;
 use crate::parts::default_shard;
 use crate::protocol::decode;
 use crate::relay::{Batch, Item, Kind, Stored};
-use crate::{Result, lock};
 
 /// The relay log is compacted after this many bytes, or after this long.
 const COMPACT_BYTES: u64 = 16 << 20;

@@ -13,13 +13,14 @@ use recovery_core::mirror::Part;
 use report::failure::Failure;
 use streams::{Cut, Point};
 use timeline::{Replayer, Survey, Timeline};
+use types::sync::lock;
 use types::{Fingerprinter, NodeId, Slot};
 
 use crate::error::Error;
 use crate::pages::ArchivedCopy;
 use crate::protocol::{Cursor, Fetch, Fetched, Run};
 use crate::source::Base;
-use crate::{Mirror, Result, lock};
+use crate::{Mirror, Result};
 
 const RUN_BYTES: usize = 4 << 20;
 

@@ -11,6 +11,7 @@ use streams::MirroredDigest as Digest;
 use timeline::time::{millis, now_ms};
 use tokio::sync::oneshot;
 use types::Slot;
+use types::sync::lock;
 
 use crate::api::Comparison;
 use crate::driver::Session;
@@ -18,7 +19,7 @@ use crate::live::Live;
 use crate::parts::group_of;
 use crate::protocol;
 use crate::relay::{Item, Kind, Position};
-use crate::{RETRY_DELAY, Result, lock};
+use crate::{RETRY_DELAY, Result};
 
 const INTERVAL: Duration = Duration::from_secs(3600);
 /// After a comparison that has failed, or found a difference.

@@ -8,13 +8,14 @@ use futures_util::future::BoxFuture;
 use recovery_core::mirror::{Phase, Role, Shard};
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
+use types::sync::lock;
 
 use crate::apply::Garbage;
 use crate::compare::WantedDigest;
 use crate::error::{Error, RelayError};
 use crate::relay::{Relay, Report};
 use crate::source::Source;
-use crate::{Mirror, RETRY_DELAY, Result, lock};
+use crate::{Mirror, RETRY_DELAY, Result};
 
 const LEADER_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// An error is reported once it has lasted this long, since elections on either side cause short ones.

@@ -6,10 +6,11 @@ use http::StatusCode;
 use keyspaces::export::pages::PageError;
 use keyspaces::{KeyspaceError, RELAY, Version};
 use recovery_core::mirror::{PromoteRefusal, Shard, StartRefusal, YieldRefusal};
-use report::failure::{Failure, chain};
+use report::failure::Failure;
 use service_kit::{ApiError, OutboundError};
 use timeline::time;
 use types::WireError;
+use types::with_sources;
 
 use crate::api::UNSAVED;
 use crate::protocol::DIVERGED;
@@ -91,7 +92,7 @@ pub(crate) enum Refusal {
     UnusableSource(#[source] Box<Error>),
     #[error("{}", describe_promote(.0))]
     Promote(PromoteRefusal),
-    #[error("{} ({})", PromoteRefusal::SourceSilent, chain(.0))]
+    #[error("{} ({})", PromoteRefusal::SourceSilent, with_sources(.0))]
     SourceSilent(Box<Error>),
     #[error(transparent)]
     Yield(YieldRefusal),
@@ -225,7 +226,7 @@ impl Error {
 
     /// One line, with all causes.
     pub(crate) fn describe(&self) -> String {
-        chain(self)
+        with_sources(self)
     }
 }
 

@@ -13,11 +13,12 @@ use rpc::{Codec, Method};
 use timeline::time::now_ms;
 use tokio::time::{Instant, sleep};
 use types::Slot;
+use types::sync::lock;
 
 use crate::api::Follower;
 use crate::error::{Error, Refusal};
 use crate::protocol::Cursor;
-use crate::{Mirror, Result, lock};
+use crate::{Mirror, Result};
 
 const NOTICE: Method<Notice, bool> = Method::new("mirror.notice", Codec::WIRE, Codec::WIRE);
 /// The name of the cluster record.

@@ -37,7 +37,7 @@ mod status;
 mod step;
 mod switchover;
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use keyspaces::{Catalog, Feature, Keyspaces};
@@ -91,8 +91,4 @@ impl Mirror {
     fn is_upgraded(&self) -> bool {
         self.keyspaces().has(Feature::StoredFollowers)
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

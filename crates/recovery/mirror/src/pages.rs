@@ -176,10 +176,8 @@ impl Session {
 
     /// Merges the item `sequence` of the relay log. It waits a while for a new keyspace to start.
     pub(crate) async fn apply_page(&self, sequence: u64, keyspace: &str, page: Page) -> Result<()> {
-        let deadline = Instant::now() + self.mirror.timeout();
-        while self.mirror.paged_replica(keyspace).is_err() && Instant::now() < deadline {
-            sleep(RETRY_DELAY / 10).await;
-        }
+        let has_started = || self.mirror.paged_replica(keyspace).is_ok();
+        timing::wait_until(self.mirror.timeout(), RETRY_DELAY / 10, has_started).await;
         let replica = self.mirror.paged_replica(keyspace)?;
         let difference = replica.difference_to(page).await;
         let Some(rows) = difference.map_err(|error| page_error(keyspace, error))? else { return Ok(()) };

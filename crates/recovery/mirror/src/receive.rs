@@ -9,6 +9,7 @@ use recovery_core::mirror::{Moment, Part};
 use state_machine::mirror::Action;
 use streams::Cut;
 use timeline::time::now_ms;
+use types::sync::lock;
 use types::{Fingerprinter, Slot};
 
 use crate::conform::{self, Keyspaces};
@@ -18,7 +19,7 @@ use crate::parts::{default_shard, rings_of, shards_of};
 use crate::protocol::{Fetch, Fetched, Run};
 use crate::relay::{Appender, Head, Item, Kind, PIECE_BYTES, Position, Ring};
 use crate::source::{Base, Source};
-use crate::{RETRY_DELAY, Result, lock};
+use crate::{RETRY_DELAY, Result};
 
 /// One step holds a shard of the mirror for about as long as this many bytes of entries take to apply.
 const STEP_BYTES: usize = 512 << 10;

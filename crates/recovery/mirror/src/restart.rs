@@ -11,11 +11,12 @@ use futures_util::future::join_all;
 use keyspaces::Keyspaces;
 use recovery_core::mirror::{Admission, Follower, Inquiry, RESTART_WAIT, Role, Standing};
 use tokio::time::{Instant, sleep, timeout};
+use types::sync::lock;
 
 use crate::live::Live;
 use crate::protocol::{self, Login};
 use crate::role::applied_role;
-use crate::{Mirror, RETRY_DELAY, Result, lock};
+use crate::{Mirror, RETRY_DELAY, Result};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 

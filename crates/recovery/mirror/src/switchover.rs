@@ -206,11 +206,5 @@ impl Session {
 
 /// Repeats an attempt that an election on either side can make fail. A refusal is final.
 async fn with_retries<T, F: Future<Output = Result<T>>>(attempt: impl Fn() -> F) -> Result<T> {
-    let deadline = Instant::now() + STAGE_TIMEOUT;
-    loop {
-        match attempt().await {
-            Err(error) if !error.is_refusal() && Instant::now() < deadline => sleep(RETRY_DELAY).await,
-            outcome => return outcome,
-        }
-    }
+    timing::retry_until(STAGE_TIMEOUT, RETRY_DELAY, attempt, |error| !error.is_refusal()).await
 }

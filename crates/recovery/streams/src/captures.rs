@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -15,6 +15,7 @@ use keyspaces::{GroupId, RunningGroup};
 use rpc::{Codec, Method, StreamMethod};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
+use types::sync::lock;
 use types::{NodeId, Slot, assert_invariant};
 
 use crate::cluster::Cluster;
@@ -221,7 +222,7 @@ impl Cluster {
     }
 
     fn kept(&self) -> MutexGuard<'_, BTreeMap<(u64, GroupId), Kept>> {
-        self.captures.0.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.captures.0)
     }
 }
 

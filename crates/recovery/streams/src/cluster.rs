@@ -9,7 +9,6 @@ use keyspaces::history::History;
 use keyspaces::{ETCD, GroupId, Keyspace, Keyspaces, RunningGroup};
 use rpc::{Cause, Method};
 use service_kit::Host;
-use tokio::time::Instant;
 use types::{NodeId, Slot};
 
 use crate::captures::Captures;
@@ -161,17 +160,11 @@ impl Cluster {
         slot: Slot,
     ) -> Result<Arc<RunningGroup>, ReplicaError> {
         let replica = self.keyspaces().group(group).ok_or(ReplicaError::Absent)?;
-        let deadline = Instant::now() + APPLY_TIMEOUT;
-        loop {
-            let applied = replica.node.replication().applied;
-            if applied >= slot {
-                return Ok(replica);
-            }
-            if Instant::now() >= deadline {
-                return Err(ReplicaError::Behind { applied: applied.0, wanted: slot.0 });
-            }
-            tokio::time::sleep(POLL_INTERVAL).await;
+        let applied = || replica.node.replication().applied;
+        if !timing::wait_until(APPLY_TIMEOUT, POLL_INTERVAL, || applied() >= slot).await {
+            return Err(ReplicaError::Behind { applied: applied().0, wanted: slot.0 });
         }
+        Ok(replica)
     }
 
     pub(crate) fn call_error(&self, member: NodeId, cause: rpc::CallError) -> CallError {

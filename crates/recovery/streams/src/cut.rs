@@ -9,7 +9,7 @@
 //! before that write began. Neither clocks nor the hold's time limit matter for this: they only decide whether an attempt succeeds.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use consensus::Membership;
@@ -19,6 +19,7 @@ use keyspaces::{Catalog, Feature, GroupId, RunningGroup};
 use node::LogEnd;
 use rpc::{Codec, Method};
 use tokio::time::Instant;
+use types::sync::lock;
 use types::{NodeId, Slot, assert_invariant};
 
 use crate::cluster::Cluster;
@@ -102,7 +103,7 @@ pub(crate) struct Holds(Mutex<BTreeMap<GroupId, Instant>>);
 
 impl Holds {
     fn current(&self) -> MutexGuard<'_, BTreeMap<GroupId, Instant>> {
-        let mut holds = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut holds = lock(&self.0);
         holds.retain(|_, until| *until > Instant::now());
         holds
     }

@@ -4,13 +4,14 @@
 //! which [`MirroredDigest`] covers. That one is polled, since its caller is another cluster's HTTP request.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use keyspaces::GroupId;
 use node::Checkpoint;
 use rpc::{Codec, Method};
 use tokio::sync::watch;
+use types::sync::lock;
 use types::{NodeId, Slot};
 
 use crate::checkpoints::AtLeast;
@@ -140,7 +141,7 @@ impl Cluster {
     }
 
     fn begun_digests(&self) -> MutexGuard<'_, BTreeMap<GroupId, Begun>> {
-        self.mirrored_digests.0.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.mirrored_digests.0)
     }
 }
 

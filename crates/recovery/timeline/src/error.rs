@@ -7,7 +7,8 @@ use destination::DestinationError;
 use encryption::KeyError;
 use recovery_core::archive::index::Event;
 use recovery_core::archive::{Label, Nearest};
-use report::failure::{Failure, chain};
+use report::failure::Failure;
+use types::with_sources;
 
 use crate::time;
 
@@ -228,8 +229,8 @@ impl From<Error> for Failure {
     fn from(error: Error) -> Failure {
         match (error.advice(), error) {
             (_, Error::Destination(error)) => error.into(),
-            (Some(advice), error) => Failure::new(chain(&error)).next(advice),
-            (None, error) => Failure::new(chain(&error)),
+            (Some(advice), error) => Failure::new(with_sources(&error)).next(advice),
+            (None, error) => Failure::new(with_sources(&error)),
         }
     }
 }

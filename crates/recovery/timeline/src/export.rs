@@ -16,8 +16,8 @@ use keyspaces::history::Capture;
 use keyspaces::{Catalog, DEFAULT, Keyspace, Model, SYSTEM};
 use recovery_core::archive::index::Copied;
 use recovery_core::archive::{Ancestry, Choice, FileName, Moment, When};
-use report::failure::chain;
 use tokio::sync::{Mutex, OnceCell};
+use types::with_sources;
 
 use crate::replay::{Shard, failed};
 use crate::{Error, Replayer, Survey, time};
@@ -260,7 +260,7 @@ impl ReplayedShards<'_> {
                 let gaps = std::mem::take(&mut export.gaps);
                 self.replayer.write(exported(&entry.name, export.data), path).await.map(|()| Ok(gaps))
             }
-            Err(error) => Ok(Err(chain(&error))),
+            Err(error) => Ok(Err(with_sources(&error))),
         }
     }
 

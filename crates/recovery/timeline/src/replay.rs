@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use futures_util::stream::{self, BoxStream, StreamExt, TryStreamExt};
@@ -19,6 +19,7 @@ use recovery_core::archive::{
 use report::output;
 use state_machine::Content;
 use tempfile::TempDir;
+use types::sync::lock;
 use types::{Epoch, Slot, Wire};
 
 use crate::pieces::Contents;
@@ -374,8 +375,4 @@ impl Files for Replayer {
 
 pub(crate) fn failed(keyspace: &str, error: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> Error {
     Error::Replay { keyspace: keyspace.to_owned(), source: error.into() }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -9,7 +9,7 @@ use futures_util::stream::{self, StreamExt};
 use recovery_core::archive::{
     Backup, Bugs, Cause, Choice, ChoiceError, Head, Holding, Holdings, Preference, When, WriterId,
 };
-use report::failure::chain;
+use types::with_sources;
 
 use crate::files::PREFIX;
 use crate::{Error, Timeline, time};
@@ -165,7 +165,7 @@ impl Survey {
                 .any(|it| it.parent.as_ref().is_some_and(|it| it.name == name))
         };
         if let Some((_, error)) = self.unreadable.iter().rfind(|(name, _)| !has_own && !is_replaced(name)) {
-            return Err(Error::Unreadable { location: self.location.clone(), cause: chain(error) });
+            return Err(Error::Unreadable { location: self.location.clone(), cause: with_sources(error) });
         }
         let choice = self
             .holdings
@@ -252,5 +252,5 @@ fn begun_ms(name: &str) -> Option<i64> {
 }
 
 fn since_1970(time: SystemTime) -> i64 {
-    time::millis(time.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default())
+    time::millis(timing::unix_time(time))
 }

@@ -5,7 +5,9 @@ use std::net::IpAddr;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use crate::{Resource, Shortage, lock};
+use types::sync::lock;
+
+use crate::{Resource, Shortage};
 
 /// A port may hold this many times what is still free: 7/8 of what the others leave. One address on it may hold 3/4.
 const PORT_FACTOR: u64 = 7;

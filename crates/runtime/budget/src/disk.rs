@@ -7,7 +7,9 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::time::{Duration, Instant};
 
-use crate::{Resource, Shortage, lock};
+use types::sync::lock;
+
+use crate::{Resource, Shortage};
 
 /// A member that is short of disk says so at least every second. One that has fallen silent holds nobody up.
 const HEARD_FOR: Duration = Duration::from_secs(4);

@@ -14,11 +14,5 @@ pub mod memory;
 mod shortage;
 pub mod transfers;
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
-
 pub use long_reads::LongReads;
 pub use shortage::{Refusals, Resource, Shortage};
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}

@@ -3,7 +3,7 @@
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
-use crate::lock;
+use types::sync::lock;
 
 /// How long a refusal is reported.
 const RECENT: Duration = Duration::from_secs(60);

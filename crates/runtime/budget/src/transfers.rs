@@ -3,7 +3,7 @@
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
-use crate::lock;
+use types::sync::lock;
 
 env::process_local! {
     static PACER: Mutex<Pacer> = Mutex::new(Pacer { bytes_per_second: 0, busy_until: None });

@@ -19,6 +19,7 @@ use std::time::Instant;
 
 use encryption::{Key, KeyError, Keyring, key_of_directory, mark_directory};
 use rustix::fs::{CWD, RenameFlags};
+use types::with_sources;
 
 use crate::real_disk::{LOCK_NAME, create_directories};
 use crate::room::{SpareBytes, spare_bytes, used_bytes};
@@ -161,11 +162,6 @@ impl Conversion {
     fn old_key(&self) -> String {
         self.from.as_ref().map_or_else(|| "none".to_owned(), |key| key.id().to_string())
     }
-}
-
-fn with_sources(error: &dyn Error) -> String {
-    let causes = std::iter::successors(Some(error), |&cause| cause.source());
-    causes.map(ToString::to_string).collect::<Vec<_>>().join(": ")
 }
 
 fn draft_of(path: &Path) -> PathBuf {

@@ -4,8 +4,10 @@
 
 use std::io;
 use std::path::{self, Path};
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
+
+use types::sync::lock;
 
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
@@ -23,7 +25,7 @@ impl WaitsForRoom {
     /// Begins that for `directory`.
     pub fn below(directory: &Path) -> WaitsForRoom {
         let directory = absolute(directory);
-        let mut directories = DIRECTORIES.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut directories = lock(&DIRECTORIES);
         directories.retain(|known| known.strong_count() > 0);
         directories.push(Arc::downgrade(&directory));
         WaitsForRoom { _directory: directory }
@@ -62,7 +64,7 @@ pub(crate) fn wait(path: &Path, has_room: &mut dyn FnMut() -> bool) {
 }
 
 fn waits(path: &Path) -> bool {
-    let directories = DIRECTORIES.lock().unwrap_or_else(PoisonError::into_inner);
+    let directories = lock(&DIRECTORIES);
     directories.iter().filter_map(Weak::upgrade).any(|directory| path.starts_with(directory))
 }
 

@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use storage::{Disk, DiskError, DiskFile};
+use types::sync::lock;
 
 type Content = Arc<Mutex<Vec<u8>>>;
 
@@ -94,10 +95,6 @@ impl DiskFile for MemFile {
     fn sync(&mut self) -> Result<(), DiskError> {
         Ok(())
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 fn error(operation: &'static str, name: &str, kind: io::ErrorKind) -> DiskError {

@@ -2,9 +2,11 @@
 
 use std::fmt;
 use std::sync::mpsc::{Receiver, Sender, channel};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
+
+use types::sync::lock;
 
 /// How long the thread waits for another job before it ends.
 const LINGER: Duration = Duration::from_millis(if cfg!(test) { 1 } else { 1000 });
@@ -87,7 +89,7 @@ impl<T: Send + 'static> OnDemandThread<T> {
     }
 
     fn lock(&self) -> MutexGuard<'_, State<T>> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.state)
     }
 }
 

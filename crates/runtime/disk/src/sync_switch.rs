@@ -3,7 +3,9 @@
 use std::fs::File;
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
+
+use types::sync::lock;
 
 /// While it skips, writes go to the system's cache and a file's `sync` returns at once. Creating a file ends the skipping and syncs
 /// what was skipped, so only the newest file of a log can lose anything.
@@ -46,7 +48,7 @@ impl SyncSwitch {
     }
 
     fn unsynced(&self) -> MutexGuard<'_, Option<File>> {
-        self.unsynced.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.unsynced)
     }
 }
 

@@ -9,12 +9,13 @@
 
 use std::collections::HashMap;
 use std::fmt;
-use std::sync::{Mutex, PoisonError, RwLock};
+use std::sync::{Mutex, RwLock};
 
 use aws_lc_rs::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use bytes::Bytes;
 use rand::TryRng;
 use rand::rngs::SysRng;
+use types::sync::{IgnorePoison, lock};
 
 use crate::keyring::Key;
 
@@ -68,7 +69,7 @@ impl Cipher {
 
     /// As [`seal`](Cipher::seal), but appends to `out`.
     pub fn seal_into(&self, place: &[u8], message: &[u8], out: &mut Vec<u8>) {
-        let mut sealer = self.sealer.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut sealer = lock(&self.sealer);
         if sealer.messages >= MESSAGES_PER_SALT || sealer.bytes >= BYTES_PER_SALT {
             *sealer = Sealer::new(&self.key, &self.context);
         }
@@ -96,13 +97,13 @@ impl Cipher {
                 Ok(message) => Ok(message.len()),
                 Err(_) => Err(Unauthentic),
             };
-        let known = self.openers.read().unwrap_or_else(PoisonError::into_inner).get(salt).map(&mut open_with);
+        let known = self.openers.read().ignore_poison().get(salt).map(&mut open_with);
         let len = match known {
             Some(opened) => opened?,
             None => {
                 let key = aes_key(&self.key, salt, &self.context);
                 let len = open_with(&key)?;
-                self.openers.write().unwrap_or_else(PoisonError::into_inner).insert(*salt, key);
+                self.openers.write().ignore_poison().insert(*salt, key);
                 len
             }
         };

@@ -11,9 +11,10 @@ use std::fs::File;
 use std::io::{self, Read, Write};
 use std::os::unix::fs::FileExt;
 use std::path::Path;
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 
 use bytes::Bytes;
+use types::sync::lock;
 
 use crate::cipher::{Cipher, random_id};
 use crate::keyring::{Key, KeyId, Keyring};
@@ -174,7 +175,7 @@ impl Read for FileReader {
 
 impl Chunks {
     fn read(&self, file: &File, number: u64) -> io::Result<Bytes> {
-        let mut cached = self.cached.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut cached = lock(&self.cached);
         if let Some((_, chunk)) = cached.as_ref().filter(|(cached, _)| *cached == number) {
             return Ok(chunk.clone());
         }

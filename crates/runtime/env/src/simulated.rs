@@ -3,7 +3,9 @@
 use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::ops::Deref;
-use std::sync::{Mutex, OnceLock, PoisonError};
+use std::sync::{Mutex, OnceLock};
+
+use types::sync::lock;
 
 thread_local! {
     static PROCESS: Cell<usize> = const { Cell::new(0) };
@@ -68,7 +70,7 @@ impl<T> Deref for ProcessLocal<T> {
         if process == 0 {
             return &self.real;
         }
-        let mut values = self.simulated.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut values = lock(&self.simulated);
         values.entry(process).or_insert_with(|| Box::leak(Box::new((self.create)())))
     }
 }

@@ -4,7 +4,7 @@ mod tcp;
 
 use std::collections::HashSet;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -13,6 +13,7 @@ use tokio::net::UdpSocket;
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
+use types::sync::lock;
 use types::{Time, Wire};
 
 use crate::keyring::{Cipher, Keyring};
@@ -167,7 +168,7 @@ impl Gossip {
 
 impl Gossip {
     fn state(&self) -> MutexGuard<'_, DriverState> {
-        self.0.state.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.0.state)
     }
 
     fn now(&self) -> Time {

@@ -8,8 +8,10 @@ use disk::RealDisk;
 use storage::{
     DiskError, JournalContents, JournalMark, JournalSource, JournalStream, LogOptions, OpenLogError,
 };
+use types::sync::lock;
+use types::with_sources;
 
-use crate::{GROUPS, Journal, lock, with_sources};
+use crate::{GROUPS, Journal};
 
 #[derive(Default)]
 pub(crate) enum Files {

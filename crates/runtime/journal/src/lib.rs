@@ -26,10 +26,11 @@ mod writer;
 
 use std::path::{self, Path, PathBuf};
 use std::sync::atomic::AtomicBool;
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, Weak};
 use std::time::Duration;
 
 use metrics::{Counter, Histogram};
+use types::sync::{IgnorePoison, lock};
 
 use crate::contention::Contention;
 use crate::files::Files;
@@ -149,7 +150,7 @@ impl Journal {
     /// For the journal's thread: sleeps until there is work, or for `timeout`.
     fn sleep<'a>(&self, mut state: MutexGuard<'a, State>, timeout: Duration) -> MutexGuard<'a, State> {
         state.is_sleeping = true;
-        state = self.has_work.wait_timeout(state, timeout).unwrap_or_else(PoisonError::into_inner).0;
+        state = self.has_work.wait_timeout(state, timeout).ignore_poison().0;
         state.is_sleeping = false;
         state
     }
@@ -173,13 +174,4 @@ impl std::fmt::Debug for Journal {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_tuple("Journal").field(&self.data_dir).finish()
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
-fn with_sources(error: &dyn std::error::Error) -> String {
-    let causes = std::iter::successors(Some(error), |&cause| cause.source());
-    causes.map(ToString::to_string).collect::<Vec<_>>().join(": ")
 }

@@ -8,9 +8,10 @@ use std::time::Instant;
 
 use disk::RealDisk;
 use storage::{Log, LogOptions};
+use types::with_sources;
 
 use crate::files::holds_segments;
-use crate::{GROUPS, Journal, with_sources};
+use crate::{GROUPS, Journal};
 
 impl Journal {
     /// Returns once no log needs the journal's files, or no replica runs. Meanwhile every group syncs its own log.

@@ -3,15 +3,16 @@
 use std::ffi::OsString;
 use std::io;
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, PoisonError};
 use std::time::Instant;
 
 use storage::{JournalEntry, JournalMark, JournalSource};
 use types::Slot;
+use types::sync::{IgnorePoison, lock};
 
 use crate::state::{Listener, Pin, State, Submission};
-use crate::{GROUPS, Journal, lock};
+use crate::{GROUPS, Journal};
 
 /// What an entry takes in a round besides its records, about.
 const ENTRY_OVERHEAD_BYTES: u64 = 64;
@@ -62,7 +63,7 @@ impl Stream {
             (state.is_listed, state.unsettled_changed) = (true, Instant::now());
         }
         while state.replaying.as_ref() == Some(&name) {
-            state = journal.has_finished.wait(state).unwrap_or_else(PoisonError::into_inner);
+            state = journal.has_finished.wait(state).ignore_poison();
         }
         state.claimed.push(name.clone());
         drop(state);
@@ -202,7 +203,7 @@ impl Drop for Stream {
         journal.has_work.notify_one();
         while state.listeners == 0 && state.thread.is_some_and(|thread| thread != std::thread::current().id())
         {
-            state = journal.has_finished.wait(state).unwrap_or_else(PoisonError::into_inner);
+            state = journal.has_finished.wait(state).ignore_poison();
         }
     }
 }

@@ -16,10 +16,12 @@ use std::time::{Duration, Instant};
 
 use storage::WriteLogError;
 use types::Slot;
+use types::sync::lock;
+use types::with_sources;
 
 use crate::files::Files;
 use crate::state::{Listener, State, Submission};
-use crate::{Event, Journal, lock, with_sources};
+use crate::{Event, Journal};
 
 /// The two descriptions of a round, and the unused end of its last sector.
 const ROUND_OVERHEAD_BYTES: u64 = 1280;

@@ -27,12 +27,13 @@ use spans::WriteTiming;
 use state_machine::mirror::Mode;
 use state_machine::{Applier, Content, Executed, Fatal, Outcome, StateMachine, is_unknown_entry};
 use transport::Peers;
+use types::with_sources;
 use types::{Epoch, SessionId, Slot, Time, assert_invariant};
 
 use crate::binding::{Binding, encode_checked};
 use crate::checkpoints::Checkpoints;
 use crate::combining_lock::Worker;
-use crate::errors::{NodeError, with_sources};
+use crate::errors::NodeError;
 use crate::inline_apply::can_apply_inline;
 use crate::inputs::{
     AppliedReport, ApplyInput, CommandOutcome, NOT_LEADER, OwnOutcome, Question, StatePort, WriteReply,

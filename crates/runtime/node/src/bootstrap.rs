@@ -11,8 +11,8 @@
 use std::collections::BTreeMap;
 use std::io::{self, Read, Write};
 use std::net::TcpStream;
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use consensus::{Keys, Membership};
@@ -20,6 +20,7 @@ use transport::{
     HELLO_LEN, Hello, JoinResponse, Listening, MemberContext, PeerStream, PeerTls, Purpose, Verdict,
     answer_frame, key_of,
 };
+use types::sync::lock;
 use types::{NodeId, Wire};
 
 use crate::config::Config;
@@ -152,10 +153,6 @@ fn answer_members(stream: &TcpStream, tls: Option<&PeerTls>, answer: &JoinRespon
         stream.write_all(&answer_frame(0, &answer.to_bytes()))?;
     }
     Ok(())
-}
-
-fn lock(known: &Mutex<Membership>) -> std::sync::MutexGuard<'_, Membership> {
-    known.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]

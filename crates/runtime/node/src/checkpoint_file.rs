@@ -10,8 +10,8 @@ use std::fs::{self, File};
 use std::io::{self, BufReader, Read, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, PoisonError};
 use std::time::Instant;
 
 use bytes::Bytes;
@@ -19,6 +19,7 @@ use disk::DirectoryState;
 use encryption::{Cipher, Key, Keyring};
 use state_machine::{Fatal, StagedChunks};
 use types::Slot;
+use types::sync::lock;
 
 use crate::state_store::Checkpoint;
 
@@ -88,7 +89,7 @@ impl CheckpointFile {
         at: Slot,
         chunk: impl FnMut(u64) -> Result<Option<Bytes>, Fatal>,
     ) -> Result<(), Fatal> {
-        let mut saved = self.saved.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut saved = lock(&self.saved);
         if at < *saved {
             return Ok(());
         }
@@ -131,7 +132,7 @@ impl CheckpointFile {
         deadline: Option<Instant>,
     ) -> Result<(), Fatal> {
         let (at, _) = checkpoint.at();
-        if at <= *self.saved.lock().unwrap_or_else(PoisonError::into_inner) {
+        if at <= *lock(&self.saved) {
             return Ok(());
         }
         let give_up =

@@ -4,7 +4,7 @@
 //! the monotonic clock, so a step of the system's clock has no effect from its first moment. Like that clock, it is one per process.
 
 use std::sync::atomic::{AtomicI64, Ordering};
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use os::since_boot;
 use types::WallTime;
@@ -41,7 +41,7 @@ pub fn since_epoch() -> Duration {
 
 /// The system's clock, without correction.
 pub fn system() -> WallTime {
-    WallTime(millis(SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default()))
+    WallTime(millis(timing::unix_now()))
 }
 
 /// Sets the time that most members agree on.

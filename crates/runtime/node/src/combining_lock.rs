@@ -7,8 +7,10 @@
 //!
 //! Waking a thread takes longer than most batches, and often as long as an fsync (`docs/decisions/0012-combining-lock.md`).
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Instant;
+
+use types::sync::IgnorePoison;
 
 use crate::fail_stop::contain;
 use crate::mailbox::{BlockingBudget, Next, RunBatch};
@@ -36,7 +38,7 @@ pub(crate) fn batches_of<W: Worker>(worker: W, shared: &Arc<Shared>) -> RunBatch
     let slot = Mutex::new(Some((worker, shared.clone(), false)));
     Box::new(move |budget| {
         // The inbox lets one thread in at a time, so this never waits.
-        let mut slot = slot.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut slot = slot.lock().ignore_poison();
         let Some((worker, shared, is_done)) = slot.as_mut() else { return Next::Finished };
         let batch = || (!*is_done && !shared.is_halted() && worker.work(budget)).then(|| worker.wakes_at());
         if let Some(deadline) = contain(shared, W::NAME, batch).flatten() {

@@ -1,9 +1,10 @@
 //! The state digests that this member's audits have computed, and their encoding for peers.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 
 use bytes::Bytes;
+use types::sync::lock;
 use types::{Slot, Wire};
 
 /// How many of the latest digests are kept.
@@ -33,7 +34,7 @@ impl Digests {
     }
 
     fn lock(&self) -> MutexGuard<'_, VecDeque<(Slot, u128)>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.0)
     }
 }
 

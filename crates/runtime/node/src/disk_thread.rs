@@ -32,13 +32,14 @@ use disk::KeyedLog;
 use storage::{Disk, LogOp, ReadLogError, WriteLogError};
 use tokio::sync::oneshot;
 use transport::Outbox;
+use types::with_sources;
 use types::{Slot, Wire, assert_invariant};
 
 use self::traced_syncs::TracedSyncs;
 use crate::backlog::Backlog;
 use crate::combining_lock::Worker;
 use crate::driven::Driven;
-use crate::errors::{NodeError, with_sources};
+use crate::errors::NodeError;
 use crate::inputs::{CoreInput, DiskInput, HeldFrame, Mailboxes};
 use crate::mailbox::BlockingBudget;
 use crate::scrub::Scrubber;

@@ -7,8 +7,10 @@
 //! It is a task of its own, so that no request depends on whether another client's future is polled again.
 
 use std::cell::RefCell;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::Poll;
+
+use types::sync::lock;
 
 use crate::inputs::ClientPort;
 
@@ -46,7 +48,7 @@ pub(crate) fn dispatch_soon(port: &Arc<dyn ClientPort>) {
 
 impl Round {
     fn ports(&self) -> MutexGuard<'_, Option<Vec<Arc<dyn ClientPort>>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.0)
     }
 }
 

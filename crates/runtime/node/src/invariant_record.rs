@@ -28,7 +28,7 @@ pub struct InvariantRecord {
 impl InvariantRecord {
     /// Durably replaces the record in `directory`. A failure is only logged, because the replica stops either way.
     pub fn write(directory: &Path, broken: &BrokenInvariant) {
-        let (path, now) = (directory.join(NAME), SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default());
+        let (path, now) = (directory.join(NAME), timing::unix_now());
         let text = format!("{}\n{}\n{}\n", now.as_secs(), broken.name, broken.detail);
         if let Err(error) = replace(directory, &path, text.as_bytes()) {
             tracing::warn!(path = %path.display(), "cannot record the broken invariant: {error}");

@@ -16,10 +16,11 @@
 //! - A combiner whose budget also covers the follow-up work uses `pass`, which wakes no thread, and then calls `dispatch`.
 //! - `OwnerGetsLeftovers`: whatever a combiner leaves in the inbox is queued for the worker's pool, its *owner*.
 
-use std::sync::{Condvar, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Condvar, Mutex, MutexGuard, OnceLock};
 use std::time::{Duration, Instant};
 
 use consensus::Lane;
+use types::sync::IgnorePoison;
 
 /// How long a thread may block while it runs a worker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -384,13 +385,13 @@ impl<T> Mailbox<T> {
 
     fn wait<'a>(&self, mut inner: MutexGuard<'a, Inner<T>>) -> MutexGuard<'a, Inner<T>> {
         inner.senders_sleeping += 1;
-        inner = self.changed.wait(inner).unwrap_or_else(PoisonError::into_inner);
+        inner = self.changed.wait(inner).ignore_poison();
         inner.senders_sleeping -= 1;
         inner
     }
 
     fn lock(&self) -> MutexGuard<'_, Inner<T>> {
-        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
+        self.inner.lock().ignore_poison()
     }
 }
 

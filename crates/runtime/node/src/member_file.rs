@@ -7,13 +7,14 @@ use std::fs::{self, File};
 use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 
 use bytes::Bytes;
 use consensus::Membership;
 use consensus_dispatch::ProtocolNumber;
 use state_machine::Version;
 use transport::{split_version, with_version};
+use types::sync::lock;
 use types::{NodeId, Reader, Wire, WireError};
 
 use crate::errors::StartError;
@@ -77,14 +78,14 @@ impl MemberIdentity {
     /// # Errors
     /// [`StartError::Identity`] if that cannot be done.
     pub(crate) fn write(&self, directory: &Path) -> Result<(), StartError> {
-        let _writing = WRITING.lock().unwrap_or_else(PoisonError::into_inner);
+        let _writing = lock(&WRITING);
         let stored = MemberIdentity::read_versioned(directory).ok().flatten();
         self.write_versioned(directory, stored.map_or(Version::UNBOUND, |(_, version)| version))
     }
 
     /// Durably binds the member in `directory` to a cluster version.
     pub(crate) fn raise_version(directory: &Path, version: Version) -> io::Result<()> {
-        let _writing = WRITING.lock().unwrap_or_else(PoisonError::into_inner);
+        let _writing = lock(&WRITING);
         let identity = MemberIdentity::read(directory).map_err(io::Error::other)?;
         identity.ok_or(io::ErrorKind::NotFound)?.write_versioned(directory, version).map_err(io::Error::other)
     }

@@ -23,10 +23,11 @@ use encryption::{KeyError, Keyring, key_of_directory};
 use leader_log::Record;
 use state_machine::{Content, StateMachine};
 use storage::{LogOp, LogOptions, Recovery};
+use types::with_sources;
 use types::{Batch, Command, Epoch, NodeId, SessionId, Slot, SlotState, Wire};
 
 use crate::binding::Binding;
-use crate::errors::{StartError, with_sources};
+use crate::errors::StartError;
 use crate::member::{AppliedMembers, MemberInfo, infos};
 use crate::member_file::MemberIdentity;
 use crate::repair::rules::{NewEpoch, Rules};

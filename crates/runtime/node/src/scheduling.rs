@@ -1,9 +1,10 @@
 //! Puts a node's workers on a scheduler. Group 0 has one to itself, so that it stays responsive; all other groups of a member share one.
 
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Mutex, Weak};
 use std::time::Instant;
 
 use scheduler::{Alarm, Class, Scheduler, Task, Timer};
+use types::sync::lock;
 
 use crate::combining_lock::{Worker, batches_of};
 use crate::config::Config;
@@ -41,7 +42,7 @@ pub(crate) fn scheduler_for(config: &Config) -> Result<Arc<Scheduler>, StartErro
     if config.group.is_none() {
         return start();
     }
-    let mut shared = config.scheduler.0.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut shared = lock(&config.scheduler.0);
     let scheduler = shared.upgrade().map_or_else(start, Ok)?;
     *shared = Arc::downgrade(&scheduler);
     Ok(scheduler)

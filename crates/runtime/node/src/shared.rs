@@ -5,7 +5,7 @@ mod timers;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU8, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -16,6 +16,7 @@ use spans::Tick;
 use state_machine::{ReadLease, Version};
 use tokio::sync::{mpsc, watch};
 use transport::MemberVersion;
+use types::sync::lock;
 use types::{NodeId, Now, Time};
 
 use crate::cluster_time;
@@ -220,17 +221,17 @@ impl Shared {
 
     /// The core's status as of its last batch.
     pub(crate) fn status(&self) -> MutexGuard<'_, Status> {
-        self.status.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.status)
     }
 
     /// Where the requests of other members' services go.
     pub(crate) fn service(&self) -> MutexGuard<'_, Option<mpsc::Sender<ServiceCall>>> {
-        self.service.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.service)
     }
 
     /// Where the notices of other members go, by channel.
     pub(crate) fn channels(&self) -> MutexGuard<'_, BTreeMap<u8, mpsc::Sender<Notice>>> {
-        self.channels.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.channels)
     }
 
     /// The member that runs a replica of this group.
@@ -258,7 +259,7 @@ impl Shared {
     }
 
     fn last_leader(&self) -> MutexGuard<'_, Option<NodeId>> {
-        self.last_leader.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.last_leader)
     }
 
     /// Registers the action that stops the node when it fails. It runs at once if the node has failed already.

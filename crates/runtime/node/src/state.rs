@@ -8,12 +8,13 @@ use disk::{StateEngine, is_damage};
 use encryption::Keyring;
 use scheduler::Class;
 use state_machine::{Applier, Fatal, Header, InstallError, StateMachine, Version};
+use types::with_sources;
 use types::{Epoch, NodeId, Slot};
 
 use crate::apply_thread::{ApplyStart, ApplyThread, MEMORY_ENTRY_BYTES_MAX, applied_members};
 use crate::binding::{Binding, Source, encode_checked};
 use crate::checkpoint_file::CheckpointFile;
-use crate::errors::{StartError, with_sources};
+use crate::errors::StartError;
 use crate::inline_apply::{InlineCheck, can_apply_inline};
 use crate::mailbox::BlockingBudget;
 use crate::member::{AppliedMembers, Publication};

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 
 use bytes::Bytes;
 use consensus::{Entry, EntryKind};
@@ -10,6 +10,7 @@ use leader_log::Record;
 use state_machine::mirror::{Mirroring, Mode};
 use state_machine::{Content, Fatal};
 use tokio::sync::{Notify, oneshot, watch};
+use types::sync::lock;
 use types::{Epoch, Slot, Wire};
 
 use crate::inputs::ApplyInput;
@@ -153,6 +154,6 @@ impl Tap {
     }
 
     pub(crate) fn summaries(&self) -> MutexGuard<'_, RecentSummaries> {
-        self.summaries.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.summaries)
     }
 }

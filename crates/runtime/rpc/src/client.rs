@@ -1,7 +1,7 @@
 //! The calling side: the connections to each member, which are dialed when they are first needed.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use h2::SendStream;
@@ -11,6 +11,7 @@ use tokio::sync::{Semaphore, watch};
 use tokio::time::{Instant, timeout_at};
 use transport::Peers;
 use types::NodeId;
+use types::sync::lock;
 
 use crate::error::{CallError, Cause};
 use crate::keepalive::{self, SILENCE_MAX, Watchdog};
@@ -79,7 +80,7 @@ impl Client {
     }
 
     fn member(&self, id: NodeId) -> Arc<Member> {
-        let mut members = self.members.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut members = lock(&self.members);
         if !members.contains_key(&id) {
             members.retain(|id, _| self.transport.is_member(*id));
         }
@@ -99,7 +100,7 @@ impl Connection {
     /// Concurrent callers share one attempt to dial, which goes on if they leave.
     async fn sender(&self, transport: &Arc<Peers>, member: NodeId) -> Result<SendRequest<Bytes>, Cause> {
         let mut dialed = {
-            let mut slot = self.dialed.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut slot = lock(&self.dialed);
             slot.take_if(|dialed| dialed.has_changed().is_err());
             let start = || {
                 let (publisher, dialed) = watch::channel(None);

@@ -2,10 +2,11 @@
 
 use std::fmt;
 use std::pin::Pin;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::{Arc, RwLock};
 
 use bytes::Bytes;
 use tokio::sync::watch;
+use types::sync::IgnorePoison;
 
 use crate::error::{CallError, Cause};
 use crate::limits::MESSAGE_BYTES_MAX;
@@ -46,13 +47,13 @@ impl Registry {
     pub(crate) fn add(&self, scope: u64, name: &'static str, handler: Handler) -> Registration {
         let (sender, registered) = watch::channel(());
         let route = Arc::new(Route { scope, name, handler, registered });
-        self.0.write().unwrap_or_else(PoisonError::into_inner).push(route.clone());
+        self.0.write().ignore_poison().push(route.clone());
         Registration { registry: self.clone(), route, _registered: sender }
     }
 
     /// The newest route of `scope` whose name matches.
     pub(crate) fn find(&self, scope: u64, matches: impl Fn(&'static str) -> bool) -> Option<Arc<Route>> {
-        let routes = self.0.read().unwrap_or_else(PoisonError::into_inner);
+        let routes = self.0.read().ignore_poison();
         routes.iter().rfind(|route| route.scope == scope && matches(route.name)).cloned()
     }
 }
@@ -74,7 +75,7 @@ impl Route {
 
 impl Drop for Registration {
     fn drop(&mut self) {
-        let mut routes = self.registry.0.write().unwrap_or_else(PoisonError::into_inner);
+        let mut routes = self.registry.0.write().ignore_poison();
         routes.retain(|route| !Arc::ptr_eq(route, &self.route));
     }
 }

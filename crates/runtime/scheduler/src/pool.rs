@@ -9,11 +9,13 @@
 use std::cell::Cell;
 use std::collections::VecDeque;
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, Weak};
 use std::time::{Duration, Instant};
 
+use types::sync::{IgnorePoison, lock};
+
 use crate::timers::{Alarm, Timer, Timers};
-use crate::{Flush, flush_after_round, lock};
+use crate::{Flush, flush_after_round};
 
 /// Work for a pool.
 pub trait Task: Send + Sync {
@@ -195,7 +197,7 @@ impl Pool {
                 return None;
             }
             state.thread(id).activity = Activity::Idle;
-            let (woken, wait) = wake.wait_timeout(state, LINGER).unwrap_or_else(PoisonError::into_inner);
+            let (woken, wait) = wake.wait_timeout(state, LINGER).ignore_poison();
             (state, has_lingered) = (woken, wait.timed_out());
         }
     }

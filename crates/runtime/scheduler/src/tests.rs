@@ -4,6 +4,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc::{Sender, channel};
 use std::time::Instant;
 
+use types::sync::lock;
+
 use super::*;
 
 const WAIT_MAX: Duration = Duration::from_secs(30);

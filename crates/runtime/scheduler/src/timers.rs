@@ -2,10 +2,12 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::sync::{Arc, Condvar, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Condvar, Mutex, Weak};
 use std::time::{Duration, Instant};
 
-use crate::{lock, round};
+use types::sync::{IgnorePoison, lock};
+
+use crate::round;
 
 /// What a timer calls.
 pub trait Alarm: Send + Sync {
@@ -119,10 +121,8 @@ impl Timers {
             }
             state.is_asleep = true;
             state = match state.heap.first_key_value().map(|((first, _), _)| *first - now) {
-                Some(left) => {
-                    self.changed.wait_timeout(state, left).unwrap_or_else(PoisonError::into_inner).0
-                }
-                None => self.changed.wait(state).unwrap_or_else(PoisonError::into_inner),
+                Some(left) => self.changed.wait_timeout(state, left).ignore_poison().0,
+                None => self.changed.wait(state).ignore_poison(),
             };
             state.is_asleep = false;
         }

@@ -8,7 +8,7 @@ mod audit;
 
 use std::hash::{BuildHasher, Hash, RandomState};
 use std::net::IpAddr;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 use std::time::Instant;
 use std::{fmt, mem};
 
@@ -17,6 +17,7 @@ use metrics::Counter;
 use crate::health::ErrorKind;
 use crate::refusals;
 use audit::RefusalBudget;
+use types::sync::lock;
 
 /// One in this many keys is recorded, chosen by its hash, and stands for the others.
 const READ_SAMPLING: u64 = 8;
@@ -183,7 +184,7 @@ impl AccessLog {
     }
 
     fn queues(&self) -> MutexGuard<'_, [Vec<Access>; 4]> {
-        self.queues.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.queues)
     }
 }
 

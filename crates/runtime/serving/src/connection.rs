@@ -11,7 +11,8 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 use tokio_rustls::TlsAcceptor;
 
-use crate::counted_io::{CountedIo, Traffic};
+use crate::counted_io::{Counting, Traffic};
+use crate::hooked_io::HookedIo;
 use crate::listener::{Accepted, Listener, Stream};
 use crate::login::PortPolicy;
 use crate::routes::Pending;
@@ -162,7 +163,7 @@ impl Acceptor {
             }
         }
         let stream = match stream.into_stream() {
-            Ok(stream) => CountedIo::new(stream, self.traffic, permit),
+            Ok(stream) => HookedIo::new(stream, Counting::new(self.traffic, permit)),
             Err(error) => return tracing::debug!(%address, %error, "a client connection was closed at once"),
         };
         let Some(tls) = tls else {

@@ -4,11 +4,12 @@
 //! anomaly detector read that report, and know no part by name.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 use std::time::Duration;
 
 pub use api_types::health::{Condition, Requests, Severity};
 use metrics::Counter;
+use types::sync::lock;
 
 /// The health of a member's parts at one moment.
 #[derive(Clone, Debug, Default)]
@@ -107,12 +108,12 @@ impl RequestCounters {
 
     /// Counts one of them as failed.
     pub fn record_error(&self, error: &'static str) {
-        *self.errors.lock().unwrap_or_else(PoisonError::into_inner).entry(error).or_default() += 1;
+        *lock(&self.errors).entry(error).or_default() += 1;
     }
 
     /// Adds the counts so far to those of `service`.
     pub fn report(&self, service: &str, report: &mut Report) {
-        let errors = self.errors.lock().unwrap_or_else(PoisonError::into_inner);
+        let errors = lock(&self.errors);
         errors
             .iter()
             .for_each(|(error, count)| report.count_error(service, error, ErrorKind::Server, *count));

@@ -1,7 +1,9 @@
 //! Counts the clients that this process turns away before any service counts a request of theirs, or for lack of a right.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
+
+use types::sync::lock;
 
 use crate::health::{ErrorKind, ErrorName, Report};
 
@@ -22,5 +24,5 @@ pub fn report(report: &mut Report) {
 }
 
 fn counts() -> MutexGuard<'static, BTreeMap<ErrorName, u64>> {
-    COUNTS.lock().unwrap_or_else(PoisonError::into_inner)
+    lock(&COUNTS)
 }

@@ -1,7 +1,7 @@
 //! The monotonic clock that spans are timed by, and its conversion to wall time.
 
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 /// A smaller change of the distance between the clocks is measurement noise.
 const STEP_NS_MIN: u64 = 1_000_000;
@@ -34,7 +34,7 @@ impl Tick {
 /// Follows a step of the wall clock. Call it before converting a span's ticks.
 pub(crate) fn calibrate() {
     let before = Tick::now();
-    let wall = nanos(SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default());
+    let wall = nanos(timing::unix_now());
     let was_preempted = nanos(Tick::now().since(before)) > STEP_NS_MIN / 2;
     let (known, measured) = (BOOT_UNIX_NS.load(Ordering::Relaxed), wall.saturating_sub(before.0));
     if known == 0 || (!was_preempted && known.abs_diff(measured) > STEP_NS_MIN) {

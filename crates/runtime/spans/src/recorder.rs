@@ -8,6 +8,7 @@ use std::time::Duration;
 use metrics::Counter;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
+use types::sync::lock;
 
 use crate::buffer::{Buffer, Entry, TracePart};
 use crate::clock::{self, Tick};
@@ -17,7 +18,6 @@ use crate::record::{Kind, SpanRecord};
 use crate::sampler::{Observation, Rate, RateLimiter, Reason, Sampler};
 use crate::store_call::Replication;
 use crate::summary::{Filter, Summary};
-use crate::sync_log::lock;
 
 /// The memory for traces unless [`Recorder::set_memory_bytes`] says otherwise.
 pub const MEMORY_BYTES_DEFAULT: usize = 16 << 20;

@@ -3,7 +3,9 @@
 use std::collections::VecDeque;
 use std::ops::RangeInclusive;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex, Weak};
+
+use types::sync::lock;
 
 use crate::clock::Tick;
 
@@ -82,8 +84,4 @@ impl SyncLog {
     pub(crate) fn running_since(&self) -> Option<Tick> {
         Some(Tick(self.running_since.load(Ordering::Relaxed))).filter(|since| since.0 != 0)
     }
-}
-
-pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

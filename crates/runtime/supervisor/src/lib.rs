@@ -16,12 +16,14 @@ use std::fmt::Display;
 use std::future::poll_fn;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::Pin;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 use std::task::Poll;
 use std::time::{Duration, Instant};
 
-const BACKOFF_MIN: Duration = Duration::from_millis(100);
-const BACKOFF_MAX: Duration = Duration::from_secs(10);
+use timing::Backoff;
+use types::sync::lock;
+
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(10));
 
 /// A restarted task counts as healthy after this long without a failure.
 const HEALTHY_AFTER: Duration = Duration::from_secs(60);
@@ -112,7 +114,7 @@ fn restart_on_failure<'a>(
     mut start: Box<dyn FnMut() -> Task<'a, Option<String>> + Send + 'a>,
 ) -> Task<'a> {
     Box::pin(async move {
-        let mut backoff = BACKOFF_MIN;
+        let mut backoff = BACKOFF;
         loop {
             let started = Instant::now();
             let Some(error) = unwind(Box::pin(async { start().await })).await.unwrap_or_else(Some) else {
@@ -120,10 +122,9 @@ fn restart_on_failure<'a>(
             };
             record(name, &error, false);
             if started.elapsed() > HEALTHY_AFTER {
-                backoff = BACKOFF_MIN;
+                backoff = BACKOFF;
             }
-            tokio::time::sleep(backoff).await;
-            backoff = BACKOFF_MAX.min(backoff * 2);
+            tokio::time::sleep(backoff.next_pause()).await;
         }
     })
 }
@@ -156,7 +157,7 @@ fn record(task: &str, error: &str, has_stopped: bool) {
 }
 
 fn table() -> MutexGuard<'static, BTreeMap<String, Failures>> {
-    FAILURES.lock().unwrap_or_else(PoisonError::into_inner)
+    lock(&FAILURES)
 }
 
 #[cfg(test)]

@@ -1,11 +1,12 @@
 //! Certificates that are renewed while the process runs.
 
 use std::fs;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant, SystemTime};
 
 use rustls::pki_types::CertificateDer;
 use rustls::{ClientConfig, ServerConfig};
+use types::sync::lock;
 
 use crate::load::{authorities, client, expiry, files, server};
 use crate::{Options, TlsError};
@@ -95,7 +96,7 @@ impl<C> Tls<C> {
     }
 
     fn look(&self, now: Instant) -> MutexGuard<'_, State<C>> {
-        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = lock(&self.state);
         if now.saturating_duration_since(state.looked_at) >= LOOK_EVERY {
             state.looked_at = now;
             let stamps = stamps(&self.options);

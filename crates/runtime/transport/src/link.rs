@@ -14,7 +14,7 @@
 use std::collections::VecDeque;
 use std::io::{self, IoSlice, Read, Write};
 use std::net::{SocketAddr, TcpStream, ToSocketAddrs};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use bytes::{Buf, Bytes};
@@ -24,6 +24,7 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use scheduler::{Flush, flush_after_round};
 use tls::rustls::Connection;
 use types::NodeId;
+use types::sync::lock;
 
 use crate::address::Address;
 use crate::frame::{FrameError, Hello, Purpose, VERDICT_LEN, Verdict};
@@ -238,7 +239,7 @@ impl Link {
 
     /// Dials until it succeeds, or until [`stop`](Link::stop).
     fn connect(&self, events: &dyn LinkEvents) -> Option<Arc<TcpStream>> {
-        let mut pause = PAUSE_MIN;
+        let mut backoff = timing::Backoff::new(PAUSE_MIN, PAUSE_MAX);
         let mut logged = String::new();
         while !self.lock().stopping {
             match self.dial() {
@@ -248,8 +249,7 @@ impl Link {
                     if matches!(error, DialError::Removed { .. }) {
                         events.removed();
                     }
-                    self.sleep(pause);
-                    pause = (pause * 2).min(PAUSE_MAX);
+                    self.sleep(backoff.next_pause());
                 }
             }
         }
@@ -438,7 +438,7 @@ impl Link {
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.state)
     }
 }
 

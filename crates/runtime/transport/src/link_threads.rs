@@ -9,12 +9,13 @@
 use std::io;
 use std::net::TcpStream;
 use std::sync::mpsc::{Receiver, Sender, channel};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 use os::Wakeup;
 use rustix::event::{PollFd, PollFlags, poll};
+use types::sync::lock;
 
 use crate::link::{Link, LinkEvents};
 
@@ -70,7 +71,7 @@ impl LinkThreads {
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.0)
     }
 }
 
@@ -96,7 +97,7 @@ struct Watcher {
 
 impl Watcher {
     fn of_process() -> io::Result<Watcher> {
-        let mut started = WATCHER.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut started = lock(&WATCHER);
         if let Some(watcher) = &*started {
             return Ok(watcher.clone());
         }

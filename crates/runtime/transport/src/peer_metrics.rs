@@ -1,10 +1,11 @@
 //! Counters for each peer.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use metrics::{Counter, Histogram};
 use types::NodeId;
+use types::sync::lock;
 
 use crate::visitors::Visitors;
 
@@ -60,6 +61,6 @@ impl PeerRegistry {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<NodeId, Arc<PeerMetrics>>> {
-        self.peers.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.peers)
     }
 }

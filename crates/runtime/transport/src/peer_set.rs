@@ -4,11 +4,12 @@ mod sharing;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
+use std::sync::{Arc, Mutex, MutexGuard, RwLock};
 
 use bytes::Bytes;
 use consensus::{Keys, Lane, Membership};
 use tokio::sync::mpsc;
+use types::sync::{IgnorePoison, lock};
 use types::{NodeId, Time};
 
 use self::sharing::Sharing;
@@ -156,7 +157,7 @@ impl Peers {
     }
 
     pub(crate) fn rpc_listener(&self) -> MutexGuard<'_, Option<mpsc::Sender<Greeted>>> {
-        self.rpc_listener.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.rpc_listener)
     }
 
     /// Whether a member was removed.
@@ -251,7 +252,7 @@ impl Peers {
             }
         }
         next.sort_by_key(|links| links.peer);
-        *self.links.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(next);
+        *self.links.write().ignore_poison() = Arc::new(next);
         self.open_routes();
     }
 
@@ -300,11 +301,11 @@ impl Peers {
     }
 
     pub(crate) fn current(&self) -> Arc<Vec<PeerLinks>> {
-        self.links.read().unwrap_or_else(PoisonError::into_inner).clone()
+        self.links.read().ignore_poison().clone()
     }
 
     fn roster(&self) -> MutexGuard<'_, Roster> {
-        self.roster.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.roster)
     }
 }
 

@@ -6,11 +6,12 @@
 use std::collections::BTreeMap;
 use std::fmt;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use consensus::Lane;
 use types::NodeId;
+use types::sync::lock;
 
 use crate::frame::{Frame, FrameError, Hello};
 use crate::peer_set::Peers;
@@ -64,7 +65,7 @@ impl PeerPort {
     }
 
     fn groups(&self) -> MutexGuard<'_, BTreeMap<u64, Arc<dyn GroupAcceptor>>> {
-        self.groups.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.groups)
     }
 }
 

@@ -6,11 +6,12 @@
 use std::collections::BTreeMap;
 use std::fmt;
 use std::io;
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use consensus_dispatch::ProtocolNumber;
 use state_machine::{Feature, Version};
+use types::sync::lock;
 
 /// The protocol byte of a member that is bound to `version`.
 pub fn with_version(protocol: ProtocolNumber, version: Version) -> ProtocolNumber {
@@ -122,10 +123,6 @@ impl fmt::Debug for MemberVersion {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_tuple("MemberVersion").field(&self.get()).finish()
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]

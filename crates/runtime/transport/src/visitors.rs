@@ -1,9 +1,10 @@
 //! Who has connected to the peer port lately, for intrusion detection.
 
 use std::net::IpAddr;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 
 use types::NodeId;
+use types::sync::lock;
 
 /// Visitors that wait to be taken at most. Later ones are dropped.
 const VISITORS_MAX: usize = 256;
@@ -35,6 +36,6 @@ impl Visitors {
     }
 
     fn lock(&self) -> MutexGuard<'_, Vec<Visitor>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.0)
     }
 }

@@ -1,7 +1,6 @@
 //! Serves `/althing/v1/tokens` and `/althing/v1/passwords`, to the role `root`.
 
 use std::sync::Arc;
-use std::time::UNIX_EPOCH;
 
 use api_types::credentials::{
     DISCARD_PATH, DiscardOldPassword, NewToken, REVOKE_PATH, ROTATE_PATH, RotatePassword, TOKENS_PATH,
@@ -93,7 +92,7 @@ impl CredentialRoutes {
         }
         let token = lasting::generate(&user);
         let hash = Secret(lasting::hash(&token).to_vec().into());
-        let created = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
+        let created = timing::unix_now().as_secs();
         self.change(&identity, user, CredentialChange::AddToken { name, hash, created }).await?;
         let mut response = json::ok(&NewToken { token });
         response.headers_mut().insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));

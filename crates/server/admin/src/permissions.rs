@@ -1,11 +1,12 @@
 //! Reports permissions that reach further than they seem to.
 
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 
 use keyspaces::{DEFAULT, Feature, Keyspaces};
 use kv::{AuthTable, ROOT, ReadError};
 use serving::health::{Condition, Report};
 use serving::prometheus::{Collector, Text};
+use types::sync::lock;
 
 /// How many roles a condition names.
 const ROLES_SHOWN: usize = 5;
@@ -69,7 +70,7 @@ impl Collector for PermissionReview {
         let revision = self.keyspaces.default_store().reader().auth_status().revision;
         let keyspaces: Vec<String> =
             self.keyspaces.catalog().keyspaces().iter().map(|it| it.name.clone()).collect();
-        let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut last = lock(&self.last);
         if (last.revision, &last.keyspaces) != (revision, &keyspaces)
             && let Ok(conditions) = self.review(&keyspaces)
         {

@@ -4,7 +4,7 @@
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher, RandomState};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 
 use bytes::Bytes;
 use gossip::{Gossip, Member, State};
@@ -17,7 +17,8 @@ use tonic::client::GrpcService;
 
 use client::{Cause, Channel, Client, Credentials};
 use membership::Metadata;
-use report::failure::chain;
+use types::sync::lock;
+use types::with_sources;
 
 /// A request with one of these speaks for its own user, and not for the agent.
 const CREDENTIAL_HEADERS: [&str; 3] = ["token", "authorization", "x-consul-token"];
@@ -175,7 +176,7 @@ impl Members {
     }
 
     fn links(&self) -> MutexGuard<'_, Links> {
-        self.links.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.links)
     }
 }
 
@@ -197,11 +198,11 @@ fn is_refused_login(status: StatusCode) -> bool {
 
 async fn exchange(mut channel: Channel, request: &Request<Bytes>) -> Result<Response<Bytes>, Unanswered> {
     let ready = std::future::poll_fn(|cx| channel.poll_ready(cx)).await;
-    ready.map_err(|error| Unanswered::NotSent(chain(&error)))?;
+    ready.map_err(|error| Unanswered::NotSent(with_sources(&error)))?;
     let response = channel.call(request.clone().map(|body| Body::new(Full::new(body)))).await;
     let response = response.map_err(|error| match client::api::is_connect_error(&error) {
-        true => Unanswered::NotSent(chain(&error)),
-        false => Unanswered::Lost(chain(&error)),
+        true => Unanswered::NotSent(with_sources(&error)),
+        false => Unanswered::Lost(with_sources(&error)),
     })?;
     let (head, body) = response.into_parts();
     let body = body.collect().await.map_err(|status| Unanswered::Lost(status.message().to_owned()))?;

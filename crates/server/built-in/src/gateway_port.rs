@@ -6,7 +6,8 @@ use std::time::Duration;
 use config::ports::BoundPort;
 use gateway::{Gateway, Link, Listener, Monitor};
 use member::{Context, Setup};
-use report::failure::{Failure, chain};
+use report::failure::Failure;
+use types::with_sources;
 
 use crate::options::gateway::GatewaySettings;
 
@@ -53,8 +54,8 @@ pub fn start(
         sites: settings.sites.clone(),
         web: settings.web.clone(),
     };
-    let gateway =
-        Gateway::start(config, Link::local(host.clone())).map_err(|error| Failure::new(chain(&error)))?;
+    let gateway = Gateway::start(config, Link::local(host.clone()))
+        .map_err(|error| Failure::new(with_sources(&error)))?;
     let monitor = gateway.monitor();
     setup.add(monitor.routes(), Arc::new(monitor.clone()));
     let shutdown = setup.tasks.shutdown();

@@ -1,7 +1,6 @@
 //! Gives anomaly detection and the dashboard the counters of this member's groups, services and gateway.
 
 use std::sync::{Arc, OnceLock};
-use std::time::UNIX_EPOCH;
 
 use api_types::groups::GroupStatus;
 use dashboard::{Breaker, Figures, Histogram, Replica, RouteFigures};
@@ -74,7 +73,7 @@ impl dashboard::Source for Counters {
         let protocols = requests.iter().filter(|requests| self.is_protocol(requests));
         Figures {
             version: env!("CARGO_PKG_VERSION").to_owned(),
-            read_at: UNIX_EPOCH.elapsed().unwrap_or_default().as_secs_f64(),
+            read_at: timing::unix_now().as_secs_f64(),
             started_at: process.started_at_seconds,
             memory_bytes: process.resident_bytes as f64,
             cpu_seconds: process.cpu_seconds,

@@ -8,7 +8,8 @@ use tls::{Options, Version};
 use super::settings::Settings;
 use super::url::Url;
 use super::values;
-use report::failure::{Failure, chain};
+use report::failure::Failure;
+use types::with_sources;
 
 /// The names of one side's flags.
 pub struct Flags {
@@ -161,7 +162,7 @@ impl Certificates {
             Certificates::Given(options) => Ok(options.clone()),
             Certificates::Made { directory, hosts, valid_for, options } => {
                 let made = tls::make_self_signed(&data_dir.join(directory), hosts, *valid_for);
-                let made = made.map_err(|error| Failure::new(chain(&error)))?;
+                let made = made.map_err(|error| Failure::new(with_sources(&error)))?;
                 // Nobody can have been told of a certificate that was made here.
                 Ok(Options {
                     cert_file: made.cert_file,

@@ -4,8 +4,9 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::SystemTime;
 
-use report::failure::{Failure, chain};
+use report::failure::Failure;
 use tls::{Options, Tls, TlsError};
+use types::with_sources;
 
 use crate::certificates::Certificates;
 use crate::data_dir::DataDir;
@@ -56,7 +57,7 @@ pub fn dialing(options: Options) -> Result<(), Failure> {
 
 fn load<C>(options: Options, open: fn(Options) -> Result<Tls<C>, TlsError>) -> Result<(), Failure> {
     let cert_file = options.cert_file.clone();
-    let loaded = open(options).map_err(|error| Failure::new(chain(&error)))?;
+    let loaded = open(options).map_err(|error| Failure::new(with_sources(&error)))?;
     match cert_file.as_deref().map(Path::display).zip(loaded.expires_at()) {
         Some((path, end)) if end <= SystemTime::now() => {
             Err(Failure::new(format_args!("the certificate in {path}, or its CA, has expired"))

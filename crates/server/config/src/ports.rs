@@ -17,7 +17,8 @@ use super::settings::Settings;
 use super::url::{Address, Url};
 use super::{certificates, values};
 use options::PortOptions;
-use report::failure::{Failure, chain};
+use report::failure::Failure;
+use types::with_sources;
 
 /// The flag that opens a port.
 pub const LISTEN: &str = "listen";
@@ -150,8 +151,8 @@ impl Ports {
         let client_needs_certificate = tls.is_some() && self.client_tls.requires_certificate;
         for (NamedAddress { name, url, options }, sockets) in tcp.into_iter().zip(sockets) {
             let own = options.tls(&self.client_tls).map(Tls::accepting).transpose();
-            let own =
-                own.map_err(|error| Failure::new(format_args!("--{LISTEN} {name}: {}", chain(&error))))?;
+            let own = own
+                .map_err(|error| Failure::new(format_args!("--{LISTEN} {name}: {}", with_sources(&error))))?;
             let tls = own.map(Arc::new).or_else(|| tls.filter(|_| url.is_secure).cloned());
             let policies = vec![options.policy(url.is_secure, client_needs_certificate); sockets.len()];
             let are_secure = vec![url.is_secure; sockets.len()];

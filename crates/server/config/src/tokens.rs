@@ -9,7 +9,8 @@ use serving::login::Jwt;
 
 use super::settings::Settings;
 use super::values;
-use report::failure::{Failure, chain};
+use report::failure::Failure;
+use types::with_sources;
 
 const EXAMPLE: &str = "--auth-token=jwt,sign-method=RS256,priv-key=FILE,pub-key=FILE,ttl=5m";
 /// etcd's default.
@@ -76,7 +77,9 @@ impl JwtOptions {
         let private = self.private.as_ref().map(read).transpose()?;
         let public = self.public.as_ref().map(read).transpose()?;
         let jwt = Jwt::new(&self.method, private.as_deref(), public.as_deref(), self.ttl);
-        jwt.map_err(|error| Failure::new(format_args!("--auth-token: {}", chain(&error))).next(EXAMPLE))
+        jwt.map_err(|error| {
+            Failure::new(format_args!("--auth-token: {}", with_sources(&error))).next(EXAMPLE)
+        })
     }
 }
 

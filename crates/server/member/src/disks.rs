@@ -4,7 +4,7 @@
 //! each of its groups has a quorum of members that are in sync and have room. If its disk then fills, it counts as down.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use budget::{Resource, disk, memory};
@@ -13,6 +13,7 @@ use keyspaces::{DEFAULT, Feature, Keyspaces, SYSTEM};
 use rpc::{Codec, Method};
 use serving::supervise;
 use types::NodeId;
+use types::sync::lock;
 
 use crate::Context;
 
@@ -59,7 +60,7 @@ pub(crate) fn start(context: &Context) {
         let others = ShortMembers::default();
         let heard = others.clone();
         context.host.serve_peers(&STILL_SHORT, move |member| {
-            heard.0.lock().unwrap_or_else(PoisonError::into_inner).insert(NodeId(member), Instant::now());
+            lock(&heard.0).insert(NodeId(member), Instant::now());
             ready(Some(()))
         });
         let state = (context.clone(), others);
@@ -111,7 +112,7 @@ async fn report(Context { host, keyspaces, config, health, .. }: Context, others
 
 impl ShortMembers {
     fn can_do_without_this_one(&self, keyspaces: &Keyspaces) -> bool {
-        let mut short = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut short = lock(&self.0);
         short.retain(|_, at| at.elapsed() < HEARD_FOR);
         let default = keyspaces.default_store();
         let has_room = |member: NodeId| member != default.id() && !short.contains_key(&member);

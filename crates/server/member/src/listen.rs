@@ -15,7 +15,8 @@ use tls::rustls::ServerConfig as ServerTls;
 use config::Config;
 use config::ports::BoundPort;
 use config::url::{Address, Url};
-use report::failure::{Failure, chain};
+use report::failure::Failure;
+use types::with_sources;
 
 /// What clients connect to.
 pub struct Sockets {
@@ -89,7 +90,7 @@ fn load_certificates(config: &Config) -> Result<Option<Arc<Tls<ServerTls>>>, Fai
     // gRPC's clients want to be told that HTTP/2 is spoken.
     let protocols = ["h2", "http/1.1"].map(str::to_owned).to_vec();
     let options = tls::Options { protocols, ..certificates.ready(&config.data_dir)? };
-    Ok(Some(Arc::new(Tls::accepting(options).map_err(|error| Failure::new(chain(&error)))?)))
+    Ok(Some(Arc::new(Tls::accepting(options).map_err(|error| Failure::new(with_sources(&error)))?)))
 }
 
 /// Replaces a socket that a killed process left behind, but neither a live one nor another kind of file.

@@ -10,8 +10,9 @@ use config::{Config, JwtOptions};
 use forwarding::Forwarder;
 use keyspaces::{ETCD, GroupFailure, LocalReplica, Runner, RunningGroup};
 use kv_store::{Node, NodeError, StartError};
-use report::failure::{Failure, chain};
+use report::failure::Failure;
 use serving::Tasks;
+use types::with_sources;
 
 use crate::budgets::Budgets;
 use crate::encrypted_data::{KeysInUse, check_keys};
@@ -74,12 +75,12 @@ impl Member {
         check_keys(&config.data_dir, config.encryption.as_ref())?;
         let (sockets, socket_files) = listen::bind(&config)?;
         let outbound = service_kit::Outbound::with_tls(config.allow_outbound.clone(), &config.outbound_tls)
-            .map_err(|error| Failure::new(chain(&error)))?;
+            .map_err(|error| Failure::new(with_sources(&error)))?;
         let jwt = config.jwt.as_ref().map(JwtOptions::ready).transpose()?;
         let node_config = node_config(&config, &models)?;
         let node = Node::start(&node_config).map_err(|error| match error {
             StartError::Removed { .. } => Fault::Removed(error.to_string()),
-            _ => Failure::new(chain(&error)).into(),
+            _ => Failure::new(with_sources(&error)).into(),
         })?;
         Budgets::configure(&config);
         let data_dir = config.data_dir.display();
@@ -145,7 +146,7 @@ impl Member {
             },
             failure = self.groups.failed() => match failure {
                 GroupFailure::NeedsRestart(_) => Fault::Rebuild(failure.to_string()),
-                other => Failure::new(chain(&other)).into(),
+                other => Failure::new(with_sources(&other)).into(),
             },
         }
     }

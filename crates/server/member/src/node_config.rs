@@ -5,8 +5,9 @@ use std::sync::Arc;
 use config::Config;
 use config::url::Url;
 use kv_store::{Cluster, PeerTls, Storage};
-use report::failure::{Failure, chain};
+use report::failure::Failure;
 use tls::Tls;
+use types::with_sources;
 
 use crate::ServedModel;
 
@@ -30,7 +31,7 @@ pub fn node_config(config: &Config, models: &[ServedModel]) -> Result<node::Conf
             Some(identity) => identity.apply(options.clone()),
             None => options.clone(),
         };
-        let failed = |error| Failure::new(chain(&error));
+        let failed = |error| Failure::new(with_sources(&error));
         node.peer_tls = Some(PeerTls {
             accepting: Arc::new(Tls::accepting(options).map_err(failed)?),
             dialing: Arc::new(Tls::dialing(dialing).map_err(failed)?),

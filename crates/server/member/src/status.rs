@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::SystemTime;
 
 use api_types::groups::GroupStatus;
 use api_types::member_status::{MemberStatus, ModelStatus, PATH, ReplicaStatus};
@@ -51,14 +50,16 @@ impl Context {
             is_encrypted: self.config.encryption.is_some(),
             heartbeat_interval_ms: Some(self.config.heartbeat.as_millis() as u64),
             election_timeout_ms: Some(self.config.election_timeout.as_millis() as u64),
-            clock_seconds: Some(unix_seconds(SystemTime::now())),
+            clock_seconds: Some(timing::unix_now().as_secs_f64()),
             log_sync_p50_seconds: p50.log_sync,
             log_sync_p99_seconds: p99.log_sync,
             round_trip_p50_seconds: p50.round_trip,
             round_trip_p99_seconds: p99.round_trip,
             files_open: process.open_fds,
             files_max: process.max_fds,
-            certificates: certificates.map(|(port, end)| (port.to_owned(), unix_seconds(end))).collect(),
+            certificates: certificates
+                .map(|(port, end)| (port.to_owned(), timing::unix_time(end).as_secs_f64()))
+                .collect(),
             peer_port_accepts_clients: self.peer_port_accepts_clients(),
             has_no_vote: !default.voters().0.contains(&default.id()),
             is_recovering: default.is_recovering(),
@@ -148,10 +149,6 @@ fn group_status(group: &RunningGroup) -> GroupStatus {
         size_bytes,
         quota_bytes,
     }
-}
-
-fn unix_seconds(time: SystemTime) -> f64 {
-    time.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_secs_f64()
 }
 
 fn in_hex(members: &[types::NodeId]) -> Vec<String> {

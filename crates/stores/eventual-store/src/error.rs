@@ -101,10 +101,8 @@ pub enum Fault {
 impl Failure {
     /// The fault with its causes, and what to do about damage.
     pub(crate) fn describe(&self) -> String {
-        let causes = std::iter::successors(Some(self as &dyn std::error::Error), |error| error.source());
         let advice = "; move that directory away, and the member copies its keys from the other replicas";
-        Vec::from_iter(causes.map(ToString::to_string)).join(": ")
-            + if self.fault.is_damage() { advice } else { "" }
+        types::with_sources(self) + if self.fault.is_damage() { advice } else { "" }
     }
 }
 

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 use std::io;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::{Arc, RwLock};
 use std::time::Instant;
 
 use consensus::{Member, Membership, Standing};
@@ -17,6 +17,7 @@ use transport::{
     Acceptor, Deliver, Frame, FrameError, Hello, LinkEvents, Outbox, PeerMetrics, PeerRegistry, Peers,
     PeersConfig, Purpose, Roster, UNSIGNED, introduction_frame,
 };
+use types::sync::IgnorePoison;
 use types::{NodeId, Reader, Time, Wire, WireError};
 
 use crate::core_thread::Input;
@@ -94,8 +95,7 @@ impl Links {
             let context = MemberContext::at(member.peer_urls.clone()).to_bytes();
             (member.id, Member::new(Standing::Voter, context))
         };
-        *self.members.write().unwrap_or_else(PoisonError::into_inner) =
-            members.iter().map(|member| member.id).collect();
+        *self.members.write().ignore_poison() = members.iter().map(|member| member.id).collect();
         let membership = Membership { members: members.iter().map(entry).collect(), ..Membership::default() };
         // Group 0 ends the process if this member was removed.
         let _is_removed = self.peers.apply(&membership, BTreeSet::new());
@@ -142,7 +142,7 @@ impl Deliver for Router {
 
     fn deliver(&self, from: NodeId, _: Lane, frames: &mut Vec<Frame>, _: u64) -> Result<(), FrameError> {
         // A removed member may hold values whose tombstones are gone.
-        let is_member = self.members.read().unwrap_or_else(PoisonError::into_inner).contains(&from);
+        let is_member = self.members.read().ignore_poison().contains(&from);
         for frame in frames.drain(..).filter(|_| is_member) {
             match frame {
                 Frame::Protocol(bytes) => self.post(Input::Peer { from, message: Wire::from_bytes(bytes)? }),

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
 use futures_util::future::BoxFuture;
@@ -15,6 +15,7 @@ use service_kit::{ApiError, Host};
 use serving::{Shutdown, Tasks};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, copy, split};
 use types::NodeId;
+use types::sync::lock;
 
 use crate::origin::Origin;
 
@@ -245,7 +246,7 @@ impl Forwarder {
     }
 
     fn handlers(&self) -> MutexGuard<'_, BTreeMap<&'static str, Handler>> {
-        self.handlers.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.handlers)
     }
 }
 

@@ -1,19 +1,11 @@
 //! The wall clock, locks and digests.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
-use std::time::SystemTime;
-
 use sha2::{Digest, Sha256};
-
-/// Locks even after a panic: one failed request must not take the others down.
-pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
 
 /// The wall clock, in seconds since 1970.
 #[inline]
 pub fn unix_seconds() -> u64 {
-    SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs()
+    timing::unix_now().as_secs()
 }
 
 /// SHA-256 of a sequence, in hexadecimal. Stored keys depend on it.

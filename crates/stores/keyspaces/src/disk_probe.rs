@@ -7,13 +7,14 @@ use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::MutexGuard;
 use std::time::{Duration, Instant};
 
 use budget::Resource;
 use node::{Feature, Storage};
 use tokio::task::JoinSet;
 use types::NodeId;
+use types::sync::lock;
 
 use crate::census::INTERVAL;
 use crate::cluster::Keyspaces;
@@ -185,10 +186,6 @@ fn probe(path: &Path) -> io::Result<()> {
     let file = File::options().write(true).create(true).truncate(false).open(path)?;
     file.write_all_at(&[0; 512], 0)?;
     file.sync_data()
-}
-
-fn lock(health: &Mutex<DiskHealth>) -> MutexGuard<'_, DiskHealth> {
-    health.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]

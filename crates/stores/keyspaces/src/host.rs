@@ -328,13 +328,7 @@ impl Host {
             }
             Ok(Err(StartError::Removed { .. })) => drop(self.left.insert((id, replica))),
             Ok(Err(error)) => {
-                let causes = std::iter::successors(Some(&error as &dyn std::error::Error), |it| it.source());
-                self.record_failure(
-                    (id, replica),
-                    name,
-                    Vec::from_iter(causes.map(|it| it.to_string())).join(": "),
-                    true,
-                );
+                self.record_failure((id, replica), name, types::with_sources(&error), true);
             }
             Err(_) => {
                 self.record_failure((id, replica), name, "it panicked while it started".to_owned(), true)

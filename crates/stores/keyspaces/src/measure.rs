@@ -1,11 +1,12 @@
 //! Measures this member's replicas every second, exchanges the results with the others, and turns them into the planner's signals.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{MutexGuard, PoisonError};
+use std::sync::MutexGuard;
 use std::time::{Duration, Instant};
 
 use catalog::{Catalog, Fault, GroupId, Memory, Replica, ReplicaFault, SYSTEM, ShardLoad, Signals};
 use node::{Feature, Notice, Outage};
+use types::sync::lock;
 use types::{NodeId, Wire};
 
 use crate::census::{Census, FaultReport, Fitness, INTERVAL, ReplicaLoad, Vitals};
@@ -71,7 +72,7 @@ impl Keyspaces {
     }
 
     pub(crate) fn census(&self) -> MutexGuard<'_, Census> {
-        self.0.census.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.0.census)
     }
 
     /// It may wait for the state machines' locks.

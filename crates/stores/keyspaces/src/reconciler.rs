@@ -251,10 +251,7 @@ async fn truncate_log_for_copy(keyspaces: &Keyspaces, group: &RunningGroup) {
     let bytes = keyspaces.shard_loads().get(&group.id).map_or(0, |load| load.bytes);
     if is_whole() && budget::transfers::needs_pacing(bytes) && budget::disk::shortage(bytes).is_none() {
         group.node.free_space();
-        let deadline = Instant::now() + CHECKPOINT_WAIT;
-        while is_whole() && Instant::now() < deadline {
-            tokio::time::sleep(BUSY_INTERVAL).await;
-        }
+        timing::wait_until(CHECKPOINT_WAIT, BUSY_INTERVAL, || !is_whole()).await;
     }
 }
 

@@ -6,12 +6,13 @@
 //!
 //! The catalog decides between repairs that race. After a crash the group is still without a quorum, and the repair can be repeated.
 
-use std::sync::{MutexGuard, PoisonError};
-use std::time::{Duration, Instant};
+use std::sync::MutexGuard;
+use std::time::Duration;
 
 use catalog::{GroupId, Replica};
 use node::{OfflineMember, Storage, Survey};
 use tokio::sync::oneshot;
+use types::sync::lock;
 
 use crate::cluster::{Keyspaces, unavailable};
 use crate::directory::replica_directory;
@@ -53,7 +54,7 @@ impl Keyspaces {
     }
 
     pub(crate) fn repairs(&self) -> MutexGuard<'_, Vec<Repair>> {
-        self.0.repairs.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.0.repairs)
     }
 }
 
@@ -98,12 +99,8 @@ impl Repair {
         };
         let (directory, keys) =
             (replica_directory(data_dir, self.group, self.replica.serial), config.encryption.clone());
-        let started = Instant::now();
-        while disk::is_in_use(&directory) {
-            if started.elapsed() > RELEASE_TIMEOUT {
-                return Err(unavailable("a request still reads the replica"));
-            }
-            tokio::time::sleep(RELEASE_PAUSE).await;
+        if !timing::wait_until(RELEASE_TIMEOUT, RELEASE_PAUSE, || !disk::is_in_use(&directory)).await {
+            return Err(unavailable("a request still reads the replica"));
         }
         let open = move || model.open_offline(&directory, keys.as_ref());
         tokio::task::spawn_blocking(open).await.map_err(unavailable)?.map_err(unavailable)

@@ -4,11 +4,12 @@
 
 use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{MutexGuard, PoisonError};
+use std::sync::MutexGuard;
 use std::time::{Duration, Instant};
 
 use catalog::{Catalog, GroupId, Member};
 use node::{Feature, Notice, Outage};
+use types::sync::lock;
 use types::{NodeId, Wire};
 
 use crate::census;
@@ -254,7 +255,7 @@ impl Keyspaces {
     }
 
     fn reports(&self) -> MutexGuard<'_, Reports> {
-        self.0.reports.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.0.reports)
     }
 }
 

@@ -4,12 +4,13 @@
 //! from. So the first change after the upgrade converts the catalog in one step, and no reader sees a mixture.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use catalog::{Catalog, Rows};
 use kv::{Caller, CatalogRow, ClusterChange, Command, Response, StoredCatalog};
 use node::{Feature, ProposeError, Version};
+use types::sync::lock;
 use types::{Wire, WireError};
 
 use crate::cluster::{Keyspaces, unavailable};
@@ -121,7 +122,7 @@ impl Keyspaces {
 
     fn decoded(&self) -> Result<Arc<Decoded>, KeyspaceError> {
         let reader = self.0.default.reader();
-        let mut last = self.0.decoded.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut last = lock(&self.0.decoded);
         if reader.catalog().map_err(unavailable)? != last.stored.head {
             let stored = Stored::new(reader.catalog_with_rows().map_err(unavailable)?);
             *last = Arc::new(Decoded { catalog: stored.decode().map_err(unavailable)?, stored });

@@ -5,7 +5,7 @@
 
 use std::collections::hash_map::Entry;
 use std::collections::{BTreeMap, HashMap, VecDeque};
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 use std::time::Duration;
 
 use kv::{KeyValue, KvError, Proposal, Reply, Response, ResponseOp};
@@ -13,6 +13,7 @@ use sha2::{Digest, Sha256};
 use state_machine::{Executed, Outcome};
 use tokio::sync::watch;
 use types::Batch;
+use types::sync::lock;
 
 use crate::applied::Applied;
 
@@ -48,7 +49,7 @@ impl ReplyCache {
         if bodies.is_empty() {
             return;
         }
-        let mut latest = self.latest.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut latest = lock(&self.latest);
         let done = executed.iter().filter(|executed| executed.outcome == Outcome::Done);
         for (Executed { slot, session, number, .. }, Reply { result, revision }) in done.zip(replies) {
             if let Some(body) = bodies.get(&(*session, *number)) {
@@ -78,7 +79,7 @@ impl ReplyCache {
     }
 
     fn find(&self, name: &ProposalHash) -> Option<Applied> {
-        self.latest.lock().unwrap_or_else(PoisonError::into_inner).outcomes.get(name).cloned()
+        lock(&self.latest).outcomes.get(name).cloned()
     }
 }
 

@@ -1,10 +1,11 @@
 //! What a store's handles share with its binding.
 
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicUsize, Ordering};
-use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Mutex, MutexGuard, OnceLock};
 
 use kv::Revision;
 use tokio::sync::{broadcast, watch};
+use types::sync::lock;
 
 use crate::events::{Published, SUBSCRIBER_GROUPS};
 use crate::metrics::StoreMetrics;
@@ -65,7 +66,7 @@ impl Shared {
 
     /// Publishes a revision's events, and then the revision.
     pub(crate) fn advance(&self, revision: Revision, events: Option<Published>) {
-        let _no_new_subscriber = self.subscribing.lock().unwrap_or_else(PoisonError::into_inner);
+        let _no_new_subscriber = lock(&self.subscribing);
         if let Some(events) = events {
             self.publish(events);
         }
@@ -73,12 +74,12 @@ impl Shared {
     }
 
     pub(crate) fn subscribe(&self) -> broadcast::Receiver<Published> {
-        let _not_advancing = self.subscribing.lock().unwrap_or_else(PoisonError::into_inner);
+        let _not_advancing = lock(&self.subscribing);
         self.events.subscribe()
     }
 
     pub(crate) fn touches(&self) -> MutexGuard<'_, Option<Touches>> {
-        self.touches.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.touches)
     }
 
     pub(crate) fn is_watched(&self) -> bool {

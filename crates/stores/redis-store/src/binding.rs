@@ -1,12 +1,13 @@
 //! Runs the machine on a node, and passes its events on.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::time::{Duration, Instant};
 
 use node::{Binding, Source};
 use redis::memcached::{Action, Operation};
 use redis::{Event, Machine, Request, Spec, Timers, flag, table};
 use state_machine::{Content, Fatal, LeaderTimers, Output};
+use types::sync::lock;
 use types::{Epoch, Time};
 
 use crate::freeing::free_in_background;
@@ -35,7 +36,7 @@ impl Listeners {
     }
 
     fn lock(&self) -> MutexGuard<'_, Vec<Weak<dyn Listener>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.0)
     }
 }
 

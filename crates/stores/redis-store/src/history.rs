@@ -12,11 +12,12 @@ use keyspaces::history::{Capture, History, Replay};
 use node::{Keyring, ReplayedMachine, Replayer, Summarizer, Summarizers, Summary};
 use redis::{ClientId, EventKind, Machine, Reader, Request, Route, memcached, table};
 use state_machine::{Content, Outcome, Output, StateMachine};
+use types::sync::lock;
 use types::{Batch, Epoch, Slot, Wire};
 
 use crate::binding::RedisBinding;
 use crate::export::local_part;
-use crate::shard::{Shard, lock};
+use crate::shard::Shard;
 
 /// How many flushes a member remembers the users of.
 const USERS_KEPT: usize = 256;

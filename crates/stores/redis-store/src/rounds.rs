@@ -30,13 +30,14 @@ use node::{GatePass, Merged, WriteGate};
 use redis::{Outcome, Request};
 use tokio::sync::{Notify, SetOnce};
 use types::Time;
+use types::sync::lock;
 
 pub use self::merge::Replies;
 use self::merge::{MergedRequest, Plain};
 use self::seat::Proposed;
 pub use self::seat::{Answer, Seat};
 use crate::link::{Link, LocalReplica};
-use crate::shard::{Mode, RunError, lock};
+use crate::shard::{Mode, RunError};
 
 /// How often a round that waits at the gate checks its deadline. Tokio's timers are no finer.
 const TICK: Duration = Duration::from_millis(1);

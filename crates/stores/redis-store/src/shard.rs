@@ -10,13 +10,14 @@ mod window;
 
 use std::collections::BTreeMap;
 use std::pin::pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex, Weak};
 use std::time::{Duration, Instant};
 
 use budget::memory::Account;
 use node::{Feature, MachineHandle, ProposeError};
 use redis::{ClientId, Commands, Machine, Outcome, Reader, Request, Settings, StateGuard, Statistics};
 use spans::Span;
+use types::sync::lock;
 
 use self::publish::Publisher;
 use self::quota::Quota;
@@ -36,10 +37,6 @@ const PAUSE: Duration = Duration::from_millis(1);
 /// The cluster's time, in the unit of the machine.
 pub fn unix_ms() -> i64 {
     node::cluster_time::now().0
-}
-
-pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// How a request is run.

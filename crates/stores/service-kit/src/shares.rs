@@ -6,12 +6,13 @@
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
 use kv::{EventKind, KeyValue, PutRequest, RangeRequest, RequestOp};
 use serving::health::{Condition, Report};
 use serving::prometheus::{Collector, Text};
+use types::sync::lock;
 
 use crate::error::StoreError;
 use crate::host::{Host, SYSTEM};
@@ -142,7 +143,7 @@ impl Shares {
     }
 
     fn usage(&self) -> MutexGuard<'_, Usage> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.0)
     }
 }
 

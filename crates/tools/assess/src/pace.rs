@@ -4,7 +4,8 @@ use std::io;
 use std::time::{Duration, Instant};
 
 use migrate::Endpoint;
-use report::failure::{Failure, chain};
+use report::failure::Failure;
+use types::with_sources;
 
 /// For a connection, or for the next part of an answer.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -64,6 +65,6 @@ fn cause(error: &io::Error) -> String {
     match tls::explain(error) {
         Some(why) => format!("TLS failed: {why}"),
         None if error.kind() == io::ErrorKind::UnexpectedEof => "it closed the connection".to_owned(),
-        None => chain(error),
+        None => with_sources(error),
     }
 }

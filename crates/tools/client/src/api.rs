@@ -15,7 +15,8 @@ use tonic::client::GrpcService;
 
 use super::connect::{Client, Peer};
 use super::errors::{CallError, Cause};
-use report::failure::{Failure, chain};
+use report::failure::Failure;
+use types::with_sources;
 
 /// Why a call of a JSON API failed.
 #[derive(Debug)]
@@ -222,7 +223,7 @@ async fn classify(peer: &Peer, error: tonic::transport::Error) -> ApiFailure {
     match peer.diagnose(broken).await {
         diagnosis if diagnosis.cause == Cause::Tls => ApiFailure::Unserved(diagnosis),
         _ if is_connect_error(&error) => ApiFailure::Unserved(CallError::of_connection(&error)),
-        _ => ApiFailure::Lost(chain(&error)),
+        _ => ApiFailure::Lost(with_sources(&error)),
     }
 }
 

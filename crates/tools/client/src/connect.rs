@@ -2,7 +2,7 @@
 //! and `calls.rs` decides when a call goes on to the next.
 
 use std::sync::atomic::AtomicUsize;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant, SystemTime};
 
 use api_types::KEYSPACE_METADATA;
@@ -25,6 +25,7 @@ use super::proto::pb::MaintenanceClient;
 use super::proto::pb::{AuthenticateRequest, StatusRequest};
 use super::{authority, dial};
 use report::failure::Failure;
+use types::sync::lock;
 
 /// How long a connection may take.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -192,7 +193,7 @@ impl Peer {
     }
 
     pub(super) fn connection(&self) -> MutexGuard<'_, Arc<Connection>> {
-        self.connection.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.connection)
     }
 
     /// Connects without logging in.

@@ -5,7 +5,8 @@ use std::io;
 
 use tonic::{Code, Status};
 
-use report::failure::{Failure, chain};
+use report::failure::Failure;
+use types::with_sources;
 
 /// How a restarted member refuses calls until it has caught up. Such a call had no effect.
 const CATCHING_UP: &str = "member is catching up";
@@ -259,7 +260,7 @@ fn tls_advice(why: &str) -> &'static str {
 
 fn describe(status: &Status) -> String {
     match status.message() {
-        "" => format!("{}: {}", status.code().description(), chain(status)),
+        "" => format!("{}: {}", status.code().description(), with_sources(status)),
         message => message.strip_prefix("etcdserver: ").unwrap_or(message).to_owned(),
     }
 }

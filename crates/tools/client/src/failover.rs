@@ -4,8 +4,8 @@
 //! choice, an endpoint that has not answered lately is probed first. One that fails the probe is tried last, since it may only be slow.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, PoisonError};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -13,6 +13,7 @@ use http::{Request, header};
 use http_body_util::Full;
 use tonic::body::Body;
 use tonic::client::GrpcService;
+use types::sync::lock;
 
 use crate::Channel;
 use crate::connect::{Connection, Peer};
@@ -106,7 +107,7 @@ impl Attempt<'_> {
     }
 
     async fn is_responsive(&self) -> bool {
-        let answered_at = *self.connection.answered_at.lock().unwrap_or_else(PoisonError::into_inner);
+        let answered_at = *lock(&self.connection.answered_at);
         answered_at.is_some_and(|at| at.elapsed() < ANSWER_AGE_MAX)
             || matches!(tokio::time::timeout(PROBE_TIMEOUT, self.probe()).await, Ok(Some(())))
     }
@@ -130,7 +131,7 @@ impl Attempt<'_> {
     }
 
     fn set_answered_at(&self, time: Option<Instant>) {
-        *self.connection.answered_at.lock().unwrap_or_else(PoisonError::into_inner) = time;
+        *lock(&self.connection.answered_at) = time;
     }
 }
 

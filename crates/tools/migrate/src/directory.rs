@@ -243,7 +243,7 @@ fn tail(path: &Path, keys: Option<&Keyring>) -> io::Result<Vec<u8>> {
 }
 
 fn millis(time: SystemTime) -> i64 {
-    time.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_millis() as i64
+    timing::unix_time(time).as_millis() as i64
 }
 
 fn sync(directory: &Path) -> io::Result<()> {

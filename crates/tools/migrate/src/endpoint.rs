@@ -10,7 +10,7 @@ use http_body_util::Empty;
 use hyper::body::Incoming;
 use hyper_util::rt::TokioIo;
 use percent_encoding::percent_decode_str;
-use report::failure::{Failure, chain};
+use report::failure::Failure;
 use tls::Tls;
 use tls::rustls::ClientConfig;
 use tls::rustls::pki_types::ServerName;
@@ -18,6 +18,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
+use types::with_sources;
 use url::Url;
 
 use crate::file::SILENCE_MAX;
@@ -111,7 +112,7 @@ impl Endpoint {
         match timeout(SILENCE_MAX, tls.connect(name, stream)).await? {
             Ok(stream) => Ok(Box::new(stream)),
             Err(error) => {
-                let why = tls::explain(&error).unwrap_or_else(|| chain(&error));
+                let why = tls::explain(&error).unwrap_or_else(|| with_sources(&error));
                 Err(io::Error::new(error.kind(), format!("TLS failed: {why}")))
             }
         }

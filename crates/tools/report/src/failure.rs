@@ -78,21 +78,6 @@ fn printable(message: &str) -> String {
     message.split('\n').map(escape::controls).collect::<Vec<_>>().join("\n")
 }
 
-/// The error and its causes on one line, outermost first, without repeating a cause that is already quoted.
-pub fn chain(error: &(dyn std::error::Error + 'static)) -> String {
-    let mut text = error.to_string();
-    let mut cause = error.source();
-    while let Some(error) = cause {
-        let inner = error.to_string();
-        if !text.contains(&inner) {
-            text.push_str(": ");
-            text.push_str(&inner);
-        }
-        cause = error.source();
-    }
-    text
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -101,12 +86,5 @@ mod tests {
     fn a_failure_reads_as_a_fact_and_an_advice() {
         let failure = Failure::new("port 2379 is in use").next("althing dev --base-port 3379");
         assert_eq!(failure.to_string(), "port 2379 is in use; help: althing dev --base-port 3379");
-    }
-
-    #[test]
-    fn a_cause_already_quoted_is_not_repeated() {
-        let inner = std::io::Error::other("disk gone");
-        let outer = std::io::Error::other(inner);
-        assert_eq!(chain(&outer), "disk gone");
     }
 }

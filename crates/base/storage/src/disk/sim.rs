@@ -25,7 +25,7 @@ mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use imbl::OrdMap;
 use types::Rng;
@@ -36,6 +36,7 @@ use armed::{Arsenal, Untold};
 pub use fault::{Act, DiskFault, Effect, Plan, UnknownFault};
 pub use file::SimFile;
 use medium::{FileState, SECTOR, Way, flip, place};
+use types::sync::lock;
 
 /// A simulated disk. Clones are the same disk: one goes to the log, one stays with the simulator.
 #[derive(Clone, Debug, Default)]
@@ -244,7 +245,7 @@ impl SimDisk {
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.state)
     }
 
     fn open_as(&self, name: &str, id: u64, boot: u64) -> SimFile {

@@ -1,10 +1,11 @@
 //! The in-memory engine: deterministic, for the simulator and for `--ephemeral`.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use bytes::Bytes;
 use imbl::OrdMap;
+use types::sync::lock;
 
 use super::{Engine, EngineError, KEY_LEN_MAX, Scan, Space, View, WriteBatch};
 
@@ -53,7 +54,7 @@ impl MemEngine {
     }
 
     fn lock(&self) -> MutexGuard<'_, MemState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.state)
     }
 }
 

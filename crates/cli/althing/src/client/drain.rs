@@ -104,13 +104,7 @@ async fn follow(client: &Client, id: u64) -> Result<(), Failure> {
 }
 
 async fn patiently(client: &Client) -> Result<Placement, Failure> {
-    let deadline = Instant::now() + OUTAGE_MAX;
-    loop {
-        match client.placement(None).await {
-            Err(_) if Instant::now() < deadline => tokio::time::sleep(POLL_INTERVAL).await,
-            outcome => return outcome,
-        }
-    }
+    timing::retry_until(OUTAGE_MAX, POLL_INTERVAL, || client.placement(None), |_| true).await
 }
 
 fn describe(left: usize, current: Option<&Move>) -> String {

@@ -32,7 +32,7 @@ use clap::builder::{OsStringValueParser, TypedValueParser};
 use clap::{Arg, Args, Command};
 use futures_util::future::LocalBoxFuture;
 
-use crate::failure::{Failure, Outcome, chain};
+use crate::failure::{Failure, Outcome};
 use crate::output;
 use client::{Client, Credentials, authority, runtime, srv};
 
@@ -113,7 +113,7 @@ impl CredentialArgs {
             output::warning("--insecure-skip-tls-verify has no effect: no endpoint starts with https://");
         }
         let tls = is_secure.then(|| tls::Tls::dialing(options)).transpose();
-        let tls = tls.map_err(|error| Failure::new(chain(&error)))?.map(Arc::new);
+        let tls = tls.map_err(|error| Failure::new(types::with_sources(&error)))?.map(Arc::new);
         Ok(Credentials { tls, user: self.login()?, keyspace: None })
     }
 

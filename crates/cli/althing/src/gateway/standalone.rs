@@ -7,13 +7,12 @@ use std::time::Duration;
 use client::Client;
 use gateway::{Gateway, Link, Monitor, SpanSender};
 use tokio::net::TcpListener;
-use tokio::time::{Instant, sleep};
 
 use super::GatewayArgs;
 use super::handover::{self, Predecessor, Sockets};
 use super::transport::Members;
 use crate::client::ClientArgs;
-use crate::failure::{Failure, Outcome, chain};
+use crate::failure::{Failure, Outcome};
 use crate::logging;
 use crate::serve::{notify, raise_file_limit, shutdown_requested};
 
@@ -48,11 +47,12 @@ async fn serve(client: &Client, args: &GatewayArgs) -> Outcome {
     }
     tokio::spawn(gateway::watch_process_memory());
     let link = Link::remote(Arc::new(Members::new(client)));
-    let mut gateway = Gateway::prepare(config, link).map_err(|error| Failure::new(chain(&error)))?;
+    let mut gateway =
+        Gateway::prepare(config, link).map_err(|error| Failure::new(types::with_sources(&error)))?;
     if predecessor.is_some() {
         wait_for_routes(&gateway.monitor()).await?;
     }
-    gateway.accept().map_err(|error| Failure::new(chain(&error)))?;
+    gateway.accept().map_err(|error| Failure::new(types::with_sources(&error)))?;
     // On connections of its own, so that a failure to send spans never disturbs the calls that requests wait for.
     let span_sender = SpanSender::new(Arc::new(Members::new(client)), args.trace_name());
     tokio::spawn(serving::supervise("sending spans", span_sender.clone(), SpanSender::run));
@@ -125,10 +125,7 @@ async fn tell_ready(monitor: Monitor) {
 
 /// Meanwhile the predecessor serves.
 async fn wait_for_routes(monitor: &Monitor) -> Result<(), Failure> {
-    let deadline = Instant::now() + STORE_WAIT;
-    while !monitor.is_following() && Instant::now() < deadline {
-        sleep(ROUTES_CHECK_EVERY).await;
-    }
+    timing::wait_until(STORE_WAIT, ROUTES_CHECK_EVERY, || monitor.is_following()).await;
     if monitor.has_routes() {
         return Ok(());
     }

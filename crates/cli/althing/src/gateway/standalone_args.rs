@@ -12,7 +12,7 @@ use tls::Tls;
 use tls::rustls::ServerConfig;
 
 use super::handover::Sockets;
-use crate::failure::{Failure, chain};
+use crate::failure::Failure;
 use crate::key_file::KeyFileArg;
 
 /// `althing gateway`.
@@ -187,6 +187,8 @@ impl GatewayArgs {
             key_file: self.key_file.clone(),
             ..tls::Options::default()
         };
-        Ok(Some(Arc::new(Tls::accepting(options).map_err(|error| Failure::new(chain(&error)))?)))
+        Ok(Some(Arc::new(
+            Tls::accepting(options).map_err(|error| Failure::new(types::with_sources(&error)))?,
+        )))
     }
 }

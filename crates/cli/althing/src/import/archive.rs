@@ -9,11 +9,12 @@ use destination::{Destination, DestinationError, Stored};
 use encryption::Keyring;
 use keyspaces::DEFAULT;
 use recovery_core::archive::{Choice, Holding, Own, Preference, When, WriterId};
-use report::failure::{Failure, Outcome, chain};
+use report::failure::{Failure, Outcome};
 use report::output;
 use report::table::Table;
 use serde_json::json;
 use timeline::{Depth, Replayer, Survey, status_of, time};
+use types::with_sources;
 
 use super::Location;
 
@@ -135,7 +136,7 @@ pub async fn list(client: &Client, location: &Location) -> Outcome {
             }
         }
     }
-    survey.unreadable.iter().for_each(|(_, error)| output::warning(chain(error)));
+    survey.unreadable.iter().for_each(|(_, error)| output::warning(with_sources(error)));
     if client.json {
         return output::json(&json!({ "backups": backups.1, "timelines": timelines.1 }));
     }

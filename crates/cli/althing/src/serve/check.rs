@@ -8,8 +8,8 @@ use config::settings::{self, Settings};
 use config::{Config, configure, values};
 use destination::Destination;
 use report::escape::controls;
-use report::failure::chain;
 use rustix::fs::{Access, access};
+use types::with_sources;
 
 use super::args::ServeArgs;
 use super::first_start::Pending;
@@ -42,7 +42,7 @@ fn check(settings: &Settings, config: &Config) -> Result<(), Failure> {
     // A bucket's credentials are in the service's environment, which this process may lack.
     if let Some(backup) = config.backup.as_ref().filter(|backup| !destination::is_remote(&backup.destination))
     {
-        Destination::open(&backup.destination).map_err(|error| Failure::new(chain(&error)))?;
+        Destination::open(&backup.destination).map_err(|error| Failure::new(with_sources(&error)))?;
     }
     Ok(())
 }

@@ -174,7 +174,7 @@ fn unix_ms(text: &str) -> Result<u64, &'static str> {
     let ago = || SystemTime::now().checked_sub(crate::duration::parse(text).ok()?);
     let time = humantime::parse_rfc3339_weak(text).ok().or_else(ago);
     let time = time.ok_or("expected an age such as 15m, or a time in UTC such as 2026-03-01T14:00:00Z")?;
-    Ok(time.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_millis() as u64)
+    Ok(timing::unix_time(time).as_millis() as u64)
 }
 
 fn warn_of(unreachable: &[String]) {

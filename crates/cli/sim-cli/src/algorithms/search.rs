@@ -12,9 +12,10 @@ use report::failure::{Failure, Outcome};
 use report::output::{self, bad, progress_bar};
 use sim_algorithms::{Options, Report, Statistics};
 use trace::Recorder;
+use types::sync::lock;
 
 use super::summary;
-use crate::search::{FAILURES_MAX, Search, lock};
+use crate::search::{FAILURES_MAX, Search};
 use crate::{hashes, interrupt};
 
 /// What all runs together did.

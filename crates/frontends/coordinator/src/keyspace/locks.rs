@@ -1,11 +1,12 @@
 //! Lets branches wait for the lock table.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use tokio::sync::watch;
 use tokio::time::Instant;
+use types::sync::lock;
 
 use super::lock_table::{Age, Key, LockTable, Loss, Mode};
 use crate::operation::Concurrency;
@@ -43,7 +44,7 @@ impl Locks {
 
     /// Changes the table, and wakes the transactions that this concerns.
     fn change<T>(&self, change: impl FnOnce(&mut Waiting) -> T) -> T {
-        let mut waiting = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut waiting = lock(&self.0);
         let result = change(&mut waiting);
         for age in waiting.table.take_woken() {
             if let Some(waker) = waiting.wakers.get(&age) {

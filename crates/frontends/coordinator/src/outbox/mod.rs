@@ -19,7 +19,7 @@ mod relay;
 use std::collections::BTreeSet;
 use std::fmt::Display;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use http::StatusCode;
@@ -27,6 +27,7 @@ use kv::RequestOp;
 use service_kit::outbox::{Destination, Message, Outlet, Queued, Topics};
 use service_kit::{ApiError, Feature, Host, Identity, ops};
 use tokio::sync::Notify;
+use types::sync::lock;
 
 pub use self::backlog::{Backlog, Selection, discard, messages};
 use self::log::Log;
@@ -134,11 +135,11 @@ impl Outbox {
     }
 
     fn drained(&self) -> MutexGuard<'_, BTreeSet<Destination>> {
-        self.drained.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.drained)
     }
 
     fn logs(&self) -> MutexGuard<'_, Logs> {
-        self.logs.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.logs)
     }
 }
 

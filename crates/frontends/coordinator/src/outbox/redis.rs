@@ -5,7 +5,7 @@
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use futures_util::future::BoxFuture;
 use keyspaces::{GroupId, Keyspace, Keyspaces};
@@ -14,6 +14,7 @@ use redis::{Batch, Commands, Refusal, Request, slot_of};
 use redis_store::{Link, Mode, admit_command, layout_of, refusal_of};
 use service_kit::outbox::{Destination, Outlet, Queued};
 use service_kit::{ApiError, Host, Identity};
+use types::sync::lock;
 
 const KEY_BYTES_MAX: usize = 512;
 
@@ -87,8 +88,7 @@ impl RedisOutlet {
 
     /// Also closes the links to shards that are gone.
     fn link(&self, keyspace: &Keyspace, shard: usize) -> Arc<Link> {
-        let (mut links, catalog) =
-            (self.links.lock().unwrap_or_else(PoisonError::into_inner), self.keyspaces.catalog());
+        let (mut links, catalog) = (lock(&self.links), self.keyspaces.catalog());
         links.retain(|group, (name, _)| {
             catalog.keyspace(name).is_some_and(|it| it.groups.iter().any(|it| it.id == *group))
         });

@@ -6,11 +6,12 @@
 use std::collections::HashMap;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, timeout};
+use types::sync::lock;
 
 use super::Endpoint;
 use crate::participant::{Answer, BranchError, BranchStart, ErrorKind};
@@ -172,7 +173,7 @@ impl<C: Session> Pool<C> {
     }
 
     fn idle(&self) -> MutexGuard<'_, Vec<(C, Times)>> {
-        self.idle.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.idle)
     }
 }
 
@@ -208,7 +209,7 @@ impl Shares {
 
     async fn acquire(&self, class: u64) -> OwnedSemaphorePermit {
         let own = {
-            let mut all = self.own.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut all = lock(&self.own);
             all.retain(|_, permits| Arc::strong_count(permits) > 1);
             all.entry(class).or_insert_with(|| Arc::new(Semaphore::new(self.own_count))).clone()
         };

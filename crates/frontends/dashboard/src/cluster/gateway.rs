@@ -56,7 +56,7 @@ impl GatewayFigures {
         routes
             .sort_by(|a, b| b.breaker.cmp(&a.breaker).then(b.latency.count().total_cmp(&a.latency.count())));
         routes.truncate(ROUTES_MAX);
-        GatewayFigures { read_at: std::time::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs_f64(), routes }
+        GatewayFigures { read_at: timing::unix_now().as_secs_f64(), routes }
     }
 }
 

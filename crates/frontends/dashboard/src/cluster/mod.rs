@@ -6,7 +6,7 @@ mod gateway;
 mod history;
 
 use std::sync::Arc;
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::Duration;
 
 use consensus_dispatch::ProtocolNumber;
 use keyspaces::{DEFAULT, ETCD, Keyspaces, LocatedKeyspace};
@@ -191,13 +191,12 @@ impl Cluster {
         let peers = self.host.ask_peers(&HISTORY, &range.name.to_owned(), PEER_TIMEOUT).await;
         let all = peers.into_iter().filter_map(|peer| Some((peer.id, peer.answer.ok()?))).chain([own]);
         let wanted = all.filter(|(id, _)| member.as_ref().is_none_or(|member| *member == hex(*id)));
-        range
-            .series(wanted.flat_map(|(_, points)| points), UNIX_EPOCH.elapsed().unwrap_or_default().as_secs())
+        range.series(wanted.flat_map(|(_, points)| points), timing::unix_now().as_secs())
     }
 
     async fn record_history(self: Arc<Self>) {
         loop {
-            let now = UNIX_EPOCH.elapsed().unwrap_or_default();
+            let now = timing::unix_now();
             let next = Duration::from_secs((now.as_secs() + 1).next_multiple_of(SAMPLE_SECONDS));
             tokio::time::sleep(next - now).await;
             if let Some(figures) = self.clone().read(FIGURES.answer).await {

@@ -1,7 +1,6 @@
 //! The `/metrics` page: every family with its name, help text and source.
 
 use std::sync::atomic::Ordering;
-use std::time::SystemTime;
 
 use consensus::Role;
 use kv_store::PrefixQuota as Quota;
@@ -172,19 +171,15 @@ fn members(text: &mut Text, context: &ServerContext) {
     text.gauge(
         "althing_clock_timestamp_seconds",
         "This machine's clock, for comparison with the scraper's.",
-        seconds_since_1970(SystemTime::now()),
+        timing::unix_now().as_secs_f64(),
     );
     let name = "althing_certificate_expiry_timestamp_seconds";
     text.family(name, "gauge", "When a port's certificate expires, as Unix time.");
     for (port, tls) in &context.config.certificates {
         if let Some(expires_at) = tls.expires_at() {
-            text.sample(name, &format!("port=\"{port}\""), seconds_since_1970(expires_at));
+            text.sample(name, &format!("port=\"{port}\""), timing::unix_time(expires_at).as_secs_f64());
         }
     }
-}
-
-fn seconds_since_1970(time: SystemTime) -> f64 {
-    time.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_secs_f64()
 }
 
 fn leases(text: &mut Text, context: &ServerContext) {

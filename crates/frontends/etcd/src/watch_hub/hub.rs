@@ -4,10 +4,11 @@
 //! driver reads history for it). It becomes live under the lock that `publish` holds, at the revision after
 //! the last one that it was given, so no event is skipped or repeated (`EveryEventOnce`).
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use kv::{AuthStatus, Revision, RevisionEvents};
 use tokio::sync::{Notify, watch};
+use types::sync::lock;
 
 use super::frame::{Frame, SharedEvent};
 use super::index::Index;
@@ -169,7 +170,7 @@ impl Hub {
     }
 
     fn registry(&self) -> MutexGuard<'_, Registry> {
-        self.registry.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.registry)
     }
 }
 

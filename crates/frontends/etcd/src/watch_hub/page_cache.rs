@@ -3,7 +3,7 @@
 //! Watchers often lag together: all clients of a restarted member reconnect at once, from about the same revision. The cache therefore
 //! limits how many pages are read at a time, and keeps each encoded page for the next stream (`EncodeOnce`).
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use budget::memory::CacheShare;
 use bytes::Bytes;
@@ -11,6 +11,7 @@ use kv::{Event, EventKind, EventsError, EventsPage, Revision, WatchedRange};
 use quick_cache::Weighter;
 use quick_cache::unsync::Cache;
 use tokio::sync::Semaphore;
+use types::sync::lock;
 
 use super::frame::encode;
 
@@ -47,7 +48,7 @@ impl budget::memory::Cache for Memory {
     }
 
     fn resize(&self, bytes: u64) {
-        self.kept.lock().unwrap_or_else(PoisonError::into_inner).set_capacity(bytes / 3 * 2);
+        lock(&self.kept).set_capacity(bytes / 3 * 2);
         (self.resize_index)((bytes / 3).max(INDEX_BYTES_MIN) as usize);
     }
 }
@@ -145,7 +146,7 @@ impl PageCache {
     }
 
     fn kept(&self) -> MutexGuard<'_, Cache<PageKey, Arc<Page>, PageWeight>> {
-        self.memory.kept.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.memory.kept)
     }
 }
 

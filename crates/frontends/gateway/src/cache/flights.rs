@@ -4,9 +4,9 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
 
 use tokio::sync::watch;
+use types::sync::lock;
 
 use super::Key;
-use crate::util::lock;
 
 const UNSHARED_MAX: usize = 10_000;
 

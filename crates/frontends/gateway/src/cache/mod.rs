@@ -8,13 +8,13 @@ use std::sync::{Arc, Mutex};
 
 use http::HeaderMap;
 use quick_cache::Weighter;
+use types::sync::lock;
 
 pub(crate) use self::directives::Directives;
 pub(crate) use self::entry::Entry;
 use self::flights::Flights;
 pub(crate) use self::flights::{Flight, Turn};
 use crate::memory::Pool;
-use crate::util::lock;
 
 /// The largest body that is kept.
 pub(crate) const BODY_BYTES_MAX: usize = 1 << 20;

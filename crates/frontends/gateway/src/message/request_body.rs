@@ -11,11 +11,12 @@ use http::HeaderMap;
 use http_body_util::BodyExt;
 use hyper::body::{Body, Frame, Incoming, SizeHint};
 use types::Time;
+use types::sync::lock;
 
 use super::refusal::Refusal;
 use crate::memory::{Pool, guarded};
 use crate::spool::{Spool, SpoolSpace};
-use crate::util::{instant, lock, now};
+use crate::util::{instant, now};
 
 /// A body must bring this many bytes to restart its time-out, so a client cannot hold a request open byte by byte.
 const PROGRESS_BYTES: usize = 4096;

@@ -5,7 +5,7 @@ use std::io::BufRead;
 use std::sync::Mutex;
 use std::time::Duration;
 
-use crate::util::lock;
+use types::sync::lock;
 
 pub(crate) const TICK: Duration = Duration::from_secs(5);
 /// A request's head has 10 to 15 s from its first byte.

@@ -13,11 +13,12 @@ use http::uri::{PathAndQuery, Uri};
 use http::{HeaderName, HeaderValue, Request, Response, StatusCode, Version, header};
 use hyper::body::{Body, Incoming};
 use types::Time;
+use types::sync::lock;
 
 use super::context::{Client, Outgoing};
 use crate::message::{self, Refusal, RequestBody, Upload};
 use crate::upstream::{ConnectError, Connection, Demand, Lease};
-use crate::util::{instant, lock, now};
+use crate::util::{instant, now};
 
 /// The response to an idempotent request is held back until its body is there, if that is this small and comes this soon.
 const READ_AHEAD_BYTES_MAX: u64 = 64 << 10;

@@ -10,12 +10,12 @@ use bytes::Bytes;
 use http_body_util::BodyExt;
 use hyper::body::{Body, Frame, SizeHint};
 use tokio::task::AbortHandle;
+use types::sync::lock;
 
 use super::content::Content;
 use crate::routing::RouteSlot;
 use crate::spool::{Spool, SpoolSpace};
 use crate::upstream::BackendBody;
-use crate::util::lock;
 
 /// The buffers on the way to the client take this much anyway.
 const UNBUFFERED_BYTES_MAX: u64 = 64 << 10;

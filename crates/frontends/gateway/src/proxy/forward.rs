@@ -10,6 +10,7 @@ use http::{Response, StatusCode};
 use hyper::body::{Body, Incoming};
 use hyper::upgrade::OnUpgrade;
 use types::Time;
+use types::sync::lock;
 
 use super::attempt::{Attempt, Failure, Finished, Reply};
 use super::content::Content;
@@ -18,7 +19,7 @@ use super::tunnel;
 use crate::message::{Refusal, RequestBody, is_stream, request_key};
 use crate::routing::{ActiveRoute, RouteSlot};
 use crate::upstream::{BackendBody, Lease, Upstream};
-use crate::util::{lock, now};
+use crate::util::now;
 
 /// Bodies up to this size are read before a backend is chosen, and can be sent again.
 pub(super) const REPLAY_BYTES_MAX: usize = 64 << 10;

@@ -30,6 +30,7 @@ use gateway_routes::{Protocol, Route, Upgrades};
 use http::{HeaderValue, Method, Request, Response, StatusCode, Version, header};
 use hyper::body::Incoming;
 use hyper::service::Service;
+use types::sync::lock;
 
 pub(crate) use self::activity::{Activity, TICK, Verdict, idle_ticks};
 use self::content::Content;
@@ -40,7 +41,6 @@ use self::site::{HangUp, RequestEdits};
 pub(crate) use self::tcp::serve_tcp;
 use crate::message::{self, Refusal, RequestBody, Target, WEBSOCKET};
 use crate::routing::{ActiveRoute, DOT_SEGMENT, HostRoutes};
-use crate::util::lock;
 
 /// Answers the requests of one connection.
 pub(crate) struct Handler(pub(crate) Arc<Client>);

@@ -10,10 +10,11 @@ use hyper_util::rt::TokioIo;
 use serving::routes::Pending;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use types::Time;
+use types::sync::lock;
 
 use super::context::Shared;
 use crate::upstream::{Lease, Upstream};
-use crate::util::{Stream, instant, lock, now};
+use crate::util::{Stream, instant, now};
 
 /// A buffer starts small, for the sake of idle tunnels, and doubles whenever a read fills it.
 const BUFFER_BYTES_MIN: usize = 2 << 10;

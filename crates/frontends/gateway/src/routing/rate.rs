@@ -12,8 +12,9 @@ use gateway_control::wire::QuotaRequest;
 use gateway_routes::RateLimit;
 use quick_cache::sync::Cache;
 use types::Time;
+use types::sync::lock;
 
-use crate::util::{lock, now};
+use crate::util::now;
 
 /// A batch is this much of the rate, and at most a quarter of the burst.
 const BATCH_TIME: Duration = Duration::from_millis(50);

@@ -6,8 +6,10 @@ use std::collections::HashMap;
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex};
 
+use types::sync::lock;
+
 use crate::stats::{Gauge, Slot};
-use crate::util::{lock, network_of};
+use crate::util::network_of;
 
 /// The slots of the second half, by client.
 #[derive(Clone, Default)]

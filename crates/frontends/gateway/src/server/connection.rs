@@ -17,9 +17,9 @@ use tokio::task::unconstrained;
 use tokio::time::Instant;
 
 use super::http1::{HEAD_BYTES_MAX, Http1};
-use super::io::ClientIo;
+use super::io::{ClientHooks, ClientIo};
 use crate::proxy::{Activity, Client, Handler, TICK, Verdict};
-use crate::read_limit::LimitedReads;
+use crate::read_limit::{LimitedReads, ReadLimit};
 use crate::util::Stream;
 
 /// Tells HTTP/2's connection preface from any HTTP/1 request.
@@ -47,12 +47,13 @@ pub(super) async fn serve_http(
     tokio::time::timeout(FIRST_BYTES_TIMEOUT, stream.read_exact(&mut prefix)).await??;
     let (is_http2, activity) = (prefix == *HTTP2_PREFIX, client.activity.clone());
     let limits = Limits { idle_ticks: client.shared.idle_ticks, waits_for_quiet: !is_http2 };
-    let io = ClientIo {
-        // HTTP/2's buffer does not grow with its reads.
-        stream: LimitedReads::new(stream, (!is_http2).then(|| client.shared.read_buffers.clone())),
+    // HTTP/2's buffer does not grow with its reads.
+    let read_limit = ReadLimit::new((!is_http2).then(|| client.shared.read_buffers.clone()));
+    let hooks = ClientHooks {
         prefix: Bytes::copy_from_slice(&prefix),
         activity: (!is_http2).then(|| activity.clone()),
     };
+    let io = ClientIo::new(LimitedReads::new(stream, read_limit), hooks);
     if is_http2 {
         let connection = Box::pin(
             http2::Builder::new(TokioExecutor::new())

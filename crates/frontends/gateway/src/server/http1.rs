@@ -52,9 +52,9 @@ impl Http1 {
             && let Some(parts) = connection.into_parts()
         {
             let mut io = parts.io.into_inner();
-            io.stream.release();
+            io.stream.hooks.release();
             // The beginning of a pipelined request, if there is one.
-            io.prefix = [parts.read_buf, io.prefix].concat().into();
+            io.hooks.prefix = [parts.read_buf, io.hooks.prefix].concat().into();
             self.state = State::Parked { io, since: now() };
         }
     }
@@ -76,7 +76,7 @@ impl Future for Http1 {
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let this = self.get_mut();
         if let State::Parked { io, .. } = &mut this.state {
-            ready!(io.poll_prefix(cx))?;
+            ready!(io.hooks.poll_prefix(&mut io.stream, cx))?;
             this.resume();
         }
         let State::Active(connection) = &mut this.state else { return Poll::Ready(Ok(())) };

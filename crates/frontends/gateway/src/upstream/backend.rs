@@ -8,12 +8,13 @@ use std::time::Duration;
 
 use tokio::time::timeout;
 use types::Time;
+use types::sync::lock;
 
 use super::addresses::Addresses;
 use super::connection::{Connection, Demand};
 use super::dialer::{Address, ConnectError, Dialer};
-use crate::read_limit::LimitedReads;
-use crate::util::{Stream, lock, now};
+use crate::read_limit::{LimitedReads, ReadLimit};
+use crate::util::{Stream, now};
 
 pub(crate) struct Backend {
     pub(super) address: Address,
@@ -64,7 +65,10 @@ impl Backend {
             }
             let alpn: &[u8] = if demand.is_http2 { b"h2" } else { b"http/1.1" };
             let (stream, socket) = dialer.connect(&self.address, peer, &[], Some(alpn)).await?;
-            let stream = LimitedReads::new(stream, (!demand.is_http2).then(|| dialer.read_buffers.clone()));
+            let stream = LimitedReads::new(
+                stream,
+                ReadLimit::new((!demand.is_http2).then(|| dialer.read_buffers.clone())),
+            );
             let connection = Connection::open(stream, socket, peer, demand).await?;
             self.state(demand.lane).http2.extend(connection.share());
             Ok(connection)

@@ -18,13 +18,14 @@ use tls::{Tls, TlsError};
 use tokio::io::AsyncWriteExt;
 use tokio::net::{TcpSocket, TcpStream, UnixStream};
 use tokio_rustls::TlsConnector;
+use types::sync::lock;
 
 use crate::files::AllowedPaths;
 use crate::memory::Pool;
 use crate::message::Refusal;
 use crate::read_limit::READ_BUFFERS_BYTES_MAX;
 use crate::socket::{Socket, SocketHandle};
-use crate::util::{Stream, lock};
+use crate::util::Stream;
 
 /// Probes keep a firewall from forgetting a connection, and find one that it has forgotten. HTTP/2's PING would do that too, but gRPC
 /// servers close connections that send many.

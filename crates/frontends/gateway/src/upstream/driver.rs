@@ -8,8 +8,7 @@ use std::task::{Context, Poll, Wake, Waker};
 
 use serving::routes::Pending;
 use tokio::runtime::Handle;
-
-use crate::util::lock;
+use types::sync::lock;
 
 pub(super) struct Driver {
     /// `None` once it has ended, or has a task of its own.

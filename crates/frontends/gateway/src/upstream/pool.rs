@@ -6,13 +6,14 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use balancing::{Breaker, BreakerState, Census, Member, Outcome, Permit, Pool, Query, RetryBudget, Ticket};
 use gateway_routes::{Backends, Place};
 use service_catalog::{Endpoint, EndpointChange, Key, Service};
+use types::sync::lock;
 use types::{Rng, Time};
 
 use super::backend::{Backend, BackendCache};
 use super::dialer::{Address, Trust};
 use crate::message::Refusal;
 use crate::stats::RouteStats;
-use crate::util::{lock, now};
+use crate::util::now;
 
 /// Which of a service's instances a pool holds.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -3,8 +3,8 @@
 use bytes::Bytes;
 use redis::args::{Keyword, Options};
 use redis::{Access, Error, Output, Result, excerpt};
+use types::sync::lock;
 
-use crate::client::lock;
 use crate::session::{ReadTracking, Session};
 use crate::tracking::TrackingOptions;
 

@@ -5,8 +5,9 @@ use std::time::Duration;
 
 use redis::args::{Keyword, Options, integer};
 use redis::{Error, Output, Result, excerpt, parse_i64};
+use types::sync::lock;
 
-use crate::client::{Client, Mail, lock};
+use crate::client::{Client, Mail};
 use crate::hub::{Hub, Pause};
 use crate::session::Session;
 

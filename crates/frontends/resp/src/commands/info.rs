@@ -7,10 +7,11 @@ use redis::limits::DATABASES;
 use redis::{Output, Statistics, table};
 use redis_store::unix_ms;
 use types::NodeId;
+use types::sync::lock;
 
 use super::clients::open_clients;
 use super::topology::node_id;
-use crate::client::{Profile, lock};
+use crate::client::Profile;
 use crate::followers::report::{FollowerReport, Report};
 use crate::hub::Hub;
 use crate::shards::Shards;

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use redis::args::is;
 use redis::{Output, Spec, table};
+use types::sync::lock;
 
-use crate::client::lock;
 use crate::latency::SpikeHistory;
 use crate::statistics::Statistics;
 

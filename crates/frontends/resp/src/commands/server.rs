@@ -3,8 +3,8 @@
 use redis::args::integer;
 use redis::{Error, Output, Result, parse_i64};
 use redis_store::unix_ms;
+use types::sync::lock;
 
-use crate::client::lock;
 use crate::followers::report::Report;
 use crate::hub::Hub;
 

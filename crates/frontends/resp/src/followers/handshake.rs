@@ -8,12 +8,12 @@ use redis::args::{Keyword, integer};
 use redis::replication::Cursor;
 use redis::{Error, FollowerSnapshot, Output, RdbDialect, Result, excerpt};
 use redis_store::Feed;
+use types::sync::lock;
 
 use super::id::ReplicationId;
 use super::interleaving::Interleaving;
 use super::scope::{self, NoScope};
 use super::{Follower, Part, Progress};
-use crate::client::lock;
 use crate::session::Session;
 
 /// The first release of Valkey that has hash fields that expire.

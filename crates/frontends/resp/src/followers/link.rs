@@ -14,10 +14,11 @@ use serving::Stream;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, timeout};
+use types::sync::lock;
 
 use super::handshake::{Opening, Start};
 use super::{Follower, Followers};
-use crate::client::{Mail, lock};
+use crate::client::Mail;
 use crate::parser::{Limits, Parser};
 use crate::session::Session;
 

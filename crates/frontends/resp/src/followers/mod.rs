@@ -23,12 +23,12 @@ use std::collections::VecDeque;
 use std::sync::{Arc, Mutex};
 
 use tokio::sync::watch;
+use types::sync::lock;
 
 pub(crate) use self::handshake::{Capabilities, Start, psync, replconf, sync};
 use self::id::ReplicationId;
 use self::interleaving::Interleaving;
 pub(crate) use self::link::serve;
-use crate::client::lock;
 use crate::statistics::Count;
 
 /// How many followers of several shards can resume.

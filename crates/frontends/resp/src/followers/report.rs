@@ -9,9 +9,9 @@ use redis::replication::Span;
 use redis::{Error, Output, Result};
 use redis_store::Feed;
 use tokio::time::{Instant, timeout, timeout_at};
+use types::sync::lock;
 
 use super::{Follower, Part};
-use crate::client::lock;
 use crate::hub::Hub;
 use crate::session::Session;
 use crate::shards::Shards;

@@ -1,6 +1,6 @@
 //! The connections in `stat` and `cons`. Parsers match ZooKeeper's fields in their order.
 
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use types::Time;
 use znodes::ConnectionInfo;
@@ -8,7 +8,7 @@ use znodes::ConnectionInfo;
 use crate::service::Service;
 
 pub(super) fn clients(service: &Service, with_sessions: bool) -> String {
-    let unix_now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    let unix_now = timing::unix_now();
     let clock_origin = unix_now.saturating_sub(service.store.now().since(Time::default()));
     let line = |info: ConnectionInfo| {
         let ConnectionInfo { address, queued, received, sent, .. } = info;

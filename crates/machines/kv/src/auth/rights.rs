@@ -1,9 +1,10 @@
 //! What a user may do, gathered from their roles.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use storage::{EngineError, View};
+use types::sync::lock;
 
 use super::rows::{grants, role, user};
 use crate::intervals::Intervals;
@@ -75,11 +76,11 @@ impl RightsCache {
 
     /// The users were replaced by another cluster's, whose revision may be the same.
     pub(crate) fn clear(&self) {
-        *self.known.lock().unwrap_or_else(PoisonError::into_inner) = Known::default();
+        *lock(&self.known) = Known::default();
     }
 
     fn at(&self, status: AuthStatus) -> MutexGuard<'_, Known> {
-        let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = lock(&self.known);
         if known.revision != status.revision {
             *known = Known { revision: status.revision, ..Known::default() };
         }

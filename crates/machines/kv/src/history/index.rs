@@ -8,10 +8,11 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Bound;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use bytes::Bytes;
 use storage::{EngineError, View};
+use types::sync::lock;
 
 use super::WatchedRange;
 use crate::Revision;
@@ -142,7 +143,7 @@ impl HistoryIndex {
     }
 
     fn lock(&self) -> MutexGuard<'_, Segments> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.0)
     }
 }
 

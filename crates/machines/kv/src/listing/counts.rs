@@ -8,10 +8,11 @@
 
 use std::collections::VecDeque;
 use std::ops::Bound;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 
 use bytes::Bytes;
 use storage::{EngineError, View};
+use types::sync::lock;
 
 use crate::layout::{REVISIONS, revision_key};
 use crate::record::Change;
@@ -109,7 +110,7 @@ impl Counts {
     }
 
     fn lock(&self) -> MutexGuard<'_, VecDeque<Counted>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.0)
     }
 }
 

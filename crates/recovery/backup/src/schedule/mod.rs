@@ -6,7 +6,7 @@
 mod runs;
 mod upload;
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant, SystemTime};
 
 use api_types::backup::manifest::Scheduled;
@@ -15,7 +15,6 @@ use destination::{Destination, DestinationError, Stored};
 use metrics::Counter;
 use node::cluster_time;
 use recovery_core::scheduled_backups::{self, Contents, Finished, Listed, Members, Review};
-use report::failure::chain;
 use serving::health::{Condition, Report};
 use serving::prometheus::{Collector, Text};
 use streams::Cluster;
@@ -23,6 +22,8 @@ use types::{Now, Time, WallTime};
 
 use crate::backups::Backups;
 pub(crate) use runs::Run;
+use types::sync::lock;
+use types::with_sources;
 use upload::BackupError;
 
 /// Between two listings by one member, at most.
@@ -103,7 +104,7 @@ impl Schedule {
                 && !self.is_superseded()
                 && let Err(error) = self.take_turn(&mut progress).await
             {
-                tracing::error!("a scheduled backup has failed: {}", chain(&error));
+                tracing::error!("a scheduled backup has failed: {}", with_sources(&error));
                 self.failures.add(1);
                 self.state().has_failed = true;
             }
@@ -173,11 +174,11 @@ impl Schedule {
         let period = (self.settings.interval / ATTEMPTS_PER_INTERVAL).min(LISTING_PERIOD_MAX).as_secs_f64();
         let turn =
             members.iter().filter(|member| member.id < me).count() as f64 / members.len().max(1) as f64;
-        Duration::from_secs_f64(period - (unix_seconds(SystemTime::now()) + turn * period) % period)
+        Duration::from_secs_f64(period - (timing::unix_now().as_secs_f64() + turn * period) % period)
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.state)
     }
 }
 
@@ -240,10 +241,6 @@ fn listed(stored: &Stored) -> Listed {
         None if stored.is_unfinished => Contents::Unfinished,
         None => Contents::Damaged,
     };
-    let wall = |time| WallTime((unix_seconds(time) * 1000.0) as i64);
+    let wall = |time| WallTime((timing::unix_time(time).as_secs_f64() * 1000.0) as i64);
     Listed { name: stored.name.clone(), begun: wall(stored.begun), modified: wall(stored.modified), contents }
-}
-
-fn unix_seconds(time: SystemTime) -> f64 {
-    time.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_secs_f64()
 }

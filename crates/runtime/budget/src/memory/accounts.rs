@@ -14,9 +14,10 @@ use std::sync::{Arc, Mutex, Weak};
 use std::time::{Duration, Instant};
 
 use capacity::{checkpoint_bytes, memory_share, memory_share_min};
+use types::sync::lock;
 
 use super::Resident;
-use crate::{Resource, Shortage, disk, lock};
+use crate::{Resource, Shortage, disk};
 
 /// How long another member's allowances hold unless it repeats them.
 const HEARD_FOR: Duration = Duration::from_secs(5);

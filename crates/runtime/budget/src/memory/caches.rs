@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, Mutex, Weak};
 use std::time::{Duration, Instant};
 
-use crate::lock;
+use types::sync::lock;
 
 /// A cache is idle if it has not been used [`BUSY_USES`] times for this long. Health checks alone leave it idle.
 const IDLE_AFTER: Duration = Duration::from_secs(10);

@@ -6,8 +6,9 @@
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
+use types::sync::lock;
+
 use super::{CACHES_SHRINK_PERCENT, KEYSPACES_STOP_PERCENT};
-use crate::lock;
 
 /// Caches give up the excess over this time. The allocator returns freed memory a second late, so a faster pace would evict too much.
 const SHRINK_TIME: Duration = Duration::from_secs(1);

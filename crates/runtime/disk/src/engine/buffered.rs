@@ -12,7 +12,7 @@
 mod memory;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, Weak};
 use std::time::Duration;
 
 use budget::memory::CacheShare;
@@ -25,6 +25,7 @@ use super::pace::{LOADS_FREE, LOADS_MAX, hold_up};
 use super::tree::Tree;
 use crate::OnDemandThread;
 use memory::{EngineMemory, WANTED_BYTES, layer_bytes};
+use types::sync::{IgnorePoison, lock};
 
 /// Memory that the fresh layer takes before it is sealed, if the member has enough. There are two layers at most.
 const LAYER_BYTES: u64 = 12 << 20;
@@ -249,12 +250,12 @@ impl State {
 
 impl Shared {
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.state)
     }
 
     /// Whoever holds this may write to the fresh layer or seal it; nobody else writes to what is being sealed.
     fn writer(&self) -> MutexGuard<'_, ()> {
-        self.writer.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.writer)
     }
 
     fn wait_until<'a>(
@@ -263,7 +264,7 @@ impl Shared {
         is_so: impl Fn(&State) -> bool,
     ) -> Result<MutexGuard<'a, State>, EngineError> {
         let state = self.changed.wait_while(state, |state| state.failed.is_none() && !is_so(state));
-        let state = state.unwrap_or_else(PoisonError::into_inner);
+        let state = state.ignore_poison();
         state.check().map(|()| state)
     }
 
@@ -282,7 +283,7 @@ impl Shared {
         }
         let share = hold_up(waiting).mul_f64(bytes.min(LAYER_BYTES) as f64 / LAYER_BYTES as f64);
         let is_behind = |state: &mut State| state.failed.is_none() && state.view.base.waiting() >= waiting;
-        self.changed.wait_timeout_while(state, share, is_behind).unwrap_or_else(PoisonError::into_inner).0
+        self.changed.wait_timeout_while(state, share, is_behind).ignore_poison().0
     }
 
     /// Hands the fresh layer to the loader, which takes one at a time. The caller holds the `writer`.
@@ -302,7 +303,7 @@ impl Shared {
         let mut state = self.lock();
         while state.is_running() && !state.has_room() {
             self.merger.post(()); // the last merge may have lacked disk space
-            state = self.changed.wait_timeout(state, MERGE_RETRY).unwrap_or_else(PoisonError::into_inner).0;
+            state = self.changed.wait_timeout(state, MERGE_RETRY).ignore_poison().0;
         }
         state.check()?;
         let Some(sealed) = state.view.sealed.clone().filter(|_| !state.is_stopping) else {

@@ -2,7 +2,9 @@
 //! until they are gone.
 
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Mutex, Weak};
+
+use types::sync::lock;
 
 use super::BufferedView;
 use super::row_cache::RowCache;
@@ -13,14 +15,14 @@ env::process_local! {
 }
 
 pub(super) fn record(path: &Path, view: &BufferedView) {
-    let mut open = OPEN.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut open = lock(&OPEN);
     open.retain(|(_, cache)| cache.strong_count() > 0);
     open.push((path.to_owned(), Arc::downgrade(&view.cache)));
 }
 
 /// Whether an engine in or below `directory`, or a view of one, is left in this process.
 pub fn is_in_use(directory: &Path) -> bool {
-    let open = OPEN.lock().unwrap_or_else(PoisonError::into_inner);
+    let open = lock(&OPEN);
     open.iter().any(|(path, cache)| path.starts_with(directory) && cache.strong_count() > 0)
 }
 

@@ -10,10 +10,11 @@ use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Bound;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
+use std::sync::{Arc, RwLock, RwLockReadGuard};
 
 use bytes::Bytes;
 use storage::{Scan, Space, WriteBatch};
+use types::sync::IgnorePoison;
 
 use super::filter::Filter;
 use super::prefetch::{ROWS_AT_ONCE, prefetch};
@@ -114,7 +115,7 @@ impl Layer {
 
     /// Adds an announced batch; `version` is higher than of any before it. Returns what the layer takes in memory now.
     pub(super) fn write(&self, version: Version, batch: WriteBatch) -> u64 {
-        let mut rows = self.rows.write().unwrap_or_else(PoisonError::into_inner);
+        let mut rows = self.rows.write().ignore_poison();
         let Rows { spaces, memory, count, data_bytes } = &mut *rows;
         *count += batch.changes.len() as u64;
         for (space, key, change) in batch.changes {
@@ -127,7 +128,7 @@ impl Layer {
 
     /// The layer without its rows, to be filled again.
     pub(super) fn emptied(mut self) -> Layer {
-        let rows = self.rows.get_mut().unwrap_or_else(PoisonError::into_inner);
+        let rows = self.rows.get_mut().ignore_poison();
         for SpaceRows { sorted, unsorted } in rows.spaces.values_mut() {
             sorted.clear();
             unsorted.clear();
@@ -142,7 +143,7 @@ impl Layer {
 
     /// Frees the memory that it has kept from an earlier filling.
     pub(super) fn shrink(&self) {
-        let mut rows = self.rows.write().unwrap_or_else(PoisonError::into_inner);
+        let mut rows = self.rows.write().ignore_poison();
         rows.memory.shrink();
         rows.spaces.values_mut().for_each(|space| space.unsorted.shrink_to_fit());
     }
@@ -193,7 +194,7 @@ impl Layer {
     }
 
     fn read(&self) -> RwLockReadGuard<'_, Rows> {
-        self.rows.read().unwrap_or_else(PoisonError::into_inner)
+        self.rows.read().ignore_poison()
     }
 
     /// What is written meanwhile may be unsorted again, but has a higher version than whoever reads.
@@ -204,7 +205,7 @@ impl Layer {
                 return rows;
             }
             drop(rows);
-            let mut rows = self.rows.write().unwrap_or_else(PoisonError::into_inner);
+            let mut rows = self.rows.write().ignore_poison();
             rows.spaces.entry(space).or_default().sort_some();
         }
     }

@@ -3,7 +3,7 @@
 
 use std::ops::Bound;
 use std::path::Path;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Instant;
 
 use bytes::Bytes;
@@ -14,6 +14,7 @@ use fjall::config::{
 };
 use fjall::{AbstractTree, CompressionType, Database, Keyspace, KeyspaceCreateOptions, SeqNo, Slice};
 use storage::{EngineError, Space};
+use types::sync::lock;
 
 use super::block_cache;
 use super::creation::{Creation, JOURNAL};
@@ -95,7 +96,7 @@ impl Lsm {
 
     /// The tree as it is.
     pub(super) fn view(&self) -> LsmView {
-        self.latest.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        lock(&self.latest).clone()
     }
 
     /// Adds everything in `layer`, whole or not at all; durable once it returns.
@@ -183,10 +184,10 @@ impl Lsm {
 
     /// The tree has changed.
     fn renew(&self) {
-        let _renewing = self.renewing.lock().unwrap_or_else(PoisonError::into_inner);
+        let _renewing = lock(&self.renewing);
         let before = self.view();
         let now = before.renewed(&self.rows.tree, &self.old_tables);
-        *self.latest.lock().unwrap_or_else(PoisonError::into_inner) = now;
+        *lock(&self.latest) = now;
         self.pace.set_late(self.rows.l0_table_count().saturating_sub(L0_TABLES.into()));
     }
 }

@@ -5,12 +5,13 @@ use std::collections::VecDeque;
 use std::io;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::{Duration, Instant};
 
 use fjall::compaction::filter::{
     CompactionFilter, CompactionFilterResult, Context, Factory, ItemAccessor, Verdict,
 };
+use types::sync::lock;
 
 use super::write_back::WriteBack;
 
@@ -52,7 +53,7 @@ pub(super) struct Pace {
 impl Pace {
     /// A load has been made.
     pub(super) fn loaded(&self, now: Instant) {
-        let mut loads = self.loads.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut loads = lock(&self.loads);
         if loads.len() == RECENT_LOADS as usize {
             loads.pop_front();
         }
@@ -103,7 +104,7 @@ impl Pace {
 
     /// The time from one recent load to the next, which grows while none comes. Unknown until there have been enough.
     fn between_loads(&self, now: Instant) -> Option<Duration> {
-        let loads = self.loads.lock().unwrap_or_else(PoisonError::into_inner);
+        let loads = lock(&self.loads);
         (loads.len() == RECENT_LOADS as usize).then(|| now.duration_since(loads[0]) / RECENT_LOADS)
     }
 }

@@ -7,12 +7,13 @@
 use std::borrow::Borrow;
 use std::collections::BTreeSet;
 use std::hash::{Hash, Hasher};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 
 use bytes::Bytes;
 use quick_cache::unsync::Cache;
 use quick_cache::{Equivalent, Weighter};
 use storage::{Space, WriteBatch};
+use types::sync::lock;
 
 use super::layer::{Change, Version};
 use super::prefetch::{ROWS_AT_ONCE, prefetch};
@@ -218,7 +219,7 @@ impl RowCache {
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.state)
     }
 }
 

@@ -1,11 +1,11 @@
 //! The calls by which backups take cuts, and read a replica's log and state.
 
-use std::sync::PoisonError;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use tokio::sync::oneshot;
 use types::Slot;
+use types::sync::lock;
 
 use super::Handle;
 use crate::inputs::{ApplyInput, ClientInput};
@@ -63,8 +63,7 @@ impl Handle {
     /// Lets the log drop the entries below `slot`, which are archived. Repeat the call, since it also frees a disk that has become short.
     pub fn set_archived(&self, slot: Slot) {
         let tap = &self.shared.tap;
-        let before =
-            std::mem::replace(&mut *tap.archived.lock().unwrap_or_else(PoisonError::into_inner), slot);
+        let before = std::mem::replace(&mut *lock(&tap.archived), slot);
         if let Some(inboxes) =
             tap.inboxes.get().filter(|_| before != slot || tap.is_deferring.load(Ordering::Relaxed))
         {

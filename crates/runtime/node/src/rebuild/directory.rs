@@ -3,7 +3,6 @@
 use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
-use std::time::SystemTime;
 
 use super::Source;
 use crate::member_file::replace;
@@ -45,7 +44,7 @@ impl Directory {
 
     /// Moves the state out of the way, counts a rebuild, and returns the new place.
     pub(super) fn set_aside(&self) -> io::Result<PathBuf> {
-        let times = self.recent().into_iter().chain([now_seconds()]);
+        let times = self.recent().into_iter().chain([timing::unix_now().as_secs()]);
         let history: String = times.map(|time| format!("{time}\n")).collect();
         replace(&self.member, &self.history(), history.as_bytes())?;
 
@@ -78,7 +77,8 @@ impl Directory {
 
     /// When the recent rebuilds began. The clock may have been set back since.
     fn recent(&self) -> Vec<u64> {
-        let (history, now) = (fs::read_to_string(self.history()).unwrap_or_default(), now_seconds());
+        let (history, now) =
+            (fs::read_to_string(self.history()).unwrap_or_default(), timing::unix_now().as_secs());
         let times = history.lines().filter_map(|line| line.parse::<u64>().ok());
         times.filter(|time| time.abs_diff(now) < RECENT_SECONDS).collect()
     }
@@ -97,10 +97,6 @@ fn marker(state: &Path, source: Source) -> PathBuf {
         Source::Log => "rebuild-from-log",
         Source::Peers => "rebuild-from-peers",
     })
-}
-
-fn now_seconds() -> u64 {
-    SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs()
 }
 
 #[cfg(test)]
@@ -125,7 +121,7 @@ mod tests {
     fn only_rebuilds_of_the_last_hour_count() {
         let member = tempfile::tempdir().unwrap();
         let directory = Directory::new(member.path());
-        let now = now_seconds();
+        let now = timing::unix_now().as_secs();
         fs::write(directory.history(), format!("{}\n{now}\ngarbage\n{}\n", now - 7200, now + 7200)).unwrap();
         assert_eq!(directory.recent_rebuilds(), 1);
     }

@@ -11,10 +11,11 @@
 //!
 //! **Invariant** `NoRenewalAfterRevoke`: a renewal is confirmed before its read index is applied only if no entry up to there may undo it.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 
 use bytes::Bytes;
 use state_machine::{Fatal, LeaderTimers};
+use types::sync::lock;
 use types::{Batch, Epoch, Wire};
 
 use super::Clock;
@@ -61,11 +62,11 @@ impl<B: Binding> SharedTimers<B> {
 
     /// Read the clock only after this, so that the timers never see it go back.
     pub(crate) fn lock(&self) -> MutexGuard<'_, Box<dyn LeaderTimers<B::Machine>>> {
-        self.timers.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.timers)
     }
 
     fn epoch(&self) -> MutexGuard<'_, Option<Epoch>> {
-        self.epoch.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.epoch)
     }
 }
 

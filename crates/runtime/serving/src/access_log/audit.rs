@@ -3,8 +3,10 @@
 use std::collections::HashMap;
 use std::fmt::{self, Write};
 use std::net::IpAddr;
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 use std::time::{Duration, Instant};
+
+use types::sync::lock;
 
 /// The most bytes of one field, before quoting.
 const FIELD_BYTES_MAX: usize = 512;
@@ -32,7 +34,7 @@ impl RefusalBudget {
     /// Counts a refusal, and returns whether it gets a line of its own.
     pub(super) fn admits(&self, address: IpAddr, now: Instant) -> bool {
         self.flush(now);
-        let mut window = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut window = lock(&self.0);
         window.start.get_or_insert(now);
         let count = window.counts.entry(address).or_default();
         *count += 1;
@@ -41,7 +43,7 @@ impl RefusalBudget {
 
     /// Once the window is over, writes how many refusals got no line.
     pub(super) fn flush(&self, now: Instant) {
-        let mut window = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut window = lock(&self.0);
         if window.start.take_if(|start| now - *start >= WINDOW).is_none() {
             return;
         }

@@ -1,10 +1,11 @@
 //! Limits the writes in flight at a member. The others wait in a fair queue, or are refused.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
 use metrics::Counter;
 use tokio::sync::oneshot;
+use types::sync::lock;
 
 use super::fair_queue::{FairQueue, Flow, Waiter};
 use super::window::Window;
@@ -123,7 +124,7 @@ impl Limiter {
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.state)
     }
 }
 

@@ -15,7 +15,9 @@ use std::task::{Context, Poll, ready};
 use bytes::{Buf, BytesMut};
 use httlib_huffman::DecoderSpeed;
 use http::uri::Authority;
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::io::{AsyncRead, ReadBuf};
+
+use crate::hooked_io::Hooks;
 
 /// RFC 9113 §3.4, §4.1 and §6.2.
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
@@ -29,24 +31,27 @@ const PAYLOAD_LEN_MAX: usize = 16 << 10;
 /// The index of `:authority` in HPACK's static table.
 const AUTHORITY_INDEX: usize = 1;
 
-pub(crate) struct AuthorityIo<S> {
-    stream: S,
+pub(crate) struct AuthorityRepair {
     filter: Option<Box<Filter>>,
 }
 
-impl<S> AuthorityIo<S> {
-    pub(crate) fn new(stream: S) -> AuthorityIo<S> {
-        AuthorityIo { stream, filter: Some(Box::default()) }
+impl AuthorityRepair {
+    pub(crate) fn new() -> AuthorityRepair {
+        AuthorityRepair { filter: Some(Box::default()) }
     }
 }
 
-impl<S: AsyncRead + Unpin> AsyncRead for AuthorityIo<S> {
-    fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        let AuthorityIo { stream, filter: slot } = self.get_mut();
-        let Some(filter) = slot else { return Pin::new(stream).poll_read(cx, buf) };
+impl Hooks for AuthorityRepair {
+    fn poll_read(
+        &mut self,
+        mut stream: Pin<&mut impl AsyncRead>,
+        cx: &mut Context<'_>,
+        buf: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        let Some(filter) = &mut self.filter else { return stream.poll_read(cx, buf) };
         while filter.output.is_empty() && filter.state != State::Done && buf.remaining() > 0 {
             let before = buf.filled().len();
-            ready!(Pin::new(&mut *stream).poll_read(cx, buf))?;
+            ready!(stream.as_mut().poll_read(cx, buf))?;
             match &buf.filled()[before..] {
                 [] => filter.finish(),
                 received => filter.receive(received),
@@ -57,23 +62,9 @@ impl<S: AsyncRead + Unpin> AsyncRead for AuthorityIo<S> {
         buf.put_slice(&filter.output[..len]);
         filter.output.advance(len);
         if filter.state == State::Done && filter.output.is_empty() {
-            *slot = None;
+            self.filter = None;
         }
         Poll::Ready(Ok(()))
-    }
-}
-
-impl<S: AsyncWrite + Unpin> AsyncWrite for AuthorityIo<S> {
-    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.stream).poll_write(cx, buf)
-    }
-
-    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_flush(cx)
-    }
-
-    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_shutdown(cx)
     }
 }
 
@@ -242,6 +233,7 @@ mod tests {
     use types::Rng;
 
     use super::*;
+    use crate::hooked_io::HookedIo;
 
     /// Each way to spell the name: indexed and remembered, indexed only, and in full.
     const NAMES: [&[u8]; 3] = [b"\x41", b"\x01", b"\x00\x0a:authority"];
@@ -311,9 +303,10 @@ mod tests {
     async fn filtered(sent: Vec<u8>, piece_len: usize) -> (Vec<u8>, bool) {
         let (near, mut far) = duplex(piece_len);
         let writer = tokio::spawn(async move { far.write_all(&sent).await.unwrap() });
-        let (mut io, mut read, mut has_filter) = (AuthorityIo::new(near), Vec::new(), true);
+        let (mut io, mut read, mut has_filter) =
+            (HookedIo::new(near, AuthorityRepair::new()), Vec::new(), true);
         while io.read_buf(&mut read).await.unwrap() > 0 {
-            has_filter = io.filter.is_some();
+            has_filter = io.hooks.filter.is_some();
         }
         writer.await.unwrap();
         (read, has_filter)

@@ -3,11 +3,12 @@
 use std::pin::Pin;
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::SeqCst;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::{Context, Poll, Waker};
 
 use bytes::Bytes;
 use hyper::body::{Body, Frame, Incoming, SizeHint};
+use types::sync::lock;
 
 /// So many small frames may arrive before all handlers have caught up once. More are a backlog.
 const FRAMES_MAX: usize = 256;
@@ -65,7 +66,7 @@ impl Backlog {
     }
 
     fn connection(&self) -> MutexGuard<'_, Option<Waker>> {
-        self.0.connection.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.0.connection)
     }
 }
 

@@ -8,13 +8,15 @@
 //!
 //! hyper has no timeout before it knows the protocol and does not report pings, so this follows the frame headers.
 
-use std::io::{self, ErrorKind, IoSlice};
+use std::io::{self, ErrorKind};
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::io::{AsyncRead, ReadBuf};
 use tokio::time::{Instant, Sleep};
+
+use crate::hooked_io::Hooks;
 
 /// What an HTTP/2 client sends first (RFC 9113 §3.4).
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
@@ -29,8 +31,7 @@ const ACK: u8 = 1;
 const PING_STRIKES_MAX: u32 = 2;
 
 #[derive(Debug)]
-pub(crate) struct GuardedIo<S> {
-    stream: S,
+pub(crate) struct ConnectionGuard {
     /// `None` once the connection is established.
     deadline: Option<Pin<Box<Sleep>>>,
     /// The part of the preface that has not arrived yet.
@@ -41,10 +42,9 @@ pub(crate) struct GuardedIo<S> {
     pings: Option<PingLimit>,
 }
 
-impl<S> GuardedIo<S> {
-    pub(crate) fn new(stream: S, timeout: Duration, ping_interval_min: Option<Duration>) -> GuardedIo<S> {
-        GuardedIo {
-            stream,
+impl ConnectionGuard {
+    pub(crate) fn new(timeout: Duration, ping_interval_min: Option<Duration>) -> ConnectionGuard {
+        ConnectionGuard {
             deadline: Some(Box::pin(tokio::time::sleep(timeout))),
             preface: PREFACE,
             received: Frames::default(),
@@ -76,25 +76,17 @@ impl<S> GuardedIo<S> {
         }
         Ok(())
     }
-
-    fn on_sent(&mut self, mut bytes: &[u8]) {
-        let Some(pings) = &mut self.pings else { return };
-        while let Some((kind, _)) = self.sent.next(&mut bytes) {
-            if matches!(kind, DATA | HEADERS) {
-                pings.reset();
-            }
-        }
-    }
 }
 
-impl<S: AsyncRead + Unpin> AsyncRead for GuardedIo<S> {
+impl Hooks for ConnectionGuard {
     fn poll_read(
-        mut self: Pin<&mut Self>,
+        &mut self,
+        stream: Pin<&mut impl AsyncRead>,
         cx: &mut Context<'_>,
         buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         let before = buf.filled().len();
-        if Pin::new(&mut self.stream).poll_read(cx, buf)?.is_ready() {
+        if stream.poll_read(cx, buf)?.is_ready() {
             return Poll::Ready(
                 self.on_received(&buf.filled()[before..]).inspect_err(|_| buf.set_filled(before)),
             );
@@ -106,40 +98,14 @@ impl<S: AsyncRead + Unpin> AsyncRead for GuardedIo<S> {
             "the client sent neither HTTP/1 nor HTTP/2 in time",
         )))
     }
-}
 
-impl<S: AsyncWrite + Unpin> AsyncWrite for GuardedIo<S> {
-    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
-        let written = ready!(Pin::new(&mut self.stream).poll_write(cx, buf))?;
-        self.on_sent(&buf[..written]);
-        Poll::Ready(Ok(written))
-    }
-
-    fn poll_write_vectored(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        bufs: &[IoSlice<'_>],
-    ) -> Poll<io::Result<usize>> {
-        let written = ready!(Pin::new(&mut self.stream).poll_write_vectored(cx, bufs))?;
-        let mut left = written;
-        for buf in bufs {
-            let count = left.min(buf.len());
-            self.on_sent(&buf[..count]);
-            left -= count;
+    fn on_written(&mut self, mut bytes: &[u8]) {
+        let Some(pings) = &mut self.pings else { return };
+        while let Some((kind, _)) = self.sent.next(&mut bytes) {
+            if matches!(kind, DATA | HEADERS) {
+                pings.reset();
+            }
         }
-        Poll::Ready(Ok(written))
-    }
-
-    fn is_write_vectored(&self) -> bool {
-        self.stream.is_write_vectored()
-    }
-
-    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_flush(cx)
-    }
-
-    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_shutdown(cx)
     }
 }
 
@@ -218,7 +184,7 @@ mod tests {
     #[tokio::test]
     async fn the_deadline_holds_until_the_first_frame_is_complete() {
         let opening = [PREFACE, &frame(SETTINGS, 0, 6)].concat();
-        let mut io = GuardedIo::new((), HOUR, None);
+        let mut io = ConnectionGuard::new(HOUR, None);
         for byte in opening {
             assert!(io.deadline.is_some());
             io.on_received(&[byte]).unwrap();
@@ -228,7 +194,7 @@ mod tests {
 
     #[tokio::test]
     async fn http1_is_left_to_hyper() {
-        let mut io = GuardedIo::new((), HOUR, Some(HOUR));
+        let mut io = ConnectionGuard::new(HOUR, Some(HOUR));
         io.on_received(b"POST /").unwrap();
         assert!(io.deadline.is_none());
         io.on_received(&frame(PING, 0, 8).repeat(10)).unwrap();
@@ -236,12 +202,12 @@ mod tests {
 
     #[tokio::test]
     async fn the_third_early_ping_since_the_last_response_closes_the_connection() {
-        let mut io = GuardedIo::new((), HOUR, Some(HOUR));
+        let mut io = ConnectionGuard::new(HOUR, Some(HOUR));
         let ping = frame(PING, 0, 8);
         io.on_received(&[PREFACE, &ping.repeat(3), &frame(PING, ACK, 8).repeat(5)].concat()).unwrap();
-        io.on_sent(&frame(DATA, 0, 1));
+        io.on_written(&frame(DATA, 0, 1));
         io.on_received(&ping.repeat(3)).unwrap();
-        io.on_sent(&frame(PING, ACK, 8));
+        io.on_written(&frame(PING, ACK, 8));
         assert!(io.on_received(&ping).is_err());
     }
 

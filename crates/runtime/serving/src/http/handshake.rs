@@ -4,14 +4,15 @@
 //! write that was refused. Withholding SETTINGS sends all its requests to the other members. A client that sends a request
 //! without waiting for them, as Prometheus and curl do, is served at once.
 
-use std::io::{self, IoSlice};
+use std::io;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
+use tokio::io::{AsyncRead, AsyncReadExt, ReadBuf};
 
+use crate::hooked_io::{HookedIo, Hooks};
 use crate::shutdown::Shutdown;
 
 /// RFC 9113 §3.4 and §4.1.
@@ -25,10 +26,9 @@ const READ_AHEAD_BYTES_MAX: usize = 4 << 10;
 /// A connection without a request is closed after this long. gRPC libraries dial again.
 const HOLD_MAX: Duration = Duration::from_secs(30);
 
-/// A stream that first returns the bytes that were read ahead from it.
-pub(crate) struct Rewound<S> {
+/// First returns the bytes that were read ahead from the stream.
+pub(crate) struct ReadAhead {
     unread: Bytes,
-    stream: S,
 }
 
 /// Holds a connection until `ready` resolves to true or a request begins.
@@ -38,7 +38,7 @@ pub(crate) async fn hold_handshake<S: AsyncRead + Unpin>(
     mut stream: S,
     ready: impl Future<Output = bool>,
     shutdown: &Shutdown,
-) -> Option<Rewound<S>> {
+) -> Option<HookedIo<S, ReadAhead>> {
     let mut read = BytesMut::new();
     let request_begun = async {
         while is_only_handshake(&read) {
@@ -52,7 +52,7 @@ pub(crate) async fn hold_handshake<S: AsyncRead + Unpin>(
         () = tokio::time::sleep(HOLD_MAX) => return None,
         () = shutdown.requested() => return None,
     }
-    Some(Rewound { unread: read.freeze(), stream })
+    Some(HookedIo::new(stream, ReadAhead { unread: read.freeze() }))
 }
 
 /// Whether the first bytes of a connection are HTTP/2 without a request so far.
@@ -68,44 +68,19 @@ fn is_only_handshake(bytes: &[u8]) -> bool {
     bytes.len() < READ_AHEAD_BYTES_MAX
 }
 
-impl<S: AsyncRead + Unpin> AsyncRead for Rewound<S> {
+impl Hooks for ReadAhead {
     fn poll_read(
-        mut self: Pin<&mut Self>,
+        &mut self,
+        stream: Pin<&mut impl AsyncRead>,
         cx: &mut Context<'_>,
         buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         if self.unread.is_empty() {
-            return Pin::new(&mut self.stream).poll_read(cx, buf);
+            return stream.poll_read(cx, buf);
         }
         let count = self.unread.len().min(buf.remaining());
         buf.put_slice(&self.unread.split_to(count));
         Poll::Ready(Ok(()))
-    }
-}
-
-impl<S: AsyncWrite + Unpin> AsyncWrite for Rewound<S> {
-    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.stream).poll_write(cx, buf)
-    }
-
-    fn poll_write_vectored(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        bufs: &[IoSlice<'_>],
-    ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.stream).poll_write_vectored(cx, bufs)
-    }
-
-    fn is_write_vectored(&self) -> bool {
-        self.stream.is_write_vectored()
-    }
-
-    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_flush(cx)
-    }
-
-    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_shutdown(cx)
     }
 }
 

@@ -14,10 +14,11 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::{Buf, BufMut, BytesMut};
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::io::{AsyncRead, ReadBuf};
 use tokio::time::{Sleep, sleep};
 
 use super::backlog::Backlog;
+use crate::hooked_io::Hooks;
 
 /// `h2` charges an unread frame what it lacks of this size.
 pub(super) const FRAME_CHARGE_BYTES: usize = 256;
@@ -36,17 +37,16 @@ const HEADERS: u8 = 1;
 const CONTINUATION: u8 = 9;
 const END_HEADERS: u8 = 0x04;
 
-pub(super) struct MergingIo<S> {
-    stream: S,
+pub(super) struct FrameMerging {
     backlog: Backlog,
     merger: Merger,
     /// Runs while frames are held.
     timer: Option<Pin<Box<Sleep>>>,
 }
 
-impl<S> MergingIo<S> {
-    pub(super) fn new(stream: S, backlog: Backlog) -> MergingIo<S> {
-        MergingIo { stream, backlog, merger: Merger::default(), timer: None }
+impl FrameMerging {
+    pub(super) fn new(backlog: Backlog) -> FrameMerging {
+        FrameMerging { backlog, merger: Merger::default(), timer: None }
     }
 
     /// Passes on what is held, if its time is up or the handlers have caught up.
@@ -63,42 +63,32 @@ impl<S> MergingIo<S> {
     }
 }
 
-impl<S: AsyncRead + Unpin> AsyncRead for MergingIo<S> {
-    fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        let this = self.get_mut();
+impl Hooks for FrameMerging {
+    fn poll_read(
+        &mut self,
+        mut stream: Pin<&mut impl AsyncRead>,
+        cx: &mut Context<'_>,
+        buf: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
         let before = buf.filled().len();
         while buf.remaining() > 0 && buf.filled().len() == before {
-            this.poll_held(cx);
-            if !this.merger.output.is_empty() {
-                let len = this.merger.output.len().min(buf.remaining());
-                buf.put_slice(&this.merger.output[..len]);
-                this.merger.take_output(len);
+            self.poll_held(cx);
+            if !self.merger.output.is_empty() {
+                let len = self.merger.output.len().min(buf.remaining());
+                buf.put_slice(&self.merger.output[..len]);
+                self.merger.take_output(len);
                 break;
             }
-            std::task::ready!(Pin::new(&mut this.stream).poll_read(cx, buf))?;
+            std::task::ready!(stream.as_mut().poll_read(cx, buf))?;
             let unchanged = match &buf.filled()[before..] {
-                [] if this.merger.finish() => 0,
+                [] if self.merger.finish() => 0,
                 [] => break,
-                received => this.merger.receive(received, this.backlog.exists()),
+                received => self.merger.receive(received, self.backlog.exists()),
             };
             buf.set_filled(before + unchanged);
         }
-        this.backlog.add(std::mem::take(&mut this.merger.small_frames));
+        self.backlog.add(std::mem::take(&mut self.merger.small_frames));
         Poll::Ready(Ok(()))
-    }
-}
-
-impl<S: AsyncWrite + Unpin> AsyncWrite for MergingIo<S> {
-    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.stream).poll_write(cx, buf)
-    }
-
-    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_flush(cx)
-    }
-
-    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_shutdown(cx)
     }
 }
 

@@ -12,13 +12,14 @@ use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
 
-use super::authority_io::AuthorityIo;
+use super::authority_io::AuthorityRepair;
 use super::backlog::{Backlog, RequestBody};
 use super::body::{Body, ResponseBody, from_network};
-use super::guarded_io::GuardedIo;
-use super::merging_io::{FRAME_CHARGE_BYTES, MergingIo};
+use super::guarded_io::ConnectionGuard;
+use super::merging_io::{FRAME_CHARGE_BYTES, FrameMerging};
 use crate::coalescing_io::CoalescingIo;
 use crate::connection::Peer;
+use crate::hooked_io::HookedIo;
 use crate::listener::Stream;
 use crate::routes::Pending;
 use crate::shutdown::Shutdown;
@@ -26,7 +27,7 @@ use crate::shutdown::Shutdown;
 /// HTTP/2 flow control: what a client may send before it must wait, for a stream and for its connection.
 ///
 /// h2 charges each unread frame up to [`FRAME_CHARGE_BYTES`] against half of the connection's window, and closes the connection when
-/// that is spent. So a stream's window must fill first, even with the smallest messages: then a burst waits. [`MergingIo`] keeps the
+/// that is spent. So a stream's window must fill first, even with the smallest messages: then a burst waits. [`FrameMerging`] keeps the
 /// charge of many streams low.
 const STREAM_WINDOW_BYTES: u32 = 256 << 10;
 const CONNECTION_WINDOW_BYTES: u32 = 32 << 20;
@@ -93,9 +94,12 @@ async fn serve_connection(
     shutdown: Shutdown,
     respond: Responder,
 ) {
-    let stream = GuardedIo::new(stream, settings.handshake_timeout, settings.ping_interval_min);
     let backlog = Backlog::default();
-    let io = TokioIo::new(CoalescingIo::new(MergingIo::new(AuthorityIo::new(stream), backlog.clone())));
+    let stream =
+        HookedIo::new(stream, ConnectionGuard::new(settings.handshake_timeout, settings.ping_interval_min));
+    let stream = HookedIo::new(stream, AuthorityRepair::new());
+    let stream = HookedIo::new(stream, FrameMerging::new(backlog.clone()));
+    let io = TokioIo::new(CoalescingIo::new(stream));
     let builder = builder(&settings);
     let service = service_fn(|mut request: Request<Incoming>| {
         request.extensions_mut().insert(peer.clone());
@@ -142,13 +146,7 @@ fn builder(settings: &Settings) -> auto::Builder<TokioExecutor> {
 
 /// Logs a connection that ended with an error; at debug level if the client just disconnected.
 fn report(peer: SocketAddr, error: &(dyn std::error::Error + 'static)) {
-    let mut causes = vec![error.to_string()];
-    let mut source = error.source();
-    while let Some(cause) = source {
-        causes.push(cause.to_string());
-        source = cause.source();
-    }
-    let reason = causes.join(": ");
+    let reason = types::with_sources(error);
     let went_away = error.downcast_ref::<hyper::Error>().is_some_and(is_ordinary)
         || error.source().is_some_and(|cause| cause.is::<std::io::Error>())
         || error.downcast_ref::<std::io::Error>().is_some();

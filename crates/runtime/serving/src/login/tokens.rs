@@ -8,7 +8,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -130,7 +130,7 @@ impl Tokens {
 }
 
 fn issue(secret: &[u8], bearer: &Bearer) -> String {
-    let made_at = since_epoch().as_secs().to_le_bytes();
+    let made_at = timing::unix_now().as_secs().to_le_bytes();
     let random = rand::random::<u64>().to_le_bytes();
     let head = [bearer.revision.to_le_bytes(), made_at, random].concat();
     let body = URL_SAFE_NO_PAD.encode([&head, bearer.name.as_bytes()].concat());
@@ -146,7 +146,7 @@ fn verify(secret: &[u8], token: &str) -> Option<(Bearer, Duration)> {
     let (head, name) = body.split_at_checked(HEAD_LEN)?;
     let number = |at: usize| Some(u64::from_le_bytes(head.get(at..at + 8)?.try_into().ok()?));
     // A clock that is behind the issuer's makes a token young.
-    let age = since_epoch().as_secs().saturating_sub(number(8)?);
+    let age = timing::unix_now().as_secs().saturating_sub(number(8)?);
     let name = std::str::from_utf8(name).ok()?.into();
     Some((Bearer { name, revision: number(0)? }, Duration::from_secs(age)))
 }
@@ -155,10 +155,6 @@ fn signing(secret: &[u8], body: &str) -> Hmac<Sha256> {
     let mut signing = Hmac::new_from_slice(secret).expect("a secret may have any length");
     signing.update(body.as_bytes());
     signing
-}
-
-fn since_epoch() -> Duration {
-    SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()
 }
 
 #[cfg(test)]

@@ -1,10 +1,11 @@
 //! The side of a group's [`Peers`] that uses the member's shared connections.
 
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use state_machine::Feature;
 use types::NodeId;
+use types::sync::lock;
 
 use super::{PeerLinks, Peers, PeersConfig};
 use crate::link::LinkEvents;
@@ -143,7 +144,7 @@ impl Peers {
 
     fn report_absent(&self) {
         let (Some(sharing), Some(events)) = (&self.sharing, self.events()) else { return };
-        let mut reported = sharing.absent.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut reported = lock(&sharing.absent);
         let links = self.current();
         let absent = links.iter().filter(|links| links.route().is_some_and(|route| !route.is_present()));
         let absent = Vec::from_iter(absent.map(|links| links.peer));

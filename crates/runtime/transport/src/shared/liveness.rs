@@ -9,13 +9,14 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, PoisonError};
 use std::time::{Duration, Instant};
 
 use consensus::Lane;
 use state_machine::Feature;
 use types::NodeId;
+use types::sync::IgnorePoison;
 
 use super::{Channel, LinkChange, MemberLink, SharedLinks, Signal};
 use crate::address::Address;
@@ -95,12 +96,12 @@ impl Liveness {
         let left = until.saturating_duration_since(Instant::now());
         let waited =
             self.shared.changed.wait_timeout_while(self.shared.state(), left, |state| !state.has_news);
-        let mut state = waited.unwrap_or_else(PoisonError::into_inner).0;
+        let mut state = waited.ignore_poison().0;
         state.has_news = false;
         if state.replicas.is_empty() {
             // Under the lock, so that the next thread begins with no links.
             state.has_thread = false;
-            self.shared.links.write().unwrap_or_else(PoisonError::into_inner).clear();
+            self.shared.links.write().ignore_poison().clear();
             return None;
         }
         Some((state.members.upgrade(), (state.timeout / TICKS).max(TICK_MIN)))
@@ -112,7 +113,7 @@ impl Liveness {
         let is_outdated =
             |(member, watched): &(&NodeId, &Watched)| wanted.get(member) != Some(&watched.link.addresses);
         for member in Vec::from_iter(self.watched.iter().filter(is_outdated).map(|(member, _)| *member)) {
-            self.shared.links.write().unwrap_or_else(PoisonError::into_inner).remove(&member);
+            self.shared.links.write().ignore_poison().remove(&member);
             self.watched.remove(&member).iter().for_each(|watched| watched.link.stop());
             self.announce(member, LinkChange::Down);
         }
@@ -123,11 +124,7 @@ impl Liveness {
             }
             match self.connect(members, member, addresses) {
                 Ok(link) => {
-                    self.shared
-                        .links
-                        .write()
-                        .unwrap_or_else(PoisonError::into_inner)
-                        .insert(member, link.clone());
+                    self.shared.links.write().ignore_poison().insert(member, link.clone());
                     self.watched.insert(member, Watched { link, silent_ticks: 0, lanes_lost: 0 });
                 }
                 Err(error) => {

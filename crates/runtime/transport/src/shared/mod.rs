@@ -19,12 +19,13 @@ mod signal;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, RwLock, Weak};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, RwLock, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
 use consensus::Lane;
 use types::NodeId;
+use types::sync::{IgnorePoison, lock};
 
 pub(crate) use self::demux::Demux;
 pub(crate) use self::route::{LinkChange, Route};
@@ -124,7 +125,7 @@ impl SharedLinks {
     }
 
     fn link(&self, member: NodeId) -> Option<Arc<MemberLink>> {
-        self.links.read().unwrap_or_else(PoisonError::into_inner).get(&member).cloned()
+        self.links.read().ignore_poison().get(&member).cloned()
     }
 
     fn replica(&self, cluster: u64) -> Option<Arc<dyn GroupAcceptor>> {
@@ -137,7 +138,7 @@ impl SharedLinks {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.state)
     }
 }
 

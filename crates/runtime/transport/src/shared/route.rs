@@ -3,11 +3,12 @@
 //! A peer is *present* while its member is up, and the peer itself has been heard since that member last went down.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use bytes::Bytes;
 use consensus::Lane;
 use types::NodeId;
+use types::sync::lock;
 
 use super::credits::{Receiving, Sending};
 use super::signal::{Channel, Signal};
@@ -182,6 +183,6 @@ impl Route {
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.state)
     }
 }

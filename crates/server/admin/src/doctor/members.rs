@@ -74,6 +74,6 @@ pub fn state(status: ServerStatus, round_trip: Duration, told: MemberStatus, tol
         consensus: status.consensus,
         errors: status.errors,
         told,
-        told_at: told_at.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_secs_f64(),
+        told_at: timing::unix_time(told_at).as_secs_f64(),
     }
 }

@@ -17,7 +17,7 @@ mod replicas;
 mod symptoms;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Instant;
 
 use api_types::health::Symptoms;
@@ -26,6 +26,7 @@ use serving::prometheus::{Collector, Collectors, Text, quoted};
 use serving::{TaskFailures, supervise};
 use tokio::sync::watch;
 use types::NodeId;
+use types::sync::lock;
 
 pub(crate) use self::latency::recent as recent_latencies;
 use crate::{Context, Setup};
@@ -118,7 +119,7 @@ impl Health {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.state)
     }
 }
 

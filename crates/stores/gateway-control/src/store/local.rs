@@ -18,13 +18,13 @@ use serde::{Deserialize, Serialize};
 use service_kit::{ApiError, Feature, Host, Store, ops};
 
 use types::Time;
+use types::sync::lock;
 
 use super::wire::{
     self, ACME_PREFIX, AcmeRequest, Claim, ClaimRequest, Feed, FeedRequest, FinishRequest, Quota,
     QuotaRequest, Row, StoredResponse,
 };
 use super::{legacy, routes};
-use crate::util::lock;
 
 const IDEMPOTENCY_PREFIX: &str = "gateway/v1/idempotency/";
 const QUOTA_PREFIX: &str = "gateway/v1/quota/";

@@ -4,9 +4,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
 use tokio::sync::{Notify, watch};
+use types::sync::lock;
 
 use crate::remote::Remote;
-use crate::shard::{ChangeReports, Shard, lock};
+use crate::shard::{ChangeReports, Shard};
 
 #[derive(Clone)]
 pub(super) enum Replica {

@@ -11,13 +11,14 @@ use redis::reshard::SlotSet;
 use redis::{ClientId, Event, Origin, Outcome, Request};
 use rpc::{Cause, Rpc};
 use tokio::sync::{Semaphore, SemaphorePermit, watch};
+use types::sync::lock;
 use types::{NodeId, Reader, Wire};
 
 use super::messages::{
     Answer, Call, Exported, Leadership, Open, Opened, Operation, POLL_TIMEOUT, Polled, Ran, SHARD,
 };
 use crate::pieces::{ExportScope, PIECE_BYTES};
-use crate::shard::{Mode, NO_TIMEOUT, RunError, Summary, TIMEOUT, lock};
+use crate::shard::{Mode, NO_TIMEOUT, RunError, Summary, TIMEOUT};
 
 /// The host gives up first, and says whether the request had an effect.
 const CALL_TIMEOUT: Duration = TIMEOUT.saturating_add(Duration::from_secs(2));

@@ -10,13 +10,14 @@ use node::Feature;
 use redis::Request;
 use service_kit::Host;
 use types::Wire;
+use types::sync::lock;
 
 use super::messages::{Answer, Call, Exported, Leadership, Open, Opened, Operation, POLL_HOLD, Ran, SHARD};
 use super::session::Session;
 use crate::admission::admit_forwarded;
 use crate::layout::Replicas;
 use crate::pieces::{PIECE_BYTES, Pieces};
-use crate::shard::{RunError, Shard, lock, unix_ms};
+use crate::shard::{RunError, Shard, unix_ms};
 
 /// Below cluster version 2, answers travel without flow control. A longer one is fetched, so that the member decides how many are under way.
 const LEGACY_INLINE_BYTES_MAX: usize = 16 << 10;

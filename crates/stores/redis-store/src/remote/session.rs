@@ -10,11 +10,12 @@ use keyspaces::Keyspaces;
 use redis::{Event, EventKind, Origin};
 use tokio::sync::Notify;
 use types::Wire;
+use types::sync::lock;
 
 use super::messages::{Leadership, Open, POLL_HOLD, POLL_TIMEOUT, Polled};
 use crate::binding::Listener;
 use crate::pieces::Pieces;
-use crate::shard::{ChangeReports, Shard, lock};
+use crate::shard::{ChangeReports, Shard};
 
 /// A session that is this far behind with its events is closed. One event of any size may be under way.
 const BACKLOG_BYTES_MAX: usize = 64 << 20;

@@ -24,9 +24,10 @@ use redis::{Batch, Origin, Outcome, Publication, Request, StateGuard};
 use rpc::{CallError, Codec, Method};
 use service_kit::Host;
 use tokio::sync::oneshot;
+use types::sync::lock;
 use types::{NodeId, Slot};
 
-use super::{RunError, Shard, TIMEOUT, lock, unix_ms};
+use super::{RunError, Shard, TIMEOUT, unix_ms};
 use crate::layout::Replicas;
 
 const FORWARD: Method<Forward, Answer> = Method::new("redis.publish", Codec::WIRE, Codec::WIRE);

@@ -2,10 +2,11 @@
 
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, PoisonError, RwLock, Weak};
+use std::sync::{Arc, RwLock, Weak};
 use std::time::Duration;
 
 use redis::{Request, memcached};
+use types::sync::IgnorePoison;
 
 use super::{Shard, Shared};
 
@@ -108,11 +109,11 @@ impl Quota {
 
     pub(crate) fn set_others<'a>(&self, local: impl Iterator<Item = &'a Shard>, remote_bytes: u64) {
         let local = local.map(|shard| Arc::downgrade(&shard.0)).collect();
-        *self.others.write().unwrap_or_else(PoisonError::into_inner) = Others { local, remote_bytes };
+        *self.others.write().ignore_poison() = Others { local, remote_bytes };
     }
 
     pub(crate) fn bytes_elsewhere(&self) -> u64 {
-        let others = self.others.read().unwrap_or_else(PoisonError::into_inner);
+        let others = self.others.read().ignore_poison();
         let local =
             others.local.iter().filter_map(Weak::upgrade).map(|shard| shard.handle.reader().used_memory());
         others.remote_bytes + local.sum::<u64>()

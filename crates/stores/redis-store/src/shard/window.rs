@@ -10,8 +10,9 @@ use redis::Request;
 use redis::memcached::Action;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::{Instant, sleep_until, timeout};
+use types::sync::lock;
 
-use super::{RunError, TIMEOUT, lock};
+use super::{RunError, TIMEOUT};
 
 /// A smaller request never waits. The window counts in this unit.
 const UNIT_BYTES: u64 = 32 << 10;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use http::Uri;
@@ -13,6 +13,7 @@ use tls::{Tls, TlsError};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
+use types::sync::lock;
 
 use super::allow_list::AllowList;
 
@@ -61,7 +62,7 @@ impl Dialer {
         protocol: Option<&'static str>,
         skips_verification: bool,
     ) -> Result<Arc<ClientConfig>, TlsError> {
-        let mut configs = self.configs.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut configs = lock(&self.configs);
         Ok(match configs.entry((protocol, skips_verification)) {
             Entry::Occupied(loaded) => loaded.get().latest(),
             Entry::Vacant(free) => {

@@ -6,8 +6,8 @@ use http::StatusCode;
 use http_body_util::BodyExt;
 use migrate::Consul;
 use registry::compatibility::unsupported_api;
-use report::failure::chain;
 use tokio::time::{Instant, timeout_at};
+use types::with_sources;
 
 use crate::assessment::{Assessment, Finding};
 
@@ -39,13 +39,14 @@ pub(super) async fn watch(consul: &Consul, duration: Duration, assessment: &mut 
 }
 
 async fn read_log(consul: &Consul, requests: &mut u64, assessment: &mut Assessment) -> Result<(), String> {
-    let response = consul.open("agent/monitor?loglevel=debug").await.map_err(|error| chain(&error))?;
+    let response = consul.open("agent/monitor?loglevel=debug").await.map_err(|error| with_sources(&error))?;
     if response.status() != StatusCode::OK {
         return Err(format!("/v1/agent/monitor answers {}", response.status()));
     }
     let (mut body, mut pending, mut bytes) = (response.into_body(), Vec::new(), 0);
     while bytes < LOG_BYTES_MAX {
-        let frame = body.frame().await.ok_or("the agent ended its log")?.map_err(|error| chain(&error))?;
+        let frame =
+            body.frame().await.ok_or("the agent ended its log")?.map_err(|error| with_sources(&error))?;
         let data = frame.into_data().unwrap_or_default();
         bytes += data.len();
         pending.extend_from_slice(&data);

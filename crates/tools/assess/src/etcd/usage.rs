@@ -7,9 +7,9 @@ use bytes::Bytes;
 use http::{Response, StatusCode};
 use http_body_util::{BodyExt, Limited};
 use report::escape::shell_word;
-use report::failure::chain;
 use report::output;
 use serde_json::Value;
+use types::with_sources;
 
 use super::Etcd;
 use crate::assessment::{Assessment, Finding, excerpt};
@@ -67,7 +67,7 @@ async fn get(etcd: &Etcd, path: &str) -> Result<Response<Bytes>, String> {
         let body = Limited::new(body, PAGE_BYTES_MAX).collect().await.map_err(io::Error::other)?;
         Ok(Response::from_parts(head, body.to_bytes()))
     };
-    timed(exchange).await.map_err(|error| format!("{path} cannot be read: {}", chain(&error)))
+    timed(exchange).await.map_err(|error| format!("{path} cannot be read: {}", with_sources(&error)))
 }
 
 async fn page(etcd: &Etcd, path: &str) -> Result<Bytes, String> {

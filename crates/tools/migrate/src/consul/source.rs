@@ -7,9 +7,10 @@ use http::{Response, StatusCode};
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use percent_encoding::percent_decode_str;
-use report::failure::{Failure, chain};
+use report::failure::Failure;
 use serde::de::DeserializeOwned;
 use tokio::time::timeout;
+use types::with_sources;
 use url::Url;
 
 use crate::endpoint::Endpoint;
@@ -65,7 +66,7 @@ impl Consul {
         let failed = |why: &str| {
             Failure::new(format_args!("cannot read /v1/{path} from Consul at {}: {why}", self.endpoint))
         };
-        let response = self.fetch(path).await.map_err(|error| failed(&chain(&error)))?;
+        let response = self.fetch(path).await.map_err(|error| failed(&with_sources(&error)))?;
         if response.headers().get("x-consul-results-filtered-by-acls").is_some_and(|value| value == "true") {
             return Err(failed("the token may read only a part").next(USE_A_TOKEN));
         }

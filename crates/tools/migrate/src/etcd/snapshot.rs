@@ -26,7 +26,8 @@ use sha2::{Digest as _, Sha256};
 
 use super::batch::{delete_event, of_revision};
 use crate::file::unreadable;
-use report::failure::{Failure, chain};
+use report::failure::Failure;
+use types::with_sources;
 
 /// `etcdctl snapshot save` puts a digest behind whole sectors.
 const SECTOR_LEN: u64 = 512;
@@ -109,8 +110,8 @@ impl Snapshot {
             return Err(Failure::new(format_args!("{name} is damaged: its digest does not match"))
                 .next("althing snapshot save FILE"));
         }
-        let database =
-            Database::from_source(Box::new(Contents(file))).map_err(|error| invalid(name, chain(&error)))?;
+        let database = Database::from_source(Box::new(Contents(file)))
+            .map_err(|error| invalid(name, with_sources(&error)))?;
         let summary = Summary { is_verified: digest_matches.is_some(), ..Summary::default() };
         let mut snapshot = Snapshot {
             name: name.to_owned(),
@@ -298,7 +299,7 @@ impl Snapshot {
     }
 
     fn checked<T>(&self, result: Result<T, BboltError>) -> Result<T, Failure> {
-        result.map_err(|error| invalid(&self.name, chain(&error)))
+        result.map_err(|error| invalid(&self.name, with_sources(&error)))
     }
 }
 

@@ -1,7 +1,7 @@
 //! A replica's side of Redis' replication: finds the primaries, and turns their streams into changes.
 
 use std::io;
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, Instant};
 
 use redis::args::{Keyword, is};
 use redis::follow::{Change, Position};
@@ -98,7 +98,7 @@ pub(super) async fn primaries(seed: &Server) -> io::Result<Vec<Primary>> {
 
 /// The time by this machine's clock, in Unix milliseconds.
 pub(super) fn local_ms() -> i64 {
-    SystemTime::UNIX_EPOCH.elapsed().map_or(0, |since| since.as_millis() as i64)
+    timing::unix_now().as_millis() as i64
 }
 
 /// How far a clock that showed `time_ms` between the local times `asked_ms` and now must be ahead of this machine's.

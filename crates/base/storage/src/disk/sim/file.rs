@@ -1,7 +1,9 @@
 //! An open file of the simulated disk: each request one effect.
 
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
+
+use types::sync::lock;
 
 use super::{Act, Hit, State, Untold};
 use crate::disk::{DiskError, DiskFile};
@@ -17,7 +19,7 @@ pub struct SimFile {
 
 impl SimFile {
     fn lock(&self, operation: &'static str) -> Result<MutexGuard<'_, State>, DiskError> {
-        let state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let state = lock(&self.state);
         let open = if state.boot == self.boot {
             state.alive()
         } else {

@@ -7,10 +7,11 @@ mod queue;
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use service_kit::outbox::{Destination, Queued};
 use service_kit::{ApiError, ops};
+use types::sync::lock;
 
 use self::queue::Queue;
 use super::backlog::{Backlog, Failure};
@@ -64,7 +65,7 @@ impl Queues {
     }
 
     fn queues(&self) -> MutexGuard<'_, BTreeMap<Destination, Queue>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.0)
     }
 }
 

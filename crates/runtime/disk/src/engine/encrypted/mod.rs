@@ -25,7 +25,7 @@ mod view;
 use std::ops::Bound;
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Instant;
 
 use encryption::Key;
@@ -39,6 +39,7 @@ pub(super) use manifest::is_in;
 use merger::Merger;
 use run::{Run, RunFiles};
 use run_writer::{RunWriter, is_no_room};
+use types::sync::lock;
 pub(super) use view::EncryptedView;
 
 /// Runs that gather before some are merged. More would slow reads down, fewer would rewrite rows more often.
@@ -159,7 +160,7 @@ impl EncryptedTree {
     }
 
     fn runs(&self) -> Arc<[Arc<Run>]> {
-        self.runs.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        lock(&self.runs).clone()
     }
 
     /// Whether a merge has run out of room that began with about so many `spare` bytes: from half to twice as many.
@@ -207,12 +208,12 @@ impl EncryptedTree {
 
     /// Durably changes the list of runs. `change` returns those that are no longer needed.
     fn commit(&self, change: impl FnOnce(&mut Vec<Arc<Run>>) -> Vec<Arc<Run>>) -> Result<(), EngineError> {
-        let _committing = self.committing.lock().unwrap_or_else(PoisonError::into_inner);
+        let _committing = lock(&self.committing);
         let mut runs = self.runs().to_vec();
         let replaced = change(&mut runs);
         manifest::write(&self.files, &runs)?;
         self.pace.set_late(runs.len().saturating_sub(RUNS_MERGED_AT));
-        *self.runs.lock().unwrap_or_else(PoisonError::into_inner) = runs.into();
+        *lock(&self.runs) = runs.into();
         replaced.iter().for_each(|run| run.retire());
         Ok(())
     }
