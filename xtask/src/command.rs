@@ -1,6 +1,7 @@
 //! Running other programs in the workspace's root, so that what they print is what a person would see.
 
 use std::ffi::OsString;
+use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitStatus, Stdio};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -133,6 +134,30 @@ pub fn output(command: &mut Command) -> anyhow::Result<String> {
     Ok(String::from_utf8(output.stdout)?)
 }
 
+/// How a command ended, and what it printed to both of its streams.
+pub struct Finished {
+    pub status: ExitStatus,
+    pub output: String,
+}
+
+/// Runs a command in the workspace's root, and keeps what it prints while showing it.
+///
+/// # Errors
+/// It cannot be started. That it fails is no error.
+pub fn tee(mut command: Command) -> anyhow::Result<Finished> {
+    let (mut reader, writer) = io::pipe()?;
+    let child = command.current_dir(root()).stdout(writer.try_clone()?).stderr(writer).spawn();
+    let mut child = child.with_context(|| format!("cannot start {}", command.get_program().display()))?;
+    // It holds the writing end, which must close with the child.
+    drop(command);
+    let (mut output, mut buffer) = (Vec::new(), [0; 8192]);
+    while let count @ 1.. = reader.read(&mut buffer)? {
+        io::stdout().write_all(&buffer[..count]).and_then(|()| io::stdout().flush())?;
+        output.extend_from_slice(&buffer[..count]);
+    }
+    Ok(Finished { status: child.wait()?, output: String::from_utf8_lossy(&output).into_owned() })
+}
+
 fn succeeded(command: &Command, status: ExitStatus) -> anyhow::Result<()> {
     ensure!(status.success(), "{} ended with {status}", readable(command));
     Ok(())
@@ -162,6 +187,14 @@ mod tests {
         assert!(background.run(Path::new("false"), &[]).is_err());
         background.cancel();
         assert!(background.run(Path::new("sleep"), &["60"]).is_err());
+    }
+
+    #[test]
+    fn both_streams_of_a_failing_command_are_kept() {
+        let mut command = Command::new("sh");
+        command.args(["-c", "echo out; echo err >&2; exit 3"]);
+        let finished = tee(command).unwrap();
+        assert_eq!((finished.status.code(), finished.output.as_str()), (Some(3), "out\nerr\n"));
     }
 
     #[test]

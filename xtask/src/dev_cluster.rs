@@ -19,11 +19,11 @@ const ENDPOINTS: &str = "export ALTHING_ENDPOINTS=";
 ///
 /// # Errors
 /// The cluster does not start, or `task` fails.
-pub fn with(
+pub fn with<T>(
     althing: &Path,
     data: &Path,
-    task: impl FnOnce(&str) -> anyhow::Result<()>,
-) -> anyhow::Result<()> {
+    task: impl FnOnce(&str) -> anyhow::Result<T>,
+) -> anyhow::Result<T> {
     let mut dev = Command::new(althing);
     dev.args(["dev", "--nodes", "3", "--base-port", BASE_PORT, "--data-dir"]).arg(data);
     let mut dev = dev.stdout(Stdio::piped()).spawn()?;
@@ -31,7 +31,8 @@ pub fn with(
     // SIGTERM, not SIGKILL: an instrumented build writes its profile when it exits.
     run(Command::new("kill").arg(dev.id().to_string()))?;
     dev.wait()?;
-    result.and(fs::remove_dir_all(data).context("cannot remove the cluster's data"))
+    let removed = fs::remove_dir_all(data).context("cannot remove the cluster's data");
+    result.and_then(|value| removed.map(|()| value))
 }
 
 fn endpoints(dev: &mut Child) -> anyhow::Result<String> {

@@ -1,5 +1,5 @@
 //! `cargo xtask docs`: what documents say about the code is so. The tests that they name exist, and every class of
-//! faults has its row, and the page of protocols is up to date.
+//! faults has its row, and the page of protocols and the evidence are up to date.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -9,14 +9,14 @@ use anyhow::{Context, ensure};
 use clap::Args;
 
 use crate::command::root;
-use crate::{ledger, protocols};
+use crate::{evidence, ledger, protocols};
 
 /// Classes of faults in `reliability/faults.md`.
 const CLASSES: usize = 58;
 
 #[derive(Args)]
 pub struct DocsArgs {
-    /// Write what is computed for docs/internals/protocols/README.md
+    /// Write what is computed: the table of protocols, the evidence and the sums of the ledger
     #[arg(long)]
     write: bool,
 }
@@ -26,7 +26,7 @@ pub struct DocsArgs {
 /// # Errors
 /// As [`check`].
 pub fn docs(args: &DocsArgs) -> anyhow::Result<()> {
-    if args.write { protocols::write() } else { check() }
+    if args.write { protocols::write().and_then(|()| evidence::pages::write()) } else { check() }
 }
 
 /// Checks all documents.
@@ -36,6 +36,7 @@ pub fn docs(args: &DocsArgs) -> anyhow::Result<()> {
 pub fn check() -> anyhow::Result<()> {
     ledger::check()?;
     protocols::check()?;
+    evidence::pages::check()?;
     let documents = [files(&root().join("docs"), "md")?, files(&root().join("reliability"), "md")?].concat();
     documents.iter().try_for_each(|path| named_tests_exist(path))
 }

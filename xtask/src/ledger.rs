@@ -5,7 +5,8 @@
 //!                                └──▶ <!-- ledger: NAME --> … <!-- end --> in reliability/*.md
 //! ```
 //!
-//! A figure between such markers is computed (`--write`), and the gate fails if it is not what the ledger says.
+//! A figure between such markers is computed (`--write`), and the gate fails if it is not what the ledger says. The terminal gets
+//! the sums of all commits. The pages get only those of the commits at which `cargo xtask evidence` last ran each campaign.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -16,6 +17,7 @@ use clap::Args;
 use report::campaign::{Campaign, Kind};
 
 use crate::command::root;
+use crate::evidence::results::Results;
 use crate::{docs, parts};
 
 /// The files with computed parts.
@@ -25,7 +27,7 @@ const HOURS_PER_YEAR: f64 = 365.25 * 24.0;
 
 #[derive(Args)]
 pub struct LedgerArgs {
-    /// Write the figures into the pages in reliability/
+    /// Write the figures into the pages
     #[arg(long)]
     write: bool,
     /// Fail if they are not what the ledger says
@@ -38,11 +40,11 @@ pub struct LedgerArgs {
 /// # Errors
 /// The ledger or a document cannot be read, or is not up to date.
 pub fn ledger(args: &LedgerArgs) -> anyhow::Result<()> {
-    let totals = Totals::of(&read()?);
     match (args.write, args.check) {
-        (true, _) => each_file(|path, text| Ok(fs::write(path, totals.filled_in(text)?)?)),
+        (true, _) => crate::evidence::pages::write(),
         (_, true) => check(),
         _ => {
+            let totals = Totals::of(&read()?);
             println!("{}\n\n{}\n", totals.by_kind(), totals.by_protocol());
             println!("{}{}", totals.by_fault(), totals.open_failures());
             Ok(())
@@ -50,12 +52,21 @@ pub fn ledger(args: &LedgerArgs) -> anyhow::Result<()> {
     }
 }
 
+/// Writes the sums into the pages in `reliability/`.
+///
+/// # Errors
+/// A file cannot be read or written.
+pub fn write() -> anyhow::Result<()> {
+    let totals = current_totals()?;
+    each_file(|path, text| Ok(fs::write(path, totals.filled_in(text)?)?))
+}
+
 /// What the gate wants: documents that say what the ledger says.
 ///
 /// # Errors
 /// One of them does not.
 pub fn check() -> anyhow::Result<()> {
-    let totals = Totals::of(&read()?);
+    let totals = current_totals()?;
     each_file(|path, text| {
         let is_current = totals.filled_in(text)? == text;
         ensure!(is_current, "{} is not what the ledger says: cargo xtask ledger --write", path.display());
@@ -63,8 +74,37 @@ pub fn check() -> anyhow::Result<()> {
     })
 }
 
-fn read() -> anyhow::Result<Vec<Campaign>> {
-    Ok(report::campaign::read(&root().join("reliability/ledger.jsonl"))?)
+/// Where the ledger is.
+pub fn path() -> PathBuf {
+    root().join("reliability/ledger.jsonl")
+}
+
+/// All its campaigns.
+///
+/// # Errors
+/// It cannot be read.
+pub fn read() -> anyhow::Result<Vec<Campaign>> {
+    Ok(report::campaign::read(&path())?)
+}
+
+/// How much these campaigns of one kind ran, in words.
+pub fn extent(kind: Kind, campaigns: &[&Campaign]) -> String {
+    let mut sum = Sum::default();
+    campaigns.iter().for_each(|campaign| sum.add(campaign));
+    let unit = if sum.cases == 1 { unit(kind).trim_end_matches('s') } else { unit(kind) };
+    let counts = [(sum.cases, unit), (sum.operations, "operations"), (sum.faults, "faults")];
+    let counts = counts
+        .iter()
+        .filter(|(count, _)| *count > 0)
+        .map(|(count, unit)| format!("{} {unit}", grouped(*count)));
+    let hours = (sum.cluster_hours > 0.0).then(|| format!("{} of cluster time", time(sum.cluster_hours)));
+    format!("{}, run in {:.0} min", counts.chain(hours).collect::<Vec<_>>().join(", "), sum.real_minutes)
+}
+
+fn current_totals() -> anyhow::Result<Totals> {
+    let (results, mut campaigns) = (Results::load()?, read()?);
+    campaigns.retain(|campaign| results.is_current(campaign));
+    Ok(Totals::of(&campaigns))
 }
 
 fn each_file(mut act: impl FnMut(&PathBuf, &str) -> anyhow::Result<()>) -> anyhow::Result<()> {
@@ -138,19 +178,20 @@ impl Totals {
 
     /// A row for each protocol: how much of each kind it went through.
     fn by_protocol(&self) -> String {
-        let kinds = [Kind::Sim, Kind::Sweep, Kind::Explore, Kind::Bugbank, Kind::Nemesis];
-        let mut table = "| protocol | `sim` | `sim sweep` | `sim explore` | `xtask bugbank` | `xtask nemesis` | failures \
-                         (open) |\n|---|---|---|---|---|---|---|"
-            .to_owned();
+        let kinds: Vec<Kind> = self.kinds.keys().copied().filter(|kind| kind.has_protocol()).collect();
+        let titles: String = kinds.iter().map(|kind| format!(" campaigns {} |", title(*kind))).collect();
+        let mut table =
+            format!("| protocol |{titles} failures (open) |\n|{}", "---|".repeat(kinds.len() + 2));
         for (protocol, sums) in &self.protocols {
-            let cell = |kind: Kind| match sums.get(&kind) {
-                Some(sum) => format!("{} {}", grouped(sum.cases), unit(kind)),
+            let cell = |kind: &Kind| match sums.get(kind) {
+                Some(sum) => format!("{} {}", grouped(sum.cases), unit(*kind)),
                 None => "–".to_owned(),
             };
             let mut all = Sum::default();
             sums.values().for_each(|sum| all.merge(sum));
             let failures = format!("{} ({})", all.failures_open + all.failures_closed, all.failures_open);
-            table += &format!("\n| {protocol} | {} | {failures} |", kinds.map(cell).join(" | "));
+            let cells: Vec<String> = kinds.iter().map(cell).collect();
+            table += &format!("\n| {protocol} | {} | {failures} |", cells.join(" | "));
         }
         table
     }
@@ -170,11 +211,10 @@ impl Totals {
     /// The text with everything between markers computed anew.
     fn filled_in(&self, text: &str) -> anyhow::Result<String> {
         parts::fill_in(text, "ledger", |name| match name {
-            "kinds" => Ok(self.by_kind()),
             "protocols" => Ok(self.by_protocol()),
             "faults" => Ok(self.by_fault()),
             "classes" => docs::classes(text),
-            _ => bail!("there is no part called {name}; there are: kinds, protocols, faults, classes"),
+            _ => bail!("there is no part called {name}; there are: protocols, faults, classes"),
         })
     }
 }
@@ -253,7 +293,7 @@ fn time(hours: f64) -> String {
 }
 
 /// 1234567 as 1,234,567.
-fn grouped(number: u64) -> String {
+pub fn grouped(number: u64) -> String {
     let digits = number.to_string();
     let first = digits.len() % 3;
     let (head, tail) = digits.split_at(first);
@@ -309,8 +349,8 @@ mod tests {
         campaigns[1].protocol = "vsr".to_owned();
         let fuzz = Campaign { protocol: "none".to_owned(), ..Campaign::ended(Kind::Fuzz, &Begun::now()) };
         let table = Totals::of(&[campaigns, vec![fuzz]].concat()).by_protocol();
-        assert!(table.contains("| raft | 1,000 seeds | – | – | – | 1 runs | 2 (1) |"), "{table}");
-        assert!(table.ends_with("| vsr | 1,000 seeds | – | – | – | – | 2 (1) |"), "{table}");
+        assert!(table.contains("| raft | 1,000 seeds | 1 runs | 2 (1) |"), "{table}");
+        assert!(table.ends_with("| vsr | 1,000 seeds | – | 2 (1) |"), "{table}");
     }
 
     #[test]
@@ -327,7 +367,7 @@ mod tests {
         assert!(filled.ends_with("| 3,000 | 2 |\n<!-- end -->\nafter\n"), "{filled}");
         assert_eq!(totals.filled_in(&filled).unwrap(), filled);
         assert!(totals.filled_in("<!-- ledger: nothing -->\n<!-- end -->").is_err());
-        assert!(totals.filled_in("<!-- ledger: kinds -->").is_err());
+        assert!(totals.filled_in("<!-- ledger: faults -->").is_err());
     }
 
     #[test]

@@ -9,6 +9,7 @@ mod deny;
 mod dev_cluster;
 mod dist;
 mod docs;
+mod evidence;
 mod full;
 mod fuzz;
 mod layers;
@@ -38,6 +39,8 @@ enum Task {
         /// Only these parts [default: all]
         parts: Vec<full::Part>,
     },
+    /// Run other projects' suites, the campaigns and the benchmarks on the release build, and write the results into the manual
+    Evidence(evidence::EvidenceArgs),
     /// Write a tarball, a .deb, a container image and their checksums to target/package
     Package {
         /// Package this build, such as target/dist/althing, instead of compiling one
@@ -109,6 +112,7 @@ fn main() -> anyhow::Result<()> {
     match Task::parse() {
         Task::Ci => ci::run(),
         Task::Full { parts } => full::run(&parts),
+        Task::Evidence(args) => evidence::run(&args),
         Task::Package { binary } => package::run(binary).map(drop),
         Task::Layers => layers::check(),
         Task::Web(args) => web::web(&args),

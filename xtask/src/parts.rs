@@ -1,4 +1,4 @@
-//! Parts of documents that are computed: `<!-- ledger: kinds -->` … `<!-- end -->`.
+//! Parts of documents that are computed: `<!-- ledger: faults -->` … `<!-- end -->`.
 
 use anyhow::Context;
 

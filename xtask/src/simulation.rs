@@ -15,7 +15,7 @@ use crate::command::{self, Background, Profile};
 const COMPARED_SEEDS: &str = "4";
 
 /// What the simulator runs besides consensus. The classic forms of 2PC and 3PC are left out: they are there to fail.
-const ALGORITHMS: &[&str] =
+pub const ALGORITHMS: &[&str] =
     &["2pc", "3pc", "swim", "pow", "redis", "zookeeper", "eventual", "locks", "saga", "balancer", "archive"];
 
 /// Attacks on proof of work, with enough seeds to tell the exact chance of a double spend from the whitepaper's.

@@ -1,6 +1,6 @@
 //! The tasks that are one program with a build before it.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use anyhow::Context;
@@ -148,14 +148,40 @@ pub fn nemesis(arguments: &[String]) -> anyhow::Result<()> {
 pub fn bench(what: &str, arguments: &[String]) -> anyhow::Result<()> {
     Profile::Release.build(&["--package", "althing", "--package", "bench"])?;
     if what == "peers" {
-        debian::provide_protoc()?;
-        Profile::Release.build(&["--package", "stock-client", "--features", "etcd-client"])?;
-        debian::install(&["memcached", "libmemcached-tools", "nginx-light", "nghttp2-client", "strace"])?;
+        stock_client()?;
+        install_peers()?;
     }
-    // Where temporary files often are, in memory, a durable write costs nothing.
+    run(bench_command(&Profile::Release.dir().join("bench"))?.arg(what).args(arguments))
+}
+
+/// Builds the etcd client of `bench peers`, and returns where it is.
+///
+/// # Errors
+/// The build fails.
+pub fn stock_client() -> anyhow::Result<PathBuf> {
+    debian::provide_protoc()?;
+    Profile::Release.build(&["--package", "stock-client", "--features", "etcd-client"])?;
+    Ok(Profile::Release.dir().join("stock-client"))
+}
+
+/// Installs those peers and clients that `bench peers` does not fetch itself.
+///
+/// # Errors
+/// apt fails.
+pub fn install_peers() -> anyhow::Result<()> {
+    debian::install(&["memcached", "libmemcached-tools", "nginx-light", "nghttp2-client", "strace"])
+}
+
+/// A command for this `bench`, with its data on disk: where temporary files often are, in memory, a durable write costs nothing.
+///
+/// # Errors
+/// The directory cannot be made.
+pub fn bench_command(bench: &Path) -> anyhow::Result<Command> {
     let data = Profile::Release.dir().join("bench-data");
     std::fs::create_dir_all(&data)?;
-    run(Command::new(Profile::Release.dir().join("bench")).env("TMPDIR", data).arg(what).args(arguments))
+    let mut command = Command::new(bench);
+    command.env("TMPDIR", data);
+    Ok(command)
 }
 
 /// The bug bank. `update` before the other arguments writes the table into `reliability/bug-bank.md`; `seeds` replaces the

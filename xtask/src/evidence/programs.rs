@@ -1,0 +1,131 @@
+//! The programs that the parts run, and the commit that each was built from.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use anyhow::{Context, ensure};
+
+use super::EvidenceArgs;
+use crate::command::{Profile, output};
+use crate::tasks;
+
+/// All but what the evidence writes, so that committing a result does not outdate it.
+const SOURCES: [&str; 6] = ["--", ".", ":!docs", ":!README.md", ":!reliability", ":!bench/results"];
+
+/// A program of the workspace.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Program {
+    Althing,
+    E2e,
+    SimCluster,
+    Nemesis,
+    Bench,
+    /// `bench` looks for it beside itself.
+    StockClient,
+}
+
+/// Those that were given, and those that have been built.
+pub struct Programs {
+    althing: Option<PathBuf>,
+    directory: Option<PathBuf>,
+    /// Of those that were given, in full.
+    commit: Option<String>,
+    provided: BTreeMap<Program, PathBuf>,
+}
+
+impl Programs {
+    /// # Errors
+    /// The repository does not have the given commit.
+    pub fn new(args: &EvidenceArgs) -> anyhow::Result<Programs> {
+        let resolve = |name: &String| {
+            git(&["rev-parse", "--verify", "--quiet", "--end-of-options", &format!("{name}^{{commit}}")])
+                .with_context(|| format!("this repository has no commit {name:?}"))
+        };
+        Ok(Programs {
+            althing: args.althing.clone(),
+            directory: args.programs.clone(),
+            commit: args.commit.as_ref().map(resolve).transpose()?,
+            provided: BTreeMap::new(),
+        })
+    }
+
+    /// Finds or builds a program.
+    ///
+    /// # Errors
+    /// It is not where it was said to be, or the build fails.
+    pub fn provide(&mut self, program: Program) -> anyhow::Result<()> {
+        if self.provided.contains_key(&program) {
+            return Ok(());
+        }
+        let path = self.given(program).map_or_else(|| program.build(), Ok)?;
+        ensure!(path.is_file(), "there is no program at {}", path.display());
+        self.provided.insert(program, path.canonicalize()?);
+        Ok(())
+    }
+
+    /// Where a program is that has been provided.
+    pub fn path(&self, program: Program) -> &Path {
+        &self.provided[&program]
+    }
+
+    /// The commit that a program's results are of.
+    ///
+    /// # Errors
+    /// It is built from sources that are not committed.
+    pub fn commit(&self, program: Program) -> anyhow::Result<String> {
+        if let Some(commit) = self.commit.as_ref().filter(|_| self.given(program).is_some()) {
+            return Ok(commit.clone());
+        }
+        let changes = git(&[&["status", "--porcelain", "--untracked-files=no"][..], &SOURCES].concat())?;
+        ensure!(changes.is_empty(), "a result names its commit, so commit these changes first:\n{changes}");
+        git(&[&["log", "-1", "--format=%H"][..], &SOURCES].concat())
+    }
+
+    /// The version that `althing` prints.
+    ///
+    /// # Errors
+    /// It prints none.
+    pub fn version(&self) -> anyhow::Result<String> {
+        let line = output(Command::new(self.path(Program::Althing)).arg("--version"))?;
+        Ok(line.split_whitespace().nth(1).context("--version prints no version")?.to_owned())
+    }
+
+    fn given(&self, program: Program) -> Option<PathBuf> {
+        let althing = self.althing.clone().filter(|_| program == Program::Althing);
+        althing.or_else(|| Some(self.directory.as_ref()?.join(program.name())))
+    }
+}
+
+impl Program {
+    fn name(self) -> &'static str {
+        match self {
+            Program::Althing => "althing",
+            Program::E2e => "e2e",
+            Program::SimCluster => "sim-cluster",
+            Program::Nemesis => "nemesis",
+            Program::Bench => "bench",
+            Program::StockClient => "stock-client",
+        }
+    }
+
+    fn build(self) -> anyhow::Result<PathBuf> {
+        match self {
+            Program::SimCluster => tasks::sim_cluster(),
+            Program::StockClient => tasks::stock_client(),
+            Program::E2e => {
+                Profile::Server.build(&["--bin", self.name()])?;
+                Ok(Profile::Server.dir().join(self.name()))
+            }
+            // Each alone, so that `althing` has the features with which users install it.
+            Program::Althing | Program::Nemesis | Program::Bench => {
+                Profile::Release.build(&["--package", self.name()])?;
+                Ok(Profile::Release.dir().join(self.name()))
+            }
+        }
+    }
+}
+
+fn git(arguments: &[&str]) -> anyhow::Result<String> {
+    Ok(output(Command::new("git").args(arguments))?.trim_end().to_owned())
+}

@@ -1,0 +1,96 @@
+//! The last result of each part, as `reliability/evidence.json` keeps it.
+
+use std::collections::BTreeMap;
+use std::fs;
+
+use anyhow::Context;
+use report::campaign::Campaign;
+use serde::{Deserialize, Serialize};
+
+use super::Part;
+use super::figures::Figures;
+use crate::command::root;
+
+const FILE: &str = "reliability/evidence.json";
+
+/// How many digits of a commit the pages show.
+const COMMIT_DIGITS: usize = 8;
+
+/// A record for each part that has run.
+#[derive(Default, Serialize, Deserialize)]
+pub struct Results(pub(super) BTreeMap<Part, Record>);
+
+/// One run of a part.
+#[derive(Serialize, Deserialize)]
+pub(super) struct Record {
+    pub commit: String,
+    /// What `althing --version` printed. Pages name the commit instead, because a build between releases has the number of one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub version: Option<String>,
+    pub date: String,
+    pub cores: usize,
+    #[serde(flatten)]
+    pub outcome: Outcome,
+}
+
+/// What a part found. The default is a failure.
+#[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
+pub(super) struct Outcome {
+    #[serde(rename = "passed")]
+    pub has_passed: bool,
+    #[serde(default, skip_serializing_if = "Figures::is_empty")]
+    pub figures: Figures,
+}
+
+impl Results {
+    /// # Errors
+    /// The file cannot be read.
+    pub fn load() -> anyhow::Result<Results> {
+        let read = || anyhow::Ok(serde_json::from_slice(&fs::read(root().join(FILE))?)?);
+        read().with_context(|| format!("cannot read {FILE}"))
+    }
+
+    /// Replaces one part's record. It reads the file anew, because another run may have saved other parts meanwhile.
+    pub(super) fn save(part: Part, record: Record) -> anyhow::Result<()> {
+        let mut results = Results::load()?;
+        results.0.insert(part, record);
+        let path = root().join(FILE);
+        let draft = path.with_extension(format!("{}.tmp", std::process::id()));
+        fs::write(&draft, serde_json::to_string_pretty(&results)? + "\n")
+            .and_then(|()| fs::rename(&draft, &path))
+            .with_context(|| format!("cannot write {FILE}"))
+    }
+
+    pub(super) fn has_passed(&self, part: Part, commit: &str) -> bool {
+        self.0.get(&part).is_some_and(|record| record.commit == commit && record.outcome.has_passed)
+    }
+
+    /// Whether a line of the ledger is of the commit at which its kind of campaign last ran.
+    pub fn is_current(&self, campaign: &Campaign) -> bool {
+        self.0
+            .iter()
+            .any(|(part, record)| part.kind() == Some(campaign.kind) && record.commit == campaign.commit)
+    }
+}
+
+pub(super) fn abbreviated(commit: &str) -> &str {
+    commit.get(..COMMIT_DIGITS).unwrap_or(commit)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_pass_at_the_same_commit_need_not_run_again() {
+        let results: Results = serde_json::from_str(
+            r#"{"kazoo": {"commit": "a", "date": "", "cores": 2, "passed": true, "figures": {"passed": 7}},
+                "redis": {"commit": "a", "date": "", "cores": 2, "passed": false}}"#,
+        )
+        .unwrap();
+        assert!(results.has_passed(Part::Kazoo, "a"));
+        assert!(!results.has_passed(Part::Kazoo, "b"));
+        assert!(!results.has_passed(Part::Redis, "a"));
+        assert!(!results.has_passed(Part::Sim, "a"));
+    }
+}
