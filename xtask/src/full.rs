@@ -206,7 +206,7 @@ impl Part {
             Part::Anomalies => {
                 debian::provide("strace", "strace")?;
                 let released = released::build(released::FIRST)?;
-                let parts = ["faults", "route", "intrusions", "mixed-versions", "quiet"];
+                let parts = ["short", "faults", "route", "intrusions", "mixed-versions", "quiet"];
                 suite(&[&["anomalies", "--released", &released][..], &parts].concat())
             }
             Part::Tracing => debian::install(&["python3-venv", "strace"]).and_then(|()| suite(&["tracing"])),

@@ -19,6 +19,7 @@ const JOBS: &[&[&str]] = &[
     &["released", "etcdctl --secure", "settings", "bad-input"],
     &["transactions", "transactions clients"],
     &["encryption"],
+    &["gateway"],
     &["locks"],
     &["rights"],
     &["sagas"],
@@ -29,7 +30,6 @@ const JOBS: &[&[&str]] = &[
     &["keyspaces"],
     &["backup undo"],
     &["zookeeper"],
-    &["gateway"],
     &["redis"],
     &["redis generated acl"],
     &["registry crashes"],
@@ -40,9 +40,8 @@ const JOBS: &[&[&str]] = &[
     &["request-costs"],
 ];
 
-/// These claim that something happens within a time, so they share the machine with no other suite.
-const ALONE: &[&str] =
-    &["plug --writers 4 --readers 2 --leader-kills 2 --follower-kills 2 --cluster-kills 2", "anomalies"];
+/// It claims that something happens within a time, so it shares the machine with no other suite.
+const ALONE: &str = "plug --writers 4 --readers 2 --leader-kills 2 --follower-kills 2 --cluster-kills 2";
 
 /// As many as `cluster` has ranges of ports for.
 const LANES_MAX: usize = 4;
@@ -54,7 +53,7 @@ const LANES_MAX: usize = 4;
 pub fn run(steps: &Steps) -> anyhow::Result<()> {
     let lanes = thread::available_parallelism()?.get().min(LANES_MAX);
     in_lanes(lanes, JOBS, |lane, job| job.iter().try_for_each(|suite| run_one(steps, lane, suite)))?;
-    ALONE.iter().try_for_each(|suite| run_one(steps, 0, suite))
+    run_one(steps, 0, ALONE)
 }
 
 fn in_lanes<J: Sync>(
