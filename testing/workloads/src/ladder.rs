@@ -30,6 +30,8 @@ pub struct Ladder {
     begun_ms: u64,
     /// Whether the members' clocks agree with this one throughout.
     has_true_clocks: bool,
+    /// Moments that the archive has listed, and so must restore.
+    marks_ms: Vec<u64>,
     is_stopped: Arc<AtomicBool>,
     writer: JoinHandle<Vec<Step>>,
 }
@@ -76,7 +78,7 @@ impl Ladder {
         let (members, stop) =
             (cluster.addresses("default")[..cluster.initial_count()].to_vec(), is_stopped.clone());
         let writer = std::thread::spawn(move || climb(&members, pause, &stop));
-        Ok(Ladder { destination, begun_ms, has_true_clocks: true, is_stopped, writer })
+        Ok(Ladder { destination, begun_ms, has_true_clocks: true, marks_ms: Vec::new(), is_stopped, writer })
     }
 
     /// If a member's clock will be wrong, moments are not compared with the times of the steps.
@@ -85,12 +87,22 @@ impl Ladder {
         Ladder { has_true_clocks: !has_faults, ..self }
     }
 
+    /// Waits until the archive has a moment later than now. [`Ladder::check`] restores that one too, and accepts no gap there.
+    ///
+    /// # Errors
+    /// The archive does not go on.
+    pub fn mark(&mut self, admin: &Client) -> anyhow::Result<()> {
+        self.marks_ms.push(await_newer(admin, &self.destination, now_ms())?);
+        Ok(())
+    }
+
     /// Lets the client end.
     pub fn stop(&self) {
         self.is_stopped.store(true, Ordering::Relaxed);
     }
 
-    /// Stops the client, verifies the archive, and restores its newest moment and `count` random ones. Returns a summary.
+    /// Stops the client, verifies the archive, and restores its newest moment, the marked ones and `count` random ones. Returns
+    /// a summary.
     ///
     /// # Errors
     /// The archive does not verify, lacks an acknowledged step, or has a moment that never was.
@@ -110,8 +122,13 @@ impl Ladder {
         for _ in 0..count {
             moments.extend(restore(admin, destination, rng.between(self.begun_ms, stopped_ms))?);
         }
+        for &mark_ms in &self.marks_ms {
+            let restored = restore(admin, destination, mark_ms)?.filter(|it| it.moment_ms == mark_ms);
+            moments.push(restored.with_context(|| format!("the moment {} is lost", format_time(mark_ms)))?);
+        }
         judge(&mut moments, self.has_true_clocks.then_some(&history[..]))?;
-        Ok(format!("{acknowledged} steps, {} of {count} moments outside gaps; {verified}", moments.len() - 1))
+        let asked = count + self.marks_ms.len();
+        Ok(format!("{acknowledged} steps, {} of {asked} moments outside gaps; {verified}", moments.len() - 1))
     }
 }
 

@@ -13,8 +13,8 @@ use anyhow::{Context, bail, ensure};
 use cluster::items;
 use cluster::wait::eventually;
 use serde_json::{Value, json};
+use types::sync::lock;
 
-use crate::target::locked;
 use crate::{Target, Workload, kv, net, server};
 
 /// Several, so that a fault often finds a transaction between its decision and its end.
@@ -30,6 +30,9 @@ const SECOND: &str = "-read";
 
 /// The workload, with the Redis keyspace of this name and port. The members must be allowed to call this process.
 pub struct Outbox(pub &'static str);
+
+/// The same without the check of the order, which a cluster keeps only from version 4.
+pub struct Unordered(pub Outbox);
 
 /// A subscriber of the topic `transfers`, and a reader of the Redis keys `stream` and `list`.
 pub struct Receivers {
@@ -71,7 +74,7 @@ impl Receivers {
         let calls = receivers.calls.clone();
         let subscriber = server::serve_with_bodies(member, move |path, body| {
             let id = path.split(['?', '&']).find_map(|pair| pair.strip_prefix("gid=")).unwrap_or_default();
-            let calls = &mut *locked(&calls);
+            let calls = &mut *lock(&calls);
             calls.order.extend((!calls.ids.contains_key(body)).then(|| body.to_owned()));
             calls.ids.entry(body.to_owned()).or_default().insert(id.to_owned());
             200
@@ -112,7 +115,7 @@ impl Receivers {
         // An entry is its id, then `id ID message MESSAGE`.
         let stream = entries.split_whitespace().skip(4).step_by(5).map(str::to_owned).collect();
         Ok(Delivered {
-            topic: locked(&self.calls).clone(),
+            topic: lock(&self.calls).clone(),
             stream,
             list: list.split_whitespace().map(str::to_owned).collect(),
         })
@@ -189,7 +192,7 @@ impl Workload for Outbox {
             let number = sent.fetch_add(1, Ordering::Relaxed);
             let (name, should_commit) = (format!("outbox-{number}"), !number.is_multiple_of(4));
             let has_committed = self.transact(*member, &name, should_commit)?;
-            locked(&told).insert(name, has_committed);
+            lock(&told).insert(name, has_committed);
             ensure!(has_committed || !should_commit, "aborted");
             Ok(())
         };
@@ -208,17 +211,26 @@ impl Workload for Outbox {
         Ok(History { told, delivered: receivers.await_all(cluster.addresses(self.0)[0], &keys)?, keys })
     }
 
+    fn check(history: &History) -> anyhow::Result<String> {
+        let summary = Unordered::check(history)?;
+        Ok(format!("{summary}; {} pairs kept their order", history.delivered.check_order()?))
+    }
+}
+
+impl Workload for Unordered {
+    type History = History;
+
+    fn run(&self, cluster: &Target) -> anyhow::Result<History> {
+        self.0.run(cluster)
+    }
+
     fn check(History { told, keys, delivered }: &History) -> anyhow::Result<String> {
         ensure!(!keys.is_empty(), "no transaction committed");
         for (name, has_committed) in told {
             ensure!(keys.contains(name) == *has_committed, "{name} did not end as its client was told");
         }
         delivered.check(keys)?;
-        let pairs = delivered.check_order()?;
-        Ok(format!(
-            "{} committed, and exactly their messages were delivered; {pairs} pairs kept their order",
-            keys.len()
-        ))
+        Ok(format!("{} committed, and exactly their messages were delivered", keys.len()))
     }
 }
 

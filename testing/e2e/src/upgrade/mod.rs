@@ -1,6 +1,9 @@
 //! Upgrades from a released version, under load.
 
+mod balancer;
 mod etcd;
+mod loads;
+mod mirrored;
 mod services;
 
 use std::path::PathBuf;
@@ -27,6 +30,8 @@ enum Part {
     Etcd,
     /// With every service under load: forward, back, forward, and `upgrade finalize` while members are killed
     Services,
+    /// With every workload, an archive and a mirror: the manual's steps, one roll-back, restores and a switchover
+    Mirrored,
 }
 
 /// # Errors
@@ -36,6 +41,7 @@ pub fn run(althing: &Althing, options: &UpgradeOptions) -> anyhow::Result<()> {
     options.parts.iter().try_for_each(|part| match part {
         Part::Etcd => etcd::run(althing, &released),
         Part::Services => services::run(althing, &released),
+        Part::Mirrored => mirrored::run(althing, &released),
     })
 }
 
