@@ -11,11 +11,22 @@ pub const PATIENCE: Duration = Duration::from_secs(120);
 ///
 /// # Errors
 /// Its last error, after [`PATIENCE`].
-pub fn eventually<T>(mut attempt: impl FnMut() -> anyhow::Result<T>) -> anyhow::Result<T> {
+pub fn eventually<T>(attempt: impl FnMut() -> anyhow::Result<T>) -> anyhow::Result<T> {
+    eventually_within(PATIENCE, attempt)
+}
+
+/// The same with another limit.
+///
+/// # Errors
+/// The last error of `attempt`, after `limit`.
+pub fn eventually_within<T>(
+    limit: Duration,
+    mut attempt: impl FnMut() -> anyhow::Result<T>,
+) -> anyhow::Result<T> {
     let started = Instant::now();
     loop {
         match attempt() {
-            Err(_) if started.elapsed() < PATIENCE => std::thread::sleep(pause(started)),
+            Err(_) if started.elapsed() < limit => std::thread::sleep(pause(started)),
             result => return result,
         }
     }
@@ -44,6 +55,27 @@ pub fn until(what: &str, mut holds: impl FnMut() -> anyhow::Result<bool>) -> any
 pub fn within<T>(
     limit: Duration,
     what: &str,
+    look: impl FnMut() -> anyhow::Result<Option<T>>,
+) -> anyhow::Result<T> {
+    poll(limit, Duration::MAX, what, look)
+}
+
+/// The same with short pauses, for a test that measures the time or looks for a passing state.
+///
+/// # Errors
+/// As for [`within`].
+pub fn closely<T>(
+    limit: Duration,
+    what: &str,
+    look: impl FnMut() -> anyhow::Result<Option<T>>,
+) -> anyhow::Result<T> {
+    poll(limit, Duration::from_millis(20), what, look)
+}
+
+fn poll<T>(
+    limit: Duration,
+    pause_max: Duration,
+    what: &str,
     mut look: impl FnMut() -> anyhow::Result<Option<T>>,
 ) -> anyhow::Result<T> {
     let started = Instant::now();
@@ -53,7 +85,7 @@ pub fn within<T>(
         if let Some(found) = found {
             return Ok(found);
         }
-        std::thread::sleep(pause(started));
+        std::thread::sleep(pause(started).min(pause_max));
     }
 }
 

@@ -39,6 +39,6 @@ fn no_file_can_ask_for_it() {
     let file = tempfile::NamedTempFile::new().unwrap();
     fs::write(&file, "check: true\nheartbeat-interval: 20\nelection-timeout: 200").unwrap();
     let server = Server::start_with(&[&format!("--config-file={}", file.path().display())]);
-    assert!(server.process.said().concat().contains("the unknown key check"));
+    assert!(server.process.said().contains("the unknown key check"));
     assert!(config::flags::find("check").is_none(), "a flag of the table is a variable too");
 }

@@ -1,6 +1,6 @@
 //! The client commands against a server.
 
-use crate::process::{Running, Server, althing, run_with_input, text};
+use crate::process::{Server, run_with_input, spawn, text};
 
 #[test]
 fn what_was_put_can_be_read_counted_ordered_and_deleted() {
@@ -43,19 +43,18 @@ fn a_transaction_is_read_from_its_argument_or_standard_input() {
 #[test]
 fn a_watch_goes_on_where_it_was_when_the_server_restarts() {
     let mut server = Server::start();
-    let mut watch =
-        Running::start(althing(&server.with_endpoint(&["--json", "watch", "w", "--prefix", "--rev", "1"])));
+    let mut watch = spawn(&server.with_endpoint(&["--json", "watch", "w", "--prefix", "--rev", "1"]));
     server.client(&["put", "w1", "before"]);
-    watch.wait_for_line("before");
+    watch.wait_for_line("before").unwrap();
 
     server.kill_and_restart();
     server.client(&["put", "w2", "after"]);
-    watch.wait_for_line("after");
+    watch.wait_for_line("after").unwrap();
     server.client(&["del", "w1"]);
-    watch.wait_for_line("delete");
+    watch.wait_for_line("delete").unwrap();
 
-    let events = watch.said().iter().filter(|line| line.starts_with('{')).count();
-    assert_eq!(events, 3, "{:#?}", watch.said());
+    let events = watch.said().lines().filter(|line| line.starts_with('{')).count();
+    assert_eq!(events, 3, "{}", watch.said());
 }
 
 #[test]
@@ -150,7 +149,7 @@ fn a_wrong_source_of_an_import_is_not_blamed_on_the_cluster() {
 #[test]
 fn every_workload_runs_without_an_error() {
     let server = Server::start();
-    let pid = server.process.child.id().to_string();
+    let pid = server.process.id().to_string();
     for workload in ["put", "range", "txn", "mixed", "watch-fanout"] {
         let arguments = ["--json", "bench", workload, "--total", "200", "--clients", "8", "--pids", &pid];
         let report = server.client(&arguments);

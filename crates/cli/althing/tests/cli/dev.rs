@@ -2,14 +2,16 @@
 
 use std::path::Path;
 
+use cluster::process::Logged;
 use rustix::process::{Pid, Signal, kill_process, test_kill_process};
 
-use crate::process::{Running, althing, failure_of, free_port, stdout_of, wait_for};
+use crate::process::{failure_of, free_port, spawn, stdout_of, wait_for};
 
 /// A base port from which three nodes' ports fit, none of which is in use.
 fn base_port() -> u16 {
     wait_for("three pairs of free ports", || {
-        let port = 5_000 + free_port() % 25_000;
+        // Above the ports that other tests are given.
+        let port = 6_000 + free_port();
         let free = |offset: u16| {
             [0, 1].iter().all(|more| std::net::TcpListener::bind(("127.0.0.1", port + offset + more)).is_ok())
         };
@@ -17,18 +19,17 @@ fn base_port() -> u16 {
     })
 }
 
-fn start(dir: &Path, port: u16) -> Running {
+fn start(dir: &Path, port: u16) -> Logged {
     let port = port.to_string();
-    let mut dev =
-        Running::start(althing(&["dev", "--base-port", &port, "--data-dir", dir.to_str().unwrap()]));
-    dev.wait_for_line("Ctrl-C stops the cluster");
+    let mut dev = spawn(&["dev", "--base-port", &port, "--data-dir", dir.to_str().unwrap()]);
+    dev.wait_for_line("Ctrl-C stops the cluster").unwrap();
     dev
 }
 
 /// The nodes' process ids, from the table.
-fn pids(dev: &Running) -> Vec<Pid> {
-    let lines = dev.said();
-    let rows = lines.iter().filter(|line| line.starts_with('n') && line.contains("ready"));
+fn pids(dev: &Logged) -> Vec<Pid> {
+    let said = dev.said();
+    let rows = said.lines().filter(|line| line.starts_with('n') && line.contains("ready"));
     rows.map(|row| Pid::from_raw(row.split_whitespace().nth(3).unwrap().parse().unwrap()).unwrap()).collect()
 }
 
@@ -47,10 +48,10 @@ fn a_node_that_is_killed_comes_back_and_nothing_is_lost() {
     stdout_of(&["--endpoints", &endpoints, "put", "greeting", "hello"]);
 
     let nodes = pids(&dev);
-    assert_eq!(nodes.len(), 3, "{:#?}", dev.said());
+    assert_eq!(nodes.len(), 3, "{}", dev.said());
     kill_process(nodes[1], Signal::KILL).unwrap();
-    dev.wait_for_line("n2 killed by signal 9; restarting it in 2 s");
-    dev.wait_for_line("n2 restarted");
+    dev.wait_for_line("n2 killed by signal 9; restarting it in 2 s").unwrap();
+    dev.wait_for_line("n2 restarted").unwrap();
     let second = format!("127.0.0.1:{}", port + 20_000);
     wait_for("n2 to serve", || {
         let output = crate::process::run(&["--endpoints", &second, "get", "greeting"]);
@@ -59,10 +60,10 @@ fn a_node_that_is_killed_comes_back_and_nothing_is_lost() {
 
     stdout_of(&["--endpoints", &endpoints, "user", "add", "root:secret"]);
     stdout_of(&["--endpoints", &endpoints, "auth", "enable"]);
-    dev.wait_for_line("authentication was turned on · n1 up n2 up n3 up");
+    dev.wait_for_line("authentication was turned on · n1 up n2 up n3 up").unwrap();
 
-    dev.signal(Signal::INT);
-    assert!(dev.wait().success(), "{:#?}", dev.said());
+    dev.signal(Signal::INT).unwrap();
+    assert!(dev.wait().unwrap().success(), "{}", dev.said());
     wait_until_gone(&nodes);
 
     // Its data is there at the next start, and only for the same cluster.
@@ -81,7 +82,7 @@ fn a_node_that_is_killed_comes_back_and_nothing_is_lost() {
 
     // Whatever happens to us, no node outlives us.
     let nodes = pids(&dev);
-    dev.signal(Signal::KILL);
+    dev.signal(Signal::KILL).unwrap();
     wait_until_gone(&nodes);
 }
 

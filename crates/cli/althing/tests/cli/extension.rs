@@ -1,7 +1,6 @@
 //! A model and a service that no other crate knows run beside the built-in ones.
 
 use std::io;
-use std::net::TcpListener;
 use std::path::Path;
 use std::process::Command;
 use std::sync::{Arc, Mutex};
@@ -29,6 +28,8 @@ use state_machine::{
     StateMachine,
 };
 use types::{Now, Time};
+
+use crate::process::free_port;
 
 #[test]
 fn a_new_model_and_service_appear_in_status_backup_and_openapi() {
@@ -78,8 +79,7 @@ fn a_new_model_and_service_appear_in_status_backup_and_openapi() {
 }
 
 fn start(data_dir: &Path) -> (Member, Client) {
-    let free = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
-    let [clients, peers] = free.map(|socket| socket.local_addr().unwrap().to_string());
+    let [clients, peers] = [(); 2].map(|()| format!("127.0.0.1:{}", free_port()));
     let flags = [
         ("data-dir", data_dir.display().to_string()),
         ("listen-client-urls", format!("http://{clients}")),

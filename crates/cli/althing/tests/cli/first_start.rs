@@ -5,7 +5,7 @@ use std::net::TcpStream;
 
 use tempfile::TempDir;
 
-use crate::process::{Running, Server, althing, failure_of, free_port, run, stdout_of, wait_for};
+use crate::process::{READY, Server, failure_of, plan, run, spawn, stdout_of, wait_for};
 
 const QUICK: [&str; 3] = ["--heartbeat-interval=20", "--election-timeout=200", "--bcrypt-cost=4"];
 const ROOT: &str = "--user=root:first";
@@ -66,25 +66,17 @@ fn a_cluster_that_has_served_ignores_it() {
 #[test]
 fn members_open_no_client_port_until_authentication_is_on_and_the_version_is_raised() {
     let files = Files::new();
-    let addresses = || [(); 3].map(|()| format!("127.0.0.1:{}", free_port()));
-    let (clients, peers) = (addresses(), addresses());
-    let start = |index: usize| {
-        let mut command = althing(&["serve", &files.setting(), &format!("--name=n{index}")]);
-        command.args(QUICK).current_dir(&files.0).args([
-            format!("--initial-cluster=n0=http://{},n1=http://{},n2=http://{}", peers[0], peers[1], peers[2]),
-            format!("--listen-client-urls=http://{}", clients[index]),
-            format!("--listen-peer-urls=http://{}", peers[index]),
-        ]);
-        Running::start(command)
-    };
+    let layout = plan(3).with_flags(&QUICK).with_flags(&[files.setting()]);
+    let clients = Vec::from_iter(layout.addresses("default").iter().map(ToString::to_string));
+    let start = |index| spawn(&Vec::from_iter(layout.flags(index).iter().map(String::as_str)));
     let first = start(0);
     // The peer port is bound after all ports for clients.
-    wait_for("the peer port", || TcpStream::connect(&peers[0]).ok());
+    wait_for("the peer port", || TcpStream::connect(("127.0.0.1", layout.nodes[0].peer_port)).ok());
     assert!(TcpStream::connect(&clients[0]).is_err());
 
     let mut members = [first, start(1), start(2)];
     for (member, endpoint) in members.iter_mut().zip(&clients) {
-        member.wait_for_line("ready to serve client requests");
+        member.wait_for_line(READY).unwrap();
         assert!(failure_of(&["--endpoints", endpoint, "user", "list"]).contains("user name is empty"));
     }
     // Tokens need a raised version.

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use tempfile::TempDir;
 
-use crate::process::{Running, althing, failure_of, free_port, stdout_of};
+use crate::process::{althing, failure_of, free_port, serve, stdout_of};
 
 const PASSWORD: &str = "first password";
 
@@ -158,8 +158,7 @@ fn a_member_starts_from_its_files_with_tls_authentication_and_encryption() {
     let file = admin.file("moved.yaml");
     fs::write(&file, moved).unwrap();
     assert_eq!(stdout_of(&["serve", "--check", "--config-file", &file]), "n1: the configuration is valid\n");
-    let mut member = Running::start(althing(&["serve", "--config-file", &file]));
-    member.wait_for_line("ready to serve client requests");
+    let _member = serve(althing(&["serve", "--config-file", &file]));
 
     let shell = |script: &str| {
         let arguments =

@@ -48,6 +48,6 @@ fn an_option_restarts_the_replica_with_its_data_and_a_refused_update_changes_not
     assert!(server.client(&["keyspace", "show", "cache"]).contains("durability: memory"));
 
     server.client(&update("--replicas=1"));
-    server.process.wait_for_line("restarting a group with new options");
+    server.process.wait_for_line("restarting a group with new options").unwrap();
     assert!(wait_for("a write after the restart", increment) > first);
 }

@@ -4,7 +4,7 @@ use std::time::Instant;
 
 use rustix::process::Signal;
 
-use crate::process::{Running, Server, althing, run, text};
+use crate::process::{Server, althing, run, spawn, text};
 
 #[test]
 fn a_command_runs_with_its_fencing_number_and_its_exit_code_is_passed_on() {
@@ -21,19 +21,19 @@ fn a_command_runs_with_its_fencing_number_and_its_exit_code_is_passed_on() {
 #[test]
 fn the_second_holder_waits_for_the_first() {
     let server = Server::start();
-    let mut first = Running::start(althing(&server.with_endpoint(&["lock", "l"])));
-    first.wait_for_line("holding l");
-    let mut second = Running::start(althing(&server.with_endpoint(&["lock", "l"])));
+    let mut first = spawn(&server.with_endpoint(&["lock", "l"]));
+    first.wait_for_line("holding l").unwrap();
+    let mut second = spawn(&server.with_endpoint(&["lock", "l"]));
     crate::process::wait_for("the second to queue up", || {
         (server.client(&["get", "l/", "--prefix", "--count-only"]) == "2\n").then_some(())
     });
     assert!(second.said().is_empty());
 
-    first.signal(Signal::TERM);
-    assert!(first.wait().success());
-    second.wait_for_line("holding l");
-    second.signal(Signal::INT);
-    assert!(second.wait().success());
+    first.signal(Signal::TERM).unwrap();
+    assert!(first.wait().unwrap().success());
+    second.wait_for_line("holding l").unwrap();
+    second.signal(Signal::INT).unwrap();
+    assert!(second.wait().unwrap().success());
     assert_eq!(server.client(&["get", "l/", "--prefix", "--count-only"]), "0\n");
 }
 
@@ -42,25 +42,25 @@ fn the_second_holder_waits_for_the_first() {
 fn a_command_whose_lease_cannot_be_renewed_is_stopped() {
     let server = Server::start();
     let lock = ["lock", "l", "--ttl", "2", "--", "sh", "-c", "echo started; exec sleep 100"];
-    let mut holder = Running::start(althing(&server.with_endpoint(&lock)));
-    holder.wait_for_line("started");
+    let mut holder = spawn(&server.with_endpoint(&lock));
+    holder.wait_for_line("started").unwrap();
     let stopped = Instant::now();
-    server.process.signal(Signal::STOP);
-    let status = holder.wait_for_line("cannot renew the lease");
+    server.process.signal(Signal::STOP).unwrap();
+    let status = holder.wait_for_line("cannot renew the lease").unwrap();
     assert!(stopped.elapsed().as_secs_f64() < 2.5, "{status}");
-    server.process.signal(Signal::CONT);
-    assert!(!holder.wait().success());
+    server.process.signal(Signal::CONT).unwrap();
+    assert!(!holder.wait().unwrap().success());
 }
 
 #[test]
 fn a_command_whose_lock_is_broken_is_stopped() {
     let server = Server::start();
     let lock = ["lock", "l", "--", "sh", "-c", "echo started; exec sleep 1000"];
-    let mut holder = Running::start(althing(&server.with_endpoint(&lock)));
-    holder.wait_for_line("started");
+    let mut holder = spawn(&server.with_endpoint(&lock));
+    holder.wait_for_line("started").unwrap();
     server.client(&["locks", "break", "l"]);
-    holder.wait_for_line("the lease of l was lost");
-    assert_eq!(holder.wait().code(), Some(1));
+    holder.wait_for_line("the lease of l was lost").unwrap();
+    assert_eq!(holder.wait().unwrap().code(), Some(1));
 }
 
 #[test]
@@ -132,13 +132,13 @@ fn a_command_can_read_the_terminal_and_its_caller_gets_it_back() {
 #[test]
 fn the_next_candidate_leads_when_the_first_resigns() {
     let server = Server::start();
-    let mut observer = Running::start(althing(&server.with_endpoint(&["elect", "e"])));
-    let mut first = Running::start(althing(&server.with_endpoint(&["elect", "e", "anna"])));
-    first.wait_for_line("elected in e");
-    observer.wait_for_line("anna leads");
-    let mut second = Running::start(althing(&server.with_endpoint(&["elect", "e", "berta"])));
-    first.signal(Signal::INT);
-    assert!(first.wait().success());
-    second.wait_for_line("elected in e");
-    observer.wait_for_line("berta leads");
+    let mut observer = spawn(&server.with_endpoint(&["elect", "e"]));
+    let mut first = spawn(&server.with_endpoint(&["elect", "e", "anna"]));
+    first.wait_for_line("elected in e").unwrap();
+    observer.wait_for_line("anna leads").unwrap();
+    let mut second = spawn(&server.with_endpoint(&["elect", "e", "berta"]));
+    first.signal(Signal::INT).unwrap();
+    assert!(first.wait().unwrap().success());
+    second.wait_for_line("elected in e").unwrap();
+    observer.wait_for_line("berta leads").unwrap();
 }

@@ -142,7 +142,7 @@ fn a_forced_promotion_leaves_out_a_mistake_and_the_old_source_is_saved_before_it
 #[test]
 fn a_superseded_source_that_restarts_acknowledges_no_write() {
     let (mut source, mirror) = pair(&[]);
-    source.process.signal(Signal::STOP);
+    source.process.signal(Signal::STOP).unwrap();
     mirror.client(&["mirror", "promote", "--force"]);
     // The new primary stops calling, so the source learns of it only by asking.
     mirror.client(&["keyspace", "delete", "mirror-relay"]);
@@ -163,7 +163,7 @@ fn a_source_remembers_a_dead_mirror_until_it_is_told_to_forget_it() {
     source.kill_and_restart();
 
     assert_eq!(status(&source)["mirrors"][0]["id"], id.as_str());
-    source.process.wait_for_line("have not said that they still follow");
+    source.process.wait_for_line("have not said that they still follow").unwrap();
     source.client(&["put", "k", "v"]);
     source.client(&forget);
     assert_eq!(status(&source)["mirrors"], serde_json::json!([]));
@@ -183,8 +183,7 @@ fn a_mirror_of_an_archive_is_promoted_only_by_force() {
     });
     source.client(&["put", "second", "2"]);
     await_value(&mirror, "default", "second", "2");
-    source.process.signal(Signal::KILL);
-    source.process.wait();
+    source.stop(Signal::KILL);
 
     assert!(mirror.client_failure(&["mirror", "promote"]).contains("--force"));
     mirror.client(&["mirror", "promote", "--force"]);
@@ -237,8 +236,7 @@ fn a_mirror_has_its_sources_users_and_expires_nothing_until_it_is_promoted() {
         .unwrap();
     as_root(&source, &format!("put k v --lease {lease}")).unwrap();
     wait_for("the key", || as_root(&mirror, "get k"));
-    source.process.signal(Signal::KILL);
-    source.process.wait();
+    source.stop(Signal::KILL);
     std::thread::sleep(std::time::Duration::from_secs(5));
     assert!(as_root(&mirror, "get k").is_some(), "the mirror has expired a lease");
     as_root(&mirror, "mirror promote --force").unwrap();

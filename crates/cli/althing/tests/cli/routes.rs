@@ -4,12 +4,13 @@ use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
 
+use cluster::wait::PATIENCE;
 use serde_json::Value;
 use serving::routes::{Methods, OPENAPI_PATH};
 use tonic::client::Grpc;
 use tonic::transport::Endpoint;
 
-use crate::process::{PATIENCE, Server, free_port};
+use crate::process::{Server, free_port};
 
 const OPENAPI_FILE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../../docs/openapi.json");
 

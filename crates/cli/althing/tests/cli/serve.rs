@@ -1,22 +1,19 @@
 //! `althing serve`: starts, refuses and stops as supervisors expect.
 
-use std::process::Stdio;
-
+use cluster::process::Logged;
 use rustix::process::Signal;
 
-use crate::process::{Running, Server, althing, failure_of, free_port, run, stdout_of, text, wait_for};
+use crate::process::{READY, Server, althing, failure_of, free_port, run, serve, stdout_of, text, wait_for};
 
 #[test]
 fn a_signal_stops_it_in_good_order_and_the_data_is_there_again() {
     let mut server = Server::start();
     server.client(&["put", "kept", "yes"]);
-    server.process.signal(Signal::TERM);
-    assert!(server.process.wait().success());
+    assert!(server.stop(Signal::TERM).success());
     let log = server.process.said();
-    assert!(log.iter().all(|line| line.starts_with("{\"level\":\"")), "{log:#?}");
+    assert!(log.lines().all(|line| line.starts_with("{\"level\":\"")), "{log}");
 
-    let mut again = Running::start(althing(&server.arguments()));
-    again.wait_for_line("ready to serve client requests");
+    server.restart();
     assert_eq!(server.client(&["get", "kept"]), "yes\n");
 }
 
@@ -50,14 +47,12 @@ fn whoever_joins_needs_somebody_to_ask() {
 #[test]
 fn it_stops_when_its_standard_input_ends() {
     let mut server = Server::start();
-    server.process.signal(Signal::TERM);
-    server.process.wait();
-    let mut command = althing(&server.arguments());
-    command.arg("--stop-with-stdin").stdin(Stdio::piped());
-    let mut process = Running::start(command);
-    process.wait_for_line("ready to serve client requests");
-    drop(process.child.stdin.take());
-    assert!(process.wait().success());
+    server.stop(Signal::TERM);
+    let (reader, writer) = std::io::pipe().unwrap();
+    let mut process = Logged::reading(reader, althing(&server.arguments()).arg("--stop-with-stdin")).unwrap();
+    process.wait_for_line(READY).unwrap();
+    drop(writer);
+    assert!(process.wait().unwrap().success());
 }
 
 /// Quorum loss: nothing is done without consent, and nothing while the member runs.
@@ -70,8 +65,7 @@ fn a_quorum_is_repaired_only_by_consent_and_on_a_stopped_member() {
     let repair = ["repair-quorum", "--data-dir", &data_dir];
     let consent = "--i-accept-data-loss";
     assert!(failure_of(&[&repair[..], &[consent]].concat()).contains("in use"));
-    server.process.signal(Signal::TERM);
-    server.process.wait();
+    server.stop(Signal::TERM);
 
     let asked = run(&repair);
     assert!(!asked.status.success());
@@ -79,8 +73,7 @@ fn a_quorum_is_repaired_only_by_consent_and_on_a_stopped_member() {
     assert!(text(&asked.stderr).contains("nothing was changed") && text(&asked.stderr).contains(consent));
     assert!(stdout_of(&[&repair[..], &[consent]].concat()).contains("start this member as before"));
 
-    let mut again = Running::start(althing(&server.arguments()));
-    again.wait_for_line("ready to serve client requests");
+    server.restart();
     assert_eq!(server.client(&["get", "kept"]), "yes\n");
     assert!(failure_of(&["repair-quorum", "--data-dir", "/nonexistent"]).contains("holds no member"));
 }
@@ -97,8 +90,7 @@ fn a_member_is_added_started_as_told_removed_and_ends_for_good() {
     let mut arguments: Vec<&str> = told.split(' ').collect();
     let data_dir = dir.path().join("data").display().to_string();
     arguments.extend(["--data-dir", &data_dir, "--listen-client-urls", &client_url]);
-    let mut second = Running::start(althing(&arguments));
-    second.wait_for_line("ready to serve client requests");
+    let mut second = serve(althing(&arguments));
     let endpoint = client_url.trim_start_matches("http://");
     stdout_of(&["--endpoints", endpoint, "put", "by", "second"]);
 
@@ -108,7 +100,7 @@ fn a_member_is_added_started_as_told_removed_and_ends_for_good() {
     });
     assert_eq!(server.client(&["get", "by"]), "second\n");
     assert!(stdout_of(&["--endpoints", endpoint, "members", "remove", "second"]).starts_with("removed "));
-    assert_eq!(second.wait().code(), Some(3));
+    assert_eq!(second.wait().unwrap().code(), Some(3));
     let again = run(&arguments);
     assert_eq!(again.status.code(), Some(3));
     assert!(text(&again.stderr).contains("the member has been permanently removed from the cluster"));
@@ -123,16 +115,14 @@ fn a_member_that_has_moved_need_not_rewrite_its_initial_cluster() {
     server.client(&["put", "kept", "yes"]);
     let moved = format!("http://127.0.0.1:{}", free_port());
     server.client(&["members", "update", "solo", "--peer-urls", &moved]);
-    server.process.signal(Signal::TERM);
-    server.process.wait();
+    server.stop(Signal::TERM);
     let flags = [format!("--listen-peer-urls={moved}"), format!("--initial-advertise-peer-urls={moved}")];
     let is_old =
         |flag: &&str| flag.starts_with("--listen-peer-urls") || flag.starts_with("--initial-advertise");
     let mut arguments = server.arguments();
     arguments.retain(|flag| !is_old(flag));
     arguments.extend(flags.iter().map(String::as_str));
-    let mut again = Running::start(althing(&arguments));
-    again.wait_for_line("ready to serve client requests");
+    let _again = serve(althing(&arguments));
     assert_eq!(server.client(&["get", "kept"]), "yes\n");
     assert!(server.client(&["members"]).contains(&moved));
 }

@@ -6,12 +6,11 @@ use std::os::unix::net::UnixStream;
 use std::os::unix::process::CommandExt;
 use std::process::Command;
 
+use cluster::wait::PATIENCE;
 use rustix::process::Signal;
 use tempfile::TempDir;
 
-use crate::process::{PATIENCE, Running, althing, failure_of, free_port, stdout_of, text, wait_for};
-
-const READY: &str = "ready to serve client requests";
+use crate::process::{READY, althing, failure_of, free_port, serve, stdout_of, text, wait_for};
 
 /// A working directory and ports for one member.
 struct Machine {
@@ -40,12 +39,6 @@ impl Machine {
     }
 }
 
-fn start(command: Command) -> Running {
-    let mut member = Running::start(command);
-    member.wait_for_line(READY);
-    member
-}
-
 #[test]
 fn under_the_name_etcd_it_prints_the_version_that_scripts_look_for() {
     let output = Machine::new().etcd(&["--version"]).output().unwrap();
@@ -55,8 +48,8 @@ fn under_the_name_etcd_it_prints_the_version_that_scripts_look_for() {
 #[test]
 fn a_clients_tls_flag_gets_a_warning() {
     let machine = Machine::new();
-    let mut member = start(machine.etcd(&["--cacert", "ca.pem"]));
-    assert!(member.wait_for_line("--cacert").contains("--trusted-ca-file"));
+    let mut member = serve(machine.etcd(&["--cacert", "ca.pem"]));
+    assert!(member.wait_for_line("--cacert").unwrap().contains("--trusted-ca-file"));
 }
 
 #[test]
@@ -64,15 +57,15 @@ fn a_restart_finds_its_data_after_a_rename_and_without_the_initial_flags() {
     let machine = Machine::new();
     let cluster = format!("--initial-cluster=old=http://{}", machine.peer);
     let first =
-        start(machine.etcd(&["--name=old", &cluster, "--initial-cluster-token=t", "--data-dir=data"]));
+        serve(machine.etcd(&["--name=old", &cluster, "--initial-cluster-token=t", "--data-dir=data"]));
     machine.client(&["put", "kept", "yes"]);
     drop(first);
 
     std::fs::write(machine.dir.path().join("etcd.yaml"), "name: 007\ndata-dir: elsewhere\n").unwrap();
     let mut command = machine.etcd(&[&cluster, "--config-file=etcd.yaml"]);
     command.env("ETCD_DATA_DIR", "data").env("ETCD_INITIAL_CLUSTER_TOKEN", "");
-    let mut second = start(command);
-    second.wait_for_line("using data, which holds this member's data, instead of elsewhere");
+    let mut second = serve(command);
+    second.wait_for_line("using data, which holds this member's data, instead of elsewhere").unwrap();
     assert_eq!(machine.client(&["get", "kept"]), "yes\n");
     wait_for("the new name", || machine.client(&["--json", "members"]).contains("\"007\"").then_some(()));
     drop(second);
@@ -85,14 +78,14 @@ fn a_restart_finds_its_data_after_a_rename_and_without_the_initial_flags() {
 fn a_unix_socket_survives_a_kill_and_is_removed_by_a_stop() {
     let machine = Machine::new();
     let arguments = ["--listen-client-urls=unix://member.sock:0", "--log-outputs=stdout,member.log"];
-    drop(start(machine.etcd(&arguments)));
-    let mut member = start(machine.etcd(&arguments));
+    drop(serve(machine.etcd(&arguments)));
+    let mut member = serve(machine.etcd(&arguments));
     let path = machine.dir.path().join("member.sock:0");
     let mut stream = UnixStream::connect(&path).unwrap();
     stream.write_all(b"GET /version HTTP/1.0\r\n\r\n").unwrap();
     assert!(std::io::read_to_string(stream).unwrap().contains("etcdserver"));
-    member.signal(Signal::TERM);
-    assert!(member.wait().success() && !path.exists());
+    member.signal(Signal::TERM).unwrap();
+    assert!(member.wait().unwrap().success() && !path.exists());
     let log = std::fs::read_to_string(machine.dir.path().join("member.log")).unwrap();
     assert!(log.contains(READY) && log.matches("\"started\"").count() == 2, "{log}");
 }
@@ -100,7 +93,7 @@ fn a_unix_socket_survives_a_kill_and_is_removed_by_a_stop() {
 #[test]
 fn the_number_of_learners_can_be_raised() {
     let machine = Machine::new();
-    let _member = start(machine.etcd(&["--experimental-max-learners=2"]));
+    let _member = serve(machine.etcd(&["--experimental-max-learners=2"]));
     let add =
         |name, url| ["--endpoints", &machine.client, "members", "add", name, "--learner", "--peer-urls", url];
     let urls = [(); 3].map(|()| format!("http://127.0.0.1:{}", free_port()));
@@ -112,7 +105,7 @@ fn the_number_of_learners_can_be_raised() {
 #[test]
 fn a_silent_connection_to_the_peer_port_is_closed() {
     let machine = Machine::new();
-    let _member = start(machine.etcd(&[]));
+    let _member = serve(machine.etcd(&[]));
     let mut stream = TcpStream::connect(&machine.peer).unwrap();
     stream.set_read_timeout(Some(PATIENCE)).unwrap();
     assert_eq!(stream.read(&mut [0]).unwrap(), 0);

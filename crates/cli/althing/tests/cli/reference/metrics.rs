@@ -5,8 +5,10 @@ use std::io::Write;
 use std::net::{TcpListener, TcpStream};
 use std::time::{Duration, Instant};
 
+use cluster::wait::PATIENCE;
+
 use super::{Page, code, is_updating, prose, table};
-use crate::process::{PATIENCE, Server, free_port};
+use crate::process::{Server, free_port};
 
 /// Headings, with the prefixes of their metrics. The longest prefix wins.
 const SECTIONS: &[(&str, &[&str])] = &[
