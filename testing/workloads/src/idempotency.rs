@@ -8,8 +8,8 @@ use anyhow::ensure;
 use cluster::http;
 use cluster::wait::eventually;
 use serde_json::json;
+use types::sync::lock;
 
-use crate::target::locked;
 use crate::{Target, Workload, net, server};
 
 const PAUSE: Duration = Duration::from_millis(500);
@@ -36,7 +36,7 @@ impl Workload for Idempotency {
         let (member, orders) = (cluster.addresses("default")[0], Arc::new(Mutex::new(Self::History::new())));
         let received = orders.clone();
         let backend = server::serve(member, move |path| {
-            locked(&received).entry(path.to_owned()).or_default().executions += 1;
+            lock(&received).entry(path.to_owned()).or_default().executions += 1;
             200
         })?;
         let instance = json!({ "Name": "orders", "Address": backend.ip(), "Port": backend.port() });
@@ -50,14 +50,14 @@ impl Workload for Idempotency {
             let headers = format!("Host: orders.test\r\nIdempotency-Key: {path}\r\nX-Api-Key: {caller}\r\n");
             let response = http::request(net::connect(gateway)?, &format!("POST {path}"), &headers, "");
             let is_served = response.as_ref().is_ok_and(|it| it.status == 200);
-            let mut orders = locked(&orders);
+            let mut orders = lock(&orders);
             let order = orders.entry(path).or_default();
             order.asked.insert(caller);
             ensure!(is_served, "the gateway answered {response:?}");
             order.served.insert(caller);
             Ok(())
         });
-        Ok(std::mem::take(&mut *locked(&orders)))
+        Ok(std::mem::take(&mut *lock(&orders)))
     }
 
     fn check(history: &Self::History) -> anyhow::Result<String> {

@@ -12,8 +12,8 @@ use cluster::redis::{self, Reply};
 use cluster::wait::eventually;
 use cluster::{Cluster, http};
 use serde_json::{Value, json};
+use types::sync::lock;
 
-use crate::target::locked;
 use crate::{Target, Workload, kv, memcached, net};
 
 const PAUSE: Duration = Duration::from_millis(600);
@@ -88,7 +88,7 @@ impl LimitedUsers {
             let found = api(member, user, key, value)?;
             let verb = if value.is_some() { "write" } else { "read" };
             let description = format!("{}'s {verb} of {key} in {keyspace} at {member}", user.name);
-            locked(calls).push(Call { description, expected, found });
+            lock(calls).push(Call { description, expected, found });
             anyhow::Ok(())
         };
         // Only the other user tries to write it.
@@ -126,7 +126,7 @@ impl Workload for LimitedUsers {
             let clients = Vec::from_iter(self.keyspaces.iter().map(start));
             clients.into_iter().try_for_each(|client| client.join().ok().context("a client panicked")?)
         })?;
-        Ok(std::mem::take(&mut *locked(&calls)))
+        Ok(std::mem::take(&mut *lock(&calls)))
     }
 
     fn check(calls: &Vec<Call>) -> anyhow::Result<String> {

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use serde_json::json;
+use types::sync::lock;
 
-use crate::target::locked;
 use crate::{Target, Workload, kv, net};
 
 const CLIENTS: usize = 2;
@@ -81,9 +81,9 @@ fn increment(member: SocketAddr, history: &Mutex<History>) -> anyhow::Result<()>
         "compare": [{ "key": kv::encode(key), "target": "CREATE", "result": "EQUAL", "create_revision": fence }],
         "success": [{ "request_put": { "key": kv::encode("counter/value"), "value": kv::encode(&value.to_string()) } }],
     });
-    locked(history).writes_sent += 1;
+    lock(history).writes_sent += 1;
     ensure!(net::json(member, "POST /v3/kv/txn", &guarded)?["succeeded"] == true, "the lock was lost");
-    locked(history).increments.push(Increment { fence, value });
+    lock(history).increments.push(Increment { fence, value });
     let release = json!({ "name": "counter-lock", "lease": grant["lease"], "fence": fence });
     net::json(member, "POST /althing/v1/locks/release", &release).map(drop)
 }

@@ -7,8 +7,7 @@ use std::time::Duration;
 
 use cluster::{http, redis};
 use serde_json::Value;
-
-use crate::target::locked;
+use types::sync::lock;
 
 const TIMEOUT: Duration = Duration::from_secs(8);
 
@@ -17,22 +16,22 @@ static TUNNELS: Mutex<BTreeMap<SocketAddr, SocketAddr>> = Mutex::new(BTreeMap::n
 
 /// Sets a token of `root`, with which this process's later connections log in. Clients of gRPC stay anonymous.
 pub fn set_token(token: Option<String>) {
-    *locked(&TOKEN) = token;
+    *lock(&TOKEN) = token;
 }
 
 /// What [`set_token`] has set.
 pub fn token() -> Option<String> {
-    locked(&TOKEN).clone()
+    lock(&TOKEN).clone()
 }
 
 /// From now on, this process's workloads reach each of these addresses through the local tunnel that it is mapped to.
 pub fn set_tunnels(tunnels: BTreeMap<SocketAddr, SocketAddr>) {
-    *locked(&TUNNELS) = tunnels;
+    *lock(&TUNNELS) = tunnels;
 }
 
 /// Where to connect in order to reach `address`.
 pub(crate) fn route(address: SocketAddr) -> SocketAddr {
-    locked(&TUNNELS).get(&address).copied().unwrap_or(address)
+    lock(&TUNNELS).get(&address).copied().unwrap_or(address)
 }
 
 /// Connects, with a time-out for that and for reads.

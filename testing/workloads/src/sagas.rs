@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use serde_json::{Value, json};
+use types::sync::lock;
 
-use crate::target::locked;
 use crate::{Target, Workload, net, server};
 
 const PAUSE: Duration = Duration::from_millis(400);
@@ -34,7 +34,7 @@ impl Workload for Sagas {
         let calls = Arc::new(Mutex::new(Calls::new()));
         let seen = calls.clone();
         let service = server::serve(cluster.addresses("default")[0], move |path| {
-            answer(&mut locked(&seen), path).unwrap_or(400)
+            answer(&mut lock(&seen), path).unwrap_or(400)
         })?;
         let (mut submitted, mut sent) = (Vec::new(), 0);
         cluster.client("default", PAUSE, Ok, |member| {
@@ -42,7 +42,7 @@ impl Workload for Sagas {
             submit(*member, service, sent).map(|()| submitted.push(sent))
         });
         let statuses = cluster.read_everywhere("default", |member| final_statuses(member, &submitted))?;
-        let calls = locked(&calls).clone();
+        let calls = lock(&calls).clone();
         Ok(History { submitted, calls, statuses })
     }
 

@@ -3,12 +3,13 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
 use anyhow::Context;
 use cluster::Cluster;
 use cluster::wait::eventually;
+use types::sync::lock;
 
 /// A client moves on after this many operations, so that it uses every member, whether that leads, follows or forwards.
 const OPERATIONS_PER_CONNECTION: usize = 2;
@@ -127,15 +128,10 @@ impl Target {
     }
 
     pub(crate) fn progress(&self) -> MutexGuard<'_, Vec<Vec<Progress>>> {
-        locked(&self.progress)
+        lock(&self.progress)
     }
 
     pub(crate) fn finish(&self) {
         self.is_finishing.store(true, Ordering::Relaxed);
     }
-}
-
-/// A client that panics fails its workload when it is joined, so the others need not.
-pub(crate) fn locked<T>(shared: &Mutex<T>) -> MutexGuard<'_, T> {
-    shared.lock().unwrap_or_else(PoisonError::into_inner)
 }

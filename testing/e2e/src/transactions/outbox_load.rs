@@ -2,7 +2,7 @@
 
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail, ensure};
@@ -12,6 +12,7 @@ use cluster::{free_ports, items};
 use http::StatusCode;
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
+use types::sync::lock;
 
 use super::api::Api;
 use super::members::Members;
@@ -204,7 +205,7 @@ impl Subscriber {
     }
 
     fn progress(&self) -> MutexGuard<'_, Progress> {
-        self.progress.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.progress)
     }
 }
 
@@ -221,7 +222,7 @@ fn answer(mut stream: &TcpStream, progress: &Mutex<Progress>) -> anyhow::Result<
         let publisher: usize = words.next().context("no publisher")?.parse()?;
         let number: u64 = words.next().context("no number")?.parse()?;
         {
-            let Progress { next, gap } = &mut *progress.lock().unwrap_or_else(PoisonError::into_inner);
+            let Progress { next, gap } = &mut *lock(progress);
             if number > next[publisher] {
                 gap.get_or_insert_with(|| {
                     format!("message {number} of publisher {publisher} came before {}", next[publisher])

@@ -13,8 +13,8 @@ use fuser::{
     OpenFlags, RenameFlags, ReplyAttr, ReplyCreate, ReplyData, ReplyDirectory, ReplyEmpty, ReplyEntry,
     ReplyOpen, ReplyStatfs, ReplyWrite, Request, TimeOrNow, WriteFlags,
 };
+use types::sync::lock;
 
-use super::lock;
 use super::medium::Medium;
 
 /// Nothing is cached: what the medium says now is what counts.

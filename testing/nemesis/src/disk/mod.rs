@@ -9,11 +9,12 @@
 
 use std::fs;
 use std::path::Path;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use anyhow::Context;
 use fuser::{BackgroundSession, Config, MountOption};
 use types::Rng;
+use types::sync::lock;
 
 mod fs_requests;
 mod medium;
@@ -77,8 +78,4 @@ impl Drop for FaultyDisk {
             drop(session.umount_and_join());
         }
     }
-}
-
-fn lock(medium: &Mutex<Medium>) -> MutexGuard<'_, Medium> {
-    medium.lock().unwrap_or_else(PoisonError::into_inner)
 }

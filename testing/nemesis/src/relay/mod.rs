@@ -17,7 +17,7 @@ use std::io;
 use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use anyhow::Context;
@@ -25,6 +25,7 @@ use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::runtime::Handle;
 use tokio::task::JoinHandle;
 use types::Rng;
+use types::sync::lock;
 
 use self::liar::Liar;
 
@@ -67,11 +68,11 @@ struct Weather(Mutex<Tamper>);
 
 impl Weather {
     fn now(&self) -> Tamper {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        *lock(&self.0)
     }
 
     fn set(&self, tamper: Tamper) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = tamper;
+        *lock(&self.0) = tamper;
     }
 }
 

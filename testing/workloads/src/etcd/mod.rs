@@ -14,7 +14,7 @@ pub use calls::send;
 pub use workload::{Etcd, WithClients};
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
@@ -25,6 +25,7 @@ use pb::KvClient;
 use pb::MaintenanceClient;
 use tokio::task::JoinHandle;
 use tonic::transport::{Channel, Endpoint};
+use types::sync::lock;
 use types::{Rng, Time};
 
 /// Keys that a transaction or a range may touch together.
@@ -278,11 +279,11 @@ impl Shared {
     }
 
     fn history(&self) -> MutexGuard<'_, History> {
-        self.history.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.history)
     }
 
     fn changes(&self) -> MutexGuard<'_, Vec<Seen>> {
-        self.changes.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.changes)
     }
 
     fn watched_revision(&self) -> Revision {
@@ -382,7 +383,7 @@ fn read_call(shared: &Shared, rng: &mut Rng) -> Call {
 }
 
 fn take<T>(tasks: &Mutex<Vec<T>>) -> Vec<T> {
-    std::mem::take(&mut *tasks.lock().unwrap_or_else(PoisonError::into_inner))
+    std::mem::take(&mut *lock(tasks))
 }
 
 fn range_of_group(number: u64) -> Call {

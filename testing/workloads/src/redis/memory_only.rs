@@ -13,9 +13,9 @@ use anyhow::{Context, ensure};
 use cluster::redis::Connection;
 use cluster::wait::eventually;
 use cluster::{Client, Cluster};
+use types::sync::lock;
 
 use super::counter::{CounterCall, check_counter};
-use crate::target::locked;
 use crate::{Target, Workload, net};
 
 const PAUSE: Duration = Duration::from_millis(150);
@@ -97,7 +97,7 @@ impl Workload for MemoryOnly {
             let name = is_write.then(|| increments.fetch_add(1, Ordering::Relaxed));
             let (generation, value) = exchange(connection, name)?;
             let call = CounterCall { sent, answered: Instant::now(), increments: is_write, value };
-            locked(&history).calls.entry(generation).or_default().push(call);
+            lock(&history).calls.entry(generation).or_default().push(call);
             anyhow::Ok(())
         };
         let (keyspace, started) = (self.keyspace, Instant::now());
@@ -108,7 +108,7 @@ impl Workload for MemoryOnly {
             }
         });
         cluster.read_everywhere(keyspace, |member| call(&mut net::redis(member)?, false))?;
-        let calls = std::mem::take(&mut locked(&history).calls);
+        let calls = std::mem::take(&mut lock(&history).calls);
         let (times_emptied, replicas) = eventually(|| self.describe())?;
         let restarts = (self.restarts)().into_iter().filter(|restart| restart.at >= started).collect();
         Ok(Generations { calls, increments_sent: increments.into_inner(), times_emptied, replicas, restarts })

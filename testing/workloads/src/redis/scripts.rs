@@ -6,9 +6,9 @@ use std::time::{Duration, Instant};
 use anyhow::{bail, ensure};
 use cluster::redis::{Connection, Reply};
 use cluster::wait::eventually;
+use types::sync::lock;
 
 use super::counter::{CounterCall, check_counter};
-use crate::target::locked;
 use crate::{Target, Workload, net};
 
 const PAUSE: Duration = Duration::from_millis(300);
@@ -85,7 +85,7 @@ impl Workload for Scripts {
 }
 
 fn increment(connection: &mut Connection, script: &str, history: &Mutex<History>) -> anyhow::Result<()> {
-    locked(history).increments_sent += 1;
+    lock(history).increments_sent += 1;
     call(connection, vec!["eval", script, "2", "a", "b"], true, history)
 }
 
@@ -110,15 +110,15 @@ fn call(
     let reply = connection.read_text()?.replace("nil", "0");
     let Some((first, second)) = reply.split_once(' ') else { bail!("the reply is {reply:?}") };
     let call = CounterCall { sent, answered: Instant::now(), increments, value: first.parse()? };
-    locked(history).calls.push((call, second.parse()?));
+    lock(history).calls.push((call, second.parse()?));
     Ok(())
 }
 
 fn fail(connection: &mut Connection, script: &str, history: &Mutex<History>) -> anyhow::Result<()> {
     connection.send([vec!["eval", script, "1", "a"]])?;
     match connection.read()? {
-        Reply::Error(error) if error.contains("memory") => locked(history).out_of_memory += 1,
-        Reply::Error(error) if error.contains("killed") => locked(history).killed += 1,
+        Reply::Error(error) if error.contains("memory") => lock(history).out_of_memory += 1,
+        Reply::Error(error) if error.contains("killed") => lock(history).killed += 1,
         reply => bail!(reply.flat()),
     }
     Ok(())

@@ -8,9 +8,9 @@ use std::time::{Duration, Instant};
 use anyhow::{bail, ensure};
 
 use cluster::redis::{Connection, Reply};
+use types::sync::lock;
 
 use super::counter::{CounterCall, check_counter};
-use crate::target::locked;
 use crate::{Target, Workload, net};
 
 const PIPELINE_LEN: u64 = 8;
@@ -108,11 +108,11 @@ impl Workload for Structures {
 }
 
 fn record<T>(list: &Mutex<Vec<T>>, item: T) {
-    locked(list).push(item);
+    lock(list).push(item);
 }
 
 fn recorded<T: Clone>(list: &Mutex<Vec<T>>) -> Vec<T> {
-    locked(list).clone()
+    lock(list).clone()
 }
 
 fn call_counter(history: &History, connection: &mut Connection, increments: bool) -> anyhow::Result<()> {
