@@ -15,6 +15,7 @@ pub fn row(request: &Request, theirs: &Answer, ours: &Answer) -> Option<&'static
             Some("D36")
         }
         _ if is(ours, "authentication failed") && is(theirs, "for no password user") => Some("D37"),
+        "auth/status" => is_status_open_to_others(request, theirs, ours).then_some("D33"),
         // Both refuse it, and look at different things first.
         _ if is(ours, "user name is empty") && !theirs.text.is_empty() => Some("D41"),
         "watch" if is_refused_watcher(theirs) && is_refused_watcher(ours) => Some("D39"),
@@ -34,7 +35,6 @@ pub fn row(request: &Request, theirs: &Answer, ours: &Answer) -> Option<&'static
         {
             Some("D44")
         }
-        "auth/status" if theirs.text != ours.text => Some("D33"),
         "lease/grant"
         | "lease/revoke"
         | "lease/timetolive"
@@ -53,6 +53,49 @@ pub fn row(request: &Request, theirs: &Answer, ours: &Answer) -> Option<&'static
     }
 }
 
+/// etcd refuses the caller for not being `root`, and Althing answers that authentication is on.
+fn is_status_open_to_others(request: &Request, theirs: &Answer, ours: &Answer) -> bool {
+    let refusal = match request.user.as_deref() {
+        None => "etcdserver: user name is empty",
+        Some("root") => return false,
+        Some(_) => "etcdserver: permission denied",
+    };
+    theirs.text == refusal && matches!(&ours.messages[..], [status] if status["enabled"] == true)
+}
+
 fn is_refused_watcher(answer: &Answer) -> bool {
     answer.messages.first().is_some_and(|told| told["cancel_reason"].is_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn of_the_status_only_an_answer_to_others_than_root_is_explained() {
+        let status = |status| Answer::granted("auth/status", vec![status]);
+        let on = status(json!({ "enabled": true, "authRevision": "7" }));
+        let later = status(json!({ "enabled": true, "authRevision": "8" }));
+        let off = status(json!({ "authRevision": "7" }));
+        let nameless = Answer::refused(3, "etcdserver: user name is empty");
+        let denied = Answer::refused(7, "etcdserver: permission denied");
+        for (user, theirs, ours, expected) in [
+            (None, &nameless, &on, Some("D33")),
+            (Some("ann"), &denied, &on, Some("D33")),
+            (Some("root"), &denied, &on, None),
+            (Some("root"), &on, &denied, None),
+            (Some("root"), &on, &later, None),
+            (Some("ann"), &denied, &off, None),
+            (Some("ann"), &denied, &nameless, None),
+            (None, &off, &nameless, None),
+        ] {
+            assert_eq!(
+                row(&Request::auth_status(user), theirs, ours),
+                expected,
+                "{user:?}: {theirs}, {ours}"
+            );
+        }
+    }
 }

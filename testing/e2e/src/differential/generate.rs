@@ -39,6 +39,12 @@ impl Request {
         Request::new("auth/authenticate", "etcdserverpb.Auth/Authenticate", body)
     }
 
+    /// Asks whether authentication is on.
+    pub fn auth_status(user: Option<&str>) -> Request {
+        let request = Request::new("auth/status", "etcdserverpb.Auth/AuthStatus", json!({}));
+        Request { user: user.map(str::to_owned), ..request }
+    }
+
     /// Whether the answer does not end by itself.
     pub fn is_stream(&self) -> bool {
         matches!(self.path, "watch" | "lease/keepalive")
@@ -112,7 +118,7 @@ impl Generator {
         if !self.is_guarded {
             let mut disable = request("auth/disable", "etcdserverpb.Auth/AuthDisable", json!({}));
             disable.user = Some("root".to_owned());
-            self.queue.push_back(disable);
+            self.queue.extend([disable, Request::auth_status(None)]);
             return;
         }
         for name in NAMES {
@@ -136,6 +142,7 @@ impl Generator {
             ]);
         }
         self.queue.push_back(request("auth/enable", "etcdserverpb.Auth/AuthEnable", json!({})));
+        self.queue.extend([None, Some("ann"), Some("root")].map(Request::auth_status));
     }
 
     fn any(&mut self) -> Request {
