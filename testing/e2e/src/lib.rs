@@ -29,6 +29,7 @@ pub mod manual;
 pub mod members;
 pub mod memcached;
 pub mod moving;
+mod outages;
 pub mod patroni;
 pub mod placement;
 pub mod plug;

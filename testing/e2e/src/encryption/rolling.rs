@@ -7,10 +7,11 @@ use anyhow::ensure;
 use cluster::tools::Althing;
 use cluster::wait::{PATIENCE, eventually};
 use rustix::process::Signal;
-use workloads::etcd::{Load, LoadOptions};
+use workloads::etcd::LoadOptions;
 
 use super::members::Members;
 use super::search::{Files, Marker};
+use crate::outages::EtcdLoad;
 use crate::plug;
 
 const LOAD: LoadOptions = LoadOptions {
@@ -29,13 +30,12 @@ const FLAGS: [&str; 2] = ["--snapshot-count=50", "--snapshot-catchup-entries=10"
 const PAUSE: Duration = Duration::from_secs(1);
 
 pub fn run(althing: &Althing, released: Option<&Path>) -> anyhow::Result<()> {
-    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
     let mut members = Members::prepare(althing, 3, false, &FLAGS)?;
     members.start(&[""; 3])?;
     let marker = Marker::new("a key and its value".to_owned());
     eventually(|| members.ports[0].althing.run(&format!("put {0} {0}", marker.text)))?;
     let endpoints = members.ports.iter().map(|ports| format!("http://127.0.0.1:{}", ports.http));
-    let load = runtime.block_on(Load::start(endpoints.collect(), LOAD))?;
+    let load = EtcdLoad::start(endpoints, LOAD)?;
 
     let mut interrupted = 0;
     for letters in ["a", "ba", "b"] {
@@ -51,7 +51,7 @@ pub fn run(althing: &Althing, released: Option<&Path>) -> anyhow::Result<()> {
         }
         println!("every member has the keys {letters:?}");
     }
-    plug::judge(&runtime.block_on(load.finish())?)?;
+    plug::judge(&load.finish()?)?;
     ensure!(interrupted > 0, "no kill hit a conversion");
     let installs = members.cluster.nodes.iter().map(|node| {
         Ok(std::fs::read_to_string(&node.log)?.matches("installed a checkpoint from a peer").count())

@@ -6,12 +6,14 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread;
 use std::time::Duration;
 
-use anyhow::{Context, ensure};
+use anyhow::ensure;
+use cluster::Cluster;
 use cluster::redis::Connection;
 use cluster::tools::Althing;
-use cluster::wait::eventually;
+use cluster::wait::{eventually, until};
 
 use super::deployment::{CART, Deployment};
+use crate::outages::{self, Outage, Phase, Suite};
 
 const MARKER: &str = "plaintext-marker";
 
@@ -20,6 +22,14 @@ const KEY: &str = "MDEyMzQ1Njc4OWFiY2RlZjAxMjM0NTY3ODlhYmNkZWY=";
 
 /// Acknowledged rounds between two faults.
 const ROUNDS_BETWEEN: u64 = 100;
+
+const SCHEDULE: [Outage; 3] = [Outage::Member(1), Outage::All(Duration::ZERO), Outage::All(Duration::ZERO)];
+
+struct Crashes<'a> {
+    cluster: &'a mut Cluster,
+    /// Acknowledged so far, to all clients together.
+    rounds: &'a AtomicU64,
+}
 
 /// What one client was told. In each round it sets a new key and increments the counter.
 #[derive(Default)]
@@ -42,7 +52,7 @@ pub(super) fn run(althing: &Althing) -> anyhow::Result<()> {
     let ledgers = thread::scope(|scope| {
         let clients: Vec<_> =
             ports.iter().map(|port| scope.spawn(|| write(*port, &is_done, &rounds))).collect();
-        let crashed = crash(&mut deployment, &rounds);
+        let crashed = Crashes { cluster: &mut deployment.cluster, rounds: &rounds }.run();
         is_done.store(true, Ordering::Relaxed);
         crashed.map(|()| clients.into_iter().filter_map(|client| client.join().ok()).collect::<Vec<_>>())
     })?;
@@ -71,25 +81,36 @@ pub(super) fn run(althing: &Althing) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn crash(deployment: &mut Deployment, rounds: &AtomicU64) -> anyhow::Result<()> {
-    let all = deployment.cluster.all();
-    let go_on = || {
-        let target = rounds.load(Ordering::Relaxed) + ROUNDS_BETWEEN;
-        eventually(|| {
-            (rounds.load(Ordering::Relaxed) >= target).then_some(()).context("no writes are acknowledged")
-        })
-    };
-    go_on()?;
-    deployment.cluster.kill(&[1])?;
-    go_on()?;
-    deployment.cluster.spawn(1)?;
-    for _ in 0..2 {
-        go_on()?;
-        deployment.cluster.kill(&all)?;
-        all.iter().try_for_each(|member| deployment.cluster.spawn(*member))?;
+impl Crashes<'_> {
+    /// Ends with a kill of all members, which stay down until the clients have stopped.
+    fn run(mut self) -> anyhow::Result<()> {
+        outages::run(&mut self, SCHEDULE)?;
+        self.await_rounds()?;
+        self.cluster.kill(&self.cluster.all())
     }
-    go_on()?;
-    deployment.cluster.kill(&all)
+
+    fn await_rounds(&self) -> anyhow::Result<()> {
+        let target = self.rounds.load(Ordering::Relaxed) + ROUNDS_BETWEEN;
+        until("writes are acknowledged", || Ok(self.rounds.load(Ordering::Relaxed) >= target))
+    }
+}
+
+impl Suite for Crashes<'_> {
+    fn cluster(&mut self) -> &mut Cluster {
+        self.cluster
+    }
+
+    fn check(&mut self, outage: Outage, phase: Phase) -> anyhow::Result<()> {
+        match (outage, phase) {
+            (_, Phase::Before) | (Outage::Member(_), Phase::Down) => self.await_rounds(),
+            _ => Ok(()),
+        }
+    }
+
+    /// The next kill may hit a member that is still starting.
+    fn await_serving(&mut self, _members: &[usize]) -> anyhow::Result<()> {
+        Ok(())
+    }
 }
 
 fn write(port: u16, is_done: &AtomicBool, rounds: &AtomicU64) -> Ledger {

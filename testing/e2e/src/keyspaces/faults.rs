@@ -6,10 +6,10 @@ use anyhow::{Context, ensure};
 use cluster::Cluster;
 use cluster::tools::Althing;
 use cluster::wait::{PATIENCE, eventually};
-use tokio::runtime::Runtime;
-use workloads::etcd::{Load, LoadOptions};
+use workloads::etcd::LoadOptions;
 
 use super::members;
+use crate::outages::{self, EtcdLoad, Outage, Phase, Suite};
 use crate::plug::judge;
 
 const KEYSPACES: [&str; 3] = ["default", "events", "jobs"];
@@ -29,9 +29,8 @@ const LOAD: LoadOptions = LoadOptions {
 
 struct Run {
     cluster: Cluster,
-    runtime: Runtime,
     /// One for each of [`KEYSPACES`].
-    loads: Vec<Load>,
+    loads: Vec<EtcdLoad>,
 }
 
 pub fn run(althing: &Althing) -> anyhow::Result<()> {
@@ -39,45 +38,47 @@ pub fn run(althing: &Althing) -> anyhow::Result<()> {
     let cluster = members::start(althing, &["--snapshot-count=100", "--snapshot-catchup-entries=20"])?;
     cluster.althing(0).run("keyspace create events --consensus zab")?;
     cluster.althing(0).run("keyspace create jobs --consensus vsr")?;
-    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
-    let start =
-        |keyspace| runtime.block_on(Load::start(ALL.map(|place| cluster.url(keyspace, place)).into(), LOAD));
+    let start = |keyspace| EtcdLoad::start(ALL.map(|place| cluster.url(keyspace, place)), LOAD);
     let loads = KEYSPACES.into_iter().map(start).collect::<Result<_, _>>()?;
-    let mut run = Run { cluster, runtime, loads };
+    let mut run = Run { cluster, loads };
 
-    for keyspace in 0..KEYSPACES.len() {
-        run.kill_leader(keyspace)?;
-    }
-    run.cluster.kill(&ALL)?;
-    run.cluster.restart(&ALL)?;
-    run.writes_go_on("all members are killed and restarted")?;
+    outages::run(&mut run, KEYSPACES.map(Outage::Leader).into_iter().chain([Outage::All(Duration::ZERO)]))?;
     run.replace_dead_member()?;
     run.replace_live_member()?;
 
     for (keyspace, load) in KEYSPACES.iter().zip(&run.loads) {
-        let silent = run.runtime.block_on(load.silent_nodes(PATIENCE));
-        ensure!(silent.is_empty(), "keyspace {keyspace} takes no write through the members at {silent:?}");
+        load.await_every_member().with_context(|| format!("keyspace {keyspace}"))?;
         println!("keyspace {keyspace}:");
-        judge(&run.runtime.block_on(load.finish())?)?;
+        judge(&load.finish()?)?;
     }
     Ok(())
 }
 
+impl Suite for Run {
+    fn cluster(&mut self) -> &mut Cluster {
+        &mut self.cluster
+    }
+
+    fn check(&mut self, outage: Outage, phase: Phase) -> anyhow::Result<()> {
+        match (outage, phase) {
+            (Outage::Leader(keyspace), Phase::Down) => {
+                self.writes_go_on(&format!("the leader of {keyspace} is killed"))
+            }
+            (Outage::Leader(_), Phase::Back) => self.writes_go_on("it is back"),
+            (Outage::All(_), Phase::Back) => self.writes_go_on("all members are killed and restarted"),
+            _ => Ok(()),
+        }
+    }
+
+    fn leader(&mut self, keyspace: &str) -> anyhow::Result<usize> {
+        self.loads[KEYSPACES.iter().position(|it| *it == keyspace).context("it has no load")?]
+            .leader(PATIENCE)
+    }
+}
+
 impl Run {
-    fn leader(&self, keyspace: usize) -> anyhow::Result<usize> {
-        self.runtime.block_on(self.loads[keyspace].leader(PATIENCE)).context("no leader")
-    }
-
-    fn kill_leader(&mut self, keyspace: usize) -> anyhow::Result<()> {
-        let leader = self.leader(keyspace)?;
-        self.cluster.kill(&[leader])?;
-        self.writes_go_on(&format!("the leader of {} is killed", KEYSPACES[keyspace]))?;
-        self.cluster.restart(&[leader])?;
-        self.writes_go_on("it is back")
-    }
-
     fn replace_dead_member(&mut self) -> anyhow::Result<()> {
-        let place = self.leader(1)?;
+        let place = self.leader("events")?;
         let others = [(place + 1) % 3, (place + 2) % 3];
         self.cluster.kill(&[place])?;
         self.remove(place, others[0])?;
@@ -93,7 +94,7 @@ impl Run {
 
     /// The leader of group 0 is asked to remove itself, and a learner takes its place.
     fn replace_live_member(&mut self) -> anyhow::Result<()> {
-        let place = self.leader(0)?;
+        let place = self.leader("default")?;
         let others = [(place + 1) % 3, (place + 2) % 3];
         self.remove(place, place)?;
         let status = self.cluster.wait_until_ended(members::at(&self.cluster, place))?;
@@ -122,10 +123,7 @@ impl Run {
     /// Waits for some acknowledged writes in every keyspace.
     fn writes_go_on(&self, what: &str) -> anyhow::Result<()> {
         for (keyspace, load) in KEYSPACES.iter().zip(&self.loads) {
-            for _ in 0..10 {
-                load.next_acknowledged_write(PATIENCE)
-                    .with_context(|| format!("{what}: no write in keyspace {keyspace}"))?;
-            }
+            load.await_progress().with_context(|| format!("{what}: keyspace {keyspace}"))?;
         }
         println!("{what}: writes go on in every keyspace");
         Ok(())

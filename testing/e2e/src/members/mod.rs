@@ -7,14 +7,13 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
 use cluster::tools::Althing;
-use cluster::{Cluster, free_ports};
+use cluster::{Cluster, free_ports, wait};
 use etcd_proto::etcdserverpb as pb;
 use pb::ClusterClient;
 use pb::MaintenanceClient;
-use rustix::process::Signal;
-use tokio::runtime::Runtime;
-use workloads::etcd::{Load, LoadOptions};
+use workloads::etcd::LoadOptions;
 
+use crate::outages::{self, EtcdLoad, Outage, Phase, Suite};
 use crate::plug::judge;
 
 /// How much load.
@@ -52,7 +51,6 @@ pub fn run(althing: &Althing, options: &MembersOptions) -> anyhow::Result<()> {
     ensure!(!protocol.capabilities().reconfigure.is_empty(), "the members of {protocol} cannot be changed");
     let ports = free_ports(3)?;
     let cluster = Cluster::plan_at(althing, &ports[..1])?.started()?;
-    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
     let endpoints: Vec<String> =
         ports.iter().map(|(client, _)| format!("http://127.0.0.1:{client}")).collect();
     let load = LoadOptions {
@@ -63,26 +61,42 @@ pub fn run(althing: &Althing, options: &MembersOptions) -> anyhow::Result<()> {
         operation_timeout: OPERATION_TIMEOUT,
         seed: options.seed,
     };
-    let load = runtime.block_on(Load::start(endpoints.clone(), load))?;
-    let mut story = Story { cluster, runtime, load, ports, endpoints, places: vec![0] };
+    let load = EtcdLoad::start(endpoints.clone(), load)?;
+    let mut story = Story { cluster, load, ports, endpoints, places: vec![0] };
 
     story.grow()?;
     story.replace_the_dead()?;
     story.replace_the_living()?;
-    story.restart_one_by_one()?;
-
-    let recorded = story.runtime.block_on(story.load.finish())?;
-    judge(&recorded)
+    let one_by_one = Vec::from_iter(story.places.iter().copied().map(Outage::Shutdown));
+    outages::run(&mut story, one_by_one)?;
+    judge(&story.load.finish()?)
 }
 
 struct Story {
     cluster: Cluster,
-    runtime: Runtime,
-    load: Load,
+    load: EtcdLoad,
     /// Where members live, and which node of `cluster` lives there at the moment.
     ports: Vec<(u16, u16)>,
     endpoints: Vec<String>,
     places: Vec<usize>,
+}
+
+impl Suite for Story {
+    fn cluster(&mut self) -> &mut Cluster {
+        &mut self.cluster
+    }
+
+    fn check(&mut self, outage: Outage, phase: Phase) -> anyhow::Result<()> {
+        match phase {
+            Phase::Before => {
+                let place = self.places.iter().position(|node| outage == Outage::Shutdown(*node));
+                self.move_leader(place.context("the member has no place")?)
+            }
+            Phase::Stopping => self.writes_go_on("a leader is told to stop"),
+            Phase::Down => self.writes_go_on("it has stopped"),
+            Phase::Starting | Phase::Back => Ok(()),
+        }
+    }
 }
 
 impl Story {
@@ -98,7 +112,7 @@ impl Story {
         let (place, asked) = (0, 1);
         self.move_leader(place)?;
         let id = self.member_at(place)?;
-        self.cluster.stop(self.places[place], Signal::KILL)?;
+        self.cluster.kill(&[self.places[place]])?;
         self.writes_go_on("the founder, which leads, is killed for good")?;
         self.change(asked, pb::MemberRemoveRequest { id })?;
         self.writes_go_on("the dead founder is removed")?;
@@ -123,21 +137,6 @@ impl Story {
         self.join(place, asked)
     }
 
-    fn restart_one_by_one(&mut self) -> anyhow::Result<()> {
-        for place in 0..3 {
-            self.move_leader(place)?;
-            let node = self.places[place];
-            self.cluster.signal(node, Signal::TERM)?;
-            self.writes_go_on("a leader is told to stop")?;
-            let status = self.cluster.wait_until_ended(node)?;
-            ensure!(status.success(), "a member that was told to stop ends with {status}");
-            self.writes_go_on("it has stopped")?;
-            self.cluster.spawn(node)?;
-            self.cluster.wait_until_serving(node)?;
-        }
-        Ok(())
-    }
-
     /// Adds a voter in a free place, and waits until it votes: it leads for a moment.
     fn join(&mut self, place: usize, asked: usize) -> anyhow::Result<()> {
         let ports = self.ports[place];
@@ -146,24 +145,21 @@ impl Story {
         self.writes_go_on("a member is added that does not run yet")?;
         let node = self.cluster.plan_joiner(ports)?;
         self.places[place] = node;
-        self.cluster.spawn(node)?;
-        self.cluster.wait_until_serving(node)?;
+        self.cluster.restart(&[node])?;
         self.writes_go_on("it runs")?;
         self.move_leader(place)?;
         self.writes_go_on("it leads")
     }
 
     fn writes_go_on(&self, what: &str) -> anyhow::Result<()> {
-        let started = Instant::now();
-        let resumed = self.load.next_acknowledged_write(RESUME_LIMIT);
-        ensure!(resumed.is_some(), "no write within {RESUME_LIMIT:?}: {what}");
-        println!("{what}: the next write took {:.2?}", started.elapsed());
+        let took = self.load.next_write(RESUME_LIMIT).context(what.to_owned())?;
+        println!("{what}: the next write took {took:.2?}");
         Ok(())
     }
 
     fn member_at(&self, place: usize) -> anyhow::Result<u64> {
         let endpoint = self.endpoints[place].clone();
-        self.runtime.block_on(async {
+        self.load.runtime.block_on(async {
             let mut maintenance = MaintenanceClient::connect(endpoint).await?;
             let status = maintenance.status(pb::StatusRequest {}).await?.into_inner();
             Ok(status.header.context("a status without a header")?.member_id)
@@ -173,7 +169,7 @@ impl Story {
     /// Has whoever leads hand over to the member in `place`, as soon as that one votes.
     fn move_leader(&self, place: usize) -> anyhow::Result<()> {
         let target_id = self.member_at(place)?;
-        self.runtime.block_on(until_done("move the leader", async || {
+        self.load.runtime.block_on(wait::by(Instant::now() + CHANGE_LIMIT, "the leader moves", async || {
             let mut last = anyhow::anyhow!("there is nobody to ask");
             for endpoint in &self.endpoints {
                 let Ok(mut maintenance) = MaintenanceClient::connect(endpoint.clone()).await else {
@@ -196,9 +192,11 @@ impl Story {
 
     fn change(&self, asked: usize, change: impl Change) -> anyhow::Result<()> {
         let endpoint = self.endpoints[asked].clone();
-        self.runtime.block_on(until_done("change the members", async || {
-            change.make(ClusterClient::connect(endpoint.clone()).await?).await
-        }))
+        self.load.runtime.block_on(wait::by(
+            Instant::now() + CHANGE_LIMIT,
+            "the members change",
+            async || change.make(ClusterClient::connect(endpoint.clone()).await?).await,
+        ))
     }
 }
 
@@ -221,17 +219,6 @@ impl Change for pb::MemberRemoveRequest {
         match cluster.member_remove(*self).await {
             Err(status) if !status.message().ends_with("member not found") => Err(status.into()),
             Ok(_) | Err(_) => Ok(()),
-        }
-    }
-}
-
-async fn until_done(what: &str, attempt: impl AsyncFn() -> anyhow::Result<()>) -> anyhow::Result<()> {
-    let deadline = Instant::now() + CHANGE_LIMIT;
-    loop {
-        match attempt().await {
-            Err(error) if Instant::now() > deadline => return Err(error.context(format!("cannot {what}"))),
-            Err(_) => tokio::time::sleep(Duration::from_millis(50)).await,
-            Ok(()) => return Ok(()),
         }
     }
 }

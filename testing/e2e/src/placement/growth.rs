@@ -1,17 +1,17 @@
 //! Six members in three zones, under load: a seventh joins, one is drained, two shards become four, and a zone is killed.
 
 use std::collections::BTreeSet;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use cluster::tools::Althing;
-use cluster::wait::{PATIENCE, eventually};
+use cluster::wait::{eventually, eventually_within};
 use cluster::{Cluster, items};
-use tokio::runtime::Runtime;
-use workloads::etcd::{Load, LoadOptions};
+use workloads::etcd::LoadOptions;
 
 use super::redis_load::RedisLoad;
 use super::{EVENTS, SECOND};
+use crate::outages::EtcdLoad;
 use crate::plug::judge;
 
 /// Of the first six members, and of the seventh. Draining the first leaves two in each zone.
@@ -45,8 +45,7 @@ const LOAD: LoadOptions = LoadOptions {
 };
 
 struct Clients {
-    runtime: Runtime,
-    etcd: Load,
+    etcd: EtcdLoad,
     redis: RedisLoad,
 }
 
@@ -103,25 +102,21 @@ impl Clients {
     /// The etcd clients use all six members, of which three have no replica.
     fn start(cluster: &Cluster) -> anyhow::Result<Clients> {
         let redis = RedisLoad::start(cluster.ports(SECOND).into_iter())?;
-        let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
-        let endpoints = cluster.all().into_iter().map(|member| cluster.url(EVENTS, member)).collect();
-        let etcd = runtime.block_on(Load::start(endpoints, LOAD))?;
-        Ok(Clients { runtime, etcd, redis })
+        let etcd =
+            EtcdLoad::start(cluster.all().into_iter().map(|member| cluster.url(EVENTS, member)), LOAD)?;
+        Ok(Clients { etcd, redis })
     }
 
     fn go_on(&mut self, what: &str) -> anyhow::Result<()> {
-        for _ in 0..10 {
-            self.etcd.next_acknowledged_write(PATIENCE).with_context(|| format!("{what}: no etcd write"))?;
-        }
+        self.etcd.await_progress().context(what.to_owned())?;
         println!("{what}: {}", self.redis.goes_on().context(what.to_owned())?);
         Ok(())
     }
 
     fn finish(mut self) -> anyhow::Result<()> {
         println!("at the end, {}", self.redis.verify()?);
-        let silent = self.runtime.block_on(self.etcd.silent_nodes(PATIENCE));
-        ensure!(silent.is_empty(), "keyspace {EVENTS} takes no write through the members {silent:?}");
-        judge(&self.runtime.block_on(self.etcd.finish())?)
+        self.etcd.await_every_member()?;
+        judge(&self.etcd.finish()?)
     }
 }
 
@@ -136,13 +131,10 @@ fn settle(cluster: &Cluster) -> anyhow::Result<()> {
         }
         Ok(())
     };
-    let deadline = Instant::now() + SETTLE_TIMEOUT;
-    loop {
-        match is_settled() {
-            Err(_) if Instant::now() < deadline => std::thread::sleep(Duration::from_secs(1)),
-            outcome => return outcome,
-        }
-    }
+    // Each look runs three commands, on a machine that seven members keep busy.
+    eventually_within(SETTLE_TIMEOUT, || {
+        is_settled().inspect_err(|_| std::thread::sleep(Duration::from_secs(1)))
+    })
 }
 
 /// Checks that each of `members` holds about as much of the Redis keyspace as the others.

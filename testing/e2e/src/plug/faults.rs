@@ -1,16 +1,14 @@
 //! Pulling plugs: who is killed when, and how long writes stand still.
 
-use std::time::{Duration, Instant};
+use std::iter::repeat_n;
+use std::time::Duration;
 
-use anyhow::{Context, ensure};
 use cluster::Cluster;
 use indicatif::{ProgressBar, ProgressStyle};
-use rustix::process::Signal;
-use tokio::runtime::Runtime;
 use types::Rng;
-use workloads::etcd::Load;
 
 use super::PlugOptions;
+use crate::outages::{self, EtcdLoad, Outage, Phase, Suite};
 
 /// Writes must resume within this time of a kill (for a whole cluster: of its restart).
 const RESUME_LIMIT: Duration = Duration::from_secs(30);
@@ -18,80 +16,70 @@ const RESUME_LIMIT: Duration = Duration::from_secs(30);
 /// Nodes must agree on a leader within this time.
 const LEADER_LIMIT: Duration = Duration::from_secs(10);
 
-/// A kind of kill, and the time each took until a write that began after it was acknowledged.
-pub type Recovery = Vec<(&'static str, Vec<Duration>)>;
+struct Plugs<'a> {
+    cluster: &'a mut Cluster,
+    load: &'a EtcdLoad,
+    progress: ProgressBar,
+    /// For each kill, the time until a write that began after it was acknowledged.
+    times: Vec<Duration>,
+}
 
-/// Kills as the options say, one after the other, each after the cluster is whole again.
+/// Kills as the options say, and returns a line for each kind of kill.
 ///
 /// # Errors
 /// If writes do not resume, or a node does not come back.
 pub fn pull_plugs(
     cluster: &mut Cluster,
-    load: &Load,
-    runtime: &Runtime,
+    load: &EtcdLoad,
     options: &PlugOptions,
-) -> anyhow::Result<Recovery> {
+) -> anyhow::Result<Vec<String>> {
+    let (mut rng, followers) = (Rng::keyed(options.seed, &[0x6b69_6c6c]), cluster.nodes.len() as u64 - 1);
+    let follower = |_| Outage::Follower { keyspace: "default", offset: rng.between(1, followers) as usize };
+    let schedules: [(_, Vec<_>); 3] = [
+        ("leader", repeat_n(Outage::Leader("default"), options.leader_kills).collect()),
+        ("follower", (0..options.follower_kills).map(follower).collect()),
+        ("whole cluster", repeat_n(Outage::All(Duration::ZERO), options.cluster_kills).collect()),
+    ];
     let total = options.leader_kills + options.follower_kills + options.cluster_kills;
     let style = ProgressStyle::with_template("{msg:<16} {bar:40} {pos}/{len} kills, {elapsed}")?;
     let progress = ProgressBar::new(total as u64).with_style(style);
-    let mut rng = Rng::keyed(options.seed, &[0x6b69_6c6c]);
-    let mut recovery = Recovery::new();
-    let nodes = cluster.nodes.len();
+    let (mut plugs, mut lines) = (Plugs { cluster, load, progress, times: Vec::new() }, Vec::new());
+    for (kind, schedule) in schedules {
+        plugs.progress.set_message(kind);
+        outages::run(&mut plugs, schedule)?;
+        lines.push(summary(kind, std::mem::take(&mut plugs.times)));
+    }
+    plugs.progress.finish();
+    Ok(lines)
+}
 
-    for (kind, count) in [
-        ("leader", options.leader_kills),
-        ("follower", options.follower_kills),
-        ("whole cluster", options.cluster_kills),
-    ] {
-        progress.set_message(kind);
-        let mut times = Vec::new();
-        for _ in 0..count {
-            let leader = runtime.block_on(load.leader(LEADER_LIMIT)).context("no leader before a kill")?;
-            let victims = match kind {
-                "leader" => vec![leader],
-                "follower" => vec![(leader + rng.between(1, nodes as u64 - 1) as usize) % nodes],
-                _ => (0..nodes).collect(),
-            };
-            times.push(kill(cluster, load, &victims)?);
-            progress.inc(1);
+impl Suite for Plugs<'_> {
+    fn cluster(&mut self) -> &mut Cluster {
+        self.cluster
+    }
+
+    fn check(&mut self, outage: Outage, phase: Phase) -> anyhow::Result<()> {
+        match (outage, phase) {
+            (Outage::All(_), Phase::Before) => drop(self.leader("default")?),
+            (Outage::Leader(_) | Outage::Follower { .. }, Phase::Down)
+            | (Outage::All(_), Phase::Starting) => {
+                self.times.push(self.load.next_write(RESUME_LIMIT)?);
+            }
+            (_, Phase::Back) => self.progress.inc(1),
+            _ => {}
         }
-        recovery.push((kind, times));
+        Ok(())
     }
-    progress.finish();
-    Ok(recovery)
-}
 
-/// Kills, measures, restarts, and waits until every node serves.
-fn kill(cluster: &mut Cluster, load: &Load, victims: &[usize]) -> anyhow::Result<Duration> {
-    for &victim in victims {
-        cluster.stop(victim, Signal::KILL)?;
+    fn leader(&mut self, _keyspace: &str) -> anyhow::Result<usize> {
+        self.load.leader(LEADER_LIMIT)
     }
-    let whole_cluster = victims.len() == cluster.nodes.len();
-    if whole_cluster {
-        restart(cluster, victims)?;
-    }
-    let started = Instant::now();
-    let resumed = load.next_acknowledged_write(RESUME_LIMIT);
-    ensure!(resumed.is_some(), "writes did not resume within {RESUME_LIMIT:?} of killing {victims:?}");
-    let took = started.elapsed();
-    if !whole_cluster {
-        restart(cluster, victims)?;
-    }
-    for &victim in victims {
-        cluster.wait_until_serving(victim)?;
-    }
-    Ok(took)
-}
-
-fn restart(cluster: &mut Cluster, nodes: &[usize]) -> anyhow::Result<()> {
-    nodes.iter().try_for_each(|&node| cluster.spawn(node))
 }
 
 /// One line: how often, median and worst time without writes.
-pub fn summary(kind: &str, times: &[Duration]) -> String {
-    let mut sorted = times.to_vec();
-    sorted.sort_unstable();
-    let Some(worst) = sorted.last() else { return format!("{kind}: no kill") };
-    let median = sorted[sorted.len() / 2];
-    format!("{kind}: {} kills, writes resumed after {median:.2?} (median), {worst:.2?} (worst)", sorted.len())
+fn summary(kind: &str, mut times: Vec<Duration>) -> String {
+    times.sort_unstable();
+    let Some(worst) = times.last() else { return format!("{kind}: no kill") };
+    let median = times[times.len() / 2];
+    format!("{kind}: {} kills, writes resumed after {median:.2?} (median), {worst:.2?} (worst)", times.len())
 }

@@ -10,16 +10,16 @@ mod faults;
 mod observers;
 mod stuck_disk;
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use cluster::Cluster;
 use cluster::tools::Althing;
 use consensus_dispatch::ProtocolName;
 use workloads::Workload;
-use workloads::etcd::{Etcd, Load, LoadOptions, Recorded};
+use workloads::etcd::{Etcd, LoadOptions, Recorded};
 
 use crate::encryption::key_flag;
+use crate::outages::EtcdLoad;
 
 /// How hard and how often.
 #[derive(clap::Args)]
@@ -64,8 +64,7 @@ pub fn run(althing: &Althing, options: &PlugOptions) -> anyhow::Result<()> {
         stuck_disk::run(althing, &flags, &runtime)?;
     }
     let mut cluster = Cluster::plan(althing, althing.nodes())?.with_flags(&flags).started()?;
-    let endpoints: Vec<String> =
-        cluster.nodes.iter().map(|node| format!("http://127.0.0.1:{}", node.client_port)).collect();
+    let endpoints = Vec::from_iter(cluster.all().into_iter().map(|node| cluster.url("default", node)));
     let load = LoadOptions {
         writers: options.writers,
         readers: options.readers,
@@ -75,16 +74,14 @@ pub fn run(althing: &Althing, options: &PlugOptions) -> anyhow::Result<()> {
         seed: options.seed,
     };
     let observers = observers::Observers::start(&runtime, &endpoints);
-    let load = Arc::new(runtime.block_on(Load::start(endpoints, load))?);
+    let load = EtcdLoad::start(endpoints, load)?;
 
-    let recovery = faults::pull_plugs(&mut cluster, &load, &runtime, options)?;
+    let recovery = faults::pull_plugs(&mut cluster, &load, options)?;
     std::thread::sleep(SETTLE);
     let answers = runtime.block_on(observers.finish())?;
     println!("no member went back in time in {answers} answers from its own state");
-    let recorded = runtime.block_on(load.finish())?;
-    for (kind, times) in &recovery {
-        println!("{}", faults::summary(kind, times));
-    }
+    let recorded = load.finish()?;
+    println!("{}", recovery.join("\n"));
     if let Some(path) = &options.history {
         recorded.history.write_json(&mut std::io::BufWriter::new(std::fs::File::create(path)?))?;
     }

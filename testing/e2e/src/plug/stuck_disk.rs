@@ -1,11 +1,12 @@
 //! The leader's disk is stuck: what is asked of the others has a quorum without it, and must not wait for it.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use anyhow::{Context, ensure};
+use anyhow::Context;
 use cluster::Cluster;
 use cluster::tools::Althing;
 use cluster::tracer::{Tracer, is_traced};
+use cluster::wait::within;
 use etcd_proto::etcdserverpb as pb;
 use pb::KvClient;
 use tokio::runtime::Runtime;
@@ -33,11 +34,7 @@ pub fn run(althing: &Althing, flags: &[String], runtime: &Runtime) -> anyhow::Re
     let leader = runtime.block_on(leader_of_majority(&endpoints)).context("nobody leads")?;
     let pid = cluster.pid(leader).context("the leader does not run")?;
     let _stuck = Tracer::attach(pid, STUCK)?;
-    let asked = Instant::now();
-    while !is_traced(pid)? {
-        ensure!(asked.elapsed() < STUCK_WITHIN, "strace does not get hold of the leader");
-        std::thread::sleep(Duration::from_millis(10));
-    }
+    within(STUCK_WITHIN, "strace gets hold of the leader", || Ok(is_traced(pid)?.then_some(())))?;
     let others = endpoints.iter().enumerate().filter(|(node, _)| *node != leader);
     others.into_iter().try_for_each(|(node, endpoint)| {
         let written = runtime.block_on(write(endpoint));

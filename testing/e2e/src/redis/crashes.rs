@@ -11,6 +11,7 @@ use workloads::redis::Structures;
 
 use super::members;
 use super::programs;
+use crate::outages::{self, Outage, Phase, Suite};
 
 /// Between two operations of a client.
 const PACE: Duration = Duration::from_millis(10);
@@ -18,13 +19,21 @@ const PACE: Duration = Duration::from_millis(10);
 /// How many more operations of each client, through each member, are awaited between two faults.
 const PROGRESS: u64 = 15;
 
+const ROUND: [Outage; 2] = [Outage::Leader("redis"), Outage::All(Duration::ZERO)];
+
+struct Crashes {
+    cluster: Cluster,
+    load: Running,
+}
+
 pub(super) fn run(althing: &Althing, rounds: u32) -> anyhow::Result<()> {
-    let mut cluster = members::start(althing, 3)?;
+    let cluster = members::start(althing, 3)?;
     let ports = cluster.ports("redis");
     ensure!(redis_cli(ports[0], &["set", "greeting", "hello"])? == "OK");
-    let mut load = Running::start("redis", Structures { keyspace: "redis", pause: PACE }, &cluster);
-    (0..rounds).try_for_each(|_| inject_faults(&mut cluster, &mut load))?;
-    let summary = load.finish()?;
+    let load = Running::start("redis", Structures { keyspace: "redis", pause: PACE }, &cluster);
+    let mut crashes = Crashes { cluster, load };
+    outages::run(&mut crashes, (0..rounds).flat_map(|_| ROUND))?;
+    let summary = crashes.load.finish()?;
     for port in ports {
         ensure!(redis_cli(port, &["get", "greeting"])? == "hello");
     }
@@ -38,14 +47,25 @@ fn redis_cli(port: u16, args: &[&str]) -> anyhow::Result<String> {
         .to_owned())
 }
 
-fn inject_faults(cluster: &mut Cluster, load: &mut Running) -> anyhow::Result<()> {
-    load.await_progress(&cluster.running(), PROGRESS)?;
-    let leader = members::leader(cluster)?;
-    cluster.kill(&[leader])?;
-    load.await_progress(&cluster.running(), PROGRESS)?;
-    members::restart(cluster, &[leader])?;
-    load.await_progress(&cluster.running(), PROGRESS)?;
-    cluster.kill(&[0, 1, 2])?;
-    members::restart(cluster, &[0, 1, 2])?;
-    load.await_progress(&cluster.running(), PROGRESS)
+impl Suite for Crashes {
+    fn cluster(&mut self) -> &mut Cluster {
+        &mut self.cluster
+    }
+
+    fn check(&mut self, outage: Outage, phase: Phase) -> anyhow::Result<()> {
+        match (outage, phase) {
+            (Outage::Leader(_), Phase::Before | Phase::Down) | (_, Phase::Back) => {
+                self.load.await_progress(&self.cluster.running(), PROGRESS)
+            }
+            _ => Ok(()),
+        }
+    }
+
+    fn leader(&mut self, _keyspace: &str) -> anyhow::Result<usize> {
+        members::leader(&self.cluster)
+    }
+
+    fn await_serving(&mut self, _members: &[usize]) -> anyhow::Result<()> {
+        members::wait_until_serving(&self.cluster.ports("redis"))
+    }
 }
