@@ -3,18 +3,19 @@
 use std::fs;
 use std::ops::Bound::Unbounded;
 use std::path::Path;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use cluster::tools::LIBFAKETIME;
 use cluster::tracer::Tracer;
+use cluster::wait::eventually_within;
 use rustix::process::{Pid, Resource, Rlimit, Signal, getrlimit, prlimit};
 use storage::{Engine, Scan, Space, View, WriteBatch};
 
 use super::prometheus::ops;
 use super::rules::{self, FACTOR};
 use super::service_causes::{failing_gateway, failing_service, stranger, stuck_branch, unreadable_gossip};
-use super::stage::{LIMIT, LOOK_EVERY, Stage, is_among};
+use super::stage::{LIMIT, Stage, is_among};
 use super::traffic::Traffic;
 use crate::bad_input::disks::{flip_a_bit_in_use, newest_segment};
 use crate::bad_input::state::truncate_a_table;
@@ -212,14 +213,8 @@ fn dead_cluster(stage: &mut Stage) -> anyhow::Result<()> {
     let aside = disk.with_extension("aside");
     fs::rename(&disk, &aside)?;
     stage.cluster.spawn(first)?;
-    let deadline = Instant::now() + LIMIT;
-    let writes = loop {
-        match Traffic::of_writes(&stage.runtime, &stage.access, first, 50) {
-            Ok(writes) => break writes,
-            Err(error) => ensure!(Instant::now() < deadline, "the first one does not start: {error}"),
-        }
-        std::thread::sleep(LOOK_EVERY);
-    };
+    let writes = eventually_within(LIMIT, || Traffic::of_writes(&stage.runtime, &stage.access, first, 50))
+        .context("the first one does not start")?;
     let how = "`kill -9` of all, and one returns, with an empty directory; 50 clients write";
     stage.until_fired(how, &alerts, |_| Ok(()))?;
     drop(writes);

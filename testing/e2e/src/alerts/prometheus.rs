@@ -5,10 +5,11 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use anyhow::{Context, ensure};
-use cluster::process::Process;
+use anyhow::Context;
+use cluster::process::Logged;
+use cluster::wait::eventually_within;
 use cluster::{Cluster, free_ports, tools};
 use serde_json::Value;
 use tls::Options;
@@ -27,7 +28,7 @@ pub fn ops(file: &str) -> PathBuf {
 
 /// A running Prometheus. Dropping it kills it.
 pub struct Prometheus {
-    _process: Process,
+    process: Logged,
     port: u16,
     _directory: tempfile::TempDir,
 }
@@ -47,25 +48,15 @@ impl Prometheus {
         fs::write(at("alerts.yaml"), shortened(&fs::read_to_string(ops("prometheus/alerts.yaml"))?))?;
         fs::write(at("prometheus.yaml"), configuration(cluster, shown))?;
         let port = free_ports(1)?[0].0;
-        let log = fs::File::create(at("log"))?;
-        let process = Process::start(
+        let process = Logged::start(
             Command::new(binaries.join("prometheus"))
                 .arg(format!("--config.file={}", at("prometheus.yaml").display()))
                 .arg(format!("--storage.tsdb.path={}", at("data").display()))
-                .arg(format!("--web.listen-address=127.0.0.1:{port}"))
-                .stdout(log.try_clone()?)
-                .stderr(log),
+                .arg(format!("--web.listen-address=127.0.0.1:{port}")),
         )?;
-        let prometheus = Prometheus { _process: process, port, _directory: directory };
-        let deadline = Instant::now() + START_TIMEOUT;
-        while prometheus.query("vector(1)").is_err() {
-            ensure!(
-                Instant::now() < deadline,
-                "prometheus does not serve:\n{}",
-                fs::read_to_string(prometheus._directory.path().join("log"))?
-            );
-            std::thread::sleep(Duration::from_millis(100));
-        }
+        let prometheus = Prometheus { process, port, _directory: directory };
+        eventually_within(START_TIMEOUT, || prometheus.query("vector(1)"))
+            .with_context(|| format!("prometheus does not serve:\n{}", prometheus.process.said()))?;
         Ok(prometheus)
     }
 

@@ -4,7 +4,8 @@ use std::path::PathBuf;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, ensure};
+use anyhow::{Context, bail, ensure};
+use cluster::wait::{eventually_within, within};
 use cluster::{Cluster, tools};
 use tls::Options;
 use tokio::runtime::Runtime;
@@ -31,17 +32,17 @@ pub type Alert = (&'static str, &'static str);
 /// Alerts must fire within this time of their cause, and stop when it is gone.
 pub const LIMIT: Duration = Duration::from_secs(60);
 
-pub const LOOK_EVERY: Duration = Duration::from_millis(200);
+const LOOK_EVERY: Duration = Duration::from_millis(200);
 
 impl Stage {
     /// Waits until nothing fires that the next harm is to cause.
     pub fn calm(&self, alerts: &[Alert]) -> anyhow::Result<()> {
-        let deadline = Instant::now() + LIMIT;
-        while let Some(alert) = self.prometheus.firing()?.iter().find(|fires| is_among(fires, alerts)) {
-            ensure!(Instant::now() < deadline, "{alert:?} fires without a cause");
-            std::thread::sleep(LOOK_EVERY);
-        }
-        Ok(())
+        eventually_within(LIMIT, || {
+            match self.prometheus.firing()?.iter().find(|fires| is_among(fires, alerts)) {
+                Some(alert) => bail!("{alert:?} fires without a cause"),
+                None => Ok(()),
+            }
+        })
     }
 
     /// Does `harm` again and again until all `alerts` have fired, and prints a row for each.
@@ -86,19 +87,12 @@ impl Stage {
     }
 
     pub fn leader(&self) -> anyhow::Result<usize> {
-        let deadline = Instant::now() + LIMIT;
-        loop {
+        let port = within(LIMIT, "there is one leader", || {
             let leaders = self.prometheus.query("etcd_server_is_leader == 1")?;
-            let port = |instance: &str| instance.rsplit(':').next()?.parse::<u16>().ok();
-            if let [(labels, _)] = &leaders[..]
-                && let Some(port) = labels["instance"].as_str().and_then(port)
-            {
-                let place = self.access.ports.iter().position(|known| *known == port);
-                return place.context("an unknown member leads");
-            }
-            ensure!(Instant::now() < deadline, "there is no leader");
-            std::thread::sleep(LOOK_EVERY);
-        }
+            let [(labels, _)] = &leaders[..] else { return Ok(None) };
+            Ok(labels["instance"].as_str().and_then(|it| it.rsplit(':').next()?.parse::<u16>().ok()))
+        })?;
+        self.access.ports.iter().position(|known| *known == port).context("an unknown member leads")
     }
 
     /// Somebody who does not lead.

@@ -3,10 +3,11 @@
 use std::fs;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::Context;
 use cluster::tools::Althing;
+use cluster::wait::within;
 use cluster::{Cluster, http};
 use rustix::process::Signal;
 
@@ -98,13 +99,8 @@ fn ask(althing: &Althing, cluster: &Cluster, command: &[&str]) -> anyhow::Result
 
 /// Waits until a page of the first member holds `text`.
 fn page_with(cluster: &Cluster, path: &str, text: &str) -> anyhow::Result<String> {
-    let deadline = Instant::now() + Duration::from_secs(90);
-    loop {
-        let page = http::get(("127.0.0.1", cluster.nodes[0].client_port), path).unwrap_or_default();
-        if page.contains(text) {
-            return Ok(page);
-        }
-        anyhow::ensure!(Instant::now() < deadline, "{path} never says {text:?}:\n{}", cluster.log_tail(0));
-        std::thread::sleep(Duration::from_millis(100));
-    }
+    let page = within(Duration::from_secs(90), &format!("{path} says {text:?}"), || {
+        Ok(http::get(cluster.nodes[0].address("default"), path).ok().filter(|page| page.contains(text)))
+    });
+    cluster.explain(page)
 }

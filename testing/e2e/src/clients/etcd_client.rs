@@ -4,10 +4,11 @@ use std::fs::{self, File};
 use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use cluster::tools::{self, Althing};
+use cluster::wait::within;
 use cluster::{Cluster, free_ports};
 
 use super::etcdctl;
@@ -124,11 +125,9 @@ fn print_tests(output: &str) {
 /// Waits until a test has added a member that is to live at `ports`, and starts it.
 fn start_when_added(cluster: &mut Cluster, ports: (u16, u16)) -> anyhow::Result<()> {
     let url = format!("http://127.0.0.1:{}", ports.1);
-    let deadline = Instant::now() + ADDED_LIMIT;
-    while !etcdctl(cluster, None, "member list")?.contains(&url) {
-        ensure!(Instant::now() < deadline, "{CHANGES_MEMBERS} adds no member");
-        std::thread::sleep(Duration::from_millis(50));
-    }
+    within(ADDED_LIMIT, &format!("{CHANGES_MEMBERS} adds a member"), || {
+        Ok(etcdctl(cluster, None, "member list")?.contains(&url).then_some(()))
+    })?;
     let joiner = cluster.plan_joiner(ports)?;
     cluster.spawn(joiner)
 }

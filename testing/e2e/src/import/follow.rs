@@ -1,13 +1,13 @@
 //! `althing import --follow` while the source restarts, compacts and expires leases.
 
-use std::fs::{self, File};
-use std::process::Child;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use cluster::Cluster;
-use rustix::process::{Pid, Signal, kill_process};
+use cluster::process::Logged;
+use cluster::wait::within;
+use rustix::process::Signal;
 use tls::testing::{Authority, Wish};
 
 use super::fill;
@@ -62,7 +62,7 @@ pub fn while_leases_expire(fixture: &Fixture) -> anyhow::Result<()> {
     }
     let said = import.finish()?;
     let keys = || fixture.etcdctl(&moved, "get|leased|--prefix|--keys-only");
-    wait_until(|| Ok(keys()?.trim() == "leased1"))
+    within(TIMEOUT, "the leases expire", || Ok((keys()?.trim() == "leased1").then_some(())))
         .with_context(|| format!("these keys are left: {:?}", keys()))?;
     println!("while leases expire: {said}");
     Ok(())
@@ -109,7 +109,7 @@ pub fn is_aborted_without_the_source(fixture: &Fixture) -> anyhow::Result<()> {
     let mut import = Import::start(fixture, &etcd, &moved)?;
     import.wait_for("lag 0 revisions")?;
     etcd.stop(0, Signal::KILL)?;
-    import.signal(Signal::INT)?;
+    import.0.signal(Signal::INT)?;
     import.wait_for("press Ctrl-C again")?;
     let failure = import.finish().err().context("it succeeded")?.to_string();
     ensure!(failure.contains("aborted by a second Ctrl-C"), "{failure}");
@@ -118,11 +118,7 @@ pub fn is_aborted_without_the_source(fixture: &Fixture) -> anyhow::Result<()> {
 }
 
 /// A running `althing import --follow`. Dropping it kills it.
-pub struct Import {
-    process: Child,
-    /// Both of its streams.
-    log: String,
-}
+pub struct Import(Logged);
 
 impl Import {
     pub fn start(fixture: &Fixture, source: &Cluster, target: &Cluster) -> anyhow::Result<Import> {
@@ -135,62 +131,32 @@ impl Import {
         target: &Cluster,
         flags: &[String],
     ) -> anyhow::Result<Import> {
-        let log = fixture.path("import.log");
-        let file = File::create(&log)?;
         let mut command = fixture.althing_command(target, &["import", &source.endpoints(), "--follow"]);
-        Ok(Import { process: command.args(flags).stdout(file.try_clone()?).stderr(file).spawn()?, log })
+        Logged::start(command.args(flags)).map(Import)
     }
 
     /// Stops the process, once it follows the source.
     pub fn suspend(&mut self) -> anyhow::Result<()> {
         self.wait_for("following the source")?;
-        self.signal(Signal::STOP)
+        self.0.signal(Signal::STOP)
     }
 
     fn resume(&self) -> anyhow::Result<()> {
-        self.signal(Signal::CONT)
+        self.0.signal(Signal::CONT)
     }
 
     /// Presses Ctrl-C, and returns the last line of a successful import.
     pub fn finish(mut self) -> anyhow::Result<String> {
-        self.signal(Signal::INT)?;
+        self.0.signal(Signal::INT)?;
         self.resume()?;
-        wait_until(|| Ok(self.process.try_wait()?.is_some())).with_context(|| self.said())?;
-        let status = self.process.wait()?;
-        ensure!(status.success(), "the import ended with {status}:\n{}", self.said());
-        Ok(self.said().lines().last().unwrap_or_default().to_owned())
+        let status = self.0.wait()?;
+        ensure!(status.success(), "the import ended with {status}:\n{}", self.0.said());
+        Ok(self.0.said().lines().last().unwrap_or_default().to_owned())
     }
 
     fn wait_for(&mut self, words: &str) -> anyhow::Result<()> {
-        let has_said = || {
-            ensure!(self.process.try_wait()?.is_none(), "the import ended");
-            Ok(self.said().contains(words))
-        };
-        wait_until(has_said).with_context(|| format!("waiting for {words:?} in:\n{}", self.said()))
+        self.0.wait_for_line(words)?;
+        ensure!(!self.0.has_ended()?, "the import ended:\n{}", self.0.said());
+        Ok(())
     }
-
-    fn signal(&self, signal: Signal) -> anyhow::Result<()> {
-        Ok(kill_process(Pid::from_child(&self.process), signal)?)
-    }
-
-    fn said(&self) -> String {
-        fs::read_to_string(&self.log).unwrap_or_default()
-    }
-}
-
-impl Drop for Import {
-    fn drop(&mut self) {
-        // It may have ended already.
-        drop(self.process.kill());
-        drop(self.process.wait());
-    }
-}
-
-fn wait_until(mut holds: impl FnMut() -> anyhow::Result<bool>) -> anyhow::Result<()> {
-    let deadline = Instant::now() + TIMEOUT;
-    while !holds()? {
-        ensure!(Instant::now() < deadline, "it did not happen within {TIMEOUT:?}");
-        std::thread::sleep(Duration::from_millis(50));
-    }
-    Ok(())
 }

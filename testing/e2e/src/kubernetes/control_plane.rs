@@ -3,10 +3,11 @@
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::ensure;
-use cluster::process::Process;
+use cluster::process::{Process, with_log};
+use cluster::wait::within;
 use cluster::{Cluster, free_ports, tools};
 use tempfile::TempDir;
 use tls::testing::{Authority, Wish};
@@ -120,19 +121,11 @@ impl ControlPlane {
     }
 
     fn wait_until_ready(&mut self) -> anyhow::Result<()> {
-        let deadline = Instant::now() + START_TIMEOUT;
-        while self.kubectl(&["get", "--raw", "/readyz"]).is_err() {
-            let has_ended = self.processes[0].has_ended()?;
-            let log = fs::read_to_string(self.log("kube-apiserver"))?;
-            let from = log.char_indices().rev().nth(4000).map_or(0, |(at, _)| at);
-            ensure!(
-                !has_ended && Instant::now() < deadline,
-                "the API server is not ready:\n{}",
-                &log[from..]
-            );
-            std::thread::sleep(Duration::from_millis(100));
-        }
-        Ok(())
+        let ready = within(START_TIMEOUT, "the API server is ready", || {
+            ensure!(!self.processes[0].has_ended()?, "the API server has ended");
+            Ok(self.kubectl(&["get", "--raw", "/readyz"]).ok())
+        });
+        with_log(&self.log("kube-apiserver"), ready.map(drop))
     }
 
     fn log(&self, program: &str) -> PathBuf {

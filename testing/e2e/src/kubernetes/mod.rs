@@ -11,10 +11,10 @@ pub(crate) mod control_plane;
 use std::path::Path;
 use std::process::Command;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
 
-use anyhow::{Context, bail, ensure};
+use anyhow::{Context, ensure};
 use cluster::tools::{self, Althing};
+use cluster::wait::{PATIENCE, until};
 use cluster::{Cluster, free_ports};
 use rustix::process::Signal;
 use serde_json::Value;
@@ -25,9 +25,6 @@ use control_plane::{ControlPlane, ExtraFlags};
 /// Pods of `shop.yaml`, and how many there are later.
 const PODS: usize = 100;
 const MORE_PODS: usize = 200;
-
-/// How long anything may take.
-const PATIENCE: Duration = Duration::from_secs(120);
 
 /// Where Kubernetes keeps what.
 #[derive(clap::Args)]
@@ -77,7 +74,7 @@ pub fn run(althing: &Althing, options: &KubernetesOptions) -> anyhow::Result<()>
         let manifest = tools::scripts_dir().join("kubernetes").join(manifest).display().to_string();
         plane.kubectl(&["create", "--filename", &manifest])?;
     }
-    until(|| Ok(placed(&plane)? == PODS)).context("not every pod has a node")?;
+    until("every pod has a node", || Ok(placed(&plane)? == PODS))?;
     println!("{PODS} pods of a deployment have a node");
 
     plane.kubectl(&["scale", "deployment/web", "--namespace=shop", &format!("--replicas={MORE_PODS}")])?;
@@ -86,7 +83,7 @@ pub fn run(althing: &Althing, options: &KubernetesOptions) -> anyhow::Result<()>
         cluster.spawn(node)?;
         cluster.wait_until_serving(node)?;
     }
-    until(|| Ok(placed(&plane)? == MORE_PODS)).context("not every pod has a node")?;
+    until("every pod has a node", || Ok(placed(&plane)? == MORE_PODS))?;
     println!("{} more, while each member was killed and started again", MORE_PODS - PODS);
 
     let paged = plane.kubectl(&["get", "pods", "--namespace=shop", "--output=name", "--chunk-size=50"])?;
@@ -103,7 +100,7 @@ pub fn run(althing: &Althing, options: &KubernetesOptions) -> anyhow::Result<()>
         ensure!(listed.lines().count() >= PODS, "kubectl lists too few events:\n{listed}");
     }
 
-    until(|| is_expired(&plane, &oldest)).context("history is not compacted")?;
+    until("history is compacted", || is_expired(&plane, &oldest))?;
     println!("history is compacted: a list from the beginning cannot be gone on with");
 
     plane.kubectl(&["delete", "namespace", "shop", &format!("--timeout={}s", PATIENCE.as_secs())])?;
@@ -153,16 +150,4 @@ fn is_expired(plane: &ControlPlane, page: &str) -> anyhow::Result<bool> {
         Err(error) if format!("{error:#}").contains("too old") => Ok(true),
         Err(error) => Err(error),
     }
-}
-
-/// Looks until something is so.
-fn until(mut is_so: impl FnMut() -> anyhow::Result<bool>) -> anyhow::Result<()> {
-    let deadline = Instant::now() + PATIENCE;
-    while !is_so()? {
-        if Instant::now() > deadline {
-            bail!("it is not so after {PATIENCE:?}");
-        }
-        std::thread::sleep(Duration::from_millis(100));
-    }
-    Ok(())
 }

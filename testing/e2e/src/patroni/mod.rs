@@ -12,19 +12,18 @@ pub(crate) mod consul;
 mod node;
 pub(crate) mod partition;
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use anyhow::{bail, ensure};
+use anyhow::{Context, bail, ensure};
 use cluster::Cluster;
 use cluster::tools::Althing;
+use cluster::wait::until;
 use rustix::process::Signal;
 
 use node::{Installation, Node};
 
 /// How long one member runs without the others: long enough for Patroni to ask it several times.
 const ALONE_FOR: Duration = Duration::from_secs(8);
-/// How long PostgreSQL may take to be initialised, cloned or started.
-const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Runs the scenario once.
 ///
@@ -72,10 +71,5 @@ pub fn run(althing: &Althing) -> anyhow::Result<()> {
 }
 
 fn wait_until(node: &Node<'_>, what: &str, holds: impl Fn() -> bool) -> anyhow::Result<()> {
-    let deadline = Instant::now() + TIMEOUT;
-    while !holds() {
-        ensure!(Instant::now() < deadline, "{} never {what}:\n{}", node.name, node.log_tail());
-        std::thread::sleep(Duration::from_millis(200));
-    }
-    Ok(())
+    until(what, || Ok(holds())).with_context(|| format!("{} never {what}:\n{}", node.name, node.log_tail()))
 }

@@ -5,21 +5,18 @@
 
 mod scenarios;
 
-use std::fs::{self, File};
+use std::fs;
 use std::path::Path;
 use std::process::Command;
-use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
 use cluster::free_ports;
-use cluster::process::Process;
+use cluster::process::Logged;
 use cluster::tools::{self, Althing};
 use tls::testing::{Authority, Wish};
 
 use scenarios::{Probe, SCENARIOS, Scenario};
 
-/// How long a server may take to start, on a busy machine.
-const START_TIMEOUT: Duration = Duration::from_secs(60);
 /// Scenarios that run at a time; most of their time is spent waiting for an election.
 const PARALLEL: usize = 4;
 
@@ -88,21 +85,22 @@ impl<'a> Setup<'a> {
     fn observe(&self, scenario: &Scenario, program: &Path, more_flags: &str) -> anyhow::Result<Outcome> {
         let dir = tempfile::tempdir()?;
         fs::write(dir.path().join("etcd.yaml"), self.fill(scenario.file))?;
-        let log_path = dir.path().join("log");
-        let log = File::create(&log_path)?;
         let (flags, variables) = (self.fill(scenario.flags), self.fill(scenario.variables));
         let mut command = Command::new(program);
         command.args(flags.split_whitespace()).args(more_flags.split_whitespace()).current_dir(&dir);
         command.env_clear().envs(variables.split_whitespace().filter_map(|pair| pair.split_once('=')));
-        let mut server = Process::start(command.stdout(log.try_clone()?).stderr(log))?;
-        let is_ready = wait_until_ready(&mut server, &log_path)?;
-        let log = || fs::read_to_string(&log_path).unwrap_or_default();
-        ensure!(is_ready != scenario.probes.is_empty(), "started: {is_ready}; its log:\n{}", log());
+        let mut server = Logged::start(&mut command)?;
+        let is_ready = match server.wait_for_line("ready to serve client requests") {
+            Ok(_) => true,
+            Err(_) if server.has_ended()? => false,
+            Err(error) => return Err(error),
+        };
+        ensure!(is_ready != scenario.probes.is_empty(), "started: {is_ready}; its log:\n{}", server.said());
         if !is_ready {
             return Ok(Outcome::Refused);
         }
         let seen = scenario.probes.iter().map(|probe| self.probe(probe, dir.path()));
-        Ok(Outcome::Served(seen.collect::<anyhow::Result<_>>().with_context(log)?))
+        Ok(Outcome::Served(seen.collect::<anyhow::Result<_>>().with_context(|| server.said())?))
     }
 
     fn probe(&self, probe: &Probe, dir: &Path) -> anyhow::Result<String> {
@@ -134,18 +132,4 @@ impl<'a> Setup<'a> {
             _ => format!("{line}: {works}"),
         })
     }
-}
-
-/// Returns whether the server serves, rather than ended.
-fn wait_until_ready(server: &mut Process, log: &Path) -> anyhow::Result<bool> {
-    let deadline = Instant::now() + START_TIMEOUT;
-    while !server.has_ended()? {
-        let said = fs::read_to_string(log)?;
-        if said.contains("ready to serve client requests") {
-            return Ok(true);
-        }
-        ensure!(Instant::now() < deadline, "it neither serves nor ends; its log:\n{said}");
-        std::thread::sleep(Duration::from_millis(20));
-    }
-    Ok(false)
 }
