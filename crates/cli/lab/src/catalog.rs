@@ -44,11 +44,15 @@ pub fn is_switch(flag: &str) -> bool {
 }
 
 fn entry(protocol: Protocol) -> Entry {
-    let (flags, known_flaw): (&[&str], _) = match protocol {
-        Protocol::Consensus(_) => (&OF_CONSENSUS, None),
-        Protocol::Algorithm(_) if protocol.name() == "pow" => (&OF_PROOF_OF_WORK, None),
-        Protocol::Algorithm(_) if !protocol.requests().is_empty() => (&[SCRIPTED], None),
-        Protocol::Algorithm(algorithm) => (&[], algorithm.known_flaw()),
+    let flags: &[&str] = match protocol {
+        Protocol::Consensus(_) => &OF_CONSENSUS,
+        Protocol::Algorithm(_) if protocol.name() == "pow" => &OF_PROOF_OF_WORK,
+        Protocol::Algorithm(_) if !protocol.requests().is_empty() => &[SCRIPTED],
+        Protocol::Algorithm(_) => &[],
+    };
+    let known_flaw = match protocol {
+        Protocol::Consensus(_) => None,
+        Protocol::Algorithm(algorithm) => algorithm.known_flaw(),
     };
     Entry {
         name: protocol.name(),

@@ -137,6 +137,10 @@ impl Algorithm {
     /// The requests that its schedules can make, such as `write`.
     pub fn requests(self) -> &'static [&'static str] {
         match self {
+            Algorithm::TwoPhase
+            | Algorithm::ThreePhase
+            | Algorithm::TwoPhaseClassic
+            | Algorithm::ThreePhaseClassic => &["write"],
             Algorithm::Eventual => &["write", "read"],
             Algorithm::Locks => &["lock"],
             Algorithm::Saga => &["saga"],

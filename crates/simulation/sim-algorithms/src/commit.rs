@@ -22,7 +22,7 @@ use storage::SimDisk;
 use trace::{Details, OpId};
 use types::NodeId;
 
-use crate::environment::{Step, Traced, index};
+use crate::environment::{Scheduled, Step, Traced, index};
 use crate::report::{Figure, Statistics};
 use crate::simulation::{self, Simulation, System};
 use crate::{Algorithm, Options};
@@ -51,7 +51,7 @@ pub(crate) struct Commit {
     store: Option<ReplicatedStore>,
     nodes: Vec<Node>,
     oracle: Oracle,
-    /// Whether clients still begin transactions.
+    /// Whether clients still begin random transactions.
     has_clients: bool,
 }
 
@@ -82,6 +82,8 @@ pub(crate) enum Timer {
     Heartbeat,
     /// A client begins a transaction, if this node coordinates.
     Client,
+    /// The schedule's `write` arrives. As a timer, it can meet a crash point.
+    Scheduled,
     Coordinator(TransactionId),
     Participant(TransactionId),
     /// The disk completes a sync.
@@ -116,13 +118,13 @@ impl System for Commit {
             leadership: None,
         };
         Commit {
+            has_clients: !options.scripted,
             options,
             protocol,
             termination,
             store: is_replicated.then(ReplicatedStore::new),
             nodes: env.nodes().map(node).collect(),
             oracle: Oracle::default(),
-            has_clients: true,
         }
     }
 
@@ -154,6 +156,10 @@ impl System for Commit {
         *leadership = None;
     }
 
+    fn request(&mut self, env: &mut Env, node: NodeId, _: Scheduled) {
+        env.set_timer(node, env.now(), Timer::Scheduled);
+    }
+
     fn deliver(&mut self, env: &mut Env, from: NodeId, to: NodeId, message: Message) -> Step {
         let Message { transaction, body } = message;
         let now = env.now();
@@ -177,7 +183,8 @@ impl System for Commit {
         let now = env.now();
         match timer {
             Timer::Heartbeat => self.heartbeat(env, node),
-            Timer::Client => self.begin_transaction(env, node),
+            Timer::Client => self.begin_random_transaction(env, node),
+            Timer::Scheduled => self.begin_scheduled_transaction(env, node),
             Timer::Coordinator(transaction) => {
                 self.step_coordinator(env, node, transaction, |core| core.handle_timeout(now))
             }

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use atomic_commit::{Config, Coordinator, Output, Record, Request, presumed_outcome};
+use atomic_commit::{Config, Coordinator, Output, Record, Request, Vote, presumed_outcome};
 use sim_kernel::random::{self, Purpose};
 use sim_kernel::schedule::CrashPoint;
 use trace::{Details, Kind, OpId};
@@ -68,7 +68,7 @@ impl Commit {
         Ok(())
     }
 
-    pub(super) fn begin_transaction(&mut self, env: &mut Env, node: NodeId) -> Step {
+    pub(super) fn begin_random_transaction(&mut self, env: &mut Env, node: NodeId) -> Step {
         if !self.has_clients {
             return Ok(());
         }
@@ -78,9 +78,29 @@ impl Commit {
             return Ok(());
         }
         let branches = workload::draw_branches(&mut rng, env.nodes(), self.protocol);
+        self.begin_transaction(env, node, branches, Details::named("transaction"))
+    }
+
+    /// Every node takes part and votes yes, so only a fault can make it abort. A node that does not coordinate refuses it.
+    pub(super) fn begin_scheduled_transaction(&mut self, env: &mut Env, node: NodeId) -> Step {
+        if self.nodes[index(node)].leadership.is_none() {
+            env.record(node, Kind::Return, || Details::named("refused"));
+            return Ok(());
+        }
+        let branches = env.nodes().map(|participant| (participant, Vote::Yes)).collect();
+        self.begin_transaction(env, node, branches, Details::named("transaction").field("scheduled", true))
+    }
+
+    fn begin_transaction(
+        &mut self,
+        env: &mut Env,
+        node: NodeId,
+        branches: Vec<(NodeId, Vote)>,
+        details: Details,
+    ) -> Step {
         let nodes: Vec<NodeId> = branches.iter().map(|(node, _)| *node).collect();
         let transaction = self.oracle.begin(env.now(), branches);
-        let details = || Details::named("transaction").field("branches", nodes).op(OpId(transaction as u64));
+        let details = || details.field("branches", nodes).op(OpId(transaction as u64));
         env.cause = env.record(node, Kind::Invoke, details);
         self.write_record(env, node, transaction, Record::Begun)
     }

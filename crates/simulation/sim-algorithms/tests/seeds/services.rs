@@ -1,7 +1,10 @@
 //! Locks, sagas and load balancing, and the requests that a schedule can make.
 
-use sim_algorithms::Algorithm::{Balancer, Eventual, Locks, Saga};
+use std::collections::BTreeSet;
+
+use sim_algorithms::Algorithm::{Balancer, Eventual, Locks, Saga, ThreePhase, TwoPhase, TwoPhaseClassic};
 use sim_algorithms::{Algorithm, Options, Planted};
+use sim_kernel::schedule::REQUEST_KEYS;
 
 use super::{failed_check, figure, run_seeds};
 
@@ -63,6 +66,23 @@ fn scheduled_requests_run_alone_or_between_random_ones() {
     let alone = scripted(Eventual, faults);
     assert_eq!(run_seeds(&alone, 4).answered, 16);
     assert!(run_seeds(&Options { scripted: false, ..alone }, 4).answered > 100);
+}
+
+#[test]
+fn a_scheduled_write_is_a_transaction_if_its_node_coordinates() {
+    let faults = "at 1s for 0s write n1\nat 2s for 0s write n2\nat 3s for 0s write leader";
+    for algorithm in [TwoPhase, TwoPhaseClassic, ThreePhase] {
+        let statistics = run_seeds(&scripted(algorithm, faults), 1);
+        assert_eq!(figure(algorithm, &statistics, "committed"), 2.0, "{algorithm}");
+        assert_eq!(figure(algorithm, &statistics, "aborted"), 0.0, "{algorithm}");
+    }
+}
+
+/// The lab draws each of them below a partition of its own in the Merkle tree.
+#[test]
+fn the_keys_of_scheduled_requests_are_in_different_partitions() {
+    let partitions = REQUEST_KEYS.map(|key| anti_entropy::position_of(key.as_bytes()).to_be_bytes()[0]);
+    assert_eq!(BTreeSet::from(partitions).len(), REQUEST_KEYS.len());
 }
 
 fn scripted(algorithm: Algorithm, faults: &str) -> Options {
