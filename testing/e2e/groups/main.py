@@ -5,11 +5,9 @@ Usage: main.py PATH/TO/althing [--groups N]. Use an optimised build.
 
 import argparse
 import sys
-import tempfile
 import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
-from pathlib import Path
 
 from members import Member, Redis, Usage
 
@@ -80,7 +78,7 @@ def check(members: list[Member], groups: int) -> list[str]:
     grow(members, groups // 10, groups // 100, "medium")
     measure_idle(members, groups // 10)
     grow(members, groups, groups // 25, "large")
-    with Redis(members[0].redis_port) as redis:
+    with Redis(members[0].ports["large"]) as redis:
         for key in range(KEYS):
             redis.call("SET", f"key{key}", str(key))
     many, percent = measure_idle(members, groups)
@@ -90,14 +88,14 @@ def check(members: list[Member], groups: int) -> list[str]:
 
     victim, survivors = members[0], members[1:]
     led = led_groups([victim])
-    victim.kill()
+    victim.stop()
     election = seconds_until("the elections", lambda: led_groups(survivors) == groups - 1, time.monotonic())
     print(f"killed the leader of {led} groups; all had leaders after {election:.1f} s", flush=True)
     began = time.monotonic()
     victim.start()
     restart = seconds_until("the restart", lambda: serves(victim, groups), began)
     print(f"it served again {restart:.1f} s after its restart", flush=True)
-    with Redis(victim.redis_port) as redis:
+    with Redis(victim.ports["large"]) as redis:
         lost = [key for key in range(KEYS) if redis.call("GET", f"key{key}") != str(key)]
     assert not lost, f"keys are missing: {lost}"
 
@@ -113,22 +111,11 @@ def check(members: list[Member], groups: int) -> list[str]:
 
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("althing", type=Path)
+    parser.add_argument("althing")
     parser.add_argument("--groups", type=int, default=1000, choices=range(100, 1001), metavar="100..1000")
     arguments = parser.parse_args()
-    with tempfile.TemporaryDirectory(prefix="althing-groups-") as directory:
-        members = Member.plan(arguments.althing, Path(directory), 3, redis_keyspace="large")
-        try:
-            for member in members:
-                member.start()
-            missed = check(members, arguments.groups)
-        except Exception:
-            for member in members:
-                print(f"the end of the log of {member.name}:\n{member.log_tail()}", file=sys.stderr)
-            raise
-        finally:
-            for member in members:
-                member.kill()
+    with Member.cluster(arguments.althing, 3, listen=["large"]) as members:
+        missed = check(members, arguments.groups)
     for target in missed:
         print(f"missed: {target}")
     return 1 if missed else 0

@@ -1,4 +1,4 @@
-"""Members on loopback, what their processes use, and a minimal client of Redis Cluster."""
+"""What members report and what their processes use, and a minimal client of Redis Cluster."""
 
 import json
 import os
@@ -11,6 +11,8 @@ from io import BufferedRWPair
 from pathlib import Path
 from typing import Any, NamedTuple
 
+import starter
+
 
 class Usage(NamedTuple):
     threads: int
@@ -22,37 +24,9 @@ class Usage(NamedTuple):
     switches: int
 
 
-class Member:
-    def __init__(self, althing: Path, directory: Path, name: str, client_port: int, redis_port: int, flags: list[str]) -> None:
-        self.althing, self.name, self.redis_port = althing, name, redis_port
-        self.url, self.log = f"http://127.0.0.1:{client_port}", directory / f"{name}.log"
-        self.flags = ["--name", name, "--data-dir", str(directory / name), "--listen-client-urls", self.url, *flags]
-        self.process: subprocess.Popen[bytes] | None = None
-
-    @staticmethod
-    def plan(althing: Path, directory: Path, count: int, redis_keyspace: str) -> list["Member"]:
-        with ExitStack() as held:
-            ports = [held.enter_context(socket.create_server(("127.0.0.1", 0))).getsockname()[1] for _ in range(3 * count)]
-        peers = {f"n{number + 1}": f"http://127.0.0.1:{ports.pop()}" for number in range(count)}
-        cluster = ",".join(f"{name}={url}" for name, url in peers.items())
-        members = []
-        for name, url in peers.items():
-            client, redis = ports.pop(), ports.pop()
-            flags = ["--listen-peer-urls", url, "--initial-cluster", cluster, "--listen", f"{redis_keyspace}=127.0.0.1:{redis}"]
-            members.append(Member(althing, directory, name, client, redis, flags))
-        return members
-
-    def start(self) -> None:
-        with self.log.open("ab") as log:
-            self.process = subprocess.Popen([self.althing, "serve", *self.flags], stdout=log, stderr=log)
-
-    def kill(self) -> None:
-        if self.process:
-            self.process.kill()
-            self.process.wait()
-
+class Member(starter.Member):
     def command(self, *arguments: str, succeeds: bool = True) -> str:
-        done = subprocess.run([self.althing, "--endpoints", self.url, *arguments], capture_output=True, text=True, check=False)
+        done = subprocess.run([self.program, "--endpoints", self.url, *arguments], capture_output=True, text=True, check=False)
         assert (done.returncode == 0) == succeeds, f"{arguments}: {done.stdout}{done.stderr}"
         return done.stdout + done.stderr
 
@@ -75,7 +49,7 @@ class Member:
             return None
 
     def usage(self) -> Usage:
-        assert self.process and self.process.poll() is None, f"{self.name} has ended"
+        self.assert_runs()
         root = Path(f"/proc/{self.process.pid}")
         stat = (root / "stat").read_text().rpartition(")")[2].split()
         files, switches = [], 0
@@ -94,9 +68,6 @@ class Member:
             cpu_seconds=(int(stat[11]) + int(stat[12])) / os.sysconf("SC_CLK_TCK"),
             switches=switches,
         )
-
-    def log_tail(self) -> str:
-        return "\n".join(self.log.read_text().splitlines()[-20:]) if self.log.exists() else ""
 
 
 class Redis(ExitStack):

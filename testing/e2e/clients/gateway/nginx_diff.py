@@ -25,7 +25,8 @@ from typing import Any
 from urllib.parse import quote, urljoin
 
 from nginx_site import FILES, Call, Site, walk
-from processes import free_port, start, start_member, until
+from processes import start, start_member, until
+from starter import free_port
 
 # Both use the same ports, so that these can appear in headers.
 NGINX, GATEWAY = "127.0.0.2", "127.0.0.3"
@@ -194,7 +195,7 @@ def main(althing: str, configurations: Path) -> bool:
     verdicts = []
     with ExitStack() as cleanup:
         directory = Path(cleanup.enter_context(tempfile.TemporaryDirectory())).resolve()
-        client, certificate = start_member(cleanup, althing, directory), directory / "site.pem"
+        client, certificate = start_member(cleanup, althing), directory / "site.pem"
         request = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=site -keyout - -out -"
         certificate.write_bytes(subprocess.run(request.split(), check=True, capture_output=True).stdout)
         for number, source in enumerate(sorted(configurations.glob("*.conf"))):

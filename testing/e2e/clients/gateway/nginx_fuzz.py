@@ -154,7 +154,7 @@ class Rig:
 
     def __init__(self, althing: str, cleanup: ExitStack) -> None:
         self.directory = Path(cleanup.enter_context(tempfile.TemporaryDirectory())).resolve()
-        self.client = start_member(cleanup, althing, self.directory)
+        self.client = start_member(cleanup, althing)
         self.calls: list[Call] = []
         self.stored: list[str] = []
         self.counts: Counter[str] = Counter()

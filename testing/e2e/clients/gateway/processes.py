@@ -1,18 +1,12 @@
-"""Starts programs on free loopback ports, and ends them."""
+"""Starts programs, and ends them."""
 
 import socket
 import subprocess
-import time
 from collections.abc import Callable
-from contextlib import ExitStack, suppress
+from contextlib import ExitStack
 from pathlib import Path
 
-WAIT_SECONDS = 120
-
-
-def free_port() -> int:
-    with socket.create_server(("127.0.0.1", 0)) as held:
-        return int(held.getsockname()[1])
+from starter import Member, wait_until
 
 
 def reserve_port(cleanup: ExitStack) -> int:
@@ -31,23 +25,13 @@ def start(cleanup: ExitStack, log: Path, command: list[str]) -> "subprocess.Pope
 
 
 def until(what: str, holds: Callable[[], object]) -> None:
-    deadline, pause = time.monotonic() + WAIT_SECONDS, 0.004
-    while time.monotonic() < deadline:
-        with suppress(OSError, subprocess.CalledProcessError):
-            if holds():
-                return
-        time.sleep(pause)
-        pause = min(2 * pause, 0.1)
-    raise TimeoutError(what)
+    wait_until(holds, what=what, despite=(OSError, subprocess.CalledProcessError))
 
 
-def start_member(cleanup: ExitStack, althing: str, directory: Path) -> list[str]:
+def start_member(cleanup: ExitStack, althing: str) -> list[str]:
     """Returns the start of a command line for its clients."""
-    client, peer = f"http://127.0.0.1:{free_port()}", f"http://127.0.0.1:{free_port()}"
-    urls = {"listen-client": client, "advertise-client": client, "listen-peer": peer, "initial-advertise-peer": peer}
-    flags = [f"--{name}-urls={url}" for name, url in urls.items()]
-    start(cleanup, directory / "member.log", [althing, "serve", f"--data-dir={directory}/member", f"--initial-cluster=default={peer}", *flags])
-    command = [althing, f"--endpoints={client}"]
+    (member,) = cleanup.enter_context(Member.cluster(althing))
+    command = [althing, f"--endpoints={member.url}"]
     until("the member serves", lambda: subprocess.run([*command, "keyspace", "create", "system"], check=True, capture_output=True))
     until("it takes routes", lambda: subprocess.run([*command, "route", "list"], check=True, capture_output=True))
     return command

@@ -20,7 +20,8 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 
 import grpc
-from processes import free_port, start, start_member, until
+from processes import start, start_member, until
+from starter import free_port
 from websockets.sync.client import connect
 from websockets.sync.server import ServerConnection, serve
 
@@ -109,7 +110,7 @@ def successors(log: Path) -> list[int]:
 
 def main(cleanup: ExitStack, althing: str) -> None:
     directory = Path(cleanup.enter_context(tempfile.TemporaryDirectory()))
-    client, log, access = start_member(cleanup, althing, directory), directory / "gateway.log", directory / "access.log"
+    client, log, access = start_member(cleanup, althing), directory / "gateway.log", directory / "access.log"
     for name, port in start_backends(cleanup).items():
         subprocess.run([*client, "route", "add", name, f"--path=/{name}", f"--backends=127.0.0.1:{port}"], check=True, capture_output=True)
     flags = [f"--listen={ADDRESS}", f"--admin=127.0.0.1:{free_port()}", f"--data-dir={directory}/gateway", f"--access-log={access}"]

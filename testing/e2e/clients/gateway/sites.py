@@ -14,11 +14,13 @@ import tempfile
 import threading
 import time
 import urllib.request
-from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, suppress
+from contextlib import ExitStack
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
+
+from processes import until
+from starter import Member, free_port
 
 ALTHING, MODULES = (Path(argument).resolve() for argument in sys.argv[1:])
 SITES = ["shop.test", "blog.test"]
@@ -26,14 +28,7 @@ CERTIFICATE_SECONDS = 60
 RENEWALS = 2
 REQUIRED_CACHE_TESTS_MIN = 131
 CLEANUP = ExitStack()
-
-
-def free_ports(names: str) -> dict[str, int]:
-    with ExitStack() as held:
-        return {name: held.enter_context(socket.create_server(("127.0.0.1", 0))).getsockname()[1] for name in names.split()}
-
-
-PORT = free_ports("client peer http1 https1 http2 https2 ca ca_admin dns dns_admin front app origin")
+PORT = {name: free_port() for name in ["http1", "https1", "http2", "https2", "ca", "ca_admin", "dns", "dns_admin", "front", "app", "origin"]}
 AT = {name: f"127.0.0.1:{port}" for name, port in PORT.items()}
 
 
@@ -52,16 +47,6 @@ def start(name: str, program: str | Path, arguments: str, **variables: str) -> N
         process = subprocess.Popen([program, *arguments.split()], stdout=log, stderr=log, env=os.environ | variables)
     CLEANUP.enter_context(process)
     CLEANUP.callback(process.kill)
-
-
-def until(what: str, holds: Callable[[], object]) -> None:
-    deadline = time.monotonic() + 120
-    while time.monotonic() < deadline:
-        with suppress(OSError, subprocess.CalledProcessError):
-            if holds():
-                return
-        time.sleep(0.3)
-    raise TimeoutError(what)
 
 
 def althing(arguments: str) -> bytes:
@@ -96,13 +81,9 @@ def start_authority() -> ssl.SSLContext:
 def start_gateways() -> None:
     """One in a member and one alone. HAProxy deals the CA's challenges to both, by both versions of the PROXY protocol."""
     flags = f"--acme-directory=https://{AT['ca']}/dir --acme-ca-file=ca.crt --acme-email=ops@shop.test --proxy-protocol=127.0.0.2"
-    start(
-        "member",
-        ALTHING,
-        f"serve --data-dir=member --listen-client-urls=http://{AT['client']} --advertise-client-urls=http://{AT['client']} "
-        f"--listen-peer-urls=http://{AT['peer']} --initial-advertise-peer-urls=http://{AT['peer']} --allow-outbound=127.0.0.1 "
-        f"--listen=gateway={AT['http1']},gateway=tls://{AT['https1']} {flags.replace('--', '--gateway-')}",
-    )
+    own = f"--allow-outbound=127.0.0.1 --listen=gateway={AT['http1']},gateway=tls://{AT['https1']} {flags.replace('--', '--gateway-')}"
+    (member,) = CLEANUP.enter_context(Member.cluster(str(ALTHING), flags=own.split()))
+    AT["client"] = member.url
     until("the member serves", lambda: althing(f"service register app --address 127.0.0.1 --port {PORT['app']}"))
     listen = f"--listen={AT['http2']},tls://{AT['https2']}"
     start("gateway", ALTHING, f"gateway --endpoints={AT['client']} --allow-outbound=127.0.0.1 {listen} {flags}")

@@ -20,13 +20,13 @@ from servers import (
     consul,
     encode,
     etcd,
-    free_port,
     member,
     memcached,
     redis,
     wait_until,
     zookeeper,
 )
+from starter import free_port
 
 SECRET = "s3cret"
 EXIT_CODES = {"ready": 0, "failed": 1, "blocked": 3}

@@ -4,20 +4,20 @@ import base64
 import http.client
 import json
 import os
-import random
 import socket
 import struct
 import subprocess
 import tempfile
-import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
+import starter
+from starter import free_port
+
 Acl = tuple[int, str, str]
 OPEN: Acl = (31, "world", "anyone")
-taken_ports: set[int] = set()
 
 
 def program(name: str) -> str:
@@ -25,36 +25,18 @@ def program(name: str) -> str:
     return os.environ[name.upper().replace("-", "_")]
 
 
-def free_port() -> int:
-    """Above the ports of the test clusters, and below those that the kernel gives to outgoing connections."""
-    while True:
-        port = random.randrange(19_000, 20_000)
-        with socket.socket() as probe:
-            if port not in taken_ports and probe.connect_ex(("127.0.0.1", port)):
-                taken_ports.add(port)
-                return port
-
-
 def wait_until(condition: Callable[[], object], seconds: float = 90) -> None:
-    deadline = time.monotonic() + seconds
-    while True:
-        try:
-            if condition():
-                return
-        except (OSError, http.client.HTTPException, AssertionError):
-            pass
-        assert time.monotonic() < deadline, "waited too long"
-        time.sleep(0.05)
+    starter.wait_until(condition, seconds, despite=(OSError, http.client.HTTPException, AssertionError))
 
 
 @contextmanager
-def running(command: Sequence[str], files: dict[str, str] | None = None) -> Iterator[tuple[subprocess.Popen[bytes], Path]]:
+def running(command: Sequence[str], files: dict[str, str] | None = None) -> Iterator[Path]:
     with tempfile.TemporaryDirectory() as name, open(f"{name}/log", "w") as log:
         for file, text in (files or {}).items():
             Path(name, file).write_text(text)
         with subprocess.Popen(command, cwd=name, stdout=log, stderr=log) as process:
             try:
-                yield process, Path(name)
+                yield Path(name)
             finally:
                 process.kill()
 
@@ -216,15 +198,12 @@ class Zookeeper(Lines):
         assert self.pipeline(5, [buffer(path.encode()) + buffer(data) + struct.pack("!i", -1)]) == [0]
 
 
-def urls(client: int, peer: int) -> list[str]:
-    flags = [f"--{it}-client-urls=http://127.0.0.1:{client}" for it in ("listen", "advertise")]
-    return flags + [f"--{it}-peer-urls=http://127.0.0.1:{peer}" for it in ("listen", "initial-advertise")]
-
-
 @contextmanager
 def etcd(*flags: str) -> Iterator[Etcd]:
-    client, peer = Etcd(free_port()), free_port()
-    with running([program("etcd"), *urls(client.port, peer), f"--initial-cluster=default=http://127.0.0.1:{peer}", *flags]):
+    client, peer = Etcd(free_port()), f"http://127.0.0.1:{free_port()}"
+    urls = [f"--{it}-client-urls={client.source}" for it in ("listen", "advertise")]
+    urls += [f"--{it}-peer-urls={peer}" for it in ("listen", "initial-advertise")]
+    with running([program("etcd"), *urls, f"--initial-cluster=default={peer}", *flags]):
         wait_until(client.revision)
         yield client
 
@@ -251,7 +230,7 @@ def zookeeper(*properties: str) -> Iterator[Zookeeper]:
     settings = f"tickTime=2000\ndataDir=./data\nclientPort={port}\nclientPortAddress=127.0.0.1\nadmin.enableServer=false\nforceSync=no\n"
     java = ["java", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xmx600m", "-cp", os.environ["ZOOKEEPER_CLASS_PATH"]]
     main = ["org.apache.zookeeper.server.ZooKeeperServerMain", "./zoo.cfg"]
-    with running([*java, *(f"-D{it}" for it in properties), *main], {"zoo.cfg": settings}) as (_, directory):
+    with running([*java, *(f"-D{it}" for it in properties), *main], {"zoo.cfg": settings}) as directory:
         wait_until(lambda: Zookeeper(port))
         yield Zookeeper(port, directory / "data")
 
@@ -273,8 +252,8 @@ def althing(*words: str) -> subprocess.CompletedProcess[str]:
 class Member:
     """A cluster of one."""
 
-    def __init__(self, process: subprocess.Popen[bytes], port: int, ports: dict[str, int]) -> None:
-        self.process, self.ports = process, ports
+    def __init__(self, server: starter.Member) -> None:
+        self.process, self.ports, port = server.process, server.ports, server.client_port
         self.etcd, self.consul = Etcd(port), Consul(port)
         self.endpoints = f"--endpoints=127.0.0.1:{port}"
 
@@ -290,10 +269,8 @@ class Member:
 @contextmanager
 def member(*keyspaces: str) -> Iterator[Member]:
     """Has a port for each of these keyspaces."""
-    port, ports = free_port(), {name: free_port() for name in keyspaces}
-    command = [program("althing-server"), "serve", "--data-dir=data", *urls(port, free_port())]
-    with running(command + [f"--listen={name}=127.0.0.1:{it}" for name, it in ports.items()]) as (process, _):
-        started = Member(process, port, ports)
+    with starter.Member.cluster(program("althing-server"), listen=keyspaces) as (server,):
+        started = Member(server)
         wait_until(lambda: started.etcd.send("GET", "/readyz")[0] == 200)
 
         def are_ready() -> bool:

@@ -9,16 +9,17 @@ import hashlib
 import itertools
 import os
 import random
+import signal
 import socket
 import subprocess
 import sys
-import tempfile
 import time
 from collections.abc import Iterator
 from dataclasses import dataclass, replace
 from typing import Any
 
-from peers import Connection, Refusal, free_port, server, wait_until
+from member import Member, new_member
+from peers import Connection, Refusal, server
 
 USERS = ["ann", "bob"]
 PASSWORDS = ["one", "two", "three"]
@@ -80,52 +81,22 @@ class Login(Connection):
         self.input = self.socket.makefile("rb")
 
 
-class Member:
-    """One Althing member with authentication on."""
+class SecuredMember:
+    """Turns a member's authentication on, and keeps a connection of root to it."""
 
-    def __init__(self, program: str, directory: str) -> None:
-        ports: set[int] = set()
-        while len(ports) < 3:
-            ports.add(free_port())
-        self.port, client_port, peer_port = ports
-        client, peer = f"http://127.0.0.1:{client_port}", f"http://127.0.0.1:{peer_port}"
-        self.log = f"{directory}/log"
-        self.client = [program, "--endpoints", client]
-        self.command = [
-            *[program, "serve", "--name", "n1", "--data-dir", f"{directory}/data", "--bcrypt-cost", "4"],
-            *["--listen-client-urls", client, "--advertise-client-urls", client, "--initial-cluster", f"n1={peer}"],
-            *["--listen-peer-urls", peer, "--initial-advertise-peer-urls", peer, "--listen", f"redis=127.0.0.1:{self.port}"],
-        ]
-        self.spawn()
-
-    def spawn(self) -> None:
-        with open(self.log, "a") as log:
-            self.process = subprocess.Popen(self.command, stdout=log, stderr=log)
-
-    def answers(self, lines: list[str]) -> bool:
-        if self.process.poll() is not None:
-            with open(self.log) as log:
-                sys.exit(f"althing has ended:\n{log.read()[-2000:]}")
-        try:
-            self.root = Connection(self.port)
-            return not any(isinstance(reply, Refusal) for reply in self.root.pipeline(lines))
-        except (OSError, IndexError):
-            return False
-
-    def enable_authentication(self) -> None:
-        wait_until(lambda: self.answers(["del probe"]))
+    def __init__(self, member: Member) -> None:
+        self.member, self.port = member, member.port
         for line in ("upgrade finalize", "user add root:hidden", "user grant-role root root", "auth enable"):
-            subprocess.run([*self.client, *line.split()], check=True, stdout=subprocess.DEVNULL)
+            subprocess.run([member.program, "--endpoints", member.url, *line.split()], check=True, stdout=subprocess.DEVNULL)
+        self.log_in()
+
+    def log_in(self) -> None:
+        self.root = Connection(self.port)
         self.root.call("auth root hidden")
 
-    def kill(self) -> None:
-        self.process.kill()
-        self.process.wait()
-
     def restart(self) -> None:
-        self.kill()
-        self.spawn()
-        wait_until(lambda: self.answers(["auth root hidden", "del probe"]))
+        self.member.restart(signal.SIGKILL, "auth root hidden")
+        self.log_in()
 
 
 def commands_of(connection: Connection) -> dict[str, list[Any]]:
@@ -240,7 +211,7 @@ def expect_same(theirs: Any, ours: Any, replies: Any = "") -> None:
 class Comparison:
     """Runs sequences on both servers."""
 
-    def __init__(self, redis: Connection, member: Member) -> None:
+    def __init__(self, redis: Connection, member: SecuredMember) -> None:
         self.redis, self.member = redis, member
         self.sessions: dict[str, list[Connection]] = {}
         self.passwords: dict[str, str] = {}
@@ -368,15 +339,11 @@ def main() -> int:
     parser.add_argument("--seconds", type=float, default=10, help="no sequence begins after this time")
     arguments = parser.parse_args()
     os.environ["REDIS_SERVER"] = os.path.abspath(arguments.redis_server)
-    with tempfile.TemporaryDirectory() as directory, server("redis") as redis:
+    with server("redis") as redis:
         if not redis.info("redis_version").startswith("7.4."):
             parser.error(f"{arguments.redis_server} is not Redis 7.4")
-        member = Member(arguments.althing, directory)
-        try:
-            member.enable_authentication()
-            return campaign(Comparison(redis, member), arguments.seed, arguments.seconds)
-        finally:
-            member.kill()
+        with new_member(arguments.althing, "--bcrypt-cost=4") as member:
+            return campaign(Comparison(redis, SecuredMember(member)), arguments.seed, arguments.seconds)
 
 
 if __name__ == "__main__":

@@ -23,6 +23,8 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import TypeVar
 
+from starter import Member, free_port
+
 VALUE_SIZES = [1_000, 3_000, 400, 30_000, 8_000, 1_800]  # one for each phase
 TICKS_PER_SECOND = 5
 READS_PER_PHASE = 3  # times the keys that fit
@@ -150,11 +152,6 @@ def requests(cache_bytes: int, ticks_per_phase: int) -> Iterator[list[Item]]:
         hot += [(b"%d:%d" % (phase, number), size) for number in range(0, fitting, HOT_EVERY)]
 
 
-def free_ports(count: int) -> list[int]:
-    with contextlib.ExitStack() as held:
-        return [held.enter_context(socket.create_server(("127.0.0.1", 0))).getsockname()[1] for _ in range(count)]
-
-
 def connect(kind: type[C], port: int, command: bytes, expected: bytes) -> C:
     """Repeats `command` until the server is up and accepts it."""
     deadline = time.monotonic() + 120
@@ -174,9 +171,7 @@ class Machine:
         self.cleanup = cleanup
         self.directory = directory
 
-    def start(self, name: str, command: list[str], limit_bytes: int | None = None) -> subprocess.Popen[bytes]:
-        if limit_bytes is not None:
-            command = ["sh", "-c", 'echo $$ > "$0" && exec "$@"', str(self.cgroup(name, limit_bytes) / "cgroup.procs"), *command]
+    def start(self, name: str, command: list[str]) -> subprocess.Popen[bytes]:
         with (self.directory / f"{name}.log").open("wb") as log:
             process = subprocess.Popen(command, stdout=log, stderr=log, cwd=self.directory)
         self.cleanup.callback(process.wait)
@@ -194,24 +189,12 @@ class Machine:
 
     def cluster(self, althing: str, service: str, limit_bytes: int) -> tuple[list[subprocess.Popen[bytes]], list[int]]:
         """Three members, and the service's port on each."""
-        ports = free_ports(9)
-        names = [f"{service}{number}" for number in range(3)]
-        peers = [f"http://127.0.0.1:{port}" for port in ports[3:6]]
-        clients = [f"http://127.0.0.1:{port}" for port in ports[6:]]
-        members = []
-        for name, port, peer, client in zip(names, ports[:3], peers, clients, strict=True):
-            flags = {
-                "name": name,
-                "data-dir": name,
-                "initial-cluster": ",".join(map("{}={}".format, names, peers)),
-                "listen-peer-urls": peer,
-                "initial-advertise-peer-urls": peer,
-                "listen-client-urls": client,
-                "advertise-client-urls": client,
-                "listen": f"{service}=127.0.0.1:{port}",
-            }
-            members.append(self.start(name, [althing, "serve", *(f"--{flag}={value}" for flag, value in flags.items())], limit_bytes))
-        return members, ports[:3]
+
+        def limited(name: str) -> list[str]:
+            return ["sh", "-c", 'echo $$ > "$0" && exec "$@"', str(self.cgroup(f"{service}-{name}", limit_bytes) / "cgroup.procs")]
+
+        members = self.cleanup.enter_context(Member.cluster(althing, 3, listen=[service], launcher=limited))
+        return [it.process for it in members], [it.ports[service] for it in members]
 
 
 def start_caches(machine: Machine, options: argparse.Namespace) -> tuple[list[Cache], int]:
@@ -226,7 +209,7 @@ def start_caches(machine: Machine, options: argparse.Namespace) -> tuple[list[Ca
     time.sleep(1)  # until the members have measured the new keyspace
     share_mib = round(int(clients[0].info()[b"althing_memory_share"]) / MIB)
 
-    valkey_port, memcached_port = free_ports(2)
+    valkey_port, memcached_port = free_port(), free_port()
     flags = f"--bind 127.0.0.1 --port {valkey_port} --maxmemory {share_mib}mb --maxmemory-policy allkeys-lru --save".split()
     valkey = machine.start("valkey", [options.valkey, *flags, ""])
     memcached = machine.start("memcached", [options.memcached, *f"-u nobody -l 127.0.0.1 -p {memcached_port} -m {share_mib}".split()])

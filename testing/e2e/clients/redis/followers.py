@@ -12,7 +12,8 @@ from contextlib import ExitStack, closing
 
 from following import Cluster, assert_equal, catch_up, info, new_cluster, serves
 from grammar import NEWER, SPECIFIC, expand, templates
-from peers import Connection, Refusal, free_port, server, wait_until
+from peers import Connection, Refusal, server
+from starter import free_port, wait_until
 from steps import Generator
 
 # What the grammar leaves out, because two servers would answer differently, and what only newer servers know.
@@ -64,7 +65,7 @@ def under_faults(cluster: Cluster, followers: list[Connection], seed: int, round
                 write(cluster.ports[victim - 1], generate(-number, 50))
                 cluster.restart(victim)
             case 2:
-                cluster.run("move-leader", f"n{(cluster.leader() + 1) % size}", "--keyspace", "redis")
+                cluster.run("move-leader", cluster.members[(cluster.leader() + 1) % size].name, "--keyspace", "redis")
             case 3:
                 follower.call("client kill type master")
             case 4:
@@ -117,7 +118,7 @@ def holds_only_committed_writes(cluster: Cluster, followers: list[Connection]) -
     for member in range(len(cluster.ports)):
         cluster.kill(member)
     for member in others:
-        cluster.processes[member] = cluster.spawn(member)
+        cluster.members[member].start()
     wait_until(lambda: all(serves(cluster.ports[member]) for member in others))
     cluster.restart(leader)
     settle(followers)
@@ -191,7 +192,7 @@ def tools(cluster: Cluster, cli: str) -> None:
 
 def imports(cluster: Cluster, followers: list[Connection], cli: str) -> None:
     """The file has a value that is imported in parts."""
-    port, file = cluster.ports[0], str(cluster.directory / "dump.rdb")
+    port, file = cluster.ports[0], str(cluster.members[0].directory / "dump.rdb")
     write(port, [["setrange", "large", "3000000", "x"]])
     subprocess.run([cli, "-p", str(port), "--rdb", file], check=True, capture_output=True)
     write(port, [["flushall"], ["function", "flush"]])
@@ -254,7 +255,7 @@ def one_shard_each(cluster: Cluster, followers: list[Connection]) -> None:
 
     def lead(members: list[int]) -> None:
         for shard, member in enumerate(members):
-            cluster.run("move-leader", f"n{member}", "--keyspace", "second", "--shard", str(shard))
+            cluster.run("move-leader", cluster.members[member].name, "--keyspace", "second", "--shard", str(shard))
 
     def write_and_await(round_number: int) -> None:
         # The first key is in the first half of the slots, and the other in the second.

@@ -2,13 +2,12 @@
 
 import signal
 import subprocess
-import tempfile
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
-from pathlib import Path
 from typing import Any
 
-from peers import Connection, Refusal, free_port, wait_until
+from peers import Connection, Refusal
+from starter import Member, wait_until
 
 DATABASES = (0, 1, 2)
 
@@ -16,26 +15,12 @@ DATABASES = (0, 1, 2)
 class Cluster:
     """Members on the loopback interface, with the keyspace `redis`."""
 
-    def __init__(self, program: str, directory: Path, size: int) -> None:
-        ports: set[int] = set()
-        while len(ports) < 4 * size:
-            ports.add(free_port())
-        self.program = program
-        self.directory = directory
-        self.ports, self.second_ports, self.client_ports, self.peer_ports = (sorted(ports)[at::4] for at in range(4))
-        self.processes = [self.spawn(member) for member in range(size)]
-
-    def spawn(self, member: int) -> subprocess.Popen[bytes]:
-        peers = ",".join(f"n{it}=http://127.0.0.1:{port}" for it, port in enumerate(self.peer_ports))
-        command = [self.program, "serve", f"--name=n{member}", f"--data-dir={self.directory / str(member)}", f"--initial-cluster={peers}"]
-        command += [f"--listen=redis=127.0.0.1:{self.ports[member]}", f"--listen=second=127.0.0.1:{self.second_ports[member]}"]
-        command += [f"--{it}-client-urls=http://127.0.0.1:{self.client_ports[member]}" for it in ("listen", "advertise")]
-        command += [f"--{it}-peer-urls=http://127.0.0.1:{self.peer_ports[member]}" for it in ("listen", "initial-advertise")]
-        with (self.directory / f"{member}.log").open("a") as log:
-            return subprocess.Popen(command, stdout=log, stderr=log)
+    def __init__(self, members: list[Member]) -> None:
+        self.members = members
+        self.ports, self.second_ports = ([it.ports[name] for it in members] for name in ("redis", "second"))
 
     def command(self, *arguments: str) -> list[str]:
-        return [self.program, "--endpoints", ",".join(f"127.0.0.1:{port}" for port in self.client_ports), *arguments]
+        return [self.members[0].program, "--endpoints", ",".join(it.url for it in self.members), *arguments]
 
     def run(self, *arguments: str) -> str:
         done = subprocess.run(self.command(*arguments), capture_output=True, text=True, check=False)
@@ -43,16 +28,15 @@ class Cluster:
         return done.stdout
 
     def kill(self, member: int) -> None:
-        self.processes[member].kill()
-        self.processes[member].wait()
+        self.members[member].stop()
 
     def restart(self, member: int) -> None:
-        self.processes[member] = self.spawn(member)
+        self.members[member].start()
         wait_until(lambda: serves(self.ports[member]))
 
     def signal_others(self, member: int, how: signal.Signals) -> None:
-        for process in self.processes[:member] + self.processes[member + 1 :]:
-            process.send_signal(how)
+        for other in self.members[:member] + self.members[member + 1 :]:
+            other.process.send_signal(how)
 
     def leader(self) -> int:
         leaders: list[int] = []
@@ -67,18 +51,10 @@ class Cluster:
 
 @contextmanager
 def new_cluster(program: str, size: int) -> Iterator[Cluster]:
-    with tempfile.TemporaryDirectory() as directory:
-        cluster = Cluster(program, Path(directory), size)
-        try:
-            wait_until(lambda: all(map(serves, cluster.ports)))
-            yield cluster
-        except BaseException:
-            for log in sorted(Path(directory).glob("*.log")):
-                print(log.name, *log.read_text().splitlines()[-15:], sep="\n")
-            raise
-        finally:
-            for member in range(size):
-                cluster.kill(member)
+    with Member.cluster(program, size, listen=["redis", "second"]) as members:
+        cluster = Cluster(members)
+        wait_until(lambda: all(map(serves, cluster.ports)))
+        yield cluster
 
 
 def serves(port: int) -> bool:

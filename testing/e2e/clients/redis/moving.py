@@ -14,7 +14,8 @@ from contextlib import ExitStack
 from pathlib import Path
 
 from grammar import commands
-from peers import Connection, content, free_port, server, wait_until
+from peers import Connection, content, server
+from starter import free_port, wait_until
 
 PROGRAM, ENDPOINT, PLAIN_PORT, SHARDED_PORT = sys.argv[1:]
 BACKLOG = ("--repl-backlog-size", "64mb")

@@ -1,14 +1,14 @@
 """Current servers of Redis and Valkey on the loopback interface, for comparisons."""
 
 import os
-import random
 import socket
 import subprocess
 import tempfile
-import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Any, NamedTuple
+
+from starter import free_port, wait_until
 
 
 class Refusal(str):
@@ -72,24 +72,6 @@ class Connection:
 
     def info(self, name: str) -> str:
         return str(self.call("info").split(f"\n{name}:")[1].split()[0])
-
-
-def wait_until(condition: Callable[[], object], seconds: float = 120) -> None:
-    deadline = time.monotonic() + seconds
-    while not condition():
-        assert time.monotonic() < deadline, "waited too long"
-        time.sleep(0.02)
-
-
-def free_port() -> int:
-    """Above the ports of the test clusters, and below those that the kernel gives to outgoing connections."""
-    while True:
-        with socket.socket() as probe:
-            try:
-                probe.bind(("127.0.0.1", random.randrange(19_000, 20_000)))
-            except OSError:
-                continue
-            return int(probe.getsockname()[1])
 
 
 @contextmanager

@@ -10,7 +10,8 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 
 from following import Cluster, catch_up, info, new_cluster
-from peers import Connection, server, wait_until
+from peers import Connection, server
+from starter import wait_until
 
 SESSIONS = 200
 # Takes over only what a worker has held for far longer than the test lasts.

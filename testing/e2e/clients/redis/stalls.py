@@ -8,7 +8,8 @@ from contextlib import contextmanager
 from multiprocessing.connection import Connection as Pipe
 from pathlib import Path
 
-from peers import Connection, Refusal, server, wait_until
+from peers import Connection, Refusal, server
+from starter import wait_until
 
 KEYS = 2_000_000
 ELEMENTS = 500_000

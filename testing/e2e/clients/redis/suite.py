@@ -73,7 +73,7 @@ def judge(althing: str, source: Path, file: str) -> Tally:
     listed = {it.test: it for it in listed_differences() if it.file == file}
     with new_member(althing) as member:
         output = run(source, file, member.port, [test for test, it in listed.items() if it.is_left_out])
-        assert member.process.poll() is None, f"{file} ended the member:\n{member.log.read_text()[-4000:]}"
+        assert member.process.poll() is None, f"{file} ended the member"
     passed = len(re.findall(r"^\[ok]", output, re.MULTILINE))
     failures = re.findall(r"^\[(?:err|skip)]: (.*?)(?: in tests/\S+\n(.*))?$", output, re.MULTILINE)
     explained = [test for test, _ in failures if test in listed]

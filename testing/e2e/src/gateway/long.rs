@@ -101,7 +101,8 @@ pub(super) fn sites(althing: &Althing) -> anyhow::Result<()> {
     let script = tools::scripts_dir().join("clients/gateway/sites.py");
     println!(
         "{}",
-        tools::run(Command::new("python3").arg(script).arg(&althing.binary).arg(modules))?.trim_end()
+        tools::run(Command::new("python3").arg("-B").arg(script).arg(&althing.binary).arg(modules))?
+            .trim_end()
     );
     Ok(())
 }

@@ -1,0 +1,1 @@
+../clients/starter.py
