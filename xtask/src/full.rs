@@ -88,7 +88,7 @@ pub enum Part {
     Plug,
     /// Every service under faults and an upgrade for fifteen minutes, and a loss of writes that each checker must notice; needs root
     Nemesis,
-    /// Rolling upgrades from both releases under load, back, and finalized while members are killed
+    /// Rolling upgrades from both releases under load, back, finalized while members are killed, and with an archive and a mirror
     Upgrade,
     /// The failure and rebuild tests of a member, on the fallbacks for Linux-only calls
     Portable,
@@ -255,6 +255,7 @@ impl Part {
             Part::Upgrade => {
                 suite(&["rights", "--released", &released::build(released::LATEST)?])?;
                 suite(&["upgrade", "--released", &released::build(released::LATEST)?, "services", "etcd"])?;
+                suite(&["upgrade", "--released", &released::build(released::LATEST)?, "mirrored"])?;
                 suite(&["upgrade", "--released", &released::build(released::FIRST)?, "etcd"])
             }
             Part::Nemesis => {

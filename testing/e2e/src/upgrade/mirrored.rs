@@ -18,7 +18,9 @@ use super::balancer::Balancer;
 use super::loads::{self, Loads};
 
 const MEMBERS: usize = 3;
-const FLAGS: [&str; 2] = ["--election-timeout=2000", "--allow-outbound=127.0.0.1"];
+/// Without the last, a mirror that does not log in may not copy znodes.
+const FLAGS: [&str; 3] =
+    ["--election-timeout=2000", "--allow-outbound=127.0.0.1", "--allow-anonymous-backups"];
 const LADDER_PAUSE: Duration = Duration::from_millis(100);
 /// Restored beside the moment of each step. They may fall into a restart.
 const RANDOM_MOMENTS: usize = 3;
