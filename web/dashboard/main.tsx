@@ -8,8 +8,10 @@ import "./styles/pages.css";
 import "./styles/timelines.css";
 
 import { render } from "preact";
+import { spellControlsWhenRendering } from "../shared/text";
 import { restoreTheme } from "../shared/theme";
 import { App } from "./app";
 
 restoreTheme();
+spellControlsWhenRendering();
 render(<App />, document.getElementById("app") ?? document.body);

@@ -1,4 +1,5 @@
 import { render } from "preact";
+import { spellControlsWhenRendering } from "../shared/text";
 import { restoreTheme } from "../shared/theme";
 import "../shared/tokens.css";
 import "./styles/page.css";
@@ -9,6 +10,7 @@ import "./styles/panels.css";
 import { App } from "./views/App";
 
 restoreTheme();
+spellControlsWhenRendering();
 const root = document.getElementById("app");
 if (root) {
   render(<App />, root);

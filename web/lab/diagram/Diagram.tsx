@@ -2,6 +2,7 @@
 
 import { useLayoutEffect, useMemo, useRef, useState } from "preact/hooks";
 import { useTheme } from "../../shared/theme";
+import { useFocus } from "../focus";
 import type { Run } from "../model/run";
 import { formatTime } from "../model/time";
 import type { TraceEvent } from "../model/trace";
@@ -10,7 +11,7 @@ import type { Player } from "../usePlayer";
 import { drawFrame } from "./draw";
 import { readPalette } from "./palette";
 import { Pen } from "./pen";
-import { GUTTER, heightMin, layOut, pick, type Point } from "./scene";
+import { focusedArrows, GUTTER, heightMin, layOut, pick, type Point } from "./scene";
 
 interface Props {
   run: Run;
@@ -34,6 +35,10 @@ export function Diagram({ run, player, selected, onSelect }: Props) {
     () => layOut(run, window, view.hidden, width, height),
     [run, window.from, window.span, view.hidden, width, height],
   );
+  const now = view.position.time;
+  const highlights = useFocus();
+  const focused = useMemo(() => focusedArrows(scene, now, highlights), [scene, now, highlights]);
+  const highlighted = [...new Set(focused.values())].join(", ");
 
   useLayoutEffect(() => {
     const frame = canvas.current?.parentElement;
@@ -52,9 +57,9 @@ export function Diagram({ run, player, selected, onSelect }: Props) {
     const context = canvas.current?.getContext("2d", { alpha: false });
     if (context && width > GUTTER) {
       context.setTransform(context.canvas.width / width, 0, 0, context.canvas.height / height, 0, 0);
-      drawFrame(new Pen(context, palette), scene, view.position.time, selected);
+      drawFrame(new Pen(context, palette), scene, { now, selected, focused: [...focused.keys()] });
     }
-  }, [scene, palette, view.position.time, selected, devicePixelRatio]);
+  }, [scene, palette, now, selected, focused, devicePixelRatio]);
 
   const panBy = (pixels: number) => player.pan((pixels / (width - GUTTER)) * window.span);
   const onMove = (event: PointerEvent) => {
@@ -90,7 +95,7 @@ export function Diagram({ run, player, selected, onSelect }: Props) {
         class={hovered ? "is-over-event" : undefined}
         style={{ width: `${width}px`, height: `${height}px` }}
         role="img"
-        aria-label="Space-time diagram. The arrow keys step through its events."
+        aria-label={`Space-time diagram. The arrow keys step through its events.${highlighted && ` Highlighted: ${highlighted}`}`}
         width={Math.round(width * devicePixelRatio)}
         height={Math.round(height * devicePixelRatio)}
         onPointerDown={(event) => {

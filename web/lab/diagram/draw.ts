@@ -1,43 +1,56 @@
 // Draws one frame of the space-time diagram.
 
+import type { Message } from "../model/messages";
+import { isSuccess } from "../model/requests";
 import { isShown } from "../model/run";
 import { between, countWhile } from "../model/search";
 import { causesOf, type TraceEvent } from "../model/trace";
 import { drawAxis, drawBandLabels, drawFaults, drawLaneNames, drawLanes } from "./backdrop";
 import { drawMarks } from "./marks";
-import type { Pen } from "./pen";
+import type { Pen, TextStyle } from "./pen";
 import { AXIS, GUTTER, pointOf, type Arrow, type Point, type Scene } from "./scene";
 
 /** How many causes of the selected event are shown, here and in the inspector. */
 export const CAUSES_MAX = 8;
 /** With more arrows in view they get no heads and no names. */
 const DETAILED_ARROWS_MAX = 260;
-/** How far from the sender's lane an arrow's name stands: beyond the captions of marks. */
+/** How far from the sender's lane an arrow's name stands: beyond the captions of marks, if it then keeps clear of the next lane. */
 const NAME_DISTANCE = 30;
+const NAME_HEIGHT = 14;
+const FOCUS_WIDTH = 6;
 const DENSITY_BAR_WIDTH = 4;
 /** How many earlier requests may still be open at the left edge. */
 const OPERATIONS_LOOK_BACK = 200;
 
-export function drawFrame(pen: Pen, scene: Scene, now: number, selected: TraceEvent | undefined): void {
+/** What a frame draws attention to. */
+interface Emphasis {
+  now: number;
+  selected: TraceEvent | undefined;
+  /** The arrows that a guide points at. */
+  focused: Arrow[];
+}
+
+export function drawFrame(pen: Pen, scene: Scene, { now, selected, focused }: Emphasis): void {
   const { width, height, arrows } = scene;
   pen.box(0, 0, width, height, "surface");
   drawAxis(pen, scene);
   drawFaults(pen, scene);
   drawLanes(pen, scene);
   if (arrows) {
+    focused.forEach(({ start, end }) => pen.line(start, end, "focus", { width: FOCUS_WIDTH }));
     drawArrows(pen, arrows);
     drawEvents(pen, scene);
   } else {
     drawDensity(pen, scene);
   }
-  drawOperations(pen, scene);
-  if (arrows && arrows.length <= DETAILED_ARROWS_MAX) {
-    drawArrowNames(pen, arrows);
-  }
+  drawOperations(pen, scene, now);
+  const names = placeArrowNames(pen, scene, focused);
+  names.filter(({ isFocused }) => !isFocused).forEach((name) => drawArrowName(pen, name));
   drawBandLabels(pen, scene);
   drawMarks(pen, scene, now + 1, scene.to);
   drawNow(pen, scene, now);
   drawMarks(pen, scene, scene.from, now);
+  names.filter(({ isFocused }) => isFocused).forEach((name) => drawArrowName(pen, name));
   if (selected) {
     drawSelection(pen, scene, selected);
   }
@@ -59,27 +72,44 @@ function drawArrows(pen: Pen, arrows: Arrow[]): void {
   }
 }
 
-/** Names one arrow of each broadcast, where there is room. Rare kinds go first. */
-function drawArrowNames(pen: Pen, arrows: Arrow[]): void {
-  const style = { size: 10, align: "center" } as const;
-  const placed: (Point & { width: number; type: string })[] = [];
-  for (const layer of ["election", "request", "reply"] as const) {
-    for (const { message, start, end } of arrows.filter((arrow) => arrow.message.layer === layer && arrow.start.y !== arrow.end.y)) {
-      const part = Math.min(0.5, NAME_DISTANCE / Math.abs(end.y - start.y));
-      const at = { x: start.x + (end.x - start.x) * part, y: start.y + (end.y - start.y) * part };
-      const type = message.type.slice(0, 24);
-      const width = pen.measure(type, style) + 6;
-      const isCrowded = placed.some((other) => {
-        const gap = Math.abs(other.x - at.x) - (other.width + width) / 2;
-        return other.type === type ? gap < 30 : gap < 4 && Math.abs(other.y - at.y) < 14;
-      });
-      if (!isCrowded && at.x - width / 2 > GUTTER) {
-        placed.push({ ...at, width, type });
-        pen.box(at.x - width / 2, at.y - 7, width, 14, "surface", 0.88, 4);
-        pen.text(type, at, layer, style);
-      }
+interface ArrowName extends Point {
+  text: string;
+  width: number;
+  layer: Message["layer"];
+  isFocused: boolean;
+}
+
+/** Names one arrow of each broadcast, where there is room. The focused ones go first, and then the rare kinds. */
+function placeArrowNames(pen: Pen, { arrows = [], laneHeight }: Scene, focused: Arrow[]): ArrowName[] {
+  const layers = arrows.length <= DETAILED_ARROWS_MAX ? ["election", "request", "reply"] : [];
+  const others = layers.flatMap((layer) => arrows.filter(({ message }) => message.layer === layer));
+  const distance = laneHeight >= NAME_DISTANCE + NAME_HEIGHT ? NAME_DISTANCE : laneHeight / 2;
+  const placed: ArrowName[] = [];
+  for (const arrow of new Set([...focused, ...others].filter(({ start, end }) => start.y !== end.y))) {
+    const { message, start, end } = arrow;
+    const isFocused = focused.includes(arrow);
+    const part = Math.min(0.5, distance / Math.abs(end.y - start.y));
+    const at = { x: start.x + (end.x - start.x) * part, y: start.y + (end.y - start.y) * part };
+    const text = message.type.slice(0, 24);
+    const width = pen.measure(text, nameStyle(isFocused)) + 6;
+    const isCrowded = placed.some((other) => {
+      const gap = Math.abs(other.x - at.x) - (other.width + width) / 2;
+      return other.text === text ? gap < 30 : gap < 4 && Math.abs(other.y - at.y) < NAME_HEIGHT;
+    });
+    if (!isCrowded && at.x - width / 2 > GUTTER) {
+      placed.push({ ...at, text, width, layer: message.layer, isFocused });
     }
   }
+  return placed;
+}
+
+function drawArrowName(pen: Pen, { x, y, text, width, layer, isFocused }: ArrowName): void {
+  pen.box(x - width / 2, y - NAME_HEIGHT / 2, width, NAME_HEIGHT, isFocused ? "focus" : "surface", isFocused ? 1 : 0.88, 4);
+  pen.text(text, { x, y }, isFocused ? "text" : layer, nameStyle(isFocused));
+}
+
+function nameStyle(isFocused: boolean): TextStyle {
+  return { size: 10, align: "center", isBold: isFocused };
 }
 
 /** Events that are not the end of an arrow. */
@@ -108,17 +138,17 @@ function drawDensity(pen: Pen, { run, from, span, width, laneHeight, y }: Scene)
   }
 }
 
-/** Each request is a bar from its start to its answer. */
-function drawOperations(pen: Pen, { run, from, to, x, y, width }: Scene): void {
+/** Each request is a bar from its start to its answer. It has the colour of that answer only once it has come. */
+function drawOperations(pen: Pen, { run, from, to, x, y, width }: Scene, now: number): void {
   const middle = y(undefined);
   if (middle === undefined) {
     return;
   }
   const first = Math.max(0, countWhile(run.operations, (operation) => operation.time < from) - OPERATIONS_LOOK_BACK);
   const last = countWhile(run.operations, (operation) => operation.time <= to);
-  const drawnUpTo = { good: 0, bad: 0 };
+  const drawnUpTo = { good: 0, bad: 0, waiting: 0 };
   for (const { time, result } of run.operations.slice(first, last)) {
-    const color = result?.name === "ok" ? "good" : "bad";
+    const color = !result || result.time > now ? "waiting" : isSuccess(result, run.staleReads) ? "good" : "bad";
     const left = Math.max(x(time), GUTTER - 8);
     const right = Math.min(Math.max(x(result?.time ?? run.end), x(time) + 3), width + 8);
     if (right > left && right > drawnUpTo[color] + 1) {

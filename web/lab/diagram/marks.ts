@@ -11,6 +11,7 @@ import { AXIS, GUTTER, HEADROOM, pointOf, type Point, type Scene } from "./scene
 /** With more marks of a kind in view they are small, and have no captions. */
 const DETAILED_MARKS_MAX = 50;
 const CAPTIONED_LANE_HEIGHT_MIN = 30;
+const CAPTION_DISTANCE = 14.5;
 const CAPTION_STYLE = { size: 10, align: "center", isBold: true } as const;
 
 export function drawMarks(pen: Pen, scene: Scene, from: number, to: number): void {
@@ -64,7 +65,7 @@ function captionOf({ run }: Scene, event: TraceEvent): string {
     case "invoke":
       return requestText(event).slice(0, 24);
     case "return":
-      return event.node === undefined ? answerText(event).slice(0, 24) : "";
+      return event.node === undefined || event.name === "refused" ? answerText(event, run.staleReads).slice(0, 24) : "";
     default:
       return wordingOf(event, labelOf(run.lanes, event.peer))?.caption.slice(0, 24) ?? "";
   }
@@ -72,7 +73,7 @@ function captionOf({ run }: Scene, event: TraceEvent): string {
 
 /** Draws marks from left to right, and leaves out what would only cover its neighbour. */
 class Marker {
-  /** By the height of the lane. */
+  /** By their height in the picture. */
   private readonly captionsEnd = new Map<number, number>();
   private readonly lastSmall = new Map<number, number>();
 
@@ -86,7 +87,9 @@ class Marker {
     this.pen.dot(point, radius + 1.5, "surface");
     this.pen.dot(point, radius, color);
     if (caption !== "" && this.scene.laneHeight >= CAPTIONED_LANE_HEIGHT_MIN) {
-      this.caption(caption, point, color);
+      // A client's answer stands below the lane, where its request cannot crowd it out.
+      const isAnswer = event.kind === "return" && event.node === undefined;
+      this.caption(caption, { x: point.x, y: point.y + (isAnswer ? CAPTION_DISTANCE : -CAPTION_DISTANCE) }, color);
     }
     return point;
   }
@@ -105,8 +108,8 @@ class Marker {
     const left = Math.max(x - width / 2, GUTTER);
     if (left >= (this.captionsEnd.get(y) ?? 0)) {
       this.captionsEnd.set(y, left + width);
-      this.pen.box(left, y - 21, width, 12, "surface", 0.88, 4);
-      this.pen.text(text, { x: left + width / 2, y: y - 14.5 }, color, CAPTION_STYLE);
+      this.pen.box(left, y - 6.5, width, 12, "surface", 0.88, 4);
+      this.pen.text(text, { x: left + width / 2, y }, color, CAPTION_STYLE);
     }
   }
 }

@@ -9,6 +9,7 @@ const TOKENS = {
   line: "--border-strong",
   text: "--text",
   faint: "--text-muted",
+  focus: "--focus",
   plain: "--tone-plain",
   leader: "--tone-leader",
   waiting: "--tone-waiting",

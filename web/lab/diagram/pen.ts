@@ -1,5 +1,6 @@
 // Drawing primitives on a canvas, in the colours of the palette.
 
+import { spellControls } from "../../shared/text";
 import type { Palette } from "./palette";
 import type { Point } from "./scene";
 
@@ -85,12 +86,12 @@ export class Pen {
     this.setFont(style);
     this.context.globalAlpha = 1;
     this.context.fillStyle = this.palette[color];
-    this.context.fillText(text, x, y);
+    this.context.fillText(spellControls(text), x, y);
   }
 
   measure(text: string, style: TextStyle = {}): number {
     this.setFont(style);
-    return this.context.measureText(text).width;
+    return this.context.measureText(spellControls(text)).width;
   }
 
   private fill(color: Color, alpha: number, trace: (path: CanvasPath) => void): void {

@@ -1,5 +1,7 @@
 // What one frame of the space-time diagram shows, and where. Time runs from left to right, and each node has a lane.
 
+import type { Highlights } from "../focus";
+import { labelOf } from "../model/lanes";
 import { messagesBetween, type Message } from "../model/messages";
 import { isShown, type Layer, type Run } from "../model/run";
 import { between, countWhile } from "../model/search";
@@ -79,6 +81,19 @@ export function arrowOf({ x, y }: Scene, message: Message): Arrow | undefined {
   const part = message.isLost ? LOST_AT : 1;
   const start = { x: x(time), y: fromY };
   return { message, start, end: { x: start.x + (x(message.end) - start.x) * part, y: fromY + (toY - fromY) * part } };
+}
+
+/** The arrows sent up to `now` that a guide points at, each with the entry of the focus that names it. */
+export function focusedArrows({ run, arrows = [] }: Scene, now: number, highlights: Highlights): Map<Arrow, string> {
+  const focused = new Map<Arrow, string>();
+  for (const arrow of arrows) {
+    const { send, type } = arrow.message;
+    const entry = send.time <= now && highlights.message(labelOf(run.lanes, send.node), labelOf(run.lanes, send.peer), type);
+    if (entry) {
+      focused.set(arrow, entry);
+    }
+  }
+  return focused;
 }
 
 /** Where an event is drawn. Faults and violations, which have no lane, are at the top. */

@@ -1,5 +1,6 @@
 // A guide is an ordinary run with a text for some of its moments.
 
+import type { Focus } from "../focus";
 import type { Layer } from "../model/run";
 
 export interface Step {
@@ -10,6 +11,10 @@ export interface Step {
   /** The width of the diagram, in seconds. */
   span: number;
   hide?: Layer[];
+  /** What the text is about. */
+  focus: Focus;
+  /** The same in the second run, if the guide has one. */
+  versusFocus?: Focus;
 }
 
 export interface Guide {

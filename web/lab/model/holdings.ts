@@ -2,12 +2,13 @@
 
 import type { Moment } from "./interventions";
 import type { Lane } from "./lanes";
-import { observedBy, valueAt } from "./observations";
+import { valueAt, type Entry } from "./observations";
+import { HASHED_KEYS, hasReplicas, hasWholeTrees, replicasAt } from "./replicas";
 import type { Run } from "./run";
 import { countWhile } from "./search";
 import { wordingOf } from "./services";
 import { stateAt, type Tone } from "./states";
-import { epochText } from "./terms";
+import { committedWord, epochText } from "./terms";
 import { field, type TraceEvent } from "./trace";
 
 export interface Cell {
@@ -18,6 +19,8 @@ export interface Cell {
   colour: Tone | number;
   /** Whether it is committed, decided, or declared dead. */
   isFinal: boolean;
+  /** Whether it is a command that had no effect. */
+  isRefused?: boolean;
 }
 
 export interface Holdings {
@@ -28,13 +31,15 @@ export interface Holdings {
 }
 
 /** The least width of a cell, in pixels. */
-const SLOT_WIDTH = 122;
+const SLOT_WIDTH = 132;
+/** For guarded writes, and for the batches of PBFT. */
+const WIDE_SLOT_WIDTH = 190;
 const RECORD_WIDTH = 122;
 const MEMBER_WIDTH = 76;
-const VERSION_WIDTH = 96;
+const VERSION_WIDTH = 104;
 
-/** The keys whose Merkle hashes a trace has. */
-const HASHED_KEYS = ["cart", "a", "b"];
+/** The different batches that one slot has in one epoch take these colours in turn. */
+const CONFLICT_TONES: Tone[] = ["hostile", "waiting"];
 
 const WORDS_OF_VALUE = new Map([
   ["noop", "an empty entry"],
@@ -43,17 +48,22 @@ const WORDS_OF_VALUE = new Map([
   ["lost", "a damaged record"],
 ]);
 
+const WORDS_OF_RECORD = new Map([
+  ["Done(Commit)", "Committed"],
+  ["Done(Abort)", "Aborted"],
+]);
+
 /** As much as fits into `width` pixels. Missing if the protocol holds none of these. */
 export function holdingsAt(moment: Moment, width: number): Holdings | undefined {
   const { run } = moment;
   const columns = (cellWidth: number) => Math.max(1, Math.floor(width / cellWidth));
   if ([...run.observed.values()].some(({ bounds }) => bounds.length > 0)) {
-    return logs(moment, columns(SLOT_WIDTH));
+    return logs(moment, columns(run.lock.queues.length > 0 || run.header.protocol === "pbft" ? WIDE_SLOT_WIDTH : SLOT_WIDTH));
   }
   if (run.header.protocol === "swim") {
     return memberLists(moment, columns(MEMBER_WIDTH));
   }
-  if ([...run.observed.values()].some(({ replica }) => replica.length > 0)) {
+  if (hasReplicas(run)) {
     return replicas(moment, columns(VERSION_WIDTH));
   }
   if (run.header.protocol === "saga") {
@@ -75,9 +85,13 @@ function logs(moment: Moment, columns: number): Holdings {
   const end = Math.max(columns, ...[...observed.values()].map(({ bounds }) => valueAt(bounds, moment)?.last ?? 0));
   const start = end - columns + 1;
   const slots = Array.from({ length: columns }, (_, offset) => start + offset);
-  const row = ({ id }: Lane) => {
+  const entryOf = (id: string, slot: number) => {
     const node = observed.get(id);
-    const { first = 1, last = 0, committed = 0 } = valueAt(node?.bounds, moment) ?? {};
+    return slot <= (valueAt(node?.bounds, moment)?.last ?? 0) ? valueAt(node?.slots.get(slot), moment) : undefined;
+  };
+  const copies = new Map(slots.map((slot) => [slot, [...observed.keys()].flatMap((id) => entryOf(id, slot) ?? [])]));
+  const row = ({ id }: Lane) => {
+    const { first = 1, last = 0, committed = 0 } = valueAt(observed.get(id)?.bounds, moment) ?? {};
     if (last < start) {
       return last === 0 ? "empty" : `← ends at slot ${last}`;
     }
@@ -85,19 +99,50 @@ function logs(moment: Moment, columns: number): Holdings {
       if (slot < first) {
         return { text: "", note: "ckpt", description: `slot ${slot}: in a checkpoint`, colour: "plain", isFinal: true };
       }
-      const entry = slot <= last ? valueAt(node?.slots.get(slot), moment) : undefined;
-      if (!entry) {
-        return undefined;
-      }
-      const epoch = epochText(header.protocol, String(entry.epoch));
-      const isFinal = slot <= committed;
-      const parts = [entry.commands ?? WORDS_OF_VALUE.get(entry.value) ?? `commands ${entry.value}`, epoch, isFinal ? "committed" : "pending"];
-      const colour = entry.epoch || (entry.value === "lost" ? "bad" : "plain");
-      return { text: epoch.split(" ")[1] ?? "", note: entry.commands ?? entry.value, description: `slot ${slot}: ${parts.filter(Boolean).join(", ")}`, colour, isFinal };
+      const entry = entryOf(id, slot);
+      return entry && logCell(moment, { slot, entry, isCommitted: slot <= committed, copies: copies.get(slot) ?? [] });
     });
   };
   const [epochWord] = epochText(header.protocol, "1").split(" ");
-  return { legend: `Log: each slot's ${epochWord} and command. Filled once the node knows that it is committed.`, headings: slots.map(String), row };
+  const legend = `Log: each slot's ${epochWord} and command. Filled once the node knows that it is ${committedWord(header.protocol)}.`;
+  return { legend, headings: slots.map(String), row };
+}
+
+interface LogSlot {
+  slot: number;
+  entry: Entry;
+  isCommitted: boolean;
+  /** What all nodes hold in this slot. */
+  copies: Entry[];
+}
+
+function logCell({ run, cursor }: Moment, { slot, entry, isCommitted, copies }: LogSlot): Cell {
+  const { protocol } = run.header;
+  const epoch = epochText(protocol, String(entry.epoch));
+  const content = entry.commands ?? WORDS_OF_VALUE.get(entry.value) ?? `commands ${entry.value}`;
+  const cell: Cell = {
+    text: epoch.split(" ")[1] ?? "",
+    note: entry.commands ?? entry.value,
+    description: `slot ${slot}: ${[content, epoch, isCommitted ? committedWord(protocol) : "pending"].filter(Boolean).join(", ")}`,
+    colour: entry.epoch || (entry.value === "lost" ? "bad" : "plain"),
+    isFinal: isCommitted,
+  };
+  if (isCommitted && (run.lock.refusals.get(slot)?.index ?? Infinity) < cursor) {
+    return { ...cell, text: "refused", description: `${cell.description}, refused`, colour: "bad", isRefused: true };
+  }
+  const ofEpoch = copies.filter((copy) => copy.epoch === entry.epoch && entry.epoch > 0);
+  const batches = [...new Set(ofEpoch.map(({ value }) => value))];
+  // Elsewhere, two leaders may share the number of an epoch.
+  if (batches.length < 2 || protocol !== "pbft") {
+    return cell;
+  }
+  const hasLookalike = ofEpoch.some(({ value, commands }) => value !== entry.value && commands !== undefined && commands === entry.commands);
+  return {
+    ...cell,
+    note: hasLookalike ? `${cell.note} ${entry.value}` : cell.note,
+    description: `${cell.description}, batch ${entry.value} of ${batches.length} for this slot`,
+    colour: CONFLICT_TONES[batches.indexOf(entry.value) % CONFLICT_TONES.length] ?? "hostile",
+  };
 }
 
 function journals(moment: Moment, columns: number): Holdings {
@@ -105,7 +150,8 @@ function journals(moment: Moment, columns: number): Holdings {
     const outcome = /Commit|Abort/.exec(name.startsWith("Pre") ? "" : name)?.[0];
     const stage = name === "Prepared" && body.accepted === "Commit" ? "PreCommitted" : name;
     const colour = outcome ? (outcome === "Commit" ? "good" : "bad") : name.startsWith("Pre") ? "waiting" : "plain";
-    return { text: `T${operation}`, note: stage.replace(/\W.*/, ""), description: `T${operation}: ${stage}`, colour, isFinal: outcome !== undefined };
+    const note = WORDS_OF_RECORD.get(stage) ?? stage.replace(/\W.*/, "");
+    return { text: `T${operation}`, note, description: `T${operation}: ${stage}`, colour, isFinal: outcome !== undefined };
   };
   const row = (lane: Lane) => recordsAt(moment, lane).filter(({ kind }) => kind !== "restart").slice(-columns).map(cell);
   return { legend: "Log: the last records that each node wrote. Green commits, and red aborts.", headings: Array<string>(columns).fill(""), row };
@@ -120,31 +166,21 @@ function sagaJournals(moment: Moment, columns: number): Holdings {
   return { legend: "What the coordinator has recorded and each service has done, oldest first.", headings: Array<string>(columns).fill(""), row };
 }
 
-/** A hash is marked while two replicas that have the key disagree on it. */
+/** With the hashes of the leaves, unless the whole trees can be drawn. */
 function replicas(moment: Moment, columns: number): Holdings {
-  const { lanes, observed } = moment.run;
-  const states = new Map([...lanes.keys()].map((id) => [id, observedBy(observed.get(id)?.replica, moment).at(-1)]));
-  const hashOf = (state: TraceEvent | undefined, key: string) => pairsOf(state?.body.hashes).find(([name]) => name === key)?.[1] ?? "";
-  const headings = ["cart", "its version vector", ...HASHED_KEYS.map((key) => `hash for ${key}`)].slice(0, columns);
-  const row = ({ id }: Lane) => {
-    const state = states.get(id);
-    const values = state ? field(state, "values").replaceAll(" ", " and ") : "";
-    const vector = pairsOf(state?.body.vector).map((pair) => pair.join(":")).join(" ");
-    const hashes = HASHED_KEYS.map((key): [string, Tone] => {
-      const all = new Set([...states.values()].map((other) => hashOf(other, key)).filter(Boolean));
-      return [hashOf(state, key), all.size > 1 ? "bad" : "good"];
-    });
-    const contents: [string, Tone][] = [[values, values.includes(" ") ? "waiting" : "plain"], [vector, "plain"], ...hashes];
-    return contents.slice(0, columns).map(([note, colour], column): Cell | undefined =>
+  const held = replicasAt(moment);
+  const hashed = hasWholeTrees(moment.run) ? [] : HASHED_KEYS;
+  const headings = ["cart", "its version vector", ...hashed.map((key) => `hash for ${key}`)].slice(0, columns);
+  const row = (lane: Lane) => {
+    const { values = [], vector = "", leaves = [] } = held.get(lane) ?? {};
+    const hashes = leaves.map(({ hash, differs }): [string, Tone] => [hash, differs ? "bad" : "good"]);
+    const contents: [string, Tone][] = [[values.join(" and "), values.length > 1 ? "waiting" : "plain"], [vector, "plain"], ...hashes];
+    return contents.slice(0, headings.length).map(([note, colour], column): Cell | undefined =>
       note === "" ? undefined : { text: "", note, description: `${headings[column]}: ${note}`, colour, isFinal: true },
     );
   };
-  return { legend: "A hash is that of the key's leaf in the Merkle tree. It is red while the replicas differ.", headings, row };
-}
-
-function pairsOf(value: unknown): [string, string][] {
-  const entries = typeof value === "object" && value !== null ? Object.entries(value) : [];
-  return entries.map(([name, item]) => [name, typeof item === "string" ? item : JSON.stringify(item)]);
+  const legend = hashed.length > 0 ? "A hash is that of the key's leaf in the Merkle tree. It is red while the replicas differ." : "What each node holds of the key cart.";
+  return { legend, headings, row };
 }
 
 /** Where not all members fit, those in doubt are shown first. */

@@ -1,6 +1,7 @@
 // Pairs each send with its delivery or loss, and sorts messages into the layers of the diagram.
 
 import { countWhile } from "./search";
+import { messageName } from "./terms";
 import { MILLISECOND } from "./time";
 import { field, type Trace, type TraceEvent } from "./trace";
 
@@ -8,6 +9,7 @@ export const MESSAGE_LAYERS = ["election", "request", "reply", "background"] as 
 export type MessageLayer = (typeof MESSAGE_LAYERS)[number];
 
 export interface Message {
+  /** In the words of its protocol. */
   type: string;
   layer: MessageLayer;
   send: TraceEvent;
@@ -53,7 +55,8 @@ export function pairMessages({ header, events }: Trace): Messages {
       const type = typeOf(event);
       const layer = layers.get(type) ?? layerOf(type, header.protocol);
       layers.set(type, layer);
-      const message = { type, layer, send: event, outcome: undefined, isLost: false, end: event.time };
+      const name = messageName(header.protocol, type, field(event, "text"));
+      const message = { type: name, layer, send: event, outcome: undefined, isLost: false, end: event.time };
       all.push(message);
       byNumber.set(event.message, message);
     } else if (known && isOutcomeOf(event, known)) {

@@ -7,6 +7,7 @@ import { findLanes, type Lane } from "./lanes";
 import { findLock, type LockHistory } from "./locks";
 import { MESSAGE_LAYERS, pairMessages, type Messages } from "./messages";
 import { indexObservations, type Observed } from "./observations";
+import { findOperations, findRequests, findStaleReads, type Operation } from "./requests";
 import { findRounds, type Round } from "./rounds";
 import { faultsOf, statementsOf, type Fault } from "./schedule";
 import { clamp, countWhile } from "./search";
@@ -26,13 +27,6 @@ export interface About {
   warnings: string[];
 }
 
-/** A client's request. `time` is its start. */
-export interface Operation {
-  time: number;
-  invoke: TraceEvent;
-  result: TraceEvent | undefined;
-}
-
 export interface Run extends Trace {
   /** Missing for a trace file. */
   about: About | undefined;
@@ -43,8 +37,10 @@ export interface Run extends Trace {
   records: Map<string, TraceEvent[]>;
   messages: Messages;
   operations: Operation[];
-  /** The operations that the schedule has asked for. */
+  /** The operations and transactions that the schedule has asked for. */
   requests: Operation[];
+  /** Their answers that returned an old value. */
+  staleReads: Set<TraceEvent>;
   lock: LockHistory;
   /** Of a load balancer. */
   rounds: Round[];
@@ -76,6 +72,9 @@ export function buildRun(trace: Trace, sha256: string, about?: About): Run {
   const recorded = header.options.schedule;
   const end = Math.max(events.at(-1)?.time ?? 0, MILLISECOND);
   const operations = findOperations(events);
+  const requests = findRequests(events, operations);
+  const staleReads = findStaleReads(operations, requests);
+  const observed = indexObservations(trace.observations);
   const derived = {
     ...trace,
     lanes,
@@ -89,16 +88,17 @@ export function buildRun(trace: Trace, sha256: string, about?: About): Run {
     about,
     sha256,
     end,
-    observed: indexObservations(trace.observations),
+    observed,
     records: findRecords(lanes),
     cuts: findCuts(derived),
     operations,
-    requests: operations.filter(({ invoke }) => invoke.body.scheduled === true),
-    lock: findLock(trace),
+    requests,
+    staleReads,
+    lock: findLock(trace, lanes, observed),
     rounds: findRounds(trace),
     outcomes: events.filter(isOutcome),
     blocks: findBlocks(events),
-    notes: findNotes(events),
+    notes: findNotes(events, staleReads),
     violation: events.find((event) => event.kind === "violation"),
   };
 }
@@ -150,17 +150,4 @@ function findFaultPhaseEnd({ header, events }: Trace): number | undefined {
     return Math.round(Number(seconds) * SECOND);
   }
   return events.find((event) => event.kind === "net" && event.name === "heal")?.time;
-}
-
-function findOperations(events: TraceEvent[]): Operation[] {
-  const operations = new Map<number | undefined, Operation>();
-  for (const event of events.filter((event) => event.node === undefined)) {
-    const known = operations.get(event.operation);
-    if (event.kind === "invoke" && !known) {
-      operations.set(event.operation, { time: event.time, invoke: event, result: undefined });
-    } else if (event.kind === "return" && known) {
-      known.result = event;
-    }
-  }
-  return [...operations.values()];
 }

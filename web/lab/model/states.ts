@@ -11,6 +11,7 @@ export type Tone = "plain" | "leader" | "waiting" | "good" | "bad" | "hostile";
 
 export interface NodeState {
   status: "off" | "up" | "down" | "paused";
+  /** As the trace calls it. `roleName` has the protocol's own word. */
   role: string;
   /** The term, view or ballot of the role, if it has one. */
   epoch: string;
@@ -46,7 +47,6 @@ const OFF: NodeState = { status: "off", role: "", epoch: "", detail: "", detailT
 
 const TONE_OF_ROLE = new Map<string, Tone>([
   ["leader", "leader"],
-  ["primary", "leader"],
   ["coordinator", "leader"],
   ["seller", "leader"],
   ["gateway", "leader"],
@@ -73,7 +73,7 @@ export function recordHistories(trace: Trace, lanes: Map<string, Lane>): Map<str
         changes.push({ index: event.index, time: event.time, state });
       }
     }
-    return { changes, bands: bandsOf(changes) };
+    return { changes, bands: bandsOf(changes, trace.header.protocol) };
   };
   return new Map([...lanes.values()].map((lane) => [lane.id, historyOf(lane)]));
 }
@@ -107,12 +107,12 @@ export function toneOf(state: NodeState): Tone {
   return TONE_OF_ROLE.get(state.role) ?? (state.isPrepared ? "waiting" : "plain");
 }
 
-function bandsOf(changes: Change[]): Band[] {
+function bandsOf(changes: Change[], protocol: string): Band[] {
   const bands: Band[] = [];
   for (const { time, state } of changes) {
     const isBlocked = state.isPrepared && state.status === "up";
     const tone = isBlocked ? "waiting" : toneOf(state);
-    const role = tone === "plain" ? "" : state.role;
+    const role = tone === "plain" ? "" : roleName(protocol, state.role);
     const label = state.status === "up" ? (isBlocked ? "prepared" : role) : state.status;
     if (bands.at(-1)?.label !== label) {
       bands.push({ time, tone, label, status: state.status });
@@ -150,7 +150,7 @@ class Tracker {
       case "resume":
         return { status: "up" };
       case "role":
-        return { role: roleName(this.protocol, event.name), epoch: field(event, "epoch") };
+        return { role: event.name, epoch: field(event, "epoch") };
       case "apply":
         return this.protocol === "locks" ? undefined : { detail: `applied ${field(event, "upto")}` };
       case "state":

@@ -2,9 +2,10 @@
 
 import { labelOf, type Lane } from "./lanes";
 import type { Messages } from "./messages";
+import { isSuccess } from "./requests";
 import { wordingOf } from "./services";
 import type { Tone } from "./states";
-import { epochText, roleName } from "./terms";
+import { roleAction } from "./terms";
 import { field, type Header, type TraceEvent } from "./trace";
 
 /** An event that the narration mentions. */
@@ -18,6 +19,7 @@ interface Context {
   header: Header;
   lanes: Map<string, Lane>;
   messages: Messages;
+  staleReads: Set<TraceEvent>;
 }
 
 const ATTACK_STEPS = new Map([
@@ -28,10 +30,16 @@ const ATTACK_STEPS = new Map([
   ["payment-reversed", "loses the payment: the coin was spent twice"],
 ]);
 
+const ANSWERS = new Map([
+  ["unknown", "no answer"],
+  ["Commit", "committed"],
+  ["Abort", "aborted"],
+]);
+
 const CLIENT_OUTCOMES = new Map([
   ["ok", "succeeds"],
   ["refused", "is refused"],
-  ["unknown", "times out; its outcome is unknown"],
+  ["unknown", "gets no answer; its outcome is unknown"],
 ]);
 
 /** One sentence about an event, without a full stop. */
@@ -55,7 +63,7 @@ export function describe(event: TraceEvent, context: Context): string {
     case "dup":
       return describeMessage(event, context);
     case "role":
-      return describeRole(node, roleName(context.header.protocol, name), epochText(context.header.protocol, field(event, "epoch")));
+      return `${node} ${roleAction(context.header.protocol, name, field(event, "epoch"))}`;
     case "state":
       return describeState(event, context);
     case "apply":
@@ -104,16 +112,20 @@ export function describeFault(text: string): string {
 
 /** What an `invoke` asks, such as `put cart=milk`. Empty if the trace does not say. */
 export function requestText(invoke: TraceEvent): string {
+  if (invoke.name === "transaction") {
+    return `transaction T${invoke.operation}`;
+  }
   const [key, value] = [field(invoke, "key"), field(invoke, "value")];
   return key && `${invoke.name} ${key}${value && `=${value}`}`;
 }
 
 /** What a `return` answers: the values that were read, or else the outcome. */
-export function answerText(result: TraceEvent): string {
+export function answerText(result: TraceEvent, staleReads: Set<TraceEvent>): string {
   if ("values" in result.body) {
-    return field(result, "values").replaceAll(" ", " and ") || "nothing";
+    const values = field(result, "values").replaceAll(" ", " and ") || "nothing";
+    return staleReads.has(result) ? `${values} (stale)` : values;
   }
-  return result.name === "unknown" ? "timed out" : result.name;
+  return ANSWERS.get(result.name) ?? result.name;
 }
 
 export function isRequest(statement: string): boolean {
@@ -141,13 +153,6 @@ function describeBlock(node: string, event: TraceEvent): string {
   return `${node} mines block ${field(event, "height")}${where}${holds && `, with the ${holds}`}`;
 }
 
-function describeRole(node: string, role: string, epoch: string): string {
-  if (role === "precandidate") {
-    return `${node} has no leader and asks for support`;
-  }
-  return `${node} becomes ${role}${epoch && ` in ${epoch}`}`;
-}
-
 function describeState(event: TraceEvent, { lanes }: Context): string {
   const node = labelOf(lanes, event.node);
   if (event.peer !== undefined) {
@@ -160,23 +165,23 @@ function describeState(event: TraceEvent, { lanes }: Context): string {
   return height === "" ? `${node} changes its state` : `${node} extends its chain to height ${height}`;
 }
 
-function describeOperation(event: TraceEvent, { lanes }: Context): string {
+function describeOperation(event: TraceEvent, { lanes, staleReads }: Context): string {
   const { kind, name, node, peer, operation } = event;
   if (node === undefined) {
     const request = requestText(event);
     if (kind === "invoke") {
       return `A client sends request ${operation} to ${labelOf(lanes, peer)}${request && `: ${request}`}`;
     }
-    return `Request ${operation} ${"values" in event.body ? `reads ${answerText(event)}` : (CLIENT_OUTCOMES.get(name) ?? name)}`;
+    return `Request ${operation} ${"values" in event.body ? `reads ${answerText(event, staleReads)}` : (CLIENT_OUTCOMES.get(name) ?? name)}`;
   }
   if (kind === "invoke") {
-    return `${labelOf(lanes, node)} begins ${name === "transaction" ? `transaction T${operation}` : `a request: ${name}`}`;
+    return `${labelOf(lanes, node)} begins ${name === "transaction" ? requestText(event) : `a request: ${name}`}`;
   }
   const outcome = name === "Commit" || name === "Abort" ? `T${operation} ${name.toLowerCase()}s` : name;
   return `${labelOf(lanes, node)} answers the client: ${outcome}`;
 }
 
-export function findNotes(events: TraceEvent[]): Note[] {
+export function findNotes(events: TraceEvent[], staleReads: Set<TraceEvent>): Note[] {
   const notes: Note[] = [];
   /** What each node last said about itself or a peer, so that only changes are mentioned. */
   const lastSaid = new Map<string, string>();
@@ -191,8 +196,8 @@ export function findNotes(events: TraceEvent[]): Note[] {
       previous = lastSaid.get(subject);
       lastSaid.set(subject, event.name);
     }
-    const isScheduled = event.node === undefined && scheduled.has(event.operation);
-    const tone = isScheduled ? requestTone(event) : noteTone(event, previous);
+    const isScheduled = (event.node === undefined || event.kind === "invoke") && scheduled.has(event.operation);
+    const tone = isScheduled ? requestTone(event, staleReads) : noteTone(event, previous);
     if (tone) {
       notes.push({ event, time: event.time, tone });
     }
@@ -200,8 +205,8 @@ export function findNotes(events: TraceEvent[]): Note[] {
   return notes;
 }
 
-function requestTone({ kind, name }: TraceEvent): Tone {
-  return kind === "invoke" ? "plain" : name === "ok" ? "good" : "bad";
+function requestTone(event: TraceEvent, staleReads: Set<TraceEvent>): Tone {
+  return event.kind === "invoke" ? "plain" : isSuccess(event, staleReads) ? "good" : "bad";
 }
 
 function noteTone(event: TraceEvent, previous: string | undefined): Tone | undefined {
@@ -225,7 +230,7 @@ function noteTone(event: TraceEvent, previous: string | undefined): Tone | undef
       }
       return name === "tip" ? undefined : name === "dead" ? "bad" : "waiting";
     case "return":
-      return node === undefined || !/^(Commit|Abort)$/.test(name) ? undefined : name === "Commit" ? "good" : "bad";
+      return node === undefined || !/^(Commit|Abort|refused)$/.test(name) ? undefined : name === "Commit" ? "good" : "bad";
     case "x.block":
       return name === "withheld" ? "hostile" : "plain";
     case "x.attack":

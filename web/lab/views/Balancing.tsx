@@ -1,5 +1,6 @@
 // The last finished round of a balancer: its hash ring, and where each policy sent the same users.
 
+import { useFocus } from "../focus";
 import type { Moment } from "../model/interventions";
 import type { PolicyResult, Round } from "../model/rounds";
 import { countWhile } from "../model/search";
@@ -47,8 +48,9 @@ export function Balancing({ moment: { run, time, cursor } }: { moment: Moment })
 }
 
 function PolicyRow({ policy, backends }: { policy: PolicyResult; backends: number[] }) {
+  const { item } = useFocus();
   return (
-    <tr class={policy.name === "ring" ? "is-drawn" : undefined}>
+    <tr class={policy.name === "ring" ? "is-drawn" : undefined} data-focus={item(`policy ${policy.name}`)}>
       <th scope="row">{policy.name}</th>
       <td>
         <div class="users">

@@ -1,5 +1,6 @@
 // The newest blocks of a proof-of-work run, with the nodes under the block that each holds to be the tip.
 
+import { useFocus } from "../focus";
 import { ROWS_MAX, type Block } from "../model/blocks";
 import type { Moment } from "../model/interventions";
 import { stateAt } from "../model/states";
@@ -11,6 +12,7 @@ const STEP_Y = 50;
 const BLOCK = { width: 84, height: 26 };
 
 export function BlockTree({ moment: { run, cursor }, onSelect }: { moment: Moment; onSelect: (event: TraceEvent) => void }) {
+  const { item } = useFocus();
   const mined = [...run.blocks.values()].filter((block) => block.event.index < cursor);
   const top = mined.reduce((top, block) => Math.max(top, block.height), 0);
   const lowest = Math.max(1, top - HEIGHTS_SHOWN + 1);
@@ -33,8 +35,9 @@ export function BlockTree({ moment: { run, cursor }, onSelect }: { moment: Momen
           const parentX = x - STEP_X + BLOCK.width;
           const holders = lanes.filter((lane) => tipOf(lane.id) === block.hash).map((lane) => lane.label);
           const classes = ["block", best.has(block) && "is-best", block.isWithheld && "is-withheld"];
+          const focus = item(`${block.isWithheld ? "private" : "public"} block ${block.height}`);
           return (
-            <g key={block.hash} class={classes.filter(Boolean).join(" ")} onClick={() => onSelect(block.event)}>
+            <g key={block.hash} class={classes.filter(Boolean).join(" ")} data-focus={focus} onClick={() => onSelect(block.event)}>
               <path d={`M${parentX} ${parentY}C${x} ${parentY} ${parentX} ${y} ${x} ${y}`} />
               <rect x={x} y={y - BLOCK.height / 2} {...BLOCK} rx={6} />
               <text x={x + BLOCK.width / 2} y={y}>

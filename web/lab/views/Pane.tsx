@@ -4,6 +4,7 @@ import { useState } from "preact/hooks";
 import { Diagram } from "../diagram/Diagram";
 import { acceptsFaults, crash, drop, heal, partition, pause, requests, restart, timeOut, type Moment } from "../model/interventions";
 import type { Lane } from "../model/lanes";
+import { hasWholeTrees } from "../model/replicas";
 import type { Run } from "../model/run";
 import { formatTime } from "../model/time";
 import type { TraceEvent } from "../model/trace";
@@ -12,6 +13,7 @@ import type { Player } from "../usePlayer";
 import { Balancing } from "./Balancing";
 import { BlockTree } from "./BlockTree";
 import { LockQueue } from "./LockQueue";
+import { MerkleTrees } from "./MerkleTrees";
 import { NodeTable } from "./NodeTable";
 import { Requests } from "./Requests";
 import { Ring } from "./Ring";
@@ -22,6 +24,8 @@ interface Props {
   protocol: Protocol | undefined;
   player: Player;
   selected: TraceEvent | undefined;
+  /** Whether it shares the width of the page with another run. */
+  isHalf: boolean;
   /** Whether it is one of two, and the one that steps and the panels refer to. */
   isMarked: boolean;
   isLoading: boolean;
@@ -29,7 +33,7 @@ interface Props {
   onIntervene: (schedule: string[]) => void;
 }
 
-export function Pane({ moment, protocol, player, selected, isMarked, isLoading, onSelect, onIntervene }: Props) {
+export function Pane({ moment, protocol, player, selected, isHalf, isMarked, isLoading, onSelect, onIntervene }: Props) {
   const { run } = moment;
   const { keyspace } = run.header.options;
   const [chosenIds, setChosenIds] = useState<string[]>([]);
@@ -61,7 +65,7 @@ export function Pane({ moment, protocol, player, selected, isMarked, isLoading, 
         </span>
         <Verdict run={run} onSelect={onSelect} />
       </header>
-      {run.requests.length > 0 && <Requests moment={moment} onSelect={onSelect} />}
+      {run.requests.length > 0 && <Requests moment={moment} shownMax={isHalf ? 2 : 6} onSelect={onSelect} />}
       {run.lock.queues.length > 0 && <LockQueue moment={moment} />}
       {run.rounds.length > 0 && <Balancing moment={moment} />}
       <div class="cluster">
@@ -83,7 +87,12 @@ export function Pane({ moment, protocol, player, selected, isMarked, isLoading, 
         </div>
       </div>
       <Diagram run={run} player={player} selected={selected} onSelect={onSelect} />
-      {run.observed.size > 0 && <NodeTable moment={moment} />}
+      {run.observed.size > 0 && (
+        <div class="holdings">
+          <NodeTable moment={moment} />
+          {hasWholeTrees(run) && !isHalf && <MerkleTrees moment={moment} />}
+        </div>
+      )}
       {!run.about && run.observations.length + run.blocks.size === 0 && (
         <p class="node-table muted">
           This trace has no logs or timers. Record them with <code>althing sim --trace-state</code>.
@@ -116,5 +125,5 @@ function hint(moment: Moment, chosen: Lane[]): string {
   if (chosen.some((lane) => lane.isByzantine)) {
     return "Faults affect only honest nodes.";
   }
-  return "Click a node or a message, or drag to draw a partition.";
+  return "Click a node or message, or drag a partition.";
 }

@@ -2,12 +2,13 @@
 
 import { useState } from "preact/hooks";
 import { LOST_AT, type Point } from "../diagram/scene";
+import { useFocus } from "../focus";
 import { activeCuts, type Moment } from "../model/interventions";
 import type { Lane } from "../model/lanes";
 import { messagesBetween, type Message } from "../model/messages";
 import type { Layer } from "../model/run";
 import { stateAt, toneOf } from "../model/states";
-import { epochText } from "../model/terms";
+import { epochText, roleName } from "../model/terms";
 import { timersAt } from "../model/timers";
 import type { TraceEvent } from "../model/trace";
 
@@ -21,8 +22,19 @@ interface Props {
   onDivide: ((side: Lane[]) => void) | undefined;
 }
 
-const WIDTH = 380;
-const HEIGHT = 330;
+interface Size {
+  width: number;
+  height: number;
+}
+
+/** So few nodes are drawn closer together, and their captions stay readable in a small picture. */
+const COMPACT_NODES_MAX = 5;
+const COMPACT: Size = { width: 320, height: 252 };
+const ROOMY: Size = { width: 380, height: 330 };
+/** Captions beside the vertical axis are centred at least so far from it, or two would overlap. */
+const CAPTION_OFFSET_MIN = 72;
+/** How far captions are moved outwards. Those above a node must also clear the node at the top. */
+const CAPTION_SHIFT = { above: 26, below: 10 };
 /** With more nodes there is no room for captions, and intact links are not drawn. */
 const CAPTIONED_NODES_MAX = 9;
 const MESSAGES_MAX = 60;
@@ -33,6 +45,7 @@ const LINE_LENGTH_MIN = 30;
 export function Ring({ moment, hidden, chosen, onToggle, onSelect, onDivide }: Props) {
   const [line, setLine] = useState<[Point, Point] | undefined>(undefined);
   const lanes = [...moment.run.lanes.values()];
+  const { width, height } = sizeOf(lanes.length);
   const place = (lane: Lane) => placeOf(lane.row, lanes.length);
   const isLong = line !== undefined && Math.hypot(line[1].x - line[0].x, line[1].y - line[0].y) > LINE_LENGTH_MIN;
   const side = isLong ? smallerSide(lanes, (lane) => isLeftOf(line, place(lane))) : chosen;
@@ -53,7 +66,7 @@ export function Ring({ moment, hidden, chosen, onToggle, onSelect, onDivide }: P
   return (
     <svg
       class={onDivide ? "ring is-editable" : "ring"}
-      viewBox={`0 0 ${WIDTH} ${HEIGHT}`}
+      viewBox={`0 0 ${width} ${height}`}
       role="group"
       aria-label="Nodes"
       onPointerDown={onDown}
@@ -127,13 +140,17 @@ function Node({ lane, moment, isChosen, onToggle }: NodeProps) {
   const count = run.lanes.size;
   const { x, y } = placeOf(lane.row, count);
   const radius = nodeRadius(count);
-  const role = [state.role, epochText(run.header.protocol, state.epoch)].filter(Boolean).join(" · ");
+  const role = [roleName(run.header.protocol, state.role), epochText(run.header.protocol, state.epoch)].filter(Boolean).join(" · ");
   const standing = state.status === "up" ? role : state.status === "off" ? "not started" : state.status;
   const detail = state.status === "down" ? "" : state.detail;
   const summary = [lane.label, lane.isByzantine ? "Byzantine" : "", standing, detail].filter(Boolean).join(", ");
   // Captions go outside the ring, where no link crosses them.
-  const captionY = y < HEIGHT / 2 ? -radius - (standing && detail ? 23 : 9) : radius + 17;
-  const captionX = (x - WIDTH / 2) * 0.2;
+  const { width, height } = sizeOf(count);
+  const offset = Math.round(x - width / 2);
+  const side = Math.round(y) < height / 2 ? "above" : "below";
+  const captionY = side === "above" ? -radius - (standing && detail ? 23 : 9) : radius + 17;
+  const captionX = Math.sign(offset) * Math.max(CAPTION_SHIFT[side], CAPTION_OFFSET_MIN - Math.abs(offset));
+  const focus = useFocus().node(lane.label);
   return (
     <g
       class={`node tone-${toneOf(state)} is-${state.status}${lane.isByzantine ? " is-byzantine" : ""}`}
@@ -142,6 +159,7 @@ function Node({ lane, moment, isChosen, onToggle }: NodeProps) {
       tabindex={0}
       aria-label={summary}
       aria-pressed={isChosen}
+      data-focus={focus}
       onClick={onToggle}
       onKeyDown={(event) => {
         if (event.key === "Enter" || event.key === " ") {
@@ -155,7 +173,7 @@ function Node({ lane, moment, isChosen, onToggle }: NodeProps) {
       <circle class="body" r={radius} />
       {election && <circle class="countdown" r={radius - 3} pathLength={1} stroke-dasharray={`${election.share.toFixed(3)} 1`} />}
       {radius >= 9 && (
-        <text class="name" font-size={radius * 0.58 + 1}>
+        <text class="name" font-size={radius * 0.6 + 1.5}>
           {lane.label}
         </text>
       )}
@@ -181,14 +199,19 @@ function inFlight({ run, time, cursor }: Moment, hidden: Layer[]): Message[] {
 /** Clockwise from the top. */
 function placeOf(row: number, count: number): Point {
   const angle = (2 * Math.PI * row) / count;
-  const radius = count === 1 ? 0 : count <= CAPTIONED_NODES_MAX ? 106 : 142;
+  const { width, height } = sizeOf(count);
+  const radius = count === 1 ? 0 : count <= COMPACT_NODES_MAX ? 72 : count <= CAPTIONED_NODES_MAX ? 106 : 142;
   // An odd ring has no node at the bottom, and is centred by moving it down.
   const drop = count % 2 === 1 && count > 1 ? (radius * (1 - Math.cos(Math.PI / count))) / 2 : 0;
-  return { x: WIDTH / 2 + radius * Math.sin(angle), y: HEIGHT / 2 + drop - radius * Math.cos(angle) };
+  return { x: width / 2 + radius * Math.sin(angle), y: height / 2 + drop - radius * Math.cos(angle) };
+}
+
+function sizeOf(count: number): Size {
+  return count <= COMPACT_NODES_MAX ? COMPACT : ROOMY;
 }
 
 function nodeRadius(count: number): number {
-  return count <= 6 ? 23 : count <= CAPTIONED_NODES_MAX ? 17 : Math.min(17, 360 / count);
+  return count <= 6 ? 19 : count <= CAPTIONED_NODES_MAX ? 17 : Math.min(17, 360 / count);
 }
 
 function pointIn(event: PointerEvent & { currentTarget: SVGSVGElement }): Point {

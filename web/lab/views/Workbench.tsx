@@ -3,6 +3,7 @@
 import { useEffect, useState } from "preact/hooks";
 import { printAddress, simulationOf, START, viewOfStep, type Address, type Simulation, type Source } from "../address";
 import { withFlag } from "../flags";
+import { FocusContext } from "../focus";
 import type { Guide } from "../guides";
 import type { Moment } from "../model/interventions";
 import { cursorAt } from "../model/run";
@@ -65,6 +66,7 @@ export function Workbench({ initial, protocols }: { initial: Address; protocols:
     const time = Math.min(view.position.time, run.end);
     return { run, time, cursor: cursorAt(run, pane === view.pane ? view.position : { time }) };
   });
+  const step = source.kind === "guide" ? source.guide.steps[source.step] : undefined;
   const active = moments[view.pane];
   const selected = active && eventWithId(active.run.events, view.position.eventId);
   const select = (event: TraceEvent) => player.select(event, view.pane);
@@ -88,20 +90,22 @@ export function Workbench({ initial, protocols }: { initial: Address; protocols:
         {isLoading && runs.length === 0 && <p class="placeholder card muted">{simulation ? "Simulating…" : "Reading the trace…"}</p>}
         <div class={runs.length > 1 ? "stage is-double" : "stage"}>
           {moments.map((moment, pane) => (
-            <Pane
-              key={pane}
-              moment={moment}
-              protocol={protocols.find(({ name }) => name === moment.run.header.protocol)}
-              player={player}
-              selected={pane === view.pane ? selected : undefined}
-              isMarked={runs.length > 1 && pane === view.pane}
-              isLoading={isLoading}
-              onSelect={(event) => player.select(event, pane)}
-              onIntervene={(schedule) => {
-                setSchedule(schedule);
-                player.play();
-              }}
-            />
+            <FocusContext.Provider key={pane} value={pane === 0 ? step?.focus : step?.versusFocus}>
+              <Pane
+                moment={moment}
+                protocol={protocols.find(({ name }) => name === moment.run.header.protocol)}
+                player={player}
+                selected={pane === view.pane ? selected : undefined}
+                isHalf={runs.length > 1}
+                isMarked={runs.length > 1 && pane === view.pane}
+                isLoading={isLoading}
+                onSelect={(event) => player.select(event, pane)}
+                onIntervene={(schedule) => {
+                  setSchedule(schedule);
+                  player.play();
+                }}
+              />
+            </FocusContext.Provider>
           ))}
         </div>
         {active && <Transport player={player} run={active.run} />}

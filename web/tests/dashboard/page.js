@@ -1,18 +1,12 @@
 // Steps that the dashboard's tests share.
 
-import path from "node:path";
-import { openPage } from "../support/browser.js";
-
-const ASSETS = path.join(import.meta.dirname, "../../../crates/frontends/dashboard/assets");
+import { openPage, useFreshBundle } from "../support/browser.js";
 
 export const PAGES = ["Cluster", "Shards", "Keys", "Locks", "Transactions", "Sagas", "Services", "Traces", "Anomalies"];
 
-/** Opens the dashboard at `url`. With FRESH_BUNDLE set, it uses the checkout's bundle instead of the binary's, which saves a build. */
 export async function openDashboard(browser, url, options) {
   const opened = await openPage(browser, options);
-  if (process.env.FRESH_BUNDLE) {
-    await opened.page.route(/\/ui\/app\.min\./, (route) => route.fulfill({ path: path.join(ASSETS, path.basename(route.request().url())) }));
-  }
+  await useFreshBundle(opened.page, "frontends/dashboard/assets");
   await opened.page.goto(`${url}/ui/`);
   return opened;
 }

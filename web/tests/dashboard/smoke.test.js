@@ -2,7 +2,7 @@
 
 import assert from "node:assert/strict";
 import { after, before, test } from "node:test";
-import { ALTHING, launchBrowser, screenshot } from "../support/browser.js";
+import { ALTHING, bidirectionalControls, launchBrowser, screenshot } from "../support/browser.js";
 import { run, startCluster } from "./cluster.js";
 import { goTo, keyList, memberCard, openDashboard, see } from "./page.js";
 
@@ -89,5 +89,22 @@ test("a key, its value and a service that are named like markup show as text", a
   await page.getByRole("heading", { name: HOSTILE }).waitFor();
   await screenshot(page, "hostile-service");
   assert.equal(await page.locator("main :is(script, img)").count(), 0);
+  assert.deepEqual(problems, []);
+});
+
+test("bidirectional controls in a name or a value are spelled out, and links still find the name", async () => {
+  const [name, spelled] = ["web\u202egnp\u2067\u200f", String.raw`web\u{202e}gnp\u{2067}\u{200f}`];
+  await cluster.althing("put", "reversed", name);
+  await cluster.althing("service", "register", name, "--port", "9001");
+
+  await goTo(page, "Keys");
+  await keyList(page).getByRole("link", { name: "reversed" }).click();
+  await see(page.getByLabel("Value"), spelled);
+
+  await goTo(page, "Services");
+  await page.getByRole("link", { name: spelled }).click();
+  await page.getByRole("heading", { name: spelled }).waitFor();
+  await page.getByText(":9001").first().waitFor();
+  assert.deepEqual(await bidirectionalControls(page), []);
   assert.deepEqual(problems, []);
 });

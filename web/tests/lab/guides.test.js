@@ -1,16 +1,21 @@
 // The guides to the protocols: what each step says must be on the page, or in the trace.
 
 import assert from "node:assert/strict";
-import { assertNodes, SECOND, useGuides } from "./walk.js";
+import { assertDrawn, assertNodes, column, SECOND, statesOf, useGuides } from "./walk.js";
 
 const guide = useGuides();
 
 const [N1A, N1B] = [1001, 2001].map((twin) => twin.toString(16));
 
-const applied = (node) => Number(/applied (\d+)/.exec(node)[1]);
+/** Checks that these nodes have the same log, and know the same of it. */
+function assertSameLogs(rows, names) {
+  const [first, ...others] = names.split(" ").map((name) => ({ ...rows[name], timers: "" }));
+  others.forEach((row) => assert.deepEqual(row, first));
+}
 
 guide("election", [
-  ({ ring, past }) => {
+  ({ ring, past, chips }) => {
+    assert.deepEqual(chips, ["n1: put cart=milk → ok"]);
     assertNodes(ring, "n1", /^leader · term 1/);
     assertNodes(ring, "n2 n3 n4 n5", /^follower · term 1/);
     assert.equal(past.list("p", { k: "send", n: "1", text: /^\(Append / }), "2,3,4,5");
@@ -33,58 +38,55 @@ guide("election", [
     const [request] = past.since(3).all({ k: "send", y: "RequestVote", p: "1", text: /pre: false/ });
     assert.ok(past.has({ k: "drop", m: request.m }));
   },
-  ({ ring, past }) => {
+  ({ ring, rows, past, chips }) => {
     assertNodes(ring, "n4", /^leader · term 2/);
+    assert.equal(rows.n4["slot 4"], "an empty entry, term 2, committed");
     assert.equal((past.since(3).all({ k: "role", y: "leader" })[0].t / SECOND - 3).toFixed(1), "1.2");
-    assert.ok(past.since(3).has({ k: "return", y: "ok" }));
+    assert.equal(chips.at(-1), "n4: put cart=eggs → ok");
   },
-  ({ ring, past }) => {
+  ({ ring, rows, past }) => {
     assert.ok(past.has({ k: "restart", n: "1", t: 6 * SECOND }));
     assertNodes(ring, "n1", /^follower · term 2/);
-    assert.ok(applied(ring.n1) >= applied(ring.n4) - 1);
+    assertSameLogs(rows, "n1 n4");
   },
 ]);
 
 guide("partition", [
-  ({ ring, past }) => {
+  ({ ring, rows, past }) => {
     assertNodes(ring, "n1", /^leader · term 1/);
     assert.equal(past.since(3).list("n", { k: "deliver", p: "1" }), "2");
-    assert.ok(!past.since(3).has({ k: "apply", n: "1" }));
+    assert.equal(statesOf(rows, "put cart=eggs"), "pending,pending,missing,missing,missing");
   },
   ({ ring }) => assertNodes(ring, "n1 n2 n3 n4 n5", /^follower · term 1/),
-  ({ ring, past }) => {
+  ({ ring, rows, chips }) => {
     assertNodes(ring, "n4", /^leader · term 2/);
-    assertNodes(ring, "n1 n2", /applied 36$/);
-    assert.ok(["n3", "n4", "n5"].every((name) => applied(ring[name]) > 36));
-    assert.ok(past.since(3).has({ k: "return", y: "ok" }));
+    assert.equal(statesOf(rows, "put cart=tea"), "missing,missing,committed,committed,committed");
+    assert.deepEqual(column(rows, "slot 4").map(content), [...Array(2).fill("put cart=eggs"), ...Array(3).fill("an empty entry")]);
+    assert.equal(chips.at(-1), "n4: put cart=tea → ok");
   },
-  ({ ring, past }) => {
+  ({ ring, past, chips }) => {
     assertNodes(ring, "n1 n2", /^precandidate · term 1/);
-    assert.ok(past.has({ k: "return", y: "refused", o: past.since(3).all({ k: "invoke", p: "1" })[0].o }));
+    assert.ok(chips.includes("n1: put cart=eggs → no answer"));
     assert.equal(past.since(3).list("n", { k: "deliver", p: "2" }), "1");
   },
-  ({ ring, whole, verdicts }) => {
+  ({ ring, rows, whole, verdicts }) => {
     assertNodes(ring, "n1 n2", /^follower · term 2/);
-    assert.ok(Math.min(applied(ring.n1), applied(ring.n2)) >= applied(ring.n4) - 2);
+    assertSameLogs(rows, "n1 n2 n3 n4 n5");
+    assert.equal(statesOf(rows, "put cart=eggs"), "missing,missing,missing,missing,missing");
     assert.equal(whole.since(3).list("n", { k: "role", y: "candidate" }), "4");
     assert.deepEqual(verdicts, ["All invariants hold"]);
   },
 ]);
 
-/** The nodes that took a request since this moment and answered it with success. */
-function answering(past, seconds) {
-  const taken = past.since(seconds).all({ k: "invoke" });
-  return [...new Set(taken.filter(({ o }) => past.has({ k: "return", y: "ok", o })).map(({ p }) => p))].sort().join();
-}
-
 const content = (cell) => cell.split(", ")[0];
 const millisecondsLeft = ({ timers }) => Number(/^election in (\d+) ms$/.exec(timers)[1]);
 
 guide("paxos", [
-  ({ ring, rows }) => {
-    assert.match(ring.n1, /leader · ballot 1/);
-    assert.match(rows.n1["slot 20"], /ballot 1, pending/);
-    assert.deepEqual([rows.n2["slot 20"], rows.n3["slot 20"]], [undefined, rows.n1["slot 20"]]);
+  ({ ring, rows, drawn }) => {
+    assertNodes(ring, "n1", /^proposer · ballot 1/);
+    assertNodes(ring, "n2 n3", /^acceptor · ballot 1/);
+    assert.equal(statesOf(rows, "put cart=eggs"), "pending,missing,pending");
+    assertDrawn(drawn, "Accept Accepted");
   },
   ({ rows, whole }) => {
     assert.equal(rows.n1.timers, "");
@@ -92,66 +94,79 @@ guide("paxos", [
     const [timeout] = whole.since(3).all({ k: "send", n: "2", y: "Canvass" });
     assert.equal(Math.ceil(timeout.t / 1e6), 3900 + millisecondsLeft(rows.n2), "the timer fires when the page says");
   },
-  ({ past }) => assert.ok(past.has({ k: "send", n: "2", y: "Prepare", text: /ballot: e2.*first: #20/ })),
-  ({ past }) => assert.ok(past.has({ k: "send", n: "3", y: "Promise", text: /first: #20.*accepted: \[Record \{ epoch: e1/ })),
-  ({ ring, rows }) => {
-    assert.match(ring.n2, /leader · ballot 2/);
-    assert.match(rows.n3["slot 20"], /ballot 1, pending/);
-    assert.equal(rows.n2["slot 20"], `${content(rows.n3["slot 20"])}, ballot 2, pending`);
+  ({ ring, past, drawn }) => {
+    assertNodes(ring, "n2", /^preparing · ballot 2/);
+    assert.ok(past.has({ k: "send", n: "2", y: "Prepare", text: /ballot: e2.*first: #4/ }));
+    assertDrawn(drawn, "Prepare");
   },
-  ({ rows, past }) => {
-    [rows.n2, rows.n3].forEach((row) => assert.equal(row["slot 20"], `${content(rows.n1["slot 20"])}, ballot 2, committed`));
-    assert.ok(past.since(4.22).has({ k: "return", y: "ok" }) && !past.since(4.22).has({ k: "send", y: "Prepare" }));
+  ({ past }) => assert.ok(past.has({ k: "send", n: "3", y: "Promise", text: /first: #4.*accepted: \[Record \{ epoch: e1/ })),
+  ({ ring, rows }) => {
+    assert.match(ring.n2, /^proposer · ballot 2/);
+    assert.deepEqual([rows.n2["slot 4"], rows.n3["slot 4"]], ["put cart=eggs, ballot 2, pending", "put cart=eggs, ballot 1, pending"]);
+  },
+  ({ rows, past, chips, drawn }) => {
+    [rows.n2, rows.n3].forEach((row) => assert.equal(row["slot 4"], "put cart=eggs, ballot 2, chosen"));
+    assert.equal(chips.at(-1), "n2: put cart=tea → ok");
+    assert.ok(!past.since(4.35).has({ k: "send", y: "Prepare" }));
+    assertDrawn(drawn, "Accept Accepted Chosen");
   },
 ]);
 
 guide("zab", [
-  ({ ring, rows }) => {
+  ({ ring, rows, drawn }) => {
     assert.equal(ring.n3, "down");
-    assert.match(rows.n1["slot 30"], /epoch 1, committed/);
-    assert.match(rows.n3["slot 31"], /epoch 1, pending/);
-    assert.deepEqual([rows.n1["slot 31"], rows.n2["slot 30"]], [undefined, undefined]);
+    assert.equal(statesOf(rows, "put cart=eggs"), "committed,missing,committed");
+    assert.equal(statesOf(rows, "put cart=tea"), "missing,missing,pending");
+    assertDrawn(drawn, "Proposal");
   },
-  ({ past }) => {
+  ({ ring, past, drawn }) => {
+    assertNodes(ring, "n1 n2", /^looking/);
     assert.equal(past.since(3).all({ k: "send", y: "Vote" })[0].n, "2");
     assert.equal(past.since(3).list("n", { k: "send", y: "Vote", text: /choice: Some\(n1\)/ }), "1,2");
+    assertDrawn(drawn, "Notification");
   },
-  ({ past }) => assert.deepEqual(["NewEpoch", "AckEpoch"].map((y) => past.since(3).list("n", { k: "send", y })), ["1", "2"]),
+  ({ ring, past }) => {
+    assertNodes(ring, "n1", /^discovering · epoch 2/);
+    assert.deepEqual(["NewEpoch", "AckEpoch"].map((y) => past.since(3).list("n", { k: "send", y })), ["1", "2"]);
+  },
+  ({ ring, rows, drawn }) => {
+    assert.match(ring.n1, /^leader · epoch 2/);
+    assert.equal(rows.n2["slot 4"], "put cart=eggs, epoch 1, committed");
+    assertDrawn(drawn, "NewLeader");
+  },
+  ({ rows, drawn }) => {
+    assert.deepEqual([rows.n1["slot 5"], rows.n3["slot 5"]], ["put cart=rice, epoch 2, committed", "put cart=tea, epoch 1, pending"]);
+    assertDrawn(drawn, "Proposal Ack Commit");
+  },
   ({ ring, rows }) => {
-    assert.match(ring.n1, /leader · epoch 2/);
-    assert.equal(rows.n2["slot 30"], rows.n1["slot 30"]);
-    assert.match(rows.n2["slot 30"], /epoch 1/);
-    assert.doesNotMatch(rows.n1["slot 31"] ?? "", /committed/);
-  },
-  ({ rows }) => {
-    assert.match(rows.n1["slot 31"], /epoch 2, committed/);
-    assert.match(rows.n3["slot 31"], /epoch 1, pending/);
-  },
-  ({ ring, rows }) => {
-    assert.match(ring.n3, /follower · epoch 2/);
-    [rows.n2, rows.n3].forEach((row) => assert.deepEqual({ ...row, timers: "" }, { ...rows.n1, timers: "" }));
+    assert.match(ring.n3, /^follower · epoch 2/);
+    assertSameLogs(rows, "n1 n2 n3");
   },
 ]);
 
 guide("vsr", [
-  ({ ring, rows }) => {
-    assert.match(ring.n1, /primary · view 1/);
-    assert.ok(rows.n2["slot 16"] && !rows.n2["slot 17"]);
-    assert.match(rows.n3["slot 20"], /view 1, committed/);
-  },
-  ({ ring, past }) => {
-    assert.equal(past.since(3).list("n", { k: "send", y: "StartViewChange" }), "2");
-    assertNodes(ring, "n2 n3", /view 1/);
-  },
-  ({ past }) => assert.ok(past.has({ k: "send", n: "3", y: "DoViewChange", text: /view: e2\.2.*last: #20/ })),
-  ({ rows, past }) => {
-    assert.ok(past.has({ k: "send", n: "2", y: "GetState", text: /after: #16/ }) && past.has({ k: "send", n: "3", y: "NewState" }));
-    assert.equal(rows.n2["slot 17"], undefined);
+  ({ ring, rows, drawn }) => {
+    assert.match(ring.n1, /^primary · view 1/);
+    assert.equal(statesOf(rows, "put cart=eggs"), "committed,missing,committed");
+    assertDrawn(drawn, "Prepare PrepareOk");
   },
   ({ ring, rows, past }) => {
-    assert.match(ring.n2, /primary · view 2/);
-    assert.equal(rows.n2["slot 20"], rows.n1["slot 20"]);
-    assert.ok(past.since(4).has({ k: "return", y: "ok" }));
+    assert.equal(past.since(3).list("n", { k: "send", y: "StartViewChange" }), "2");
+    assertNodes(ring, "n2", /^timed out · view 1/);
+    assertNodes(ring, "n3", /^backup · view 1/);
+    assert.match(rows.n3.timers, /^view change in/);
+  },
+  ({ past }) => assert.ok(past.has({ k: "send", n: "3", y: "DoViewChange", text: /view: e2\.2.*last: #4/ })),
+  ({ ring, rows, past }) => {
+    assertNodes(ring, "n2", /^view change · view 2/);
+    assert.ok(past.has({ k: "send", n: "2", y: "GetState", text: /after: #3/ }) && past.has({ k: "send", n: "3", y: "NewState" }));
+    assert.equal(rows.n2["slot 4"], undefined);
+  },
+  ({ ring, rows, chips, drawn }) => {
+    assert.match(ring.n2, /^primary · view 2/);
+    assert.equal(rows.n2["slot 4"], "put cart=eggs, view 1, committed");
+    assert.equal(chips.at(-1), "n2: put cart=tea → ok");
+    assertDrawn(drawn, "StartView");
   },
 ]);
 
@@ -167,6 +182,7 @@ const ONLY_PROBING = /^(next probe|ack from n\d) in .*$/;
 
 guide("gossip", [
   ({ rows, past }) => {
+    assertOpinion(rows, "n2", "alive, incarnation 1", ONLY_PROBING);
     assertOpinion(rows, "n3", "alive, incarnation 0", ONLY_PROBING);
     assert.equal(past.since(3.7).all({ k: "send", y: "Ping" }).length, 5);
   },
@@ -184,59 +200,60 @@ guide("gossip", [
   ({ rows }) => assertOpinion(rows, "n5", "dead, incarnation 0", ONLY_PROBING),
 ]);
 
+const NONE = undefined;
+
 guide("availability", [
-  ({ ring, otherRing, otherPast }) => {
+  ({ ring, otherRows }) => {
     assertNodes(ring, "n4", /^leader/);
-    assertNodes(otherRing, "n2 n3 n4", /^cart: /);
-    assertNodes(otherRing, "n1 n5", /^$/);
-    const writers = otherPast.all({ k: "invoke", y: "put" }).filter(({ b }) => b.key === "cart");
-    assert.deepEqual([...new Set(writers.map(({ p }) => p))].sort(), ["1", "5"]);
+    assert.deepEqual(column(otherRows, "cart"), [NONE, "milk", "milk", "milk", NONE]);
   },
-  ({ whole, otherRing, otherPast }) => {
-    assert.ok(whole.since(2.05).all({ k: "return", y: "ok" })[0].t > 3.05 * SECOND);
-    assert.notEqual(answering(otherPast, 2), "");
-    assertNodes(otherRing, "n2 n3 n5", /^cart: v42$/);
+  ({ chips, otherChips, otherRows }) => {
+    assert.deepEqual([chips.at(-1), otherChips.at(-1)], ["n5: put cart=eggs → waiting", "n5: put cart=eggs → ok"]);
+    assert.deepEqual(column(otherRows, "cart"), [NONE, "eggs", "eggs", "milk", "eggs"]);
   },
-  ({ ring, past, otherRing, otherPast }) => {
+  ({ ring, chips, otherChips, otherRows }) => {
     assertNodes(ring, "n2", /^leader/);
-    assert.doesNotMatch(answering(past, 2), /[14]/);
-    assert.equal(answering(otherPast, 2), "1,2,3,4,5");
-    assertNodes(otherRing, "n1 n4", /^cart: v78$/);
-    assertNodes(otherRing, "n2 n3 n5", /^cart: v79$/);
+    assert.deepEqual(chips, ["n5: put cart=eggs → ok", "n1: put cart=tea → no answer"]);
+    assert.deepEqual(otherChips, ["n5: put cart=eggs → ok", "n1: put cart=tea → ok"]);
+    assert.deepEqual(column(otherRows, "cart"), ["tea", "eggs", "eggs", "tea", "eggs"]);
   },
-  ({ ring, otherRing }) => {
-    assert.ok(Math.min(applied(ring.n1), applied(ring.n4)) >= applied(ring.n2) - 2);
-    assertNodes(otherRing, "n2 n3 n4", /^cart: v78 v83$/);
-    assertNodes(otherRing, "n1 n5", /^$/);
+  ({ rows, otherRows }) => {
+    assertSameLogs(rows, "n1 n2 n3 n4 n5");
+    assert.deepEqual(column(otherRows, "cart"), [NONE, ...Array(3).fill("eggs and tea"), NONE]);
   },
-  ({ otherRing, verdicts }) => {
-    assertNodes(otherRing, "n2 n3 n4", /^cart: v94$/);
+  ({ chips, otherChips, otherRows, verdicts }) => {
+    assert.deepEqual([chips[0], otherChips[0]], ["n5: get cart → eggs", "n5: get cart → eggs and tea"]);
+    assert.deepEqual(column(otherRows, "cart"), [NONE, "rice", "rice", "rice", NONE]);
     assert.deepEqual(verdicts, ["All invariants hold", "All invariants hold"]);
   },
 ]);
 
 guide("blocking", [
-  ({ ring, past }) => {
-    assertNodes(ring, "n1", /^coordinator, T2 prepared/);
-    assertNodes(ring, "n2 n3 n4", /^participant, T2 prepared/);
-    assert.equal(past.list("n", { k: "send", y: "Vote(Yes)", o: 2 }), "1,2,3,4");
-  },
-  ({ ring, past, whole }) => {
-    assert.equal(ring.n1, "down");
-    assertNodes(ring, "n2 n3 n4", /T2 prepared/);
-    assert.equal(past.list("n", { k: "send", y: "Inquire", p: "1", o: 2 }), "2,3,4");
-    assert.ok(!whole.has({ y: /^Decided/, o: 2 }) && !whole.has({ k: "restart" }));
-  },
   ({ ring, past, otherRing, otherPast }) => {
-    const begun = (past, o) => past.all({ k: "invoke", o }).map(({ t, b }) => ({ t, b }));
-    assert.deepEqual(begun(otherPast, 1), begun(past, 2));
-    assertNodes(ring, "n2 n3 n4", /T2 prepared/);
+    for (const [nodes, events] of [[ring, past], [otherRing, otherPast]]) {
+      assertNodes(nodes, "n1", /^coordinator.*, T0 prepared$/);
+      assertNodes(nodes, "n2 n3 n4", /^participant, T0 prepared$/);
+      assert.equal(events.list("n", { k: "send", y: "Vote(Yes)" }), "1,2,3,4");
+    }
+  },
+  ({ ring, otherRing, whole }) => {
+    for (const nodes of [ring, otherRing]) {
+      assert.equal(nodes.n1, "down");
+      assertNodes(nodes, "n2 n3 n4", /T0 prepared$/);
+    }
+    assert.ok(!whole.has({ k: "deliver", y: "Vote(Yes)" }));
+    assert.ok(!whole.has({ y: /^Decided/ }) && !whole.has({ k: "restart" }));
+  },
+  ({ ring, chips, past, otherRing, otherChips, otherPast }) => {
+    assert.equal(past.list("n", { k: "send", y: "Inquire", p: "1" }), "2,3,4");
+    assertNodes(ring, "n2 n3 n4", /T0 prepared$/);
+    assertNodes(otherRing, "n2 n3 n4", /T0 aborted$/);
     assertNodes(otherRing, "n2", /^coordinator/);
-    assert.ok(otherPast.has({ k: "decide", n: "2", y: "Decided(Abort)", o: 1 }));
-    assert.equal(otherPast.list("n", { k: "disk_write", y: "Done(Abort)", o: 1 }), "2,3,4");
+    assert.ok(otherPast.has({ k: "decide", n: "2", y: "Decided(Abort)" }));
+    assert.deepEqual([...chips, ...otherChips], ["n1: transaction T0 → waiting", "n1: transaction T0 → aborted"]);
   },
   ({ ring, past, verdicts }) => {
-    assertNodes(ring, "n2 n3 n4", /T2 prepared/);
+    assertNodes(ring, "n2 n3 n4", /T0 prepared$/);
     assert.ok(past.since(30).has({ k: "violation", y: "Termination" }));
     assert.equal(verdicts[1], "All invariants hold");
   },
@@ -244,49 +261,55 @@ guide("blocking", [
 
 guide("splitting", [
   ({ past }) => {
-    assert.equal(past.list("n", { k: "send", y: "Vote(Yes)", o: 2 }), "1,2,3,4");
-    assert.equal(past.list("p", { k: "send", n: "1", y: "PreCommit", o: 2 }), "1,2,3,4");
-    assert.ok(!past.has({ k: "deliver", y: "PreCommit", o: 2 }));
+    assert.equal(past.list("n", { k: "send", y: "Vote(Yes)" }), "1,2,3,4");
+    assert.equal(past.list("p", { k: "send", n: "1", y: "PreCommit" }), "1,2,3,4");
+    assert.ok(!past.has({ k: "deliver", y: "PreCommit" }));
   },
   ({ ring, past }) => {
-    assertNodes(ring, "n1 n2", /T2 pre-committed/);
-    assertNodes(ring, "n3 n4", /T2 prepared/);
-    assert.equal(past.list("p", { k: "drop", y: "PreCommit", o: 2 }), "3,4");
+    assertNodes(ring, "n1 n2", /T0 pre-committed/);
+    assertNodes(ring, "n3 n4", /T0 prepared/);
+    assert.equal(past.list("p", { k: "drop", y: "PreCommit" }), "3,4");
   },
   ({ ring, past }) => {
-    assertNodes(ring, "n3 n4", /T2 aborted/);
-    assert.equal(past.list("p", { k: "send", n: "4", y: "Query", o: 2 }), "1,2,3");
-    assert.equal(past.list("n", { k: "deliver", p: "4", y: "Query", o: 2 }), "3");
+    assertNodes(ring, "n1 n2", /T0 committed/);
+    assertNodes(ring, "n3 n4", /T0 prepared/);
+    assert.equal(past.list("p", { k: "send", n: "1", y: "Query" }), "2,3,4");
+    assert.equal(past.list("n", { k: "deliver", p: "1", y: "Query" }), "2");
   },
   ({ ring, past }) => {
-    assertNodes(ring, "n1", /T2 committed/);
-    assertNodes(ring, "n3 n4", /T2 aborted/);
-    assert.match(past.all({ k: "violation", y: "Atomicity" })[0].b.detail, /transaction 2 is split/);
+    assertNodes(ring, "n1 n2", /T0 committed/);
+    assertNodes(ring, "n3", /T0 aborted/);
+    assert.equal(past.list("n", { k: "deliver", p: "3", y: "Query" }), "4");
+    assert.match(past.all({ k: "violation", y: "Atomicity" })[0].b.detail, /transaction 0 is split/);
   },
   ({ otherPast, verdicts }) => {
-    const outcomes = { k: "disk_write", y: /^Done/, o: 2 };
+    const outcomes = { k: "disk_write", y: /^Done/ };
     assert.deepEqual([otherPast.list("n", outcomes), otherPast.list("y", outcomes)], ["1,2,3,4", "Done(Commit)"]);
-    assert.ok(otherPast.all(outcomes).every((event) => event.t > 2.335 * SECOND));
+    assert.ok(otherPast.all(outcomes).every((event) => event.t > 2.385 * SECOND));
     assert.equal(verdicts[1], "All invariants hold");
   },
 ]);
 
-/** The digests that a node has named for slot 2 of view 0 in this kind of message. */
-function digestsOfSlot2(past, n, type) {
-  const text = new RegExp(`\\b${type} \\{ view: 0, slot: #2,.*?digest: (\\w+)`);
+/** The digests that a node has named for slot 4 of view 0 in this kind of message. */
+function digestsOfSlot4(past, n, type) {
+  const text = new RegExp(`\\b${type} \\{ view: 0, slot: #4,.*?digest: (\\w+)`);
   return [...new Set(past.all({ k: "send", n, text }).map((event) => text.exec(event.b.text)[1]))];
 }
 
 guide("byzantine", [
-  ({ ring, past, whole }) => {
+  ({ ring, rows, past, whole }) => {
+    assert.deepEqual([rows.n1a["slot 4"], rows.n1b["slot 4"]].map(content), ["put cart=eggs", "put cart=milk"]);
     assertNodes(ring, "n1a n1b", /^Byzantine, primary · view 0/);
     assert.deepEqual([N1A, N1B].map((n) => whole.list("p", { k: "send", n })), ["4", "3"]);
-    assert.equal(new Set([N1A, N1B].flatMap((n) => digestsOfSlot2(past, n, "PrePrepare"))).size, 2);
+    assert.equal(new Set([N1A, N1B].flatMap((n) => digestsOfSlot4(past, n, "PrePrepare"))).size, 2);
   },
-  ({ past, whole }) => {
-    assert.equal(new Set(["3", "4"].flatMap((n) => digestsOfSlot2(past, n, "Prepare"))).size, 2);
-    assert.deepEqual(digestsOfSlot2(whole, "2", "Prepare"), []);
-    assert.ok(!whole.has({ k: "send", text: /Commit \{ view: 0, slot: #2,/ }));
+  ({ rows, colours, past, whole }) => {
+    assert.deepEqual([rows.n3["slot 4"], rows.n4["slot 4"]].map(content), ["put cart=milk", "put cart=eggs"]);
+    assert.notEqual(colours["0 put cart=milk"], colours["0 put cart=eggs"]);
+    assert.equal(Object.keys(colours).filter((text) => text.includes("open session")).length, 4, "batches with the same words show their digests");
+    assert.equal(new Set(["3", "4"].flatMap((n) => digestsOfSlot4(past, n, "Prepare"))).size, 2);
+    assert.deepEqual(digestsOfSlot4(whole, "2", "Prepare"), []);
+    assert.ok(!whole.has({ k: "send", text: /Commit \{ view: 0, slot: #4,/ }));
   },
   ({ past }) => {
     assert.ok(!past.has({ k: "apply" }));
@@ -296,9 +319,11 @@ guide("byzantine", [
     assertNodes(ring, "n2", /^primary · view 1/);
     assert.equal(past.list("p", { k: "send", n: "2", text: /body: NewView/ }), "3,4");
   },
-  ({ ring, past, verdicts }) => {
-    assert.ok(past.has({ k: "return", y: "ok" }));
-    assertNodes(ring, "n2 n3 n4", /view 1, applied 6$/);
+  ({ ring, rows, chips, verdicts }) => {
+    assert.deepEqual(chips, ["n3: put cart=milk → ok", "n4: put cart=eggs → ok"]);
+    assert.equal(rows.n2["slot 2"], "put cart=milk; put cart=eggs, view 1, committed");
+    assertSameLogs(rows, "n2 n3 n4");
+    assertNodes(ring, "n2 n3 n4", /view 1, applied 5$/);
     assert.deepEqual(verdicts, ["All invariants hold"]);
   },
 ]);

@@ -1,8 +1,8 @@
 import assert from "node:assert/strict";
 import { createHash } from "node:crypto";
 import { test } from "node:test";
-import { NARROW, screenshot } from "../support/browser.js";
-import { button, chips, clock, hashes, loaded, nodes, rerun, startLab, table, useLab } from "./support.js";
+import { bidirectionalControls, NARROW, screenshot } from "../support/browser.js";
+import { button, chips, clock, drawnText, hashes, loaded, nodes, rerun, startLab, table, useLab } from "./support.js";
 
 const lab = useLab();
 
@@ -248,6 +248,37 @@ test("the text of a trace stays text, and a malformed one is explained", async (
 
   await upload([header, { i: 1 }]);
   assert.match(await page.getByRole("alert").textContent(), /<i>\.jsonl: line 2 of the trace is malformed/);
+});
+
+test("bidirectional controls in a trace are spelled out, also in the diagram", async (t) => {
+  const page = await lab.open(t, COMMIT);
+  const [name, spelled] = ["a\u202eb", String.raw`a\u{202e}b`];
+  const lines = [
+    { schema: "althing-trace/1", seed: "0x1", protocol: name, nodes: ["1", "2"], build: "0", options: {} },
+    { i: 1, t: 0, n: "1", l: 1, k: "x.timers", b: { [name]: 5e6 } },
+    { i: 2, t: 0, n: "1", l: 2, k: "send", p: "2", m: 1, y: name },
+    { i: 3, t: 1e6, n: "2", l: 3, k: "deliver", p: "1", m: 1 },
+  ];
+  const buffer = Buffer.from(lines.map((line) => JSON.stringify(line)).join("\n"));
+  await page.locator("input[type=file]").setInputFiles({ name: `${name}.jsonl`, mimeType: "text/plain", buffer });
+  await page.getByRole("heading", { name: spelled }).waitFor();
+  await button(page, "Step forward").click();
+  assert.ok((await drawnText(page)).includes(spelled));
+  assert.deepEqual(await bidirectionalControls(page), []);
+});
+
+test("a write begins a transaction at the coordinator, and another node refuses it", async (t) => {
+  const page = await lab.open(t, `${COMMIT.replace("&faults", "&scripted&faults")};at+1s+for+0s+write+n1;at+2s+for+0s+write+n2&t=3`);
+  assert.deepEqual(await chips(page), ["n1: transaction T0 → committed"]);
+  assert.match(await page.locator(".narration li").first().textContent(), /n2 answers the client: refused/);
+});
+
+test("only a read that misses an earlier write is stale", async (t) => {
+  const requests = ["500ms read n3", "1s write n1", "1500ms write n3", "2s read n1", "2500ms read n3", "3s read n3 key=a"];
+  const faults = ["at 800ms for 4s cut n1,n2|n3", "at 1200ms for 0s read n3", ...requests.map((request) => `at ${request.replace(" ", " for 0s ")}`)];
+  const page = await lab.open(t, `#protocol=eventual&seed=106&nodes=3&scripted&faults=${faults.join(";")}&t=4`);
+  const answers = (await page.locator(".narration li").allTextContents()).flatMap((note) => /reads (.*)/.exec(note)?.[1] ?? []);
+  assert.deepEqual(answers.reverse(), ["nothing", "nothing (stale)", "milk (stale)", "eggs", "nothing"]);
 });
 
 test("a malformed or oversized address is explained", async (t) => {

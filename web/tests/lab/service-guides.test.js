@@ -1,18 +1,11 @@
-// The guides whose clients follow a script: what each step says must be on the page, or in the trace.
+// The guides to one write, to eventual keyspaces and to services: what each step says must be on the page, or in the trace.
 
 import assert from "node:assert/strict";
-import { assertNodes, SECOND, useGuides } from "./walk.js";
+import { assertDrawn, assertNodes, column, SECOND, statesOf, useGuides } from "./walk.js";
 
 const guide = useGuides();
 
 const HOLDS = ["All invariants hold"];
-
-/** For each node, whether its log has this command, and whether it knows it to be committed. */
-function statesOf(rows, command) {
-  return Object.values(rows).map((row) => Object.values(row).find((cell) => cell.startsWith(command))?.split(", ").at(-1) ?? "missing").join();
-}
-
-const column = (rows, heading) => Object.values(rows).map((row) => row[heading]);
 
 guide("write", [
   ({ ring, rows }) => {
@@ -41,6 +34,8 @@ guide("write", [
   ({ verdicts }) => assert.deepEqual(verdicts, HOLDS),
 ]);
 
+const STALE_READ = "n3: get cart → milk (stale)";
+
 guide("cap", [
   ({ rows, otherRows }) => {
     assert.equal(statesOf(rows, "put cart=milk"), "committed,committed,committed");
@@ -51,9 +46,14 @@ guide("cap", [
     assert.equal(statesOf(rows, "put cart=eggs"), "committed,committed,missing");
     assert.deepEqual(column(otherRows, "cart"), ["eggs", "eggs", "milk"]);
   },
-  ({ chips, otherChips }) => assert.deepEqual([chips.at(-1), otherChips.at(-1)], ["n3: get cart → waiting", "n3: get cart → milk"]),
-  ({ chips, past }) => {
-    assert.equal(chips.at(-1), "n3: get cart → timed out");
+  ({ chips, otherChips, otherDrawn, colours }) => {
+    assert.deepEqual([chips.at(-1), otherChips.at(-1)], ["n3: get cart → waiting", STALE_READ]);
+    assert.notEqual(colours[STALE_READ], colours["n1: put cart=eggs → ok"]);
+    assert.ok(otherDrawn.includes("milk (stale)"));
+  },
+  ({ chips, past, colours }) => {
+    assert.equal(colours[STALE_READ], colours["n3: get cart → no answer"]);
+    assert.equal(chips.at(-1), "n3: get cart → no answer");
     assert.equal((past.all({ k: "return", y: "unknown" }).at(-1).t / SECOND).toFixed(0), "4");
   },
   ({ chips, otherChips, verdicts }) => {
@@ -63,19 +63,30 @@ guide("cap", [
 ]);
 
 const versions = (rows) => Object.values(rows).map((row) => `${row.cart} ${row["its version vector"]}`);
-const hashCounts = (rows) => ["cart", "a", "b"].map((key) => new Set(column(rows, `hash for ${key}`)).size);
+const PATH_OF_CART = ["partition of cart", "branch of cart", "leaf of cart", "root"];
+
+/** Checks that these ranges are red in all trees, and that they alone differ between n2 and n3. */
+function assertDifferences(trees, ranges) {
+  assert.deepEqual(Object.keys(trees.n2).filter((range) => trees.n2[range] !== trees.n3[range]), ranges);
+  for (const tree of [trees.n1, trees.n2, trees.n3]) {
+    assert.equal(Object.keys(tree).length, 10, "a root, and three levels for each of three keys");
+    assert.deepEqual(Object.keys(tree).filter((range) => tree[range].endsWith("!")), ranges);
+  }
+}
 
 guide("vectors", [
   ({ rows, chips }) => {
     assert.deepEqual(versions(rows), Array(3).fill("milk n1:1"));
     assert.equal(chips.at(-1), "n3: get cart → milk");
   },
-  ({ rows }) => {
+  ({ rows, trees }) => {
     assert.deepEqual(versions(rows), ["rice n1:2", "rice n1:2", "jam n1:1 n3:1"]);
-    assert.deepEqual(hashCounts(rows), [2, 1, 1]);
-    assert.ok(rows.n3["hash for a"] && rows.n3["hash for b"]);
+    assertDifferences(trees, PATH_OF_CART);
   },
-  ({ rows, past }) => {
+  ({ rows, past, trees, drawn }) => {
+    assertDifferences(trees, PATH_OF_CART);
+    assert.equal(trees.n3["leaf of cart"], `${past.all({ k: "x.replica", n: "3" }).at(-1).b.hashes.cart}!`);
+    assertDrawn(drawn, "ListHashes");
     assert.equal(past.since(4).all({ k: "send", n: "3", p: "2", y: "ListHashes" }).length, 3, "one question for each level");
     assert.ok(!past.since(4).has({ k: "invoke" }));
     assert.equal(rows.n3.cart, "jam");
@@ -85,8 +96,8 @@ guide("vectors", [
     assert.ok(past.since(4).has({ k: "send", n: "3", y: "ListKeys" }));
     assert.deepEqual(past.since(4).all({ k: "send", p: "3", y: "Pulled" }).map(({ b }) => b.keys), [["cart"]]);
   },
-  ({ rows, chips }) => {
-    assert.deepEqual(hashCounts(rows), [1, 1, 1]);
+  ({ trees, chips }) => {
+    assertDifferences(trees, []);
     assert.equal(chips.at(-1), "n2: get cart → rice and jam");
   },
   ({ rows, verdicts }) => {
@@ -153,7 +164,12 @@ guide("fence", [
     assertNodes(ring, "n2", /^follower.*holds, fence 2$/);
     assert.deepEqual(past.since(6.5).all({ k: "x.lock", y: "writes", n: "2" }).map(({ b }) => b.fence), [2]);
   },
-  ({ chips, whole, verdicts }) => {
+  ({ rows, chips, colours, whole, verdicts }) => {
+    for (const row of Object.values(rows)) {
+      assert.deepEqual(Object.values(row).filter((cell) => cell.endsWith("refused")), ["put report=n2@2 if…, term 1, committed, refused"]);
+    }
+    assert.equal(colours["refused put report=n2@2 if…"], colours["refused n2 with fence 2"]);
+    assert.notEqual(colours["refused put report=n2@2 if…"], colours["1 put report=n3@5 if…"]);
     assert.match(chips.at(-2), /^written by n3/);
     assert.equal(chips.at(-1), "refused n2 with fence 2");
     assert.ok(!whole.since(5).has({ k: "x.lock", y: "written", p: "2" }));

@@ -8,7 +8,7 @@ import { tmpdir } from "node:os";
 import path from "node:path";
 import { createInterface } from "node:readline";
 import { after, before } from "node:test";
-import { ALTHING, launchBrowser, openPage } from "../support/browser.js";
+import { ALTHING, launchBrowser, openPage, useFreshBundle } from "../support/browser.js";
 
 /** Resolves once the server has printed its address. */
 export async function startLab(...args) {
@@ -37,6 +37,8 @@ export function useLab() {
         await page.context().close();
         assert.deepEqual(problems, []);
       });
+      await useFreshBundle(page, "cli/lab/assets");
+      await recordDrawnText(page);
       await page.goto(new URL(address, server.url).href);
       await loaded(page);
       return page;
@@ -98,6 +100,27 @@ export function table(page, pane = 0) {
 /** What a pane shows above its ring: its requests with their answers, or its lock's queue and the guarded key. */
 export function chips(page, pane = 0) {
   return page.locator(".pane").nth(pane).locator(".chip").allTextContents();
+}
+
+/** From now on, `drawnText` knows what the page's diagrams say. Call it before the page loads. */
+function recordDrawnText(page) {
+  return page.addInitScript(() => {
+    const { fillText, setTransform } = CanvasRenderingContext2D.prototype;
+    // Each frame begins by setting its transform.
+    CanvasRenderingContext2D.prototype.setTransform = function (...matrix) {
+      this.canvas.drawnText = [];
+      setTransform.apply(this, matrix);
+    };
+    CanvasRenderingContext2D.prototype.fillText = function (text, ...position) {
+      this.canvas.drawnText.push(text);
+      fillText.call(this, text, ...position);
+    };
+  });
+}
+
+/** The names and captions in a pane's diagram. */
+export function drawnText(page, pane = 0) {
+  return page.locator("canvas").nth(pane).evaluate((canvas) => canvas.drawnText);
 }
 
 /** The time on the page's clock, in nanoseconds. */

@@ -8,6 +8,7 @@ import { chromium } from "playwright-core";
 export const DEADLINE_MS = 60_000;
 
 export const WIDE = { width: 1360, height: 860 };
+export const LAPTOP = { width: 1366, height: 800 };
 export const NARROW = { width: 390, height: 800 };
 
 /** The binary under test. */
@@ -47,6 +48,22 @@ export async function openPage(browser, options = {}) {
     },
   );
   return { page, problems };
+}
+
+/** With FRESH_BUNDLE set, the page gets the checkout's bundle instead of the binary's, which saves a build. `assets` is below `crates`. */
+export async function useFreshBundle(page, assets) {
+  if (process.env.FRESH_BUNDLE) {
+    const directory = path.join(import.meta.dirname, "../../../crates", assets);
+    await page.route(/\/app\.min\./, (route) => route.fulfill({ path: path.join(directory, path.basename(route.request().url())) }));
+  }
+}
+
+/** The bidirectional controls in what a person can read on the page: its text, and the tooltips and labels. */
+export function bidirectionalControls(page) {
+  return page.evaluate(() => {
+    const labels = [...document.querySelectorAll("*")].flatMap((element) => ["title", "aria-label"].map((name) => element.getAttribute(name)));
+    return [document.body.textContent, ...labels].join().match(/\p{Bidi_Control}/gu) ?? [];
+  });
 }
 
 /** Saves NAME.png in the directory that SCREENSHOTS names, if it is set. */
