@@ -8,9 +8,10 @@ use sim_kernel::network::{Disturbance, Link};
 use sim_kernel::random::millis_between;
 use sim_kernel::schedule::{CrashPoint, Fault, Shape, Target, Timed};
 use storage::{Act, DiskFault};
+use types::sync::lock;
 use types::{NodeId, Time};
 
-use crate::processes::{self, locked};
+use crate::processes;
 use crate::site::{DiskTrouble, Site};
 use crate::{actions, damage, journal};
 
@@ -144,8 +145,8 @@ fn strobe(site: &mut Site, node: usize, step_ms: i64, every: Duration, lasts: Du
 
 fn disturb(site: &mut Site, shape: &Shape, lasts: Duration, disturbance: Disturbance) {
     let key = site.next_key();
-    locked(&site.network).disturb(key, links(site, shape), disturbance);
-    site.after(lasts, move |site| locked(&site.network).clear(key));
+    lock(&site.network).disturb(key, links(site, shape), disturbance);
+    site.after(lasts, move |site| lock(&site.network).clear(key));
 }
 
 fn links(site: &Site, shape: &Shape) -> BTreeSet<Link> {

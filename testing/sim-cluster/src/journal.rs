@@ -6,7 +6,7 @@ use std::hash::Hasher;
 use std::io::{BufWriter, Write as _};
 use std::net::Ipv4Addr;
 use std::os::fd::AsFd;
-use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Mutex, MutexGuard, OnceLock};
 
 use sim_env::Machine;
 use sim_kernel::schedule::Timed;
@@ -15,6 +15,7 @@ use tracing::field::Field;
 use tracing::{Event, Level, Subscriber};
 use tracing_subscriber::filter::Targets;
 use tracing_subscriber::layer::{Context, Layer, SubscriberExt};
+use types::sync::lock;
 use types::{Fingerprinter, NodeId, Time};
 
 use crate::child::Failure;
@@ -116,7 +117,7 @@ pub fn write_trace(path: &str, setup: &Setup, fingerprint: u64) -> anyhow::Resul
 }
 
 fn journal() -> MutexGuard<'static, Journal> {
-    JOURNAL.lock().unwrap_or_else(PoisonError::into_inner)
+    lock(&JOURNAL)
 }
 
 fn current_node() -> Option<NodeId> {

@@ -16,13 +16,13 @@ use anyhow::{Context, ensure};
 use operator::Machines;
 use sim_kernel::network::Disturbance;
 use types::NodeId;
+use types::sync::lock;
 use workloads::Running;
 use workloads::healing::hosts;
 use workloads::services::await_progress;
 
 use crate::attrition::{FOR_GOOD, pass, until};
 use crate::journal;
-use crate::processes::locked;
 use crate::services::MEMORY_ONLY;
 use crate::site::{DiskTrouble, Site};
 
@@ -169,7 +169,7 @@ fn begin(site: &mut Site, fault: Lasting, victim: usize) -> anyhow::Result<()> {
         Lasting::BrokenLink => {
             let (one, other) = (NodeId(2), NodeId(victim as u64 + 1));
             let key = site.next_key();
-            locked(&site.network).disturb(key, [(one, other), (other, one)].into(), Disturbance::Cut);
+            lock(&site.network).disturb(key, [(one, other), (other, one)].into(), Disturbance::Cut);
         }
         Lasting::LargePackets => sim_env::drop_large_packets(Some((site.machine(1), site.machine(victim)))),
         Lasting::UnequalMembers => site.lose_power(victim, FOR_GOOD)?,

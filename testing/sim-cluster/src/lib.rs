@@ -19,6 +19,7 @@ mod damage;
 mod dialogues;
 mod faults;
 mod first_start;
+mod initial_root;
 mod journal;
 mod lasting;
 mod mirror;

@@ -235,6 +235,11 @@ pub const BUGS: &[Bug] = &[
         effect: "Callers with different API keys get each other's idempotent responses",
     },
     Bug {
+        name: "first-start-is-not-marked",
+        crates: "althing",
+        effect: "A member that restarts before authentication is on serves clients without a login",
+    },
+    Bug {
         name: "cache-ignores-cookies",
         crates: "gateway",
         effect: "The cache gives a page that was fetched with one cookie to a client with another",

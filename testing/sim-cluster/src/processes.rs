@@ -6,7 +6,7 @@ use std::net::Ipv4Addr;
 use std::os::unix::process::ExitStatusExt;
 use std::process::{ExitCode, ExitStatus, Output};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use anyhow::Context;
@@ -16,6 +16,7 @@ use cluster::simulated::Simulator;
 use rustix::process::Signal;
 use sim_env::{Machine, Process};
 use trace::Kind;
+use types::sync::lock;
 
 use crate::{journal, restarts};
 
@@ -30,7 +31,7 @@ static LOGIN: Mutex<Option<String>> = Mutex::new(None);
 
 /// The machine with this address, which is created on first use.
 pub fn machine(ip: Ipv4Addr) -> Machine {
-    *locked(&MACHINES).entry(ip).or_insert_with(|| Machine::new(ip))
+    *lock(&MACHINES).entry(ip).or_insert_with(|| Machine::new(ip))
 }
 
 /// The machine of the clients and the operator.
@@ -40,12 +41,7 @@ pub fn controller() -> Machine {
 
 /// Sets the `NAME:PASSWORD` of all later commands.
 pub fn set_login(login: Option<&str>) {
-    *locked(&LOGIN) = login.map(|login| format!("--user={login}"));
-}
-
-/// A panic has failed the run already.
-pub fn locked<T>(shared: &Mutex<T>) -> MutexGuard<'_, T> {
-    shared.lock().unwrap_or_else(PoisonError::into_inner)
+    *lock(&LOGIN) = login.map(|login| format!("--user={login}"));
 }
 
 /// Starts the processes of every [`cluster::Cluster`].
@@ -61,7 +57,7 @@ impl Simulator for Launcher {
         let member = Member { ip: node.ip, process: process.clone(), must_stop: must_stop.clone() };
         std::thread::spawn(move || {
             loop {
-                let current = *locked(&process);
+                let current = *lock(&process);
                 let (code, said) = (current.wait(), current.take_stderr());
                 restarts::note_exit(machine.ip());
                 io::Write::write_all(&mut log, &said).expect("the log is on no faulty disk");
@@ -70,7 +66,7 @@ impl Simulator for Launcher {
                     Kind::Crash,
                     format!("exit code {code} {}", String::from_utf8_lossy(&said)).trim_end(),
                 );
-                let mut process = locked(&process);
+                let mut process = lock(&process);
                 if code != EXIT_RESTART || must_stop.load(Ordering::Relaxed) {
                     return;
                 }
@@ -84,7 +80,7 @@ impl Simulator for Launcher {
     fn run(&self, mut arguments: Vec<String>) -> Output {
         // The first two are the endpoints.
         let line = arguments[2..].join(" ");
-        arguments.extend(locked(&LOGIN).clone());
+        arguments.extend(lock(&LOGIN).clone());
         let process = spawn(controller(), arguments, Arc::default());
         let (code, stdout, stderr) = (process.wait(), process.take_stdout(), process.take_stderr());
         let said = String::from_utf8_lossy(&stderr);
@@ -124,7 +120,7 @@ struct Member {
 impl Member {
     fn kill(&self) {
         self.must_stop.store(true, Ordering::Relaxed);
-        locked(&self.process).kill();
+        lock(&self.process).kill();
     }
 }
 
@@ -142,11 +138,11 @@ impl Control for Member {
             }
             Signal::STOP => {
                 journal::record(journal::node_at(self.ip), Kind::Pause, "");
-                locked(&self.process).pause();
+                lock(&self.process).pause();
             }
             Signal::CONT => {
                 journal::record(journal::node_at(self.ip), Kind::Resume, "");
-                locked(&self.process).resume();
+                lock(&self.process).resume();
             }
             _ => return Err(io::ErrorKind::Unsupported.into()),
         }
@@ -155,7 +151,7 @@ impl Control for Member {
 
     fn exit_status(&mut self) -> io::Result<Option<ExitStatus>> {
         let is_final = |code: &i32| *code != EXIT_RESTART || self.must_stop.load(Ordering::Relaxed);
-        Ok(locked(&self.process).exit_code().filter(is_final).map(status))
+        Ok(lock(&self.process).exit_code().filter(is_final).map(status))
     }
 }
 

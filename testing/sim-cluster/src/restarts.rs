@@ -5,9 +5,9 @@ use std::net::Ipv4Addr;
 use std::sync::Mutex;
 use std::time::Instant;
 
+use types::sync::lock;
 use workloads::redis::Restart;
 
-use crate::processes::locked;
 use crate::services::MEMORY_ONLY_KEYSPACE;
 
 /// The machines whose current process has started a replica.
@@ -19,26 +19,26 @@ pub fn note_log(host: Ipv4Addr, text: &str) {
     // A line that sums up many groups names none of them.
     let may_name_it = || text.contains(MEMORY_ONLY_KEYSPACE) || !text.contains("keyspace=");
     if text.starts_with("started a group") && may_name_it() {
-        locked(&HOSTS).insert(host);
+        lock(&HOSTS).insert(host);
     }
 }
 
 /// A member was told to stop, which its replicas may do long before its process. Only the controller may call this, since it reads
 /// the clients' clock.
 pub fn note_stop(host: Ipv4Addr) {
-    if locked(&HOSTS).contains(&host) {
+    if lock(&HOSTS).contains(&host) {
         let at = Instant::now();
-        locked(&RESTARTS).push(Restart { host, at });
+        lock(&RESTARTS).push(Restart { host, at });
     }
 }
 
 /// The same for the end of a member's process.
 pub fn note_exit(host: Ipv4Addr) {
     note_stop(host);
-    locked(&HOSTS).remove(&host);
+    lock(&HOSTS).remove(&host);
 }
 
 /// All so far.
 pub fn all() -> Vec<Restart> {
-    locked(&RESTARTS).clone()
+    lock(&RESTARTS).clone()
 }

@@ -20,9 +20,9 @@ use workloads::redis::RedisKeys;
 use workloads::services::SHARDED;
 use workloads::zookeeper::{Session, Znodes};
 
-use crate::journal;
 use crate::site::Site;
 use crate::sql::Application;
+use crate::{initial_root, journal};
 
 const ZNODES: Znodes = Znodes("zookeeper");
 const PAUSE: Duration = Duration::from_millis(100);
@@ -104,6 +104,8 @@ fn replacement(site: &Site) -> anyhow::Result<Cluster> {
         site.empty(index)?;
         (new.ip, new.peer_host) = (old.ip, old.peer_host.clone());
         (new.data_dir, new.flags) = (old.data_dir.clone(), old.flags.clone());
+        // The clients of the restored cluster do not log in.
+        new.flags.retain(|flag| *flag != initial_root::flag());
     }
     Ok(cluster)
 }

@@ -22,8 +22,8 @@ use crate::services::{ACL_USERS, CACHE, CLIENT_TLS, FOLLOWERS, MEMORY_ONLY};
 use crate::setup::{KEY_FILE, Setup};
 use crate::site::Site;
 use crate::{
-    archive, attrition, client_tls, damage, faults, first_start, journal, lasting, mirror, mirror_loss,
-    restore,
+    archive, attrition, client_tls, damage, faults, first_start, initial_root, journal, lasting, mirror,
+    mirror_loss, restore,
 };
 
 /// A member is cut off after 3 s and stalled after 5 s, and then needs a few rounds of checks to act.
@@ -116,6 +116,7 @@ fn start(site: &mut Site) -> anyhow::Result<Vec<Running>> {
     if site.setup.has_service(CLIENT_TLS) {
         client_tls::install(site)?;
     }
+    let anonymous_clients = site.setup.has_initial_root.then(|| initial_root::start(site)).transpose()?;
     (0..site.setup.members).try_for_each(|node| site.revive(node))?;
     let (admin, setup) = (site.admin(), site.setup.clone());
     let creating = std::thread::spawn(move || create_keyspaces(&admin, &setup));
@@ -123,6 +124,7 @@ fn start(site: &mut Site) -> anyhow::Result<Vec<Running>> {
     creating.join().ok().context("the operator panicked")??;
     (0..site.setup.members).try_for_each(|node| site.cluster.wait_until_serving(node))?;
     await_replicas(&site.admin())?;
+    drop(anonymous_clients);
     if site.setup.has_authentication {
         enable_authentication(site)?;
     }
@@ -169,14 +171,16 @@ pub fn await_replicas(admin: &Client) -> anyhow::Result<()> {
 
 fn enable_authentication(site: &Site) -> anyhow::Result<()> {
     let admin = site.admin();
-    admin.run(&format!("user add {ROOT}"))?;
+    if !site.setup.has_initial_root {
+        admin.run(&format!("user add {ROOT}"))?;
+        admin.run("auth enable")?;
+        processes::set_login(Some(ROOT));
+    }
     for name in site.cluster.port_names().filter(|name| ["default", "placed"].contains(name)) {
         // For the clients of gRPC. The two spaces enclose the empty prefix.
         admin
             .run(&format!("role grant-permission althing:anonymous readwrite  --prefix --keyspace {name}"))?;
     }
-    admin.run("auth enable")?;
-    processes::set_login(Some(ROOT));
     let created = admin.json("token create root operator --json")?;
     net::set_token(Some(created["token"].as_str().context("no token was printed")?.to_owned()));
     Ok(())

@@ -50,6 +50,8 @@ pub struct Setup {
     pub flags: Vec<String>,
     /// Whether the operator and the clients log in.
     pub has_authentication: bool,
+    /// Whether the cluster turns authentication on by itself, and not its operator.
+    pub has_initial_root: bool,
     pub has_zones: bool,
     /// Whether members die one after the other, in place of the faults.
     pub has_attrition: bool,
@@ -152,7 +154,9 @@ impl Setup {
             "{protocol} replaces no members"
         );
         anyhow::ensure!(!(is_bft(protocol) && options.mirror), "{protocol} has no mirrors");
+        let draws_initial_root = random::rng(seed, Purpose::Setup, [3, 0, 0]).below(2) == 0;
         Ok(Setup {
+            has_initial_root: has_authentication && draws_initial_root && !options.mirror,
             has_mirror: options.mirror,
             seed,
             has_attrition: options.attrition,
@@ -195,7 +199,11 @@ impl fmt::Display for Setup {
         } else {
             names.join(" ")
         };
-        let login = if self.has_authentication { ", authentication" } else { "" };
+        let login = match (self.has_authentication, self.has_initial_root) {
+            (_, true) => ", authentication from the start",
+            (true, false) => ", authentication",
+            (false, false) => "",
+        };
         let tls = if self.flags.iter().any(|flag| flag == PEER_TLS) { ", peer TLS" } else { "" };
         let lasting = self.lasting.map(|fault| format!(", {fault:?}")).unwrap_or_default();
         write!(f, "{} members, {}{login}{tls}, {services}{lasting}", self.members, self.protocol)

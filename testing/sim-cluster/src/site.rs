@@ -15,11 +15,12 @@ use sim_env::{DiskFaults, Machine};
 use sim_kernel::network::{Network, NetworkProfile};
 use sim_kernel::random::{self, Purpose};
 use tokio::runtime::{Handle, Runtime};
+use types::sync::lock;
 use types::{NodeId, Rng, Time};
 
 use crate::child::Failure;
 use crate::journal;
-use crate::processes::{self, locked};
+use crate::processes;
 use crate::setup::Setup;
 
 const PORTS: (u16, u16) = (2379, 2380);
@@ -114,7 +115,7 @@ impl Site {
                 Time(0) + now,
                 [from, to].map(|ip| NodeId(journal::node_at(ip).map_or(0, |node| node.0 & 0xf))),
             );
-            locked(&network).send(now, (from, to)).arrives.map(|arrives| arrives.since(now))
+            lock(&network).send(now, (from, to)).arrives.map(|arrives| arrives.since(now))
         }
     }
 
@@ -270,7 +271,7 @@ impl Site {
 
     /// Sets how the network behaves between faults, and ends those.
     pub fn set_network(&self, profile: NetworkProfile) {
-        *locked(&self.network) = Network::new(self.setup.seed, profile);
+        *lock(&self.network) = Network::new(self.setup.seed, profile);
     }
 
     /// Ends what no timer ends.

@@ -4,10 +4,11 @@ use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::io::Write;
 use std::net::Ipv4Addr;
-use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::{Condvar, Mutex};
 use std::time::Duration;
 
 use types::Rng;
+use types::sync::{IgnorePoison, lock};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::capture;
@@ -166,7 +167,7 @@ impl Thread {
 
     fn await_turn(&self) {
         let waited = self.turn_given.wait_while(lock(&self.has_turn), |has_turn| !*has_turn);
-        *waited.unwrap_or_else(PoisonError::into_inner) = false;
+        *waited.ignore_poison() = false;
         if let Some(await_exit) = lock(self.kernel).await_exit.take() {
             await_exit();
         }
@@ -262,8 +263,4 @@ pub(crate) fn exit_thread(pthread: libc::pthread_t, await_exit: Box<dyn FnOnce()
 
 fn leave() -> &'static Thread {
     CURRENT.take().expect("this thread is in a simulation")
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex};
 use std::thread::{sleep, spawn};
 use std::time::Duration;
 
-use crate::processes::locked;
+use types::sync::lock;
 
 pub struct Backend {
     pub port: u16,
@@ -33,7 +33,7 @@ impl Backend {
 
     /// The paths below `/name/` that were asked for, in the order of their first calls.
     pub fn calls(&self, name: &str) -> String {
-        let (paths, prefix) = (locked(&self.paths), format!("/{name}/"));
+        let (paths, prefix) = (lock(&self.paths), format!("/{name}/"));
         let first = paths.iter().enumerate().filter(|(index, path)| !paths[..*index].contains(path));
         Vec::from_iter(first.filter_map(|(_, path)| path.strip_prefix(&prefix))).join(" ")
     }
@@ -78,7 +78,7 @@ impl Backend {
     }
 
     fn record(&self, path: &str) -> usize {
-        let mut paths = locked(&self.paths);
+        let mut paths = lock(&self.paths);
         paths.push(path.to_owned());
         paths.iter().filter(|it| *it == path).count()
     }

@@ -12,8 +12,7 @@ use std::time::Duration;
 use coordinator::simulated::Xid;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
-
-use crate::processes::locked;
+use types::sync::lock;
 
 /// One in so many requests begins an outage, and one in as many is slow.
 const TROUBLE_EVERY: u32 = 30;
@@ -59,7 +58,7 @@ impl Database {
     }
 
     pub fn state(&self) -> State {
-        locked(&self.state).clone()
+        lock(&self.state).clone()
     }
 }
 
@@ -70,7 +69,7 @@ fn serve(mut stream: TcpStream, state: &Mutex<State>) -> std::io::Result<()> {
     std::thread::sleep(
         trouble().unwrap_or_else(|| Duration::from_millis(rand::random_range(0..WORK_MS_MAX))),
     );
-    let answer = locked(state).handle(serde_json::from_str(&line)?);
+    let answer = lock(state).handle(serde_json::from_str(&line)?);
     answer.map_or(Ok(()), |answer| stream.write_all(answer.to_string().as_bytes()))
 }
 

@@ -17,7 +17,7 @@ use serde_json::{Value, json};
 use workloads::{Target, Workload, net};
 
 use self::database::Database;
-use crate::processes::locked;
+use types::sync::lock;
 
 const PAUSE: Duration = Duration::from_millis(200);
 const TRANSACTIONS: &str = "/althing/v1/transactions";
@@ -58,7 +58,7 @@ impl Application {
         let body = json!({ "id": id, "operations": [insert(0), insert(1)] }).to_string();
         let response = net::request(member, &format!("POST {TRANSACTIONS}"), &body)?;
         if matches!(response.status, 200 | 409) {
-            locked(&self.told).insert(id, response.status == 200);
+            lock(&self.told).insert(id, response.status == 200);
         }
         ensure!(response.status == 200, "{} {}", response.status, response.body);
         Ok(())
@@ -70,7 +70,7 @@ impl Application {
         for record in items(&open["transactions"]).filter(|it| it["state"] == "preparing") {
             let xid = record["branches"][0]["xid"].as_str().and_then(Xid::parse).context("no branch")?;
             let original = xid.transaction.to_string();
-            let has_committed = locked(&self.told).get(&original) == Some(&true)
+            let has_committed = lock(&self.told).get(&original) == Some(&true)
                 || self.databases.iter().any(|it| it.state().rows().contains(&original));
             let order = json!({ "action": if has_committed { "commit" } else { "rollback" }, "force": true });
             net::json(
@@ -88,7 +88,7 @@ impl Application {
         if let Some(xid) = states.iter().find_map(|state| state.prepared.first()) {
             bail!("the branch {xid} stays prepared");
         }
-        Ok(History { told: locked(&self.told).clone(), rows: states.map(|state| state.rows()) })
+        Ok(History { told: lock(&self.told).clone(), rows: states.map(|state| state.rows()) })
     }
 }
 
