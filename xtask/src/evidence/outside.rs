@@ -169,7 +169,10 @@ fn read_pytest(output: &str) -> Option<Figures> {
 
 fn read_check_perf(output: &str) -> Option<Figures> {
     let mut figures = scan(output, " {writes} writes/s")?;
-    figures.insert("failed".to_owned(), output.matches("FAIL: ").count().into());
+    // Not every missed limit is marked `FAIL`.
+    let complaints = ["too many errors", "Throughput too low", "took too long", "Stddev too high"];
+    let missed = complaints.into_iter().filter(|complaint| output.contains(complaint)).count();
+    figures.insert("failed".to_owned(), missed.into());
     Some(figures)
 }
 
@@ -222,6 +225,13 @@ mod tests {
         ] {
             assert!(!judged(&suite, 0, output).has_passed, "{output}");
         }
+    }
+
+    #[test]
+    fn every_limit_that_etcdctl_complains_of_is_counted() {
+        let output = "FAIL: Throughput too low: 95 writes/s\nSlowest request took too long: 1.075428s\n\
+                      Stddev too high: 0.100562s\nFAIL\n";
+        assert_eq!(judged(&ETCD_PERF_M, 1, output).figures["failed"].as_u64(), Some(3));
     }
 
     fn judged(suite: &Suite, code: i32, output: &str) -> Outcome {
