@@ -15,9 +15,11 @@ use super::setup::{PY_CONSUL, conda_program, script};
 const PYTHON_PACKAGES: &[&str] = &[PY_CONSUL, "pytest==9.*", "packaging"];
 const FILES: [&str; 7] = ["agent", "catalog", "health", "kv", "session", "status", "txn"];
 
-/// The tests that Althing fails, each because a member refuses this feature.
-const UNSUPPORTED: [(&str, &str); 14] = [
+/// The tests that Althing fails, each because a member lacks this feature.
+const UNSUPPORTED: [(&str, &str); 15] = [
     ("test_agent_checks", "script checks"),
+    // A stopped agent's node is removed at once, so an error here would fail every script that stops an agent and then forces it out.
+    ("test_agent_force_leave_prune", "an error for force-leave of an unknown node"),
     ("test_agent_leave", "agent/leave"),
     ("test_agent_metrics", "agent/metrics"),
     ("test_agent_monitor_rejects_invalid_loglevel", "agent/monitor"),
