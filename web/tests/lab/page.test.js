@@ -129,7 +129,7 @@ test("in every protocol, the command repeats the run, and a crash at time T chan
       assert.equal(await page.locator(".pane h2").textContent(), protocol);
       await screenshot(page, `lab-${protocol}`);
       // No saga is open at this moment, so its coordinator has no timer.
-      assert.equal(await page.locator(".timer").count() > 0, !["pow", "balancer", "saga"].includes(protocol), "timers are shown");
+      assert.equal(await page.locator(".timer").count() > 0, !["pow", "balancer", "archive", "saga"].includes(protocol), "timers are shown");
       assert.equal(await page.locator(".cell").count() > 0, !["pow", "balancer", "archive"].includes(protocol), "logs are shown");
       const time = await clock(page);
       const before = await traceOfCommand();
