@@ -30,8 +30,7 @@ pub struct Ladder {
     begun_ms: u64,
     /// Whether the members' clocks agree with this one throughout.
     has_true_clocks: bool,
-    /// Moments that the archive has listed, and so must restore.
-    marks_ms: Vec<u64>,
+    marks: Vec<Mark>,
     is_stopped: Arc<AtomicBool>,
     writer: JoinHandle<Vec<Step>>,
 }
@@ -42,6 +41,13 @@ struct Step {
     begun_ms: u64,
     /// `None` for a last step that never was.
     acknowledged_ms: Option<u64>,
+}
+
+/// A moment that the archive has listed, and so must restore.
+struct Mark {
+    /// It must have the steps that were acknowledged before this time.
+    taken_ms: u64,
+    listed_ms: u64,
 }
 
 /// What a restore has given.
@@ -78,7 +84,7 @@ impl Ladder {
         let (members, stop) =
             (cluster.addresses("default")[..cluster.initial_count()].to_vec(), is_stopped.clone());
         let writer = std::thread::spawn(move || climb(&members, pause, &stop));
-        Ok(Ladder { destination, begun_ms, has_true_clocks: true, marks_ms: Vec::new(), is_stopped, writer })
+        Ok(Ladder { destination, begun_ms, has_true_clocks: true, marks: Vec::new(), is_stopped, writer })
     }
 
     /// If a member's clock will be wrong, moments are not compared with the times of the steps.
@@ -92,7 +98,8 @@ impl Ladder {
     /// # Errors
     /// The archive does not go on.
     pub fn mark(&mut self, admin: &Client) -> anyhow::Result<()> {
-        self.marks_ms.push(await_newer(admin, &self.destination, now_ms())?);
+        let taken_ms = now_ms();
+        self.marks.push(Mark { taken_ms, listed_ms: await_newer(admin, &self.destination, taken_ms)? });
         Ok(())
     }
 
@@ -122,12 +129,21 @@ impl Ladder {
         for _ in 0..count {
             moments.extend(restore(admin, destination, rng.between(self.begun_ms, stopped_ms))?);
         }
-        for &mark_ms in &self.marks_ms {
-            let restored = restore(admin, destination, mark_ms)?.filter(|it| it.moment_ms == mark_ms);
-            moments.push(restored.with_context(|| format!("the moment {} is lost", format_time(mark_ms)))?);
+        for mark in &self.marks {
+            // A restore names the last change before the time, which can be earlier.
+            let least = history
+                .iter()
+                .filter(|step| step.acknowledged_ms.is_some_and(|ms| ms < mark.taken_ms))
+                .count();
+            let restored = restore(admin, destination, mark.listed_ms)?.filter(|it| it.steps.len() >= least);
+            let time = format_time(mark.listed_ms);
+            moments.push(
+                restored
+                    .with_context(|| format!("the moment {time} is lost, or lacks some of {least} steps"))?,
+            );
         }
         judge(&mut moments, self.has_true_clocks.then_some(&history[..]))?;
-        let asked = count + self.marks_ms.len();
+        let asked = count + self.marks.len();
         Ok(format!("{acknowledged} steps, {} of {asked} moments outside gaps; {verified}", moments.len() - 1))
     }
 }
