@@ -1,6 +1,8 @@
 //! Ids, slots, epochs, times, commands and their wire form: plain data that every crate shares.
 //!
-//! It also has the helpers for locks and for errors as text. Nothing here decides anything, and nothing here is tied to a protocol or a front-end.
+//! The helpers for locks and for errors as text are here too, because every crate may import this one.
+//!
+//! Nothing here decides anything, and nothing here is tied to a protocol or a front-end.
 //! **Invariant:** no clock, no ambient randomness, no `usize` in anything that is encoded or hashed.
 
 mod bank;

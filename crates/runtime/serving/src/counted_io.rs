@@ -1,4 +1,4 @@
-//! A socket that counts its bytes, and lets other connections run between the parts of a long reply.
+//! Hooks that count a socket's bytes, and let other connections run between the parts of a long reply.
 
 use std::io;
 use std::pin::{Pin, pin};

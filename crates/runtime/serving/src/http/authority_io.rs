@@ -1,4 +1,4 @@
-//! A stream that repairs the `:authority` header of HTTP/2 requests before `h2` parses it.
+//! Hooks that repair the `:authority` header of HTTP/2 requests before `h2` parses it.
 //!
 //! gRPC's Go server accepts any authority, and etcd's Go client 3.4 sends `http://host:port`. `h2` resets such a request, and
 //! has no option not to. So an invalid authority is replaced with a valid one of the same length, which keeps the header

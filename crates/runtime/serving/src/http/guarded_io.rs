@@ -1,4 +1,4 @@
-//! A client connection that is closed if it stays silent or pings too often.
+//! Hooks that close a client connection if it stays silent or pings too often.
 //!
 //! ```text
 //!   opened ──HTTP/2 preface and first frame──▶ established ──pings too often──▶ closed

@@ -1,4 +1,4 @@
-//! A stream that merges a client's small HTTP/2 DATA frames while its handlers are behind.
+//! Hooks that merge a client's small HTTP/2 DATA frames while its handlers are behind.
 //!
 //! `h2` closes a connection that has too many small frames unread, whatever flow control allows, and hyper has no option for that limit.
 //! Larger frames are free. Where one DATA frame ends and the next begins means nothing (RFC 9113 §8.1), so during a [`Backlog`] each
