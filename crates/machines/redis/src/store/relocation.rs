@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use super::size::allocation_size;
+use super::size::reserved_size;
 
 /// A step visits this many allocations, in a fraction of a millisecond.
 const WORK_PER_STEP: usize = 2_000;
@@ -150,7 +150,7 @@ impl<'a> Walk<'a> {
     ) {
         let allocation = |(address, bytes): (usize, usize)| Allocation {
             address,
-            bytes: allocation_size(bytes as u64) as usize,
+            bytes: reserved_size(bytes as u64) as usize,
         };
         let old = allocation(place(owner));
         if self.mover.visit(old) {

@@ -20,6 +20,9 @@ const TREE_SIZE: u64 = 96;
 /// A block with its place in the tree.
 const LEAF_SIZE: u64 = 64;
 
+/// A page of the operating system.
+const PAGE_BYTES: u64 = 4096;
+
 /// The estimates of a value.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Size {
@@ -105,13 +108,19 @@ pub(super) fn packed_size(len: usize, encoded: u64) -> u64 {
 /// What the allocator sets aside for a request of `bytes`: it has four size classes for each doubling, and gives whole pages of the system
 /// to a large one.
 #[inline]
-pub(super) fn allocation_size(bytes: u64) -> u64 {
+pub(super) fn reserved_size(bytes: u64) -> u64 {
     let step = match bytes {
         0..=128 => 16,
         129..=0x8_0000 => 1 << ((bytes - 1).ilog2() - 2),
-        _ => 4096,
+        _ => PAGE_BYTES,
     };
     (bytes + step - 1) & !(step - 1)
+}
+
+/// The resident memory of an allocation of `bytes`. Of a large block, only the pages that are written become resident.
+#[inline]
+pub(super) fn allocation_size(bytes: u64) -> u64 {
+    if bytes <= 16 * PAGE_BYTES { reserved_size(bytes) } else { bytes.next_multiple_of(PAGE_BYTES) }
 }
 
 /// What is lost of an allocation of `bytes`.
@@ -145,4 +154,26 @@ macro_rules! fieldwise {
 fieldwise! {
     Size { unpacked, small_packed, packed, slack }
     Tally { len, bytes, heap, encoded }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn small_allocations_count_their_size_class_and_large_ones_their_pages() {
+        const KIB: u64 = 1024;
+        for (bytes, counted) in [
+            (1, 16),
+            (129, 160),
+            (16 * KIB + 8, 20 * KIB),
+            (64 * KIB, 64 * KIB),
+            (64 * KIB + 8, 68 * KIB),
+            (128 * KIB + 8, 132 * KIB),
+            (1024 * KIB + 8, 1028 * KIB),
+        ] {
+            assert_eq!(allocation_size(bytes), counted, "{bytes}");
+        }
+        assert_eq!(reserved_size(128 * KIB + 8), 160 * KIB);
+    }
 }
