@@ -4,7 +4,8 @@ use std::fmt;
 
 /// Whether a character moves the cursor, starts an escape sequence or reorders the text around it.
 pub fn is_control(c: char) -> bool {
-    c.is_control() || matches!(c, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
+    c.is_control()
+        || matches!(c, '\u{61c}' | '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }
 
 /// Replaces control characters by their escapes, such as `\n` and `\u{1b}`. Applying it twice changes nothing more.
@@ -44,6 +45,7 @@ mod tests {
         let escaped = controls("a\x1b[31m\n\u{202e}ключ\\");
         assert_eq!(escaped, r"a\u{1b}[31m\n\u{202e}ключ\");
         assert_eq!(controls(&escaped), escaped);
+        assert_eq!(controls("\u{61c}\u{200e}\u{200f}"), r"\u{61c}\u{200e}\u{200f}");
     }
 
     #[test]
