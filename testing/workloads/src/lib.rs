@@ -29,6 +29,7 @@ pub mod locks;
 pub mod memcached;
 pub mod net;
 pub mod outbox;
+pub mod pace;
 pub mod quorum_reads;
 pub mod redis;
 pub mod registry;

@@ -11,6 +11,8 @@ use cluster::Cluster;
 use cluster::wait::eventually;
 use types::sync::lock;
 
+use crate::pace;
+
 /// A client moves on after this many operations, so that it uses every member, whether that leads, follows or forwards.
 const OPERATIONS_PER_CONNECTION: usize = 2;
 
@@ -59,6 +61,7 @@ impl Target {
         mut operate: impl FnMut(&mut C) -> anyhow::Result<()>,
     ) {
         let client = self.new_client();
+        let pause = pace::scaled(pause);
         for (member, address) in self.addresses(port).iter().enumerate().cycle().skip(client) {
             let mut connection = None;
             for _ in 0..OPERATIONS_PER_CONNECTION {
@@ -84,6 +87,7 @@ impl Target {
         operate: impl Fn(SocketAddr, &mut S) -> anyhow::Result<()> + Sync,
     ) -> Vec<S> {
         let (client, operate, addresses) = (self.new_client(), &operate, self.addresses(port));
+        let pause = pace::scaled(pause);
         let mut states: Vec<S> = addresses.iter().map(|_| S::default()).collect();
         std::thread::scope(|scope| {
             for (member, state) in states.iter_mut().enumerate() {

@@ -11,8 +11,8 @@ use cluster::Cluster;
 use cluster::tools::Althing;
 use cluster::wait::eventually;
 use types::Rng;
-use workloads::digests;
 use workloads::ladder::{self, Ladder};
+use workloads::{digests, pace};
 
 use super::balancer::Balancer;
 use super::loads::{self, Loads};
@@ -21,7 +21,9 @@ const MEMBERS: usize = 3;
 /// Without the last, a mirror that does not log in may not copy znodes.
 const FLAGS: [&str; 3] =
     ["--election-timeout=2000", "--allow-outbound=127.0.0.1", "--allow-anonymous-backups"];
-const LADDER_PAUSE: Duration = Duration::from_millis(100);
+/// At the usual pace, six unoptimised members need more than two cores.
+const PAUSE_FACTOR: u32 = 5;
+const LADDER_PAUSE: Duration = Duration::from_millis(300);
 /// Restored beside the moment of each step. They may fall into a restart.
 const RANDOM_MOMENTS: usize = 3;
 /// Each look at a cluster starts a process.
@@ -45,7 +47,9 @@ pub fn run(althing: &Althing, released: &Althing) -> anyhow::Result<()> {
     let source = start(&ladder::flags(&archive))?;
     let mirror = start(&[])?;
     let mut upgrade = Upgrade { loads: Loads::default(), source, mirror };
+    pace::set_factor(PAUSE_FACTOR);
     let outcome = upgrade.check(archive, &althing.binary, &released.binary);
+    pace::set_factor(1);
     let outcome = upgrade.mirror.explain(outcome).context("the logs of the mirror");
     upgrade.source.explain(outcome)
 }

@@ -9,7 +9,7 @@ use tokio::runtime::Builder;
 use super::clients::{Clients, clock_bound};
 use super::judge::{Evidence, judge};
 use super::{Load, LoadOptions, Recorded};
-use crate::{Target, Workload, net};
+use crate::{Target, Workload, net, pace};
 
 /// How long one round of writes through every member may take, and the pause after it.
 const PROBE_LIMIT: Duration = Duration::from_secs(1);
@@ -28,7 +28,7 @@ impl Workload for Etcd {
 
     fn run(&self, cluster: &Target) -> anyhow::Result<Recorded> {
         Builder::new_current_thread().enable_all().build()?.block_on(async {
-            let load = Load::start(self.endpoints(cluster), self.options.clone()).await?;
+            let load = Load::start(self.endpoints(cluster), self.paced_options()).await?;
             probe(&load, cluster).await;
             load.finish().await
         })
@@ -61,6 +61,10 @@ impl Workload for Etcd {
 }
 
 impl Etcd {
+    fn paced_options(&self) -> LoadOptions {
+        LoadOptions { think_time: pace::scaled(self.options.think_time), ..self.options.clone() }
+    }
+
     fn endpoints(&self, cluster: &Target) -> Vec<String> {
         cluster.addresses(self.keyspace).iter().map(|it| format!("http://{}", net::route(*it))).collect()
     }
@@ -75,7 +79,7 @@ impl Workload for WithClients {
 
     fn run(&self, cluster: &Target) -> anyhow::Result<Self::History> {
         let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
-        let (endpoints, options) = (self.0.endpoints(cluster), &self.0.options);
+        let (endpoints, options) = (self.0.endpoints(cluster), &self.0.paced_options());
         let load = runtime.block_on(Load::start(endpoints.clone(), options.clone()))?;
         let mut clients = Clients::start(runtime.handle(), &load, endpoints, options);
         runtime.block_on(probe(&load, cluster));
