@@ -8,7 +8,7 @@ use report::failure::Failure;
 use crate::authority::Purpose;
 use crate::roster::Roster;
 use crate::secrets::ROOT_PASSWORD;
-use crate::template::Template;
+use crate::template::{CLIENT_URLS, Template};
 
 pub const FILE: &str = "admin.env";
 
@@ -18,7 +18,7 @@ pub fn text(top: &Path, template: &Template, roster: &Roster) -> Result<String, 
     let file = |name| shell_word(top.join(name).display());
     let mut endpoints = Vec::new();
     for member in roster.members() {
-        endpoints.extend(template.required(member, "advertise-client-urls")?);
+        endpoints.extend(template.required(member, CLIENT_URLS)?);
     }
     let mut text = format!(
         "# `althing init` writes this file. Load it with: . ./{FILE}\n\

@@ -44,6 +44,7 @@ struct Trusted {
     subject: Vec<u8>,
     issuer: Vec<u8>,
     public_key: Vec<u8>,
+    expires_at: SystemTime,
     /// `None` if its name cannot be written into a certificate.
     as_issuer: Option<CertificateParams>,
 }
@@ -54,8 +55,6 @@ struct Signer {
 }
 
 impl Purpose {
-    pub const ALL: [Purpose; 2] = [Purpose::Clients, Purpose::Peers];
-
     pub fn certificate_file(self) -> &'static str {
         match self {
             Purpose::Clients => "ca.pem",
@@ -76,6 +75,10 @@ impl Purpose {
             Purpose::Clients => "ca.key",
             Purpose::Peers => "peer-ca.key",
         }
+    }
+
+    fn retired_key_file(self) -> String {
+        format!("old-{}", self.key_file())
     }
 }
 
@@ -107,17 +110,28 @@ impl Authority {
         Ok(Authority { purpose, certificates, signer: Some(Signer { key, certificate }) })
     }
 
+    /// Whether a new CA signs, and the old one is still trusted.
+    pub fn has_successor(&self, top: &Directory) -> Result<bool, Failure> {
+        let (Some(signer), Some(old)) = (&self.signer, read_key(top, &self.purpose.retired_key_file())?)
+        else {
+            return Ok(false);
+        };
+        let old = old.public_key_raw();
+        Ok(signer.certificate.public_key != old && self.certificates.iter().any(|it| it.public_key == old))
+    }
+
     /// Makes a new CA, which signs from now on. The old key stays, under another name.
     pub fn add_successor(self, top: &mut Directory) -> Result<Authority, Failure> {
         let (file, key_file) = (self.purpose.certificate_file(), self.purpose.key_file());
-        let retired = format!("old-{key_file}");
-        if self.signer.is_some() {
-            if top.file(&retired).exists() {
+        let retired = self.purpose.retired_key_file();
+        if let Some(signer) = &self.signer {
+            if read_key(top, &retired)?.is_some_and(|old| old.public_key_raw() != signer.key.public_key_raw())
+            {
                 return Err(Failure::new(format_args!(
                     "{} is left from an earlier --new-ca",
                     shown(&top.file(&retired))
                 ))
-                .next("finish that replacement, and then delete the file"));
+                .next("delete it, if nothing needs that CA any more"));
             }
             top.rename(key_file, &retired)?;
         }
@@ -138,6 +152,20 @@ impl Authority {
             .next(format_args!("delete the old certificate in {file}, and run `althing init`")));
         };
         Ok(Authority { certificates: self.lineage(signer).cloned().collect(), ..self })
+    }
+
+    /// Whether trusting these certificates also admits those from `clients`, or from other CAs below a common root.
+    pub fn admits_others(&self, clients: &Authority) -> bool {
+        let has_issued = |ours: &Trusted, it: &Trusted| it.issuer != it.subject && it.issuer == ours.subject;
+        self.certificates.iter().any(|ours| {
+            clients.certificates.iter().any(|it| it.public_key == ours.public_key || has_issued(ours, it))
+                || self.certificates.iter().any(|it| has_issued(ours, it))
+        })
+    }
+
+    /// When the signing certificate or one above it expires. `None` without the CA's key.
+    pub fn expires_at(&self) -> Option<SystemTime> {
+        self.lineage(self.signer.as_ref()?).map(|it| it.expires_at).min()
     }
 
     /// The trusted certificates, without whatever else their file holds.
@@ -224,6 +252,7 @@ fn parse(text: &str) -> Option<Vec<Trusted>> {
             subject: certificate.subject().as_raw().to_vec(),
             issuer: certificate.issuer().as_raw().to_vec(),
             public_key: certificate.public_key().subject_public_key.data.to_vec(),
+            expires_at: tls::expires_at(&der)?,
             as_issuer: as_issuer(&certificate),
             pem,
         })

@@ -1,13 +1,18 @@
 //! A member's certificate: kept while it works, and otherwise issued or requested for the key that the member has.
 
+use std::net::IpAddr;
 use std::path::{Path, PathBuf};
+use std::time::SystemTime;
 
 use rcgen::{CertificateParams, ExtendedKeyUsagePurpose, IsCa, KeyUsagePurpose};
 use report::failure::Failure;
-use tls::rustls::pki_types::ServerName;
+use report::output;
+use tls::rustls::pki_types::pem::PemObject;
+use tls::rustls::pki_types::{CertificateDer, ServerName};
 use tls::rustls::{ClientConnection, Connection, ServerConnection};
 use tls::{Options, Tls};
 use types::with_sources;
+use x509_parser::prelude::GeneralName;
 
 use crate::authority::{self, Authority, DAY, Purpose};
 use crate::files::{Access, Directory};
@@ -19,6 +24,8 @@ const VALID_DAYS: u32 = 365;
 pub struct Identity<'a> {
     pub member: &'a Member,
     pub authority: &'a Authority,
+    /// Those of the URLs that the member advertises on this port.
+    pub hosts: Vec<String>,
 }
 
 pub enum Issued {
@@ -41,10 +48,13 @@ impl Identity<'_> {
             Ok(()) if renews => "to renew it".to_owned(),
             Ok(()) => return Ok(Issued::Valid),
         };
-        let requested = self.params()?;
+        let requested = self.params(&credentials.read(&file)?.unwrap_or_default())?;
         let mut params = requested.clone();
         params.serial_number = authority::serial_number();
         params.is_ca = IsCa::ExplicitNoCa;
+        // Members know only their own certificate's date, and `doctor` reports that.
+        let early_end = self.authority.expires_at().filter(|end| *end < SystemTime::from(params.not_after));
+        params.not_after = early_end.map_or(params.not_after, Into::into);
         params.use_authority_key_identifier_extension = true;
         let Some(issued) = self.authority.sign(&params, &key)? else {
             let request =
@@ -59,10 +69,14 @@ impl Identity<'_> {
             ))
         })?;
         credentials.update(&file, &issued, Access::Public)?;
+        if early_end.is_some() {
+            let (name, date) = (&self.member.name, params.not_after.date());
+            output::warning(format_args!("{file} of {name} is valid only until {date}, when its CA expires"));
+        }
         Ok(Issued::Valid)
     }
 
-    /// Verifies the member's certificate against the CA, for the member's address.
+    /// Verifies the member's certificate against the CA, for the member's address and the hosts that it advertises.
     pub fn verify(&self, credentials: &Directory) -> Result<(), Failure> {
         self.verify_file(credentials, &credentials.file(&self.file("pem")))
     }
@@ -77,13 +91,22 @@ impl Identity<'_> {
             requires_certificate: self.authority.purpose == Purpose::Peers,
             ..Options::default()
         };
-        shake_hands(options, &self.member.address)
+        let mut hosts = std::iter::once(&self.member.address).chain(&self.hosts);
+        hosts
+            .try_for_each(|host| shake_hands(options.clone(), host))
             .map_err(|error| Failure::new(tls::explain(&*error).unwrap_or_else(|| with_sources(&*error))))
     }
 
-    fn params(&self) -> Result<CertificateParams, Failure> {
-        let mut hosts = vec![self.member.name.clone(), self.member.address.clone()];
-        hosts.dedup();
+    /// The names of the `present` certificate stay, unless it is for another address.
+    fn params(&self, present: &str) -> Result<CertificateParams, Failure> {
+        let Member { name, address, .. } = self.member;
+        let kept = hosts_of(present).filter(|kept| kept.iter().any(|host| is_same_host(host, address)));
+        let mut hosts: Vec<String> = Vec::new();
+        for host in [name, address].into_iter().chain(&self.hosts).chain(kept.iter().flatten()) {
+            if !hosts.iter().any(|listed| is_same_host(listed, host)) {
+                hosts.push(host.clone());
+            }
+        }
         let mut params = authority::params(&self.member.name, VALID_DAYS * DAY);
         params.subject_alt_names = CertificateParams::new(hosts).map_err(Failure::new)?.subject_alt_names;
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
@@ -95,6 +118,25 @@ impl Identity<'_> {
     fn file(&self, ending: &str) -> String {
         format!("{}.{ending}", self.authority.purpose.identity())
     }
+}
+
+/// The DNS names and IP addresses of the first certificate in `pem`.
+fn hosts_of(pem: &str) -> Option<Vec<String>> {
+    let der = CertificateDer::from_pem_slice(tls::clean_pem(pem.as_bytes()).as_bytes()).ok()?;
+    let (_, certificate) = x509_parser::parse_x509_certificate(&der).ok()?;
+    let host = |name: &GeneralName<'_>| match *name {
+        GeneralName::DNSName(name) => Some(name.to_owned()),
+        GeneralName::IPAddress(bytes) => {
+            let v4 = <[u8; 4]>::try_from(bytes).map(IpAddr::from);
+            v4.or_else(|_| <[u8; 16]>::try_from(bytes).map(IpAddr::from)).ok().map(|ip| ip.to_string())
+        }
+        _ => None,
+    };
+    Some(certificate.subject_alternative_name().ok()??.value.general_names.iter().filter_map(host).collect())
+}
+
+fn is_same_host(one: &str, other: &str) -> bool {
+    one.eq_ignore_ascii_case(other) || one.parse::<IpAddr>().is_ok_and(|ip| other.parse() == Ok(ip))
 }
 
 /// A handshake in memory, by the code that members and clients use.

@@ -81,15 +81,27 @@ impl Directory {
         if self.read(name)?.as_deref() == Some(text) {
             return Ok(());
         }
+        self.replace(name, text, access)
+    }
+
+    /// Rewrites a file that an editor has saved with a byte order mark, carriage returns or UTF-16, so that a shell reads the same text.
+    pub fn normalize(&mut self, name: &str, access: Access) -> Result<(), Failure> {
+        let is_plain = |text: &String| fs::read(self.file(name)).is_ok_and(|bytes| bytes == text.as_bytes());
+        self.read(name)?
+            .filter(|text| !is_plain(text))
+            .map_or(Ok(()), |text| self.replace(name, &text, access))
+    }
+
+    fn replace(&mut self, name: &str, text: &str, access: Access) -> Result<(), Failure> {
         let replaced = self.draft(text, access).and_then(|draft| Ok(draft.persist(self.file(name))?));
         self.finish(name, replaced.map(drop))
     }
 
-    /// Fails if `to` exists.
+    /// Fails if `to` exists, unless an interrupted call has made it.
     pub fn rename(&mut self, from: &str, to: &str) -> Result<(), Failure> {
-        let moved =
-            fs::hard_link(self.file(from), self.file(to)).and_then(|()| fs::remove_file(self.file(from)));
-        self.finish(to, moved)
+        let is_linked = self.read(to)? == self.read(from)?;
+        let linked = if is_linked { Ok(()) } else { fs::hard_link(self.file(from), self.file(to)) };
+        self.finish(to, linked.and_then(|()| fs::remove_file(self.file(from))))
     }
 
     /// A file in this directory that is removed when it is dropped.

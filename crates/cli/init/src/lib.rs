@@ -57,10 +57,16 @@ pub fn run(args: &InitArgs) -> Outcome {
     let environment = admin_env::text(top.path(), &template, &roster)?;
 
     let has_created_key = secrets::prepare(&mut top, is_new)?;
-    let mut authorities = Vec::new();
-    for purpose in Purpose::ALL {
-        authorities.push(prepare_authority(&mut top, purpose, args, &roster, is_new)?);
+    let mut prepare = |purpose| prepare_authority(&mut top, purpose, args, &roster, &template, is_new);
+    let (clients, peers) = (prepare(Purpose::Clients)?, prepare(Purpose::Peers)?);
+    if peers.admits_others(&clients) && !template.restricts_peers(&roster.members()[0])? {
+        return Err(Failure::new(
+            "peer-ca.pem has a CA that also vouches for others, who could then pose as members",
+        )
+        .next("keep only a CA that signs for nothing but the members there, without those above it")
+        .next("or name the members with --set peer-cert-allowed-cn=NAMES"));
     }
+    let authorities = [clients, peers];
     template.write(&mut top)?;
     roster.write(&mut top)?;
     top.update(admin_env::FILE, &environment, Access::Private)?;
@@ -75,7 +81,7 @@ pub fn run(args: &InitArgs) -> Outcome {
 
     let mut requests = Vec::new();
     for (member, configuration) in roster.members().iter().zip(&configurations) {
-        requests.extend(write_member(&mut top, member, configuration, &authorities, args.renew)?);
+        requests.extend(write_member(&mut top, member, configuration, &authorities, &template, args.renew)?);
     }
     if !requests.is_empty() {
         return Err(Failure::new(format_args!(
@@ -92,10 +98,13 @@ fn prepare_authority(
     purpose: Purpose,
     args: &InitArgs,
     roster: &Roster,
+    template: &Template,
     is_new: bool,
 ) -> Result<Authority, Failure> {
     let mut authority = Authority::open(top, purpose, is_new)?;
-    if args.new_ca.contains(&purpose) {
+    if args.new_ca.contains(&purpose) && authority.has_successor(top)? {
+        output::line(format_args!("{}: has a new CA already", purpose.certificate_file()))?;
+    } else if args.new_ca.contains(&purpose) {
         authority = authority.add_successor(top)?;
         output::line(format_args!("{}: added a new CA", purpose.certificate_file()))?;
     }
@@ -103,7 +112,8 @@ fn prepare_authority(
         authority = authority.without_predecessors()?;
         for member in roster.members() {
             let credentials = top.below(&member.name).below(CREDENTIALS);
-            Identity { member, authority: &authority }.verify(&credentials).map_err(|failure| {
+            let hosts = template.advertised_hosts(member, purpose)?;
+            Identity { member, authority: &authority, hosts }.verify(&credentials).map_err(|failure| {
                 Failure::new(format_args!("{} still needs the old CA: {}", member.name, failure.what()))
                     .next("run `althing init --renew`, and deploy every member")
             })?;
@@ -120,6 +130,7 @@ fn write_member(
     member: &Member,
     configuration: &str,
     authorities: &[Authority],
+    template: &Template,
     renews: bool,
 ) -> Result<Vec<String>, Failure> {
     let mut etc = top.below(&member.name);
@@ -129,7 +140,8 @@ fn write_member(
     let mut requests = Vec::new();
     for authority in authorities {
         credentials.update(authority.purpose.certificate_file(), &authority.trusted(), Access::Public)?;
-        match (Identity { member, authority }).prepare(&mut credentials, renews)? {
+        let hosts = template.advertised_hosts(member, authority.purpose)?;
+        match (Identity { member, authority, hosts }).prepare(&mut credentials, renews)? {
             Issued::Valid => {}
             Issued::Requested { request, certificate, why } => {
                 let file = format!("{}-{}.csr", member.name, authority.purpose.identity());

@@ -41,16 +41,17 @@ fn prepare_hash(top: &mut Directory, is_new: bool) -> Result<(), Failure> {
         })?,
     };
     let refuse = |why: &str| Failure::new(format_args!("{}: {why}", shown(&top.file(ROOT_PASSWORD))));
-    // As the shell reads the file for `admin.env`.
     let password = text.trim_end_matches('\n');
     if password.is_empty() || password.contains(char::is_control) {
-        return Err(refuse("the password must be one line that is not empty, without a carriage return"));
+        return Err(refuse("the password must be one line that is not empty"));
     }
+    let refusal = refuse("the password is too long");
+    // `admin.env` lets the shell read it.
+    top.normalize(ROOT_PASSWORD, Access::Private)?;
     if hash.is_some_and(|hash| bcrypt::verify(password, hash.trim()).unwrap_or(false)) {
         return Ok(());
     }
-    let hash =
-        bcrypt::non_truncating_hash(password, BCRYPT_COST).map_err(|_| refuse("the password is too long"))?;
+    let hash = bcrypt::non_truncating_hash(password, BCRYPT_COST).map_err(|_| refusal)?;
     top.update(ROOT_HASH, &(hash + "\n"), Access::Private)
 }
 

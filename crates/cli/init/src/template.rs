@@ -4,14 +4,17 @@ use std::collections::BTreeSet;
 use std::str::FromStr;
 
 use config::flags;
+use config::url::Url;
 use config::yaml::{self, Node};
 use report::failure::Failure;
 use report::output;
 
+use crate::authority::Purpose;
 use crate::files::{Access, Directory};
 use crate::roster::{Member, Roster};
 
 const FILE: &str = "member.yaml";
+pub const CLIENT_URLS: &str = "advertise-client-urls";
 const PEER_URLS: &str = "initial-advertise-peer-urls";
 /// The keys that come from the list of members.
 const OWN_KEYS: [&str; 4] = ["name", "zone", "initial-cluster", "initial-cluster-state"];
@@ -109,6 +112,22 @@ impl Template {
         values.ok_or_else(|| {
             Failure::new(format_args!("{FILE} lacks {key}")).next("set it to https://$address:PORT")
         })
+    }
+
+    /// The hosts at which others reach the member with TLS, on the port for `purpose`.
+    pub fn advertised_hosts(&self, member: &Member, purpose: Purpose) -> Result<Vec<String>, Failure> {
+        let key = match purpose {
+            Purpose::Clients => CLIENT_URLS,
+            Purpose::Peers => PEER_URLS,
+        };
+        let urls = Url::parse_list(&self.required(member, key)?.join(","), key)?;
+        Ok(urls.iter().filter(|url| url.is_secure).map(|url| url.host().to_owned()).collect())
+    }
+
+    /// Whether the peer port also checks the names in certificates.
+    pub fn restricts_peers(&self, member: &Member) -> Result<bool, Failure> {
+        let names = self.values(member, "peer-cert-allowed-cn")?;
+        Ok(!names.is_empty() || !self.values(member, "peer-cert-allowed-hostname")?.is_empty())
     }
 
     fn text_of(&self, member: &Member) -> String {

@@ -4,12 +4,19 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::{Duration, SystemTime};
 
+use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
 use tempfile::TempDir;
+use tls::rustls::pki_types::CertificateDer;
+use tls::rustls::pki_types::pem::PemObject;
 
 use crate::process::{althing, failure_of, free_port, serve, stdout_of};
 
 const PASSWORD: &str = "first password";
+
+type Ca = CertifiedIssuer<'static, KeyPair>;
 
 /// An administrator's directory.
 struct Admin(TempDir);
@@ -41,6 +48,26 @@ impl Admin {
         failure_of(
             &[&["init", "--dir", &self.file("")], &words.split_whitespace().collect::<Vec<_>>()[..]].concat(),
         )
+    }
+
+    /// The first one in the file.
+    fn certificate(&self, name: &str) -> CertificateDer<'static> {
+        CertificateDer::from_pem_file(self.file(name)).unwrap()
+    }
+
+    /// Writes a CA of the operator's own, which lasts for two days.
+    fn make_ca(&self, name: &str, issuer: Option<&Ca>) -> Ca {
+        let (mut params, key) = (CertificateParams::default(), KeyPair::generate().unwrap());
+        params.distinguished_name.push(DnType::CommonName, name);
+        params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        params.not_after = (SystemTime::now() + Duration::from_secs(2 * 86_400)).into();
+        fs::write(self.file(&format!("{name}.key")), key.serialize_pem()).unwrap();
+        let ca = match issuer {
+            Some(issuer) => Ca::signed_by(params, key, issuer).unwrap(),
+            None => Ca::self_signed(params, key).unwrap(),
+        };
+        fs::write(self.file(&format!("{name}.pem")), ca.pem()).unwrap();
+        ca
     }
 
     fn keys(&self) -> BTreeMap<PathBuf, Vec<u8>> {
@@ -122,12 +149,73 @@ fn the_old_ca_is_dropped_only_after_every_certificate_is_renewed() {
     let (old, old_key) = (admin.read("peer-ca.pem"), admin.read("peer-ca.key"));
     assert!(admin.init("--new-ca peer-ca").ends_with("n1: changed peer-ca.pem\n"));
     assert!(admin.read("n1/althing/peer-ca.pem").starts_with(&old));
-    assert!(admin.refusal("--new-ca peer-ca").contains("left from an earlier --new-ca"));
+    assert_eq!(admin.init("--new-ca peer-ca"), "peer-ca.pem: has a new CA already\nn1: unchanged\n");
     assert!(admin.refusal("--drop-old-ca peer-ca").contains("n1 still needs the old CA"));
     admin.init("--renew");
     assert!(admin.init("--drop-old-ca peer-ca").ends_with("n1: changed peer-ca.pem\n"));
     assert!(!admin.read("n1/althing/peer-ca.pem").contains(&old));
+    assert!(admin.refusal("--new-ca peer-ca").contains("left from an earlier --new-ca"));
     assert_eq!(admin.read("old-peer-ca.key"), old_key);
+}
+
+#[test]
+fn an_interrupted_replacement_of_both_cas_can_be_repeated() {
+    let admin = Admin::new();
+    admin.init("n1=10.0.0.1");
+    admin.init("--new-ca ca");
+    fs::hard_link(admin.file("peer-ca.key"), admin.file("old-peer-ca.key")).unwrap();
+    let printed = admin.init("--new-ca ca,peer-ca");
+    assert!(printed.starts_with("ca.pem: has a new CA already\npeer-ca.pem: added a new CA\n"), "{printed}");
+    admin.init("--renew");
+    admin.init("--drop-old-ca ca,peer-ca");
+}
+
+#[test]
+fn a_certificate_has_the_advertised_hosts_and_keeps_its_names_while_the_address_stays() {
+    let admin = Admin::new();
+    let has =
+        |name: &[u8]| admin.certificate("n1/althing/member.pem").windows(name.len()).any(|it| it == name);
+    admin.init("n1=10.0.0.1");
+    admin.init("--set advertise-client-urls=https://lb.example:2379");
+    admin.init("--renew --set advertise-client-urls=https://$address:2379");
+    assert!(has(b"lb.example") && has(&[10, 0, 0, 1]));
+    admin.init("--add n1=10.0.0.9");
+    assert!(has(&[10, 0, 0, 9]) && !has(b"lb.example") && !has(&[10, 0, 0, 1]));
+}
+
+#[test]
+fn no_certificate_outlives_its_ca() {
+    let admin = Admin::new();
+    admin.make_ca("ca", None);
+    admin.init("n1=10.0.0.1");
+    let end = |file| tls::expires_at(&admin.certificate(file)).unwrap();
+    assert_eq!(end("n1/althing/member.pem"), end("ca.pem"));
+}
+
+#[test]
+fn members_trust_no_ca_that_vouches_for_others_unless_they_check_names() {
+    let admin = Admin::new();
+    admin.make_ca("peer-ca", Some(&admin.make_ca("top", None)));
+    let own = admin.read("peer-ca.pem");
+    fs::write(admin.file("peer-ca.pem"), own.clone() + &admin.read("top.pem")).unwrap();
+    assert!(admin.refusal("n1=10.0.0.1").contains("pose as members"));
+    fs::write(admin.file("peer-ca.pem"), own).unwrap();
+    admin.init("n1=10.0.0.1");
+
+    for ending in ["pem", "key"] {
+        fs::copy(admin.file(&format!("ca.{ending}")), admin.file(&format!("peer-ca.{ending}"))).unwrap();
+    }
+    assert!(admin.refusal("").contains("pose as members"));
+    admin.init("--set peer-cert-allowed-cn=n1");
+}
+
+#[test]
+fn a_shell_reads_the_password_as_init_does() {
+    let admin = Admin::new();
+    fs::write(admin.file("root.password"), format!("\u{feff}{PASSWORD}\r\n")).unwrap();
+    admin.init("n1=10.0.0.1");
+    assert_eq!(admin.read("root.password"), format!("{PASSWORD}\n"));
+    assert!(bcrypt::verify(PASSWORD, admin.read("root.hash").trim()).unwrap());
 }
 
 #[test]
@@ -163,7 +251,7 @@ fn a_member_starts_from_its_files_with_tls_authentication_and_encryption() {
     let shell = |script: &str| {
         let arguments =
             ["-c", &format!(". \"$1\" && {script}"), env!("CARGO_BIN_EXE_althing"), &admin.file("admin.env")];
-        std::process::Command::new("sh").args(arguments).output().unwrap()
+        Command::new("sh").args(arguments).output().unwrap()
     };
     assert_eq!(shell("\"$0\" put a 1").stdout, b"ok, revision 2\n");
     let anonymous = shell("unset ALTHING_USER ALTHING_PASSWORD; \"$0\" get a");
