@@ -124,6 +124,18 @@ impl AuthTable {
         let status = AuthStatus { revision: self.status.revision.max(saved.revision) + 1, ..self.status };
         Ok(AuthTable { status, rows: rows.into_values().collect() })
     }
+
+    /// Whether etcd's users and roles can hold all that those rows have: no token, second password, ACL or scoped permission.
+    pub fn backup_fits_etcd(backup: Bytes) -> bool {
+        let is_plain =
+            |user: User| user.tokens.is_empty() && user.old_password.is_none() && user.acl.is_none();
+        let fits = |AuthRow { key, value }| match key.first() {
+            Some(&USER) => User::from_bytes(value).is_ok_and(is_plain),
+            Some(&GRANTS) => Vec::<Grant>::from_bytes(value).is_ok_and(|grants| grants.is_empty()),
+            _ => true,
+        };
+        SavedAuth::from_bytes(backup).is_ok_and(|saved| saved.rows.into_iter().all(fits))
+    }
 }
 
 /// Users and roles in a backup.

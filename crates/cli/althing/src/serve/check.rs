@@ -1,10 +1,11 @@
 //! `althing serve --check`: what a start would refuse, as far as that shows without writing a file or listening on a socket.
 
-use std::net::ToSocketAddrs;
+use std::net::{SocketAddr, ToSocketAddrs};
 use std::path::Path;
 
 use built_in::Options;
 use config::settings::{self, Settings};
+use config::url::{Address, Url};
 use config::{Config, configure, values};
 use destination::Destination;
 use report::escape::controls;
@@ -13,6 +14,7 @@ use types::with_sources;
 
 use super::args::ServeArgs;
 use super::first_start::Pending;
+use super::restore_from::Restore;
 use crate::failure::{Failure, Outcome};
 use crate::{logging, output};
 
@@ -33,6 +35,8 @@ fn check(settings: &Settings, config: &Config) -> Result<(), Failure> {
     check_logging(settings)?;
     let options = Options::from_settings(settings, config)?;
     Pending::find(settings, config)?;
+    Restore::find(settings, config)?.map_or(Ok(()), |restore| restore.check_source(config))?;
+    check_listeners(config)?;
     check_data(settings, config)?;
     config::check::credentials(config)?;
     check_gossip_key(config, &options)?;
@@ -51,14 +55,39 @@ fn check_logging(settings: &Settings) -> Result<(), Failure> {
     let level = if settings.is_on("debug")? { "debug" } else { settings.text("log-level") };
     let outputs: Vec<_> = values::list(settings.text("log-outputs")).collect();
     for file in logging::check(level, settings.text("log-format"), &outputs)?.into_iter().map(Path::new) {
-        let target = if file.exists() {
-            file
-        } else {
-            file.parent().filter(|it| *it != Path::new("")).unwrap_or(Path::new("."))
-        };
+        let target = if file.exists() { file } else { directory_of(file) };
         check_writable(target, &settings.cite("log-outputs"))?;
     }
     Ok(())
+}
+
+fn check_listeners(config: &Config) -> Result<(), Failure> {
+    let of_clients = config.listen_client.iter().map(|(url, _)| url);
+    let of_ports = config.ports.listen.iter().map(|port| &port.url);
+    let urls: Vec<&Url> = of_clients.chain(&config.listen_peer).chain(of_ports).collect();
+    for url in &urls {
+        if let Address::Unix(path) = &url.address {
+            check_writable(directory_of(Path::new(path)), &url.to_string())?;
+        }
+        if let Some(other) = urls.iter().find(|other| !config.reuse_port && covers(url, other)) {
+            return Err(Failure::new(format_args!("{} includes {}", url.address, other.address))
+                .next("give each of them a port of its own"));
+        }
+    }
+    Ok(())
+}
+
+/// Whether a socket on `wildcard` also takes the different address of `other`.
+fn covers(wildcard: &Url, other: &Url) -> bool {
+    let socket = |url: &Url| url.address.to_string().parse::<SocketAddr>().ok();
+    socket(wildcard).zip(socket(other)).is_some_and(|(wide, narrow)| {
+        let has_same_port = wide.port() != 0 && wide.port() == narrow.port();
+        has_same_port && wide.ip().is_unspecified() && wide.is_ipv4() == narrow.is_ipv4() && wide != narrow
+    })
+}
+
+fn directory_of(file: &Path) -> &Path {
+    file.parent().filter(|it| *it != Path::new("")).unwrap_or(Path::new("."))
 }
 
 fn check_data(settings: &Settings, config: &Config) -> Result<(), Failure> {

@@ -14,6 +14,7 @@ use std::path::Path;
 
 use config::Config;
 use config::settings::Settings;
+use keyspaces::{KeyspaceError, Keyspaces};
 use member::Context;
 use report::failure::Failure;
 use serving::client_port::ListenerKind;
@@ -73,6 +74,20 @@ impl Pending {
 /// Whether this is the first start of one of a new cluster's initial members.
 pub(super) fn is_founding(config: &Config) -> bool {
     config.founding && !node::holds_member(&config.data_dir)
+}
+
+/// A new cluster raises its version by itself only until a member restarts. That may have happened already, and happens to every
+/// member once the work is done.
+pub(super) async fn raise_version(keyspaces: &Keyspaces) -> Result<(), Failure> {
+    let store = keyspaces.default_store();
+    if !store.trusts_peers() || store.version() >= keyspaces.supported_version() {
+        return Ok(());
+    }
+    match keyspaces.finalize().await {
+        // Beside a member of an older release, the cluster stays at that release's version.
+        Ok(_) | Err(KeyspaceError::NotUpgraded(_)) => Ok(()),
+        Err(error) => Err(Failure::new(error)),
+    }
 }
 
 /// Creates a directory in the data directory, durably.

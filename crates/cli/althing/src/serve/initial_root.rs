@@ -14,12 +14,11 @@ use base64::prelude::BASE64_STANDARD;
 use config::Config;
 use config::flags::INITIAL_ROOT_HASH_FILE;
 use config::settings::Settings;
-use keyspaces::{KeyspaceError, Keyspaces};
 use kv::{AuthChange, Caller, Command, ROOT, Secret, User};
 use member::Context;
 use report::failure::Failure;
 
-use super::first_start::is_founding;
+use super::first_start::{is_founding, raise_version};
 
 /// In the data directory of a member that has not seen authentication on yet.
 pub const MARKER: &str = "awaiting-authentication";
@@ -106,19 +105,6 @@ impl InitialRoot {
                 Ok(false)
             }
         }
-    }
-}
-
-/// A new cluster raises its version by itself only until a member restarts, and every member does so once authentication is on.
-async fn raise_version(keyspaces: &Keyspaces) -> Result<(), Failure> {
-    let store = keyspaces.default_store();
-    if !store.trusts_peers() || store.version() >= keyspaces.supported_version() {
-        return Ok(());
-    }
-    match keyspaces.finalize().await {
-        // Beside a member of an older release, the cluster stays at that release's version.
-        Ok(_) | Err(KeyspaceError::NotUpgraded(_)) => Ok(()),
-        Err(error) => Err(Failure::new(error)),
     }
 }
 

@@ -22,7 +22,7 @@ use report::failure::Failure;
 use serving::client_port::ListenerKind;
 use timeline::{Fetched, Survey, time};
 
-use super::first_start::{is_founding, mark};
+use super::first_start::{is_founding, mark, raise_version};
 use crate::import::archive::Source;
 use crate::import::restore;
 
@@ -92,6 +92,16 @@ impl Restore {
         Ok(())
     }
 
+    /// Refuses a directory that this member will have to read, and that does not exist.
+    pub fn check_source(&self, config: &Config) -> Result<(), Failure> {
+        let (location, _) = Survey::split(&self.source);
+        if !is_restorer(config) || destination::is_remote(location) {
+            return Ok(());
+        }
+        let listed = fs::read_dir(location).map(drop);
+        listed.map_err(|error| Failure::new(format_args!("--restore-from: cannot read {location}: {error}")))
+    }
+
     /// What marks the data directory.
     pub fn marker(&self) -> &Path {
         &self.directory
@@ -99,8 +109,7 @@ impl Restore {
 
     /// Returns once the cluster has its data.
     pub async fn finish(&self, context: &Context) -> Result<(), Failure> {
-        let members = &context.config.members;
-        if members.all.keys().next() == Some(&members.name) {
+        if is_restorer(&context.config) {
             // The client's futures stay on one thread.
             let ((sender, outcome), pending, context) =
                 (tokio::sync::oneshot::channel(), self.clone(), context.clone());
@@ -134,6 +143,11 @@ impl Restore {
                     let source =
                         Source { location: &self.source, keys: context.config.encryption.as_ref(), tls };
                     let found = self.fetch(&source, &scratch).await?;
+                    // An older version cannot store all that a backup may have.
+                    while let Err(failure) = raise_version(&context.keyspaces).await {
+                        tracing::warn!("--restore-from waits for the cluster's version: {failure}");
+                        tokio::time::sleep(RETRY_DELAY).await;
+                    }
                     options.known_revisions = restore::known_revisions(&source).await;
                     archive::record_restore(&context.keyspaces, &found.ancestry).await;
                     fetched = Some(found);
@@ -171,6 +185,11 @@ impl Restore {
     fn socket(&self) -> String {
         self.directory.join("socket").display().to_string()
     }
+}
+
+/// The member whose name sorts first does the work.
+fn is_restorer(config: &Config) -> bool {
+    config.members.all.keys().next() == Some(&config.members.name)
 }
 
 /// What `text` meant when this member first read it. `label` is what it means now.

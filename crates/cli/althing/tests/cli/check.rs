@@ -10,7 +10,7 @@ fn it_names_what_a_start_would_refuse_and_neither_creates_nor_binds_anything() {
     let (directory, taken) = (tempfile::tempdir().unwrap(), TcpListener::bind("127.0.0.1:0").unwrap());
     let urls = format!("--listen-client-urls=https://{}", taken.local_addr().unwrap());
     let usual =
-        ["serve", "--check", &urls, "--auto-tls", "--log-outputs=log", "--restore-from=b", "--backup-to=b"];
+        ["serve", "--check", &urls, "--auto-tls", "--log-outputs=log", "--restore-from=.", "--backup-to=b"];
     for (flags, expected) in [
         ("", "default: the configuration is valid"),
         ("--election-timeout=1", "less than 5 times"),
@@ -20,6 +20,12 @@ fn it_names_what_a_start_would_refuse_and_neither_creates_nor_binds_anything() {
         ("--initial-root-hash-file=/dev/null", "not a bcrypt hash"),
         ("--listen=gossip=0.0.0.0:8301", "needs --gossip-key-file"),
         ("--restore-at=soon", "--restore-at"),
+        ("--restore-from=none", "--restore-from: cannot read none"),
+        (
+            "--listen=redis=127.0.0.1:7 --listen-metrics-urls=http://0.0.0.0:7",
+            "0.0.0.0:7 includes 127.0.0.1:7",
+        ),
+        ("--listen-metrics-urls=unix://none/socket", "cannot write to none"),
         ("--backup-to=ftp://b", "neither a directory nor"),
         ("--data-dir=/dev/null/data", "is not a directory"),
         ("--trace-memory=1", "--trace-memory"),

@@ -3,6 +3,7 @@
 use std::fs;
 use std::net::TcpStream;
 
+use cluster::Cluster;
 use tempfile::TempDir;
 
 use crate::process::{READY, Server, failure_of, plan, run, spawn, stdout_of, wait_for};
@@ -103,4 +104,40 @@ fn a_backup_without_authentication_is_restored_into_a_cluster_that_has_it() {
     by_command.client(&[ROOT, "snapshot", "restore", &backup]);
     assert!(!is_open(&by_command));
     assert_eq!(by_command.client(&["--user=root:unused", "get", "a"]).trim(), "1");
+}
+
+/// Starts three members, of which one restarts before the others start. So the cluster does not raise its version by itself.
+fn start_with_a_restart(layout: &Cluster) -> [impl Sized; 3] {
+    let start = |index| spawn(&Vec::from_iter(layout.flags(index).iter().map(String::as_str)));
+    start(2).wait_for_line("the cluster is new").unwrap();
+    let mut members = [0, 1, 2].map(start);
+    for member in &mut members {
+        member.wait_for_line(READY).unwrap();
+    }
+    members
+}
+
+#[test]
+fn a_restore_drops_no_token_in_a_cluster_that_has_not_raised_its_version() {
+    let files = Files::new();
+    let source = files.start("source", &[&files.setting()]);
+    let destination = files.path("backups");
+    let backup = format!("{destination}/20260101T000000Z-0001");
+    fs::create_dir(&destination).unwrap();
+    source.client(&[ROOT, "token", "create", "root", "nightly"]);
+    source.client(&[ROOT, "snapshot", "save", "--all", &backup]);
+    let endpoints = |layout: &Cluster| format!("--endpoints={}", layout.endpoints());
+    let has_token = |at: &str| stdout_of(&[at, ROOT, "token", "list", "root"]).contains("nightly");
+
+    let layout = plan(3).with_flags(&QUICK).with_flags(&[format!("--restore-from={destination}")]);
+    let members = start_with_a_restart(&layout);
+    assert!(has_token(&endpoints(&layout)));
+    drop(members);
+
+    let layout = plan(3).with_flags(&QUICK);
+    let (_members, at) = (start_with_a_restart(&layout), endpoints(&layout));
+    assert!(failure_of(&[&at, "snapshot", "restore", &backup]).contains("althing upgrade finalize"));
+    stdout_of(&[&at, ROOT, "upgrade", "finalize"]);
+    stdout_of(&[&at, ROOT, "snapshot", "restore", &backup]);
+    assert!(has_token(&at));
 }

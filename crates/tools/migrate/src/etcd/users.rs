@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use api_types::backup::manifest::RESTORE_USERS_PATH;
+use api_types::upgrade::{self, UpgradeStatus};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
@@ -11,8 +12,10 @@ use client::api::ApiFailure;
 use etcd_proto::authpb::{Permission, Role, User, UserAddOptions};
 use etcd_proto::etcdserverpb as pb;
 use http::StatusCode;
+use kv::AuthTable;
 use report::failure::Failure;
 use report::output;
+use state_machine::Version;
 use tonic::Status;
 
 use super::remote::{Remote, unless_exists};
@@ -39,6 +42,12 @@ impl Users {
         if let Some(stored) = &auth.stored {
             if self.load(stored).await? {
                 return Ok(());
+            }
+            if !AuthTable::backup_fits_etcd(stored.clone()) && self.can_be_finalized().await? {
+                return Err(Failure::new(
+                    "the backup has tokens or permissions that this cluster cannot store until its upgrade is finalized",
+                )
+                .next("run `althing upgrade finalize`, and restore again"));
             }
             output::warning(
                 "the cluster's upgrade is not finalized, so only such users and grants as etcd has are restored",
@@ -75,6 +84,14 @@ impl Users {
             }
         }
         Ok(false)
+    }
+
+    /// `false` under PBFT, and for the first release: neither can ever store more than etcd.
+    async fn can_be_finalized(&self) -> Result<bool, Failure> {
+        match self.client.api_get::<UpgradeStatus>(upgrade::PATH).await {
+            Err(ApiFailure::Refused { status: StatusCode::NOT_FOUND, .. }) => Ok(false),
+            answer => Ok(answer?.supported > Version::BASE.0),
+        }
     }
 
     pub(super) async fn add_role(&self, role: &Role) -> Result<(), Status> {
