@@ -49,7 +49,7 @@ impl Participants {
         match target {
             Target::Resource(name) => {
                 let opened = self.open_resource(name)?;
-                if !opened.resource.is_usable_by(identity, name) {
+                if !opened.resource.is_usable_by(identity, name)? {
                     let advice = format!("root can run `althing resource grant {name} ROLE`");
                     return Err(ApiError::denied(format_args!(
                         "none of your roles may use {target}; {advice}"

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use kv::{Need, Scope, Verb};
 use serde::{Deserialize, Serialize};
-use service_kit::{Host, Identity};
+use service_kit::{ApiError, Host, Identity};
 
 use crate::address::{Address, Kind, SslMode};
 use crate::participant::{BranchError, ErrorKind, Participant};
@@ -81,10 +81,14 @@ impl Resource {
         })
     }
 
-    pub fn is_usable_by(&self, identity: &Identity, name: &str) -> bool {
+    pub fn is_usable_by(&self, identity: &Identity, name: &str) -> Result<bool, ApiError> {
         let granted = Need::In(&Scope::Resources, Verb::Write, name.as_bytes(), b"");
-        let mut needs = self.roles.iter().map(|role| Need::HaveRole(role)).chain([granted]);
-        needs.any(|need| identity.require(&[need]).is_ok())
+        for need in self.roles.iter().map(|role| Need::HaveRole(role)).chain([granted]) {
+            if identity.allows(&[need])? {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 }
 

@@ -66,7 +66,7 @@ impl Dashboard {
     }
 
     async fn session(self: Arc<Self>, caller: Identity, _: Request<Body>) -> Outcome {
-        Ok(json::ok(&session::current(&self.host, &caller)))
+        Ok(json::ok(&session::current(&self.host, &caller)?))
     }
 
     async fn overview(self: Arc<Self>, _: Identity, _: Request<Body>) -> Outcome {
@@ -74,7 +74,7 @@ impl Dashboard {
     }
 
     async fn gateways(self: Arc<Self>, caller: Identity, _: Request<Body>) -> Outcome {
-        Ok(json::ok(&self.cluster.gateways(&caller).await))
+        Ok(json::ok(&self.cluster.gateways(&caller).await?))
     }
 
     async fn history(self: Arc<Self>, _: Identity, request: Request<Body>) -> Outcome {

@@ -39,11 +39,11 @@ pub(crate) struct Login {
 }
 
 /// A first visit is no refusal, so that it does not count towards intrusion detection.
-pub(crate) fn current(host: &Host, caller: &Identity) -> Session {
+pub(crate) fn current(host: &Host, caller: &Identity) -> Result<Session, ApiError> {
     let user = caller.name().map(str::to_owned);
     let needs_login = user.is_none() && host.users().is_enabled();
-    let may_monitor = caller.require(&[Need::BuiltIn(kv::MONITORING_ROLE)]).is_ok();
-    Session { needs_login, user, may_monitor, is_root: caller.require(&[Need::Root]).is_ok() }
+    let may_monitor = caller.allows(&[Need::BuiltIn(kv::MONITORING_ROLE)])?;
+    Ok(Session { needs_login, user, may_monitor, is_root: caller.allows(&[Need::Root])? })
 }
 
 /// Issues the same token as etcd's `Authenticate`, whose JSON route can be turned off. Without a quorum it goes by this member's

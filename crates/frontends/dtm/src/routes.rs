@@ -149,9 +149,10 @@ fn permit(caller: &Identity, name: &str) -> Result<(), DtmError> {
 }
 
 /// The rows of the caller's topics.
-fn own_topics(caller: &Identity, mut rows: Vec<Value>) -> Vec<Value> {
-    rows.retain(|row| permit(caller, row["k"].as_str().unwrap_or_default()).is_ok());
-    rows
+fn own_topics(caller: &Identity, mut rows: Vec<Value>) -> Result<Vec<Value>, ApiError> {
+    let is_own = caller.filter_in(Scope::Sagas, Verb::Write)?;
+    rows.retain(|row| is_own(row["k"].as_str().unwrap_or_default()));
+    Ok(rows)
 }
 
 /// Whether a browser sent the request without an `Origin`, so that the port could not check which site caused it.
@@ -211,12 +212,13 @@ async fn new_gid(Call { caller, .. }: Call, _: Body) -> Reply {
         KeyRange::Between(start, _) | KeyRange::From(start) => String::from_utf8(start.to_vec()).ok(),
         KeyRange::Point(_) | KeyRange::Empty => None,
     });
+    let is_own = caller.filter_in(Scope::Sagas, Verb::Write)?;
     let gid = [String::new()]
         .into_iter()
         .chain(prefixes)
         .map(|prefix| prefix + &random)
         .filter(|gid| checked_id("gid", gid).is_ok())
-        .find(|gid| permit(&caller, gid).is_ok());
+        .find(|gid| is_own(gid));
     Ok(
         json!({ "gid": gid.ok_or_else(|| ApiError::denied("you have no prefix of gids"))?, "dtm_result": "SUCCESS" }),
     )
@@ -230,7 +232,8 @@ async fn query(Call { records, parameters, caller, .. }: Call, _: Body) -> Reply
 async fn all(Call { caller, records, parameters, .. }: Call, _: Body) -> Reply {
     let filter = parameters.filter()?;
     records.0.barrier().await?;
-    tokio::task::spawn_blocking(move || queries::all(&records, &filter, |gid| permit(&caller, gid).is_ok()))
+    let is_own = caller.filter_in(Scope::Sagas, Verb::Write)?;
+    tokio::task::spawn_blocking(move || queries::all(&records, &filter, is_own))
         .await
         .map_err(ApiError::unavailable)?
 }
@@ -263,8 +266,8 @@ async fn unsubscribe(Call { caller, records, parameters, .. }: Call, _: Body) ->
 async fn query_topics(Call { caller, records, parameters, .. }: Call, _: Body) -> Reply {
     match parameters.text("key") {
         _ if !parameters.names_topics() => Ok(no_rows()),
-        "" => Ok(json!({ "kv": own_topics(&caller, topics::scan(&records.0, "", 0).await?.0) })),
-        topic => Ok(json!({ "kv": own_topics(&caller, topics::query(&records.0, topic).await?) })),
+        "" => Ok(json!({ "kv": own_topics(&caller, topics::scan(&records.0, "", 0).await?.0)? })),
+        topic => Ok(json!({ "kv": own_topics(&caller, topics::query(&records.0, topic).await?)? })),
     }
 }
 
@@ -274,7 +277,7 @@ async fn scan_topics(Call { caller, records, parameters, .. }: Call, _: Body) ->
     }
     let (rows, next_position) =
         topics::scan(&records.0, parameters.text("position"), parameters.limit()?).await?;
-    Ok(json!({ "kv": own_topics(&caller, rows), "next_position": next_position }))
+    Ok(json!({ "kv": own_topics(&caller, rows)?, "next_position": next_position }))
 }
 
 async fn delete_topic(call: Call, _: Body) -> Reply {

@@ -53,8 +53,12 @@ pub(crate) async fn list(call: Call<'_>) -> Result<Response<Body>, ApiError> {
     let cursor = call.query.value("cursor")?.unwrap_or_default();
     let page = call.store.list(cursor, source).await.map_err(refusal::of_request)?;
     let wanted = page.rows.into_iter().filter(|row| row.key.starts_with(&prefix) && !row.record.is_empty());
-    let wanted = wanted.filter(|row| require(&call, Verb::Read, &row.key).is_ok());
-    let entries: Vec<Entry> = wanted.map(|Row { key, record }| entry(key, &record, None)).collect();
+    let mut entries = Vec::new();
+    for Row { key, record } in wanted {
+        if may_read(&call, &key)? {
+            entries.push(entry(key, &record, None));
+        }
+    }
     call.note_read(&prefix, entries.len());
     Ok(json::ok(&KeyPage {
         entries,
@@ -66,15 +70,19 @@ pub(crate) async fn list(call: Call<'_>) -> Result<Response<Body>, ApiError> {
 async fn write(call: Call<'_>, key: Bytes, update: Update) -> Result<Response<Body>, ApiError> {
     let (r, w) = (call.query.value("r")?, call.query.value("w")?);
     let request = Request { r, w, ..Request::update(key.clone(), update) };
+    // The siblings are other clients' values, and the context covers them. A failure to check must come before the write.
+    let may_read = may_read(&call, &key)?;
     let response = call.store.request(request).await.map_err(refusal::of_request)?;
-    // The siblings are other clients' values, and the context covers them.
-    let may_read = require(&call, Verb::Read, &key).is_ok();
     let entry = may_read.then(|| entry(key, &response.record, Some(response.context)));
     Ok(json::ok(&Written { changed: response.changed > 0, entry }))
 }
 
 fn require(call: &Call<'_>, verb: Verb, key: &[u8]) -> Result<(), ApiError> {
     call.identity.require(&[Need::In(&Scope::Keyspace(call.store.name().to_owned()), verb, key, b"")])
+}
+
+fn may_read(call: &Call<'_>, key: &[u8]) -> Result<bool, ApiError> {
+    call.identity.allows(&[Need::In(&Scope::Keyspace(call.store.name().to_owned()), Verb::Read, key, b"")])
 }
 
 fn entry(key: Bytes, record: &Record, context: Option<Bytes>) -> Entry {

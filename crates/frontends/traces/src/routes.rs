@@ -82,14 +82,15 @@ impl Traces {
         spans::quiet();
         self.require_tracing()?;
         let filter = filter(&request)?;
+        let may_read = caller.filter_in(Scope::Traces, Verb::Read)?;
         let sees_all = match &filter.service {
-            Some(service) => may_read(&caller, service),
-            None => caller.require(&[Need::In(&Scope::Traces, Verb::Read, b"\0", b"\0")]).is_ok(),
+            Some(service) => may_read(service),
+            None => caller.allows(&[Need::In(&Scope::Traces, Verb::Read, b"\0", b"\0")])?,
         };
         let limit = filter.limit;
         let mut found =
             self.cluster.search(Filter { limit: if sees_all { limit } else { LIMIT_MAX }, ..filter }).await;
-        found.traces.retain(|trace| sees_all || may_read(&caller, &trace.service));
+        found.traces.retain(|trace| sees_all || may_read(&trace.service));
         found.traces.truncate(limit);
         Ok(json::ok(&found))
     }
@@ -100,7 +101,8 @@ impl Traces {
         let id = self.complete(path_parameter(&request, "id").to_ascii_lowercase());
         let id = id.await?;
         let trace = self.cluster.trace(id).await.map_err(|unreachable| not_found(id, &unreachable))?;
-        if !trace.spans.iter().any(|span| may_read(&caller, &span.service)) {
+        let may_read = caller.filter_in(Scope::Traces, Verb::Read)?;
+        if !trace.spans.iter().any(|span| may_read(&span.service)) {
             return Err(ApiError::denied("you may read the traces of none of this trace's services"));
         }
         Ok(json::ok(&trace))
@@ -148,10 +150,6 @@ impl Collector for Traces {
 pub fn is_trace_id(text: &str) -> bool {
     text.parse::<TraceId>().is_ok()
         || ((6..32).contains(&text.len()) && text.bytes().all(|digit| digit.is_ascii_hexdigit()))
-}
-
-fn may_read(caller: &Identity, service: &str) -> bool {
-    caller.require_in(&Scope::Traces, Verb::Read, service.as_bytes()).is_ok()
 }
 
 fn refuse_query(_: &Request<Body>, refusal: ApiError) -> Response<Body> {

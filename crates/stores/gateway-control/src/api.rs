@@ -78,9 +78,10 @@ impl Api {
 
     /// Lists the routes that the caller may read.
     async fn list(self: Arc<Self>, caller: Identity, _: Request<Body>) -> Outcome {
-        let (revision, mut all) = routes::list(&self.host.system()?).await?;
-        all.retain(|name, _| may_read(&caller, name).is_ok());
-        Ok(json::ok(&json!({ "revision": revision, "routes": all.values().collect::<Vec<_>>() })))
+        let (revision, all) = routes::list(&self.host.system()?).await?;
+        let may_read = caller.filter_in(Scope::Routes, Verb::Read)?;
+        let visible: Vec<_> = all.iter().filter(|(name, _)| may_read(name)).map(|(_, spec)| spec).collect();
+        Ok(json::ok(&json!({ "revision": revision, "routes": visible })))
     }
 
     async fn show(self: Arc<Self>, caller: Identity, request: Request<Body>) -> Outcome {

@@ -296,6 +296,27 @@ impl Identity {
         Ok(self.users.permit(needs)?)
     }
 
+    /// As [`require`](Identity::require), for what is left out of an answer instead of being refused.
+    ///
+    /// # Errors
+    /// The rights cannot be read now, for example while a checkpoint is installed. That is no reason to leave anything out.
+    pub fn allows(&self, needs: &[Need<'_>]) -> Result<bool, ApiError> {
+        Ok(unless_denied(self.users.permit(needs))?.is_some())
+    }
+
+    /// Tells the names in a scope that the caller has, by the rights of this moment.
+    ///
+    /// # Errors
+    /// As for [`allows`](Identity::allows).
+    pub fn filter_in(&self, scope: Scope, verb: Verb) -> Result<impl Fn(&str) -> bool + use<>, ApiError> {
+        let policy = unless_denied(self.policy())?;
+        Ok(move |name: &str| match &policy {
+            Some(Some(policy)) => policy.allows(&scope, verb, name.as_bytes(), b""),
+            Some(None) => true,
+            None => false,
+        })
+    }
+
     /// Refuses a caller who lacks one name in a scope.
     ///
     /// # Errors
@@ -336,6 +357,14 @@ impl Identity {
     }
 }
 
+/// `None` if the caller's rights or login are the reason for the error.
+fn unless_denied<T>(checked: Result<T, StoreError>) -> Result<Option<T>, StoreError> {
+    match checked {
+        Err(StoreError::Refused(KvError::Auth(_))) => Ok(None),
+        other => other.map(Some),
+    }
+}
+
 /// The header that holds a request's token or password.
 pub(crate) fn credentials(headers: &HeaderMap) -> Option<&str> {
     ["token", "authorization", "x-consul-token"].iter().find_map(|name| headers.get(*name))?.to_str().ok()
@@ -344,4 +373,16 @@ pub(crate) fn credentials(headers: &HeaderMap) -> Option<&str> {
 fn decode_basic(encoded: &str) -> Option<(String, String)> {
     let text = String::from_utf8(STANDARD.decode(encoded.trim()).ok()?).ok()?;
     text.split_once(':').map(|(name, password)| (name.to_owned(), password.to_owned()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn rights_that_cannot_be_read_are_no_denial() {
+        let checked = |error: kv::ReadError| unless_denied::<()>(Err(error.into()));
+        assert_eq!(checked(KvError::Auth(AuthError::UserEmpty).into()), Ok(None));
+        assert!(matches!(checked(kv::ReadError::Incomplete), Err(StoreError::Unavailable(_))));
+    }
 }

@@ -76,6 +76,7 @@ async fn with_authentication_on_a_caller_needs_a_login_and_the_right() {
     let ann = identify(Some("Basic YW5uOmFubg==")).await.unwrap();
     assert_eq!(ann.require(&[Need::Write(b"a/1", b"")]), Ok(()));
     assert_eq!(ann.require(&[Need::Write(b"b", b"")]).unwrap_err().status, StatusCode::FORBIDDEN);
+    assert_eq!([b"a/1", b"b/1"].map(|key| ann.allows(&[Need::Write(key, b"")])), [Ok(true), Ok(false)]);
 }
 
 #[tokio::test]

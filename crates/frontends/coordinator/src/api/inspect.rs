@@ -48,7 +48,8 @@ pub fn list(term: &Term, identity: &Identity, call: &Call) -> Result<Reply, ApiE
     if !call.flag("open")? {
         records.extend(finished.into_iter().rev());
         // The common index also has those of a user's transactions that ended before cluster version 3.
-        let owner = term.owner(identity.name()).filter(|_| identity.require(&[Need::Root]).is_err());
+        let is_root = identity.allows(&[Need::Root])?;
+        let owner = term.owner(identity.name()).filter(|_| !is_root);
         for index in
             owner.map(|owner| rows::index_of(&digest(owner))).into_iter().chain([rows::INDEX.to_owned()])
         {
@@ -57,9 +58,13 @@ pub fn list(term: &Term, identity: &Identity, call: &Call) -> Result<Reply, ApiE
             })?;
         }
     }
-    let mut seen = HashSet::new();
-    let visible = records.iter().filter(|record| may_see(identity, record) && seen.insert(&record.id));
-    Ok(Reply::ok(&Transactions { transactions: visible.take(limit).map(view::summary).collect() }))
+    let (mut seen, mut transactions) = (HashSet::new(), Vec::new());
+    for record in &records {
+        if transactions.len() < limit && may_see(identity, record)? && seen.insert(&record.id) {
+            transactions.push(view::summary(record));
+        }
+    }
+    Ok(Reply::ok(&Transactions { transactions }))
 }
 
 pub async fn show(term: &Term, identity: &Identity, id: &str) -> Result<Reply, ApiError> {
@@ -92,13 +97,11 @@ pub async fn resolve(term: &Term, identity: &Identity, id: &str, call: &Call) ->
 pub async fn find_own(term: &Term, identity: &Identity, id: &str) -> Result<Known, ApiError> {
     let id = TransactionId::try_from(id.to_owned()).map_err(ApiError::invalid)?;
     let user = identity.name();
-    let find =
-        || {
-            let known = term.find_for(user, &id)?;
-            Ok::<_, ApiError>(known.filter(|known| {
-                !term.is_foreign(user, known) || known.with(|record| may_see(identity, record))
-            }))
-        };
+    let find = || -> Result<_, ApiError> {
+        let Some(known) = term.find_for(user, &id)? else { return Ok(None) };
+        let is_visible = !term.is_foreign(user, &known) || known.with(|record| may_see(identity, record))?;
+        Ok(is_visible.then_some(known))
+    };
     let mut known = find()?;
     if known.is_none() {
         // "Not found" tells a client that nothing committed, which a deposed leader cannot know by itself.
@@ -114,7 +117,7 @@ pub async fn find_own(term: &Term, identity: &Identity, id: &str) -> Result<Know
             "there is no transaction {id}: it never began, was rolled back when the leader changed, or has expired"
         ))
     })?;
-    if !known.with(|record| may_see(identity, record)) {
+    if !known.with(|record| may_see(identity, record))? {
         return Err(ApiError::denied(format_args!("transaction {id} belongs to another user")));
     }
     if let Known::Open(live) = &known {
@@ -123,6 +126,6 @@ pub async fn find_own(term: &Term, identity: &Identity, id: &str) -> Result<Know
     Ok(known)
 }
 
-fn may_see(identity: &Identity, record: &Record) -> bool {
-    identity.require(&[record.user.as_deref().map_or(Need::Root, Need::BeUser)]).is_ok()
+fn may_see(identity: &Identity, record: &Record) -> Result<bool, ApiError> {
+    identity.allows(&[record.user.as_deref().map_or(Need::Root, Need::BeUser)])
 }

@@ -180,7 +180,7 @@ pub fn list(term: &Term, identity: &Identity) -> Result<Reply, ApiError> {
     for row in term.participants.rows()? {
         // The scan reports a row that is unreadable.
         if let Ok(resource) = rows::decode::<Resource>(&row)
-            && resource.is_usable_by(identity, &name_of(&row))
+            && resource.is_usable_by(identity, &name_of(&row))?
         {
             views.push(view(term, &name_of(&row), &resource)?);
         }

@@ -14,7 +14,7 @@ use kv::{Scope, Verb};
 use rpc::{Cause, Codec, Method};
 use schemars::JsonSchema;
 use serde::Serialize;
-use service_kit::{Host, Identity};
+use service_kit::{ApiError, Host, Identity};
 
 pub use figures::{Figures, Histogram, Replica};
 use gateway::GatewayFigures;
@@ -172,9 +172,8 @@ impl Cluster {
     }
 
     /// The members' gateways, with the routes that the caller may read.
-    pub(crate) async fn gateways(self: &Arc<Self>, identity: &Identity) -> Gateways {
-        let may_read =
-            |route: &str| identity.require_in(&Scope::Routes, Verb::Read, route.as_bytes()).is_ok();
+    pub(crate) async fn gateways(self: &Arc<Self>, identity: &Identity) -> Result<Gateways, ApiError> {
+        let may_read = identity.filter_in(Scope::Routes, Verb::Read)?;
         let mut gateways = Vec::new();
         for (id, answer) in self.ask_all(&GATEWAY).await {
             if let Ok(Some(mut figures)) = answer {
@@ -182,7 +181,7 @@ impl Cluster {
                 gateways.push(Gateway { member: hex(id), figures });
             }
         }
-        Gateways { gateways }
+        Ok(Gateways { gateways })
     }
 
     /// The sum of the members that answer, or the history of the one with this hexadecimal id.
