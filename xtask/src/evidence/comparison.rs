@@ -59,7 +59,9 @@ pub fn run(althing: &Path) -> anyhow::Result<Outcome> {
 
 fn read(output: &str) -> anyhow::Result<Figures> {
     let mut figures = Figures::new();
-    for (name, protocol) in serde_json::from_str::<Compared>(output)?.protocols {
+    // Earlier builds list the plots after the JSON.
+    let compared = Compared::deserialize(&mut serde_json::Deserializer::from_str(output))?;
+    for (name, protocol) in compared.protocols {
         figures.insert(format!("{name} messages"), protocol.messages_per_write);
         figures.insert(format!("{name} bytes"), protocol.bytes_per_write);
         figures.insert(format!("{name} delays"), protocol.ways_at_leader);

@@ -75,7 +75,7 @@ pub fn run(args: &CompareArgs, json: bool) -> Outcome {
         false => output::line(format_args!("{}\n\n{}", costs(&compared), recoveries(&compared)))?,
     };
     if let Some(dir) = &args.svg {
-        plots::write(&compared, dir)?;
+        plots::write(&compared, dir, json)?;
     }
     for report in &broken {
         eprintln!("\n{}: {report}", report.protocol);

@@ -9,11 +9,11 @@ use super::Compared;
 use report::failure::{Failure, Outcome};
 use report::output;
 
-/// Writes each plot into a file of its own.
+/// Writes each plot into a file of its own, and names the file where that does not spoil `json` output.
 ///
 /// # Errors
 /// The folder or a file cannot be written.
-pub fn write(compared: &Compared, dir: &Path) -> Outcome {
+pub fn write(compared: &Compared, dir: &Path, json: bool) -> Outcome {
     let failed = |path: &Path, error: std::io::Error| {
         Failure::new(format_args!("cannot write {}: {error}", path.display()))
             .next("use --svg with a writable directory")
@@ -28,7 +28,11 @@ pub fn write(compared: &Compared, dir: &Path) -> Outcome {
     for (name, svg) in plots {
         let path = dir.join(name);
         std::fs::write(&path, svg).map_err(|error| failed(&path, error))?;
-        output::line(path.display())?;
+        if json {
+            eprintln!("wrote {}", path.display());
+        } else {
+            output::line(path.display())?;
+        }
     }
     Ok(std::process::ExitCode::SUCCESS)
 }
