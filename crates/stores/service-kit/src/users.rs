@@ -296,7 +296,7 @@ impl Identity {
         Ok(self.users.permit(needs)?)
     }
 
-    /// As [`require`](Identity::require), for what is left out of an answer instead of being refused.
+    /// Whether the caller has all these rights. A listing uses it to leave out what the caller may not see.
     ///
     /// # Errors
     /// The rights cannot be read now, for example while a checkpoint is installed. That is no reason to leave anything out.
@@ -304,7 +304,7 @@ impl Identity {
         Ok(unless_denied(self.users.permit(needs))?.is_some())
     }
 
-    /// Tells the names in a scope that the caller has, by the rights of this moment.
+    /// Returns a test of whether the caller may use a name in `scope`. The rights are read once, by this call.
     ///
     /// # Errors
     /// As for [`allows`](Identity::allows).

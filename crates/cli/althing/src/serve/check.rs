@@ -77,7 +77,7 @@ fn check_listeners(config: &Config) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Whether a socket on `wildcard` also takes the different address of `other`.
+/// Whether `wildcard` is `0.0.0.0` or `[::]`, and `other` is a single IP address of the same family and port.
 fn covers(wildcard: &Url, other: &Url) -> bool {
     let socket = |url: &Url| url.address.to_string().parse::<SocketAddr>().ok();
     socket(wildcard).zip(socket(other)).is_some_and(|(wide, narrow)| {

@@ -76,8 +76,8 @@ pub(super) fn is_founding(config: &Config) -> bool {
     config.founding && !node::holds_member(&config.data_dir)
 }
 
-/// A new cluster raises its version by itself only until a member restarts. That may have happened already, and happens to every
-/// member once the work is done.
+/// Raises a new cluster to this program's version. The cluster does so by itself only if no member has restarted, and every member
+/// restarts at the end of its first start.
 pub(super) async fn raise_version(keyspaces: &Keyspaces) -> Result<(), Failure> {
     let store = keyspaces.default_store();
     if !store.trusts_peers() || store.version() >= keyspaces.supported_version() {
