@@ -3,9 +3,9 @@
 /// Whether a core has this bug: the constant `false` unless the feature is on.
 macro_rules! planted {
     ($core:expr, $bug:ident) => {{
-        #[cfg(feature = "planted")]
+        #[cfg(development)]
         let planted = $core.planted == Some(crate::planted::Planted::$bug);
-        #[cfg(not(feature = "planted"))]
+        #[cfg(not(development))]
         let planted = false;
         planted
     }};

@@ -2,8 +2,8 @@
 
 use std::collections::VecDeque;
 
-use etcd::fuzzing::Decoded;
-use kv::KvError;
+use etcd_machine::KvError;
+use etcd_port::fuzzing::Decoded;
 use types::fuzzing::one_form;
 
 use crate::Input;
@@ -14,7 +14,7 @@ pub fn grpc_body(data: &[u8]) {
     let mut input = Input::new(data);
     if input.flag() {
         if let Ok(text) = std::str::from_utf8(input.rest()) {
-            etcd::fuzzing::timeout(text);
+            etcd_port::fuzzing::timeout(text);
         }
         return;
     }
@@ -22,28 +22,31 @@ pub fn grpc_body(data: &[u8]) {
     while !input.is_empty() {
         pieces.push(input.bytes(usize::MAX));
     }
-    etcd::fuzzing::body(&pieces);
+    etcd_port::fuzzing::body(&pieces);
 }
 
 /// A request of the API: decoded, converted, and if it is one that changes the store, replicated and applied.
 pub fn grpc_request(data: &[u8]) {
-    let Some(asked) = etcd::fuzzing::request(data) else { return };
+    let Some(asked) = etcd_port::fuzzing::request(data) else { return };
     let mut shop = Shop::stocked();
     match asked {
         Decoded::Range(range) => {
             let answer = shop.kv.reader().range(&range);
             assert!(
-                !matches!(answer, Err(kv::ReadError::Engine(_) | kv::ReadError::Incomplete)),
+                !matches!(
+                    answer,
+                    Err(etcd_machine::ReadError::Engine(_) | etcd_machine::ReadError::Incomplete)
+                ),
                 "{answer:?}"
             );
         }
         Decoded::Command(asked) => {
             let bytes = types::Wire::to_bytes(&asked);
-            if let Some(kept) = one_form::<kv::Command>(&bytes) {
+            if let Some(kept) = one_form::<etcd_machine::Command>(&bytes) {
                 assert_eq!(kept, asked);
             } else {
                 // Deeper than any transaction that is let in.
-                assert_eq!(kv::validate(&asked, usize::MAX), Err(KvError::TooManyOps));
+                assert_eq!(etcd_machine::validate(&asked, usize::MAX), Err(KvError::TooManyOps));
             }
             shop.apply(VecDeque::from([command(9, bytes)]));
         }

@@ -34,7 +34,7 @@ pub use api::{grpc_body, grpc_request, proc_files};
 pub use gossip::gossip_packet;
 pub use input::Input;
 pub use log::{log_batches, log_files, log_mutations};
-pub use memcached::fuzzing::decode as memcached_commands;
+pub use memcached_port::fuzzing::decode as memcached_commands;
 pub use multipaxos::{multipaxos_recovery, multipaxos_steps};
 pub use otlp::{otlp_json, otlp_protobuf};
 pub use raft::{raft_recovery, raft_steps};

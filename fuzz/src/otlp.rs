@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use spans::{Trace, TracePart};
-use traces::Encoding;
+use trace_service::Encoding;
+use trace_spans::{Trace, TracePart};
 
 /// An OTLP export request as Protobuf.
 pub fn otlp_protobuf(data: &[u8]) {
@@ -17,7 +17,7 @@ pub fn otlp_json(data: &[u8]) {
 
 /// All spans are taken as one trace, whatever their trace ids.
 fn decode_and_assemble(data: &[u8], encoding: Encoding) {
-    let Ok(batch) = traces::decode(data, encoding) else { return };
+    let Ok(batch) = trace_service::decode(data, encoding) else { return };
     assert!(batch.rejected == 0 || batch.problem.is_some());
     let Some(trace_id) = batch.spans.first().map(|span| span.trace_id) else { return };
     let ids: BTreeSet<_> = batch.spans.iter().map(|span| span.span_id).collect();

@@ -1,9 +1,9 @@
 //! What Redis clients send, and the files that are imported from Redis.
 
-use ::redis::reshard::SlotRange;
-use ::redis::{Import, Machine, RdbFile, RdbTrailer, Request};
 use bytes::Bytes;
-use resp::{Limits, Parser};
+use redis_machine::reshard::SlotRange;
+use redis_machine::{Import, Machine, RdbFile, RdbTrailer, Request};
+use redis_port::{Limits, Parser};
 use state_machine::{EntryContext, StateMachine, Version};
 use types::{Slot, WallTime};
 
@@ -32,7 +32,7 @@ pub fn resp_commands(data: &[u8]) {
     assert_eq!(whole, commands(data, 3));
     for command in whole.0.iter().filter(|command| !command.is_empty()) {
         let args: Vec<&[u8]> = command.iter().map(Vec::as_slice).collect();
-        if let Ok(spec) = ::redis::table().resolve(&args) {
+        if let Ok(spec) = redis_machine::table().resolve(&args) {
             assert!(spec.keys_of(&args).count() < args.len());
         }
     }

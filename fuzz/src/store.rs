@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::hash::Hasher;
 
 use bytes::Bytes;
-use kv::{
+use etcd_machine::{
     ChunkVerifier, Command, Compare, CompareResult, CompareTarget, Content, DeleteRangeRequest, Kv,
     PutRequest, RangeRequest, RequestOp, SortOrder, SortTarget, TxnRequest,
 };
@@ -64,7 +64,7 @@ impl Shop {
     }
 
     /// Applies entries as one group. Only the engine can make that fail, and this one does not.
-    pub(crate) fn apply(&mut self, entries: VecDeque<Payload>) -> kv::ApplyOutput {
+    pub(crate) fn apply(&mut self, entries: VecDeque<Payload>) -> etcd_machine::ApplyOutput {
         let (slot, epoch) = self.kv.applied();
         let entries: Vec<_> = entries.into_iter().map(|payload| (epoch, payload)).collect();
         self.kv.apply(slot.next(), &entries).expect("applying is total")
@@ -92,7 +92,7 @@ pub fn kv_apply(data: &[u8]) {
     assert_eq!(found.count, found.kvs.len() as i64);
     for (id, _) in reader.leases().expect("leases can be read") {
         let lease = reader.lease(id).expect("a lease can be read").expect("it is there");
-        let held = |pair: &&kv::KeyValue| pair.lease == id;
+        let held = |pair: &&etcd_machine::KeyValue| pair.lease == id;
         assert_eq!(lease.keys.len(), found.kvs.iter().filter(held).count(), "keys of lease {id}");
     }
     reader.members().expect("members can be read");
@@ -103,7 +103,7 @@ pub fn kv_queries(data: &[u8]) {
     let mut input = Input::new(data);
     let mut shop = Shop::stocked();
     let reader = shop.kv.reader();
-    let fine = |failed: &kv::ReadError| matches!(failed, kv::ReadError::Kv(_));
+    let fine = |failed: &etcd_machine::ReadError| matches!(failed, etcd_machine::ReadError::Kv(_));
     while !input.is_empty() {
         match input.below(4) {
             0 => {
@@ -121,13 +121,13 @@ pub fn kv_queries(data: &[u8]) {
                 let (from, upto) = (input.signed(), input.signed());
                 match reader.events(&key, &end, from, upto, input.below(256)) {
                     Ok(page) => assert!(page.events.is_sorted_by(|one, next| one.revision < next.revision)),
-                    Err(kv::EventsError::Compacted { .. }) => {}
+                    Err(etcd_machine::EventsError::Compacted { .. }) => {}
                     Err(failed) => panic!("{failed:?}"),
                 }
             }
             2 => {
                 let asked = txn(&mut input, 2);
-                if kv::is_read_only(&asked) && kv::validate_txn(&asked, 128).is_ok() {
+                if etcd_machine::is_read_only(&asked) && etcd_machine::validate_txn(&asked, 128).is_ok() {
                     assert!(reader.txn(&asked).as_ref().err().is_none_or(fine));
                 }
             }
@@ -140,7 +140,7 @@ pub fn kv_queries(data: &[u8]) {
 pub fn kv_checkpoint(data: &[u8]) {
     let mut input = Input::new(data);
     let chunks = if input.flag() { forged(&mut input) } else { vec![sealed(input.rest())] };
-    let mut verifier = ChunkVerifier::of::<kv::Machine<MemEngine>>();
+    let mut verifier = ChunkVerifier::of::<etcd_machine::Machine<MemEngine>>();
     let accepted = chunks.iter().all(|chunk| verifier.accept(chunk).is_ok());
     let summary = verifier.finish().ok().filter(|_| accepted);
     let mut shop = Shop::stocked();
@@ -148,7 +148,7 @@ pub fn kv_checkpoint(data: &[u8]) {
     let expected = summary.as_ref().map_or(before, |summary| summary.at);
     let installed = shop.kv.install(expected, |index| chunks.get(usize::try_from(index).ok()?).cloned());
     let Some(summary) = summary else {
-        assert!(matches!(installed, Err(kv::InstallError::Refused(_))), "{installed:?}");
+        assert!(matches!(installed, Err(etcd_machine::InstallError::Refused(_))), "{installed:?}");
         assert_eq!(
             (shop.kv.applied(), shop.kv.digest().ok()),
             (before, digest),

@@ -22,8 +22,8 @@ pub fn trace(data: &[u8]) {
     assert_eq!(read_trace(&again), Some((header, events)));
 }
 
-fn read_trace(data: &[u8]) -> Option<(trace::Header, Vec<trace::Event>)> {
-    let reader = trace::Reader::new(data).ok()?;
+fn read_trace(data: &[u8]) -> Option<(event_schema::Header, Vec<event_schema::Event>)> {
+    let reader = event_schema::Reader::new(data).ok()?;
     let header = reader.header().clone();
     Some((header, reader.map_while(Result::ok).collect()))
 }
@@ -88,8 +88,11 @@ pub fn option_values(data: &[u8]) {
 pub fn txn_syntax(data: &[u8]) {
     let Ok(text) = std::str::from_utf8(data) else { return };
     if let Some(request) = althing::fuzzing::txn(text) {
-        let asked = etcd::fuzzing::request(&[&[3], &request[..]].concat());
-        assert!(matches!(asked, Some(etcd::fuzzing::Decoded::Command(kv::Command::Txn(_)))), "{asked:?}");
+        let asked = etcd_port::fuzzing::request(&[&[3], &request[..]].concat());
+        assert!(
+            matches!(asked, Some(etcd_port::fuzzing::Decoded::Command(etcd_machine::Command::Txn(_)))),
+            "{asked:?}"
+        );
     }
 }
 

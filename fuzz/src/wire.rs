@@ -46,17 +46,17 @@ forms!(pbft_message pbft_record pbft::Pbft);
 
 /// A command of the store, as it stands in the log.
 pub fn kv_command(data: &[u8]) {
-    one_form::<kv::Proposal>(data);
+    one_form::<etcd_machine::Proposal>(data);
 }
 
 /// Keys in the engine.
 pub fn kv_keys(data: &[u8]) {
-    kv::fuzzing::key(data);
+    etcd_machine::fuzzing::key(data);
 }
 
 /// Values in the engine.
 pub fn kv_values(data: &[u8]) {
-    kv::fuzzing::value(data);
+    etcd_machine::fuzzing::value(data);
 }
 
 /// What a batch in the log says about itself.
@@ -81,5 +81,5 @@ pub fn peer_greeting(data: &[u8]) {
 
 /// What nodes ask each other about leases.
 pub fn lease_talk(data: &[u8]) {
-    kv_store::fuzzing::lease_talk(data);
+    etcd_store::fuzzing::lease_talk(data);
 }

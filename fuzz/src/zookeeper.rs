@@ -8,8 +8,8 @@ use std::task::Waker;
 use bytes::{Bytes, BytesMut};
 use state_machine::{EntryContext, StateMachine, Version};
 use types::{Fingerprinter, Slot, Time, WallTime, Wire};
-use znodes::protocol::{Encode, Reply, Request, split_packet};
-use znodes::{
+use zookeeper_machine::protocol::{Encode, Reply, Request, split_packet};
+use zookeeper_machine::{
     Action, Command, Connection, ConnectionId, ConnectionSettings, Credentials, Image, Import, ImportError,
     Machine, Output,
 };

@@ -71,8 +71,8 @@ const MAY_IMPORT: [(&str, &[&str]); 13] = [
 
 /// For some crates and folders, the folders and crates that they may not depend on, directly or through other crates.
 const MAY_NOT_REACH: [(&str, &[&str]); 4] = [
-    ("tools/client", &["stores", "frontends", "runtime/node", "runtime/serving"]),
-    ("server/member", &["frontends"]),
+    ("support/client", &["stores", "frontends", "runtime/node", "runtime/serving"]),
+    ("member/member", &["frontends"]),
     ("server", &["tools/migrate"]),
     ("recovery", &["tools/migrate"]),
 ];
@@ -84,8 +84,8 @@ const MAY_ALSO_IMPORT: [(&str, &str); 4] = [
     // The client for directories and S3, which members and the command line share.
     ("tools", "recovery/destination"),
     // What a service is started with.
-    ("recovery", "server/config"),
-    ("recovery", "server/member"),
+    ("recovery", "member/config"),
+    ("recovery", "member/member"),
 ];
 
 /// Folders whose crates touch no clock, file or socket. Each has a `clippy.toml` that bans the types.
@@ -106,7 +106,7 @@ pub fn check() -> anyhow::Result<()> {
     for (importer, imported) in &imports {
         let forbidden = imported.iter().filter(|imported| !may_import(importer, imported));
         faults.extend(forbidden.map(|imported| format!("{importer} may not import {imported}")));
-        if SERVER.contains(&folder(importer)) && importer != "runtime/env" {
+        if SERVER.contains(&folder(importer)) && importer != "runtime/sim-hooks" {
             faults.extend(statics::check(&root().join("crates").join(importer).join("src"))?);
         }
         if PURE.contains(&folder(importer))
@@ -185,15 +185,15 @@ mod tests {
 
     #[test]
     fn imports_point_one_way() {
-        assert!(may_import("frontends/etcd", "runtime/node"));
+        assert!(may_import("frontends/etcd-port", "runtime/node"));
         assert!(may_import("runtime/node", "machines/state-machine"));
         assert!(may_import("runtime/serving", "wire/api-types"));
         for (importer, imported) in [
             ("wire/api-types", "runtime/node"),
-            ("machines/kv", "wire/etcd-proto"),
-            ("runtime/node", "machines/kv"),
-            ("machines/kv", "consensus/raft"),
-            ("frontends/resp", "frontends/etcd"),
+            ("machines/etcd-machine", "wire/etcd-proto"),
+            ("runtime/node", "machines/etcd-machine"),
+            ("machines/etcd-machine", "consensus/raft"),
+            ("frontends/redis-port", "frontends/etcd-port"),
             ("simulation/checker", "runtime/node"),
             ("unknown/thing", "base/types"),
             ("cli/althing", "/repo/e2e"),
@@ -205,17 +205,17 @@ mod tests {
     #[test]
     fn the_client_reaches_no_server_crate() {
         let faults = faults_of(&[
-            ("tools/client", &["wire/api-types", "tools/report", "runtime/tls"]),
-            ("tools/report", &["stores/keyspaces"]),
+            ("support/client", &["wire/api-types", "support/report", "runtime/tls"]),
+            ("support/report", &["stores/keyspaces"]),
             ("runtime/tls", &["runtime/serving"]),
             ("stores/keyspaces", &["runtime/node"]),
-            ("server/member", &[]),
+            ("member/member", &[]),
         ]);
         assert_eq!(
             faults,
             [
-                "tools/client may not depend on stores/keyspaces: tools/client -> tools/report -> stores/keyspaces",
-                "tools/client may not depend on runtime/serving: tools/client -> runtime/tls -> runtime/serving",
+                "support/client may not depend on stores/keyspaces: support/client -> support/report -> stores/keyspaces",
+                "support/client may not depend on runtime/serving: support/client -> runtime/tls -> runtime/serving",
             ]
         );
     }
@@ -223,19 +223,19 @@ mod tests {
     #[test]
     fn a_member_reaches_stores_but_no_front_end() {
         let faults = faults_of(&[
-            ("tools/client", &[]),
-            ("server/member", &["stores/keyspaces", "server/config"]),
-            ("server/config", &["frontends/etcd"]),
+            ("support/client", &[]),
+            ("member/member", &["stores/keyspaces", "member/config"]),
+            ("member/config", &["frontends/etcd-port"]),
         ]);
-        let path = "server/member -> server/config -> frontends/etcd";
-        assert_eq!(faults, [format!("server/member may not depend on frontends/etcd: {path}")]);
+        let path = "member/member -> member/config -> frontends/etcd-port";
+        assert_eq!(faults, [format!("member/member may not depend on frontends/etcd-port: {path}")]);
     }
 
     #[test]
     fn no_part_of_a_member_reaches_the_importers() {
         let faults = faults_of(&[
-            ("tools/client", &[]),
-            ("server/member", &[]),
+            ("support/client", &[]),
+            ("member/member", &[]),
             ("server/built-in", &["recovery/backup"]),
             ("recovery/backup", &["tools/migrate"]),
         ]);
@@ -251,8 +251,8 @@ mod tests {
     #[test]
     fn a_rule_for_a_renamed_crate_does_not_pass_silently() {
         assert_eq!(
-            faults_of(&[("tools/client", &[]), ("server/config", &[])]),
-            ["MAY_NOT_REACH names server/member, which does not exist"]
+            faults_of(&[("support/client", &[]), ("member/config", &[])]),
+            ["MAY_NOT_REACH names member/member, which does not exist"]
         );
     }
 
@@ -276,7 +276,7 @@ mod tests {
             (importer.to_string(), imported.iter().map(ToString::to_string).collect())
         };
         let mut imports: BTreeMap<_, _> = imports.iter().map(owned).collect();
-        imports.entry("recovery/streams".to_owned()).or_default();
+        imports.entry("recovery/replica-reader".to_owned()).or_default();
         forbidden_paths(&imports)
     }
 }

@@ -11,8 +11,8 @@ use std::fmt;
 use std::future::Future;
 use std::time::{Duration, Instant};
 
-use catalog::VOTERS_MAX;
 use etcd_proto::Channel;
+use keyspace_catalog::VOTERS_MAX;
 use rustix::process::Signal;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;

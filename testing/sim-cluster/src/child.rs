@@ -132,7 +132,7 @@ pub fn main() -> anyhow::Result<ExitCode> {
     let (setup, schedule) = job.plan()?;
     eprintln!("{setup}\n{}\n{schedule}", setup.flags.join(" "));
     if let Some(bug) = &job.options.plant {
-        env::simulated::plant(bug);
+        sim_hooks::simulated::plant(bug);
     }
     journal::install()?;
     // Tokio creates one socket pair for the signals of all runtimes, which no simulated process may own.

@@ -3,8 +3,8 @@
 use std::fs;
 use std::time::Duration;
 
+use event_schema::Kind;
 use operator::{Step, doctor};
-use trace::Kind;
 
 use crate::journal;
 use crate::setup::pick;

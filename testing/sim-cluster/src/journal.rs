@@ -8,9 +8,9 @@ use std::net::Ipv4Addr;
 use std::os::fd::AsFd;
 use std::sync::{Mutex, MutexGuard, OnceLock};
 
+use event_schema::{Details, Header, Kind, Recorder, Stamp};
 use sim_env::Machine;
 use sim_kernel::schedule::Timed;
-use trace::{Details, Header, Kind, Recorder, Stamp};
 use tracing::field::Field;
 use tracing::{Event, Level, Subscriber};
 use tracing_subscriber::filter::Targets;

@@ -10,12 +10,12 @@ use std::time::Duration;
 use anyhow::{Context, bail, ensure};
 use cluster::Client;
 use cluster::wait::{PATIENCE, eventually};
+use event_schema::Kind;
 use operator::Machines;
 use serde_json::{Value, json};
 use sim_env::Machine;
 use sim_kernel::random::{self, Purpose, millis_between};
 use sim_kernel::schedule::Schedule;
-use trace::Kind;
 use types::Rng;
 use workloads::net;
 

@@ -1,4 +1,4 @@
-//! Faults of released versions and plausible faults of newer code, which the server's crates keep behind `env::is_planted`.
+//! Faults of released versions and plausible faults of newer code, which the server's crates keep behind `sim_hooks::is_planted`.
 
 pub struct Bug {
     pub name: &'static str,

@@ -13,9 +13,9 @@ use anyhow::Context;
 use cluster::Node;
 use cluster::process::Control;
 use cluster::simulated::Simulator;
+use event_schema::Kind;
 use rustix::process::Signal;
 use sim_env::{Machine, Process};
-use trace::Kind;
 use types::sync::lock;
 
 use crate::{journal, restarts};

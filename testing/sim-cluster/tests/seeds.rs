@@ -11,7 +11,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use cluster::process::Process;
-use trace::{Kind, Reader};
+use event_schema::{Kind, Reader};
 use watchdog::Watchdog;
 
 #[test]

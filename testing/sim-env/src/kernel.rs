@@ -119,7 +119,7 @@ impl Kernel {
     /// Makes the calling thread the first of another process.
     pub(crate) fn move_to(&mut self, process: usize) {
         self.scheduler.move_to(self.running, process);
-        env::simulated::enter_process(process);
+        sim_hooks::simulated::enter_process(process);
     }
 
     pub(crate) fn end_process(&mut self, process: usize, code: i32) {
@@ -161,7 +161,7 @@ impl Thread {
     /// Called by a new thread. Returns when it has its first turn.
     pub(crate) fn enter(&'static self) {
         self.await_turn();
-        env::simulated::enter_process(lock(self.kernel).process());
+        sim_hooks::simulated::enter_process(lock(self.kernel).process());
         CURRENT.set(Some(self));
     }
 

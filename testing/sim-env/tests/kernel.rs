@@ -68,7 +68,7 @@ fn each_machine_has_its_own_clocks() {
 }
 
 fn each_process_has_its_own_statics_and_output() {
-    env::process_local! { static COUNT: AtomicU64 = AtomicU64::new(0); }
+    sim_hooks::process_local! { static COUNT: AtomicU64 = AtomicU64::new(0); }
     let machine = Machine::new(SERVER.0);
     for _ in 0..2 {
         let process = machine.spawn(|| {

@@ -67,7 +67,7 @@ pub use local::Counters;
 pub use message::Message;
 pub use node::{Node, Status};
 pub use outbox::Output;
-#[cfg(any(test, feature = "planted"))]
+#[cfg(development)]
 pub use planted::Planted;
 pub use record::Record;
 pub use request::{Request, RequestError, RequestId, Response};

@@ -104,7 +104,7 @@ impl Node {
     }
 
     /// Gives the node a bug.
-    #[cfg(any(test, feature = "planted"))]
+    #[cfg(development)]
     pub fn plant(&mut self, bug: crate::planted::Planted) {
         self.local.bugs.planted = Some(bug);
     }

@@ -1,7 +1,7 @@
 //! Bugs that a test can plant, to prove that the checks notice them. No shipped build has them.
 
 /// A deliberate bug in the core.
-#[cfg(any(test, feature = "planted"))]
+#[cfg(development)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Planted {
     /// Of two concurrent values with the same timestamp, a merge keeps the one that arrived first.
@@ -29,16 +29,16 @@ pub enum Planted {
 /// The bug that a node has. Empty unless the feature is on.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Bugs {
-    #[cfg(any(test, feature = "planted"))]
+    #[cfg(development)]
     pub planted: Option<Planted>,
 }
 
 /// Whether `Bugs` has this bug: the constant `false` unless the feature is on.
 macro_rules! planted {
     ($bugs:expr, $bug:ident) => {{
-        #[cfg(any(test, feature = "planted"))]
+        #[cfg(development)]
         let planted = $bugs.planted == Some(crate::planted::Planted::$bug);
-        #[cfg(not(any(test, feature = "planted")))]
+        #[cfg(not(development))]
         let planted = {
             let _ = &$bugs;
             false

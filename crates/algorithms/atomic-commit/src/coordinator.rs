@@ -106,7 +106,7 @@ pub struct Coordinator {
     deadline: Option<Time>,
     retry_wait: Duration,
     outputs: VecDeque<Output>,
-    #[cfg(feature = "planted")]
+    #[cfg(development)]
     planted: Option<crate::Planted>,
 }
 
@@ -139,7 +139,7 @@ impl Coordinator {
     }
 
     /// Plants a bug.
-    #[cfg(feature = "planted")]
+    #[cfg(development)]
     pub fn plant(&mut self, bug: crate::Planted) {
         self.planted = Some(bug);
     }
@@ -243,7 +243,7 @@ impl Coordinator {
             deadline: None,
             retry_wait: config.retry_min,
             outputs: VecDeque::new(),
-            #[cfg(feature = "planted")]
+            #[cfg(development)]
             planted: None,
         }
     }

@@ -29,6 +29,6 @@ mod tests;
 pub use coordinator::{Config, Coordinator, Output, Record, presumed_outcome};
 pub use message::{Branch, Outcome, Protocol, Reply, Request, Vote};
 pub use participant::{BranchRecord, Participant, ParticipantConfig, ParticipantOutput, Termination};
-#[cfg(feature = "planted")]
+#[cfg(development)]
 pub use planted::Planted;
 pub use termination::{Attempt, PeerMessage, Proposal};

@@ -86,7 +86,7 @@ pub struct Participant {
     round: Option<Round>,
     deadline: Option<Time>,
     outputs: VecDeque<ParticipantOutput>,
-    #[cfg(feature = "planted")]
+    #[cfg(development)]
     planted: Option<crate::Planted>,
 }
 
@@ -100,7 +100,7 @@ impl Participant {
             round: None,
             deadline: None,
             outputs: VecDeque::new(),
-            #[cfg(feature = "planted")]
+            #[cfg(development)]
             planted: None,
         };
         participant.restart_timer(now);
@@ -108,7 +108,7 @@ impl Participant {
     }
 
     /// Plants a bug.
-    #[cfg(feature = "planted")]
+    #[cfg(development)]
     pub fn plant(&mut self, bug: crate::Planted) {
         self.planted = Some(bug);
     }

@@ -17,7 +17,7 @@ pub struct Chain {
     /// The best chain, indexed by height.
     best: Vec<Block>,
     ledger: Ledger,
-    #[cfg(feature = "planted")]
+    #[cfg(development)]
     pub(crate) planted: Option<crate::Planted>,
 }
 
@@ -53,7 +53,7 @@ impl Chain {
             entries: BTreeMap::from([(genesis.hash(), Entry { block: genesis.clone(), work: 0 })]),
             best: vec![genesis],
             ledger: Ledger::new(&rules),
-            #[cfg(feature = "planted")]
+            #[cfg(development)]
             planted: None,
         }
     }

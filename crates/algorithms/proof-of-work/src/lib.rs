@@ -44,6 +44,6 @@ pub use hash::Hash;
 pub use ledger::Ledger;
 pub use miner::{Miner, Strategy};
 pub use node::{AttackStep, Message, Node, Output};
-#[cfg(feature = "planted")]
+#[cfg(development)]
 pub use planted::Planted;
 pub use rules::{BlockError, Rules};

@@ -76,7 +76,7 @@ impl Node {
     }
 
     /// Gives it a bug.
-    #[cfg(feature = "planted")]
+    #[cfg(development)]
     pub fn plant(&mut self, bug: crate::Planted) {
         self.chain.planted = Some(bug);
     }

@@ -1,7 +1,7 @@
 //! Bugs that a test can plant, to prove that the simulator's checks notice them. No shipped build has them.
 
 /// A deliberate bug in the core.
-#[cfg(feature = "planted")]
+#[cfg(development)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Planted {
     /// A block's hash is not compared with its target.

@@ -34,5 +34,5 @@ pub use config::Config;
 pub use member::{LimitError, METADATA_BYTES_MAX, Member, NAME_BYTES_MAX, Name, State};
 pub use node::{Output, Swim};
 pub use packet::{Message, PACKET_BYTES_MAX, Packet, Peer, Update};
-#[cfg(feature = "planted")]
+#[cfg(development)]
 pub use planted::Planted;

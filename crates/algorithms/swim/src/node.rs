@@ -59,7 +59,7 @@ pub struct Swim {
     has_exchanged: bool,
     rng: Rng,
     outputs: VecDeque<Output>,
-    #[cfg(feature = "planted")]
+    #[cfg(development)]
     planted: Option<crate::Planted>,
 }
 
@@ -92,13 +92,13 @@ impl Swim {
             has_exchanged: false,
             rng,
             outputs: VecDeque::new(),
-            #[cfg(feature = "planted")]
+            #[cfg(development)]
             planted: None,
         }
     }
 
     /// Plants a bug.
-    #[cfg(feature = "planted")]
+    #[cfg(development)]
     pub fn plant(&mut self, bug: crate::Planted) {
         self.planted = Some(bug);
     }

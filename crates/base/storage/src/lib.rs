@@ -23,9 +23,9 @@ pub use engine::{
     Tally, View, WriteBatch,
 };
 pub use journal::{Journal, JournalContents};
-#[cfg(feature = "planted")]
+#[cfg(development)]
 pub use log::Planted;
-#[cfg(feature = "fuzzing")]
+#[cfg(development)]
 pub use log::fuzzing;
 pub use log::{
     Identity, JournalEntry, JournalMark, JournalSource, JournalStream, Log, LogOp, LogOptions, OpenLogError,

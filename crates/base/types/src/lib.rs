@@ -9,7 +9,7 @@ mod bank;
 pub mod buggify;
 mod command;
 mod fingerprint;
-#[cfg(feature = "fuzzing")]
+#[cfg(development)]
 pub mod fuzzing;
 mod ids;
 mod invariant;

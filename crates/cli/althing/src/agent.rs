@@ -5,15 +5,15 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-use agent::{Files, Setting};
 use nix::sys::utsname::uname;
+use registry_agent::{Files, Setting};
 use service_kit::{AllowList, Outbound};
 
 use crate::client::ClientArgs;
 use crate::failure::{Failure, Outcome};
 use crate::logging;
 use crate::serve::shutdown_requested;
-use membership::{LISTENER, PORT};
+use registry_gossip::{LISTENER, PORT};
 
 const HTTP: &str = "http";
 const DNS: &str = "dns";
@@ -91,7 +91,7 @@ pub fn run(client: &ClientArgs, args: &AgentArgs) -> Outcome {
     let args = &args.clone().with_settings_from_files().map_err(Failure::new)?;
     client::runtime()?.block_on(async {
         let (gossip, advertised) = args.gossip_addresses().await?;
-        let config = agent::Config {
+        let config = registry_agent::Config {
             name: args.node_name()?,
             zone: args.zone.clone(),
             join: args.join.clone(),
@@ -107,8 +107,12 @@ pub fn run(client: &ClientArgs, args: &AgentArgs) -> Outcome {
             leaves_on_terminate: args.leave_on_terminate.unwrap_or(true),
             outbound: args.outbound()?,
         };
-        agent::run(&config, |is_secure| client.credentials.read(is_secure), shutdown_requested(false))
-            .await?;
+        registry_agent::run(
+            &config,
+            |is_secure| client.credentials.read(is_secure),
+            shutdown_requested(false),
+        )
+        .await?;
         Ok(ExitCode::SUCCESS)
     })
 }

@@ -13,7 +13,7 @@ mod doctor;
 mod duration;
 pub mod embedded;
 mod eventual;
-#[cfg(feature = "fuzzing")]
+#[cfg(development)]
 pub mod fuzzing;
 mod gateway;
 mod import;

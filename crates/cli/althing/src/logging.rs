@@ -197,7 +197,7 @@ where
 
 /// The ids of the request that this thread is working on, if any.
 fn request_ids() -> Vec<(&'static str, String)> {
-    let Some(context) = spans::current() else { return Vec::new() };
+    let Some(context) = trace_spans::current() else { return Vec::new() };
     let mut ids = vec![("trace_id", context.trace_id.to_string()), ("span_id", context.span_id.to_string())];
     let request_id = context.request_id.as_ref().and_then(|id| id.to_str().ok());
     ids.extend(request_id.map(|id| ("request_id", id.to_owned())));
@@ -294,11 +294,11 @@ mod tests {
     #[test]
     fn a_line_has_the_shape_that_zap_writes() {
         let sink = Sink::default();
-        let (writer, caller) = (sink.clone(), spans::Context::new_trace());
+        let (writer, caller) = (sink.clone(), trace_spans::Context::new_trace());
         let subscriber =
             tracing_subscriber::fmt().event_format(Zap).with_writer(move || writer.clone()).finish();
         tracing::subscriber::with_default(subscriber, || {
-            let mut span = spans::Span::server("etcd", "Put").below(Some(&caller));
+            let mut span = trace_spans::Span::server("etcd", "Put").below(Some(&caller));
             span.enter(|| tracing::info!(member_id = 7_u64, "ready to serve client requests"));
         });
         let text = String::from_utf8(sink.0.lock().unwrap().clone()).unwrap();

@@ -5,9 +5,5 @@ use std::process::ExitCode;
 use allocator as _;
 
 fn main() -> ExitCode {
-    #[cfg(feature = "planted")]
-    if let Ok(bug) = std::env::var("ALTHING_PLANT") {
-        env::simulated::plant(&bug);
-    }
     althing::main()
 }

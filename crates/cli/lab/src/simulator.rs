@@ -97,9 +97,9 @@ impl Simulator {
 
     /// Consensus traces record their schedule, which depends on flags that `sim schedule` does not take.
     async fn schedule_of_seed(&self, address: &Address, trace: &[u8]) -> Result<Vec<String>, RunError> {
-        let reader = trace::Reader::new(trace).map_err(io::Error::other)?;
+        let reader = event_schema::Reader::new(trace).map_err(io::Error::other)?;
         let text = match reader.header().options.get("schedule") {
-            Some(trace::Value::Text(text)) => text.to_string(),
+            Some(event_schema::Value::Text(text)) => text.to_string(),
             _ => String::from_utf8_lossy(&self.call(&address.schedule_arguments(), "").await?.stdout)
                 .into_owned(),
         };

@@ -5,10 +5,10 @@ use std::fs::File;
 use std::path::Path;
 
 use bytes::Bytes;
+use event_schema::{ReadError, Reader};
 use report::failure::Failure;
 use report::input::{self, InputError};
 use report::output::size;
-use trace::{ReadError, Reader};
 
 /// The largest trace, whether it is opened or simulated.
 pub const BYTES_MAX: u64 = 64 << 20;

@@ -8,12 +8,12 @@ use std::path::Path;
 use std::process::ExitCode;
 use std::time::Duration;
 
+use event_schema::Recorder;
 use report::escape::shell_word;
 use report::failure::{Failure, Outcome};
 use report::output;
 use sim_algorithms::{Options, Report};
 use sim_consensus::{Fault, Shape, Target, Timed};
-use trace::Recorder;
 use types::{NodeId, Time};
 
 use crate::replay;
@@ -126,7 +126,7 @@ mod tests {
             };
             let first = trace("a");
             assert!(first == trace("b"));
-            assert!(trace::Reader::new(first.as_slice()).unwrap().map(Result::unwrap).count() > 100);
+            assert!(event_schema::Reader::new(first.as_slice()).unwrap().map(Result::unwrap).count() > 100);
         }
     }
 

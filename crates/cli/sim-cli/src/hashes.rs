@@ -7,9 +7,9 @@ use std::io::{self, Write};
 use std::path::Path;
 use std::sync::{Arc, Mutex};
 
+use event_schema::{Header, Recorder};
 use report::failure::Failure;
 use sim_consensus::{Options, Report};
-use trace::{Header, Recorder};
 use types::Fingerprinter;
 use types::sync::lock;
 

@@ -6,11 +6,11 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::{Arc, Mutex, MutexGuard};
 
+use event_schema::{Header, Recorder};
 use report::escape::shell_word;
 use report::failure::{Failure, Outcome};
 use report::output;
 use sim_consensus::{Options, Report};
-use trace::{Header, Recorder};
 use types::sync::lock;
 
 /// Runs one seed. Succeeds if every invariant held.
@@ -91,7 +91,7 @@ mod tests {
                 write_trace(&Options { nodes: Some(3), trace_state, ..Options::default() }, 11, &path)
                     .unwrap();
             let bytes = std::fs::read(path).unwrap();
-            let events = trace::Reader::new(bytes.as_slice()).unwrap().map(Result::unwrap);
+            let events = event_schema::Reader::new(bytes.as_slice()).unwrap().map(Result::unwrap);
             (
                 report.hash,
                 events
@@ -120,7 +120,8 @@ mod tests {
         let file = tempfile::NamedTempFile::new().unwrap();
         assert!(write_trace(&options, 1, file.path()).unwrap().is_ok());
         let bytes = std::fs::read(file.path()).unwrap();
-        let events: Vec<_> = trace::Reader::new(bytes.as_slice()).unwrap().map(Result::unwrap).collect();
+        let events: Vec<_> =
+            event_schema::Reader::new(bytes.as_slice()).unwrap().map(Result::unwrap).collect();
         let in_second = |second: u64, kind: &str| -> Vec<String> {
             let found = events
                 .iter()

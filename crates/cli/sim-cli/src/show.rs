@@ -1,5 +1,5 @@
-//! `althing sim show FILE`: a trace as a story, a line an event, a lane a node (`trace::show`), or as a file that another
-//! program draws (`trace::export`).
+//! `althing sim show FILE`: a trace as a story, a line an event, a lane a node (`event_schema::show`), or as a file that another
+//! program draws (`event_schema::export`).
 
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, BufWriter};
@@ -7,10 +7,10 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use clap::Args;
+use event_schema::{Filter, Format, Kind, OpId, Reader, ShowError};
 use report::failure::{Failure, Outcome};
 use report::input::{InputError, decode_stream};
 use report::output;
-use trace::{Filter, Format, Kind, OpId, Reader, ShowError};
 use types::with_sources;
 use types::{NodeId, Time};
 
@@ -72,7 +72,7 @@ pub fn run(args: &ShowArgs) -> Outcome {
     }
     let file = open()?;
     let mut out = BufWriter::new(io::stdout().lock());
-    match trace::show(file, args.filter(), output::coloured(), &mut out) {
+    match event_schema::show(file, args.filter(), output::coloured(), &mut out) {
         Ok((all, shown)) => {
             drop(out);
             eprintln!("{shown} of {all} events");
@@ -96,7 +96,7 @@ fn export(
         Failure::new(format_args!("cannot write {}: {error}", path.display())).next("use a writable file")
     };
     let mut out = BufWriter::new(File::create(path).map_err(unwritten)?);
-    let counts = trace::export(format, input, filter, &mut out).map_err(|error| match error {
+    let counts = event_schema::export(format, input, filter, &mut out).map_err(|error| match error {
         ShowError::Write(error) => unwritten(error),
         error => wrong(with_sources(&error)),
     })?;

@@ -67,7 +67,7 @@ pub struct Config {
     /// The buggify points that are enabled: rare but legal behaviour that the simulator provokes.
     pub buggify: Buggify,
     /// A known bug that a test switches on in this replica, to show that the checks catch it.
-    #[cfg(feature = "planted")]
+    #[cfg(development)]
     pub planted: Option<types::Bug>,
 }
 
@@ -103,7 +103,7 @@ impl Config {
             promotion_lag_max: 1_000,
             keys: Keys::simulated(id),
             buggify: Buggify::default(),
-            #[cfg(feature = "planted")]
+            #[cfg(development)]
             planted: None,
         }
     }

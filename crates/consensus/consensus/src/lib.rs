@@ -6,12 +6,12 @@
 //! A driver passes client requests to the core through a [`Submitter`]. After a restart, a [`RestartGate`] keeps it from serving clients
 //! until the replica has applied everything that it may have served before.
 //!
-//! The feature `conformance` adds the test suite that every protocol must pass. The feature `planted` adds known bugs that tests can
+//! A development build adds the test suite that every protocol must pass. It also adds known bugs that tests can
 //! switch on, to show that the checks catch them.
 
 mod admin;
 mod config;
-#[cfg(feature = "conformance")]
+#[cfg(development)]
 pub mod conformance;
 mod fault_model;
 mod keys;
@@ -34,6 +34,6 @@ pub use replication::{
     ReconfigureMode, Refusal, Request, Role, Status, Token, TransferId,
 };
 pub use restart_gate::{RestartGate, Waiting};
-#[cfg(feature = "planted")]
+#[cfg(development)]
 pub use submitter::Planted;
 pub use submitter::{Outcome, SubmitRequest, Submitter, SubmitterConfig};

@@ -38,7 +38,7 @@ use bytes::Bytes;
 use types::{Command, SessionId, Time, assert_invariant, buggify};
 
 pub use api::{Outcome, SubmitRequest, SubmitterConfig};
-#[cfg(feature = "planted")]
+#[cfg(development)]
 pub use planted::Planted;
 
 use crate::admin::AdminRequests;

@@ -93,7 +93,7 @@ pub use configurations::Configurations;
 pub use core::Core;
 pub use log::Log;
 pub use message::{Common, NUMBER_MAX, OWN_TAGS, is_sensible_log};
-#[cfg(feature = "planted")]
+#[cfg(development)]
 pub use planted::Planted;
 pub use protocol::CAPABILITIES;
 pub use record::{HardState, Integrity, Record, Stamp};

@@ -5,7 +5,7 @@
 //! be durable before a message or event is released. A *read round* is the heartbeat exchange that confirms leadership for a ReadIndex
 //! read.
 //!
-//! The macros do nothing without the calling crate's feature `planted`. Faulty code that needs more than a macro is in
+//! The macros do nothing in a release build. Faulty code that needs more than a macro is in
 //! `replica/planted.rs`.
 
 /// Whether one of these bugs is planted in this replica. The names are variants of the calling crate's `Planted`. Without that crate's
@@ -14,9 +14,9 @@
 #[allow(clippy::crate_in_macro_def)]
 macro_rules! planted {
     ($replica:expr, $($bug:ident),+) => {{
-        #[cfg(feature = "planted")]
+        #[cfg(development)]
         let planted = $replica.config.planted.is_some_and(|bug| [$(crate::Planted::$bug.id()),+].contains(&bug));
-        #[cfg(not(feature = "planted"))]
+        #[cfg(not(development))]
         let planted = false;
         planted
     }};
@@ -31,7 +31,7 @@ macro_rules! gated {
     };
 }
 
-/// A statement that plants a bug after the correct code. It compiles to nothing without the calling crate's feature `planted`, so a
+/// A statement that plants a bug after the correct code. It compiles to nothing in a release build, so a
 /// reader who wants the correct algorithm can skip the line.
 ///
 /// | form | effect if the bug is planted |
@@ -44,33 +44,33 @@ macro_rules! gated {
 #[macro_export]
 macro_rules! plant {
     (return if $hook:expr) => {
-        #[cfg(feature = "planted")]
+        #[cfg(development)]
         if $hook {
             return;
         }
     };
     ($value:ident = $hook:expr) => {
-        #[cfg(feature = "planted")]
+        #[cfg(development)]
         let $value = $hook;
     };
     ($replica:expr, $bug:ident assumes $condition:ident) => {
-        #[cfg(feature = "planted")]
+        #[cfg(development)]
         let $condition = $condition || $crate::planted!($replica, $bug);
     };
     ($replica:expr, $bug:ident returns) => {
-        #[cfg(feature = "planted")]
+        #[cfg(development)]
         if $crate::planted!($replica, $bug) {
             return;
         }
     };
     ($hook:expr) => {
-        #[cfg(feature = "planted")]
+        #[cfg(development)]
         let () = $hook;
     };
 }
 
 // The string before each name is the bug's family in `reliability/bug-bank.md`.
-#[cfg(feature = "planted")]
+#[cfg(development)]
 types::bank! {
     /// Entries of earlier epochs are committed by counting copies (LogCabin #44, 2013).
     "commit rule" CommitsOldTerms,

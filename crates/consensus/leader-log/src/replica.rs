@@ -15,7 +15,7 @@ mod incarnations;
 mod install;
 pub(crate) mod invariants;
 mod lease;
-#[cfg(feature = "planted")]
+#[cfg(development)]
 mod planted;
 pub(crate) mod progress;
 mod propose;

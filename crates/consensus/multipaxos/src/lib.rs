@@ -63,14 +63,14 @@
 
 mod message;
 mod multipaxos;
-#[cfg(feature = "planted")]
+#[cfg(development)]
 mod planted;
 mod record;
 
 pub use consensus::Config;
 pub use message::Message;
 pub use multipaxos::MultiPaxos;
-#[cfg(feature = "planted")]
+#[cfg(development)]
 pub use planted::Planted;
 pub use record::Meta;
 

@@ -66,7 +66,7 @@ mod planted;
 #[macro_use]
 mod wire;
 
-#[cfg(any(test, feature = "byzantine"))]
+#[cfg(development)]
 pub mod byzantine;
 mod config;
 mod digest;
@@ -84,7 +84,7 @@ pub use consensus::{Keys, Signature};
 pub use digest::Digest;
 pub use message::{Body, Message, Status};
 pub use pbft::Pbft;
-#[cfg(feature = "planted")]
+#[cfg(development)]
 pub use planted::Planted;
 pub use proof::{NewView, ViewChange};
 pub use record::{Integrity, Meta, Record, Vote};

@@ -3,27 +3,27 @@
 //!
 //! A handler contains only one-line `planted!` hooks, and is correct when read without them. The faulty code is in `hooks`.
 
-#[cfg(feature = "planted")]
+#[cfg(development)]
 pub(crate) mod hooks;
 
-/// Calls a function of `hooks`. Without the feature `planted`, it expands to nothing.
+/// Calls a function of `hooks`. In a release build, it expands to nothing.
 ///
 /// - `planted!(value = hook(args))` passes `value` as the hook's last argument, and rebinds it to the result.
 /// - `planted!(return if hook(args))` leaves the handler if the hook has handled the input.
 macro_rules! planted {
     (return if $hook:ident($($argument:expr),+)) => {
-        #[cfg(feature = "planted")]
+        #[cfg(development)]
         if crate::planted::hooks::$hook($($argument),+) {
             return;
         }
     };
     ($value:ident = $hook:ident($($argument:expr),+)) => {
-        #[cfg(feature = "planted")]
+        #[cfg(development)]
         let $value = crate::planted::hooks::$hook($($argument),+, $value);
     };
 }
 
-#[cfg(feature = "planted")]
+#[cfg(development)]
 types::bank! {
     /// A new view drops the batches that were prepared in earlier views (concord-bft PR #50, raijin #8).
     "leader change" DropsPrepared,

@@ -36,14 +36,14 @@
 mod election;
 mod invariants;
 mod message;
-#[cfg(feature = "planted")]
+#[cfg(development)]
 mod planted;
 mod raft;
 mod record;
 
 pub use consensus::Config;
 pub use message::Message;
-#[cfg(feature = "planted")]
+#[cfg(development)]
 pub use planted::Planted;
 pub use raft::Raft;
 pub use record::Meta;

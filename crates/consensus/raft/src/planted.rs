@@ -1,5 +1,5 @@
 //! Raft's known bugs (its *bug bank*), and the faulty code that its handlers call through `plant!` hooks. This module is compiled only
-//! with the feature `planted`.
+//! in a development build.
 //!
 //! A test switches a bug on (*plants* it) to prove that a check catches it. The string before each name is its family in
 //! `reliability/bug-bank.md`. "Early release" means that a replica acts on a write before it is durable.

@@ -56,14 +56,14 @@
 //! Liskov and Cowling, "Viewstamped Replication Revisited" (2012).
 
 mod message;
-#[cfg(feature = "planted")]
+#[cfg(development)]
 mod planted;
 mod record;
 mod vsr;
 
 pub use consensus::Config;
 pub use message::{History, Message};
-#[cfg(feature = "planted")]
+#[cfg(development)]
 pub use planted::Planted;
 pub use record::Meta;
 pub use vsr::Vsr;

@@ -1,4 +1,4 @@
-//! Known bugs that a test can plant in a replica, to prove that a checker notices them. Only compiled with the feature `planted`.
+//! Known bugs that a test can plant in a replica, to prove that a checker notices them. Only compiled in a development build.
 //!
 //! The string before each bug is its category in the *bug bank*, the catalogue of these bugs in `reliability/bug-bank.md`. "Early release"
 //! means that a replica acts on a write before it is durable. The `bug_` methods are hooks that handlers call through `plant!`. Each leaves

@@ -59,14 +59,14 @@
 //! "ZooKeeper's atomic broadcast protocol: theory and practice", 2012, for the election.
 
 mod message;
-#[cfg(feature = "planted")]
+#[cfg(development)]
 mod planted;
 mod record;
 mod zab;
 
 pub use consensus::Config;
 pub use message::{Acceptor, Ballot, History, Message, Zxid};
-#[cfg(feature = "planted")]
+#[cfg(development)]
 pub use planted::Planted;
 pub use record::Meta;
 pub use zab::Zab;

@@ -20,7 +20,7 @@ pub struct Dashboard {
     host: Host,
     keyspaces: Keyspaces,
     cluster: Arc<Cluster>,
-    registry: Box<dyn Fn() -> Option<service_catalog::Catalog> + Send + Sync>,
+    registry: Box<dyn Fn() -> Option<registry_catalog::Catalog> + Send + Sync>,
 }
 
 impl Dashboard {
@@ -29,7 +29,7 @@ impl Dashboard {
         host: &Host,
         keyspaces: Keyspaces,
         source: impl Source,
-        registry: impl Fn() -> Option<service_catalog::Catalog> + Send + Sync + 'static,
+        registry: impl Fn() -> Option<registry_catalog::Catalog> + Send + Sync + 'static,
     ) -> Arc<Dashboard> {
         let cluster = Cluster::start(host, keyspaces.clone(), Box::new(source));
         Arc::new(Dashboard { host: host.clone(), keyspaces, cluster, registry: Box::new(registry) })

@@ -1,8 +1,8 @@
 //! Sums up the registry's services, so that a page need not load every instance.
 
+use registry_catalog::{Catalog, Service, Status};
 use schemars::JsonSchema;
 use serde::Serialize;
-use service_catalog::{Catalog, Service, Status};
 
 const OUTPUT_CHARS_MAX: usize = 200;
 

@@ -3,8 +3,8 @@
 
 use std::net::Ipv4Addr;
 
+use etcd_machine::Need;
 use http::Request;
-use kv::Need;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use service_kit::{ApiError, Host, Identity, json};
@@ -42,7 +42,7 @@ pub(crate) struct Login {
 pub(crate) fn current(host: &Host, caller: &Identity) -> Result<Session, ApiError> {
     let user = caller.name().map(str::to_owned);
     let needs_login = user.is_none() && host.users().is_enabled();
-    let may_monitor = caller.allows(&[Need::BuiltIn(kv::MONITORING_ROLE)])?;
+    let may_monitor = caller.allows(&[Need::BuiltIn(etcd_machine::MONITORING_ROLE)])?;
     Ok(Session { needs_login, user, may_monitor, is_root: caller.allows(&[Need::Root])? })
 }
 

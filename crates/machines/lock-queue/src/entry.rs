@@ -10,7 +10,7 @@
 //! both. An expiry leaves the second key, which keeps the holder's place until its own lease expires.
 
 use bytes::Bytes;
-use kv::{Compare, CompareResult, CompareTarget, KeyValue, LeaseId, RangeRequest, Revision};
+use etcd_machine::{Compare, CompareResult, CompareTarget, KeyValue, LeaseId, RangeRequest, Revision};
 use serde::{Deserialize, Serialize};
 
 use crate::view::{Kind, Lease};

@@ -7,7 +7,7 @@
 //!   QueueOrder    no entry holds the lock while an entry ahead of it waits
 //!   GrantIsFinal  a holder stays one until its key is deleted, because entries ahead of it can only leave
 
-use kv::{KeyValue, LeaseId, Revision};
+use etcd_machine::{KeyValue, LeaseId, Revision};
 
 use crate::entry::{self, Entry};
 use crate::view::{Kind, Lease, Lock, Member, State};

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::str::FromStr;
 
-use kv::{LeaseId, Revision};
+use etcd_machine::{LeaseId, Revision};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 

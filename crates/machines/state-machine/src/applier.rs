@@ -44,7 +44,7 @@ pub struct Applier<M> {
     is_version_fixed: bool,
     /// Whether `header` is that of a mirror's source for the moment, because its entries are being executed.
     is_in_source: bool,
-    /// A planted bug; never set without the feature `planted`.
+    /// A planted bug; never set in a release build.
     expires_per_batch: bool,
 }
 
@@ -127,7 +127,7 @@ impl<M: StateMachine> Applier<M> {
     }
 
     /// Plants a bug: sessions expire once a batch instead of at each entry, which breaks `BatchingIsInvisible`.
-    #[cfg(feature = "planted")]
+    #[cfg(development)]
     pub fn plant_expiry_per_batch(&mut self) {
         self.expires_per_batch = true;
     }

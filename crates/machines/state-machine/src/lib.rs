@@ -32,7 +32,7 @@ pub use machine::{EntryContext, Fatal, Record, RecordIter, Snapshot, StateMachin
 pub use read_lease::{LEASE_DRIFT_PPM, ReadLease};
 pub use reply_budget::ReplyBudget;
 pub use session::Sessions;
-#[cfg(feature = "fuzzing")]
+#[cfg(development)]
 pub use session::fuzz_session;
 pub use storage::Space;
 pub use timers::LeaderTimers;

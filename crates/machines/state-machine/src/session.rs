@@ -208,7 +208,7 @@ impl Wire for Session {
 }
 
 /// A session has one form, and admits each number once.
-#[cfg(feature = "fuzzing")]
+#[cfg(development)]
 pub fn fuzz_session(data: &[u8]) {
     let Some(mut session) = types::fuzzing::one_form::<Session>(data) else { return };
     let edges: Vec<u64> = session.done.iter().flat_map(|(first, last)| [*first, *last]).collect();

@@ -8,7 +8,7 @@ use keyspaces::GroupId;
 use keyspaces::export::Chunks;
 use recovery_core::archive::writer::{Done, JobKind, Output, Read, Stop, UploadId, Wanted};
 use recovery_core::archive::{self as core, Change, FileName, Layout};
-use streams::{Cut, Entries, ReadError};
+use replica_reader::{Cut, Entries, ReadError};
 use tokio::task::{JoinError, JoinSet};
 use tokio::time::Instant;
 use types::sync::lock;
@@ -201,7 +201,7 @@ impl Driver {
         let group = GroupId(wanted.group);
         // No replica answers for an empty range, so the entry that is to be compared is read itself.
         let is_comparison = wanted.last == wanted.after;
-        let request = streams::Wanted {
+        let request = replica_reader::Wanted {
             group,
             after: Slot(wanted.after.saturating_sub(is_comparison.into())),
             fingerprint: wanted.fingerprint.filter(|_| !is_comparison),
@@ -218,7 +218,7 @@ impl Driver {
                     return Event::Read(wanted, Read::Unavailable, None);
                 }
             };
-            let fingerprint = entries.records.last().map_or(0, streams::fingerprint);
+            let fingerprint = entries.records.last().map_or(0, replica_reader::fingerprint);
             if is_comparison {
                 let same = Read::Entries { records: Vec::new(), fingerprint, changes: Vec::new() };
                 let read = if wanted.fingerprint == Some(fingerprint) { same } else { Read::Replaced };

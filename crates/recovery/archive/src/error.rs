@@ -4,7 +4,7 @@ use std::io;
 
 use destination::DestinationError;
 use keyspaces::KeyspaceError;
-use streams::NoAnswer;
+use replica_reader::NoAnswer;
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Error {

@@ -10,8 +10,8 @@ use keyspaces::export::{Chunks, Export};
 use recovery_core::archive::Index;
 use recovery_core::archive::index::{Copy, Merge};
 use recovery_core::archive::writer::{Count, Done, Job, JobKind, Measured};
+use replica_reader::{Cluster, Cut};
 use sha2::{Digest, Sha256};
-use streams::{Cluster, Cut};
 use timeline::{Depth, Replayer, Timeline};
 use types::Slot;
 use types::sync::lock;
@@ -89,7 +89,7 @@ async fn counts(cluster: &Cluster, cut: &Cut, groups: Vec<(u64, u64)>) -> Vec<Me
     for (group, least) in groups {
         for host in cluster.sources(cut, GroupId(group), None) {
             match cluster.count(host, GroupId(group), None, COUNT_TIMEOUT).await {
-                Ok(streams::Count { keys, size_bytes, revision, applied }) if applied.0 >= least => {
+                Ok(replica_reader::Count { keys, size_bytes, revision, applied }) if applied.0 >= least => {
                     counts.push(Measured {
                         group,
                         slot: applied.0,
@@ -109,7 +109,9 @@ async fn digests(cluster: &Cluster, cut: &Cut, groups: Vec<(u64, u64)>) -> Vec<M
     let mut digests = Vec::new();
     for (group, least) in groups {
         match cluster.digest(&cluster.sources(cut, GroupId(group), None), GroupId(group), Slot(least)).await {
-            Ok(streams::Digest { slot, value }) => digests.push(Measured { group, slot: slot.0, value }),
+            Ok(replica_reader::Digest { slot, value }) => {
+                digests.push(Measured { group, slot: slot.0, value })
+            }
             Err(error) => tracing::debug!("the continuous archive cannot get a digest: {error}"),
         }
     }

@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api_types::backup::archive::{ArchiveStatus, PATH};
+use etcd_machine::Need;
 use http::Request;
-use kv::Need;
 use recovery_core::archive::writer::Lag;
 use rpc::{Codec, Method};
 use service_kit::{ApiError, Identity, Route, json};
@@ -44,7 +44,7 @@ pub(crate) fn route(archive: Option<Arc<Archive>>) -> Route {
 }
 
 async fn show(archive: Option<Arc<Archive>>, caller: Identity, _: Request<Body>) -> Outcome {
-    caller.require(&[Need::BuiltIn(kv::BACKUP_ROLE)])?;
+    caller.require(&[Need::BuiltIn(etcd_machine::BACKUP_ROLE)])?;
     let Some(archive) = archive else { return Ok(json::ok(&ArchiveStatus::default())) };
     let unavailable = |why: &dyn std::fmt::Display| {
         ApiError::unavailable(format_args!("the leader has not written to the archive yet: {why}"))

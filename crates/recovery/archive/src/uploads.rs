@@ -39,7 +39,7 @@ impl Uploads {
         mut contents: Contents,
     ) {
         if let Contents::Segment(piece, segment, _) = &mut contents
-            && env::is_planted("archive-skips-segment")
+            && sim_hooks::is_planted("archive-skips-segment")
             && piece.first % 4 == 3
         {
             segment.blocks.clear();

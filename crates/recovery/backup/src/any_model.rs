@@ -18,10 +18,10 @@ use keyspaces::export::Export;
 use keyspaces::{DEFAULT, ETCD, KeyspaceError};
 use member::Context;
 use redis_store::RdbKeyspace;
+use replica_reader::{Basis, Cluster};
 use service_kit::{ApiError, Identity, Importer, Route, json};
 use serving::http::Body;
 use serving::routes::{Access, Operation, Outcome, Schema, handler};
-use streams::{Basis, Cluster};
 
 use crate::file::{eventual_pages, keyspace_file};
 use crate::routes::export_refusal;

@@ -8,9 +8,9 @@ use std::time::Duration;
 use api_types::backup::manifest::Manifest;
 use futures_util::future::join_all;
 use keyspaces::{Catalog, GroupId};
+use replica_reader::{Basis, Cluster, Count, Moment};
 use serving::health::{Condition, Report};
 use serving::prometheus::{Collector, Text};
-use streams::{Basis, Cluster, Count, Moment};
 use tokio::time::Instant;
 use types::sync::lock;
 

@@ -7,7 +7,7 @@
 //! ```
 //!
 //! **Invariant** (`GapsAreNamed`): a file either has every write that was acknowledged before it was begun, or names its gaps. The files of
-//! one backup are from one [`Cut`](streams::Cut), or name that as a gap.
+//! one backup are from one [`Cut`](replica_reader::Cut), or name that as a gap.
 //!
 //! Not here: the models' formats (their [`Exporter`](keyspaces::export::Exporter)), and verifying and restoring files (`migrate`).
 
@@ -22,8 +22,8 @@ mod stopped;
 use std::sync::Arc;
 
 use member::{Context, Setup};
+use replica_reader::Cluster;
 use report::failure::Failure;
-use streams::Cluster;
 
 pub use file::{keyspace_file, with_checksum};
 pub use stopped::StoppedMembers;

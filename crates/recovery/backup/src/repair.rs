@@ -7,11 +7,11 @@ use api_types::backup::repair::{PATH, RepairReport, RepairRequest, ShardReport};
 use futures_util::future::join_all;
 use http::Request;
 use keyspaces::{DEFAULT, Feature, Group, GroupId, Keyspaces, SYSTEM};
+use replica_reader::Cluster;
 use rpc::{Codec, Method};
 use service_kit::{ApiError, Identity, Route, json};
 use serving::http::Body;
 use serving::routes::{Access, Operation, Outcome, Schema, handler, path_parameter};
-use streams::Cluster;
 use types::NodeId;
 
 use crate::routes::not_upgraded;

@@ -7,17 +7,17 @@ use std::time::Duration;
 use api_types::backup::manifest::{
     EXPORT_PATH, GAP_HEADER, Manifest, RESTORE_KEYSPACE_PATH, RESTORE_USERS_PATH, Replacement,
 };
+use etcd_machine::{Caller, ClusterChange, Command, Need};
 use futures_util::TryStreamExt;
 use http::{Method, Request, Response, StatusCode, header};
 use http_body_util::{BodyExt, StreamBody};
 use hyper::body::Frame;
 use keyspaces::{Catalog, Feature, KeyspaceError, SYSTEM};
-use kv::{Caller, ClusterChange, Command, Need};
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
+use replica_reader::Cluster;
 use service_kit::{ApiError, Identity, Route, StoreError, json};
 use serving::http::Body;
 use serving::routes::{Access, Operation, Outcome, Schema, handler, path_parameter};
-use streams::Cluster;
 
 use crate::backups::Backups;
 
@@ -109,7 +109,7 @@ async fn list(
 ) -> Outcome {
     let begins = request.method() == Method::POST;
     let mut manifest = backups.manifest().await.map_err(ApiError::unavailable)?;
-    caller.require(&[Need::BuiltIn(kv::BACKUP_ROLE)])?;
+    caller.require(&[Need::BuiltIn(etcd_machine::BACKUP_ROLE)])?;
     if begins {
         let (listed, basis) = backups.begin_backup().await.map_err(ApiError::unavailable)?;
         manifest = Manifest { cut: backups.offer(basis, &listed), ..listed };
@@ -129,7 +129,7 @@ async fn export(
     request: Request<Body>,
 ) -> Outcome {
     let name = path_parameter(&request, "keyspace").to_owned();
-    caller.require(&[Need::BuiltIn(kv::BACKUP_ROLE)])?;
+    caller.require(&[Need::BuiltIn(etcd_machine::BACKUP_ROLE)])?;
     let (cut, is_anonymous) = (json::query(&request, "cut"), caller.name().is_none() && !allows_anonymous);
     let export = match cut {
         Some(cut) => backups.cluster.export_from(backups.offered(&cut, &name), &name, is_anonymous).await,
@@ -164,7 +164,7 @@ async fn restore_users(cluster: Arc<Cluster>, caller: Identity, request: Request
     }
     let command = Command::Cluster(ClusterChange::CopyAuth(table));
     let applied = default.propose(command.by(Caller::Server), TIMEOUT).await.map_err(StoreError::from)?;
-    if applied.result.map_err(StoreError::from)? != (kv::Response::Cluster { is_changed: true }) {
+    if applied.result.map_err(StoreError::from)? != (etcd_machine::Response::Cluster { is_changed: true }) {
         return Err(ApiError::unavailable("users or roles were changed meanwhile"));
     }
     keyspaces.publish_users().await;

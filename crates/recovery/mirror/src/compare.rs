@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use keyspaces::GroupId;
 use recovery_core::mirror::Shard;
-use streams::MirroredDigest as Digest;
+use replica_reader::MirroredDigest as Digest;
 use timeline::time::{millis, now_ms};
 use tokio::sync::oneshot;
 use types::Slot;

@@ -52,15 +52,15 @@ pub(crate) enum Error {
     #[error("a member of the source does not answer for keyspace {keyspace}")]
     IncompletePage { keyspace: String },
     #[error("member {member} has not confirmed the freeze, and may take writes to leaderless keyspaces")]
-    Unsettled { member: String, source: Option<streams::CallError> },
+    Unsettled { member: String, source: Option<replica_reader::CallError> },
     #[error(transparent)]
-    Replicas(#[from] streams::NoAnswer),
+    Replicas(#[from] replica_reader::NoAnswer),
     #[error("cannot read a checkpoint")]
     Checkpoint(#[source] io::Error),
     #[error("a digest was lost")]
-    DigestLost(#[source] streams::CallError),
+    DigestLost(#[source] replica_reader::CallError),
     #[error("the source cannot take a cut now")]
-    Cut(#[from] streams::CutError),
+    Cut(#[from] replica_reader::CutError),
     #[error("the source's cut lacks shard {0}, whose leader has not answered")]
     IncompleteCut(Shard),
     #[error("an entry of the source cannot be decoded")]
@@ -187,13 +187,13 @@ pub(crate) enum RelayError {
     #[error("the relay log is not available")]
     Barrier(#[source] node::ReadError),
     #[error("cannot read the relay log")]
-    Read(#[source] kv::ReadError),
+    Read(#[source] etcd_machine::ReadError),
     #[error("the relay log has a row that is damaged, or of a newer version")]
     Undecodable(#[source] WireError),
     #[error("cannot write to the relay log")]
     Write(#[source] node::ProposeError),
     #[error("the relay log has refused a write")]
-    Refused(#[source] kv::KvError),
+    Refused(#[source] etcd_machine::KvError),
     #[error("another member has written to the relay log")]
     Overtaken,
     #[error("the relay log belongs to another source")]

@@ -7,9 +7,9 @@ use bytes::Bytes;
 use futures_util::future::join_all;
 use keyspaces::{Catalog, GroupId};
 use recovery_core::mirror::{Role, Shard};
+use replica_reader::MirroredDigest;
 use rpc::{Codec, Method};
 use state_machine::mirror::{Action, Mode, StepNumber};
-use streams::MirroredDigest;
 use tokio::time::Instant;
 use types::{NodeId, Slot, Wire};
 

@@ -42,7 +42,7 @@ use std::time::Duration;
 
 use keyspaces::{Catalog, Feature, Keyspaces};
 use member::{Context, Setup};
-use streams::Cluster;
+use replica_reader::Cluster;
 
 pub use restart::defer_writes;
 

@@ -11,8 +11,8 @@ use futures_util::future::{BoxFuture, FutureExt};
 use futures_util::stream::{self, FuturesUnordered, StreamExt, TryStreamExt};
 use http::{Request, StatusCode, header};
 use recovery_core::mirror::is_url;
+use replica_reader::Cluster;
 use serde::Deserialize;
-use streams::Cluster;
 use tokio::time::timeout;
 use types::Wire;
 

@@ -3,16 +3,16 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use etcd_machine::Need;
 use http::Request;
 use keyspaces::{GroupId, SYSTEM};
-use kv::Need;
 use recovery_core::mirror::{
     Holdings, Phase, Promote, PromoteRefusal, Promotion, Received, Role, SourceAddress, Start, Versions,
 };
+use replica_reader::NoAnswer;
 use service_kit::{Identity, MONITORING_ROLE, Route, json};
 use serving::http::Body;
 use serving::routes::{Access, Operation, Outcome, Schema, handler, path_parameter};
-use streams::NoAnswer;
 use timeline::time::now_ms;
 
 use crate::api::{

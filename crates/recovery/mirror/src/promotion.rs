@@ -42,7 +42,7 @@ impl Mirror {
         if role.relay != 0 {
             let session = self.session(role).await?;
             session.seal(i64::MIN).await?;
-            if !env::is_planted("promotion-skips-relay-log") {
+            if !sim_hooks::is_planted("promotion-skips-relay-log") {
                 session.reach_target(&mut session.progress().await?).await?;
             }
         }
@@ -99,7 +99,7 @@ fn bump(cut_ms: i64, now_ms: i64) -> Bump {
     const MARGIN: i64 = 1 << 32;
     /// 2026-01-01. Revisions stay exact in JSON for centuries.
     const CLOCK_START_MS: i64 = 1_767_225_600_000;
-    if env::is_planted("promotion-without-bump") {
+    if sim_hooks::is_planted("promotion-without-bump") {
         return Bump { by: 0, at_least: 0 };
     }
     let micros_since =

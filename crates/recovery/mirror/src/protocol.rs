@@ -10,7 +10,7 @@ use bytes::{Buf, Bytes};
 use futures_util::stream::{self, BoxStream, StreamExt, TryStreamExt};
 use keyspaces::{GroupId, Version};
 use recovery_core::mirror::{Part, Role};
-use streams::Cut;
+use replica_reader::Cut;
 use types::{Slot, Wire};
 
 use crate::Result;

@@ -12,8 +12,10 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
+use etcd_machine::{
+    Caller, Command, DeleteRangeRequest, RangeRequest, RequestOp, Response, Revision, TxnRequest,
+};
 use keyspaces::{RELAY, Spec};
-use kv::{Caller, Command, DeleteRangeRequest, RangeRequest, RequestOp, Response, Revision, TxnRequest};
 use recovery_core::mirror::{Mark, Moment, Part, Progress, Shard};
 use serde::{Deserialize, Serialize};
 use service_kit::ops;
@@ -42,7 +44,7 @@ const CUT_WINDOW: u64 = 256;
 
 #[derive(Clone)]
 pub(crate) struct Relay {
-    store: kv_store::Handle,
+    store: etcd_store::Handle,
     timeout: Duration,
 }
 
@@ -254,7 +256,7 @@ impl Relay {
         Ok(self.store.read_barrier(self.timeout).await.map_err(RelayError::Barrier)?)
     }
 
-    fn range(&self, request: &RangeRequest) -> Result<Vec<kv::KeyValue>> {
+    fn range(&self, request: &RangeRequest) -> Result<Vec<etcd_machine::KeyValue>> {
         Ok(self.store.reader().range(request).map_err(RelayError::Read)?.1.kvs)
     }
 

@@ -25,7 +25,7 @@ type Standings = Mutex<BTreeMap<u64, Standing>>;
 
 /// Makes writes wait if the cluster has ever had a mirror. Call it before any port serves; [`start`](crate::start) lets them go on.
 pub fn defer_writes(keyspaces: &Keyspaces) {
-    if applied_role(keyspaces).generation > 0 && !env::is_planted("restarted-source-does-not-ask") {
+    if applied_role(keyspaces).generation > 0 && !sim_hooks::is_planted("restarted-source-does-not-ask") {
         keyspaces.default_store().defer_writes();
     }
 }

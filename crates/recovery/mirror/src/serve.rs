@@ -11,10 +11,10 @@ use http_body::Frame;
 use http_body_util::{BodyExt, StreamBody};
 use keyspaces::{Catalog, Feature, GroupId};
 use recovery_core::mirror::is_url;
+use replica_reader::{Cut, Entries, Point, ReadError, Wanted};
 use service_kit::{ApiError, Identity, MIRROR_ROLE, Route, json};
 use serving::http::Body;
 use serving::routes::{Access, Operation, Outcome, Schema, handler, path_parameter};
-use streams::{Cut, Entries, Point, ReadError, Wanted};
 use types::Wire;
 
 use crate::error::{Error, Refusal};
@@ -267,8 +267,8 @@ impl Mirror {
                 Err(ReadError::Unavailable(error)) => return Err(error.into()),
             }
         }
-        let fingerprint = records.last().map(streams::fingerprint);
-        if env::is_planted("mirror-drops-entry") && records.len() > 2 {
+        let fingerprint = records.last().map(replica_reader::fingerprint);
+        if sim_hooks::is_planted("mirror-drops-entry") && records.len() > 2 {
             records[1] = records[0].clone();
         }
         Run::of(cursor.group, records, fingerprint).map(Some)

@@ -76,7 +76,7 @@ impl Mirror {
         if let Some(change) = role.freeze_for(&mirror.role, versions, mirror.urls, now_ms())? {
             role = self.store(change).await?;
         }
-        if env::is_planted("switchover-without-freeze") {
+        if sim_hooks::is_planted("switchover-without-freeze") {
             return Ok(());
         }
         self.freeze_everything(&role).await
@@ -84,13 +84,13 @@ impl Mirror {
 
     /// The frozen source's side.
     pub(crate) async fn await_outcome(&self, role: &Role) -> Result<()> {
-        if !env::is_planted("switchover-without-freeze") {
+        if !sim_hooks::is_planted("switchover-without-freeze") {
             self.step_default(role, Action::Freeze).await?;
         }
         let peer = self.peer(role).await?;
         let change = loop {
             let mut mirror = peer.hello(false).await?.role;
-            if mirror.phase == Phase::Switching && env::is_planted("frozen-source-gives-up") {
+            if mirror.phase == Phase::Switching && sim_hooks::is_planted("frozen-source-gives-up") {
                 mirror = mirror.give_up(String::new()).role().clone();
             }
             match role.outcome(&mirror) {
@@ -187,7 +187,7 @@ impl Session {
                 }
                 Stage::CatchUp => with_retries(|| self.catch_up(&source)).await?,
                 Stage::Freeze => _ = with_retries(|| peer.call::<bool>(protocol::FREEZE, &handover)).await?,
-                Stage::LastCut if env::is_planted("switchover-without-last-cut") => {}
+                Stage::LastCut if sim_hooks::is_planted("switchover-without-last-cut") => {}
                 Stage::LastCut => {
                     self.catch_up_rings(&source, &mut known).await?;
                     with_retries(|| self.catch_up(&source)).await?;

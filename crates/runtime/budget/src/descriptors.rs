@@ -20,7 +20,7 @@ const PORT_CONNECTIONS_MIN: u64 = 4;
 const COUNT_EVERY: Duration = Duration::from_millis(100);
 const COUNT_PARTS: u32 = 200;
 
-env::process_local! {
+sim_hooks::process_local! {
     static PROCESS: Mutex<Ledger> = Mutex::new(Ledger::new(u64::MAX));
 }
 

@@ -23,7 +23,7 @@ const RESERVE_BYTES_MIN: u64 = 16 << 20;
 /// A disk with less counts as full.
 const FULL_BYTES: u64 = 256 << 10;
 
-env::process_local! {
+sim_hooks::process_local! {
     static FREE: AtomicU64 = AtomicU64::new(u64::MAX);
     static RESERVE: AtomicU64 = AtomicU64::new(0);
     static PENDING: AtomicU64 = AtomicU64::new(0);

@@ -8,7 +8,7 @@ use tokio::sync::Semaphore;
 /// On a busy core such a thread gets a third of the time of an ordinary one.
 const NICE: i32 = 5;
 
-env::process_local! {
+sim_hooks::process_local! {
     /// Only its blocking pool is used. A thread cannot take its priority back, so these are not the main runtime's.
     static THREADS: LazyLock<Runtime> = LazyLock::new(|| {
         let mut builder = Builder::new_current_thread();

@@ -9,7 +9,7 @@ use types::sync::lock;
 const RECENT: Duration = Duration::from_secs(60);
 const LOG_EVERY: Duration = Duration::from_secs(10);
 
-env::process_local! {
+sim_hooks::process_local! {
     static RECORDS: Mutex<[Record; 3]> = Mutex::new([const { Record { count: 0, last: None, logged: None } }; 3]);
 }
 

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use types::sync::lock;
 
-env::process_local! {
+sim_hooks::process_local! {
     static PACER: Mutex<Pacer> = Mutex::new(Pacer { bytes_per_second: 0, busy_until: None });
 }
 

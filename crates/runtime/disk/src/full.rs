@@ -11,7 +11,7 @@ use types::sync::lock;
 
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
-env::process_local! {
+sim_hooks::process_local! {
     static DIRECTORIES: Mutex<Vec<Weak<Path>>> = Mutex::new(Vec::new());
 }
 

@@ -91,7 +91,7 @@ impl JournalSource for Journal {
                 stream
             }
         };
-        if env::is_planted("journal-replay-stops-early") {
+        if sim_hooks::is_planted("journal-replay-stops-early") {
             stream.entries.truncate(stream.entries.len() / 2);
         }
         Ok(stream)

@@ -41,7 +41,7 @@ pub use crate::stream::{Event, Stream};
 const JOURNAL: &str = "journal";
 const GROUPS: &str = "groups";
 
-env::process_local! {
+sim_hooks::process_local! {
     static JOURNALS: Mutex<Vec<Weak<Journal>>> = Mutex::new(Vec::new());
 }
 
@@ -95,7 +95,7 @@ const LIMITS: Limits = Limits {
 impl Limits {
     /// Simulated clients write too seldom to need a journal, or to fill one.
     fn of_this_process() -> Limits {
-        match env::is_simulated().then(|| rand::random::<u8>() % 4) {
+        match sim_hooks::is_simulated().then(|| rand::random::<u8>() % 4) {
             None | Some(0) => LIMITS,
             Some(1) => Limits { needs_contention: false, rollover_bytes: 32 << 10, ..LIMITS },
             Some(_) => Limits { needs_contention: false, ..LIMITS },

@@ -116,7 +116,7 @@ impl Stream {
     /// Queues an entry for the next round. Never waits for a disk. [`Event::Durable`] names `write`.
     pub fn submit(&self, entry: JournalEntry, write: u64) {
         let Some(listener) = self.listener.clone() else { return };
-        if env::is_planted("journal-acknowledges-early") {
+        if sim_hooks::is_planted("journal-acknowledges-early") {
             listener(Event::Durable(write));
         }
         let mut state = self.journal.state();

@@ -174,7 +174,7 @@ impl Journal {
 
     /// The first round that is needed, if enough lies below it.
     fn keep_from(&self, state: &mut State) -> Option<Slot> {
-        if env::is_planted("journal-drops-needed-rounds") {
+        if sim_hooks::is_planted("journal-drops-needed-rounds") {
             return state.pins.last_key_value().map(|((from, _), _)| *from);
         }
         let ((from, _), oldest) = state.pins.first_key_value().filter(|_| state.unsettled.is_empty())?;

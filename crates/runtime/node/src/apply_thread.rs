@@ -23,9 +23,9 @@ use std::time::{Duration, Instant};
 
 use consensus::{CommittedEntry, FaultModel};
 use disk::{OnDemandThread, StateEngine};
-use spans::WriteTiming;
 use state_machine::mirror::Mode;
 use state_machine::{Applier, Content, Executed, Fatal, Outcome, StateMachine, is_unknown_entry};
+use trace_spans::WriteTiming;
 use transport::Peers;
 use types::with_sources;
 use types::{Epoch, SessionId, Slot, Time, assert_invariant};

@@ -135,8 +135,11 @@ mod tests {
     #[test]
     fn a_command_that_cannot_be_decoded_is_proposed_as_the_empty_one() {
         let set_catalog = |version| {
-            let change = kv::ClusterChange::SetCatalog { version, catalog: kv::StoredCatalog::default() };
-            kv::Command::Cluster(change)
+            let change = etcd_machine::ClusterChange::SetCatalog {
+                version,
+                catalog: etcd_machine::StoredCatalog::default(),
+            };
+            etcd_machine::Command::Cluster(change)
         };
         assert_eq!(encode_checked(&set_catalog(1)), set_catalog(1).to_bytes());
         assert_eq!(encode_checked(&set_catalog(0)), Bytes::new());

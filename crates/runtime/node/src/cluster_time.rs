@@ -14,7 +14,7 @@ pub const TOLERANCE_MS: u64 = 500;
 
 const NOT_AGREED: i64 = i64::MIN;
 
-env::process_local! {
+sim_hooks::process_local! {
     static AGREED: AtomicI64 = AtomicI64::new(NOT_AGREED);
 }
 
@@ -46,7 +46,7 @@ pub fn system() -> WallTime {
 
 /// Sets the time that most members agree on.
 pub fn agree(offset: Offset) {
-    if !env::is_planted("clock-freezes-expiry") {
+    if !sim_hooks::is_planted("clock-freezes-expiry") {
         AGREED.store(offset.0, Ordering::Relaxed);
     }
 }

@@ -73,7 +73,7 @@ pub struct Config {
     /// `None` for group 0, which listens for peers and finds its identity by itself.
     pub group: Option<GroupConfig>,
     /// The consensus bug that a test plants in this replica.
-    #[cfg(feature = "planted")]
+    #[cfg(development)]
     pub planted: Option<types::Bug>,
 }
 
@@ -169,7 +169,7 @@ impl Config {
             port: Arc::default(),
             scheduler: Arc::default(),
             group: None,
-            #[cfg(feature = "planted")]
+            #[cfg(development)]
             planted: None,
         }
     }

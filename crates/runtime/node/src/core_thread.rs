@@ -461,8 +461,9 @@ impl<P: Driven> CoreThread<P> {
         let has_leader = self.shared.leader.borrow().is_some();
         let unpublished = (!self.is_published).then(|| Waiting::for_quorum(has_leader));
         let waiting = self.restart_gate.waiting(has_leader, self.applied).or(unpublished);
-        let waiting = waiting
-            .filter(|_| !(env::is_planted("old-state-after-restart") && self.shared.keyspace.is_none()));
+        let waiting = waiting.filter(|_| {
+            !(sim_hooks::is_planted("old-state-after-restart") && self.shared.keyspace.is_none())
+        });
         self.shared.waiting.send_if_modified(|known| std::mem::replace(known, waiting) != waiting);
         match waiting {
             Some(waiting) => log.report(now, waiting, self.shared.keyspace.as_deref()),

@@ -105,7 +105,8 @@ impl<P: Driven, D: Disk> DiskThread<P, D> {
         let scrubber = Scrubber::new(Instant::now(), scrub_bytes_per_second);
         let (gates, inputs) = (GateQueue::default(), Vec::new());
         let keyspace = shared.keyspace.as_deref().unwrap_or("default");
-        let syncs = spans::recorder().is_enabled().then(|| TracedSyncs::new(shared.cluster_id(), keyspace));
+        let syncs =
+            trace_spans::recorder().is_enabled().then(|| TracedSyncs::new(shared.cluster_id(), keyspace));
         let backlog =
             Backlog::new(shared.tap.settings.backlog_bytes, log.stored().last(), log.stored().size_bytes());
         DiskThread {

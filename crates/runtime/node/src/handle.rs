@@ -126,7 +126,7 @@ impl Handle {
         let (reply, answer) = oneshot::channel();
         let reply = WriteReply::Client(reply, merged);
         let write = ClientInput::Write { body, timeout, reply };
-        let traced = spans::begin_write(self.cluster_id());
+        let traced = trace_spans::begin_write(self.cluster_id());
         let applied = match self.offer(write) {
             Ok(()) => answer.await.unwrap_or(Err(ProposeError::Stopped)),
             Err(Rejected::Full) => Err(ProposeError::Busy),
@@ -149,7 +149,7 @@ impl Handle {
             return health::refuse(ReadError::NoLeader).await;
         }
         let (reply, answer) = oneshot::channel();
-        let traced = spans::begin_read(self.cluster_id());
+        let traced = trace_spans::begin_read(self.cluster_id());
         let passed = match self.offer(ClientInput::Read { timeout, reply }) {
             Ok(()) => answer.await.unwrap_or(Err(ReadError::Stopped)),
             Err(rejected) => Err(read_rejected(rejected)),

@@ -44,7 +44,7 @@ const FORMAT: u8 = 2;
 /// The first format names no protocol, because Raft was the only one.
 const FORMAT_WITHOUT_PROTOCOL: u8 = 1;
 
-env::process_local! {
+sim_hooks::process_local! {
     /// A removal and a raised version may be recorded at the same time; neither may undo the other.
     static WRITING: Mutex<()> = Mutex::new(());
 }

@@ -409,7 +409,7 @@ fn core_config(config: &Config, identity: &MemberIdentity, keys: Option<Keys>) -
     core.retained_entries = config.retained_entries;
     core.cache_bytes_max = budget::memory::fixed_cache_bytes();
     core.inflight_bytes_max = replication_share_of(core.inflight_bytes_max).max(core.append_bytes_max);
-    #[cfg(feature = "planted")]
+    #[cfg(development)]
     {
         core.planted = config.planted;
     }

@@ -95,7 +95,7 @@ impl<'a> IntactLog<'a> {
             let mut entries = Vec::from_iter(
                 self.contents(first, mark.slot)?.into_iter().map(|content| (mark.epoch, content)),
             );
-            if env::is_planted("replay-skips-entries") {
+            if sim_hooks::is_planted("replay-skips-entries") {
                 entries.iter_mut().step_by(4).for_each(|(_, content)| *content = Content::Nothing);
             }
             applier.apply(first, &entries)?;

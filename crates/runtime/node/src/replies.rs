@@ -3,7 +3,7 @@
 use std::any::Any;
 
 use consensus::Refusal;
-use spans::WriteTiming;
+use trace_spans::WriteTiming;
 use types::Slot;
 
 /// An applied command: its slot, the machine's reply or [`ProposeError::ReadOnly`] with its type erased, and timings that the core thread fills in.

@@ -81,7 +81,11 @@ impl Owner for Scheduled {
 
     fn relieves_round(&self) -> bool {
         // A simulated member has two CPUs, and few busy groups.
-        if env::is_simulated() { rand::random::<u8>() < u8::MAX / 4 } else { self.scheduler.relieves_round() }
+        if sim_hooks::is_simulated() {
+            rand::random::<u8>() < u8::MAX / 4
+        } else {
+            self.scheduler.relieves_round()
+        }
     }
 }
 

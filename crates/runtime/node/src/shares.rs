@@ -8,7 +8,7 @@ const FULL_SHARES: u64 = 8;
 /// The memory limit that a member needs for each replica whose replication buffers have their full size.
 const MEMORY_PER_REPLICA: u64 = 256 << 20;
 
-env::process_local! {
+sim_hooks::process_local! {
     static REPLICAS: AtomicU64 = AtomicU64::new(0);
 }
 

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, HashMap};
 
 use bytes::Bytes;
 use consensus::Refusal;
-use spans::Tick;
+use trace_spans::Tick;
 use transport::{Peers, answer_frame};
 use types::{Epoch, Slot, Time};
 

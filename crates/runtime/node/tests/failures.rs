@@ -11,7 +11,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use common::{TIMEOUT, TestCluster, WAIT_MAX, get, get_local, put, put_ok, put_until_done, until};
 use consensus::Role;
-use kv_store::{Cluster, Next, Node, NodeError, StartError, StateEngine, Storage};
+use etcd_store::{Cluster, Next, Node, NodeError, StartError, StateEngine, Storage};
 use storage::{Engine, Space, View, WriteBatch};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -89,7 +89,8 @@ async fn a_command_retried_across_leaders_executes_once() {
         cluster.ready(leader).await;
     }
     cluster.handle(0).read_barrier(TIMEOUT).await.unwrap();
-    let request = kv::RangeRequest { key: "counter".into(), ..kv::RangeRequest::default() };
+    let request =
+        etcd_machine::RangeRequest { key: "counter".into(), ..etcd_machine::RangeRequest::default() };
     let version = cluster.handle(0).reader().range(&request).unwrap().1.kvs[0].version;
     assert!((acknowledged..=proposed).contains(&version), "{acknowledged} <= {version} <= {proposed}");
     assert_eq!(acknowledged, proposed, "the survivor lived and could wait, so every outcome became known");
@@ -307,10 +308,11 @@ async fn two_members_that_differ_raise_an_alarm_and_serve_no_key() {
     cluster.stop(1).await;
     add_a_key_behind_its_back(&cluster, 1);
     cluster.start(1);
-    let put = || kv::Command::Put(kv::PutRequest { key: "k".into(), ..Default::default() });
+    let put =
+        || etcd_machine::Command::Put(etcd_machine::PutRequest { key: "k".into(), ..Default::default() });
     let corrupt = async || loop {
         match cluster.handle(0).propose(put(), WAIT_MAX).await {
-            Ok(applied) if applied.result == Err(kv::KvError::Corrupt) => return,
+            Ok(applied) if applied.result == Err(etcd_machine::KvError::Corrupt) => return,
             _ => tokio::task::yield_now().await,
         }
     };

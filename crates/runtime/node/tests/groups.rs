@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use common::{TestCluster, WAIT_MAX, get, get_local, put_until_done, until};
 use consensus::{Member, Membership, Standing};
-use kv_store::{Handle, MemberContext, Node, Storage};
+use etcd_store::{Handle, MemberContext, Node, Storage};
 use node::{GroupConfig, Version};
 use types::Wire;
 

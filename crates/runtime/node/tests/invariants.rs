@@ -6,7 +6,7 @@ mod common;
 use std::time::Instant;
 
 use common::{TIMEOUT, TestCluster, WAIT_MAX, get_local, put};
-use kv_store::{Handle, NodeError, ProposeError, ReadError};
+use etcd_store::{Handle, NodeError, ProposeError, ReadError};
 use leader_log::Planted;
 
 /// The member that gets the bug.

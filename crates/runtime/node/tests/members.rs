@@ -9,7 +9,7 @@ use common::{
     TIMEOUT, TestCluster, WAIT_MAX, add, change_until_known, get, put_ok, put_until_done, standing, until,
 };
 use consensus::{Change, ChangeRefusal, Refusal, Standing};
-use kv_store::{AdminError, JoinError, MemberContext, Node, NodeError, OfflineMember, StartError};
+use etcd_store::{AdminError, JoinError, MemberContext, Node, NodeError, OfflineMember, StartError};
 use types::{NodeId, Wire};
 
 async fn remove(cluster: &TestCluster, asked: usize, node: NodeId) {
@@ -302,13 +302,13 @@ async fn a_lone_survivor_goes_on_when_it_is_told_to_and_the_others_are_told_so()
     }
     get(&cluster.handle(2), "k49").await;
     assert!(
-        OfflineMember::open(&cluster.data_dir(2), kv_store::KvBinding::default(), None).is_err(),
+        OfflineMember::open(&cluster.data_dir(2), etcd_store::KvBinding::default(), None).is_err(),
         "it still runs"
     );
     for index in 0..3 {
         cluster.kill(index);
     }
-    let offline = OfflineMember::open(&cluster.data_dir(2), kv_store::KvBinding::default(), None).unwrap();
+    let offline = OfflineMember::open(&cluster.data_dir(2), etcd_store::KvBinding::default(), None).unwrap();
     let survey = offline.survey();
     assert_eq!((survey.members.len(), survey.damaged), (3, 0));
     assert!(survey.last >= survey.applied && survey.last.0 > 0, "{survey:?}");

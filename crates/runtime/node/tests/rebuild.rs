@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use common::{TestCluster, WAIT_MAX, get, get_local, put, put_until_done, until};
 use consensus_dispatch::ProtocolName;
-use kv_store::{Handle, Node, NodeError, StartError, StateFault};
+use etcd_store::{Handle, Node, NodeError, StartError, StateFault};
 
 const KEYS: usize = 40;
 
@@ -267,8 +267,8 @@ async fn assert_rebuilt(cluster: &TestCluster, index: usize) {
     assert_eq!((handle.state_fault(), handle.metrics().state_rebuilds.get()), (None, 1));
 }
 
-fn read_all(handle: &Handle) -> Result<(), kv::ReadError> {
-    let request = kv::RangeRequest { key: "k".into(), range_end: "l".into(), ..Default::default() };
+fn read_all(handle: &Handle) -> Result<(), etcd_machine::ReadError> {
+    let request = etcd_machine::RangeRequest { key: "k".into(), range_end: "l".into(), ..Default::default() };
     handle.reader().range(&request).map(drop)
 }
 

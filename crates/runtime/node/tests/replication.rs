@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use common::{TIMEOUT, TestCluster, WAIT_MAX, get, get_local, put, put_ok, until};
-use kv_store::{Next, ProposeError, ReadError, Storage};
+use etcd_store::{Next, ProposeError, ReadError, Storage};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_single_node_in_memory_serves() {
@@ -93,13 +93,13 @@ async fn a_slow_subscriber_learns_that_it_missed_something() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn leases_live_while_renewed_and_then_take_their_keys_with_them() {
     let cluster = TestCluster::started(3).await;
-    let grant = kv::Command::LeaseGrant { id: 7, ttl_seconds: 1 };
+    let grant = etcd_machine::Command::LeaseGrant { id: 7, ttl_seconds: 1 };
     cluster.handle(0).propose(grant, TIMEOUT).await.unwrap().result.unwrap();
-    let attach = kv::Command::Put(kv::PutRequest {
+    let attach = etcd_machine::Command::Put(etcd_machine::PutRequest {
         key: "leased".into(),
         value: "v".into(),
         lease: 7,
-        ..kv::PutRequest::default()
+        ..etcd_machine::PutRequest::default()
     });
     cluster.handle(1).propose(attach, TIMEOUT).await.unwrap().result.unwrap();
 
@@ -126,7 +126,7 @@ async fn leases_that_run_out_together_all_go() {
     let cluster = TestCluster::started(1).await;
     let leases = 1..=500;
     for id in leases.clone() {
-        let grant = kv::Command::LeaseGrant { id, ttl_seconds: 2 };
+        let grant = etcd_machine::Command::LeaseGrant { id, ttl_seconds: 2 };
         cluster.handle(0).propose(grant, TIMEOUT).await.unwrap().result.unwrap();
     }
     let left = || cluster.handle(0).reader().leases().unwrap().len();

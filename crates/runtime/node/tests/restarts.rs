@@ -16,7 +16,7 @@ async fn a_killed_member_waits_for_a_quorum_and_is_then_where_it_was() {
         // Members that sign exchange their keys while they start.
         cluster.nodes = std::thread::scope(|scope| {
             let starts: Vec<_> =
-                cluster.configs.iter().map(|it| scope.spawn(|| kv_store::Node::start(it))).collect();
+                cluster.configs.iter().map(|it| scope.spawn(|| etcd_store::Node::start(it))).collect();
             starts.into_iter().map(|start| Some(start.join().unwrap().unwrap())).collect()
         });
         for index in 0..size {

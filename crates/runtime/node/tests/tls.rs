@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use common::{TIMEOUT, TestCluster, get, put, put_until_done};
 use consensus_dispatch::ProtocolName;
-use kv_store::{Cluster, PeerTls};
+use etcd_store::{Cluster, PeerTls};
 use tls::testing::{Authority, Wish};
 use tls::{Options, Tls};
 
@@ -61,7 +61,7 @@ async fn members_that_may_lie_are_founded_in_secret_too() {
         let starting: Vec<_> = cluster
             .configs
             .iter()
-            .map(|config| scope.spawn(|| kv_store::Node::start(config).unwrap()))
+            .map(|config| scope.spawn(|| etcd_store::Node::start(config).unwrap()))
             .collect();
         cluster.nodes = starting.into_iter().map(|node| Some(node.join().unwrap())).collect();
     });

@@ -5,7 +5,7 @@ use std::io::{self, Write};
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-env::process_local! {
+sim_hooks::process_local! {
     static ROTATIONS: AtomicU64 = AtomicU64::new(0);
 }
 

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use consensus::Change;
-use kv_store::{Cluster, Config, Node, PeerTls, Storage, Version};
+use etcd_store::{Cluster, Config, Node, PeerTls, Storage, Version};
 use rpc::{CallError, Cause, Codec, Listener, Method, Registration, Rpc, Stream, StreamMethod};
 use tls::testing::{Authority, Wish};
 use tls::{Options, Tls};

@@ -17,7 +17,7 @@ const BYTES_PER_COMMAND: usize = 1 << 10;
 /// Threads beyond this number share their accounts.
 const ACCOUNTS: usize = 32;
 
-env::process_local! {
+sim_hooks::process_local! {
     static THREADS: AtomicUsize = AtomicUsize::new(0);
 }
 

@@ -7,7 +7,7 @@ use types::sync::lock;
 
 use crate::health::{ErrorKind, ErrorName, Report};
 
-env::process_local! {
+sim_hooks::process_local! {
     static COUNTS: Mutex<BTreeMap<ErrorName, u64>> = Mutex::new(BTreeMap::new());
 }
 

@@ -28,7 +28,7 @@ const BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from
 /// A restarted task counts as healthy after this long without a failure.
 const HEALTHY_AFTER: Duration = Duration::from_secs(60);
 
-env::process_local! {
+sim_hooks::process_local! {
     static FAILURES: Mutex<BTreeMap<String, Failures>> = Mutex::new(BTreeMap::new());
 }
 

@@ -30,7 +30,7 @@ mod refusal;
 mod reload;
 mod revocation;
 mod subject;
-#[cfg(feature = "testing")]
+#[cfg(development)]
 pub mod testing;
 mod verify;
 mod versions;

@@ -103,7 +103,7 @@ mod tests {
     use super::*;
 
     #[test]
-    #[cfg(feature = "testing")]
+    #[cfg(development)]
     fn a_chain_expires_with_its_own_authority_unless_that_was_renewed() {
         let year = |count: u64| SystemTime::UNIX_EPOCH + Duration::from_secs(count * 365 * 86_400);
         let params = |name: &str, end| {

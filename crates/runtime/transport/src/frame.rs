@@ -442,7 +442,7 @@ fn seal(mut out: Vec<u8>) -> Vec<u8> {
 }
 
 /// Makes the checksum at the end of a greeting true.
-#[cfg(feature = "fuzzing")]
+#[cfg(development)]
 pub(crate) fn renew_seal(bytes: &mut Vec<u8>) {
     bytes.truncate(bytes.len().saturating_sub(4));
     *bytes = seal(std::mem::take(bytes));

@@ -11,7 +11,7 @@
 
 mod address;
 mod frame;
-#[cfg(feature = "fuzzing")]
+#[cfg(development)]
 pub mod fuzzing;
 mod link;
 mod link_threads;

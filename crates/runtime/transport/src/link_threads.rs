@@ -22,7 +22,7 @@ use crate::link::{Link, LinkEvents};
 /// After the system has refused a thread or a poll.
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
 
-env::process_local! {
+sim_hooks::process_local! {
     static WATCHER: Mutex<Option<Watcher>> = Mutex::new(None);
 }
 

@@ -6,10 +6,10 @@ use api_types::credentials::{
     DISCARD_PATH, DiscardOldPassword, NewToken, REVOKE_PATH, ROTATE_PATH, RotatePassword, TOKENS_PATH,
     TokenInfo, TokenList, TokenName,
 };
+use etcd_machine::{AuthChange, AuthError, Command, CredentialChange, CredentialError, KvError, Secret};
 use forwarding::Forwarder;
 use http::{HeaderValue, Request, StatusCode, header};
 use keyspaces::Keyspaces;
-use kv::{AuthChange, AuthError, Command, CredentialChange, CredentialError, KvError, Secret};
 use service_kit::{ApiError, DEFAULT, Feature, Host, Identity, Route, StoreError, json};
 use serving::http::Body;
 use serving::login::lasting;
@@ -71,7 +71,7 @@ impl CredentialRoutes {
         let mut list = TokenList::default();
         for (name, user) in users.map_err(StoreError::from)? {
             list.disabled_users.extend(user.is_disabled().then(|| name.clone()));
-            let describe = |token: kv::Token| TokenInfo {
+            let describe = |token: etcd_machine::Token| TokenInfo {
                 user: name.clone(),
                 name: token.name,
                 created_unix: token.created,

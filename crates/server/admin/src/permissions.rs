@@ -2,8 +2,8 @@
 
 use std::sync::Mutex;
 
+use etcd_machine::{AuthTable, ROOT, ReadError};
 use keyspaces::{DEFAULT, Feature, Keyspaces};
-use kv::{AuthTable, ROOT, ReadError};
 use serving::health::{Condition, Report};
 use serving::prometheus::{Collector, Text};
 use types::sync::lock;

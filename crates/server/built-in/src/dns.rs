@@ -3,7 +3,7 @@
 use std::io;
 use std::sync::Arc;
 
-use registry::Registry;
+use registry_service::Registry;
 use serving::Tasks;
 use tokio::net::{TcpListener, UdpSocket};
 
@@ -23,7 +23,7 @@ pub fn start(registry: &Arc<Registry>, tasks: &mut Tasks, port: BoundPort) -> Re
         }
         let (udp, tcp) = open_pair(tcp)
             .map_err(|error| Failure::new(format_args!("--listen dns: cannot open the UDP port: {error}")))?;
-        tasks.spawn(registry::dns::serve(registry.clone(), udp, tcp));
+        tasks.spawn(registry_service::dns::serve(registry.clone(), udp, tcp));
     }
     Ok(())
 }

@@ -3,9 +3,9 @@
 use std::io;
 
 use backup::with_checksum;
+use etcd_store::KvBinding;
 use keyspaces::export::{Export, Exporter, Request, Stopped};
 use keyspaces::{GroupId, Keyspaces, RunningGroup};
-use kv_store::KvBinding;
 use node::{OfflineMember, StateEngine};
 use serving::routes::Pending;
 
@@ -33,17 +33,20 @@ impl Exporter for EtcdExporter {
     }
 }
 
-fn snapshot(reader: &kv::Reader<StateEngine>) -> io::Result<Export> {
-    let reader = reader.by(kv::Caller::Server);
+fn snapshot(reader: &etcd_machine::Reader<StateEngine>) -> io::Result<Export> {
+    let reader = reader.by(etcd_machine::Caller::Server);
     let state = reader.backup().map_err(io::Error::other)?;
     Ok(snapshot_file(reader, state))
 }
 
 /// The file of a state that `reader` has given.
-pub fn snapshot_file(reader: kv::Reader<StateEngine>, state: kv::Backup<StateEngine>) -> Export {
+pub fn snapshot_file(
+    reader: etcd_machine::Reader<StateEngine>,
+    state: etcd_machine::Backup<StateEngine>,
+) -> Export {
     let write = move |out: &mut dyn io::Write| {
         let _keeps_engine_open = reader;
-        etcd::write_snapshot(&state, out)
+        etcd_port::write_snapshot(&state, out)
     };
     with_checksum(b"", Export::written_by(write))
 }

@@ -4,18 +4,20 @@ use std::io;
 use std::path::Path;
 
 use bytes::Bytes;
+use etcd_machine::{
+    BranchId, Caller, EventKind, KeyRange, Proposal, RangeRequest, Reader, Response, ResponseOp,
+};
+use etcd_store::KvBinding;
 use keyspaces::export::{Export, Request};
 use keyspaces::history::{Capture, History, Replay};
 use keyspaces::{RunningGroup, SYSTEM};
-use kv::{BranchId, Caller, EventKind, KeyRange, Proposal, RangeRequest, Reader, Response, ResponseOp};
-use kv_store::KvBinding;
 use node::{Keyring, ReplayedMachine, Replayer, StateEngine, Summarizer, Summarizers, Summary};
 use state_machine::{Content, Outcome, Output, StateMachine};
 use types::{Batch, Epoch, Slot, Wire};
 
 use crate::etcd_exporter::snapshot_file;
 
-type Machine = kv::Machine<StateEngine>;
+type Machine = etcd_machine::Machine<StateEngine>;
 
 /// The services tidy up all the time. Their deletions count only from this many keys on.
 const SERVER_KEYS_MIN: u64 = 100;
@@ -28,7 +30,7 @@ pub struct EtcdHistory;
 struct EtcdCapture {
     /// It keeps the engine open.
     reader: Reader<StateEngine>,
-    state: kv::Backup<StateEngine>,
+    state: etcd_machine::Backup<StateEngine>,
     prepared: Vec<BranchId>,
 }
 
@@ -57,7 +59,12 @@ impl History for EtcdHistory {
 }
 
 impl EtcdCapture {
-    fn range(&self, key: &[u8], range_end: &[u8], count_only: bool) -> io::Result<kv::RangeResponse> {
+    fn range(
+        &self,
+        key: &[u8],
+        range_end: &[u8],
+        count_only: bool,
+    ) -> io::Result<etcd_machine::RangeResponse> {
         let (key, range_end) = (Bytes::copy_from_slice(key), Bytes::copy_from_slice(range_end));
         let request = RangeRequest {
             key,
@@ -99,11 +106,11 @@ impl Capture for EtcdCapture {
     }
 
     fn commit_decisions(&self) -> io::Result<Vec<Bytes>> {
-        let (start, end) = coordinator::open_records();
+        let (start, end) = transaction_service::open_records();
         let records = self.range(start.as_bytes(), end.as_bytes(), false)?.kvs;
         Ok(records
             .iter()
-            .filter_map(|record| coordinator::committed_branches(&record.value))
+            .filter_map(|record| transaction_service::committed_branches(&record.value))
             .map(Bytes::from)
             .collect())
     }
@@ -159,7 +166,7 @@ impl Summarizer<Machine> for RangeDeletions {
         entries: &[(Epoch, Content)],
         output: &Output<Machine>,
     ) -> Vec<Summary> {
-        let summary = |(index, reply): (usize, &kv::Reply)| {
+        let summary = |(index, reply): (usize, &etcd_machine::Reply)| {
             let keys = match reply.result.as_ref().ok()? {
                 Response::DeleteRange(response) => response.deleted,
                 Response::Txn(response) => largest_deletion(&response.responses),
@@ -168,7 +175,7 @@ impl Summarizer<Machine> for RangeDeletions {
             let keys = Some(keys as u64).filter(|keys| *keys > 1)?;
             let (summary, Proposal { caller, command, .. }) = proposal(first, entries, output, index)?;
             let action = match &command {
-                kv::Command::DeleteRange(request) => describe(&request.key, &request.range_end),
+                etcd_machine::Command::DeleteRange(request) => describe(&request.key, &request.range_end),
                 _ => "delete a range in a transaction".to_owned(),
             };
             (caller != Caller::Server || keys >= SERVER_KEYS_MIN).then(|| Summary {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use config::ports::BoundPort;
-use gateway::{Gateway, Link, Listener, Monitor};
+use gateway_proxy::{Gateway, Link, Listener, Monitor};
 use member::{Context, Setup};
 use report::failure::Failure;
 use types::with_sources;
@@ -40,7 +40,7 @@ pub fn start(
             Vec::new(),
         )?);
     }
-    let config = gateway::Config {
+    let config = gateway_proxy::Config {
         listeners,
         threads: settings.threads,
         low_priority: true,

@@ -9,14 +9,14 @@ use std::time::Duration;
 
 use gossip::{Gossip, Member};
 use keyspaces::Keyspaces;
-use registry::Registry;
+use registry_service::Registry;
 use service_kit::Host;
 use tokio::net::{TcpListener, UdpSocket};
 use tokio::time::Instant;
 
 use config::ports::BoundPort;
-use membership::reconcile::Reconciler;
-use membership::{GossipRoutes, LISTENER, Metadata};
+use registry_gossip::reconcile::Reconciler;
+use registry_gossip::{GossipRoutes, LISTENER, Metadata};
 use report::failure::Failure;
 
 use crate::options::GossipConfig;
@@ -42,8 +42,8 @@ pub fn start(
     let advertised = advertised_address(settings, listening)?;
     let local = in_family_of(advertised, listening);
     let socket = bind(local).map_err(unbound)?;
-    let keyring = membership::keyring(settings.key_file.as_deref(), local.ip())?;
-    let name = membership::member_name(host.member_id());
+    let keyring = registry_gossip::keyring(settings.key_file.as_deref(), local.ip())?;
+    let name = registry_gossip::member_name(host.member_id());
     let me = Member::new(&name, advertised, metadata(host).encode()).map_err(Failure::new)?;
     let gossip = Gossip::new(socket, me, &keyring, gossip::Config::LAN);
     host.spawn(serving::supervise("gossip", gossip.clone(), Gossip::run));
@@ -57,7 +57,7 @@ pub fn start(
     host.spawn(serving::supervise("gossip seeds", state, |(gossip, host, keyspaces)| {
         follow_members(gossip, host, keyspaces)
     }));
-    membership::share_ports(gossip.clone(), registry);
+    registry_gossip::share_ports(gossip.clone(), registry);
     let reconciler = Reconciler {
         gossip: gossip.clone(),
         host: host.clone(),
@@ -120,7 +120,7 @@ async fn follow_members(gossip: Gossip, host: Host, keyspaces: Keyspaces) {
         let current = seed_addresses(&keyspaces);
         if current != seeds || looked_up.elapsed() >= LOOK_UP_EVERY {
             (seeds, looked_up) = (current, Instant::now());
-            membership::set_seeds(&gossip, &seeds).await;
+            registry_gossip::set_seeds(&gossip, &seeds).await;
         }
         tokio::time::sleep(REFRESH_EVERY).await;
     }

@@ -19,6 +19,6 @@ pub use options::Options;
 
 /// The models and services for one member.
 pub fn parts(options: Options) -> (Vec<ServedModel>, Vec<Arc<dyn Service>>) {
-    let inspector = etcd::Inspector::default();
+    let inspector = etcd_port::Inspector::default();
     (models::served(options.etcd.clone(), inspector.clone()), services::services(options, inspector))
 }

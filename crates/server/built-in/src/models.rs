@@ -3,13 +3,13 @@
 use std::sync::Arc;
 
 use api_types::backup::EVENTUAL_MAGIC;
-use etcd::{Inspector, ServerConfig};
+use etcd_port::{Inspector, ServerConfig};
 use eventual_store::EventualModel;
 use forwarding::Target;
 use keyspaces::{EtcdModel, Model};
 use member::{Context, Frontend, ServedModel, Setup};
 use redis_store::{RedisImporter, RedisModel};
-use znode_store::ZookeeperModel;
+use zookeeper_store::ZookeeperModel;
 
 use crate::etcd_exporter::EtcdExporter;
 use crate::etcd_history::EtcdHistory;
@@ -50,7 +50,7 @@ fn start_etcd(options: ServerConfig, inspector: Inspector, context: &Context, se
         users: Some(context.host.users().clone()),
         ..options
     };
-    let api = etcd::Api::start(context.keyspaces.default_store().clone(), config, &mut setup.tasks);
+    let api = etcd_port::Api::start(context.keyspaces.default_store().clone(), config, &mut setup.tasks);
     api.attach(&inspector);
     setup.collectors.push(Arc::new(inspector));
     setup.keyspace_api = Some(Arc::new(api));
@@ -64,7 +64,7 @@ fn start_etcd(options: ServerConfig, inspector: Inspector, context: &Context, se
 }
 
 fn start_redis(Context { host, keyspaces, acceptor, .. }: &Context, setup: &mut Setup) -> Frontend {
-    let ports = resp::Ports::new(host.clone(), keyspaces.clone(), acceptor.clone());
+    let ports = redis_port::Ports::new(host.clone(), keyspaces.clone(), acceptor.clone());
     setup.collectors.push(ports.clone());
     redis_store::start(host, keyspaces);
     setup
@@ -81,14 +81,15 @@ fn start_redis(Context { host, keyspaces, acceptor, .. }: &Context, setup: &mut 
 
 fn start_zookeeper(context: &Context, setup: &mut Setup) -> Frontend {
     let Context { config, host, keyspaces, forwarder, acceptor, .. } = context;
-    let ports = zookeeper::Ports::new(host.clone(), keyspaces.clone(), forwarder.clone(), acceptor.clone());
-    let api = Arc::new(zookeeper::Api {
+    let ports =
+        zookeeper_port::Ports::new(host.clone(), keyspaces.clone(), forwarder.clone(), acceptor.clone());
+    let api = Arc::new(zookeeper_port::Api {
         allows_anonymous_backups: config.allows_anonymous_backups,
         host: host.clone(),
         keyspaces: keyspaces.clone(),
     });
     let routes = forwarder.to_hosts(api.routes(), |request, _| {
-        let rest = request.uri().path().strip_prefix(zookeeper::API_PATH)?;
+        let rest = request.uri().path().strip_prefix(zookeeper_port::API_PATH)?;
         rest.split('/').next().map(Target::first_shard)
     });
     setup.add(routes, ports.clone());
@@ -101,11 +102,12 @@ fn start_zookeeper(context: &Context, setup: &mut Setup) -> Frontend {
 fn start_eventual(model: &EventualModel, context: &Context, setup: &mut Setup) -> Frontend {
     let Context { host, keyspaces, acceptor, .. } = context;
     let stores = model.stores(keyspaces);
-    let api = Arc::new(eventual::Api::new(host.users(), stores.clone()));
+    let api = Arc::new(eventual_service::Api::new(host.users(), stores.clone()));
     setup.add(api.routes(), api);
-    let ports = resp::eventual::Ports::new(host.users(), keyspaces.clone(), stores.clone(), acceptor.clone());
+    let ports =
+        redis_port::eventual::Ports::new(host.users(), keyspaces.clone(), stores.clone(), acceptor.clone());
     Frontend {
         serve_port: Box::new(move |_, keyspace, listeners, tasks| ports.serve(keyspace, listeners, tasks)),
-        importer: Some(Arc::new(eventual::EventualImporter(stores))),
+        importer: Some(Arc::new(eventual_service::EventualImporter(stores))),
     }
 }

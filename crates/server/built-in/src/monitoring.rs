@@ -2,11 +2,11 @@
 
 use std::sync::{Arc, OnceLock};
 
+use anomaly_service::RouteTotals;
 use api_types::groups::GroupStatus;
 use dashboard::{Breaker, Figures, Histogram, Replica, RouteFigures};
-use gateway::BreakerState;
+use gateway_proxy::BreakerState;
 use member::Context;
-use monitor::RouteTotals;
 use serving::health::{Report, Requests};
 
 use crate::options;
@@ -16,9 +16,9 @@ pub struct Counters {
     /// The groups and the services.
     pub context: Context,
     /// etcd's API.
-    pub inspector: etcd::Inspector,
+    pub inspector: etcd_port::Inspector,
     /// The gateway, if this member runs one.
-    pub gateway: Arc<OnceLock<gateway::Monitor>>,
+    pub gateway: Arc<OnceLock<gateway_proxy::Monitor>>,
 }
 
 impl Counters {
@@ -29,7 +29,7 @@ impl Counters {
     }
 }
 
-impl monitor::Source for Counters {
+impl anomaly_service::Source for Counters {
     fn groups(&self) -> Vec<node::Handle> {
         self.context.keyspaces.groups().iter().map(|group| group.node.clone()).collect()
     }
@@ -50,9 +50,9 @@ impl monitor::Source for Counters {
     }
 
     fn routes(&self) -> Vec<RouteTotals> {
-        let routes = self.gateway.get().into_iter().flat_map(gateway::Monitor::route_totals);
+        let routes = self.gateway.get().into_iter().flat_map(gateway_proxy::Monitor::route_totals);
         routes
-            .map(|gateway::RouteTotals { route, requests, errors, seconds }| RouteTotals {
+            .map(|gateway_proxy::RouteTotals { route, requests, errors, seconds }| RouteTotals {
                 route,
                 requests,
                 errors,
@@ -109,7 +109,7 @@ fn replica(group: GroupStatus) -> Replica {
     }
 }
 
-fn route(status: gateway::RouteStatus) -> RouteFigures {
+fn route(status: gateway_proxy::RouteStatus) -> RouteFigures {
     let mut route = RouteFigures {
         name: status.route,
         latency: Histogram::of([status.durations]),

@@ -8,8 +8,8 @@ use dashboard::Dashboard;
 use forwarding::Target;
 use keyspaces::{ETCD, SYSTEM};
 use member::{Context, NeededKeyspace, Service, Setup};
-use memcached::Memcached;
-use registry::Registry;
+use memcached_port::Memcached;
+use registry_service::Registry;
 use report::failure::Failure;
 use service_kit::json;
 
@@ -31,14 +31,18 @@ const SERVICES: [(&str, Start); 13] = [
     (
         "traces",
         Start::Always(|shared, Context { host, .. }, setup| {
-            let traces = traces::Traces::start(host, spans::recorder(), shared.options.traces.export.clone());
+            let traces = trace_service::Traces::start(
+                host,
+                trace_spans::recorder(),
+                shared.options.traces.export.clone(),
+            );
             setup.add(traces.routes(), traces);
         }),
     ),
     (
         "locks",
         Start::Always(|_, Context { host, forwarder, .. }, setup| {
-            let locks = locks::Locks::new(host);
+            let locks = lock_service::Locks::new(host);
             let routes = forwarder.to_hosts(locks.routes(), |request, _| {
                 json::query(request, "keyspace").map(Target::first_shard)
             });
@@ -49,12 +53,15 @@ const SERVICES: [(&str, Start); 13] = [
         "transactions",
         Start::Always(|shared, context, setup| {
             let (Context { host, keyspaces, .. }, registry) = (context, shared.registry(context).clone());
-            let outlets = coordinator::Outlets {
-                topics: Arc::new(dtm::TopicOutlet::new(host.clone(), Arc::new(move || registry.catalog()))),
-                redis: Arc::new(coordinator::RedisOutlet::new(host.clone(), keyspaces.clone())),
+            let outlets = transaction_service::Outlets {
+                topics: Arc::new(saga_service::TopicOutlet::new(
+                    host.clone(),
+                    Arc::new(move || registry.catalog()),
+                )),
+                redis: Arc::new(transaction_service::RedisOutlet::new(host.clone(), keyspaces.clone())),
             };
             let coordinator =
-                coordinator::Coordinator::start(host, shared.options.transaction_retention, outlets);
+                transaction_service::Coordinator::start(host, shared.options.transaction_retention, outlets);
             setup.add(coordinator.routes(), coordinator);
         }),
     ),
@@ -62,7 +69,7 @@ const SERVICES: [(&str, Start); 13] = [
         "sagas",
         Start::Always(|shared, context, setup| {
             let registry = shared.registry(context).clone();
-            let dtm = dtm::Dtm::start(
+            let dtm = saga_service::Dtm::start(
                 &context.host,
                 shared.options.saga_retention,
                 Arc::new(move || registry.catalog()),
@@ -76,14 +83,17 @@ const SERVICES: [(&str, Start); 13] = [
             prepare_snapshot(&shared.options.gateway.snapshot_file)?;
             let registry = shared.registry(context);
             setup.add(registry.routes(), registry.clone());
-            setup.routes.extend(gateway::Api::new(context.host.clone()).routes());
+            setup.routes.extend(gateway_proxy::Api::new(context.host.clone()).routes());
             Ok(())
         }),
     ),
     ("dashboard", Start::Always(dashboard)),
     (
-        memcached::KEYSPACE,
-        Start::OnPort(NeededKeyspace { name: memcached::KEYSPACE, model: redis_store::MODEL }, memcached),
+        memcached_port::KEYSPACE,
+        Start::OnPort(
+            NeededKeyspace { name: memcached_port::KEYSPACE, model: redis_store::MODEL },
+            memcached,
+        ),
     ),
     (
         "dns",
@@ -100,7 +110,7 @@ const SERVICES: [(&str, Start); 13] = [
         }),
     ),
     (
-        membership::LISTENER,
+        registry_gossip::LISTENER,
         Start::OnPort(IN_SYSTEM, |shared, context, setup, port| {
             let Context { host, keyspaces, .. } = context;
             let gossip =
@@ -112,7 +122,7 @@ const SERVICES: [(&str, Start); 13] = [
     (
         "anomalies",
         Start::Always(|shared, context, setup| {
-            let monitor = monitor::Monitor::new(
+            let monitor = anomaly_service::Monitor::new(
                 context.host.clone(),
                 &context.config.data_dir,
                 context.config.encryption.clone(),
@@ -132,9 +142,9 @@ enum Start {
 
 struct Shared {
     options: Options,
-    inspector: etcd::Inspector,
+    inspector: etcd_port::Inspector,
     registry: OnceLock<Arc<Registry>>,
-    gateway: Arc<OnceLock<gateway::Monitor>>,
+    gateway: Arc<OnceLock<gateway_proxy::Monitor>>,
 }
 
 struct BuiltIn {
@@ -144,7 +154,7 @@ struct BuiltIn {
 }
 
 /// The services for one member.
-pub fn services(options: Options, inspector: etcd::Inspector) -> Vec<Arc<dyn Service>> {
+pub fn services(options: Options, inspector: etcd_port::Inspector) -> Vec<Arc<dyn Service>> {
     let shared = Arc::new(Shared { options, inspector, registry: OnceLock::new(), gateway: Arc::default() });
     SERVICES
         .map(|(name, start)| Arc::new(BuiltIn { name, start, shared: shared.clone() }) as Arc<dyn Service>)

@@ -31,7 +31,7 @@
 //! "Weak Consistency: A Generalized Theory and Optimistic Implementations" (1999).
 
 use bytes::Bytes;
-use trace::OpId;
+use event_schema::OpId;
 use types::Time;
 
 use crate::history::Text;

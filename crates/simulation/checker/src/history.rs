@@ -10,8 +10,8 @@
 //! that is written must be written once only (a counter is enough), so that a read tells whose write it saw.
 
 use bytes::Bytes;
+use event_schema::OpId;
 use serde::{Deserialize, Serialize};
-use trace::OpId;
 use types::Time;
 
 mod apart;

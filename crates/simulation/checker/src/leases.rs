@@ -20,7 +20,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use trace::OpId;
+use event_schema::OpId;
 use types::Time;
 
 use crate::{Revision, Verdict};

@@ -19,7 +19,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use trace::OpId;
+use event_schema::OpId;
 
 use crate::history::Text;
 use crate::{Answer, Call, Found, History, Item, Operation, Outcome, Revision, Step, Verdict, Violation};

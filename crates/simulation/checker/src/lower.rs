@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use trace::OpId;
+use event_schema::OpId;
 
 use crate::history::Text;
 use crate::{History, Level, Outcome, Revision, Violation};

@@ -1,6 +1,6 @@
 //! The interface between the linearizability search and a data model.
 
-use trace::OpId;
+use event_schema::OpId;
 
 /// A history together with the sequential specification that it is checked against.
 ///

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use trace::OpId;
+use event_schema::OpId;
 
 use crate::History;
 

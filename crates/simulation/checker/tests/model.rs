@@ -3,7 +3,7 @@
 use std::hash::{Hash, Hasher};
 
 use checker::{Explanation, Model, ModelOp, STEPS_DEFAULT, Verdict, check_model};
-use trace::OpId;
+use event_schema::OpId;
 use types::Fingerprinter;
 
 use Call::{Pop, Push};

@@ -13,13 +13,13 @@ mod store;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use event_schema::{Details, Kind};
 use recovery_core::archive::writer::{Done, JobKind, Read, Settings, Wanted};
 use recovery_core::archive::{Bugs, Preference};
 use sim_kernel::Violation;
 use sim_kernel::random::{self, Purpose, millis_between};
 use sim_kernel::schedule::{CrashPoint, Schedule};
 use storage::SimDisk;
-use trace::{Details, Kind};
 use types::{NodeId, Rng};
 
 use self::cluster::Cluster;
@@ -216,12 +216,12 @@ impl Archive {
     }
 }
 
-#[cfg(feature = "planted")]
+#[cfg(development)]
 fn bugs(options: &Options) -> Bugs {
     Bugs { planted: if let Some(crate::Planted::Archive(bug)) = options.planted { Some(bug) } else { None } }
 }
 
-#[cfg(not(feature = "planted"))]
+#[cfg(not(development))]
 fn bugs(_: &Options) -> Bugs {
     Bugs::default()
 }

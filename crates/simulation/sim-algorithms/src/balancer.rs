@@ -10,11 +10,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use balancing::{Member, Outcome, Policy, Pool, PoolConfig, Query, Ticket};
+use event_schema::{Details, Kind};
 use sim_kernel::Violation;
 use sim_kernel::random::{self, Purpose, millis_between};
 use sim_kernel::schedule::{CrashPoint, Fault, MemberChange, Schedule, Target, Timed};
 use storage::SimDisk;
-use trace::{Details, Kind};
 use types::{NodeId, Time};
 
 use self::round::{Round, USERS, hash_of};

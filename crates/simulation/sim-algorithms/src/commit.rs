@@ -14,12 +14,12 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use atomic_commit::{Branch, Participant, PeerMessage, Protocol, Reply, Request, Termination};
+use event_schema::{Details, OpId};
 use sim_inspector::Timers;
 use sim_kernel::Violation;
 use sim_kernel::random::{self, Purpose};
 use sim_kernel::schedule::CrashPoint;
 use storage::SimDisk;
-use trace::{Details, OpId};
 use types::NodeId;
 
 use crate::environment::{Scheduled, Step, Traced, index};

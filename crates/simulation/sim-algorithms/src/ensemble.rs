@@ -1,7 +1,7 @@
 //! The ZooKeeper scenario: the `znodes` machine on ZAB, with the server's own connections, watches and session timers.
 //!
 //! ```text
-//!   client.rs ──packets──▶ member.rs (znodes::Connection) ──▶ log ──▶ every replica's machine
+//!   client.rs ──packets──▶ member.rs (zookeeper_machine::Connection) ──▶ log ──▶ every replica's machine
 //!       └── session.rs checks what it receives                            └── oracle.rs checks each new state
 //! ```
 //!

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
+use event_schema::{Details, Kind, MessageId, Recorder, Stamp};
 use sim_kernel::clock::Clock;
 use sim_kernel::network::{Network, NetworkProfile};
 use sim_kernel::queue::Queue;
 use sim_kernel::schedule::{CrashPoint, Request};
-use trace::{Details, Kind, MessageId, Recorder, Stamp};
 use types::{NodeId, Now, Time, WallTime};
 
 use crate::Statistics;

@@ -9,6 +9,7 @@ use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
+use event_schema::{Details, Kind};
 use sim_inspector::Timers;
 use sim_kernel::Violation;
 use sim_kernel::network::Disturbance;
@@ -16,7 +17,6 @@ use sim_kernel::random::{self, Purpose, millis_between};
 use sim_kernel::schedule::CrashPoint;
 use storage::SimDisk;
 use swim::{Config, Member, Message, Output, Packet, Peer, Swim, Update};
-use trace::{Details, Kind};
 use types::{NodeId, Time, Wire};
 
 use crate::Options;
@@ -39,7 +39,7 @@ const PROBE_MAX: Duration = Duration::from_secs(9);
 const TRACED_SUSPICIONS_MAX: usize = 8;
 
 pub(crate) struct Gossip {
-    #[cfg(feature = "planted")]
+    #[cfg(development)]
     planted: Option<crate::Planted>,
     /// `None` for a node that is down.
     nodes: Vec<Option<Node>>,
@@ -70,13 +70,13 @@ impl System for Gossip {
     const FAULT_PHASE: Duration = Duration::from_secs(30);
     const CRASH_POINTS: &[CrashPoint] = &[];
 
-    #[cfg_attr(not(feature = "planted"), expect(unused_variables))]
+    #[cfg_attr(not(development), expect(unused_variables))]
     fn new(options: Options, env: &Env) -> Gossip {
         let member = |node| {
             Member::new(&format!("{node:?}"), address(node), 0_u64.to_bytes()).expect("within the limits")
         };
         Gossip {
-            #[cfg(feature = "planted")]
+            #[cfg(development)]
             planted: options.planted,
             nodes: env.nodes().map(|_| None).collect(),
             initial: env.nodes().map(member).collect(),
@@ -90,7 +90,7 @@ impl System for Gossip {
         let boots = env.machine(node).boots;
         let mut rng = random::rng(env.seed, Purpose::Node, [node.0, boots, 0]);
         let mut core = Swim::new(Config::LAN, self.initial[index(node)].clone(), rng.next_u64(), env.now());
-        #[cfg(feature = "planted")]
+        #[cfg(development)]
         if let Some(crate::Planted::Swim(bug)) = self.planted {
             core.plant(bug);
         }

@@ -28,7 +28,7 @@ mod simulation;
 
 pub use algorithm::Algorithm;
 pub use options::Options;
-#[cfg(feature = "planted")]
+#[cfg(development)]
 pub use options::Planted;
 pub use pow::{Attack, Mining, Share};
 pub use report::{Comparison, Failure, Figure, Report, Statistics};

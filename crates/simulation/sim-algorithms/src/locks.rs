@@ -11,7 +11,7 @@ pub(crate) use self::client::Client;
 pub(crate) use self::oracle::INVARIANTS;
 use crate::report::{Figure, Statistics};
 
-type Machine = kv::Machine<storage::MemEngine>;
+type Machine = etcd_machine::Machine<storage::MemEngine>;
 
 /// The name of the lock.
 const LOCK: &str = "job";

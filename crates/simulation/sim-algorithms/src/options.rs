@@ -22,12 +22,12 @@ pub struct Options {
     /// Whether a trace also has each node's log and timers.
     pub trace_state: bool,
     /// The bug to plant.
-    #[cfg(feature = "planted")]
+    #[cfg(development)]
     pub planted: Option<Planted>,
 }
 
 /// A deliberate bug in a core or in its simulated driver.
-#[cfg(feature = "planted")]
+#[cfg(development)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Planted {
     /// In a core of atomic commit.
@@ -41,7 +41,7 @@ pub enum Planted {
     /// In the replication of a Redis or ZooKeeper group.
     Replica(leader_log::Planted),
     /// In the ZooKeeper machine, its connections or its timers.
-    Znodes(znodes::Planted),
+    Znodes(zookeeper_machine::Planted),
     /// In the core of the continuous archive.
     Archive(recovery_core::archive::Planted),
     /// A participant's vote leaves before its record is durable.
@@ -73,9 +73,9 @@ pub enum Planted {
 /// Whether the driver has this bug: the constant `false` unless the feature is on.
 macro_rules! planted {
     ($options:expr, $bug:ident) => {{
-        #[cfg(feature = "planted")]
+        #[cfg(development)]
         let planted = $options.planted == Some(crate::Planted::$bug);
-        #[cfg(not(feature = "planted"))]
+        #[cfg(not(development))]
         let planted = {
             let _ = &$options;
             false
@@ -96,7 +96,7 @@ impl Options {
             mining: Mining::default(),
             scripted: false,
             trace_state: false,
-            #[cfg(feature = "planted")]
+            #[cfg(development)]
             planted: None,
         }
     }

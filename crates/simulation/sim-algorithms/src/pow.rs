@@ -105,7 +105,7 @@ impl System for Pow {
     fn boot(&mut self, env: &mut Env, id: NodeId) -> Step {
         let host = &mut self.hosts[index(id)];
         let mut node = proof_of_work::Node::new(self.rules, id);
-        #[cfg(feature = "planted")]
+        #[cfg(development)]
         if let Some(crate::Planted::ProofOfWork(bug)) = self.options.planted {
             node.plant(bug);
         }

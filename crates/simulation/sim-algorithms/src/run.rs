@@ -1,9 +1,9 @@
 //! Runs, schedules and shrinks a seed of any algorithm.
 
+use event_schema::{Details, Header, Kind, Recorder, Stamp};
 use sim_kernel::random::{self, Purpose};
 use sim_kernel::schedule::Schedule;
 use sim_kernel::shrink::{Case, Tried};
-use trace::{Details, Header, Kind, Recorder, Stamp};
 use types::{NodeId, Time};
 
 use crate::archive::{self, Archive};

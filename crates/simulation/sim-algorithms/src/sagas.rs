@@ -8,13 +8,13 @@ mod services;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use saga::{Answer, Branch, Callback, Millis, Status, Target, TransType, Transaction};
+use event_schema::{Details, Kind, OpId};
+use saga_core::{Answer, Branch, Callback, Millis, Status, Target, TransType, Transaction};
 use sim_inspector::Timers;
 use sim_kernel::Violation;
 use sim_kernel::random::{self, Purpose, millis_between};
 use sim_kernel::schedule::{CrashPoint, Request, Schedule};
 use storage::SimDisk;
-use trace::{Details, Kind, OpId};
 use types::{NodeId, Rng, Time};
 
 use self::services::{ALL_OR_NOTHING, REVERSE_ORDER, Services, service_name};
@@ -263,16 +263,16 @@ impl Sagas {
     fn take_next_step(&mut self, env: &mut Env, saga: usize) {
         let record = &self.records[saga - 1];
         match record.next_step(millis(env.now())) {
-            saga::Step::Finished => {
+            saga_core::Step::Finished => {
                 self.activities.remove(&saga);
                 self.services.check_outcome(saga, record);
             }
-            saga::Step::SleepUntil(due) => {
+            saga_core::Step::SleepUntil(due) => {
                 let due = Time(0) + Duration::from_millis(due);
                 self.activities.insert(saga, Activity::Sleeping(due));
                 env.set_timer(COORDINATOR, due, Timer::Continue(saga));
             }
-            saga::Step::Call(targets) => {
+            saga_core::Step::Call(targets) => {
                 let (target, branch, body) = match targets[..] {
                     [target @ Target::Forward(branch)] => (target, branch, Body::Action),
                     [target @ Target::Undo(branch)] => (target, branch, Body::Compensate),
@@ -309,14 +309,14 @@ fn new_record(env: &Env, saga: usize) -> Transaction {
     };
     Transaction {
         owner: None,
-        version: saga::VERSION,
+        version: saga_core::VERSION,
         gid: saga.to_string(),
         trans_type: TransType::Saga,
         status: Status::Submitted,
         created_at: millis(env.now()),
         updated_at: millis(env.now()),
         rollback_reason: None,
-        options: saga::Options {
+        options: saga_core::Options {
             timeout_seconds: Some(SAGA_SECONDS),
             retry_interval_seconds: CALL_SECONDS,
             request_timeout_seconds: CALL_SECONDS,

@@ -3,13 +3,13 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use event_schema::{Details, Kind, Recorder, Stamp};
 use sim_inspector::{TimerInspector, Timers};
 use sim_kernel::network::{Disturbance, Link};
 use sim_kernel::queue::Queue;
 use sim_kernel::schedule::{CrashPoint, Fault, MemberChange, Schedule, Shape, Target, Timed, written_value};
 use sim_kernel::{Scenario, Violation};
 use storage::SimDisk;
-use trace::{Details, Kind, Recorder, Stamp};
 use types::{NodeId, Time};
 
 use crate::Options;

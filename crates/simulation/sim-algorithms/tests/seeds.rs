@@ -4,6 +4,7 @@
 
 use anti_entropy::Planted as EventualBug;
 use atomic_commit::Planted as CommitBug;
+use event_schema::Recorder;
 use proof_of_work::Planted as PowBug;
 use sim_algorithms::Algorithm::{
     Balancer, Eventual, Locks, ProofOfWork, Redis, Saga, Swim, ThreePhase, ThreePhaseClassic, TwoPhase,
@@ -11,8 +12,7 @@ use sim_algorithms::Algorithm::{
 };
 use sim_algorithms::{Algorithm, Options, Planted, Report, Statistics, run, schedule_of, shrink};
 use swim::Planted as SwimBug;
-use trace::Recorder;
-use znodes::Planted as ZnodesBug;
+use zookeeper_machine::Planted as ZnodesBug;
 
 #[path = "seeds/archive.rs"]
 mod archive;

@@ -13,12 +13,12 @@ use std::time::Duration;
 
 use checker::{ClientId, Outcome};
 use consensus::{Consensus, Role};
+use event_schema::{Details, Kind, OpId, Recorder, Stamp};
 use sim_kernel::network::Network;
 use sim_kernel::queue::Queue;
 use sim_kernel::random::{self, Purpose};
 use sim_kernel::schedule::{ByzantineNode, Schedule, Target};
 use sim_kernel::{Scenario, Violation};
-use trace::{Details, Kind, OpId, Recorder, Stamp};
 use types::{Buggify, NodeId, Time, buggify};
 
 use crate::assertion::catch_assertion;

@@ -14,9 +14,9 @@ use std::time::Duration;
 
 use consensus::{Consensus, Role};
 use consensus_dispatch::ProtocolName;
+use event_schema::Recorder;
 use sim_kernel::Scenario as _;
 use sim_kernel::Violation;
-use trace::Recorder;
 use types::{Slot, Time};
 
 use crate::cluster::Cluster;

@@ -3,34 +3,36 @@
 use bytes::Bytes;
 use checker::{Answer, Call, Compare, Found, Item, Step, Txn};
 use consensus::Membership;
-use kv::{
+use etcd_machine::{
     CompareResult, CompareTarget, DeleteRangeRequest, PutRequest, RangeRequest, RangeResponse, RequestOp,
     Response, ResponseOp, TxnRequest,
 };
 use types::{Rng, Wire};
 
 /// A call that may write, as the state machine's command.
-pub(crate) fn command(call: &Call) -> kv::Command {
+pub(crate) fn command(call: &Call) -> etcd_machine::Command {
     match call {
-        Call::One(Step::Put(key, value)) => kv::Command::Put(put(key, value)),
-        Call::One(Step::Delete(key)) => kv::Command::DeleteRange(delete(key)),
-        Call::One(step) => {
-            kv::Command::Txn(TxnRequest { success: vec![request_op(step)], ..TxnRequest::default() })
-        }
-        Call::Txn(txn) => kv::Command::Txn(transaction(txn)),
+        Call::One(Step::Put(key, value)) => etcd_machine::Command::Put(put(key, value)),
+        Call::One(Step::Delete(key)) => etcd_machine::Command::DeleteRange(delete(key)),
+        Call::One(step) => etcd_machine::Command::Txn(TxnRequest {
+            success: vec![request_op(step)],
+            ..TxnRequest::default()
+        }),
+        Call::Txn(txn) => etcd_machine::Command::Txn(transaction(txn)),
     }
 }
 
 /// Bytes that are no command: the beginning of one, or noise.
 pub(crate) fn poison(rng: &mut Rng) -> Bytes {
     let whole =
-        kv::Command::Put(put(&Bytes::from_static(b"poison"), &Bytes::from_static(b"poison"))).to_bytes();
+        etcd_machine::Command::Put(put(&Bytes::from_static(b"poison"), &Bytes::from_static(b"poison")))
+            .to_bytes();
     if rng.below(2) == 0 {
         return whole.slice(..rng.below(whole.len() as u64) as usize);
     }
     let noise = |rng: &mut Rng| (0..rng.below(40)).map(|_| rng.next_u64() as u8).collect::<Bytes>();
     let mut bytes = noise(rng);
-    while kv::Proposal::from_bytes(bytes.clone()).is_ok() {
+    while etcd_machine::Proposal::from_bytes(bytes.clone()).is_ok() {
         bytes = noise(rng);
     }
     bytes
@@ -98,7 +100,7 @@ fn range_found(step: &Step, response: &RangeResponse) -> Option<Found> {
 }
 
 /// A version of a key, with its numbers.
-pub(crate) fn item(kv: &kv::KeyValue) -> Item {
+pub(crate) fn item(kv: &etcd_machine::KeyValue) -> Item {
     Item {
         value: kv.value.clone(),
         mod_revision: Some(kv.mod_revision),
@@ -115,14 +117,19 @@ fn transaction(txn: &Txn) -> TxnRequest {
     }
 }
 
-fn compare(compare: &Compare) -> kv::Compare {
+fn compare(compare: &Compare) -> etcd_machine::Compare {
     let target = match compare {
         Compare::Value(_, value) => CompareTarget::Value(value.clone()),
         Compare::Version(_, version) => CompareTarget::Version(*version),
         Compare::ModRevision(_, revision) => CompareTarget::Mod(*revision),
         Compare::CreateRevision(_, revision) => CompareTarget::Create(*revision),
     };
-    kv::Compare { key: compare.key().clone(), range_end: Bytes::new(), result: CompareResult::Equal, target }
+    etcd_machine::Compare {
+        key: compare.key().clone(),
+        range_end: Bytes::new(),
+        result: CompareResult::Equal,
+        target,
+    }
 }
 
 fn request_op(step: &Step) -> RequestOp {

@@ -18,7 +18,7 @@
 //! [`PROMISES`] and `docs/internals/simulation.md` list the checks.
 
 mod assertion;
-#[cfg(feature = "planted")]
+#[cfg(development)]
 pub mod bugbank;
 mod cluster;
 pub mod compare;
@@ -29,7 +29,7 @@ mod meter;
 mod node;
 mod options;
 mod oracle;
-#[cfg(feature = "planted")]
+#[cfg(development)]
 mod planted;
 mod process;
 pub mod regions;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use checker::{History, Operation};
-use trace::OpId;
+use event_schema::OpId;
 use types::{NodeId, Slot, Time};
 
 /// Listens to a run.

@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use consensus::{Consensus, Membership, Recovered, Submitter, SubmitterConfig};
-use kv::{Kv, OpenKvError};
+use etcd_machine::{Kv, OpenKvError};
+use event_schema::{Details, Kind, Stamp};
 use sim_kernel::disk;
 use sim_kernel::random::{self, Purpose};
 use sim_kernel::schedule::CrashPoint;
 use storage::{Engine, Identity, Log, LogOptions, MemEngine, OpenLogError, Recovery, SimDisk};
-use trace::{Details, Kind, Stamp};
 use types::{Buggify, NodeId, SessionId, Slot, SlotState, Time, Wire, buggify};
 
 use crate::convert;
@@ -213,7 +213,7 @@ impl<P: Consensus> Node<P> {
             hold_max: shared.setup.tuning.hold,
             batch_bytes_max: shared.setup.tuning.batch_bytes,
             buggify: self.buggify.clone(),
-            #[cfg(feature = "planted")]
+            #[cfg(development)]
             planted: options.planted.and_then(crate::planted::Bug::in_submitter),
         };
         Submitter::new(session, config)
@@ -310,11 +310,11 @@ impl<P: Consensus> Node<P> {
     }
 
     fn log_options(&self, options: &Options, shared: &Shared) -> LogOptions {
-        #[cfg(not(feature = "planted"))]
+        #[cfg(not(development))]
         let _ = options;
         LogOptions {
             buggify: self.buggify.clone(),
-            #[cfg(feature = "planted")]
+            #[cfg(development)]
             planted: options.planted.and_then(crate::planted::Bug::in_log),
             ..LogOptions::with_segment_bytes(shared.setup.pace.segment_bytes)
         }
@@ -334,9 +334,9 @@ impl<P: Consensus> Node<P> {
 }
 
 fn open_state(engine: MemEngine, options: &Options) -> Result<Kv<MemEngine>, OpenKvError> {
-    #[cfg(feature = "planted")]
+    #[cfg(development)]
     return Kv::open_planted(engine, options.planted.and_then(crate::planted::Bug::in_state));
-    #[cfg(not(feature = "planted"))]
+    #[cfg(not(development))]
     {
         let _ = options;
         Kv::open(engine)

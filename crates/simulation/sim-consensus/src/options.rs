@@ -25,10 +25,10 @@ pub struct Options {
     /// Whether a trace also has each node's log and timers.
     pub trace_state: bool,
     /// The bug to plant.
-    #[cfg(feature = "planted")]
+    #[cfg(development)]
     pub planted: Option<crate::planted::Bug>,
     /// What the simulator itself fails to do.
-    #[cfg(feature = "planted")]
+    #[cfg(development)]
     pub idle: Option<crate::planted::SimulatorBug>,
 }
 
@@ -58,23 +58,23 @@ impl Options {
 
     /// How the driver shall break its own rules.
     pub(crate) fn mutation(&self) -> Mutation {
-        #[cfg(feature = "planted")]
+        #[cfg(development)]
         return Mutation(self.planted.and_then(crate::planted::Bug::in_driver));
-        #[cfg(not(feature = "planted"))]
+        #[cfg(not(development))]
         Mutation {}
     }
 }
 
-/// How this driver breaks its own rules, when it is told to; nothing unless the feature `planted` is on.
+/// How this driver breaks its own rules, when it is told to; nothing in a release build.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Mutation(#[cfg(feature = "planted")] pub(crate) Option<crate::planted::DriverBug>);
+pub(crate) struct Mutation(#[cfg(development)] pub(crate) Option<crate::planted::DriverBug>);
 
 /// Whether the simulator fails to do something that it is there for: the constant `false` unless the feature is on.
 macro_rules! idles {
     ($options:expr, $bug:ident) => {{
-        #[cfg(feature = "planted")]
+        #[cfg(development)]
         let idles = $options.idle == Some(crate::planted::SimulatorBug::$bug);
-        #[cfg(not(feature = "planted"))]
+        #[cfg(not(development))]
         let idles = {
             let _ = $options;
             false
@@ -87,9 +87,9 @@ pub(crate) use idles;
 /// Whether a driver breaks this rule: the constant `false` unless the feature is on.
 macro_rules! breaks {
     ($mutation:expr, $bug:ident) => {{
-        #[cfg(feature = "planted")]
+        #[cfg(development)]
         let breaks = $mutation.0 == Some(crate::planted::DriverBug::$bug);
-        #[cfg(not(feature = "planted"))]
+        #[cfg(not(development))]
         let breaks = false;
         breaks
     }};

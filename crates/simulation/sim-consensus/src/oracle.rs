@@ -21,7 +21,7 @@ use std::hash::Hasher;
 use bytes::Bytes;
 use checker::{MonotonicReads, Point, Replicas, check_replicas};
 use consensus::{CommittedEntry, Consensus, Entry, FaultModel, Membership, Role, Status};
-use kv::{KeyValue, Revision, RevisionEvents};
+use etcd_machine::{KeyValue, Revision, RevisionEvents};
 use sim_kernel::Violation;
 use storage::{LogOp, Recovery};
 use types::{Epoch, Fingerprinter, NodeId, Slot, Wire};
@@ -431,7 +431,7 @@ mod tests {
         let mut oracle = oracle(FaultModel::Crash);
         let events = |value: &'static str| {
             let kv = KeyValue { value: Bytes::from_static(value.as_bytes()), ..KeyValue::default() };
-            let event = kv::Event { kind: kv::EventKind::Put, kv, prev_kv: None };
+            let event = etcd_machine::Event { kind: etcd_machine::EventKind::Put, kv, prev_kv: None };
             RevisionEvents { revision: 2, events: vec![event] }
         };
         assert_eq!(check(oracle.told(IDS[0], &events("a"))), "fine");

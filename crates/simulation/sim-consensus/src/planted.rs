@@ -1,12 +1,12 @@
 //! The bugs that can be planted, with their names and sources.
 //!
-//! Each bug's code lives in the crate that it breaks, behind the feature `planted`. Rows are those of `docs/internals/bug-bank.md`.
+//! Each bug's code lives in the crate that it breaks, behind `cfg(development)`. Rows are those of `docs/internals/bug-bank.md`.
 
 mod cores;
 mod regression_tests;
 
 use consensus::Planted as SubmitterBug;
-use kv::Planted as StateBug;
+use etcd_machine::Planted as StateBug;
 use storage::Planted as LogBug;
 
 pub use cores::CoreBug;

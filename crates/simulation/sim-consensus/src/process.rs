@@ -21,13 +21,13 @@ use consensus::{
     Action, AdminRequest, Consensus, Dest, GateQueue, Input, Out, Request, RestartGate, Submitter,
     TransferId, WriteSeq,
 };
-use kv::{CheckpointWriter, Kv};
+use etcd_machine::{CheckpointWriter, Kv};
+use event_schema::{Details, Kind, OpId, Stamp};
 use sim_inspector::{ReplicaInspector, describe_kv};
 use sim_kernel::clock::Clock;
 use sim_kernel::random::{self, Purpose};
 use sim_kernel::schedule::CrashPoint;
 use storage::{Log, MemEngine, MemView, ScrubCursor, SimDisk};
-use trace::{Details, Kind, OpId, Stamp};
 use types::{Buggify, NodeId, Now, Slot, Time, WallTime, Wire, buggify};
 
 use crate::options::Mutation;

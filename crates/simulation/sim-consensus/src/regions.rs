@@ -12,11 +12,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use consensus::{AdminRequest, Change};
+use event_schema::Recorder;
 use raft::Raft;
 use sim_kernel::network::NetworkProfile;
 use sim_kernel::schedule::{CrashPoint, Fault, Schedule, Shape, Target, Timed};
 use sim_kernel::{Scenario as _, Violation};
-use trace::Recorder;
 use types::{NodeId, Time};
 
 use crate::cluster::Cluster;

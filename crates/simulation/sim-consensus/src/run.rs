@@ -6,10 +6,10 @@
 //! ```
 
 use consensus::Consensus;
+use event_schema::{Details, Kind, Recorder, Stamp};
 use sim_kernel::Violation;
 use sim_kernel::network::NetworkProfile;
 use sim_kernel::schedule::Schedule;
-use trace::{Details, Kind, Recorder, Stamp};
 use types::{Buggify, Time};
 
 use crate::cluster::Cluster;
@@ -29,10 +29,10 @@ pub fn run_recorded(options: &Options, seed: u64, recorder: Recorder) -> Report 
 }
 
 /// The header of a trace of this run.
-pub fn trace_header(options: &Options, seed: u64, build: &str) -> trace::Header {
+pub fn trace_header(options: &Options, seed: u64, build: &str) -> event_schema::Header {
     let setup = Setup::draw(seed, options);
     let schedule = schedule::for_run(options, seed, &setup);
-    trace::Header::new(seed, options.protocol.to_string(), setup.ids(), build)
+    event_schema::Header::new(seed, options.protocol.to_string(), setup.ids(), build)
         .option("setup", setup.header_text())
         .option("schedule", schedule.to_string())
 }

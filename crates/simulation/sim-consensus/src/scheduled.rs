@@ -1,8 +1,8 @@
 //! The requests that a schedule makes. Each has a client of its own, and the trace says what it asked and what it read.
 
 use checker::{Answer, Call, ClientId, Found, Level, Outcome, Step};
+use event_schema::Details;
 use sim_kernel::schedule::{Request, Timed, written_value};
-use trace::Details;
 
 use crate::workload::ClientRequest;
 

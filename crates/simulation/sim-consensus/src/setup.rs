@@ -266,7 +266,7 @@ impl Tuning {
         options: &Options,
         buggify: &Buggify,
     ) -> Config {
-        #[cfg(not(feature = "planted"))]
+        #[cfg(not(development))]
         let _ = options;
         Config {
             heartbeat_interval: self.heartbeat,
@@ -281,7 +281,7 @@ impl Tuning {
             priority: if self.preferred == Some(id) { 2 } else { 1 },
             lease_drift_ppm: self.lease_drift_ppm,
             buggify: buggify.clone(),
-            #[cfg(feature = "planted")]
+            #[cfg(development)]
             planted: options.planted.and_then(crate::planted::Bug::in_core),
             membership: initial_members,
             ..Config::new(id, [])

@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use checker::{ClientId, History, Outcome};
+use event_schema::{Details, Kind, MessageId, OpId, Recorder, Stamp};
 use sim_kernel::Violation;
 use sim_kernel::network::Network;
 use sim_kernel::queue::Queue;
-use trace::{Details, Kind, MessageId, OpId, Recorder, Stamp};
 use types::{Buggify, Fingerprinter, NodeId, Time};
 
 use crate::meter::Meter;

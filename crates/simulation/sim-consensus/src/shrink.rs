@@ -63,7 +63,7 @@ mod tests {
 
     /// The bug needs a failed sync at the right moment and little else: of dozens of faults less than a tenth is left, and
     /// what is left fails again when it is read back from its text.
-    #[cfg(feature = "planted")]
+    #[cfg(development)]
     #[test]
     fn only_the_faults_that_the_bug_needs_are_left() {
         use crate::bugbank::Bug;

@@ -20,10 +20,10 @@ use std::time::Duration;
 
 use consensus::{Consensus, Role};
 use consensus_dispatch::ProtocolName;
+use event_schema::Recorder;
 use sim_kernel::Scenario as _;
 use sim_kernel::{Violation, catch_panic};
 use storage::{DiskFault, Effect, Plan};
-use trace::Recorder;
 use types::NodeId;
 
 use crate::cluster::{Cluster, check_healed, check_history, heal_node};

@@ -10,7 +10,7 @@
 use bytes::Bytes;
 use checker::watch::{Compaction, Event, Heard, Keys, Message, Timeline, Watch, WatchRequest, WatchStream};
 use checker::{History, Item, Revision, Verdict, check_watch};
-use kv::{EventKind, EventsError, KeyValue, Reader, RevisionEvents};
+use etcd_machine::{EventKind, EventsError, KeyValue, Reader, RevisionEvents};
 use sim_kernel::random::{self, Purpose};
 use storage::MemEngine;
 use types::{NodeId, Rng, Time};
@@ -193,7 +193,7 @@ impl Watcher {
         if to.is_empty() { key == from } else { from <= key && key < to }
     }
 
-    fn event(&self, revision: Revision, event: &kv::Event) -> Event {
+    fn event(&self, revision: Revision, event: &etcd_machine::Event) -> Event {
         let is_put = event.kind == EventKind::Put;
         let previous = event.prev_kv.as_ref().filter(|_| self.prev_kv).map(item);
         Event { revision, key: event.kv.key.clone(), item: is_put.then(|| item(&event.kv)), previous }
@@ -226,7 +226,10 @@ mod tests {
         let (key, value) = (Bytes::from_static(b"k00"), Bytes::from(format!("v{revision}")));
         let (mod_revision, create_revision, version) = (revision, 2, revision - 1);
         let kv = KeyValue { key, value, mod_revision, create_revision, version, ..KeyValue::default() };
-        RevisionEvents { revision, events: vec![kv::Event { kind: EventKind::Put, kv, prev_kv: None }] }
+        RevisionEvents {
+            revision,
+            events: vec![etcd_machine::Event { kind: EventKind::Put, kv, prev_kv: None }],
+        }
     }
 
     fn history(last: Revision) -> History {

@@ -1,7 +1,7 @@
 //! Puts a log entry's commands into a few words.
 
 use bytes::Bytes;
-use kv::{Command, Proposal, RequestOp};
+use etcd_machine::{Command, Proposal, RequestOp};
 use types::Wire;
 
 /// Describes an encoded command of one state machine. `None` if the bytes are no command.
@@ -56,7 +56,7 @@ pub(crate) fn describe_all(commands: &[types::Command], describe: Describe) -> S
 
 #[cfg(test)]
 mod tests {
-    use kv::PutRequest;
+    use etcd_machine::PutRequest;
     use types::SessionId;
 
     use super::*;

@@ -13,4 +13,4 @@ pub use replica::ReplicaInspector;
 pub use timers::{TimerInspector, Timers};
 
 /// An event for the driver to record.
-pub type Observation = (trace::Kind, trace::Details);
+pub type Observation = (event_schema::Kind, event_schema::Details);

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::hash::Hash;
 
 use consensus::{Consensus, EntryKind, Recovered, StoreOp};
-use trace::{Details, Kind, Value};
+use event_schema::{Details, Kind, Value};
 use types::{Batch, Fingerprinter, Slot, SlotState, Wire};
 
 use crate::command::describe_all;

@@ -1,6 +1,6 @@
 //! `x.timers`: all running timers of a node, whenever one of them changes.
 
-use trace::{Details, Kind};
+use event_schema::{Details, Kind};
 use types::Time;
 
 use crate::Observation;

@@ -1,6 +1,6 @@
 //! The interface between the kernel and a simulated system, and the event loop.
 
-use trace::Recorder;
+use event_schema::Recorder;
 use types::Time;
 
 use crate::queue::Queue;

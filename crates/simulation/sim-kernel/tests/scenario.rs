@@ -3,12 +3,12 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use event_schema::Recorder;
 use sim_kernel::network::{Disturbance, Network};
 use sim_kernel::queue::Queue;
 use sim_kernel::schedule::{Fault, Schedule};
 use sim_kernel::shrink::{Case, shrink};
 use sim_kernel::{Scenario, Violation};
-use trace::Recorder;
 use types::{NodeId, Time};
 
 const LINK: (NodeId, NodeId) = (NodeId(1), NodeId(2));

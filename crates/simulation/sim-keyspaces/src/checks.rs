@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use catalog::{Keyspace, Member, Mode, Move, Reason, Topology, VOTERS_MAX};
+use keyspace_catalog::{Keyspace, Member, Mode, Move, Reason, Topology, VOTERS_MAX};
 use sim_kernel::Violation;
 use types::NodeId;
 
@@ -40,7 +40,7 @@ impl Simulation {
         let catalog = &latest.catalog;
         for action in catalog.moves_since(&before.catalog).into_iter().filter(|_| catalog.mode() == Mode::On)
         {
-            let catalog::Action::Move { to: Some(to), reason, group, .. } = action else { continue };
+            let keyspace_catalog::Action::Move { to: Some(to), reason, group, .. } = action else { continue };
             let bytes_on_target = |keyspace: &Keyspace| {
                 let held = keyspace.groups.iter().filter(|group| group.replica_on(to).is_some());
                 held.map(|group| load_of(group.id).bytes).sum::<u64>()
@@ -59,7 +59,7 @@ impl Simulation {
         Ok(())
     }
 
-    fn check_unplaced(&self, listed: &catalog::Group) -> Result<(), Violation> {
+    fn check_unplaced(&self, listed: &keyspace_catalog::Group) -> Result<(), Violation> {
         let group = &self.groups[&listed.id];
         let source = listed.moving.and_then(|moving| moving.from);
         let is_needed = |id: &&NodeId| {
@@ -76,7 +76,7 @@ impl Simulation {
         }
     }
 
-    fn check_placed(&self, listed: &catalog::Group) -> Result<(), Violation> {
+    fn check_placed(&self, listed: &keyspace_catalog::Group) -> Result<(), Violation> {
         let (id, voters) = (listed.id, self.groups[&listed.id].voters());
         let (source, target) = listed.moving.map_or((None, None), |moving| (moving.from, moving.to));
         let mut staying = listed.replicas.iter().filter(|replica| Some(**replica) != source);
@@ -97,7 +97,7 @@ impl Simulation {
     }
 
     /// Only a member's death, drain or removal may put more of a group into one zone.
-    fn check_spread(&self, listed: &catalog::Group) -> Result<(), Violation> {
+    fn check_spread(&self, listed: &keyspace_catalog::Group) -> Result<(), Violation> {
         let Some(Move { from: Some(from), to: Some(to), .. }) = listed.moving else { return Ok(()) };
         let crowding = |member: NodeId| {
             let others = listed.replicas.iter().filter(|replica| **replica != from);
@@ -115,7 +115,7 @@ impl Simulation {
         Ok(())
     }
 
-    fn check_voters(&self, listed: &catalog::Group) -> Result<(), Violation> {
+    fn check_voters(&self, listed: &keyspace_catalog::Group) -> Result<(), Violation> {
         let (id, group) = (listed.id, &self.groups[&listed.id]);
         for voter in group.voters() {
             let host = group.host(voter);
@@ -152,7 +152,7 @@ impl Simulation {
         of_group.or_else(|| latest.members.iter().find_map(|member| self.unfinished_member(member.id)))
     }
 
-    fn unfinished_group(&self, keyspace: &Keyspace, listed: &catalog::Group) -> Option<String> {
+    fn unfinished_group(&self, keyspace: &Keyspace, listed: &keyspace_catalog::Group) -> Option<String> {
         let (id, cluster) = (listed.id, &self.latest().members);
         let mut wanted = listed.contacts(cluster);
         wanted.sort_by_key(|member| member.id);

@@ -3,7 +3,7 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use catalog::{Catalog, GroupChange, GroupId, Member};
+use keyspace_catalog::{Catalog, GroupChange, GroupId, Member};
 use sim_kernel::random::millis_between;
 use types::NodeId;
 

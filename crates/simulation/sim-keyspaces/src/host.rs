@@ -1,6 +1,6 @@
 //! One member: it applies group 0 with a lag, runs the replicas that its catalog lists, hands leadership over, and serves writes.
 
-use catalog::{Catalog, GroupChange, GroupId, Replica};
+use keyspace_catalog::{Catalog, GroupChange, GroupId, Replica};
 use types::NodeId;
 
 use crate::state::{Bug, GROUP_0, Simulation};

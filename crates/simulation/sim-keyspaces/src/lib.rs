@@ -1,7 +1,7 @@
 //! Simulates the catalog and the reconciler under faults and changes of membership.
 //!
 //! ```text
-//!   operator ──▶ a member ──reads, one group at a time──▶ catalog::Observation ──steps, over the network──▶ groups
+//!   operator ──▶ a member ──reads, one group at a time──▶ keyspace_catalog::Observation ──steps, over the network──▶ groups
 //! ```
 //!
 //! The decisions are those of the `catalog` crate. Members read outdated catalogs, crash and pause, and their steps are lost, repeated
@@ -22,10 +22,10 @@ mod state;
 
 use std::time::Duration;
 
+use event_schema::Recorder;
 use sim_kernel::Violation;
 use sim_kernel::random::{self, Purpose};
 use sim_kernel::schedule::{FaultProfile, Schedule, ScheduleParameters, generate};
-use trace::Recorder;
 
 pub use crate::state::{Bug, Counts};
 use crate::state::{FAULT_PHASE, NODES, SCHEDULED_MEMBERS, Simulation, TIMEOUT};

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use catalog::{Fault, GroupChange, GroupId, Memory, Mode, Observation, ReplicaFault, Signals, Step};
+use keyspace_catalog::{Fault, GroupChange, GroupId, Memory, Mode, Observation, ReplicaFault, Signals, Step};
 use types::{NodeId, Time};
 
 use crate::state::{

@@ -1,6 +1,6 @@
 //! An operator who changes keyspaces and members, without waiting for anything to finish.
 
-use catalog::{Catalog, GroupChange, Member, Observation, Spec, Topology, VOTERS_MAX};
+use keyspace_catalog::{Catalog, GroupChange, Member, Observation, Spec, Topology, VOTERS_MAX};
 use types::NodeId;
 
 use crate::state::{GROUP_0, Operation, Reading, Request, Simulation, ZONES, new_member};

@@ -4,13 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
 
-use catalog::{Catalog, Mode, VOTERS_MAX};
+use event_schema::Recorder;
+use keyspace_catalog::{Catalog, Mode, VOTERS_MAX};
 use sim_kernel::network::{Disturbance, Network};
 use sim_kernel::queue::Queue;
 use sim_kernel::random::{self, Purpose, millis_between};
 use sim_kernel::schedule::{Fault, Schedule, Target, Timed};
 use sim_kernel::{Scenario, Violation};
-use trace::Recorder;
 use types::{NodeId, Time};
 
 use crate::state::{

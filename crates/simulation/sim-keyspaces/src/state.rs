@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
 
-use catalog::{Catalog, GroupChange, GroupId, Member, Observation, Replica, ShardLoad};
+use keyspace_catalog::{Catalog, GroupChange, GroupId, Member, Observation, Replica, ShardLoad};
 use sim_kernel::network::Network;
 use sim_kernel::queue::Queue;
 use sim_kernel::schedule::Timed;

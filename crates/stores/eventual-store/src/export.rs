@@ -87,7 +87,7 @@ impl Store {
             pages.push(Page { rows: listing.rows, next: listing.next });
         }
         if !missing.is_empty() {
-            if env::is_planted("backup-needs-every-member") {
+            if sim_hooks::is_planted("backup-needs-every-member") {
                 return Err(io::Error::other(format!("{} does not answer", missing[0])));
             }
             // It may have replaced one of the W members.

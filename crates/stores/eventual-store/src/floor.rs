@@ -8,7 +8,7 @@ use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::Path;
 
-use kv::AuthStatus;
+use etcd_machine::AuthStatus;
 
 /// Three decimal numbers: the catalog's generation, the revision of the users, and 1 if authentication is on.
 const FILE: &str = "floor";

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use etcd_machine::AuthStatus;
 use futures_util::future::BoxFuture;
 use keyspaces::{Catalog, Keyspaces};
-use kv::AuthStatus;
 use tokio::sync::{Notify, watch};
 
 use crate::error::OpenError;

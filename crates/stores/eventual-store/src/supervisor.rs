@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use consensus::Waiting;
+use etcd_machine::AuthStatus;
 use keyspaces::{Catalog, EVENTUAL, FailedReplica, Feature, GroupId, LocalReplica, Restart};
-use kv::AuthStatus;
 use node::MemberInfo;
 use storage::Engine;
 use tokio::sync::mpsc::{self, UnboundedReceiver, UnboundedSender};
@@ -203,7 +203,7 @@ impl Supervisor {
                     }
                 },
             };
-            if wanted.has_joining && !env::is_planted("empty-replica-counts") {
+            if wanted.has_joining && !sim_hooks::is_planted("empty-replica-counts") {
                 // Before `follow`, which lets the other members in.
                 let input = Input::EnableJoining { is_complete: self.is_new(definition.id, wanted) };
                 let core = replica.store.0.local.core.clone();

@@ -4,9 +4,9 @@
 
 use std::sync::Arc;
 
+use etcd_machine::{AuthError, KvError, Need, Scope, Verb};
 use gateway_routes::Spec;
 use http::{Request, Response, StatusCode};
-use kv::{AuthError, KvError, Need, Scope, Verb};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use service_kit::{ApiError, Host, Identity, Route, StoreError, json};
@@ -130,7 +130,7 @@ impl Api {
     }
 
     async fn feed(self: Arc<Self>, caller: Identity, request: Request<Body>) -> Outcome {
-        spans::quiet();
+        trace_spans::quiet();
         let changes = self.local.feed(json::read(request.into_body()).await?).await?;
         // The right may have been revoked during the wait.
         caller.require_in(&Scope::Gateway, Verb::Write, b"")?;
@@ -154,11 +154,11 @@ impl Api {
     }
 
     async fn adopt_spans(self: Arc<Self>, _: Identity, request: Request<Body>) -> Outcome {
-        spans::quiet();
-        let parts: Vec<spans::TracePart> =
+        trace_spans::quiet();
+        let parts: Vec<trace_spans::TracePart> =
             serde_json::from_slice(&json::read_bytes(request.into_body(), SPANS_BYTES_MAX).await?)
                 .map_err(|error| ApiError::invalid(format_args!("invalid JSON body: {error}")))?;
-        parts.into_iter().for_each(|part| spans::recorder().adopt(part));
+        parts.into_iter().for_each(|part| trace_spans::recorder().adopt(part));
         Ok(json::ok(&json!({})))
     }
 

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use etcd_machine::{Policy, Scope, Verb, host_covers};
 use gateway_routes::{Protocol, Route, Spec};
-use kv::{Policy, Scope, Verb, host_covers};
 use service_kit::{Accounts, ApiError, StoreError};
 
 use crate::store::routes;

@@ -9,8 +9,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use encryption::{FileReader, FileWriter, KeyError, Keyring};
+use registry_catalog::Catalog;
 use serde::{Deserialize, Serialize};
-use service_catalog::Catalog;
 
 use crate::certificates::AcmeRows;
 use crate::store::legacy;

@@ -3,12 +3,12 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use catalog::memory_only::{is_memory_only, is_recorded_option};
-use catalog::{
-    Catalog, CatalogError, DEFAULT, EVENTUAL, Group, Keyspace, Member, SYSTEM, Spec, Update, check_zone,
-};
 use consensus::FaultModel;
 use consensus_dispatch::ProtocolNumber;
+use keyspace_catalog::memory_only::{is_memory_only, is_recorded_option};
+use keyspace_catalog::{
+    Catalog, CatalogError, DEFAULT, EVENTUAL, Group, Keyspace, Member, SYSTEM, Spec, Update, check_zone,
+};
 use node::{Feature, MemberInfo, Version};
 
 use crate::cluster::{Keyspaces, unavailable};

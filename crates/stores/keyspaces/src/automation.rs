@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use catalog::{Action, Catalog, CatalogError, Mode, Observation, Plan, Reason, Signals, Topology};
 use futures_util::future::BoxFuture;
+use keyspace_catalog::{Action, Catalog, CatalogError, Mode, Observation, Plan, Reason, Signals, Topology};
 use node::{Feature, Storage};
 use types::{NodeId, WallTime};
 

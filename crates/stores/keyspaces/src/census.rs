@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-use catalog::{GroupId, Memory, Replica, ReplicaFault, ShardLoad};
+use keyspace_catalog::{GroupId, Memory, Replica, ReplicaFault, ShardLoad};
 use node::Traffic;
 use types::{NodeId, Reader, Wire, WireError};
 

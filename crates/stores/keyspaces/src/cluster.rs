@@ -6,8 +6,8 @@ use std::sync::atomic::AtomicU32;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use catalog::{Catalog, DEFAULT, Group, GroupId, Keyspace, ListenerAddress, Replica};
 use futures_util::future::{BoxFuture, join_all};
+use keyspace_catalog::{Catalog, DEFAULT, Group, GroupId, Keyspace, ListenerAddress, Replica};
 use node::Feature;
 use rpc::Rpc;
 use tokio::sync::{Notify, watch};
@@ -45,7 +45,7 @@ pub struct Settings {
 pub struct Keyspaces(pub(crate) Arc<Shared>);
 
 pub(crate) struct Shared {
-    pub(crate) default: kv_store::Handle,
+    pub(crate) default: etcd_store::Handle,
     /// Group 0's; the other groups take their settings from it.
     pub(crate) config: node::Config,
     pub(crate) settings: Settings,
@@ -126,7 +126,7 @@ impl Running {
 
 impl Keyspaces {
     pub(crate) fn new(
-        default: kv_store::Handle,
+        default: etcd_store::Handle,
         config: node::Config,
         settings: Settings,
         rpc: Rpc,
@@ -182,7 +182,7 @@ impl Keyspaces {
     }
 
     /// The keyspace `default`, which also holds the members and the users.
-    pub fn default_store(&self) -> &kv_store::Handle {
+    pub fn default_store(&self) -> &etcd_store::Handle {
         &self.0.default
     }
 
@@ -283,7 +283,7 @@ impl Keyspaces {
     }
 
     /// The store of the etcd keyspace `name`, other than `default`, if it runs here with a current copy of the users. Never waits.
-    pub fn kv(&self, name: &str) -> Option<kv_store::Handle> {
+    pub fn kv(&self, name: &str) -> Option<etcd_store::Handle> {
         let open = self.get(name).filter(|open| !open.groups[0].has_old_users(&self.0.default))?;
         open.groups[0].kv().cloned()
     }

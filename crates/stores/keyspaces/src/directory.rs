@@ -6,7 +6,7 @@ use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
-use catalog::{Catalog, GroupId, Keyspace, Replica};
+use keyspace_catalog::{Catalog, GroupId, Keyspace, Replica};
 use types::NodeId;
 
 const GROUPS: &str = "groups";

@@ -171,7 +171,7 @@ pub(crate) async fn run(keyspaces: Keyspaces) {
         probes.try_join_next();
         let is_wanted =
             keyspaces.has(Feature::ReplicaRepair) && keyspaces.default_store().members().len() > 1;
-        if is_wanted && probes.is_empty() && !env::is_planted("idle-disk-is-not-probed") {
+        if is_wanted && probes.is_empty() && !sim_hooks::is_planted("idle-disk-is-not-probed") {
             let (health, path) = (keyspaces.0.disk_health.clone(), data_dir.join(FILE));
             probes.spawn_blocking(move || {
                 lock(&health).begin(Instant::now());

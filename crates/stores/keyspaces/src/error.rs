@@ -1,6 +1,6 @@
 //! Why a request about keyspaces fails, and why the groups of a process stop.
 
-use catalog::{CatalogError, VoterChangeError};
+use keyspace_catalog::{CatalogError, VoterChangeError};
 
 /// Why a request about keyspaces failed. Nothing has changed, except where a variant says so.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use catalog::{Keyspace, Spec};
 use futures_util::future::BoxFuture;
+use keyspace_catalog::{Keyspace, Spec};
 use node::{Config, Keyring, OfflineMember, RepairError, StartError};
 
 use crate::export::Exporter;
@@ -31,7 +31,7 @@ pub struct EtcdModel {
 }
 
 pub(crate) struct EtcdReplica {
-    pub(crate) store: kv_store::Handle,
+    pub(crate) store: etcd_store::Handle,
     quota_bytes: AtomicU64,
 }
 
@@ -57,12 +57,12 @@ impl Model for EtcdModel {
         _: usize,
         quota_bytes: u64,
     ) -> Result<Started, StartError> {
-        let node = kv_store::Node::start(&config)?;
+        let node = etcd_store::Node::start(&config)?;
         Ok(Started { handle: EtcdReplica::new(node.handle(), quota_bytes), node: node.into() })
     }
 
     fn open_offline(&self, directory: &Path, keys: Option<&Keyring>) -> Result<OfflineMember, RepairError> {
-        OfflineMember::open(directory, kv_store::KvBinding::default(), keys)
+        OfflineMember::open(directory, etcd_store::KvBinding::default(), keys)
     }
 
     fn exporter(&self) -> Option<Arc<dyn Exporter>> {
@@ -75,7 +75,7 @@ impl Model for EtcdModel {
 }
 
 impl EtcdReplica {
-    pub(crate) fn new(store: kv_store::Handle, quota_bytes: u64) -> Arc<EtcdReplica> {
+    pub(crate) fn new(store: etcd_store::Handle, quota_bytes: u64) -> Arc<EtcdReplica> {
         Arc::new(EtcdReplica { store, quota_bytes: quota_bytes.into() })
     }
 }

@@ -8,9 +8,9 @@ use std::io::{self, BufWriter, Write};
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
-use catalog::{GroupId, Keyspace};
 use futures_util::future::BoxFuture;
 use futures_util::stream::{self, BoxStream, StreamExt};
+use keyspace_catalog::{GroupId, Keyspace};
 use node::Keyring;
 use tokio::sync::mpsc;
 use types::NodeId;

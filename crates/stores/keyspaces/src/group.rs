@@ -4,8 +4,8 @@ use std::any::Any;
 use std::sync::Arc;
 use std::time::Duration;
 
-use catalog::{GroupId, Replica, SYSTEM};
-use kv::{Caller, ClusterChange, Command};
+use etcd_machine::{Caller, ClusterChange, Command};
+use keyspace_catalog::{GroupId, Replica, SYSTEM};
 use tokio::sync::Mutex;
 use types::Wire;
 
@@ -51,7 +51,7 @@ impl RunningGroup {
     }
 
     /// Its store, if its model is etcd.
-    pub fn kv(&self) -> Option<&kv_store::Handle> {
+    pub fn kv(&self) -> Option<&etcd_store::Handle> {
         self.machine::<EtcdReplica>().map(|replica| &replica.store)
     }
 
@@ -75,7 +75,7 @@ impl RunningGroup {
     }
 
     /// Whether its copy of the users and roles is older than the table in `default`.
-    pub(crate) fn has_old_users(&self, default: &kv_store::Handle) -> bool {
+    pub(crate) fn has_old_users(&self, default: &etcd_store::Handle) -> bool {
         self.kv()
             .is_some_and(|store| default.reader().auth_status().is_newer_than(store.reader().auth_status()))
     }
@@ -83,7 +83,7 @@ impl RunningGroup {
     /// Brings its copy of the users and roles up to the table that this member has applied in `default`.
     pub(crate) async fn copy_users(
         &self,
-        default: &kv_store::Handle,
+        default: &etcd_store::Handle,
         timeout: Duration,
     ) -> Result<(), KeyspaceError> {
         let Some(store) = self.kv() else { return Ok(()) };

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use catalog::{Group, Keyspace, ListenerAddress, Member, Replica};
 use consensus::{Membership, Standing};
 use consensus_dispatch::ProtocolNumber;
+use keyspace_catalog::{Group, Keyspace, ListenerAddress, Member, Replica};
 use node::{GroupConfig, MemberContext, ReplicaHosts, Storage};
 use types::Wire;
 

@@ -10,9 +10,9 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use catalog::{Catalog, Group, GroupId, Keyspace, Replica};
 use futures_util::future::select_all;
 use futures_util::{FutureExt, StreamExt};
+use keyspace_catalog::{Catalog, Group, GroupId, Keyspace, Replica};
 use node::{NodeError, ReplicaHosts, StartError, Storage, Version};
 use tokio::sync::oneshot;
 use tokio::task::JoinError;

@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Instant;
 
-use catalog::{Catalog, GroupId, Observation};
 use consensus::Standing;
 use futures_util::StreamExt;
+use keyspace_catalog::{Catalog, GroupId, Observation};
 use types::NodeId;
 
 use crate::cluster::{Keyspaces, find_group};

@@ -66,21 +66,21 @@ mod versions;
 
 pub use actions::PastAction;
 pub use automation::Outlook;
-pub use catalog::memory_only::{
-    CONFIG_APPLIED_OPTION, DURABILITY_OPTION, SAVED_CONFIG_OPTION, is_memory_only, is_recorded_option,
-};
-pub use catalog::{
-    Action, Catalog, CatalogError, DEFAULT, EVENTUAL, Group, GroupId, Keyspace, ListenerAddress, Load,
-    Member, Misfit, Mode, Move, MoveRequest, PlacementError, Plan, Reason, Replica, Ring, SHARDS_MAX, SYSTEM,
-    ShardLoad, Spec, Split, Topology, Update, VOTERS_MAX, VoterChangeError, WaitingRepair, ZoneLoss,
-    check_name, check_zone,
-};
 pub use cluster::{Changes, Keyspaces, OpenKeyspace, Settings};
 pub use directory::{StoredGroup, stored_groups};
 pub use disk_probe::DiskFault;
 pub use error::{GroupFailure, KeyspaceError};
 pub use etcd_model::{ETCD, EtcdModel};
 pub use group::RunningGroup;
+pub use keyspace_catalog::memory_only::{
+    CONFIG_APPLIED_OPTION, DURABILITY_OPTION, SAVED_CONFIG_OPTION, is_memory_only, is_recorded_option,
+};
+pub use keyspace_catalog::{
+    Action, Catalog, CatalogError, DEFAULT, EVENTUAL, Group, GroupId, Keyspace, ListenerAddress, Load,
+    Member, Misfit, Mode, Move, MoveRequest, PlacementError, Plan, Reason, Replica, Ring, SHARDS_MAX, SYSTEM,
+    ShardLoad, Spec, Split, Topology, Update, VOTERS_MAX, VoterChangeError, WaitingRepair, ZoneLoss,
+    check_name, check_zone,
+};
 pub use locate::{LocatedKeyspace, ShardLocation};
 pub use mirror::{CatalogChange, RELAY, RelayModel};
 pub use model::{Model, QUOTA_OPTION, RESTORING_OPTION, Started, Supervisor, quota_bytes};

@@ -3,8 +3,8 @@
 
 use std::collections::BTreeMap;
 
-use catalog::{GroupId, Replica};
 use futures_util::StreamExt;
+use keyspace_catalog::{GroupId, Replica};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 

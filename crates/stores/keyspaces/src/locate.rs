@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use catalog::{Group, GroupId, Keyspace};
 use futures_util::future::BoxFuture;
+use keyspace_catalog::{Group, GroupId, Keyspace};
 use types::NodeId;
 
 use crate::cluster::{Keyspaces, Running};

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::MutexGuard;
 use std::time::{Duration, Instant};
 
-use catalog::{Catalog, Fault, GroupId, Memory, Replica, ReplicaFault, SYSTEM, ShardLoad, Signals};
+use keyspace_catalog::{Catalog, Fault, GroupId, Memory, Replica, ReplicaFault, SYSTEM, ShardLoad, Signals};
 use node::{Feature, Notice, Outage};
 use types::sync::lock;
 use types::{NodeId, Wire};
@@ -89,14 +89,13 @@ impl Keyspaces {
     /// It may wait for the state machines' locks.
     fn fitness(&self, faults: Vec<FaultReport>, stays_slow: bool) -> Fitness {
         // The registry's copy of `system` is in no replica, and takes from the same memory.
-        let memory =
-            budget::memory::usage().filter(|_| !env::is_planted("planner-ignores-memory")).map(|usage| {
-                Memory {
-                    capacity_bytes: usage
-                        .keyspace_bytes_max
-                        .saturating_sub(budget::memory::keyspace_bytes(SYSTEM)),
-                    headroom_bytes: usage.headroom_bytes,
-                }
+        let memory = budget::memory::usage()
+            .filter(|_| !sim_hooks::is_planted("planner-ignores-memory"))
+            .map(|usage| Memory {
+                capacity_bytes: usage
+                    .keyspace_bytes_max
+                    .saturating_sub(budget::memory::keyspace_bytes(SYSTEM)),
+                headroom_bytes: usage.headroom_bytes,
             });
         let without_engine =
             self.groups().into_iter().filter(|group| group.handle.pending_disk_bytes().is_none());
@@ -133,7 +132,7 @@ impl Keyspaces {
                 default.send_bulk_notice(
                     member,
                     PROBE_CHANNEL,
-                    if env::is_planted("link-probes-are-small") { &[] } else { &PROBE },
+                    if sim_hooks::is_planted("link-probes-are-small") { &[] } else { &PROBE },
                 );
             }
         }
@@ -154,7 +153,7 @@ impl Faults {
                 earlier.get(&key).copied().unwrap_or(Downtime::new(keyspaces.replace_dead_after()));
             downtime.observe(fault.is_some(), elapsed.min(ELAPSED_MAX));
             self.0.insert(key, downtime);
-            let is_overdue = downtime.is_overdue() && !env::is_planted("bad-replica-stays");
+            let is_overdue = downtime.is_overdue() && !sim_hooks::is_planted("bad-replica-stays");
             reports.extend(fault.map(|fault| FaultReport {
                 group,
                 replica,

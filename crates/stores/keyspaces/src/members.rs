@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use catalog::{Catalog, Group, Keyspace, VOTERS_MAX, VoterChangeError};
 use consensus::Standing;
 use futures_util::future::BoxFuture;
+use keyspace_catalog::{Catalog, Group, Keyspace, VOTERS_MAX, VoterChangeError};
 use node::{Feature, Version};
 use rpc::{Codec, Method, Registration};
 use types::NodeId;

@@ -15,9 +15,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-use catalog::{Catalog, Group, GroupId, Keyspace};
 use consensus::{Membership, Role};
 use futures_util::future::join_all;
+use keyspace_catalog::{Catalog, Group, GroupId, Keyspace};
 use rpc::{Codec, Method};
 use types::NodeId;
 
@@ -198,7 +198,7 @@ impl Keyspaces {
         members.extend(catalog.dead());
         members.retain(|member| catalog.maintenance_until(*member).is_none());
         members.extend(catalog.leaving());
-        members.retain(|_| !env::is_planted("cache-waits-for-the-dead"));
+        members.retain(|_| !sim_hooks::is_planted("cache-waits-for-the-dead"));
         members
     }
 
@@ -272,7 +272,7 @@ fn outlook(group: &Group, reports: &Reports, given_up: &BTreeSet<NodeId>) -> Out
 
 #[cfg(test)]
 mod tests {
-    use catalog::{Spec, Topology};
+    use keyspace_catalog::{Spec, Topology};
 
     use super::*;
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::{Arc, LazyLock};
 
-use catalog::{Catalog, Keyspace, Member, Spec};
+use keyspace_catalog::{Catalog, Keyspace, Member, Spec};
 use node::{Config, Keyring, OfflineMember, ProposeError, RepairError, StartError};
 
 use crate::cluster::{Keyspaces, unavailable};
@@ -20,7 +20,7 @@ pub const RELAY: &str = "mirror-relay";
 /// The model of [`RELAY`]: an etcd store that stays writable on a mirror.
 pub struct RelayModel;
 
-env::process_local! {
+sim_hooks::process_local! {
     static RELAY_MODEL: LazyLock<Arc<dyn Model>> = LazyLock::new(|| Arc::new(RelayModel));
 }
 
@@ -28,7 +28,7 @@ pub(crate) fn relay_model() -> &'static Arc<dyn Model> {
     &RELAY_MODEL
 }
 
-struct RelayReplica(kv_store::Handle);
+struct RelayReplica(etcd_store::Handle);
 
 /// Makes the next catalog from the current one and the members.
 pub type CatalogChange<'a> = &'a (dyn Fn(&Catalog, &[Member]) -> Result<Catalog, KeyspaceError> + Sync);
@@ -44,12 +44,12 @@ impl Model for RelayModel {
 
     fn start_group(&self, mut config: Config, _: &Keyspace, _: usize, _: u64) -> Result<Started, StartError> {
         config.archiving = node::Archiving::default();
-        let node = kv_store::Node::start(&config)?;
+        let node = etcd_store::Node::start(&config)?;
         Ok(Started { handle: Arc::new(RelayReplica(node.handle())), node: node.into() })
     }
 
     fn open_offline(&self, directory: &Path, keys: Option<&Keyring>) -> Result<OfflineMember, RepairError> {
-        OfflineMember::open(directory, kv_store::KvBinding::default(), keys)
+        OfflineMember::open(directory, etcd_store::KvBinding::default(), keys)
     }
 }
 
@@ -66,7 +66,7 @@ impl Keyspaces {
     }
 
     /// This member's replica of [`RELAY`], if that exists and is ready.
-    pub fn relay(&self) -> Option<kv_store::Handle> {
+    pub fn relay(&self) -> Option<etcd_store::Handle> {
         self.get(RELAY)?.groups.first()?.machine::<RelayReplica>().map(|replica| replica.0.clone())
     }
 

@@ -6,9 +6,9 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-use catalog::{GroupId, Keyspace, Spec};
 use consensus_dispatch::ProtocolName;
 use futures_util::future::BoxFuture;
+use keyspace_catalog::{GroupId, Keyspace, Spec};
 use node::{Config, Feature, Keyring, OfflineMember, RepairError, StartError, Version};
 use tokio::sync::oneshot;
 

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use catalog::{Catalog, Group, GroupId, Keyspace, Member, Observation};
 use consensus::Standing;
 use futures_util::future::join_all;
+use keyspace_catalog::{Catalog, Group, GroupId, Keyspace, Member, Observation};
 use node::MemberInfo;
 
 use crate::cluster::{Keyspaces, unavailable};

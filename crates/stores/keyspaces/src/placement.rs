@@ -2,8 +2,8 @@
 
 use std::time::{Duration, Instant};
 
-use catalog::{Catalog, CatalogError, Member, Mode, Topology};
 use futures_util::future::BoxFuture;
+use keyspace_catalog::{Catalog, CatalogError, Member, Mode, Topology};
 use node::{Feature, MemberInfo};
 use types::NodeId;
 

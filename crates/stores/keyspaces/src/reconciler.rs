@@ -6,9 +6,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-use catalog::{Catalog, Group, GroupChange, GroupId, Keyspace, Member, Observation, Reason, Replica, Step};
 use consensus::Change;
 use futures_util::future::join_all;
+use keyspace_catalog::{
+    Catalog, Group, GroupChange, GroupId, Keyspace, Member, Observation, Reason, Replica, Step,
+};
 use node::MemberContext;
 use types::{NodeId, Slot, Wire};
 
@@ -108,7 +110,7 @@ async fn pass(
         let (generation, mut observation) = keyspaces.observe(&is_wanted).await?;
         observation.signals.are_rings_filled =
             leads(GroupId(0)) && keyspaces.are_rings_filled(&observation).await;
-        if env::is_planted("replacement-never-votes") {
+        if sim_hooks::is_planted("replacement-never-votes") {
             take_learners_for_voters(&mut observation);
         }
         // The changes of one group are taken in order, and those of different groups side by side.

@@ -1,7 +1,7 @@
 //! Cluster records: small values in group 0 that belong to this cluster alone. No backup holds them, and no mirror copies them.
 
 use bytes::Bytes;
-use kv::{Caller, ClusterChange, ClusterRecord, Command, Response};
+use etcd_machine::{Caller, ClusterChange, ClusterRecord, Command, Response};
 
 use crate::cluster::{Keyspaces, unavailable};
 use crate::error::KeyspaceError;

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use catalog::{CatalogError, GroupId};
 use futures_util::future::{BoxFuture, join_all};
+use keyspace_catalog::{CatalogError, GroupId};
 use node::{Feature, KeySample};
 use rpc::{Codec, Method};
 use types::NodeId;

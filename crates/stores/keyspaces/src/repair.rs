@@ -9,7 +9,7 @@
 use std::sync::MutexGuard;
 use std::time::Duration;
 
-use catalog::{GroupId, Replica};
+use keyspace_catalog::{GroupId, Replica};
 use node::{OfflineMember, Storage, Survey};
 use tokio::sync::oneshot;
 use types::sync::lock;
@@ -48,7 +48,11 @@ impl Keyspaces {
     /// Whether a backup is being restored into the cluster, as far as this member has applied group 0.
     pub fn is_restoring(&self) -> bool {
         matches!(
-            self.0.default.reader().by(kv::Caller::Server).role(kv::AuthTable::RESTORE_ROLE),
+            self.0
+                .default
+                .reader()
+                .by(etcd_machine::Caller::Server)
+                .role(etcd_machine::AuthTable::RESTORE_ROLE),
             Ok(Some(_))
         )
     }
@@ -108,10 +112,14 @@ impl Repair {
 }
 
 /// The write that tells the services that `system` may have lost acknowledged writes: a new value of its key `restored`.
-pub fn restored_mark() -> kv::Proposal {
+pub fn restored_mark() -> etcd_machine::Proposal {
     let value = format!("{:032x}", rand::random::<u128>()).into();
-    kv::Command::Put(kv::PutRequest { key: "restored".into(), value, ..Default::default() })
-        .by(kv::Caller::Server)
+    etcd_machine::Command::Put(etcd_machine::PutRequest {
+        key: "restored".into(),
+        value,
+        ..Default::default()
+    })
+    .by(etcd_machine::Caller::Server)
 }
 
 fn no_replica() -> KeyspaceError {

@@ -5,8 +5,8 @@ use std::fmt;
 use std::sync::Arc;
 
 use api_types::member_status::MemberStatus;
-use catalog::Keyspace;
 use futures_util::future::BoxFuture;
+use keyspace_catalog::Keyspace;
 use node::Traffic;
 
 use crate::cluster::Keyspaces;

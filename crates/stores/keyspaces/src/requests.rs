@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use catalog::{Action, Catalog, GroupId, Member, MoveRequest, Topology};
 use futures_util::future::BoxFuture;
+use keyspace_catalog::{Action, Catalog, GroupId, Member, MoveRequest, Topology};
 use node::Feature;
 use types::{WallTime, Wire};
 
@@ -85,7 +85,7 @@ impl Keyspaces {
 }
 
 fn group_of(catalog: &Catalog, name: &str, shard: usize) -> Result<GroupId, KeyspaceError> {
-    if name == catalog::DEFAULT {
+    if name == keyspace_catalog::DEFAULT {
         return Err(KeyspaceError::Invalid(format!("keyspace {name:?} is on every member")));
     }
     let keyspace = catalog.keyspace(name).ok_or_else(|| KeyspaceError::NotFound(name.to_owned()))?;

@@ -1,6 +1,6 @@
 //! The steps by which a restore takes the place of a keyspace in a running cluster.
 
-use catalog::{SYSTEM, Update};
+use keyspace_catalog::{SYSTEM, Update};
 
 use crate::cluster::Keyspaces;
 use crate::error::KeyspaceError;

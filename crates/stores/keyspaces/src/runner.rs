@@ -29,7 +29,7 @@ pub struct Runner {
 
 impl Runner {
     /// Follows the catalog in `default`, which was started from `config`. Must be called inside a tokio runtime.
-    pub fn start(default: kv_store::Handle, config: node::Config, settings: Settings) -> Runner {
+    pub fn start(default: etcd_store::Handle, config: node::Config, settings: Settings) -> Runner {
         let (rpc, rpc_listener) = Rpc::start(node::Handle::clone(&default));
         let keyspaces = Keyspaces::new(default, config, settings, rpc);
         let (stop, stopped) = oneshot::channel();

@@ -3,8 +3,8 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use catalog::Catalog;
 use futures_util::stream::{self, Stream, StreamExt};
+use keyspace_catalog::Catalog;
 use types::NodeId;
 
 use crate::cluster::Keyspaces;

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use catalog::memory_only::{is_memory_only, is_recorded_option};
-use catalog::{SYSTEM, Spec};
+use keyspace_catalog::memory_only::{is_memory_only, is_recorded_option};
+use keyspace_catalog::{SYSTEM, Spec};
 
 use crate::model::{QUOTA_OPTION, RESTORING_OPTION};
 

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::MutexGuard;
 use std::time::{Duration, Instant};
 
-use catalog::{Catalog, GroupId, Member};
+use keyspace_catalog::{Catalog, GroupId, Member};
 use node::{Feature, Notice, Outage};
 use types::sync::lock;
 use types::{NodeId, Wire};

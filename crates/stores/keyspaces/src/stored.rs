@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use catalog::{Catalog, Rows};
-use kv::{Caller, CatalogRow, ClusterChange, Command, Response, StoredCatalog};
+use etcd_machine::{Caller, CatalogRow, ClusterChange, Command, Response, StoredCatalog};
+use keyspace_catalog::{Catalog, Rows};
 use node::{Feature, ProposeError, Version};
 use types::sync::lock;
 use types::{Wire, WireError};
@@ -133,7 +133,7 @@ impl Keyspaces {
 
 #[cfg(test)]
 mod tests {
-    use catalog::{Spec, Topology};
+    use keyspace_catalog::{Spec, Topology};
     use types::NodeId;
 
     use super::*;

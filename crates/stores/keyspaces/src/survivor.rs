@@ -2,8 +2,8 @@
 
 use std::path::Path;
 
-use catalog::Catalog;
-use kv::{Caller, Command, Proposal};
+use etcd_machine::{Caller, Command, Proposal};
+use keyspace_catalog::Catalog;
 use node::{Keyring, OfflineMember, RepairError};
 use types::{Batch, Wire};
 
@@ -26,7 +26,7 @@ impl Survivor {
     /// # Errors
     /// As [`OfflineMember::open`].
     pub fn open(data_dir: &Path, keys: Option<&Keyring>) -> Result<Survivor, RepairError> {
-        let (member, contents) = OfflineMember::inspect(data_dir, kv_store::KvBinding::default(), keys)?;
+        let (member, contents) = OfflineMember::inspect(data_dir, etcd_store::KvBinding::default(), keys)?;
         let applied = contents.state.catalog_with_rows().ok().map(Stored::new);
         let stored = applied.map(|applied| replay(applied, &contents.unapplied));
         let catalog = stored.as_ref().and_then(|stored| stored.decode().ok());

@@ -11,8 +11,8 @@
 
 use std::time::{Duration, Instant};
 
-use catalog::{DEFAULT, GroupId};
 use futures_util::future::join_all;
+use keyspace_catalog::{DEFAULT, GroupId};
 use node::{MemberInfo, Version, VersionAnswer};
 use types::NodeId;
 

@@ -2,7 +2,7 @@
 
 use budget::memory::{admit_buffer, admit_write};
 use budget::{Shortage, disk};
-use redis::{Request, Route, Spec, flag, padded_bytes, table};
+use redis_machine::{Request, Route, Spec, flag, padded_bytes, table};
 
 /// Admits a command to `keyspace`. Those that only remove data always pass.
 ///
@@ -34,7 +34,10 @@ fn takes_space(request: &Request) -> bool {
             found
         }
         Request::Memcached(batch) => batch.operations.iter().any(|it| {
-            matches!(it.action, redis::memcached::Action::Store(_) | redis::memcached::Action::Join(..))
+            matches!(
+                it.action,
+                redis_machine::memcached::Action::Store(_) | redis_machine::memcached::Action::Join(..)
+            )
         }),
         _ => false,
     }

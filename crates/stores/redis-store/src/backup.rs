@@ -8,8 +8,8 @@ use http_body_util::{BodyExt, StreamBody};
 use hyper::body::Frame;
 use keyspaces::export::Exporter;
 use keyspaces::{Keyspace, KeyspaceError, Keyspaces};
-use redis::reshard::Layout;
-use redis::{Import, Part, RdbFile, RdbKey, slot_of};
+use redis_machine::reshard::Layout;
+use redis_machine::{Import, Part, RdbFile, RdbKey, slot_of};
 use service_kit::{ApiError, Host, Importer};
 use serving::http::Body;
 use serving::routes::Pending;
@@ -144,7 +144,7 @@ impl<'a> RdbKeyspace<'a> {
             for (shard, import) in
                 imports.into_iter().enumerate().filter(|(_, import)| *import != Import::default())
             {
-                let mut request = redis::Request::Import { import, quota_bytes };
+                let mut request = redis_machine::Request::Import { import, quota_bytes };
                 let outcome = self.link(shard).run(&mut request, Mode::Log).await?;
                 if !outcome.replies.is_empty() {
                     return Err(ApiError::conflict(String::from_utf8_lossy(&outcome.replies)));

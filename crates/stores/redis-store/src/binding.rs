@@ -4,8 +4,8 @@ use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::time::{Duration, Instant};
 
 use node::{Binding, Source};
-use redis::memcached::{Action, Operation};
-use redis::{Event, Machine, Request, Spec, Timers, flag, table};
+use redis_machine::memcached::{Action, Operation};
+use redis_machine::{Event, Machine, Request, Spec, Timers, flag, table};
 use state_machine::{Content, Fatal, LeaderTimers, Output};
 use types::sync::lock;
 use types::{Epoch, Time};
@@ -143,7 +143,7 @@ fn is_quick(spec: &Spec, arguments: usize) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use redis::Batch;
+    use redis_machine::Batch;
 
     use super::*;
 

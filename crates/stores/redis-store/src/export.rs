@@ -9,8 +9,8 @@ use futures_util::stream::{self, StreamExt, TryStreamExt};
 use keyspaces::export::{Chunks, Export, Exporter, Request, Shards, Stopped};
 use keyspaces::{GroupId, Keyspace, Keyspaces, RunningGroup};
 use node::OfflineMember;
-use redis::RdbTrailer;
-use redis::reshard::{SlotRange, SlotSet};
+use redis_machine::RdbTrailer;
+use redis_machine::reshard::{SlotRange, SlotSet};
 use service_kit::Host;
 use types::Wire;
 
@@ -146,7 +146,7 @@ fn file(parts: Vec<Chunks>) -> Export {
     Export::of(chunks.boxed())
 }
 
-pub(crate) fn local_part(state: redis::Export, scope: &Bytes) -> io::Result<Export> {
+pub(crate) fn local_part(state: redis_machine::Export, scope: &Bytes) -> io::Result<Export> {
     let (slots, pieces) =
         Pieces::of_state(state, &ExportScope::from_bytes(scope.clone()).map_err(io::Error::other)?);
     Ok(part(&slots, Download::Local(pieces)))

@@ -5,7 +5,7 @@
 //!                                                    └──no──▶ a second mark, which begins a stream in every replica
 //! ```
 //!
-//! Not here: what the stream holds ([`redis::replication`]).
+//! Not here: what the stream holds ([`redis_machine::replication`]).
 
 use std::future::poll_fn;
 use std::ops::Range;
@@ -16,8 +16,8 @@ use bytes::Bytes;
 use futures_util::future::join_all;
 use keyspaces::{GroupId, Keyspaces};
 use node::Feature;
-use redis::replication::{Anchor, Backlog, Cursor, LAG_BYTES_MAX, Mark, Retention, Span};
-use redis::{Export, Request};
+use redis_machine::replication::{Anchor, Backlog, Cursor, LAG_BYTES_MAX, Mark, Retention, Span};
+use redis_machine::{Export, Request};
 use rpc::{Codec, Method};
 use service_kit::Host;
 use tokio::time::{sleep, timeout};
@@ -215,7 +215,7 @@ impl Feed {
             return Ok(None);
         };
         let Some(cursor) = self.backlog().cursor(stream, offset.max(offsets.start)) else { return Ok(None) };
-        if env::is_planted("follower-skips-backlog") {
+        if sim_hooks::is_planted("follower-skips-backlog") {
             return Ok(self
                 .backlog()
                 .cursor(stream, offsets.end)

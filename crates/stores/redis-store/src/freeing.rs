@@ -5,9 +5,9 @@ use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::SeqCst;
 
 use disk::OnDemandThread;
-use redis::Garbage;
+use redis_machine::Garbage;
 
-env::process_local! {
+sim_hooks::process_local! {
     static THREAD: LazyLock<OnDemandThread<Garbage>> = LazyLock::new(|| OnDemandThread::new("redis-free", |garbage, _| free(garbage)));
     static PENDING: AtomicUsize = AtomicUsize::new(0);
     static FREED: AtomicUsize = AtomicUsize::new(0);
@@ -28,7 +28,7 @@ pub fn freeing_counts() -> FreeingCounts {
 }
 
 pub(crate) fn free_in_background(garbage: Garbage) {
-    if !garbage.is_empty() && !env::is_planted("shard-frees-large-values") {
+    if !garbage.is_empty() && !sim_hooks::is_planted("shard-frees-large-values") {
         PENDING.fetch_add(garbage.len(), SeqCst);
         THREAD.post(garbage);
     }

@@ -10,7 +10,7 @@ use keyspaces::RunningGroup;
 use keyspaces::export::{self, Export};
 use keyspaces::history::{Capture, History, Replay};
 use node::{Keyring, ReplayedMachine, Replayer, Summarizer, Summarizers, Summary};
-use redis::{ClientId, EventKind, Machine, Reader, Request, Route, memcached, table};
+use redis_machine::{ClientId, EventKind, Machine, Reader, Request, Route, memcached, table};
 use state_machine::{Content, Outcome, Output, StateMachine};
 use types::sync::lock;
 use types::{Batch, Epoch, Slot, Wire};
@@ -22,7 +22,7 @@ use crate::shard::Shard;
 /// How many flushes a member remembers the users of.
 const USERS_KEPT: usize = 256;
 
-env::process_local! {
+sim_hooks::process_local! {
     /// The log names a command's connection, but not its user.
     static FLUSHED_BY: Mutex<VecDeque<(String, String)>> = Mutex::new(VecDeque::new());
 }
@@ -186,7 +186,7 @@ fn command_on(entry: &Content, key: &[u8], client: Option<ClientId>) -> String {
 }
 
 /// The name of the first command that `matches` accepts.
-fn name_where(batch: &redis::Batch, matches: impl Fn(&[&[u8]]) -> bool) -> Option<String> {
+fn name_where(batch: &redis_machine::Batch, matches: impl Fn(&[&[u8]]) -> bool) -> Option<String> {
     let (mut cursor, mut args) = (batch.commands.cursor(), Vec::new());
     while cursor.read(&mut args) {
         if matches(&args) {

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use keyspaces::{GroupId, Keyspace, Keyspaces};
-use redis::reshard::Layout;
+use redis_machine::reshard::Layout;
 use types::{NodeId, Wire};
 
 use crate::model::MODEL;

@@ -195,7 +195,7 @@ impl Model for RedisModel {
         let evicts = move || {
             replica.reader().is_cache()
                 && !replica.is_read_only()
-                && !env::is_planted("cache-refuses-at-its-share")
+                && !sim_hooks::is_planted("cache-refuses-at-its-share")
         };
         let account = budget::memory::Account::open_evicting(
             &keyspace.name,

@@ -2,7 +2,7 @@
 
 use budget::memory::Buffer;
 use bytes::Bytes;
-use redis::reshard::SlotSet;
+use redis_machine::reshard::SlotSet;
 
 use crate::shard::{RunError, Shard};
 
@@ -41,7 +41,7 @@ impl Pieces {
     }
 
     /// The keys of a state, and the slots that they cover.
-    pub(crate) fn of_state(export: redis::Export, scope: &ExportScope) -> (SlotSet, Pieces) {
+    pub(crate) fn of_state(export: redis_machine::Export, scope: &ExportScope) -> (SlotSet, Pieces) {
         let slots = export.owned().unwrap_or(&scope.assumed).intersection(&scope.wanted);
         let rest = if scope.has_preamble { export.preamble().into() } else { Bytes::new() };
         let further: Chunks = Box::new(export.into_keys(&slots));

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use budget::LongReads;
 use budget::memory::{Buffer, buffer_bytes_max, refuse_buffer};
-use redis::{Batch, Error, Interpreter, Outcome, ReadLimit, TooLong};
+use redis_machine::{Batch, Error, Interpreter, Outcome, ReadLimit, TooLong};
 
 use crate::shard::{Shard, unix_ms};
 
@@ -53,7 +53,7 @@ impl Reads {
         let seed = self.seed.fetch_add(1, Ordering::Relaxed);
         let reply_bytes = QUICK_REPLY_BYTES.min(buffer_bytes_max());
         let quick = ReadLimit { reply_bytes, scanned_bytes: Some(QUICK_SCANNED_BYTES), refuse };
-        let read = |state: &redis::StateGuard<'_>| match state.read_within(
+        let read = |state: &redis_machine::StateGuard<'_>| match state.read_within(
             batch,
             shard.read_time_ms(),
             seed,

@@ -1,7 +1,7 @@
 //! What the cluster's roles mean for a Redis keyspace.
 
-use kv::{KeyRange, PermissionKind, Verb};
-use redis::{Access, Acl, CommandRights, Rights};
+use etcd_machine::{KeyRange, PermissionKind, Verb};
+use redis_machine::{Access, Acl, CommandRights, Rights};
 use service_kit::KeyspaceRights;
 
 /// The rights of a user whose roles have these permissions.
@@ -27,7 +27,7 @@ pub fn rights_from(granted: &KeyspaceRights) -> Rights {
             [(Access::Read, PermissionKind::Write), (Access::Write, PermissionKind::Read)]
         {
             if permission.kind != excluded {
-                rights.grant(access, redis::KeyRange { start: start.clone(), end: end.clone() });
+                rights.grant(access, redis_machine::KeyRange { start: start.clone(), end: end.clone() });
             }
         }
     }
@@ -41,16 +41,17 @@ pub fn allows_key(granted: &KeyspaceRights, verb: Verb, key: &[u8]) -> bool {
 
 /// Whether a role can deny `rule`: a category, or `command:NAME`.
 pub fn is_deniable(rule: &str) -> bool {
-    let is_command = |name| redis::table().specs().iter().any(|spec| spec.name == name);
-    kv::COMMAND_CATEGORIES.contains(&rule) || rule.strip_prefix(kv::COMMAND_PREFIX).is_some_and(is_command)
+    let is_command = |name| redis_machine::table().specs().iter().any(|spec| spec.name == name);
+    etcd_machine::COMMAND_CATEGORIES.contains(&rule)
+        || rule.strip_prefix(etcd_machine::COMMAND_PREFIX).is_some_and(is_command)
 }
 
 /// The refusal that such a user gets for a command by its name and its keys, if any.
 ///
 /// # Errors
 /// There is no such command, or it has the wrong number of arguments.
-pub fn refusal_of(granted: &KeyspaceRights, args: &[&[u8]]) -> Result<Option<String>, redis::Error> {
-    Ok(redis::table()
+pub fn refusal_of(granted: &KeyspaceRights, args: &[&[u8]]) -> Result<Option<String>, redis_machine::Error> {
+    Ok(redis_machine::table()
         .resolve(args)?
         .authorise_client(&rights_from(granted), args)
         .err()
@@ -63,7 +64,8 @@ mod tests {
 
     #[test]
     fn the_categories_that_a_role_can_deny_are_those_of_the_commands() {
-        let known: BTreeSet<_> = redis::table().specs().iter().flat_map(redis::Spec::categories).collect();
-        assert_eq!(known, kv::COMMAND_CATEGORIES.into());
+        let known: BTreeSet<_> =
+            redis_machine::table().specs().iter().flat_map(redis_machine::Spec::categories).collect();
+        assert_eq!(known, etcd_machine::COMMAND_CATEGORIES.into());
     }
 }

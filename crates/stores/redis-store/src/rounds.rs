@@ -27,7 +27,7 @@ use std::time::{Duration, Instant};
 use futures_util::future::join_all;
 use keyspaces::GroupId;
 use node::{GatePass, Merged, WriteGate};
-use redis::{Outcome, Request};
+use redis_machine::{Outcome, Request};
 use tokio::sync::{Notify, SetOnce};
 use types::Time;
 use types::sync::lock;
@@ -184,7 +184,7 @@ impl Rounds {
     }
 
     async fn run_round(self: Arc<Self>) {
-        if env::is_simulated() {
+        if sim_hooks::is_simulated() {
             // Simulated threads take no time, so requests would hardly ever be ready together.
             tokio::time::sleep(TICK).await;
         }
@@ -255,7 +255,8 @@ impl Round {
         let candidates = self.proposals.iter_mut().rev().filter(|proposal| proposal.group == group);
         for proposal in candidates.take(CANDIDATES_MAX) {
             if let Some(steps) = proposal.merged.append(plain) {
-                let steps = if env::is_planted("reply-to-wrong-connection") { 0..steps.len() } else { steps };
+                let steps =
+                    if sim_hooks::is_planted("reply-to-wrong-connection") { 0..steps.len() } else { steps };
                 return Some(proposal.shared.seat(steps));
             }
         }

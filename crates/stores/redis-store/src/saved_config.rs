@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use keyspaces::{CONFIG_APPLIED_OPTION, Catalog, CatalogError, Keyspace, Keyspaces, SAVED_CONFIG_OPTION};
-use redis::{Batch, Request, Settings};
+use redis_machine::{Batch, Request, Settings};
 use service_kit::Host;
 
 use crate::layout::layout_of;

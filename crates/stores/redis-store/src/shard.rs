@@ -15,8 +15,10 @@ use std::time::{Duration, Instant};
 
 use budget::memory::Account;
 use node::{Feature, MachineHandle, ProposeError};
-use redis::{ClientId, Commands, Machine, Outcome, Reader, Request, Settings, StateGuard, Statistics};
-use spans::Span;
+use redis_machine::{
+    ClientId, Commands, Machine, Outcome, Reader, Request, Settings, StateGuard, Statistics,
+};
+use trace_spans::Span;
 use types::sync::lock;
 
 use self::publish::Publisher;
@@ -213,7 +215,8 @@ impl Shard {
             _ => mode,
         };
         if mode != Mode::Log {
-            let skips_barrier = env::is_planted("script-reads-old-state") && long_script::has_script(request);
+            let skips_barrier =
+                sim_hooks::is_planted("script-reads-old-state") && long_script::has_script(request);
             if mode == Mode::Read && !self.node().is_read_local() && !skips_barrier {
                 self.barrier().await?;
             }

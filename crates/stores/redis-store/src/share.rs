@@ -11,8 +11,8 @@ use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
 use keyspaces::{Feature, GroupId, Keyspace, Keyspaces, ShardLoad};
-use redis::Request;
-use redis::reshard::{Layout, MemoryShare, Step, Transfer};
+use redis_machine::Request;
+use redis_machine::reshard::{Layout, MemoryShare, Step, Transfer};
 use tokio::time::timeout;
 
 use self::transfers::{Sizes, Transfers};

@@ -15,7 +15,7 @@ pub(crate) async fn run(keyspaces: Keyspaces) {
     loop {
         tokio::time::sleep(keyspaces.scaled(INTERVAL)).await;
         let mut shards = await_local_shards(&keyspaces).await;
-        shards.retain(|shard| shard.should_evict() && !env::is_planted("idle-cache-keeps-its-size"));
+        shards.retain(|shard| shard.should_evict() && !sim_hooks::is_planted("idle-cache-keeps-its-size"));
         join_all(shards.iter().map(|shard| shard.propose_limit(2 * INTERVAL))).await;
     }
 }

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
+use etcd_machine::{BUILT_IN_ROLES, Caller, Need, Scope, Verb};
 use http::request::Parts;
 use http::{Request, StatusCode, header};
-use kv::{BUILT_IN_ROLES, Caller, Need, Scope, Verb};
 use serving::Peer;
 use serving::http::{ApiError, Body};
 use serving::routes::{Access, Login, Observer, Pending, Recheck};

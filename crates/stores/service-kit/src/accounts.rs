@@ -6,9 +6,9 @@ mod rights;
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use etcd_machine::{Caller, ReadError};
+use etcd_store::{Handle, StateEngine};
 use futures_util::future::BoxFuture;
-use kv::{Caller, ReadError};
-use kv_store::{Handle, StateEngine};
 use serving::Peer;
 use serving::access_log::{AccessLog, Client};
 use serving::login::{Bearer, PasswordError, Passwords, PortAuth, TokenInUse, Tokens, lasting};
@@ -25,7 +25,7 @@ pub struct Accounts(Arc<Parts>, PortAuth);
 struct Parts {
     default: Handle,
     freshness: Arc<Freshness>,
-    reader: kv::Reader<StateEngine>,
+    reader: etcd_machine::Reader<StateEngine>,
     tokens: Tokens,
     passwords: Passwords,
     access_log: Arc<AccessLog>,
@@ -197,7 +197,7 @@ impl Accounts {
     }
 
     /// A user that is missing or disabled has no password and no token.
-    fn enabled_user(&self, name: &str) -> Result<kv::User, ReadError> {
+    fn enabled_user(&self, name: &str) -> Result<etcd_machine::User, ReadError> {
         Ok(self.0.reader.user(name)?.filter(|user| !user.is_disabled()).unwrap_or_default())
     }
 

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+use etcd_machine::{BranchCommand, BranchId, BranchState, Caller, Command, KvError, Prepare, Response};
 use futures_util::future::BoxFuture;
-use kv::{BranchCommand, BranchId, BranchState, Caller, Command, KvError, Prepare, Response};
 
 use crate::error::{ApiError, StoreError};
 use crate::host::{DEFAULT, Host};

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+use etcd_machine::Command;
 use futures_util::future::BoxFuture;
-use kv::Command;
 
 use crate::host::Host;
 use crate::store::Store;

@@ -1,7 +1,7 @@
 //! The errors of a store, and how the HTTP APIs report them.
 
+use etcd_machine::{AuthError, KvError};
 use http::StatusCode;
-use kv::{AuthError, KvError};
 pub use serving::http::ApiError;
 
 /// Why a store did not do what it was asked.
@@ -53,10 +53,10 @@ impl From<node::ReadError> for StoreError {
     }
 }
 
-impl From<kv::ReadError> for StoreError {
-    fn from(error: kv::ReadError) -> StoreError {
+impl From<etcd_machine::ReadError> for StoreError {
+    fn from(error: etcd_machine::ReadError) -> StoreError {
         match error {
-            kv::ReadError::Kv(refusal) => StoreError::Refused(refusal),
+            etcd_machine::ReadError::Kv(refusal) => StoreError::Refused(refusal),
             other => StoreError::Unavailable(other.to_string()),
         }
     }

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use etcd_store::{Handle, MemberInfo};
 use http::StatusCode;
-use kv_store::{Handle, MemberInfo};
 use rpc::Rpc;
 use serving::Shutdown;
 use serving::login::{Passwords, Tokens};

@@ -26,7 +26,7 @@ pub mod outbox;
 mod peers;
 mod shares;
 mod store;
-#[cfg(feature = "testing")]
+#[cfg(development)]
 pub mod testing;
 mod users;
 mod watch;
@@ -35,11 +35,11 @@ pub use accounts::{AccountError, Accounts, Granted, KeyspaceRights, USERS_LEASE,
 pub use branches::Branches;
 pub use compactor::compact_system;
 pub use error::{ApiError, StoreError};
+pub use etcd_machine::{BACKUP_ROLE, MIRROR_ROLE, MONITORING_ROLE};
+pub use etcd_store::{LeaseTimes, MemberInfo};
 pub use go_duration::go_duration;
 pub use host::{DEFAULT, Directory, Host, HostSettings, SYSTEM};
 pub use import::Importer;
-pub use kv::{BACKUP_ROLE, MIRROR_ROLE, MONITORING_ROLE};
-pub use kv_store::{LeaseTimes, MemberInfo};
 pub use node::Feature;
 pub use node::cluster_time;
 pub use outbound::{AllowList, AllowListError, Outbound, OutboundError};

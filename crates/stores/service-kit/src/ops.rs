@@ -1,7 +1,7 @@
 //! Short forms of the comparisons and operations of a transaction.
 
 use bytes::Bytes;
-use kv::{
+use etcd_machine::{
     Compare, CompareResult, CompareTarget, DeleteRangeRequest, LeaseId, PutRequest, RangeRequest, RequestOp,
     Revision,
 };

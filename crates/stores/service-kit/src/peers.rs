@@ -51,7 +51,7 @@ impl Host {
     }
 
     /// Answers the other members' [`announce_users`](Host::announce_users), once `default` has caught up.
-    pub fn serve_user_announcements(&self, default: kv_store::Handle) {
+    pub fn serve_user_announcements(&self, default: etcd_store::Handle) {
         self.serve_peers(&LEARN_USERS, move |()| {
             let default = default.clone();
             async move { default.read_barrier(USERS_LEASE).await.ok() }

@@ -9,7 +9,7 @@ use std::convert::Infallible;
 use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
-use kv::{EventKind, KeyValue, PutRequest, RangeRequest, RequestOp};
+use etcd_machine::{EventKind, KeyValue, PutRequest, RangeRequest, RequestOp};
 use serving::health::{Condition, Report};
 use serving::prometheus::{Collector, Text};
 use types::sync::lock;
@@ -97,7 +97,7 @@ impl Shares {
         let owner = SHARES[index].owner_of(value);
         match self.usage().refusal(index, owner, store.limits().quota_bytes) {
             Some(cause) => Err(StoreError::ShareFull(cause)),
-            None if store.is_full() => Err(kv::KvError::NoSpace.into()),
+            None if store.is_full() => Err(etcd_machine::KvError::NoSpace.into()),
             None => Ok(()),
         }
     }
@@ -135,7 +135,7 @@ impl Shares {
                 match &event.prev_kv {
                     Some(previous) => usage.add(previous, -1),
                     None if is_put && event.kv.version == 1 => {}
-                    None => return Err(kv::KvError::Compacted.into()),
+                    None => return Err(etcd_machine::KvError::Compacted.into()),
                 }
                 usage.add(&event.kv, is_put.into());
             }
@@ -148,7 +148,7 @@ impl Shares {
 }
 
 impl Usage {
-    fn count(system: &Store, revision: kv::Revision) -> Result<Usage, StoreError> {
+    fn count(system: &Store, revision: etcd_machine::Revision) -> Result<Usage, StoreError> {
         let mut usage = Usage::default();
         let mut rest = RangeRequest { revision, ..ops::prefix_range("") };
         loop {

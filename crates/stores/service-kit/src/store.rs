@@ -4,12 +4,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::future::BoxFuture;
-use kv::{
+use etcd_machine::{
     Caller, Command, KeyValue, KvError, LeaseId, Need, RangeRequest, RangeResponse, RequestOp, Response,
     Revision, TxnRequest, TxnResponse,
 };
-use kv_store::{Handle, Holder, LeaseTimes, Renewal, StateEngine};
+use etcd_store::{Handle, Holder, LeaseTimes, Renewal, StateEngine};
+use futures_util::future::BoxFuture;
 use node::Feature;
 
 use crate::error::StoreError;
@@ -92,14 +92,16 @@ impl Store {
     ) -> BoxFuture<'a, Result<(Revision, RangeResponse), StoreError>> {
         Box::pin(async move {
             self.barrier().await?;
-            self.handle.wait_for_branches(|| kv::needs_of_range(request), self.limits.timeout).await?;
+            self.handle
+                .wait_for_branches(|| etcd_machine::needs_of_range(request), self.limits.timeout)
+                .await?;
             self.range_local(request)
         })
     }
 
     /// Reads what this member has applied, which may be stale.
     pub fn range_local(&self, request: &RangeRequest) -> Result<(Revision, RangeResponse), StoreError> {
-        kv::validate_range(request)?;
+        etcd_machine::validate_range(request)?;
         Ok(self.reader().range(request)?)
     }
 
@@ -149,17 +151,17 @@ impl Store {
     /// Replicates any command. Returns the revision after it and its response.
     pub fn propose(&self, command: Command) -> BoxFuture<'_, Result<(Revision, Response), StoreError>> {
         Box::pin(async move {
-            kv::validate(&command, TXN_OPS_MAX)?;
+            etcd_machine::validate(&command, TXN_OPS_MAX)?;
             self.caught_up().await?;
             match (&self.shares, &command) {
                 (Some(shares), Command::Put(put)) => shares.admit_put(self, put)?,
                 (Some(shares), Command::Txn(txn)) => {
                     shares.admit_all(self, &txn.success).and(shares.admit_all(self, &txn.failure))?
                 }
-                (None, _) if self.is_full() && kv::takes_space(&command) => {
+                (None, _) if self.is_full() && etcd_machine::takes_space(&command) => {
                     return Err(KvError::NoSpace.into());
                 }
-                (None, _) if kv::takes_space(&command) => budget::disk::admit_essential()?,
+                (None, _) if etcd_machine::takes_space(&command) => budget::disk::admit_essential()?,
                 _ => {}
             }
             if let Some(prefix) = self.handle.full_prefix(&command)? {
@@ -314,7 +316,7 @@ impl Store {
         &self.handle
     }
 
-    pub(crate) fn reader(&self) -> kv::Reader<StateEngine> {
+    pub(crate) fn reader(&self) -> etcd_machine::Reader<StateEngine> {
         self.handle.reader().by(self.caller.clone())
     }
 }

@@ -6,10 +6,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use etcd_machine::{AuthChange, Command, Permission, PermissionKind, ROOT, Secret};
+use etcd_store::{Cluster, Config, Handle, Node, Storage};
 use http::{Method, Request, StatusCode};
 use http_body_util::BodyExt;
-use kv::{AuthChange, Command, Permission, PermissionKind, ROOT, Secret};
-use kv_store::{Cluster, Config, Handle, Node, Storage};
 use serde_json::Value;
 use serving::http::{Settings, full_body};
 use serving::login::{Passwords, Tokens};
@@ -56,13 +56,15 @@ impl TestCluster {
             assert!(node.handle().wait_ready().await, "the node serves");
         }
         // As creating `system` does in a real cluster.
-        let catalog = kv::StoredCatalog { generation: 1, bytes: Bytes::new() };
-        let raise =
-            Command::Cluster(kv::ClusterChange::SetCatalog { version: kv_store::Version::BASE.0, catalog });
+        let catalog = etcd_machine::StoredCatalog { generation: 1, bytes: Bytes::new() };
+        let raise = Command::Cluster(etcd_machine::ClusterChange::SetCatalog {
+            version: etcd_store::Version::BASE.0,
+            catalog,
+        });
         nodes[DEFAULT].handle().propose(raise, TIMEOUT).await.expect("the cluster version is raised");
         for node in nodes.values() {
             node.handle()
-                .raise_version(kv_store::Version::SUPPORTED, TIMEOUT)
+                .raise_version(etcd_store::Version::SUPPORTED, TIMEOUT)
                 .await
                 .expect("the version is raised");
         }
@@ -85,7 +87,7 @@ impl TestCluster {
             changes.push(AuthChange::RoleAdd { name: name.clone() });
             changes.push(AuthChange::UserGrantRole { user: name.clone(), role: name });
         }
-        let kv::RangeRequest { key, range_end, .. } = crate::ops::prefix_range(prefix.to_owned());
+        let etcd_machine::RangeRequest { key, range_end, .. } = crate::ops::prefix_range(prefix.to_owned());
         let permission = Permission { kind: PermissionKind::ReadWrite, key, range_end };
         changes.push(AuthChange::RoleGrantPermission { role: user.to_owned(), permission });
         changes.push(AuthChange::Enable { token_secret: Secret(Bytes::from_static(&[7; 32])) });

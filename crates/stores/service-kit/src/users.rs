@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use etcd_machine::{AuthError, Caller, KvError, Need, Policy, Scope, Verb};
 use futures_util::future::BoxFuture;
 use http::{HeaderMap, StatusCode};
-use kv::{AuthError, Caller, KvError, Need, Policy, Scope, Verb};
 use serving::Peer;
 use serving::access_log::{AccessLog, Client};
 use serving::login::{Bearer, PasswordError, Passwords, Tokens};
@@ -381,8 +381,8 @@ mod tests {
 
     #[test]
     fn rights_that_cannot_be_read_are_no_denial() {
-        let checked = |error: kv::ReadError| unless_denied::<()>(Err(error.into()));
+        let checked = |error: etcd_machine::ReadError| unless_denied::<()>(Err(error.into()));
         assert_eq!(checked(KvError::Auth(AuthError::UserEmpty).into()), Ok(None));
-        assert!(matches!(checked(kv::ReadError::Incomplete), Err(StoreError::Unavailable(_))));
+        assert!(matches!(checked(etcd_machine::ReadError::Incomplete), Err(StoreError::Unavailable(_))));
     }
 }

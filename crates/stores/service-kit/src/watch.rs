@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
+use etcd_machine::{EventsError, KeyRange, KvError, RangeRequest, ReadLimit, Revision, RevisionEvents};
+use etcd_store::{Handle, Next, Subscription};
 use futures_util::future::BoxFuture;
-use kv::{EventsError, KeyRange, KvError, RangeRequest, ReadLimit, Revision, RevisionEvents};
-use kv_store::{Handle, Next, Subscription};
 
 use crate::error::StoreError;
 

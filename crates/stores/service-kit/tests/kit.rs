@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use etcd_machine::{Command, KvError, Need};
 use http::{HeaderMap, Request, StatusCode};
-use kv::{Command, KvError, Need};
 use service_kit::testing::TestCluster;
 use service_kit::{AllowList, Outbound, OutboundError, StoreError, json, ops};
 use serving::routes::{Access, Route, handler};

@@ -1,7 +1,7 @@
 //! The state machine of a Redis keyspace, in this process. It shows what a member would refuse, and what the data would take there.
 
 use bytes::Bytes;
-use redis::{Batch, Machine, Request, memcached};
+use redis_machine::{Batch, Machine, Request, memcached};
 use state_machine::{Applier, Content, Header, StateMachine, Version};
 use types::{Command, Epoch, SessionId, WallTime, Wire};
 

@@ -98,14 +98,14 @@ async fn write(
         if adopts_system && entry.name == SYSTEM {
             hide_system(&client).await?;
         }
-        if entry.model == znode_store::MODEL {
+        if entry.model == zookeeper_store::MODEL {
             add_options(&client, entry).await.map_err(|failure| of_keyspace(entry, &failure))?;
         }
     }
     // ZooKeeper's sessions start to expire when their image is loaded.
     let (adopted, mut ordered): (Vec<_>, Vec<_>) =
         backup.iter().partition(|(entry, _)| adopts_system && entry.name == SYSTEM);
-    ordered.sort_by_key(|(entry, _)| entry.model == znode_store::MODEL);
+    ordered.sort_by_key(|(entry, _)| entry.model == zookeeper_store::MODEL);
     for (entry, file) in &ordered {
         let done = format!("done {}", entry.name);
         // A restart between two attempts empties a memory-only keyspace.

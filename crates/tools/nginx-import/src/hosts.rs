@@ -61,7 +61,7 @@ pub(crate) fn assign<'a>(http: &Http<'a>, listeners: &mut Listeners) -> Vec<Assi
         let beside = others.filter(|(_, sockets, _)| sockets.contains_key(&socket));
         beside
             .flat_map(|(.., names)| names.lost.clone())
-            .filter(|_| !env::is_planted("refused-name-is-inherited"))
+            .filter(|_| !sim_hooks::is_planted("refused-name-is-inherited"))
             .collect()
     };
     let (mut taken, mut assignments) = (BTreeSet::new(), Vec::new());

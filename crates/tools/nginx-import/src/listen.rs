@@ -260,7 +260,7 @@ fn parse(listen: &Directive) -> Result<(Vec<Socket>, String), String> {
     let port = port.parse().ok().filter(|port| *port > 0).ok_or("the gateway listens only on TCP ports")?;
     let is_everywhere = ["*", EVERYWHERE, "[::]"].contains(&address);
     let families: &[bool] = match address {
-        _ if is_everywhere && env::is_planted("ipv4-site-takes-ipv6") => &[false, true],
+        _ if is_everywhere && sim_hooks::is_planted("ipv4-site-takes-ipv6") => &[false, true],
         "[::]" if listen.args.iter().any(|arg| arg == DUAL_STACK) => &[false, true],
         _ if address.starts_with('[') => &[true],
         _ if is_everywhere || address.parse::<Ipv4Addr>().is_ok() => &[false],

@@ -1,6 +1,6 @@
 //! Reads numbers with a decimal point or comma, thousands separators, and a unit.
 
-use anomaly::VALUE_MAX;
+use anomaly_core::VALUE_MAX;
 use clap::ValueEnum;
 
 /// What stands before the fraction.

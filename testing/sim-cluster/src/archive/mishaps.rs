@@ -11,11 +11,11 @@ use anyhow::{Context, ensure};
 use cluster::tools::Althing;
 use cluster::wait::eventually;
 use cluster::{Cluster, items};
+use event_schema::Kind;
 use operator::Machines;
 use rustix::process::Signal;
 use sim_env::DiskFaults;
 use sim_kernel::random::millis_between;
-use trace::Kind;
 
 use super::{DIRECTORY, with_key};
 use crate::site::{Site, place};

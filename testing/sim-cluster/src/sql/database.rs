@@ -9,9 +9,9 @@ use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use coordinator::simulated::Xid;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
+use transaction_service::simulated::Xid;
 use types::sync::lock;
 
 /// One in so many requests begins an outage, and one in as many is slow.

@@ -2,13 +2,13 @@
 
 use std::sync::Arc;
 
-use coordinator::simulated::{
-    Action, Answer, Branch, BranchError, BranchStart, Ending, ErrorKind, InDoubt, Outcome, Output,
-    Participant, Prepared, Protocol, Xid,
-};
 use serde::de::DeserializeOwned;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
+use transaction_service::simulated::{
+    Action, Answer, Branch, BranchError, BranchStart, Ending, ErrorKind, InDoubt, Outcome, Output,
+    Participant, Prepared, Protocol, Xid,
+};
 
 use super::database::Request;
 

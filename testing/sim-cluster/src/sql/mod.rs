@@ -12,8 +12,8 @@ use std::time::Duration;
 use anyhow::{Context, bail, ensure};
 use cluster::wait::eventually;
 use cluster::{Cluster, items};
-use coordinator::simulated::Xid;
 use serde_json::{Value, json};
+use transaction_service::simulated::Xid;
 use workloads::{Target, Workload, net};
 
 use self::database::Database;
@@ -39,7 +39,7 @@ pub struct History {
 impl Application {
     /// Starts the databases, and registers them.
     pub fn new(name: &'static str, cluster: &Cluster) -> anyhow::Result<Application> {
-        coordinator::simulated::set_driver(driver::participant);
+        transaction_service::simulated::set_driver(driver::participant);
         let (admin, databases) = (cluster.althing(0), [Database::start()?, Database::start()?]);
         admin.insist("keyspace create system", "already exists")?;
         for (index, database) in databases.iter().enumerate() {

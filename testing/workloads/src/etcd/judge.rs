@@ -230,8 +230,8 @@ mod tests {
     };
     use checker::watch::{Event, Heard, Keys, Message, WatchRequest, WatchStream};
     use checker::{Call, Change, ClientId, Item, Point};
+    use event_schema::OpId;
     use std::time::Duration;
-    use trace::OpId;
     use types::{NodeId, Time};
 
     /// A put at revision 2, and a final read at revision 2 that shows `value`.

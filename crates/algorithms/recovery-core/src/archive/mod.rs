@@ -42,7 +42,7 @@ pub use index::{Index, Label};
 pub use names::{FileName, Listing, Piece, WriterId};
 pub use opening::{Decision, Opening, Situation};
 pub use planted::Bugs;
-#[cfg(feature = "planted")]
+#[cfg(development)]
 pub use planted::Planted;
 pub use reader::{Damaged, Files, Moment, Nearest, Reader, Refusal, Route, When};
 pub use recorder::{Cut, Layout, Owner};

@@ -1,7 +1,7 @@
 //! Bugs that a test can plant, to prove that the simulator's checks notice them. No shipped build has them.
 
 /// A deliberate bug in the archive's core.
-#[cfg(feature = "planted")]
+#[cfg(development)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Planted {
     /// A restore takes whichever timeline was written last.
@@ -28,20 +28,20 @@ pub enum Planted {
     NeverMerges,
 }
 
-/// The bug that is planted. Without the feature `planted` there is none, and this takes no space.
+/// The bug that is planted. In a release build there is none, and this takes no space.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Bugs {
     /// Which one.
-    #[cfg(feature = "planted")]
+    #[cfg(development)]
     pub planted: Option<Planted>,
 }
 
 /// Whether `bugs` has this bug: the constant `false` unless the feature is on.
 macro_rules! planted {
     ($bugs:expr, $bug:ident) => {{
-        #[cfg(feature = "planted")]
+        #[cfg(development)]
         let planted = $bugs.planted == Some(crate::archive::Planted::$bug);
-        #[cfg(not(feature = "planted"))]
+        #[cfg(not(development))]
         let planted = {
             let _ = &$bugs;
             false

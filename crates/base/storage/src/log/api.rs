@@ -6,7 +6,7 @@ use bytes::Bytes;
 use types::{Buggify, NodeId, Slot, SlotState};
 
 use super::continuation::JournalSource;
-#[cfg(feature = "planted")]
+#[cfg(development)]
 use super::planted::Planted;
 use crate::DiskError;
 
@@ -52,7 +52,7 @@ pub struct LogOptions {
     /// What is done more often than usual, for the simulator.
     pub buggify: Buggify,
     /// The bug to plant, for the simulator's bug bank.
-    #[cfg(feature = "planted")]
+    #[cfg(development)]
     pub planted: Option<Planted>,
 }
 
@@ -70,7 +70,7 @@ impl LogOptions {
             starts_small: false,
             journal: None,
             buggify: Buggify::default(),
-            #[cfg(feature = "planted")]
+            #[cfg(development)]
             planted: None,
         }
     }

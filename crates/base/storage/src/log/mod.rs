@@ -28,7 +28,7 @@ mod api;
 mod batch;
 mod continuation;
 mod description;
-#[cfg(feature = "fuzzing")]
+#[cfg(development)]
 pub mod fuzzing;
 mod planted;
 mod read;
@@ -49,7 +49,7 @@ use types::Slot;
 
 pub use api::{Identity, LogOp, LogOptions, OpenLogError, ReadLogError, Recovery, WriteLogError};
 pub use continuation::{JournalEntry, JournalMark, JournalSource, JournalStream};
-#[cfg(feature = "planted")]
+#[cfg(development)]
 pub use planted::Planted;
 pub use scrub::{ScrubCursor, ScrubDamage, Scrubbed};
 pub(crate) use segment::remove_all;
@@ -83,7 +83,7 @@ pub struct Log<D: Disk> {
     /// Set while the disk is being written, and for ever if that fails, so that the log refuses everything afterwards.
     failed: bool,
     /// What a planted bug writes instead of the meta record.
-    #[cfg(feature = "planted")]
+    #[cfg(development)]
     previous_meta: types::SlotState<Bytes>,
 }
 
@@ -123,7 +123,7 @@ impl<D: Disk> Log<D> {
             continuation: None,
             faulty: BTreeSet::new(),
             failed: false,
-            #[cfg(feature = "planted")]
+            #[cfg(development)]
             previous_meta: types::SlotState::Missing,
         }
     }

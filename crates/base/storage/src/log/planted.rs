@@ -3,9 +3,9 @@
 /// Whether a bug is planted: the constant `false` unless the feature is on.
 macro_rules! plants {
     ($options:expr, $bug:ident) => {{
-        #[cfg(feature = "planted")]
+        #[cfg(development)]
         let plants = $options.planted == Some($crate::log::Planted::$bug);
-        #[cfg(not(feature = "planted"))]
+        #[cfg(not(development))]
         let plants = {
             let _ = &$options;
             false
@@ -15,7 +15,7 @@ macro_rules! plants {
 }
 pub(super) use plants;
 
-#[cfg(feature = "planted")]
+#[cfg(development)]
 types::bank! {
     /// A sync returns without making anything durable (etcd #14140, found with lazyfs).
     "durability" SyncDoesNothing,

@@ -110,7 +110,7 @@ pub(super) fn content(sector: &[u8]) -> &[u8] {
 }
 
 /// Makes the checksum of a whole sector true.
-#[cfg(feature = "fuzzing")]
+#[cfg(development)]
 pub(super) fn renew_checksum(segment: u64, number: u64, sector: &mut [u8]) {
     let crc = checksum(segment, number, &sector[..CRC_AT]);
     sector[CRC_AT..].copy_from_slice(&crc.to_le_bytes());

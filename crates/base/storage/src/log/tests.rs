@@ -7,7 +7,7 @@ mod failures;
 mod faults;
 mod format;
 mod garbage;
-#[cfg(feature = "planted")]
+#[cfg(development)]
 mod planted;
 mod scrub;
 

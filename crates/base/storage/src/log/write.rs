@@ -6,7 +6,7 @@ use types::{Buggify, Slot, SlotState, Wire, assert_invariant, buggify};
 use super::api::{LogOp, WriteLogError};
 use super::continuation::{Continuation, JournalMark};
 use super::description::{BatchOp, Description};
-#[cfg(feature = "planted")]
+#[cfg(development)]
 use super::planted::Planted;
 use super::planted::plants;
 use super::sector::SECTOR_LEN;
@@ -253,12 +253,12 @@ impl<D: Disk> Log<D> {
         }
     }
 
-    #[cfg(not(feature = "planted"))]
+    #[cfg(not(development))]
     fn meta_to_write(&self) -> SlotState<Bytes> {
         self.state.meta.clone()
     }
 
-    #[cfg(feature = "planted")]
+    #[cfg(development)]
     fn meta_to_write(&mut self) -> SlotState<Bytes> {
         let previous = std::mem::replace(&mut self.previous_meta, self.state.meta.clone());
         match self.options.planted {
@@ -340,7 +340,7 @@ impl<D: Disk> Log<D> {
         if buggify!(self.options.buggify, "storage.write.twice") {
             segment.file.write_at(offset, bytes)?;
         }
-        #[cfg(feature = "planted")]
+        #[cfg(development)]
         match self.options.planted {
             Some(Planted::SyncDoesNothing) => return Ok(()),
             Some(Planted::FailedSyncIsRetried) => {

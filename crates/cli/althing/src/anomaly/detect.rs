@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
 
-use anomaly::{ALARM_SCORE, Detector, LEARNING_SAMPLES, Verdict};
+use anomaly_core::{ALARM_SCORE, Detector, LEARNING_SAMPLES, Verdict};
 use clap::Args;
 use indicatif::{ProgressBar, ProgressFinish};
 use report::plot::{self, Timeline};

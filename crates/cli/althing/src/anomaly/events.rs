@@ -3,10 +3,10 @@
 use std::fmt::Display;
 use std::time::{Duration, UNIX_EPOCH};
 
-use anomaly::{EVENTS_MAX, Event, Evidence, Finding};
+use anomaly_core::{EVENTS_MAX, Event, Evidence, Finding};
+use anomaly_service::{EventList, PATH, Silence};
 use clap::Args;
 use http::StatusCode;
-use monitor::{EventList, PATH, Silence};
 use report::escape;
 
 use crate::failure::{Failure, Outcome};

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use anomaly::{Cause, Event};
+use anomaly_core::{Cause, Event};
+use anomaly_service::{NewSilence, SILENCES_PATH, Silence};
 use clap::Args;
 use client::Client;
 use http::Method;
-use monitor::{NewSilence, SILENCES_PATH, Silence};
 use serde_json::json;
 
 use super::events::{describe, fetch};

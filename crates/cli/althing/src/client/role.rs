@@ -4,7 +4,7 @@ pub(super) mod grants;
 
 use bytes::Bytes;
 use clap::{Subcommand, ValueEnum};
-use kv::{BUILT_IN_ROLES, COMMAND_CATEGORIES, Permission, PermissionKind, Rule, Scope};
+use etcd_machine::{BUILT_IN_ROLES, COMMAND_CATEGORIES, Permission, PermissionKind, Rule, Scope};
 use serde_json::{Value, json};
 
 use super::range::{RangeArgs, prefix_bounds};
@@ -170,15 +170,15 @@ async fn get(client: &Client, name: &str) -> Outcome {
     let fields = json!({ "role": name, "permissions": policy.rules.iter().map(as_json).collect::<Value>() });
     let may = match name {
         ROOT => "may do everything",
-        _ if policy.has_built_in(kv::BACKUP_ROLE) => "may take backups",
-        _ if policy.has_built_in(kv::MIRROR_ROLE) => "may mirror the cluster, and take its place",
+        _ if policy.has_built_in(etcd_machine::BACKUP_ROLE) => "may take backups",
+        _ if policy.has_built_in(etcd_machine::MIRROR_ROLE) => "may mirror the cluster, and take its place",
         _ => "has no permissions",
     };
     confirm(client, fields, format_args!("role {name} {may}"))
 }
 
 async fn grant(client: &Client, rule: &Rule) -> Outcome {
-    if rule.role == kv::ANONYMOUS_ROLE && rule.scope.is_none() {
+    if rule.role == etcd_machine::ANONYMOUS_ROLE && rule.scope.is_none() {
         return Err(Failure::new("a permission for anonymous callers must name its scope")
             .next("--keyspace NAME, or --scope KIND"));
     }
@@ -233,7 +233,7 @@ fn parse_denial(text: &str) -> Result<String, String> {
 }
 
 fn describe_denial(rule: &str) -> String {
-    if rule.starts_with(kv::COMMAND_PREFIX) { rule.to_owned() } else { format!("@{rule}") }
+    if rule.starts_with(etcd_machine::COMMAND_PREFIX) { rule.to_owned() } else { format!("@{rule}") }
 }
 
 fn rule(role: &str, scope: Option<Scope>, access: Access, (key, range_end): (Bytes, Bytes)) -> Rule {

@@ -33,8 +33,8 @@ pub const BUILT_IN: &[BuiltIn] = &[
         try_line: |port| format!("althing route list    # the gateway serves these at 127.0.0.1:{port}"),
     },
     BuiltIn {
-        name: membership::LISTENER,
-        dev_port: membership::PORT,
+        name: registry_gossip::LISTENER,
+        dev_port: registry_gossip::PORT,
         protocol: "Gossip between members and agents, over UDP and TCP",
         // The cluster has the agent's default ports for gossip and DNS.
         try_line: |port| {

@@ -3,8 +3,8 @@
 use std::path::Path;
 
 use api_types::upgrade::{self, UpgradeStatus};
-use gateway::ROUTES_PATH;
-use gateway::route::{FIELDS, Route, Spec};
+use gateway_proxy::ROUTES_PATH;
+use gateway_proxy::route::{FIELDS, Route, Spec};
 use http::Method;
 use serde_json::{Value, json};
 
@@ -155,7 +155,7 @@ fn text(value: &Value) -> String {
 
 /// A valid name needs no escaping.
 fn path(name: &str) -> Result<String, Failure> {
-    let name = gateway::route::check_name(name)
+    let name = gateway_proxy::route::check_name(name)
         .map_err(|why| Failure::new(format_args!("invalid route name: {why}")))?;
     Ok(format!("{ROUTES_PATH}/{name}"))
 }

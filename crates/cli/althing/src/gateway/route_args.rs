@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches, Subcommand};
-use gateway::route::{FIELDS, Field, FieldKind, Spec};
+use gateway_proxy::route::{FIELDS, Field, FieldKind, Spec};
 use serde_json::Value;
 
 use super::route_import::ImportArgs;

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use gateway::route::{FIELDS, FieldKind, Route, Spec};
+use gateway_proxy::route::{FIELDS, FieldKind, Route, Spec};
 use report::input;
 use serde_json::Value;
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-use gateway::route::BATCH_MAX;
+use gateway_proxy::route::BATCH_MAX;
 use nginx_import::{Finding, Import, Options, Severity};
 use serde_json::json;
 
@@ -35,7 +35,7 @@ pub struct ImportArgs {
     #[arg(long)]
     keep_going: bool,
     /// Bind the routes to the gateways with this name
-    #[arg(long, value_name = "NAME", value_parser = gateway::route::check_name)]
+    #[arg(long, value_name = "NAME", value_parser = gateway_proxy::route::check_name)]
     gateway: Option<String>,
     /// Where the relative paths of include, password files and certificates begin [default: the file's directory]
     #[arg(long, value_name = "DIR")]

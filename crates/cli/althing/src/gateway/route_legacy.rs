@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use gateway::route::{DISPENSABLE_FIELDS, FAMILIES, NO_HOST, Spec, without_family};
+use gateway_proxy::route::{DISPENSABLE_FIELDS, FAMILIES, NO_HOST, Spec, without_family};
 use serde_json::Value;
 
 /// The first cluster version that stores an import as it is.
@@ -71,7 +71,7 @@ fn texts<'a>(spec: &'a Spec, field: &str) -> Vec<&'a str> {
 
 #[cfg(test)]
 mod tests {
-    use gateway::route::{Generation, Route};
+    use gateway_proxy::route::{Generation, Route};
     use serde_json::json;
 
     use super::*;

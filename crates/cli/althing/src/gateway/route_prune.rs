@@ -3,7 +3,7 @@
 //! A route is stale if it was imported for the same gateways, is not among the new routes, and has the `source` of a new route. Where
 //! one of the two has no `source`, it must serve one of the new route's hosts on the same listener. A route written by hand is never stale.
 
-use gateway::route::{PathMatch, Route, Spec, without_family};
+use gateway_proxy::route::{PathMatch, Route, Spec, without_family};
 use serde_json::Value;
 
 struct Imported<'a> {

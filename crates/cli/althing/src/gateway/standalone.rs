@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use client::Client;
-use gateway::{Gateway, Link, Monitor, SpanSender};
+use gateway_proxy::{Gateway, Link, Monitor, SpanSender};
 use tokio::net::TcpListener;
 
 use super::GatewayArgs;
@@ -28,7 +28,7 @@ pub fn run(client: &ClientArgs, args: &GatewayArgs) -> Outcome {
     logging::init("info", &args.log_format)?;
     raise_file_limit();
     if let Some(ratio) = args.trace_sample_ratio {
-        spans::recorder().set_sample_ratio(ratio);
+        trace_spans::recorder().set_sample_ratio(ratio);
     }
     client.run(async |client| serve(client, args).await)
 }
@@ -45,7 +45,7 @@ async fn serve(client: &Client, args: &GatewayArgs) -> Outcome {
     if args.allow_outbound.is_none() {
         tracing::warn!("no backend can be reached without --allow-outbound");
     }
-    tokio::spawn(gateway::watch_process_memory());
+    tokio::spawn(gateway_proxy::watch_process_memory());
     let link = Link::remote(Arc::new(Members::new(client)));
     let mut gateway =
         Gateway::prepare(config, link).map_err(|error| Failure::new(types::with_sources(&error)))?;

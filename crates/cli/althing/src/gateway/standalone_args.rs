@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use built_in::options::gateway::{GatewayPort, THREADS_MAX, allowed_path, prepare_snapshot, snapshot_file};
-use gateway::{AccessLogTarget, Acme, Sites, WebOptions};
+use gateway_proxy::{AccessLogTarget, Acme, Sites, WebOptions};
 use service_kit::{AllowList, Outbound};
 use tls::Tls;
 use tls::rustls::ServerConfig;
@@ -34,7 +34,7 @@ pub struct GatewayArgs {
     #[arg(long, value_name = "DIRS", value_delimiter = ',', value_parser = allowed_path)]
     allow_paths: Vec<PathBuf>,
     /// The name by which routes are bound to this gateway
-    #[arg(long, value_name = "NAME", value_parser = gateway::route::check_name)]
+    #[arg(long, value_name = "NAME", value_parser = gateway_proxy::route::check_name)]
     name: Option<String>,
     /// Take over the sockets of the gateway that runs with this data directory, which then drains
     #[arg(long)]
@@ -75,7 +75,7 @@ pub struct GatewayArgs {
     #[arg(long, value_name = "DIR")]
     cert_dir: Option<PathBuf>,
     /// Directory URL of the CA for routes with acme; giving it accepts the CA's terms
-    #[arg(long, value_name = "URL", value_parser = gateway::route::check_url)]
+    #[arg(long, value_name = "URL", value_parser = gateway_proxy::route::check_url)]
     acme_directory: Option<http::Uri>,
     /// Contact address for the ACME account
     #[arg(long, value_name = "ADDRESS", requires = "acme_directory")]
@@ -103,7 +103,7 @@ pub struct GatewayArgs {
     pub(super) drain_timeout: Duration,
     /// Share of new traces to sample, from 0 to 1 [default: backends decide for themselves]
     #[arg(long, value_name = "RATIO")]
-    pub(super) trace_sample_ratio: Option<spans::SampleRatio>,
+    pub(super) trace_sample_ratio: Option<trace_spans::SampleRatio>,
     /// Log format: console or json
     #[arg(long, value_name = "FORMAT", default_value = "console")]
     pub(super) log_format: String,
@@ -121,7 +121,7 @@ impl GatewayArgs {
         &self,
         inherited: &mut Sockets,
         own: &mut Sockets,
-    ) -> Result<gateway::Config, Failure> {
+    ) -> Result<gateway_proxy::Config, Failure> {
         let acme = |directory| Acme {
             directory,
             email: self.acme_email.clone(),
@@ -146,7 +146,7 @@ impl GatewayArgs {
         let snapshot_file = snapshot_file(&self.data_dir, self.key_file_at_rest.keys()?);
         prepare_snapshot(&snapshot_file)?;
         let cpus = || std::thread::available_parallelism().unwrap_or(NonZero::<usize>::MIN);
-        Ok(gateway::Config {
+        Ok(gateway_proxy::Config {
             listeners,
             threads: self.threads.and_then(|threads| NonZero::new(threads.into())).unwrap_or_else(cpus),
             low_priority: false,

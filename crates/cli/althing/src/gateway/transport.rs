@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use client::Client;
-use gateway::{Reply, Transport};
+use gateway_proxy::{Reply, Transport};
 use tokio::runtime::Handle;
 
 use crate::failure::Failure;

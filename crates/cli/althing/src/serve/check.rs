@@ -108,12 +108,12 @@ fn check_data(settings: &Settings, config: &Config) -> Result<(), Failure> {
 }
 
 fn check_gossip_key(config: &Config, options: &Options) -> Result<(), Failure> {
-    for port in config.ports.listen.iter().filter(|port| port.name == membership::LISTENER) {
+    for port in config.ports.listen.iter().filter(|port| port.name == registry_gossip::LISTENER) {
         let address = port.url.address.to_string();
         let found =
             address.to_socket_addrs().map_err(|error| Failure::new(format_args!("{address}: {error}")))?;
         for socket in found {
-            membership::keyring(options.gossip.key_file.as_deref(), socket.ip())?;
+            registry_gossip::keyring(options.gossip.key_file.as_deref(), socket.ip())?;
         }
     }
     Ok(())

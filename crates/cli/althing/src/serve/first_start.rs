@@ -40,7 +40,7 @@ impl Pending {
         let mut found = Pending::find(settings, config)?;
         let marker = config.data_dir.join(initial_root::MARKER);
         match found.as_ref().is_some_and(|pending| pending.root.is_some()) {
-            true if env::is_planted("first-start-is-not-marked") => {}
+            true if sim_hooks::is_planted("first-start-is-not-marked") => {}
             true => mark(&marker)?,
             // The operator has taken the setting back. It must not act if it is given again later.
             false => unmark(&marker)?,

@@ -14,7 +14,7 @@ use base64::prelude::BASE64_STANDARD;
 use config::Config;
 use config::flags::INITIAL_ROOT_HASH_FILE;
 use config::settings::Settings;
-use kv::{AuthChange, Caller, Command, ROOT, Secret, User};
+use etcd_machine::{AuthChange, Caller, Command, ROOT, Secret, User};
 use member::Context;
 use report::failure::Failure;
 

@@ -3,7 +3,7 @@
 mod args;
 pub mod check;
 mod first_start;
-#[cfg(feature = "fuzzing")]
+#[cfg(development)]
 pub mod fuzzing;
 mod initial_root;
 pub mod notify;

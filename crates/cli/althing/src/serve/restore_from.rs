@@ -14,7 +14,7 @@ use client::Client;
 use config::Config;
 use config::settings::Settings;
 use config::url::{Address, Url};
-use kv::{AuthChange, AuthTable, Caller, Command};
+use etcd_machine::{AuthChange, AuthTable, Caller, Command};
 use member::Context;
 use migrate::{Chosen, ImportOptions};
 use recovery_core::archive::{Label, Preference, When};

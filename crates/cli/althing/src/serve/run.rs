@@ -15,7 +15,7 @@ use std::time::Duration;
 use built_in::Options;
 use config::settings::{self, Settings};
 use config::{Config, configure, url, values};
-use etcd::ETCD_API_VERSION;
+use etcd_port::ETCD_API_VERSION;
 use member::{Fault, Member};
 use report::escape::shell_word;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
@@ -71,9 +71,9 @@ pub fn run_in(args: &ServeArgs, host: Host<impl Future<Output = &'static str>>) 
     }
     let (options, mut config) = configured?;
     let pending = Pending::begin(&settings, &mut config)?;
-    spans::recorder().set_memory_bytes(options.traces.memory_bytes);
+    trace_spans::recorder().set_memory_bytes(options.traces.memory_bytes);
     if let Some(ratio) = options.traces.sample_ratio {
-        spans::recorder().set_sample_ratio(ratio);
+        trace_spans::recorder().set_sample_ratio(ratio);
     }
     raise_file_limit();
     let runtime = runtime()?;

@@ -8,8 +8,8 @@ use clap::builder::PossibleValuesParser;
 use clap::{Args, Subcommand};
 use http::StatusCode;
 use serde_json::json;
-use spans::{Context, Reason, Summary, Trace};
-use traces::{LIMIT_MAX, TRACES_PATH, TraceList, is_trace_id};
+use trace_service::{LIMIT_MAX, TRACES_PATH, TraceList, is_trace_id};
+use trace_spans::{Context, Reason, Summary, Trace};
 
 use self::waterfall::{Waterfall, duration};
 use crate::failure::{Failure, Outcome};

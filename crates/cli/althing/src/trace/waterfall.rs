@@ -5,7 +5,7 @@ use std::fmt;
 
 use console::{Alignment, measure_text_width, pad_str};
 use report::escape;
-use spans::{Attributes, Trace, TraceSpan};
+use trace_spans::{Attributes, Trace, TraceSpan};
 
 use super::started;
 use crate::output;

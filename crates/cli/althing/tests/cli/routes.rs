@@ -106,7 +106,7 @@ fn list_routes(server: &Server) -> BTreeMap<(String, String), bool> {
         let (path, method) = route.split_once(' ').unwrap();
         routes.insert((path.to_owned(), method.to_owned()), access == "public");
     }
-    for (methods, path, access) in etcd::endpoint_routes() {
+    for (methods, path, access) in etcd_port::endpoint_routes() {
         let method = match methods {
             Methods::One(method) => method.as_str(),
             Methods::Any => "any",

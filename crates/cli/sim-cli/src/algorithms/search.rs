@@ -6,12 +6,12 @@ use std::process::ExitCode;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use event_schema::Recorder;
 use indicatif::ProgressBar;
 use report::campaign::{Begun, Campaign, Cases, Failed, Kind, Operations};
 use report::failure::{Failure, Outcome};
 use report::output::{self, bad, progress_bar};
 use sim_algorithms::{Options, Report, Statistics};
-use trace::Recorder;
 use types::sync::lock;
 
 use super::summary;

@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
+use event_schema::Recorder;
 use report::failure::Failure;
 use report::table::Table;
 use serde::{Serialize, Serializer};
 use sim_algorithms::{Algorithm, Figure, Options, Statistics};
 use sim_consensus::regions;
-use trace::Recorder;
 use types::NodeId;
 
 const LOSS_PPM: u32 = 10_000;

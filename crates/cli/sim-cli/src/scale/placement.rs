@@ -1,6 +1,6 @@
 //! The placement planner: how evenly it spreads one large keyspace, and how much it moves when a member comes or goes.
 
-use catalog::{Action, CatalogError, Load, Spec, Topology};
+use keyspace_catalog::{Action, CatalogError, Load, Spec, Topology};
 use report::failure::Failure;
 use report::table::Table;
 use serde::Serialize;

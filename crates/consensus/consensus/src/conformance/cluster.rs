@@ -227,7 +227,7 @@ impl<P: Consensus> Cluster<P> {
     /// A node with a planted (deliberately injected) bug stops, as it would in the server, and the checker records why. Without a planted
     /// bug the test fails at once, so that a test which never consults the checker cannot miss the failure.
     fn on_failed_assertion(&mut self, id: u64, broken: &BrokenInvariant) {
-        #[cfg(feature = "planted")]
+        #[cfg(development)]
         if self.node(id).config.planted.is_some() {
             self.crash(id);
             return self.checker.report(format!("{:?}: {broken}", n(id)));

@@ -31,7 +31,7 @@ impl<P: Consensus> Harness<P> {
     }
 
     /// Returns a harness that plants `bug` in every replica: it switches on that known bug, to see whether a claim catches it.
-    #[cfg(feature = "planted")]
+    #[cfg(development)]
     pub fn planted(bug: types::Bug) -> Harness<P> {
         Harness::with(move |config| config.planted = Some(bug))
     }
@@ -90,7 +90,7 @@ impl<P: Consensus> Harness<P> {
 pub type Check<P> = fn(&Harness<P>);
 
 /// Whether `claim` fails when `bug` is planted in every replica.
-#[cfg(feature = "planted")]
+#[cfg(development)]
 pub fn catches<P: Consensus>(claim: Check<P>, bug: types::Bug) -> bool {
     std::panic::catch_unwind(|| claim(&Harness::planted(bug))).is_err()
 }

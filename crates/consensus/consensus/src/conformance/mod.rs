@@ -10,7 +10,7 @@
 //! that all others are refused. Claims use only the [`Consensus`](crate::Consensus) trait: they cannot read messages or choose the leader.
 //! A test can also run a claim with a *planted* bug, a known bug that is switched on deliberately, to show that the claim catches it.
 //!
-//! To use the suite, enable this crate's feature `conformance` in the dev-dependencies and call `conformance_suite!`. No shipped build
+//! To use the suite, call `conformance_suite!`. No shipped build
 //! contains the suite.
 
 mod checker;
@@ -45,7 +45,7 @@ pub use checker::Checker;
 pub use claims::{CLAIMS, Claim, Topic, check};
 pub use client::{TIMEOUT, command, command_of};
 pub use cluster::{Cluster, MessageCheck, MessageFilter, NodeCheck, TWIN};
-#[cfg(feature = "planted")]
+#[cfg(development)]
 pub use harness::catches;
 pub use harness::{Check, Harness};
 pub use node::{Held, Node, batch, encode, n};

@@ -57,7 +57,7 @@ pub fn assert_caught<P: Consensus>(
 
 /// Defines a test from a scenario, a function that takes a hook to adjust each replica's configuration, runs a cluster and returns it.
 ///
-/// Correct replicas must survive the scenario. If the calling crate's feature `planted` is on, the scenario also runs once with each
+/// Correct replicas must survive the scenario. The scenario also runs once with each
 /// listed bug, and must catch it. `Bug => Name` says which invariant the replica itself must report as broken.
 ///
 /// `regression_test! { a_new_leader_fills_gaps, [Planted::LeavesGaps => NoGapsAfterPhase1], |plant| { ... } }`
@@ -70,7 +70,7 @@ macro_rules! regression_test {
             let scenario: fn(&dyn Fn(&mut $crate::Config)) -> $crate::conformance::Cluster<_> = $scenario;
             scenario(&|_| {}).assert_safe();
             $(
-                #[cfg(feature = "planted")]
+                #[cfg(development)]
                 $crate::conformance::assert_caught(stringify!($bug), [$(stringify!($invariant))?].first().copied(), || {
                     scenario(&|config| config.planted = Some($bug.id()))
                 });

@@ -26,7 +26,7 @@ pub struct SubmitterConfig {
     /// The buggify points that are enabled: rare but legal behaviour that the simulator provokes.
     pub buggify: Buggify,
     /// A known bug that a test switches on in the submitter, to show that the checks catch it.
-    #[cfg(feature = "planted")]
+    #[cfg(development)]
     pub planted: Option<crate::Planted>,
 }
 
@@ -38,7 +38,7 @@ impl Default for SubmitterConfig {
             hold_max: Duration::from_millis(5),
             batch_bytes_max: 1 << 20,
             buggify: Buggify::default(),
-            #[cfg(feature = "planted")]
+            #[cfg(development)]
             planted: None,
         }
     }

@@ -6,18 +6,18 @@
 
 use super::Submitter;
 
-/// Whether a bug is planted in this submitter. Without the feature `planted`, this is the constant `false`.
+/// Whether a bug is planted in this submitter. In a release build, this is the constant `false`.
 macro_rules! planted {
     ($submitter:expr, $bug:ident) => {{
-        #[cfg(feature = "planted")]
+        #[cfg(development)]
         let planted = $submitter.config.planted == Some(crate::Planted::$bug);
-        #[cfg(not(feature = "planted"))]
+        #[cfg(not(development))]
         let planted = false;
         planted
     }};
 }
 
-#[cfg(feature = "planted")]
+#[cfg(development)]
 types::bank! {
     /// Each retry of a command gets a new number (Jepsen on Redis-Raft: retries applied again).
     "sessions" RenumbersRetries,

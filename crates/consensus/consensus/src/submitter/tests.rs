@@ -174,7 +174,7 @@ fn reads_share_a_round_and_every_retry_has_a_new_token() {
     );
 }
 
-#[cfg(feature = "planted")]
+#[cfg(development)]
 #[test]
 fn a_token_that_is_used_again_lets_a_late_answer_serve_a_later_read() {
     // Whether a duplicate of the first read's answer also completes a later read.
@@ -197,7 +197,7 @@ fn a_token_that_is_used_again_lets_a_late_answer_serve_a_later_read() {
     assert!(served(Some(crate::Planted::ReusesReadTokens)));
 }
 
-#[cfg(feature = "planted")]
+#[cfg(development)]
 #[test]
 #[should_panic(expected = "invariant RefusedNeverExecutes is broken")]
 fn refusing_a_command_with_an_open_attempt_stops_the_replica() {

@@ -1,5 +1,5 @@
 //! Deliberately faulty code, which the handlers call through `plant!` hooks. A test switches a bug on (*plants* it) to prove that a check
-//! catches it. This module is compiled only with the feature `planted`.
+//! catches it. This module is compiled only in a development build.
 //!
 //! Each hook does nothing, or returns the correct value that it was given, unless its bug is planted. [`Planted`] describes the bugs, and
 //! `planted!(self, Bug)` says whether one is switched on. A *slot* is a log index, and an *epoch* is a term, ballot or view.

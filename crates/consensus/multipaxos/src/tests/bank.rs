@@ -1,4 +1,4 @@
-//! Regression tests for the known bugs of Multi-Paxos that the feature `planted` can inject. They are described in `planted.rs`.
+//! Regression tests for the known bugs of Multi-Paxos that a test can plant. They are described in `planted.rs`.
 //!
 //! `regression_test!` runs a scenario with correct replicas, which must survive it, and then with each listed bug injected through `plant`,
 //! which must be detected. `Bug => Name` names the invariant that the bug must break. Most scenarios need no final assertion: the cluster's

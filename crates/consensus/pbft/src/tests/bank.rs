@@ -24,7 +24,7 @@ use types::{NodeId, Slot, SlotState};
 
 use super::byzantine;
 use super::cluster::{Cluster, Envelope, is_commit, unchanged};
-#[cfg(feature = "planted")]
+#[cfg(development)]
 use crate::Planted;
 use crate::{Body, Pbft, Signature};
 
@@ -232,7 +232,7 @@ regression_test! {
 }
 
 /// Every planted bug has a regression test in this file.
-#[cfg(feature = "planted")]
+#[cfg(development)]
 #[test]
 fn every_planted_bug_has_a_test() {
     let source = include_str!("bank.rs");

@@ -148,7 +148,7 @@ fn correct_replicas_agree_and_recover_under_random_faults() {
 }
 
 /// Random faults alone expose many of the known bugs that tests can switch on (`Planted`). `bank.rs` has a regression test for each.
-#[cfg(feature = "planted")]
+#[cfg(development)]
 #[test]
 fn random_faults_catch_planted_bugs() {
     use crate::Planted::*;

@@ -27,7 +27,7 @@ use super::fixture::Cluster;
 use super::fixture::n;
 use crate::{Config, Message};
 
-/// Runs a scenario on correct replicas and, with the feature `planted`, again with the bug. `Bug trips Name` also requires that the
+/// Runs a scenario on correct replicas and, in a development build, again with the bug. `Bug trips Name` also requires that the
 /// replica stops itself with that invariant, before the cluster's checker sees any effect.
 macro_rules! regression_test {
     ($(#[$doc:meta])* $name:ident, $bug:ident $(trips $invariant:ident)?, $scenario:expr) => {
@@ -36,7 +36,7 @@ macro_rules! regression_test {
         fn $name() {
             let scenario: fn(&dyn Fn(&mut Config)) -> Cluster = $scenario;
             scenario(&|_| {}).assert_safe();
-            #[cfg(feature = "planted")]
+            #[cfg(development)]
             {
                 #[allow(unused_imports)]
                 use {crate::Planted::*, leader_log::Planted::*};

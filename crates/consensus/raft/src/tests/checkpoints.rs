@@ -332,7 +332,7 @@ fn a_checkpoint_that_entries_overtake_while_it_is_staged_is_dropped() {
 }
 
 /// Switches on the known bug that installs a checkpoint below the commit index. An invariant check must catch it.
-#[cfg(feature = "planted")]
+#[cfg(development)]
 #[test]
 fn a_checkpoint_that_is_installed_although_it_is_overtaken_is_seen() {
     let mut cluster = lagging(8);

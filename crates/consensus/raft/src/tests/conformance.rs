@@ -17,7 +17,7 @@ fn an_undeclared_capability_fails_the_suite() {
 
 /// Each pair is a known bug and a conformance test (a *claim*). The test must fail when that bug is switched on (*planted*). The bugs
 /// are described in `planted.rs`, in this crate and in `leader-log`.
-#[cfg(feature = "planted")]
+#[cfg(development)]
 #[test]
 fn claims_fail_where_bugs_are_planted() {
     use consensus::conformance::{
@@ -55,7 +55,7 @@ fn claims_fail_where_bugs_are_planted() {
 }
 
 /// Random faults alone expose these bugs. `bank.rs` has a scripted scenario for each.
-#[cfg(feature = "planted")]
+#[cfg(development)]
 #[test]
 fn random_faults_catch_planted_bugs() {
     use consensus::conformance::{Harness, random_faults};

@@ -1,4 +1,4 @@
-//! Regression tests for the known bugs of Viewstamped Replication (VSR) that the feature `planted` can inject. They are described in
+//! Regression tests for the known bugs of Viewstamped Replication (VSR) that a test can plant. They are described in
 //! `planted.rs`.
 //!
 //! `regression_test!` runs a scenario with correct replicas, which must survive it, and then with each listed bug injected through `plant`,

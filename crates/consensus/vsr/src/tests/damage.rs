@@ -51,7 +51,7 @@ fn the_group_waits_for_the_only_intact_copy() {
 }
 
 /// With the injected bug `CountsDamaged`, nodes 2 and 3 try to start a view without the committed entry.
-#[cfg(feature = "planted")]
+#[cfg(development)]
 #[test]
 fn counting_a_damaged_replica_trips_an_assertion() {
     let plant = |config: &mut consensus::Config| config.planted = Some(crate::Planted::CountsDamaged.id());

@@ -89,7 +89,7 @@ fn no_message_is_sent_before_it_is_durable() {
 }
 
 /// Tests the test: each of these injected bugs acts on a write before it is durable, and the random runs must detect it.
-#[cfg(feature = "planted")]
+#[cfg(development)]
 #[test]
 fn replicas_that_do_not_wait_for_the_disk_are_caught() {
     use crate::Planted::{AcceptsEarly, AcksNewLeaderEarly, LeadsEarly};

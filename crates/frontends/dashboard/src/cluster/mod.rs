@@ -9,8 +9,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use consensus_dispatch::ProtocolNumber;
+use etcd_machine::{Scope, Verb};
 use keyspaces::{DEFAULT, ETCD, Keyspaces, LocatedKeyspace};
-use kv::{Scope, Verb};
 use rpc::{Cause, Codec, Method};
 use schemars::JsonSchema;
 use serde::Serialize;

@@ -1,8 +1,8 @@
 //! Lists an etcd keyspace as folders: keys that share their next segment up to a `/` are one entry, which costs one seek.
 
 use bytes::Bytes;
+use etcd_machine::{KeyRange, Permission, PermissionKind, RangeRequest};
 use keyspaces::{DEFAULT, Keyspaces};
-use kv::{KeyRange, Permission, PermissionKind, RangeRequest};
 use schemars::JsonSchema;
 use serde::Serialize;
 use service_kit::{ApiError, Host, Identity, StoreError, ops};

@@ -62,7 +62,7 @@ impl Query {
     pub(crate) fn of<B>(request: &Request<B>) -> Result<Query, ApiError> {
         let bytes = |name| text::unescape(&json::query(request, name).unwrap_or_default());
         let db = json::query(request, "db").map_or(Some(0), |db| db.parse().ok());
-        let databases = ::redis::limits::DATABASES;
+        let databases = redis_machine::limits::DATABASES;
         let db = db.filter(|db| usize::from(*db) < databases);
         Ok(Query {
             keyspace: json::query(request, "keyspace").unwrap_or_else(|| DEFAULT.to_owned()),
@@ -93,7 +93,7 @@ impl Query {
 
     fn shard_of(&self, key: &[u8], catalog: &Catalog) -> usize {
         let layout = catalog.keyspace(&self.keyspace).and_then(redis_store::layout_of);
-        layout.map_or(0, |layout| layout.map.shard_of(::redis::slot_of(key)))
+        layout.map_or(0, |layout| layout.map.shard_of(redis_machine::slot_of(key)))
     }
 
     /// This member's replica of each shard, if it is a Redis keyspace.

@@ -1,7 +1,7 @@
 //! Browses a Redis keyspace with its own read commands, none of which visits a whole keyspace or collection.
 
 use bytes::Bytes;
-use redis::{Access, Batch, Rights, ShardPosition, StateGuard};
+use redis_machine::{Access, Batch, Rights, ShardPosition, StateGuard};
 use redis_store::{Shard, rights_from, unix_ms};
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -156,7 +156,8 @@ impl Database<'_> {
         let len = self.run(&[len_command, key]).count()?;
         let value = (kind == "string").then(|| {
             let start = self.run(&[b"GETRANGE", key, b"0", VALUE_BYTES_MAX.to_string().as_bytes()]);
-            let item = redis::memcached::item_value(start.text()).filter(|_| query.keyspace == MEMCACHED);
+            let item =
+                redis_machine::memcached::item_value(start.text()).filter(|_| query.keyspace == MEMCACHED);
             let shown = item.unwrap_or(start.text());
             Excerpt::new(shown, len - (start.text().len() - shown.len()), VALUE_BYTES_MAX)
         });

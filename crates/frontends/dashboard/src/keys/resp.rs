@@ -18,7 +18,7 @@ impl Reply {
         let line_len = input.windows(2).position(|pair| pair == b"\r\n")?;
         let line = input.split_to(line_len + 2);
         let (kind, rest) = line[..line_len].split_first()?;
-        let number = redis::parse_i64(rest);
+        let number = redis_machine::parse_i64(rest);
         Some(match (kind, number.and_then(|number| usize::try_from(number).ok())) {
             (b'+', _) => Reply::Text(line.slice_ref(rest)),
             (b':', _) => Reply::Integer(number?),

@@ -1,6 +1,6 @@
 //! What clients and watchers of the etcd machine see.
 
-use kv::{
+use etcd_machine::{
     BranchState, DeleteRangeResponse, Event, EventKind, KeyValue, Machine, PutResponse, Reply, Response,
     ResponseOp, TxnResponse,
 };

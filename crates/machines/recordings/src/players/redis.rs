@@ -1,7 +1,7 @@
 //! What Redis and memcached clients see.
 
-use redis::memcached::{self, Item, Status};
-use redis::{ClientId, EventKind, Machine, Outcome, Refusal};
+use redis_machine::memcached::{self, Item, Status};
+use redis_machine::{ClientId, EventKind, Machine, Outcome, Refusal};
 use state_machine::{Applier, Header, Output};
 use types::Wire;
 

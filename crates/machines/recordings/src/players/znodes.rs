@@ -5,7 +5,7 @@ use std::task::Waker;
 
 use state_machine::{Applier, Header, Output, StateMachine};
 use types::Time;
-use znodes::{Connection, ConnectionId, ConnectionSettings, Credentials, Machine, Status};
+use zookeeper_machine::{Connection, ConnectionId, ConnectionSettings, Credentials, Machine, Status};
 
 use super::{Player, text};
 
@@ -47,7 +47,7 @@ impl Player for Znodes {
         let mut seen: Vec<_> = errors.map(|error| format!("error: {error}")).collect();
         for (number, open) in (1..).zip(&mut self.0) {
             let Some(connection) = open else { continue };
-            let mut packets = znodes::Output::default();
+            let mut packets = zookeeper_machine::Output::default();
             let status = connection.take_output(Time::default(), Waker::noop(), &mut packets);
             if !packets.bytes.is_empty() {
                 seen.push(format!("to {number}: {}", text(&packets.bytes)));

@@ -1,6 +1,6 @@
 //! Logs for the etcd machine, which also stores the users, the catalog and the branches of transactions.
 
-use kv::{
+use etcd_machine::{
     Alarm, AlarmKind, AuthChange, BranchCommand, BranchRead, BranchWrite, Caller, ClusterChange, Command,
     Compare, CompareResult, CompareTarget, CredentialChange, DeleteRangeRequest, EventKind, ImportRequest,
     ImportedChange, KeyValue, Member, Permission, PermissionKind, Prepare, Proposal, PutRequest,
@@ -194,8 +194,8 @@ fn users() -> (Scenario, Scenario) {
         AuthChange::Credential { user: name("ann"), change: CredentialChange::RevokeToken(name("ci")) },
         AuthChange::Scoped {
             role: name("app"),
-            grant: kv::Grant {
-                scope: kv::Scope::Nodes,
+            grant: etcd_machine::Grant {
+                scope: etcd_machine::Scope::Nodes,
                 permission: permission(PermissionKind::Write, "n", ""),
             },
             revokes: false,
@@ -233,11 +233,11 @@ fn users() -> (Scenario, Scenario) {
 fn acl_users() -> Scenario {
     let mut log = Writer::new::<Kv>("acl-users");
     let reader = log.applier.machine().reader();
-    let account = |is_disabled, passwords: &[&str]| kv::AclAccount {
+    let account = |is_disabled, passwords: &[&str]| etcd_machine::AclAccount {
         is_disabled,
         passwords: passwords.iter().map(|hash| Secret(bytes(hash))).collect(),
-        grants: vec![kv::Grant {
-            scope: kv::Scope::Acl("redis".to_owned()),
+        grants: vec![etcd_machine::Grant {
+            scope: etcd_machine::Scope::Acl("redis".to_owned()),
             permission: Permission {
                 kind: PermissionKind::ReadWrite,
                 key: bytes("+@all"),
@@ -247,8 +247,11 @@ fn acl_users() -> Scenario {
     };
     let accounts = [account(false, &[]), account(false, &["old", "new"]), account(true, &["new"])];
     for account in accounts.into_iter().map(Some).chain([None]) {
-        let change =
-            kv::AclChange { name: "ann@redis".to_owned(), revision: reader.auth_status().revision, account };
+        let change = etcd_machine::AclChange {
+            name: "ann@redis".to_owned(),
+            revision: reader.auth_status().revision,
+            account,
+        };
         // The second time its revision is outdated.
         for _ in 0..2 {
             log.run(&Command::Auth(AuthChange::Acl(change.clone())).by(Caller::Server));
@@ -271,11 +274,12 @@ fn cluster() -> Scenario {
         [(3, "a", Some("1")), (3, "b", Some("late")), (4, "b", Some("2")), (5, "a", None)]
     {
         let head = StoredCatalog { generation, bytes: bytes("head") };
-        let rows = vec![kv::CatalogRow { key: bytes(key), value: value.map(bytes) }];
+        let rows = vec![etcd_machine::CatalogRow { key: bytes(key), value: value.map(bytes) }];
         log.run(&Command::Cluster(ClusterChange::SetCatalogRows { head, rows }).by(Caller::Server));
     }
     for generation in [1, 1, 3, 2] {
-        let record = kv::ClusterRecord { generation, bytes: bytes(&format!("record {generation}")) };
+        let record =
+            etcd_machine::ClusterRecord { generation, bytes: bytes(&format!("record {generation}")) };
         log.run(&Command::Cluster(ClusterChange::SetRecord { name: "a".into(), record }).by(Caller::Server));
     }
     let put = Command::Put(PutRequest { key: bytes("a"), ..PutRequest::default() });

@@ -1,9 +1,9 @@
 //! Logs for the Redis machine, which also serves memcached.
 
 use bytes::Bytes;
-use redis::memcached::{self, Action, Count, Delete, Expiry, Get, Mode, Operation, Store};
-use redis::reshard::{Layout, MoveLimits, Mover, Report, Side, SlotRange, SlotSet, Step};
-use redis::{
+use redis_machine::memcached::{self, Action, Count, Delete, Expiry, Get, Mode, Operation, Store};
+use redis_machine::reshard::{Layout, MoveLimits, Mover, Report, Side, SlotRange, SlotSet, Step};
+use redis_machine::{
     Access, Batch, ClientId, DbKey, Import, KeyRange, Machine, Origin, Part, Request, Rights, Route, Setting,
     ShardPosition, table,
 };
@@ -45,9 +45,9 @@ fn scripted(section: &str) -> Scenario {
             Some((number, line)) => (number.parse().expect("a number"), line),
             None => (1, line),
         };
-        let redis::Outcome { replies, refusal, .. } =
+        let redis_machine::Outcome { replies, refusal, .. } =
             log.run(&Request::Batch(Batch { watches, ..batch(client(1, sender), line, &dump) }));
-        if let Some(redis::Refusal::LongScript(id)) = refusal {
+        if let Some(redis_machine::Refusal::LongScript(id)) = refusal {
             let script = log.applier.machine().reader().lock().long_script(id).expect("the shard is held");
             for step in script.run(Default::default()).steps {
                 log.run(&Request::Script(step));
@@ -60,7 +60,7 @@ fn scripted(section: &str) -> Scenario {
 }
 
 fn follow() -> Scenario {
-    use redis::follow::{Change, Position, Step};
+    use redis_machine::follow::{Change, Position, Step};
     let (mut log, at) = (Writer::new::<Redis>("follow"), |offset| Position { offset, ..Position::default() });
     let change = Change { offset: 2, db: 1, command: batch(client(1, 1), "incr n", &[]).commands };
     let advance = Step::Advance(at(2), vec![change]);
@@ -77,8 +77,8 @@ fn marks() -> Scenario {
     let mut log = Writer::new::<Redis>("marks");
     run(&mut log, "set brief v px 10");
     log.now_ms += 20;
-    let anchor = Some(redis::replication::Anchor { stream: 1, nonce: 2, offset: 3 });
-    log.run(&Request::Mark(redis::replication::Mark { nonce: 2, anchor, ..Default::default() }));
+    let anchor = Some(redis_machine::replication::Anchor { stream: 1, nonce: 2, offset: 3 });
+    log.run(&Request::Mark(redis_machine::replication::Mark { nonce: 2, anchor, ..Default::default() }));
     log.scenario
 }
 
@@ -136,7 +136,7 @@ fn limits() -> Scenario {
     log.run(&Request::KeepAlive(client(2, 1).origin));
     run(&mut log, "rpush queue two");
     for _ in 0..3 {
-        log.now_ms += redis::ORIGIN_TIMEOUT_MS;
+        log.now_ms += redis_machine::ORIGIN_TIMEOUT_MS;
         log.run(&Request::Tick);
     }
     log.scenario
@@ -250,7 +250,10 @@ fn reshard() -> (Scenario, Scenario) {
     {
         take(&mut target, step);
     }
-    take(&mut target, Step::Share(redis::reshard::MemoryShare { bytes_elsewhere: 1 << 20, other_shards: 1 }));
+    take(
+        &mut target,
+        Step::Share(redis_machine::reshard::MemoryShare { bytes_elsewhere: 1 << 20, other_shards: 1 }),
+    );
     let mut layout = Layout::initial(1);
     layout.begin(2);
     let mut mover = Mover::new(1, layout.pending()[0], MoveLimits { slots: 4096, bytes: 100 });

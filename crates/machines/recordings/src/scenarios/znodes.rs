@@ -3,10 +3,10 @@
 use bytes::Bytes;
 use state_machine::StateMachine;
 use types::{Rng, Time};
-use znodes::protocol::{
+use zookeeper_machine::protocol::{
     Acl, ConnectRequest, Create, Operation, Read, Request, SessionId, Write, opcode, permission,
 };
-use znodes::{Action, Claim, Command, Connection, ConnectionId, Image, Import, Machine};
+use zookeeper_machine::{Action, Claim, Command, Connection, ConnectionId, Image, Import, Machine};
 
 use super::Scenario;
 use crate::players::Znodes;
@@ -135,7 +135,11 @@ fn send(log: &mut Writer, connection: &mut Connection, requests: &[Request<'_>])
         }
         connection.complete(true);
     }
-    connection.take_output(Time::default(), std::task::Waker::noop(), &mut znodes::Output::default());
+    connection.take_output(
+        Time::default(),
+        std::task::Waker::noop(),
+        &mut zookeeper_machine::Output::default(),
+    );
 }
 
 fn receive(connection: &mut Connection, encode: impl FnOnce(&mut Vec<u8>)) {

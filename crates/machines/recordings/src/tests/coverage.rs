@@ -5,13 +5,13 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use kv::{AuthChange, BranchCommand, ClusterChange};
-use redis::memcached::{Action, Status};
-use redis::reshard::Step;
-use redis::{Request, Route};
+use etcd_machine::{AuthChange, BranchCommand, ClusterChange};
+use redis_machine::memcached::{Action, Status};
+use redis_machine::reshard::Step;
+use redis_machine::{Request, Route};
 use state_machine::StateMachine;
 use types::{Batch, Reader, Wire};
-use znodes::protocol::{Operation, Write};
+use zookeeper_machine::protocol::{Operation, Write};
 
 use super::recordings;
 use crate::file::Recording;
@@ -20,8 +20,8 @@ use crate::scenarios::{self, Scenario};
 
 /// The commands that no release has. Each must be behind a `Feature`. Empty this when a release is recorded.
 const UNRELEASED: &[&str] = &[
-    "kv::Command::Auth(AuthChange::Acl(_))",
-    "kv::Command::Cluster(ClusterChange::SetRecord { .. })",
+    "etcd_machine::Command::Auth(AuthChange::Acl(_))",
+    "etcd_machine::Command::Cluster(ClusterChange::SetRecord { .. })",
     "Request::Mark(_)",
 ];
 
@@ -88,39 +88,39 @@ macro_rules! variants {
     };
 }
 
-variants! { kv_name, KV, kv::Command:
-    kv::Command::Put(_),
-    kv::Command::DeleteRange(_),
-    kv::Command::Txn(_),
-    kv::Command::Compact { .. },
-    kv::Command::LeaseGrant { .. },
-    kv::Command::LeaseRevoke { .. },
-    kv::Command::LeaseExpire { .. },
-    kv::Command::LeaseCheckpoint { .. },
-    kv::Command::PublishMember(_),
-    kv::Command::Import(_),
-    kv::Command::Alarm { .. },
-    kv::Command::Auth(AuthChange::Enable { .. }),
-    kv::Command::Auth(AuthChange::Disable),
-    kv::Command::Auth(AuthChange::UserAdd { .. }),
-    kv::Command::Auth(AuthChange::UserDelete { .. }),
-    kv::Command::Auth(AuthChange::UserChangePassword { .. }),
-    kv::Command::Auth(AuthChange::Credential { .. }),
-    kv::Command::Auth(AuthChange::Scoped { .. }),
-    kv::Command::Auth(AuthChange::Acl(_)),
-    kv::Command::Auth(AuthChange::UserGrantRole { .. }),
-    kv::Command::Auth(AuthChange::UserRevokeRole { .. }),
-    kv::Command::Auth(AuthChange::RoleAdd { .. }),
-    kv::Command::Auth(AuthChange::RoleDelete { .. }),
-    kv::Command::Auth(AuthChange::RoleGrantPermission { .. }),
-    kv::Command::Auth(AuthChange::RoleRevokePermission { .. }),
-    kv::Command::Cluster(ClusterChange::SetCatalog { .. }),
-    kv::Command::Cluster(ClusterChange::SetCatalogRows { .. }),
-    kv::Command::Cluster(ClusterChange::SetRecord { .. }),
-    kv::Command::Cluster(ClusterChange::CopyAuth(_)),
-    kv::Command::Branch(BranchCommand::Prepare(_)),
-    kv::Command::Branch(BranchCommand::Finish { .. }),
-    kv::Command::Branch(BranchCommand::Forget(_)),
+variants! { kv_name, KV, etcd_machine::Command:
+    etcd_machine::Command::Put(_),
+    etcd_machine::Command::DeleteRange(_),
+    etcd_machine::Command::Txn(_),
+    etcd_machine::Command::Compact { .. },
+    etcd_machine::Command::LeaseGrant { .. },
+    etcd_machine::Command::LeaseRevoke { .. },
+    etcd_machine::Command::LeaseExpire { .. },
+    etcd_machine::Command::LeaseCheckpoint { .. },
+    etcd_machine::Command::PublishMember(_),
+    etcd_machine::Command::Import(_),
+    etcd_machine::Command::Alarm { .. },
+    etcd_machine::Command::Auth(AuthChange::Enable { .. }),
+    etcd_machine::Command::Auth(AuthChange::Disable),
+    etcd_machine::Command::Auth(AuthChange::UserAdd { .. }),
+    etcd_machine::Command::Auth(AuthChange::UserDelete { .. }),
+    etcd_machine::Command::Auth(AuthChange::UserChangePassword { .. }),
+    etcd_machine::Command::Auth(AuthChange::Credential { .. }),
+    etcd_machine::Command::Auth(AuthChange::Scoped { .. }),
+    etcd_machine::Command::Auth(AuthChange::Acl(_)),
+    etcd_machine::Command::Auth(AuthChange::UserGrantRole { .. }),
+    etcd_machine::Command::Auth(AuthChange::UserRevokeRole { .. }),
+    etcd_machine::Command::Auth(AuthChange::RoleAdd { .. }),
+    etcd_machine::Command::Auth(AuthChange::RoleDelete { .. }),
+    etcd_machine::Command::Auth(AuthChange::RoleGrantPermission { .. }),
+    etcd_machine::Command::Auth(AuthChange::RoleRevokePermission { .. }),
+    etcd_machine::Command::Cluster(ClusterChange::SetCatalog { .. }),
+    etcd_machine::Command::Cluster(ClusterChange::SetCatalogRows { .. }),
+    etcd_machine::Command::Cluster(ClusterChange::SetRecord { .. }),
+    etcd_machine::Command::Cluster(ClusterChange::CopyAuth(_)),
+    etcd_machine::Command::Branch(BranchCommand::Prepare(_)),
+    etcd_machine::Command::Branch(BranchCommand::Finish { .. }),
+    etcd_machine::Command::Branch(BranchCommand::Forget(_)),
 }
 
 impl Commands for Kv {
@@ -128,7 +128,7 @@ impl Commands for Kv {
         KV.to_vec()
     }
 
-    fn names(proposal: &kv::Proposal, reply: &kv::Reply) -> Vec<&'static str> {
+    fn names(proposal: &etcd_machine::Proposal, reply: &etcd_machine::Reply) -> Vec<&'static str> {
         reply.result.iter().map(|_| kv_name(&proposal.command)).collect()
     }
 }
@@ -167,17 +167,17 @@ variants! { action_name, ACTIONS, Action:
 
 impl Commands for Redis {
     fn all() -> Vec<&'static str> {
-        let logged = redis::table().specs().iter().filter(|spec| spec.route() == Route::Log);
+        let logged = redis_machine::table().specs().iter().filter(|spec| spec.route() == Route::Log);
         REQUESTS.iter().chain(ACTIONS).copied().chain(logged.map(|spec| spec.name)).collect()
     }
 
-    fn names(request: &Request, outcome: &redis::Outcome) -> Vec<&'static str> {
+    fn names(request: &Request, outcome: &redis_machine::Outcome) -> Vec<&'static str> {
         let mut names = vec![request_name(request)];
         match request {
             Request::Batch(batch) if outcome.refusal.is_none() && !outcome.replies.starts_with(b"-") => {
                 let mut first = Vec::new();
                 batch.commands.cursor().read(&mut first);
-                names.extend(redis::table().resolve(&first).map(|spec| spec.name));
+                names.extend(redis_machine::table().resolve(&first).map(|spec| spec.name));
             }
             Request::Memcached(batch) => {
                 let operations = batch.operations.iter().zip(&outcome.memcached);
@@ -191,12 +191,12 @@ impl Commands for Redis {
     }
 }
 
-variants! { znodes_name, ZNODES, znodes::Command:
-    znodes::Command::Connect(_),
-    znodes::Command::Batch(_),
-    znodes::Command::Expire(_),
-    znodes::Command::Sweep { .. },
-    znodes::Command::Import(_),
+variants! { znodes_name, ZNODES, zookeeper_machine::Command:
+    zookeeper_machine::Command::Connect(_),
+    zookeeper_machine::Command::Batch(_),
+    zookeeper_machine::Command::Expire(_),
+    zookeeper_machine::Command::Sweep { .. },
+    zookeeper_machine::Command::Import(_),
 }
 
 variants! { write_name, WRITES, Write<'_>:
@@ -215,12 +215,15 @@ impl Commands for Znodes {
     }
 
     /// The refusal of a write goes to its connection, and is not seen here.
-    fn names(command: &znodes::Command, reply: &Result<(), znodes::ImportError>) -> Vec<&'static str> {
+    fn names(
+        command: &zookeeper_machine::Command,
+        reply: &Result<(), zookeeper_machine::ImportError>,
+    ) -> Vec<&'static str> {
         let mut names: Vec<_> = reply.iter().map(|()| znodes_name(command)).collect();
-        if let znodes::Command::Batch(batch) = command {
+        if let zookeeper_machine::Command::Batch(batch) = command {
             for packet in packets(batch) {
-                if let Ok((_, znodes::protocol::Request::Write(write))) =
-                    znodes::protocol::Request::decode(&packet)
+                if let Ok((_, zookeeper_machine::protocol::Request::Write(write))) =
+                    zookeeper_machine::protocol::Request::decode(&packet)
                 {
                     names.push(write_name(&write));
                 }
@@ -231,10 +234,10 @@ impl Commands for Znodes {
 }
 
 /// They follow the claim, the credentials and the quota.
-fn packets(batch: &znodes::Batch) -> Vec<Bytes> {
+fn packets(batch: &zookeeper_machine::Batch) -> Vec<Bytes> {
     let input = &mut Reader::new(batch.to_bytes());
-    znodes::Claim::decode(input).unwrap();
-    znodes::Credentials::decode(input).unwrap();
+    zookeeper_machine::Claim::decode(input).unwrap();
+    zookeeper_machine::Credentials::decode(input).unwrap();
     u64::decode(input).unwrap();
     Vec::decode(input).unwrap()
 }

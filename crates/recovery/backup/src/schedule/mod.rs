@@ -15,9 +15,9 @@ use destination::{Destination, DestinationError, Stored};
 use metrics::Counter;
 use node::cluster_time;
 use recovery_core::scheduled_backups::{self, Contents, Finished, Listed, Members, Review};
+use replica_reader::Cluster;
 use serving::health::{Condition, Report};
 use serving::prometheus::{Collector, Text};
-use streams::Cluster;
 use types::{Now, Time, WallTime};
 
 use crate::backups::Backups;

@@ -5,8 +5,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use futures_util::future::join_all;
 use recovery_core::scheduled_backups::Members;
+use replica_reader::Cluster;
 use rpc::{Codec, Method};
-use streams::Cluster;
 
 const RUN: Method<bool, Answer> = Method::new("backup.run", Codec::WIRE, Codec::WIRE);
 

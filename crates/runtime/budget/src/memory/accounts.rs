@@ -26,12 +26,12 @@ const HEARD_FOR: Duration = Duration::from_secs(5);
 /// its part between two measurements.
 const ROOM_PARTS_MAX: u64 = 16;
 
-env::process_local! {
+sim_hooks::process_local! {
     static ACCOUNTS: Mutex<Vec<Weak<Account>>> = Mutex::new(Vec::new());
     static HEARD: Mutex<BTreeMap<String, (Instant, Vec<Allowance>)>> = Mutex::new(BTreeMap::new());
 }
 
-env::process_local! {
+sim_hooks::process_local! {
     /// The keyspaces that may not grow, and whether there is any.
     static SHORTAGES: Mutex<BTreeMap<String, Shortage>> = Mutex::new(BTreeMap::new());
     static IS_ANY_SHORT: AtomicBool = AtomicBool::new(false);

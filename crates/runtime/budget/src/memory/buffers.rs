@@ -10,7 +10,7 @@ use crate::{Resource, Shortage};
 /// Buffers are counted in these units, rounded down. So a small one touches no shared counter, and is never refused.
 const UNIT_BYTES: usize = 64 << 10;
 
-env::process_local! {
+sim_hooks::process_local! {
     static CAPACITY: AtomicU64 = AtomicU64::new(u64::MAX);
     static HELD: AtomicU64 = AtomicU64::new(0);
 }

@@ -15,7 +15,7 @@ use types::sync::lock;
 const IDLE_AFTER: Duration = Duration::from_secs(10);
 const BUSY_USES: u64 = 256;
 
-env::process_local! {
+sim_hooks::process_local! {
     static SHARES: Mutex<Vec<Weak<Share>>> = Mutex::new(Vec::new());
 }
 

@@ -34,7 +34,7 @@ const CACHES_SHRINK_PERCENT: u64 = 80;
 
 const UNLIMITED: u64 = u64::MAX;
 
-env::process_local! {
+sim_hooks::process_local! {
     static LIMIT: AtomicU64 = AtomicU64::new(UNLIMITED);
 }
 

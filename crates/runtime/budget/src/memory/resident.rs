@@ -16,7 +16,7 @@ const SHRINK_TIME: Duration = Duration::from_secs(1);
 /// A cache loses at most one part in this many in that time. The excess may be a passing one, and evicted keys do not come back.
 const SHRINK_SHARE_MAX: u64 = 4;
 
-env::process_local! {
+sim_hooks::process_local! {
     static LAST: Mutex<(Footprint, Option<Instant>)> =
         Mutex::new((Footprint { resident_bytes: 0, keyspace_bytes: 0, fragmented_bytes: 0 }, None));
 }

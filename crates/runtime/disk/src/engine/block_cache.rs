@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, Weak};
 use lsm_tree::Cache;
 use types::sync::lock;
 
-env::process_local! {
+sim_hooks::process_local! {
     static SHARED: Mutex<Weak<Cache>> = Mutex::new(Weak::new());
 }
 

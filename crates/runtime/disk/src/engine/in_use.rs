@@ -9,7 +9,7 @@ use types::sync::lock;
 use super::BufferedView;
 use super::row_cache::RowCache;
 
-env::process_local! {
+sim_hooks::process_local! {
     /// An engine and each of its views hold its row cache, and drop it after their tables.
     static OPEN: Mutex<Vec<(PathBuf, Weak<RowCache>)>> = Mutex::new(Vec::new());
 }

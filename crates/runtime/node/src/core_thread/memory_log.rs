@@ -51,7 +51,7 @@ impl<P: Driven> MemoryLog<P> {
     ) -> MemoryLog<P> {
         config.readmits_new_disks = true;
         config.checkpoint_bytes = CHECKPOINT_BYTES;
-        let keeps_identity = env::is_planted("memory-replica-votes-at-once");
+        let keeps_identity = sim_hooks::is_planted("memory-replica-votes-at-once");
         let NodeId(id) = config.id;
         let incarnation = if keeps_identity { id } else { rand::random() } | 1;
         disk.meta = SlotState::Ok(P::initial_meta(incarnation));

@@ -531,7 +531,7 @@ fn peers_wait_only_for_an_answer_that_is_about_to_be_given() {
     let do_peers_wait = |change: fn(&mut CoreThread<Scripted>)| {
         let mut thread = thread();
         thread.batch(0, [new_epoch(1)]);
-        thread.waiters.add_write(1, WriteReply::Client(oneshot::channel().0, None), spans::Tick(0));
+        thread.waiters.add_write(1, WriteReply::Client(oneshot::channel().0, None), trace_spans::Tick(0));
         thread.budget = BlockingBudget::Medium;
         thread.apply = vec![committed(1, put(1))];
         change(&mut thread);

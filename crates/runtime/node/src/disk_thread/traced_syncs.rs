@@ -4,8 +4,8 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use consensus::WriteSeq;
-use spans::SyncLog;
 use storage::LogOp;
+use trace_spans::SyncLog;
 
 pub(super) struct TracedSyncs {
     log: Arc<SyncLog>,

@@ -43,7 +43,7 @@ const GROUP_POLL: Duration = Duration::from_secs(1);
 /// How many of those groups scrub at a time.
 const SCRUBS_MAX: usize = 2;
 
-env::process_local! {
+sim_hooks::process_local! {
     static SCRUBS: AtomicUsize = AtomicUsize::new(0);
 }
 

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use consensus::{Change, ChangeRefusal, Membership, Refusal, Standing};
-use kv_store::{
+use etcd_store::{
     AdminError, Applied, Cluster, Config, Handle, InitialMember, MemberContext, Node, ProposeError, Storage,
 };
 use types::{NodeId, Wire};
@@ -171,7 +171,7 @@ pub async fn add(
     peer_urls: &[String],
     as_learner: bool,
 ) -> Result<NodeId, AdminError> {
-    let node = kv_store::added_member_id(peer_urls, handle.cluster_id(), number as u128);
+    let node = etcd_store::added_member_id(peer_urls, handle.cluster_id(), number as u128);
     let context = MemberContext::at(peer_urls.to_vec()).to_bytes();
     let change = match as_learner {
         true => Change::AddLearner { node, context },
@@ -209,11 +209,11 @@ pub async fn until(what: &str, mut condition: impl FnMut() -> bool) {
     }
 }
 
-pub fn put(key: &str, value: &str) -> kv::Command {
-    kv::Command::Put(kv::PutRequest {
+pub fn put(key: &str, value: &str) -> etcd_machine::Command {
+    etcd_machine::Command::Put(etcd_machine::PutRequest {
         key: Bytes::copy_from_slice(key.as_bytes()),
         value: Bytes::copy_from_slice(value.as_bytes()),
-        ..kv::PutRequest::default()
+        ..etcd_machine::PutRequest::default()
     })
 }
 
@@ -244,8 +244,10 @@ pub async fn get(handle: &Handle, key: &str) -> Option<String> {
 
 /// Reads a key as this node has it.
 pub fn get_local(handle: &Handle, key: &str) -> Option<String> {
-    let request =
-        kv::RangeRequest { key: Bytes::copy_from_slice(key.as_bytes()), ..kv::RangeRequest::default() };
+    let request = etcd_machine::RangeRequest {
+        key: Bytes::copy_from_slice(key.as_bytes()),
+        ..etcd_machine::RangeRequest::default()
+    };
     let (_, response) = handle.reader().range(&request).expect("the state is readable");
     response.kvs.first().map(|kv| String::from_utf8(kv.value.to_vec()).expect("text"))
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use http::{Method, Request, Response};
-use spans::Span;
+use trace_spans::Span;
 
 use super::{ClientPort, KEYSPACE_HEADER, ListenerKind, has_grpc_content, named_keyspace};
 use crate::http::{

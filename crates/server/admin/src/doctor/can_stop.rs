@@ -190,7 +190,7 @@ fn are_linked(one: &Member, other: &Member) -> bool {
                 .any(|id| *id == hex(to.id))
         })
     };
-    !misses(one, other) && !misses(other, one) || env::is_planted("can-stop-ignores-links")
+    !misses(one, other) && !misses(other, one) || sim_hooks::is_planted("can-stop-ignores-links")
 }
 
 fn hex(id: u64) -> String {

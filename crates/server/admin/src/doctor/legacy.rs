@@ -1,7 +1,7 @@
 //! How members of an earlier release describe themselves to each other's doctor: by their pages of metrics.
 
 use bytes::Bytes;
-use etcd::Inspector;
+use etcd_port::Inspector;
 use etcd_proto::etcdserverpb::StatusResponse;
 use prost::Message;
 use rpc::{Codec, Method};

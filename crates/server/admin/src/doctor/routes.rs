@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
 use bytes::Bytes;
-use etcd::Inspector;
+use etcd_port::Inspector;
 use etcd_proto::etcdserverpb::StatusResponse;
 use http::Request;
 use keyspaces::Keyspaces;

@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use api_types::keyspace::PATH;
 use api_types::load::{HotKeys, HotSpot, LeaderMoved, LeaderRequest};
+use etcd_machine::{KeyRange, Need, Permission, PermissionKind};
 use http::{Request, StatusCode};
 use keyspaces::{DEFAULT, ETCD, Feature, KeyspaceError, Keyspaces, SYSTEM, ShardSamples};
-use kv::{KeyRange, Need, Permission, PermissionKind};
 use report::output::readable;
 use service_kit::{ApiError, Host, Identity, Route, json};
 use serving::http::Body;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use http::{Request, StatusCode};
 use keyspaces::Keyspaces;
-use redis::reshard::Layout;
+use redis_machine::reshard::Layout;
 use redis_store::{ReshardError, begin_reshard, cancel_reshard, current_layout};
 use service_kit::{ApiError, Host, Identity, Route, json};
 use serving::http::Body;
@@ -45,7 +45,7 @@ impl ReshardRoutes {
     async fn begin(self: Arc<Self>, caller: Identity, request: Request<Body>) -> Outcome {
         let name = path_parameter(&request, "name").to_owned();
         let ReshardRequest { shards } = json::read(request.into_body()).await?;
-        if name == memcached::KEYSPACE && shards != 1 {
+        if name == memcached_port::KEYSPACE && shards != 1 {
             return Err(ApiError::invalid(format_args!(
                 "keyspace {name:?} must have one shard, because memcached's protocol has no redirections"
             )));

@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use consensus_dispatch::ProtocolNumber;
+use etcd_machine::Need;
 use http::{Method, Request, StatusCode};
 use keyspaces::{
     Catalog, CatalogError, DEFAULT, ETCD, GroupId, Keyspace, KeyspaceError, Keyspaces, Spec, Update,
 };
-use kv::Need;
 use node::MemberInfo;
 use service_kit::{ApiError, Host, Identity, Route, json};
 use serving::http::Body;

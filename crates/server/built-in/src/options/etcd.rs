@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use config::settings::Settings;
 use config::values;
-use etcd::{AutoCompaction, Prefixes, ServerConfig};
+use etcd_port::{AutoCompaction, Prefixes, ServerConfig};
 use report::failure::Failure;
 
 /// etcd's lower bound of the time between progress notifications.

@@ -10,8 +10,8 @@ use config::ports::Ports;
 use config::settings::Settings;
 use config::values;
 use encryption::{KeyError, Keyring};
-use gateway::route::FAMILIES;
-use gateway::{AccessLogTarget, Acme, Listener, Sites, SnapshotFile, WebOptions};
+use gateway_proxy::route::FAMILIES;
+use gateway_proxy::{AccessLogTarget, Acme, Listener, Sites, SnapshotFile, WebOptions};
 use report::failure::Failure;
 use service_kit::AllowList;
 use tls::Tls;
@@ -84,7 +84,7 @@ pub fn prepare_snapshot(file: &SnapshotFile) -> Result<(), Failure> {
 fn sites(settings: &Settings) -> Result<Sites, Failure> {
     const DIRECTORY: &str = "gateway-acme-directory";
     let text = |flag| Some(settings.text(flag).trim()).filter(|text| !text.is_empty());
-    let directory = text(DIRECTORY).map(gateway::route::check_url).transpose();
+    let directory = text(DIRECTORY).map(gateway_proxy::route::check_url).transpose();
     let directory =
         directory.map_err(|why| Failure::new(format_args!("{}: {why}", settings.cite(DIRECTORY))))?;
     let (email, ca_file) =
@@ -109,7 +109,7 @@ fn web(settings: &Settings, snapshot_file: &SnapshotFile) -> Result<WebOptions, 
     let idle = settings.duration_at_least("gateway-client-idle-timeout", Duration::from_secs(1))?;
     Ok(WebOptions {
         name: text("gateway-name")
-            .map(gateway::route::check_name)
+            .map(gateway_proxy::route::check_name)
             .transpose()
             .map_err(|why| refuse("gateway-name", why))?,
         allowed_paths: paths.map_err(|why| refuse("gateway-allow-paths", why))?,
@@ -140,7 +140,8 @@ impl GatewayPort {
     /// What is wrong with it.
     pub fn http(text: &str) -> Result<GatewayPort, String> {
         let Some((name, address)) = text.trim().split_once('=') else { return GatewayPort::unnamed(text) };
-        let name = gateway::route::check_name(name).map_err(|why| format!("invalid listener name: {why}"))?;
+        let name =
+            gateway_proxy::route::check_name(name).map_err(|why| format!("invalid listener name: {why}"))?;
         Ok(GatewayPort { name: Some(name), ..GatewayPort::unnamed(address)? })
     }
 
@@ -179,7 +180,8 @@ impl GatewayPort {
     /// What is wrong with it.
     pub fn tcp(text: &str) -> Result<GatewayPort, String> {
         let (route, address) = text.trim().split_once('=').ok_or("expected ROUTE=HOST:PORT")?;
-        let route = gateway::route::check_name(route).map_err(|why| format!("invalid route name: {why}"))?;
+        let route =
+            gateway_proxy::route::check_name(route).map_err(|why| format!("invalid route name: {why}"))?;
         Ok(GatewayPort { tcp_route: Some(route), ..GatewayPort::unnamed(address)? })
     }
 
@@ -201,7 +203,7 @@ impl GatewayPort {
         }
         let sockets = match self.one_family {
             _ if !inherited.is_empty() => Ok(vec![inherited]),
-            Some(address) => gateway::bind_one_family(address).map(|socket| vec![vec![socket]]),
+            Some(address) => gateway_proxy::bind_one_family(address).map(|socket| vec![vec![socket]]),
             None => node::bind_tcp(std::slice::from_ref(&self.address), false).map_err(|error| error.source),
         };
         let sockets = sockets.map_err(|error| {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use config::ports::Ports;
 use config::settings::Settings;
-use membership::{KEY_FLAG, LISTENER};
+use registry_gossip::{KEY_FLAG, LISTENER};
 use report::failure::Failure;
 
 /// The flags of the gossip port.

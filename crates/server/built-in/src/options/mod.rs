@@ -9,9 +9,9 @@ mod traces;
 
 use std::time::Duration;
 
-use ::etcd::ServerConfig;
 use config::Config;
 use config::settings::Settings;
+use etcd_port::ServerConfig;
 use report::failure::Failure;
 
 use self::gateway::{GatewaySettings, snapshot_file};
@@ -28,7 +28,7 @@ pub struct Options {
     /// Gossip, if `--listen` names it.
     pub gossip: GossipConfig,
     /// The registry's datacenter and DNS domain.
-    pub registry_names: registry::Names,
+    pub registry_names: registry_service::Names,
     /// How long the records of finished transactions are kept.
     pub transaction_retention: Duration,
     /// The same for sagas and dtm's other types.

@@ -1,7 +1,7 @@
 //! `--datacenter`, `--dns-domain` and `--strict-consul`.
 
 use config::settings::Settings;
-use registry::Names;
+use registry_service::Names;
 use report::failure::Failure;
 
 /// Leaves room in a DNS name for the datacenter and an IPv6 address.

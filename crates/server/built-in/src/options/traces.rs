@@ -2,7 +2,7 @@
 
 use config::settings::Settings;
 use report::failure::Failure;
-use traces::{ExportUrl, SampleRatio};
+use trace_service::{ExportUrl, SampleRatio};
 
 const RATIO: &str = "trace-sample-ratio";
 const HEADERS_FILE: &str = "trace-export-headers-file";

@@ -1,6 +1,6 @@
 //! Writing a history down as it happens.
 
-use trace::OpId;
+use event_schema::OpId;
 use types::Time;
 
 use super::{Call, ClientId, History, Level, Operation, Outcome};

@@ -15,7 +15,7 @@
 //! - In the store's own order, no two clients hold a lock at once.
 
 use bytes::Bytes;
-use trace::OpId;
+use event_schema::OpId;
 use types::Time;
 
 use crate::history::Text;

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
-use trace::OpId;
+use event_schema::OpId;
 use types::Time;
 
 use super::{Effect, LeaseCall, LeaseHistory, LeaseId, LeaseOutcome, LeaseRequest, LeasedChange};

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use trace::OpId;
+use event_schema::OpId;
 
 use crate::history::{Level, Revision};
 use crate::lower::{Key, LowItem, LowOp, LowStep, Lowered, Value, blurred};

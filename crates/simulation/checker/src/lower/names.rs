@@ -1,7 +1,7 @@
 //! Numbers for keys and values, and the lowering of one operation.
 
 use bytes::Bytes;
-use trace::OpId;
+use event_schema::OpId;
 
 use super::{Key, LowAnswer, LowChange, LowFound, LowItem, LowOp, LowStep, LowTest, Value};
 use crate::{Answer, Call, Change, Compare, Found, History, Item, Level, Operation, Step, Violation};

@@ -1,6 +1,6 @@
 //! Assigns operations to revisions, as far as replies and watchers tell. Each revision must come from exactly one write.
 
-use trace::OpId;
+use event_schema::OpId;
 
 use crate::lower::{Key, LowChange, LowOp, Lowered};
 use crate::{Revision, Verdict, Violation};

@@ -10,7 +10,7 @@ use checker::leases::{
     LeaseRequest, LeasedChange, WriteOutcome,
 };
 use checker::{ClientId, Revision};
-use trace::OpId;
+use event_schema::OpId;
 use types::{Rng, Time};
 
 const DRIFT_PPM: u32 = 50_000;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use checker::ClientId;
 use checker::cycles::{Action, Ended, Key, Transaction, Transactions, Value};
-use trace::OpId;
+use event_schema::OpId;
 use types::{Rng, Time};
 
 /// How transactions are made.

@@ -25,8 +25,8 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use checker::{Call, ClientId, Compare, History, Item, Level, Outcome, Step};
+use event_schema::OpId;
 use store::Store;
-use trace::OpId;
 use types::{Rng, Time};
 
 /// How a history is made.

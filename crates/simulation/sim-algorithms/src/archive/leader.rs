@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use event_schema::{Details, Kind};
 use recovery_core::archive::index::StoredFile;
 use recovery_core::archive::writer::{
     Contents, Count, Done, Job, JobKind, Measured, Output, Stop, UploadId, Writer,
@@ -12,7 +13,6 @@ use recovery_core::archive::{
     Ancestry, Cut, Decision, FileName, Head, Home, Index, Inspection, Opening, Origin, Situation, WriterId,
 };
 use sim_kernel::random::millis_between;
-use trace::{Details, Kind};
 use types::{NodeId, Time};
 
 use super::cluster::Taken;

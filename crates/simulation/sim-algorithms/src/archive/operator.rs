@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use event_schema::{Details, Kind};
 use sim_kernel::random::millis_between;
-use trace::{Details, Kind};
 use types::{NodeId, Rng};
 
 use super::cluster::Cluster;

@@ -5,12 +5,12 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
+use event_schema::Details;
 use recovery_core::archive::index::Merge;
 use recovery_core::archive::{
     Block, BlockAt, Bugs, Damaged, FileName, Files, Header, Holding, Holdings, Index, Inspection, Piece,
     Route, Segment, read_heads,
 };
-use trace::Details;
 use types::Rng;
 
 use super::cluster::{apply, decode};

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use balancing::{Policy, Pool, Query};
-use trace::{Details, Value};
+use event_schema::{Details, Value};
 use types::{NodeId, Time};
 
 use super::RequestId;

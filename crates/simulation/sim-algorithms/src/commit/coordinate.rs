@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use atomic_commit::{Config, Coordinator, Output, Record, Request, Vote, presumed_outcome};
+use event_schema::{Details, Kind, OpId};
 use sim_kernel::random::{self, Purpose};
 use sim_kernel::schedule::CrashPoint;
-use trace::{Details, Kind, OpId};
 use types::NodeId;
 
 use super::journal::{Entry, write_latency};
@@ -249,7 +249,7 @@ impl Commit {
         if let Some(cores) = self.cores(node) {
             cores.insert(transaction, core);
         }
-        #[cfg(feature = "planted")]
+        #[cfg(development)]
         if let Some(crate::Planted::Commit(bug)) = self.options.planted {
             return self.step_coordinator(env, node, transaction, |core| core.plant(bug));
         }

@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use atomic_commit::{BranchRecord, Record};
+use event_schema::{Details, Kind, OpId};
 use protocol::{GateQueue, WriteSeq};
 use sim_kernel::random::{self, Purpose, millis_between};
 use sim_kernel::schedule::CrashPoint;
 use storage::{Identity, Log, LogOp, LogOptions, SimDisk};
-use trace::{Details, Kind, OpId};
 use types::{NodeId, Wire};
 
 use super::{Env, Message, Timer, TransactionId};

@@ -82,9 +82,9 @@ impl Commit {
             termination: self.termination,
             timeout: TIMEOUT,
         };
-        #[cfg_attr(not(feature = "planted"), expect(unused_mut))]
+        #[cfg_attr(not(development), expect(unused_mut))]
         let mut core = Participant::new(config, record, now);
-        #[cfg(feature = "planted")]
+        #[cfg(development)]
         if let Some(crate::Planted::Commit(bug)) = self.options.planted {
             core.plant(bug);
         }

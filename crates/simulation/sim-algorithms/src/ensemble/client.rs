@@ -6,10 +6,10 @@ use bytes::Bytes;
 use sim_kernel::Violation;
 use sim_kernel::random::millis_between;
 use types::{NodeId, Rng, Time};
-use znodes::protocol::{
+use zookeeper_machine::protocol::{
     ConnectRequest, ConnectResponse, EVENT_XID, ErrorCode, PING_XID, Reply, Request, SessionId, Zxid,
 };
-use znodes::{ConnectionId, TIMEOUT_MS_MIN};
+use zookeeper_machine::{ConnectionId, TIMEOUT_MS_MIN};
 
 use super::session::{Session, malformed};
 use super::workload::{Call, packet};

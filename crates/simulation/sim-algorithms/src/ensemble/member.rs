@@ -10,8 +10,10 @@ use consensus::{ReadLevel, SubmitRequest};
 use sim_kernel::random::millis_between;
 use state_machine::{Applier, Header, StateMachine};
 use types::{NodeId, Time, Wire};
-use znodes::protocol::split_packet;
-use znodes::{Action, Connection, ConnectionId, ConnectionSettings, Credentials, Machine, Output, Status};
+use zookeeper_machine::protocol::split_packet;
+use zookeeper_machine::{
+    Action, Connection, ConnectionId, ConnectionSettings, Credentials, Machine, Output, Status,
+};
 
 use super::client::{Client, Turn};
 use super::oracle::{CLIENTS, Oracle, check_ephemerals};
@@ -47,14 +49,14 @@ impl Znodes for Member {}
 impl Service for Member {
     type Core = zab::Zab;
     type Machine = Machine;
-    type Timers = znodes::Timers;
+    type Timers = zookeeper_machine::Timers;
     type Message = Message;
     type Oracle = Oracle;
 
     const FAULT_PHASE: Duration = Duration::from_secs(15);
     const LEASE_DRIFT_PPM: Option<u64> = None;
 
-    #[cfg(feature = "planted")]
+    #[cfg(development)]
     fn machine(options: &Options) -> Applier<Machine> {
         let mut machine = Machine::default();
         if let Some(crate::Planted::Znodes(bug)) = options.planted {
@@ -63,18 +65,18 @@ impl Service for Member {
         Applier::new(machine, Header::default())
     }
 
-    #[cfg(not(feature = "planted"))]
+    #[cfg(not(development))]
     fn machine(_: &Options) -> Applier<Machine> {
         Applier::new(Machine::default(), Header::default())
     }
 
     fn describe(command: Bytes) -> Option<String> {
-        let words = match znodes::Command::from_bytes(command).ok()? {
-            znodes::Command::Connect(_) => "connect",
-            znodes::Command::Batch(_) => "client requests",
-            znodes::Command::Expire(_) => "expire sessions",
-            znodes::Command::Sweep { .. } => "sweep",
-            znodes::Command::Import(_) => "import",
+        let words = match zookeeper_machine::Command::from_bytes(command).ok()? {
+            zookeeper_machine::Command::Connect(_) => "connect",
+            zookeeper_machine::Command::Batch(_) => "client requests",
+            zookeeper_machine::Command::Expire(_) => "expire sessions",
+            zookeeper_machine::Command::Sweep { .. } => "sweep",
+            zookeeper_machine::Command::Import(_) => "import",
         };
         Some(words.to_owned())
     }

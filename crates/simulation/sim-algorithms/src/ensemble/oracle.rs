@@ -14,8 +14,8 @@ use std::collections::BTreeSet;
 
 use sim_kernel::Violation;
 use types::{Slot, Time};
-use znodes::protocol::SessionId;
-use znodes::{Export, Lifetime};
+use zookeeper_machine::protocol::SessionId;
+use zookeeper_machine::{Export, Lifetime};
 
 use super::client::{Client, Traffic};
 use crate::Statistics;

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use consensus::{Consensus, ReadLevel, SubmitRequest};
 use state_machine::{LeaderTimers, StateMachine};
 use types::{NodeId, Time};
-use znodes::{RENEWAL_INTERVAL, Renewal};
+use zookeeper_machine::{RENEWAL_INTERVAL, Renewal};
 
 use crate::replicated::{self, Context, Replica, Service};
 
@@ -35,7 +35,7 @@ struct Unanswered {
 }
 
 /// A service on which renewals can run.
-pub(super) trait Znodes: Service<Machine = znodes::Machine, Message = Message> {}
+pub(super) trait Znodes: Service<Machine = zookeeper_machine::Machine, Message = Message> {}
 
 impl Renewals {
     /// Sends the next renewal, or the unanswered one again.

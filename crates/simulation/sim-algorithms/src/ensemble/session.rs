@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
 use sim_kernel::Violation;
-use znodes::protocol::{ErrorCode, Malformed, Password, Reply, SessionId, Stat, Zxid};
+use zookeeper_machine::protocol::{ErrorCode, Malformed, Password, Reply, SessionId, Stat, Zxid};
 
 use super::workload::Call;
 

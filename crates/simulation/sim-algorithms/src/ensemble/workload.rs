@@ -5,8 +5,8 @@
 
 use bytes::Bytes;
 use types::Rng;
-use znodes::Acl;
-use znodes::protocol::{
+use zookeeper_machine::Acl;
+use zookeeper_machine::protocol::{
     Create, Operation, Read, Request, SessionId, SetWatches, Write, Zxid, opcode, permission,
 };
 

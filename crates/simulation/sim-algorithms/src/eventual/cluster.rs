@@ -6,13 +6,13 @@ use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 
 use anti_entropy::{Counters, Message, Node, Output, Record, StoreError, local_record};
+use event_schema::{Details, Kind, OpId};
 use protocol::WriteSeq;
 use sim_inspector::Timers;
 use sim_kernel::Violation;
 use sim_kernel::random::{self, Purpose, millis_between};
 use sim_kernel::schedule::{CrashPoint, MemberChange, Timed};
 use storage::{Engine, MemEngine, SimDisk};
-use trace::{Details, Kind, OpId};
 use types::{NodeId, Now, Time};
 
 use self::clients::Pending;
@@ -35,7 +35,7 @@ const SETTLE_LIMIT_PER_NODE: Duration = Duration::from_secs(4);
 const IN_MEMORY: &str = "an engine in memory does not fail";
 
 pub(crate) struct Eventual {
-    #[cfg(feature = "planted")]
+    #[cfg(development)]
     planted: Option<crate::Planted>,
     setup: Setup,
     /// Set before the first node starts.
@@ -116,7 +116,7 @@ impl System for Eventual {
         };
         let setup = Setup::draw(env.seed, nodes);
         Eventual {
-            #[cfg(feature = "planted")]
+            #[cfg(development)]
             planted: options.planted,
             checks_reads: setup.quorums_overlap(),
             setup,
@@ -154,7 +154,7 @@ impl System for Eventual {
             pending: None,
             scheduled: VecDeque::new(),
         });
-        #[cfg(feature = "planted")]
+        #[cfg(development)]
         if let Some(crate::Planted::Eventual(bug)) = self.planted {
             self.process(node).core.plant(bug);
         }

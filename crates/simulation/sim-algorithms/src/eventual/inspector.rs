@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use anti_entropy::{Node, Record};
+use event_schema::{Details, Value};
 use sim_kernel::schedule::REQUEST_KEYS;
-use trace::{Details, Value};
 use types::NodeId;
 
 #[derive(Default)]

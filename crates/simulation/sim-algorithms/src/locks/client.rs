@@ -10,16 +10,16 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use consensus::{Consensus, ReadLevel, SubmitRequest};
-use kv::{
+use etcd_machine::{
     Command, Compare, CompareResult, CompareTarget, DeleteRangeRequest, LeaseChange, LeaseId, PutRequest,
     RequestOp, Revision, TxnRequest,
 };
+use event_schema::Details;
 use lock_queue::Kind;
 use lock_queue::entry::{self, Claim};
 use sim_kernel::random::millis_between;
 use sim_kernel::schedule::Request;
 use state_machine::Applier;
-use trace::Details;
 use types::{NodeId, Time};
 
 use super::leases::{Leases, Message, TTL_SECONDS};
@@ -273,6 +273,6 @@ fn trace_lease(cx: &mut Context<'_>, lease: LeaseId) {
     if cx.options.trace_state {
         let until = cx.env.now() + TTL;
         let details = || Details::none().field("lease", lease).field("until", until.0);
-        cx.env.record(cx.id, trace::Kind::Extension("lease".into()), details);
+        cx.env.record(cx.id, event_schema::Kind::Extension("lease".into()), details);
     }
 }

@@ -1,7 +1,7 @@
 //! The leader's lease clock, and the messages that renew a lease. Unlike the server, the leader answers without confirming that it
 //! still leads: a wrong answer only prolongs a holder's false belief, which the fence has to survive anyway.
 
-use kv::{Caller, Changes, Command, LeaseChange, LeaseId, Lessor, Proposal};
+use etcd_machine::{Caller, Changes, Command, LeaseChange, LeaseId, Lessor, Proposal};
 use state_machine::{Fatal, LeaderTimers, StateMachine};
 use types::{Now, Time};
 
@@ -21,7 +21,7 @@ pub(crate) struct Leases(pub(super) Lessor);
 
 impl LeaderTimers<Machine> for Leases {
     fn lead(&mut self, now: Now, machine: &Machine) -> Result<(), Fatal> {
-        self.0.promote(now.mono, machine.reader().leases().map_err(kv::ReadError::into_fatal)?);
+        self.0.promote(now.mono, machine.reader().leases().map_err(etcd_machine::ReadError::into_fatal)?);
         Ok(())
     }
 

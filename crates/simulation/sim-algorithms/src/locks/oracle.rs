@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use kv::{Command, EventKind, LeaseId, Proposal, RequestOp, Response, Revision};
+use etcd_machine::{Command, EventKind, LeaseId, Proposal, RequestOp, Response, Revision};
+use event_schema::{Details, Value};
 use lock_queue::{Kind, entry};
 use sim_kernel::Violation;
-use trace::{Details, Value};
 use types::{NodeId, Slot, Wire};
 
 use super::client::Context;
@@ -88,7 +88,7 @@ pub(super) fn check_wait(waiter: NodeId, kind: Kind, checks: &mut Checks) {
 pub(super) fn note(cx: &mut Context<'_>, what: &'static str, details: impl FnOnce(Details) -> Details) {
     cx.env.statistics.increase(what, 1);
     cx.env.cause =
-        cx.env.record(cx.id, trace::Kind::Extension("lock".into()), || details(Details::named(what)));
+        cx.env.record(cx.id, event_schema::Kind::Extension("lock".into()), || details(Details::named(what)));
 }
 
 /// Follows an entry, if this replica is the first to apply it.
@@ -163,7 +163,7 @@ fn trace_queue(cx: &mut Context<'_>, machine: &Machine) {
         ])
     });
     let details = Details::none().field("entries", entries.collect::<Vec<_>>());
-    cx.env.record(cx.id, trace::Kind::Extension("queue".into()), || details);
+    cx.env.record(cx.id, event_schema::Kind::Extension("queue".into()), || details);
 }
 
 impl replicated::Oracle for Oracle {

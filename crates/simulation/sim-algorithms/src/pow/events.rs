@@ -1,7 +1,7 @@
 //! What a trace shows of blocks, chains and attacks.
 
+use event_schema::{Details, Kind};
 use proof_of_work::{AttackStep, Block, BlockError, Chain, Hash, Message, Strategy, TipChange, Transaction};
-use trace::{Details, Kind};
 use types::NodeId;
 
 use super::Env;

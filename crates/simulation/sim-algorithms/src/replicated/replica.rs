@@ -6,10 +6,10 @@ use consensus::{
     Action, CommittedEntry, Config, Consensus, Dest, Event, GateQueue, Input, Out, Outcome, Protocol,
     Request, Role, StoreOp, SubmitRequest, Submitter, SubmitterConfig, WriteSeq,
 };
+use event_schema::{Details, Kind};
 use sim_inspector::ReplicaInspector;
 use sim_kernel::random::{self, Purpose, pick_micros};
 use state_machine::{Executed, LeaderTimers};
-use trace::{Details, Kind};
 use types::{Epoch, NodeId, Rng, SessionId, Slot, Time, Wire};
 
 use super::service::{Context, Message, MessageOf, Service, Timer};
@@ -68,7 +68,7 @@ impl<S: Service> Replica<S> {
         (config.checkpoint_entries, config.retained_entries) = (30, 10);
         config.lease_drift_ppm = S::LEASE_DRIFT_PPM;
         config.lease_serves_followers = S::LEASE_DRIFT_PPM.is_some();
-        #[cfg(feature = "planted")]
+        #[cfg(development)]
         if let Some(crate::Planted::Replica(bug)) = cx.options.planted {
             config.planted = Some(bug.id());
         }

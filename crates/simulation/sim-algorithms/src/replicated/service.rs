@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use consensus::{Config, Consensus, MemoryDisk, Protocol};
+use event_schema::Details;
 use sim_kernel::Violation;
 use state_machine::{Applier, LeaderTimers, StateMachine};
-use trace::Details;
 use types::{NodeId, Now, Time, WallTime};
 
 use super::checks::Checks;

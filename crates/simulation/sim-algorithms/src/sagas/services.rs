@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use saga::{Status, Transaction};
+use event_schema::{Details, Kind, OpId};
+use saga_core::{Status, Transaction};
 use sim_kernel::Violation;
-use trace::{Details, Kind, OpId};
 use types::NodeId;
 
 use super::Env;

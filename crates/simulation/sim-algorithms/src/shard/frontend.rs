@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use consensus::{AdminRequest, Consensus, ReadLevel, SubmitRequest};
-use redis::{EventKind, Machine, Origin, Request};
+use redis_machine::{EventKind, Machine, Origin, Request};
 use sim_kernel::random::millis_between;
 use state_machine::{Applier, Header, LEASE_DRIFT_PPM, ReadLease, StateMachine};
 use types::{NodeId, Slot, Time, WallTime, Wire};
@@ -43,7 +43,7 @@ enum Outstanding {
 impl Service for Frontend {
     type Core = raft::Raft;
     type Machine = Machine;
-    type Timers = redis::Timers;
+    type Timers = redis_machine::Timers;
     type Message = Infallible;
     type Oracle = Oracle;
 
@@ -134,7 +134,7 @@ impl Service for Frontend {
     }
 
     fn check_final_state(machine: &Machine, oracle: &mut Oracle, checks: &mut Checks) {
-        let mut batch = redis::Batch::default();
+        let mut batch = redis_machine::Batch::default();
         batch.commands.push(&[b"LRANGE", QUEUE.as_bytes(), b"0", b"-1"]);
         let outcome = machine.reader().lock().read(&batch, 0, 0).expect("the queue does not expire");
         oracle.check_queue(&String::from_utf8_lossy(&outcome.replies), checks);

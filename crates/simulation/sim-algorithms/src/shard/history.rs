@@ -8,7 +8,7 @@
 use std::hash::Hash;
 
 use checker::{Explanation, Model, ModelOp};
-use trace::OpId;
+use event_schema::OpId;
 use types::Fingerprinter;
 
 use super::workload::{Call, KEYS, key_name};

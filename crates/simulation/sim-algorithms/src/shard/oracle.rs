@@ -10,7 +10,7 @@
 use std::collections::BTreeMap;
 
 use checker::{STEPS_DEFAULT, Verdict, check_model};
-use redis::{EventKind, Machine, Request};
+use redis_machine::{EventKind, Machine, Request};
 use sim_kernel::Violation;
 use types::{Slot, Wire};
 

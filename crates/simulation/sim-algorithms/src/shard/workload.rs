@@ -1,6 +1,6 @@
 //! The requests that nodes send.
 
-use redis::{Batch, ClientId, Origin};
+use redis_machine::{Batch, ClientId, Origin};
 use types::Rng;
 
 use super::queue::QUEUE;

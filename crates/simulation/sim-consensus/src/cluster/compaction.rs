@@ -39,7 +39,7 @@ impl<P: Consensus> Cluster<P> {
             shared.counters.compactions += 1;
             let revision = process.kv.revision() + 1 - rng.between(0, KEPT_MAX) as i64;
             shared.watchers.compactions.push(Compaction { revision, asked: now });
-            process.take(Incoming::Proposal(kv::Command::Compact { revision }.to_bytes()), shared);
+            process.take(Incoming::Proposal(etcd_machine::Command::Compact { revision }.to_bytes()), shared);
             Ok(())
         })?;
         self.plan_compaction();

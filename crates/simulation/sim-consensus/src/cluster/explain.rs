@@ -481,7 +481,7 @@ mod tests {
     }
 }
 
-#[cfg(all(test, feature = "planted"))]
+#[cfg(test)]
 mod planted {
     /// The explanation of a real run that stands still names a missing link, and then where everybody is.
     #[test]

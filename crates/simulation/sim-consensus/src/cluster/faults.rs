@@ -4,11 +4,11 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use consensus::{Consensus, Input};
+use event_schema::{Details, Kind, Stamp};
 use sim_kernel::Violation;
 use sim_kernel::network::Disturbance;
 use sim_kernel::random::{self, Purpose};
 use sim_kernel::schedule::{Fault, Shape, Target, Timed};
-use trace::{Details, Kind, Stamp};
 use types::{NodeId, Time};
 
 use super::Cluster;

@@ -54,7 +54,10 @@ pub(crate) fn check_history<P: Consensus>(
 }
 
 /// Everything that ever happened to the store, as a replica remembers it; what is compacted, as watchers were told of it.
-fn changes(reader: &kv::Reader<MemEngine>, oracle: &Oracle) -> Result<Vec<checker::Change>, Violation> {
+fn changes(
+    reader: &etcd_machine::Reader<MemEngine>,
+    oracle: &Oracle,
+) -> Result<Vec<checker::Change>, Violation> {
     let mut from = reader.compact_revision().map_err(|error| unreadable(&error))?.max(1);
     let mut changes: Vec<_> = oracle.events_before(from).flat_map(changes_at).collect();
     let upto = reader.revision().map_err(|error| unreadable(&error))?;
@@ -72,16 +75,16 @@ fn changes(reader: &kv::Reader<MemEngine>, oracle: &Oracle) -> Result<Vec<checke
     Ok(changes)
 }
 
-fn changes_at(revision: &kv::RevisionEvents) -> impl Iterator<Item = checker::Change> {
+fn changes_at(revision: &etcd_machine::RevisionEvents) -> impl Iterator<Item = checker::Change> {
     revision.events.iter().map(|event| checker::Change {
         revision: revision.revision,
         key: event.kv.key.clone(),
-        value: (event.kind == kv::EventKind::Put).then(|| event.kv.value.clone()),
+        value: (event.kind == etcd_machine::EventKind::Put).then(|| event.kv.value.clone()),
     })
 }
 
 /// What is left in the end.
-fn final_state(reader: &kv::Reader<MemEngine>) -> Result<FinalState, Violation> {
+fn final_state(reader: &etcd_machine::Reader<MemEngine>) -> Result<FinalState, Violation> {
     let (revision, response) = reader.range(&convert::everything()).map_err(|error| unreadable(&error))?;
     let items = response.kvs.iter().map(|kv| (kv.key.clone(), convert::item(kv))).collect();
     Ok(FinalState { revision, items })

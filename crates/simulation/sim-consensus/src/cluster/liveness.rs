@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use checker::{Call, ClientId, Level, Outcome};
 use consensus::Consensus;
+use event_schema::OpId;
 use sim_kernel::network::Disturbance;
 use sim_kernel::random::{self, Purpose};
 use sim_kernel::{Scenario, Violation};
-use trace::OpId;
 use types::{Buggify, NodeId, Time};
 
 use super::Cluster;
@@ -290,7 +290,7 @@ fn converge<P: Consensus>(
 
 #[cfg(test)]
 mod tests {
-    use trace::Recorder;
+    use event_schema::Recorder;
 
     use super::*;
     use crate::options::Options;

@@ -53,7 +53,7 @@ fn a_path_is_walked_as_it_is_written() {
     }
 }
 
-#[cfg(feature = "planted")]
+#[cfg(development)]
 mod planted {
     use super::*;
     use crate::bugbank::{Bug, caught_by};

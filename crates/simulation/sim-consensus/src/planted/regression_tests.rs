@@ -121,13 +121,13 @@ const REGRESSION_TESTS: &[(&str, &[&str])] = &[
         &["Submitter(ReusesReadTokens)"],
     ),
     (
-        "kv::planted::a_transaction_that_reads_below_the_compacted_revision_is_refused",
+        "etcd_machine::planted::a_transaction_that_reads_below_the_compacted_revision_is_refused",
         &["State(ReadsCompactedInTxn)"],
     ),
-    ("kv::planted::watchers_are_told_what_history_holds", &["State(EventsTwice)"]),
-    ("kv::planted::sessions_expire_in_whatever_groups_entries_come", &["State(ExpiresPerGroup)"]),
-    ("kv::planted::a_checkpoint_holds_everything", &["State(CheckpointLosesLeases)"]),
-    ("kv::planted::half_a_checkpoint_is_not_called_a_state", &["State(HalfInstallIsServed)"]),
+    ("etcd_machine::planted::watchers_are_told_what_history_holds", &["State(EventsTwice)"]),
+    ("etcd_machine::planted::sessions_expire_in_whatever_groups_entries_come", &["State(ExpiresPerGroup)"]),
+    ("etcd_machine::planted::a_checkpoint_holds_everything", &["State(CheckpointLosesLeases)"]),
+    ("etcd_machine::planted::half_a_checkpoint_is_not_called_a_state", &["State(HalfInstallIsServed)"]),
 ];
 
 /// The regression test that plants the bug of this name.

@@ -9,11 +9,11 @@ use consensus::{
     CheckpointMeta, CommittedEntry, Consensus, EntryKind, Event, FaultModel, Request, Role, Status,
     TransferId,
 };
-use kv::{Content, Executed, InstallError};
+use etcd_machine::{Content, Executed, InstallError};
+use event_schema::Details;
 use sim_kernel::random::{self, Purpose};
 use sim_kernel::schedule::CrashPoint;
 use storage::Engine;
-use trace::Details;
 use types::{Batch, Epoch, Slot, WallTime, Wire, buggify};
 
 use super::{APPLY, Process};
@@ -199,7 +199,7 @@ impl<P: Consensus> Process<P> {
     fn answer_write(&mut self, executed: Executed, shared: &mut Shared) -> Result<(), Stop> {
         let Executed { slot, session, number, outcome } = executed;
         match outcome {
-            kv::Outcome::Done { result, revision } => {
+            etcd_machine::Outcome::Done { result, revision } => {
                 let Some(op) = self.executed(session, number) else { return Ok(()) };
                 shared.oracle.acknowledge(slot)?;
                 if let Some(meter) = &mut shared.meter {
@@ -217,14 +217,14 @@ impl<P: Consensus> Process<P> {
                 })?;
                 shared.finish(op, Outcome::Answered { revision: Some(revision), answer });
             }
-            kv::Outcome::SessionOpened => {
+            etcd_machine::Outcome::SessionOpened => {
                 self.executed(session, number);
             }
-            kv::Outcome::SessionMissing => {
+            etcd_machine::Outcome::SessionMissing => {
                 self.submitter.session_missing(session);
                 self.wake(shared);
             }
-            kv::Outcome::Duplicate => {}
+            etcd_machine::Outcome::Duplicate => {}
         }
         Ok(())
     }

@@ -3,8 +3,8 @@
 use bytes::Bytes;
 use checker::{Level, Outcome};
 use consensus::{AdminRequest, Consensus, Event, Outcome as Attempt, ReadLevel, SubmitRequest};
-use kv::ReadError;
-use trace::{Details, Kind, OpId};
+use etcd_machine::ReadError;
+use event_schema::{Details, Kind, OpId};
 use types::{Epoch, NodeId, Slot, Time, Wire};
 
 use super::{Incoming, Process, word};

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use consensus::{Consensus, Input, StoreOp, WriteSeq};
+use event_schema::{Details, Kind};
 use sim_kernel::schedule::CrashPoint;
 use storage::{LogOp, ReadLogError};
-use trace::{Details, Kind};
 use types::{Slot, Wire, buggify};
 
 use super::{DiskJob, Held, Incoming, Process};

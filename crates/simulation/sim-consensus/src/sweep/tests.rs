@@ -33,7 +33,7 @@ fn a_name_is_parsed_back_to_its_scenario() {
 }
 
 /// A sweep that misses a planted bug is itself the defect.
-#[cfg(feature = "planted")]
+#[cfg(development)]
 #[test]
 fn planted_bugs_of_the_log_are_found() {
     use crate::bugbank::Bug;

@@ -12,8 +12,10 @@ use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 use balancing::Gcra;
+use etcd_machine::{
+    Compare, EventKind, KeyValue, LeaseId, RangeRequest, RequestOp, ResponseOp, Revision, TxnRequest,
+};
 use gateway_routes::Generation;
-use kv::{Compare, EventKind, KeyValue, LeaseId, RangeRequest, RequestOp, ResponseOp, Revision, TxnRequest};
 use serde::{Deserialize, Serialize};
 use service_kit::{ApiError, Feature, Host, Store, ops};
 
@@ -79,7 +81,7 @@ impl Local {
 
     async fn changes(&self, request: &FeedRequest) -> Result<Feed, ApiError> {
         let store = self.host.system()?;
-        let mut prefixes = vec![service_catalog::PREFIX, routes::PREFIX];
+        let mut prefixes = vec![registry_catalog::PREFIX, routes::PREFIX];
         prefixes.extend(request.acme.then_some(ACME_PREFIX));
         let is_followed = |key: &[u8]| prefixes.iter().any(|prefix| key.starts_with(prefix.as_bytes()));
         let Some(mut revision) = request.after else { return all_rows(&store, &prefixes).await };
@@ -264,7 +266,7 @@ impl Local {
 }
 
 fn feed_row(pair: &KeyValue) -> Row {
-    Row::new(&pair.key, Some(&service_catalog::without_credentials(pair)))
+    Row::new(&pair.key, Some(&registry_catalog::without_credentials(pair)))
 }
 
 async fn all_rows(store: &Store, prefixes: &[&'static str]) -> Result<Feed, ApiError> {

@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use etcd_machine::{Compare, CompareResult, CompareTarget, Revision, TxnRequest};
 use gateway_routes::{BATCH_MAX, Protocol, Route, Spec};
-use kv::{Compare, CompareResult, CompareTarget, Revision, TxnRequest};
 use serde::Serialize;
 use service_kit::{ApiError, Store, ops};
 
@@ -43,7 +43,7 @@ pub(crate) async fn get(store: &Store, name: &str) -> Result<Option<Spec>, ApiEr
 }
 
 /// An unreadable row has its name alone, so that it can be replaced or removed.
-fn decode(pair: &kv::KeyValue) -> (String, Spec) {
+fn decode(pair: &etcd_machine::KeyValue) -> (String, Spec) {
     let name = String::from_utf8_lossy(&pair.key[PREFIX.len()..]).into_owned();
     let bare = || Spec::from_iter([("name".to_owned(), name.clone().into())]);
     let spec = serde_json::from_slice(&pair.value).unwrap_or_else(|_| bare());

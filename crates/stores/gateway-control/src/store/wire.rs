@@ -3,7 +3,7 @@
 #![expect(missing_docs, reason = "comments here are descriptions in the OpenAPI document")]
 
 use bytes::Bytes;
-use kv::Revision;
+use etcd_machine::Revision;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -12,7 +12,7 @@ pub(crate) const CLAIM_PATH: &str = "/althing/v1/gateway/claim";
 pub(crate) const FINISH_PATH: &str = "/althing/v1/gateway/finish";
 pub(crate) const QUOTA_PATH: &str = "/althing/v1/gateway/quota";
 pub(crate) const ACME_PATH: &str = "/althing/v1/gateway/acme";
-/// Takes a list of [`spans::TracePart`].
+/// Takes a list of [`trace_spans::TracePart`].
 pub const SPANS_PATH: &str = "/althing/v1/gateway/spans";
 
 /// The rows of ACME accounts and certificates.

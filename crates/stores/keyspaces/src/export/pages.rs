@@ -6,8 +6,8 @@ use std::error::Error;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use catalog::GroupId;
 use futures_util::future::BoxFuture;
+use keyspace_catalog::GroupId;
 use types::{Reader, Wire, WireError};
 
 /// Why a page cannot be read or merged, in the model's own terms.

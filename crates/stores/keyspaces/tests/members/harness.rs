@@ -5,8 +5,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use etcd_store::{Cluster, Config, Node, Storage};
 use keyspaces::{EtcdModel, Keyspaces, Runner, Settings};
-use kv_store::{Cluster, Config, Node, Storage};
 
 pub const WAIT_MAX: Duration = Duration::from_secs(60);
 

@@ -6,8 +6,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use kv::{COMMAND_CATEGORIES, COMMAND_PREFIX, Grant, Permission, PermissionKind, Scope};
-use redis::{Spec, flag, table};
+use etcd_machine::{COMMAND_CATEGORIES, COMMAND_PREFIX, Grant, Permission, PermissionKind, Scope};
+use redis_machine::{Spec, flag, table};
 
 use super::pattern::Pattern;
 use super::rule::{NamedPassword, is_absent_command};

@@ -1,6 +1,6 @@
 //! What the rules of `ACL SETUSER` do to a user's flag and passwords.
 
-use kv::{AclAccount, Secret};
+use etcd_machine::{AclAccount, Secret};
 
 use super::rule::{AclError, AclRule};
 

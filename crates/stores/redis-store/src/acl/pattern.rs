@@ -1,7 +1,7 @@
 //! The globs that are a range of keys.
 
 use bytes::Bytes;
-use kv::Permission;
+use etcd_machine::Permission;
 
 /// A name, or a prefix and `*`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]

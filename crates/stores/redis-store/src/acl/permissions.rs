@@ -4,8 +4,8 @@
 //! in [`Scope::Acl`].
 
 use bytes::Bytes;
-use kv::{COMMAND_PREFIX, Grant, Permission, PermissionKind, Scope};
-use redis::table;
+use etcd_machine::{COMMAND_PREFIX, Grant, Permission, PermissionKind, Scope};
+use redis_machine::table;
 
 use super::legacy::AclUser;
 use super::pattern::Pattern;

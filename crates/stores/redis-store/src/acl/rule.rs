@@ -1,7 +1,7 @@
 //! The grammar of `ACL SETUSER`.
 
-use kv::{AclAccount, COMMAND_CATEGORIES, PermissionKind};
-use redis::{Acl, table};
+use etcd_machine::{AclAccount, COMMAND_CATEGORIES, PermissionKind};
+use redis_machine::{Acl, table};
 use sha2::{Digest, Sha256};
 
 /// Each is compared with the stored hashes, at the cost of bcrypt.

@@ -1,9 +1,9 @@
 //! Gives each shard its part of another server's replication stream.
 
 use futures_util::future::{BoxFuture, try_join_all};
-use redis::follow::{Change, Position, Report, Step};
-use redis::reshard::Layout;
-use redis::{Commands, Request, Route, excerpt, flag, slot_of, table};
+use redis_machine::follow::{Change, Position, Report, Step};
+use redis_machine::reshard::Layout;
+use redis_machine::{Commands, Request, Route, excerpt, flag, slot_of, table};
 use service_kit::ApiError;
 use state_machine::Feature;
 use types::Wire;
@@ -89,7 +89,7 @@ fn split(layout: &Layout, changes: &[Change]) -> Result<Vec<Vec<Change>>, String
             table().resolve(&args).ok().filter(|spec| spec.has(flag::WRITE) || spec.route() == Route::Read);
         let spec = spec.ok_or_else(|| refuse("which is not supported"))?;
         let copies_away = spec.name == "copy"
-            && args[3..].windows(2).any(|it| redis::args::is(it[0], "db") && it[1] != b"0");
+            && args[3..].windows(2).any(|it| redis_machine::args::is(it[0], "db") && it[1] != b"0");
         if layout.is_cluster() && (change.db != 0 || copies_away || matches!(spec.name, "move" | "swapdb")) {
             return Err(refuse("but a keyspace with shards has only database 0"));
         }

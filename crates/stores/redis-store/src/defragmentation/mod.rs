@@ -17,7 +17,7 @@ use std::time::{Duration, Instant};
 
 use budget::memory::{footprint, set_fragmented_bytes, usage};
 use keyspaces::Keyspaces;
-use redis::Relocation;
+use redis_machine::Relocation;
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
@@ -46,7 +46,7 @@ const URGENT_PERCENT: u64 = 60;
 /// A thread is held for this many steps at a time. A member that stops waits for them.
 const STEPS_PER_TURN: usize = 100;
 
-env::process_local! {
+sim_hooks::process_local! {
     static IS_MOVING: AtomicBool = AtomicBool::new(false);
     static MOVED: AtomicU64 = AtomicU64::new(0);
 }

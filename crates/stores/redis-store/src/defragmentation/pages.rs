@@ -6,7 +6,7 @@
 
 use std::collections::{HashMap, HashSet};
 
-use redis::{Allocation, Mover};
+use redis_machine::{Allocation, Mover};
 
 /// The largest block of each kind of page, and the size of that page, which is also its alignment. A larger block has a page to itself.
 const PAGE_KINDS: [(usize, usize); 3] = [(10 << 10, 64 << 10), (80 << 10, 512 << 10), (512 << 10, 4 << 20)];

@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use redis::{Mover, Reader, Relocation, RelocationCursor};
+use redis_machine::{Mover, Reader, Relocation, RelocationCursor};
 
 use super::pages::{Census, Evacuation};
 

@@ -4,7 +4,7 @@ use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use keyspaces::{GroupId, Keyspaces};
-use redis::{Event, Origin};
+use redis_machine::{Event, Origin};
 use service_kit::Host;
 use tokio::time::{sleep, timeout};
 use types::NodeId;

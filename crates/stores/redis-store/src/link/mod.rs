@@ -9,8 +9,8 @@ use std::sync::atomic::Ordering;
 use bytes::Bytes;
 use keyspaces::{GroupId, Keyspace, Keyspaces};
 use node::Merged;
-use redis::reshard::SlotSet;
-use redis::{Batch, ClientId, Outcome, Request};
+use redis_machine::reshard::SlotSet;
+use redis_machine::{Batch, ClientId, Outcome, Request};
 use service_kit::Host;
 use tokio::task::JoinSet;
 use types::NodeId;
@@ -231,7 +231,7 @@ fn may_block(request: &Request) -> bool {
     let Request::Batch(batch) = request else { return false };
     let (mut cursor, mut args) = (batch.commands.cursor(), Vec::new());
     while cursor.read(&mut args) {
-        if redis::table().named(args[0]).is_some_and(|spec| spec.has(redis::flag::BLOCKING)) {
+        if redis_machine::table().named(args[0]).is_some_and(|spec| spec.has(redis_machine::flag::BLOCKING)) {
             return true;
         }
     }

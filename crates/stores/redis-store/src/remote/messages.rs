@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use keyspaces::GroupId;
-use redis::{ClientId, Origin, Outcome};
+use redis_machine::{ClientId, Origin, Outcome};
 use rpc::{Codec, Method};
 use types::{NodeId, Reader, Wire, WireError};
 
@@ -101,7 +101,7 @@ impl Ran {
 }
 
 pub(super) struct Exported {
-    pub(super) slots: redis::reshard::SlotSet,
+    pub(super) slots: redis_machine::reshard::SlotSet,
     pub(super) download: u64,
 }
 

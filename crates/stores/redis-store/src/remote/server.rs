@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex};
 use bytes::Bytes;
 use keyspaces::Keyspaces;
 use node::Feature;
-use redis::Request;
+use redis_machine::Request;
 use service_kit::Host;
 use types::Wire;
 use types::sync::lock;

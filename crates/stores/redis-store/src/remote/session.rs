@@ -7,7 +7,7 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use keyspaces::Keyspaces;
-use redis::{Event, EventKind, Origin};
+use redis_machine::{Event, EventKind, Origin};
 use tokio::sync::Notify;
 use types::Wire;
 use types::sync::lock;

@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use futures_util::future::BoxFuture;
 use keyspaces::{Catalog, DEFAULT, Feature, Keyspace, KeyspaceError, Keyspaces};
-use redis::reshard::Layout;
+use redis_machine::reshard::Layout;
 use service_kit::Host;
 use types::Wire;
 

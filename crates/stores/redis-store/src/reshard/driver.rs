@@ -5,8 +5,10 @@ use std::time::{Duration, Instant};
 
 use futures_util::future::try_join_all;
 use keyspaces::{Catalog, CatalogError, GroupId, Keyspace, Keyspaces};
-use redis::Request;
-use redis::reshard::{Cancellation, Layout, MoveLimits, Mover, Report, Side, SlotSet, Step, Transfer};
+use redis_machine::Request;
+use redis_machine::reshard::{
+    Cancellation, Layout, MoveLimits, Mover, Report, Side, SlotSet, Step, Transfer,
+};
 use service_kit::Host;
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::sleep;

@@ -7,8 +7,8 @@ use keyspaces::{
     Catalog, CatalogError, GroupId, Keyspace, Keyspaces, Mode, Outlook, PastAction, Reason, ShardLoad,
     Topology,
 };
-use redis::SLOTS;
-use redis::reshard::{Layout, SlotMap};
+use redis_machine::SLOTS;
+use redis_machine::reshard::{Layout, SlotMap};
 use rpc::{Codec, Method};
 use service_kit::Host;
 use supervisor::supervise;

@@ -1,7 +1,7 @@
 //! When an `auto` keyspace splits or merges shards, and at which slots. It reads no clock.
 
 use keyspaces::{Reason, ShardLoad};
-use redis::reshard::{SlotMap, SlotRange, Transfer};
+use redis_machine::reshard::{SlotMap, SlotRange, Transfer};
 
 /// A split makes at most this many shards out of one.
 const PARTS_MAX: u64 = 4;
@@ -112,7 +112,7 @@ pub(super) fn merged(map: &SlotMap, kept: usize, emptied: usize) -> SlotMap {
 
 #[cfg(test)]
 mod tests {
-    use redis::SLOTS;
+    use redis_machine::SLOTS;
 
     use super::*;
 

@@ -3,8 +3,8 @@
 use bytes::Bytes;
 use futures_util::future::join_all;
 use keyspaces::{Keyspace, Keyspaces};
-use redis::reshard::{Layout, Report, Step};
-use redis::{Outcome, Request};
+use redis_machine::reshard::{Layout, Report, Step};
+use redis_machine::{Outcome, Request};
 use service_kit::Host;
 use types::{Wire, WireError};
 

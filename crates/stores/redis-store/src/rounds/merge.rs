@@ -18,9 +18,9 @@
 
 use std::ops::Range;
 
-use redis::args::is;
-use redis::memcached::{self, Action};
-use redis::{Batch, ClientId, Commands, Cursor, Outcome, Request, table};
+use redis_machine::args::is;
+use redis_machine::memcached::{self, Action};
+use redis_machine::{Batch, ClientId, Commands, Cursor, Outcome, Request, table};
 
 /// A longer pipeline gains little from company, and would use up a merged request alone.
 const PART_MAX: Size = Size { steps: 16, bytes: 2 << 10 };

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use node::Withdrawal;
-use redis::Outcome;
+use redis_machine::Outcome;
 use tokio::sync::SetOnce;
 
 use super::merge::{Replies, part_of, replies_of};

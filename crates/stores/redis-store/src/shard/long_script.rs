@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use redis::{LongScript, Outcome, Output, Refusal, Request, SCRIPT_LEASE_MS, ScriptRun, ScriptStep};
+use redis_machine::{LongScript, Outcome, Output, Refusal, Request, SCRIPT_LEASE_MS, ScriptRun, ScriptStep};
 use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
 

@@ -3,8 +3,8 @@
 use std::pin::pin;
 
 use node::{Merged, ProposeError};
-use redis::{Outcome, Request};
-use spans::Span;
+use redis_machine::{Outcome, Request};
+use trace_spans::Span;
 
 use super::{RunError, Shard, TIMEOUT, traffic};
 

@@ -1,7 +1,7 @@
 //! Answers requests while the cluster is a mirror: as a replica of Redis does, it runs the reads of a pipeline and refuses the rest.
 
-use redis::args::is;
-use redis::{Batch, Commands, Error, Outcome, Output, Request};
+use redis_machine::args::is;
+use redis_machine::{Batch, Commands, Error, Outcome, Output, Request};
 
 use super::{RunError, Shard};
 

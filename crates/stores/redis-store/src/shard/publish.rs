@@ -20,7 +20,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use keyspaces::{GroupId, Keyspaces};
 use node::Feature;
-use redis::{Batch, Origin, Outcome, Publication, Request, StateGuard};
+use redis_machine::{Batch, Origin, Outcome, Publication, Request, StateGuard};
 use rpc::{CallError, Codec, Method};
 use service_kit::Host;
 use tokio::sync::oneshot;

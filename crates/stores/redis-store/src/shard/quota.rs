@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, RwLock, Weak};
 use std::time::Duration;
 
-use redis::{Request, memcached};
+use redis_machine::{Request, memcached};
 use types::sync::IgnorePoison;
 
 use super::{Shard, Shared};
@@ -75,7 +75,7 @@ impl Shard {
     ///
     /// # Errors
     /// What that command would get.
-    pub fn check_room(&self) -> redis::Result {
+    pub fn check_room(&self) -> redis_machine::Result {
         self.reader().try_lock().map_or(Ok(()), |state| state.check_room_with(self.bytes_max()))
     }
 

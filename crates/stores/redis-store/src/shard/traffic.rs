@@ -1,7 +1,7 @@
 //! Counts the commands that a shard runs, and samples their keys.
 
 use node::Traffic;
-use redis::{Request, slot_of, table};
+use redis_machine::{Request, slot_of, table};
 
 pub(super) fn record(traffic: &Traffic, request: &Request) {
     match request {

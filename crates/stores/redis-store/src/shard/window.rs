@@ -6,8 +6,8 @@
 use std::sync::Mutex;
 use std::time::Duration;
 
-use redis::Request;
-use redis::memcached::Action;
+use redis_machine::Request;
+use redis_machine::memcached::Action;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::{Instant, sleep_until, timeout};
 use types::sync::lock;
@@ -23,7 +23,7 @@ const WINDOW_SHARE: u64 = 128;
 /// From each percentage of resident memory on, the large writes of all shards may bring one part in so many of the limit each second.
 const PACES: [(u64, u64); 2] = [(78, 64), (65, 16)];
 
-env::process_local! {
+sim_hooks::process_local! {
     /// When the next paced write may go.
     static NEXT_TURN: Mutex<Option<Instant>> = Mutex::new(None);
 }

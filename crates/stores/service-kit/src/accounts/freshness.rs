@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use kv_store::{Handle, ReadError};
+use etcd_store::{Handle, ReadError};
 use tokio::sync::Mutex;
 
 /// How long a confirmed copy of the users is used without asking again.

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use kv::{Caller, KvError, MONITORING_ROLE, Permission, Policy, ReadError, Scope, Verb};
+use etcd_machine::{Caller, KvError, MONITORING_ROLE, Permission, Policy, ReadError, Scope, Verb};
 use node::Feature;
 
 use super::Accounts;

@@ -167,7 +167,7 @@ impl Outbound {
         may_truncate: bool,
     ) -> BoxFuture<'_, Result<Response<Bytes>, OutboundError>> {
         Box::pin(async move {
-            if let Some(context) = spans::current() {
+            if let Some(context) = trace_spans::current() {
                 context.write(request.headers_mut());
             }
             let exchange = async {

@@ -1,8 +1,8 @@
 //! Gives the registry's parsers what an import would send them.
 
 use migrate::{Consul, ConsulNode};
-use registry::Definitions;
-use registry::compatibility::check_registration;
+use registry_service::Definitions;
+use registry_service::compatibility::check_registration;
 use serde_json::{Value, json};
 
 use crate::assessment::{Assessment, Finding, excerpt};

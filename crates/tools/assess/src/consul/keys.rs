@@ -2,7 +2,7 @@
 
 use migrate::Consul;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
-use registry::compatibility::{VALUE_BYTES_MAX, check_key, entry_bytes};
+use registry_service::compatibility::{VALUE_BYTES_MAX, check_key, entry_bytes};
 use report::failure::Failure;
 use serde::Deserialize;
 

@@ -9,7 +9,7 @@ use std::io;
 
 use http::StatusCode;
 use migrate::Consul;
-use registry::compatibility::{VALUE_BYTES_MAX, unsupported_api};
+use registry_service::compatibility::{VALUE_BYTES_MAX, unsupported_api};
 use report::escape::shell_word;
 use report::failure::Failure;
 use serde_json::Value;

@@ -5,7 +5,7 @@ use std::time::Duration;
 use http::StatusCode;
 use http_body_util::BodyExt;
 use migrate::Consul;
-use registry::compatibility::unsupported_api;
+use registry_service::compatibility::unsupported_api;
 use tokio::time::{Instant, timeout_at};
 use types::with_sources;
 

@@ -152,10 +152,10 @@ pub(crate) async fn examine(
         storage: Storage::Disk,
     });
     let request_bytes = sizes.request_bytes_max.max(changes.request_bytes_max).max(flags.request_bytes);
-    if request_bytes > etcd::ServerConfig::default().max_request_bytes {
+    if request_bytes > etcd_port::ServerConfig::default().max_request_bytes {
         assessment
             .member_flags
-            .push(format!("--max-request-bytes {}", request_bytes.min(etcd::REQUEST_BYTES_MAX)));
+            .push(format!("--max-request-bytes {}", request_bytes.min(etcd_port::REQUEST_BYTES_MAX)));
     }
     let keyspace = options.keyspace.as_deref().filter(|name| *name != keyspaces::DEFAULT);
     match keyspace {
@@ -227,12 +227,12 @@ impl Sizes {
         self.keys += 1;
         self.bytes += bytes;
         self.request_bytes_max = self.request_bytes_max.max(bytes + REQUEST_OVERHEAD_BYTES);
-        if pair.key.len() > kv::KEY_LEN_MAX {
-            let detail = format!("a key has at most {} bytes", kv::KEY_LEN_MAX);
+        if pair.key.len() > etcd_machine::KEY_LEN_MAX {
+            let detail = format!("a key has at most {} bytes", etcd_machine::KEY_LEN_MAX);
             assessment.block(Finding::new("size", "of a key", detail).at(&pair.key));
         }
-        if bytes + REQUEST_OVERHEAD_BYTES > etcd::REQUEST_BYTES_MAX {
-            let detail = format!("a write has at most {}", output::size(etcd::REQUEST_BYTES_MAX as u64));
+        if bytes + REQUEST_OVERHEAD_BYTES > etcd_port::REQUEST_BYTES_MAX {
+            let detail = format!("a write has at most {}", output::size(etcd_port::REQUEST_BYTES_MAX as u64));
             assessment.block(Finding::new("size", "of a value", detail).at(&pair.key));
         }
     }

@@ -96,7 +96,7 @@ fn check_calls(metrics: &str, assessment: &mut Assessment) {
         };
         let finding =
             |detail: &str| Finding::new("api", excerpt(format!("{service}/{method}")), detail).times(count);
-        if !etcd::has_method(&format!("/{service}/{method}")) {
+        if !etcd_port::has_method(&format!("/{service}/{method}")) {
             assessment.block(finding("Althing does not have it"));
         } else if let Some((_, detail)) = DIFFERENT.iter().find(|(name, _)| *name == method) {
             assessment.warn(finding(detail));
@@ -124,8 +124,9 @@ fn check_flags(flags: &BTreeMap<String, String>, assessment: &mut Assessment) ->
         TAKEN_FLAGS.iter().filter_map(|name| Some(format!("--{name} {}", shell_word(flags.get(*name)?))));
     assessment.member_flags.extend(taken);
     let request_bytes = flags.get("max-request-bytes").and_then(|it| it.parse().ok()).unwrap_or(0);
-    if request_bytes > etcd::REQUEST_BYTES_MAX {
-        let detail = format!("a write has at most {} here", output::size(etcd::REQUEST_BYTES_MAX as u64));
+    if request_bytes > etcd_port::REQUEST_BYTES_MAX {
+        let detail =
+            format!("a write has at most {} here", output::size(etcd_port::REQUEST_BYTES_MAX as u64));
         assessment.warn(Finding::new("setting", "--max-request-bytes", detail));
     }
     let suites = flags.get("cipher-suites").into_iter().flat_map(|suites| suites.split(','));

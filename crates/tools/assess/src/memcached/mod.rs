@@ -3,7 +3,7 @@
 mod connection;
 
 use migrate::Endpoint;
-use redis::memcached::VALUE_BYTES_MAX;
+use redis_machine::memcached::VALUE_BYTES_MAX;
 use redis_store::RedisModel;
 use report::failure::Failure;
 use report::output;
@@ -44,7 +44,7 @@ pub(crate) async fn examine(
     options: &Options,
     assessment: &mut Assessment,
 ) -> Result<(), Failure> {
-    if options.keyspace.as_deref().is_some_and(|name| name != memcached::KEYSPACE) {
+    if options.keyspace.as_deref().is_some_and(|name| name != memcached_port::KEYSPACE) {
         return Err(
             Failure::new("memcached's items go to the keyspace memcached").next("leave out --keyspace")
         );
@@ -74,8 +74,12 @@ pub(crate) async fn examine(
     let bytes = in_memory.saturating_add(number(&general, "extstore_bytes_used"));
     let needs = Needs::of(Data { noun: "item", items, bytes, limit_bytes, storage: Storage::Memory });
     let set = item_bytes.map(|bytes| (RedisModel::ITEM_BYTES_OPTION, bytes));
-    assessment.member_flags.push(format!("--listen {}=0.0.0.0:11211", memcached::KEYSPACE));
-    assessment.commands.push(needs.create_command(memcached::KEYSPACE, redis_store::MODEL, set.as_slice()));
+    assessment.member_flags.push(format!("--listen {}=0.0.0.0:11211", memcached_port::KEYSPACE));
+    assessment.commands.push(needs.create_command(
+        memcached_port::KEYSPACE,
+        redis_store::MODEL,
+        set.as_slice(),
+    ));
     if let limit_mib @ 1.. = limit_bytes.max(bytes).div_ceil(1 << 20) {
         assessment
             .commands

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use redis::table;
+use redis_machine::table;
 
 use super::node::{Info, part};
 use crate::assessment::{Assessment, Finding, excerpt};

@@ -14,7 +14,7 @@ use futures_util::future::{LocalBoxFuture, try_join};
 use http::{Method, StatusCode};
 use http_body_util::BodyExt;
 use migrate::Endpoint;
-use redis::{RdbFile, RdbKey, SLOTS, slot_of};
+use redis_machine::{RdbFile, RdbKey, SLOTS, slot_of};
 use redis_store::unix_ms;
 use report::failure::Failure;
 

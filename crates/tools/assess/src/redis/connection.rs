@@ -4,7 +4,7 @@ use std::io;
 
 use futures_util::future::LocalBoxFuture;
 use migrate::{Endpoint, Stream};
-use redis::{Output, parse_i64};
+use redis_machine::{Output, parse_i64};
 use report::failure::Failure;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use redis::limits::DATABASES;
+use redis_machine::limits::DATABASES;
 use report::failure::Failure;
 
 use super::Largest;

@@ -164,7 +164,7 @@ impl Largest {
     /// Returns the limit on commands that the keyspace needs, if that is above the default.
     fn check(&self, assessment: &mut Assessment) -> Option<u64> {
         let (needed, default) =
-            (self.bytes + COMMAND_OVERHEAD_BYTES, redis::limits::COMMAND_BYTES_MAX as u64);
+            (self.bytes + COMMAND_OVERHEAD_BYTES, redis_machine::limits::COMMAND_BYTES_MAX as u64);
         if needed <= default {
             return None;
         }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use redis::Settings;
+use redis_machine::Settings;
 use report::escape::shell_word;
 use report::failure::Failure;
 

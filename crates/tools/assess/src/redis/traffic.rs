@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use migrate::Endpoint;
-use redis::{Route, split_words, table};
+use redis_machine::{Route, split_words, table};
 use report::failure::Failure;
 use tokio::time::{Instant, timeout_at};
 

@@ -4,8 +4,8 @@ use client::Client;
 use futures_util::future::{LocalBoxFuture, try_join};
 use migrate::Endpoint;
 use report::failure::Failure;
-use znodes::protocol::SessionId;
-use znodes::{Acl, Lifetime};
+use zookeeper_machine::protocol::SessionId;
+use zookeeper_machine::{Acl, Lifetime};
 
 use super::session::{BATCH_NODES, Contents, Found, Session, Walk};
 use crate::compare::{self, Item, Listing, Pass, Suspect, differences, digest};

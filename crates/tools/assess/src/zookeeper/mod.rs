@@ -9,10 +9,10 @@ use std::time::{Duration, Instant};
 use migrate::Endpoint;
 use report::failure::Failure;
 use report::output;
-use znode_store::options::{
+use zookeeper_machine::{Acl, Settings};
+use zookeeper_store::options::{
     MAX_CLIENT_CONNECTIONS, MAX_PACKET_BYTES, MAX_SESSION_TIMEOUT, MIN_SESSION_TIMEOUT, PACKET_BYTES_LIMIT,
 };
-use znodes::{Acl, Settings};
 
 use crate::Options;
 use crate::assessment::{Assessment, Finding, excerpt};
@@ -91,9 +91,9 @@ pub(crate) async fn examine(
         let limit = (2 * census.packet_bytes_max).next_power_of_two().min(PACKET_BYTES_LIMIT);
         set.insert(MAX_PACKET_BYTES, limit as u64);
     }
-    let keyspace = options.keyspace.as_deref().unwrap_or(znode_store::MODEL);
+    let keyspace = options.keyspace.as_deref().unwrap_or(zookeeper_store::MODEL);
     assessment.member_flags.push(format!("--listen {keyspace}=0.0.0.0:2181"));
-    assessment.commands.push(needs.create_command(keyspace, znode_store::MODEL, &Vec::from_iter(set)));
+    assessment.commands.push(needs.create_command(keyspace, zookeeper_store::MODEL, &Vec::from_iter(set)));
     assessment.commands.push(format!("althing import --keyspace {keyspace} DATA_DIR"));
     assessment.needs = Some(needs);
     Ok(())
@@ -116,7 +116,7 @@ async fn settings(endpoint: &Endpoint, assessment: &mut Assessment) -> BTreeMap<
     let changed = OPTIONS.into_iter().filter_map(|(name, option)| {
         let (number, mut settings) =
             (value(&configuration, name, '=')?.parse::<u64>().ok()?, Settings::default());
-        if let Err(why) = znode_store::options::set(&mut settings, option, &number.to_string()) {
+        if let Err(why) = zookeeper_store::options::set(&mut settings, option, &number.to_string()) {
             assessment.block(Finding::new("setting", name, why));
         }
         (settings != Settings::default()).then_some((option, number))
@@ -179,7 +179,7 @@ impl Census {
         };
         let content_bytes = path.len() + node.stat.data_length.unsigned_abs() as usize;
         self.nodes += 1;
-        self.bytes += znodes::node_bytes(content_bytes, &node.acl);
+        self.bytes += zookeeper_machine::node_bytes(content_bytes, &node.acl);
         self.packet_bytes_max = self.packet_bytes_max.max(content_bytes + PACKET_OVERHEAD_BYTES);
         if content_bytes + PACKET_OVERHEAD_BYTES > PACKET_BYTES_LIMIT {
             let detail = format!("a packet has at most {}", output::size(PACKET_BYTES_LIMIT as u64));

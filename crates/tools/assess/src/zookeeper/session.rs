@@ -5,8 +5,8 @@ use std::io;
 use migrate::{Endpoint, Stream};
 use report::failure::Failure;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, BufReader};
-use znodes::Acl;
-use znodes::protocol::{
+use zookeeper_machine::Acl;
+use zookeeper_machine::protocol::{
     ConnectRequest, ConnectResponse, Decoder, ErrorCode, Malformed, Password, Read, Reply, Request, Stat,
     Write,
 };

@@ -118,7 +118,7 @@ impl BackupFile for Snapshot {
     }
 
     fn keep_forever(&mut self) {
-        self.leases.iter_mut().for_each(|lease| lease.ttl = kv::LEASE_TTL_MAX_SECONDS);
+        self.leases.iter_mut().for_each(|lease| lease.ttl = etcd_machine::LEASE_TTL_MAX_SECONDS);
     }
 
     fn in_place(&self) -> Option<Overwrite<'_>> {

@@ -6,9 +6,9 @@
 //! Progress is recorded as the permissions of a role, because a key would change the revisions that are being restored.
 
 use client::{Client, refused};
+use etcd_machine::{AuthTable, ROOT};
 use etcd_proto::authpb::{Permission, Role, User};
 use etcd_proto::etcdserverpb as pb;
-use kv::{AuthTable, ROOT};
 use report::failure::Failure;
 use tonic::Status;
 

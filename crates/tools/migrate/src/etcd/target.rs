@@ -193,7 +193,7 @@ impl Target {
 }
 
 fn root_password(auth: &Auth) -> Option<Bytes> {
-    auth.users.iter().find(|user| user.name == kv::ROOT).map(|root| root.password.clone())
+    auth.users.iter().find(|user| user.name == etcd_machine::ROOT).map(|root| root.password.clone())
 }
 
 #[derive(PartialEq, Eq)]

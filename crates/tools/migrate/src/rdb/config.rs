@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use client::Client;
 use futures_util::future::LocalBoxFuture;
-use redis::{Import, Setting, Settings, split_words};
+use redis_machine::{Import, Setting, Settings, split_words};
 use redis_store::AclUser;
 use report::failure::Failure;
 use report::{input, output};

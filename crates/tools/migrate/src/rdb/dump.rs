@@ -4,7 +4,7 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use encryption::Keyring;
-use redis::RdbFile;
+use redis_machine::RdbFile;
 use serde_json::json;
 
 use crate::file::magic;

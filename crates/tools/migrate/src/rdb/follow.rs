@@ -9,7 +9,7 @@ use client::{Client, Credentials};
 use futures_util::future::LocalBoxFuture;
 use futures_util::future::try_join_all;
 use http_body_util::BodyExt;
-use redis::follow::{Position, Step};
+use redis_machine::follow::{Position, Step};
 use report::failure::{Failure, Outcome};
 use report::output;
 use tokio::signal::unix::{SignalKind, signal};

@@ -1,7 +1,7 @@
 //! Turns the lifetimes that Redis 6 replicates into expiry times. Later versions do that themselves.
 
-use redis::args::{Keyword, is};
-use redis::{Commands, parse_i64};
+use redis_machine::args::{Keyword, is};
+use redis_machine::{Commands, parse_i64};
 
 /// The command `args`, with any lifetime in it counted from `now_ms`.
 pub(super) fn with_expiry_time(args: &[&[u8]], now_ms: i64) -> Commands {

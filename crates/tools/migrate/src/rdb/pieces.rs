@@ -5,7 +5,7 @@ use std::ops::Range;
 use std::path::Path;
 
 use encryption::{FileReader, Keyring};
-use redis::{RdbError, RdbFile, RdbTrailer, Setting};
+use redis_machine::{RdbError, RdbFile, RdbTrailer, Setting};
 use redis_store::check_databases;
 use report::failure::Failure;
 

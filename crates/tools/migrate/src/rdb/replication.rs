@@ -3,9 +3,9 @@
 use std::io;
 use std::time::{Duration, Instant};
 
-use redis::args::{Keyword, is};
-use redis::follow::{Change, Position};
-use redis::parse_i64;
+use redis_machine::args::{Keyword, is};
+use redis_machine::follow::{Change, Position};
+use redis_machine::parse_i64;
 use tokio::io::AsyncReadExt;
 use tokio::sync::mpsc;
 
@@ -19,7 +19,7 @@ const READ_BYTES: usize = 64 << 10;
 const SILENCE_MAX: Duration = Duration::from_secs(60);
 
 /// A longer command does not fit into a request together with a batch of others.
-const COMMAND_BYTES_MAX: usize = redis::limits::COMMAND_BYTES_MAX - (2 << 20);
+const COMMAND_BYTES_MAX: usize = redis_machine::limits::COMMAND_BYTES_MAX - (2 << 20);
 
 /// A server with a part of the data, or all of it.
 #[derive(Clone, Debug)]

@@ -3,7 +3,7 @@
 use std::io;
 
 use client::Credentials;
-use redis::Output;
+use redis_machine::Output;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 
 use super::dump::Dump;

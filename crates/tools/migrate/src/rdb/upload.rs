@@ -1,7 +1,7 @@
 //! Sends a verified file to a keyspace. The member that takes it finds the shard of each key.
 
 use indicatif::ProgressBar;
-use redis::{RdbFile, RdbKey};
+use redis_machine::{RdbFile, RdbKey};
 use redis_store::{check_databases, import_batches, key_batches};
 use report::failure::Failure;
 use report::output;

@@ -5,9 +5,9 @@ use base64::prelude::BASE64_STANDARD;
 
 use client::Client;
 use client::proto::pb;
+use etcd_machine::PermissionKind;
 use etcd_proto::althingpb::{ChangeGrantRequest, Grant};
 use etcd_proto::authpb::{Permission, permission::Type};
-use kv::PermissionKind;
 use redis_store::AclUser;
 use report::failure::Failure;
 
@@ -39,7 +39,7 @@ pub(super) async fn create(
     let Some(digest) = user.password() else { return Ok(()) };
     let request = pb::AuthRoleAddRequest { name: name.to_owned() };
     client.write(&request).await?;
-    for kv::Grant { scope, permission } in user.grants(keyspace) {
+    for etcd_machine::Grant { scope, permission } in user.grants(keyspace) {
         let grant = Some(Grant { scope: scope.to_string(), permission: Some(to_proto(permission)) });
         let request = ChangeGrantRequest { role: name.to_owned(), grant, revoke: false };
         client.write(&request).await?;
@@ -52,7 +52,7 @@ pub(super) async fn create(
     client.write(&request).await.map(drop)
 }
 
-fn to_proto(kv::Permission { kind, key, range_end }: kv::Permission) -> Permission {
+fn to_proto(etcd_machine::Permission { kind, key, range_end }: etcd_machine::Permission) -> Permission {
     let kind = match kind {
         PermissionKind::ReadWrite => Type::Readwrite,
         PermissionKind::Read => Type::Read,

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::io;
 
 use http_body_util::BodyExt;
-use redis::follow::{KeyTimes, Step};
-use redis::{Comparison, Difference, RdbFile, table};
+use redis_machine::follow::{KeyTimes, Step};
+use redis_machine::{Comparison, Difference, RdbFile, table};
 use report::failure::Failure;
 use report::output;
 use tokio::sync::mpsc;

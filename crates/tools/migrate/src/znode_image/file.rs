@@ -6,7 +6,7 @@ use std::path::Path;
 
 use encryption::{FileReader, Keyring};
 use report::failure::Failure;
-use znodes::{Image, ImageError, ImageNode, ImageReader, ImageSession};
+use zookeeper_machine::{Image, ImageError, ImageNode, ImageReader, ImageSession};
 
 use super::totals::Totals;
 use crate::file::{magic, unreadable};

@@ -6,8 +6,8 @@ use client::api::ApiFailure;
 use http::Method;
 use report::failure::Failure;
 use report::output;
-use znode_store::options::{MAX_PACKET_BYTES, MAX_SESSION_TIMEOUT, PACKET_BYTES_LIMIT};
-use znodes::Settings;
+use zookeeper_machine::Settings;
+use zookeeper_store::options::{MAX_PACKET_BYTES, MAX_SESSION_TIMEOUT, PACKET_BYTES_LIMIT};
 
 use super::Totals;
 
@@ -16,7 +16,7 @@ use super::Totals;
 /// # Errors
 /// The cluster does not answer.
 pub async fn raise_limits(client: &Client, totals: &Totals) -> Result<(), Failure> {
-    let path = format!("{PATH}/{}", client.keyspace().unwrap_or(znode_store::MODEL));
+    let path = format!("{PATH}/{}", client.keyspace().unwrap_or(zookeeper_store::MODEL));
     let client = client.in_keyspace(keyspaces::DEFAULT).with_timeout(CHANGE_TIMEOUT);
     let (KeyspaceInfo { options, .. }, defaults) = (client.api_get(&path).await?, Settings::default());
     let Totals { timeout_ms, packet_bytes: bytes, .. } = *totals;

@@ -19,8 +19,8 @@ use encryption::Keyring;
 use futures_util::TryStreamExt;
 use report::failure::{Failure, Outcome};
 use tonic::async_trait;
-use znodes::{Image, ImageNode, Lifetime, image_chunks};
-use zookeeper::{IMPORT_PART_BYTES_MAX, Summary};
+use zookeeper_machine::{Image, ImageNode, Lifetime, image_chunks};
+use zookeeper_port::{IMPORT_PART_BYTES_MAX, Summary};
 
 use crate::file::{SILENCE_MAX, bytes_bar, chunks_of, counter, save_chunks};
 use crate::format::{BackupFile, Format, Restore, Verified};
@@ -34,9 +34,9 @@ const EPOCH: i64 = 1 << 32;
 pub type Target = target::Target<Summary>;
 
 impl target::Contents for Summary {
-    const MODEL: &str = znode_store::MODEL;
+    const MODEL: &str = zookeeper_store::MODEL;
     const TITLE: &str = "ZooKeeper";
-    const PATH: &str = zookeeper::API_PATH;
+    const PATH: &str = zookeeper_port::API_PATH;
     const HOW_TO_EMPTY: &str = "use a new keyspace, or delete this one and create it again";
 
     fn describe(&self) -> Option<String> {
@@ -50,7 +50,7 @@ pub struct ImageFormat;
 #[async_trait(?Send)]
 impl Format for ImageFormat {
     fn model(&self) -> Option<&'static str> {
-        Some(znode_store::MODEL)
+        Some(zookeeper_store::MODEL)
     }
 
     fn matches_file(&self, path: &Path, keys: Option<&Keyring>) -> Result<bool, Failure> {
@@ -74,7 +74,7 @@ impl Format for ImageFormat {
 #[async_trait(?Send)]
 impl BackupFile for ImageFile {
     fn model(&self) -> &str {
-        znode_store::MODEL
+        zookeeper_store::MODEL
     }
 
     fn report(&self, client: &Client, what: &str, keyspace: Option<&str>) -> Outcome {
@@ -86,7 +86,7 @@ impl BackupFile for ImageFile {
     }
 
     async fn restore(&self, client: &Client, how: Restore) -> Result<(), Failure> {
-        let epoch = if env::is_planted("restore-keeps-zxid") { 0 } else { EPOCH };
+        let epoch = if sim_hooks::is_planted("restore-keeps-zxid") { 0 } else { EPOCH };
         let zxid = how.bump.raise(self.totals.zxid.saturating_add(epoch));
         if how.resumes {
             let found = Target::open(client).await?.contents.zxid;

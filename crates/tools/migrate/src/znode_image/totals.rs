@@ -6,7 +6,7 @@ use client::Client;
 use report::failure::Outcome;
 use report::output;
 use serde_json::json;
-use znodes::{Image, ImageNode, ImageSession, Lifetime};
+use zookeeper_machine::{Image, ImageNode, ImageSession, Lifetime};
 
 /// The xid, the opcode, two lengths and the version.
 const SET_DATA_HEADER_BYTES: usize = 20;

@@ -3,7 +3,7 @@
 use std::io::Read;
 
 use flate2::read::MultiGzDecoder;
-use znodes::protocol::Decoder;
+use zookeeper_machine::protocol::Decoder;
 
 use super::format::Damage;
 

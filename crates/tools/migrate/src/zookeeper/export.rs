@@ -8,8 +8,8 @@ use client::Client;
 use futures_util::future::LocalBoxFuture;
 use report::failure::{Failure, Outcome};
 use report::output;
-use znodes::Lifetime;
-use znodes::protocol::PACKET_BYTES_MAX;
+use zookeeper_machine::Lifetime;
+use zookeeper_machine::protocol::PACKET_BYTES_MAX;
 
 use super::directory::{SUBDIRECTORY, has_data_files};
 use super::snapshot;

@@ -1,6 +1,6 @@
 //! What snapshots and logs share: their header, and the ways in which they can be damaged.
 
-use znodes::protocol::{Decoder, Malformed};
+use zookeeper_machine::protocol::{Decoder, Malformed};
 
 /// The version of both file formats since ZooKeeper 3.0.
 pub(super) const FORMAT_VERSION: i32 = 2;

@@ -2,8 +2,8 @@
 
 use std::path::Path;
 
-use znodes::protocol::Password;
-use znodes::{Image, ImageNode, ImageSession, Lifetime};
+use zookeeper_machine::protocol::Password;
+use zookeeper_machine::{Image, ImageNode, ImageSession, Lifetime};
 
 use super::directory::Recovered;
 use super::transaction::{CONTAINER_OWNER, TTL_MASK, TTL_OWNER};

@@ -5,7 +5,7 @@
 //! ```
 
 use adler2::Adler32;
-use znodes::protocol::Decoder;
+use zookeeper_machine::protocol::Decoder;
 
 use super::format::{Damage, read_header};
 use super::transaction::Transaction;

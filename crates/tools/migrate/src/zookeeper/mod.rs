@@ -25,7 +25,7 @@ pub use export::export;
 
 use std::path::Path;
 
-use znodes::Image;
+use zookeeper_machine::Image;
 
 use crate::znode_image::{self, Target, Totals};
 use client::Client;

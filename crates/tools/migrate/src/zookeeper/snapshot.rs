@@ -10,8 +10,8 @@ use std::io::Read;
 use std::path::Path;
 
 use bytes::Bytes;
-use znodes::protocol::{Decoder, Encode, permission};
-use znodes::{Acl, Image, ImageNode, Lifetime};
+use zookeeper_machine::protocol::{Decoder, Encode, permission};
+use zookeeper_machine::{Acl, Image, ImageNode, Lifetime};
 
 use super::compression::{decompress, has_magic};
 use super::format::{Damage, FORMAT_VERSION, read_header};

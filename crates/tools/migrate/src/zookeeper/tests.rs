@@ -13,7 +13,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use tempfile::TempDir;
-use znodes::{Acl, Image, ImageNode, Lifetime};
+use zookeeper_machine::{Acl, Image, ImageNode, Lifetime};
 
 use super::format::Damage;
 use super::{is_source, log, read, snapshot};

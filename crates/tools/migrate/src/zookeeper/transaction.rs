@@ -1,9 +1,9 @@
 //! Decodes the payload of a log record. A transaction holds results, such as the new version, and not the request.
 
 use bytes::Bytes;
-use znodes::Acl;
-use znodes::protocol::Decoder;
-use znodes::protocol::opcode::{
+use zookeeper_machine::Acl;
+use zookeeper_machine::protocol::Decoder;
+use zookeeper_machine::protocol::opcode::{
     CHECK, CLOSE_SESSION, CREATE, CREATE_CONTAINER, CREATE_TTL, CREATE2, DELETE, ERROR, MULTI, RECONFIG,
     SET_ACL, SET_DATA,
 };

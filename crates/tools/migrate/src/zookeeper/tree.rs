@@ -7,8 +7,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use znodes::Acl;
-use znodes::protocol::permission;
+use zookeeper_machine::Acl;
+use zookeeper_machine::protocol::permission;
 
 use super::format::Damage;
 use super::transaction::{Change, Create, Transaction};

@@ -8,10 +8,10 @@ use crate::etcd::Seen;
 use bytes::Bytes;
 use checker::leases::{Effect, LeaseCall, LeaseId, LeaseOutcome, LeaseRequest, LeasedChange};
 use etcd_proto::etcdserverpb as pb;
+use event_schema::OpId;
 use pb::KvClient;
 use pb::LeaseClient;
 use tonic::transport::Channel;
-use trace::OpId;
 use types::Time;
 
 use super::{Shared, Wanderer};

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use checker::cycles::{Action, Ended, Key, Transaction, Value};
 use checker::{Answer, Call, Compare, Found, Item, Outcome, Step};
 use etcd_proto::etcdserverpb::KvClient;
-use trace::OpId;
+use event_schema::OpId;
 use types::{Rng, Time};
 
 use super::{Shared, Wanderer, client_id};

@@ -13,9 +13,9 @@ use checker::leases::{FenceHistory, GuardedWrite, Hold, LeaseId, WriteOutcome};
 use checker::{Answer, Call, Compare, Found, Outcome, Revision, Step};
 use etcd_proto::etcdserverpb as pb;
 use etcd_proto::v3lockpb;
+use event_schema::OpId;
 use pb::KvClient;
 use pb::LeaseClient;
-use trace::OpId;
 use types::Rng;
 use v3lockpb::LockClient;
 

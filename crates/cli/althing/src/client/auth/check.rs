@@ -5,8 +5,8 @@ use std::process::ExitCode;
 use clap::{Args, ValueEnum};
 use client::Client;
 use client::proto::pb;
+use etcd_machine::{ANONYMOUS_ROLE, KeyRange, Policy, ROOT, Rule, Scope, Verb};
 use keyspaces::{DEFAULT, SYSTEM};
-use kv::{ANONYMOUS_ROLE, KeyRange, Policy, ROOT, Rule, Scope, Verb};
 use serde_json::{Value, json};
 use service_kit::KeyspaceRights;
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use http::{Method, StatusCode};
-use locks::api::{Acquire, Kind, Lease, Member, Release, Released, Renew, Standing, State};
+use lock_service::api::{Acquire, Kind, Lease, Member, Release, Released, Renew, Standing, State};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::json;
@@ -28,7 +28,7 @@ const ATTEMPTS: u32 = 3;
 
 /// The path of a route, in the client's keyspace. It ends in a query.
 pub fn path(client: &Client, route: &str) -> String {
-    format!("{}{route}?keyspace={}", locks::PATH, client.keyspace().unwrap_or(service_kit::DEFAULT))
+    format!("{}{route}?keyspace={}", lock_service::PATH, client.keyspace().unwrap_or(service_kit::DEFAULT))
 }
 
 pub async fn post<T: DeserializeOwned>(

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use clap::Args;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
-use locks::api::Kind;
+use lock_service::api::Kind;
 
 use crate::client::show::parse_lease_id;
 

@@ -2,7 +2,7 @@
 
 use std::str::FromStr;
 
-use locks::Queue;
+use lock_service::Queue;
 use service_kit::ops::prefix_end;
 
 use crate::failure::Failure;
@@ -71,9 +71,9 @@ impl Guard {
     }
 }
 
-fn to_pair(pair: mvccpb::KeyValue) -> kv::KeyValue {
+fn to_pair(pair: mvccpb::KeyValue) -> etcd_machine::KeyValue {
     let mvccpb::KeyValue { key, create_revision, mod_revision, version, value, lease } = pair;
-    kv::KeyValue { key, create_revision, mod_revision, version, value, lease }
+    etcd_machine::KeyValue { key, create_revision, mod_revision, version, value, lease }
 }
 
 fn not_held(guards: &[Guard]) -> Failure {

@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
-use locks::api::{Break, Broken, Listing, Member, State};
+use lock_service::api::{Break, Broken, Listing, Member, State};
 use serde_json::json;
 
 use super::api::{explain, path, post};

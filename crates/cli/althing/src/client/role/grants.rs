@@ -3,9 +3,9 @@
 use clap::Args;
 use client::Client;
 use client::proto::pb;
+use etcd_machine::{GrantError, Permission, PermissionKind, Policy, Rule, Scope};
 use etcd_proto::althingpb;
 use etcd_proto::authpb::{self, permission::Type};
-use kv::{GrantError, Permission, PermissionKind, Policy, Rule, Scope};
 
 use crate::failure::Failure;
 

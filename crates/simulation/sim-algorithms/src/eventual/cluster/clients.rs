@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use anti_entropy::{RequestError, RequestId, Response};
+use event_schema::{Details, Kind, OpId, Stamp};
 use sim_kernel::Violation;
-use trace::{Details, Kind, OpId, Stamp};
 use types::{NodeId, Time};
 
 use super::{Env, Eventual, Timer};

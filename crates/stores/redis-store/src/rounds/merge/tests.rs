@@ -1,8 +1,8 @@
 //! Runs seeded requests on one machine separately and on another merged, and compares what each client gets.
 
 use bytes::Bytes;
-use redis::memcached::{Count, Expiry, Operation, Store};
-use redis::{Access, KeyRange, Machine, Origin, Refusal, Rights};
+use redis_machine::memcached::{Count, Expiry, Operation, Store};
+use redis_machine::{Access, KeyRange, Machine, Origin, Refusal, Rights};
 use state_machine::{Applier, Content, Header, Version};
 use types::{Command, Epoch, Rng, SessionId, WallTime, Wire};
 

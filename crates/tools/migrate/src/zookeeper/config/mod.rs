@@ -12,11 +12,11 @@ use report::failure::Failure;
 use report::{input, output};
 use serde_json::{Value, json};
 use syntax::{Module, Property};
-use znode_store::options::{
+use zookeeper_machine::{SaslDigest, Settings};
+use zookeeper_store::options::{
     self, ENFORCE_QUOTA, MAX_CLIENT_CONNECTIONS, MAX_PACKET_BYTES, MAX_SESSION_TIMEOUT, MIN_SESSION_TIMEOUT,
     PACKET_BYTES_LIMIT, REQUIRE_SASL, SASL_DIGESTS, SASL_SUPER_USERS, SUPER_DIGEST,
 };
-use znodes::{SaslDigest, Settings};
 
 const FILE_BYTES_MAX: u64 = 1 << 20;
 
@@ -61,7 +61,7 @@ struct LeftOut {
 
 impl ZookeeperConfig {
     /// The model of the keyspaces that take it.
-    pub const MODEL: &str = znode_store::MODEL;
+    pub const MODEL: &str = zookeeper_store::MODEL;
 
     /// Whether a file looks like one of ZooKeeper's.
     pub fn matches(path: &Path) -> bool {

@@ -1,5 +1,5 @@
-use znode_store::options;
-use znodes::{SaslDigest, Settings};
+use zookeeper_machine::{SaslDigest, Settings};
+use zookeeper_store::options;
 
 use super::ZookeeperConfig;
 

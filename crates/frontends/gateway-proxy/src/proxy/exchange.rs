@@ -1,0 +1,227 @@
+//! The record of one request, from its head to the end of its response. Dropping it counts, logs and traces the request.
+
+use std::io;
+use std::net::IpAddr;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use bytes::Bytes;
+use http::request::Parts;
+use http::{HeaderValue, Method, Response, Uri, header};
+use hyper::body::{Body, Frame, SizeHint};
+use tokio::sync::oneshot;
+use trace_spans::Span;
+use types::Time;
+
+use super::content::Content;
+use super::context::{Client, Trail};
+use super::gzip::Gzip;
+use super::site::ResponseEdits;
+use crate::access_log::{AccessLog, Caller, Entry, HttpEntry};
+use crate::memory::guarded;
+use crate::message::{self, Ids, Refusal};
+use crate::routing::ActiveRoute;
+use crate::stats::UNANSWERED_AFTER;
+use crate::util::now;
+
+/// The status of a request whose client left before the response, as in nginx.
+const CLIENT_CLOSED: u16 = 499;
+/// After a part of this size, the next is fetched only once it has been sent. hyper would queue several for a slow client.
+const LARGE_PART_BYTES: usize = 16 << 10;
+
+pub(super) struct Exchange {
+    pub(super) client: Arc<Client>,
+    began: Time,
+    pub(super) span: Span,
+    pub(super) progress: Progress,
+    pub(super) client_ip: IpAddr,
+    pub(super) refusal: Option<Refusal>,
+    method: Method,
+    uri: Uri,
+    /// Kept only for the access log.
+    host: Option<HeaderValue>,
+    caller: Option<Box<Caller>>,
+    status: u16,
+    bytes: u64,
+    /// Whether the response waits for the client to take more.
+    is_blocked: bool,
+}
+
+/// What the stages of a request read and fill in.
+pub(super) struct Progress {
+    pub(super) ids: Ids,
+    /// Whether it has both `Content-Length` and `Transfer-Encoding`.
+    pub(super) has_two_lengths: bool,
+    pub(super) route: Option<Arc<ActiveRoute>>,
+    pub(super) trail: Trail,
+    pub(super) edits: Option<Box<ResponseEdits>>,
+}
+
+pub(crate) struct ResponseBody {
+    content: Content,
+    gzip: Option<Box<Gzip>>,
+    /// Closes when the latest large part is dropped.
+    sent: Option<oneshot::Receiver<()>>,
+    exchange: Box<Exchange>,
+}
+
+impl Exchange {
+    pub(super) fn begin(client: Arc<Client>, head: &mut Parts) -> Box<Exchange> {
+        let (ids, span) = Ids::of_request(&mut head.headers);
+        let has_two_lengths =
+            client.activity.begin_request(message::has(&head.headers, &header::TRANSFER_ENCODING));
+        Box::new(Exchange {
+            began: now(),
+            span,
+            progress: Progress { ids, has_two_lengths, route: None, edits: None, trail: Trail::default() },
+            method: head.method.clone(),
+            uri: head.uri.clone(),
+            host: client.shared.access_log.as_ref().and_then(|_| head.headers.get(header::HOST).cloned()),
+            caller: client.shared.access_log.as_ref().map(|_| Box::new(Caller::of(&head.headers))),
+            client_ip: client.peer.client_ip(&head.headers, &client.shared.trusted_proxies),
+            refusal: None,
+            status: CLIENT_CLOSED,
+            bytes: 0,
+            is_blocked: false,
+            client,
+        })
+    }
+
+    pub(super) fn respond(mut self: Box<Self>, mut response: Response<Content>) -> Response<ResponseBody> {
+        let Progress { ids, trail, edits, route, .. } = &mut self.progress;
+        if let Some(traceparent) = trail.spans.later_traceparent() {
+            ids.traceparent = traceparent;
+        }
+        ids.write(response.headers_mut());
+        let gzip = edits
+            .take()
+            .zip(route.as_ref())
+            .and_then(|(edits, route)| edits.apply(&route.settings, &mut response));
+        // A refused gRPC call has the HTTP status 200, which would hide it from the metrics.
+        self.status = self.refusal.map_or(response.status(), Refusal::status).as_u16();
+        self.set_blocked(true);
+        response.map(|content| ResponseBody { gzip, content, sent: None, exchange: self })
+    }
+
+    fn set_blocked(&mut self, is_blocked: bool) {
+        self.client.activity.set_blocked(std::mem::replace(&mut self.is_blocked, is_blocked), is_blocked);
+    }
+
+    fn log(&self, log: &AccessLog, caller: &Caller, duration: Duration) {
+        let Exchange { method, uri, host, progress: Progress { ids, route, trail, .. }, .. } = self;
+        let http = HttpEntry {
+            request_id: ids.request_id.to_str().unwrap_or_default(),
+            traceparent: ids.traceparent.to_str().unwrap_or_default(),
+            method: method.as_str(),
+            host: uri.host().or_else(|| host.as_ref()?.to_str().ok()).unwrap_or_default(),
+            path: uri.path(),
+            status: self.status,
+            caller,
+        };
+        log.write(&Entry {
+            http: Some(http),
+            client: self.client_ip,
+            route: route.as_ref().map(|route| route.settings.name.as_str()),
+            backend: trail.backend.as_ref().map(|backend| backend.authority.as_str()),
+            attempts: trail.attempts,
+            bytes: self.bytes,
+            duration_us: duration.as_micros(),
+            error: self.refusal.map(Refusal::code),
+            cause: trail.cause.as_deref(),
+        });
+    }
+
+    fn end_span(&mut self) {
+        let Progress { ids, route, trail, .. } = &self.progress;
+        if let Some(route) = route {
+            self.span.rename([self.method.as_str(), " ", &route.settings.name].concat());
+        }
+        match self.refusal {
+            Some(refusal) if refusal.status().is_server_error() => self.span.fail(refusal.code()),
+            _ if self.status >= 500 => self.span.fail(format_args!("status {}", self.status)),
+            _ if trail.spans.has_failure() => self.span.note_failed_step(),
+            _ => {}
+        }
+        self.span.end_with(|request, below| {
+            request.set("http.request.method", &self.method);
+            request.set("url.path", self.uri.path());
+            request.set("http.response.status_code", self.status);
+            request.set("client.address", self.client_ip);
+            if let Some(route) = route {
+                request.set("althing.route", &route.settings.name);
+            }
+            if let Some(refusal) = self.refusal {
+                request.set("error.type", refusal.code());
+            }
+            trail.spans.record(request, ids.first_attempt, below);
+        });
+    }
+}
+
+impl Drop for Exchange {
+    fn drop(&mut self) {
+        self.client.activity.end_request(self.is_blocked);
+        let (now, shared) = (now(), &self.client.shared);
+        let duration = now.since(self.began);
+        match &self.progress.route {
+            Some(route) => {
+                route.stats.count_response(self.status);
+                route.stats.duration.record(duration);
+                if self.progress.trail.waiting_since.is_some_and(|since| now.since(since) >= UNANSWERED_AFTER)
+                {
+                    route.stats.unanswered.add(now);
+                }
+            }
+            None => shared.stats.unrouted.add(1),
+        }
+        if let Some((log, caller)) = shared.access_log.as_ref().zip(self.caller.as_ref()) {
+            self.log(log, caller, duration);
+        }
+        self.end_span();
+    }
+}
+
+impl Body for ResponseBody {
+    type Data = Bytes;
+    type Error = io::Error;
+
+    fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<io::Result<Frame<Bytes>>>> {
+        let ResponseBody { content, gzip, sent, exchange } = &mut *self;
+        // The response stays blocked meanwhile, so that a client that reads nothing is cut off.
+        if let Some(receiver) = sent {
+            ready!(Pin::new(receiver).poll(cx)).ok();
+            *sent = None;
+        }
+        let mut polled = match gzip {
+            Some(gzip) => gzip.poll_frame(content, cx),
+            None => Pin::new(&mut *content).poll_frame(cx),
+        };
+        exchange.set_blocked(polled.is_ready());
+        match &polled {
+            Poll::Ready(Some(Ok(frame))) => exchange.bytes += frame.data_ref().map_or(0, Bytes::len) as u64,
+            Poll::Ready(Some(Err(error))) => {
+                exchange.refusal = Some(Refusal::BackendFailed);
+                exchange.progress.trail.cause = Some(error.to_string());
+            }
+            Poll::Ready(None) | Poll::Pending => {}
+        }
+        if let Poll::Ready(Some(Ok(frame))) = &mut polled
+            && let Some(data) =
+                frame.data_mut().filter(|data| data.len() >= LARGE_PART_BYTES && !content.is_end_stream())
+        {
+            let (sending, receiver) = oneshot::channel();
+            (*data, *sent) = (guarded(std::mem::take(data), sending), Some(receiver));
+        }
+        polled
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.gzip.is_none() && self.content.is_end_stream()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        if self.gzip.is_some() { SizeHint::default() } else { self.content.size_hint() }
+    }
+}

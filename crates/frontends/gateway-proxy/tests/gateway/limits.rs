@@ -1,0 +1,114 @@
+//! Rate limits, the concurrency limit and idempotency keys.
+
+use std::future::pending;
+use std::sync::Arc;
+
+use gateway_proxy::Link;
+use serde_json::json;
+use tokio::io::AsyncWriteExt;
+use tokio::net::TcpStream;
+use tokio::sync::Notify;
+
+use crate::harness::{Backend, Fixture, header, metric, reply, send, start_gateway, until};
+
+#[tokio::test]
+async fn a_local_rate_limit_counts_each_key_and_survives_other_changes() {
+    let fixture = Fixture::start().await;
+    fixture.register(Backend::named("a").await.port).await;
+    fixture.route(json!({ "rate_limit": "2/h", "rate_by": "header:user" })).await;
+    for (user, expected) in [("a", 200), ("a", 200), ("a", 429), ("b", 200)] {
+        assert_eq!(fixture.send("GET", "/", &[("user", user)], "").await.status(), expected);
+    }
+    fixture.route(json!({ "rate_limit": "2/h", "rate_by": "header:user", "policy": "random" })).await;
+    let refused = fixture.send("GET", "/", &[("user", "a")], "").await;
+    assert!((1_700..=1_800).contains(&header(refused.headers(), "retry-after").parse::<u32>().unwrap()));
+}
+
+#[tokio::test]
+async fn two_gateways_share_a_cluster_wide_rate_limit() {
+    let fixture = Fixture::start().await;
+    let backend = Backend::named("a").await;
+    fixture.register(backend.port).await;
+    fixture.route(json!({ "rate_limit": "5/h", "rate_scope": "cluster" })).await;
+    let dir = tempfile::tempdir().unwrap();
+    let (second, address) =
+        start_gateway(&fixture.cluster, &dir, Link::local(fixture.cluster.host.clone()), |_| {});
+    until(|| metric(&second, "store_connected") == 1).await;
+    for _ in 0..6 {
+        tokio::join!(fixture.get("/"), send(address, "GET", "/", &[], ""));
+    }
+    assert_eq!(backend.count(), 5);
+}
+
+#[tokio::test]
+async fn a_hung_service_fills_only_its_own_slots() {
+    let fixture = Fixture::start().await;
+    let hung = Backend::start(|_| pending()).await;
+    fixture.register(hung.port).await;
+    fixture
+        .register_with(Backend::named("other").await.port, |instance| instance.service = "other".to_owned())
+        .await;
+    fixture.route(json!({ "max_concurrent": 1, "timeout": 0 })).await;
+    fixture.route(json!({ "name": "other", "service": "other", "path": "/other" })).await;
+    let mut waiting = TcpStream::connect(fixture.address).await.unwrap();
+    waiting.write_all(b"GET / HTTP/1.1\r\nHost: a\r\n\r\n").await.unwrap();
+    until(|| hung.count() == 1).await;
+    assert!(fixture.get("/").await.body().contains("overloaded"));
+    assert_eq!(fixture.get("/other").await.body(), "other");
+    drop(waiting);
+    until(|| fixture.metric("requests_in_flight") == 0).await;
+}
+
+#[tokio::test]
+async fn an_idempotency_key_is_forwarded_once_and_then_replayed() {
+    let fixture = Fixture::start().await;
+    let backend = Backend::start(|_| async { reply(201, &[("location", "/orders/7")], "made") }).await;
+    fixture.route(json!({ "idempotency": "required" })).await;
+    let key = [("idempotency-key", "\"k\"")];
+    assert_eq!(
+        fixture.send("POST", "/", &key, "order").await.status(),
+        503,
+        "no backend saw it, so the key stays free"
+    );
+    fixture.register(backend.port).await;
+
+    let (first, again) =
+        (fixture.send("POST", "/", &key, "order").await, fixture.send("POST", "/", &key, "order").await);
+    for (response, replayed) in [(first, ""), (again, "true")] {
+        assert_eq!((response.status().as_u16(), response.body().as_str()), (201, "made"));
+        assert_eq!(header(response.headers(), "location"), "/orders/7");
+        assert_eq!(header(response.headers(), "idempotent-replayed"), replayed);
+    }
+    assert_eq!(fixture.send("POST", "/", &key, "other order").await.status(), 422);
+    assert_eq!(fixture.send("POST", "/", &[], "order").await.status(), 400);
+    assert_eq!(backend.count(), 1);
+    fixture.send("POST", "/", &[key[0], ("authorization", "somebody else")], "order").await;
+    assert_eq!(backend.count(), 2);
+}
+
+#[tokio::test]
+async fn a_keyed_request_goes_on_when_its_client_leaves() {
+    let fixture = Fixture::start().await;
+    let release = Arc::new(Notify::new());
+    let gate = release.clone();
+    let backend = Backend::start(move |_| {
+        let gate = gate.clone();
+        async move {
+            gate.notified().await;
+            reply(200, &[], "done")
+        }
+    })
+    .await;
+    fixture.register(backend.port).await;
+    fixture.route(json!({ "idempotency": "optional", "timeout": 0 })).await;
+    let mut impatient = TcpStream::connect(fixture.address).await.unwrap();
+    impatient.write_all(b"POST / HTTP/1.1\r\nHost: web.test\r\nIdempotency-Key: k\r\n\r\n").await.unwrap();
+    until(|| backend.count() == 1).await;
+    drop(impatient);
+
+    let retry = || fixture.send("POST", "/", &[("idempotency-key", "k")], "");
+    assert_eq!(retry().await.status(), 409);
+    release.notify_one();
+    while retry().await.status() == 409 {}
+    assert_eq!((retry().await.into_body(), backend.count()), ("done".to_owned(), 1));
+}

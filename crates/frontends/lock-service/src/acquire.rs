@@ -1,0 +1,246 @@
+//! Joining a queue, and waiting there until the lock is granted or refused.
+
+use std::pin::pin;
+use std::time::Duration;
+
+use etcd_machine::{Compare, KvError, LeaseId, Need, RequestOp};
+use lock_queue::Queue;
+use lock_queue::entry::{self, Claim, Entry, Hold};
+use service_kit::{StoreError, ops};
+use tokio::sync::oneshot;
+use tokio::time::Instant;
+use trace_spans::Span;
+
+use crate::api::{Acquire, Kind, Lease, Standing, State};
+use crate::error::LockError;
+use crate::table::{ENTRIES_MAX, Table};
+use crate::waiting::{self, Context, EntryId};
+use crate::{deadlock, release};
+
+const TTL_SECONDS: u32 = 10;
+/// Of a TTL and of a lock-delay: a day.
+const SECONDS_MAX: u32 = 86_400;
+const TEXT_LEN_MAX: usize = 256;
+/// How often one lease may hold one lock.
+const HOLDS_MAX: usize = 256;
+
+/// One attempt of one acquire.
+struct Attempt {
+    context: Context,
+    request: Acquire,
+    request_id: String,
+    lease: LeaseId,
+    started: Instant,
+    /// What this attempt has written, or may have.
+    hold: Option<Hold>,
+}
+
+/// Answers with a grant, or with a place if the request does not want to wait.
+pub(crate) async fn acquire(context: Context, request: Acquire) -> Result<Standing, LockError> {
+    validate(&request)?;
+    let request_id = request.request_id.clone().unwrap_or_else(|| format!("{:032x}", rand::random::<u128>()));
+    let lease = request.lease.map_or_else(|| context.table.lease_for(&request_id), |lease| lease.0);
+    let attempt = Attempt { context, request, request_id, lease, started: Instant::now(), hold: None };
+    // A task outlives its client, so that it can leave the queue again.
+    let (reply, answer) = oneshot::channel();
+    let mut span = Span::child("locks", "acquire", trace_spans::Kind::Internal);
+    tokio::spawn(async move { span.scope(pin!(attempt.run(reply))).await });
+    answer.await.map_err(|_| LockError::stopping())?
+}
+
+fn validate(request: &Acquire) -> Result<(), LockError> {
+    let invalid = |message: &str| Err(LockError::Invalid(message.to_owned()));
+    if (request.kind == Kind::Semaphore) != request.permits.is_some() {
+        return invalid("a semaphore needs permits, and no other kind takes them");
+    }
+    if request.permits.is_some_and(|permits| permits == 0 || permits as usize > ENTRIES_MAX) {
+        return invalid(&format!("permits must be 1 to {ENTRIES_MAX}"));
+    }
+    if request.lease.is_some() && request.ttl_seconds.is_some() {
+        return invalid("ttl_seconds cannot change the TTL of an existing lease");
+    }
+    if request.ttl_seconds == Some(0)
+        || request.ttl_seconds.max(request.lock_delay_seconds) > Some(SECONDS_MAX)
+    {
+        return invalid(&format!(
+            "a TTL must be 1 to {SECONDS_MAX} seconds, and a lock-delay no more than that"
+        ));
+    }
+    if request.wait == Some(false) && request.timeout_ms.is_some_and(|timeout| timeout > 0) {
+        return invalid("timeout_ms has no effect without wait");
+    }
+    if [&request.request_id, &request.label]
+        .into_iter()
+        .flatten()
+        .any(|text| text.is_empty() || text.len() > TEXT_LEN_MAX)
+    {
+        return invalid(&format!("request_id and label have 1 to {TEXT_LEN_MAX} bytes"));
+    }
+    Ok(())
+}
+
+impl Attempt {
+    async fn run(mut self, mut reply: oneshot::Sender<Result<Standing, LockError>>) {
+        // Joining is not cancelled: the withdrawal could overtake its write.
+        let result = match self.join().await {
+            Ok(standing) => tokio::select! {
+                result = self.wait(standing) => result,
+                () = reply.closed() => Err(LockError::stopping()),
+            },
+            Err(error) => Err(error),
+        };
+        // A client with a request id keeps its place for the retry, unless it is told that it has none.
+        let may_retry = self.request.request_id.is_some();
+        match result {
+            Ok(standing) => {
+                if reply.send(Ok(standing)).is_err() && !may_retry {
+                    drop(self.withdraw().await);
+                }
+            }
+            Err(error @ LockError::Store(_)) if may_retry => drop(reply.send(Err(error))),
+            Err(error) => drop(reply.send(self.withdraw().await.and(Err(error)))),
+        }
+    }
+
+    async fn join(&mut self) -> Result<Standing, LockError> {
+        let table = self.context.table.clone();
+        table.store.permit(&[Need::Write(&entry::key(&table.name, self.lease), b"")])?;
+        let mut queue = table.read().await?;
+        // A refusal costs no write.
+        self.check(&queue)?;
+        let ttl_seconds = self.open_lease().await?;
+        loop {
+            let was_queued = queue.entry_of(self.lease).is_some();
+            let (compare, operations) = match queue.entry_of(self.lease) {
+                Some(entry) => self.enter_again(entry),
+                None => self.enter(ttl_seconds).await?,
+            };
+            let is_done;
+            (is_done, queue) = table.change(compare, operations).await?;
+            if is_done {
+                let entry = queue.entry_of(self.lease).ok_or_else(|| table.lost())?;
+                table.renew_delay(entry).await?;
+                return Ok(Standing { member: queue.describe_entry(entry), ttl_seconds });
+            }
+            self.hold = None;
+            self.check(&queue)?;
+            // Its key exists and is no entry, so another try would fail in the same way.
+            if !was_queued && queue.entry_of(self.lease).is_none() {
+                let name = &table.name;
+                return Err(LockError::Conflict(format!(
+                    "this lease belongs to a lock-delay of {name:?}: use another"
+                )));
+            }
+        }
+    }
+
+    /// Refuses what cannot join this queue.
+    fn check(&self, queue: &Queue) -> Result<(), LockError> {
+        let Acquire { name, kind, permits, .. } = &self.request;
+        let conflict = |message| Err(LockError::Conflict(message));
+        let mut known_permits = queue.entries().iter().filter_map(|entry| entry.claim.permits);
+        if let Some(other) = known_permits.find(|other| permits.is_some_and(|own| own != *other)) {
+            return conflict(format!("{name:?} is in use as a semaphore with {other} permits"));
+        }
+        match queue.entry_of(self.lease).map(|entry| &entry.claim) {
+            Some(claim) if claim.kind != *kind => conflict(format!(
+                "this lease has {name:?} as a {} lock: release that first",
+                claim.kind.name()
+            )),
+            Some(claim)
+                if claim.holds.len() >= HOLDS_MAX
+                    && claim.holds.iter().all(|hold| hold.request_id != self.request_id) =>
+            {
+                conflict(format!("this lease has acquired {name:?} {HOLDS_MAX} times without a release"))
+            }
+            Some(_) => Ok(()),
+            None if self.is_try() && !queue.admits(*kind, *permits) => Err(LockError::Busy(name.clone())),
+            None if queue.entries().len() >= ENTRIES_MAX => {
+                conflict(format!("the queue of {name:?} is full, with {ENTRIES_MAX} entries"))
+            }
+            None => Ok(()),
+        }
+    }
+
+    /// Creates or renews the lease, and returns its TTL.
+    async fn open_lease(&self) -> Result<i64, LockError> {
+        let table = self.table();
+        if self.request.lease.is_none() {
+            let ttl_seconds = self.request.ttl_seconds.unwrap_or(TTL_SECONDS).into();
+            match table.store.grant_lease_with_id(self.lease, ttl_seconds).await {
+                Err(StoreError::Refused(KvError::LeaseExists)) => {}
+                granted => return Ok(granted?),
+            }
+        }
+        table.renew(self.lease).await
+    }
+
+    async fn enter(&mut self, ttl_seconds: i64) -> Result<(Vec<Compare>, Vec<RequestOp>), LockError> {
+        let Acquire { name, kind, permits, label, lock_delay_seconds, .. } = &self.request;
+        let mut claim = Claim::new(*kind, *permits, label.clone());
+        let mut operations = Vec::new();
+        if let Some(delay_seconds) = lock_delay_seconds.filter(|seconds| *seconds > 0) {
+            let (lease, _) = self.table().store.grant_lease(ttl_seconds + i64::from(delay_seconds)).await?;
+            claim.delay_lease = Some(Lease(lease));
+            operations.push(ops::put_leased(entry::key(name, lease), claim.delay().encode(), lease));
+        }
+        self.hold = Some(claim.add_hold(&self.request_id));
+        operations.push(ops::put_leased(entry::key(name, self.lease), claim.encode(), self.lease));
+        Ok((vec![entry::may_join(name, *kind, self.lease)], operations))
+    }
+
+    /// A re-entry or a retry: the key, and with it the place and the fence, stay.
+    fn enter_again(&mut self, entry: &Entry) -> (Vec<Compare>, Vec<RequestOp>) {
+        let mut claim = entry.claim.clone();
+        self.hold = Some(claim.add_hold(&self.request_id));
+        let put = ops::put_leased(entry.key.clone(), claim.encode(), self.lease);
+        (vec![ops::unchanged(entry.key.clone(), entry.mod_revision)], vec![put])
+    }
+
+    async fn wait(&self, standing: Standing) -> Result<Standing, LockError> {
+        let Acquire { name, kind, timeout_ms, wait, .. } = &self.request;
+        let id = EntryId { lease: self.lease, fence: standing.member.fence };
+        if standing.member.state == State::Held {
+            return Ok(standing);
+        }
+        if self.is_try() {
+            return Err(LockError::Busy(name.clone()));
+        }
+        deadlock::check(self.table(), id)?;
+        if !wait.unwrap_or(*kind != Kind::Ticket || timeout_ms.is_some()) {
+            return Ok(standing);
+        }
+        let deadline =
+            timeout_ms.and_then(|timeout| self.started.checked_add(Duration::from_millis(timeout)));
+        loop {
+            let renew_at = Instant::now() + waiting::renewal_interval(standing.ttl_seconds);
+            let until = deadline.map_or(renew_at, |deadline| deadline.min(renew_at));
+            if waiting::until_moved(&self.context, id, None, until).await?.state == State::Held {
+                return waiting::renew(self.table(), id).await;
+            }
+            if Some(until) == deadline {
+                return Err(LockError::TimedOut(name.clone()));
+            }
+            // A session is its client's to renew: doing it here would keep the other locks of a stalled client held.
+            if self.request.lease.is_none() {
+                self.table().renew(self.lease).await?;
+            }
+            self.table().renew_delay(id.find(&self.table().read_local()?)?).await?;
+        }
+    }
+
+    async fn withdraw(&self) -> Result<(), LockError> {
+        let Some(hold) = &self.hold else { return Ok(()) };
+        let result = release::withdraw(self.table(), self.lease, hold).await;
+        result.inspect_err(|error| tracing::warn!(%error, "cannot leave a lock's queue; the entry stays until its lease expires"))
+    }
+
+    /// Whether it wants the lock at once or not at all.
+    fn is_try(&self) -> bool {
+        self.request.kind == Kind::Token || self.request.timeout_ms == Some(0)
+    }
+
+    fn table(&self) -> &Table {
+        &self.context.table
+    }
+}

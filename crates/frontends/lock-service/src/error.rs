@@ -1,0 +1,48 @@
+//! Why a request about a lock is refused.
+
+use etcd_machine::KvError;
+use http::StatusCode;
+use service_kit::{ApiError, StoreError};
+
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum LockError {
+    #[error("{0}")]
+    Invalid(String),
+    #[error("{0:?} is held")]
+    Busy(String),
+    #[error("timed out waiting for {0:?}")]
+    TimedOut(String),
+    #[error("deadlock: {0}")]
+    Deadlock(String),
+    /// The request does not fit the lock's current users, or a limit.
+    #[error("{0}")]
+    Conflict(String),
+    #[error("the caller neither holds nor waits for {0:?}: it was released or broken, or its lease expired")]
+    Lost(String),
+    #[error(transparent)]
+    Store(#[from] StoreError),
+}
+
+impl LockError {
+    pub(crate) fn is_permission_denied(&self) -> bool {
+        matches!(self, LockError::Store(StoreError::Refused(KvError::Auth(_))))
+    }
+
+    pub(crate) fn stopping() -> LockError {
+        StoreError::Unavailable("the member is stopping".to_owned()).into()
+    }
+}
+
+impl From<LockError> for ApiError {
+    fn from(error: LockError) -> ApiError {
+        match error {
+            LockError::Invalid(_) => ApiError::invalid(error),
+            LockError::Busy(_) => ApiError::new(StatusCode::CONFLICT, "busy", error),
+            LockError::TimedOut(_) => ApiError::new(StatusCode::CONFLICT, "timed_out", error),
+            LockError::Deadlock(_) => ApiError::new(StatusCode::CONFLICT, "deadlock", error),
+            LockError::Conflict(_) => ApiError::conflict(error),
+            LockError::Lost(_) => ApiError::new(StatusCode::GONE, "lost", error),
+            LockError::Store(error) => error.into(),
+        }
+    }
+}

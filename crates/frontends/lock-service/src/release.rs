@@ -1,0 +1,86 @@
+//! Leaving a queue: by one's own release, after a time-out, or by an operator's hand.
+
+use etcd_machine::{CompareResult, CompareTarget, LeaseId};
+use lock_queue::entry::{Entry, Hold};
+use service_kit::ops;
+
+use crate::api::{Break, Broken, Release, Released, State};
+use crate::error::LockError;
+use crate::table::Table;
+
+/// Undoes one acquire.
+pub(crate) async fn release(table: &Table, request: &Release) -> Result<Released, LockError> {
+    let lease = match (request.lease, request.fence, &request.request_id) {
+        (Some(lease), Some(_), _) | (Some(lease), _, Some(_)) => lease.0,
+        (None, _, Some(request_id)) => table.lease_for(request_id),
+        _ => {
+            return Err(LockError::Invalid(
+                "a release needs lease and fence, or the request_id of the acquire".to_owned(),
+            ));
+        }
+    };
+    let released = remove_hold(table, lease, |entry, hold| {
+        request.fence.is_none_or(|fence| fence == entry.fence)
+            && request.request_id.as_ref().is_none_or(|id| *id == hold.request_id)
+    });
+    released.await?.ok_or_else(|| table.lost())
+}
+
+/// Undoes an acquire that is not going to be reported as granted, unless a retry has taken it over.
+pub(crate) async fn withdraw(table: &Table, lease: LeaseId, attempt: &Hold) -> Result<(), LockError> {
+    remove_hold(table, lease, |_, hold| hold == attempt).await.map(drop)
+}
+
+/// Removes the latest hold that matches, and the entry with its last hold.
+async fn remove_hold(
+    table: &Table,
+    lease: LeaseId,
+    matches: impl Fn(&Entry, &Hold) -> bool,
+) -> Result<Option<Released>, LockError> {
+    let mut queue = table.read().await?;
+    loop {
+        let Some(entry) = queue.entry_of(lease).cloned() else { return Ok(None) };
+        let Some(index) = entry.claim.holds.iter().rposition(|hold| matches(&entry, hold)) else {
+            return Ok(None);
+        };
+        let mut claim = entry.claim.clone();
+        claim.holds.remove(index);
+        let operations = match claim.holds.len() {
+            0 => table.delete(&entry),
+            _ => vec![ops::put_leased(entry.key.clone(), claim.encode(), lease)],
+        };
+        let is_done;
+        (is_done, queue) =
+            table.change(vec![ops::unchanged(entry.key.clone(), entry.mod_revision)], operations).await?;
+        if is_done {
+            // The grant may have come since the read, so judge by the entries that were ahead at the commit.
+            queue.retain(|other| other.fence < entry.fence);
+            let was = if queue.admits(claim.kind, claim.permits) { State::Held } else { State::Waiting };
+            return Ok(Some(Released { was, count: claim.holds.len() }));
+        }
+    }
+}
+
+/// Removes the holders that it finds, never those who follow them.
+pub(crate) async fn break_lock(table: &Table, request: &Break) -> Result<Broken, LockError> {
+    let queue = table.read().await?;
+    let chosen: Vec<&Entry> = match request.fence {
+        Some(fence) => queue.entries().iter().filter(|entry| entry.fence == fence).collect(),
+        None => queue.holders().iter().collect(),
+    };
+    if let Some(data) = chosen.iter().find(|entry| entry.lease == 0) {
+        let key = String::from_utf8_lossy(&data.key);
+        return Err(LockError::Conflict(format!(
+            "{key:?} blocks the lock, but has no lease and may be data: it is not deleted"
+        )));
+    }
+    let mut removed = Vec::new();
+    for entry in chosen {
+        let is_same =
+            ops::compare(entry.key.clone(), CompareResult::Equal, CompareTarget::Create(entry.fence));
+        if table.change(vec![is_same], table.delete(entry)).await?.0 {
+            removed.push(queue.describe_entry(entry));
+        }
+    }
+    Ok(Broken { removed })
+}

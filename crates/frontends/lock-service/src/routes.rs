@@ -1,0 +1,134 @@
+//! The routes below `/althing/v1/locks`.
+
+use std::sync::Arc;
+
+use http::{Request, Response, StatusCode};
+use metrics::Counter;
+use service_kit::{ApiError, DEFAULT, Host, Identity, Route, Store, json};
+use serving::http::Body;
+use serving::prometheus::{Collector, Text};
+use serving::routes::{Access, Outcome, handler};
+
+use crate::api::{Acquire, Break, Release, Renew, Standing, State};
+use crate::error::LockError;
+use crate::notifier::Notifier;
+use crate::table::Table;
+use crate::waiting::{self, Context, EntryId};
+use crate::{acquire, listing, openapi, release};
+
+/// Where the API is.
+pub const PATH: &str = "/althing/v1/locks";
+
+/// The lock service of one member.
+pub struct Locks {
+    host: Host,
+    notifier: Notifier,
+    deadlocks: Counter,
+}
+
+impl Locks {
+    /// Serves the locks of every etcd keyspace of `host`.
+    pub fn new(host: &Host) -> Arc<Locks> {
+        Arc::new(Locks { host: host.clone(), notifier: Notifier::default(), deadlocks: Counter::default() })
+    }
+
+    /// The API. A handler checks the caller's rights to the lock's keys.
+    pub fn routes(self: &Arc<Self>) -> Vec<Route> {
+        let post = |action: &str, operation, handler| {
+            Route::post(&format!("{PATH}/{action}"), Access::User, Some(operation), handler)
+        };
+        vec![
+            Route::get(PATH, Access::User, Some(openapi::list()), handler(self, Locks::list)),
+            Route::get(&format!("{PATH}/"), Access::User, None, handler(self, Locks::list)),
+            post("acquire", openapi::acquire(), handler(self, Locks::acquire)),
+            post("wait", openapi::wait(), handler(self, Locks::wait)),
+            post("renew", openapi::renew(), handler(self, Locks::renew)),
+            post("release", openapi::release(), handler(self, Locks::release)),
+            post("break", openapi::break_lock(), handler(self, Locks::break_lock)),
+            Route::fallback(PATH, Access::User, handler(self, Locks::no_route)),
+        ]
+    }
+
+    async fn list(self: Arc<Self>, caller: Identity, request: Request<Body>) -> Outcome {
+        let (_, store) = self.keyspace(&caller, &request)?;
+        let (name, prefix) = (json::query(&request, "name"), json::query(&request, "prefix"));
+        Ok(json::ok(&match name {
+            Some(name) => listing::one(&Table::new(store, &name)?).await?,
+            None => listing::all(store, prefix.unwrap_or_default()).await?,
+        }))
+    }
+
+    async fn acquire(self: Arc<Self>, caller: Identity, request: Request<Body>) -> Outcome {
+        let (keyspace, store) = self.keyspace(&caller, &request)?;
+        let request: Acquire = json::read(request.into_body()).await?;
+        let result =
+            acquire::acquire(self.context(keyspace, Table::new(store, &request.name)?), request).await;
+        self.deadlocks.add(matches!(result, Err(LockError::Deadlock(_))).into());
+        Ok(respond(&result?))
+    }
+
+    async fn wait(self: Arc<Self>, caller: Identity, request: Request<Body>) -> Outcome {
+        let (keyspace, store) = self.keyspace(&caller, &request)?;
+        trace_spans::quiet(); // a long poll
+        let request: Renew = json::read(request.into_body()).await?;
+        let context = self.context(keyspace, Table::new(store, &request.name)?);
+        Ok(respond(&waiting::wait(&context, &request).await?))
+    }
+
+    async fn renew(self: Arc<Self>, caller: Identity, request: Request<Body>) -> Outcome {
+        let (_, store) = self.keyspace(&caller, &request)?;
+        let Renew { name, lease, fence, .. } = json::read(request.into_body()).await?;
+        Ok(respond(&waiting::renew(&Table::new(store, &name)?, EntryId { lease: lease.0, fence }).await?))
+    }
+
+    async fn release(self: Arc<Self>, caller: Identity, request: Request<Body>) -> Outcome {
+        let (_, store) = self.keyspace(&caller, &request)?;
+        let request: Release = json::read(request.into_body()).await?;
+        Ok(json::ok(&release::release(&Table::new(store, &request.name)?, &request).await?))
+    }
+
+    async fn break_lock(self: Arc<Self>, caller: Identity, request: Request<Body>) -> Outcome {
+        let (_, store) = self.keyspace(&caller, &request)?;
+        let request: Break = json::read(request.into_body()).await?;
+        let broken = release::break_lock(&Table::new(store, &request.name)?, &request).await?;
+        caller.audit(format_args!("removed {} claims from the lock {}", broken.removed.len(), request.name));
+        Ok(json::ok(&broken))
+    }
+
+    async fn no_route(self: Arc<Self>, caller: Identity, request: Request<Body>) -> Outcome {
+        self.keyspace(&caller, &request)?;
+        Err(ApiError::not_found(format_args!(
+            "{}: GET {PATH}, or POST to acquire, wait, renew, release or break below it",
+            ApiError::no_route(&request)
+        )))
+    }
+
+    /// The keyspace that a request names, with the caller's rights.
+    fn keyspace(&self, caller: &Identity, request: &Request<Body>) -> Result<(String, Store), ApiError> {
+        let name = json::query(request, "keyspace").unwrap_or_else(|| DEFAULT.to_owned());
+        let store = self.host.keyspace(&name)?.by(&caller.caller);
+        Ok((name, store))
+    }
+
+    fn context(&self, keyspace: String, table: Table) -> Context {
+        Context { host: self.host.clone(), notifier: self.notifier.clone(), keyspace, table }
+    }
+}
+
+/// 200 only for a holder.
+fn respond(standing: &Standing) -> Response<Body> {
+    json::response(
+        if standing.member.state == State::Held { StatusCode::OK } else { StatusCode::ACCEPTED },
+        standing,
+    )
+}
+
+impl Collector for Locks {
+    fn write_metrics(&self, text: &mut Text) {
+        text.counter(
+            "althing_lock_deadlocks_total",
+            "Lock requests that this member refused because of a deadlock.",
+            self.deadlocks.get(),
+        );
+    }
+}

@@ -1,0 +1,311 @@
+//! The lock API against a real member.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+use etcd_machine::{CompareResult, CompareTarget, TxnRequest};
+use http::{Method, Request, StatusCode};
+use lock_service::{Locks, PATH};
+use serde_json::{Value, json};
+use service_kit::testing::{OTHER, TestCluster, call};
+use service_kit::{DEFAULT, Store, ops};
+use serving::http::full_body;
+use tokio::task::JoinHandle;
+
+#[tokio::test]
+async fn a_token_has_one_holder_and_only_that_one_gives_it_back() {
+    let (_cluster, api) = start().await;
+    let racers: Vec<_> = (0..8).map(|_| api.spawn(json!({ "kind": "token" }))).collect();
+    let mut answers = Vec::new();
+    for racer in racers {
+        answers.push(racer.await.unwrap());
+    }
+    answers.retain(|answer| answer["error"] != "busy");
+    let [first] = &answers[..] else { panic!("{answers:?}") };
+
+    assert_eq!(api.post("release", json!({ "lease": "7", "fence": first["fence"] })).await["error"], "lost");
+    assert_eq!(api.post("release", json!({ "lease": first["lease"], "fence": 1 })).await["error"], "lost");
+    assert_eq!(api.on("release", first).await, json!({ "was": "held", "count": 0 }));
+    assert!(api.acquire(json!({ "kind": "token" })).await["fence"].as_i64() > first["fence"].as_i64());
+}
+
+#[tokio::test]
+async fn a_ticket_is_told_each_place_until_it_holds_the_lock() {
+    let (_cluster, api) = start().await;
+    let mut tickets = Vec::new();
+    for place in 0..4 {
+        tickets.push(api.acquire(json!({ "kind": "ticket" })).await);
+        assert_eq!(tickets[place]["place"], place);
+    }
+    for (leaving, was, place) in [(1, "waiting", 3), (0, "held", 2), (2, "held", 1)] {
+        let request = json!({ "lease": tickets[3]["lease"], "fence": tickets[3]["fence"], "place": place });
+        let (first, released) =
+            tokio::join!(api.post("wait", request.clone()), api.on("release", &tickets[leaving]));
+        let moved = if first["place"] == place { api.post("wait", request).await } else { first };
+        assert_eq!((&moved["place"], &released["was"]), (&json!(place - 1), &json!(was)));
+    }
+    assert_eq!(api.on("renew", &tickets[3]).await["state"], "held");
+}
+
+#[tokio::test]
+async fn a_writer_waits_for_readers_and_later_readers_wait_for_it() {
+    let (_cluster, api) = start().await;
+    let readers =
+        [api.acquire(json!({ "kind": "read" })).await, api.acquire(json!({ "kind": "read" })).await];
+    let writer = api.spawn(json!({ "kind": "write" }));
+    api.until_waiting(1).await;
+    assert_eq!(api.acquire(json!({ "kind": "read", "timeout_ms": 0 })).await["error"], "busy");
+    for reader in &readers {
+        assert!(!writer.is_finished());
+        assert_eq!(api.on("release", reader).await["was"], "held");
+    }
+    assert_eq!(writer.await.unwrap()["state"], "held");
+}
+
+#[tokio::test]
+async fn a_semaphore_never_has_more_holders_than_permits() {
+    let (_cluster, api) = start().await;
+    let semaphore = json!({ "kind": "semaphore", "permits": 3 });
+    let first = [
+        api.acquire(semaphore.clone()).await,
+        api.acquire(semaphore.clone()).await,
+        api.acquire(semaphore.clone()).await,
+    ];
+    assert_eq!(api.acquire(json!({ "kind": "semaphore", "permits": 4 })).await["error"], "conflict");
+    let inside = Arc::new(AtomicUsize::new(first.len()));
+    let work = |_| {
+        let (api, semaphore, inside) = (api.clone(), semaphore.clone(), inside.clone());
+        tokio::spawn(async move {
+            let grant = api.acquire(semaphore).await;
+            assert!(inside.fetch_add(1, Ordering::SeqCst) < 3);
+            assert_eq!(api.on("renew", &grant).await["state"], "held");
+            inside.fetch_sub(1, Ordering::SeqCst);
+            api.on("release", &grant).await;
+        })
+    };
+    let workers: Vec<_> = (0..12).map(work).collect();
+    api.until_waiting(12).await;
+    // The oldest holder stays: any permit will do.
+    for grant in &first[1..] {
+        inside.fetch_sub(1, Ordering::SeqCst);
+        api.on("release", grant).await;
+    }
+    for worker in workers {
+        worker.await.unwrap();
+    }
+}
+
+#[tokio::test]
+async fn a_retry_finds_its_place_and_a_re_entry_counts() {
+    let (_cluster, api) = start().await;
+    let request = json!({ "request_id": "first" });
+    let (grant, retry) = tokio::join!(api.acquire(request.clone()), api.acquire(request));
+    assert_eq!((&grant, &grant["count"]), (&retry, &json!(1)));
+
+    let again = api.acquire(json!({ "lease": grant["lease"] })).await;
+    assert_eq!((&again["fence"], &again["count"]), (&grant["fence"], &json!(2)));
+    assert_eq!(api.acquire(json!({ "lease": grant["lease"], "kind": "read" })).await["error"], "conflict");
+    assert_eq!(api.post("release", json!({ "request_id": "first" })).await["count"], 1);
+    assert_eq!(api.post("release", json!({ "request_id": "first" })).await["error"], "lost");
+    assert_eq!(api.on("release", &grant).await["count"], 0);
+}
+
+#[tokio::test]
+async fn a_waiter_that_times_out_or_disconnects_leaves_unless_it_can_retry() {
+    let (_cluster, api) = start().await;
+    let holder = api.acquire(json!({})).await;
+    assert_eq!(api.acquire(json!({ "timeout_ms": 20 })).await["error"], "timed_out");
+    assert_eq!(api.lock().await["waiters"], json!([]));
+
+    let waiters = [api.spawn(json!({})), api.spawn(json!({ "request_id": "r" }))];
+    api.until_waiting(2).await;
+    waiters.iter().for_each(JoinHandle::abort);
+    api.until_waiting(1).await;
+    let kept = api.lock().await["waiters"][0].clone();
+    api.on("release", &holder).await;
+    assert_eq!(api.acquire(json!({ "request_id": "r" })).await["fence"], kept["fence"]);
+}
+
+#[tokio::test]
+async fn an_attempt_that_times_out_does_not_withdraw_its_retry() {
+    let (_cluster, api) = start().await;
+    api.acquire(json!({})).await;
+    let first = api.spawn(json!({ "request_id": "r", "timeout_ms": 2000 }));
+    api.until_waiting(1).await;
+    let retry = api.acquire(json!({ "request_id": "r", "wait": false })).await;
+    assert_eq!(first.await.unwrap()["error"], "timed_out");
+    assert_eq!(api.on("renew", &retry).await["place"], 1);
+}
+
+#[tokio::test]
+async fn the_waiter_that_closes_a_cycle_is_refused() {
+    let (_cluster, api) = start().await;
+    let (a, b) = (api.acquire(json!({})).await, api.acquire(json!({ "name": "b" })).await);
+    let older = api.spawn(json!({ "lease": b["lease"] }));
+    api.until_waiting(1).await;
+
+    let refusal = api.acquire(json!({ "name": "b", "lease": a["lease"] })).await;
+    let (one, two) = (a["lease"].as_str().unwrap(), b["lease"].as_str().unwrap());
+    let cycle = format!(
+        r#"deadlock: lease {one} waits for "b" behind lease {two}, lease {two} waits for "l" behind lease {one}"#
+    );
+    assert_eq!(refusal, json!({ "error": "deadlock", "message": cycle }));
+    api.on("release", &a).await;
+    assert_eq!(older.await.unwrap()["state"], "held");
+}
+
+#[tokio::test]
+async fn a_lock_delay_follows_an_expiry_but_not_a_release() {
+    let (_cluster, api) = start().await;
+    let released = api.acquire(json!({ "kind": "token", "lock_delay_seconds": 600 })).await;
+    api.on("release", &released).await;
+    let expiring = api.acquire(json!({ "kind": "token", "ttl_seconds": 1, "lock_delay_seconds": 600 })).await;
+    while api.lock().await["holders"][0]["state"] != "expired" {
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
+    assert!(!guarded_write(&api.store, &expiring).await);
+    assert_eq!(api.acquire(json!({ "kind": "token" })).await["error"], "busy");
+    let delay_lease = api.lock().await["holders"][0]["lease"].take();
+    assert_eq!(api.acquire(json!({ "lease": delay_lease })).await["error"], "conflict");
+
+    api.post("break", json!({})).await;
+    api.acquire(json!({ "ttl_seconds": 1, "lock_delay_seconds": 1 })).await;
+    assert_eq!(api.acquire(json!({})).await["state"], "held", "the delay ends by itself");
+}
+
+#[tokio::test]
+async fn a_broken_lock_guards_nothing_and_passes_on() {
+    let (_cluster, api) = start().await;
+    let holder = api.acquire(json!({ "label": "backup" })).await;
+    let waiter = api.spawn(json!({}));
+    api.until_waiting(1).await;
+    assert!(guarded_write(&api.store, &holder).await);
+    assert_eq!(api.post("break", json!({})).await["removed"][0]["label"], "backup");
+    assert!(!guarded_write(&api.store, &holder).await);
+    assert_eq!(api.on("renew", &holder).await["error"], "lost");
+    assert!(guarded_write(&api.store, &waiter.await.unwrap()).await);
+
+    api.store.write(vec![ops::put("data/key", "precious")]).await.unwrap();
+    assert_eq!(api.post("break", json!({ "name": "data" })).await["error"], "conflict");
+}
+
+#[tokio::test]
+async fn locks_belong_to_a_keyspace_and_need_the_right_to_its_keys() {
+    let (cluster, api) = start().await;
+    let elsewhere = api.post(&format!("acquire?keyspace={OTHER}"), json!({})).await;
+    assert!(guarded_write(&cluster.host.keyspace(OTHER).unwrap(), &elsewhere).await);
+    assert_eq!(api.acquire(json!({ "kind": "token" })).await["state"], "held");
+    assert_eq!(api.post("acquire?keyspace=system", json!({})).await["error"], "permission_denied");
+    api.acquire(json!({ "name": "ann/l" })).await;
+    let (_, listing) =
+        call(api.routes.clone(), Method::GET, &format!("{PATH}?prefix=ann"), &Value::Null).await;
+    assert_eq!(listing["locks"].as_array().unwrap().len(), 1);
+
+    cluster.enable_authentication("ann", "ann/").await;
+    assert_eq!(api.acquire(json!({})).await["error"], "unauthenticated");
+    for (route, name, expected) in [("acquire", "ann/m", 200), ("acquire", "m", 403), ("break", "l", 403)] {
+        let request = Request::post(format!("{PATH}/{route}")).header("authorization", "Basic YW5uOmFubg==");
+        let request = request.body(full_body(json!({ "name": name }).to_string())).unwrap();
+        assert_eq!(api.routes.clone().answer(request).await.status(), expected, "{route} {name}");
+    }
+}
+
+#[tokio::test]
+async fn bad_requests_are_refused_and_write_nothing() {
+    let (_cluster, api) = start().await;
+    let before = api.store.revision();
+    for body in [
+        json!({ "name": "" }),
+        json!({ "name": "l", "kind": "spin" }),
+        json!({ "name": "l", "kind": "semaphore" }),
+        json!({ "name": "l", "kind": "semaphore", "permits": 0 }),
+        json!({ "name": "l", "permits": 2 }),
+        json!({ "name": "l", "ttl_seconds": 86_401 }),
+        json!({ "name": "l", "lease": "xyz" }),
+        json!({ "name": "l", "timeout": 5 }),
+    ] {
+        let (status, answer) =
+            call(api.routes.clone(), Method::POST, &format!("{PATH}/acquire"), &body).await;
+        assert_eq!(status, StatusCode::BAD_REQUEST, "{body}: {answer}");
+    }
+    assert_eq!(api.post("acquire", json!({ "lease": "5" })).await["error"], "lost");
+    assert_eq!(api.store.revision(), before);
+}
+
+#[tokio::test]
+async fn the_leader_vouches_for_a_holder_of_any_kind_until_it_is_broken() {
+    let (_cluster, api) = start().await;
+    for kind in ["consensus", "token", "ticket", "read", "write"] {
+        let grant = api.acquire(json!({ "kind": kind })).await;
+        let (key, fence) = (grant["key"].as_str().unwrap().to_owned(), grant["fence"].as_i64().unwrap());
+        let lease = api.store.get_local(key.clone()).unwrap().unwrap().lease;
+        let confirms = async |fence, lease| api.store.confirms(key.clone().into(), fence, lease).await;
+        assert!(confirms(fence, lease).await, "{kind}");
+        assert!(!confirms(fence + 1, lease).await && !confirms(fence, lease ^ 1).await, "{kind}");
+        api.post("break", json!({})).await;
+        assert!(!confirms(fence, lease).await, "{kind}");
+    }
+}
+
+/// Calls the API about the lock `l`, unless a request names another.
+#[derive(Clone)]
+struct Api {
+    routes: Arc<service_kit::RouteTable>,
+    store: Store,
+}
+
+async fn start() -> (TestCluster, Api) {
+    let cluster = TestCluster::start().await;
+    let api = Api {
+        routes: cluster.table(Locks::new(&cluster.host).routes()),
+        store: cluster.host.keyspace(DEFAULT).expect("it exists"),
+    };
+    (cluster, api)
+}
+
+impl Api {
+    async fn post(&self, route: &str, mut body: Value) -> Value {
+        if body["name"].is_null() {
+            body["name"] = "l".into();
+        }
+        call(self.routes.clone(), Method::POST, &format!("{PATH}/{route}"), &body).await.1
+    }
+
+    /// Leases outlast the test unless it says otherwise.
+    async fn acquire(&self, mut body: Value) -> Value {
+        if body["lease"].is_null() && body["ttl_seconds"].is_null() {
+            body["ttl_seconds"] = 3600.into();
+        }
+        self.post("acquire", body).await
+    }
+
+    fn spawn(&self, body: Value) -> JoinHandle<Value> {
+        let api = self.clone();
+        tokio::spawn(async move { api.acquire(body).await })
+    }
+
+    async fn on(&self, route: &str, grant: &Value) -> Value {
+        self.post(route, json!({ "lease": grant["lease"], "fence": grant["fence"] })).await
+    }
+
+    async fn lock(&self) -> Value {
+        call(self.routes.clone(), Method::GET, &format!("{PATH}?name=l"), &Value::Null).await.1["locks"][0]
+            .take()
+    }
+
+    async fn until_waiting(&self, count: usize) {
+        while self.lock().await["waiters"].as_array().map(Vec::len) != Some(count) {
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+    }
+}
+
+/// A plain etcd transaction on the grant's key.
+async fn guarded_write(store: &Store, grant: &Value) -> bool {
+    let (key, fence) =
+        (grant["key"].as_str().expect("a key").to_owned(), grant["fence"].as_i64().expect("a fence"));
+    let compare = vec![ops::compare(key, CompareResult::Equal, CompareTarget::Create(fence))];
+    let request = TxnRequest { compare, success: vec![ops::put("guarded", "")], failure: Vec::new() };
+    store.txn(request).await.expect("an answer").1.succeeded
+}

@@ -1,0 +1,163 @@
+//! Runs operations on this member's replica of the keyspace, or on that of a host.
+
+use std::collections::BTreeSet;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use keyspaces::{Feature, Keyspace, Keyspaces};
+use redis_machine::memcached::{self, Action, Batch, Operation, Reply, Status};
+use redis_machine::{ClientId, DbKey, Request, Rights};
+use redis_store::{Company, Link, MODEL, Mode, RedisModel, Rounds, Summary};
+use service_kit::Host;
+use serving::FairShare;
+
+use crate::stats::Stats;
+
+/// The keyspace that holds the items.
+pub const KEYSPACE: &str = "memcached";
+
+/// How long a request waits for the keyspace to be created or started.
+const OPEN_TIMEOUT: Duration = Duration::from_secs(15);
+const REPORT_READS_EVERY: Duration = Duration::from_millis(250);
+/// Further reads in one interval do not count for eviction.
+const USED_KEYS_MAX: usize = 4096;
+
+/// Why the cluster did not answer. After a write, the outcome may be unknown.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub(crate) struct Unavailable(pub String);
+
+/// What all connections of a member share.
+pub(crate) struct Backend {
+    pub host: Host,
+    pub stats: Stats,
+    pub share: FairShare,
+    keyspaces: Keyspaces,
+    /// Where the connections' writes meet.
+    rounds: Arc<Rounds>,
+    /// To the keyspace as it was last seen; it may have been deleted and created again.
+    link: Mutex<Option<Arc<Link>>>,
+    /// Read without the log, and not reported yet.
+    used: Mutex<BTreeSet<DbKey>>,
+}
+
+impl Unavailable {
+    pub(crate) fn of(error: impl ToString) -> Unavailable {
+        Unavailable(error.to_string())
+    }
+}
+
+impl Backend {
+    pub(crate) fn new(host: Host, keyspaces: Keyspaces) -> Backend {
+        Backend {
+            host,
+            stats: Stats::new(),
+            share: FairShare::default(),
+            keyspaces,
+            rounds: Rounds::new(),
+            link: Mutex::default(),
+            used: Mutex::default(),
+        }
+    }
+
+    /// Returns the replies to the first operations, at least one.
+    pub(crate) async fn run(
+        &self,
+        rights: Option<Rights>,
+        mut operations: Vec<Operation>,
+    ) -> Result<Vec<Reply>, Unavailable> {
+        if let Some(first) =
+            operations.iter().position(|operation| matches!(operation.action, Action::Store(_)))
+            && budget::memory::admit_write(KEYSPACE).is_err()
+        {
+            if first == 0 {
+                return Ok(vec![Status::OutOfMemory.into()]);
+            }
+            operations.truncate(first);
+        }
+        operations.iter_mut().for_each(|operation| self.limit_join(&mut operation.action));
+        let is_read = operations.iter().all(Operation::is_read);
+        let mut request = Request::Memcached(Batch { rights, quota_bytes: 0, operations });
+        let link = self.link().await?;
+        let outcome = if is_read {
+            link.run(&mut request, Mode::Read).await
+        } else {
+            self.rounds.run(&link, &mut request, Company { is_anonymous: true, is_gated: false }).await
+        };
+        let outcome = outcome.map_err(Unavailable::of)?;
+        self.note_used(outcome.used);
+        Ok(outcome.memcached)
+    }
+
+    /// Puts the keyspace's item size into an append or prepend, so that every replica applies the same limit.
+    fn limit_join(&self, action: &mut Action) {
+        if let Action::Store(store) = action
+            && matches!(store.mode, memcached::Mode::Append | memcached::Mode::Prepend)
+            && let Some(bytes_max) = self.item_bytes()
+            && self.host.has(Feature::CurrentRedisCommands)
+        {
+            *action = Action::Join(store.clone(), bytes_max as u32);
+        }
+    }
+
+    /// Whether the keyspace has been reached, and has no leader now.
+    pub(crate) fn is_leaderless(&self) -> bool {
+        self.link
+            .lock()
+            .expect("nothing panics under this lock")
+            .as_ref()
+            .is_some_and(|link| link.is_leaderless())
+    }
+
+    /// The keyspace's limit on values, if it sets one.
+    pub(crate) fn item_bytes(&self) -> Option<usize> {
+        RedisModel::size_option(&self.keyspaces, KEYSPACE, RedisModel::ITEM_BYTES_OPTION)
+    }
+
+    pub(crate) async fn summary(&self) -> Result<Summary, Unavailable> {
+        self.link().await?.summary(ClientId::default()).await.map_err(Unavailable::of)
+    }
+
+    async fn link(&self) -> Result<Arc<Link>, Unavailable> {
+        if let Some(keyspace) = self.keyspaces.catalog().keyspace(KEYSPACE).filter(|it| it.is_ready()) {
+            return self.link_to(keyspace);
+        }
+        let located = tokio::time::timeout(OPEN_TIMEOUT, self.keyspaces.wait_until_ready(KEYSPACE)).await;
+        self.link_to(
+            &located.map_err(|_| Unavailable::of("the keyspace memcached is not ready yet"))?.keyspace,
+        )
+    }
+
+    fn link_to(&self, keyspace: &Keyspace) -> Result<Arc<Link>, Unavailable> {
+        let ([group], MODEL) = (keyspace.groups.as_slice(), keyspace.model.as_str()) else {
+            return Err(Unavailable::of("the keyspace memcached must have the model redis and one shard"));
+        };
+        let mut link = self.link.lock().expect("nothing panics under this lock");
+        link.take_if(|link| link.group() != group.id);
+        Ok(link
+            .get_or_insert_with(|| Arc::new(Link::new(&self.host, &self.keyspaces, keyspace, 0, None)))
+            .clone())
+    }
+
+    /// Tells the log which items were read, so that every replica evicts the same ones. Never returns.
+    pub(crate) async fn report_reads(&self) {
+        loop {
+            tokio::time::sleep(REPORT_READS_EVERY).await;
+            let keys = std::mem::take(&mut *self.used.lock().expect("nothing panics under this lock"));
+            if !keys.is_empty()
+                && let Ok(link) = self.link().await
+                && let Err(error) = link.run(&mut Request::Touch(keys.into_iter().collect()), Mode::Log).await
+            {
+                tracing::debug!(%error, "cannot report reads of memcached items for eviction");
+            }
+        }
+    }
+
+    fn note_used(&self, keys: Vec<DbKey>) {
+        if !keys.is_empty() {
+            let mut used = self.used.lock().expect("nothing panics under this lock");
+            let room = USED_KEYS_MAX.saturating_sub(used.len());
+            used.extend(keys.into_iter().take(room));
+        }
+    }
+}

@@ -1,0 +1,269 @@
+//! One client: reads its requests, runs them in order, and writes the answers.
+
+use std::collections::VecDeque;
+use std::future::poll_fn;
+use std::io;
+use std::pin::pin;
+use std::task::Poll;
+use std::time::{Duration, Instant};
+
+use budget::memory::{Buffer, admit_buffer};
+use bytes::BytesMut;
+use etcd_machine::Caller;
+use redis_machine::Rights;
+use redis_machine::memcached::{Action, Operation, Reply, Status};
+use redis_store::rights_from;
+use service_kit::{DEFAULT, LoginError, Users};
+use serving::access_log::Client;
+use serving::login::PortAuth;
+use serving::{HangupCheck, Peer};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+
+use crate::backend::{Backend, Unavailable};
+use crate::command::{Command, Protocol};
+use crate::stats::Class;
+
+const READ_BYTES: usize = 16 << 10;
+/// A batch takes no more requests once it has this many operations, or bytes.
+const BATCH_OPERATIONS: usize = 1024;
+const BATCH_BYTES: usize = 1 << 20;
+/// Nothing more is done for a client until it has read this much, so one that does not read holds little memory.
+const OUTPUT_BYTES: usize = 256 << 10;
+const WRITE_TIMEOUT: Duration = Duration::from_secs(60);
+
+pub(crate) struct Connection<'c, P, S> {
+    backend: &'c Backend,
+    peer: &'c Peer,
+    users: Users,
+    stream: S,
+    protocol: P,
+    caller: Caller,
+    input: BytesMut,
+    output: Vec<u8>,
+    hangup: HangupCheck,
+}
+
+/// Whether a connection goes on.
+#[derive(PartialEq, Eq)]
+enum Flow {
+    Continue,
+    Close,
+}
+
+impl<'c, P: Protocol, S: AsyncRead + AsyncWrite + Send + Unpin> Connection<'c, P, S> {
+    pub(crate) fn new(backend: &'c Backend, stream: S, peer: &'c Peer, input: BytesMut) -> Self {
+        Connection {
+            backend,
+            peer,
+            users: backend.host.users().on_port(peer),
+            stream,
+            protocol: P::with_limit(backend.item_bytes()),
+            caller: Caller::Nobody,
+            input,
+            output: Vec::new(),
+            hangup: HangupCheck::default(),
+        }
+    }
+
+    pub(crate) async fn run(mut self) -> io::Result<()> {
+        // Until it has caught up, this member may not know that authentication is on.
+        let users = self.users.clone();
+        self.backend
+            .host
+            .keyspace(DEFAULT)
+            .map_err(io::Error::other)?
+            .caught_up()
+            .await
+            .map_err(io::Error::other)?;
+        self.caller = users.certified(self.peer).unwrap_or(Caller::Nobody);
+        loop {
+            if self.backend.share.is_spent() && !self.input.is_empty() {
+                Box::pin(self.backend.share.turn()).await;
+            }
+            // Looked up anew each time, so that a change of roles reaches open connections.
+            users.accounts().confirm().await;
+            let permissions = if users.is_enabled() {
+                users.identity(self.caller.clone()).rights_in(crate::backend::KEYSPACE)
+            } else {
+                Ok(None)
+            };
+            let rights = permissions.map(|permissions| permissions.as_ref().map(rights_from));
+            let commands = self.decode(rights.is_err());
+            if rights.is_err() && commands.iter().any(|command| matches!(command, Command::Say(_))) {
+                users.access_log().denied(self.as_logged(), "memcached", "a command before the login");
+            }
+            let is_incomplete = commands.is_empty();
+            if self.execute(commands.into(), rights.unwrap_or(Some(Rights::default()))).await? == Flow::Close
+            {
+                return self.flush().await;
+            }
+            if is_incomplete || self.input.is_empty() {
+                self.flush().await?;
+                if self.read().await? == Flow::Close {
+                    return Ok(());
+                }
+            }
+        }
+    }
+
+    /// The commands of the complete requests in the input, up to a batch. A login ends it, because it changes the rights.
+    fn decode(&mut self, needs_login: bool) -> Vec<Command<P::Format>> {
+        let (mut commands, available) = (Vec::new(), self.input.len());
+        while commands.len() < BATCH_OPERATIONS
+            && (commands.is_empty() || available - self.input.len() < BATCH_BYTES)
+            && !matches!(commands.last(), Some(Command::LogIn { .. } | Command::Close))
+            && self.protocol.decode(&mut self.input, needs_login, &mut commands)
+        {}
+        self.backend.share.spend(commands.len(), available - self.input.len());
+        commands
+    }
+
+    async fn execute(
+        &mut self,
+        mut commands: VecDeque<Command<P::Format>>,
+        rights: Option<Rights>,
+    ) -> io::Result<Flow> {
+        let (mut replies, mut held) = (Vec::new().into_iter(), Buffer::default());
+        while let Some(command) = commands.pop_front() {
+            match command {
+                Command::Say(bytes) => self.output.extend_from_slice(&bytes),
+                Command::Close => return Ok(Flow::Close),
+                Command::Run(operation, format) => {
+                    if replies.len() == 0 {
+                        match self.run_batch(rights.clone(), operations(&operation, &commands)).await {
+                            Ok(answered) => replies = answered.into_iter(),
+                            Err(error) => return Ok(self.fail(&format, &error)),
+                        }
+                        held.set(replies.as_slice().iter().map(|reply| reply.item.value.len()).sum());
+                        if held.is_over_share() {
+                            return Ok(self.fail(
+                                &format,
+                                &Unavailable::of(budget::memory::refuse_buffer("a memcached reply")),
+                            ));
+                        }
+                    }
+                    let Some(reply) = replies.next() else {
+                        return Ok(self.fail(&format, &Unavailable::of("the operation was not run")));
+                    };
+                    self.backend.stats.count(Class::of(&operation.action), &reply);
+                    self.log_access(&operation, &reply);
+                    if P::hides_refusal(&format, &reply) {
+                        return Ok(self.fail(&format, &Unavailable::of("out of memory storing object")));
+                    }
+                    P::write_reply(&format, &operation.key, &reply, &mut self.output);
+                }
+                Command::Stats(group, format) => match self.backend.summary().await {
+                    Ok(summary) => {
+                        let lines = self.backend.stats.lines(&group, &summary, self.backend.item_bytes());
+                        P::write_stats(&format, lines.as_deref(), &mut self.output);
+                    }
+                    Err(error) => return Ok(self.fail(&format, &error)),
+                },
+                Command::LogIn { user, password, format } => match self.log_in(&user, password).await {
+                    Ok(is_accepted) => P::write_login(&format, is_accepted, &mut self.output),
+                    Err(error) => return Ok(self.fail(&format, &error)),
+                },
+            }
+            if self.output.len() >= OUTPUT_BYTES {
+                self.flush().await?;
+            }
+        }
+        Ok(Flow::Continue)
+    }
+
+    /// As [`Backend::run`], unless the client leaves while there is no leader.
+    async fn run_batch(
+        &mut self,
+        rights: Option<Rights>,
+        operations: Vec<Operation>,
+    ) -> Result<Vec<Reply>, Unavailable> {
+        let (backend, started) = (self.backend, Instant::now());
+        let replies = tokio::select! {
+            biased;
+            replies = backend.run(rights, operations) => replies,
+            () = self.hangup.abandoned(&mut self.stream, &mut self.input, || backend.is_leaderless()) => {
+                Err(Unavailable::of("no leader"))
+            }
+        };
+        backend.stats.requests.record(replies.as_ref().map_or(1, Vec::len) as u64, started.elapsed());
+        replies.inspect_err(|_| backend.stats.requests.record_error("unavailable"))
+    }
+
+    /// The connection as intrusion detection knows it. It has a user only while authentication is on.
+    fn as_logged(&self) -> Client<'_> {
+        let user = match &self.caller {
+            Caller::User { name, .. } if self.users.is_enabled() => Some(&**name),
+            _ => None,
+        };
+        Client { address: self.peer.address.ip(), user }
+    }
+
+    fn log_access(&self, operation: &Operation, reply: &Reply) {
+        let log = self.users.access_log();
+        if reply.status == Status::Denied {
+            log.denied(self.as_logged(), "memcached", Class::of(&operation.action).label());
+        } else if matches!(operation.action, Action::Flush { .. }) {
+            log.administered(self.as_logged(), "memcached: flush_all");
+        } else if matches!(operation.action, Action::Get(_)) {
+            log.read(self.as_logged(), &operation.key, 1);
+        }
+    }
+
+    /// While authentication is off any login is accepted, so that clients can be given theirs first.
+    async fn log_in(&mut self, user: &str, password: String) -> Result<bool, Unavailable> {
+        if self.peer.policy.auth == PortAuth::None {
+            return Ok(true);
+        }
+        let users = &self.users;
+        match users.log_in(self.peer.address.ip(), user, password).await {
+            Ok(caller) => self.caller = caller,
+            Err(LoginError::WrongPassword) => return Ok(!users.is_enabled()),
+            Err(error) => return Err(Unavailable::of(error)),
+        }
+        Ok(true)
+    }
+
+    /// Later commands must not run: this one may still take effect after them.
+    fn fail(&mut self, format: &P::Format, error: &Unavailable) -> Flow {
+        P::write_failure(format, &error.0, &mut self.output);
+        Flow::Close
+    }
+
+    async fn read(&mut self) -> io::Result<Flow> {
+        if self.input.is_empty() && self.input.capacity() > OUTPUT_BYTES {
+            self.input = BytesMut::new();
+        }
+        let _held = admit_buffer(self.input.len(), "a memcached request").map_err(io::Error::other)?;
+        self.input.reserve(READ_BYTES);
+        Ok(if self.stream.read_buf(&mut self.input).await? == 0 { Flow::Close } else { Flow::Continue })
+    }
+
+    async fn flush(&mut self) -> io::Result<()> {
+        if self.output.is_empty() {
+            return Ok(());
+        }
+        {
+            let mut write = pin!(async {
+                self.stream.write_all(&self.output).await?;
+                self.stream.flush().await
+            });
+            // The socket nearly always has room, and a timer costs a look at the clock.
+            match poll_fn(|cx| Poll::Ready(write.as_mut().poll(cx))).await {
+                Poll::Ready(written) => written?,
+                Poll::Pending => tokio::time::timeout(WRITE_TIMEOUT, write).await??,
+            }
+        }
+        self.output.clear();
+        self.output.shrink_to(READ_BYTES);
+        Ok(())
+    }
+}
+
+/// `first`, and the operations that follow it before the next `stats`.
+fn operations<F>(first: &Operation, following: &VecDeque<Command<F>>) -> Vec<Operation> {
+    let following =
+        following.iter().take_while(|command| matches!(command, Command::Run(..) | Command::Say(_)));
+    let following = following
+        .filter_map(|command| if let Command::Run(operation, _) = command { Some(operation) } else { None });
+    [first].into_iter().chain(following).take(BATCH_OPERATIONS).cloned().collect()
+}

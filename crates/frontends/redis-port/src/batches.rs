@@ -1,0 +1,87 @@
+//! Sends one batch of a connection's commands to a shard.
+
+use std::sync::LazyLock;
+
+use redis_machine::{Commands, Error, Outcome, Reader, Request};
+use redis_store::{Company, Mode, RunError, Seat, unix_ms};
+
+use crate::session::Session;
+
+/// Answers `PING` and `ECHO` on a member that does not host the shard.
+static EMPTY_SHARD: LazyLock<Reader> = LazyLock::new(Reader::default);
+
+/// Why a batch has no outcome.
+pub(crate) enum Failure {
+    /// It had no effect.
+    Refused(Error),
+    /// It may still take effect.
+    Unknown,
+}
+
+impl From<RunError> for Failure {
+    fn from(error: RunError) -> Failure {
+        match error {
+            RunError::Unavailable(reason) => Failure::Refused(Error::with_code(
+                "CLUSTERDOWN",
+                format_args!("The cluster is down: {reason}"),
+            )),
+            RunError::Unknown => Failure::Unknown,
+        }
+    }
+}
+
+pub(crate) async fn propose(
+    session: &Session,
+    shard: usize,
+    mut request: Request,
+) -> Result<Outcome, Failure> {
+    Ok(session.shards.link(shard).run(&mut request, Mode::Log).await?)
+}
+
+/// Merges the pipeline with other connections' writes, if it can be. It is left as it was.
+pub(crate) fn take_seat(session: &mut Session) -> Option<Seat> {
+    if session.pipeline.is_sealed {
+        return None;
+    }
+    let (shard, commands) =
+        (session.pipeline.shard.unwrap_or(0), std::mem::take(&mut session.pipeline.commands));
+    let mut request = Request::Batch(session.batch(shard, commands));
+    let seat = session.hub.rounds.seat(session.shards.link(shard), &request, company_of(session));
+    if let Request::Batch(batch) = &mut request {
+        session.pipeline.commands = std::mem::take(&mut batch.commands);
+    }
+    seat
+}
+
+fn company_of(session: &Session) -> Company {
+    let is_anonymous = !session.is_subscriber() && !session.tracking.ignores_own_writes;
+    Company { is_anonymous, is_gated: session.shards.count() > 1 }
+}
+
+/// Runs `commands` on a shard, which may refuse some. They are left as they were.
+pub(crate) async fn execute(
+    session: &Session,
+    shard: usize,
+    commands: &mut Commands,
+    mode: Mode,
+) -> Result<Outcome, Failure> {
+    let (link, batch) = (session.shards.link(shard), session.batch(shard, std::mem::take(commands)));
+    if mode == Mode::Unordered
+        && !session.is_subscriber()
+        && link.local().is_none()
+        && let Some(outcome) = EMPTY_SHARD.lock().read(&batch, unix_ms(), 0)
+    {
+        *commands = batch.commands;
+        return Ok(outcome);
+    }
+    let mut request = Request::Batch(batch);
+    let result = if mode == Mode::Log {
+        session.hub.rounds.run(link, &mut request, company_of(session)).await
+    } else {
+        link.run(&mut request, mode).await
+    };
+    if let Request::Batch(batch) = request {
+        *commands = batch.commands;
+    }
+    Ok(result?)
+}

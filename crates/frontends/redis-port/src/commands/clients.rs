@@ -1,0 +1,194 @@
+//! Commands about this member's connections.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use redis_machine::args::{Keyword, Options, integer};
+use redis_machine::{Error, Output, Result, excerpt, parse_i64};
+use types::sync::lock;
+
+use crate::client::{Client, Mail};
+use crate::hub::{Hub, Pause};
+use crate::session::Session;
+
+/// A longer pause is cut to this.
+const PAUSE_MS_MAX: u64 = 365 * 24 * 3_600_000;
+
+pub(super) fn run(session: &Session, subcommand: &str, args: &[&[u8]], out: &mut Output) -> Result {
+    let (hub, args) = (&session.hub, &args[2..]);
+    match subcommand {
+        "info" => out.verbatim(&describe(hub, &local_address(hub), &session.client)),
+        "list" => {
+            let address = local_address(hub);
+            out.verbatim(
+                &listed(hub, args)?.iter().map(|client| describe(hub, &address, client)).collect::<String>(),
+            );
+        }
+        "kill" => kill(session, args, out)?,
+        "unblock" => out.flag(unblock(hub, args)?),
+        _ => {
+            hub.set_pause(if subcommand == "pause" { Some(pause(hub, args)?) } else { None });
+            out.ok();
+        }
+    }
+    Ok(())
+}
+
+/// This member's advertised address.
+fn local_address(hub: &Hub) -> String {
+    let own = hub.endpoints().into_iter().find(|endpoint| endpoint.member.0 == hub.origin.member);
+    own.map_or(":0".to_owned(), |own| format!("{}:{}", own.host, own.port))
+}
+
+/// A line of `CLIENT LIST`. Clients parse every field, so those about Redis' internals are there, as 0.
+fn describe(hub: &Hub, local_address: &str, client: &Client) -> String {
+    let redirect =
+        lock(&hub.tracker).clients.get(&client.id).map(|options| options.redirect.unwrap_or(0) as i64);
+    let profile = client.profile().clone();
+    let flags = [
+        ('O', profile.is_monitor),
+        ('S', profile.is_follower),
+        ('P', profile.is_subscriber()),
+        ('x', profile.queued.is_some()),
+        ('b', profile.is_blocked || profile.is_paused),
+        ('t', redirect.is_some()),
+    ];
+    let flags: String = flags.into_iter().filter(|(_, is_set)| *is_set).map(|(flag, _)| flag).collect();
+    let ([channels, patterns, shard_channels], [library, version]) =
+        (profile.subscriptions, &profile.library);
+    format!(
+        "id={} addr={} laddr={local_address} fd=0 name={} age={} idle={} flags={} db={} sub={channels} psub={patterns} ssub={shard_channels} \
+         multi={} qbuf={} qbuf-free=0 argv-mem=0 multi-mem=0 rbs=0 rbp=0 obl=0 oll=0 omem={unsent} tot-mem={unsent} events=r cmd={} user={} \
+         redir={} resp={} lib-name={library} lib-ver={version}\n",
+        client.id,
+        client.address,
+        profile.name,
+        client.connected.elapsed().as_secs(),
+        profile.last_active.elapsed().as_secs(),
+        if flags.is_empty() { "N" } else { &flags },
+        profile.db,
+        profile.queued.map_or(-1, |queued| queued as i64),
+        profile.input_bytes,
+        profile.last_command,
+        profile.user.escape_default(),
+        redirect.unwrap_or(-1),
+        2 + u8::from(profile.is_resp3),
+        unsent = profile.unsent_bytes,
+    )
+}
+
+fn keep_type(clients: &mut Vec<Arc<Client>>, name: &[u8]) -> Result {
+    match Keyword::new(name).as_str() {
+        "normal" => clients.retain(|client| {
+            let profile = client.profile();
+            !profile.is_subscriber() && !profile.is_follower
+        }),
+        "pubsub" => clients.retain(|client| client.profile().is_subscriber()),
+        "replica" | "slave" => clients.retain(|client| client.profile().is_follower),
+        "master" => clients.clear(),
+        _ => return Err(Error::new(format_args!("Unknown client type '{}'", excerpt(name)))),
+    }
+    Ok(())
+}
+
+pub(super) fn open_clients(hub: &Hub) -> Vec<Arc<Client>> {
+    hub.clients().into_iter().filter(|client| !client.is_closed()).collect()
+}
+
+fn listed(hub: &Hub, args: &[&[u8]]) -> Result<Vec<Arc<Client>>> {
+    let (mut clients, mut options) = (open_clients(hub), Options(args));
+    if options.accept("id") {
+        let ids = options
+            .0
+            .iter()
+            .map(|id| parse_i64(id).ok_or(Error::fixed("ERR Invalid client ID")))
+            .collect::<Result<Vec<_>>>()?;
+        clients.retain(|client| ids.contains(&(client.id as i64)));
+        return Ok(clients);
+    }
+    if options.accept("type") {
+        keep_type(&mut clients, options.bytes()?)?;
+    }
+    options.finish().map(|()| clients)
+}
+
+fn kill(session: &Session, args: &[&[u8]], out: &mut Output) -> Result {
+    let mut clients = open_clients(&session.hub);
+    let has_address = |client: &Arc<Client>, address: &[u8]| client.address.to_string().as_bytes() == address;
+    if let [address] = args {
+        clients
+            .iter()
+            .find(|client| has_address(client, address))
+            .ok_or(Error::fixed("ERR No such client"))?
+            .close();
+        out.ok();
+        return Ok(());
+    }
+    let (mut skips_caller, mut options) = (true, Options(args));
+    while let Some(filter) = options.keyword() {
+        let value = options.bytes()?;
+        match (filter.as_str(), Keyword::new(value).as_str()) {
+            ("id", _) => {
+                let id = parse_i64(value)
+                    .filter(|id| *id > 0)
+                    .ok_or(Error::fixed("ERR client-id should be greater than 0"))?;
+                clients.retain(|client| client.id == id as u64);
+            }
+            ("type", _) => keep_type(&mut clients, value)?,
+            ("addr", _) => clients.retain(|client| has_address(client, value)),
+            ("laddr", _) if local_address(&session.hub).as_bytes() == value => {}
+            ("laddr", _) => clients.clear(),
+            ("user", _) => {
+                // As for `AUTH`, the keyspace's own user comes first.
+                let (users, local) =
+                    (session.login.user_names()?, [value, b"@", session.hub.name.as_bytes()].concat());
+                let exists =
+                    |name: &&[u8]| *name == b"default" || users.iter().any(|user| user.as_bytes() == *name);
+                let name = [&local[..], value].into_iter().find(exists);
+                let name =
+                    name.ok_or_else(|| Error::new(format_args!("No such user '{}'", excerpt(value))))?;
+                clients.retain(|client| client.profile().user.as_bytes() == name);
+            }
+            ("maxage", _) => {
+                let seconds =
+                    parse_i64(value).ok_or(Error::fixed("ERR maxage is not an integer or out of range"))?;
+                if seconds <= 0 {
+                    return Err(Error::new("maxage should be greater than 0"));
+                }
+                clients.retain(|client| client.connected.elapsed().as_secs() as i64 >= seconds);
+            }
+            ("skipme", choice @ ("yes" | "no")) => skips_caller = choice == "yes",
+            _ => return Err(Error::SYNTAX),
+        }
+    }
+    clients.retain(|client| !skips_caller || client.id != session.client.id);
+    clients.iter().for_each(|client| client.close());
+    out.count(clients.len());
+    Ok(())
+}
+
+fn unblock(hub: &Hub, args: &[&[u8]]) -> Result<bool> {
+    let mut options = Options(&args[1..]);
+    let with_error = !options.accept("timeout") && options.accept("error");
+    options.finish().map_err(|_| Error::new("CLIENT UNBLOCK reason should be TIMEOUT or ERROR"))?;
+    let client = hub.client(integer(args[0])? as u64).filter(|client| client.profile().is_blocked);
+    Ok(client.inspect(|client| client.send(Mail::Unblock { with_error })).is_some())
+}
+
+/// A new pause never shortens or weakens the current one.
+fn pause(hub: &Hub, args: &[&[u8]]) -> Result<Pause> {
+    let ms = parse_i64(args[0]).ok_or(Error::fixed("ERR timeout is not an integer or out of range"))?;
+    let ms = u64::try_from(ms).map_err(|_| Error::new("timeout is negative"))?;
+    let mut options = Options(&args[1..]);
+    let includes_reads = options.accept("all") || !options.accept("write");
+    options.finish().map_err(|_| Error::new("CLIENT PAUSE mode must be WRITE or ALL"))?;
+    let now = tokio::time::Instant::now();
+    let until = now + Duration::from_millis(ms.min(PAUSE_MS_MAX));
+    Ok(match hub.pause.borrow().filter(|current| current.until > now) {
+        Some(current) => Pause {
+            until: until.max(current.until),
+            includes_reads: includes_reads || current.includes_reads,
+        },
+        None => Pause { until, includes_reads },
+    })
+}

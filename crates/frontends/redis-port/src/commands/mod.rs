@@ -1,0 +1,66 @@
+//! The commands that concern a connection or this member. Their names and arities are in the machine's table.
+
+mod acl;
+mod caching;
+pub(crate) mod catalog;
+mod clients;
+mod connection;
+pub(crate) mod download;
+mod info;
+mod latency;
+mod server;
+mod topology;
+
+use redis_machine::{Output, Result, table};
+
+use crate::followers;
+use crate::session::Session;
+
+/// Runs a command that has been admitted, and writes its reply.
+pub(crate) async fn run(session: &mut Session, args: &[&[u8]], out: &mut Output) {
+    if let Err(error) = dispatch(session, args, out).await {
+        out.bytes.clear();
+        out.error(&error);
+    }
+}
+
+async fn dispatch(session: &mut Session, args: &[&[u8]], out: &mut Output) -> Result {
+    let spec = table().resolve(args)?;
+    // The user's rights may have changed since the command was queued in a transaction.
+    session.login.grant.check(spec, args)?;
+    let name = spec.name;
+    match name.split_once('|').unwrap_or((name, "")) {
+        (command, "help") => catalog::help(command, out),
+        ("replconf", _) => followers::replconf(session, args, out)?,
+        ("sync", _) => Box::pin(followers::sync(session)).await?,
+        ("psync", _) => Box::pin(followers::psync(session, args, out)).await?,
+        ("wait", _) => Box::pin(followers::report::wait(session, args, out)).await?,
+        ("role", _) => Box::pin(server::role(&session.hub, out)).await,
+        ("auth", _) => connection::auth(session, args, out).await?,
+        ("hello", _) => connection::hello(session, args, out).await?,
+        ("info", _) => info::info(&session.hub, &session.shards, &args[1..], out).await,
+        ("command", subcommand) => catalog::run(subcommand, args, out)?,
+        ("latency", subcommand) => latency::run(&session.hub.statistics, subcommand, &args[2..], out),
+        ("acl", "cat") => catalog::list_categories(&args[2..], out)?,
+        ("acl", "users") => out.bulks(session.login.user_names()?.iter().map(String::as_bytes)),
+        ("acl", subcommand) if subcommand != "whoami" => {
+            Box::pin(acl::run(session, subcommand, args, out)).await?
+        }
+        ("cluster", subcommand) => topology::cluster(&session.hub, &session.shards, subcommand, args, out)?,
+        ("sentinel", subcommand) => topology::sentinel(&session.hub, &session.shards, subcommand, args, out)?,
+        ("client", subcommand @ ("tracking" | "trackinginfo" | "caching" | "getredir")) => {
+            caching::run(session, subcommand, args, out)?;
+            if subcommand == "tracking" {
+                caching::confirm_tracking(session).await;
+            }
+        }
+        ("client", subcommand @ ("list" | "info" | "kill" | "unblock" | "pause" | "unpause")) => {
+            clients::run(session, subcommand, args, out)?
+        }
+        ("client" | "acl" | "select" | "quit" | "monitor" | "readonly" | "readwrite" | "asking", _) => {
+            connection::run(session, name, args, out)?
+        }
+        _ => server::run(&session.hub, name, args, out)?,
+    }
+    Ok(())
+}

@@ -1,0 +1,371 @@
+//! One connection's loop: read, run what has arrived, write.
+
+use std::future::poll_fn;
+use std::pin::{Pin, pin};
+use std::task::{Context, Poll, ready};
+use std::time::{Duration, Instant};
+
+use budget::memory::{Buffer, refuse_buffer};
+use redis_machine::Request;
+use redis_store::{Answer, Mode};
+use serving::{HangupCheck, Stream};
+use tokio::io::{AsyncReadExt, AsyncWrite};
+use tokio::time::{sleep, timeout, timeout_at};
+
+use crate::access::Grant;
+use crate::batches::take_seat;
+use crate::client::PUSH_BACKLOG_MAX;
+use crate::commands::download::Download;
+use crate::delivery::{deliver_merged, finish_merged, flush, read_mail, wake_blocked};
+use crate::oversized::{Oversized, too_large};
+use crate::parser::{Limits, Parser};
+use crate::session::{Blocked, Session};
+use crate::{dispatch, moves};
+
+/// Clients send a whole pipeline before they read, so replies may pile up this far. Beyond it no more commands are run.
+const REPLY_BACKLOG_MAX: usize = 256 << 20;
+
+/// How long a client may then take none of its replies before it is disconnected.
+const STALL_MAX: Duration = Duration::from_secs(10);
+
+/// How much is read ahead while a command is blocked. It must hold the longest command.
+const INPUT_BYTES_MAX: usize = 2 * redis_machine::limits::COMMAND_BYTES_MAX;
+
+const READ_BYTES: usize = 16 << 10;
+
+/// Larger buffers are given back when they are empty.
+const IDLE_CAPACITY_MAX: usize = 256 << 10;
+
+/// The connection is broken, or its client must go.
+struct Gone;
+
+pub(crate) struct Connection {
+    stream: Box<dyn Stream>,
+    session: Session,
+    parser: Parser,
+    /// A refused command that is still arriving.
+    oversized: Option<Oversized>,
+    input: Vec<u8>,
+    /// What arrived while a write waited for a leader.
+    read_ahead: Vec<u8>,
+    hangup: HangupCheck,
+    /// When the round of the last pipeline ended, which saves a look at the clock.
+    answered_at: Option<Instant>,
+    /// Counts the input, an open transaction and the output.
+    held: Buffer,
+    /// How much of the session's output has been written.
+    sent: usize,
+    needs_flush: bool,
+    was_stalled: bool,
+    /// The client sends no more.
+    has_ended: bool,
+}
+
+impl Connection {
+    pub(crate) fn new(stream: Box<dyn Stream>, session: Session) -> Connection {
+        Connection {
+            stream,
+            session,
+            parser: Parser::default(),
+            oversized: None,
+            input: Vec::new(),
+            read_ahead: Vec::new(),
+            hangup: HangupCheck::default(),
+            answered_at: None,
+            held: Buffer::default(),
+            sent: 0,
+            needs_flush: false,
+            was_stalled: false,
+            has_ended: false,
+        }
+    }
+
+    pub(crate) async fn serve(mut self) {
+        let is_orderly = self.converse().await.is_ok();
+        self.session.client.close();
+        if is_orderly && self.drain(0).await.is_ok() {
+            timeout(STALL_MAX, poll_fn(|cx| Pin::new(&mut self.stream).poll_shutdown(cx))).await.ok();
+        }
+        let Connection { session, stream, .. } = self;
+        drop(stream);
+        let hub = &session.hub;
+        for shard in dispatch::shards_with_state(&session) {
+            let (link, mut request) = (session.shards.link(shard), Request::Disconnect(session.id()));
+            while hub.shards().shares(shard, &session.shards)
+                && link.run(&mut request, Mode::Log).await.is_err()
+                && !hub.is_closed()
+            {
+                sleep(Duration::from_millis(100)).await;
+            }
+        }
+        hub.disconnect(&session.client);
+    }
+
+    async fn converse(&mut self) -> Result<(), Gone> {
+        loop {
+            if self.session.hub.share.is_spent() && !self.input.is_empty() {
+                Box::pin(self.session.hub.share.turn()).await;
+            }
+            self.session.login.confirm().await;
+            if self.session.login.refresh()
+                && (self.session.login.is_withdrawn || self.session.has_standing_request())
+            {
+                // What it asked for was allowed by rights that it may have lost.
+                return Ok(());
+            }
+            read_mail(&mut self.session).await;
+            moves::follow_layout(&mut self.session).await;
+            self.run_commands().await?;
+            if self.session.is_downloading {
+                return Box::pin(self.send_file()).await;
+            }
+            if let Some(start) = self.session.follower.take() {
+                return Box::pin(self.serve_follower(*start)).await;
+            }
+            if self.count_buffers() {
+                Box::pin(self.shed_buffers()).await?;
+            }
+            if self.session.is_closing || self.has_ended || self.session.client.is_closed() {
+                read_mail(&mut self.session).await;
+                return Ok(());
+            }
+            match self.session.blocked.as_ref().and_then(Blocked::wake_time) {
+                None => poll_fn(|cx| self.poll_event(cx)).await?,
+                Some(wake_time) => match timeout_at(wake_time, poll_fn(|cx| self.poll_event(cx))).await {
+                    Ok(result) => result?,
+                    Err(_) => Box::pin(wake_blocked(&mut self.session)).await,
+                },
+            }
+        }
+    }
+
+    /// Runs the complete commands in the input, up to one that blocks.
+    async fn run_commands(&mut self) -> Result<(), Gone> {
+        let mut start = 0;
+        while self.session.blocked.is_none() && !self.session.is_closing {
+            let limits = if matches!(self.session.login.grant, Grant::Nothing) {
+                Limits::Unauthenticated
+            } else {
+                Limits::UpTo(self.session.command_bytes_max)
+            };
+            let len = match self.next_command(&mut start, limits) {
+                Ok(Some(len)) => len,
+                Ok(None) => break,
+                Err(error) => {
+                    self.session.refuse(None, error);
+                    self.session.is_closing = true;
+                    break;
+                }
+            };
+            let name = self.parser.arguments(&self.input[start..]).next().unwrap_or_default();
+            if self.session.pipeline.must_end_before(name) {
+                self.flush().await?;
+            }
+            if !self.session.is_closing {
+                self.dispatch(start, len).await;
+            }
+            start += len;
+            if self.session.pipeline.is_sealed {
+                self.flush().await?;
+                if self.count_buffers() {
+                    Box::pin(self.drain(0)).await?;
+                }
+            }
+            if self.unsent() > REPLY_BACKLOG_MAX {
+                Box::pin(self.drain(REPLY_BACKLOG_MAX)).await?;
+            }
+        }
+        if !self.session.pipeline.steps.is_empty() {
+            self.flush().await?;
+        }
+        if start > 0 {
+            self.input.drain(..start);
+            self.session.publish_profile(self.answered_at.take().unwrap_or_else(Instant::now));
+        }
+        if self.input.is_empty() {
+            self.input.shrink_to(IDLE_CAPACITY_MAX);
+        }
+        Ok(())
+    }
+
+    /// The length of the command at `start`, once it is complete. It refuses commands that are too large, and moves `start` past them.
+    fn next_command(&mut self, start: &mut usize, limits: Limits) -> redis_machine::Result<Option<usize>> {
+        loop {
+            if let Some(rest) = &mut self.oversized {
+                *start += rest.skip(&self.input[*start..])?;
+                if self.oversized.take_if(|rest| rest.is_complete()).is_none() {
+                    return Ok(None);
+                }
+            }
+            let error = match self.parser.parse(&mut self.input[*start..], limits) {
+                Ok(len) => return Ok(len),
+                Err(error) => error,
+            };
+            let (read, rest) = self.parser.take_oversized().ok_or(error)?;
+            (*start, self.oversized) = (*start + read, Some(rest));
+            self.session.refuse(None, too_large("command", self.session.command_bytes_max));
+        }
+    }
+
+    /// Runs the pipeline, unless its client leaves while there is no leader.
+    async fn flush(&mut self) -> Result<(), Gone> {
+        let pipeline = &self.session.pipeline;
+        self.session.hub.share.spend(pipeline.steps.len(), pipeline.commands.size());
+        self.answered_at = None;
+        if self.session.pipeline.mode() != Mode::Log || sim_hooks::is_planted("abandoned-command-runs") {
+            flush(&mut self.session).await;
+            return Ok(());
+        }
+        let shard = self.session.pipeline.shard.unwrap_or(0);
+        let Some(seat) = take_seat(&mut self.session) else {
+            return self.unless_abandoned(shard, None).await;
+        };
+        let is_leaderless = || self.session.shards.link(shard).leader().is_none();
+        let answer = tokio::select! {
+            biased;
+            answer = seat.answer() => answer,
+            () = self.hangup.abandoned(&mut self.stream, &mut self.read_ahead, is_leaderless) => return Err(Gone),
+        };
+        if deliver_merged(&mut self.session, answer) {
+            self.answered_at = Some(answer.at());
+            return Ok(());
+        }
+        self.unless_abandoned(shard, Some(answer)).await
+    }
+
+    /// Runs a pipeline of writes by itself, or what is left of it after the `answer` to a merged proposal.
+    async fn unless_abandoned(&mut self, shard: usize, answer: Option<Answer<'_>>) -> Result<(), Gone> {
+        let (shards, session) = (self.session.shards.clone(), &mut self.session);
+        let is_leaderless = || shards.link(shard).leader().is_none();
+        let run = async {
+            match answer {
+                Some(answer) => Box::pin(finish_merged(session, answer)).await,
+                None => flush(session).await,
+            }
+        };
+        tokio::select! {
+            biased;
+            () = run => return Ok(()),
+            () = self.hangup.abandoned(&mut self.stream, &mut self.read_ahead, is_leaderless) => {}
+        }
+        self.session.is_in_doubt = true;
+        Err(Gone)
+    }
+
+    async fn dispatch(&mut self, start: usize, len: usize) {
+        // Most commands are short, and need no allocation for their arguments.
+        let (mut few, many): ([&[u8]; 8], Vec<_>);
+        let arguments = self.parser.arguments(&self.input[start..]);
+        let args = if arguments.len() <= 8 {
+            let count = arguments.len();
+            few = [b""; 8];
+            few.iter_mut().zip(arguments).for_each(|(slot, arg)| *slot = arg);
+            &few[..count]
+        } else {
+            many = arguments.collect();
+            &many
+        };
+        if !args.is_empty()
+            && let Some(command) = dispatch::begin(&mut self.session, args, len)
+        {
+            Box::pin(dispatch::finish(&mut self.session, command, args)).await;
+        }
+    }
+
+    /// Returns whether they exceed this connection's share of the member's memory.
+    fn count_buffers(&mut self) -> bool {
+        let queued = self.session.transaction.as_ref().map_or(0, |transaction| transaction.commands.size());
+        self.held.set(self.input.len() + queued + self.session.out.bytes.len());
+        self.held.is_over_share()
+    }
+
+    /// Waits for the client to take its replies. If its requests alone are too much, the connection ends.
+    async fn shed_buffers(&mut self) -> Result<(), Gone> {
+        self.drain(0).await?;
+        if self.count_buffers() {
+            self.session.out.error(&redis_machine::Error::with_code("OOM", refuse_buffer("a Redis request")));
+            self.session.is_closing = true;
+        }
+        Ok(())
+    }
+
+    async fn send_file(&mut self) -> Result<(), Gone> {
+        let Some(mut download) = Download::start(&mut self.session).await else { return Ok(()) };
+        while download.write_next(&mut self.session.out.bytes).await {
+            self.drain(0).await?;
+        }
+        Ok(())
+    }
+
+    async fn serve_follower(&mut self, start: crate::followers::Start) -> Result<(), Gone> {
+        self.drain(0).await?;
+        crate::followers::serve(&mut self.session, &mut self.stream, std::mem::take(&mut self.input), start)
+            .await;
+        Err(Gone)
+    }
+
+    fn unsent(&self) -> usize {
+        self.session.out.bytes.len() - self.sent
+    }
+
+    /// Waits until at most `left` bytes are unsent, as long as the client takes some now and then.
+    async fn drain(&mut self, left: usize) -> Result<(), Gone> {
+        while self.unsent() > left || (left == 0 && self.needs_flush) {
+            let before = self.unsent();
+            let progress = poll_fn(|cx| match self.poll_write(cx) {
+                Poll::Pending if self.unsent() < before => Poll::Ready(Ok(())),
+                other => other,
+            });
+            timeout(STALL_MAX, progress).await.map_err(|_| Gone)??;
+        }
+        Ok(())
+    }
+
+    /// Writes what it can, and is ready when there is mail or input.
+    fn poll_event(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), Gone>> {
+        if self.poll_write(cx)?.is_pending() {
+            self.session.client.profile().unsent_bytes = self.unsent();
+            self.was_stalled = true;
+        } else if std::mem::take(&mut self.was_stalled) {
+            self.session.client.profile().unsent_bytes = 0;
+        }
+        if self.session.client.poll_mail(cx).is_ready() {
+            let is_too_slow = self.unsent() > PUSH_BACKLOG_MAX && self.session.blocked.is_none();
+            return Poll::Ready(if is_too_slow { Err(Gone) } else { Ok(()) });
+        }
+        if self.input.len() >= INPUT_BYTES_MAX {
+            return Poll::Pending;
+        }
+        if !self.read_ahead.is_empty() {
+            self.input.extend(std::mem::take(&mut self.read_ahead));
+            return Poll::Ready(Ok(()));
+        }
+        self.input.reserve(READ_BYTES);
+        self.has_ended = ready!(pin!(self.stream.read_buf(&mut self.input)).poll(cx)).map_err(|_| Gone)? == 0;
+        Poll::Ready(Ok(()))
+    }
+
+    /// Ready when everything has been sent.
+    fn poll_write(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), Gone>> {
+        let bytes = &mut self.session.out.bytes;
+        if self.sent > IDLE_CAPACITY_MAX.max(bytes.len() / 2) {
+            bytes.drain(..std::mem::take(&mut self.sent));
+        }
+        while self.sent < bytes.len() {
+            self.sent += ready!(Pin::new(&mut self.stream).poll_write(cx, &bytes[self.sent..]))
+                .ok()
+                .filter(|len| *len > 0)
+                .ok_or(Gone)?;
+            self.needs_flush = true;
+        }
+        bytes.clear();
+        bytes.shrink_to(IDLE_CAPACITY_MAX);
+        self.sent = 0;
+        self.count_buffers();
+        if self.needs_flush {
+            ready!(Pin::new(&mut self.stream).poll_flush(cx)).map_err(|_| Gone)?;
+            self.needs_flush = false;
+        }
+        Poll::Ready(Ok(()))
+    }
+}

@@ -1,0 +1,346 @@
+//! Runs a connection's pipeline on a shard, and delivers replies and mail in the right order.
+
+use std::time::{Duration, Instant};
+
+use redis_machine::{Commands, Error, Outcome, Output, Request, slot_of};
+use redis_store::{Answer, Mode, Replies};
+
+use crate::batches::{Failure, execute, propose};
+use crate::client::Mail;
+use crate::pipeline::Step;
+use crate::session::{Blocked, Session, WaitPlace, Watches};
+use crate::{commands, moves};
+
+/// Longer timeouts are the same as none.
+const TIMEOUT_MS_MAX: u64 = 100 * 365 * 24 * 3_600_000;
+
+/// Once the front-end's commands in one transaction have answered this much, the rest of them are not run.
+const DEFERRED_REPLY_BYTES_MAX: usize = 64 << 20;
+
+/// Longer replies become the output buffer instead of being copied into it.
+const COPIED_BYTES_MAX: usize = 256 << 10;
+
+/// Runs all of `commands`, on `shard` or wherever their slots have moved. Returns the shard of the last one too.
+async fn run(
+    session: &mut Session,
+    shard: usize,
+    commands: &mut Commands,
+    mode: Mode,
+) -> Result<(usize, Outcome), Failure> {
+    let outcome = execute(session, shard, commands, mode).await?;
+    if outcome.refusal.is_none() {
+        return Ok((shard, outcome));
+    }
+    Box::pin(moves::finish_refused(session, shard, commands, mode, outcome)).await
+}
+
+/// Runs the pipeline, and writes its replies.
+pub(crate) async fn flush(session: &mut Session) {
+    if session.pipeline.steps.is_empty() {
+        return;
+    }
+    if session.pipeline.has_subscriptions && session.shards.is_cluster() {
+        return Box::pin(crate::sharded::run_subscriptions(session)).await;
+    }
+    let (started, shard) = (Instant::now(), session.pipeline.shard.unwrap_or(0));
+    let mut commands = std::mem::take(&mut session.pipeline.commands);
+    let result = run(session, shard, &mut commands, session.pipeline.mode()).await;
+    session.pipeline.commands = commands;
+    match result {
+        Ok((shard, mut outcome)) => {
+            if session.pipeline.is_sealed {
+                Box::pin(finish_last_step(session, shard, &mut outcome)).await;
+            }
+            deliver(session, shard, outcome, started.elapsed());
+        }
+        Err(failure) => fail(session, failure),
+    }
+    session.pipeline.clear();
+}
+
+/// Writes the replies to a pipeline that was merged with others. Returns `false` if it needs [`finish_merged`] instead.
+pub(crate) fn deliver_merged(session: &mut Session, answer: Answer<'_>) -> bool {
+    let Some(replies) = answer.replies() else { return false };
+    write_replies(session, replies, false);
+    count_batch(session, replies, answer.elapsed());
+    session.pipeline.clear();
+    true
+}
+
+/// Runs those commands of a merged pipeline that have not run, unless that is unknown, and writes all replies.
+pub(crate) async fn finish_merged(session: &mut Session, answer: Answer<'_>) {
+    let result = match answer.outcome() {
+        Ok(None) => return flush(session).await,
+        Ok(Some(outcome)) => {
+            let shard = session.pipeline.shard.unwrap_or(0);
+            let commands = session.pipeline.commands.clone();
+            moves::finish_refused(session, shard, &commands, Mode::Log, outcome).await
+        }
+        Err(error) => Err(error.into()),
+    };
+    match result {
+        Ok((shard, outcome)) => deliver(session, shard, outcome, answer.elapsed() + answer.at().elapsed()),
+        Err(failure) => fail(session, failure),
+    }
+    session.pipeline.clear();
+}
+
+/// Ends the connection. An error reply would claim that a command had no effect, so only a refused one gets it.
+pub(crate) fn fail(session: &mut Session, failure: Failure) {
+    session.is_closing = true;
+    match failure {
+        Failure::Refused(error) => {
+            tracing::debug!(address = %session.client.address, "closing a Redis connection: {}", error.0);
+            session.hub.statistics.count_error(error.0.as_bytes());
+            session.out.error(&error);
+        }
+        Failure::Unknown => session.is_in_doubt = true,
+    }
+}
+
+/// Applies what the last step of a sealed batch means for the connection.
+async fn finish_last_step(session: &mut Session, shard: usize, outcome: &mut Outcome) {
+    let Some(Step { spec, is_muted }) = session.pipeline.steps.last().copied() else { return };
+    let start = outcome.ends.iter().nth_back(1).copied().unwrap_or(0);
+    if let Some(timeout_ms) = outcome.blocked_ms {
+        let deadline = (1..TIMEOUT_MS_MAX)
+            .contains(&timeout_ms)
+            .then(|| tokio::time::Instant::now() + Duration::from_millis(timeout_ms));
+        session.blocked = Some(Blocked {
+            place: WaitPlace::Shard(shard),
+            command: last_command(&session.pipeline.commands),
+            spec,
+            deadline,
+            is_muted,
+        });
+    }
+    match spec.name {
+        "watch" if outcome.replies.get(start) == Some(&b'+') => note_watch(session, shard),
+        "config|resetstat" => session.hub.statistics.reset(),
+        "config|set" => session.hub.refresh_settings().await,
+        "exec" => fill_gaps(session, outcome).await,
+        _ => {}
+    }
+}
+
+fn note_watch(session: &mut Session, shard: usize) {
+    let (command, mut args) = (last_command(&session.pipeline.commands), Vec::new());
+    command.cursor().read(&mut args);
+    let slot = args.get(1).filter(|_| session.shards.is_cluster()).map(|key| slot_of(key));
+    let watches = session.watches.get_or_insert(Watches { count: 0, shard, slot });
+    watches.count = if watches.shard == shard { watches.count.saturating_add(1) } else { Watches::LOST };
+    session.is_in_doubt |= watches.shard != shard;
+}
+
+fn last_command(commands: &Commands) -> Commands {
+    let (mut cursor, mut args, mut last) = (commands.cursor(), Vec::new(), Commands::default());
+    while cursor.read(&mut args) {
+        last.clear();
+        last.push(&args);
+    }
+    last
+}
+
+/// Runs the commands of a transaction that concern the front-end, and puts their replies in place.
+async fn fill_gaps(session: &mut Session, outcome: &mut Outcome) {
+    let deferred = std::mem::take(&mut session.pipeline.deferred);
+    let (mut cursor, mut args) = (deferred.cursor(), Vec::new());
+    let (mut replies, mut copied) = (Vec::new(), 0);
+    for gap in &outcome.gaps {
+        replies.extend_from_slice(&outcome.replies[copied..*gap]);
+        copied = *gap;
+        let mut out = Output::new(session.out.is_resp3);
+        if replies.len() - copied > DEFERRED_REPLY_BYTES_MAX {
+            out.error(&Error::new("the reply exceeds the size limit"));
+        } else if cursor.read(&mut args) {
+            commands::run(session, &args, &mut out).await;
+        }
+        replies.append(&mut out.bytes);
+    }
+    if !outcome.gaps.is_empty() {
+        replies.extend_from_slice(&outcome.replies[copied..]);
+        outcome.ends.pop();
+        outcome.ends.push(replies.len());
+        outcome.replies = replies;
+    }
+    session.hub.refresh_settings().await;
+}
+
+fn deliver(session: &mut Session, shard: usize, outcome: Outcome, elapsed: Duration) {
+    if session.is_subscriber() {
+        // Messages that were published before this batch come before its replies: after UNSUBSCRIBE they would be unexpected.
+        deliver_messages(session, |from, sequence| from != shard || sequence < outcome.sequence);
+    }
+    let pipeline = &session.pipeline;
+    let is_moved = outcome.replies.len() > COPIED_BYTES_MAX
+        && session.out.bytes.is_empty()
+        && pipeline.interjections.is_empty()
+        && pipeline.steps.iter().all(|step| !step.is_muted);
+    write_replies(session, Replies::of(&outcome), is_moved);
+    count_batch(session, Replies::of(&outcome), elapsed);
+    if is_moved {
+        session.out.bytes = outcome.replies;
+    }
+    if session.pipeline.has_tracked_script {
+        session.hub.invalidate(|tracker| tracker.end_scripts(session.client.id, &outcome.script_reads));
+    }
+    if !session.skips_touch {
+        session.shards.links[shard].note_used(outcome.used);
+    }
+    (session.db, session.subscriptions) = (outcome.db, outcome.subscriptions);
+}
+
+/// Writes the published messages that `is_due` selects by their shard and sequence number.
+pub(crate) fn deliver_messages(session: &mut Session, is_due: impl Fn(usize, u64) -> bool) {
+    let is_due =
+        |mail: &Mail| matches!(mail, Mail::Message { shard, sequence, .. } if is_due(*shard, *sequence));
+    session.client.take_mail(is_due).into_iter().for_each(|mail| write_push(session, mail));
+}
+
+/// Counts the errors among the replies, and copies the replies to the output unless their buffer `is_moved` there.
+#[inline]
+fn write_replies(session: &mut Session, replies: Replies<'_>, is_moved: bool) {
+    let Session { hub, pipeline, out, login, .. } = session;
+    let (mut start, mut interjections) = (replies.start, pipeline.interjections.iter().peekable());
+    for (count, (step, end)) in (1..).zip(pipeline.steps.iter().zip(replies.ends)) {
+        let reply = &replies.bytes[start..*end];
+        hub.statistics.count_if_failed(step.spec, reply);
+        // What a script touches is known only once it has run.
+        if reply.starts_with(b"-NOPERM") || reply.starts_with(b"-ERR ACL failure in script") {
+            hub.host.users().access_log().denied(login.as_logged(), "redis", step.spec.name);
+        }
+        if !step.is_muted && !is_moved {
+            out.bytes.extend_from_slice(reply);
+        }
+        while let Some((_, reply)) = interjections.next_if(|(steps, _)| *steps == count) {
+            out.bytes.extend_from_slice(reply);
+        }
+        start = *end;
+    }
+}
+
+/// Adds the pipeline to the statistics and the slow log.
+#[inline]
+fn count_batch(session: &Session, replies: Replies<'_>, elapsed: Duration) {
+    let Session { hub, pipeline, .. } = session;
+    let nanoseconds = elapsed.as_nanos() as u64 / pipeline.steps.len() as u64;
+    // All threads share the counters, so a run of one command updates them once.
+    for run in pipeline.steps.chunk_by(|step, next| step.spec.index == next.spec.index) {
+        hub.statistics.count_calls(run[0].spec, run.len() as u64, nanoseconds);
+    }
+    hub.statistics.spikes.observe(elapsed);
+    hub.statistics.hits.add(replies.hits);
+    hub.statistics.misses.add(replies.misses);
+    if hub.is_slow(nanoseconds / 1000) {
+        let (mut cursor, mut args) = (pipeline.commands.cursor(), Vec::new());
+        while cursor.read(&mut args) {
+            hub.log_slow(&session.client, &args, nanoseconds / 1000);
+        }
+    }
+}
+
+/// Acts on all mail.
+pub(crate) async fn read_mail(session: &mut Session) {
+    let mut unblocking = None;
+    for mail in session.client.take_mail(|_| true) {
+        match mail {
+            Mail::Served(reply) => finish_wait(session, &reply),
+            Mail::Requeue(command) => Box::pin(requeue(session, command)).await,
+            Mail::Gap(shard) => {
+                let waits_there = session.blocked.as_ref().and_then(Blocked::shard) == Some(shard);
+                session.is_closing |= waits_there || session.is_subscriber();
+            }
+            Mail::Unblock { with_error } => unblocking = Some(with_error),
+            push => write_push(session, push),
+        }
+    }
+    // Last, so that a reply that has arrived is not thrown away.
+    if let Some(with_error) = unblocking {
+        Box::pin(stop_waiting(session, with_error)).await;
+    }
+}
+
+fn write_push(session: &mut Session, mail: Mail) {
+    let (is_subscriber, out) = (session.is_subscriber(), &mut session.out);
+    match mail {
+        Mail::Message { parts, .. } if is_subscriber || out.is_resp3 => {
+            out.push(parts.len());
+            parts.iter().for_each(|part| out.bulk(part));
+        }
+        Mail::Invalidate(keys) if is_subscriber || out.is_resp3 => {
+            let header: &[&str] =
+                if out.is_resp3 { &["invalidate"] } else { &["message", "__redis__:invalidate"] };
+            out.push(header.len() + 1);
+            header.iter().for_each(|part| out.text(part));
+            match keys {
+                Some(keys) => out.bulks(keys.iter().map(|key| &**key)),
+                None => out.null(),
+            }
+        }
+        Mail::RedirectBroken(id) if out.is_resp3 => {
+            out.push(2);
+            out.field("tracking-redir-broken").count(id as usize);
+        }
+        Mail::Monitor(line) => out.status(&line),
+        _ => {}
+    }
+}
+
+fn finish_wait(session: &mut Session, reply: &[u8]) {
+    let Some(blocked) = session.blocked.take() else { return };
+    session.hub.statistics.count_if_failed(blocked.spec, reply);
+    if !blocked.is_muted {
+        session.out.bytes.extend_from_slice(reply);
+    }
+    session.client.profile().is_blocked = false;
+}
+
+/// Sends the blocked command again, or `replacement`, and keeps its deadline.
+async fn requeue(session: &mut Session, replacement: Option<Commands>) {
+    let is_closing = session.is_closing;
+    let Some(mut blocked) = session.blocked.take_if(|_| !is_closing) else { return };
+    blocked.command = replacement.unwrap_or(blocked.command);
+    match moves::run_blocked(session, &mut blocked.command).await {
+        Ok(None) => session.blocked = Some(Blocked { place: blocked.place.deferred(), ..blocked }),
+        Ok(Some((shard, outcome))) => {
+            session.blocked = Some(Blocked { place: WaitPlace::Shard(shard), ..blocked });
+            if outcome.blocked_ms.is_none() {
+                finish_wait(session, &outcome.replies);
+            }
+        }
+        Err(failure) => fail(session, failure),
+    }
+}
+
+/// Acts on the blocked command at its [`Blocked::wake_time`].
+pub(crate) async fn wake_blocked(session: &mut Session) {
+    let deadline = session.blocked.as_ref().and_then(|blocked| blocked.deadline);
+    if deadline.is_some_and(|deadline| deadline <= tokio::time::Instant::now()) {
+        stop_waiting(session, false).await;
+    } else {
+        requeue(session, None).await;
+    }
+}
+
+/// Ends a wait through the log, since the machine may be serving it at this moment.
+async fn stop_waiting(session: &mut Session, with_error: bool) {
+    let Some(shard) = session.blocked.as_ref().map(Blocked::shard) else { return };
+    if let Some(shard) = shard
+        && propose(session, shard, Request::Unblock(session.id())).await.is_err()
+    {
+        return fail(session, Failure::Unknown);
+    }
+    let is_gap = |mail: &Mail| matches!(mail, Mail::Gap(of) if Some(*of) == shard);
+    let mut mail =
+        session.client.take_mail(|mail| matches!(mail, Mail::Served(_) | Mail::Requeue(_)) || is_gap(mail));
+    session.is_closing |= mail.extract_if(.., |mail| is_gap(mail)).count() > 0;
+    let mut out = Output::new(session.out.is_resp3);
+    match mail.pop() {
+        Some(Mail::Served(reply)) => out.bytes = reply,
+        // The reply may have been lost in a gap, so this must not claim that nothing was popped.
+        _ if session.is_closing || session.client.is_closed() => return,
+        _ if with_error => out.error(&Error::fixed("UNBLOCKED client unblocked via CLIENT UNBLOCK")),
+        _ => out.null_array(),
+    }
+    finish_wait(session, &out.bytes);
+}

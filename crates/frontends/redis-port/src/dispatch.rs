@@ -1,0 +1,395 @@
+//! Decides what becomes of each command: it is refused, queued in a transaction, added to the pipeline, or run by the front-end.
+
+use std::sync::atomic::Ordering;
+use std::time::Instant;
+
+use redis_machine::args::is;
+use redis_machine::{Error, Keys, Output, Request, Result, Route, Spec, flag, table};
+use types::sync::lock;
+
+use crate::batches::propose;
+use crate::commands;
+use crate::delivery::{deliver_messages, fail, flush};
+use crate::pipeline::{Step, Transaction, is_subscription};
+use crate::session::{Blocked, ReadTracking, ReplyMode, Session, Watches};
+use crate::sharded::{self, CROSS_SLOT};
+use crate::statistics::redacted;
+
+/// A command that has passed all checks.
+#[derive(Clone, Copy)]
+pub(crate) struct Admitted {
+    spec: &'static Spec,
+    /// With shards, the slot of its keys.
+    slot: Option<usize>,
+}
+
+/// Handles a command as far as that needs no waiting. Returns it if it needs [`finish`].
+pub(crate) fn begin(session: &mut Session, args: &[&[u8]], size: usize) -> Option<Admitted> {
+    if let Some(spec) = session.pipeline.repeatable
+        && is(args[0], spec.name)
+        && spec.accepts(args.len())
+        && redis_store::admit_command(&session.hub.name, spec, args).is_ok()
+    {
+        session.last_command.1 = size;
+        session.hub.feed_monitors(&session.client, session.db, args);
+        session.pipeline.commands.push(args);
+        session.pipeline.repeat_step(Step { spec, is_muted: false });
+        return None;
+    }
+    session.pipeline.repeatable = None;
+    session.is_muted = session.reply_mode != ReplyMode::On;
+    if session.reply_mode == ReplyMode::SkipNext {
+        session.reply_mode = ReplyMode::On;
+    }
+    let spec = match table().identify(args) {
+        Ok(spec) => spec,
+        Err(error) => {
+            // A web page can make a browser send an HTTP request here, whose body would run as commands.
+            session.is_closing |= is(args[0], "post") || is(args[0], "host:");
+            session.refuse(None, error);
+            return None;
+        }
+    };
+    session.last_command = (spec.name, size);
+    let command = match admit(session, spec, args) {
+        Ok(command) => command,
+        Err(error)
+            if spec.name == "exec"
+                && (session.transaction.is_some()
+                    || is_in_subscriber_mode(session)
+                    || !spec.accepts(args.len())) =>
+        {
+            session.transaction = None;
+            unwatch(session);
+            let cause = error.0.trim_start_matches("ERR ");
+            let error =
+                Error::with_code("EXECABORT", format_args!("Transaction discarded because of: {cause}"));
+            session.refuse(Some(spec), error);
+            return None;
+        }
+        Err(error) => {
+            session.refuse(Some(spec), error);
+            return None;
+        }
+    };
+    if session.transaction.is_some() && !matches!(spec.name, "exec" | "discard" | "multi" | "quit" | "reset")
+    {
+        queue(session, command, args).unwrap_or_else(|error| session.refuse(Some(spec), error));
+        return None;
+    }
+    if needs_attention(session, command) {
+        return Some(command);
+    }
+    enqueue(session, command, args);
+    session.pipeline.repeatable = is_repeatable(session, spec).then_some(spec);
+    None
+}
+
+/// Whether the same command can follow in this pipeline with only its number of arguments and the member's memory checked. Pipelines
+/// mostly repeat one command.
+fn is_repeatable(session: &Session, spec: &Spec) -> bool {
+    let has_subcommands = spec.name == "command" || spec.name.bytes().any(|byte| byte == b'|');
+    !(has_subcommands || session.is_muted || session.tracking.by_default || session.shards.is_cluster())
+        && session.reply_mode == ReplyMode::On
+        && !session.pipeline.has_subscriptions
+        && session.login.is_unobserved(spec)
+}
+
+fn admit(session: &Session, spec: &'static Spec, args: &[&[u8]]) -> Result<Admitted> {
+    if !spec.accepts(args.len()) {
+        return Err(Error::arity(spec.name));
+    }
+    session.login.authorise(session.hub.host.users().access_log(), spec, args)?;
+    if is_in_subscriber_mode(session)
+        && !is_subscription(spec)
+        && !matches!(spec.name, "ping" | "quit" | "reset")
+    {
+        return Err(Error::new(format_args!(
+            "Can't execute '{}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed in this context",
+            spec.name
+        )));
+    }
+    redis_store::admit_command(&session.hub.name, spec, args)
+        .map_err(|cause| Error::with_code("OOM", cause))?;
+    if matches!(spec.name, "flushall" | "flushdb") {
+        redis_store::note_flush(session.id(), &session.login.user());
+    }
+    Ok(Admitted {
+        spec,
+        slot: if session.shards.is_cluster() { sharded::route(session, spec, args)? } else { None },
+    })
+}
+
+fn is_in_subscriber_mode(session: &Session) -> bool {
+    session.is_subscriber() && !session.out.is_resp3
+}
+
+fn shard_of(session: &Session, slot: Option<usize>) -> Option<usize> {
+    slot.map(|slot| session.shards.of_slot(slot))
+}
+
+/// Whether `slot` belongs to another shard than the watched keys do.
+fn is_apart_from_watches(session: &Session, slot: Option<usize>) -> bool {
+    let watched = shard_of(session, session.watches.and_then(|watches| watches.slot));
+    watched.zip(shard_of(session, slot)).is_some_and(|(watched, shard)| watched != shard)
+}
+
+/// Whether a command cannot simply join the pipeline.
+fn needs_attention(session: &Session, Admitted { spec, slot }: Admitted) -> bool {
+    if is_subscription(spec) && !session.hub.is_paused.load(Ordering::Relaxed) {
+        return false;
+    }
+    spec.route() == Route::FrontEnd
+        || spec.group == "transactions"
+        || spec.name == "select"
+        || is_in_subscriber_mode(session)
+        || session.hub.is_paused.load(Ordering::Relaxed)
+        || (session.shards.is_cluster()
+            && (slot.is_none()
+                || session.pipeline.shard.is_some_and(|shard| Some(shard) != shard_of(session, slot))))
+}
+
+fn enqueue(session: &mut Session, Admitted { spec, slot }: Admitted, args: &[&[u8]]) {
+    track_reads(session, spec, args);
+    session.tracking.next = None;
+    session.hub.feed_monitors(&session.client, session.db, args);
+    session.pipeline.shard = Some(shard_of(session, slot).unwrap_or(0));
+    session.pipeline.commands.push(args);
+    // A subscription's confirmation is a push, which `CLIENT REPLY` does not withhold.
+    session.pipeline.add_step(Step { spec, is_muted: session.is_muted && !is_subscription(spec) });
+}
+
+/// Registers the keys before they are read, so that no change after the read can be missed. A script's keys are known only
+/// afterwards, so the tracker remembers the changes until then.
+fn track_reads(session: &mut Session, spec: &Spec, args: &[&[u8]]) {
+    if session.tracking.next.unwrap_or(session.tracking.by_default)
+        && (spec.has(flag::READ) || spec.group == "scripting")
+    {
+        let mut tracker = lock(&session.hub.tracker);
+        if spec.group != "scripting" {
+            spec.keys_of(args).for_each(|key| tracker.note_read(session.client.id, key));
+        } else if spec.keys != Keys::None {
+            tracker.begin_scripts(session.client.id);
+            session.pipeline.has_tracked_script = true;
+        }
+    }
+}
+
+fn queue(session: &mut Session, Admitted { spec, slot }: Admitted, args: &[&[u8]]) -> Result {
+    if spec.has(flag::GROWS)
+        && (session.shards.is_cluster() || session.hub.is_full.load(Ordering::Relaxed))
+        && let Some(shard) = session.shards.link(shard_of(session, slot).unwrap_or(0)).local()
+    {
+        shard.check_room()?;
+    }
+    let spans_shards = session.shards.is_cluster() && sharded::spans_shards(spec);
+    let Some(transaction) = &mut session.transaction else { return Ok(()) };
+    if spec.name == "watch" {
+        session.reply(|_| Err(Error::new("WATCH inside MULTI is not allowed")));
+        return Ok(());
+    }
+    if spans_shards || matches!(spec.name, "save" | "sync" | "psync" | "monitor" | "hello" | "client|reply") {
+        return Err(Error::new("Command not allowed inside a transaction"));
+    }
+    if slot.is_some_and(|slot| *transaction.slot.get_or_insert(slot) != slot) && session.shards.count() > 1 {
+        return Err(CROSS_SLOT);
+    }
+    if transaction.commands.size() + args.iter().map(|arg| arg.len() + 4).sum::<usize>()
+        > session.command_bytes_max
+    {
+        return Err(crate::oversized::too_large("transaction", session.command_bytes_max));
+    }
+    transaction.specs.push(spec);
+    if spec.route() == Route::FrontEnd {
+        // The machine only leaves a gap for its reply, so no password needs to enter the log.
+        if spec.name.starts_with("acl|") || spec.name == "client|no-touch" {
+            // The machine of an older version lacks most of these, and would leave no gap.
+            transaction.commands.push(&[&b"acl"[..], &b"whoami"[..]][..]);
+        } else {
+            transaction.commands.push(&redacted(args));
+        }
+        transaction.deferred.push(args);
+    } else {
+        transaction.commands.push(args);
+    }
+    session.reply(|out| {
+        out.status("QUEUED");
+        Ok(())
+    });
+    Ok(())
+}
+
+/// Handles a command that [`begin`] returned.
+pub(crate) async fn finish(session: &mut Session, command: Admitted, args: &[&[u8]]) {
+    let spec = command.spec;
+    let joins_pipeline = spec.group == "transactions"
+        && !session.shards.is_cluster()
+        && !session.hub.is_paused.load(Ordering::Relaxed);
+    if !joins_pipeline {
+        flush(session).await;
+        wait_while_paused(session, spec).await;
+    }
+    if session.is_closing {
+        return;
+    }
+    match spec.name {
+        "multi" | "discard" | "unwatch" => control_transaction(session, spec, args),
+        "exec" => exec(session, spec, args),
+        "watch" if is_apart_from_watches(session, command.slot) => session.refuse(Some(spec), CROSS_SLOT),
+        "reset" => reset(session).await,
+        "ping" if is_in_subscriber_mode(session) && args.len() <= 2 => session.reply(|out| {
+            out.bulks([&b"pong"[..], args.get(1).copied().unwrap_or_default()].into_iter());
+            Ok(())
+        }),
+        _ if spec.route() == Route::FrontEnd || spec.name == "select" => {
+            run_in_front_end(session, spec, args).await
+        }
+        _ if session.shards.is_cluster() && sharded::spans_shards(spec) && !is_subscription(spec) => {
+            sharded::run(session, spec, args).await
+        }
+        _ => enqueue(session, command, args),
+    }
+}
+
+async fn run_in_front_end(session: &mut Session, spec: &Spec, args: &[&[u8]]) {
+    let started = Instant::now();
+    session.publish_profile(started);
+    if !spec.has(flag::ADMIN) {
+        session.hub.feed_monitors(&session.client, session.db, args);
+    }
+    let mut out = Output::new(session.out.is_resp3);
+    commands::run(session, args, &mut out).await;
+    let elapsed = started.elapsed();
+    session.hub.statistics.count_call(spec, elapsed.as_nanos() as u64, &out.bytes);
+    session.hub.statistics.spikes.observe(elapsed);
+    if session.hub.is_slow(elapsed.as_micros() as u64) {
+        session.hub.log_slow(&session.client, args, elapsed.as_micros() as u64);
+    }
+    if !session.is_muted {
+        session.out.bytes.append(&mut out.bytes);
+    }
+}
+
+/// `CLIENT PAUSE`.
+async fn wait_while_paused(session: &Session, spec: &Spec) {
+    let may_write = |spec: &Spec| {
+        let is_script = spec.name.starts_with("eval") || spec.name.starts_with("fcall");
+        spec.has(flag::WRITE) || spec.name.ends_with("publish") || (is_script && !spec.has(flag::READ))
+    };
+    let queued = session.transaction.iter().flat_map(|transaction| &transaction.specs);
+    let writes = may_write(spec) || (spec.name == "exec" && queued.copied().any(may_write));
+    let mut pauses = session.hub.pause.subscribe();
+    loop {
+        let pause = pauses.borrow_and_update().filter(|pause| pause.until > tokio::time::Instant::now());
+        let pause = pause.filter(|pause| writes || (pause.includes_reads && spec.name != "client|unpause"));
+        session.client.profile().is_paused = pause.is_some();
+        let Some(pause) = pause else { return };
+        tokio::time::timeout_at(pause.until, pauses.changed()).await.ok();
+    }
+}
+
+fn control_transaction(session: &mut Session, spec: &'static Spec, args: &[&[u8]]) {
+    let result = match (spec.name, session.transaction.is_some()) {
+        ("multi", true) => Err(Error::new("MULTI calls can not be nested")),
+        ("discard", false) => Err(Error::new("DISCARD without MULTI")),
+        _ => Ok(()),
+    };
+    session.hub.statistics.count_call(spec, 0, if result.is_ok() { b"+" } else { b"-ERR" });
+    session.hub.feed_monitors(&session.client, session.db, args);
+    if result.is_ok() {
+        session.transaction = (spec.name == "multi").then(Transaction::default);
+        if spec.name != "multi" {
+            unwatch(session);
+        }
+    }
+    session.reply(|out| result.map(|()| out.ok()));
+}
+
+fn unwatch(session: &mut Session) {
+    if let Some((Watches { shard, .. }, spec)) = session.watches.take().zip(table().named(b"unwatch")) {
+        session.pipeline.shard = Some(shard);
+        session.pipeline.commands.push(&[b"unwatch"]);
+        session.pipeline.add_step(Step { spec, is_muted: true });
+    }
+}
+
+fn exec(session: &mut Session, spec: &'static Spec, args: &[&[u8]]) {
+    let Some(transaction) = session.transaction.take() else {
+        return session.refuse(Some(spec), Error::new("EXEC without MULTI"));
+    };
+    let is_split = is_apart_from_watches(session, transaction.slot);
+    if transaction.has_failed || is_split {
+        session.hub.feed_monitors(&session.client, session.db, args);
+        unwatch(session);
+        let error = if is_split {
+            CROSS_SLOT
+        } else {
+            Error::fixed("EXECABORT Transaction discarded because of previous errors.")
+        };
+        return session.refuse(Some(spec), error);
+    }
+    let (mut cursor, mut queued) = (transaction.commands.cursor(), Vec::new());
+    for spec in &transaction.specs {
+        cursor.read(&mut queued);
+        track_reads(session, spec, &queued);
+        session.hub.feed_monitors(&session.client, session.db, &queued);
+        session.hub.statistics.count_call(spec, 0, b"");
+    }
+    session.hub.feed_monitors(&session.client, session.db, args);
+    session.tracking.next = None;
+    let watches = session.watches.take();
+    let shard = shard_of_transaction(session, transaction.slot, watches);
+    let count =
+        watches.map_or(0, |watches| if watches.shard == shard { watches.count } else { Watches::LOST });
+    session.is_in_doubt |= count == Watches::LOST;
+    let pipeline = &mut session.pipeline;
+    pipeline.shard = Some(shard);
+    // WATCH ends a batch, so only the first transaction of one can have watches.
+    pipeline.watches = pipeline.watches.max(count);
+    pipeline.commands.push(&[b"multi"]);
+    pipeline.commands.extend(&transaction.commands);
+    pipeline.commands.push(&[b"exec"]);
+    pipeline.deferred = transaction.deferred;
+    pipeline.is_sealed |= transaction
+        .specs
+        .iter()
+        .any(|spec| spec.route() == Route::FrontEnd || spec.has(flag::ADMIN) || is_subscription(spec));
+    pipeline.add_step(Step { spec, is_muted: session.is_muted });
+}
+
+/// Where a transaction is sent first. The shard that took the watches of its slot comes before the layout, which lags behind a reshard.
+fn shard_of_transaction(session: &Session, slot: Option<usize>, watches: Option<Watches>) -> usize {
+    match watches {
+        Some(watches) if slot.is_none() => watches.shard,
+        Some(watches) if slot == watches.slot && watches.count != Watches::LOST => watches.shard,
+        _ => shard_of(session, slot).unwrap_or(0),
+    }
+}
+
+/// The shards that may remember something of this client.
+pub(crate) fn shards_with_state(session: &Session) -> Vec<usize> {
+    let own =
+        [session.watches.map(|watches| watches.shard), session.blocked.as_ref().and_then(Blocked::shard)];
+    (0..session.shards.count())
+        .filter(|shard| session.is_in_doubt || session.is_subscriber() || own.contains(&Some(*shard)))
+        .collect()
+}
+
+async fn reset(session: &mut Session) {
+    for shard in shards_with_state(session) {
+        if let Err(failure) = propose(session, shard, Request::Disconnect(session.id())).await {
+            return fail(session, failure);
+        }
+    }
+    session.hub.stop_tracking(session.client.id);
+    session.hub.set_monitor(&session.client, false);
+    deliver_messages(session, |_, _| true);
+    session.client.take_mail(|_| true);
+    session.login.reset(&session.hub);
+    session.client.profile().user = session.login.user();
+    session.client.profile().name.clear();
+    (session.transaction, session.watches, session.subscriptions) = (None, None, [0; 3]);
+    (session.db, session.tracking, session.reply_mode) = (0, ReadTracking::default(), ReplyMode::On);
+    (session.out.is_resp3, session.reads_any_shard, session.skips_touch) = (false, false, false);
+    session.out.status("RESET");
+}

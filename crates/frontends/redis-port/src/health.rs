@@ -1,0 +1,122 @@
+//! What a keyspace's port reports about its health, and what it does when a replica is cut off or stalled.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+use redis_store::Listener;
+use serving::health::{Condition, ErrorKind, Report, Requests, Wait};
+use tokio::time::sleep;
+use types::sync::lock;
+
+use crate::hub::Hub;
+
+const INTERVAL: Duration = Duration::from_millis(500);
+
+/// The error codes that are not the client's fault.
+const SERVER_ERRORS: [&str; 3] = ["OOM", "CLUSTERDOWN", "BUSY"];
+const LOGIN_ERRORS: [&str; 2] = ["NOAUTH", "WRONGPASS"];
+
+/// Disconnects the subscribers and blocked clients of a replica that hears of no more writes, so that they go to another member.
+pub(crate) async fn release_waiting_clients(hub: Arc<Hub>) {
+    let mut were_out = Vec::new();
+    loop {
+        sleep(hub.keyspaces.scaled(INTERVAL)).await;
+        if sim_hooks::is_planted("cut-off-member-keeps-subscribers") {
+            continue;
+        }
+        let shards = hub.shards();
+        let is_out =
+            |shard: &usize| shards.link(*shard).local().is_some_and(|it| it.node().outage().is_some());
+        let out: Vec<_> = (0..shards.count()).filter(is_out).collect();
+        out.iter()
+            .filter(|shard| were_out.binary_search(*shard).is_err())
+            .for_each(|shard| hub.on_gap(*shard));
+        were_out = out;
+    }
+}
+
+/// Notes whether a local replica refuses writes for lack of room.
+pub(crate) async fn watch_room(hub: Arc<Hub>) {
+    loop {
+        let refused = hub.errors_with(&["OOM"]);
+        sleep(hub.keyspaces.scaled(INTERVAL)).await;
+        // A cache is above its limit between two writes, and evicts at the next one.
+        let may_refuse =
+            hub.settings().text("maxmemory-policy") == "noeviction" || hub.errors_with(&["OOM"]) > refused;
+        let mut refusal = None;
+        for shard in hub.shards().links.iter().filter(|_| may_refuse).filter_map(|it| it.link.local()) {
+            refusal = refusal.or(shard.inspect(|state| state.check_room().err()).await);
+        }
+        *lock(&hub.statistics.lack_of_room) = refusal;
+    }
+}
+
+/// Notes for how long commands have been held up by `CLIENT PAUSE`, or by what holds a local shard. A blocking command is neither.
+pub(crate) async fn watch_waits(hub: Arc<Hub>) {
+    let (mut paused_since, mut held_since) = (None, None);
+    loop {
+        sleep(hub.keyspaces.scaled(INTERVAL)).await;
+        let is_paused =
+            hub.is_paused.load(Ordering::Relaxed) && hub.clients().iter().any(|it| it.profile().is_paused);
+        paused_since = is_paused.then(|| paused_since.unwrap_or_else(Instant::now));
+        let mut hold = None;
+        for shard in hub.shards().links.iter().filter_map(|it| it.link.local()) {
+            let live =
+                shard.inspect(|state| state.hold()).await.filter(|it| it.lapses_ms >= redis_store::unix_ms());
+            hold = hold.or(live.map(|it| it.id));
+        }
+        held_since =
+            hold.map(|id| held_since.filter(|(known, _)| *known == id).unwrap_or((id, Instant::now())));
+        let wait = |since: Instant, name, cause, advice| Wait {
+            name,
+            service: redis_store::MODEL.to_owned(),
+            keyspace: hub.name.to_string(),
+            age: since.elapsed(),
+            cause,
+            advice,
+        };
+        let pause = paused_since.map(|since| {
+            wait(
+                since,
+                "clients_paused",
+                "the end of CLIENT PAUSE",
+                "send CLIENT UNPAUSE to this member's port",
+            )
+        });
+        let script = held_since.map(|(_, since)| {
+            let advice = "wait, or end the script with SCRIPT KILL or FUNCTION KILL";
+            wait(since, "shard_held", "a long script or an import, which holds a shard", advice)
+        });
+        *lock(&hub.statistics.waits) = pause.into_iter().chain(script).collect();
+    }
+}
+
+impl Hub {
+    pub(crate) fn report_health(&self, report: &mut Report) {
+        report.waits.extend(lock(&self.statistics.waits).iter().cloned());
+        for (codes, kind) in
+            [(&SERVER_ERRORS[..], ErrorKind::Server), (&LOGIN_ERRORS, ErrorKind::Credentials)]
+        {
+            for code in codes {
+                report.count_error(redis_store::MODEL, code, kind, self.errors_with(&[code]));
+            }
+        }
+        report.count(Requests {
+            service: redis_store::MODEL.to_owned(),
+            count: self.statistics.total_calls(),
+            errors: self.errors_with(&SERVER_ERRORS),
+            seconds: self.statistics.total_time().as_secs_f64(),
+        });
+        if let Some(error) = &*lock(&self.statistics.lack_of_room) {
+            let cause = format!("the Redis keyspace {} is full, and refuses writes: {}", self.name, error.0);
+            let advice = "delete keys, raise maxmemory or the quota, or set a maxmemory-policy that evicts";
+            report.add(Condition::critical("keyspace_full", cause, advice).in_keyspace(&self.name));
+        }
+    }
+
+    fn errors_with(&self, codes: &[&str]) -> u64 {
+        let errors = lock(&self.statistics.errors);
+        codes.iter().filter_map(|code| errors.get(*code)).sum()
+    }
+}

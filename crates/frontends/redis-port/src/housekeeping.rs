@@ -1,0 +1,244 @@
+//! A hub's background work.
+
+use std::sync::Arc;
+use std::task::{Context, Poll, Waker};
+use std::time::{Duration, Instant};
+
+use keyspaces::LISTED_GROUPS_MAX;
+use redis_machine::{Batch, ORIGIN_TIMEOUT_MS, Request};
+use redis_store::{Mode, layout_of};
+use tokio::task::JoinSet;
+use tokio::time::sleep;
+use types::sync::lock;
+
+use crate::client::Mail;
+use crate::endpoints::Endpoint;
+use crate::health;
+use crate::hub::Hub;
+use crate::shards::ShardLink;
+use crate::tracking::Tracker;
+
+const INTERVAL: Duration = Duration::from_millis(100);
+const REMOTE_SETTINGS_INTERVAL: Duration = Duration::from_secs(1);
+const KEEP_ALIVE_INTERVAL: Duration = Duration::from_millis(ORIGIN_TIMEOUT_MS as u64 / 5);
+
+/// In a keyspace with many shards, the first keep-alives are this far apart. Each wakes its shard.
+const FIRST_KEEP_ALIVE_GAP: Duration = Duration::from_millis(5);
+
+/// Starts the work. It ends when the result is dropped.
+pub(crate) fn start(hub: &Arc<Hub>) -> JoinSet<()> {
+    let mut tasks = JoinSet::new();
+    tasks.spawn(serving::supervise("Redis settings", hub.clone(), follow_settings));
+    tasks.spawn(serving::supervise("Redis users and limits", hub.clone(), follow_users_and_limits));
+    tasks.spawn(serving::supervise("Redis housekeeping", hub.clone(), every_second));
+    tasks.spawn(serving::supervise("Redis statistics", hub.clone(), measure));
+    tasks.spawn(serving::supervise("Redis leadership", hub.clone(), note_leadership));
+    tasks.spawn(serving::supervise("Redis failover notices", hub.clone(), announce_failovers));
+    tasks.spawn(serving::supervise("releasing Redis clients", hub.clone(), health::release_waiting_clients));
+    tasks.spawn(serving::supervise("Redis space checks", hub.clone(), health::watch_room));
+    tasks.spawn(serving::supervise("Redis waits", hub.clone(), health::watch_waits));
+    tasks
+}
+
+/// Keeps the hub's shards in step with the catalog, and does the work that each needs. Returns when the keyspace is deleted.
+pub(crate) async fn follow_catalog(hub: &Arc<Hub>) {
+    let (mut changes, first_group) = (hub.keyspaces.changes(), hub.shards().link(0).group());
+    let mut tasks: Vec<_> = hub.shards().links.iter().map(|link| start_for_shard(hub, link)).collect();
+    loop {
+        let catalog = changes.next().await;
+        let keyspace =
+            catalog.keyspace(&hub.name).filter(|it| it.groups.first().is_some_and(|it| it.id == first_group));
+        let Some((keyspace, layout)) = keyspace.zip(keyspace.and_then(layout_of)) else { return };
+        let old = hub.shards();
+        if layout == old.layout {
+            continue;
+        }
+        hub.set_layout(keyspace, layout);
+        let new = hub.shards();
+        tasks.truncate((0..new.count()).take_while(|shard| new.shares(*shard, &old)).count());
+        for link in &new.links[tasks.len()..] {
+            let mut of_added = start_for_shard(hub, link);
+            of_added.spawn(invalidate_caches(hub.clone(), link.clone()));
+            tasks.push(of_added);
+        }
+    }
+}
+
+/// These tasks have no timer while the shard is not used.
+fn start_for_shard(hub: &Arc<Hub>, shard: &Arc<ShardLink>) -> JoinSet<()> {
+    let mut tasks = JoinSet::new();
+    let state = (hub.clone(), shard.clone());
+    tasks.spawn(serving::supervise("Redis keep-alive", state.clone(), |(hub, shard)| keep_alive(hub, shard)));
+    tasks.spawn(serving::supervise("Redis read reports", state, |(hub, shard)| report_used_keys(hub, shard)));
+    tasks
+}
+
+/// Tracked keys may have moved to an added shard, and changed there, before this member listened to it.
+async fn invalidate_caches(hub: Arc<Hub>, added: Arc<ShardLink>) {
+    added.link.attached().await;
+    added.link.summary(hub.own_id()).await.ok(); // a host learns from it that changes are wanted
+    hub.invalidate(Tracker::flushed);
+}
+
+/// Accepts offers, and keeps this member's watches, waits and subscriptions from being forgotten.
+async fn keep_alive(hub: Arc<Hub>, shard: Arc<ShardLink>) {
+    let mut request = Request::KeepAlive(hub.origin);
+    // The first one makes the machine forget the clients that this member had before it restarted.
+    if hub.shards().count() > LISTED_GROUPS_MAX {
+        tokio::select! {
+            () = shard.offered.notified() => {}
+            () = first_is_due(&hub, &shard) => {}
+        }
+    }
+    loop {
+        while shard.link.run(&mut request, Mode::Log).await.is_err() {
+            sleep(hub.keyspaces.scaled(INTERVAL)).await;
+        }
+        tokio::select! {
+            () = shard.offered.notified() => {}
+            () = has_clients_later(&hub, &shard) => {}
+        }
+    }
+}
+
+/// Returns when one of many shards should get its first keep-alive. One with no deadline at all has no clients to forget.
+async fn first_is_due(hub: &Hub, shard: &ShardLink) {
+    let turn = shard.link.group().0 % hub.shards().count() as u64;
+    sleep(FIRST_KEEP_ALIVE_GAP * turn as u32).await;
+    shard.link.attached().await;
+    if let Some(replica) = shard.link.local()
+        && replica.inspect(|state| state.next_tick_ms().is_none()).await
+    {
+        has_clients_later(hub, shard).await;
+    }
+}
+
+/// Returns when a keep-alive is due. Only a request through the link can give a shard clients of this member.
+async fn has_clients_later(hub: &Hub, shard: &ShardLink) {
+    loop {
+        sleep(KEEP_ALIVE_INTERVAL).await;
+        match shard.link.summary(hub.own_id()).await.map(|summary| summary.has_clients) {
+            Ok(true) => return,
+            Ok(false) => shard.link.used().await,
+            Err(_) => {}
+        }
+    }
+}
+
+async fn note_leadership(hub: Arc<Hub>) {
+    loop {
+        sleep(hub.keyspaces.scaled(INTERVAL)).await;
+        let now = Instant::now();
+        for shard in hub.shards().links.iter().filter(|shard| shard.link.leader() == Some(hub.member())) {
+            let Some(replica) = shard.link.local() else { continue };
+            // A shard that is applying an entry must not hold up the others.
+            let state = replica.reader().poll_lock(&Context::from_waker(Waker::noop()));
+            let mut last_led = lock(&shard.last_led);
+            let has_keys = match state {
+                Poll::Ready(state) => state.statistics().keys[0].0 > 0,
+                Poll::Pending => last_led.is_some(),
+            };
+            if has_keys {
+                *last_led = Some(now);
+            }
+        }
+    }
+}
+
+async fn report_used_keys(hub: Arc<Hub>, shard: Arc<ShardLink>) {
+    loop {
+        shard.has_used_keys.notified().await;
+        sleep(INTERVAL).await;
+        let keys = shard.take_used(hub.settings().text("maxmemory-policy").ends_with("lfu"));
+        if !keys.is_empty() {
+            let mut request = Request::Touch(keys);
+            shard.link.run(&mut request, Mode::Log).await.ok(); // eviction does without
+        }
+    }
+}
+
+async fn follow_settings(hub: Arc<Hub>) {
+    loop {
+        let is_local = hub.shards().link(0).local().is_some();
+        sleep(if is_local { INTERVAL } else { REMOTE_SETTINGS_INTERVAL }).await;
+        hub.refresh_settings().await;
+    }
+}
+
+async fn follow_users_and_limits(hub: Arc<Hub>) {
+    let users = hub.keyspaces.default_store().reader();
+    let mut auth_status = users.auth_status();
+    loop {
+        sleep(INTERVAL).await;
+        let latest = users.auth_status();
+        if std::mem::replace(&mut auth_status, latest) != latest {
+            hub.clients().iter().for_each(|client| client.send(Mail::CheckRights));
+        }
+        if hub.pause.borrow().is_some_and(|pause| pause.until <= tokio::time::Instant::now()) {
+            hub.set_pause(None);
+        }
+        let keys_max = hub.settings().number("tracking-table-max-keys") as usize;
+        hub.invalidate(|tracker| tracker.shrink(keys_max));
+    }
+}
+
+async fn measure(hub: Arc<Hub>) {
+    loop {
+        let figures = hub.measure().await;
+        *lock(&hub.recent_statistics) = figures;
+        sleep(hub.keyspaces.scaled(Duration::from_secs(1))).await;
+    }
+}
+
+async fn every_second(hub: Arc<Hub>) {
+    loop {
+        let calls = hub.statistics.total_calls();
+        sleep(Duration::from_secs(1)).await;
+        hub.statistics.commands_per_second.set(hub.statistics.total_calls().saturating_sub(calls));
+        let idle_max = Duration::from_secs(hub.settings().number("timeout").unsigned_abs());
+        if !idle_max.is_zero() {
+            close_idle_clients(&hub, idle_max);
+        }
+    }
+}
+
+fn close_idle_clients(hub: &Hub, idle_max: Duration) {
+    for client in hub.clients() {
+        let profile = client.profile().clone();
+        let is_waiting = profile.is_blocked
+            || profile.is_paused
+            || profile.is_monitor
+            || profile.is_follower
+            || profile.is_subscriber();
+        if !is_waiting && profile.last_active.elapsed() > idle_max {
+            client.close();
+        }
+    }
+}
+
+/// Publishes Sentinel's `+switch-master` when this member takes over from another, whenever the keyspace has one shard.
+async fn announce_failovers(hub: Arc<Hub>) {
+    let mut previous: Option<Endpoint> = None;
+    loop {
+        sleep(INTERVAL).await;
+        let shards = hub.shards();
+        if shards.count() > 1 {
+            previous = None;
+            continue;
+        }
+        let leader = shards.link(0).leader();
+        if leader.is_none() || leader == previous.as_ref().map(|endpoint| endpoint.member) {
+            continue;
+        }
+        let Some(new) = hub.endpoints().into_iter().find(|endpoint| Some(endpoint.member) == leader) else {
+            continue;
+        };
+        if let Some(old) = previous.replace(new.clone()).filter(|_| new.member == hub.member()) {
+            let message = format!("{} {} {} {} {}", hub.name, old.host, old.port, new.host, new.port);
+            let mut batch =
+                Batch { client: hub.own_id(), shard: shards.layout.position(0), ..Batch::default() };
+            batch.commands.push(&[b"publish", b"+switch-master", message.as_bytes()]);
+            shards.link(0).run(&mut Request::Batch(batch), Mode::Log).await.ok(); // clients also ask when they reconnect
+        }
+    }
+}

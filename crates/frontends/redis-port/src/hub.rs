@@ -1,0 +1,372 @@
+//! What the connections to one keyspace share on this member.
+
+use std::cell::LazyCell;
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, Weak};
+use std::time::Instant;
+
+use keyspaces::{Keyspace, Keyspaces};
+use redis_machine::reshard::Layout;
+use redis_machine::{ClientId, Event, EventKind, Origin, Settings};
+use redis_store::{Link, Listener, Observer, Rounds, unix_ms};
+use service_kit::Host;
+use serving::{FairShare, Traffic};
+use tokio::sync::watch;
+use types::NodeId;
+use types::sync::lock;
+
+use crate::client::{Client, Mail};
+use crate::followers::Followers;
+use crate::shards::{ShardLink, Shards};
+use crate::statistics::{SlowEntry, Statistics, abbreviated, redacted};
+use crate::tracking::{Invalidation, Tracker};
+
+/// `CLIENT PAUSE`.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Pause {
+    pub(crate) until: tokio::time::Instant,
+    pub(crate) includes_reads: bool,
+}
+
+pub(crate) struct Hub {
+    /// The keyspace's name, which is also that of its port.
+    pub(crate) name: String,
+    pub(crate) host: Host,
+    pub(crate) keyspaces: Keyspaces,
+    pub(crate) shards: watch::Sender<Arc<Shards>>,
+    pub(crate) origin: Origin,
+    pub(crate) started: Instant,
+    pub(crate) traffic: Arc<Traffic>,
+    pub(crate) statistics: Statistics,
+    /// Where the connections' writes meet.
+    pub(crate) rounds: Arc<Rounds>,
+    pub(crate) share: FairShare,
+    pub(crate) followers: Followers,
+    /// The figures of this member's replicas as of the last second, for readers that cannot wait for a script to end.
+    pub(crate) recent_statistics: Mutex<Vec<redis_machine::Statistics>>,
+    pub(crate) tracker: Mutex<Tracker>,
+    pub(crate) pause: watch::Sender<Option<Pause>>,
+    pub(crate) is_paused: AtomicBool,
+    /// Whether the first shard refuses to grow.
+    pub(crate) is_full: AtomicBool,
+    /// The newest auth revision that `ACL` has seen every member go by.
+    pub(crate) published_users: AtomicU64,
+    clients: Mutex<BTreeMap<u64, Arc<Client>>>,
+    last_client_id: AtomicU64,
+    is_closed: AtomicBool,
+    monitors: Mutex<Vec<Arc<Client>>>,
+    has_monitors: AtomicBool,
+    /// A recent copy of the replicated settings.
+    settings: Mutex<Arc<Settings>>,
+    slow_microseconds: AtomicI64,
+    seed: AtomicU64,
+}
+
+impl Hub {
+    pub(crate) fn new(
+        host: Host,
+        keyspaces: Keyspaces,
+        keyspace: &Keyspace,
+        layout: Layout,
+        traffic: Arc<Traffic>,
+    ) -> Arc<Hub> {
+        let hub = Arc::new(Hub {
+            name: keyspace.name.clone(),
+            origin: Origin { member: host.member_id(), incarnation: unix_ms().unsigned_abs() },
+            host,
+            keyspaces,
+            shards: watch::Sender::new(Arc::new(Shards::new(layout.clone(), Vec::new()))),
+            started: Instant::now(),
+            traffic,
+            statistics: Statistics::new(),
+            rounds: Rounds::new(),
+            share: FairShare::default(),
+            followers: Followers::default(),
+            recent_statistics: Mutex::default(),
+            tracker: Mutex::default(),
+            pause: watch::Sender::default(),
+            is_paused: AtomicBool::new(false),
+            is_full: AtomicBool::new(false),
+            published_users: AtomicU64::new(0),
+            clients: Mutex::default(),
+            last_client_id: AtomicU64::new(0),
+            is_closed: AtomicBool::new(false),
+            monitors: Mutex::default(),
+            has_monitors: AtomicBool::new(false),
+            settings: Mutex::default(),
+            slow_microseconds: AtomicI64::new(-1),
+            seed: AtomicU64::new(unix_ms().unsigned_abs() << 20),
+        });
+        hub.set_layout(keyspace, layout);
+        hub
+    }
+
+    pub(crate) fn shards(&self) -> Arc<Shards> {
+        self.shards.borrow().clone()
+    }
+
+    /// Replaces the shards. The links to groups that stay are kept.
+    pub(crate) fn set_layout(self: &Arc<Self>, keyspace: &Keyspace, layout: Layout) {
+        let (old, listener): (_, Weak<Hub>) = (self.shards(), Arc::downgrade(self));
+        let link_to = |shard: usize| {
+            let kept = old.links.get(shard).filter(|it| it.link.group() == keyspace.groups[shard].id);
+            let observer = Observer { origin: self.origin, listener: listener.clone() };
+            kept.cloned().unwrap_or_else(|| {
+                ShardLink::new(Link::new(&self.host, &self.keyspaces, keyspace, shard, Some(observer)))
+            })
+        };
+        let links = (0..layout.shard_count()).map(link_to).collect();
+        let new = Arc::new(Shards::new(layout, links));
+        for transfer in new.layout.pending() {
+            let is_own = transfer.source < new.count() && new.is_led_by(transfer.source, self.member());
+            if let Some(target) = new.links.get(transfer.target).filter(|_| is_own) {
+                *lock(&target.last_given) = Some(std::time::Instant::now());
+            }
+        }
+        self.shards.send_replace(new.clone());
+        self.update_change_reports(&lock(&self.tracker));
+        if !(0..new.count().max(old.count())).all(|shard| new.shares(shard, &old)) {
+            self.clients().iter().for_each(|client| client.send(Mail::ShardsChanged));
+        }
+    }
+
+    /// Whether the keyspace has this value for an option.
+    pub(crate) fn has_option(&self, option: &str, value: &str) -> bool {
+        self.keyspaces
+            .catalog()
+            .keyspace(&self.name)
+            .and_then(|it| it.options.get(option))
+            .is_some_and(|it| it == value)
+    }
+
+    /// The version of Redis that it reports.
+    pub(crate) fn redis_version(&self) -> &'static str {
+        redis_machine::limits::redis_version(self.host.has(node::Feature::Redis74))
+    }
+
+    pub(crate) fn member(&self) -> NodeId {
+        NodeId(self.origin.member)
+    }
+
+    /// This member itself as a client. No connection has its number.
+    pub(crate) fn own_id(&self) -> ClientId {
+        ClientId { origin: self.origin, number: 0 }
+    }
+
+    /// A number that differs from call to call.
+    pub(crate) fn next_seed(&self) -> u64 {
+        self.seed.fetch_add(1, Ordering::Relaxed)
+    }
+
+    pub(crate) fn settings(&self) -> Arc<Settings> {
+        lock(&self.settings).clone()
+    }
+
+    /// Copies what connections need of the replicated settings.
+    pub(crate) async fn refresh_settings(&self) {
+        let shards = self.shards();
+        let Ok(summary) = shards.link(0).summary(self.own_id()).await else { return };
+        let (settings, is_full) = (Arc::new(summary.settings), summary.out_of_memory.is_some());
+        self.slow_microseconds.store(settings.number("slowlog-log-slower-than"), Ordering::Relaxed);
+        self.statistics.spikes.set_threshold_ms(settings.number("latency-monitor-threshold").unsigned_abs());
+        self.is_full.store(is_full && !shards.is_cluster(), Ordering::Relaxed);
+        *lock(&self.settings) = settings;
+    }
+
+    /// The figures of this member's replicas now.
+    pub(crate) async fn measure(&self) -> Vec<redis_machine::Statistics> {
+        let mut figures = Vec::new();
+        for shard in self.shards().links.iter().filter_map(|it| it.link.local()) {
+            figures.push(shard.inspect(|state| state.statistics()).await);
+        }
+        figures
+    }
+
+    /// Admits a connection, unless there are `maxclients` already.
+    pub(crate) fn connect(&self, address: SocketAddr) -> Option<Arc<Client>> {
+        let clients_max = self.settings().number("maxclients");
+        let mut clients = lock(&self.clients);
+        if clients.len() as i64 >= clients_max {
+            self.statistics.rejected_connections.add(1);
+            return None;
+        }
+        let client = Arc::new(Client::new(self.last_client_id.fetch_add(1, Ordering::Relaxed) + 1, address));
+        if self.is_closed() {
+            client.close();
+        }
+        self.statistics.connections.add(1);
+        clients.insert(client.id, client.clone());
+        Some(client)
+    }
+
+    pub(crate) fn disconnect(&self, client: &Arc<Client>) {
+        lock(&self.clients).remove(&client.id);
+        self.set_monitor(client, false);
+        self.stop_tracking(client.id);
+    }
+
+    /// Closes every connection, now and in future.
+    pub(crate) fn close(&self) {
+        self.is_closed.store(true, Ordering::SeqCst);
+        self.clients().iter().for_each(|client| client.close());
+        self.set_pause(None);
+    }
+
+    pub(crate) fn set_pause(&self, pause: Option<Pause>) {
+        self.pause.send_modify(|current| {
+            *current = pause;
+            self.is_paused.store(pause.is_some(), Ordering::Relaxed);
+        });
+    }
+
+    pub(crate) fn is_closed(&self) -> bool {
+        self.is_closed.load(Ordering::SeqCst)
+    }
+
+    pub(crate) fn clients(&self) -> Vec<Arc<Client>> {
+        lock(&self.clients).values().cloned().collect()
+    }
+
+    pub(crate) fn client(&self, id: u64) -> Option<Arc<Client>> {
+        lock(&self.clients).get(&id).cloned()
+    }
+
+    fn local(&self, client: ClientId) -> Option<Arc<Client>> {
+        (client.origin == self.origin).then(|| self.client(client.number)).flatten()
+    }
+
+    pub(crate) fn stop_tracking(&self, client: u64) {
+        let mut tracker = lock(&self.tracker);
+        tracker.forget(client);
+        self.update_change_reports(&tracker);
+    }
+
+    /// Has the shards report changed keys while any client tracks them.
+    pub(crate) fn update_change_reports(&self, tracker: &Tracker) {
+        self.shards().links.iter().for_each(|it| it.link.report_changes(!tracker.clients.is_empty()));
+    }
+
+    /// Asks the tracker what to invalidate, and tells the clients.
+    pub(crate) fn invalidate(&self, decide: impl FnOnce(&mut Tracker) -> Vec<Invalidation>) {
+        let mut tracker = lock(&self.tracker);
+        for (id, keys) in decide(&mut tracker) {
+            let Some(options) = tracker.clients.get_mut(&id) else { continue };
+            let target = options.redirect.unwrap_or(id);
+            if let Some(client) = self.client(target).filter(|client| !client.is_closed()) {
+                client.send(Mail::Invalidate(keys));
+            } else if let Some(client) = self.client(id) {
+                options.has_broken_redirect = true;
+                client.send(Mail::RedirectBroken(target));
+            }
+        }
+    }
+
+    pub(crate) fn set_monitor(&self, client: &Arc<Client>, is_monitor: bool) {
+        let mut monitors = lock(&self.monitors);
+        monitors.retain(|other| other.id != client.id);
+        monitors.extend(is_monitor.then(|| client.clone()));
+        self.has_monitors.store(!monitors.is_empty(), Ordering::Relaxed);
+        client.profile().is_monitor = is_monitor;
+    }
+
+    pub(crate) fn feed_monitors(&self, client: &Client, db: u8, args: &[&[u8]]) {
+        if !self.has_monitors.load(Ordering::Relaxed) {
+            return;
+        }
+        let now_ms = unix_ms();
+        let mut line = format!("{}.{:03}000 [{db} {}]", now_ms / 1000, now_ms % 1000, client.address);
+        redacted(args).iter().for_each(|arg| line += &format!(" \"{}\"", arg.escape_ascii()));
+        lock(&self.monitors).iter().for_each(|monitor| monitor.send(Mail::Monitor(line.clone())));
+    }
+
+    pub(crate) fn is_slow(&self, microseconds: u64) -> bool {
+        u64::try_from(self.slow_microseconds.load(Ordering::Relaxed))
+            .is_ok_and(|threshold| microseconds >= threshold)
+    }
+
+    pub(crate) fn log_slow(&self, client: &Client, args: &[&[u8]], microseconds: u64) {
+        let (client_name, len_max) =
+            (client.profile().name.clone(), self.settings().number("slowlog-max-len"));
+        let mut log = lock(&self.statistics.slow_log);
+        let (id, arguments) = (log.next_id, abbreviated(args));
+        log.next_id += 1;
+        log.entries.push_front(SlowEntry {
+            id,
+            unix_seconds: unix_ms() / 1000,
+            microseconds,
+            arguments,
+            address: client.address,
+            client_name,
+        });
+        log.entries.truncate(len_max as usize);
+    }
+}
+
+/// Whether a message is a keyspace event. Its last parts are the channel and the payload.
+fn is_keyspace_event(parts: &[bytes::Bytes]) -> bool {
+    matches!(parts, [.., channel, _] if channel.starts_with(b"__keyspace@") || channel.starts_with(b"__keyevent@"))
+}
+
+impl Listener for Hub {
+    fn on_events(&self, shard: usize, events: &[Event]) {
+        let mut changes = Vec::new();
+        let send = |to: &ClientId, mail: Mail| {
+            if let Some(client) = self.local(*to) {
+                client.send(mail);
+            }
+        };
+        // Clients of a cluster subscribe to keyspace events on every primary, and expect each event once.
+        let is_for_another = LazyCell::new(|| {
+            let shards = self.shards();
+            shards.count() > shard.max(1)
+                && !self.is_primary(&shards, shard)
+                && !self.has_option(redis_store::RedisModel::EVENTS_FROM_OPTION, "all")
+        });
+        for Event { sequence, kind } in events {
+            match kind {
+                EventKind::Message { parts, .. } if is_keyspace_event(parts) && *is_for_another => {}
+                EventKind::Message { clients, parts } => {
+                    let parts: Arc<[_]> = parts.as_slice().into();
+                    clients.iter().for_each(|to| {
+                        send(to, Mail::Message { shard, sequence: *sequence, parts: parts.clone() })
+                    });
+                }
+                EventKind::Served(to, reply) if to.origin == self.origin => {
+                    send(to, Mail::Served(reply.clone()))
+                }
+                EventKind::Requeue(to) => send(to, Mail::Requeue(None)),
+                EventKind::Moved(to, command) if to.origin == self.origin => {
+                    send(to, Mail::Requeue(Some(command.clone())))
+                }
+                EventKind::Dropped(client) => self.local(*client).iter().for_each(|client| client.close()),
+                EventKind::Offered(origin) if *origin == self.origin => {
+                    self.shards().links.get(shard).inspect(|link| link.offered.notify_one());
+                }
+                EventKind::Changed(key, by) => {
+                    changes.push((key, by.filter(|by| by.origin == self.origin).map(|by| by.number)))
+                }
+                EventKind::Flushed => self.invalidate(Tracker::flushed),
+                EventKind::Served(..) | EventKind::Moved(..) | EventKind::Offered(_) => {}
+            }
+        }
+        if !changes.is_empty() {
+            self.invalidate(|tracker| tracker.changed(&changes));
+        }
+    }
+
+    /// Those who may have missed a message or a reply must learn of it, as they would from a Redis that restarted.
+    fn on_gap(&self, shard: usize) {
+        if shard >= self.shards().count() {
+            return; // a reshard has emptied it
+        }
+        self.invalidate(Tracker::flushed);
+        for client in self.clients() {
+            client.send(Mail::Gap(shard));
+            if client.profile().is_subscriber() {
+                client.close();
+            }
+        }
+    }
+}

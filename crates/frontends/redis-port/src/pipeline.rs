@@ -1,0 +1,119 @@
+//! The commands that a connection has received and not yet run, and an open transaction.
+
+use redis_machine::{Commands, Route, Spec, flag};
+use redis_store::Mode;
+
+/// A batch is sent off when it reaches this size or number of steps, even if more commands have arrived.
+const BATCH_BYTES_MAX: usize = 1 << 20;
+const BATCH_STEPS_MAX: usize = 4_096;
+
+/// A command, or a whole transaction, that gets one reply from the machine.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Step {
+    pub(crate) spec: &'static Spec,
+    /// The client does not get the reply.
+    pub(crate) is_muted: bool,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Pipeline {
+    pub(crate) commands: Commands,
+    pub(crate) steps: Vec<Step>,
+    /// Replies that the front-end gave meanwhile, each with the number of steps before it.
+    pub(crate) interjections: Vec<(usize, Vec<u8>)>,
+    /// The commands of a transaction that the front-end must run. Such a transaction is the last step.
+    pub(crate) deferred: Commands,
+    /// `None` while no command has a key.
+    pub(crate) shard: Option<usize>,
+    pub(crate) watches: u32,
+    /// The client tracks the keys that a script of this batch reads.
+    pub(crate) has_tracked_script: bool,
+    /// The last step is a subscription.
+    pub(crate) has_subscriptions: bool,
+    has_read_only_script: bool,
+    needs_log: bool,
+    /// Whether anything is read that a write could have changed, as opposed to `PING`.
+    needs_barrier: bool,
+    /// No command may follow in this batch: how it is handled depends on the outcome.
+    pub(crate) is_sealed: bool,
+    /// The command of the last step, if the checks that it has passed hold for the same command with any other arguments.
+    pub(crate) repeatable: Option<&'static Spec>,
+}
+
+impl Pipeline {
+    pub(crate) fn add_step(&mut self, step: Step) {
+        let is_read_only_script = is_read_only_script(step.spec);
+        self.has_read_only_script |= is_read_only_script;
+        self.has_subscriptions = is_subscription(step.spec);
+        self.needs_log |= step.spec.route() != Route::Read && !is_read_only_script;
+        self.needs_barrier |= step.spec.group != "connection";
+        self.is_sealed |= step.spec.has(flag::BLOCKING | flag::ADMIN) || step.spec.name == "watch";
+        self.repeat_step(step);
+    }
+
+    /// Adds a step whose command is that of the last one.
+    #[inline]
+    pub(crate) fn repeat_step(&mut self, step: Step) {
+        self.is_sealed |= self.commands.size() >= BATCH_BYTES_MAX || self.steps.len() >= BATCH_STEPS_MAX;
+        self.steps.push(step);
+    }
+
+    /// Whether it must be run before the command `name` is looked at.
+    ///
+    /// Subscriptions share a batch only with each other, since they decide which commands are allowed, and in a cluster go to all shards.
+    /// A message that the connection has published itself must also reach it before a later `UNSUBSCRIBE` is confirmed.
+    /// Read-only scripts share none with writes, which would take them into the log.
+    #[inline]
+    pub(crate) fn must_end_before(&self, name: &[u8]) -> bool {
+        let may_matter = self.has_subscriptions
+            || self.has_read_only_script
+            || (name.len() >= "eval_ro".len() && !self.steps.is_empty());
+        let Some(next) = may_matter.then(|| redis_machine::table().named(name)) else { return false };
+        match next {
+            Some(next) if is_subscription(next) => !self.has_subscriptions,
+            _ if self.has_subscriptions => true,
+            Some(next) if is_read_only_script(next) => self.needs_log,
+            next => self.has_read_only_script && next.is_some_and(|next| next.route() != Route::Read),
+        }
+    }
+
+    pub(crate) fn mode(&self) -> Mode {
+        match (self.needs_log, self.needs_barrier) {
+            (true, _) => Mode::Log,
+            (false, true) => Mode::Read,
+            (false, false) => Mode::Unordered,
+        }
+    }
+
+    /// Empties it, and keeps its buffers unless they are large.
+    pub(crate) fn clear(&mut self) {
+        let mut commands = std::mem::take(&mut self.commands);
+        let mut steps = std::mem::take(&mut self.steps);
+        if commands.size() > BATCH_BYTES_MAX / 16 {
+            commands = Commands::default();
+        }
+        commands.clear();
+        steps.clear();
+        *self = Pipeline { commands, steps, ..Pipeline::default() };
+    }
+}
+
+fn is_read_only_script(spec: &Spec) -> bool {
+    spec.has(flag::READ) && spec.route() == Route::Log && spec.group == "scripting"
+}
+
+pub(crate) fn is_subscription(spec: &Spec) -> bool {
+    spec.name.ends_with("subscribe")
+}
+
+/// What was queued since `MULTI`.
+#[derive(Debug, Default)]
+pub(crate) struct Transaction {
+    pub(crate) commands: Commands,
+    pub(crate) specs: Vec<&'static Spec>,
+    pub(crate) deferred: Commands,
+    /// With shards, the slot of its keys.
+    pub(crate) slot: Option<usize>,
+    /// A command was refused, so `EXEC` will be.
+    pub(crate) has_failed: bool,
+}

@@ -1,0 +1,236 @@
+//! Serves a keyspace's port, whether or not the keyspace exists yet.
+
+use std::sync::{Arc, Mutex, Weak};
+use std::time::Duration;
+
+use keyspaces::Keyspaces;
+use redis_machine::{Error, Output};
+use redis_store::layout_of;
+use service_kit::Host;
+use serving::health::{ErrorKind, Report};
+use serving::prometheus::{Collector, Text, quoted};
+use serving::routes::Pending;
+use serving::{Acceptor, Handler, Listener, Peer, Shutdown, Stream, Tasks, Traffic};
+use tokio::io::AsyncWriteExt;
+use tokio::sync::watch;
+use types::sync::lock;
+
+use crate::connection::Connection;
+use crate::housekeeping;
+use crate::hub::Hub;
+use crate::session::Session;
+
+/// How long a new connection waits for the keyspace to be created or loaded.
+const START_WAIT: Duration = Duration::from_secs(10);
+
+/// How long the port stays closed for shards other than the first. After that, only the commands that need one wait.
+const OTHER_SHARDS_WAIT: Duration = Duration::from_secs(10);
+
+/// Client libraries know this error by its whole text.
+pub(crate) const TOO_MANY_CLIENTS: &str = "-ERR max number of clients reached\r\n";
+
+/// Serves one port's connections.
+#[derive(Clone)]
+struct Server {
+    name: Arc<str>,
+    hub: watch::Receiver<Option<Arc<Hub>>>,
+    shutdown: Shutdown,
+}
+
+/// All Redis ports of a member.
+pub struct Ports {
+    host: Host,
+    keyspaces: Keyspaces,
+    acceptor: Acceptor,
+    hubs: Mutex<Vec<Weak<Hub>>>,
+}
+
+impl Ports {
+    /// No port is served yet.
+    pub fn new(host: Host, keyspaces: Keyspaces, acceptor: Acceptor) -> Arc<Ports> {
+        Arc::new(Ports { host, keyspaces, acceptor, hubs: Mutex::default() })
+    }
+
+    /// Serves the keyspace `name` on `listeners` until `tasks` are stopped.
+    pub fn serve(self: &Arc<Self>, name: &str, listeners: Vec<Listener>, tasks: &mut Tasks) {
+        let (current, hub) = watch::channel(None);
+        let acceptor =
+            Acceptor { traffic: Arc::default(), shutdown: tasks.shutdown(), ..self.acceptor.clone() };
+        let server = Server { name: name.into(), hub, shutdown: tasks.shutdown() };
+        for listener in listeners {
+            tasks.spawn(acceptor.clone().run(listener, server.clone()));
+        }
+        let ports = self.clone();
+        tasks.spawn(async move {
+            tokio::select! {
+                () = ports.follow(&server.name, &acceptor.traffic, &current) => {}
+                () = server.shutdown.requested() => {}
+            }
+            current.send_replace(None).inspect(|hub| hub.close());
+        });
+    }
+
+    /// Keeps a hub for as long as the keyspace exists.
+    async fn follow(&self, name: &str, traffic: &Arc<Traffic>, current: &watch::Sender<Option<Arc<Hub>>>) {
+        // Until then this member may not know that authentication is on.
+        self.keyspaces.default_store().wait_ready().await;
+        loop {
+            let hub = self.wait_for_keyspace(name, traffic).await;
+            tokio::select! {
+                () = self.open(&hub, current) => {}
+                () = housekeeping::follow_catalog(&hub) => {}
+            }
+            current.send_replace(None);
+            hub.close();
+        }
+    }
+
+    async fn wait_for_keyspace(&self, name: &str, traffic: &Arc<Traffic>) -> Arc<Hub> {
+        let mut changes = self.keyspaces.changes();
+        loop {
+            let catalog = changes.next().await;
+            if let Some(keyspace) = catalog.keyspace(name).filter(|keyspace| keyspace.is_ready())
+                && let Some(layout) = layout_of(keyspace)
+            {
+                return Hub::new(
+                    self.host.clone(),
+                    self.keyspaces.clone(),
+                    keyspace,
+                    layout,
+                    traffic.clone(),
+                );
+            }
+        }
+    }
+
+    /// Lets clients in once the shards answer, and does the hub's background work. Never returns.
+    async fn open(&self, hub: &Arc<Hub>, current: &watch::Sender<Option<Arc<Hub>>>) {
+        let links = hub.shards().links.clone();
+        links[0].link.attached().await;
+        let deadline = tokio::time::Instant::now() + OTHER_SHARDS_WAIT;
+        for shard in links {
+            tokio::time::timeout_at(deadline, shard.link.attached()).await.ok();
+        }
+        hub.refresh_settings().await;
+        lock(&self.hubs).retain(|other| other.strong_count() > 0);
+        lock(&self.hubs).push(Arc::downgrade(hub));
+        current.send_replace(Some(hub.clone()));
+        let _housekeeping = housekeeping::start(hub);
+        std::future::pending().await
+    }
+}
+
+impl Collector for Ports {
+    fn report_health(&self, report: &mut Report) {
+        let hubs: Vec<_> = lock(&self.hubs).iter().filter_map(Weak::upgrade).collect();
+        hubs.iter().filter(|hub| !hub.is_closed()).for_each(|hub| hub.report_health(report));
+    }
+
+    fn write_metrics(&self, text: &mut Text) {
+        type Measure = fn(&Hub, &[redis_machine::Statistics]) -> u64;
+        let families: [(&str, &str, &str, Measure); 10] = [
+            ("althing_redis_clients", "gauge", "Open connections.", |hub, _| hub.clients().len() as u64),
+            (
+                "althing_redis_commands_total",
+                "counter",
+                "Commands that clients of this member ran.",
+                |hub, _| hub.statistics.total_calls(),
+            ),
+            ("althing_redis_errors_total", "counter", "Error replies.", |hub, _| {
+                lock(&hub.statistics.errors).values().sum()
+            }),
+            (
+                "althing_redis_oom_errors_total",
+                "counter",
+                "Commands refused for maxmemory or the quota.",
+                |hub, _| lock(&hub.statistics.errors).get("OOM").copied().unwrap_or(0),
+            ),
+            (
+                "althing_redis_rejected_connections_total",
+                "counter",
+                "Connections refused for maxclients.",
+                |hub, _| hub.statistics.rejected_connections.get(),
+            ),
+            (
+                "althing_redis_keys",
+                "gauge",
+                "Keys in all databases of the shards on this member.",
+                |_, shards| shards.iter().flat_map(|shard| shard.keys).map(|(keys, _)| keys as u64).sum(),
+            ),
+            (
+                "althing_redis_memory_bytes",
+                "gauge",
+                "The estimated size of the shards on this member.",
+                |_, shards| shards.iter().map(|shard| shard.used_memory).sum(),
+            ),
+            (
+                "althing_redis_memory_limit_bytes",
+                "gauge",
+                "maxmemory of the shards on this member together; 0 is none.",
+                |hub, shards| {
+                    let is_shared = hub
+                        .keyspaces
+                        .catalog()
+                        .keyspace(&hub.name)
+                        .is_some_and(redis_store::RedisModel::shares_maxmemory);
+                    let limit =
+                        hub.settings().number("maxmemory").unsigned_abs().saturating_mul(shards.len() as u64);
+                    if is_shared { limit / hub.shards().count() as u64 } else { limit }
+                },
+            ),
+            ("althing_redis_expired_keys_total", "counter", "Keys that expired.", |_, shards| {
+                shards.iter().map(|shard| shard.counters.expired).sum()
+            }),
+            ("althing_redis_evicted_keys_total", "counter", "Keys that were evicted.", |_, shards| {
+                shards.iter().map(|shard| shard.counters.evicted).sum()
+            }),
+        ];
+        let hubs: Vec<_> =
+            lock(&self.hubs).iter().filter_map(Weak::upgrade).filter(|hub| !hub.is_closed()).collect();
+        for (name, kind, help, measure) in families {
+            text.family(name, kind, help);
+            for hub in &hubs {
+                text.sample(
+                    name,
+                    &format!("keyspace={}", quoted(&hub.name)),
+                    measure(hub, &lock(&hub.recent_statistics)),
+                );
+            }
+        }
+    }
+}
+
+impl Server {
+    async fn serve_client(mut self, mut stream: Box<dyn Stream>, peer: Peer) {
+        let started = tokio::time::timeout(START_WAIT, self.hub.wait_for(Option::is_some));
+        let hub = started.await.ok().and_then(|hub| hub.ok()?.clone());
+        let refusal = match hub.map(|hub| (hub.connect(peer.address), hub)) {
+            Some((Some(client), hub)) => {
+                return Connection::new(stream, Session::new(hub, client, peer)).serve().await;
+            }
+            Some((None, _)) => {
+                serving::refusals::note(redis_store::MODEL, "the limit maxclients", ErrorKind::Connection);
+                Error::new("max number of clients reached")
+            }
+            None => Error::with_code(
+                "LOADING",
+                format_args!("the keyspace '{}' is starting, has no quorum, or does not exist", self.name),
+            ),
+        };
+        let mut out = Output::new(false);
+        out.error(&refusal);
+        if stream.write_all(&out.bytes).await.is_ok() {
+            stream.shutdown().await.ok();
+        }
+    }
+}
+
+impl Handler for Server {
+    fn refusal(&self, _cause: &str) -> String {
+        TOO_MANY_CLIENTS.to_owned()
+    }
+
+    fn serve(self, stream: Box<dyn Stream>, peer: Peer) -> Pending<'static, ()> {
+        Box::pin(self.serve_client(stream, peer))
+    }
+}

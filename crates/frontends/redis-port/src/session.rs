@@ -1,0 +1,240 @@
+//! The state of one connection.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use redis_machine::{Batch, ClientId, Commands, Error, Output, Result, Spec};
+use redis_store::RedisModel;
+use serving::Peer;
+use tokio::sync::watch;
+use types::sync::lock;
+
+use crate::access::Login;
+use crate::client::Client;
+use crate::followers::{self, Capabilities};
+use crate::hub::Hub;
+use crate::pipeline::{Pipeline, Transaction};
+use crate::shards::Shards;
+
+/// Between two attempts to send a blocked command whose slot is moving. Each is a write to the log.
+const RETRY_PAUSE_MIN: Duration = Duration::from_millis(5);
+const RETRY_PAUSE_MAX: Duration = Duration::from_secs(1);
+
+/// `CLIENT REPLY`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ReplyMode {
+    On,
+    Off,
+    SkipNext,
+}
+
+/// Where a blocked command waits.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum WaitPlace {
+    /// In the machine of this shard.
+    Shard(usize),
+    /// In the connection, because its slot is moving and no shard takes it.
+    Connection { since: tokio::time::Instant, retry_at: tokio::time::Instant },
+}
+
+impl WaitPlace {
+    /// The place after an attempt that no shard took. The pause grows with the time that the slot has been moving.
+    pub(crate) fn deferred(self) -> WaitPlace {
+        let now = tokio::time::Instant::now();
+        let since = match self {
+            WaitPlace::Shard(_) => now,
+            WaitPlace::Connection { since, .. } => since,
+        };
+        let pause = ((now - since) / 2).clamp(RETRY_PAUSE_MIN, RETRY_PAUSE_MAX);
+        WaitPlace::Connection { since, retry_at: now + pause }
+    }
+}
+
+/// A command that waits for a key.
+#[derive(Debug)]
+pub(crate) struct Blocked {
+    pub(crate) place: WaitPlace,
+    pub(crate) command: Commands,
+    pub(crate) spec: &'static Spec,
+    pub(crate) deadline: Option<tokio::time::Instant>,
+    pub(crate) is_muted: bool,
+}
+
+impl Blocked {
+    /// The shard that remembers it.
+    pub(crate) fn shard(&self) -> Option<usize> {
+        match self.place {
+            WaitPlace::Shard(shard) => Some(shard),
+            WaitPlace::Connection { .. } => None,
+        }
+    }
+
+    /// When it times out or is to be sent again, whichever comes first.
+    pub(crate) fn wake_time(&self) -> Option<tokio::time::Instant> {
+        match self.place {
+            WaitPlace::Shard(_) => self.deadline,
+            WaitPlace::Connection { retry_at, .. } => Some(self.deadline.unwrap_or(retry_at).min(retry_at)),
+        }
+    }
+}
+
+/// The `WATCH` commands that are in force.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Watches {
+    pub(crate) count: u32,
+    /// The shard that remembers them.
+    pub(crate) shard: usize,
+    /// In a cluster, the slot of the first.
+    pub(crate) slot: Option<usize>,
+}
+
+impl Watches {
+    /// A count that no shard remembers, so that `EXEC` fails: a watched key has moved.
+    pub(crate) const LOST: u32 = u32::MAX;
+}
+
+/// Which reads are tracked for the client's cache.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct ReadTracking {
+    pub(crate) by_default: bool,
+    /// `CLIENT CACHING`, for the next command or transaction.
+    pub(crate) next: Option<bool>,
+    /// `NOLOOP`. A shard must then know which writes are this client's.
+    pub(crate) ignores_own_writes: bool,
+}
+
+pub(crate) struct Session {
+    pub(crate) hub: Arc<Hub>,
+    /// Every number of a shard below refers to these.
+    pub(crate) shards: Arc<Shards>,
+    pub(crate) shard_changes: watch::Receiver<Arc<Shards>>,
+    pub(crate) client: Arc<Client>,
+    pub(crate) login: Login,
+    /// Replies that have not been sent.
+    pub(crate) out: Output,
+    pub(crate) db: u8,
+    pub(crate) pipeline: Pipeline,
+    pub(crate) transaction: Option<Transaction>,
+    pub(crate) blocked: Option<Blocked>,
+    pub(crate) watches: Option<Watches>,
+    pub(crate) subscriptions: [usize; 3],
+    pub(crate) tracking: ReadTracking,
+    pub(crate) reply_mode: ReplyMode,
+    /// Whether the current command's reply is withheld.
+    pub(crate) is_muted: bool,
+    /// `READONLY`: reads of any shard are answered here, without redirection.
+    pub(crate) reads_any_shard: bool,
+    /// `CLIENT NO-TOUCH`: its reads do not count for eviction.
+    pub(crate) skips_touch: bool,
+    pub(crate) capabilities: Capabilities,
+    /// The connection serves a follower from here on.
+    pub(crate) follower: Option<Box<followers::Start>>,
+    /// An RDB file is sent before the connection is closed.
+    pub(crate) is_downloading: bool,
+    /// The keyspace's limit when the client connected.
+    pub(crate) command_bytes_max: usize,
+    pub(crate) last_command: (&'static str, usize),
+    /// Nothing more is run, and the connection is closed once `out` is sent.
+    pub(crate) is_closing: bool,
+    /// A batch's outcome is unknown, or a watched key has moved, so the machine may remember more of this client than the fields above say.
+    pub(crate) is_in_doubt: bool,
+}
+
+impl Session {
+    pub(crate) fn new(hub: Arc<Hub>, client: Arc<Client>, peer: Peer) -> Session {
+        let login = Login::new(&hub, peer);
+        client.profile().user = login.user();
+        let mut shard_changes = hub.shards.subscribe();
+        let shards = shard_changes.borrow_and_update().clone();
+        let command_bytes_max =
+            RedisModel::size_option(&hub.keyspaces, &hub.name, RedisModel::COMMAND_BYTES_OPTION)
+                .unwrap_or(redis_machine::limits::COMMAND_BYTES_MAX);
+        Session {
+            hub,
+            command_bytes_max,
+            shards,
+            shard_changes,
+            client,
+            login,
+            out: Output::new(false),
+            db: 0,
+            pipeline: Pipeline::default(),
+            transaction: None,
+            blocked: None,
+            watches: None,
+            subscriptions: [0; 3],
+            tracking: ReadTracking::default(),
+            reply_mode: ReplyMode::On,
+            is_muted: false,
+            reads_any_shard: false,
+            skips_touch: false,
+            capabilities: Capabilities::default(),
+            follower: None,
+            is_downloading: false,
+            last_command: ("NULL", 0),
+            is_closing: false,
+            is_in_doubt: false,
+        }
+    }
+
+    pub(crate) fn id(&self) -> ClientId {
+        ClientId { origin: self.hub.origin, number: self.client.id }
+    }
+
+    pub(crate) fn is_subscriber(&self) -> bool {
+        self.subscriptions != [0; 3]
+    }
+
+    /// Whether the client gets data without sending another command.
+    pub(crate) fn has_standing_request(&self) -> bool {
+        let is_tracking = lock(&self.hub.tracker).clients.contains_key(&self.client.id);
+        is_tracking || self.is_subscriber() || self.blocked.is_some() || self.client.profile().is_monitor
+    }
+
+    /// A batch of `commands` on this client's behalf. The replica that takes it fills in the quota.
+    pub(crate) fn batch(&self, shard: usize, commands: Commands) -> Batch {
+        Batch {
+            client: self.id(),
+            db: self.db,
+            is_resp3: self.out.is_resp3,
+            rights: self.login.rights().cloned(),
+            watches: self.pipeline.watches,
+            shard: self.shards.layout.position(shard),
+            quota_bytes: 0,
+            commands,
+        }
+    }
+
+    /// Answers the current command without the machine. The reply takes its place behind those of the pipeline.
+    pub(crate) fn reply(&mut self, write: impl FnOnce(&mut Output) -> Result) {
+        let mut out = Output::new(self.out.is_resp3);
+        out.reply(write);
+        match self.pipeline.steps.len() {
+            _ if self.is_muted => {}
+            0 => self.out.bytes.append(&mut out.bytes),
+            steps => self.pipeline.interjections.push((steps, out.bytes)),
+        }
+    }
+
+    /// Answers a command that was not run. It spoils an open transaction.
+    pub(crate) fn refuse(&mut self, spec: Option<&Spec>, error: Error) {
+        spec.inspect(|spec| self.hub.statistics.of(spec).rejected.add(1));
+        self.hub.statistics.count_error(error.0.as_bytes());
+        if let Some(transaction) = &mut self.transaction {
+            transaction.has_failed = true;
+        }
+        self.reply(|_| Err(error));
+    }
+
+    /// Updates what `CLIENT LIST` shows.
+    pub(crate) fn publish_profile(&self, now: Instant) {
+        let mut profile = self.client.profile();
+        profile.last_active = now;
+        (profile.last_command, profile.input_bytes) = self.last_command;
+        profile.db = self.db;
+        profile.is_resp3 = self.out.is_resp3;
+        profile.subscriptions = self.subscriptions;
+        profile.queued = self.transaction.as_ref().map(|transaction| transaction.specs.len());
+        profile.is_blocked = self.blocked.is_some();
+    }
+}

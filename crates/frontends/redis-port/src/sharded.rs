@@ -1,0 +1,290 @@
+//! Redis Cluster: finds a command's shard, redirects clients, and runs the commands that concern several shards.
+
+use std::time::{Duration, Instant};
+
+use futures_util::future::join_all;
+use redis_machine::{Commands, Error, Outcome, Output, Result, Route, Spec, flag, parse_i64, slot_of};
+use redis_store::Mode;
+use types::sync::lock;
+
+use crate::batches::{Failure, execute};
+use crate::delivery::fail;
+use crate::moves::{PAUSE_MAX, WAIT_MAX, follow_layout};
+use crate::pipeline::is_subscription;
+use crate::session::Session;
+use crate::shards::Shards;
+
+pub(crate) const CROSS_SLOT: Error = Error::fixed("CROSSSLOT Keys in request don't hash to the same slot");
+
+/// A `SCAN` cursor holds the shard above the 32 bits that a shard uses.
+const CURSOR_SHARD_SHIFT: u32 = 32;
+
+/// A command for more shards than the first of these runs on the second at a time.
+const SEQUENTIAL_SHARDS_MAX: usize = 16;
+const SHARDS_AT_ONCE: usize = 32;
+
+/// How old the list of primaries may be that a client has when it connects.
+const CLIENT_MAP_AGE_MAX: Duration = Duration::from_secs(300);
+
+/// How a command that concerns several shards ended.
+enum Attempt {
+    Answered,
+    /// It has to wait for a newer layout.
+    Outdated,
+}
+
+/// The slot of a command's first key. The others must be in it too, unless there is only one shard: plain clients know no slots. That
+/// is safe while shards are being added, because the machine checks the slot of every key.
+pub(crate) fn slot_of_keys(shards: &Shards, spec: &Spec, args: &[&[u8]]) -> Result<Option<usize>> {
+    let mut slots = spec.keys_of(args).map(slot_of);
+    let first = slots.next();
+    if shards.count() > 1 && slots.any(|other| Some(other) != first) {
+        return Err(CROSS_SLOT);
+    }
+    Ok(first)
+}
+
+/// The slot of a command's keys, if it has any and this member should run it.
+pub(crate) fn route(session: &Session, spec: &Spec, args: &[&[u8]]) -> Result<Option<usize>> {
+    let Some(slot) = slot_of_keys(&session.shards, spec, args)? else { return Ok(None) };
+    let Session { hub, shards, .. } = session;
+    let (shard, leads) = (shards.of_slot(slot), |shard| shards.is_led_by(shard, hub.member()));
+    // The leader of a slot's destination never redirects: the client may come from a member that already knows of the move.
+    let is_served = leads(shard) || shards.count() == 1 || leads(shards.layout.destination(slot));
+    if is_served || (session.reads_any_shard && spec.has(flag::READ)) {
+        return Ok(Some(slot));
+    }
+    match hub.primary(shards, shard).filter(|primary| primary.member != hub.member()) {
+        Some(primary) => {
+            Err(Error::with_code("MOVED", format_args!("{slot} {}:{}", primary.host, primary.port)))
+        }
+        None => Ok(Some(slot)),
+    }
+}
+
+/// Whether a command without keys concerns more than the first shard.
+pub(crate) fn spans_shards(spec: &Spec) -> bool {
+    spec.has(flag::ALL_SHARDS)
+        || is_subscription(spec)
+        || matches!(spec.name, "dbsize" | "keys" | "scan" | "randomkey" | "script|kill" | "function|kill")
+}
+
+/// Runs such a command. Cluster clients send those about data to every primary, so each runs them on the shards that it is primary of.
+pub(crate) async fn run(session: &mut Session, spec: &Spec, args: &[&[u8]]) {
+    let (mut out, started) = (Output::new(session.out.is_resp3), Instant::now());
+    let result = loop {
+        match attempt(session, spec, args, &mut out).await {
+            Ok(Attempt::Outdated) if started.elapsed() < WAIT_MAX => {
+                tokio::time::sleep(PAUSE_MAX).await;
+                follow_layout(session).await;
+            }
+            Ok(Attempt::Outdated) => {
+                out.error(&Error::RESHARDING);
+                break Ok(());
+            }
+            result => break result.map(drop),
+        }
+    };
+    if let Err(failure) = result {
+        return fail(session, failure);
+    }
+    session.hub.statistics.count_call(spec, 0, &out.bytes);
+    if spec.has(flag::ADMIN) {
+        session.hub.refresh_settings().await;
+    }
+    if !session.is_muted {
+        session.out.bytes.append(&mut out.bytes);
+    }
+}
+
+/// Runs a pipeline of subscriptions on every shard. The client gets the first shard's replies, or a shard's errors.
+pub(crate) async fn run_subscriptions(session: &mut Session) {
+    let (pipeline, mut chosen) = (std::mem::take(&mut session.pipeline), Outcome::default());
+    let replies_of = |outcome: &Outcome| {
+        Vec::from_iter([0].iter().chain(&outcome.ends).zip(&outcome.ends).map(|(start, end)| *start..*end))
+    };
+    let shards: Vec<_> = (0..session.shards.count()).collect();
+    for round in rounds(&shards) {
+        for (shard, outcome) in
+            round.iter().zip(run_round(session, round, &pipeline.commands, Mode::Log).await)
+        {
+            let outcome = match outcome {
+                Ok(outcome) if outcome.refusal.is_none() => outcome,
+                Ok(_) => return fail(session, Failure::Unknown),
+                Err(failure) => return fail(session, failure),
+            };
+            session.subscriptions = outcome.subscriptions;
+            if *shard == 0
+                || replies_of(&outcome).into_iter().any(|reply| outcome.replies[reply].starts_with(b"-"))
+            {
+                chosen = outcome;
+            }
+        }
+    }
+    for (count, (step, reply)) in (1..).zip(pipeline.steps.iter().zip(replies_of(&chosen))) {
+        session.hub.statistics.count_call(step.spec, 0, &chosen.replies[reply.clone()]);
+        session.out.bytes.extend_from_slice(&chosen.replies[reply]);
+        let interjections = pipeline.interjections.iter().filter(|(steps, _)| *steps == count);
+        interjections.for_each(|(_, reply)| session.out.bytes.extend_from_slice(reply));
+    }
+}
+
+/// The shards in the order in which a command reaches them. The first has a round of its own, so a command that it refuses runs nowhere.
+fn rounds(shards: &[usize]) -> Vec<&[usize]> {
+    let (first, others) = shards.split_at(shards.len().min(1));
+    let at_once = if shards.len() > SEQUENTIAL_SHARDS_MAX { SHARDS_AT_ONCE } else { 1 };
+    first.chunks(1).chain(others.chunks(at_once)).collect()
+}
+
+/// Runs `commands` on all shards of a round at once.
+async fn run_round(
+    session: &Session,
+    round: &[usize],
+    commands: &Commands,
+    mode: Mode,
+) -> Vec<std::result::Result<Outcome, Failure>> {
+    let mut runs = Vec::new();
+    for &shard in round {
+        runs.push(async move { execute(session, shard, &mut commands.clone(), mode).await });
+    }
+    join_all(runs).await
+}
+
+async fn attempt(
+    session: &mut Session,
+    spec: &Spec,
+    args: &[&[u8]],
+    out: &mut Output,
+) -> std::result::Result<Attempt, Failure> {
+    // Each primary would act at another moment, and the client may not know all of them.
+    if spec.has(flag::WRITE) && session.shards.layout.is_moving() {
+        return Ok(Attempt::Outdated);
+    }
+    let is_everywhere = !spec.has(flag::READ | flag::WRITE) || session.shards.count() == 1;
+    let is_chosen = |shard: &usize| {
+        is_everywhere
+            || session.hub.is_primary(&session.shards, *shard)
+            || (matches!(spec.name, "scan" | "keys" | "flushall" | "flushdb") && was_primary(session, *shard))
+    };
+    let shards: Vec<_> = (0..session.shards.count()).filter(is_chosen).collect();
+    if spec.name == "scan" {
+        scan(session, spec, args, &shards, out).await.map(|()| Attempt::Answered)
+    } else {
+        gather(session, spec, args, &shards, out).await
+    }
+}
+
+/// Whether the client may still take this member for a shard's primary. Nothing tells it otherwise while it names no key, so it
+/// would miss the shard. A former primary of Redis still has its keys, too. Likewise, a client that connected before a split may not
+/// know the shard that this member's slots went to.
+fn was_primary(session: &Session, shard: usize) -> bool {
+    let (link, connected) = (&session.shards.links[shard], session.client.connected);
+    let has_led = lock(&link.last_led).is_some_and(|led| led + CLIENT_MAP_AGE_MAX > connected);
+    let has_given = lock(&link.last_given).is_some_and(|given| given > connected);
+    (has_led || has_given) && !sim_hooks::is_planted("scan-misses-moved-shard")
+}
+
+async fn run_on(
+    session: &Session,
+    shard: usize,
+    spec: &Spec,
+    args: &[&[u8]],
+) -> std::result::Result<Outcome, Failure> {
+    let mut commands = Commands::default();
+    commands.push(args);
+    execute(session, shard, &mut commands, mode_of(spec)).await
+}
+
+fn mode_of(spec: &Spec) -> Mode {
+    if spec.route() == Route::Read { Mode::Read } else { Mode::Log }
+}
+
+/// Splits off a reply's first line, and reads the number in it.
+fn split_header(reply: &[u8]) -> (i64, &[u8]) {
+    let end = reply.iter().position(|byte| *byte == b'\r').unwrap_or(0);
+    (reply.get(1..end).and_then(parse_i64).unwrap_or(0), reply.get(end + 2..).unwrap_or_default())
+}
+
+async fn gather(
+    session: &mut Session,
+    spec: &Spec,
+    args: &[&[u8]],
+    shards: &[usize],
+    out: &mut Output,
+) -> std::result::Result<Attempt, Failure> {
+    let (mut commands, mut replies) = (Commands::default(), Vec::new());
+    commands.push(args);
+    for round in rounds(shards) {
+        for (shard, outcome) in round.iter().zip(run_round(session, round, &commands, mode_of(spec)).await) {
+            let outcome = outcome?;
+            if outcome.refusal.is_some() {
+                return Ok(Attempt::Outdated);
+            }
+            session.subscriptions = outcome.subscriptions;
+            // One shard that had a script to kill is enough.
+            if outcome.replies.starts_with(b"-NOTBUSY")
+                && (Some(shard) != shards.last() || !replies.is_empty())
+            {
+                continue;
+            }
+            if outcome.replies.starts_with(b"-") {
+                out.bytes = outcome.replies;
+                return Ok(Attempt::Answered);
+            }
+            replies.push(outcome.replies);
+        }
+    }
+    let total = replies.iter().map(|reply| split_header(reply).0).sum::<i64>();
+    match spec.name {
+        "dbsize" => out.integer(total),
+        "keys" => {
+            out.array(total as usize);
+            replies.iter().for_each(|reply| out.bytes.extend_from_slice(split_header(reply).1));
+        }
+        "randomkey" => {
+            replies.retain(|reply| !split_header(reply).1.is_empty());
+            match (session.hub.next_seed() as usize).checked_rem(replies.len()) {
+                Some(chosen) => out.bytes = replies.swap_remove(chosen),
+                None => out.null(),
+            }
+        }
+        _ if replies.is_empty() => out.ok(),
+        _ => out.bytes = replies.swap_remove(0),
+    }
+    Ok(Attempt::Answered)
+}
+
+async fn scan(
+    session: &Session,
+    spec: &Spec,
+    args: &[&[u8]],
+    shards: &[usize],
+    out: &mut Output,
+) -> std::result::Result<(), Failure> {
+    let Some(cursor) = parse_i64(args[1]).and_then(|cursor| usize::try_from(cursor).ok()) else {
+        out.error(&Error::new("invalid cursor"));
+        return Ok(());
+    };
+    let first_from = |start: usize| shards.iter().copied().find(|shard| *shard >= start);
+    out.array(2);
+    let Some(shard) = first_from(cursor >> CURSOR_SHARD_SHIFT) else {
+        out.field("0").array(0);
+        return Ok(());
+    };
+    let position = cursor.saturating_sub(shard << CURSOR_SHARD_SHIFT).to_string();
+    let reply =
+        run_on(session, shard, spec, &[&[args[0], position.as_bytes()], &args[2..]].concat()).await?.replies;
+    let (digit_count, rest) = split_header(split_header(&reply).1);
+    let Some((digits, [_, _, keys @ ..])) =
+        rest.split_at_checked(digit_count as usize).filter(|_| reply.starts_with(b"*"))
+    else {
+        out.bytes = reply;
+        return Ok(());
+    };
+    let next = match parse_i64(digits).unwrap_or(0) as usize {
+        0 => first_from(shard + 1).unwrap_or(0) << CURSOR_SHARD_SHIFT,
+        position => shard << CURSOR_SHARD_SHIFT | position,
+    };
+    out.field(&next.to_string()).bytes.extend_from_slice(keys);
+    Ok(())
+}

@@ -1,0 +1,120 @@
+//! A keyspace's shards as this member last saw them.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
+use std::time::Instant;
+
+use redis_machine::reshard::Layout;
+use redis_machine::{DbKey, SLOTS};
+use redis_store::Link;
+use tokio::sync::Notify;
+use types::NodeId;
+use types::sync::lock;
+
+/// The most keys that are reported as used between two reports. Eviction is approximate, so the rest can be left out.
+const USED_KEYS_MAX: usize = 4_096;
+
+/// About how much one report may grow by naming keys more than once.
+const REPEATS_BYTES_MAX: usize = 256 << 10;
+
+/// A shard, and what is waiting to be proposed to it.
+pub(crate) struct ShardLink {
+    pub(crate) link: Link,
+    /// A local client was offered an element.
+    pub(crate) offered: Notify,
+    /// With how often each was read.
+    used_keys: Mutex<BTreeMap<DbKey, usize>>,
+    /// The first of them was added.
+    pub(crate) has_used_keys: Notify,
+    /// When this member was last seen to lead the shard while it had keys.
+    pub(crate) last_led: Mutex<Option<Instant>>,
+    /// When a reshard was last seen to move slots to it from a shard that this member led.
+    pub(crate) last_given: Mutex<Option<Instant>>,
+}
+
+/// Never changed: a reshard replaces it, and each connection takes up the new one between two batches.
+pub(crate) struct Shards {
+    pub(crate) layout: Layout,
+    /// One for each shard that the layout uses.
+    pub(crate) links: Vec<Arc<ShardLink>>,
+    /// The shard of each slot; empty if there is only one.
+    by_slot: Vec<u16>,
+}
+
+impl ShardLink {
+    pub(crate) fn new(link: Link) -> Arc<ShardLink> {
+        Arc::new(ShardLink {
+            link,
+            offered: Notify::new(),
+            used_keys: Mutex::default(),
+            has_used_keys: Notify::new(),
+            last_led: Mutex::default(),
+            last_given: Mutex::default(),
+        })
+    }
+
+    pub(crate) fn note_used(&self, keys: Vec<DbKey>) {
+        if !keys.is_empty() {
+            let mut used = lock(&self.used_keys);
+            if used.is_empty() {
+                self.has_used_keys.notify_one();
+            }
+            for key in keys.into_iter().filter(|used| used.key.len() <= 1024) {
+                if used.len() < USED_KEYS_MAX || used.contains_key(&key) {
+                    *used.entry(key).or_default() += 1;
+                }
+            }
+        }
+    }
+
+    /// The keys that were read since the last call. With `repeats`, once for each read, or in proportion to that if there were too many.
+    pub(crate) fn take_used(&self, repeats: bool) -> Vec<DbKey> {
+        let used = std::mem::take(&mut *lock(&self.used_keys));
+        let bytes: usize = used.iter().map(|(used, reads)| reads * (used.key.len() + size_of::<u64>())).sum();
+        let reads_per_mention = if repeats { bytes.div_ceil(REPEATS_BYTES_MAX) } else { usize::MAX };
+        used.into_iter()
+            .flat_map(|(key, reads)| std::iter::repeat_n(key, reads.div_ceil(reads_per_mention)))
+            .collect()
+    }
+}
+
+impl Shards {
+    pub(crate) fn new(layout: Layout, links: Vec<Arc<ShardLink>>) -> Shards {
+        let mut by_slot = Vec::new();
+        for shard in 1..layout.map.shard_count() {
+            by_slot.resize(SLOTS, 0);
+            for range in layout.map.slots_of(shard).ranges() {
+                by_slot[range.start.into()..range.end.into()].fill(shard as u16);
+            }
+        }
+        Shards { layout, links, by_slot }
+    }
+
+    pub(crate) fn count(&self) -> usize {
+        self.links.len()
+    }
+
+    pub(crate) fn link(&self, shard: usize) -> &Link {
+        &self.links[shard].link
+    }
+
+    pub(crate) fn is_cluster(&self) -> bool {
+        self.layout.is_cluster()
+    }
+
+    pub(crate) fn of_slot(&self, slot: usize) -> usize {
+        self.by_slot.get(slot).map_or(0, |shard| usize::from(*shard))
+    }
+
+    pub(crate) fn is_led_by(&self, shard: usize, member: NodeId) -> bool {
+        self.link(shard).leader() == Some(member)
+    }
+
+    /// Whether `shard` is the same group here and in `other`.
+    pub(crate) fn shares(&self, shard: usize, other: &Shards) -> bool {
+        self.links
+            .get(shard)
+            .zip(other.links.get(shard))
+            .is_some_and(|(ours, theirs)| Arc::ptr_eq(ours, theirs))
+    }
+}

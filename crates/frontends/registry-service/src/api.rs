@@ -1,0 +1,156 @@
+//! `/althing/v1/registry/`: for `althing service`, for Prometheus and for agents.
+
+use std::sync::Arc;
+
+use http::{Method, StatusCode};
+use registry_catalog::{Catalog, Endpoint, Key};
+use serde_json::{Value, json};
+use service_kit::{ApiError, Feature, Store, json};
+use serving::routes::{Methods, Pending, Route};
+
+use crate::backend::{self, Backend};
+use crate::consul::{self, Call, Reply, call_route};
+use crate::handle::Registry;
+use crate::names::Names;
+use crate::rights::Caller;
+use crate::state::{CATALOG_VERSION, WriteSet, catalog};
+use crate::{feed, http_sd, local_callers, openapi};
+
+type Answer = for<'c> fn(&'c Call<'c>) -> Pending<'c, Reply>;
+
+pub(crate) fn routes<C: Caller>(registry: &Arc<Registry>) -> Vec<Route<C>> {
+    let route = |methods, name: &str, operation, answer: Answer| {
+        let path = format!("{}{name}", feed::BASE_PATH);
+        call_route(registry, (methods, &path), operation, ApiError::into_response, answer)
+    };
+    let one =
+        |method, name, operation, answer: Answer| route(Methods::One(method), name, Some(operation), answer);
+    let mut routes = vec![
+        one(Method::GET, "instances", openapi::list_instances(), |call| Box::pin(instances(call))),
+        one(Method::POST, "instances", openapi::register_instance(), |call| Box::pin(register(call))),
+        one(Method::DELETE, "instances", openapi::deregister_instance(), |call| Box::pin(deregister(call))),
+        one(Method::GET, "prometheus", openapi::list_prometheus_targets(), |call| Box::pin(targets(call))),
+        route(Methods::Any, "instances", None, |call| Box::pin(async { Err(wrong_method(call)) })),
+        route(Methods::Any, "prometheus", None, |call| Box::pin(async { Err(wrong_method(call)) })),
+        route(Methods::Fallback, "", None, |call| Box::pin(async { Err(no_route(call)) })),
+    ];
+    if !registry.is_agent() {
+        routes.extend([
+            one(Method::GET, "rows", openapi::follow_catalog(), |call| Box::pin(rows(call))),
+            one(Method::GET, "rights", openapi::caller_rights(), |call| Box::pin(rights(call))),
+            one(Method::GET, "version", openapi::catalog_version(), |call| Box::pin(version(call))),
+            one(Method::POST, "commit", openapi::commit_catalog(), |call| Box::pin(commit(call))),
+        ]);
+    }
+    routes
+}
+
+async fn instances(call: &Call<'_>) -> Reply {
+    Ok(json::ok(&list(&call.state().await?.catalog, call.param("service"))))
+}
+
+async fn register(call: &Call<'_>) -> Reply {
+    call.ensure_own_node().await?;
+    let id = consul::register_service(call, true).await?;
+    Ok(json::ok(&json!({ "node": call.registry.node_name(), "id": id })))
+}
+
+async fn targets(call: &Call<'_>) -> Reply {
+    let state = call.registry.local().await?;
+    Ok(json::ok(&http_sd::target_groups(&state.catalog, call.param("service"), call.param("tag"))))
+}
+
+async fn rows(call: &Call<'_>) -> Reply {
+    let (system, after) = (system(call)?, call.number("after")?);
+    let runs_checks = call.rights.write_catalog().is_ok();
+    let lists_files =
+        matches!(&call.registry.backend, Backend::Member(host) if host.has(Feature::GatewayWebServer));
+    let names = Names { lists_files, ..(*call.registry.names()).clone() };
+    tokio::select! {
+        page = feed::page(&system, after, runs_checks, names) => {
+            if runs_checks {
+                call.rights.write_catalog()?;
+            }
+            Ok(json::ok(&page?))
+        }
+        () = call.registry.shutdown.requested() => Err(ApiError::unavailable("the member is stopping")),
+    }
+}
+
+async fn rights(call: &Call<'_>) -> Reply {
+    Ok(json::ok(&call.rights.policy()?.as_deref().map(local_callers::encode)))
+}
+
+async fn version(call: &Call<'_>) -> Reply {
+    Ok(json::ok(&backend::version(&system(call)?, &[CATALOG_VERSION]).await?))
+}
+
+fn system(call: &Call<'_>) -> Result<Store, ApiError> {
+    let Backend::Member(host) = &call.registry.backend else { return Err(no_route(call)) };
+    host.system()
+}
+
+fn wrong_method(call: &Call<'_>) -> ApiError {
+    let message = format!("{} is not allowed here", call.method());
+    ApiError::new(StatusCode::METHOD_NOT_ALLOWED, "method_not_allowed", message)
+}
+
+fn no_route(call: &Call<'_>) -> ApiError {
+    ApiError::not_found(format_args!("there is no route {} {}", call.method(), call.path()))
+}
+
+fn list(catalog: &Catalog, service: Option<&str>) -> Value {
+    let services =
+        catalog.services().filter(|(name, _)| service.is_none_or(|wanted| wanted.eq_ignore_ascii_case(name)));
+    let instances: Vec<Value> =
+        services.flat_map(|(_, service)| service.endpoints()).map(|found| describe(found)).collect();
+    json!({ "revision": catalog.revision(), "instances": instances })
+}
+
+fn describe(endpoint: &Endpoint) -> Value {
+    let instance = &endpoint.instance;
+    let checks: Vec<Value> = endpoint
+        .checks
+        .iter()
+        .map(|check| json!({ "id": check.id, "status": check.status, "output": check.output }))
+        .collect();
+    json!({
+        "service": instance.service,
+        "id": instance.id,
+        "node": instance.node,
+        "address": endpoint.host(),
+        "port": instance.port,
+        "tags": instance.tags,
+        "meta": instance.meta,
+        "zone": endpoint.zone(),
+        "weight": endpoint.weight(),
+        "status": endpoint.status(),
+        "checks": checks,
+    })
+}
+
+async fn deregister(call: &Call<'_>) -> Reply {
+    let id =
+        call.param("id").filter(|id| !id.is_empty()).ok_or_else(|| ApiError::invalid("id: is required"))?;
+    let key = Key::new(call.param("node").unwrap_or(call.registry.node_name()), id);
+    let existed = call
+        .registry
+        .update_node(&key.node, |txn| {
+            call.rights.write_instance(&txn.state().catalog, &key)?;
+            Ok(catalog::deregister_instance(txn, &key))
+        })
+        .await?;
+    if !existed {
+        return Err(ApiError::not_found(format_args!("there is no instance {id:?} on node {:?}", key.node)));
+    }
+    Ok(json::ok(&key))
+}
+
+async fn commit(call: &Call<'_>) -> Reply {
+    call.rights.write_catalog()?;
+    let writes: WriteSet = serde_json::from_slice(&call.body).map_err(ApiError::invalid)?;
+    if !writes.is_within_catalog() {
+        return Err(ApiError::denied("an agent may write only the catalog"));
+    }
+    Ok(json::ok(&call.registry.backend.commit(writes).await?))
+}

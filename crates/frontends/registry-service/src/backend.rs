@@ -1,0 +1,126 @@
+//! How a registry reaches `system`: directly in a member, over HTTP in an agent.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use etcd_machine::Revision;
+use http::Uri;
+use registry_catalog::{Instance, Node, NodeKind, Stored};
+use service_kit::{ApiError, Host, MemberInfo, Store};
+
+use crate::feed::{self, MemberClient};
+use crate::local::Local;
+use crate::state::catalog::MEMBERS_SERVICE;
+use crate::state::{CATALOG_VERSION, KV_VERSION, SESSIONS, Session, WriteSet};
+
+/// The node that all members share, so that a client may register at one member and send heartbeats to another.
+const CLUSTER_NODE: &str = "althing";
+
+pub(crate) enum Backend {
+    Member(Host),
+    Agent { node: Box<Node>, client: Arc<dyn MemberClient>, requires_token: bool, local: Box<Local> },
+}
+
+impl Backend {
+    /// The name of the node that `/v1/agent/` is about.
+    pub fn node_name(&self) -> &str {
+        match self {
+            Backend::Member(_) => CLUSTER_NODE,
+            Backend::Agent { node, .. } => &node.name,
+        }
+    }
+
+    /// An agent's own rows.
+    pub fn local(&self) -> Option<&Local> {
+        match self {
+            Backend::Member(_) => None,
+            Backend::Agent { local, .. } => Some(local),
+        }
+    }
+
+    /// That node as it should be registered.
+    pub fn node(&self) -> Node {
+        match self {
+            Backend::Member(host) => Node {
+                name: CLUSTER_NODE.to_owned(),
+                address: member_instances(host)
+                    .into_iter()
+                    .next()
+                    .map(|first| first.address)
+                    .unwrap_or_default(),
+                kind: NodeKind::Cluster,
+                ..Node::default()
+            },
+            Backend::Agent { node, .. } => Node::clone(node),
+        }
+    }
+
+    /// The revision of the last acknowledged change of the rows that this process follows.
+    pub async fn version(&self) -> Result<Revision, ApiError> {
+        match self {
+            Backend::Member(host) => version(&host.system()?, &[CATALOG_VERSION, KV_VERSION]).await,
+            Backend::Agent { client, .. } => feed::version(&**client).await,
+        }
+    }
+
+    /// See [`Store::touch`].
+    pub async fn touch_session(&self, session: &Stored<Session>) -> bool {
+        let Some(system) = self.system() else { return false };
+        system.touch(format!("{SESSIONS}{}", session.id).into(), session.create_revision).await
+    }
+
+    /// See [`Store::begin_expiry`].
+    pub fn begin_expiry(&self, session: &Stored<Session>, ttl: Duration) -> bool {
+        let key = format!("{SESSIONS}{}", session.id);
+        self.system().is_some_and(|system| system.begin_expiry(key.as_bytes(), session.mod_revision, ttl))
+    }
+
+    fn system(&self) -> Option<Store> {
+        match self {
+            Backend::Member(host) => host.system().ok(),
+            Backend::Agent { .. } => None,
+        }
+    }
+
+    /// Returns the revision of the commit, or `None` after a conflict.
+    pub async fn commit(&self, writes: WriteSet) -> Result<Option<Revision>, ApiError> {
+        match self {
+            Backend::Member(host) => {
+                let (revision, response) = host.system()?.txn(writes.into_request()).await?;
+                Ok(response.succeeded.then_some(revision))
+            }
+            Backend::Agent { client, .. } => feed::commit(&**client, &writes).await,
+        }
+    }
+}
+
+/// The latest revision of some version keys, read linearizably.
+pub(crate) async fn version(store: &Store, keys: &[&'static str]) -> Result<Revision, ApiError> {
+    store.barrier().await?;
+    let mut latest = 0;
+    for key in keys {
+        latest = latest.max(store.get_local(*key)?.map_or(0, |pair| pair.mod_revision));
+    }
+    Ok(latest)
+}
+
+/// The members that have a TCP client address, as instances of [`MEMBERS_SERVICE`].
+pub(crate) fn member_instances(host: &Host) -> Vec<Instance> {
+    let instance = |member: &MemberInfo| {
+        let (address, port) = member.client_urls.iter().find_map(|url| host_and_port(url))?;
+        Some(Instance {
+            node: CLUSTER_NODE.to_owned(),
+            id: format!("{MEMBERS_SERVICE}:{}", member.name),
+            service: MEMBERS_SERVICE.to_owned(),
+            address,
+            port,
+            ..Instance::default()
+        })
+    };
+    host.members().iter().filter_map(instance).collect()
+}
+
+fn host_and_port(url: &str) -> Option<(String, u16)> {
+    let uri: Uri = url.parse().ok().filter(|_| url.starts_with("http"))?;
+    Some((uri.host()?.trim_matches(['[', ']']).to_owned(), uri.port_u16()?))
+}

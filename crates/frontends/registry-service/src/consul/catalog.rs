@@ -1,0 +1,191 @@
+//! `/v1/catalog/`: reads of all nodes and services, and the registration of external nodes.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use registry_catalog::{Check, Instance, Key, Node, NodeKind};
+use serde_json::{Value, json};
+use service_kit::ApiError;
+
+use super::agent_info::by_field;
+use super::call::{Call, Reply};
+use super::fields::Fields;
+use super::filter::Filter;
+use super::{definitions, health, records};
+use crate::rejection::rejected_with;
+use crate::state::{Transaction, catalog};
+use crate::watchers::Topic;
+
+/// How a node's instances are returned.
+#[derive(Clone, Copy)]
+pub(super) enum Layout {
+    Map,
+    List,
+}
+
+/// The body of `register`.
+pub(super) struct Registration {
+    node: Node,
+    skips_node_update: bool,
+    instance: Option<Instance>,
+    checks: Vec<Check>,
+}
+
+pub(super) async fn nodes(call: &Call<'_>) -> Reply {
+    let filter = Filter::of(call)?;
+    let (state, index) = call.block(Topic::Nodes).await?;
+    let nodes = state.catalog.nodes().filter(|node| filter.keeps_node(node));
+    Ok(call.indexed(
+        index,
+        call.json(&filter.apply(nodes.map(|node| records::node(node, &call.names.datacenter)))?),
+    ))
+}
+
+pub(super) async fn services(call: &Call<'_>) -> Reply {
+    let filter = Filter::of(call)?;
+    let (state, index) = call.block(Topic::Instances).await?;
+    let mut tags_by_service: BTreeMap<&str, BTreeSet<&String>> = BTreeMap::new();
+    for endpoint in state.catalog.services().flat_map(|(_, service)| service.endpoints()) {
+        if filter.keeps_node(&endpoint.node)
+            && (!filter.has_expression()
+                || filter.keeps(&records::catalog_service(endpoint, &call.names.datacenter))?)
+        {
+            tags_by_service.entry(&endpoint.instance.service).or_default().extend(&endpoint.instance.tags);
+        }
+    }
+    Ok(call.indexed(index, call.json(&tags_by_service)))
+}
+
+pub(super) async fn service(call: &Call<'_>, name: &str) -> Reply {
+    health::list_endpoints(call, name, |endpoint| {
+        vec![records::catalog_service(endpoint, &call.names.datacenter)]
+    })
+    .await
+}
+
+pub(super) async fn node(call: &Call<'_>, name: &str, layout: Layout) -> Reply {
+    let filter = Filter::of(call)?;
+    let (state, index) = call.block(Topic::Instances).await?;
+    let Some(node) = state.catalog.node(name) else {
+        return Ok(call.indexed(index, call.json(&Value::Null)));
+    };
+    let instances = filter.apply(state.catalog.instances_on(name).map(records::node_service))?;
+    let instances: Value = match layout {
+        Layout::Map => by_field("ID", instances).into(),
+        Layout::List => instances.into(),
+    };
+    Ok(call.indexed(
+        index,
+        call.json(&json!({ "Node": records::node(node, &call.names.datacenter), "Services": instances })),
+    ))
+}
+
+pub(super) async fn register(call: &Call<'_>) -> Reply {
+    let registration = Registration::parse(call)?;
+    call.registry.update_node(&registration.node.name, |txn| registration.plan(call, txn)).await?;
+    Ok(call.json(&true))
+}
+
+pub(super) async fn deregister(call: &Call<'_>) -> Reply {
+    let mut fields = Fields::parse(&call.body)?;
+    read_scope(call, &mut fields)?;
+    fields.ignore(&["Address"]);
+    let node = definitions::path_segment(&mut fields, "Node")?;
+    let instance = definitions::name(&mut fields, "ServiceID")?.map(|id| Key::new(&node, &id));
+    let check = definitions::name(&mut fields, "CheckID")?.map(|id| Key::new(&node, &id));
+    fields.finish()?;
+    let plan = |txn: &mut Transaction<'_>| {
+        let known = &txn.state().catalog;
+        if let Some(key) = &instance {
+            call.rights.write_instance(known, key)?;
+            Ok(catalog::deregister_instance(txn, key))
+        } else if let Some(key) = &check {
+            known.check(key).map_or(Ok(()), |check| call.rights.write_check(known, check))?;
+            Ok(catalog::deregister_check(txn, key))
+        } else {
+            call.rights.write_node(&node)?;
+            Ok(catalog::deregister_node(txn, &node))
+        }
+    };
+    if instance.is_some() || check.is_some() {
+        call.registry.update_node(&node, plan).await?;
+    } else {
+        call.registry.update(plan).await?;
+    }
+    Ok(call.json(&true))
+}
+
+impl Registration {
+    fn parse(call: &Call<'_>) -> Result<Registration, ApiError> {
+        let mut fields = Fields::parse(&call.body)?;
+        read_scope(call, &mut fields)?;
+        Registration::read(fields)
+    }
+
+    pub(super) fn read(mut fields: Fields) -> Result<Registration, ApiError> {
+        let mut node = Node {
+            name: definitions::path_segment(&mut fields, "Node")?,
+            id: definitions::name(&mut fields, "ID")?.unwrap_or_default(),
+            address: definitions::host(&mut fields, "Address")?,
+            kind: NodeKind::External,
+            meta: definitions::meta(&mut fields, "NodeMeta")?,
+            tagged_addresses: definitions::meta(&mut fields, "TaggedAddresses")?,
+            ..Node::default()
+        };
+        node.meta.extend(definitions::zone(&mut fields)?.map(|zone| ("zone".to_owned(), zone)));
+        let instance =
+            fields.object("Service")?.map(|service| read_instance(service, &node.name)).transpose()?;
+        let checks = definitions::check_objects(&mut fields)?.into_iter();
+        let checks =
+            checks.map(|check| definitions::catalog_check(check, &node.name)).collect::<Result<_, _>>()?;
+        let skips_node_update = fields.get("SkipNodeUpdate")?;
+        fields.finish()?;
+        Ok(Registration { node, skips_node_update, instance, checks })
+    }
+
+    fn plan(&self, call: &Call<'_>, txn: &mut Transaction<'_>) -> Result<(), ApiError> {
+        let known = &txn.state().catalog;
+        // The row of an agent or of the members is theirs to write.
+        let keeps_node = txn.node(&self.node.name).is_some_and(|old| {
+            self.skips_node_update || old.kind != NodeKind::External || **old == self.node
+        });
+        if !keeps_node {
+            call.rights.write_node(&self.node.name)?;
+            if self.node.address.is_empty() {
+                return Err(ApiError::invalid("Address: is required"));
+            }
+            catalog::register_node(txn, &self.node);
+        }
+        let is_of_instance =
+            |check: &Check| self.instance.as_ref().is_some_and(|instance| instance.id == check.instance);
+        let (own, others): (Vec<Check>, Vec<Check>) = self.checks.iter().cloned().partition(is_of_instance);
+        if let Some(instance) = &self.instance {
+            call.rights.write_service(&instance.service)?;
+            call.rights.write_instance(known, &instance.key())?;
+            catalog::register_instance(txn, instance, &own, false)?;
+        }
+        for check in &others {
+            call.rights.write_check(known, check)?;
+            if !check.instance.is_empty() && txn.instance(&Key::new(&check.node, &check.instance)).is_none() {
+                return Err(rejected_with(
+                    http::StatusCode::NOT_FOUND,
+                    format_args!("failed inserting check: Missing service registration {:?}", check.instance),
+                ));
+            }
+            catalog::register_check(txn, check)?;
+        }
+        Ok(())
+    }
+}
+
+fn read_instance(mut fields: Fields, node: &str) -> Result<Instance, ApiError> {
+    fields.ignore(&["Datacenter", "ContentHash", "CreateIndex", "ModifyIndex"]);
+    let instance = definitions::instance(&mut fields, node, "Service")?;
+    fields.finish()?;
+    Ok(instance)
+}
+
+fn read_scope(call: &Call<'_>, fields: &mut Fields) -> Result<(), ApiError> {
+    fields.ignore(&["WriteRequest"]);
+    fields.refuse_tenancy()?;
+    call.check_datacenter(&fields.get::<String>("Datacenter")?)
+}

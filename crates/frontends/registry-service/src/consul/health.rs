@@ -1,0 +1,63 @@
+//! `/v1/health/`: instances with their checks, and checks by service, node or status.
+
+use registry_catalog::{Catalog, Check, Endpoint, Status, Stored};
+use serde_json::Value;
+
+use super::call::{Call, Reply};
+use super::filter::Filter;
+use super::records;
+use crate::watchers::Topic;
+
+pub(super) async fn service(call: &Call<'_>, name: &str) -> Reply {
+    let only_passing = call.flag("passing")?.unwrap_or(false);
+    let record = |endpoint: &Endpoint| {
+        let is_listed = !only_passing || endpoint.status() == Status::Passing;
+        Vec::from_iter(is_listed.then(|| records::service_health(endpoint, &call.names.datacenter)))
+    };
+    let reply = list_endpoints(call, name, record).await?;
+    if let Some(state) = call.registry.loaded().filter(|_| only_passing) {
+        call.registry.stats.unserved.note_lookup(&state.catalog, name);
+    }
+    Ok(reply)
+}
+
+pub(super) async fn service_checks(call: &Call<'_>, name: &str) -> Reply {
+    let own_checks = |endpoint: &Endpoint| {
+        let checks = endpoint.checks.iter().filter(|check| !check.instance.is_empty());
+        checks.map(|check| records::check_of(check, Some(&endpoint.instance))).collect()
+    };
+    list_endpoints(call, name, own_checks).await
+}
+
+pub(super) async fn node_checks(call: &Call<'_>, node: &str) -> Reply {
+    list_checks(call, |catalog| catalog.checks_on(node).cloned().collect()).await
+}
+
+pub(super) async fn checks_in_state(call: &Call<'_>, state: &str) -> Reply {
+    let is_wanted = |check: &&Stored<Check>| state == "any" || state == check.status.name();
+    list_checks(call, |catalog| catalog.checks().filter(is_wanted).cloned().collect()).await
+}
+
+/// A blocking query on one service: the records of each instance that has the wanted tags.
+pub(super) async fn list_endpoints(
+    call: &Call<'_>,
+    name: &str,
+    records_of: impl Fn(&Endpoint) -> Vec<Value>,
+) -> Reply {
+    let filter = Filter::of(call)?;
+    let (state, index) = call.block(Topic::Service(name.to_ascii_lowercase())).await?;
+    let has_tags =
+        |endpoint: &Endpoint| call.params("tag").all(|tag| tag.is_empty() || endpoint.has_tag(tag));
+    let endpoints = state.catalog.service(name).into_iter().flat_map(|service| service.endpoints());
+    let wanted = endpoints.filter(|endpoint| has_tags(endpoint) && filter.keeps_node(&endpoint.node));
+    Ok(call.indexed(index, call.json(&filter.apply(wanted.flat_map(|endpoint| records_of(endpoint)))?)))
+}
+
+async fn list_checks(call: &Call<'_>, select: impl Fn(&Catalog) -> Vec<Stored<Check>>) -> Reply {
+    let filter = Filter::of(call)?;
+    let (state, index) = call.block(Topic::Checks).await?;
+    let catalog = &state.catalog;
+    let checks = select(catalog).into_iter();
+    let wanted = checks.filter(|check| catalog.node(&check.node).is_some_and(|node| filter.keeps_node(node)));
+    Ok(call.indexed(index, call.json(&filter.apply(wanted.map(|check| records::check(catalog, &check)))?)))
+}

@@ -1,0 +1,324 @@
+//! The registry of one process: its copy of the rows, and how to read and change them.
+
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use etcd_machine::Revision;
+use registry_catalog::{Catalog, Key, Node, Status};
+use service_kit::{ApiError, Outbound};
+use serving::Shutdown;
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+use crate::backend::{self, Backend};
+use crate::local::sync;
+use crate::names::Names;
+use crate::state::catalog::{self, LIVENESS_CHECK};
+use crate::state::{State, Transaction, Update, sessions};
+use crate::stats::Stats;
+use crate::watchers::{Topic, Watchers};
+
+/// How long a request waits for the local copy to catch up.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a write is planned again after conflicts.
+const CONFLICT_TIMEOUT: Duration = Duration::from_secs(30);
+/// The longest pause after a conflict.
+const BACKOFF_MS_MAX: u64 = 50;
+
+type GossipPorts = Box<dyn Fn(&Node) -> Option<u16> + Send + Sync>;
+
+/// The service registry in a member or an agent. It serves HTTP by [`Registry::routes`] or [`Registry::agent_routes`], and DNS by [`crate::dns`].
+pub struct Registry {
+    pub(crate) backend: Backend,
+    pub(crate) outbound: Outbound,
+    pub(crate) shutdown: Shutdown,
+    pub(crate) stats: Stats,
+    pub(crate) long_reads: budget::LongReads,
+    /// `None` until the rows have been loaded.
+    state: watch::Sender<Option<Arc<State>>>,
+    watchers: Watchers,
+    gossip_ports: OnceLock<GossipPorts>,
+    pub(crate) names: watch::Sender<Arc<Names>>,
+    /// In an agent, since when its requests for changes have failed.
+    pub(crate) disconnected_since: watch::Sender<Option<Instant>>,
+}
+
+impl Registry {
+    /// This process's copy of the catalog, which may be stale; `None` until it has been loaded.
+    pub fn catalog(&self) -> Option<Catalog> {
+        self.state.borrow().as_ref().map(|state| state.catalog.clone())
+    }
+
+    /// Says how to find a node's gossip port. Only the first call counts.
+    pub fn set_gossip_ports(&self, find: impl Fn(&Node) -> Option<u16> + Send + Sync + 'static) {
+        self.gossip_ports.get_or_init(|| Box::new(find));
+    }
+
+    /// Makes an agent read its configuration files again. A member has none.
+    ///
+    /// # Errors
+    /// A file is invalid, or the data directory cannot be written. The old definitions stay in force.
+    pub async fn reload(&self) -> Result<(), ApiError> {
+        match self.backend.local() {
+            Some(local) => local.reload().await,
+            None => Ok(()),
+        }
+    }
+
+    /// In an agent, waits until the catalog no longer shows results from before its start.
+    pub async fn old_results_replaced(&self) {
+        if let Some(local) = self.backend.local() {
+            local.progress.subscribe().wait_for(|progress| progress.has_replaced_old_results).await.ok();
+        }
+    }
+
+    /// Sets a node's liveness check, which applies to all its instances. Does nothing for an unknown node.
+    ///
+    /// # Errors
+    /// The store is unavailable.
+    pub async fn set_node_health(&self, node: &str, status: Status, output: &str) -> Result<(), ApiError> {
+        self.update(|txn| {
+            let check = txn.check(&Key::new(node, LIVENESS_CHECK));
+            if let Some(check) = check.filter(|check| check.status != status || check.output != output) {
+                catalog::set_status(txn, check, status, output);
+            }
+            Ok(())
+        })
+        .await
+    }
+
+    /// Removes a node with its instances and checks.
+    ///
+    /// # Errors
+    /// The store is unavailable.
+    pub async fn deregister_node(&self, node: &str) -> Result<(), ApiError> {
+        self.update(|txn| Ok(catalog::deregister_node(txn, node))).await.map(drop)
+    }
+}
+
+impl Registry {
+    pub(crate) fn new(backend: Backend, names: Names, outbound: Outbound, shutdown: Shutdown) -> Registry {
+        Registry {
+            backend,
+            outbound,
+            shutdown,
+            stats: Stats::default(),
+            long_reads: budget::LongReads::default(),
+            state: watch::Sender::new(None),
+            watchers: Watchers::default(),
+            gossip_ports: OnceLock::new(),
+            names: watch::Sender::new(names.into()),
+            disconnected_since: watch::Sender::new(None),
+        }
+    }
+
+    pub(crate) fn node_name(&self) -> &str {
+        self.backend.node_name()
+    }
+
+    pub(crate) fn gossip_port(&self, node: &Node) -> Option<u16> {
+        self.gossip_ports.get()?(node)
+    }
+
+    pub(crate) fn is_agent(&self) -> bool {
+        matches!(self.backend, Backend::Agent { .. })
+    }
+
+    pub(crate) fn knows_leader(&self) -> bool {
+        match &self.backend {
+            Backend::Member(host) => host.system().is_ok_and(|system| system.leader().is_some()),
+            Backend::Agent { .. } => self.disconnected_since.borrow().is_none(),
+        }
+    }
+
+    /// For how long an agent is known to have been cut off.
+    pub(crate) fn staleness(&self) -> Duration {
+        self.disconnected_since.borrow().map_or(Duration::ZERO, |since| since.elapsed())
+    }
+
+    pub(crate) fn names(&self) -> Arc<Names> {
+        self.names.borrow().clone()
+    }
+
+    /// Advances the local copy. Only one task calls this.
+    pub(crate) fn publish(&self, update: &Update) {
+        let old = self.loaded().unwrap_or_default();
+        let mut new = old.clone();
+        Arc::make_mut(&mut new).apply(update);
+        self.state.send_replace(Some(new.clone()));
+        self.watchers.wake(&old, update, &new);
+    }
+
+    /// The local copy, if there is one yet.
+    pub(crate) fn loaded(&self) -> Option<Arc<State>> {
+        self.state.borrow().clone()
+    }
+
+    /// The local copy, which may be stale. It needs no quorum.
+    pub(crate) async fn local(&self) -> Result<Arc<State>, ApiError> {
+        if let Backend::Member(host) = &self.backend {
+            host.system()?;
+        }
+        self.reach(0).await
+    }
+
+    /// A copy with every change that was acknowledged before this call.
+    pub(crate) async fn latest(&self) -> Result<Arc<State>, ApiError> {
+        self.reach(self.backend.version().await?).await
+    }
+
+    /// Waits until the local copy satisfies a condition.
+    pub(crate) async fn wait_until(&self, holds: impl Fn(&State) -> bool) -> Arc<State> {
+        wait_for(&self.state, holds).await
+    }
+
+    /// Waits until a topic's index exceeds `seen`.
+    pub(crate) async fn wait_for_change(&self, topic: &Topic, seen: Revision) -> Arc<State> {
+        loop {
+            let subscription = self.watchers.subscribe(topic);
+            if let Some(state) = self.loaded().filter(|state| topic.index(state) > seen) {
+                return state;
+            }
+            subscription.changed().await;
+        }
+    }
+
+    /// The rows that hold this process's node: an agent's own, or a member's copy.
+    pub(crate) fn own_states(&self) -> &watch::Sender<Option<Arc<State>>> {
+        self.backend.local().map_or(&self.state, |local| &local.states)
+    }
+
+    /// Changes instances and checks on this process's node. An agent needs no member for that.
+    pub(crate) async fn update_own<T>(
+        &self,
+        plan: impl Fn(&mut Transaction<'_>) -> Result<T, ApiError>,
+    ) -> Result<T, ApiError> {
+        match self.backend.local() {
+            Some(local) => local.change(|rows| rows.apply(plan)).await,
+            None => self.update(plan).await,
+        }
+    }
+
+    /// Changes instances and checks on any node for a client, which finds the change in the catalog afterwards unless no member is reachable.
+    pub(crate) async fn update_node<T>(
+        &self,
+        node: &str,
+        plan: impl Fn(&mut Transaction<'_>) -> Result<T, ApiError>,
+    ) -> Result<T, ApiError> {
+        let Some(local) = self.backend.local().filter(|_| node == self.node_name()) else {
+            return self.update(plan).await;
+        };
+        let before = local.state();
+        let result = self.update_own(plan).await?;
+        sync::confirm(self, local, &before).await?;
+        Ok(result)
+    }
+
+    /// As [`update`](Registry::update), for a write that restarts a timer. A member first plans it on its local copy, so it enters the
+    /// log on arrival, however slowly entries are applied. An expiry reads the latest rows, and so finds it.
+    pub(crate) async fn renew<T>(
+        &self,
+        plan: impl Fn(&mut Transaction<'_>) -> Result<T, ApiError>,
+    ) -> Result<T, ApiError> {
+        if let Some(state) = self.loaded().filter(|_| !self.is_agent()) {
+            let mut txn = Transaction::new(&state);
+            let planned = plan(&mut txn).ok().zip(txn.finish());
+            if let Some((result, writes)) = planned
+                && let Some(revision) = self.backend.commit(writes).await?
+            {
+                self.reach(revision).await.ok();
+                return Ok(result);
+            }
+        }
+        self.update(plan).await
+    }
+
+    /// Plans a change on the latest rows and commits it, planning again after a conflict. When it returns, the change is
+    /// durable, and visible in the local copy unless that lags far behind.
+    pub(crate) async fn update<T>(
+        &self,
+        plan: impl Fn(&mut Transaction<'_>) -> Result<T, ApiError>,
+    ) -> Result<T, ApiError> {
+        Ok(self.update_with_revision(plan).await?.1)
+    }
+
+    /// The same, and returns the revision of the commit too.
+    pub(crate) async fn update_with_revision<T>(
+        &self,
+        plan: impl Fn(&mut Transaction<'_>) -> Result<T, ApiError>,
+    ) -> Result<(Revision, T), ApiError> {
+        let deadline = Instant::now() + CONFLICT_TIMEOUT;
+        let mut backoff_ms = 0;
+        while Instant::now() < deadline {
+            let state = self.latest().await?;
+            let mut txn = Transaction::new(&state);
+            let result = plan(&mut txn)?;
+            let Some(writes) = txn.finish() else { return Ok((state.revision(), result)) };
+            if let Some(revision) = self.backend.commit(writes).await? {
+                self.reach(revision).await.ok();
+                return Ok((revision, result));
+            }
+            self.stats.write_conflicts.add(1);
+            tokio::time::sleep(Duration::from_millis(rand::random_range(0..=backoff_ms))).await;
+            backoff_ms = BACKOFF_MS_MAX.min(2 * backoff_ms + 1);
+        }
+        Err(ApiError::unavailable("the write kept conflicting with concurrent writes, and had no effect"))
+    }
+
+    /// Registers the members' node and their instances. Writes only what differs.
+    pub(crate) async fn register_own_node(&self) -> Result<(), ApiError> {
+        let node = self.backend.node();
+        self.update(|txn| {
+            catalog::register_own_node(txn, &node);
+            if let Backend::Member(host) = &self.backend {
+                catalog::set_members(txn, &node.name, &backend::member_instances(host));
+            }
+            Ok(())
+        })
+        .await
+    }
+
+    pub(crate) async fn end_session(&self, id: &str) -> Result<(), ApiError> {
+        while !self.update(|txn| Ok(sessions::end(txn, id))).await? {}
+        Ok(())
+    }
+
+    /// Ends a session, unless it has been written since `written`. It fails if the session was renewed without a write within `ttl`.
+    pub(crate) async fn expire_session(
+        &self,
+        id: &str,
+        written: Revision,
+        ttl: Duration,
+    ) -> Result<(), ApiError> {
+        let end = |txn: &mut Transaction<'_>| match txn.session(id) {
+            Some(session) if session.mod_revision > written => Ok(true),
+            Some(session) if !self.backend.begin_expiry(session, ttl) => {
+                Err(ApiError::unavailable("the session was renewed, or this member does not lead"))
+            }
+            _ => Ok(sessions::end(txn, id)),
+        };
+        while !self.update(end).await? {}
+        Ok(())
+    }
+
+    async fn reach(&self, revision: Revision) -> Result<Arc<State>, ApiError> {
+        tokio::time::timeout(CATCH_UP_TIMEOUT, self.wait_until(|state| state.revision() >= revision))
+            .await
+            .map_err(|_| ApiError::unavailable("the local copy of the registry has not caught up"))
+    }
+}
+
+/// Waits for a state that satisfies a condition.
+pub(crate) async fn wait_for(
+    states: &watch::Sender<Option<Arc<State>>>,
+    holds: impl Fn(&State) -> bool,
+) -> Arc<State> {
+    let mut states = states.subscribe();
+    loop {
+        let state = states.borrow_and_update().clone();
+        if let Some(state) = state.filter(|state| holds(state)) {
+            return state;
+        }
+        states.changed().await.expect("the sender is borrowed");
+    }
+}

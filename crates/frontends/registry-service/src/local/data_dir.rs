@@ -1,0 +1,88 @@
+//! An agent's data directory: one JSON file, replaced atomically. It is stored data: add fields with defaults, and rename none.
+
+use std::collections::BTreeSet;
+use std::fs::{self, File};
+use std::io::{self, ErrorKind, Write};
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::{Path, PathBuf};
+
+use registry_catalog::{Check, FromFiles, Instance};
+use serde::{Deserialize, Serialize};
+
+use crate::names::Names;
+
+/// Not a name that Consul uses, so the directory can be its `data_dir`.
+const FILE: &str = "althing-agent.json";
+
+/// Where an agent keeps its registrations. The directory is locked while this exists.
+pub struct DataDir {
+    directory: File,
+    file: PathBuf,
+    saved: Saved,
+}
+
+#[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
+pub(super) struct Saved {
+    pub instances: Vec<Instance>,
+    /// Without their results.
+    pub checks: Vec<Check>,
+    pub from_files: FromFiles,
+    pub has_adopted: bool,
+    pub names: Names,
+    #[serde(default)]
+    pub uncopied: BTreeSet<String>,
+}
+
+impl DataDir {
+    /// Creates the directory if it is missing, and reads it.
+    ///
+    /// # Errors
+    /// It cannot be written, or another agent uses it. [`ErrorKind::InvalidData`] if its file is damaged.
+    pub fn open(path: &Path) -> io::Result<DataDir> {
+        fs::create_dir_all(path)?;
+        let (directory, file) = (File::open(path)?, path.join(FILE));
+        rustix::fs::flock(&directory, rustix::fs::FlockOperation::NonBlockingLockExclusive).map_err(
+            |error| io::Error::other(format!("cannot lock it; does another agent use it? {error}")),
+        )?;
+        let mut opened = DataDir { directory, file, saved: Saved::default() };
+        match fs::read(&opened.file) {
+            Ok(bytes) => {
+                let damaged =
+                    |error| io::Error::new(ErrorKind::InvalidData, format!("{FILE} is damaged: {error}"));
+                opened.saved = serde_json::from_slice(&bytes).map_err(damaged)?;
+            }
+            Err(error) if error.kind() == ErrorKind::NotFound => {
+                opened.write(&opened.saved)?;
+                File::open(path.join(".."))?.sync_all()?;
+            }
+            Err(error) => return Err(error),
+        }
+        Ok(opened)
+    }
+
+    pub(super) fn saved(&self) -> &Saved {
+        &self.saved
+    }
+
+    /// Writes only what differs, so checks go on when the disk is full.
+    pub(super) fn save(&mut self, saved: Saved) -> io::Result<()> {
+        if saved != self.saved {
+            self.write(&saved).map_err(|error| {
+                io::Error::other(format!("cannot write {}: {error}", self.file.display()))
+            })?;
+            self.saved = saved;
+        }
+        Ok(())
+    }
+
+    fn write(&self, saved: &Saved) -> io::Result<()> {
+        let temporary = self.file.with_extension("tmp");
+        // The headers of checks may hold passwords.
+        let mut file =
+            File::options().write(true).create(true).truncate(true).mode(0o600).open(&temporary)?;
+        file.write_all(&serde_json::to_vec(saved)?)?;
+        file.sync_all()?;
+        fs::rename(&temporary, &self.file)?;
+        self.directory.sync_all()
+    }
+}

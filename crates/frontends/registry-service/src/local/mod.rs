@@ -1,0 +1,92 @@
+//! An agent's own instances and checks. They need no member, and the catalog is kept in step with them.
+//!
+//! ```text
+//!   /v1/agent/, files, probes, timers ──▶ Local ──sync──▶ the catalog
+//!                                           └──definitions──▶ DataDir
+//! ```
+//!
+//! Invariants:
+//! - SavedFirst  A definition is in the data directory before it is acknowledged or visible.
+//! - Unchecked   A result does not outlive the process: after a start, a check is critical until it has run or been reported.
+
+mod data_dir;
+mod rows;
+pub(crate) mod sync;
+
+use std::sync::Arc;
+
+use registry_catalog::Node;
+use service_kit::ApiError;
+use tokio::sync::{Mutex, watch};
+
+use crate::consul::Definitions;
+use crate::local_callers::KnownCallers;
+use crate::names::Names;
+use crate::state::State;
+pub use data_dir::DataDir;
+use rows::Rows;
+
+/// Reads an agent's configuration files, or says what is wrong with them. It may block.
+pub type ReadDefinitions = Arc<dyn Fn() -> Result<Definitions, String> + Send + Sync>;
+
+pub(crate) struct Local {
+    /// Always `Some`. Its revisions count this process's changes, and are unrelated to the cluster's.
+    pub states: watch::Sender<Option<Arc<State>>>,
+    pub progress: watch::Sender<sync::Progress>,
+    pub callers: KnownCallers,
+    writer: Arc<Mutex<(Rows, Option<DataDir>)>>,
+    /// Locked for a whole reload, so that an older reading cannot overwrite a newer one.
+    read_definitions: Mutex<ReadDefinitions>,
+}
+
+impl Local {
+    /// Also returns the names that the agent last heard from a member.
+    pub fn new(node: &Node, data_dir: Option<DataDir>, read_definitions: ReadDefinitions) -> (Local, Names) {
+        let saved = data_dir.as_ref().map(|dir| dir.saved().clone()).unwrap_or_default();
+        let rows = Rows::restore(node, saved);
+        let names = rows.names.clone();
+        let local = Local {
+            states: watch::Sender::new(Some(Arc::new(rows.state.clone()))),
+            progress: watch::Sender::default(),
+            callers: KnownCallers::default(),
+            writer: Arc::new(Mutex::new((rows, data_dir))),
+            read_definitions: Mutex::new(read_definitions),
+        };
+        (local, names)
+    }
+
+    pub fn state(&self) -> Arc<State> {
+        self.states.borrow().clone().unwrap_or_default()
+    }
+
+    /// Applies all of `edit`, or nothing.
+    pub async fn change<T>(
+        &self,
+        edit: impl FnOnce(&mut Rows) -> Result<T, ApiError>,
+    ) -> Result<T, ApiError> {
+        let mut writer = self.writer.clone().lock_owned().await;
+        let mut rows = writer.0.clone();
+        let result = edit(&mut rows)?;
+        let states = self.states.clone();
+        // This finishes even if the caller goes away, so that memory and disk agree.
+        let commit = move || {
+            let (current, data_dir) = &mut *writer;
+            if let Some(data_dir) = data_dir.as_mut().filter(|_| rows.differs_from(current)) {
+                data_dir.save(rows.to_saved())?;
+            }
+            states.send_replace(Some(Arc::new(rows.state.clone())));
+            *current = rows;
+            Ok::<(), std::io::Error>(())
+        };
+        tokio::task::spawn_blocking(commit).await.map_err(ApiError::internal)?.map_err(ApiError::internal)?;
+        Ok(result)
+    }
+
+    pub async fn reload(&self) -> Result<(), ApiError> {
+        let reader = self.read_definitions.lock().await;
+        let read = reader.clone();
+        let definitions = tokio::task::spawn_blocking(move || read()).await.map_err(ApiError::internal)?;
+        let definitions = definitions.map_err(ApiError::internal)?;
+        self.change(|rows| rows.set_definitions(&definitions)).await
+    }
+}

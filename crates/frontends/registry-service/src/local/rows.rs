@@ -1,0 +1,245 @@
+//! An agent's rows in memory, and how its data directory, its files and the catalog fill them. Nothing here does I/O.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use registry_catalog::{Catalog, Check, CheckKind, FromFiles, Instance, Key, Node, Row, RowKey, Status};
+use service_kit::ApiError;
+
+use super::data_dir::Saved;
+use crate::consul::Definitions;
+use crate::names::Names;
+use crate::state::{State, Transaction, Update, catalog};
+
+/// Cloning it is cheap.
+#[derive(Clone)]
+pub(crate) struct Rows {
+    pub state: State,
+    pub names: Names,
+    /// As the flags describe it.
+    node: Node,
+    from_files: Arc<FromFiles>,
+    has_adopted: bool,
+}
+
+impl Rows {
+    pub(super) fn restore(node: &Node, saved: Saved) -> Rows {
+        let Saved { instances, checks, from_files, has_adopted, names, uncopied } = saved;
+        let mut rows = Rows {
+            state: State::default(),
+            names,
+            node: node.clone(),
+            from_files: from_files.into(),
+            has_adopted,
+        };
+        rows.apply(|txn| {
+            catalog::register_node(txn, node);
+            for instance in instances {
+                txn.put(&Row::Instance(Instance { node: node.name.clone(), ..instance }));
+            }
+            for check in checks {
+                txn.put(&Row::Check(Check { node: node.name.clone(), ..check }));
+            }
+        });
+        rows.state.uncopied = uncopied.into_iter().map(|id| (id, rows.state.revision())).collect();
+        rows
+    }
+
+    pub(super) fn to_saved(&self) -> Saved {
+        let own = &self.state.catalog;
+        Saved {
+            instances: own.instances_on(&self.node.name).map(|instance| Instance::clone(instance)).collect(),
+            checks: own.checks().map(|check| unchecked(check)).collect(),
+            from_files: FromFiles::clone(&self.from_files),
+            has_adopted: self.has_adopted,
+            names: self.names.clone(),
+            uncopied: self.state.uncopied.keys().cloned().collect(),
+        }
+    }
+
+    /// False after a heartbeat that changed nothing.
+    pub(super) fn differs_from(&self, earlier: &Rows) -> bool {
+        self.state.catalog.indexes() != earlier.state.catalog.indexes()
+            || self.state.uncopied != earlier.state.uncopied
+            || (&self.from_files, &self.names, self.has_adopted)
+                != (&earlier.from_files, &earlier.names, earlier.has_adopted)
+    }
+
+    pub fn apply<T>(&mut self, plan: impl FnOnce(&mut Transaction<'_>) -> T) -> T {
+        let mut txn = Transaction::new(&self.state);
+        let result = plan(&mut txn);
+        if let Some(writes) = txn.finish() {
+            let (before, revision) = (self.state.catalog.clone(), self.state.revision() + 1);
+            let events = writes.into_events(&self.state);
+            let written: Vec<_> = events.iter().filter_map(|event| RowKey::decode(&event.kv.key)).collect();
+            self.state.apply(&Update::Events(revision, events));
+            for row in written {
+                if let Some(id) = self.redefined_by(row, &before) {
+                    self.state.uncopied.insert(id, revision);
+                }
+            }
+        }
+        result
+    }
+
+    /// The instance whose definition a written row is part of; `None` for a mere result.
+    fn redefined_by(&self, row: RowKey, before: &Catalog) -> Option<String> {
+        match row {
+            RowKey::Node(_) => None,
+            RowKey::Instance(key) => Some(key.id),
+            RowKey::Check(key) if self.state.scripts.contains_key(&key.id) => None,
+            RowKey::Check(key) => match (before.check(&key), self.state.catalog.check(&key)) {
+                (Some(old), Some(new)) if definition(old) == definition(new) => None,
+                (old, new) => Some(new.or(old)?.instance.clone()),
+            },
+        }
+    }
+
+    /// The instances whose local definitions win over the catalog's: those from files, and those not yet copied.
+    pub(super) fn pinned(&self) -> BTreeSet<String> {
+        let checks = self.state.catalog.checks().filter(|check| self.from_files.checks.contains(&check.id));
+        let ids = checks.map(|check| &check.instance).chain(&self.from_files.instances);
+        ids.chain(self.state.uncopied.keys()).cloned().collect()
+    }
+
+    /// Takes the catalog's definitions of those `differing` instances that are not pinned. A node that was removed is restored whole.
+    pub(super) fn take_edits(&mut self, remote: &Catalog, differing: BTreeSet<Key>) {
+        if remote.node(&self.node.name).is_none() {
+            let revision = self.state.revision();
+            return self.state.uncopied.extend(differing.into_iter().map(|key| (key.id, revision)));
+        }
+        let (pinned, uncopied) = (self.pinned(), self.state.uncopied.clone());
+        for key in differing.iter().filter(|key| !pinned.contains(&key.id)) {
+            self.apply(|txn| take_instance(txn, remote, key, &pinned));
+        }
+        self.state.uncopied = uncopied;
+    }
+
+    /// Notes in the node's row what files define, if the cluster's version allows it.
+    pub(super) fn list_files(&mut self) {
+        let from_files =
+            if self.names.lists_files { FromFiles::clone(&self.from_files) } else { FromFiles::default() };
+        let node =
+            self.state.catalog.node(&self.node.name).map(|node| Node { from_files, ..Node::clone(node) });
+        self.apply(|txn| node.iter().for_each(|node| catalog::register_node(txn, node)));
+    }
+
+    /// Once for each data directory, takes over what an earlier release, a lost disk or an import has left in the catalog.
+    /// What came from files is removed instead, unless this agent's files define it too.
+    pub(super) fn adopt(&mut self, remote: &Catalog) {
+        if std::mem::replace(&mut self.has_adopted, true) {
+            return;
+        }
+        let (node, revision) = (self.node.name.clone(), self.state.revision());
+        let old = remote.node(&node).map(|node| node.from_files.clone()).unwrap_or_default();
+        self.state
+            .uncopied
+            .extend(old.instances.iter().cloned().chain([String::new()]).map(|id| (id, revision)));
+        self.apply(|txn| {
+            let own = &txn.state().catalog;
+            let is_new = |key: &Key| own.instance(key).is_none() && !old.instances.contains(&key.id);
+            for instance in remote.instances_on(&node).filter(|instance| is_new(&instance.key())) {
+                txn.put(&Row::Instance(Instance::clone(instance)));
+            }
+            let is_dropped = |check: &Check| {
+                let has_instance = || own.instance(&Key::new(&node, &check.instance)).is_some();
+                old.checks.contains(&check.id) || (old.instances.contains(&check.instance) && !has_instance())
+            };
+            for check in remote
+                .checks_on(&node)
+                .filter(|check| own.check(&check.key()).is_none() && !is_dropped(check))
+            {
+                // A failing manual check of the node would keep all its instances critical for ever.
+                let is_wanted = match check.instance.as_str() {
+                    "" => check.kind != CheckKind::Manual || check.status != Status::Critical,
+                    id => own.instance(&Key::new(&node, id)).is_none(),
+                };
+                if is_wanted || catalog::is_maintenance(check) {
+                    txn.put(&Row::Check(definition(check)));
+                }
+            }
+        });
+    }
+
+    /// Replaces what files have defined. A check whose definition is unchanged keeps its result and its timers.
+    pub(super) fn set_definitions(&mut self, definitions: &Definitions) -> Result<(), ApiError> {
+        let Definitions { instances, checks, scripts, node_meta, .. } = definitions;
+        let from_files = FromFiles {
+            instances: instances.keys().cloned().collect(),
+            checks: checks.keys().cloned().collect(),
+        };
+        let old = std::mem::replace(&mut self.from_files, from_files.into());
+        let old_scripts = std::mem::replace(&mut self.state.scripts, scripts.clone());
+        let mut node = self.node.clone();
+        node.meta = node_meta.clone().into_iter().chain(node.meta).collect();
+        self.apply(|txn| {
+            catalog::register_node(txn, &node);
+            for id in old.instances.iter().filter(|id| !instances.contains_key(*id)) {
+                catalog::deregister_instance(txn, &Key::new(&node.name, id));
+            }
+            for id in old.checks.iter().chain(checks.keys()) {
+                let key = Key::new(&node.name, id);
+                let is_same = txn.check(&key).map(|check| unchecked(check)) == checks.get(id).map(unchecked);
+                if !is_same || old_scripts.get(id) != scripts.get(id) {
+                    catalog::deregister_check(txn, &key);
+                }
+            }
+            for instance in instances.values() {
+                let mut instance = instance.clone();
+                if let Some(current) = txn.instance(&instance.key()).filter(|_| instance.enable_tag_override)
+                {
+                    instance.tags.clone_from(&current.tags);
+                }
+                txn.put(&Row::Instance(instance));
+            }
+        });
+        for check in checks.values() {
+            if self.state.catalog.check(&check.key()).is_none() {
+                let origin = &definitions.origins[&check.id];
+                self.apply(|txn| catalog::register_check(txn, check)).map_err(|error| {
+                    ApiError::internal(format_args!("{origin}: check {:?}: {error}", check.id))
+                })?;
+            }
+        }
+        Ok(())
+    }
+}
+
+fn unchecked(check: &Check) -> Check {
+    Check { status: Status::Critical, output: String::new(), ..check.clone() }
+}
+
+/// A check without the result that the agent finds. The status of a manual check is given with it.
+fn definition(check: &Check) -> Check {
+    if check.kind == CheckKind::Manual { check.clone() } else { unchecked(check) }
+}
+
+fn check_definitions(rows: &Catalog, instance: &Key) -> Vec<Check> {
+    let checks = rows.checks_of(instance).filter(|check| check.id != catalog::LIVENESS_CHECK);
+    checks.map(|check| definition(check)).collect()
+}
+
+/// Whether an instance and its checks differ at most in their results.
+pub(super) fn is_defined_alike(a: &Catalog, b: &Catalog, key: &Key) -> bool {
+    a.instance(key).map(|it| &it.value) == b.instance(key).map(|it| &it.value)
+        && check_definitions(a, key) == check_definitions(b, key)
+}
+
+fn take_instance(txn: &mut Transaction<'_>, remote: &Catalog, key: &Key, pinned: &BTreeSet<String>) {
+    let own = &txn.state().catalog;
+    match (own.instance(key), remote.instance(key)) {
+        (None, None) => {}
+        (Some(_), None) => txn.delete(&RowKey::Instance(key.clone())),
+        (Some(ours), Some(theirs)) if ours.value == theirs.value => {}
+        (_, Some(theirs)) => txn.put(&Row::Instance(Instance::clone(theirs))),
+    }
+    let (ours, theirs) = (check_definitions(own, key), check_definitions(remote, key));
+    for check in ours.iter().filter(|check| theirs.iter().all(|kept| kept.id != check.id)) {
+        txn.delete(&RowKey::Check(check.key()));
+    }
+    for check in theirs.into_iter().filter(|check| !ours.contains(check)) {
+        if own.check(&check.key()).is_none_or(|same_id| !pinned.contains(&same_id.instance)) {
+            txn.put(&Row::Check(check));
+        }
+    }
+}

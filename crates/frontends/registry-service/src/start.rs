@@ -1,0 +1,156 @@
+//! Starts a registry's background work: following the rows, and the monitor.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use registry_catalog::{Node, NodeKind};
+use service_kit::{ApiError, Host, Outbound, Store, StoreError, ops};
+use serving::Shutdown;
+use tokio::time::Instant;
+
+use crate::backend::Backend;
+use crate::feed::{self, MemberClient};
+use crate::handle::Registry;
+use crate::local::{DataDir, Local, ReadDefinitions, sync};
+use crate::monitor;
+use crate::names::Names;
+use crate::state::{ROWS, Update};
+
+const RETRY_PAUSE: Duration = Duration::from_millis(250);
+/// How often the leader compares the members with their instances in the catalog.
+const MEMBERS_SYNC_EVERY: Duration = Duration::from_secs(5);
+
+/// What an agent's registry is made of.
+pub struct AgentSettings {
+    /// The agent's machine.
+    pub node: Node,
+    /// Without one, registrations survive a restart only in the catalog.
+    pub data_dir: Option<DataDir>,
+    /// Called at the start, and at each reload.
+    pub read_definitions: ReadDefinitions,
+    /// Reaches the members.
+    pub client: Arc<dyn MemberClient>,
+    /// Whether a client without credentials is refused all but reads of the catalog.
+    pub requires_token: bool,
+    /// Where checks may connect.
+    pub outbound: Outbound,
+    /// Tells that the agent stops.
+    pub shutdown: Shutdown,
+}
+
+impl Registry {
+    /// Starts the registry of a member. It writes nothing before a client uses it.
+    pub fn for_member(host: Host, names: Names) -> Arc<Registry> {
+        let backend = Backend::Member(host.clone());
+        let registry =
+            Arc::new(Registry::new(backend, names, host.outbound().clone(), host.shutdown().clone()));
+        let state = (registry.clone(), host.clone());
+        host.spawn(serving::supervise("registry", state, |(registry, host)| run_member(registry, host)));
+        registry
+    }
+
+    /// Starts the registry of an agent. It keeps its node registered and runs that node's checks until the shutdown.
+    ///
+    /// # Errors
+    /// As for [`Registry::reload`].
+    pub async fn for_agent(settings: AgentSettings) -> Result<Arc<Registry>, ApiError> {
+        let AgentSettings { node, data_dir, read_definitions, client, requires_token, outbound, shutdown } =
+            settings;
+        let node = Box::new(Node { kind: NodeKind::Agent, ..node });
+        let (local, names) = Local::new(&node, data_dir, read_definitions);
+        local.reload().await?;
+        let backend = Backend::Agent { node, client: client.clone(), requires_token, local: Box::new(local) };
+        let registry = Arc::new(Registry::new(backend, names, outbound, shutdown));
+        let agent = registry.clone();
+        tokio::spawn(async move {
+            let local = agent.backend.local().expect("an agent");
+            tokio::select! {
+                biased;
+                () = agent.shutdown.requested() => {}
+                () = serving::supervise("following the catalog", (), |()| follow_member(&agent, &*client)) => {}
+                () = serving::supervise("registering local services", (), |()| sync::run(&agent, local)) => {}
+                () = serving::supervise("scheduling health checks", (), |()| monitor::run(&agent)) => {}
+            }
+        });
+        Ok(registry)
+    }
+}
+
+async fn run_member(registry: Arc<Registry>, host: Host) {
+    // Loading holds the entries twice, and a restart must fit as well.
+    let measured = registry.clone();
+    let size = move || measured.loaded().map_or(0, |state| 2 * state.entries_bytes as u64);
+    let _account = budget::memory::Account::open(service_kit::SYSTEM, 0, size);
+    loop {
+        let store = host.wait_for_system().await;
+        match load(&registry, &store).await {
+            Ok(()) => {
+                let lead = |_epoch| async {
+                    tokio::join!(monitor::run(&registry), sync_members(&registry));
+                };
+                tokio::select! {
+                    error = follow_store(&registry, &store) => tracing::info!(%error, "reloading the registry"),
+                    () = store.while_leading(lead) => {}
+                }
+            }
+            Err(error) => tracing::debug!(%error, "cannot load the registry yet"),
+        }
+        tokio::time::sleep(RETRY_PAUSE).await;
+    }
+}
+
+async fn load(registry: &Registry, store: &Store) -> Result<(), StoreError> {
+    store.caught_up().await?;
+    let (revision, found) = store.range_local(&ops::prefix_range(ROWS))?;
+    registry.publish(&Update::Snapshot(revision, found.kvs));
+    Ok(())
+}
+
+async fn follow_store(registry: &Registry, store: &Store) -> StoreError {
+    let mut watch = store.watch(ROWS, registry.loaded().map_or(0, |state| state.revision()) + 1);
+    loop {
+        match watch.next().await {
+            Ok(changes) => {
+                for change in changes {
+                    registry.publish(&Update::Events(change.revision, change.events));
+                }
+            }
+            Err(error) => return error,
+        }
+    }
+}
+
+async fn sync_members(registry: &Registry) {
+    loop {
+        registry.wait_until(|state| state.catalog.node(registry.node_name()).is_some()).await;
+        if let Err(error) = registry.register_own_node().await {
+            tracing::debug!(%error, "cannot update the members in the catalog");
+        }
+        tokio::time::sleep(MEMBERS_SYNC_EVERY).await;
+    }
+}
+
+async fn follow_member(registry: &Registry, client: &dyn MemberClient) {
+    loop {
+        if let Err(error) = fetch_changes(registry, client).await {
+            if registry.knows_leader() {
+                tracing::warn!(%error, "cannot follow the catalog; answering from the last known state");
+                registry.disconnected_since.send_replace(Some(Instant::now()));
+            }
+            tokio::time::sleep(RETRY_PAUSE).await;
+        }
+    }
+}
+
+async fn fetch_changes(registry: &Registry, client: &dyn MemberClient) -> Result<(), ApiError> {
+    let revision = registry.loaded().map(|state| state.revision());
+    // A request for changes waits if there are none, and would not show that the members are back.
+    if !registry.knows_leader() && Some(feed::version(client).await?) <= revision {
+        registry.disconnected_since.send_replace(None);
+    }
+    let (update, names) = feed::fetch(client, revision).await?;
+    registry.names.send_replace(names.into());
+    registry.disconnected_since.send_replace(None);
+    registry.publish(&update);
+    Ok(())
+}

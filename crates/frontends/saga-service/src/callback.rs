@@ -1,0 +1,197 @@
+//! One HTTP call to a branch, and how dtm judges its answer.
+
+use std::pin::pin;
+use std::time::Duration;
+
+use bytes::Bytes;
+use http::header::CONTENT_TYPE;
+use http::{HeaderValue, Method, Request, StatusCode};
+use saga_core::{Answer, Target, TransType, Transaction};
+use service_kit::outbox::{Accept, Message, Subscriber};
+use trace_spans::{Context, Kind, Span};
+
+use crate::delivery::Delivery;
+
+/// How much of an answer or an error is kept in the record.
+const EXCERPT_CHARS: usize = 200;
+
+/// The call is a span below the `traceparent` among the branch's own headers, or else below `parent`.
+pub(crate) async fn call(
+    delivery: &Delivery,
+    transaction: &Transaction,
+    target: Target,
+    parent: Option<Context>,
+) -> Answer {
+    if transaction.callback(target).url.is_empty() {
+        return Answer::Success;
+    }
+    let request = request(transaction, target);
+    let parent =
+        request.as_ref().ok().and_then(|request| Context::from_headers(request.headers())).or(parent);
+    let (branch_id, op, _) = branch_of(transaction, target);
+    let mut span = Span::new("dtm", op, Kind::Client).below(parent.as_ref());
+    span.annotate("althing.transaction", &transaction.gid);
+    span.annotate("althing.branch", branch_id);
+
+    let timeout = Duration::from_secs(transaction.options.request_timeout_seconds.into());
+    let response = match request {
+        Ok(request) => {
+            span.scope(pin!(delivery.send(request, timeout))).await.map_err(|error| error.to_string())
+        }
+        Err(error) => Err(error.to_string()),
+    };
+    let answer = match response {
+        Ok(response) => judge(response.status(), &String::from_utf8_lossy(response.body())),
+        Err(error) => Answer::Unknown(excerpt(&error)),
+    };
+    if let Answer::Unknown(error) = &answer {
+        span.enter(|| tracing::info!(gid = transaction.gid, ?target, error, "a call to a dtm branch failed"));
+    }
+    if let Answer::Unknown(error) | Answer::Failure(error) = &answer {
+        span.fail(error);
+    }
+    answer
+}
+
+/// Calls a subscriber with a message of the outbox, which looks like a branch of a `msg` transaction. `number` is as in
+/// [`Topics::call`](service_kit::outbox::Topics::call).
+pub(crate) async fn call_subscriber(
+    delivery: &Delivery,
+    subscriber: &Subscriber,
+    number: u64,
+    message: &Message,
+) -> Answer {
+    let branch_id = if number == 0 { "01".to_owned() } else { format!("01-{number:02}") };
+    let op = TransType::Msg.forward_op();
+    let mut span = Span::new("dtm", op, Kind::Client).below(None);
+    span.annotate("althing.transaction", &message.id);
+    let call = Call {
+        gid: &message.id,
+        trans_type: TransType::Msg,
+        branch_id: &branch_id,
+        op,
+        payload: &message.body,
+    };
+    let response = match call.to(&subscriber.url, Request::builder()) {
+        Ok(request) => span
+            .scope(pin!(delivery.send(request, subscriber.timeout)))
+            .await
+            .map_err(|error| error.to_string()),
+        Err(error) => Err(error.to_string()),
+    };
+    let answer = match response {
+        Ok(response) => {
+            judge_as(subscriber.accept, response.status(), &String::from_utf8_lossy(response.body()))
+        }
+        Err(error) => Answer::Unknown(excerpt(&error)),
+    };
+    if let Answer::Unknown(error) | Answer::Failure(error) = &answer {
+        span.fail(error);
+    }
+    answer
+}
+
+/// The branch's id, the operation and the payload.
+fn branch_of(transaction: &Transaction, target: Target) -> (&str, &'static str, &str) {
+    let of_branch = |index: usize, op| {
+        (transaction.branches[index].id.as_str(), op, transaction.branches[index].payload.as_str())
+    };
+    match target {
+        Target::CheckBack => ("00", "msg", ""),
+        Target::Forward(index) => of_branch(index, transaction.trans_type.forward_op()),
+        Target::Undo(index) => of_branch(index, transaction.trans_type.undo_op().unwrap_or_default()),
+    }
+}
+
+fn request(transaction: &Transaction, target: Target) -> Result<Request<Bytes>, http::Error> {
+    let (branch_id, op, payload) = branch_of(transaction, target);
+    let mut builder = Request::builder();
+    for (name, value) in &transaction.options.headers {
+        builder = builder.header(name, value);
+    }
+    let call = Call { gid: &transaction.gid, trans_type: transaction.trans_type, branch_id, op, payload };
+    call.to(&transaction.callback(target).url, builder)
+}
+
+/// What dtm tells a branch.
+struct Call<'a> {
+    gid: &'a str,
+    trans_type: TransType,
+    branch_id: &'a str,
+    op: &'a str,
+    payload: &'a str,
+}
+
+impl Call<'_> {
+    fn to(&self, url: &str, headers: http::request::Builder) -> Result<Request<Bytes>, http::Error> {
+        let Call { gid, trans_type, branch_id, op, payload } = *self;
+        let parameters =
+            [("gid", gid), ("trans_type", trans_type.name()), ("branch_id", branch_id), ("op", op)];
+        let query = form_urlencoded::Serializer::new(String::new()).extend_pairs(parameters).finish();
+        let url = url.split('#').next().unwrap_or_default();
+        let separator = if url.contains('?') { '&' } else { '?' };
+
+        let method =
+            if payload.is_empty() && trans_type != TransType::Xa { Method::GET } else { Method::POST };
+        let builder = headers.method(method).uri(format!("{url}{separator}{query}"));
+        let mut request = builder.body(Bytes::copy_from_slice(payload.as_bytes()))?;
+        request.headers_mut().entry(CONTENT_TYPE).or_insert(HeaderValue::from_static("application/json"));
+        Ok(request)
+    }
+}
+
+fn judge(status: StatusCode, body: &str) -> Answer {
+    let text = || excerpt(format!("status {} {body}", status.as_u16()).trim_end());
+    if status == StatusCode::TOO_EARLY || body.contains("ONGOING") {
+        Answer::Ongoing
+    } else if status == StatusCode::CONFLICT || body.contains("FAILURE") {
+        Answer::Failure(text())
+    } else if status == StatusCode::OK {
+        Answer::Success
+    } else {
+        Answer::Unknown(text())
+    }
+}
+
+fn judge_as(accept: Accept, status: StatusCode, body: &str) -> Answer {
+    match accept {
+        Accept::AnySuccess if status.is_success() => Answer::Success,
+        Accept::AnySuccess | Accept::Dtm => judge(status, body),
+    }
+}
+
+fn excerpt(text: &str) -> String {
+    text.chars().take(EXCERPT_CHARS).map(|c| if c.is_control() { ' ' } else { c }).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn ongoing_comes_before_failure_and_failure_before_success() {
+        let judged = |status, body| judge(StatusCode::from_u16(status).unwrap(), body);
+        assert_eq!(judged(409, "ONGOING"), Answer::Ongoing);
+        assert_eq!(judged(425, "FAILURE"), Answer::Ongoing);
+        assert_eq!(judged(200, "a\nFAILURE"), Answer::Failure("status 200 a FAILURE".to_owned()));
+        assert_eq!(judged(409, ""), Answer::Failure("status 409".to_owned()));
+        assert_eq!(judged(200, ""), Answer::Success);
+        assert_eq!(judged(204, ""), Answer::Unknown("status 204".to_owned()));
+    }
+
+    #[test]
+    fn a_subscription_may_accept_any_success_whatever_its_body_says() {
+        for (status, body, by_dtm, by_2xx) in [
+            (200, "", true, true),
+            (200, "PAYMENT_FAILURE", false, true),
+            (202, "ONGOING", false, true),
+            (204, "", false, true),
+            (302, "", false, false),
+            (409, "", false, false),
+        ] {
+            let is_taken =
+                |accept| judge_as(accept, StatusCode::from_u16(status).unwrap(), body) == Answer::Success;
+            assert_eq!([Accept::Dtm, Accept::AnySuccess].map(is_taken), [by_dtm, by_2xx], "{status} {body}");
+        }
+    }
+}

@@ -1,0 +1,205 @@
+//! The requests that change a transaction.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use saga_core::{Branch, Status, Transaction};
+use service_kit::{ApiError, Feature, Host, OutboundError};
+
+use crate::delivery::SERVICE_SCHEME;
+use crate::error::DtmError;
+use crate::parents::Parents;
+use crate::records::{self, OPEN, Records, Writer};
+use crate::request::{BranchRequest, TransRequest};
+use crate::stats::Stats;
+use crate::topics;
+
+/// The longest that `wait_result` holds an answer back.
+const WAIT_MAX: Duration = Duration::from_secs(30);
+
+pub(crate) struct Commands<'c> {
+    pub host: &'c Host,
+    pub records: Records,
+    /// The caller, if authentication is on.
+    pub user: Option<&'c str>,
+    pub stats: &'c Stats,
+    pub parents: &'c Parents,
+    /// Whether the request has a `traceparent`.
+    pub is_traced: bool,
+}
+
+impl Commands<'_> {
+    pub(crate) async fn prepare(&self, request: &TransRequest) -> Result<(), DtmError> {
+        let trans_type = request.trans_type()?;
+        self.create_or_change(request, Status::Prepared, |transaction| {
+            Ok(transaction.prepare_again(trans_type)?)
+        })
+        .await
+    }
+
+    pub(crate) async fn submit(&self, request: &TransRequest) -> Result<(), DtmError> {
+        let (trans_type, delay_seconds) = (request.trans_type()?, request.delay_seconds()?);
+        self.create_or_change(request, Status::Submitted, |transaction| {
+            request.add_headers(transaction)?;
+            Ok(transaction.submit(trans_type, delay_seconds)?)
+        })
+        .await?;
+        if !request.wait_result {
+            return Ok(());
+        }
+        let transaction = self.wait_for_end(request.gid()?).await?;
+        transaction.rollback_reason.map_or(Ok(()), |reason| Err(DtmError::Refused(reason)))
+    }
+
+    pub(crate) async fn abort(&self, request: &TransRequest) -> Result<(), DtmError> {
+        let trans_type = request.trans_type()?;
+        self.set_parent(request.gid()?).await;
+        self.change(request.gid()?, |transaction| {
+            request.add_headers(transaction)?;
+            Ok(transaction.abort(trans_type, request.rollback_reason())?)
+        })
+        .await?;
+        if request.wait_result {
+            self.wait_for_end(request.gid()?).await?;
+        }
+        Ok(())
+    }
+
+    pub(crate) async fn register_branch(&self, request: &BranchRequest) -> Result<(), DtmError> {
+        let (trans_type, branch) = request.to_branch()?;
+        self.check_urls(urls_of(&branch)).await?;
+        match self.change(request.gid()?, |transaction| Ok(transaction.register(trans_type, &branch)?)).await
+        {
+            Err(error @ DtmError::UnknownGid) => Err(DtmError::Refused(error.to_string())),
+            result => result,
+        }
+    }
+
+    pub(crate) async fn force_stop(&self, gid: &str) -> Result<(), DtmError> {
+        self.change(gid, |transaction| Ok(transaction.force_stop()?)).await
+    }
+
+    pub(crate) async fn retry_now(&self, gid: &str) -> Result<(), DtmError> {
+        let now = records::now();
+        self.change(gid, |transaction| {
+            transaction.retry_now(now, now);
+            Ok(())
+        })
+        .await
+    }
+
+    /// Retries up to `limit` transactions whose next call is more than `ahead` away. Returns how many, and whether more remain.
+    pub(crate) async fn retry_distant(
+        &self,
+        ahead: Duration,
+        limit: usize,
+    ) -> Result<(usize, bool), DtmError> {
+        self.records.0.barrier().await?;
+        let after = records::now().saturating_add(u64::try_from(ahead.as_millis()).unwrap_or(u64::MAX));
+        let mut count = 0;
+        for gid in self.records.gids_local(OPEN, "", 0)?.1 {
+            tokio::task::consume_budget().await;
+            let Some(record) = self.records.load_local(&gid)? else { continue };
+            if record.transaction.is_retrying() && record.transaction.wakes_at() > Some(after) {
+                if count == limit {
+                    return Ok((count, true));
+                }
+                self.retry_now(&gid).await?;
+                count += 1;
+            }
+        }
+        Ok((count, false))
+    }
+
+    /// Refuses URLs that may not be called. One whose name does not resolve now is checked at each call, like all others.
+    pub(crate) async fn check_urls(&self, urls: impl IntoIterator<Item = &str>) -> Result<(), DtmError> {
+        let urls: BTreeSet<&str> = urls.into_iter().filter(|url| !url.is_empty()).collect();
+        for url in urls {
+            if url
+                .parse::<http::Uri>()
+                .is_ok_and(|uri| uri.scheme_str() == Some(SERVICE_SCHEME) && uri.port().is_none())
+            {
+                if self.host.has(Feature::SagaOwnersAndServices) {
+                    continue;
+                }
+                return Err(DtmError::Invalid(
+                    "service:// URLs can be used after `althing upgrade finalize`".to_owned(),
+                ));
+            }
+            match self.host.outbound().check_url(url).await {
+                Err(error @ OutboundError::NotAllowed(_)) => return Err(ApiError::denied(error).into()),
+                Err(error @ OutboundError::Url(_)) => return Err(DtmError::Invalid(error.to_string())),
+                _ => {}
+            }
+        }
+        Ok(())
+    }
+
+    async fn set_parent(&self, gid: &str) {
+        self.parents.set(self.host, &self.records.0, gid, self.is_traced).await;
+    }
+
+    async fn create_or_change(
+        &self,
+        request: &TransRequest,
+        status: Status,
+        change: impl Fn(&mut Transaction) -> Result<(), DtmError>,
+    ) -> Result<(), DtmError> {
+        self.set_parent(request.gid()?).await;
+        match self.change(request.gid()?, &change).await {
+            Err(DtmError::UnknownGid) => {}
+            result => return result,
+        }
+        let subscriptions = topics::subscriptions(&self.records.0, request.topics())?;
+        let owner = self.user.filter(|_| self.host.has(Feature::SagaOwnersAndServices)).map(str::to_owned);
+        let transaction =
+            Transaction { owner, ..request.to_transaction(status, &subscriptions, records::now())? };
+        let urls: Vec<&str> = transaction
+            .branches
+            .iter()
+            .flat_map(urls_of)
+            .chain([transaction.check_back.url.as_str()])
+            .collect();
+        self.check_urls(urls).await?;
+        if self.records.save(&transaction, 0, Writer::Client).await? {
+            return Ok(());
+        }
+        self.change(request.gid()?, &change).await
+    }
+
+    async fn change(
+        &self,
+        gid: &str,
+        change: impl Fn(&mut Transaction) -> Result<(), DtmError>,
+    ) -> Result<(), DtmError> {
+        let (transaction, has_changed) = self.records.update(gid, Writer::Client, change).await?;
+        if has_changed {
+            self.stats.count_change(&transaction);
+        }
+        Ok(())
+    }
+
+    /// Returns the finished transaction, or `Ongoing` as soon as it has to wait for a retry or a delay.
+    async fn wait_for_end(&self, gid: &str) -> Result<Transaction, DtmError> {
+        let mut watch = self.records.0.watch(records::key(gid), self.records.0.revision() + 1);
+        let end = async {
+            loop {
+                let transaction = self.records.load_local(gid)?.ok_or(DtmError::UnknownGid)?.transaction;
+                if transaction.status.is_final() {
+                    return Ok(transaction);
+                }
+                if transaction.is_stalled(records::now()) || watch.next().await.is_err() {
+                    return Err(DtmError::Ongoing);
+                }
+            }
+        };
+        tokio::select! {
+            result = tokio::time::timeout(WAIT_MAX, end) => result.unwrap_or(Err(DtmError::Ongoing)),
+            () = self.host.shutdown().requested() => Err(DtmError::Ongoing),
+        }
+    }
+}
+
+fn urls_of(branch: &Branch) -> [&str; 2] {
+    [&branch.forward.url, &branch.undo.url]
+}

@@ -1,0 +1,39 @@
+//! Why a request fails.
+
+use saga_core::{BRANCHES_MAX, ChangeError};
+use service_kit::{ApiError, StoreError};
+
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum DtmError {
+    #[error("{0}")]
+    Invalid(String),
+    /// Refused for good: dtm's `FAILURE`.
+    #[error("{0}")]
+    Refused(String),
+    /// Accepted, and not finished yet: dtm's `ONGOING`.
+    #[error("the transaction is still running")]
+    Ongoing,
+    #[error("no transaction has this gid")]
+    UnknownGid,
+    #[error("a transaction has at most {0} branches")]
+    TooManyBranches(usize),
+    #[error("the transaction would take more than {0} bytes")]
+    TooLarge(usize),
+    #[error(transparent)]
+    Api(#[from] ApiError),
+}
+
+impl From<ChangeError> for DtmError {
+    fn from(error: ChangeError) -> DtmError {
+        match error {
+            ChangeError::Refused(reason) => DtmError::Refused(reason),
+            ChangeError::TooManyBranches => DtmError::TooManyBranches(BRANCHES_MAX),
+        }
+    }
+}
+
+impl From<StoreError> for DtmError {
+    fn from(error: StoreError) -> DtmError {
+        DtmError::Api(error.into())
+    }
+}

@@ -1,0 +1,136 @@
+//! Shows records in the shape of dtm's tables.
+
+use std::time::{Duration, SystemTime};
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use saga_core::{Branch, Callback, Millis, Status, Transaction};
+use serde_json::{Value, json};
+
+use crate::delivery::without_password;
+use crate::error::DtmError;
+use crate::records::{OPEN, Record, Records, TRANSACTIONS};
+
+/// Records that one `all` looks at. It may return fewer than its limit, and a position to go on from.
+const SCAN_MAX: usize = 10_000;
+
+/// The parameters of `all`.
+pub(crate) struct Filter {
+    pub gid: Option<String>,
+    pub status: Option<String>,
+    pub trans_type: Option<String>,
+    pub created_from: Millis,
+    pub created_until: Millis,
+    /// The last gid of the previous page.
+    pub position: String,
+    pub limit: usize,
+}
+
+impl Filter {
+    fn admits(&self, transaction: &Transaction) -> bool {
+        self.status.as_ref().is_none_or(|status| status == transaction.status.name())
+            && self.trans_type.as_ref().is_none_or(|name| name == transaction.trans_type.name())
+            && (self.created_from..=self.created_until).contains(&transaction.created_at)
+    }
+}
+
+pub(crate) async fn query(records: &Records, gid: &str) -> Result<Value, DtmError> {
+    let record = records.load(gid).await?;
+    let branches = record.as_ref().map(|record| branch_rows(&record.transaction)).unwrap_or_default();
+    Ok(json!({ "transaction": record.as_ref().map(transaction_row), "branches": branches }))
+}
+
+/// One page of transactions, by gid, as this member has applied them.
+pub(crate) fn all(
+    records: &Records,
+    filter: &Filter,
+    is_visible: impl Fn(&str) -> bool,
+) -> Result<Value, DtmError> {
+    let wants_open = matches!(filter.status.as_deref(), Some("prepared" | "submitted" | "aborting"));
+    let gids = match &filter.gid {
+        Some(gid) => vec![gid.clone()],
+        None => {
+            records
+                .gids_local(
+                    if wants_open { OPEN } else { TRANSACTIONS },
+                    &filter.position,
+                    SCAN_MAX as i64 + 1,
+                )?
+                .1
+        }
+    };
+    let (mut rows, mut next_position) = (Vec::new(), "");
+    for (index, gid) in gids.iter().enumerate() {
+        if rows.len() == filter.limit || index == SCAN_MAX {
+            next_position = &gids[index - 1];
+            break;
+        }
+        let record =
+            records.load_local(gid)?.filter(|record| is_visible(gid) && filter.admits(&record.transaction));
+        rows.extend(record.as_ref().map(transaction_row));
+    }
+    Ok(json!({ "transactions": rows, "next_position": next_position }))
+}
+
+fn transaction_row(record: &Record) -> Value {
+    let transaction = &record.transaction;
+    let ended = |status| (transaction.status == status).then(|| time(transaction.updated_at));
+    without_nulls(json!({
+        "id": record.create_revision,
+        "gid": transaction.gid,
+        "trans_type": transaction.trans_type,
+        "status": transaction.status,
+        "protocol": "http",
+        "create_time": time(transaction.created_at),
+        "update_time": time(transaction.updated_at),
+        "finish_time": ended(Status::Succeed),
+        "rollback_time": ended(Status::Failed),
+        "rollback_reason": transaction.rollback_reason,
+        "next_cron_time": transaction.wakes_at().map(|due| time(due.max(transaction.updated_at))),
+        "query_prepared": without_password(&transaction.check_back.url),
+        "user": transaction.owner,
+        "custom_data": transaction.options.custom_data,
+        "timeout_to_fail": transaction.options.timeout_seconds,
+        "retry_interval": transaction.options.retry_interval_seconds,
+        "last_error": transaction.check_back.retry.as_ref().map(|retry| &retry.last_error),
+    }))
+}
+
+/// One row for each operation, the undoing one first.
+fn branch_rows(transaction: &Transaction) -> Vec<Value> {
+    let mut rows = Vec::new();
+    for branch in &transaction.branches {
+        rows.extend(
+            transaction.trans_type.undo_op().map(|op| branch_row(transaction, branch, op, &branch.undo)),
+        );
+        rows.push(branch_row(transaction, branch, transaction.trans_type.forward_op(), &branch.forward));
+    }
+    rows
+}
+
+fn branch_row(transaction: &Transaction, branch: &Branch, op: &str, callback: &Callback) -> Value {
+    without_nulls(json!({
+        "gid": transaction.gid,
+        "branch_id": branch.id,
+        "op": op,
+        "url": without_password(&callback.url),
+        "bin_data": STANDARD.encode(&branch.payload),
+        "status": callback.status,
+        "create_time": time(transaction.created_at),
+        "update_time": time(callback.finished_at.unwrap_or(transaction.created_at)),
+        "finish_time": callback.finished_at.map(time),
+        "failed_attempts": callback.retry.as_ref().map(|retry| retry.attempts),
+        "last_error": callback.retry.as_ref().map(|retry| &retry.last_error),
+    }))
+}
+
+fn without_nulls(mut row: Value) -> Value {
+    if let Some(fields) = row.as_object_mut() {
+        fields.retain(|_, value| !value.is_null());
+    }
+    row
+}
+
+fn time(millis: Millis) -> String {
+    humantime::format_rfc3339_millis(SystemTime::UNIX_EPOCH + Duration::from_millis(millis)).to_string()
+}

@@ -1,0 +1,192 @@
+//! The rows of transactions in `system`.
+//!
+//! ```text
+//!   dtm/transactions/GID      the record, as JSON
+//!   dtm/open/GID              empty; exists until the transaction ends, and is rewritten to wake the leader
+//!   dtm/finished/TIME/GID     empty; orders finished transactions for removal
+//! ```
+
+use bytes::Bytes;
+use etcd_machine::{KeyValue, RangeRequest, Revision, TxnRequest};
+use saga_core::{Millis, RECORD_BYTES_MAX, Status, Transaction, VERSION};
+use service_kit::{ApiError, Store, ops};
+
+use crate::error::DtmError;
+
+pub(crate) const TRANSACTIONS: &str = "dtm/transactions/";
+pub(crate) const OPEN: &str = "dtm/open/";
+const FINISHED: &str = "dtm/finished/";
+/// Of TIME and its slash.
+const TIME_LEN: usize = 17;
+
+const REMOVAL_BATCH: i64 = 500;
+
+/// Who changes a record.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Writer {
+    Client,
+    Driver,
+}
+
+/// A transaction as it is stored.
+pub(crate) struct Record {
+    pub transaction: Transaction,
+    pub create_revision: Revision,
+    pub mod_revision: Revision,
+}
+
+#[derive(Clone)]
+pub(crate) struct Records(pub Store);
+
+impl Records {
+    pub(crate) async fn load(&self, gid: &str) -> Result<Option<Record>, DtmError> {
+        self.0.barrier().await?;
+        self.load_local(gid)
+    }
+
+    pub(crate) fn load_local(&self, gid: &str) -> Result<Option<Record>, DtmError> {
+        self.0.get_local(key(gid))?.as_ref().map(decode).transpose()
+    }
+
+    /// Writes a transaction unless its record has changed since `mod_revision`, which is 0 for a new one.
+    pub(crate) async fn save(
+        &self,
+        transaction: &Transaction,
+        mod_revision: Revision,
+        writer: Writer,
+    ) -> Result<bool, DtmError> {
+        let (gid, now) = (&transaction.gid, transaction.updated_at);
+        let value = serde_json::to_vec(transaction).expect("a record has only text keys");
+        // A full record can still be submitted, aborted or stopped.
+        let may_have_grown = mod_revision == 0 || transaction.status == Status::Prepared;
+        if writer == Writer::Client && may_have_grown && value.len() > RECORD_BYTES_MAX {
+            return Err(DtmError::TooLarge(RECORD_BYTES_MAX));
+        }
+        if writer == Writer::Client && transaction.status == Status::Prepared {
+            self.0.admit(&key(gid), &value)?;
+        }
+        let mut success = vec![ops::put(key(gid), value)];
+        if transaction.status.is_final() {
+            success.push(ops::delete(format!("{OPEN}{gid}")));
+            success.push(ops::put(format!("{FINISHED}{now:016x}/{gid}"), ""));
+        } else if writer == Writer::Client {
+            success.push(ops::put(format!("{OPEN}{gid}"), ""));
+        }
+        let request = TxnRequest {
+            compare: vec![ops::unchanged(key(gid), mod_revision)],
+            success,
+            failure: Vec::new(),
+        };
+        Ok(self.0.txn(request).await?.1.succeeded)
+    }
+
+    /// Applies `change` to the latest record. Returns the result, and whether it differs.
+    pub(crate) async fn update(
+        &self,
+        gid: &str,
+        writer: Writer,
+        change: impl Fn(&mut Transaction) -> Result<(), DtmError>,
+    ) -> Result<(Transaction, bool), DtmError> {
+        loop {
+            let record = self.load(gid).await?.ok_or(DtmError::UnknownGid)?;
+            let mut transaction = record.transaction.clone();
+            change(&mut transaction)?;
+            if transaction == record.transaction {
+                return Ok((transaction, false));
+            }
+            transaction.updated_at = now();
+            if self.save(&transaction, record.mod_revision, writer).await? {
+                return Ok((transaction, true));
+            }
+        }
+    }
+
+    /// Up to `limit` gids of [`TRANSACTIONS`] or [`OPEN`] that sort after `after`, as this member has applied them; 0: all.
+    pub(crate) fn gids_local(
+        &self,
+        index: &'static str,
+        after: &str,
+        limit: i64,
+    ) -> Result<(Revision, Vec<String>), DtmError> {
+        let key = format!("{index}{after}\0").into();
+        let (revision, found) =
+            self.0.range_local(&RangeRequest { key, limit, keys_only: true, ..ops::prefix_range(index) })?;
+        Ok((revision, found.kvs.iter().map(|pair| name_in(&pair.key, index.len())).collect()))
+    }
+
+    /// Removes the transactions that finished before `time`.
+    pub(crate) async fn remove_finished(&self, time: Millis) -> Result<(), DtmError> {
+        let range_end = format!("{FINISHED}{time:016x}").into();
+        let range = RangeRequest { range_end, limit: REMOVAL_BATCH, ..ops::key_range(FINISHED) };
+        loop {
+            let (_, found) = self.0.range(&range).await?;
+            if found.kvs.is_empty() {
+                return Ok(());
+            }
+            let mut request = TxnRequest::default();
+            for pair in found.kvs {
+                // Otherwise a deposed leader could remove a new transaction with the same gid.
+                request.compare.push(ops::unchanged(pair.key.clone(), pair.mod_revision));
+                request.success.push(ops::delete(key(&name_in(&pair.key, FINISHED.len() + TIME_LEN))));
+                request.success.push(ops::delete(pair.key));
+            }
+            self.0.txn(request).await?;
+        }
+    }
+}
+
+pub(crate) fn key(gid: &str) -> Bytes {
+    format!("{TRANSACTIONS}{gid}").into()
+}
+
+/// What follows the prefix of a key.
+pub(crate) fn name_in(key: &[u8], prefix_len: usize) -> String {
+    String::from_utf8_lossy(key.get(prefix_len..).unwrap_or_default()).into_owned()
+}
+
+pub(crate) fn now() -> Millis {
+    service_kit::cluster_time::since_epoch().as_millis() as Millis
+}
+
+fn decode(pair: &KeyValue) -> Result<Record, DtmError> {
+    let transaction =
+        serde_json::from_slice::<Transaction>(&pair.value).ok().filter(|stored| stored.version == VERSION);
+    let transaction =
+        transaction.ok_or_else(|| ApiError::internal("the record is damaged, or of a newer version"))?;
+    Ok(Record { transaction, create_revision: pair.create_revision, mod_revision: pair.mod_revision })
+}
+
+#[cfg(test)]
+mod tests {
+    use service_kit::testing::TestCluster;
+
+    use super::*;
+
+    const STORED: &str = r#"{"version":1,"gid":"g","trans_type":"saga","status":"submitted","created_at":1,"updated_at":2,"rollback_reason":null,"options":{"timeout_seconds":null,"retry_interval_seconds":10,"request_timeout_seconds":3,"retry_limit":null,"delay_seconds":0,"is_concurrent":false,"headers":{},"custom_data":""},"check_back":{"url":"","status":"prepared"},"branches":[{"id":"01","payload":"{}","after":[],"forward":{"url":"http://a/","status":"prepared","retry":{"attempts":1,"doublings":1,"due_at":9,"last_error":"e"}},"undo":{"url":"http://c/","status":"prepared"},"needs_undo":false}]}"#;
+
+    #[test]
+    fn the_stored_form_is_stable() {
+        let record = decode(&KeyValue { value: STORED.into(), ..KeyValue::default() }).unwrap();
+        assert_eq!(serde_json::to_string(&record.transaction).unwrap(), STORED);
+    }
+
+    #[tokio::test]
+    async fn only_transactions_that_finished_long_enough_ago_are_removed() {
+        let cluster = TestCluster::start().await;
+        let records = Records(cluster.host.system().unwrap());
+        for (gid, status, updated_at) in
+            [("old/1", Status::Succeed, 99), ("new", Status::Failed, 100), ("open", Status::Aborting, 1)]
+        {
+            let transaction = Transaction {
+                gid: gid.to_owned(),
+                status,
+                updated_at,
+                ..serde_json::from_str(STORED).unwrap()
+            };
+            assert!(records.save(&transaction, 0, Writer::Client).await.unwrap());
+        }
+        records.remove_finished(100).await.unwrap();
+        assert_eq!(records.gids_local(TRANSACTIONS, "", 0).unwrap().1, ["new", "open"]);
+        assert_eq!(records.0.list("dtm/").await.unwrap().1.len(), 4);
+    }
+}

@@ -1,0 +1,357 @@
+//! dtm's API against a real member, with a service that records its calls.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use http::{Method, Request, StatusCode};
+use saga_service::{Dtm, TopicOutlet};
+use serde_json::{Value, json};
+use service_kit::outbox::{Accept, Destination, Message, Outlet, Queued, Topics};
+use service_kit::testing::{TestCluster, call};
+use service_kit::{Identity, Route, RouteTable, json};
+use serving::http::{Body, full_body};
+use serving::prometheus::{Collector, Text};
+use serving::routes::{Access, Outcome, handler};
+
+#[tokio::test]
+async fn a_saga_that_waits_for_its_result_hears_of_success_and_of_compensation() {
+    let test = Test::start().await;
+    let mut saga = test.saga("a b&op=x", &["ok"]);
+    saga["branch_headers"] = json!({ "x-tenant": "7" });
+    assert_eq!(test.post("submit", &saga).await, (200, json!({ "dtm_result": "SUCCESS" })));
+    assert_eq!(
+        test.calls(),
+        ["POST /ok?gid=a+b%26op%3Dx&trans_type=saga&branch_id=01&op=action 7 {\"n\":0}"]
+    );
+    assert_eq!(test.post("submit", &saga).await.0, 409);
+
+    let (status, answer) = test.post("submit", &test.saga("g", &["ok", "refuse", "ok"])).await;
+    assert_eq!((status, &answer["dtm_result"]), (409, &json!("FAILURE")));
+    assert_eq!(test.operations(), ["01 action", "02 action", "02 compensate", "01 compensate"]);
+    let rows = test.get("query?gid=g").await["branches"].take();
+    let statuses: Vec<_> =
+        rows.as_array().unwrap().iter().map(|row| row["status"].as_str().unwrap()).collect();
+    assert_eq!(statuses, ["succeed", "succeed", "succeed", "failed", "prepared", "prepared"]);
+
+    let mut metrics = Text::default();
+    test.dtm.write_metrics(&mut metrics);
+    assert!(metrics.finish().contains("althing_dtm_calls_total{result=\"failure\"} 1\n"));
+}
+
+#[tokio::test]
+async fn the_next_leader_goes_on_without_repeating_recorded_steps() {
+    let mut test = Test::start().await;
+    assert_eq!(test.post("submit", &test.saga("g", &["ok", "flaky"])).await.0, 425);
+    assert_eq!(test.get("query?gid=g").await["branches"][3]["last_error"], "status 500 \"\"");
+
+    test.cluster.restart_services();
+    test.dtm = start_dtm(&test.cluster);
+    test.service.is_healthy.store(true, Ordering::SeqCst);
+    assert_eq!(
+        test.get("resetCronTime?timeout=1").await,
+        json!({ "succeed_count": 1, "has_remaining": false })
+    );
+    test.until("g", "succeed").await;
+    assert_eq!(test.operations(), ["01 action", "02 action", "02 action"]);
+}
+
+#[tokio::test]
+async fn registered_branches_follow_the_decision() {
+    let test = Test::start().await;
+    for (trans_type, decision, op) in [
+        ("tcc", "submit", "confirm"),
+        ("tcc", "abort", "cancel"),
+        ("xa", "submit", "commit"),
+        ("xa", "abort", "rollback"),
+    ] {
+        let global = json!({ "gid": op, "trans_type": trans_type, "wait_result": true, "timeout_to_fail": 600, "request_timeout": 60 });
+        let url = test.url("ok");
+        let branch = json!({ "gid": op, "trans_type": trans_type, "branch_id": "01", "confirm": url, "cancel": url, "url": url });
+        assert_eq!(test.post("registerBranch", &branch).await.0, 409);
+        for (route, body) in [
+            ("prepare", &global),
+            ("prepare", &global),
+            ("registerBranch", &branch),
+            ("registerBranch", &branch),
+            (decision, &global),
+        ] {
+            assert_eq!(test.post(route, body).await.0, 200, "{route} {body}");
+        }
+        for (route, body) in
+            [("registerBranch", &branch), ("prepare", &global), ("submit", &global), ("abort", &global)]
+        {
+            assert_eq!(test.post(route, body).await.0, 409, "{route} {body}");
+        }
+        let method = if trans_type == "xa" { "POST" } else { "GET" };
+        assert_eq!(
+            test.calls(),
+            [format!("{method} /ok?gid={op}&trans_type={trans_type}&branch_id=01&op={op}  ")]
+        );
+    }
+    let page = test.get("all?transType=xa&limit=1").await;
+    assert_eq!(page["transactions"][0]["gid"], "commit");
+    let page =
+        test.get(&format!("all?transType=xa&position={}", page["next_position"].as_str().unwrap())).await;
+    assert_eq!((&page["transactions"][0]["gid"], &page["next_position"]), (&json!("rollback"), &json!("")));
+}
+
+#[tokio::test]
+async fn a_message_fans_out_to_a_topic_after_its_check_back() {
+    let test = Test::start().await;
+    for path in ["ok", "ok2", "gone"] {
+        assert_eq!(
+            test.get(&format!("subscribe?topic=t&url={}", test.url(path))).await["dtm_result"],
+            "SUCCESS"
+        );
+    }
+    test.get(&format!("unsubscribe?topic=t&url={}", test.url("gone"))).await;
+    assert_eq!(test.get("scanKV?cat=topics").await["kv"][0]["k"], "t");
+
+    let message = json!({
+        "gid": "m", "trans_type": "msg", "steps": [{ "action": "topic://t" }], "payloads": ["{}"],
+        "query_prepared": test.url("ok"), "timeout_to_fail": 1, "request_timeout": 60,
+    });
+    assert_eq!(test.post("prepare", &message).await.0, 200);
+    test.until("m", "succeed").await;
+    assert_eq!(test.operations(), ["00 msg", "01-01 action", "01-02 action"]);
+
+    assert_eq!(call(test.table(), Method::DELETE, "/api/dtmsvr/topic/t", &Value::Null).await.0, 200);
+    assert_eq!(test.get("queryKV?cat=topics&key=t").await["kv"], json!([]));
+}
+
+#[tokio::test]
+async fn a_message_of_cluster_version_3_is_not_taken_until_its_topic_has_a_subscriber() {
+    let test = Test::start().await;
+    let (outlet, destination) = (test.outlet(), Destination::Topic("t".to_owned()));
+    let message = Message {
+        id: "t.1".to_owned(),
+        destination: destination.clone(),
+        body: "{}".to_owned(),
+        owner: None,
+        max_len: None,
+    };
+    let batch = [Queued { origin: 1, position: "1".to_owned(), message }];
+    assert!(outlet.deliver(&destination, &batch).await.unwrap_err().message.contains("has no subscribers"));
+
+    test.get(&format!("subscribe?topic=t&url={}", test.url("ok"))).await;
+    for _ in 0..2 {
+        outlet.deliver(&destination, &batch).await.unwrap();
+        test.until("t.1", "succeed").await;
+    }
+    assert_eq!(test.operations().len(), 1);
+}
+
+#[tokio::test]
+async fn a_subscription_keeps_dtms_rules_until_it_is_given_others() {
+    let test = Test::start().await;
+    let (outlet, subscribe) = (test.outlet(), format!("subscribe?topic=t&url={}", test.url("accepted")));
+    let destination = Destination::Topic("t".to_owned());
+    let message =
+        Message { id: "t.1".to_owned(), destination, body: "{}".to_owned(), owner: None, max_len: None };
+    let subscriber = || outlet.subscribers("t").unwrap().remove(0);
+    test.get(&subscribe).await;
+    assert_eq!((subscriber().accept, subscriber().timeout.as_secs()), (Accept::Dtm, 3));
+    for (bad, complaint) in [("", "already"), ("&accept=3xx", "2xx or dtm"), ("&timeout=601", "1 to 600")] {
+        assert!(test.get(&format!("{subscribe}{bad}")).await["message"].to_string().contains(complaint));
+    }
+    test.get(&format!("{subscribe}&timeout=60")).await;
+    assert!(outlet.call(&subscriber(), 0, &message).await.unwrap_err().message.contains("status 202"));
+
+    test.get(&format!("{subscribe}&accept=2xx")).await;
+    assert_eq!(subscriber().timeout.as_secs(), 60);
+    outlet.call(&subscriber(), 2, &message).await.unwrap();
+    let call = |branch| format!("POST /accepted?gid=t.1&trans_type=msg&branch_id={branch}&op=action  {{}}");
+    assert_eq!(test.calls(), ["01", "01-02"].map(call));
+}
+
+#[tokio::test]
+async fn force_stop_ends_a_transaction_without_undoing_it() {
+    let test = Test::start().await;
+    test.post("submit", &test.saga("g", &["flaky"])).await;
+    assert_eq!(test.post("forceStop", &json!({ "gid": "g" })).await.0, 200);
+    test.until("g", "failed").await;
+    assert_eq!(test.get("all?status=submitted").await["transactions"], json!([]));
+    assert_eq!(test.operations(), ["01 action"]);
+}
+
+#[tokio::test]
+async fn bad_requests_store_nothing_and_never_read_as_a_rollback() {
+    let test = Test::start().await;
+    for (field, value, expected) in [
+        // An address that is reserved for documentation. It is refused without a connection.
+        ("steps", json!([{ "action": test.url("ok"), "compensate": "http://192.0.2.1/" }]), 403),
+        ("steps", json!([{ "action": "ftp://FAILURE" }]), 400),
+        ("steps", json!("FAILURE"), 400),
+        ("payloads", json!(["x".repeat(600 << 10)]), 413),
+        ("payloads", json!(["x".repeat(2 << 20)]), 413),
+    ] {
+        let mut saga = test.saga("g", &["ok"]);
+        saga[field] = value;
+        let (status, answer) = test.post("submit", &saga).await;
+        assert!(status == expected && !answer.to_string().contains("FAILURE"), "{status} {answer}");
+    }
+    assert_eq!(test.post("abort", &json!({ "gid": "g", "trans_type": "tcc" })).await.0, 500);
+    assert_eq!(test.get("query?gid=g").await, json!({ "transaction": null, "branches": [] }));
+    assert!(test.calls().is_empty());
+}
+
+#[tokio::test]
+async fn with_authentication_on_a_user_needs_the_role() {
+    for (user, login, expected) in
+        [("dtm", "Basic ZHRtOmR0bQ==", 200), ("ann", "Basic YW5uOmFubg==", 403), ("dtm", "", 401)]
+    {
+        let test = Test::start().await;
+        test.cluster.enable_authentication(user, "x/").await;
+        let request =
+            Request::get("/api/dtmsvr/newGid").header("authorization", login).body(full_body("")).unwrap();
+        assert_eq!(test.table().answer(request).await.status(), expected);
+    }
+}
+
+#[tokio::test]
+async fn refusals_have_dtms_form_and_come_before_not_found() {
+    let test = Test::start().await;
+    let message = json!({ "message": "no route for POST /api/dtmsvr/query" });
+    assert_eq!(test.post("query", &json!({})).await, (404, message));
+    test.cluster.enable_authentication("ann", "x/").await;
+    for route in ["submit", "query", "nothing", ""] {
+        let (status, answer) = test.post(route, &json!({})).await;
+        let fields: Vec<_> = answer.as_object().unwrap().keys().map(String::as_str).collect();
+        assert_eq!((status, fields), (401, vec!["message"]), "{route}");
+    }
+}
+
+#[tokio::test]
+async fn a_call_has_its_urls_login_and_follows_a_redirect() {
+    let test = Test::start().await;
+    let mut saga = test.saga("g", &[]);
+    saga["steps"] = json!([{ "action": format!("http://shop:p%40ss@{}/moved", test.address), "data": "1" }]);
+    assert_eq!(test.post("submit", &saga).await.0, 200);
+    assert_eq!(test.calls()[1], "POST /ok Basic c2hvcDpwQHNz 1");
+    assert!(!test.get("query?gid=g").await.to_string().contains("p%40ss"));
+}
+
+#[tokio::test]
+async fn the_headers_of_a_submit_replace_those_of_the_prepare() {
+    let test = Test::start().await;
+    let mut message = test.saga("g", &["ok"]);
+    (message["trans_type"], message["payloads"]) = (json!("msg"), json!([null]));
+    for (route, headers) in
+        [("prepare", json!({ "X-Tenant": "old" })), ("submit", json!({ "x-tenant": "new" }))]
+    {
+        message["branch_headers"] = headers;
+        assert_eq!(test.post(route, &message).await.0, 200);
+    }
+    assert_eq!(test.calls(), ["GET /ok?gid=g&trans_type=msg&branch_id=01&op=action new "]);
+}
+
+fn start_dtm(cluster: &TestCluster) -> Arc<Dtm> {
+    Dtm::start(&cluster.host, Duration::from_secs(3600), Arc::new(|| None))
+}
+
+/// `/moved` redirects, `/refuse` answers 409, `/accepted` 202, `/flaky` 500 until it is healthy, and anything else 200.
+#[derive(Default)]
+struct Service {
+    calls: Mutex<Vec<String>>,
+    is_healthy: AtomicBool,
+}
+
+impl Service {
+    async fn answer(self: Arc<Self>, _: Identity, request: Request<Body>) -> Outcome {
+        let (head, body) = request.into_parts();
+        let body = json::read_bytes(body, 1024).await.expect("a small body");
+        let tenant = head
+            .headers
+            .get("x-tenant")
+            .or(head.headers.get("authorization"))
+            .and_then(|value| value.to_str().ok())
+            .unwrap_or_default();
+        let line = format!("{} {} {tenant} {}", head.method, head.uri, String::from_utf8_lossy(&body));
+        self.calls.lock().expect("no panic").push(line);
+        let status = match head.uri.path() {
+            "/moved" => {
+                return Ok(http::Response::builder()
+                    .status(307)
+                    .header("location", "ok")
+                    .body(full_body(""))
+                    .expect("a response"));
+            }
+            "/refuse" => StatusCode::CONFLICT,
+            "/accepted" => StatusCode::ACCEPTED,
+            "/flaky" if !self.is_healthy.load(Ordering::SeqCst) => StatusCode::INTERNAL_SERVER_ERROR,
+            _ => StatusCode::OK,
+        };
+        Ok(json::response(status, &""))
+    }
+}
+
+struct Test {
+    cluster: TestCluster,
+    dtm: Arc<Dtm>,
+    service: Arc<Service>,
+    address: String,
+    /// Serves `service`, and outlives a restart of `cluster`.
+    _service_host: TestCluster,
+}
+
+impl Test {
+    async fn start() -> Test {
+        let (cluster, service_host) = (TestCluster::start().await, TestCluster::start().await);
+        let service = Arc::new(Service::default());
+        let routes = vec![Route::fallback("/", Access::Public, handler(&service, Service::answer))];
+        let address = service_host.serve(service_host.table(routes)).await.to_string();
+        Test { dtm: start_dtm(&cluster), cluster, service, address, _service_host: service_host }
+    }
+
+    fn outlet(&self) -> TopicOutlet {
+        TopicOutlet::new(self.cluster.host.clone(), Arc::new(|| None))
+    }
+
+    fn table(&self) -> Arc<RouteTable> {
+        self.cluster.table(self.dtm.routes())
+    }
+
+    fn url(&self, path: &str) -> String {
+        format!("http://{}/{path}", self.address)
+    }
+
+    fn saga(&self, gid: &str, actions: &[&str]) -> Value {
+        let steps: Vec<_> = actions
+            .iter()
+            .map(|path| json!({ "action": self.url(path), "compensate": self.url("ok") }))
+            .collect();
+        let payloads: Vec<_> = (0..actions.len()).map(|n| json!({ "n": n }).to_string()).collect();
+        json!({
+            "gid": gid, "trans_type": "saga", "steps": steps, "payloads": payloads,
+            "wait_result": true, "retry_interval": 600, "request_timeout": 60,
+        })
+    }
+
+    async fn post(&self, route: &str, body: &Value) -> (u16, Value) {
+        let (status, answer) = call(self.table(), Method::POST, &format!("/api/dtmsvr/{route}"), body).await;
+        (status.as_u16(), answer)
+    }
+
+    async fn get(&self, route: &str) -> Value {
+        call(self.table(), Method::GET, &format!("/api/dtmsvr/{route}"), &Value::Null).await.1
+    }
+
+    async fn until(&self, gid: &str, status: &str) {
+        while self.get(&format!("query?gid={gid}")).await["transaction"]["status"] != status {
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+    }
+
+    /// The calls since the last look.
+    fn calls(&self) -> Vec<String> {
+        std::mem::take(&mut self.service.calls.lock().expect("no panic"))
+    }
+
+    /// The same, as branch id and operation.
+    fn operations(&self) -> Vec<String> {
+        let operation =
+            |call: &String| Some(call.split_once("branch_id=")?.1.split(' ').next()?.replace("&op=", " "));
+        self.calls().iter().filter_map(operation).collect()
+    }
+}

@@ -1,0 +1,26 @@
+//! Traces across the cluster: the query API, and OTLP in and out.
+//!
+//! ```text
+//!   applications ──OTLP──▶ receiver ──▶ this member's recorder ──▶ exporter ──OTLP──▶ a collector
+//!                                          ▲            │ keep notices
+//!   GET /althing/v1/traces ──▶ cluster ────┴────────────┴──▶ the other members' recorders
+//! ```
+//!
+//! Traces are in memory only, and each part stays on the member that recorded or received it. With authentication on, reading them
+//! and sending spans need a permission for their service in the scope `traces`.
+//!
+//! Not here: spans, sampling and the critical path (`spans`).
+
+mod cluster;
+mod exporter;
+mod openapi;
+mod otlp;
+mod receiver;
+mod routes;
+mod stats;
+
+pub use cluster::TraceList;
+pub use exporter::ExportUrl;
+pub use otlp::{Batch, DecodeError, Encoding, decode};
+pub use routes::{LIMIT_MAX, TRACES_PATH, Traces, is_trace_id};
+pub use trace_spans::SampleRatio;

@@ -1,0 +1,131 @@
+//! `/althing/v1/transactions`: listing, showing and resolving.
+
+use std::collections::HashSet;
+use std::time::Duration;
+
+use etcd_machine::Need;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use service_kit::{ApiError, Identity};
+
+use super::message::{Call, Reply};
+use super::view;
+use crate::live::Resolution;
+use crate::record::{Record, State};
+use crate::term::{Known, Term};
+use crate::xid::{TransactionId, digest};
+use crate::{archive, rows};
+
+const LIMIT_DEFAULT: usize = 100;
+const LIMIT_MAX: usize = 1000;
+
+#[derive(Serialize, JsonSchema)]
+#[schemars(inline)]
+pub struct Transactions<'r> {
+    transactions: Vec<view::View<'r>>,
+}
+
+#[derive(Deserialize, JsonSchema)]
+#[schemars(inline)]
+#[serde(deny_unknown_fields, expecting = "an object")]
+pub struct Resolve {
+    action: Resolution,
+    /// Also go against the decision, choose an outcome that is unknown, or abandon unfinished branches.
+    #[serde(default)]
+    force: bool,
+}
+
+/// Those that need attention, oldest first; then those that have just finished, newest first.
+pub fn list(term: &Term, identity: &Identity, call: &Call) -> Result<Reply, ApiError> {
+    let limit = call.parameter("limit").map_or(Some(LIMIT_DEFAULT), |limit| limit.parse().ok());
+    let limit = limit
+        .filter(|limit| (1..=LIMIT_MAX).contains(limit))
+        .ok_or_else(|| ApiError::invalid(format_args!("the limit must be between 1 and {LIMIT_MAX}")))?;
+    let mut live: Vec<Record> = term.open_transactions().iter().map(|live| live.record().clone()).collect();
+    live.sort_by_key(|record| record.attempt.sequence);
+    let (finished, mut records): (Vec<_>, Vec<_>) =
+        live.into_iter().partition(|record| record.is_finished() && !record.needs_operator());
+    if !call.flag("open")? {
+        records.extend(finished.into_iter().rev());
+        // The common index also has those of a user's transactions that ended before cluster version 3.
+        let is_root = identity.allows(&[Need::Root])?;
+        let owner = term.owner(identity.name()).filter(|_| !is_root);
+        for index in
+            owner.map(|owner| rows::index_of(&digest(owner))).into_iter().chain([rows::INDEX.to_owned()])
+        {
+            archive::visit_newest(&term.store, &index, Duration::ZERO, 0, limit, |record| {
+                records.push(record)
+            })?;
+        }
+    }
+    let (mut seen, mut transactions) = (HashSet::new(), Vec::new());
+    for record in &records {
+        if transactions.len() < limit && may_see(identity, record)? && seen.insert(&record.id) {
+            transactions.push(view::summary(record));
+        }
+    }
+    Ok(Reply::ok(&Transactions { transactions }))
+}
+
+pub async fn show(term: &Term, identity: &Identity, id: &str) -> Result<Reply, ApiError> {
+    Ok(find_own(term, identity, id).await?.with(view::with_timeline))
+}
+
+pub async fn resolve(term: &Term, identity: &Identity, id: &str, call: &Call) -> Result<Reply, ApiError> {
+    identity.require(&[Need::Root])?;
+    let Resolve { action, force } = call.json().await?;
+    let unreadable = term.unreadable().iter().find(|it| it.to_string() == id).cloned();
+    if let Some(id) = unreadable.filter(|_| action == Resolution::Forget && force) {
+        tracing::info!(target: "audit", user = identity.name(), transaction = %id, "unreadable transaction forgotten");
+        let mut record = Record { state: State::Aborted, ..Record::new(id, term.next_attempt()) };
+        record.note("an operator dropped its unreadable record");
+        term.end(&mut record).await;
+        term.unreadable().remove(&record.id);
+        return Ok(view::with_timeline(&record));
+    }
+    let known = find_own(term, identity, id).await?;
+    let refuse = |reason| ApiError::conflict(format_args!("cannot resolve transaction {id}: {reason}"));
+    let Known::Open(live) = &known else { return Err(refuse("it has ended")) };
+    let by = identity.name().map_or_else(|| "an operator".to_owned(), |name| format!("operator {name}"));
+    tracing::info!(target: "audit", transaction = id, ?action, force, "{by} resolves a transaction");
+    live.order(action, force, by).await.unwrap_or(Err("it has ended")).map_err(refuse)?;
+    live.answerable().await;
+    Ok(known.with(view::with_timeline))
+}
+
+/// A transaction that the caller began, or any for `root`.
+pub async fn find_own(term: &Term, identity: &Identity, id: &str) -> Result<Known, ApiError> {
+    let id = TransactionId::try_from(id.to_owned()).map_err(ApiError::invalid)?;
+    let user = identity.name();
+    let find = || -> Result<_, ApiError> {
+        let Some(known) = term.find_for(user, &id)? else { return Ok(None) };
+        let is_visible = !term.is_foreign(user, &known) || known.with(|record| may_see(identity, record))?;
+        Ok(is_visible.then_some(known))
+    };
+    let mut known = find()?;
+    if known.is_none() {
+        // "Not found" tells a client that nothing committed, which a deposed leader cannot know by itself.
+        for id in term.owner(user).map(|owner| id.of_owner(owner)).iter().chain([&id]) {
+            if term.store.get(rows::open(id)).await?.is_some() && term.find(id)?.is_none() {
+                return Err(ApiError::unavailable("the leader is changing"));
+            }
+        }
+        known = find()?;
+    }
+    let known = known.ok_or_else(|| {
+        ApiError::not_found(format_args!(
+            "there is no transaction {id}: it never began, was rolled back when the leader changed, or has expired"
+        ))
+    })?;
+    if !known.with(|record| may_see(identity, record))? {
+        return Err(ApiError::denied(format_args!("transaction {id} belongs to another user")));
+    }
+    if let Known::Open(live) = &known {
+        live.set_unused(false);
+    }
+    Ok(known)
+}
+
+fn may_see(identity: &Identity, record: &Record) -> Result<bool, ApiError> {
+    identity.allows(&[record.user.as_deref().map_or(Need::Root, Need::BeUser)])
+}

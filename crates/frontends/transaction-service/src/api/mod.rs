@@ -1,0 +1,73 @@
+//! Routes a request on the leader.
+
+mod enlist;
+mod fingerprint;
+mod inspect;
+pub mod message;
+pub mod openapi;
+mod outbox;
+mod resources;
+mod transactions;
+mod view;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use etcd_machine::Need;
+use http::StatusCode;
+use service_kit::ApiError;
+
+use self::message::{Call, Reply, unknown_outcome};
+use crate::limits::TIMEOUT_MAX;
+use crate::term::Term;
+
+/// The longest that the leader keeps a request waiting.
+pub const ANSWER_TIMEOUT: Duration = TIMEOUT_MAX.saturating_add(Duration::from_secs(15));
+
+pub async fn answer(term: &Arc<Term>, call: &Call) -> Reply {
+    let result = tokio::select! {
+        biased;
+        result = route(term, call) => result,
+        () = term.ended() => Err(unknown_outcome("the leader changed")),
+        () = tokio::time::sleep(ANSWER_TIMEOUT) => Err(unknown_outcome("the decision cannot be written")),
+    };
+    result.unwrap_or_else(Reply::from)
+}
+
+async fn route(term: &Arc<Term>, call: &Call) -> Result<Reply, ApiError> {
+    let identity = &term.host.users().identity(call.caller());
+    identity.require(&[Need::User])?;
+    let segments: Vec<&str> = call.head.path.trim_end_matches('/').split('/').collect();
+    match (call.head.method.as_str(), &segments[..]) {
+        ("POST", ["transactions"]) => transactions::run(term, identity, call).await,
+        ("POST", ["transactions", "begin"]) => transactions::begin(term, identity, call).await,
+        ("POST", ["transactions", id, "operations"]) => transactions::execute(term, identity, id, call).await,
+        ("POST", ["transactions", id, "enlist"]) => transactions::enlist(term, identity, id, call).await,
+        ("POST", ["transactions", id, "commit"]) => transactions::commit(term, identity, id, call).await,
+        ("POST", ["transactions", id, "abort"]) => transactions::abort(term, identity, id).await,
+        ("POST", ["transactions", id, "resolve"]) => inspect::resolve(term, identity, id, call).await,
+        ("GET", ["transactions"]) => inspect::list(term, identity, call),
+        ("GET", ["transactions", id]) => inspect::show(term, identity, id).await,
+        ("GET", ["outbox"]) => outbox::list(term, identity),
+        ("GET", ["outbox", "messages"]) => outbox::show(term, identity, call).await,
+        ("POST", ["outbox", "discard"]) => outbox::discard(term, identity, call).await,
+        ("POST", ["resources"]) => resources::add(term, identity, call).await,
+        ("GET", ["resources"]) => resources::list(term, identity),
+        ("DELETE", ["resources", name]) => resources::remove(term, identity, name, call).await,
+        ("POST", ["resources", name, "grant"]) => resources::set_role(term, identity, name, call, true).await,
+        ("POST", ["resources", name, "revoke"]) => {
+            resources::set_role(term, identity, name, call, false).await
+        }
+        (
+            method,
+            [_]
+            | [_, _]
+            | ["transactions", _, "operations" | "enlist" | "commit" | "abort" | "resolve"]
+            | ["resources", _, "grant" | "revoke"],
+        ) => {
+            let message = format!("this path does not take {method}");
+            Err(ApiError::new(StatusCode::METHOD_NOT_ALLOWED, "method_not_allowed", message))
+        }
+        _ => Err(ApiError::not_found("there is no such path")),
+    }
+}

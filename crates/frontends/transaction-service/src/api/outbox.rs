@@ -1,0 +1,164 @@
+//! `/althing/v1/outbox`: the messages that wait for delivery, and a way to give them up.
+
+use etcd_machine::Need;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use service_kit::outbox::Destination;
+use service_kit::{ApiError, Identity};
+
+use super::message::{Call, Reply};
+use crate::outbox::{self, Selection};
+use crate::term::Term;
+
+#[derive(Serialize, JsonSchema)]
+#[schemars(inline)]
+pub struct Backlogs {
+    destinations: Vec<Backlog>,
+}
+
+#[derive(Serialize, JsonSchema)]
+#[schemars(rename = "OutboxBacklog")]
+struct Backlog {
+    /// `topic:NAME`, `stream:KEYSPACE:KEY` or `list:KEYSPACE:KEY`.
+    destination: String,
+    /// Of a topic, those that its slowest subscriber lacks.
+    messages: u64,
+    bytes: u64,
+    /// For how long this leader has failed to deliver one of them.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    failing_for_ms: Option<u64>,
+    /// Why the last delivery failed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    error: Option<String>,
+    /// Those for which messages wait.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    subscribers: Vec<SubscriberBacklog>,
+}
+
+#[derive(Serialize, JsonSchema)]
+#[schemars(rename = "OutboxSubscriber")]
+struct SubscriberBacklog {
+    /// Without its password.
+    url: String,
+    messages: u64,
+    bytes: u64,
+    /// For how long this leader has failed to deliver the next one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    failing_for_ms: Option<u64>,
+    /// Why the last delivery failed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    error: Option<String>,
+}
+
+#[derive(Serialize, JsonSchema)]
+#[schemars(inline)]
+pub struct Messages<'m> {
+    messages: Vec<Waiting<'m>>,
+    /// Present if more follow. Pass it as `from`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    next: Option<String>,
+}
+
+#[derive(Serialize, JsonSchema)]
+#[schemars(rename = "OutboxMessage")]
+struct Waiting<'m> {
+    id: &'m str,
+    message: &'m str,
+    /// Who published it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    user: Option<&'m str>,
+}
+
+#[derive(Deserialize, JsonSchema)]
+#[schemars(inline)]
+#[serde(deny_unknown_fields, expecting = "an object")]
+pub struct Discard {
+    /// As the list has it.
+    destination: String,
+    /// Only the message with this id.
+    id: Option<String>,
+    /// Only the next message, which holds up the others.
+    #[serde(default)]
+    next: bool,
+    /// Only for the subscriber with this URL.
+    subscriber: Option<String>,
+}
+
+#[derive(Serialize, JsonSchema)]
+#[schemars(inline)]
+pub struct Discarded {
+    discarded: u64,
+}
+
+pub fn list(term: &Term, identity: &Identity) -> Result<Reply, ApiError> {
+    identity.require(&[Need::Root])?;
+    let failing_for_ms =
+        |it: &outbox::Backlog| it.failure.as_ref().map(|it| it.since.elapsed().as_millis() as u64);
+    let error = |it: &outbox::Backlog| it.failure.as_ref().map(|it| it.error.clone());
+    let subscriber = |(url, backlog): &(String, outbox::Backlog)| SubscriberBacklog {
+        url: url.clone(),
+        messages: backlog.messages,
+        bytes: backlog.bytes,
+        failing_for_ms: failing_for_ms(backlog),
+        error: error(backlog),
+    };
+    let backlogs = term.outbox.backlogs().into_iter().map(|(destination, backlog)| Backlog {
+        destination: name(&destination),
+        messages: backlog.messages,
+        bytes: backlog.bytes,
+        failing_for_ms: failing_for_ms(&backlog),
+        error: error(&backlog),
+        subscribers: backlog.subscribers.values().map(subscriber).collect(),
+    });
+    Ok(Reply::ok(&Backlogs { destinations: backlogs.collect() }))
+}
+
+pub async fn show(term: &Term, identity: &Identity, call: &Call) -> Result<Reply, ApiError> {
+    identity.require(&[Need::Root])?;
+    let destination = parse(&call.parameter("destination").unwrap_or_default())?;
+    let from = call.parameter("from").map(|from| from.parse()).transpose();
+    let from = from.map_err(|_| ApiError::invalid("from must be the field next of an earlier answer"))?;
+    let (messages, next) =
+        outbox::messages(term, &destination, call.parameter("subscriber").as_deref(), from).await?;
+    let messages =
+        messages.iter().map(|it| Waiting { id: &it.id, message: &it.body, user: it.owner.as_deref() });
+    Ok(Reply::ok(&Messages { messages: messages.collect(), next: next.map(|index| index.to_string()) }))
+}
+
+pub async fn discard(term: &Term, identity: &Identity, call: &Call) -> Result<Reply, ApiError> {
+    identity.require(&[Need::Root])?;
+    let Discard { destination, id, next, subscriber } = call.json().await?;
+    let destination = parse(&destination)?;
+    let selection = match (&id, next) {
+        (None, false) => Selection::All,
+        (None, true) => Selection::Next,
+        (Some(id), false) => Selection::Id(id),
+        (Some(_), true) => return Err(ApiError::invalid("give either id or next")),
+    };
+    let count = outbox::discard(term, &destination, subscriber.as_deref(), selection).await?;
+    if count == 0 {
+        let which = if id.is_some() { "no message with this id" } else { "no message" };
+        let whom = if subscriber.is_some() { "such a subscriber of " } else { "" };
+        return Err(ApiError::not_found(format_args!("{which} waits for {whom}{destination}")));
+    }
+    tracing::info!(target: "audit", user = identity.name(), count, "messages for {destination} discarded");
+    Ok(Reply::ok(&Discarded { discarded: count }))
+}
+
+fn name(destination: &Destination) -> String {
+    match destination {
+        Destination::Topic(topic) => format!("topic:{topic}"),
+        Destination::Stream { keyspace, key } => format!("stream:{keyspace}:{key}"),
+        Destination::List { keyspace, key } => format!("list:{keyspace}:{key}"),
+    }
+}
+
+fn parse(name: &str) -> Result<Destination, ApiError> {
+    let (kind, rest) = name.split_once(':').unwrap_or_default();
+    match (kind, rest.split_once(':').map(|(keyspace, key)| (keyspace.to_owned(), key.to_owned()))) {
+        ("topic", _) => Ok(Destination::Topic(rest.to_owned())),
+        ("stream", Some((keyspace, key))) => Ok(Destination::Stream { keyspace, key }),
+        ("list", Some((keyspace, key))) => Ok(Destination::List { keyspace, key }),
+        _ => Err(ApiError::invalid("a destination is topic:NAME, stream:KEYSPACE:KEY or list:KEYSPACE:KEY")),
+    }
+}

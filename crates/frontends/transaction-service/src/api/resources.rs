@@ -1,0 +1,290 @@
+//! `/althing/v1/resources`: registering databases and services, and the right to use them.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use etcd_machine::{Need, RequestOp, Revision, TxnRequest};
+use http::StatusCode;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use service_kit::{ApiError, Feature, Identity, ops};
+
+use super::message::{Call, Reply};
+use crate::address::{Kind, SslMode};
+use crate::operation::Target;
+use crate::participant::{BranchError, ErrorKind, Participant, within_timeout};
+use crate::participants::name_of;
+use crate::record::Record;
+use crate::resource::Resource;
+use crate::rows;
+use crate::sql::{Settings, SettingsChange};
+use crate::term::Term;
+use crate::xid::{NAME_PATTERN, check_name};
+
+/// The time that branches get to finish on the connections of the user that is being replaced.
+const IN_FLIGHT_WAIT: Duration = Duration::from_secs(1);
+
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields, expecting = "an object")]
+#[schemars(inline)]
+pub struct Add {
+    #[schemars(pattern(NAME_PATTERN))]
+    name: String,
+    /// `postgres://`, `mysql://`, `mariadb://`, `http://` or `https://`. A database's may have several hosts, and the parameters that providers print.
+    #[schemars(extend("writeOnly" = true))]
+    url: String,
+    /// CA certificates in PEM that verify a database.
+    ca: Option<String>,
+    /// A certificate chain and its private key, in PEM, with which to log in to a database.
+    #[schemars(extend("writeOnly" = true))]
+    client_certificate: Option<String>,
+    #[serde(default)]
+    roles: BTreeSet<String>,
+    /// Changes the URL of a resource that exists, and keeps its roles, settings and certificates.
+    #[serde(default)]
+    replace: bool,
+    settings: Option<SettingsChange>,
+}
+
+#[derive(Serialize, JsonSchema)]
+#[schemars(rename = "Resource")]
+pub struct View {
+    name: String,
+    kind: Kind,
+    /// Without the password.
+    url: String,
+    roles: BTreeSet<String>,
+    /// This cluster's prepared branches at the last scan.
+    prepared: usize,
+    scan_error: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    settings: Option<Settings>,
+    /// Only in the answer to adding it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    warnings: Option<Vec<String>>,
+}
+
+#[derive(Serialize, JsonSchema)]
+#[schemars(inline)]
+pub struct Resources {
+    resources: Vec<View>,
+}
+
+#[derive(Serialize, JsonSchema)]
+#[schemars(inline)]
+pub struct Removed<'n> {
+    name: &'n str,
+    removed: bool,
+}
+
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields, expecting = "an object")]
+#[schemars(inline)]
+pub struct Role {
+    role: String,
+}
+
+pub async fn add(term: &Term, identity: &Identity, call: &Call) -> Result<Reply, ApiError> {
+    identity.require(&[Need::Root])?;
+    let Add { name, url, ca, client_certificate, roles, replace, settings } = call.json().await?;
+    check_name("a resource name", &name).map_err(ApiError::invalid)?;
+    roles.iter().try_for_each(|role| check_role(role))?;
+    let mut resource = Resource {
+        url,
+        ca,
+        client_certificate,
+        roles,
+        settings: term.is_extended().then_some(Settings::DEFAULT),
+        ..Resource::default()
+    };
+    let old = term.store.get(rows::resource(&name)).await?;
+    if let Some(old) = &old {
+        if !replace {
+            return Err(ApiError::conflict(format_args!(
+                "resource {name} exists; replace it to change its URL"
+            )));
+        }
+        resource.inherit(rows::decode(old)?);
+    } else {
+        term.store.admit(rows::RESOURCES.as_bytes(), b"")?;
+    }
+    configure(term, &mut resource, settings.unwrap_or_default())?;
+    let participant = resource.participant(&term.host).map_err(unusable)?;
+    let checked = within_timeout(participant.check()).await.map_err(unusable)?;
+    if checked.is_mysql {
+        term.require_extended("MySQL")?;
+    }
+    (resource.is_mysql, resource.has_markers) = (checked.is_mysql, checked.has_markers);
+    if old.is_some() {
+        check_owners(term, &Target::Resource(name.clone()), &*participant).await?;
+    }
+    let put = ops::put(rows::resource(&name), rows::encode(&resource));
+    write(term, &name, old.map_or(0, |old| old.mod_revision), put).await?;
+    let view = view(term, &name, &resource)?;
+    tracing::info!(target: "audit", user = identity.name(), resource = name, url = view.url, "resource added");
+    Ok(Reply::ok(&View { warnings: Some(checked.warnings), ..view }))
+}
+
+fn configure(term: &Term, resource: &mut Resource, change: SettingsChange) -> Result<(), ApiError> {
+    let address = resource.address().map_err(unusable)?;
+    if address.is_extended {
+        term.require_extended("a URL in this form")?;
+    }
+    if resource.client_certificate.is_some() {
+        if address.kind == Kind::Http || address.ssl_mode() < SslMode::Require {
+            return Err(ApiError::invalid(
+                "a client certificate needs a database's URL with sslmode=require or stricter",
+            ));
+        }
+        if !term.host.has(Feature::OwnedTransactions) {
+            return Err(ApiError::conflict(
+                "a client certificate needs cluster version 3; run `althing upgrade finalize`",
+            ));
+        }
+    }
+    if change != SettingsChange::default() {
+        if address.kind == Kind::Http {
+            return Err(ApiError::invalid("only a database has settings"));
+        }
+        term.require_extended("a database's setting")?;
+        resource.settings = Some(resource.settings().changed(change).map_err(ApiError::invalid)?);
+    }
+    Ok(())
+}
+
+/// Refuses a new user that would strand a prepared branch of the resource.
+async fn check_owners(term: &Term, target: &Target, replacement: &dyn Participant) -> Result<(), ApiError> {
+    let mut foreign = within_timeout(replacement.prepared()).await.map_err(unusable)?;
+    foreign.retain(|branch| branch.obstacle.is_some());
+    if !foreign.is_empty() {
+        tokio::time::sleep(IN_FLIGHT_WAIT).await;
+    }
+    for branch in foreign {
+        let is_awaited = |record: &Record| {
+            record.pending().any(|it| it.target == *target && record.xid(it.number) == branch.xid)
+        };
+        if term.find(&branch.xid.transaction)?.is_some_and(|known| known.with(is_awaited)) {
+            return Err(ApiError::conflict(format_args!(
+                "the new user could not finish transaction {}: {}",
+                branch.xid.transaction,
+                branch.obstacle.unwrap_or_default()
+            )));
+        }
+    }
+    Ok(())
+}
+
+/// Those that the caller may use.
+pub fn list(term: &Term, identity: &Identity) -> Result<Reply, ApiError> {
+    let mut views = Vec::new();
+    for row in term.participants.rows()? {
+        // The scan reports a row that is unreadable.
+        if let Ok(resource) = rows::decode::<Resource>(&row)
+            && resource.is_usable_by(identity, &name_of(&row))?
+        {
+            views.push(view(term, &name_of(&row), &resource)?);
+        }
+    }
+    Ok(Reply::ok(&Resources { resources: views }))
+}
+
+pub async fn remove(term: &Term, identity: &Identity, name: &str, call: &Call) -> Result<Reply, ApiError> {
+    identity.require(&[Need::Root])?;
+    let row = term.participants.row(name)?;
+    if !call.flag("force")? {
+        check_unused(term, &Target::Resource(name.to_owned())).await.map_err(|reason| {
+            ApiError::conflict(format_args!("cannot remove resource {name} without force: {reason}"))
+        })?;
+    }
+    write(term, name, row.mod_revision, ops::delete(row.key)).await?;
+    tracing::info!(target: "audit", user = identity.name(), resource = name, "resource removed");
+    Ok(Reply::ok(&Removed { name, removed: true }))
+}
+
+/// Grants or revokes.
+pub async fn set_role(
+    term: &Term,
+    identity: &Identity,
+    name: &str,
+    call: &Call,
+    is_granted: bool,
+) -> Result<Reply, ApiError> {
+    identity.require(&[Need::Root])?;
+    let Role { role } = call.json().await?;
+    check_role(&role)?;
+    let row = term.participants.row(name)?;
+    let mut resource: Resource = rows::decode(&row)?;
+    if is_granted {
+        resource.roles.insert(role.clone());
+    } else if !resource.roles.remove(&role) {
+        return Err(ApiError::not_found(format_args!("role {role:?} has no right to resource {name}")));
+    }
+    write(term, name, row.mod_revision, ops::put(row.key, rows::encode(&resource))).await?;
+    tracing::info!(target: "audit", user = identity.name(), resource = name, role, is_granted, "resource right changed");
+    Ok(Reply::ok(&view(term, name, &resource)?))
+}
+
+/// Recovery looks only at registered resources, so a branch in a removed one would stay prepared.
+async fn check_unused(term: &Term, target: &Target) -> Result<(), String> {
+    let open = term.open_transactions();
+    if let Some(user) =
+        open.iter().find(|live| live.record().pending().any(|branch| branch.target == *target))
+    {
+        return Err(format!("transaction {} has a branch in it", user.record().id));
+    }
+    let listed = within_timeout(async { term.participants.find(target)?.prepared().await }).await;
+    let listed = listed.map_err(|error| format!("its prepared branches cannot be listed: {error}"))?;
+    match listed.iter().find(|branch| term.is_unattended(&branch.xid)) {
+        Some(branch) => Err(format!("the branch {} is still prepared", branch.xid)),
+        None => Ok(()),
+    }
+}
+
+async fn write(term: &Term, name: &str, seen: Revision, operation: RequestOp) -> Result<(), ApiError> {
+    let compare = vec![ops::unchanged(rows::resource(name), seen)];
+    match term
+        .store
+        .txn(TxnRequest { compare, success: vec![operation], failure: Vec::new() })
+        .await?
+        .1
+        .succeeded
+    {
+        true => Ok(()),
+        false => {
+            Err(ApiError::conflict(format_args!("resource {name} was changed at the same time; try again")))
+        }
+    }
+}
+
+fn view(term: &Term, name: &str, resource: &Resource) -> Result<View, ApiError> {
+    let address = resource.address().map_err(ApiError::internal)?;
+    let scan = term.scans().get(&Target::Resource(name.to_owned())).cloned().unwrap_or_default();
+    Ok(View {
+        name: name.to_owned(),
+        kind: if resource.is_mysql { Kind::Mysql } else { address.kind },
+        url: address.redacted().to_owned(),
+        roles: resource.roles.clone(),
+        prepared: scan.prepared.len(),
+        scan_error: scan.error,
+        settings: (address.kind != Kind::Http).then(|| resource.settings()),
+        warnings: None,
+    })
+}
+
+fn check_role(role: &str) -> Result<(), ApiError> {
+    match role.len() {
+        1..=etcd_machine::NAME_LEN_MAX => Ok(()),
+        _ => Err(ApiError::invalid(format_args!(
+            "a role's name has 1 to {} bytes",
+            etcd_machine::NAME_LEN_MAX
+        ))),
+    }
+}
+
+fn unusable(error: BranchError) -> ApiError {
+    match error.kind {
+        ErrorKind::Forbidden => ApiError::denied(error),
+        ErrorKind::Unavailable => ApiError::new(StatusCode::BAD_GATEWAY, "resource_unreachable", error),
+        _ => ApiError::invalid(error),
+    }
+}

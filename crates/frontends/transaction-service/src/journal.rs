@@ -1,0 +1,406 @@
+//! The leader's only way to write transaction records: fenced, in order, and batched.
+//!
+//! One write is in flight at a time, and carries whatever has queued up meanwhile. Each compares and rewrites the epoch row,
+//! which counts the writes. So a deposed leader can decide nothing, and a write that timed out can be repeated without its
+//! first copy landing after a later one.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use bytes::Bytes;
+use etcd_machine::{Command, CompareResult, CompareTarget, RequestOp, Response, ResponseOp, TxnRequest};
+use serde::{Deserialize, Serialize};
+use service_kit::outbox::{Destination, Message, Queued};
+use service_kit::{ApiError, Store, ops};
+use tokio::sync::{mpsc, oneshot};
+use tokio::time::Instant;
+
+use crate::group_commit::{self, ExpectedDecision, GroupCommit, Undecided};
+use crate::record::Record;
+use crate::xid::TransactionId;
+use crate::{archive, rows};
+
+/// No client waits for the end of a transaction or a cursor to be recorded, so those wait this long for company.
+const END_DELAY: Duration = Duration::from_millis(100);
+const BATCH_RECORDS_MAX: usize = 512;
+const BATCH_BYTES_MAX: usize = 256 << 10;
+/// What a message adds to a batch besides its body. It also bounds the operations of one write.
+const MESSAGE_OVERHEAD_BYTES: usize = 256;
+const RETRY_DELAY: Duration = Duration::from_millis(200);
+
+/// The epoch row.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Fence {
+    /// Random, and new in a cluster that is restored from a backup: two clusters never claim the same branches.
+    pub origin: u64,
+    pub epoch: u64,
+    cluster: u64,
+    /// Random, so that two leaders never write the same row.
+    holder: u64,
+    writes: u64,
+    /// The origins before each restore.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub former_origins: Vec<u64>,
+    /// Names the last restore.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    restored: Option<String>,
+}
+
+impl Fence {
+    /// Starts the next epoch. From then on, no earlier leader's write takes effect.
+    pub async fn raise(store: &Store, cluster: u64) -> Result<Fence, ApiError> {
+        let row = store.get(rows::EPOCH).await?;
+        let restored =
+            store.get_local(rows::RESTORED)?.map(|row| String::from_utf8_lossy(&row.value).into_owned());
+        let (origin, holder) = rand::random();
+        let mut fence =
+            Fence { origin, epoch: 1, cluster, holder, writes: 0, former_origins: Vec::new(), restored };
+        match row.as_ref().map(rows::decode::<Fence>) {
+            Some(Ok(last)) => {
+                (fence.epoch, fence.former_origins) = (last.epoch + 1, last.former_origins);
+                // A switchover changes the cluster's id, and loses nothing. A forced promotion is marked like a restore.
+                if (last.cluster == cluster || store.was_mirrored())
+                    && (last.restored == fence.restored || sim_hooks::is_planted("restore-presumes-abort"))
+                {
+                    fence.origin = last.origin;
+                } else {
+                    fence.former_origins.push(last.origin);
+                }
+            }
+            Some(Err(error)) => {
+                tracing::error!("{error}; earlier branches without a record are left to an operator")
+            }
+            None => {}
+        }
+        let request = TxnRequest {
+            compare: vec![ops::unchanged(rows::EPOCH, row.map_or(0, |row| row.mod_revision))],
+            success: vec![ops::put(rows::EPOCH, rows::encode(&fence))],
+            failure: Vec::new(),
+        };
+        match store.txn(request).await?.1.succeeded {
+            true => Ok(fence),
+            false => Err(ApiError::unavailable("another leader wrote at the same time")),
+        }
+    }
+}
+
+/// Queues writes for a [`Writer`].
+pub struct Journal {
+    writes: mpsc::UnboundedSender<Write>,
+    undecided: Undecided,
+}
+
+/// What is written together with the end of a transaction.
+pub struct End {
+    /// The digest of the user in whose index it is listed.
+    pub owner: Option<String>,
+}
+
+/// A message with its position, and the transaction that has published it.
+pub struct Published {
+    pub queued: Queued,
+    pub transaction: TransactionId,
+    /// That of the transaction's attempt. An id can be used again.
+    pub sequence: u64,
+}
+
+/// Adds the outbox's rows to the journal's writes.
+pub trait Publisher {
+    /// The operations that store these messages, which are in the order of their positions, and the cursors of these logs.
+    fn plan(&mut self, messages: Vec<Published>, saves: BTreeSet<Destination>) -> Vec<RequestOp>;
+
+    /// The last plan is durable.
+    fn written(&mut self);
+}
+
+struct Write {
+    content: Content,
+    /// Until when it may wait for others.
+    due: Instant,
+    durable: oneshot::Sender<()>,
+}
+
+enum Content {
+    Record(RecordWrite),
+    /// The cursors of these logs, as they are when the write begins.
+    Logs(Vec<Destination>),
+}
+
+struct RecordWrite {
+    id: TransactionId,
+    sequence: u64,
+    value: Bytes,
+    /// They enter the outbox with this write.
+    messages: Vec<Message>,
+    end: Option<End>,
+}
+
+impl Journal {
+    pub fn new(store: Store, fence: Fence) -> (Journal, Writer) {
+        let ((writes, queue), undecided) = (mpsc::unbounded_channel(), Undecided::default());
+        let group = GroupCommit::new(undecided.clone());
+        (
+            Journal { writes, undecided },
+            Writer { store, fence, queue, group, ready: Vec::new(), lazy: Vec::new(), lazy_due: None },
+        )
+    }
+
+    /// Queues the record of an open transaction at once, with messages for the outbox. The future is ready when they are durable; if the
+    /// epoch ends first, never.
+    pub fn save(&self, record: &Record, messages: Vec<Message>) -> impl Future<Output = ()> + Send + use<> {
+        self.queue(Content::of(record, messages, None), group_commit::delay_for(record.age()))
+    }
+
+    /// The same for a transaction that has ended.
+    pub fn end(
+        &self,
+        record: &Record,
+        messages: Vec<Message>,
+        end: End,
+    ) -> impl Future<Output = ()> + Send + use<> {
+        self.queue(Content::of(record, messages, Some(end)), END_DELAY + group_commit::DELAY_MAX)
+    }
+
+    /// The same for the cursors of some logs.
+    pub fn save_logs(&self, logs: Vec<Destination>) -> impl Future<Output = ()> + Send + use<> {
+        self.queue(Content::Logs(logs), END_DELAY + group_commit::DELAY_MAX)
+    }
+
+    /// Announces a decision that is still to be queued.
+    pub fn expect_decision(&self) -> ExpectedDecision {
+        self.undecided.add()
+    }
+
+    fn queue(&self, content: Content, delay: Duration) -> impl Future<Output = ()> + Send + use<> {
+        let (durable, written) = oneshot::channel();
+        self.writes.send(Write { content, due: Instant::now() + delay, durable }).ok();
+        async move {
+            if written.await.is_err() {
+                std::future::pending::<()>().await;
+            }
+        }
+    }
+}
+
+impl Content {
+    fn of(record: &Record, messages: Vec<Message>, end: Option<End>) -> Content {
+        let (id, sequence) = (record.id.clone(), record.attempt.sequence);
+        Content::Record(RecordWrite { id, sequence, value: rows::encode(record), messages, end })
+    }
+
+    /// What it adds to a batch.
+    fn bytes(&self) -> usize {
+        match self {
+            Content::Record(RecordWrite { value, messages, .. }) => {
+                value.len() + messages.iter().map(|it| it.body.len() + MESSAGE_OVERHEAD_BYTES).sum::<usize>()
+            }
+            Content::Logs(logs) => logs.len() * MESSAGE_OVERHEAD_BYTES,
+        }
+    }
+}
+
+/// Replicates what a [`Journal`] queues.
+pub struct Writer {
+    store: Store,
+    fence: Fence,
+    queue: mpsc::UnboundedReceiver<Write>,
+    group: GroupCommit,
+    ready: Vec<Write>,
+    /// Those that wait for [`END_DELAY`].
+    lazy: Vec<Write>,
+    lazy_due: Option<Instant>,
+}
+
+impl Writer {
+    /// Returns when a later epoch has begun.
+    pub async fn run(mut self, mut publisher: impl Publisher) {
+        loop {
+            let (mut records, mut saves, mut waiting) = (Vec::new(), BTreeSet::new(), Vec::new());
+            for Write { content, durable, .. } in self.next_batch().await {
+                match content {
+                    Content::Record(record) => records.push(record),
+                    Content::Logs(logs) => saves.extend(logs),
+                }
+                waiting.push(durable);
+            }
+            let mut writes = operations(&records, self.fence.writes);
+            writes.extend(publisher.plan(self.number_messages(records), saves));
+            if !self.replicate(writes).await {
+                return;
+            }
+            publisher.written();
+            for durable in waiting {
+                durable.send(()).ok();
+            }
+        }
+    }
+
+    /// Gives the batch's messages their positions.
+    fn number_messages(&self, records: Vec<RecordWrite>) -> Vec<Published> {
+        let (Fence { origin, epoch, writes, .. }, mut published) = (&self.fence, Vec::new());
+        for RecordWrite { id, sequence, messages, .. } in records {
+            for message in messages {
+                let position = format!("{epoch:010}{writes:015}{:05}", published.len());
+                let queued = Queued { origin: *origin, position, message };
+                published.push(Published { queued, transaction: id.clone(), sequence });
+            }
+        }
+        published
+    }
+
+    async fn wait_for_group(&mut self) {
+        let before = self.ready.len();
+        let Some(mut due) = self.ready.iter().map(|write| write.due).min() else { return };
+        if due <= Instant::now() || !self.group.should_wait(before) {
+            return;
+        }
+        while !self.group.is_complete(self.ready.len())
+            && let Ok(Some(write)) = tokio::time::timeout_at(due, self.queue.recv()).await
+        {
+            due = due.min(write.due);
+            self.accept(write);
+        }
+        self.group.note_gain(self.ready.len() - before);
+    }
+
+    async fn next_batch(&mut self) -> Vec<Write> {
+        loop {
+            while let Ok(write) = self.queue.try_recv() {
+                self.accept(write);
+            }
+            if self.lazy_due.take_if(|due| *due <= Instant::now()).is_some() {
+                self.ready.append(&mut self.lazy);
+            }
+            if !self.ready.is_empty() {
+                self.wait_for_group().await;
+                let mut bytes = 0;
+                let fits = |write: &&Write| {
+                    bytes += write.content.bytes();
+                    bytes <= BATCH_BYTES_MAX
+                };
+                let count = self.ready.iter().take(BATCH_RECORDS_MAX).take_while(fits).count();
+                return self.ready.drain(..count.max(1)).collect();
+            }
+            let due = self.lazy_due;
+            tokio::select! {
+                Some(write) = self.queue.recv() => self.accept(write),
+                () = tokio::time::sleep_until(due.unwrap_or_else(Instant::now)), if due.is_some() => {}
+                else => std::future::pending().await,
+            }
+        }
+    }
+
+    fn accept(&mut self, write: Write) {
+        if matches!(write.content, Content::Record(RecordWrite { end: Some(_), .. }) | Content::Logs(_)) {
+            self.lazy_due.get_or_insert_with(|| Instant::now() + END_DELAY);
+            self.lazy.push(write);
+        } else {
+            self.ready.push(write);
+        }
+    }
+
+    /// Repeats the write until it is known to be durable (true) or fenced off (false).
+    async fn replicate(&mut self, mut success: Vec<RequestOp>) -> bool {
+        let before = rows::encode(&self.fence);
+        self.fence.writes += 1;
+        let after = rows::encode(&self.fence);
+        success.push(ops::put(rows::EPOCH, after.clone()));
+        let command = Command::Txn(TxnRequest {
+            compare: vec![ops::compare(rows::EPOCH, CompareResult::Equal, CompareTarget::Value(before))],
+            success,
+            failure: vec![ops::get(rows::EPOCH)],
+        });
+        let mut has_warned = false;
+        loop {
+            match self.store.propose(command.clone()).await {
+                Ok((_, Response::Txn(response))) => {
+                    return response.succeeded || shows(&response.responses, &after);
+                }
+                Ok((_, other)) => unreachable!("a transaction was answered with {other:?}"),
+                Err(error) if !has_warned => {
+                    tracing::warn!("cannot write transaction records; retrying: {error}")
+                }
+                Err(_) => {}
+            }
+            has_warned = true;
+            tokio::time::sleep(RETRY_DELAY).await;
+        }
+    }
+}
+
+/// Whether an earlier copy of the same write has landed.
+fn shows(responses: &[ResponseOp], fence: &Bytes) -> bool {
+    matches!(responses, [ResponseOp::Range(_, found)] if found.kvs.iter().any(|row| row.value == *fence))
+}
+
+/// Only the last write of each transaction counts.
+fn operations(batch: &[RecordWrite], number: u64) -> Vec<RequestOp> {
+    let latest: BTreeMap<_, _> = batch.iter().map(|write| (&write.id, write)).collect();
+    let mut operations = Vec::new();
+    for (id, write) in latest {
+        if write.end.is_some() {
+            operations.extend([ops::delete(rows::open(id)), ops::put(rows::ended(id), write.value.clone())]);
+        } else {
+            operations.push(ops::put(rows::open(id), write.value.clone()));
+        }
+    }
+    let ended: Vec<_> =
+        batch.iter().filter_map(|write| Some((&write.id, write.end.as_ref()?.owner.as_deref()))).collect();
+    if !ended.is_empty() {
+        operations.extend(archive::index(&ended, number));
+    }
+    operations
+}
+
+#[cfg(test)]
+mod tests {
+    use service_kit::testing::TestCluster;
+
+    use super::*;
+    use crate::xid::Attempt;
+
+    struct NoOutbox;
+
+    impl Publisher for NoOutbox {
+        fn plan(&mut self, _: Vec<Published>, _: BTreeSet<Destination>) -> Vec<RequestOp> {
+            Vec::new()
+        }
+
+        fn written(&mut self) {}
+    }
+
+    #[tokio::test]
+    async fn a_deposed_leader_can_write_nothing() {
+        let cluster = TestCluster::start().await;
+        let store = cluster.host.system().unwrap();
+        let old = Fence::raise(&store, 1).await.unwrap();
+        let new = Fence::raise(&store, 1).await.unwrap();
+        assert_eq!((new.origin, new.epoch), (old.origin, old.epoch + 1));
+
+        let (journal, writer) = Journal::new(store.clone(), old.clone());
+        let attempt = Attempt { origin: old.origin, epoch: old.epoch, sequence: 1 };
+        let record = Record::new(TransactionId::assigned(attempt), attempt);
+        tokio::select! {
+            () = journal.save(&record, Vec::new()) => panic!("the write was acknowledged"),
+            () = writer.run(NoOutbox) => assert_eq!(store.get(rows::open(&record.id)).await.unwrap(), None),
+        }
+    }
+
+    #[tokio::test]
+    async fn a_repeated_write_counts_once_and_cannot_undo_a_later_one() {
+        let cluster = TestCluster::start().await;
+        let store = cluster.host.system().unwrap();
+        let fence = Fence::raise(&store, 1).await.unwrap();
+        let copy = async |value| {
+            Journal::new(store.clone(), fence.clone()).1.replicate(vec![ops::put("k", value)]).await
+        };
+        let (_, mut writer) = Journal::new(store.clone(), fence.clone());
+
+        assert!(copy("preparing").await);
+        assert!(writer.replicate(vec![ops::put("k", "preparing")]).await);
+        assert!(writer.replicate(vec![ops::put("k", "committed")]).await);
+        assert!(!copy("preparing").await);
+        let row = store.get("k").await.unwrap().unwrap();
+        assert_eq!((&row.value[..], row.version), (&b"committed"[..], 2));
+    }
+}

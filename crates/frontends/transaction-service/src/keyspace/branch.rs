@@ -1,0 +1,238 @@
+//! One transaction's reads and writes in one keyspace.
+
+use std::collections::BTreeMap;
+
+use atomic_commit::Outcome;
+use bytes::Bytes;
+use etcd_machine::{BranchRead, BranchState, BranchWrite, Prepare, Verb};
+
+use super::client::Client;
+use super::lock_table::Mode;
+use super::locks::BranchLocks;
+use super::request::Found;
+use crate::operation::{Action, Concurrency, KeyAction, Output};
+use crate::participant::{Answer, Branch, BranchError, BranchStart, Ending, ErrorKind};
+use crate::record::HOLDS_READS;
+use crate::xid::Xid;
+
+/// The values that one branch has read. They stay in memory until it ends, over any number of requests.
+const READ_BYTES_MAX: usize = 16 << 20;
+
+/// See the module's description.
+pub(super) struct KeyspaceBranch {
+    client: Client,
+    start: BranchStart,
+    locks: BranchLocks,
+    /// What the first read of each key found. Later reads see the same.
+    reads: BTreeMap<Bytes, Option<Found>>,
+    /// `None` deletes.
+    writes: BTreeMap<Bytes, Option<Bytes>>,
+    /// Of the keys and values that `prepare` will send.
+    bytes: usize,
+    /// Of the values in `reads`.
+    read_bytes: usize,
+    vote: Vote,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Vote {
+    /// The keyspace holds nothing of this branch.
+    NotPrepared,
+    /// The answer to `prepare` was not heard.
+    Unknown,
+    Prepared,
+}
+
+impl KeyspaceBranch {
+    pub(super) fn new(client: Client, start: BranchStart, locks: BranchLocks) -> KeyspaceBranch {
+        let (reads, writes) = Default::default();
+        KeyspaceBranch {
+            client,
+            start,
+            locks,
+            reads,
+            writes,
+            bytes: 0,
+            read_bytes: 0,
+            vote: Vote::NotPrepared,
+        }
+    }
+
+    async fn run(&mut self, action: &KeyAction) -> Result<Output, BranchError> {
+        self.locks.check_alive()?;
+        let key = key_of(action);
+        match action {
+            KeyAction::Get { key: name } => {
+                let value = self.read(key).await?;
+                let not_text = |_| {
+                    BranchError::new(
+                        ErrorKind::Rejected,
+                        format_args!("the value of {name:?} is not UTF-8 text"),
+                    )
+                };
+                let text = value.as_deref().map(str::from_utf8).transpose().map_err(not_text)?;
+                return Ok(Output { value: Some(text.map(str::to_owned)), ..Output::default() });
+            }
+            KeyAction::Check { key: name, value } => {
+                if self.read(key).await?.as_deref() != value.as_deref().map(str::as_bytes) {
+                    return Err(BranchError::new(
+                        ErrorKind::Rejected,
+                        format_args!("the check of {name:?} failed"),
+                    ));
+                }
+            }
+            KeyAction::Put { value, .. } => self.write(key, Some(value.clone().into())).await?,
+            KeyAction::Delete { .. } => self.write(key, None).await?,
+        }
+        Ok(Output::default())
+    }
+
+    async fn read(&mut self, key: Bytes) -> Result<Option<Bytes>, BranchError> {
+        if let Some(written) = self.writes.get(&key) {
+            return Ok(written.clone());
+        }
+        if !self.reads.contains_key(&key) {
+            self.grow(key.len())?;
+            self.touch(&key, Mode::Shared).await?;
+            let found = self.client.read(&self.start.caller, key.clone()).await?;
+            self.read_bytes += found.as_ref().map_or(0, |pair| pair.value.len());
+            if self.read_bytes > READ_BYTES_MAX {
+                let message =
+                    format!("a transaction reads at most {} MiB of a keyspace", READ_BYTES_MAX >> 20);
+                return Err(BranchError::new(ErrorKind::Rejected, message));
+            }
+            self.reads.insert(key.clone(), found);
+        }
+        Ok(self.reads[&key].as_ref().map(|pair| pair.value.clone()))
+    }
+
+    async fn write(&mut self, key: Bytes, value: Option<Bytes>) -> Result<(), BranchError> {
+        let size = |value: &Option<Bytes>| key.len() + value.as_ref().map_or(0, Bytes::len);
+        self.bytes -= self.writes.remove(&key).as_ref().map_or(0, size);
+        self.grow(size(&value))?;
+        self.touch(&key, Mode::Exclusive).await?;
+        self.writes.insert(key, value);
+        Ok(())
+    }
+
+    /// Counts one more read or write, unless the branch gets too large.
+    fn grow(&mut self, bytes: usize) -> Result<(), BranchError> {
+        self.bytes += bytes;
+        self.client.check_size(self.reads.len() + self.writes.len() + 1, self.bytes)
+    }
+
+    /// Rights come first: a user must not lock what they may not use. Nor may a mere reader keep a key's writers waiting while its
+    /// transaction is active, so its reads are only validated, in every mode.
+    async fn touch(&self, key: &Bytes, mode: Mode) -> Result<(), BranchError> {
+        let caller = &self.start.caller;
+        self.client.permit(caller, if mode == Mode::Shared { Verb::Read } else { Verb::Write }, key).await?;
+        if self.start.concurrency == Concurrency::Optimistic
+            || self.client.permit_now(caller, Verb::Write, key).is_err()
+        {
+            return Ok(());
+        }
+        self.locks.acquire(key, mode).await
+    }
+
+    async fn vote(&mut self) -> Result<(), BranchError> {
+        // In the order of keys, so that optimistic transactions never deadlock within one keyspace.
+        let mut modes: BTreeMap<&Bytes, Mode> = self.reads.keys().map(|key| (key, Mode::Shared)).collect();
+        modes.extend(self.writes.keys().map(|key| (key, Mode::Exclusive)));
+        self.locks.begin_prepare()?;
+        for (key, mode) in modes {
+            self.locks.acquire(key, mode).await?;
+        }
+        self.vote = Vote::Unknown;
+        let state = self.client.prepare(&self.start.caller, self.to_prepare()).await?;
+        self.vote = if state == BranchState::Prepared { Vote::Prepared } else { Vote::NotPrepared };
+        match state {
+            BranchState::Prepared => Ok(()),
+            BranchState::StaleRead(key) => {
+                let key = String::from_utf8_lossy(&key);
+                Err(BranchError::new(
+                    ErrorKind::Conflict,
+                    format_args!("{key:?} was changed after this transaction read it"),
+                ))
+            }
+            BranchState::Fenced => {
+                Err(BranchError::new(ErrorKind::Unavailable, "the coordinator has a new leader"))
+            }
+            BranchState::Committed | BranchState::RolledBack | BranchState::Unknown => {
+                Err(BranchError::new(ErrorKind::Unavailable, "the branch has already ended"))
+            }
+        }
+    }
+
+    fn to_prepare(&self) -> Prepare {
+        let read = |(key, found): (&Bytes, &Option<Found>)| BranchRead {
+            key: key.clone(),
+            revision: found.as_ref().map_or(0, |pair| pair.revision),
+        };
+        let write =
+            |(key, value): (&Bytes, &Option<Bytes>)| BranchWrite { key: key.clone(), value: value.clone() };
+        Prepare {
+            id: self.start.xid.to_string().into(),
+            coordinator: self.start.xid.attempt.origin,
+            epoch: self.start.xid.attempt.epoch,
+            reads: self.reads.iter().map(read).collect(),
+            writes: self.writes.iter().map(write).collect(),
+        }
+    }
+
+    /// A planted bug: what was read is neither locked nor validated.
+    #[cfg(test)]
+    pub(super) fn forget_reads(&mut self) {
+        self.reads.clear();
+        self.locks.release_all();
+    }
+}
+
+impl Branch for KeyspaceBranch {
+    fn receipt(&self) -> Option<String> {
+        (!self.reads.is_empty()).then(|| HOLDS_READS.to_owned())
+    }
+
+    fn execute<'a>(&'a mut self, action: &'a Action) -> Answer<'a, Output> {
+        let Action::Key(action) = action else { unreachable!("a keyspace admits only actions on keys") };
+        Box::pin(self.run(action))
+    }
+
+    fn prepare(&mut self) -> Answer<'_, ()> {
+        Box::pin(self.vote())
+    }
+
+    fn finish(self: Box<Self>, decision: Outcome) -> Answer<'static, Ending> {
+        Box::pin(async move {
+            let ending = match self.vote {
+                Vote::NotPrepared => Ok(Ending::RolledBack),
+                vote => finish(&self.client, &self.start.xid, decision, vote == Vote::Prepared).await,
+            };
+            drop(self); // only now may the next holder of its keys go on
+            ending
+        })
+    }
+}
+
+/// Ends a branch in the keyspace.
+pub(super) async fn finish(
+    client: &Client,
+    xid: &Xid,
+    decision: Outcome,
+    was_prepared: bool,
+) -> Result<Ending, BranchError> {
+    let commits = decision == Outcome::Commit;
+    Ok(match client.finish(xid.to_string().into(), commits).await? {
+        BranchState::Committed => Ending::Committed,
+        BranchState::RolledBack => Ending::RolledBack,
+        _ if commits || was_prepared => Ending::Unknown,
+        _ => Ending::RolledBack,
+    })
+}
+
+pub(super) fn key_of(action: &KeyAction) -> Bytes {
+    let (KeyAction::Get { key }
+    | KeyAction::Put { key, .. }
+    | KeyAction::Delete { key }
+    | KeyAction::Check { key, .. }) = action;
+    key.clone().into()
+}

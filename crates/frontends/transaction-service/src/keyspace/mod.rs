@@ -1,0 +1,127 @@
+//! The cluster's own etcd keyspaces as participants.
+//!
+//! ```text
+//!   execute: reads are linearizable and remember their revision; writes are buffered here
+//!   prepare: lock the keys here, then one replicated entry validates the reads and locks the keys in the keyspace
+//!   finish:  one replicated entry writes and unlocks
+//! ```
+//!
+//! Serializability rests on the replicated step alone: when the last branch has voted, all reads are current and all keys are held.
+//! The concurrency modes only choose when the locks in this process are taken, and so who waits and who aborts (`lock_table.rs`).
+//! The coordinator need not have a replica of the keyspace (`client.rs`).
+
+mod branch;
+mod client;
+mod errors;
+mod lock_table;
+mod locks;
+mod request;
+mod serve;
+#[cfg(test)]
+mod tests;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use atomic_commit::{Outcome, Protocol};
+use etcd_machine::BranchId;
+use service_kit::{ApiError, Host};
+
+use self::branch::KeyspaceBranch;
+use self::client::Client;
+use self::errors::{of_api, of_store};
+use self::locks::Locks;
+use self::request::Waiting;
+pub use self::serve::serve_peers;
+use crate::operation::Action;
+use crate::participant::{
+    Answer, Branch, BranchError, BranchStart, Ending, ErrorKind, InDoubt, Ledger, Participant, Prepared,
+};
+use crate::xid::Xid;
+
+/// All keyspaces, for one leader of the coordinator. They share a lock table, so deadlocks are found across them.
+#[derive(Clone)]
+pub struct Keyspaces {
+    host: Host,
+    locks: Arc<Locks>,
+}
+
+impl Keyspaces {
+    /// The keyspaces of `host`, with no lock held.
+    pub fn new(host: Host) -> Keyspaces {
+        Keyspaces { host, locks: Arc::default() }
+    }
+
+    /// The keyspaces that may hold prepared branches.
+    pub fn names(&self) -> Vec<String> {
+        self.host.keyspace_names()
+    }
+
+    /// One keyspace. The participant looks it up again at each use, so it may be kept.
+    ///
+    /// # Errors
+    /// There is none of that name, or it is starting.
+    pub fn participant(&self, name: &str) -> Result<Arc<dyn Participant>, ApiError> {
+        Client::open(&self.host, name.into())?;
+        Ok(Arc::new(Keyspace { all: self.clone(), name: name.into() }))
+    }
+}
+
+struct Keyspace {
+    all: Keyspaces,
+    name: Arc<str>,
+}
+
+impl Keyspace {
+    fn client(&self) -> Result<Client, BranchError> {
+        Client::open(&self.all.host, self.name.clone()).map_err(of_api)
+    }
+}
+
+impl Participant for Keyspace {
+    fn admit(&self, action: &Action, protocol: Protocol) -> Result<(), BranchError> {
+        let invalid = |message| Err(BranchError::new(ErrorKind::Invalid, message));
+        match action {
+            Action::Key(_) if protocol != Protocol::TwoPhase => {
+                invalid("a keyspace has a single prepared state, so it cannot take part in 3PC: use 2PC")
+            }
+            Action::Key(action) => {
+                let key = service_kit::ops::key_range(branch::key_of(action));
+                etcd_machine::validate_range(&key).map_err(|refusal| of_store(refusal.into()))
+            }
+            _ => invalid("a keyspace takes only get, put, delete and check"),
+        }
+    }
+
+    fn begin<'a>(&'a self, start: &'a BranchStart) -> Answer<'a, Box<dyn Branch>> {
+        Box::pin(async move {
+            let client = self.client()?;
+            let locks = self.all.locks.join(start, self.name.clone());
+            Ok(Box::new(KeyspaceBranch::new(client, start.clone(), locks)) as Box<dyn Branch>)
+        })
+    }
+
+    fn finish<'a>(&'a self, branch: &'a InDoubt, decision: Outcome) -> Answer<'a, Ending> {
+        Box::pin(
+            async move { branch::finish(&self.client()?, &branch.xid, decision, branch.was_prepared).await },
+        )
+    }
+
+    fn prepared(&self) -> Answer<'_, Vec<Prepared>> {
+        Box::pin(async move {
+            let listed = |Waiting { id, age_ms }| {
+                Some(Prepared { xid: xid_of(&id)?, age: Some(Duration::from_millis(age_ms)), obstacle: None })
+            };
+            Ok(self.client()?.prepared().await?.into_iter().filter_map(listed).collect())
+        })
+    }
+
+    fn clean_up<'a>(&'a self, ledger: &'a dyn Ledger) -> Answer<'a, ()> {
+        let is_settled = move |id: &BranchId| xid_of(id).is_some_and(|xid| ledger.is_settled(&xid));
+        Box::pin(async move { self.client()?.forget(is_settled).await })
+    }
+}
+
+fn xid_of(id: &BranchId) -> Option<Xid> {
+    Xid::parse(str::from_utf8(id).ok()?)
+}

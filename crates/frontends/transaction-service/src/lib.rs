@@ -1,0 +1,58 @@
+//! The transaction coordinator: atomic commit across PostgreSQL, MySQL, MariaDB, keyspaces and HTTP services.
+//!
+//! ```text
+//!   any member: routes ──▶ leader of `system`: api ──▶ a task per transaction ──▶ participants: sql, keyspace, service
+//!                                                        │  runs atomic-commit's core        ▲
+//!                                                        ▼                                   │
+//!                                                      journal ──▶ `system`               recovery's scan
+//!                                                        └───────▶ outbox ──▶ topics, Redis
+//! ```
+//!
+//! Invariants:
+//! - RecordFirst    A branch is in a durable record before it commits, and, unless it is a database's, before it prepares.
+//! - DurableAnswer  No client is told an outcome that is not durable.
+//! - Fenced         Once a leader has written its epoch, no earlier leader's record is written.
+//! - OwnHistory     A missing decision means abort only for transactions that began since the last restore.
+//! - ReadsEndLast   A keyspace branch that has read keys commits only after every database and service has.
+//! - PublishedOnce  A message enters the outbox in the write that removes it from its committed transaction's record, and in no other.
+//! - CommitOrder    That write is the decision, so the messages of a destination are in the order of commits.
+//! - DamageShown    A transaction with heuristic damage stays open until an operator forgets it.
+
+#![cfg_attr(development, allow(missing_docs, reason = "the simulator sees internal types"))]
+
+mod address;
+mod admission;
+mod api;
+mod archive;
+mod decimal;
+mod decisions;
+mod gauges;
+mod group_commit;
+mod journal;
+mod keyspace;
+mod leader;
+mod ledger;
+mod limits;
+mod live;
+mod metrics;
+mod operation;
+mod outbox;
+mod participant;
+mod participants;
+mod raw_json;
+mod record;
+mod recovery;
+mod resource;
+mod routes;
+mod rows;
+mod service;
+#[cfg(development)]
+pub mod simulated;
+mod sql;
+mod term;
+mod transaction;
+mod xid;
+
+pub use decisions::{committed_branches, open_records};
+pub use outbox::{Outlets, RedisOutlet};
+pub use routes::Coordinator;

@@ -1,0 +1,150 @@
+//! An open transaction, as requests see it. Its task does the work, and takes their messages.
+
+use std::fmt::Display;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
+use std::time::Duration;
+
+use schemars::JsonSchema;
+use serde::Deserialize;
+use tokio::sync::{mpsc, oneshot, watch};
+use trace_spans::{Kind, Span};
+use types::sync::lock;
+
+use crate::operation::{Operation, Target};
+use crate::participant::Script;
+use crate::raw_json::Json;
+use crate::record::Record;
+use crate::xid::Xid;
+
+pub struct Live {
+    /// Its state never runs ahead of what is durable.
+    record: Mutex<Record>,
+    /// Whether the client may be told the outcome.
+    is_answerable: watch::Sender<bool>,
+    steps: mpsc::Sender<Step>,
+    orders: mpsc::Sender<Order>,
+    /// The span of the last request about it. It is not stored, so a new leader's calls are traces of their own.
+    trace: Mutex<Option<trace_spans::Context>>,
+    /// What its `begin` asked for, if it had one.
+    pub begun: OnceLock<Begun>,
+    /// It was chained to a commit, and no request has named it since.
+    is_unused: AtomicBool,
+}
+
+/// The part of a `begin` that is not in the record.
+#[derive(Clone)]
+pub struct Begun {
+    pub enlist: Vec<String>,
+    pub timeout: Duration,
+}
+
+/// The task's end of a [`Live`].
+pub struct Inbox {
+    pub steps: mpsc::Receiver<Step>,
+    /// Apart from the steps, so that an abort need not wait for a statement.
+    pub orders: mpsc::Receiver<Order>,
+}
+
+/// What the client of an active transaction asks for.
+pub enum Step {
+    /// The sender is dropped if the transaction ends instead.
+    Execute(Vec<Operation>, oneshot::Sender<Vec<Json>>),
+    /// Adds a branch that the application runs itself.
+    Enlist(Target, oneshot::Sender<(Xid, Script)>),
+    /// Runs these last operations, and commits.
+    Commit(Vec<Operation>),
+}
+
+/// An abort by the client, or an operator's intervention.
+pub struct Order {
+    pub action: Resolution,
+    /// Allows what may break atomicity.
+    pub force: bool,
+    /// For the timeline: "the client" or "an operator".
+    pub by: String,
+    /// An error says why the order was refused.
+    pub reply: oneshot::Sender<Result<(), &'static str>>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, JsonSchema)]
+#[schemars(inline)]
+#[serde(rename_all = "snake_case")]
+pub enum Resolution {
+    Commit,
+    Rollback,
+    Forget,
+}
+
+impl Live {
+    pub fn new(record: Record) -> (Arc<Live>, Inbox) {
+        let ((steps, step_inbox), (orders, order_inbox)) = (mpsc::channel(1), mpsc::channel(1));
+        let live = Live {
+            record: Mutex::new(record),
+            is_answerable: watch::Sender::new(false),
+            steps,
+            orders,
+            trace: Mutex::new(trace_spans::current()),
+            begun: OnceLock::new(),
+            is_unused: AtomicBool::new(false),
+        };
+        (Arc::new(live), Inbox { steps: step_inbox, orders: order_inbox })
+    }
+
+    pub fn record(&self) -> MutexGuard<'_, Record> {
+        lock(&self.record)
+    }
+
+    /// A span for a step that the transaction's task takes for the last request.
+    pub fn span(&self, record: &Record, name: impl Display) -> Span {
+        let mut span = Span::new("coordinator", "step", Kind::Client).below(self.trace().as_ref());
+        span.rename(name);
+        span.annotate("althing.transaction", &record.id);
+        span
+    }
+
+    fn trace(&self) -> MutexGuard<'_, Option<trace_spans::Context>> {
+        lock(&self.trace)
+    }
+
+    /// Does nothing if the transaction is no longer active.
+    pub async fn send(&self, step: Step) {
+        *self.trace() = trace_spans::current();
+        self.steps.send(step).await.ok();
+    }
+
+    /// Returns once what the order changes is durable; `None` if the transaction ended first.
+    pub async fn order(
+        &self,
+        action: Resolution,
+        force: bool,
+        by: String,
+    ) -> Option<Result<(), &'static str>> {
+        *self.trace() = trace_spans::current();
+        let (reply, replied) = oneshot::channel();
+        self.orders.send(Order { action, force, by, reply }).await.ok()?;
+        replied.await.ok()
+    }
+
+    /// Waits until the outcome is durable, and the branches have ended or are late; or until the outcome is overdue and unknown.
+    pub async fn answerable(&self) {
+        self.is_answerable.subscribe().wait_for(|is_answerable| *is_answerable).await.ok();
+    }
+
+    /// Waits until it has left the table of open transactions.
+    pub async fn ended(&self) {
+        self.orders.closed().await;
+    }
+
+    pub fn is_unused(&self) -> bool {
+        self.is_unused.load(Ordering::Relaxed)
+    }
+
+    pub fn set_unused(&self, is_unused: bool) {
+        self.is_unused.store(is_unused, Ordering::Relaxed);
+    }
+
+    pub fn set_answerable(&self) {
+        self.is_answerable.send_replace(true);
+    }
+}

@@ -1,0 +1,249 @@
+//! The leader's copy of all logs: what the journal is to write of them, and how much more they may take.
+//!
+//! The copy runs ahead of `system`. Only the journal writes logs, so they are fenced, and a new leader goes on from the stored cursors.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use etcd_machine::RequestOp;
+use service_kit::outbox::{Destination, Subscriber};
+use service_kit::{ApiError, ops};
+use tokio::sync::watch;
+
+use super::backlog::Failure;
+use super::log::{Log, Offset};
+use super::{entry, refusal};
+use crate::journal::Published;
+use crate::rows;
+use crate::xid::digest;
+
+/// About what a message takes in `system` besides its body, and a log in the leader's memory.
+const MESSAGE_OVERHEAD_BYTES: u64 = 400;
+const LOG_OVERHEAD_BYTES: u64 = 16 << 10;
+
+/// Stands in for the quota of a `system` that has none.
+const QUOTA_BYTES_DEFAULT: u64 = 2 << 30;
+
+/// Rows of one log that one write deletes, and logs whose cursors one write saves.
+const DELETES_MAX: u64 = 1024;
+const SAVES_MAX: usize = 64;
+
+/// Each epoch numbers its new logs within a range of its own, so that no index is used twice.
+const EPOCH_INDEX_BITS: u32 = 40;
+
+pub struct Logs {
+    open: BTreeMap<Destination, OpenLog>,
+    /// Those whose cursors are ahead of their row, or that have rows to delete.
+    unsaved: BTreeSet<Destination>,
+    /// Those that the write under way appends to.
+    appended: BTreeSet<Destination>,
+    /// Above every index that has been used.
+    next_index: u64,
+    /// The sum of [`charge`].
+    charged_bytes: u64,
+}
+
+/// A log that has rows.
+pub struct OpenLog {
+    pub log: Log,
+    /// By reader, as of the last look.
+    pub subscribers: BTreeMap<String, Subscriber>,
+    /// By reader.
+    pub failures: BTreeMap<String, Failure>,
+    /// Where the durable messages end. Its relay runs until this is dropped.
+    stored: watch::Sender<Offset>,
+}
+
+/// A log that needs a relay, and its signal for new messages.
+pub type Opened = (Destination, watch::Receiver<Offset>);
+
+impl Logs {
+    pub fn new(epoch: u64) -> Logs {
+        Logs {
+            open: BTreeMap::new(),
+            unsaved: BTreeSet::new(),
+            appended: BTreeSet::new(),
+            next_index: epoch << EPOCH_INDEX_BITS,
+            charged_bytes: 0,
+        }
+    }
+
+    /// Adds a log that is stored as it is, or is empty.
+    pub fn open(&mut self, log: Log) -> Opened {
+        let (destination, (stored, signal)) = (log.destination.clone(), watch::channel(log.head()));
+        self.charged_bytes += charge(&log);
+        self.unsaved.extend(log.has_garbage().then(|| destination.clone()));
+        let open = OpenLog { log, subscribers: BTreeMap::new(), failures: BTreeMap::new(), stored };
+        self.open.insert(destination.clone(), open);
+        (destination, signal)
+    }
+
+    /// The operations that append these messages, and save the cursors of these logs. Call [`written`](Logs::written) when they are durable.
+    pub fn plan(
+        &mut self,
+        messages: Vec<Published>,
+        saves: BTreeSet<Destination>,
+    ) -> (Vec<RequestOp>, Vec<Opened>) {
+        let (mut operations, mut opened) = (Vec::new(), Vec::new());
+        for published in messages {
+            let (destination, bytes) =
+                (&published.queued.message.destination, published.queued.message.body.len());
+            if !self.open.contains_key(destination) {
+                opened.push(self.open(Log::new(destination.clone(), self.next_index)));
+            }
+            self.next_index += 1;
+            self.appended.insert(destination.clone());
+            let index = self.change(destination, |open| open.log.append(bytes as u64));
+            operations.push(entry::put(index.expect("the log is open"), published));
+        }
+        for destination in &saves {
+            let garbage = self.change(destination, |open| open.log.take_garbage(DELETES_MAX));
+            operations.extend(garbage.filter(|it| !it.is_empty()).map(|it| entry::delete(destination, it)));
+        }
+        for destination in saves.union(&self.appended) {
+            let Some(OpenLog { log, .. }) = self.open.get(destination) else { continue };
+            if !log.has_garbage() {
+                self.unsaved.remove(destination);
+            }
+            if log.is_empty() {
+                operations.push(ops::delete(rows::log(destination)));
+                self.charged_bytes -= charge(log);
+                self.open.remove(destination);
+            } else {
+                operations.push(ops::put(rows::log(destination), rows::encode(log)));
+            }
+        }
+        (operations, opened)
+    }
+
+    pub fn written(&mut self) {
+        for destination in std::mem::take(&mut self.appended) {
+            let open = &self.open[&destination];
+            open.stored.send_replace(open.log.head());
+        }
+    }
+
+    /// Moves cursors, which are then to be saved. `None` if the log has no rows.
+    pub fn move_cursors<T>(
+        &mut self,
+        destination: &Destination,
+        change: impl FnOnce(&mut OpenLog) -> T,
+    ) -> Option<T> {
+        let result = self.change(destination, change)?;
+        self.mark_unsaved(destination);
+        Some(result)
+    }
+
+    /// These subscribers were read under the same lock as this call, and so after the stored messages (NoneMissed).
+    pub fn set_subscribers(&mut self, destination: &Destination, subscribers: Vec<Subscriber>) {
+        let keyed: Vec<_> = subscribers.into_iter().map(|it| (reader_of(&it), it)).collect();
+        let has_changed = self.change(destination, |open| {
+            let readers: Vec<&str> = keyed.iter().map(|(reader, _)| reader.as_str()).collect();
+            let has_changed = open.log.set_readers(&readers, *open.stored.borrow());
+            open.failures.retain(|reader, _| open.log.readable(reader).is_some());
+            open.subscribers = keyed.into_iter().collect();
+            has_changed
+        });
+        if has_changed == Some(true) {
+            self.mark_unsaved(destination);
+        }
+    }
+
+    /// Returns whether the reader did not fail before.
+    pub fn note_failure(&mut self, destination: &Destination, reader: &str, error: String) -> bool {
+        let Some(open) = self.open.get_mut(destination) else { return false };
+        let earlier = open.failures.remove(reader);
+        let since = earlier.as_ref().map_or_else(tokio::time::Instant::now, |failure| failure.since);
+        open.failures.insert(reader.to_owned(), Failure { since, error });
+        earlier.is_none()
+    }
+
+    /// A reader's call has had no answer since `since`. An earlier failure of the same message says more, and stays.
+    pub fn note_silence(&mut self, destination: &Destination, reader: &str, since: tokio::time::Instant) {
+        if let Some(open) = self.open.get_mut(destination) {
+            let error = "the subscriber has not answered yet".to_owned();
+            open.failures.entry(reader.to_owned()).or_insert(Failure { since, error });
+        }
+    }
+
+    /// Some of the logs that are to be saved: the first ones after `last`, or else the first of all.
+    pub fn unsaved_after(&self, last: Option<&Destination>) -> Vec<Destination> {
+        let (later, earlier) = (self.unsaved.iter().filter(|it| Some(*it) > last), self.unsaved.iter());
+        later.chain(earlier.take_while(|it| Some(*it) <= last)).take(SAVES_MAX).cloned().collect()
+    }
+
+    /// Refuses a message for a log that has reached its bound.
+    pub fn admit(&self, destination: &Destination, quota_bytes: u64) -> Result<(), ApiError> {
+        let open = self.open.get(destination);
+        if has_room(open.map_or(0, |open| charge(&open.log)), self.charged_bytes, quota_bytes) {
+            return Ok(());
+        }
+        let Some(open) = open else {
+            let waiting = self.open.values().map(|open| open.log.retained().1.messages).sum();
+            return Err(refusal(waiting, "other destinations"));
+        };
+        let (reader, retained) = open.log.retained();
+        Err(match open.subscribers.get(reader) {
+            Some(Subscriber { name, .. }) => {
+                refusal(retained.messages, format_args!("the subscriber {name} of {destination}"))
+            }
+            None => refusal(retained.messages, destination),
+        })
+    }
+
+    pub fn get(&self, destination: &Destination) -> Option<&OpenLog> {
+        self.open.get(destination)
+    }
+
+    pub fn iter(&self) -> impl Iterator<Item = &OpenLog> {
+        self.open.values()
+    }
+
+    fn mark_unsaved(&mut self, destination: &Destination) {
+        if !self.unsaved.contains(destination) {
+            self.unsaved.insert(destination.clone());
+        }
+    }
+
+    fn change<T>(&mut self, destination: &Destination, change: impl FnOnce(&mut OpenLog) -> T) -> Option<T> {
+        let open = self.open.get_mut(destination)?;
+        let before = charge(&open.log);
+        let result = change(open);
+        open.log.check();
+        self.charged_bytes = self.charged_bytes - before + charge(&open.log);
+        Some(result)
+    }
+}
+
+/// The name of a subscription's cursor.
+fn reader_of(Subscriber { url, id, .. }: &Subscriber) -> String {
+    id.map_or_else(|| digest(url), |id| digest(&format!("{id} {url}")))
+}
+
+/// What a log counts against its bound.
+fn charge(log: &Log) -> u64 {
+    let (_, retained) = log.retained();
+    LOG_OVERHEAD_BYTES + retained.messages * MESSAGE_OVERHEAD_BYTES + retained.bytes
+}
+
+/// All logs together get half of the quota, and each may hold as much as is still free of that. So one gets a quarter of the quota, and
+/// each further one that fills leaves room for the rest.
+fn has_room(own_bytes: u64, all_bytes: u64, quota_bytes: u64) -> bool {
+    let quota_bytes = if quota_bytes == 0 { QUOTA_BYTES_DEFAULT } else { quota_bytes };
+    own_bytes < (quota_bytes / 2).saturating_sub(all_bytes)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_log_that_fills_leaves_room_for_the_others() {
+        let mut all = 0;
+        let filled = [(); 3].map(|()| {
+            let own = (0..).find(|own| !has_room(*own, all + own, 1024)).unwrap();
+            all += own;
+            own
+        });
+        assert_eq!(filled, [256, 128, 64]);
+    }
+}

@@ -1,0 +1,157 @@
+//! The routes, and what every member does with an admitted request: take it to the leader.
+
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use etcd_machine::Caller;
+use http::{HeaderValue, Method, Request, StatusCode};
+use service_kit::{ApiError, Host, Identity, Route, StoreError, json};
+use serving::http::Body;
+use serving::prometheus::{Collector, Text};
+use serving::routes::{Access, Methods, Outcome, handler};
+use trace_spans::Span;
+
+use crate::api::message::{Call, FORWARD, Head, Reply, unknown_outcome};
+use crate::api::openapi;
+use crate::leader::Leader;
+use crate::outbox::Outlets;
+use crate::{api, gauges, keyspace};
+
+const PREFIX: &str = "/althing/v1/";
+
+/// In the answer to a forwarded request: the leader's client URLs, with commas between them. A client that goes there saves a hop.
+const LEADER_HEADER: &str = "althing-leader";
+
+/// How long a request waits for a leader to be elected and to take over.
+const LEADER_WAIT: Duration = Duration::from_secs(5);
+const LEADER_RETRY_DELAY: Duration = Duration::from_millis(50);
+
+/// A member's transaction coordinator.
+pub struct Coordinator {
+    leader: Leader,
+}
+
+impl Coordinator {
+    /// Starts the background work, which waits until `system` exists. Finished records are kept for `retention`.
+    pub fn start(host: &Host, retention: Duration, outlets: Outlets) -> Arc<Coordinator> {
+        let coordinator = Arc::new(Coordinator { leader: Leader::new(host.clone(), retention, outlets) });
+        keyspace::serve_peers(host);
+        host.spawn(serving::supervise("transaction coordinator", coordinator.clone(), Coordinator::work));
+        coordinator
+    }
+
+    /// The API. The leader checks the caller's rights again, since the fallbacks and members of older versions pass on any user's
+    /// request. It also answers a trailing slash, a wrong method and an unknown path.
+    pub fn routes(self: &Arc<Self>) -> Vec<Route> {
+        let answer = || handler(self, Coordinator::answer);
+        let route = |method, path: &str, access, operation| {
+            Route::new(Methods::One(method), &format!("{PREFIX}{path}"), access, Some(operation), answer())
+        };
+        vec![
+            route(Method::GET, "transactions", Access::User, openapi::list_transactions()),
+            route(Method::POST, "transactions", Access::User, openapi::run_transaction()),
+            route(Method::POST, "transactions/begin", Access::User, openapi::begin_transaction()),
+            route(Method::GET, "transactions/{id}", Access::User, openapi::show_transaction()),
+            route(Method::POST, "transactions/{id}/operations", Access::User, openapi::execute_operations()),
+            route(Method::POST, "transactions/{id}/enlist", Access::User, openapi::enlist_branch()),
+            route(Method::POST, "transactions/{id}/commit", Access::User, openapi::commit_transaction()),
+            route(Method::POST, "transactions/{id}/abort", Access::User, openapi::abort_transaction()),
+            route(Method::POST, "transactions/{id}/resolve", Access::Root, openapi::resolve_transaction()),
+            route(Method::GET, "outbox", Access::Root, openapi::list_outbox()),
+            route(Method::GET, "outbox/messages", Access::Root, openapi::show_outbox()),
+            route(Method::POST, "outbox/discard", Access::Root, openapi::discard_outbox()),
+            route(Method::GET, "resources", Access::User, openapi::list_resources()),
+            route(Method::POST, "resources", Access::Root, openapi::add_resource()),
+            route(Method::DELETE, "resources/{name}", Access::Root, openapi::remove_resource()),
+            route(Method::POST, "resources/{name}/grant", Access::Root, openapi::grant_resource()),
+            route(Method::POST, "resources/{name}/revoke", Access::Root, openapi::revoke_resource()),
+            Route::fallback(&format!("{PREFIX}transactions"), Access::User, answer()),
+            Route::fallback(&format!("{PREFIX}resources"), Access::User, answer()),
+        ]
+    }
+
+    async fn work(self: Arc<Self>) {
+        self.leader.host.with_system(|store| self.clone().work_on(store)).await;
+    }
+
+    async fn work_on(self: Arc<Self>, store: service_kit::Store) {
+        let serving = self.clone();
+        let answer = move |call| serving.clone().answer_forwarded(call);
+        tokio::join!(
+            self.leader.host.serve_followers(&store, &FORWARD, answer),
+            store.while_leading(|_| self.leader.lead(&store))
+        );
+    }
+
+    async fn answer_forwarded(self: Arc<Self>, call: Call) -> Option<Reply> {
+        let term = self.leader.term()?;
+        let mut span = Span::server("coordinator", "forwarded request").below(call.head.trace.as_ref());
+        span.quiet(); // the member that received it judges its duration
+        Some(span.scope(pin!(api::answer(&term, &call))).await)
+    }
+
+    async fn answer(self: Arc<Self>, identity: Identity, request: Request<Body>) -> Outcome {
+        let mut response = tokio::select! {
+            result = self.serve(identity.caller, request) => result?.into_response(),
+            () = self.leader.host.shutdown().requested() => return Err(unknown_outcome("this member is stopping")),
+        };
+        if let Some(urls) = self.other_leader() {
+            response.headers_mut().insert(LEADER_HEADER, urls);
+        }
+        Ok(response)
+    }
+
+    fn other_leader(&self) -> Option<HeaderValue> {
+        let host = self.leader.term().is_none().then_some(&self.leader.host)?;
+        let id = host.system().ok()?.leader().filter(|id| *id != host.member_id())?;
+        let leader = host.members().into_iter().find(|member| member.id.0 == id)?;
+        leader.client_urls.join(",").try_into().ok()
+    }
+
+    async fn read(caller: Caller, request: Request<Body>) -> Result<Call, ApiError> {
+        let user = match caller {
+            Caller::User { name, revision } => Some((name.to_string(), revision)),
+            Caller::Nobody | Caller::Server => None,
+        };
+        let head = Head {
+            method: request.method().to_string(),
+            path: request.uri().path().trim_start_matches(PREFIX).to_owned(),
+            query: request.uri().query().unwrap_or_default().to_owned(),
+            user,
+            trace: trace_spans::current(),
+        };
+        Ok(Call { head, body: json::read_bytes(request.into_body(), json::BODY_BYTES_MAX).await? })
+    }
+
+    async fn serve(&self, caller: Caller, request: Request<Body>) -> Result<Reply, ApiError> {
+        let call = Coordinator::read(caller, request).await?;
+        let lacks_leader = |error: &ApiError| error.status == StatusCode::SERVICE_UNAVAILABLE;
+        timing::retry_until(LEADER_WAIT, LEADER_RETRY_DELAY, || self.ask_leader(&call), lacks_leader).await
+    }
+
+    async fn ask_leader(&self, call: &Call) -> Result<Reply, ApiError> {
+        if let Some(term) = self.leader.term() {
+            return Ok(api::answer(&term, call).await);
+        }
+        let host = &self.leader.host;
+        match host.call_leader(&host.system()?, &FORWARD, call, api::ANSWER_TIMEOUT + LEADER_WAIT).await {
+            Ok(reply) => Ok(reply),
+            Err(StoreError::Unknown) => Err(unknown_outcome("the leader changed or did not answer")),
+            Err(error) => Err(error.into()),
+        }
+    }
+}
+
+impl Collector for Coordinator {
+    fn write_metrics(&self, text: &mut Text) {
+        self.leader.metrics.write(text);
+        gauges::write(self.leader.term().as_deref(), text);
+    }
+
+    fn report_health(&self, report: &mut serving::health::Report) {
+        if let Some(term) = self.leader.term() {
+            gauges::report_health(&term, report);
+        }
+    }
+}

@@ -1,0 +1,99 @@
+//! The coordinator's rows in `system`. Values are JSON, and the prefix carries the format's version.
+//!
+//! ```text
+//!   epoch              the fence, rewritten by every journal write
+//!   resources/NAME     a resource's URL and roles
+//!   open/ID            a transaction that a new leader must take over
+//!   ended/ID           a finished one, kept for retries and operators
+//!   index/TIME-N       the ids that one journal write ended, for listing and expiry
+//!   owners/USER/TIME-N those of them that belong to one user, who is named by a digest
+//!   logs/LOG           the cursors of a destination for which messages wait, which is named by a digest
+//!   messages/LOG/N     one of those messages
+//!   outbox/POSITION    an undelivered message of cluster version 3
+//! ```
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use etcd_machine::KeyValue;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use service_kit::ApiError;
+use service_kit::outbox::Destination;
+
+use crate::xid::{TransactionId, digest};
+
+/// Every restore of `system` writes a new random text here.
+pub const RESTORED: &str = "restored";
+pub const EPOCH: &str = "coordinator/v1/epoch";
+pub const RESOURCES: &str = "coordinator/v1/resources/";
+pub const OPEN: &str = "coordinator/v1/open/";
+const ENDED: &str = "coordinator/v1/ended/";
+pub const INDEX: &str = "coordinator/v1/index/";
+const OWNERS: &str = "coordinator/v1/owners/";
+pub const LOGS: &str = "coordinator/v1/logs/";
+const MESSAGES: &str = "coordinator/v1/messages/";
+pub const OUTBOX: &str = "coordinator/v1/outbox/";
+
+pub fn resource(name: &str) -> String {
+    format!("{RESOURCES}{name}")
+}
+
+pub fn open(id: &TransactionId) -> String {
+    format!("{OPEN}{id}")
+}
+
+pub fn ended(id: &TransactionId) -> String {
+    format!("{ENDED}{id}")
+}
+
+/// The prefix of one user's index.
+pub fn index_of(owner_digest: &str) -> String {
+    format!("{OWNERS}{owner_digest}/")
+}
+
+/// What follows the prefix of an index. It sorts by time.
+pub fn index_entry(since_1970: Duration, write: u64) -> String {
+    format!("{:015}-{write:012}", since_1970.as_millis())
+}
+
+pub fn log(destination: &Destination) -> String {
+    format!("{LOGS}{}", digest_of(destination))
+}
+
+/// The prefix of a log's messages.
+pub fn messages_of(destination: &Destination) -> String {
+    format!("{MESSAGES}{}/", digest_of(destination))
+}
+
+pub fn message_below(prefix: &str, index: u64) -> String {
+    format!("{prefix}{index:016x}")
+}
+
+pub fn message(destination: &Destination, index: u64) -> String {
+    message_below(&messages_of(destination), index)
+}
+
+fn digest_of(destination: &Destination) -> String {
+    digest(&String::from_utf8_lossy(&encode(destination)))
+}
+
+pub fn outbox(position: &str) -> String {
+    format!("{OUTBOX}{position}")
+}
+
+pub fn encode(value: &impl Serialize) -> Bytes {
+    serde_json::to_vec(value).expect("rows have only text keys").into()
+}
+
+pub fn decode<T: DeserializeOwned>(row: &KeyValue) -> Result<T, ApiError> {
+    serde_json::from_slice(&row.value).map_err(|error| {
+        let key = String::from_utf8_lossy(&row.key);
+        ApiError::internal(format_args!("the row {key} in system is unreadable at column {}", error.column()))
+    })
+}
+
+/// The cluster's time, as rows record it.
+pub fn since_1970() -> Duration {
+    service_kit::cluster_time::since_epoch()
+}

@@ -1,0 +1,93 @@
+//! The task of one transaction.
+//!
+//! ```text
+//!   work: run operations ──▶ record durable ──▶ driver: prepare ──▶ decision durable ──▶ finish ──▶ end durable
+//!           └── a failure, a time-out or an abort ─────────────────────▶┘      ▲
+//!   a record that a new leader or the scan has found ──────────────────────────┘
+//! ```
+
+mod calls;
+mod driver;
+mod enlisted;
+mod orders;
+mod undecided;
+mod work;
+
+use std::convert::Infallible;
+use std::sync::Arc;
+
+use etcd_machine::Caller;
+use tokio::time::Instant;
+
+use self::driver::Driver;
+use self::work::{Phases, Work};
+use crate::limits::CHAIN_WAIT_MAX;
+use crate::live::{Inbox, Live, Step};
+use crate::participant::BranchError;
+use crate::record::{Record, State};
+use crate::term::Term;
+
+/// Starts the task of a new transaction. `first` is taken before anything in the inbox.
+pub fn start(
+    term: &Arc<Term>,
+    live: Arc<Live>,
+    inbox: Inbox,
+    caller: Caller,
+    deadline: Instant,
+    first: Option<Step>,
+) {
+    let mut work = Work::new(term.clone(), live.clone(), caller, deadline);
+    let owner = term.clone();
+    term.spawn(async move {
+        let Inbox { steps, mut orders } = inbox;
+        let result = tokio::select! {
+            result = work.run(first, steps, &mut orders) => result,
+            never = expect_decision(&owner, &live) => match never {},
+        };
+        let mut branches = work.into_branches();
+        let driver = match result {
+            Ok(Phases::One) => {
+                let (started, branch) =
+                    (Instant::now(), branches.pop().flatten().expect("it has a lone branch"));
+                undecided::commit_in_one_phase(&owner, &live, branch, &mut orders).await;
+                Driver::recover(owner, live).started_at(started)
+            }
+            Ok(Phases::Several) => Driver::commit(owner, live, branches, deadline).await,
+            Err(reason) if live.is_unused() => return drop_unused(&owner, &live, reason),
+            Err(reason) => Driver::abort(owner, live, branches, reason),
+        };
+        orders::drive(driver, orders).await;
+    });
+}
+
+/// Has the journal expect a decision until this is dropped, or until a chained transaction has turned out to be unused.
+async fn expect_decision(term: &Term, live: &Live) -> Infallible {
+    let mut expected = Some(term.journal.expect_decision());
+    if live.is_unused() {
+        tokio::time::sleep(CHAIN_WAIT_MAX).await;
+        expected.take_if(|_| live.is_unused());
+    }
+    std::future::pending().await
+}
+
+/// It leaves no record, which means abort. If its client has prepared a branch after all, the scan rolls that back.
+fn drop_unused(term: &Term, live: &Live, reason: BranchError) {
+    let id = {
+        let mut record = live.record();
+        (record.state, record.reason) = (State::Aborted, Some(reason));
+        record.id.clone()
+    };
+    live.set_answerable();
+    term.remove(&id);
+}
+
+/// Starts a task that finishes a transaction from its record. Returns false if it has one already.
+pub fn resume(term: &Arc<Term>, record: Record) -> bool {
+    let Some((live, inbox)) = term.adopt(record) else { return false };
+    let (owner, mut orders) = (term.clone(), inbox.orders);
+    term.spawn(async move {
+        undecided::find_outcome(&owner, &live, &mut orders).await;
+        orders::drive(Driver::recover(owner, live), orders).await;
+    });
+    true
+}

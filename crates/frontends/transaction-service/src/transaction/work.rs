@@ -1,0 +1,225 @@
+//! The active phase: operations run in their branches, and nothing is stored yet.
+
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
+use std::pin::pin;
+use std::sync::Arc;
+
+use etcd_machine::Caller;
+use tokio::sync::mpsc;
+use tokio::time::Instant;
+
+use super::enlisted::EnlistedBranch;
+use crate::limits::{BRANCHES_MAX, RESULTS_BYTES_MAX};
+use crate::live::{Live, Order, Resolution, Step};
+use crate::operation::{Action, Operation, Output, Target};
+use crate::outbox;
+use crate::participant::{Branch, BranchError, BranchStart, ErrorKind, Script, guarded, within_timeout};
+use crate::raw_json::Json;
+use crate::record::BranchRecord;
+use crate::term::Term;
+use crate::xid::Xid;
+
+/// In the order of the record's branches. `None` stands for one that was dropped in the middle of a call.
+pub type Branches = Vec<Option<Box<dyn Branch>>>;
+
+/// How a transaction is to commit.
+pub enum Phases {
+    One,
+    Several,
+}
+
+pub struct Work {
+    term: Arc<Term>,
+    live: Arc<Live>,
+    caller: Caller,
+    deadline: Instant,
+    branches: Vec<Box<dyn Branch>>,
+    /// The branch that is in the middle of a call.
+    busy: Option<usize>,
+    is_one_shot: bool,
+    /// Where an operation is running, for the message of a time-out.
+    running_in: Option<Target>,
+}
+
+impl Work {
+    pub fn new(term: Arc<Term>, live: Arc<Live>, caller: Caller, deadline: Instant) -> Work {
+        Work {
+            term,
+            live,
+            caller,
+            deadline,
+            branches: Vec::new(),
+            busy: None,
+            is_one_shot: false,
+            running_in: None,
+        }
+    }
+
+    /// Takes steps until the client asks to commit. An error is the reason to abort.
+    pub async fn run(
+        &mut self,
+        first: Option<Step>,
+        steps: mpsc::Receiver<Step>,
+        orders: &mut mpsc::Receiver<Order>,
+    ) -> Result<Phases, BranchError> {
+        let deadline = self.deadline;
+        self.is_one_shot = first.is_some();
+        tokio::select! {
+            result = self.take_steps(first, steps) => return result,
+            reason = rollback_order(orders) => return Err(reason),
+            () = tokio::time::sleep_until(deadline) => {}
+        }
+        let message = match &self.running_in {
+            Some(target) => format!("timed out while waiting for {target}"),
+            None => "timed out before the client asked to commit".to_owned(),
+        };
+        Err(BranchError::new(ErrorKind::Timeout, message))
+    }
+
+    /// Also puts their receipts into the record.
+    pub fn into_branches(self) -> Branches {
+        for (recorded, branch) in self.live.record().branches.iter_mut().zip(&self.branches) {
+            recorded.receipt = branch.receipt();
+        }
+        self.branches
+            .into_iter()
+            .enumerate()
+            .map(|(index, branch)| (self.busy != Some(index)).then_some(branch))
+            .collect()
+    }
+
+    async fn take_steps(
+        &mut self,
+        mut first: Option<Step>,
+        mut steps: mpsc::Receiver<Step>,
+    ) -> Result<Phases, BranchError> {
+        loop {
+            let step = match first.take() {
+                Some(step) => step,
+                None => steps.recv().await.expect("the transaction holds a sender"),
+            };
+            match step {
+                Step::Execute(operations, reply) => {
+                    let results = self.execute_all(&operations).await?;
+                    reply.send(results).ok();
+                }
+                Step::Enlist(target, reply) => {
+                    reply.send(self.enlist(&target).await.map_err(|error| error.at(target))?).ok();
+                }
+                Step::Commit(operations) => {
+                    let results = self.execute_all(&operations).await?;
+                    self.live.record().results = Some(results);
+                    return self.phases().await;
+                }
+            }
+        }
+    }
+
+    /// Visits participants in the order of their names. No database sees a deadlock that runs through another one, and
+    /// with one global order, one-shot transactions form none.
+    async fn execute_all(&mut self, operations: &[Operation]) -> Result<Vec<Json>, BranchError> {
+        self.live.record().targets.extend(operations.iter().map(|operation| operation.target.clone()));
+        let mut in_order: Vec<(usize, &Operation)> = operations.iter().enumerate().collect();
+        in_order.sort_by_key(|(_, operation)| &operation.target);
+        let mut results = vec![Json::default(); operations.len()];
+        let mut results_bytes = 0;
+        for (index, operation) in in_order {
+            self.running_in = Some(operation.target.clone());
+            let mut span = self.live.span(&self.live.record(), format_args!("execute {}", operation.target));
+            let result =
+                span.scope(pin!(self.execute(operation))).await.inspect_err(|error| span.fail(error));
+            results[index] = Json::of(&result.map_err(|error| error.at(&operation.target))?);
+            results_bytes += results[index].text().len();
+            if results_bytes > RESULTS_BYTES_MAX {
+                return Err(BranchError::new(ErrorKind::Rejected, "the results are larger than 2 MiB"));
+            }
+        }
+        self.running_in = None;
+        Ok(results)
+    }
+
+    async fn execute(&mut self, operation: &Operation) -> Result<Output, BranchError> {
+        if let Action::Publish(publication) = &operation.action {
+            let id = outbox::add_message(&mut self.live.record(), publication)?;
+            return Ok(Output { message_id: Some(id), ..Output::default() });
+        }
+        let index = self.branch_in(&operation.target).await?;
+        self.busy = Some(index);
+        let result = guarded(self.branches[index].execute(&operation.action)).await;
+        self.busy = None;
+        let may_fail = matches!(&operation.action, Action::Sql(statement) if statement.allow_failure);
+        match result {
+            Err(error) if may_fail && error.kind == ErrorKind::Rejected && error.sqlstate.is_some() => {
+                Ok(Output { error: Some(error), ..Output::default() })
+            }
+            result => result,
+        }
+    }
+
+    async fn phases(&mut self) -> Result<Phases, BranchError> {
+        // Messages need the coordinator's own decision.
+        if self.branches.len() != 1 || !self.term.is_extended() || !self.live.record().messages.is_empty() {
+            return Ok(Phases::Several);
+        }
+        let target = self.live.record().branches[0].target.clone();
+        (self.busy, self.running_in) = (Some(0), Some(target.clone()));
+        let is_ready = guarded(self.branches[0].ready_for_one_phase()).await;
+        self.busy = None;
+        Ok(if is_ready.map_err(|error| error.at(target))? { Phases::One } else { Phases::Several })
+    }
+
+    /// The index of the branch that runs the target's operations, which is opened at first use.
+    async fn branch_in(&mut self, target: &Target) -> Result<usize, BranchError> {
+        let known = self.live.record().branches.iter().position(|it| it.target == *target && !it.is_enlisted);
+        if let Some(index) = known {
+            return Ok(index);
+        }
+        let start = self.next_branch()?;
+        self.branches.push(guarded(self.term.participants.find(target)?.begin(&start)).await?);
+        self.live.record().branches.push(BranchRecord::new(target.clone(), start.xid.branch, None));
+        Ok(start.xid.branch.into())
+    }
+
+    async fn enlist(&mut self, target: &Target) -> Result<(Xid, Script), BranchError> {
+        let (xid, database) = (self.next_branch()?.xid, self.term.participants.find(target)?);
+        let script = within_timeout(database.enlistable()?.script(&xid)).await?;
+        let branch =
+            BranchRecord { is_enlisted: true, ..BranchRecord::new(target.clone(), xid.branch, None) };
+        self.live.record().branches.push(branch);
+        self.branches.push(Box::new(EnlistedBranch::new(database, xid.clone())));
+        Ok((xid, script))
+    }
+
+    fn next_branch(&self) -> Result<BranchStart, BranchError> {
+        if self.branches.len() >= BRANCHES_MAX {
+            let message = format!("a transaction has at most {BRANCHES_MAX} participants");
+            return Err(BranchError::new(ErrorKind::Invalid, message));
+        }
+        let record = self.live.record();
+        Ok(BranchStart {
+            xid: record.xid(self.branches.len() as u8),
+            caller: self.caller.clone(),
+            protocol: record.protocol.into(),
+            concurrency: record.concurrency,
+            timestamp: record.timestamp,
+            deadline: self.deadline,
+            class: BuildHasherDefault::<DefaultHasher>::new().hash_one((
+                &record.user,
+                &record.targets,
+                self.is_one_shot,
+            )),
+        })
+    }
+}
+
+/// Waits for an order to roll back, and refuses the others.
+async fn rollback_order(orders: &mut mpsc::Receiver<Order>) -> BranchError {
+    loop {
+        let order = orders.recv().await.expect("the transaction holds a sender");
+        if order.action == Resolution::Rollback {
+            order.reply.send(Ok(())).ok();
+            return BranchError::new(ErrorKind::Rejected, format_args!("rolled back by {}", order.by));
+        }
+        order.reply.send(Err("it is still active, so it can only be rolled back")).ok();
+    }
+}

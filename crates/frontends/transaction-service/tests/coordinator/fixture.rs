@@ -1,0 +1,261 @@
+//! A coordinator with the HTTP services `a`, `b` and `c`.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
+use http::{Method, Request, StatusCode};
+use serde_json::{Value, json};
+use service_kit::outbox::{Accept, Destination, Message, Outlet, Queued, Subscriber, Topics};
+use service_kit::testing::TestCluster;
+use service_kit::{ApiError, Identity, Route, RouteTable, json};
+use serving::http::{Body, full_body};
+use serving::prometheus::{Collector, Text};
+use serving::routes::{Access, Outcome, Pending, handler};
+use transaction_service::{Coordinator, Outlets};
+
+pub const HOUR: Duration = Duration::from_secs(3600);
+
+/// Makes a service wait for as long as it is set.
+pub const HANG: StatusCode = StatusCode::PROCESSING;
+
+pub struct Fixture {
+    pub cluster: TestCluster,
+    pub client: Client,
+    pub services: Arc<Services>,
+    /// Serves the services, so that they outlive a restart of the coordinator.
+    _elsewhere: TestCluster,
+}
+
+#[derive(Clone)]
+pub struct Client {
+    coordinator: Arc<Coordinator>,
+    table: Arc<RouteTable>,
+    login: Option<String>,
+}
+
+/// They answer 200, unless told otherwise.
+#[derive(Default)]
+pub struct Services {
+    answers: Mutex<BTreeMap<String, StatusCode>>,
+    calls: Mutex<Vec<(String, Value)>>,
+    /// Of every topic.
+    subscribers: Mutex<Vec<&'static str>>,
+}
+
+impl Fixture {
+    pub async fn start(retention: Duration) -> Fixture {
+        let (cluster, elsewhere) = (TestCluster::start().await, TestCluster::start().await);
+        let services = Arc::new(Services::default());
+        services.subscribe(&["t"]);
+        let routes = vec![Route::fallback("/", Access::Public, handler(&services, Services::answer))];
+        let address = elsewhere.serve(elsewhere.table(routes)).await;
+        let client = Client::of(&cluster, &services, retention).await;
+        for name in ["a", "b", "c"] {
+            client.ok("resources", json!({ "name": name, "url": format!("http://{address}/{name}") })).await;
+        }
+        Fixture { cluster, client, services, _elsewhere: elsewhere }
+    }
+
+    /// Drops the coordinator as a crash would, and starts another.
+    pub async fn fail_over(&mut self) {
+        self.cluster.restart_services();
+        self.client = Client::of(&self.cluster, &self.services, HOUR).await;
+    }
+}
+
+impl Client {
+    async fn of(cluster: &TestCluster, services: &Arc<Services>, retention: Duration) -> Client {
+        let outlets = Outlets { topics: services.clone(), redis: services.clone() };
+        let coordinator = Coordinator::start(&cluster.host, retention, outlets);
+        let client = Client { table: cluster.table(coordinator.routes()), coordinator, login: None };
+        until(async || client.as_user("root").get("resources").await.0 == StatusCode::OK).await;
+        client
+    }
+
+    /// Passwords equal names.
+    pub fn as_user(&self, name: &str) -> Client {
+        Client { login: Some(BASE64_STANDARD.encode(format!("{name}:{name}"))), ..self.clone() }
+    }
+
+    pub async fn send(&self, method: Method, path: &str, body: String) -> (StatusCode, Value) {
+        let mut request = Request::builder().method(method).uri(format!("/althing/v1/{path}"));
+        if let Some(login) = &self.login {
+            request = request.header("authorization", format!("Basic {login}"));
+        }
+        let response = self.table.answer(request.body(full_body(body)).unwrap()).await;
+        (response.status(), json::read(response.into_body()).await.unwrap())
+    }
+
+    pub async fn get(&self, path: &str) -> (StatusCode, Value) {
+        self.send(Method::GET, path, String::new()).await
+    }
+
+    pub async fn post(&self, path: &str, body: Value) -> (StatusCode, Value) {
+        self.send(Method::POST, path, body.to_string()).await
+    }
+
+    pub async fn ok(&self, path: &str, body: Value) -> Value {
+        let (status, answer) = self.post(path, body).await;
+        assert_eq!(status, StatusCode::OK, "{answer:#}");
+        answer
+    }
+
+    /// Returns the error's message.
+    pub async fn refused(&self, path: &str, body: Value, code: &str) -> String {
+        let (_, answer) = self.post(path, body).await;
+        assert_eq!(answer["error"], code, "{answer:#}");
+        answer["message"].as_str().unwrap().to_owned()
+    }
+
+    /// Returns the path of a new step-by-step transaction.
+    pub async fn begin(&self, settings: Value) -> String {
+        format!("transactions/{}", self.ok("transactions/begin", settings).await["id"].as_str().unwrap())
+    }
+
+    pub fn run_in_background(&self, body: Value) -> tokio::task::JoinHandle<(StatusCode, Value)> {
+        let client = self.clone();
+        tokio::spawn(async move { client.post("transactions", body).await })
+    }
+
+    /// Waits until a field of the transaction `t` has a value, and returns the transaction.
+    pub async fn when(&self, field: &str, value: impl Into<Value>) -> Value {
+        let value = value.into();
+        until(async || self.get("transactions/t").await.1[field] == value).await;
+        self.get("transactions/t").await.1
+    }
+
+    pub fn metrics(&self) -> String {
+        let mut text = Text::default();
+        self.coordinator.write_metrics(&mut text);
+        text.finish()
+    }
+}
+
+impl Services {
+    /// `step` is like `a/prepare`.
+    pub fn set(&self, step: &str, status: StatusCode) {
+        self.answers.lock().unwrap().insert(step.to_owned(), status);
+    }
+
+    pub fn subscribe(&self, subscribers: &[&'static str]) {
+        *self.subscribers.lock().unwrap() = subscribers.to_vec();
+    }
+
+    /// What a service was asked, without immediate repetitions.
+    pub fn steps(&self, service: &str) -> Vec<String> {
+        let calls = self.calls.lock().unwrap();
+        let steps = calls.iter().filter_map(|(step, _)| step.strip_prefix(&format!("{service}/")));
+        let mut steps: Vec<String> = steps.map(str::to_owned).collect();
+        steps.dedup();
+        steps
+    }
+
+    pub fn bodies(&self, step: &str) -> Vec<Value> {
+        self.calls
+            .lock()
+            .unwrap()
+            .iter()
+            .filter(|(called, _)| called == step)
+            .map(|(_, body)| body.clone())
+            .collect()
+    }
+
+    pub async fn called(&self, step: &str) {
+        until(async || !self.bodies(step).is_empty()).await;
+    }
+
+    fn status(&self, step: &str) -> StatusCode {
+        self.answers.lock().unwrap().get(step).copied().unwrap_or(StatusCode::OK)
+    }
+}
+
+impl Services {
+    async fn answer(self: Arc<Self>, _: Identity, request: Request<Body>) -> Outcome {
+        let step = request.uri().path()[1..].to_owned();
+        let body = json::read(request.into_body()).await.unwrap();
+        self.calls.lock().unwrap().push((step.clone(), body));
+        while self.status(&step) == HANG {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+        Ok(json::response(self.status(&step), &"as told"))
+    }
+}
+
+/// A batch for the topic or list `d` is the step `batch/d`. A stream panics.
+impl Outlet for Services {
+    fn admit(&self, _: &Identity, _: &Destination, _: &str) -> Result<(), ApiError> {
+        Ok(())
+    }
+
+    fn deliver<'a>(
+        &'a self,
+        destination: &'a Destination,
+        batch: &'a [Queued],
+    ) -> Pending<'a, Result<(), ApiError>> {
+        let (Destination::Topic(name) | Destination::List { key: name, .. }) = destination else {
+            panic!("a planted fault in an outlet")
+        };
+        let step = format!("batch/{name}");
+        let result = batch.iter().try_for_each(|it| self.take(&step, &it.message, &it.position));
+        Box::pin(async { result })
+    }
+}
+
+/// A call to the subscriber `s` is the step `topic/s`. Its subscription with the id 1 is `s#1`.
+impl Topics for Services {
+    fn subscribers(&self, _: &str) -> Result<Vec<Subscriber>, ApiError> {
+        let subscriber = |subscription: &&str| {
+            let (name, id) = subscription.split_once('#').unwrap_or((subscription, ""));
+            let (url, id) = (format!("secret@{name}"), id.parse().ok());
+            Subscriber { url, id, name: name.to_owned(), accept: Accept::Dtm, timeout: HOUR }
+        };
+        Ok(self.subscribers.lock().unwrap().iter().map(subscriber).collect())
+    }
+
+    fn call<'a>(
+        &'a self,
+        subscriber: &'a Subscriber,
+        _: u64,
+        message: &'a Message,
+    ) -> Pending<'a, Result<(), ApiError>> {
+        Box::pin(async move {
+            if self.status(&format!("message/{}", message.body)) == HANG {
+                std::future::pending::<()>().await;
+            }
+            self.take(&format!("topic/{}", subscriber.name), message, "")
+        })
+    }
+}
+
+impl Services {
+    /// The message `m` can also be refused as `message/m`.
+    fn take(&self, step: &str, message: &Message, position: &str) -> Result<(), ApiError> {
+        if [step, &format!("message/{}", message.body)].iter().any(|step| self.status(step) != StatusCode::OK)
+        {
+            return Err(ApiError::unavailable("as told"));
+        }
+        self.calls.lock().unwrap().push((step.to_owned(), json!([message.id, message.body, position])));
+        Ok(())
+    }
+}
+
+/// The transaction `t`, which sends each service its name.
+pub fn transaction(protocol: &str, services: &[&str]) -> Value {
+    json!({ "id": "t", "protocol": protocol, "operations": calls(services)["operations"] })
+}
+
+pub fn calls(services: &[&str]) -> Value {
+    json!({ "operations": services.iter().map(|name| json!({ "resource": name, "payload": name })).collect::<Value>() })
+}
+
+pub async fn until(mut holds: impl AsyncFnMut() -> bool) {
+    let waiting = async {
+        while !holds().await {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(60), waiting).await.expect("the condition comes to hold");
+}

@@ -1,0 +1,136 @@
+//! Serves `/althing/v1/zookeeper/KEYSPACE`.
+
+mod browse;
+mod image;
+mod openapi;
+
+use std::sync::Arc;
+
+use http::Request;
+use keyspaces::{KeyspaceError, Keyspaces};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use service_kit::{ApiError, Host, Identity, Route, StoreError, json};
+use serving::http::Body;
+use serving::routes::{Access, Outcome, handler, path_parameter};
+use zookeeper_store::Store;
+
+pub use image::IMPORT_PART_BYTES_MAX;
+
+/// What the paths of this API start with. The keyspace's name follows.
+pub const API_PATH: &str = "/althing/v1/zookeeper/";
+
+/// The HTTP API of ZooKeeper keyspaces.
+pub struct Api {
+    /// Has the users.
+    pub host: Host,
+    /// Finds the keyspace.
+    pub keyspaces: Keyspaces,
+    /// Whether a backup without a login may hold nodes that ACLs protect.
+    pub allows_anonymous_backups: bool,
+}
+
+/// What a keyspace holds.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[schemars(inline)]
+pub struct Summary {
+    /// All nodes, ZooKeeper's own included.
+    pub nodes: usize,
+    /// The ephemeral nodes.
+    pub ephemerals: usize,
+    /// The sessions on all members.
+    pub sessions: usize,
+    /// The size of the nodes as the quota counts it.
+    pub bytes: u64,
+    /// The quota, if there is one.
+    pub quota_bytes: Option<u64>,
+    /// The last zxid, in hexadecimal, such as 0x1f.
+    pub zxid: String,
+    /// Whether there are only ZooKeeper's own nodes.
+    pub is_empty: bool,
+}
+
+impl Api {
+    /// The API.
+    pub fn routes(self: &Arc<Self>) -> Vec<Route> {
+        let at = |rest: &str| format!("{API_PATH}{{keyspace}}{rest}");
+        let summarize = handler(self, Api::summarize);
+        vec![
+            Route::get(
+                &at(""),
+                Access::User,
+                Some(openapi::summarize_zookeeper_keyspace()),
+                summarize.clone(),
+            ),
+            Route::get(&at("/"), Access::User, None, summarize),
+            Route::get(&at("/node"), Access::User, Some(openapi::read_znode()), handler(self, Api::node)),
+            Route::get(
+                &at("/image"),
+                Access::Role(service_kit::BACKUP_ROLE),
+                Some(openapi::export_znodes()),
+                handler(self, Api::export),
+            ),
+            Route::post(
+                &at("/import"),
+                Access::Root,
+                Some(openapi::import_znodes_part()),
+                handler(self, Api::import),
+            ),
+            Route::fallback(API_PATH, Access::User, handler(self, Api::no_route)),
+        ]
+    }
+
+    async fn summarize(self: Arc<Self>, _: Identity, request: Request<Body>) -> Outcome {
+        Ok(json::ok(&summary(&self.open(path_parameter(&request, "keyspace")).await?)))
+    }
+
+    async fn node(self: Arc<Self>, caller: Identity, request: Request<Body>) -> Outcome {
+        let store = self.open(path_parameter(&request, "keyspace")).await?;
+        if store.settings().requires_sasl && !self.host.users().is_enabled() {
+            return Err(ApiError::denied(
+                "this keyspace requires SASL, so browsing it needs `althing auth enable`",
+            ));
+        }
+        browse::node(&store, self.host.users(), &caller, &request)
+    }
+
+    async fn export(self: Arc<Self>, _: Identity, request: Request<Body>) -> Outcome {
+        Ok(image::response(self.export_image(path_parameter(&request, "keyspace")).await?))
+    }
+
+    async fn import(self: Arc<Self>, _: Identity, request: Request<Body>) -> Outcome {
+        let store = self.open(path_parameter(&request, "keyspace")).await?;
+        image::import(&store, request, self.keyspaces.is_restoring()).await
+    }
+
+    async fn no_route(self: Arc<Self>, _: Identity, request: Request<Body>) -> Outcome {
+        let name = request.uri().path()[API_PATH.len()..].split('/').next().unwrap_or_default();
+        self.open(name).await?;
+        Err(ApiError::no_route(&request))
+    }
+
+    /// The keyspace, with every write that was acknowledged before this call.
+    async fn open(&self, name: &str) -> Result<Store, ApiError> {
+        let missing = || ApiError::not_found(format_args!("there is no ZooKeeper keyspace {name:?}"));
+        let store = match self.keyspaces.open(name).await {
+            Ok(keyspace) => Store::of(&keyspace).ok_or_else(missing)?,
+            Err(KeyspaceError::NotFound(_)) => return Err(missing()),
+            Err(error) => return Err(ApiError::unavailable(error)),
+        };
+        store.barrier().await.map_err(StoreError::from)?;
+        Ok(store)
+    }
+}
+
+fn summary(store: &Store) -> Summary {
+    let counts = store.replica().statistics();
+    Summary {
+        nodes: counts.nodes,
+        ephemerals: counts.ephemerals,
+        sessions: counts.sessions,
+        bytes: counts.size_bytes,
+        quota_bytes: store.quota_bytes(),
+        zxid: format!("{:#x}", counts.zxid),
+        is_empty: counts.is_empty,
+    }
+}

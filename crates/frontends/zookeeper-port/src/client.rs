@@ -1,0 +1,395 @@
+//! Drives one [`Connection`]: reads its packets, performs its actions and writes its output.
+//!
+//! The three go on side by side on one task. So a client that is slow to read does not stop its writes from completing, and a slow write
+//! does not stop its pings from being answered.
+
+use std::future::poll_fn;
+use std::io;
+use std::net::SocketAddr;
+use std::pin::{Pin, pin};
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::{Duration, Instant};
+
+use budget::memory::{Buffer, refuse_buffer};
+use bytes::BytesMut;
+use etcd_machine::Caller;
+use serving::{Peer, Stream};
+use tokio::io::AsyncReadExt;
+use tokio::time::sleep;
+use trace_spans::Span;
+use zookeeper_machine::protocol::{Malformed, Operation, Read, Request, Write, split_packet_within};
+use zookeeper_machine::{
+    Action, CloseReason, Command, Connection, ConnectionId, ConnectionSettings, Credentials, Identity,
+    Output, Rights, Settings, Status,
+};
+
+use crate::login::{Login, Refresh};
+use crate::service::Service;
+
+/// How long a client may take to send its first packet.
+pub(crate) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Ends the silent connections that no session expiry ends: those whose session has moved, or whose output is stuck. It is added to
+/// the session's timeout.
+const SILENCE_MAX: Duration = Duration::from_secs(40);
+
+/// The least room for one read.
+const READ_BYTES: usize = 8 << 10;
+
+/// A buffer that has grown beyond this is not kept.
+const KEPT_BYTES_MAX: usize = 64 << 10;
+
+/// After so many steps without waiting, other connections get their turn.
+const ROUNDS_MAX: usize = 8;
+
+const PROTOCOL: &str = "zookeeper";
+
+/// An action that is under way. It yields the user that a login found, or why it failed.
+type Pending<'a> = Pin<Box<dyn Future<Output = Result<Option<Caller>, String>> + Send + 'a>>;
+
+pub(crate) struct Client<'a> {
+    stream: &'a mut dyn Stream,
+    address: SocketAddr,
+    service: &'a Service,
+    connection: Connection,
+    settings: Arc<Settings>,
+    login: Login,
+    input: BytesMut,
+    output: Output,
+    /// Counts the input, the queue and the output.
+    held: Buffer,
+    /// How much of `output` the socket has taken.
+    written: usize,
+    needs_flush: bool,
+    pending: Option<Pending<'a>>,
+    /// The name for the trace of the next batch.
+    batch_name: Option<&'static str>,
+    /// Whether a packet has come since the last check for silence.
+    is_heard: bool,
+    has_logged_quota: bool,
+}
+
+/// Why a connection ends.
+enum End {
+    Closed(CloseReason),
+    Broken(io::Error),
+    Silent,
+    LoginChanged,
+}
+
+impl From<io::Error> for End {
+    fn from(error: io::Error) -> End {
+        End::Broken(error)
+    }
+}
+
+impl<'a> Client<'a> {
+    /// `input` is what has been read already, and `subject` is that of the client's certificate.
+    pub(crate) fn new(
+        stream: &'a mut dyn Stream,
+        input: BytesMut,
+        service: &'a Service,
+        peer: Peer,
+        subject: Option<String>,
+    ) -> Client<'a> {
+        let identities = subject.map(Identity::x509).into_iter().collect();
+        let settings = ConnectionSettings {
+            id: ConnectionId(rand::random()),
+            password: rand::random(),
+            address: peer.address,
+            credentials: Credentials {
+                identities,
+                rights: Rights::Nothing,
+                ..Credentials::anonymous(peer.address.ip())
+            },
+            quota_bytes: service.store.quota_bytes().unwrap_or(u64::MAX),
+        };
+        Client {
+            stream,
+            address: peer.address,
+            service,
+            connection: Connection::open(service.store.replica(), settings),
+            settings: service.store.settings(),
+            login: Login::new(peer),
+            input,
+            output: Output::default(),
+            held: Buffer::default(),
+            written: 0,
+            needs_flush: false,
+            pending: None,
+            batch_name: None,
+            is_heard: false,
+            has_logged_quota: false,
+        }
+    }
+
+    pub(crate) async fn serve(mut self) {
+        // The service closes the connections that it finds, and this one may have come too late for that.
+        if self.service.is_closed() || !self.service.store.is_in_force(&self.settings) {
+            return;
+        }
+        self.connection.configure(self.settings.clone());
+        let mut silence = pin!(sleep(HANDSHAKE_TIMEOUT));
+        let end = poll_fn(|cx| {
+            while silence.as_mut().poll(cx).is_ready() {
+                if !std::mem::take(&mut self.is_heard) {
+                    return Poll::Ready(End::Silent);
+                }
+                silence.set(sleep(SILENCE_MAX + Duration::from_millis(self.connection.timeout_ms().into())));
+            }
+            self.poll_work(cx).map_or_else(Poll::Ready, |()| Poll::Pending)
+        });
+        let end = end.await;
+        self.service.counters.ended.add(1);
+        if let End::Closed(reason @ (CloseReason::AuthFailed | CloseReason::SaslFailed)) = &end {
+            self.service.counters.auth_failed.add(1);
+            self.service.host.users().access_log().login_failed(self.login.client(), reason);
+        }
+        self.log(&end);
+    }
+
+    /// Goes on until nothing can be done without waiting.
+    fn poll_work(&mut self, cx: &mut Context<'_>) -> Result<(), End> {
+        if self.login.poll_confirmed(self.service, cx).is_pending() {
+            return Ok(());
+        }
+        for _ in 0..ROUNDS_MAX {
+            self.poll_action(cx);
+            self.refresh_rights()?;
+            self.poll_input(cx)?;
+            let (now, was_full) = (self.service.store.now(), !self.connection.wants_input());
+            if let Some(action) = self.connection.step(now) {
+                self.pending = Some(self.start(action));
+                continue;
+            }
+            let has_room_again = was_full && self.connection.wants_input();
+            if !self.poll_output(cx, now)? && !has_room_again {
+                return self.count_buffers();
+            }
+        }
+        cx.waker().wake_by_ref();
+        Ok(())
+    }
+
+    fn count_buffers(&mut self) -> Result<(), End> {
+        self.held.set(self.input.len() + self.connection.queued_bytes() + self.output.bytes.len());
+        match self.held.is_over_share() {
+            true => Err(io::Error::other(refuse_buffer("a ZooKeeper connection's backlog")).into()),
+            false => Ok(()),
+        }
+    }
+
+    fn poll_action(&mut self, cx: &mut Context<'_>) {
+        let Some(Poll::Ready(result)) = self.pending.as_mut().map(|pending| pending.as_mut().poll(cx)) else {
+            return;
+        };
+        self.pending = None;
+        self.connection.complete(result.is_ok());
+        match result {
+            Ok(None) => {}
+            Ok(Some(caller)) => self.login.accept(caller),
+            Err(error) => {
+                self.service.counters.unavailable.add(1);
+                tracing::debug!(client = %self.address, "a ZooKeeper request failed: {error}");
+            }
+        }
+    }
+
+    fn refresh_rights(&mut self) -> Result<(), End> {
+        match self.login.refresh(self.service) {
+            Refresh::Unchanged => {}
+            Refresh::Rights(rights) => self.connection.set_user(self.login.user().map(str::to_owned), rights),
+            Refresh::Reconnect => return Err(End::LoginChanged),
+        }
+        Ok(())
+    }
+
+    fn poll_input(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
+        while self.connection.wants_input() {
+            match self.receive_packet() {
+                Ok(true) => continue,
+                Ok(false) => {}
+                Err(error) => {
+                    self.service.counters.malformed.add(1);
+                    let (keyspace, client) = (&self.service.name, self.address);
+                    tracing::warn!(keyspace, %client, "closing a ZooKeeper connection after a malformed packet: {error}");
+                    self.connection.finish();
+                    break;
+                }
+            }
+            self.input.reserve(READ_BYTES);
+            match pin!(self.stream.read_buf(&mut self.input)).poll(cx)? {
+                // What it has sent would run when a leader appears, after what it has since done elsewhere.
+                Poll::Ready(0) if !self.service.is_serving() => {
+                    return Err(io::ErrorKind::UnexpectedEof.into());
+                }
+                Poll::Ready(0) => self.connection.finish(),
+                Poll::Ready(count) => self.service.counters.bytes_received.add(count as u64),
+                Poll::Pending => break,
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns whether the input had a whole packet.
+    fn receive_packet(&mut self) -> Result<bool, Malformed> {
+        let Some(packet) = split_packet_within(&mut self.input, self.settings.packet_bytes_max)? else {
+            return Ok(false);
+        };
+        if packet.len() > KEPT_BYTES_MAX {
+            self.input = BytesMut::from(&self.input[..]);
+        }
+        self.is_heard = true;
+        let counters = &self.service.counters;
+        let request = self.connection.receive(&packet)?;
+        if let Some(path) = request.as_ref().and_then(path_of) {
+            self.service.store.node().metrics().traffic.record(path.as_bytes());
+        }
+        match request {
+            Some(ref request @ Request::Write(ref write)) => {
+                self.connection.set_quota(self.service.store.quota_for(write));
+                counters.writes.add(1);
+                self.batch_name = Some(self.batch_name.map_or(request.name(), |_| "pipeline"));
+            }
+            Some(Request::Read(read)) => {
+                counters.reads.add(1);
+                if let Read::GetData { path, .. } | Read::GetChildren { path, .. } = read {
+                    self.service.host.users().access_log().read(self.login.client(), path.as_bytes(), 1);
+                }
+            }
+            _ => counters.others.add(1),
+        }
+        Ok(true)
+    }
+
+    fn start(&mut self, action: Action) -> Pending<'a> {
+        let service = self.service;
+        match action {
+            Action::Propose(command) => {
+                let name = match command {
+                    Command::Connect(_) => "connect",
+                    _ => self.batch_name.take().unwrap_or("pipeline"),
+                };
+                traced(name, async move {
+                    let started = Instant::now();
+                    let result = service.store.propose(&command).await;
+                    service.counters.record_write(started.elapsed());
+                    result.map(|_| None)
+                })
+            }
+            Action::Read(read) => Box::pin(async move {
+                service.store.answer(read).await;
+                Ok(None)
+            }),
+            Action::Sync => traced("sync", async move { service.store.barrier().await.map(|()| None) }),
+            Action::LogIn(secret) => traced("auth", self.login.check(service, secret)),
+        }
+    }
+
+    /// Returns whether it has written a whole buffer, so that there may be more to answer.
+    fn poll_output(&mut self, cx: &mut Context<'_>, now: types::Time) -> Result<bool, End> {
+        let status = self.connection.take_output(now, cx.waker(), &mut self.output);
+        self.count_output();
+        if let Some(user) = self.output.sasl_user.take() {
+            self.login.accept_sasl(user);
+        }
+        if status == Status::AwaitsRenewal {
+            self.service.renewal_wanted.notify_one();
+        }
+        let has_output = !self.output.bytes.is_empty();
+        let is_sent = self.poll_write(cx)?.is_ready();
+        match status {
+            Status::Closed(reason) if is_sent => Err(End::Closed(reason)),
+            _ => Ok(has_output && self.output.bytes.is_empty()),
+        }
+    }
+
+    fn count_output(&mut self) {
+        let counters = &self.service.counters;
+        if self.output.packets > 0 {
+            counters.sent.add(std::mem::take(&mut self.output.packets));
+            counters.bytes_sent.add(self.output.bytes.len() as u64);
+        }
+        if let Some(path) = self.output.over_quota.take()
+            && !std::mem::replace(&mut self.has_logged_quota, true)
+        {
+            tracing::warn!(keyspace = self.service.name, client = %self.address, path, "a ZooKeeper quota is exceeded");
+        }
+        for operation in self.output.denied.drain(..) {
+            counters.denied.add(1);
+            self.service.host.users().access_log().denied(self.login.client(), PROTOCOL, operation);
+        }
+    }
+
+    fn poll_write(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        while self.written < self.output.bytes.len() {
+            let rest = &self.output.bytes[self.written..];
+            match std::task::ready!(Pin::new(&mut *self.stream).poll_write(cx, rest))? {
+                0 => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
+                count => self.written += count,
+            }
+            self.needs_flush = true;
+        }
+        self.written = 0;
+        self.output.bytes.clear();
+        self.output.bytes.shrink_to(KEPT_BYTES_MAX);
+        if self.needs_flush {
+            std::task::ready!(Pin::new(&mut *self.stream).poll_flush(cx))?;
+            self.needs_flush = false;
+        }
+        Poll::Ready(Ok(()))
+    }
+
+    fn log(&self, end: &End) {
+        use CloseReason::{
+            AuthFailed, ClientAhead, SaslFailed, SaslRequired, TooManyWatches, TooMuchOutput, UnknownOpcode,
+        };
+        let (keyspace, client) = (&self.service.name, self.address);
+        match end {
+            End::Closed(
+                reason @ (AuthFailed | ClientAhead | SaslFailed | SaslRequired | TooManyWatches
+                | TooMuchOutput | UnknownOpcode(_)),
+            ) => {
+                tracing::warn!(keyspace, %client, "closed a ZooKeeper connection: {reason}");
+            }
+            End::Closed(reason) => {
+                tracing::debug!(keyspace, %client, "closed a ZooKeeper connection: {reason}")
+            }
+            End::Broken(error) => tracing::debug!(keyspace, %client, "a ZooKeeper connection broke: {error}"),
+            End::Silent => tracing::debug!(keyspace, %client, "closed a silent ZooKeeper connection"),
+            End::LoginChanged => {
+                tracing::debug!(keyspace, %client, "closed a ZooKeeper connection: it must log in again")
+            }
+        }
+    }
+}
+
+fn traced<'a, E: ToString>(
+    name: &'static str,
+    action: impl Future<Output = Result<Option<Caller>, E>> + Send + 'a,
+) -> Pending<'a> {
+    Box::pin(async move {
+        let mut span = Span::server(PROTOCOL, name);
+        let result = span.scope(pin!(action)).await;
+        result.map_err(|error| error.to_string()).inspect_err(|error| span.fail(error))
+    })
+}
+
+/// The node that a request reads or writes; the first one of a transaction.
+fn path_of<'r>(request: &'r Request<'_>) -> Option<&'r str> {
+    let operation = match request {
+        Request::Read(
+            Read::Exists { path, .. } | Read::GetData { path, .. } | Read::GetChildren { path, .. },
+        ) => return Some(path),
+        Request::Write(Write::Single(operation)) => operation,
+        Request::Write(Write::Multi(operations)) => operations.first()?,
+        _ => return None,
+    };
+    Some(match operation {
+        Operation::Create(create) => &create.path,
+        Operation::Delete { path, .. } | Operation::SetData { path, .. } | Operation::Check { path, .. } => {
+            path
+        }
+    })
+}

@@ -1,0 +1,221 @@
+//! Serves a keyspace's port, whether or not the keyspace exists yet. A member without a replica relays the connection to a host.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
+
+use bytes::BytesMut;
+use forwarding::{Forwarder, Incoming, Origin};
+use keyspaces::Keyspaces;
+use service_kit::Host;
+use serving::health::Report;
+use serving::prometheus::{Collector, Text};
+use serving::routes::Pending;
+use serving::{Acceptor, Handler, Listener, Peer, Stream, Tasks};
+use tls::rustls::pki_types::CertificateDer;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::sync::watch;
+use tokio::time::timeout;
+use types::sync::lock;
+use zookeeper_store::Store;
+
+use crate::client::{Client, HANDSHAKE_TIMEOUT};
+use crate::metrics;
+use crate::service::Service;
+use crate::words::Word;
+
+/// How long a new connection waits for the keyspace to be created or loaded.
+const START_WAIT: Duration = Duration::from_secs(3);
+
+/// How long a new connection waits for the catalog, if this member does not know the keyspace.
+const LOCATE_WAIT: Duration = Duration::from_millis(500);
+
+/// How long a closed connection's input is discarded. Closing a socket with unread input resets it, which can destroy the last reply.
+const LINGER: Duration = Duration::from_secs(1);
+
+/// The protocol of tunnels that lead to a ZooKeeper keyspace.
+const PROTOCOL: &str = "zookeeper";
+
+/// A keyspace's service, while this member has a replica that serves.
+type Current = watch::Receiver<Option<Arc<Service>>>;
+
+/// All ZooKeeper ports of a member.
+pub struct Ports {
+    host: Host,
+    keyspaces: Keyspaces,
+    forwarder: Forwarder,
+    acceptor: Acceptor,
+    /// By keyspace: those with a port here, and those whose clients other members have passed on.
+    services: Mutex<BTreeMap<String, Current>>,
+}
+
+/// Serves one connection.
+#[derive(Clone)]
+struct Server {
+    service: Current,
+    /// The subject of the client's certificate.
+    subject: Option<String>,
+}
+
+/// Serves one connection to a port, or relays it.
+#[derive(Clone)]
+struct PortHandler {
+    forwarder: Forwarder,
+    keyspace: Arc<str>,
+    server: Server,
+}
+
+impl Ports {
+    /// No port is served yet, but the clients that other members pass on are.
+    pub fn new(host: Host, keyspaces: Keyspaces, forwarder: Forwarder, acceptor: Acceptor) -> Arc<Ports> {
+        let ports = Arc::new(Ports { host, keyspaces, forwarder, acceptor, services: Mutex::default() });
+        let serving = ports.clone();
+        ports.forwarder.serve(PROTOCOL, move |Incoming { stream, keyspace, origin, .. }| {
+            let server = Server { service: serving.service(&keyspace), subject: origin.subject };
+            server.serve(Box::new(stream), origin.peer)
+        });
+        ports
+    }
+
+    /// Serves the keyspace `name` on `listeners` until `tasks` are stopped.
+    pub fn serve(self: &Arc<Self>, name: &str, listeners: Vec<Listener>, tasks: &mut Tasks) {
+        let server = Server { service: self.service(name), subject: None };
+        let handler = PortHandler { forwarder: self.forwarder.clone(), keyspace: name.into(), server };
+        let acceptor = Acceptor { shutdown: tasks.shutdown(), ..self.acceptor.clone() };
+        for listener in listeners {
+            tasks.spawn(acceptor.clone().run(listener, handler.clone()));
+        }
+    }
+
+    /// Follows the keyspace `name` from the first call until the member stops.
+    fn service(self: &Arc<Self>, name: &str) -> Current {
+        let start = || {
+            let (current, service) = watch::channel(None);
+            let (ports, name) = (self.clone(), name.to_owned());
+            tokio::spawn(async move {
+                let follow = serving::supervise("ZooKeeper service", (), |()| ports.follow(&name, &current));
+                tokio::select! {
+                    () = follow => {}
+                    () = ports.host.shutdown().requested() => {}
+                }
+                current.send_replace(None).inspect(|service| service.close());
+            });
+            service
+        };
+        self.services().entry(name.to_owned()).or_insert_with(start).clone()
+    }
+
+    /// Keeps a service for as long as the keyspace exists.
+    async fn follow(&self, name: &str, current: &watch::Sender<Option<Arc<Service>>>) {
+        // Until then this member may not know that authentication is on.
+        self.keyspaces.default_store().wait_ready().await;
+        loop {
+            // Left by an earlier keyspace of this name, or by a run that has failed.
+            current.send_replace(None).inspect(|service| service.close());
+            let open = self.keyspaces.wait_for(name).await;
+            tokio::select! {
+                () = self.run(name, Store::of(&open), current) => {}
+                () = self.keyspaces.closed(open.groups[0].id) => {}
+            }
+        }
+    }
+
+    /// Never returns.
+    async fn run(&self, name: &str, store: Option<Store>, current: &watch::Sender<Option<Arc<Service>>>) {
+        let Some(store) = store else { return std::future::pending().await };
+        store.node().wait_ready().await;
+        let service = Arc::new(Service::new(name, self.host.clone(), &self.keyspaces, store));
+        current.send_replace(Some(service.clone()));
+        tokio::join!(service.run(), crate::ensemble::publish(&self.keyspaces, name, &service.store));
+    }
+
+    fn services(&self) -> MutexGuard<'_, BTreeMap<String, Current>> {
+        lock(&self.services)
+    }
+}
+
+impl Collector for Ports {
+    fn report_health(&self, report: &mut Report) {
+        for service in self.services().values().filter_map(|current| current.borrow().clone()) {
+            service.counters.report(report);
+        }
+    }
+
+    fn write_metrics(&self, text: &mut Text) {
+        metrics::write_keyspaces(text, &self.keyspaces);
+        let services: Vec<_> =
+            self.services().values().filter_map(|current| current.borrow().clone()).collect();
+        let open = services.iter().filter(|service| !service.is_closed());
+        metrics::write_ports(
+            text,
+            &open.map(|service| (service.name.as_str(), &service.counters)).collect::<Vec<_>>(),
+        );
+    }
+}
+
+impl Server {
+    async fn serve(self, mut stream: Box<dyn Stream>, peer: Peer) {
+        let mut start = [0; 4];
+        let Ok(Ok(_)) = timeout(HANDSHAKE_TIMEOUT, stream.read_exact(&mut start)).await else { return };
+        match Word::parse(start) {
+            Some(word) => {
+                let service = self.service.borrow().clone();
+                let answer = word.answer(service.as_deref(), &peer).await;
+                timeout(HANDSHAKE_TIMEOUT, stream.write_all(answer.as_bytes())).await.ok();
+            }
+            None => self.serve_session(&mut *stream, peer, BytesMut::from(&start[..])).await,
+        }
+        close(stream).await;
+    }
+
+    /// The protocol has no refusal: the connection closes, and the client tries again.
+    async fn serve_session(mut self, stream: &mut dyn Stream, peer: Peer, input: BytesMut) {
+        let started = timeout(START_WAIT, self.service.wait_for(Option::is_some)).await;
+        let service = started.ok().and_then(|service| service.ok()?.clone());
+        let Some(service) = service.filter(|service| service.is_serving()) else {
+            return tracing::debug!(client = %peer.address, "refused a ZooKeeper client: the keyspace is not served");
+        };
+        let admitted =
+            service.admission.admit(peer.address.ip(), service.store.settings().address_connections_max);
+        match admitted {
+            Ok(_permit) => Client::new(stream, input, &service, peer, self.subject).serve().await,
+            Err(reason) => {
+                service.counters.rejected.add(1);
+                tracing::warn!(client = %peer.address, "refused a ZooKeeper client: {reason}");
+            }
+        }
+    }
+}
+
+impl PortHandler {
+    async fn serve_or_relay(self, mut stream: Box<dyn Stream>, peer: Peer) {
+        // A member that cannot read the catalog still answers `ruok`.
+        let located = timeout(LOCATE_WAIT, self.forwarder.locate(&self.keyspace, 0)).await;
+        let Ok(Ok(Some(group))) = located else { return self.server.serve(stream, peer).await };
+        let origin = Origin { peer, subject: self.server.subject };
+        match self.forwarder.relay(group, PROTOCOL, &origin, &mut stream).await {
+            Ok(()) => close(stream).await,
+            Err(error) => {
+                tracing::debug!(client = %origin.peer.address, "refused a ZooKeeper client: {error}")
+            }
+        }
+    }
+}
+
+impl Handler for PortHandler {
+    fn inspect_certificate(&mut self, certificate: &CertificateDer<'_>) {
+        self.server.subject = tls::subject(certificate);
+    }
+
+    fn serve(self, stream: Box<dyn Stream>, peer: Peer) -> Pending<'static, ()> {
+        Box::pin(self.serve_or_relay(stream, peer))
+    }
+}
+
+async fn close(mut stream: Box<dyn Stream>) {
+    let linger = async {
+        stream.shutdown().await?;
+        tokio::io::copy(&mut stream, &mut tokio::io::sink()).await
+    };
+    timeout(LINGER, linger).await.ok();
+}

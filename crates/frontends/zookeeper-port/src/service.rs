@@ -1,0 +1,92 @@
+//! What the connections to one keyspace share, and its background work.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use keyspaces::Keyspaces;
+use service_kit::Host;
+use tokio::sync::Notify;
+use zookeeper_machine::RENEWAL_INTERVAL;
+use zookeeper_store::Store;
+
+use crate::admission::Admission;
+use crate::metrics::Counters;
+
+const SUPERVISION_INTERVAL: Duration = Duration::from_millis(200);
+
+pub(crate) struct Service {
+    pub(crate) name: String,
+    pub(crate) host: Host,
+    pub(crate) store: Store,
+    /// The cluster's users and roles.
+    pub(crate) users: etcd_machine::Reader<etcd_store::StateEngine>,
+    pub(crate) counters: Counters,
+    pub(crate) admission: Admission,
+    /// A connection waits for the next renewal.
+    pub(crate) renewal_wanted: Notify,
+    is_closed: AtomicBool,
+}
+
+impl Service {
+    pub(crate) fn new(name: &str, host: Host, keyspaces: &Keyspaces, store: Store) -> Service {
+        Service {
+            name: name.to_owned(),
+            host,
+            store,
+            users: keyspaces.default_store().reader(),
+            counters: Counters::default(),
+            admission: Admission::default(),
+            renewal_wanted: Notify::new(),
+            is_closed: AtomicBool::new(false),
+        }
+    }
+
+    /// Whether new connections are accepted. Without a leader, or far behind it, their clients should try another member.
+    pub(crate) fn is_serving(&self) -> bool {
+        !self.is_closed() && self.store.node().leader().is_some() && self.store.node().outage().is_none()
+    }
+
+    pub(crate) fn is_closed(&self) -> bool {
+        self.is_closed.load(Ordering::SeqCst)
+    }
+
+    /// Ends all connections. Their sessions go on.
+    pub(crate) fn close(&self) {
+        self.is_closed.store(true, Ordering::SeqCst);
+        self.store.replica().drop_connections();
+    }
+
+    /// Runs the background work. It never returns.
+    pub(crate) async fn run(&self) {
+        // A renewal waits for seconds if the leader does not answer, which is when the connections most need supervising.
+        tokio::join!(self.renew_sessions(), self.supervise_connections());
+    }
+
+    async fn renew_sessions(&self) {
+        loop {
+            tokio::time::timeout(RENEWAL_INTERVAL, self.renewal_wanted.notified()).await.ok();
+            if let Err(error) = self.store.renew_sessions().await {
+                tracing::warn!(
+                    keyspace = self.name,
+                    "closed all ZooKeeper connections: cannot renew their sessions: {error}"
+                );
+            }
+        }
+    }
+
+    /// Closes all connections while the replica is cut off or stalled, and wakes idle ones when users or roles have changed.
+    async fn supervise_connections(&self) {
+        let mut auth_status = self.users.auth_status();
+        loop {
+            tokio::time::sleep(SUPERVISION_INTERVAL).await;
+            // Its clients would go on reading old data, with sessions that the leader keeps alive.
+            if self.store.node().outage().is_some() {
+                self.store.replica().drop_connections();
+            }
+            let latest = self.users.auth_status();
+            if std::mem::replace(&mut auth_status, latest) != latest {
+                self.store.replica().wake_connections();
+            }
+        }
+    }
+}

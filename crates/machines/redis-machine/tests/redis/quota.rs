@@ -1,0 +1,124 @@
+//! The quota, and what counts towards it.
+
+use redis_machine::Request;
+
+use crate::replica::{Replica, batch, client};
+
+const OVER_QUOTA: &str = "-OOM command not allowed when used memory > the keyspace's quota.";
+
+#[test]
+fn above_the_quota_writes_are_refused_and_nothing_is_evicted() {
+    let mut replica = Replica::new();
+    replica.quota_bytes = 100_000;
+    replica.run("xadd jobs 1-1 f v; xgroup create jobs g 0");
+    assert_eq!(replica.run("setrange big 100000 x"), ":100001");
+    assert_eq!(replica.run("set more 1"), OVER_QUOTA);
+    assert!(replica.run("multi; set more 1; exec").ends_with(&OVER_QUOTA[1..]));
+    assert!(replica.eval("redis.call('set', 'more', 1)").starts_with(OVER_QUOTA));
+    assert!(replica.run("xreadgroup group g ann streams jobs >").contains("1-1"), "queues can be drained");
+    assert_eq!(replica.run("dbsize; del big; set more 1"), ":2 :1 +OK");
+}
+
+#[test]
+fn a_script_is_judged_by_the_memory_before_its_command_or_transaction() {
+    let script = format!("return redis.call('set', 'key', 1) --{}", "x".repeat(5_000));
+    let library =
+        "#!lua name=l\nredis.register_function('f', function() return redis.call('set', 'key', 1) end)";
+    let nearly_full = |policy: &str| {
+        let mut replica = Replica::new();
+        replica.run_batch(batch(client(1, 1), &[vec!["function", "load", library]]));
+        replica.run("setrange filler 50000 x");
+        replica.run(&format!(
+            "config set maxmemory-policy {policy} maxmemory {}",
+            replica.used_memory() + 1_000
+        ));
+        replica
+    };
+    for policy in ["allkeys-lru", "noeviction"] {
+        assert_eq!(nearly_full(policy).eval(&script), "+OK", "caching its body exceeds maxmemory");
+        let replies = nearly_full(policy).run("multi; setrange more 5000 x; fcall f 0; exec");
+        assert_eq!(replies, "*2 :5001 +OK");
+    }
+
+    let mut full = nearly_full("noeviction");
+    full.run("setrange more 5000 x");
+    assert!(full.eval(&script).starts_with("-OOM"));
+    assert!(full.run("fcall f 0").starts_with("-OOM"));
+    assert!(full.run("multi; fcall f 0; exec").starts_with("*1 -OOM"));
+}
+
+#[test]
+fn expired_keys_make_room() {
+    let mut replica = Replica::new();
+    replica.quota_bytes = 100_000;
+    replica.run("setrange big 100000 x; pexpire big 5");
+    assert_eq!(replica.run("set more 1"), OVER_QUOTA);
+    replica.now_ms += 6;
+    assert_eq!(replica.run("set more 1"), "+OK");
+}
+
+#[test]
+fn at_the_hard_limit_nothing_grows() {
+    let mut replica = Replica::new();
+    replica.quota_bytes = 100_000;
+    replica.run("sadd set a; xadd jobs 1-1 f v; xgroup create jobs g 0; setrange big 6000000 x");
+    // Its first write would let it finish.
+    let script = "redis.call('del', 'nothing') for i = 1, 100 do redis.call('copy', 'big', i) end";
+    assert!(replica.eval(script).starts_with(OVER_QUOTA));
+    let used = replica.used_memory();
+    assert!(used < 20 << 20, "{used}");
+    for command in [
+        "rename big longer",
+        "smove set other a",
+        "xreadgroup group g ann streams jobs >",
+        "xautoclaim jobs g ann 0 0",
+        "script load return",
+        "subscribe news",
+        "watch key",
+        "blpop list 0",
+    ] {
+        assert_eq!(replica.run(command), OVER_QUOTA, "{command}");
+    }
+    assert_eq!(replica.used_memory(), used);
+    assert_eq!(replica.run("flushall; set key 1"), "+OK +OK");
+}
+
+#[test]
+fn scripts_libraries_and_clients_are_counted_until_they_are_gone() {
+    let (mut replica, long) = (Replica::new(), "x".repeat(10_000));
+    let (empty, sender) = (replica.used_memory(), client(1, 1));
+    let (script, library) = (
+        format!("--{long}"),
+        format!("#!lua name=lib\nredis.register_function('f', function() end) --{long}"),
+    );
+    for command in [
+        vec!["script", "load", &script],
+        vec!["function", "load", &library],
+        vec!["subscribe", &long, &long],
+        vec!["watch", &long],
+        vec!["blpop", &long, "0"],
+    ] {
+        let before = replica.used_memory();
+        replica.run_batch(batch(sender, std::slice::from_ref(&command)));
+        assert!(replica.used_memory() > before + 10_000, "{}", command[0]);
+        assert_eq!(replica.restored().used_memory(), replica.used_memory(), "{}", command[0]);
+    }
+    replica.apply(&Request::Disconnect(sender));
+    replica.run("script flush; function flush");
+    assert_eq!(replica.used_memory(), empty);
+}
+
+#[test]
+fn what_is_remembered_of_one_client_fits_a_peer_frame() {
+    let mut replica = Replica::new();
+    let names = ["a", "b", "c", "d"].map(|letter| letter.repeat(13 << 20));
+    let mut run =
+        |sender, args| replica.apply(&Request::Batch(batch(sender, &[args]))).replies.starts_with(b"-ERR");
+    assert!(!run(client(1, 1), vec!["subscribe", &names[0]]));
+    assert!(!run(client(1, 1), vec!["ssubscribe", &names[1]]));
+    assert!(!run(client(1, 1), vec!["watch", &names[2]]));
+    assert!(run(client(1, 1), vec!["subscribe", &names[3]]));
+    assert!(run(client(1, 1), vec!["watch", &names[3]]));
+    assert!(run(client(1, 1), vec!["blpop", &names[3], "0"]));
+    assert!(!run(client(1, 2), vec!["watch", &names[3]]));
+}

@@ -1,0 +1,37 @@
+//! Bugs that a test can plant, to prove that the simulator's checks notice them. No shipped build has them.
+
+/// Whether a replica has this bug: the constant `false` unless the feature is on.
+macro_rules! planted {
+    ($bugs:expr, $bug:ident) => {{
+        #[cfg(development)]
+        let planted = $bugs.0 == Some(crate::planted::Planted::$bug);
+        #[cfg(not(development))]
+        let planted = {
+            let _ = $bugs;
+            false
+        };
+        planted
+    }};
+}
+
+/// The bug that a replica has; none in a release build.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Bugs(#[cfg(development)] pub(crate) Option<Planted>);
+
+/// A deliberate bug.
+#[cfg(development)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Planted {
+    /// An expired session leaves its ephemeral nodes behind.
+    EphemeralsSurviveSession,
+    /// A new leader does not grant the sessions a full timeout.
+    NewLeaderExpiresEarly,
+    /// Requests from a connection that no longer owns its session are executed.
+    AcceptsMovedSession,
+    /// A read is answered while an earlier write of its connection is in flight.
+    ReadOvertakesWrite,
+    /// The events of a write are sent only when the next write is applied.
+    EventsAreLate,
+    /// Watches that are set again after a reconnect do not fire for what was missed.
+    ForgetsMissedEvents,
+}

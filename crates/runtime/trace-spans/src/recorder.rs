@@ -1,0 +1,316 @@
+//! Where a process's spans end up, and the queues of what its peers and its exporter have yet to be told.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::{LazyLock, Mutex, OnceLock};
+use std::time::Duration;
+
+use metrics::Counter;
+use serde::{Deserialize, Serialize};
+use tokio::sync::Notify;
+use types::sync::lock;
+
+use crate::buffer::{Buffer, Entry, TracePart};
+use crate::clock::{self, Tick};
+use crate::ids::TraceId;
+use crate::ratio::SampleRatio;
+use crate::record::{Kind, SpanRecord};
+use crate::sampler::{Observation, Rate, RateLimiter, Reason, Sampler};
+use crate::store_call::Replication;
+use crate::summary::{Filter, Summary};
+
+/// The memory for traces unless [`Recorder::set_memory_bytes`] says otherwise.
+pub const MEMORY_BYTES_DEFAULT: usize = 16 << 20;
+
+/// Traces that start here and are not kept enter the ring at this rate at most. Faster, they would only evict each other.
+const RECENT_RATE: Rate = Rate { per_second: 500, burst: 1000 };
+const LOG_RATE: Rate = Rate { per_second: 1, burst: 10 };
+
+const NOTICES_MAX: usize = 1024;
+/// Peers add their syncs to this many writes of a notice.
+const NOTICE_WRITES_MAX: usize = 16;
+const EXPORT_SPANS_MAX: usize = 8192;
+
+sim_hooks::process_local! {
+    static RECORDER: LazyLock<Recorder> = LazyLock::new(Recorder::default);
+}
+
+/// The recorder of this process, which every [`Span`](crate::Span) reports to.
+pub fn recorder() -> &'static Recorder {
+    &RECORDER
+}
+
+/// Holds recent and kept traces in bounded memory.
+pub struct Recorder {
+    /// Traces that this process decided to keep, by [`Reason`].
+    pub kept: [Counter; Reason::ALL.len()],
+    /// Spans that were to be exported and never will be.
+    pub export_dropped: Counter,
+    pub(crate) sampler: Sampler,
+    memory_bytes: AtomicUsize,
+    sample_ratio: OnceLock<SampleRatio>,
+    is_exporting: AtomicBool,
+    recent_limiter: RateLimiter,
+    log_limiter: RateLimiter,
+    has_notices: Notify,
+    held: Mutex<Held>,
+}
+
+#[derive(Default)]
+struct Held {
+    buffer: Buffer,
+    notices: Vec<KeepNotice>,
+    exports: Vec<SpanRecord>,
+}
+
+/// Asks a peer to keep its part of a trace, and to add its syncs of the trace's writes.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct KeepNotice {
+    trace_id: TraceId,
+    reason: Reason,
+    writes: Vec<Replication>,
+}
+
+/// Where spans, or a reason to keep them, come from.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Source {
+    Here { is_requested: bool },
+    Peer,
+}
+
+impl Default for Recorder {
+    fn default() -> Recorder {
+        Recorder {
+            kept: Default::default(),
+            export_dropped: Counter::default(),
+            sampler: Sampler::new(),
+            memory_bytes: AtomicUsize::new(MEMORY_BYTES_DEFAULT),
+            sample_ratio: OnceLock::new(),
+            is_exporting: AtomicBool::new(false),
+            recent_limiter: RateLimiter::default(),
+            log_limiter: RateLimiter::default(),
+            has_notices: Notify::new(),
+            held: Mutex::default(),
+        }
+    }
+}
+
+impl Recorder {
+    /// Sets the memory for traces, before the first request. 0 turns tracing off.
+    pub fn set_memory_bytes(&self, bytes: usize) {
+        self.memory_bytes.store(bytes, Ordering::Relaxed);
+    }
+
+    /// Sets the share of new traces that are sampled, once, before the first request.
+    pub fn set_sample_ratio(&self, ratio: SampleRatio) {
+        self.sample_ratio.get_or_init(|| ratio);
+    }
+
+    pub(crate) fn sample_ratio(&self) -> Option<SampleRatio> {
+        self.sample_ratio.get().copied()
+    }
+
+    /// Whether tracing is on.
+    pub fn is_enabled(&self) -> bool {
+        self.memory_bytes.load(Ordering::Relaxed) > 0
+    }
+
+    /// The memory that traces take now.
+    pub fn size_bytes(&self) -> usize {
+        lock(&self.held).buffer.size_bytes()
+    }
+
+    /// Takes spans that an application has sent, and samples them like our own.
+    pub fn receive(&self, spans: Vec<SpanRecord>) {
+        let now = Tick::now();
+        let mut traces: BTreeMap<TraceId, (Option<Reason>, Vec<SpanRecord>)> = BTreeMap::new();
+        for span in spans {
+            let (reason, spans) = traces.entry(span.trace_id).or_default();
+            *reason = (*reason).max(self.sampler.judge(now, observe_external(&span)));
+            spans.push(span);
+        }
+        for (trace_id, (reason, spans)) in traces {
+            self.record(trace_id, spans, reason, false);
+        }
+    }
+
+    /// Takes over what another process has recorded and sampled: see [`take`](Recorder::take).
+    pub fn adopt(&self, part: TracePart) {
+        let is_requested = part.reason == Some(Reason::Requested);
+        self.add(part, Source::Here { is_requested });
+    }
+
+    /// Removes traces of about `bytes_max` in all, for a process that hands them to a member.
+    pub fn take(&self, bytes_max: usize) -> Vec<TracePart> {
+        lock(&self.held).buffer.take(bytes_max)
+    }
+
+    /// What this process has of a trace.
+    pub fn part(&self, trace_id: TraceId) -> Option<TracePart> {
+        lock(&self.held).buffer.get(trace_id).cloned()
+    }
+
+    /// Describes this process's parts of some traces.
+    pub fn summaries(&self, trace_ids: &[TraceId]) -> Vec<Summary> {
+        let held = lock(&self.held);
+        trace_ids.iter().filter_map(|id| Summary::of(held.buffer.get(*id)?)).collect()
+    }
+
+    /// The newest traces whose parts in this process match, with their start times in microseconds since 1970.
+    pub fn search(&self, filter: &Filter) -> Vec<(u64, TraceId)> {
+        let mut found = Vec::new();
+        for class in lock(&self.held).buffer.classes() {
+            let matching = class.filter(|part| filter.matches(part)).filter_map(Summary::of);
+            found
+                .extend(matching.take(filter.limit).map(|summary| (summary.start_unix_us, summary.trace_id)));
+        }
+        found.sort_unstable_by(|a, b| b.cmp(a));
+        found.truncate(filter.limit);
+        found
+    }
+
+    /// Waits until there is something to tell the peers.
+    pub async fn next_notices(&self) -> Vec<KeepNotice> {
+        loop {
+            let notices = std::mem::take(&mut lock(&self.held).notices);
+            if !notices.is_empty() {
+                return notices;
+            }
+            self.has_notices.notified().await;
+        }
+    }
+
+    /// Does what a peer's notice asks. Spans of that trace that arrive later are kept too.
+    pub fn handle_notice(&self, KeepNotice { trace_id, reason, writes }: KeepNotice) {
+        clock::calibrate();
+        let writes = writes.iter().take(NOTICE_WRITES_MAX);
+        let spans = writes.flat_map(|write| write.local_syncs(trace_id)).collect();
+        self.add(TracePart { trace_id, reason: Some(reason), spans, dropped_spans: 0 }, Source::Peer);
+    }
+
+    /// From now on, our own spans of kept traces and of those that an application has sampled are queued for export.
+    pub fn enable_export(&self) {
+        self.is_exporting.store(true, Ordering::Relaxed);
+    }
+
+    /// Takes the oldest spans from the export queue.
+    pub fn take_exports(&self, count_max: usize) -> Vec<SpanRecord> {
+        let exports = &mut lock(&self.held).exports;
+        exports.drain(..count_max.min(exports.len())).collect()
+    }
+
+    pub(crate) fn admits_recent(&self, now: Tick) -> bool {
+        self.recent_limiter.admit(now, RECENT_RATE)
+    }
+
+    pub(crate) fn admits_log_line(&self, now: Tick) -> bool {
+        self.log_limiter.admit(now, LOG_RATE)
+    }
+
+    pub(crate) fn record(
+        &self,
+        trace_id: TraceId,
+        spans: Vec<SpanRecord>,
+        reason: Option<Reason>,
+        is_requested: bool,
+    ) {
+        self.add(TracePart { trace_id, reason, spans, dropped_spans: 0 }, Source::Here { is_requested });
+    }
+
+    fn add(&self, mut part: TracePart, source: Source) {
+        let memory_bytes = self.memory_bytes.load(Ordering::Relaxed);
+        if memory_bytes == 0 {
+            return;
+        }
+        part.spans.iter_mut().for_each(SpanRecord::truncate);
+        let Held { buffer, notices, exports } = &mut *lock(&self.held);
+        let known = buffer.get(part.trace_id).and_then(|known| known.reason);
+        let decided = part.reason.filter(|_| source != Source::Peer && part.reason > known);
+        if let Some(reason) = decided {
+            self.kept[reason as usize].add(1);
+        }
+        let entry = buffer.add(part, memory_bytes);
+        entry.is_requested |= source == (Source::Here { is_requested: true });
+        if entry.part.reason.is_some() || entry.is_requested {
+            self.queue_exports(entry, exports);
+        }
+        if let Some(notice) = notice_of(entry).filter(|notice| decided.is_some() || !notice.writes.is_empty())
+            && notices.len() < NOTICES_MAX
+        {
+            notices.push(notice);
+            self.has_notices.notify_one();
+        }
+    }
+
+    fn queue_exports(&self, entry: &mut Entry, exports: &mut Vec<SpanRecord>) {
+        if !self.is_exporting.load(Ordering::Relaxed) {
+            return;
+        }
+        let from = std::mem::replace(&mut entry.exported, entry.part.spans.len());
+        for span in entry.part.spans[from..].iter().filter(|span| !span.is_external) {
+            if exports.len() < EXPORT_SPANS_MAX {
+                exports.push(span.clone())
+            } else {
+                self.export_dropped.add(1)
+            }
+        }
+    }
+}
+
+/// The notice for a kept trace, with the writes that no earlier one had.
+fn notice_of(entry: &mut Entry) -> Option<KeepNotice> {
+    let reason = entry.part.reason?;
+    let from = std::mem::replace(&mut entry.announced, entry.part.spans.len());
+    let writes =
+        entry.part.spans[from..].iter().filter_map(Replication::of).take(NOTICE_WRITES_MAX).collect();
+    Some(KeepNotice { trace_id: entry.part.trace_id, reason, writes })
+}
+
+/// An application sends only what it has sampled, so its root spans count as requested.
+fn observe_external(span: &SpanRecord) -> Observation<'_> {
+    let is_root = span.parent_id.is_none();
+    let duration = Duration::from_nanos(span.end_unix_ns.saturating_sub(span.start_unix_ns));
+    Observation {
+        service: &span.service,
+        name: &span.name,
+        duration: (is_root || span.kind == Kind::Server).then_some(duration),
+        has_failed: span.error.is_some(),
+        is_requested: is_root,
+        is_root: false,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::record::tests::span;
+
+    #[test]
+    fn a_sampled_trace_of_a_standalone_gateway_is_exported_even_if_it_was_not_kept() {
+        let (gateway, member, trace_id) = (Recorder::default(), Recorder::default(), TraceId::random());
+        member.enable_export();
+        gateway.record(trace_id, vec![span(trace_id, 1, 0, (0, 3))], None, true);
+        gateway.take(usize::MAX).into_iter().for_each(|part| member.adopt(part));
+        assert_eq!(member.take_exports(10).len(), 1);
+    }
+
+    #[tokio::test]
+    async fn a_peer_keeps_and_exports_its_part_once_the_root_is_kept() {
+        let (root, peer, trace_id) = (Recorder::default(), Recorder::default(), TraceId::random());
+        peer.enable_export();
+        peer.record(trace_id, vec![span(trace_id, 2, 1, (1, 2))], None, false);
+        assert_eq!((peer.search(&Filter::default()).len(), peer.take_exports(10).len()), (0, 0));
+
+        root.record(trace_id, vec![span(trace_id, 1, 0, (0, 3))], Some(Reason::Slow), false);
+        root.next_notices().await.into_iter().for_each(|notice| peer.handle_notice(notice));
+        peer.receive(vec![SpanRecord { is_external: true, ..span(trace_id, 3, 1, (2, 3)) }]);
+
+        assert_eq!(peer.search(&Filter::default()), [(1, trace_id)]);
+        assert_eq!(
+            peer.part(trace_id).map(|part| (part.reason, part.spans.len())),
+            Some((Some(Reason::Slow), 2))
+        );
+        assert_eq!(peer.take_exports(10), [span(trace_id, 2, 1, (1, 2))], "only our own, and once");
+        assert!(lock(&peer.held).notices.is_empty(), "a notice is not echoed");
+    }
+}

@@ -1,0 +1,251 @@
+//! `althing agent`: represents an application machine, without being a member of the store.
+//!
+//! ```text
+//!   gossip ──the members' client URLs──▶ Members ──HTTP──▶ a member
+//!                                           ▲
+//!   local HTTP and DNS clients ──▶ Registry: a copy of the catalog, and this machine's services and checks ◀── files, data directory
+//! ```
+
+mod files;
+mod http_port;
+mod join;
+mod members;
+
+use std::io;
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use client::Credentials;
+use gossip::{Gossip, Member};
+use registry_catalog::Node;
+use registry_service::{AgentSettings, DataDir, ReadDefinitions, Registry};
+use service_kit::Outbound;
+use serving::Tasks;
+use tokio::net::{TcpListener, UdpSocket};
+use tokio::signal::unix::{SignalKind, signal};
+
+pub use files::{Files, Setting};
+use members::Members;
+use registry_gossip::{GossipRoutes, Metadata};
+use report::failure::Failure;
+
+/// How long requests in flight have to finish.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(3);
+/// How long the first requests wait for the join. After that the agent serves its own node without the members.
+const JOIN_WAIT: Duration = Duration::from_secs(3);
+
+/// What an agent needs to know.
+#[derive(Clone)]
+pub struct Config {
+    /// This machine's name in the registry.
+    pub name: String,
+    /// The zone of its instances, unless they name their own.
+    pub zone: Option<String>,
+    /// The gossip ports to join through, as `HOST:PORT`.
+    pub join: Vec<String>,
+    /// Where gossip listens.
+    pub gossip: SocketAddr,
+    /// Where other machines reach that port.
+    pub advertised: SocketAddr,
+    /// The file with the cluster's gossip key.
+    pub gossip_key_file: Option<PathBuf>,
+    /// Where the HTTP API listens.
+    pub http: SocketAddr,
+    /// Where DNS listens.
+    pub dns: SocketAddr,
+    /// Whether a client without credentials is refused all but reads of the catalog.
+    pub requires_token: bool,
+    /// Where registrations are kept; `None` for `NAME.agent`, if that can be used.
+    pub data_dir: Option<PathBuf>,
+    /// Consul's configuration files, and directories of them.
+    pub files: Vec<PathBuf>,
+    /// Whether those may have script checks.
+    pub allows_scripts: bool,
+    /// Whether its node is removed when it stops.
+    pub leaves_on_terminate: bool,
+    /// What health checks may reach.
+    pub outbound: Outbound,
+}
+
+/// The ports for local clients.
+struct LocalPorts {
+    http: TcpListener,
+    dns_udp: UdpSocket,
+    dns_tcp: TcpListener,
+}
+
+/// Runs until `stop` gives a reason. `credentials` is told whether the members use TLS.
+///
+/// # Errors
+/// A flag or file is wrong, a port is taken, or another agent has the same name.
+pub async fn run(
+    config: &Config,
+    credentials: impl FnOnce(bool) -> Result<Credentials, Failure>,
+    stop: impl Future<Output = &'static str>,
+) -> Result<(), Failure> {
+    // Before gossip starts, so that an agent which cannot run never joins.
+    Files::read(&config.files)
+        .and_then(|files| files.into_definitions(&config.name, config.allows_scripts))
+        .map_err(Failure::new)?;
+    let ports = LocalPorts::bind(config).await?;
+    let data_dir = open_data_dir(config)?;
+    // Without a data directory, only the catalog has its registrations.
+    let config =
+        &Config { leaves_on_terminate: config.leaves_on_terminate && data_dir.is_some(), ..config.clone() };
+    let gossip = start_gossip(config).await?;
+    let members = Arc::new(Members::new(gossip.clone()));
+    let (mut tasks, joined) = (Tasks::default(), tokio::sync::Notify::new());
+    let join = async {
+        members.connect(credentials(join::wait(&gossip).await?)?);
+        joined.notify_one();
+        Ok(())
+    };
+    let work = async {
+        tokio::time::timeout(JOIN_WAIT, joined.notified()).await.ok();
+        let registry = start_registry(config, &members, data_dir, &tasks).await?;
+        registry_gossip::share_ports(gossip.clone(), &registry);
+        tasks.spawn(http_port::serve(
+            ports.http,
+            GossipRoutes::new(gossip.clone()),
+            registry.clone(),
+            tasks.shutdown(),
+        ));
+        tasks.spawn(registry_service::dns::serve(registry.clone(), ports.dns_udp, ports.dns_tcp));
+        tracing::info!(name = %config.name, gossip = %config.advertised, http = %config.http, dns = %config.dns, "agent is ready");
+        let announce = async {
+            registry.old_results_replaced().await;
+            gossip.set_metadata(metadata(config, false)).map_err(Failure::new)
+        };
+        tokio::try_join!(announce, reload_on_hangup(&registry))
+    };
+    tokio::select! {
+        Err(failure) = async { tokio::try_join!(join, work) } => return Err(failure),
+        reason = stop => tracing::info!("{reason}: leaving the gossip group"),
+    }
+    let leave = async {
+        if gossip.name_conflict().is_none() {
+            gossip.leave().await;
+        }
+    };
+    tokio::join!(leave, tasks.stop(DRAIN_TIMEOUT));
+    Ok(())
+}
+
+/// Earlier releases needed no directory, so a default one that cannot be used does not stop the agent.
+fn open_data_dir(config: &Config) -> Result<Option<DataDir>, Failure> {
+    let path = config.data_dir.clone().unwrap_or_else(|| format!("{}.agent", config.name).into());
+    let error = match DataDir::open(&path) {
+        Ok(opened) => return Ok(Some(opened)),
+        Err(error) => error,
+    };
+    let problem = format!("cannot use the data directory {}: {error}", path.display());
+    if error.kind() == io::ErrorKind::InvalidData {
+        return Err(Failure::new(problem)
+            .next("remove that file; the agent then takes its services from the catalog"));
+    }
+    if config.data_dir.is_some() {
+        return Err(Failure::new(problem).next("--data-dir with a writable directory of this agent's own"));
+    }
+    tracing::warn!(
+        "{problem}; without --data-dir, a restart loses the changes that have not reached the members"
+    );
+    Ok(None)
+}
+
+#[expect(clippy::disallowed_methods, reason = "a simulated agent never gets this signal")]
+async fn reload_on_hangup(registry: &Registry) -> Result<(), Failure> {
+    let mut hangups = signal(SignalKind::hangup())
+        .map_err(|error| Failure::new(format_args!("cannot listen for SIGHUP: {error}")))?;
+    while hangups.recv().await.is_some() {
+        match registry.reload().await {
+            Ok(()) => tracing::info!("reloaded the configuration"),
+            Err(error) => tracing::error!("the old configuration stays in force: {error}"),
+        }
+    }
+    Ok(())
+}
+
+fn metadata(config: &Config, is_starting: bool) -> bytes::Bytes {
+    Metadata::Agent {
+        zone: config.zone.clone().unwrap_or_default(),
+        is_starting,
+        deregisters: config.leaves_on_terminate,
+    }
+    .encode()
+}
+
+async fn start_gossip(config: &Config) -> Result<Gossip, Failure> {
+    let (local, advertised) = (config.gossip, config.advertised);
+    let keyring = registry_gossip::keyring(config.gossip_key_file.as_deref(), local.ip())?;
+    let me = Member::new(&config.name, advertised, metadata(config, true)).map_err(Failure::new)?;
+    let socket = UdpSocket::bind(local)
+        .await
+        .map_err(|error| cannot_listen(registry_gossip::LISTENER, local, &error))?;
+    let gossip = Gossip::new(socket, me, &keyring, gossip::Config::LAN);
+    tokio::spawn(serving::supervise("gossip", gossip.clone(), Gossip::run));
+    match TcpListener::bind(local).await {
+        Ok(listener) => drop(tokio::spawn(serving::report_panic(
+            "gossip over TCP",
+            Box::pin(gossip.clone().serve_tcp(listener)),
+        ))),
+        Err(error) => tracing::warn!(%local, %error, "gossip cannot fall back to TCP"),
+    }
+    let state = (gossip.clone(), config.join.clone());
+    tokio::spawn(serving::supervise("gossip seeds", state, |(gossip, seeds)| {
+        join::follow_seeds(gossip, seeds)
+    }));
+    Ok(gossip)
+}
+
+async fn start_registry(
+    config: &Config,
+    members: &Arc<Members>,
+    data_dir: Option<DataDir>,
+    tasks: &Tasks,
+) -> Result<Arc<Registry>, Failure> {
+    let Config { name, files, allows_scripts, .. } = config.clone();
+    let read_definitions: ReadDefinitions = Arc::new(move || {
+        let (definitions, warnings) = Files::read(&files)?.into_definitions(&name, allows_scripts)?;
+        for warning in warnings {
+            tracing::warn!("{warning}");
+        }
+        Ok(definitions)
+    });
+    let node = Node {
+        name: config.name.clone(),
+        address: config.advertised.ip().to_string(),
+        meta: config.zone.iter().map(|zone| ("zone".to_owned(), zone.clone())).collect(),
+        ..Node::default()
+    };
+    let settings = AgentSettings {
+        node,
+        data_dir,
+        read_definitions,
+        client: members.clone(),
+        requires_token: config.requires_token,
+        outbound: config.outbound.clone(),
+        shutdown: tasks.shutdown(),
+    };
+    Registry::for_agent(settings).await.map_err(Failure::new)
+}
+
+impl LocalPorts {
+    async fn bind(config: &Config) -> Result<LocalPorts, Failure> {
+        let (http, dns) = (config.http, config.dns);
+        if !http.ip().is_loopback() && !config.requires_token {
+            tracing::warn!(%http, "the agent's HTTP API has no login: whoever reaches it has the agent's rights");
+        }
+        Ok(LocalPorts {
+            http: TcpListener::bind(http).await.map_err(|error| cannot_listen("http", http, &error))?,
+            dns_udp: UdpSocket::bind(dns).await.map_err(|error| cannot_listen("dns", dns, &error))?,
+            dns_tcp: TcpListener::bind(dns).await.map_err(|error| cannot_listen("dns", dns, &error))?,
+        })
+    }
+}
+
+fn cannot_listen(name: &str, address: SocketAddr, error: &io::Error) -> Failure {
+    Failure::new(format_args!("cannot listen for {name} on {address}: {error}"))
+        .next(format_args!("--listen {name}=IP:PORT, with an address of this machine and a free port"))
+}

@@ -1,0 +1,235 @@
+//! A front-end's interface to a store. It can be cloned and used from any task.
+
+mod locked;
+
+use std::ops::Deref;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use etcd_machine::LeaseId;
+use node::{MachineHandle, MemberInfo, ProposeError, ReadError, StateEngine};
+use types::{Slot, Wire};
+
+use crate::Machine;
+use crate::applied::Applied;
+use crate::events::Subscription;
+use crate::holders::{self, CONFIRMED, Holder};
+use crate::leases::{LeaseAnswer, LeaseQuestion, LeaseTimes};
+use crate::metrics::StoreMetrics;
+use crate::shared::Shared;
+
+/// A front-end's access to a running store. It dereferences to the [`node::Handle`].
+#[derive(Clone, Debug)]
+pub struct Handle {
+    pub(crate) machine: MachineHandle<Machine>,
+    pub(crate) shared: Arc<Shared>,
+}
+
+/// Where a node stands, for `Status`, metrics and health checks.
+#[derive(Clone, Debug)]
+pub struct NodeStatus {
+    /// What the core says.
+    pub replication: consensus::Status,
+    /// The size of the store as its quota counts it ([`etcd_machine::Usage`]).
+    pub size_bytes: u64,
+    /// Bytes that the state takes on its medium, including what is yet to be merged away.
+    pub disk_bytes: u64,
+}
+
+impl NodeStatus {
+    /// etcd's `dbSize`: the space in use, and the freed space that the state still takes.
+    pub fn allocated_bytes(&self) -> u64 {
+        self.disk_bytes.max(self.size_bytes)
+    }
+}
+
+impl Handle {
+    /// Replicates a command and waits until this node has applied it. If a prepared branch holds one of its keys it
+    /// waits and tries again; [`etcd_machine::KvError::Locked`] means that the time ran out first.
+    ///
+    /// # Errors
+    /// [`ProposeError`]; only `NoLeader`, `Busy` and `ReadOnly` mean that it had no effect.
+    pub async fn propose(
+        &self,
+        proposal: impl Into<etcd_machine::Proposal>,
+        timeout: Duration,
+    ) -> Result<Applied, ProposeError> {
+        let (proposal, started) = (proposal.into(), Instant::now());
+        if sim_hooks::is_planted("delete-in-pieces")
+            && let Some(piece) = self.first_piece(&proposal)
+        {
+            Box::pin(self.propose_once(&piece, timeout)).await?;
+        }
+        let applied = self.propose_once(&proposal, timeout).await?;
+        if !applied.is_locked() {
+            return Ok(applied);
+        }
+        Box::pin(self.propose_when_released(&proposal, applied, started + timeout)).await
+    }
+
+    /// For the planted bug: the deletion of the first keys of a large range.
+    fn first_piece(&self, proposal: &etcd_machine::Proposal) -> Option<Box<etcd_machine::Proposal>> {
+        const KEYS: usize = 16;
+        let etcd_machine::Command::DeleteRange(delete) = &proposal.command else { return None };
+        let (key, range_end) = (delete.key.clone(), delete.range_end.clone());
+        let keys = etcd_machine::RangeRequest {
+            key,
+            range_end,
+            keys_only: true,
+            ..etcd_machine::RangeRequest::default()
+        };
+        let range_end = self.reader().range(&keys).ok()?.1.kvs.get(KEYS)?.key.clone();
+        let piece = etcd_machine::DeleteRangeRequest { range_end, ..delete.clone() };
+        Some(Box::new(etcd_machine::Command::DeleteRange(piece).by(proposal.caller.clone())))
+    }
+
+    async fn propose_once(
+        &self,
+        proposal: &etcd_machine::Proposal,
+        timeout: Duration,
+    ) -> Result<Applied, ProposeError> {
+        let (slot, etcd_machine::Reply { result, revision }) =
+            self.machine.propose(proposal, timeout).await?;
+        Ok(Applied { result, revision, slot })
+    }
+
+    /// What came of a proposal that another node was asked to replicate. Its nonce tells which one is meant; only BFT replicas
+    /// cache results.
+    ///
+    /// # Errors
+    /// [`ProposeError::Unknown`] if nothing is known of it within `timeout`.
+    pub async fn recall(
+        &self,
+        proposal: &etcd_machine::Proposal,
+        timeout: Duration,
+    ) -> Result<Applied, ProposeError> {
+        let reply_cache = self.shared.reply_cache.get().ok_or(ProposeError::Unknown)?;
+        reply_cache.wait_for(&proposal.to_bytes(), timeout).await.ok_or(ProposeError::Unknown)
+    }
+
+    /// Reads the store as this node has applied it: any thread, one consistent revision a call.
+    pub fn reader(&self) -> etcd_machine::Reader<StateEngine> {
+        self.machine.reader().clone()
+    }
+
+    /// The store revision that [`reader`](Handle::reader) sees at least. Subscribers have been sent the events of
+    /// everything up to here.
+    pub fn revision(&self) -> etcd_machine::Revision {
+        self.shared.revision()
+    }
+
+    /// Subscribes to everything that is applied from now on.
+    ///
+    /// Take the subscription first and [`revision`](Handle::revision) after it: revisions above come, or have
+    /// come, through the subscription.
+    pub fn subscribe(&self) -> Subscription {
+        Subscription { receiver: self.shared.subscribe() }
+    }
+
+    /// Signals whenever [`reader`](Handle::reader) may show another catalog.
+    pub fn catalog_changes(&self) -> tokio::sync::watch::Receiver<()> {
+        self.shared.catalog.subscribe()
+    }
+
+    /// Gives a lease its full time again. Any node may be asked. `None`: there is no such lease, or it has run
+    /// out.
+    ///
+    /// # Errors
+    /// [`ReadError`] if no leader answered in time.
+    pub async fn lease_renew(&self, id: LeaseId, timeout: Duration) -> Result<Option<LeaseTimes>, ReadError> {
+        let (question, deadline) = (LeaseQuestion::Renew(id).to_bytes(), Instant::now() + timeout);
+        let left = || deadline.saturating_duration_since(Instant::now());
+        // `Some(None)`: the lease has a checkpoint.
+        let read = |answer: Bytes| match LeaseAnswer::from_bytes(answer.clone()) {
+            Ok(LeaseAnswer::Checkpointed) => Some(None),
+            _ => LeaseAnswer::times(answer).ok().map(Some),
+        };
+        loop {
+            if self.is_read_only() {
+                return Err(ReadError::ReadOnly);
+            }
+            if let Some(times) = self.ask_leader(question.clone(), left(), read).await? {
+                self.shared.metrics.leases_renewed.add(u64::from(times.is_some()));
+                return Ok(times);
+            }
+            let clear = etcd_machine::Command::LeaseCheckpoint { as_of: Slot::ZERO, leases: vec![(id, 0)] };
+            match Box::pin(self.propose_once(&clear.by(etcd_machine::Caller::Server), left())).await {
+                Ok(Applied { result: Ok(_), .. }) => {}
+                Err(ProposeError::Stopped) => return Err(ReadError::Stopped),
+                Ok(_) | Err(_) => return Err(ReadError::TimedOut),
+            }
+        }
+    }
+
+    /// Whether the leader confirms that a key exists. Unlike a read, this waits only for entries that may end the key. `false` proves
+    /// nothing. A leader from before `Feature::OutboxCursors` gives no answer.
+    ///
+    /// # Errors
+    /// [`ReadError`] if no leader answered in time.
+    pub async fn confirm_holder(&self, holder: &Holder, timeout: Duration) -> Result<bool, ReadError> {
+        self.ask_leader(holder.to_bytes(), timeout, |answer| Some(answer == CONFIRMED)).await
+    }
+
+    /// Whether a key that was last written at `written` may now be deleted for lack of renewals: this member leads, and has confirmed no
+    /// [`Renewal::Touch`](crate::Renewal::Touch) of it within `ttl`. It then confirms none until the key is written again.
+    pub fn begin_expiry(&self, key: &[u8], written: etcd_machine::Revision, ttl: Duration) -> bool {
+        self.shared.touches().as_mut().is_some_and(|touches| {
+            touches.prune(|key| holders::may_exist(&self.reader(), key));
+            touches.begin_expiry(key, written, ttl, Instant::now())
+        })
+    }
+
+    /// From now on, while this member leads, it writes the remaining time of long leases to the log every few minutes.
+    pub fn enable_lease_checkpoints(&self) {
+        self.shared.checkpoints_leases.store(true, Ordering::Relaxed);
+    }
+
+    /// How long a lease still has. Any node may be asked. `None`: there is no such lease.
+    ///
+    /// # Errors
+    /// [`ReadError`] if no leader answered in time.
+    pub async fn lease_times(&self, id: LeaseId, timeout: Duration) -> Result<Option<LeaseTimes>, ReadError> {
+        // No timer runs here, and a promotion gives every lease its full time.
+        if self.is_read_only() {
+            let lease = self.reader().lease(id).map_err(|_| ReadError::TimedOut)?;
+            let full = |seconds: i64| LeaseTimes {
+                granted_seconds: seconds,
+                remaining: Duration::from_secs(seconds.unsigned_abs()),
+            };
+            return Ok(lease.map(|lease| full(lease.ttl_seconds)));
+        }
+        self.ask_leader(LeaseQuestion::Remaining(id).to_bytes(), timeout, |answer| {
+            LeaseAnswer::times(answer).ok()
+        })
+        .await
+    }
+
+    /// [`node::Handle::applied_members`], with the error of the store's other reads.
+    ///
+    /// # Errors
+    /// [`etcd_machine::ReadError::Incomplete`] while a checkpoint replaces the state.
+    pub fn applied_members(&self) -> Result<Vec<MemberInfo>, etcd_machine::ReadError> {
+        self.machine.applied_members().map_err(|_| etcd_machine::ReadError::Incomplete)
+    }
+
+    /// Where the node stands now. Cheap.
+    pub fn status(&self) -> Arc<NodeStatus> {
+        let size_bytes = self.machine.reader().measure_usage().bytes;
+        Arc::new(NodeStatus { replication: self.replication(), size_bytes, disk_bytes: self.disk_bytes() })
+    }
+
+    /// The counters of keys and leases.
+    pub fn store_metrics(&self) -> &StoreMetrics {
+        &self.shared.metrics
+    }
+}
+
+impl Deref for Handle {
+    type Target = node::Handle;
+
+    fn deref(&self) -> &node::Handle {
+        &self.machine
+    }
+}

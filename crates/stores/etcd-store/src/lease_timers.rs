@@ -1,0 +1,198 @@
+//! The leader's lease clock on a node.
+//!
+//! It proposes revokes and never deletes anything itself. One proposal, of a bounded number of leases, is in flight at a time, so that
+//! a mass expiry leaves room for clients. It also proposes the checkpoints of long leases, if those are enabled.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use bytes::Bytes;
+use etcd_machine::{Caller, Changes, Command, LeaseChange, LeaseId, Lessor, Proposal};
+use node::StateEngine;
+use state_machine::{Fatal, Feature, LeaderTimers, StateMachine};
+use types::{Now, Time, Wire};
+
+use crate::Machine;
+use crate::holders::{CONFIRMED, Holder, UNCONFIRMED};
+use crate::leases::LeaseQuestion;
+use crate::shared::Shared;
+use crate::touches::Touches;
+
+/// Leases revoked at a time, and the pause after they are gone: with the time that a write takes, about 25,000 a second.
+const REVOKES_MAX: usize = 128;
+const REVOKES_PAUSE: Duration = Duration::from_millis(3);
+
+/// How long the lessor waits for a revoke before the attempt is given up; it then reports the leases again.
+const REVOKE_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Leases in one checkpoint, as in etcd.
+const CHECKPOINTS_MAX: usize = 1000;
+
+/// See the module's description.
+pub(crate) struct LeaseTimers {
+    lessor: Lessor,
+    /// When the next leases may be revoked, and the last one of those that are being revoked.
+    revoke_at: Time,
+    revoking: Option<LeaseId>,
+    /// Whether the active version has checkpoints.
+    has_checkpoints: bool,
+    /// For questions about holders, while this member leads.
+    reader: Option<etcd_machine::Reader<StateEngine>>,
+    shared: Arc<Shared>,
+}
+
+impl LeaseTimers {
+    pub(crate) fn new(shared: Arc<Shared>) -> LeaseTimers {
+        LeaseTimers {
+            lessor: Lessor::new(),
+            revoke_at: Time(0),
+            revoking: None,
+            has_checkpoints: false,
+            reader: None,
+            shared,
+        }
+    }
+
+    fn revoke_due(&self) -> Option<Time> {
+        self.lessor.deadline().map(|due| due.max(self.revoke_at))
+    }
+}
+
+impl LeaderTimers<Machine> for LeaseTimers {
+    fn lead(&mut self, now: Now, machine: &Machine) -> Result<(), Fatal> {
+        (self.revoke_at, self.revoking) = (Time(0), None);
+        self.has_checkpoints = machine.version().has(Feature::LeaseCheckpoints);
+        let reader = machine.reader();
+        self.lessor.promote(now.mono, reader.leases().map_err(etcd_machine::ReadError::into_fatal)?);
+        for (id, remaining_seconds) in
+            reader.lease_checkpoints().map_err(etcd_machine::ReadError::into_fatal)?
+        {
+            self.lessor.resume(now.mono, id, remaining_seconds);
+        }
+        self.reader = Some(reader.clone());
+        *self.shared.touches() = Some(Touches::default());
+        Ok(())
+    }
+
+    fn follow(&mut self) {
+        self.reader = None;
+        *self.shared.touches() = None;
+        self.lessor.demote();
+    }
+
+    fn observe(&mut self, now: Now, machine: &Machine, changes: &Changes) {
+        self.has_checkpoints = machine.version().has(Feature::LeaseCheckpoints);
+        for change in &changes.leases {
+            match *change {
+                LeaseChange::Granted { id, ttl_seconds } => self.lessor.granted(now.mono, id, ttl_seconds),
+                LeaseChange::Revoked { id } => self.lessor.revoked(id),
+                LeaseChange::Checkpointed { id, is_cleared } => {
+                    self.lessor.checkpointed(now.mono, id, is_cleared)
+                }
+            }
+        }
+        let is_handled =
+            |id| changes.leases.contains(&LeaseChange::Revoked { id }) || changes.spared_leases.contains(&id);
+        if self.revoking.take_if(|id| is_handled(*id)).is_some() {
+            self.revoke_at = now.mono + REVOKES_PAUSE;
+        }
+    }
+
+    fn deadline(&self) -> Option<Time> {
+        let are_enabled = self.has_checkpoints && self.shared.checkpoints_leases.load(Ordering::Relaxed);
+        self.revoke_due().into_iter().chain(self.lessor.checkpoint_deadline().filter(|_| are_enabled)).min()
+    }
+
+    fn fire(&mut self, now: Now, machine: &Machine) -> Option<Proposal> {
+        if self.revoke_due().is_none_or(|due| due > now.mono) {
+            let leases = self.lessor.take_checkpoints(now.mono, CHECKPOINTS_MAX);
+            let as_of = machine.applied();
+            return (!leases.is_empty())
+                .then(|| Command::LeaseCheckpoint { as_of, leases }.by(Caller::Server));
+        }
+        let ids = self.lessor.expired(now.mono, REVOKES_MAX);
+        self.shared.metrics.leases_expired.add(ids.len() as u64);
+        self.revoking = ids.last().copied();
+        self.revoke_at = now.mono + REVOKE_TIMEOUT;
+        Some(Command::LeaseExpire { ids }.by(Caller::Server))
+    }
+
+    fn answer(&mut self, now: Now, question: Bytes) -> Option<Bytes> {
+        if let Ok(holder) = Holder::from_bytes(question.clone()) {
+            let is_confirmed = holder.confirm(self.reader.as_ref()?, &self.shared);
+            return Some(if is_confirmed { CONFIRMED } else { UNCONFIRMED }.into());
+        }
+        Some(LeaseQuestion::from_bytes(question).ok()?.answer(&mut self.lessor, now.mono).to_bytes())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use etcd_machine::Content;
+    use state_machine::{Applier, Version};
+    use types::{Batch, Epoch, SessionId, WallTime};
+
+    use super::*;
+    use crate::leases::LeaseAnswer;
+
+    struct Leader {
+        kv: Applier<Machine>,
+        timers: LeaseTimers,
+    }
+
+    fn at(seconds: u64) -> Now {
+        Now { mono: Time(seconds * 1_000_000_000), wall: WallTime(0) }
+    }
+
+    impl Leader {
+        fn apply(&mut self, now: Now, body: Bytes) {
+            let slot = self.kv.applied().0;
+            let commands =
+                vec![types::Command { session: SessionId(1), number: slot.0, acked_below: 1, body }];
+            let entry = Content::Commands(Batch { wall: WallTime(0), commands }.to_bytes());
+            let output = self.kv.apply(slot.next(), &[(Epoch::of(1), entry)]).unwrap();
+            self.timers.observe(now, self.kv.machine(), &output.changes);
+        }
+
+        fn ask(&mut self, now: Now, question: LeaseQuestion) -> LeaseAnswer {
+            LeaseAnswer::from_bytes(self.timers.answer(now, question.to_bytes()).unwrap()).unwrap()
+        }
+
+        /// The seconds that a new leader gives the lease.
+        fn after_failover(&mut self, now: Now) -> Option<u64> {
+            self.timers.lead(now, self.kv.machine()).unwrap();
+            self.timers.lessor.remaining(1, now.mono).map(|remaining| remaining.as_secs())
+        }
+    }
+
+    #[test]
+    fn a_checkpoint_outlasts_the_leader_and_never_undoes_a_confirmed_renewal() {
+        let (kv, shared) = (Machine::open(node::StateEngine::memory()).unwrap(), Arc::<Shared>::default());
+        let mut leader = Leader { kv, timers: LeaseTimers::new(shared.clone()) };
+        let grant = Command::LeaseGrant { id: 1, ttl_seconds: 3600 }.to_bytes();
+        [Bytes::new(), Version::SUPPORTED.to_command(), grant]
+            .into_iter()
+            .for_each(|body| leader.apply(at(0), body));
+        assert_eq!(
+            (leader.after_failover(at(0)), leader.timers.deadline()),
+            (Some(3600), Some(at(3600).mono))
+        );
+        shared.checkpoints_leases.store(true, Ordering::Relaxed);
+        assert_eq!(leader.timers.deadline(), Some(at(300).mono));
+        let checkpoint = leader.timers.fire(at(300), leader.kv.machine()).unwrap();
+        leader.apply(at(300), checkpoint.to_bytes());
+        assert_eq!(leader.after_failover(at(310)), Some(3301));
+
+        let delayed = leader.timers.fire(at(610), leader.kv.machine()).unwrap();
+        assert_eq!(leader.ask(at(611), LeaseQuestion::Renew(1)), LeaseAnswer::Checkpointed);
+        leader.apply(
+            at(611),
+            Command::LeaseCheckpoint { as_of: types::Slot::ZERO, leases: vec![(1, 0)] }.to_bytes(),
+        );
+        let renewed = LeaseAnswer::Lease { ttl_seconds: 3600, remaining_ms: 3_600_000 };
+        assert_eq!(leader.ask(at(611), LeaseQuestion::Renew(1)), renewed);
+        leader.apply(at(612), delayed.to_bytes());
+        assert_eq!(leader.after_failover(at(613)), Some(3600));
+    }
+}
