@@ -1,6 +1,6 @@
 // Included by the `planted` module of each crate in this folder. They may import only `base`, and not each other.
 
-/// Whether a core has this bug: the constant `false` unless the feature is on.
+/// Whether a core has this bug: the constant `false` in a release build.
 macro_rules! planted {
     ($core:expr, $bug:ident) => {{
         #[cfg(development)]

@@ -18,7 +18,7 @@ type Payload = Content;
 
 /// A store that entries are applied to one after the other.
 pub(crate) struct Shop {
-    pub(crate) kv: Kv<MemEngine>,
+    pub(crate) kv: Kv,
 }
 
 const SESSION: SessionId = SessionId(1);
@@ -140,7 +140,7 @@ pub fn kv_queries(data: &[u8]) {
 pub fn kv_checkpoint(data: &[u8]) {
     let mut input = Input::new(data);
     let chunks = if input.flag() { forged(&mut input) } else { vec![sealed(input.rest())] };
-    let mut verifier = ChunkVerifier::of::<etcd_machine::Machine<MemEngine>>();
+    let mut verifier = ChunkVerifier::of::<etcd_machine::Machine>();
     let accepted = chunks.iter().all(|chunk| verifier.accept(chunk).is_ok());
     let summary = verifier.finish().ok().filter(|_| accepted);
     let mut shop = Shop::stocked();
@@ -162,7 +162,7 @@ pub fn kv_checkpoint(data: &[u8]) {
 }
 
 /// Reads and writes of a store whose rows may be nonsense: they succeed or fail, and never panic.
-fn use_whatever_it_holds(kv: &mut Kv<MemEngine>) {
+fn use_whatever_it_holds(kv: &mut Kv) {
     let reader = kv.reader();
     for revision in [0, 1, 5, i64::MAX] {
         let all =

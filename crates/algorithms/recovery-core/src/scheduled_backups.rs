@@ -20,7 +20,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use types::{Now, Time, WallTime, assert_invariant};
+use types::{ColdSort, Now, Time, WallTime, assert_invariant};
 
 /// A backup without a manifest may be being written if one of its files has changed within this time.
 pub const WRITER_SILENCE_MAX: Duration = Duration::from_secs(60);
@@ -236,7 +236,7 @@ impl Schedule {
             })
         };
         let mut all: Vec<_> = listing.iter().filter_map(dated).collect();
-        all.sort_by_key(|it| (it.age, std::cmp::Reverse(&it.listed.name)));
+        all.cold_sort_by_key(|it| (it.age, std::cmp::Reverse(&it.listed.name)));
         let mut disks = BTreeSet::from_iter(members.disks.iter().cloned());
         all.retain(|it| follow(&mut disks, &it.finished.disks));
         let mut runs = self.runs.clone();

@@ -4,12 +4,15 @@
 //! reflect, so that state and slot can never disagree. Batches are atomic but not durable until
 //! [`Engine::persist`]: what a crash takes away is replayed from the log.
 
+mod erased;
 mod mem;
 
 use std::ops::Bound;
+use std::sync::Arc;
 
 use bytes::Bytes;
 
+pub use erased::{AnyEngine, AnyView};
 pub use mem::{MemEngine, MemView};
 
 /// One of an engine's ordered key spaces. The state machine gives them their meaning.
@@ -113,7 +116,7 @@ impl Tally {
 }
 
 /// A consistent, unchanging view of an engine. Cheap to make, clone and drop; does not hold up writers.
-pub trait View: Clone + Send + Sync + 'static {
+pub trait View: Send + Sync + 'static {
     /// Returns the value of a key.
     ///
     /// # Errors
@@ -146,10 +149,15 @@ pub trait View: Clone + Send + Sync + 'static {
 /// An ordered, atomic, multi-space key-value store. Clones share the store; one of them writes.
 pub trait Engine: Clone + Send + Sync + 'static {
     /// What [`view`](Engine::view) returns.
-    type View: View;
+    type View: View + Clone;
 
     /// Returns the state after the latest batch.
     fn view(&self) -> Self::View;
+
+    /// As [`view`](Engine::view), with the type erased. An engine that keeps its latest view in an `Arc` can save the allocation.
+    fn any_view(&self) -> AnyView {
+        AnyView::new(Arc::new(self.view()))
+    }
 
     /// Applies a batch atomically; visible to views taken afterwards. Not durable by itself.
     ///

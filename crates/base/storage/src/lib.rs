@@ -19,8 +19,8 @@ pub use disk::{
     Act, Armed, Disk, DiskError, DiskFault, DiskFile, Effect, Plan, SimDisk, SimFile, UnknownFault,
 };
 pub use engine::{
-    Engine, EngineError, KEY_LEN_MAX, MemEngine, MemView, RowOrTombstone, RowsAndTombstones, Scan, Space,
-    Tally, View, WriteBatch,
+    AnyEngine, AnyView, Engine, EngineError, KEY_LEN_MAX, MemEngine, MemView, RowOrTombstone,
+    RowsAndTombstones, Scan, Space, Tally, View, WriteBatch,
 };
 pub use journal::{Journal, JournalContents};
 #[cfg(development)]

@@ -1,12 +1,13 @@
 //! Ids, slots, epochs, times, commands and their wire form: plain data that every crate shares.
 //!
-//! The helpers for locks and for errors as text are here too, because every crate may import this one.
+//! The helpers for locks, for sorting and for errors as text are here too, because every crate may import this one.
 //!
 //! Nothing here decides anything, and nothing here is tied to a protocol or a front-end.
 //! **Invariant:** no clock, no ambient randomness, no `usize` in anything that is encoded or hashed.
 
 mod bank;
 pub mod buggify;
+mod cold_sort;
 mod command;
 mod fingerprint;
 #[cfg(development)]
@@ -21,6 +22,7 @@ mod wire;
 
 pub use bank::Bug;
 pub use buggify::Buggify;
+pub use cold_sort::ColdSort;
 pub use command::{Batch, Command, SessionId};
 pub use fingerprint::Fingerprinter;
 pub use ids::{Epoch, NodeId, Slot};

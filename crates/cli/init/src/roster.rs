@@ -6,6 +6,7 @@ use std::str::FromStr;
 
 use report::failure::Failure;
 use serde::Deserialize;
+use types::ColdSort;
 
 use crate::files::{Access, Directory};
 use crate::shown;
@@ -117,7 +118,7 @@ impl Roster {
 
 fn sorted(members: &[Member]) -> Vec<&Member> {
     let mut members: Vec<_> = members.iter().collect();
-    members.sort();
+    members.cold_sort();
     members
 }
 

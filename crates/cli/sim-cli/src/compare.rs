@@ -11,6 +11,7 @@ use clap::Args;
 use indicatif::ProgressBar;
 use sim_consensus::compare::{self, Aim, Figures, Measured, Recovery, Scenario};
 use sim_consensus::{ProtocolName, Report};
+use types::ColdSort;
 
 use super::{JOBS_MAX, count, interrupt, seed_range, thread_count};
 use report::failure::{Failure, Outcome};
@@ -126,7 +127,7 @@ fn measure(
     });
     std::panic::set_hook(hook);
     let mut ended = std::mem::take(&mut *lock(&ended));
-    ended.sort_by_key(|(at, _)| *at);
+    ended.cold_sort_by_key(|(at, _)| *at);
     let (mut measured, mut broken) = (Vec::new(), Vec::new());
     for (at, (report, run)) in ended {
         measured.extend(run.map(|run| (cases[at], run)));

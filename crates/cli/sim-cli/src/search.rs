@@ -10,6 +10,7 @@ use std::time::Duration;
 use indicatif::ProgressBar;
 use report::campaign::{Begun, Campaign, Cases, Failed, Kind, Operations};
 use sim_consensus::{Counters, Options, Report};
+use types::ColdSort;
 
 use super::ledger::LedgerArgs;
 use super::{hashes, interrupt, replay};
@@ -114,7 +115,7 @@ impl Search {
             found.add(report, bar);
         });
         let mut found = std::mem::take(&mut *lock(&found));
-        found.failures.sort_by_key(|report| report.seed);
+        found.failures.cold_sort_by_key(|report| report.seed);
         found
     }
 

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use anomaly_core::{Change, Event, Kind, Report};
 use service_kit::PeerAnswer;
+use types::ColdSort;
 
 use crate::messages::{PROFILES, Profiles, ProfilesRequest, STATUS, Status, StatusRequest};
 use crate::state::{Monitor, name_or_id, now_ms};
@@ -150,7 +151,7 @@ impl Monitor {
         let (name, state) = (self.own_name(), self.state());
         let is_new = |event: &&Event| known.get(&event.id).is_none_or(|revision| *revision < event.revision);
         let mut events: Vec<_> = state.log.events().iter().rev().filter(is_new).collect();
-        events.sort_by_key(|event| event.ended_ms.is_some());
+        events.cold_sort_by_key(|event| event.ended_ms.is_some());
         // Ongoing events change in every round, so they alone are no reason to ask again.
         let has_more = events.iter().skip(EVENTS_PER_ANSWER).any(|event| !known.contains_key(&event.id));
         Status {

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use etcd_machine::{Alarm, AlarmKind};
 use etcd_proto::ReplyMode;
 use etcd_proto::etcdserverpb::ResponseHeader;
-use etcd_store::{Handle, StateEngine};
+use etcd_store::Handle;
 use keyspaces::{Keyspaces, RunningGroup};
 use service_kit::Accounts;
 use serving::Shutdown;
@@ -27,7 +27,7 @@ use crate::watch_hub::page_cache::PageCache;
 /// Shared by all connections of a server.
 pub(crate) struct ServerContext {
     pub(crate) handle: Handle,
-    reader: etcd_machine::Reader<StateEngine>,
+    reader: etcd_machine::Reader,
     /// The cluster's users, whichever keyspace this is.
     pub(crate) accounts: Accounts,
     pub(crate) config: ServerConfig,
@@ -102,12 +102,12 @@ impl ServerContext {
     }
 
     /// A reader that enforces the caller's permissions.
-    pub(crate) fn reader_by(&self, caller: &etcd_machine::Caller) -> etcd_machine::Reader<StateEngine> {
+    pub(crate) fn reader_by(&self, caller: &etcd_machine::Caller) -> etcd_machine::Reader {
         self.reader.by(caller.clone())
     }
 
     /// A reader without permission checks. Its results must not reach clients.
-    pub(crate) fn own_reader(&self) -> &etcd_machine::Reader<StateEngine> {
+    pub(crate) fn own_reader(&self) -> &etcd_machine::Reader {
         &self.reader
     }
 

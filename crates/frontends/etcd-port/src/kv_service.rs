@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use budget::LongReads;
 use budget::memory::buffer_bytes_max;
-use etcd_machine::{KvError, ReadError, ReadLimit};
+use etcd_machine::{KvError, ReadError, ReadLimit, Reader};
 use etcd_proto::ReplyMode;
 use etcd_proto::etcdserverpb as pb;
 use tonic::Status;
@@ -187,8 +187,6 @@ fn may_all_be_quick(txn: &etcd_machine::TxnRequest) -> bool {
             _ => true,
         })
 }
-
-type Reader = etcd_machine::Reader<node::StateEngine>;
 
 /// `None` if it turns out to be long.
 fn read_quickly<T>(

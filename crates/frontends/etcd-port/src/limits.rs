@@ -4,7 +4,6 @@
 //! refuse. Limits that the state machine enforces itself are in `etcd_machine::validate`.
 
 use etcd_machine::{AuthChange, Permission, Reader};
-use node::StateEngine;
 use tonic::Status;
 
 use crate::errors;
@@ -36,7 +35,7 @@ pub(crate) fn check_peer_urls(urls: &[String]) -> Result<(), Status> {
 }
 
 /// Refuses a grant that would make its role or user too large. Whatever else is wrong with it is found when it is applied.
-pub(crate) fn check_grant(reader: &Reader<StateEngine>, change: &AuthChange) -> Result<(), Status> {
+pub(crate) fn check_grant(reader: &Reader, change: &AuthChange) -> Result<(), Status> {
     let bytes: usize = match change {
         AuthChange::RoleGrantPermission { role, permission: new } => {
             let held = reader.role(role).ok().flatten().unwrap_or_default();

@@ -14,7 +14,6 @@ use budget::memory::{Buffer, buffer_bytes_max, counted};
 use bytes::Bytes;
 use etcd_machine::{KeyValue, Listing, Measured, RangeRequest, RangeResponse, ReadError, Revision};
 use etcd_proto::etcdserverpb as pb;
-use node::StateEngine;
 use tokio_stream::StreamExt;
 use tonic::Status;
 
@@ -59,7 +58,7 @@ pub(crate) struct LongRange {
     totals: RangeResponse,
     head: Head,
     /// What follows the head, and its encoded length.
-    rest: Option<(Box<Listing<StateEngine>>, usize)>,
+    rest: Option<(Box<Listing>, usize)>,
 }
 
 /// The first pairs, encoded. Parts of a message in a row are the message.
@@ -100,7 +99,7 @@ pub(crate) async fn read(
     Ok(range)
 }
 
-async fn measure(context: &ServerContext, mut listing: Listing<StateEngine>) -> Result<LongRange, ReadError> {
+async fn measure(context: &ServerContext, mut listing: Listing) -> Result<LongRange, ReadError> {
     let (revision, mut head) = (listing.revision(), Head::default());
     let page_bytes = || PAGE_BYTES.min(buffer_bytes_max());
     while head.len < HEAD_BYTES_MAX.min(buffer_bytes_max()) {

@@ -39,7 +39,7 @@ type Reply = oneshot::Sender<Result<(), DefragmentError>>;
 pub(crate) struct Quota {
     /// 0 if there is no quota.
     bytes: AtomicU64,
-    reader: etcd_machine::Reader<node::StateEngine>,
+    reader: etcd_machine::Reader,
     /// Clients that wait for the next defragmentation.
     waiting: Mutex<Vec<Reply>>,
     /// Wakes [`monitor`].
@@ -49,7 +49,7 @@ pub(crate) struct Quota {
 
 impl Quota {
     /// A `quota_bytes` of 0 means that there is none.
-    pub(crate) fn new(quota_bytes: u64, reader: etcd_machine::Reader<node::StateEngine>) -> Quota {
+    pub(crate) fn new(quota_bytes: u64, reader: etcd_machine::Reader) -> Quota {
         Quota {
             bytes: quota_bytes.into(),
             reader,
@@ -171,12 +171,12 @@ impl Monitor<'_> {
 
     async fn collect_garbage(&mut self) {
         let (reader, status) = (&self.quota.reader, self.handle.status());
-        let Ok(true) = reader.engine().is_full_merge_done() else { return };
+        let Ok(true) = self.handle.engine().is_full_merge_done() else { return };
         let now = Garbage {
             disk_bytes: status.disk_bytes,
             used_bytes: status.size_bytes,
             swept: reader.swept_revision().unwrap_or(self.merged.swept),
-            dead_rows_read: reader.engine().dead_rows_read(),
+            dead_rows_read: self.handle.engine().dead_rows_read(),
         };
         if std::mem::take(&mut self.is_merging) {
             self.merged = Garbage { swept: self.merged.swept, ..now };

@@ -8,7 +8,6 @@ use std::time::Duration;
 use etcd_machine::{Listing, Page, ReadLimit, SortOrder, SortTarget};
 use etcd_proto::ReplyMode;
 use etcd_proto::etcdserverpb as pb;
-use node::StateEngine;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 use tokio_stream::wrappers::ReceiverStream;
@@ -59,7 +58,7 @@ pub(crate) async fn range_stream(
 /// Reads page after page, each when the one before has been taken, and makes something of each.
 pub(crate) fn read_on<T: Send + 'static>(
     context: Arc<ServerContext>,
-    listing: Listing<StateEngine>,
+    listing: Listing,
     make: impl Fn(Page) -> T + Send + 'static,
 ) -> ReceiverStream<Result<T, Status>> {
     let (parts, output) = mpsc::channel(1);
@@ -86,7 +85,7 @@ pub(crate) fn is_in_order(request: &etcd_machine::RangeRequest) -> bool {
 
 async fn send<T: Send + 'static>(
     context: &ServerContext,
-    mut listing: Listing<StateEngine>,
+    mut listing: Listing,
     parts: &mpsc::Sender<Result<T, Status>>,
     make: impl Fn(Page) -> T,
 ) {
@@ -127,7 +126,7 @@ async fn send<T: Send + 'static>(
 /// Waits until the client has taken what there is. `None`: it went away, or the server stops.
 async fn room<'p, T>(
     context: &ServerContext,
-    listing: &mut Listing<StateEngine>,
+    listing: &mut Listing,
     parts: &'p mpsc::Sender<Result<T, Status>>,
 ) -> Option<mpsc::Permit<'p, Result<T, Status>>> {
     if let Ok(room) = timeout(PATIENCE, parts.reserve()).await {

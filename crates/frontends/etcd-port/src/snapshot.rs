@@ -22,10 +22,11 @@ use etcd_proto::etcdserverpb as pb;
 use etcd_proto::{authpb, leasepb};
 use prost::Message;
 use sha2::{Digest, Sha256};
-use storage::{Engine, EngineError};
+use storage::EngineError;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
+use types::ColdSort;
 
 use crate::auth::permission_message;
 use crate::call::Call;
@@ -83,7 +84,7 @@ impl From<io::Error> for Interruption {
 ///
 /// # Errors
 /// The state cannot be read, or `out` not written.
-pub fn write_snapshot<E: Engine>(backup: &Backup<E>, out: impl Write) -> io::Result<()> {
+pub fn write_snapshot(backup: &Backup, out: impl Write) -> io::Result<()> {
     let layout = write(backup, Writer::new(io::sink(), Layout::default())?);
     match layout.and_then(|layout| write(backup, Writer::new(out, layout)?)) {
         Ok(_) => Ok(()),
@@ -92,11 +93,7 @@ pub fn write_snapshot<E: Engine>(backup: &Backup<E>, out: impl Write) -> io::Res
     }
 }
 
-fn send<E: Engine>(
-    backup: &Backup<E>,
-    header: pb::ResponseHeader,
-    parts: &Parts,
-) -> Result<(), Interruption> {
+fn send(backup: &Backup, header: pb::ResponseHeader, parts: &Parts) -> Result<(), Interruption> {
     let layout = write(backup, Writer::new(io::sink(), Layout::default())?)?;
     let mut output =
         Output { header, parts, left: layout.file_len(), part: Vec::new(), digest: Sha256::new() };
@@ -105,9 +102,9 @@ fn send<E: Engine>(
     Ok(())
 }
 
-fn write<E: Engine, W: Write>(backup: &Backup<E>, mut file: Writer<W>) -> Result<Layout, Interruption> {
+fn write<W: Write>(backup: &Backup, mut file: Writer<W>) -> Result<Layout, Interruption> {
     let sorted = |mut rows: Vec<Row>| {
-        rows.sort_unstable();
+        rows.cold_sort();
         rows.into_iter().map(Ok::<_, Interruption>)
     };
     file.bucket("key", backup.changes()?.map(|change| Ok::<_, Interruption>(change_row(change?))))?;

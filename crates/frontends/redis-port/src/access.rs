@@ -50,7 +50,7 @@ pub(crate) struct Login {
     pub(crate) is_withdrawn: bool,
     /// The state of users and roles that `grant` follows from.
     checked: Option<AuthStatus>,
-    users: etcd_machine::Reader<etcd_store::StateEngine>,
+    users: etcd_machine::Reader,
     accounts: Accounts,
 }
 
@@ -61,12 +61,7 @@ impl Login {
     }
 
     /// The same for any port. `table` reads the keyspace that holds `users`.
-    pub(crate) fn among(
-        users: &Users,
-        table: etcd_machine::Reader<etcd_store::StateEngine>,
-        keyspace: &str,
-        peer: Peer,
-    ) -> Login {
+    pub(crate) fn among(users: &Users, table: etcd_machine::Reader, keyspace: &str, peer: Peer) -> Login {
         let users = users.on_port(&peer);
         let caller = users.certified(&peer).unwrap_or_default();
         let mut login = Login {

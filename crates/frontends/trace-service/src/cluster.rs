@@ -8,6 +8,7 @@ use rpc::{Codec, Method};
 use serde::{Deserialize, Serialize};
 use service_kit::Host;
 use trace_spans::{Filter, KeepNotice, Recorder, Summary, Trace, TraceId, TracePart};
+use types::ColdSort;
 
 const TIMEOUT: Duration = Duration::from_millis(1500);
 /// For the second question of a request, if some member has not answered the first.
@@ -96,7 +97,7 @@ impl Cluster {
             merged.insert(whole.trace_id, whole);
         }
         let mut traces: Vec<Summary> = merged.into_values().collect();
-        traces.sort_by_key(|trace| Reverse(trace.start_unix_us));
+        traces.cold_sort_by_key(|trace| Reverse(trace.start_unix_us));
         let unreachable: BTreeSet<String> = found.unreachable.into_iter().chain(parts.unreachable).collect();
         TraceList { traces, unreachable: unreachable.into_iter().collect() }
     }

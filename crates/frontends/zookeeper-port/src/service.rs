@@ -19,7 +19,7 @@ pub(crate) struct Service {
     pub(crate) host: Host,
     pub(crate) store: Store,
     /// The cluster's users and roles.
-    pub(crate) users: etcd_machine::Reader<etcd_store::StateEngine>,
+    pub(crate) users: etcd_machine::Reader,
     pub(crate) counters: Counters,
     pub(crate) admission: Admission,
     /// A connection waits for the next renewal.

@@ -8,7 +8,7 @@
 use std::ops::Bound;
 
 use bytes::Bytes;
-use storage::{EngineError, View};
+use storage::EngineError;
 use types::{Reader, Wire, WireError};
 
 use crate::layout::{META, undecodable};
@@ -82,8 +82,8 @@ fn has_put(txn: &TxnRequest) -> bool {
 }
 
 /// Raises an alarm, or takes it back. Returns whether it was there before.
-pub(crate) fn change<V: View>(
-    store: &mut Store<V>,
+pub(crate) fn change(
+    store: &mut Store,
     raised: &mut Raised,
     alarm: Alarm,
     is_raised: bool,
@@ -101,7 +101,7 @@ pub(crate) fn change<V: View>(
 }
 
 /// Every alarm, sorted.
-pub(crate) fn all<V: View>(store: &Store<V>) -> Result<Vec<Alarm>, EngineError> {
+pub(crate) fn all(store: &Store) -> Result<Vec<Alarm>, EngineError> {
     let after = [KEY_PREFIX, &[u8::MAX]].concat();
     let bounds = (Bound::Included(Bytes::from_static(KEY_PREFIX)), Bound::Excluded(Bytes::from(after)));
     store.scan(META, bounds).map(|row| parse_key(&row?.0).ok_or_else(|| undecodable("alarm"))).collect()

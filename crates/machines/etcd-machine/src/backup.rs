@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use storage::{Engine, EngineError};
+use storage::EngineError;
 
 use crate::auth;
 use crate::branch::{self, BranchId};
@@ -17,15 +17,15 @@ use crate::write::Writer;
 use crate::{AuthStatus, EventKind, ImportedChange, KeyValue, LeaseId, Permission, Revision, User, values};
 
 /// See the module's description. What it reads is not removed from the engine's files as long as it lives.
-pub struct Backup<E: Engine> {
-    snapshot: Arc<Snapshot<E::View>>,
+pub struct Backup {
+    snapshot: Arc<Snapshot>,
 }
 
 /// A change, and which of its revision's it is, from 0.
 pub type NumberedChange = (u32, ImportedChange);
 
-impl<E: Engine> Backup<E> {
-    pub(crate) fn new(snapshot: Arc<Snapshot<E::View>>) -> Backup<E> {
+impl Backup {
+    pub(crate) fn new(snapshot: Arc<Snapshot>) -> Backup {
         Backup { snapshot }
     }
 
@@ -34,7 +34,7 @@ impl<E: Engine> Backup<E> {
     ///
     /// # Errors
     /// [`EngineError`] if the engine fails.
-    pub fn with_committed(&self, ids: &[BranchId]) -> Result<Backup<E>, EngineError> {
+    pub fn with_committed(&self, ids: &[BranchId]) -> Result<Backup, EngineError> {
         let (mut meta, mut store) = (self.snapshot.meta.clone(), self.snapshot.store.clone());
         for id in ids {
             let Some(intent) = branch::intent(&store, id)? else { continue };

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::ops::Bound;
 
 use bytes::Bytes;
-use storage::{EngineError, View};
+use storage::EngineError;
 use types::{Reader, Wire, WireError};
 
 use crate::auth::{self, is_auth_row};
@@ -187,11 +187,7 @@ impl AuthStatus {
 }
 
 /// Returns whether the change took effect.
-pub(crate) fn change<V: View>(
-    store: &mut Store<V>,
-    meta: &mut Meta,
-    change: ClusterChange,
-) -> Result<bool, EngineError> {
+pub(crate) fn change(store: &mut Store, meta: &mut Meta, change: ClusterChange) -> Result<bool, EngineError> {
     match change {
         ClusterChange::SetCatalog { version, catalog } => return set_catalog(store, meta, version, &catalog),
         ClusterChange::SetCatalogRows { head, rows } => {
@@ -229,8 +225,8 @@ pub(crate) fn change<V: View>(
     Ok(true)
 }
 
-fn set_catalog<V: View>(
-    store: &mut Store<V>,
+fn set_catalog(
+    store: &mut Store,
     meta: &mut Meta,
     version: u8,
     next: &StoredCatalog,
@@ -243,18 +239,18 @@ fn set_catalog<V: View>(
     Ok(true)
 }
 
-pub(crate) fn catalog_rows<V: View>(store: &Store<V>) -> Result<BTreeMap<Bytes, Bytes>, EngineError> {
+pub(crate) fn catalog_rows(store: &Store) -> Result<BTreeMap<Bytes, Bytes>, EngineError> {
     let [low, high] = [CATALOG_ROW_PREFIX, CATALOG_ROWS_END].map(Bytes::from_static);
     let rows = store.scan(META, (Bound::Included(low), Bound::Excluded(high)));
     rows.map(|row| row.map(|(key, value)| (key.slice(CATALOG_ROW_PREFIX.len()..), value))).collect()
 }
 
-pub(crate) fn catalog<V: View>(store: &Store<V>) -> Result<StoredCatalog, EngineError> {
+pub(crate) fn catalog(store: &Store) -> Result<StoredCatalog, EngineError> {
     let stored = store.get(META, CATALOG_KEY)?.map(StoredCatalog::from_bytes).transpose();
     Ok(stored.map_err(|_| undecodable("catalog"))?.unwrap_or_default())
 }
 
-pub(crate) fn record<V: View>(store: &Store<V>, name: &str) -> Result<ClusterRecord, EngineError> {
+pub(crate) fn record(store: &Store, name: &str) -> Result<ClusterRecord, EngineError> {
     let stored = store.get(META, &record_key(name))?.map(ClusterRecord::from_bytes).transpose();
     Ok(stored.map_err(|_| undecodable("cluster record"))?.unwrap_or_default())
 }
@@ -264,8 +260,8 @@ fn record_key(name: &str) -> Bytes {
 }
 
 /// With `administrators_only`, users without role `root` are left out, or keep only the built-in role for backups.
-pub(crate) fn auth_table<V: View>(
-    store: &Store<V>,
+pub(crate) fn auth_table(
+    store: &Store,
     status: AuthStatus,
     administrators_only: bool,
 ) -> Result<AuthTable, EngineError> {
@@ -286,7 +282,7 @@ pub(crate) fn auth_table<V: View>(
     Ok(AuthTable { status, rows })
 }
 
-fn auth_rows<V: View>(store: &Store<V>) -> Result<Vec<AuthRow>, EngineError> {
+fn auth_rows(store: &Store) -> Result<Vec<AuthRow>, EngineError> {
     store.scan_all(AUTH).map(|row| row.map(|(key, value)| AuthRow { key, value })).collect()
 }
 

@@ -12,10 +12,10 @@ use crate::{KvError, Reader, Response, Revision, RevisionEvents};
 
 /// A [`Machine`] behind its [`Applier`].
 #[derive(Debug)]
-pub struct Kv<E: Engine>(Applier<Machine<E>>);
+pub struct Kv(Applier<Machine>);
 
 /// Cuts a view of the store into chunks.
-pub type CheckpointWriter<V> = state_machine::CheckpointWriter<StoreSnapshot<V>>;
+pub type CheckpointWriter = state_machine::CheckpointWriter<StoreSnapshot>;
 
 /// Why a store could not be opened.
 #[derive(Debug, thiserror::Error)]
@@ -76,12 +76,12 @@ pub enum Outcome {
     SessionOpened,
 }
 
-impl<E: Engine> Kv<E> {
+impl Kv {
     /// Opens the store that `engine` holds; an empty engine is a fresh store at revision 1.
     ///
     /// # Errors
     /// [`OpenKvError`] if the state cannot be read or decoded.
-    pub fn open(engine: E) -> Result<Kv<E>, OpenKvError> {
+    pub fn open(engine: impl Engine) -> Result<Kv, OpenKvError> {
         Ok(Kv(Machine::open(engine)?))
     }
 
@@ -90,8 +90,8 @@ impl<E: Engine> Kv<E> {
     /// # Errors
     /// As [`open`](Kv::open).
     #[cfg(development)]
-    pub fn open_planted(engine: E, planted: Option<crate::Planted>) -> Result<Kv<E>, OpenKvError> {
-        let mut applier = Machine::open_with(engine, crate::planted::Bugs(planted))?;
+    pub fn open_planted(engine: impl Engine, planted: Option<crate::Planted>) -> Result<Kv, OpenKvError> {
+        let mut applier = Machine::open_with(storage::AnyEngine::new(engine), crate::planted::Bugs(planted))?;
         if planted == Some(crate::Planted::ExpiresPerGroup) {
             applier.plant_expiry_per_batch();
         }
@@ -99,7 +99,7 @@ impl<E: Engine> Kv<E> {
     }
 
     /// The same, with some things done more often than usual, for the simulator.
-    pub fn with_buggify(mut self, buggify: Buggify) -> Kv<E> {
+    pub fn with_buggify(mut self, buggify: Buggify) -> Kv {
         self.0.machine_mut().set_buggify(buggify);
         self
     }
@@ -170,7 +170,7 @@ impl<E: Engine> Kv<E> {
     }
 
     /// A handle for reading, clonable and usable from any thread.
-    pub fn reader(&self) -> Reader<E> {
+    pub fn reader(&self) -> Reader {
         self.0.machine().reader()
     }
 
@@ -186,7 +186,7 @@ impl<E: Engine> Kv<E> {
     ///
     /// # Errors
     /// [`EngineError`] if the state cannot be read.
-    pub fn checkpoint(&self) -> Result<CheckpointWriter<E::View>, EngineError> {
+    pub fn checkpoint(&self) -> Result<CheckpointWriter, EngineError> {
         let writer = self.0.checkpoint()?;
         let buggify = &self.0.machine().buggify;
         Ok(if buggify!(buggify, "kv.checkpoint.one_row_chunks") {
@@ -209,7 +209,7 @@ impl<E: Engine> Kv<E> {
         expected: (Slot, Epoch),
         mut chunks: impl StagedChunks,
     ) -> Result<(), InstallError> {
-        state_machine::verify::<Machine<E>>(expected, &mut chunks)?;
+        state_machine::verify::<Machine>(expected, &mut chunks)?;
         if buggify!(self.0.machine().buggify, "kv.install.verifies_twice") {
             return self.0.install(expected, &mut chunks);
         }
@@ -218,7 +218,7 @@ impl<E: Engine> Kv<E> {
 }
 
 impl ApplyOutput {
-    fn of<E: Engine>(output: Output<Machine<E>>) -> ApplyOutput {
+    fn of(output: Output<Machine>) -> ApplyOutput {
         let Changes { events, events_omitted, leases, members_changed, compacted, .. } = output.changes;
         let mut replies = output.replies.into_iter();
         let with_reply = |state_machine::Executed { slot, session, number, outcome }| {

@@ -34,8 +34,8 @@ pub(crate) const EVENT_BYTES_MAX: usize = 16 << 20;
 const TERM_ORIGIN_SECONDS: i64 = 1_577_836_800;
 
 /// The changes of a batch that is not committed yet.
-pub(crate) struct Group<V> {
-    pub store: Store<V>,
+pub(crate) struct Group {
+    pub store: Store,
     pub meta: Meta,
     pub charges: Charges,
     pub locks: Locks,
@@ -54,7 +54,7 @@ pub(crate) struct Group<V> {
     pub output: Changes,
 }
 
-impl<V: View> Group<V> {
+impl Group {
     /// Executes the commands of one entry.
     pub(crate) fn entry(
         &mut self,
@@ -171,7 +171,7 @@ impl<V: View> Group<V> {
     }
 
     /// Runs what may write keys; if it did, that was a revision.
-    fn write<T>(&mut self, run: impl FnOnce(&mut Writer<'_, V>) -> Fallible<T>) -> Fallible<T> {
+    fn write<T>(&mut self, run: impl FnOnce(&mut Writer<'_>) -> Fallible<T>) -> Fallible<T> {
         let mut writer = Writer::new(&mut self.store, self.meta.revision, self.event_bytes_left);
         let result = run(&mut writer)?;
         self.meta.revision = writer.revision();

@@ -6,7 +6,7 @@
 use std::hash::Hasher;
 
 use bytes::Bytes;
-use storage::{EngineError, View};
+use storage::EngineError;
 use types::Fingerprinter;
 
 use crate::layout::{LATEST, VERSIONS, parse_version_key};
@@ -25,11 +25,7 @@ pub struct KvHash {
     pub revision: Revision,
 }
 
-pub(crate) fn hash<V: View>(
-    store: &Store<V>,
-    compacted: Revision,
-    revision: Revision,
-) -> Result<KvHash, EngineError> {
+pub(crate) fn hash(store: &Store, compacted: Revision, revision: Revision) -> Result<KvHash, EngineError> {
     let mut sum = 0_u128;
     for row in store.scan_all(LATEST) {
         let (key, pair) = row?;

@@ -3,7 +3,7 @@
 mod index;
 
 use bytes::Bytes;
-use storage::{EngineError, View};
+use storage::EngineError;
 
 use crate::range::{WrittenPairs, replaced};
 use crate::record::Change;
@@ -51,8 +51,8 @@ pub(crate) struct Query<'a> {
 }
 
 /// Reads a page of events.
-pub(crate) fn events<V: View>(
-    snapshot: &Snapshot<V>,
+pub(crate) fn events(
+    snapshot: &Snapshot,
     index: &HistoryIndex,
     query: &Query<'_>,
 ) -> Result<EventsPage, EngineError> {
@@ -103,8 +103,8 @@ fn size_bytes(event: &Event) -> usize {
     size_of::<Event>() + event.kv.key.len() + event.kv.value.len() + previous
 }
 
-fn event<V: View>(
-    Snapshot { meta, store }: &Snapshot<V>,
+fn event(
+    Snapshot { meta, store }: &Snapshot,
     written: &mut WrittenPairs,
     revision: Revision,
     Change { kind, previous, key }: &Change,

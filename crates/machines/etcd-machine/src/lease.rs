@@ -2,7 +2,7 @@
 //! ([`crate::Lessor`]).
 
 use bytes::Bytes;
-use storage::{EngineError, View};
+use storage::EngineError;
 use types::{Reader, Slot, Wire, WireError};
 
 use crate::LeaseId;
@@ -56,51 +56,45 @@ impl Wire for LeaseRow {
     }
 }
 
-pub(crate) fn row<V: View>(store: &Store<V>, id: LeaseId) -> Result<Option<LeaseRow>, EngineError> {
+pub(crate) fn row(store: &Store, id: LeaseId) -> Result<Option<LeaseRow>, EngineError> {
     store.get(LEASES, &lease_key(id))?.map(LeaseRow::decode_row).transpose()
 }
 
-pub(crate) fn exists<V: View>(store: &Store<V>, id: LeaseId) -> Result<bool, EngineError> {
+pub(crate) fn exists(store: &Store, id: LeaseId) -> Result<bool, EngineError> {
     Ok(row(store, id)?.is_some())
 }
 
-pub(crate) fn put<V: View>(store: &mut Store<V>, id: LeaseId, row: LeaseRow) {
+pub(crate) fn put(store: &mut Store, id: LeaseId, row: LeaseRow) {
     store.put(LEASES, lease_key(id), row.to_bytes());
 }
 
 /// Removes a lease whose keys are deleted.
-pub(crate) fn remove<V: View>(store: &mut Store<V>, id: LeaseId) {
+pub(crate) fn remove(store: &mut Store, id: LeaseId) {
     store.remove(LEASES, lease_key(id));
 }
 
 /// Reads a lease and its keys.
-pub(crate) fn info<V: View>(store: &Store<V>, id: LeaseId) -> Result<Option<LeaseInfo>, EngineError> {
+pub(crate) fn info(store: &Store, id: LeaseId) -> Result<Option<LeaseInfo>, EngineError> {
     let Some(LeaseRow { ttl_seconds, .. }) = row(store, id)? else { return Ok(None) };
     Ok(Some(LeaseInfo { ttl_seconds, keys: attached(store, id).collect::<Result<_, _>>()? }))
 }
 
 /// Visits the keys that are attached to a lease, sorted.
-pub(crate) fn attached<V: View>(
-    store: &Store<V>,
-    id: LeaseId,
-) -> impl Iterator<Item = Result<Bytes, EngineError>> {
+pub(crate) fn attached(store: &Store, id: LeaseId) -> impl Iterator<Item = Result<Bytes, EngineError>> {
     store.scan(LEASE_KEYS, lease_key_bounds(id)).map(|row| parse_lease_key_key(&row?.0))
 }
 
 /// Reads every lease and its granted seconds, ascending.
-pub(crate) fn all<V: View>(store: &Store<V>) -> Result<Vec<(LeaseId, i64)>, EngineError> {
+pub(crate) fn all(store: &Store) -> Result<Vec<(LeaseId, i64)>, EngineError> {
     select(store, |row| Some(row.ttl_seconds))
 }
 
 /// Reads every lease that has a checkpoint, and its remaining seconds, ascending.
-pub(crate) fn checkpoints<V: View>(store: &Store<V>) -> Result<Vec<(LeaseId, i64)>, EngineError> {
+pub(crate) fn checkpoints(store: &Store) -> Result<Vec<(LeaseId, i64)>, EngineError> {
     select(store, |row| Some(row.remaining_seconds).filter(|seconds| *seconds > 0))
 }
 
-fn select<V: View>(
-    store: &Store<V>,
-    seconds: fn(LeaseRow) -> Option<i64>,
-) -> Result<Vec<(LeaseId, i64)>, EngineError> {
+fn select(store: &Store, seconds: fn(LeaseRow) -> Option<i64>) -> Result<Vec<(LeaseId, i64)>, EngineError> {
     let mut selected = Vec::new();
     for row in store.scan_all(LEASES) {
         let (key, row) = row?;

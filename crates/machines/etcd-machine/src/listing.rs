@@ -12,7 +12,7 @@ mod counts;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use storage::{Engine, EngineError};
+use storage::EngineError;
 
 use crate::layout::LATEST;
 use crate::range::visit_at;
@@ -25,9 +25,9 @@ pub(crate) use counts::Counts;
 
 /// See the module's description. Clones read the same pairs.
 #[derive(Clone)]
-pub struct Listing<E: Engine> {
-    reader: Reader<E>,
-    snapshot: Option<Arc<Snapshot<E::View>>>,
+pub struct Listing {
+    reader: Reader,
+    snapshot: Option<Arc<Snapshot>>,
     /// With the revision that all pages show.
     request: RangeRequest,
     /// The store's revision when this began.
@@ -53,9 +53,9 @@ pub struct Page {
     pub is_last: bool,
 }
 
-impl<E: Engine> Listing<E> {
+impl Listing {
     /// Begins to read `request`, of which order and filters count for nothing.
-    pub(crate) fn new(reader: Reader<E>, mut request: RangeRequest) -> Result<Listing<E>, ReadError> {
+    pub(crate) fn new(reader: Reader, mut request: RangeRequest) -> Result<Listing, ReadError> {
         let snapshot = reader.readable(&request)?;
         let current = snapshot.meta.revision;
         if request.revision <= 0 {
@@ -105,13 +105,13 @@ impl<E: Engine> Listing<E> {
     }
 
     /// Begins to find out how large the rest is. Pairs of up to `whole_bytes_max` together are returned at once.
-    pub fn measure(self, whole_bytes_max: usize) -> Measure<E> {
+    pub fn measure(self, whole_bytes_max: usize) -> Measure {
         let (held, ahead) = (Some(Vec::new()), self.clone());
         Measure { start: self, ahead, held, bytes: 0, whole_bytes_max, encoded_len: 0 }
     }
 
     /// Passes the next wanted pairs to `take` until it refuses one, and counts the others. Returns whether the range has ended.
-    fn walk(&mut self, take: &mut Take<'_, E::View>) -> Result<bool, ReadError> {
+    fn walk(&mut self, take: &mut Take<'_>) -> Result<bool, ReadError> {
         let snapshot = self.hold()?;
         let wanted = if self.request.count_only { 0 } else { self.limit().unwrap_or(i64::MAX) };
         let rest = std::mem::replace(&mut self.rest, KeyRange::Empty);
@@ -138,11 +138,7 @@ impl<E: Engine> Listing<E> {
     }
 
     /// A step that only counts keys of the latest revision. Returns where to go on, unless the range has ended.
-    fn count_latest(
-        &mut self,
-        store: &Store<E::View>,
-        rest: &KeyRange,
-    ) -> Result<Option<Bytes>, EngineError> {
+    fn count_latest(&mut self, store: &Store, rest: &KeyRange) -> Result<Option<Bytes>, EngineError> {
         let Some(bounds) = rest.bounds() else { return Ok(None) };
         let tally = store.count(LATEST, bounds, self.reader.limit().keys.max(1))?;
         self.count += tally.rows as i64;
@@ -152,10 +148,10 @@ impl<E: Engine> Listing<E> {
     /// Any other step. Returns the same.
     fn visit(
         &mut self,
-        snapshot: &Snapshot<E::View>,
+        snapshot: &Snapshot,
         rest: &KeyRange,
         wanted: i64,
-        take: &mut Take<'_, E::View>,
+        take: &mut Take<'_>,
     ) -> Result<Option<Bytes>, EngineError> {
         let (mut keys_left, mut stopped_at) = (self.reader.limit().keys.max(1), None);
         let tail = self.tail.get_or_insert(None);
@@ -200,7 +196,7 @@ impl<E: Engine> Listing<E> {
         }
     }
 
-    fn hold(&mut self) -> Result<Arc<Snapshot<E::View>>, ReadError> {
+    fn hold(&mut self) -> Result<Arc<Snapshot>, ReadError> {
         let snapshot = match self.snapshot.take() {
             Some(snapshot) => snapshot,
             None => self.reader.readable(&self.request)?,
@@ -221,12 +217,12 @@ impl<E: Engine> Listing<E> {
 }
 
 /// Is offered a key and its pair, and returns the key if it does not take them.
-type Take<'a, V> = dyn FnMut(&Store<V>, Bytes, Pair) -> Result<Option<Bytes>, EngineError> + 'a;
+type Take<'a> = dyn FnMut(&Store, Bytes, Pair) -> Result<Option<Bytes>, EngineError> + 'a;
 
 /// Counts and sizes a range in steps, without reading separate values.
-pub struct Measure<E: Engine> {
-    start: Listing<E>,
-    ahead: Listing<E>,
+pub struct Measure {
+    start: Listing,
+    ahead: Listing,
     /// The wanted pairs, until they outgrow `whole_bytes_max`.
     held: Option<Vec<(Bytes, Pair)>>,
     bytes: usize,
@@ -235,23 +231,20 @@ pub struct Measure<E: Engine> {
 }
 
 /// What a [`Measure`] found.
-pub enum Measured<E: Engine> {
+pub enum Measured {
     /// The store's revision, and the whole response.
     Whole(Revision, RangeResponse),
     /// The listing from its beginning, which will not count again; the response without its pairs; and their encoded length.
-    Long(Box<Listing<E>>, RangeResponse, usize),
+    Long(Box<Listing>, RangeResponse, usize),
 }
 
-impl<E: Engine> Measure<E> {
+impl Measure {
     /// Visits as many keys as the reader's [limit](Reader::within) allows. `None`: more are left. `encoded_len` is given each wanted
     /// pair without its value, and the length of that value.
     ///
     /// # Errors
     /// As for a range.
-    pub fn step(
-        &mut self,
-        encoded_len: fn(KeyValue, usize) -> usize,
-    ) -> Result<Option<Measured<E>>, ReadError> {
+    pub fn step(&mut self, encoded_len: fn(KeyValue, usize) -> usize) -> Result<Option<Measured>, ReadError> {
         let has_ended = self.ahead.walk(&mut |_, key, pair| {
             self.bytes = self.bytes.saturating_add(size_bytes(&key, &pair));
             match &mut self.held {

@@ -21,7 +21,7 @@ use state_machine::mirror::MirrorChange;
 use state_machine::{
     Applier, EntryContext, Feature, Header, InstallError, Record, Records, ReplyBudget, StateMachine, Version,
 };
-use storage::{Engine, EngineError, View};
+use storage::{AnyEngine, AnyView, Engine, EngineError};
 use types::{Buggify, Epoch, Slot, Wire, buggify};
 
 use crate::arena::Arena;
@@ -40,10 +40,10 @@ use crate::write_through::{self, WriteThrough};
 use crate::{ClusterChange, Command, Proposal, Reader, Revision, session, sweep};
 
 /// The replicated store on an engine.
-pub struct Machine<E: Engine> {
-    engine: E,
-    reader: Reader<E>,
-    write_through: WriteThrough<E::View>,
+pub struct Machine {
+    engine: AnyEngine,
+    reader: Reader,
+    write_through: WriteThrough,
     meta: Meta,
     migration: Migration,
     /// How many keys were put or deleted since the store was opened.
@@ -53,7 +53,7 @@ pub struct Machine<E: Engine> {
     /// The keys of prepared branches. Readers have a copy that follows each commit.
     locks: Locks,
     /// From `begin` to `commit`.
-    group: Option<Group<E::View>>,
+    group: Option<Group>,
     /// Memory that one batch leaves to the next.
     arena: Arena,
     charges: Charges,
@@ -64,16 +64,16 @@ pub struct Machine<E: Engine> {
     pub(crate) buggify: Buggify,
 }
 
-impl<E: Engine> Machine<E> {
+impl Machine {
     /// Opens the store that `engine` holds; an empty engine is a fresh store at revision 1.
     ///
     /// # Errors
     /// [`EngineError`] if the state cannot be read or decoded.
-    pub fn open(engine: E) -> Result<Applier<Machine<E>>, EngineError> {
-        Machine::open_with(engine, Bugs::default())
+    pub fn open(engine: impl Engine) -> Result<Applier<Machine>, EngineError> {
+        Machine::open_with(AnyEngine::new(engine), Bugs::default())
     }
 
-    pub(crate) fn open_with(engine: E, bugs: Bugs) -> Result<Applier<Machine<E>>, EngineError> {
+    pub(crate) fn open_with(engine: AnyEngine, bugs: Bugs) -> Result<Applier<Machine>, EngineError> {
         mirror::finish_clearing(&engine)?;
         write_through::undo(&engine)?;
         let view = engine.view();
@@ -216,12 +216,12 @@ impl<E: Engine> Machine<E> {
     }
 }
 
-impl<E: Engine> StateMachine for Machine<E> {
+impl StateMachine for Machine {
     type Command = Proposal;
     type Reply = Reply;
     type Changes = Changes;
-    type Reader = Reader<E>;
-    type Snapshot = StoreSnapshot<E::View>;
+    type Reader = Reader;
+    type Snapshot = StoreSnapshot;
 
     fn begin(&mut self, header: &mut Header) -> Result<(), EngineError> {
         let store = Store::with_bugs(self.engine.view(), self.bugs)
@@ -318,11 +318,11 @@ impl<E: Engine> StateMachine for Machine<E> {
         Ok(output)
     }
 
-    fn reader(&self) -> Reader<E> {
+    fn reader(&self) -> Reader {
         self.reader.clone()
     }
 
-    fn snapshot(&self, _: &Header) -> Result<StoreSnapshot<E::View>, EngineError> {
+    fn snapshot(&self, _: &Header) -> Result<StoreSnapshot, EngineError> {
         StoreSnapshot::new(self.engine.view(), self.bugs)
     }
 
@@ -369,13 +369,13 @@ impl<E: Engine> StateMachine for Machine<E> {
     }
 }
 
-impl<E: Engine> fmt::Debug for Machine<E> {
+impl fmt::Debug for Machine {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Machine").field("meta", &self.meta).finish_non_exhaustive()
     }
 }
 
-fn open_reader<E: Engine>(engine: &E, meta: &Meta, buggify: Buggify) -> Reader<E> {
+fn open_reader(engine: &AnyEngine, meta: &Meta, buggify: Buggify) -> Reader {
     let reader = Reader::new(engine.clone(), buggify);
     reader.tell_auth(meta.auth);
     reader.meter().open(engine, meta);
@@ -383,7 +383,7 @@ fn open_reader<E: Engine>(engine: &E, meta: &Meta, buggify: Buggify) -> Reader<E
 }
 
 /// The highest revision that a living key bears (`RevisionFromKeys`).
-fn highest_revision<V: View>(store: &Store<V>) -> Result<Revision, EngineError> {
+fn highest_revision(store: &Store) -> Result<Revision, EngineError> {
     let mut highest = 1;
     for row in store.scan_all(LATEST) {
         highest = highest.max(Pair::decode(row?.1)?.mod_revision);
@@ -392,7 +392,7 @@ fn highest_revision<V: View>(store: &Store<V>) -> Result<Revision, EngineError> 
 }
 
 /// Whether nothing was ever written.
-fn is_empty(view: &impl View) -> Result<bool, EngineError> {
+fn is_empty(view: &AnyView) -> Result<bool, EngineError> {
     let store = Store::new(view.clone());
     for space in SPACES {
         if store.scan_all(space).next().transpose()?.is_some() {

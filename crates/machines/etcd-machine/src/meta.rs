@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use state_machine::Version;
-use storage::{EngineError, View};
+use storage::{AnyView, EngineError, View};
 use types::{Epoch, Reader, Slot, WallTime, Wire, WireError};
 
 use crate::alarm::Raised;
@@ -82,7 +82,7 @@ impl Meta {
     }
 
     /// Reads the record; `None` if nothing was ever written.
-    pub(crate) fn load(view: &impl View) -> Result<Option<Meta>, EngineError> {
+    pub(crate) fn load(view: &AnyView) -> Result<Option<Meta>, EngineError> {
         view.get(META, META_KEY)?.map(Meta::decode_record).transpose()
     }
 

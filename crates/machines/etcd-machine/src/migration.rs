@@ -7,7 +7,7 @@ use std::ops::Bound;
 
 use bytes::Bytes;
 use state_machine::Record;
-use storage::{EngineError, Space, View, WriteBatch};
+use storage::{EngineError, Space, WriteBatch};
 
 use crate::layout::{LATEST, META, MIGRATION_KEY, VALUES, VERSIONS, undecodable};
 use crate::store::Store;
@@ -28,7 +28,7 @@ impl Migration {
     pub(crate) const NOT_STARTED: Migration = Migration { space: LATEST, key: Bytes::new() };
     pub(crate) const DONE: Migration = Migration { space: VALUES, key: Bytes::new() };
 
-    pub(crate) fn load<V: View>(store: &Store<V>) -> Result<Migration, EngineError> {
+    pub(crate) fn load(store: &Store) -> Result<Migration, EngineError> {
         let Some(row) = store.get(META, MIGRATION_KEY)? else { return Ok(Migration::NOT_STARTED) };
         let space = row.first().copied().map(Space).filter(|it| PAIR_SPACES.contains(it) || *it == VALUES);
         Ok(Migration { space: space.ok_or_else(|| undecodable("migration record"))?, key: row.slice(1..) })
@@ -44,11 +44,7 @@ impl Migration {
     }
 
     /// Goes through rows of about `bytes` bytes, and at least one. Returns what must be written.
-    pub(crate) fn step<V: View>(
-        &mut self,
-        store: &Store<V>,
-        bytes: usize,
-    ) -> Result<WriteBatch, EngineError> {
+    pub(crate) fn step(&mut self, store: &Store, bytes: usize) -> Result<WriteBatch, EngineError> {
         let (space, mut batch, mut bytes_left) = (self.space, WriteBatch::default(), bytes.max(1));
         let mut next =
             if space == LATEST { Migration { space: VERSIONS, key: Bytes::new() } } else { Migration::DONE };

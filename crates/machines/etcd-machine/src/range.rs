@@ -7,7 +7,7 @@ mod collector;
 mod past;
 
 use bytes::Bytes;
-use storage::{EngineError, View};
+use storage::EngineError;
 use types::buggify;
 
 use crate::layout::LATEST;
@@ -20,8 +20,8 @@ use past::visit_past;
 pub(crate) use past::{WrittenPairs, replaced};
 
 /// Serves a range outside of a transaction.
-pub(crate) fn range<V: View>(
-    store: &Store<V>,
+pub(crate) fn range(
+    store: &Store,
     current: Revision,
     compacted: Revision,
     request: &RangeRequest,
@@ -51,8 +51,8 @@ pub(crate) fn check(current: Revision, compacted: Revision, request: &RangeReque
 }
 
 /// Serves a range at a revision that is known to be readable. The response is incomplete if `left` is reached.
-pub(crate) fn range_unchecked<V: View>(
-    store: &Store<V>,
+pub(crate) fn range_unchecked(
+    store: &Store,
     current: Revision,
     request: &RangeRequest,
     left: &mut ReadLimit,
@@ -65,8 +65,8 @@ pub(crate) fn range_unchecked<V: View>(
 
 /// Visits the keys of a range with the pairs that they held at a revision, in key order, until `visit` returns `false`. A key that
 /// existed only at other revisions comes without a pair. The second revision is the store's; 0 or less as the first one means the same.
-pub(crate) fn visit_at<V: View>(
-    store: &Store<V>,
+pub(crate) fn visit_at(
+    store: &Store,
     keys: &KeyRange,
     (revision, current): (Revision, Revision),
     mut visit: impl FnMut(Bytes, Option<Lazy>) -> Result<bool, EngineError>,
@@ -94,13 +94,13 @@ impl Lazy {
 }
 
 /// Reads one key's latest pair.
-pub(crate) fn latest<V: View>(store: &Store<V>, key: &[u8]) -> Result<Option<Pair>, EngineError> {
+pub(crate) fn latest(store: &Store, key: &[u8]) -> Result<Option<Pair>, EngineError> {
     store.get(LATEST, key)?.map(Pair::decode).transpose()
 }
 
 /// Visits the latest pairs of a range in key order until `visit` returns `false`.
-pub(crate) fn visit_latest<V: View>(
-    store: &Store<V>,
+pub(crate) fn visit_latest(
+    store: &Store,
     keys: &KeyRange,
     mut visit: impl FnMut(Bytes, Lazy) -> Result<bool, EngineError>,
 ) -> Result<(), EngineError> {

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use bytes::Bytes;
-use storage::{Engine, EngineError};
+use storage::{AnyEngine, AnyView, Engine, EngineError};
 use types::sync::lock;
 use types::{Buggify, Epoch, Slot, WallTime, Wire, buggify};
 
@@ -35,17 +35,17 @@ use crate::{
 /// It reads for the server itself, which may see everything, or [`by`](Reader::by) somebody, who is refused what they may
 /// not see.
 #[derive(Clone)]
-pub struct Reader<E: Engine> {
-    shared: Arc<Shared<E>>,
+pub struct Reader {
+    shared: Arc<Shared>,
     caller: Caller,
     limit: ReadLimit,
 }
 
-struct Shared<E: Engine> {
-    engine: E,
+struct Shared {
+    engine: AnyEngine,
     /// The latest state, made by the first read that wants it and dropped by the next write, so that a view
     /// costs nothing while nobody reads and little while nobody writes.
-    latest: Mutex<Latest<E::View>>,
+    latest: Mutex<Latest>,
     history: HistoryIndex,
     counts: Counts,
     term_offset: AtomicU64,
@@ -59,14 +59,14 @@ struct Shared<E: Engine> {
     buggify: Buggify,
 }
 
-struct Latest<V> {
-    snapshot: Option<Arc<Snapshot<V>>>,
+struct Latest {
+    snapshot: Option<Arc<Snapshot>>,
     /// The last committed state, while the engine holds part of the next batch (`write_through.rs`).
-    pinned: Option<V>,
+    pinned: Option<AnyView>,
 }
 
-impl<V: Clone> Latest<V> {
-    fn view(&self, engine: &impl Engine<View = V>) -> V {
+impl Latest {
+    fn view(&self, engine: &AnyEngine) -> AnyView {
         self.pinned.clone().unwrap_or_else(|| engine.view())
     }
 }
@@ -75,14 +75,14 @@ fn check_complete(meta: &Meta) -> Result<(), ReadError> {
     if meta.complete { Ok(()) } else { Err(ReadError::Incomplete) }
 }
 
-impl<E: Engine> fmt::Debug for Reader<E> {
+impl fmt::Debug for Reader {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Reader").finish_non_exhaustive()
     }
 }
 
-impl<E: Engine> Reader<E> {
-    pub(crate) fn new(engine: E, buggify: Buggify) -> Reader<E> {
+impl Reader {
+    pub(crate) fn new(engine: AnyEngine, buggify: Buggify) -> Reader {
         let shared = Shared {
             engine,
             latest: Mutex::new(Latest { snapshot: None, pinned: None }),
@@ -100,18 +100,18 @@ impl<E: Engine> Reader<E> {
     }
 
     /// The same, on behalf of somebody.
-    pub fn by(&self, caller: Caller) -> Reader<E> {
+    pub fn by(&self, caller: Caller) -> Reader {
         Reader { caller, ..self.clone() }
     }
 
     /// The same, with a limit for each range, transaction, page of a listing, and revision of events.
     #[must_use]
-    pub fn within(self, limit: ReadLimit) -> Reader<E> {
+    pub fn within(self, limit: ReadLimit) -> Reader {
         Reader { limit, ..self }
     }
 
     /// The engine that holds the store, for its size and maintenance.
-    pub fn engine(&self) -> &E {
+    pub fn engine(&self) -> &AnyEngine {
         &self.shared.engine
     }
 
@@ -193,12 +193,12 @@ impl<E: Engine> Reader<E> {
         self.lock().snapshot = None;
     }
 
-    fn committed_view(&self) -> E::View {
+    fn committed_view(&self) -> AnyView {
         self.lock().view(&self.shared.engine)
     }
 
     /// Keeps readers at the last committed state until the next [`publish`](Reader::publish), and returns that state.
-    pub(crate) fn pin_view(&self) -> E::View {
+    pub(crate) fn pin_view(&self) -> AnyView {
         self.lock().pinned.get_or_insert_with(|| self.shared.engine.view()).clone()
     }
 
@@ -239,12 +239,12 @@ impl<E: Engine> Reader<E> {
     ///
     /// # Errors
     /// [`ReadError`] as for `range`.
-    pub fn list(&self, request: RangeRequest) -> Result<Listing<E>, ReadError> {
+    pub fn list(&self, request: RangeRequest) -> Result<Listing, ReadError> {
         Listing::new(self.clone(), request)
     }
 
     /// The latest state, if the caller may read a range from it.
-    pub(crate) fn readable(&self, request: &RangeRequest) -> Result<Arc<Snapshot<E::View>>, ReadError> {
+    pub(crate) fn readable(&self, request: &RangeRequest) -> Result<Arc<Snapshot>, ReadError> {
         let snapshot = self.snapshot()?;
         self.check_keys(&snapshot, || needs_of_range(request))?;
         range::check(snapshot.meta.revision, snapshot.meta.compacted, request)?;
@@ -354,7 +354,7 @@ impl<E: Engine> Reader<E> {
     }
 
     /// The state as it is now, to be read as a whole.
-    pub fn backup(&self) -> Result<Backup<E>, ReadError> {
+    pub fn backup(&self) -> Result<Backup, ReadError> {
         let snapshot = self.permitted(|| vec![Need::BuiltIn(BACKUP_ROLE)])?;
         check_complete(&snapshot.meta)?;
         Ok(Backup::new(snapshot))
@@ -508,10 +508,7 @@ impl<E: Engine> Reader<E> {
     }
 
     /// The latest state, if the caller has what it takes.
-    fn permitted<'a>(
-        &self,
-        needs: impl FnOnce() -> Vec<Need<'a>>,
-    ) -> Result<Arc<Snapshot<E::View>>, ReadError> {
+    fn permitted<'a>(&self, needs: impl FnOnce() -> Vec<Need<'a>>) -> Result<Arc<Snapshot>, ReadError> {
         let snapshot = self.snapshot()?;
         self.check(&snapshot, needs)?;
         Ok(snapshot)
@@ -520,7 +517,7 @@ impl<E: Engine> Reader<E> {
     /// As [`check`](Reader::check), for keys: nobody reads them while the state is known to be wrong.
     fn check_keys<'a>(
         &self,
-        snapshot: &Snapshot<E::View>,
+        snapshot: &Snapshot,
         needs: impl FnOnce() -> Vec<Need<'a>>,
     ) -> Result<(), ReadError> {
         self.check(snapshot, needs)?;
@@ -530,7 +527,7 @@ impl<E: Engine> Reader<E> {
 
     fn check<'a>(
         &self,
-        Snapshot { meta, store }: &Snapshot<E::View>,
+        Snapshot { meta, store }: &Snapshot,
         needs: impl FnOnce() -> Vec<Need<'a>>,
     ) -> Result<(), ReadError> {
         if meta.auth.enabled && self.caller != Caller::Server {
@@ -539,7 +536,7 @@ impl<E: Engine> Reader<E> {
         Ok(())
     }
 
-    fn snapshot(&self) -> Result<Arc<Snapshot<E::View>>, ReadError> {
+    fn snapshot(&self) -> Result<Arc<Snapshot>, ReadError> {
         // Held while the view is made: `publish` must not slip in between making and keeping it.
         let mut latest = self.lock();
         if let Some(snapshot) = &latest.snapshot
@@ -558,7 +555,7 @@ impl<E: Engine> Reader<E> {
         Ok(snapshot)
     }
 
-    fn lock(&self) -> MutexGuard<'_, Latest<E::View>> {
+    fn lock(&self) -> MutexGuard<'_, Latest> {
         lock(&self.shared.latest)
     }
 }

@@ -1,14 +1,14 @@
 //! Stores the session table, a row for each session.
 
 use state_machine::Sessions;
-use storage::{EngineError, View};
+use storage::EngineError;
 use types::buggify;
 
 use crate::layout::{SESSIONS, parse_session_key, session_key, undecodable};
 use crate::store::Store;
 
 /// Reads the table.
-pub(crate) fn load<V: View>(store: &Store<V>) -> Result<Sessions, EngineError> {
+pub(crate) fn load(store: &Store) -> Result<Sessions, EngineError> {
     let mut sessions = Sessions::default();
     for row in store.scan_all(SESSIONS) {
         let (key, value) = row?;
@@ -18,7 +18,7 @@ pub(crate) fn load<V: View>(store: &Store<V>) -> Result<Sessions, EngineError> {
 }
 
 /// Stages every change since the last commit.
-pub(crate) fn write<V: View>(sessions: &Sessions, store: &mut Store<V>) {
+pub(crate) fn write(sessions: &Sessions, store: &mut Store) {
     let writes_all = buggify!(store.buggify, "kv.sessions.writes_all");
     if planted!(store.bugs, SessionsNotKept) {
         return;

@@ -4,7 +4,7 @@ use crate::meta::Meta;
 use crate::store::Store;
 
 /// One consistent state.
-pub(crate) struct Snapshot<V> {
+pub(crate) struct Snapshot {
     pub meta: Meta,
-    pub store: Store<V>,
+    pub store: Store,
 }

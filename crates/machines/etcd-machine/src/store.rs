@@ -6,7 +6,7 @@ use std::iter::Peekable;
 use std::ops::Bound;
 
 use bytes::Bytes;
-use storage::{EngineError, RowsAndTombstones, Scan, Space, Tally, View, WriteBatch};
+use storage::{AnyView, EngineError, RowsAndTombstones, Scan, Space, Tally, View, WriteBatch};
 use types::{Buggify, buggify};
 
 use crate::arena::Arena;
@@ -16,15 +16,15 @@ use crate::write_through::{HELD_BYTES_MAX, WriteThrough};
 
 /// See the module's description. Without changes it is just the view.
 #[derive(Clone, Debug)]
-pub(crate) struct Store<V> {
-    view: V,
+pub(crate) struct Store {
+    view: AnyView,
     /// By space: new values, or `None` where a key was removed.
     changes: [BTreeMap<Bytes, Option<Bytes>>; VALUES.0 as usize + 1],
     /// Rows of history that nobody has looked for yet.
     history: WriteBatch,
     arena: Arena,
     /// `None`: all changes stay here.
-    write_through: Option<WriteThrough<V>>,
+    write_through: Option<WriteThrough>,
     /// The memory that deletions take here.
     deleted_bytes: usize,
     /// Whether new large values are stored apart from their pairs.
@@ -36,14 +36,14 @@ pub(crate) struct Store<V> {
 /// Keys and values in ascending order of keys.
 pub(crate) type Rows<'a> = Box<dyn Iterator<Item = Result<(Bytes, Bytes), EngineError>> + Send + 'a>;
 
-impl<V: View> Store<V> {
+impl Store {
     /// No changes yet.
-    pub(crate) fn new(view: V) -> Store<V> {
+    pub(crate) fn new(view: AnyView) -> Store {
         Store::with_bugs(view, Bugs::default())
     }
 
     /// The same, for a store that suffers from a bug.
-    pub(crate) fn with_bugs(view: V, bugs: Bugs) -> Store<V> {
+    pub(crate) fn with_bugs(view: AnyView, bugs: Bugs) -> Store {
         let (history, arena) = Default::default();
         Store {
             view,
@@ -59,7 +59,7 @@ impl<V: View> Store<V> {
     }
 
     /// The same, able to write large deletions before its other changes.
-    pub(crate) fn with_write_through(self, write_through: &WriteThrough<V>) -> Store<V> {
+    pub(crate) fn with_write_through(self, write_through: &WriteThrough) -> Store {
         Store { write_through: Some(write_through.clone()), ..self }
     }
 
@@ -86,18 +86,18 @@ impl<V: View> Store<V> {
     }
 
     /// The same, writing history on where another store has stopped.
-    pub(crate) fn with_arena(self, mut arena: Arena) -> Store<V> {
+    pub(crate) fn with_arena(self, mut arena: Arena) -> Store {
         arena.start_over();
         Store { arena, ..self }
     }
 
     /// The same, with some things done more often than usual.
-    pub(crate) fn with_buggify(self, buggify: &Buggify) -> Store<V> {
+    pub(crate) fn with_buggify(self, buggify: &Buggify) -> Store {
         Store { buggify: buggify.clone(), ..self }
     }
 
     /// Goes on over `view`, with only the changes to the spaces that are kept.
-    pub(crate) fn start_over(&mut self, view: V, is_kept: impl Fn(Space) -> bool) {
+    pub(crate) fn start_over(&mut self, view: AnyView, is_kept: impl Fn(Space) -> bool) {
         self.view = view;
         self.history.changes.clear();
         for (space, changes) in (0..).map(Space).zip(&mut self.changes) {
@@ -106,7 +106,7 @@ impl<V: View> Store<V> {
     }
 
     /// What the changes lie over.
-    pub(crate) fn view(&self) -> &V {
+    pub(crate) fn view(&self) -> &AnyView {
         &self.view
     }
 
@@ -215,7 +215,7 @@ impl<V: View> Store<V> {
     }
 
     /// All changes as one atomic write, where to go on with history, and what the changes lie over.
-    pub(crate) fn into_parts(self) -> (WriteBatch, Arena, V) {
+    pub(crate) fn into_parts(self) -> (WriteBatch, Arena, AnyView) {
         let mut batch = self.history;
         for (space, changes) in (0..=VALUES.0).map(Space).zip(self.changes) {
             batch.changes.extend(changes.into_iter().map(|(key, value)| (space, key, value)));
@@ -259,7 +259,7 @@ mod tests {
         Bytes::copy_from_slice(text.as_bytes())
     }
 
-    fn rows(store: &Store<impl View>, low: &str, high: &str) -> String {
+    fn rows(store: &Store, low: &str, high: &str) -> String {
         let bounds = (Bound::Included(bytes(low)), Bound::Excluded(bytes(high)));
         let rows = store.scan(LATEST, bounds).map(Result::unwrap);
         rows.map(|(key, value)| String::from_utf8([&key[..], &value[..]].concat()).unwrap() + " ").collect()
@@ -273,7 +273,7 @@ mod tests {
             batch.put(LATEST, bytes(key), bytes("0"));
         }
         engine.write(batch).unwrap();
-        let mut store = Store::new(engine.view());
+        let mut store = Store::new(engine.any_view());
         assert_eq!(rows(&store, "a", "z"), "b0 d0 f0 ");
         for (key, value) in [("a", "1"), ("d", "1"), ("e", "1"), ("g", "1")] {
             store.put(LATEST, bytes(key), bytes(value));
@@ -285,6 +285,6 @@ mod tests {
         assert_eq!(store.get(LATEST, b"f").unwrap(), None);
 
         engine.write(store.into_parts().0).unwrap();
-        assert_eq!(rows(&Store::new(engine.view()), "a", "z"), "a1 b0 d1 e1 ");
+        assert_eq!(rows(&Store::new(engine.any_view()), "a", "z"), "a1 b0 d1 e1 ");
     }
 }

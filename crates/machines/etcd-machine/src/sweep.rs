@@ -8,7 +8,7 @@ use std::ops::Bound;
 
 use bytes::Bytes;
 use state_machine::Feature;
-use storage::{EngineError, Space, View};
+use storage::{EngineError, Space};
 
 use crate::Revision;
 use crate::layout::{REVISIONS, VALUES, VERSIONS, parse_revision_key, revision_key, version_key};
@@ -36,11 +36,7 @@ pub(crate) fn is_due(meta: &Meta) -> bool {
 /// A row of `REVISIONS` leads to the pair that its change replaced, which nobody can read any more once that
 /// change is at or below the compacted revision. The rows of the compacted revision itself stay, because a
 /// watch may start there, until the next compaction.
-pub(crate) fn sweep<V: View>(
-    store: &mut Store<V>,
-    meta: &mut Meta,
-    rows_max: usize,
-) -> Result<(), EngineError> {
+pub(crate) fn sweep(store: &mut Store, meta: &mut Meta, rows_max: usize) -> Result<(), EngineError> {
     let low = Bound::Included(revision_key(meta.sweep_at.0, meta.sweep_at.1));
     let high = Bound::Excluded(revision_key(meta.compacted.saturating_add(1), 0));
     let rows: Vec<_> = store.scan(REVISIONS, (low, high)).take(rows_max).collect::<Result<_, _>>()?;

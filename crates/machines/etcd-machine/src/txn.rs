@@ -9,7 +9,7 @@
 //! Because a key is written at most once (`validate.rs`), what `check` saw of it is what `run` finds.
 
 use bytes::Bytes;
-use storage::{EngineError, View};
+use storage::EngineError;
 
 use crate::range::{Lazy, latest, range_unchecked, visit_latest};
 use crate::record::Pair;
@@ -38,8 +38,8 @@ enum Step<'t> {
 }
 
 /// Runs a transaction that has been validated. Without a `limit` nobody reads the response, and its ranges are left empty.
-pub(crate) fn run_txn<V: View>(
-    writer: &mut Writer<'_, V>,
+pub(crate) fn run_txn(
+    writer: &mut Writer<'_>,
     compacted: Revision,
     request: &TxnRequest,
     limit: Option<&mut ReadLimit>,
@@ -68,8 +68,8 @@ pub(crate) fn run_txn<V: View>(
     Ok(if left.is_reached() { Err(KvError::ResponseTooLarge) } else { Ok(response) })
 }
 
-fn resolve<'t, V: View>(
-    store: &Store<V>,
+fn resolve<'t>(
+    store: &Store,
     request: &'t TxnRequest,
     keys_left: &mut usize,
 ) -> Result<Resolved<'t>, EngineError> {
@@ -90,7 +90,7 @@ fn resolve<'t, V: View>(
 }
 
 /// Whether a compare holds: for every key of its range, or for a pair of zeros if there is none.
-fn holds<V: View>(store: &Store<V>, compare: &Compare, keys_left: &mut usize) -> Result<bool, EngineError> {
+fn holds(store: &Store, compare: &Compare, keys_left: &mut usize) -> Result<bool, EngineError> {
     let mut found = false;
     let mut all = true;
     let keys = KeyRange::new(&compare.key, &compare.range_end);
@@ -128,7 +128,7 @@ fn pair_holds(compare: &Compare, pair: Option<&Pair>, value: &[u8]) -> bool {
 }
 
 /// etcd checks the puts of the whole chosen path before any range of it.
-fn check_puts<V: View>(store: &Store<V>, resolved: &Resolved<'_>) -> Fallible<()> {
+fn check_puts(store: &Store, resolved: &Resolved<'_>) -> Fallible<()> {
     for step in &resolved.steps {
         let checked = match step {
             Step::Put(put) => check_put(store, put)?,
@@ -142,7 +142,7 @@ fn check_puts<V: View>(store: &Store<V>, resolved: &Resolved<'_>) -> Fallible<()
     Ok(Ok(()))
 }
 
-fn check_put<V: View>(store: &Store<V>, put: &PutRequest) -> Fallible<()> {
+fn check_put(store: &Store, put: &PutRequest) -> Fallible<()> {
     if (put.ignore_value || put.ignore_lease) && latest(store, &put.key)?.is_none() {
         return Ok(Err(KvError::KeyNotFound));
     }
@@ -166,8 +166,8 @@ fn check_ranges(begin: Revision, compacted: Revision, resolved: &Resolved<'_>) -
 }
 
 /// Ranges are skipped once the limit is reached. Writes never are: the limit must not change the state.
-fn run<V: View>(
-    writer: &mut Writer<'_, V>,
+fn run(
+    writer: &mut Writer<'_>,
     resolved: Resolved<'_>,
     left: &mut ReadLimit,
 ) -> Result<TxnResponse, EngineError> {

@@ -17,7 +17,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard};
 
 use state_machine::Feature;
-use storage::{Engine, EngineError, View};
+use storage::{AnyEngine, AnyView, Engine, EngineError};
 use types::Slot;
 
 use crate::Revision;
@@ -165,7 +165,7 @@ pub(crate) struct Meter {
 
 impl Meter {
     /// The engine has just been opened.
-    pub(crate) fn open(&self, engine: &impl Engine, meta: &Meta) {
+    pub(crate) fn open(&self, engine: &AnyEngine, meta: &Meta) {
         self.update(|ledger| {
             ledger.reset(engine.size_bytes());
             ledger.is_counted = meta.applied == Slot::ZERO;
@@ -188,7 +188,7 @@ impl Meter {
     }
 
     /// Lowers the ceiling to the engine's current size. Skipped while the engine is being written.
-    pub(crate) fn measure(&self, engine: &impl Engine) {
+    pub(crate) fn measure(&self, engine: &AnyEngine) {
         if let Ok(mut ledger) = self.ledger.try_lock() {
             ledger.ceiling = ledger.ceiling.min(engine.size_bytes());
             self.publish(&ledger);
@@ -196,9 +196,9 @@ impl Meter {
     }
 
     /// Counts what the engine holds while writes go on, unless `goes_on` ends it.
-    pub(crate) fn count<V: View>(
+    pub(crate) fn count(
         &self,
-        view: impl FnOnce() -> V,
+        view: impl FnOnce() -> AnyView,
         goes_on: impl FnMut() -> bool,
     ) -> Result<(), EngineError> {
         let (view, generation) = self.update(|ledger| {
@@ -259,7 +259,7 @@ struct Count {
 
 impl Count {
     /// Reads every pair; `None` if `goes_on` ended it.
-    fn of(view: impl View, mut goes_on: impl FnMut() -> bool) -> Result<Option<Count>, EngineError> {
+    fn of(view: AnyView, mut goes_on: impl FnMut() -> bool) -> Result<Option<Count>, EngineError> {
         let compacted = Meta::load(&view)?.map_or(-1, |meta| meta.compacted);
         let store = Store::new(view);
         let mut bytes = store.scan_all(LEASES).try_fold(0, |sum, row| row.map(|_| sum + LEASE_BYTES))?;

@@ -14,7 +14,7 @@
 
 use bytes::Bytes;
 use state_machine::Record;
-use storage::{EngineError, Space, View};
+use storage::{EngineError, Space};
 
 use crate::KeyValue;
 use crate::layout::{LATEST, VALUES, VERSIONS, parse_version_key, undecodable, version_key};
@@ -25,7 +25,7 @@ use crate::store::Store;
 const INLINE_BYTES_MAX: usize = 256;
 
 /// Reads the value of a key's pair.
-pub(crate) fn load<V: View>(store: &Store<V>, key: &[u8], pair: &Pair) -> Result<Bytes, EngineError> {
+pub(crate) fn load(store: &Store, key: &[u8], pair: &Pair) -> Result<Bytes, EngineError> {
     match &pair.value {
         Value::Inline(value) => Ok(value.clone()),
         Value::Separate { len } => checked(store.get(VALUES, &version_key(key, pair.mod_revision))?, *len),
@@ -33,17 +33,13 @@ pub(crate) fn load<V: View>(store: &Store<V>, key: &[u8], pair: &Pair) -> Result
 }
 
 /// Reads a pair as clients see it.
-pub(crate) fn key_value<V: View>(store: &Store<V>, key: Bytes, pair: &Pair) -> Result<KeyValue, EngineError> {
+pub(crate) fn key_value(store: &Store, key: Bytes, pair: &Pair) -> Result<KeyValue, EngineError> {
     let value = load(store, &key, pair)?;
     Ok(pair.to_key_value(key, value))
 }
 
 /// The same for one of many pairs, as in a listing or a replay. See [`View::get_uncached`].
-pub(crate) fn key_value_uncached<V: View>(
-    store: &Store<V>,
-    key: Bytes,
-    mut pair: Pair,
-) -> Result<KeyValue, EngineError> {
+pub(crate) fn key_value_uncached(store: &Store, key: Bytes, mut pair: Pair) -> Result<KeyValue, EngineError> {
     let value = match &mut pair.value {
         Value::Inline(value) => std::mem::take(value),
         Value::Separate { len } => {
@@ -58,7 +54,7 @@ fn checked(value: Option<Bytes>, len: usize) -> Result<Bytes, EngineError> {
 }
 
 /// The same pair with its value inside.
-pub(crate) fn inlined<V: View>(store: &Store<V>, key: &[u8], pair: Pair) -> Result<Pair, EngineError> {
+pub(crate) fn inlined(store: &Store, key: &[u8], pair: Pair) -> Result<Pair, EngineError> {
     Ok(Pair { value: Value::Inline(load(store, key, &pair)?), ..pair })
 }
 
@@ -82,7 +78,7 @@ pub(crate) fn separate_row(row: &mut Record) -> Result<Option<(Bytes, Bytes)>, E
 }
 
 /// A row as checkpoints have it. One that cannot be decoded stays as it is, so that the receiver refuses it.
-pub(crate) fn inline_row<V: View>(store: &Store<V>, mut row: Record) -> Result<Record, EngineError> {
+pub(crate) fn inline_row(store: &Store, mut row: Record) -> Result<Record, EngineError> {
     if let Ok(Some(mut stored)) = PairRow::decode(&row)
         && stored.pair.value.is_separate()
     {

@@ -3,7 +3,7 @@
 mod delete;
 
 use bytes::Bytes;
-use storage::{EngineError, View};
+use storage::EngineError;
 
 use crate::layout::{
     LATEST, LEASE_KEYS, LEASES, REVISIONS, VALUES, VERSIONS, lease_key, lease_key_key, put_revision_key,
@@ -19,8 +19,8 @@ use crate::{
 };
 
 /// The changes of one command, all of one revision. No key is changed twice: that is what validation is for.
-pub(crate) struct Writer<'s, V> {
-    pub store: &'s mut Store<V>,
+pub(crate) struct Writer<'s> {
+    pub store: &'s mut Store,
     /// The revision before the command.
     pub begin: Revision,
     /// How many keys were changed so far.
@@ -37,12 +37,8 @@ pub(crate) struct Writer<'s, V> {
 /// A refusal, or a failure of the engine.
 pub(crate) type Fallible<T> = Result<Result<T, KvError>, EngineError>;
 
-impl<'s, V: View> Writer<'s, V> {
-    pub(crate) fn new(
-        store: &'s mut Store<V>,
-        begin: Revision,
-        event_bytes_left: Option<usize>,
-    ) -> Writer<'s, V> {
+impl<'s> Writer<'s> {
+    pub(crate) fn new(store: &'s mut Store, begin: Revision, event_bytes_left: Option<usize>) -> Writer<'s> {
         let events = Vec::with_capacity(usize::from(event_bytes_left.is_some()));
         Writer { store, begin, changes: 0, event_bytes_left, events, put_bytes: 0, superseded_bytes: 0 }
     }
@@ -215,6 +211,6 @@ impl<'s, V: View> Writer<'s, V> {
 }
 
 /// Whether a put may name this lease: it exists, or is 0, "none".
-pub(crate) fn lease_exists<V: View>(store: &Store<V>, id: LeaseId) -> Result<bool, EngineError> {
+pub(crate) fn lease_exists(store: &Store, id: LeaseId) -> Result<bool, EngineError> {
     Ok(id == 0 || store.get(LEASES, &lease_key(id))?.is_some())
 }

@@ -15,13 +15,12 @@
 //! mark, and the keys are removed by the commit. A replay of the entry writes the same two rows again, so they need no undoing. The
 //! memory then grows with the number of keys, though not with their values.
 
-use std::fmt;
 use std::ops::Bound;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use state_machine::Feature;
-use storage::{Engine, EngineError, View, WriteBatch};
+use storage::{AnyEngine, AnyView, Engine, EngineError, View, WriteBatch};
 
 use crate::Reader;
 use crate::layout::{
@@ -46,36 +45,28 @@ pub(crate) fn deletion_bytes(key: &[u8], pair: &Pair) -> usize {
 }
 
 /// Writes deletions to the engine without showing them to readers, and returns a view that has them.
-#[derive(Clone)]
-pub(crate) struct WriteThrough<V>(Arc<dyn Fn(WriteBatch, bool) -> Result<V, EngineError> + Send + Sync>);
+#[derive(Clone, Debug)]
+pub(crate) struct WriteThrough(Arc<Reader>);
 
-impl<V: View> WriteThrough<V> {
-    pub(crate) fn new<E: Engine<View = V>>(reader: Reader<E>) -> WriteThrough<V> {
-        WriteThrough(Arc::new(move |mut batch, removes_keys| {
-            let view = reader.pin_view();
-            if removes_keys {
-                let meta = view.get(META, META_KEY)?.ok_or_else(|| undecodable("meta record"))?;
-                batch.put(META, Bytes::from_static(META_KEY), with_mark(&meta, true));
-            }
-            reader.engine().write(batch)?;
-            Ok(reader.engine().view())
-        }))
+impl WriteThrough {
+    pub(crate) fn new(reader: Reader) -> WriteThrough {
+        WriteThrough(Arc::new(reader))
     }
 
     /// A batch that `removes_keys` also sets the mark.
-    pub(crate) fn write(&self, batch: WriteBatch, removes_keys: bool) -> Result<V, EngineError> {
-        self.0(batch, removes_keys)
-    }
-}
-
-impl<V> fmt::Debug for WriteThrough<V> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("WriteThrough")
+    pub(crate) fn write(&self, mut batch: WriteBatch, removes_keys: bool) -> Result<AnyView, EngineError> {
+        let view = self.0.pin_view();
+        if removes_keys {
+            let meta = view.get(META, META_KEY)?.ok_or_else(|| undecodable("meta record"))?;
+            batch.put(META, Bytes::from_static(META_KEY), with_mark(&meta, true));
+        }
+        self.0.engine().write(batch)?;
+        Ok(self.0.engine().view())
     }
 }
 
 /// Undoes the early writes of a batch that was never committed, in steps. It can itself be interrupted and repeated.
-pub(crate) fn undo(engine: &impl Engine) -> Result<(), EngineError> {
+pub(crate) fn undo(engine: &AnyEngine) -> Result<(), EngineError> {
     let Some(stored) = engine.view().get(META, META_KEY)? else { return Ok(()) };
     let unmarked = with_mark(&stored, false);
     let (meta, is_marked) = (Meta::decode_record(unmarked.clone())?, unmarked != stored);
@@ -95,8 +86,8 @@ pub(crate) fn undo(engine: &impl Engine) -> Result<(), EngineError> {
 }
 
 /// Undoes the deletions from a key of `REVISIONS` on. Returns the key at which to continue, if any are left.
-fn undo_some<V: View>(
-    store: &Store<V>,
+fn undo_some(
+    store: &Store,
     from: Bytes,
     is_marked: bool,
     batch: &mut WriteBatch,

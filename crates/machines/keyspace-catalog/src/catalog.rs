@@ -1,6 +1,6 @@
 //! The catalog and its changes. Its bytes are specified in `docs/internals/state-format.md`.
 
-use types::{NodeId, Reader, Wire, WireError};
+use types::{ColdSort, NodeId, Reader, Wire, WireError};
 
 use crate::automation::Automation;
 use crate::error::{CatalogError, PlacementError};
@@ -231,7 +231,7 @@ impl Catalog {
         let mut next = self.delete(name)?;
         let position = next.position(with)?;
         next.keyspaces[position].name = name.to_owned();
-        next.keyspaces.sort_by(|left, right| left.name.cmp(&right.name));
+        next.keyspaces.cold_sort_by(|left, right| left.name.cmp(&right.name));
         Ok(next)
     }
 
@@ -279,7 +279,7 @@ impl Catalog {
         let mut next = self.clone();
         next.addresses.retain(|address| address.member != member);
         next.addresses.extend_from_slice(addresses);
-        next.addresses.sort();
+        next.addresses.cold_sort();
         next
     }
 

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use types::{NodeId, Reader, Wire, WireError};
+use types::{ColdSort, NodeId, Reader, Wire, WireError};
 
 use crate::member::{Member, find};
 
@@ -163,7 +163,7 @@ impl Group {
         if let Some(Move { from, to, .. }) = self.moving.take() {
             self.replicas.retain(|replica| Some(*replica) != from);
             self.replicas.extend(to);
-            self.replicas.sort();
+            self.replicas.cold_sort();
         }
     }
 

@@ -10,7 +10,7 @@
 
 use std::collections::BTreeSet;
 
-use types::NodeId;
+use types::{ColdSort, NodeId};
 
 use crate::group::{Group, Move, Replica};
 use crate::member::{Member, find, votes};
@@ -58,7 +58,7 @@ pub(crate) fn follow_members(
     let contact =
         |replica: &Replica| Some(Member { id: replica.id(), ..find(staying, replica.member)?.clone() });
     let mut wanted: Vec<_> = kept().filter_map(contact).collect();
-    wanted.sort_by_key(|member| member.id);
+    wanted.cold_sort_by_key(|member| member.id);
     let live = kept().filter(|replica| live.contains(&replica.member)).map(|replica| replica.id()).collect();
     let (wanted, live) = (&wanted[..], &live);
     let unwanted = current.iter().filter(|member| !member.is_voter && find(wanted, member.id).is_none());

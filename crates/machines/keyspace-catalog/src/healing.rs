@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::fmt;
 
-use types::NodeId;
+use types::{ColdSort, NodeId};
 
 use crate::catalog::Catalog;
 use crate::signals::Signals;
@@ -53,7 +53,7 @@ impl Catalog {
             signals.overdue.contains(it) && !live.contains(it) && self.maintenance_until(*it).is_none()
         });
         self.automation.dead.extend(dead);
-        self.automation.dead.sort();
+        self.automation.dead.cold_sort();
     }
 
     /// Takes the dead out of each ring in which a member that is up has every acknowledged write.

@@ -4,6 +4,8 @@ use std::fmt;
 use std::ops::{Deref, DerefMut};
 use std::sync::{Arc, OnceLock};
 
+use types::ColdSort;
+
 use crate::group::{Group, GroupId};
 use crate::keyspace::Keyspace;
 
@@ -28,7 +30,7 @@ impl KeyspaceList {
             for (position, keyspace) in self.iter().enumerate() {
                 index.extend(keyspace.groups.iter().enumerate().map(|(shard, it)| (it.id, position, shard)));
             }
-            index.sort_unstable();
+            index.cold_sort();
             index
         });
         let (_, position, shard) = index[index.binary_search_by_key(&id, |(id, ..)| *id).ok()?];

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use types::{NodeId, WallTime};
+use types::{ColdSort, NodeId, WallTime};
 
 use crate::automation::{Mode, Pin};
 use crate::catalog::Catalog;
@@ -100,7 +100,7 @@ impl Catalog {
             .iter()
             .map(|it| it.groups.iter().map(|group| choices_of(it, group)).collect())
             .collect();
-        pins.sort_by_key(|pin| pin.group);
+        pins.cold_sort_by_key(|pin| pin.group);
         self.automation.pins = pins;
         let mut total = Tally::of(self.groups().map(|(_, group)| group));
         let mut has_changed = true;

@@ -9,7 +9,7 @@
 
 use std::collections::BTreeMap;
 
-use types::NodeId;
+use types::{ColdSort, NodeId};
 
 use crate::catalog::Catalog;
 use crate::error::CatalogError;
@@ -156,7 +156,7 @@ impl Catalog {
         if hosts.iter().any(is_host) {
             hosts.retain(is_host);
         } else {
-            hosts.sort_by_key(|member| (!is_usable(member.id), self.is_dead(member.id)));
+            hosts.cold_sort_by_key(|member| (!is_usable(member.id), self.is_dead(member.id)));
             hosts.truncate(1);
         }
         hosts.iter_mut().for_each(|host| host.is_voter = true);

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use types::NodeId;
+use types::{ColdSort, NodeId};
 
 use crate::catalog::Catalog;
 use crate::group::GroupId;
@@ -32,10 +32,10 @@ impl Ring {
     ) {
         let mut hosts = eligible.to_vec();
         hosts.extend(dead.iter().filter(|member| self.hosts.contains(member)));
-        hosts.sort();
+        hosts.cold_sort();
         self.handing_over.append(&mut self.hosts);
         self.handing_over.retain(|member| is_member(*member) && !hosts.contains(member));
-        self.handing_over.sort();
+        self.handing_over.cold_sort();
         self.hosts = hosts;
     }
 }

@@ -6,6 +6,7 @@ use super::settings::Settings;
 use super::url::{self, Url};
 use super::values;
 use report::failure::Failure;
+use types::ColdSort;
 
 const INITIAL_CLUSTER: &str = "initial-cluster";
 const ADVERTISE: &str = "initial-advertise-peer-urls";
@@ -41,7 +42,7 @@ impl Members {
             (None, _) => listen.to_vec(),
         };
         advertised.iter().try_for_each(|url| url.check_for_peers(&settings.cite(ADVERTISE)))?;
-        advertised.sort();
+        advertised.cold_sort();
         if !all.contains_key(&name) {
             if !all.is_empty() && !is_restart {
                 let names: Vec<_> = all.keys().map(report::escape::shell_word).collect();
@@ -105,7 +106,7 @@ fn parse(text: &str, cite: &str) -> Result<BTreeMap<String, Vec<Url>>, Failure> 
         }
         members.entry(name.to_owned()).or_default().push(url);
     }
-    members.values_mut().for_each(|urls| urls.sort());
+    members.values_mut().for_each(|urls| urls.cold_sort());
     Ok(members)
 }
 

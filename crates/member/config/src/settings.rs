@@ -13,6 +13,7 @@ use super::file::{self, File};
 use super::flags::{self, Flag, Support};
 use super::values;
 use report::failure::Failure;
+use types::ColdSort;
 
 const CONFIG_FILE_VARIABLE: &str = "ETCD_CONFIG_FILE";
 
@@ -116,7 +117,7 @@ impl Settings {
                 // An environment file with CRLF line ends leaves the CR in the value.
                 add(text.trim_end_matches('\r'), text, Source::Variable);
             }
-            values.sort_by(|a, b| a.source.cmp(&b.source));
+            values.cold_sort_by(|a, b| a.source.cmp(&b.source));
         }
         flags::all().try_for_each(|flag| settings.check(flag))?;
         settings.warn_about_unknown(variables);

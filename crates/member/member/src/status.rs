@@ -9,6 +9,7 @@ use keyspaces::{DEFAULT, LocalReplica, RunningGroup, Usage};
 use node::Outage;
 use service_kit::{ApiError, Route, json};
 use serving::routes::{Access, Operation, Schema, handler};
+use types::ColdSort;
 
 use crate::Context;
 
@@ -90,7 +91,7 @@ impl Context {
             .chain(dialing)
             .map(|why| format!("its TLS files are no longer usable: {why}"))
             .collect();
-        obstacles.sort();
+        obstacles.cold_sort();
         obstacles.dedup();
         if budget::disk::space().is_some_and(|space| space.free_bytes < START_BYTES) {
             obstacles.push("its disk is full".to_owned());

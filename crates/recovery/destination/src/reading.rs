@@ -8,6 +8,7 @@ use futures_util::future::BoxFuture;
 use futures_util::stream::{self, BoxStream, StreamExt, TryStreamExt};
 use object_store::{ObjectMeta, ObjectStoreExt};
 use tokio::time::Instant;
+use types::ColdSort;
 
 use crate::{Destination, DestinationError, Result};
 
@@ -41,7 +42,7 @@ impl Destination {
             let listing = self.listing(list).await?;
             let mut names: Vec<_> =
                 listing.common_prefixes.iter().filter_map(|path| Some(path.filename()?.to_owned())).collect();
-            names.sort();
+            names.cold_sort();
             Ok(names)
         })
     }
@@ -56,7 +57,7 @@ impl Destination {
                 Some(Listed { name, size_bytes: file.size, modified: file.last_modified.into() })
             };
             let mut files: Vec<_> = found.into_iter().filter_map(listed).collect();
-            files.sort_by(|a, b| a.name.cmp(&b.name));
+            files.cold_sort_by(|a, b| a.name.cmp(&b.name));
             Ok(files)
         })
     }

@@ -20,7 +20,7 @@ use node::LogEnd;
 use rpc::{Codec, Method};
 use tokio::time::Instant;
 use types::sync::lock;
-use types::{NodeId, Slot, assert_invariant};
+use types::{ColdSort, NodeId, Slot, assert_invariant};
 
 use crate::cluster::Cluster;
 use crate::error::CutError;
@@ -152,7 +152,7 @@ impl Cluster {
             });
             let mut groups: Vec<_> =
                 [GroupId(0)].into_iter().chain(logged.map(|(_, group)| group.id)).collect();
-            groups.sort();
+            groups.cold_sort();
             let asked = Instant::now();
             let (leaders, round_trip) = self.confirmed_leaders(&groups, |_| Probe::default()).await;
             let is_late = begun.elapsed() >= patience;
@@ -187,7 +187,7 @@ impl Cluster {
             capture,
         };
         let mut members: Vec<_> = leaders.values().map(|look| look.member).collect();
-        members.sort();
+        members.cold_sort();
         members.dedup();
         let (mut holds, mut held) = (Vec::new(), Vec::new());
         let skips_hold = sim_hooks::is_planted("cut-without-hold");

@@ -10,7 +10,7 @@ use keyspaces::export::{Export, Exporter, Request, Shards};
 use keyspaces::{Catalog, DEFAULT, ETCD, GroupId, Keyspace, Ring};
 use rpc::{Codec, StreamMethod};
 use serving::routes::Pending;
-use types::{NodeId, assert_invariant};
+use types::{ColdSort, NodeId, assert_invariant};
 
 use crate::captures::CapturedPart;
 use crate::cluster::Cluster;
@@ -118,7 +118,7 @@ impl Cluster {
     async fn ring(&self, ring: &Ring, part: &Part) -> io::Result<Export> {
         let (mut hosts, mut outcome) = (ring.hosts.clone(), Err(no_replica()));
         hosts.retain(|host| self.replicas.is_reachable(*host));
-        hosts.sort_by_key(|host| *host == self.replicas.me());
+        hosts.cold_sort_by_key(|host| *host == self.replicas.me());
         while outcome.is_err()
             && let Some(host) = hosts.pop()
         {

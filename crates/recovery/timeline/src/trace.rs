@@ -4,7 +4,7 @@ use node::Summary;
 use recovery_core::archive::index::Place;
 use recovery_core::archive::{Moment, Reader};
 use state_machine::Content;
-use types::{Batch, Wire};
+use types::{Batch, ColdSort, Wire};
 
 use crate::replay::failed;
 use crate::{Error, Replayer};
@@ -43,7 +43,7 @@ impl Replayer {
             for group in groups {
                 replayer.trace(reader, &since, group, &key, &mut changes)?;
             }
-            changes.sort_by_key(|change| change.time);
+            changes.cold_sort_by_key(|change| change.time);
             Ok(changes)
         })
         .await

@@ -2,6 +2,8 @@
 
 use std::io::{self, Write};
 
+use types::ColdSort;
+
 use crate::Row;
 use crate::page::{BRANCH, BUCKET, ELEMENT_LEN, FREE_LIST, HEADER_LEN, LEAF, META, meta_page};
 
@@ -66,7 +68,7 @@ impl<W: Write> Writer<W> {
     /// Writes the bucket of buckets, and returns what the first pages must say.
     pub fn finish(mut self) -> io::Result<Layout> {
         let mut buckets = std::mem::take(&mut self.buckets);
-        buckets.sort_unstable();
+        buckets.cold_sort();
         let root = self.tree(buckets.into_iter().map(Ok::<_, io::Error>), BUCKET)?;
         self.out.flush()?;
         Ok(Layout { root, pages: self.next })

@@ -9,7 +9,7 @@
 use consensus::{Member, Membership, Standing};
 use sha1::{Digest, Sha1};
 use transport::MemberContext;
-use types::{NodeId, Wire};
+use types::{ColdSort, NodeId, Wire};
 
 /// One member of the initial cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -72,11 +72,11 @@ impl Cluster {
         let mut members: Vec<InitialMember> = members
             .into_iter()
             .map(|(name, mut peer_urls)| {
-                peer_urls.sort();
+                peer_urls.cold_sort();
                 InitialMember { id: member_id(&peer_urls, token), name, peer_urls }
             })
             .collect();
-        members.sort_by_key(|member| member.id);
+        members.cold_sort_by_key(|member| member.id);
         if members.is_empty() {
             return Err(ClusterError::Empty);
         }
@@ -125,7 +125,7 @@ impl Cluster {
     pub fn member(&self, name: &str) -> Result<&InitialMember, ClusterError> {
         self.members.iter().find(|member| member.name == name).ok_or_else(|| {
             let mut known: Vec<&str> = self.members.iter().map(|member| member.name.as_str()).collect();
-            known.sort_unstable();
+            known.cold_sort();
             ClusterError::UnknownName { name: name.to_owned(), known: known.join(", ") }
         })
     }
@@ -137,7 +137,7 @@ impl Cluster {
 /// etcd, `server/etcdserver/api/membership/member.go`, `computeMemberID`.
 pub fn member_id(peer_urls: &[String], token: &str) -> NodeId {
     let mut sorted: Vec<&str> = peer_urls.iter().map(String::as_str).collect();
-    sorted.sort_unstable();
+    sorted.cold_sort();
     let mut hash = Sha1::new();
     for url in sorted {
         hash.update(url.as_bytes());
@@ -161,7 +161,7 @@ pub fn added_member_id(peer_urls: &[String], cluster: u64, nanos_since_epoch: u1
 /// etcd, `server/etcdserver/api/membership/cluster.go`, `genID`.
 pub fn cluster_id(members: &[NodeId]) -> u64 {
     let mut sorted = members.to_vec();
-    sorted.sort_unstable();
+    sorted.cold_sort();
     let mut hash = Sha1::new();
     for id in sorted {
         hash.update(id.0.to_be_bytes());

@@ -9,6 +9,7 @@ use std::net::{Ipv6Addr, SocketAddr, TcpListener, ToSocketAddrs};
 use std::time::Duration;
 
 use socket2::{Domain, Socket, TcpKeepalive, Type};
+use types::ColdSort;
 
 /// etcd's period of TCP keepalive probes.
 const KEEPALIVE: Duration = Duration::from_secs(30);
@@ -33,7 +34,7 @@ pub struct BindError {
 pub fn bind_tcp(authorities: &[String], reuse_port: bool) -> Result<Vec<Vec<TcpListener>>, BindError> {
     // Exact addresses go first, so that names and wildcards take only what is left.
     let mut order: Vec<_> = authorities.iter().enumerate().collect();
-    order.sort_by_key(|(_, authority)| match authority.parse::<SocketAddr>() {
+    order.cold_sort_by_key(|(_, authority)| match authority.parse::<SocketAddr>() {
         Ok(address) if address.ip().is_unspecified() => 2,
         Ok(_) => 0,
         Err(_) => 1,
@@ -54,7 +55,7 @@ pub fn bind_tcp(authorities: &[String], reuse_port: bool) -> Result<Vec<Vec<TcpL
 
 fn bind_name(authority: &str, taken: &[SocketAddr], reuse_port: bool) -> io::Result<Vec<TcpListener>> {
     let mut addresses: Vec<_> = authority.to_socket_addrs()?.collect();
-    addresses.sort_by_key(SocketAddr::is_ipv6);
+    addresses.cold_sort_by_key(SocketAddr::is_ipv6);
     let mut listeners = Vec::new();
     let mut is_covered = addresses.iter().any(|address| taken.contains(address));
     let mut failure = io::Error::new(ErrorKind::NotFound, "the name has no address");

@@ -5,6 +5,8 @@
 
 use std::cmp::Reverse;
 
+use types::ColdSort;
+
 /// A span of the tree.
 pub(crate) struct Node {
     pub(crate) start: u64,
@@ -50,6 +52,6 @@ fn clipped_children(nodes: &[Node], span: Piece) -> Vec<Piece> {
     };
     let mut children: Vec<Piece> = nodes[span.node].children.iter().map(clip).collect();
     children.retain(|child| child.start < child.end);
-    children.sort_by_key(|child| (Reverse(child.end), child.start));
+    children.cold_sort_by_key(|child| (Reverse(child.end), child.start));
     children
 }

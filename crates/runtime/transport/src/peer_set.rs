@@ -10,7 +10,7 @@ use bytes::Bytes;
 use consensus::{Keys, Lane, Membership};
 use tokio::sync::mpsc;
 use types::sync::{IgnorePoison, lock};
-use types::{NodeId, Time};
+use types::{ColdSort, NodeId, Time};
 
 use self::sharing::Sharing;
 use crate::address::Address;
@@ -251,7 +251,7 @@ impl Peers {
                 }
             }
         }
-        next.sort_by_key(|links| links.peer);
+        next.cold_sort_by_key(|links| links.peer);
         *self.links.write().ignore_poison() = Arc::new(next);
         self.open_routes();
     }

@@ -6,7 +6,7 @@ use backup::with_checksum;
 use etcd_store::KvBinding;
 use keyspaces::export::{Export, Exporter, Request, Stopped};
 use keyspaces::{GroupId, Keyspaces, RunningGroup};
-use node::{OfflineMember, StateEngine};
+use node::OfflineMember;
 use serving::routes::Pending;
 
 /// Writes etcd's snapshot files.
@@ -33,17 +33,14 @@ impl Exporter for EtcdExporter {
     }
 }
 
-fn snapshot(reader: &etcd_machine::Reader<StateEngine>) -> io::Result<Export> {
+fn snapshot(reader: &etcd_machine::Reader) -> io::Result<Export> {
     let reader = reader.by(etcd_machine::Caller::Server);
     let state = reader.backup().map_err(io::Error::other)?;
     Ok(snapshot_file(reader, state))
 }
 
 /// The file of a state that `reader` has given.
-pub fn snapshot_file(
-    reader: etcd_machine::Reader<StateEngine>,
-    state: etcd_machine::Backup<StateEngine>,
-) -> Export {
+pub fn snapshot_file(reader: etcd_machine::Reader, state: etcd_machine::Backup) -> Export {
     let write = move |out: &mut dyn io::Write| {
         let _keeps_engine_open = reader;
         etcd_port::write_snapshot(&state, out)

@@ -5,19 +5,17 @@ use std::path::Path;
 
 use bytes::Bytes;
 use etcd_machine::{
-    BranchId, Caller, EventKind, KeyRange, Proposal, RangeRequest, Reader, Response, ResponseOp,
+    BranchId, Caller, EventKind, KeyRange, Machine, Proposal, RangeRequest, Reader, Response, ResponseOp,
 };
 use etcd_store::KvBinding;
 use keyspaces::export::{Export, Request};
 use keyspaces::history::{Capture, History, Replay};
 use keyspaces::{RunningGroup, SYSTEM};
-use node::{Keyring, ReplayedMachine, Replayer, StateEngine, Summarizer, Summarizers, Summary};
+use node::{Keyring, ReplayedMachine, Replayer, Summarizer, Summarizers, Summary};
 use state_machine::{Content, Outcome, Output, StateMachine};
 use types::{Batch, Epoch, Slot, Wire};
 
 use crate::etcd_exporter::snapshot_file;
-
-type Machine = etcd_machine::Machine<StateEngine>;
 
 /// The services tidy up all the time. Their deletions count only from this many keys on.
 const SERVER_KEYS_MIN: u64 = 100;
@@ -29,8 +27,8 @@ pub struct EtcdHistory;
 
 struct EtcdCapture {
     /// It keeps the engine open.
-    reader: Reader<StateEngine>,
-    state: etcd_machine::Backup<StateEngine>,
+    reader: Reader,
+    state: etcd_machine::Backup,
     prepared: Vec<BranchId>,
 }
 
@@ -189,7 +187,7 @@ impl Summarizer<Machine> for RangeDeletions {
     }
 }
 
-fn capture(reader: &Reader<StateEngine>) -> io::Result<Box<dyn Capture>> {
+fn capture(reader: &Reader) -> io::Result<Box<dyn Capture>> {
     let reader = reader.by(Caller::Server);
     let (state, prepared) = (reader.backup().map_err(io::Error::other)?, reader.prepared_branches());
     Ok(Box::new(EtcdCapture { reader, state, prepared: prepared.into_iter().map(|(id, _)| id).collect() }))

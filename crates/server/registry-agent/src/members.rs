@@ -18,7 +18,7 @@ use tonic::client::GrpcService;
 use client::{Cause, Channel, Client, Credentials};
 use registry_gossip::Metadata;
 use types::sync::lock;
-use types::with_sources;
+use types::{ColdSort, with_sources};
 
 /// A request with one of these speaks for its own user, and not for the agent.
 const CREDENTIAL_HEADERS: [&str; 3] = ["token", "authorization", "x-consul-token"];
@@ -125,7 +125,7 @@ impl Members {
             candidates.extend(urls.map(|url| (member.clone(), url)));
         }
         let links = self.links();
-        candidates.sort_by_key(|(member, url)| {
+        candidates.cold_sort_by_key(|(member, url)| {
             (member.state, links.failed.get(url).copied(), self.order.hash_one(url))
         });
         candidates

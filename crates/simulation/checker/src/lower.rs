@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use event_schema::OpId;
+use types::ColdSort;
 
 use crate::history::Text;
 use crate::{History, Level, Outcome, Revision, Violation};
@@ -287,7 +288,7 @@ impl<'h> Lowered<'h> {
         let mut twins = vec![None; self.ops.len()];
         let mut unanswered: Vec<usize> =
             (0..self.ops.len()).filter(|index| self.ops[*index].answer.is_none()).collect();
-        unanswered.sort_by_key(|index| self.ops[*index].invoked);
+        unanswered.cold_sort_by_key(|index| self.ops[*index].invoked);
         for index in unanswered {
             let op = &self.ops[index];
             twins[index] = last.insert((&op.tests, blur(&op.then), blur(&op.otherwise)), index);

@@ -10,8 +10,7 @@ mod oracle;
 pub(crate) use self::client::Client;
 pub(crate) use self::oracle::INVARIANTS;
 use crate::report::{Figure, Statistics};
-
-type Machine = etcd_machine::Machine<storage::MemEngine>;
+use etcd_machine::Machine;
 
 /// The name of the lock.
 const LOCK: &str = "job";

@@ -4,7 +4,7 @@ use event_schema::{Details, Header, Kind, Recorder, Stamp};
 use sim_kernel::random::{self, Purpose};
 use sim_kernel::schedule::Schedule;
 use sim_kernel::shrink::{Case, Tried};
-use types::{NodeId, Time};
+use types::{ColdSort, NodeId, Time};
 
 use crate::archive::{self, Archive};
 use crate::balancer::{self, Balancer};
@@ -71,7 +71,7 @@ pub fn schedule_of(options: &Options, seed: u64) -> Schedule {
         _ => commit::schedule(seed, nodes),
     };
     schedule.faults.retain(|timed| options.algorithm.supports(&timed.fault));
-    schedule.faults.sort_by_key(|timed| timed.at);
+    schedule.faults.cold_sort_by_key(|timed| timed.at);
     schedule
 }
 

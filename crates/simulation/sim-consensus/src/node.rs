@@ -169,7 +169,7 @@ impl<P: Consensus> Node<P> {
         &mut self,
         log: Log<SimDisk>,
         recovery: Recovery,
-        kv: Kv<MemEngine>,
+        kv: Kv,
         options: &Options,
         shared: &mut Shared,
     ) -> Result<(), Stop> {
@@ -333,7 +333,7 @@ impl<P: Consensus> Node<P> {
     }
 }
 
-fn open_state(engine: MemEngine, options: &Options) -> Result<Kv<MemEngine>, OpenKvError> {
+fn open_state(engine: MemEngine, options: &Options) -> Result<Kv, OpenKvError> {
     #[cfg(development)]
     return Kv::open_planted(engine, options.planted.and_then(crate::planted::Bug::in_state));
     #[cfg(not(development))]

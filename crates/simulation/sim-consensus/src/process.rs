@@ -27,7 +27,7 @@ use sim_inspector::{ReplicaInspector, describe_kv};
 use sim_kernel::clock::Clock;
 use sim_kernel::random::{self, Purpose};
 use sim_kernel::schedule::CrashPoint;
-use storage::{Log, MemEngine, MemView, ScrubCursor, SimDisk};
+use storage::{Log, MemEngine, ScrubCursor, SimDisk};
 use types::{Buggify, NodeId, Now, Slot, Time, WallTime, Wire, buggify};
 
 use crate::options::Mutation;
@@ -80,7 +80,7 @@ pub(crate) struct Process<P: Consensus> {
     /// How often the node has booted, including this time.
     pub(crate) number: u64,
     pub(crate) core: P,
-    pub(crate) kv: Kv<MemEngine>,
+    pub(crate) kv: Kv,
     clock: Clock,
     wall_skew_ms: i64,
     submitter: Submitter,
@@ -113,7 +113,7 @@ pub(crate) struct Process<P: Consensus> {
     applying: bool,
     committed: Slot,
     checkpoint_wanted: Option<Slot>,
-    transfers: BTreeMap<TransferId, CheckpointWriter<MemView>>,
+    transfers: BTreeMap<TransferId, CheckpointWriter>,
     staged: Vec<Bytes>,
 
     /// Which operation each of the submitter's tickets serves.
@@ -132,7 +132,7 @@ pub(crate) struct BootState<P: Consensus> {
     pub(crate) log: Log<SimDisk>,
     pub(crate) disk: SimDisk,
     pub(crate) engine: MemEngine,
-    pub(crate) kv: Kv<MemEngine>,
+    pub(crate) kv: Kv,
     pub(crate) recovered: consensus::Recovered<P>,
     pub(crate) submitter: Submitter,
     pub(crate) wall_skew_ms: i64,

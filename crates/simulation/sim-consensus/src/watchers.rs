@@ -12,7 +12,6 @@ use checker::watch::{Compaction, Event, Heard, Keys, Message, Timeline, Watch, W
 use checker::{History, Item, Revision, Verdict, check_watch};
 use etcd_machine::{EventKind, EventsError, KeyValue, Reader, RevisionEvents};
 use sim_kernel::random::{self, Purpose};
-use storage::MemEngine;
 use types::{NodeId, Rng, Time};
 
 use crate::workload::key;
@@ -67,7 +66,7 @@ impl Watchers {
     }
 
     /// A watcher turns to a replica, and hears first what it has missed.
-    pub(crate) fn attach(&mut self, number: usize, at: (NodeId, u64), reader: &Reader<MemEngine>, now: Time) {
+    pub(crate) fn attach(&mut self, number: usize, at: (NodeId, u64), reader: &Reader, now: Time) {
         let Some(watcher) = self.watchers.get_mut(number) else { return };
         // A state that is incomplete serves nobody.
         let Ok(revision) = reader.revision() else { return };
@@ -94,13 +93,7 @@ impl Watchers {
     }
 
     /// A replica has installed a checkpoint: what it jumped over stands in its history.
-    pub(crate) fn jumped(
-        &mut self,
-        at: (NodeId, u64),
-        reader: &Reader<MemEngine>,
-        revision: Revision,
-        now: Time,
-    ) {
+    pub(crate) fn jumped(&mut self, at: (NodeId, u64), reader: &Reader, revision: Revision, now: Time) {
         for watcher in self.watchers.iter_mut().filter(|watcher| watcher.at == Some(at)) {
             watcher.catch_up(reader, revision, now);
         }
@@ -153,7 +146,7 @@ impl Watcher {
         self.next.get_or_insert(revision + 1);
     }
 
-    fn catch_up(&mut self, reader: &Reader<MemEngine>, revision: Revision, now: Time) {
+    fn catch_up(&mut self, reader: &Reader, revision: Revision, now: Time) {
         let (from, to) = self.range.clone();
         while let Some(next) = self.next.filter(|next| *next <= revision) {
             match reader.events(&from, &to, next, revision, PAGE) {

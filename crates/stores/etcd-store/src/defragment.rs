@@ -48,7 +48,7 @@ impl Handle {
         let _urgent = Urgent::begin(self);
         self.sweep_now().await?;
         self.start_full_merge().await?;
-        self.poll_until(|| reader.engine().is_full_merge_done()).await?;
+        self.poll_until(|| self.engine().is_full_merge_done()).await?;
         reader.drop_cached_view();
         Ok(())
     }
@@ -67,7 +67,7 @@ impl Handle {
     /// Starts a merge of all tables, which drops the removed rows and their tombstones. It goes at the pace of other merges.
     pub async fn start_full_merge(&self) -> Result<(), DefragmentError> {
         let reader = self.machine.reader();
-        let engine = reader.engine();
+        let engine = self.engine();
         // The new tables are complete before the old ones go. Keys are stored twice, and charged once.
         let reserve = budget::disk::space().map(|space| space.reserve_bytes / 8).filter(|bytes| *bytes > 0);
         let needed_bytes = engine.size_bytes().min(2 * reader.usage().bytes)
@@ -101,14 +101,14 @@ struct Urgent<'a>(&'a Handle);
 
 impl Urgent<'_> {
     fn begin(handle: &Handle) -> Urgent<'_> {
-        handle.machine.reader().engine().set_urgent(true);
+        handle.engine().set_urgent(true);
         Urgent(handle)
     }
 }
 
 impl Drop for Urgent<'_> {
     fn drop(&mut self) {
-        self.0.machine.reader().engine().set_urgent(false);
+        self.0.engine().set_urgent(false);
     }
 }
 

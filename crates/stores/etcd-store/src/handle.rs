@@ -9,11 +9,12 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use etcd_machine::LeaseId;
-use node::{MachineHandle, MemberInfo, ProposeError, ReadError, StateEngine};
+use node::{MachineHandle, MemberInfo, ProposeError, ReadError};
 use types::{Slot, Wire};
 
 use crate::Machine;
 use crate::applied::Applied;
+use crate::engine::state_engine;
 use crate::events::Subscription;
 use crate::holders::{self, CONFIRMED, Holder};
 use crate::leases::{LeaseAnswer, LeaseQuestion, LeaseTimes};
@@ -110,8 +111,13 @@ impl Handle {
     }
 
     /// Reads the store as this node has applied it: any thread, one consistent revision a call.
-    pub fn reader(&self) -> etcd_machine::Reader<StateEngine> {
+    pub fn reader(&self) -> etcd_machine::Reader {
         self.machine.reader().clone()
+    }
+
+    /// The engine that holds the store, for its merges and its use of the disk.
+    pub fn engine(&self) -> &node::StateEngine {
+        state_engine(self.machine.reader())
     }
 
     /// The store revision that [`reader`](Handle::reader) sees at least. Subscribers have been sent the events of

@@ -11,7 +11,7 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use etcd_machine::{BranchCommand, Command, KeyRange, LeaseId, Need, RangeRequest, RequestOp, Revision};
-use node::{StateEngine, Undone};
+use node::Undone;
 use types::{Reader, Wire, WireError};
 
 use crate::leases::LeaseQuestion;
@@ -51,7 +51,7 @@ pub enum Renewal {
 
 impl Holder {
     /// Whether it is in the applied state, where no prepared branch is about to write it. If so, a touch counts.
-    pub(crate) fn confirm(&self, reader: &etcd_machine::Reader<StateEngine>, shared: &Shared) -> bool {
+    pub(crate) fn confirm(&self, reader: &etcd_machine::Reader, shared: &Shared) -> bool {
         // First, because a branch releases a key only after it has written it.
         if !reader.blockers(|| vec![Need::Read(&self.key, &[])]).is_empty() {
             return false;
@@ -103,12 +103,12 @@ impl Wire for Holder {
 }
 
 /// Whether a key is in the applied state, or that cannot be read.
-pub(crate) fn may_exist(reader: &etcd_machine::Reader<StateEngine>, key: &Bytes) -> bool {
+pub(crate) fn may_exist(reader: &etcd_machine::Reader, key: &Bytes) -> bool {
     !matches!(look_up(reader, key), Ok(None))
 }
 
 fn look_up(
-    reader: &etcd_machine::Reader<StateEngine>,
+    reader: &etcd_machine::Reader,
     key: &Bytes,
 ) -> Result<Option<etcd_machine::KeyValue>, etcd_machine::ReadError> {
     let request = RangeRequest { key: key.clone(), keys_only: true, ..RangeRequest::default() };

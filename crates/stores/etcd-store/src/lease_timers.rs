@@ -9,7 +9,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use etcd_machine::{Caller, Changes, Command, LeaseChange, LeaseId, Lessor, Proposal};
-use node::StateEngine;
 use state_machine::{Fatal, Feature, LeaderTimers, StateMachine};
 use types::{Now, Time, Wire};
 
@@ -38,7 +37,7 @@ pub(crate) struct LeaseTimers {
     /// Whether the active version has checkpoints.
     has_checkpoints: bool,
     /// For questions about holders, while this member leads.
-    reader: Option<etcd_machine::Reader<StateEngine>>,
+    reader: Option<etcd_machine::Reader>,
     shared: Arc<Shared>,
 }
 

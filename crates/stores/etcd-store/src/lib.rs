@@ -12,6 +12,7 @@ mod applied;
 mod binding;
 mod cost;
 mod defragment;
+mod engine;
 mod events;
 #[cfg(development)]
 pub mod fuzzing;
@@ -28,6 +29,7 @@ mod shared;
 mod sweeps;
 mod touches;
 
+use etcd_machine::Machine;
 pub use node::*;
 
 pub use self::metrics::{Operations, StoreMetrics};
@@ -40,6 +42,3 @@ pub use holders::{Holder, Renewal};
 pub use leases::LeaseTimes;
 pub use prefix_quotas::PrefixQuota;
 pub use running::Node;
-
-/// The machine that a node runs.
-type Machine = etcd_machine::Machine<StateEngine>;

@@ -10,6 +10,7 @@ use storage::{Engine, EngineError};
 use types::Time;
 
 use crate::Machine;
+use crate::engine::state_engine;
 
 /// Bytes that a step goes through, and the pause after it: up to 25 MiB a second.
 const STEP_BYTES: usize = 256 << 10;
@@ -45,7 +46,7 @@ impl Migrations {
         let state_bytes = reader.engine().size_bytes();
         let waits_for_disk = budget::disk::shortage(state_bytes.min(SPARED_DISK_BYTES)).is_some();
         self.next = now + if waits_for_disk { DISK_PAUSE } else { PAUSE };
-        if !waits_for_disk && !reader.engine().is_busy() {
+        if !waits_for_disk && !state_engine(&reader).is_busy() {
             kv.migrate(STEP_BYTES)?;
             self.steps += 1;
         }

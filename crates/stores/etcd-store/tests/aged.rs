@@ -94,7 +94,7 @@ struct Moment {
 }
 
 struct Store {
-    kv: Kv<Counting<StateEngine>>,
+    kv: Kv,
     engine: Counting<StateEngine>,
     living: BTreeSet<u64>,
     _directory: tempfile::TempDir,

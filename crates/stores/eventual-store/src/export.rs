@@ -9,7 +9,7 @@ use futures_util::future::BoxFuture;
 use futures_util::stream::{self, StreamExt};
 use keyspaces::export::{Export, Stopped};
 use storage::{Engine, Identity};
-use types::{NodeId, Wire};
+use types::{ColdSort, NodeId, Wire};
 
 use crate::directory;
 use crate::listing::{Page, Source};
@@ -99,7 +99,7 @@ impl Store {
                     .map(|member| member.name),
             );
         }
-        missing.sort();
+        missing.cold_sort();
         missing.dedup();
         Ok((Page::merge(pages), gap(self.options().quorums.w(), &missing)))
     }

@@ -1,6 +1,7 @@
 //! From a [`Spec`] to a [`Route`]. A field that is unknown, malformed or without effect is refused.
 
 use balancing::{BreakerConfig, Gcra, OutlierConfig, Policy, PoolConfig};
+use types::ColdSort;
 
 use crate::reader::Reader;
 use crate::values::{self, duration, duration_or_off, key_source, number, one_of};
@@ -151,7 +152,7 @@ impl Reader<'_> {
         if services.is_empty() {
             return Ok(vec![(self.get("service", values::label)?.to_ascii_lowercase(), 1)]);
         }
-        services.sort();
+        services.cold_sort();
         if let Some(pair) = services.windows(2).find(|pair| pair[0].0 == pair[1].0) {
             return Err(InvalidRoute::new("split", format_args!("{:?} is given twice", pair[0].0)));
         }
@@ -169,7 +170,7 @@ impl Reader<'_> {
 
     fn hosts(&self) -> Result<Vec<String>, InvalidRoute> {
         let mut hosts = self.hosts_as_given()?;
-        hosts.sort();
+        hosts.cold_sort();
         hosts.dedup();
         Ok(hosts)
     }

@@ -7,7 +7,7 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
 use keyspace_catalog::{Catalog, GroupId, Keyspace, Replica};
-use types::NodeId;
+use types::{ColdSort, NodeId};
 
 const GROUPS: &str = "groups";
 
@@ -79,7 +79,7 @@ pub(crate) fn replica_directories(data_dir: &Path) -> io::Result<Vec<ReplicaDire
         Some(ReplicaDirectory { group: GroupId(id.parse().ok()?), serial: serial.parse().ok()?, path })
     };
     let mut directories: Vec<_> = entries(data_dir)?.into_iter().filter_map(parse).collect();
-    directories.sort();
+    directories.cold_sort();
     Ok(directories)
 }
 

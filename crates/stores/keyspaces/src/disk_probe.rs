@@ -13,8 +13,8 @@ use std::time::{Duration, Instant};
 use budget::Resource;
 use node::{Feature, Storage};
 use tokio::task::JoinSet;
-use types::NodeId;
 use types::sync::lock;
+use types::{ColdSort, NodeId};
 
 use crate::census::INTERVAL;
 use crate::cluster::Keyspaces;
@@ -112,7 +112,7 @@ impl DiskHealth {
 
 /// The lower of two middle values.
 fn median(mut times: Vec<Duration>) -> Option<Duration> {
-    times.sort_unstable();
+    times.cold_sort();
     times.get(times.len().checked_sub(1)? / 2).copied()
 }
 

@@ -94,7 +94,7 @@ impl ReplicaHandle for EtcdReplica {
     }
 
     fn pending_disk_bytes(&self) -> Option<u64> {
-        Some(self.store.reader().engine().pending_disk_bytes())
+        Some(self.store.engine().pending_disk_bytes())
     }
 
     fn free_space(&self) -> Option<BoxFuture<'static, ()>> {

@@ -7,6 +7,7 @@ use futures_util::StreamExt;
 use keyspace_catalog::{GroupId, Replica};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
+use types::ColdSort;
 
 use crate::scale::start_in_turn;
 
@@ -41,7 +42,7 @@ impl<T> Default for Loading<T> {
 impl<T: Send + 'static> Loading<T> {
     /// Only a few replicas fit into memory while they recover, so those of small keyspaces go first.
     pub(crate) fn start<F: Future<Output = T> + Send + 'static>(mut loads: Vec<Load<F>>) -> Loading<T> {
-        loads.sort_by_key(|load| load.keyspace_bytes / SIZE_STEP_BYTES);
+        loads.cold_sort_by_key(|load| load.keyspace_bytes / SIZE_STEP_BYTES);
         let replicas = loads.iter().map(|load| (load.group, load.replica)).collect();
         let jobs = Vec::from_iter(loads.into_iter().map(|load| async move { (load.group, load.open.await) }));
         let (sender, outcomes) = mpsc::unbounded_channel();

@@ -7,7 +7,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use etcd_machine::{Caller, ReadError};
-use etcd_store::{Handle, StateEngine};
+use etcd_store::Handle;
 use futures_util::future::BoxFuture;
 use serving::Peer;
 use serving::access_log::{AccessLog, Client};
@@ -25,7 +25,7 @@ pub struct Accounts(Arc<Parts>, PortAuth);
 struct Parts {
     default: Handle,
     freshness: Arc<Freshness>,
-    reader: etcd_machine::Reader<StateEngine>,
+    reader: etcd_machine::Reader,
     tokens: Tokens,
     passwords: Passwords,
     access_log: Arc<AccessLog>,

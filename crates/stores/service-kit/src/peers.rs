@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use rpc::{CallError, Codec, Method, Registration};
+use types::ColdSort;
 
 use crate::accounts::USERS_LEASE;
 use crate::error::StoreError;
@@ -75,7 +76,7 @@ impl Host {
     ) -> Vec<PeerAnswer<R>> {
         let mut peers = self.members();
         peers.retain(|member| member.id.0 != self.member_id());
-        peers.sort_by(|a, b| (&a.name, a.id).cmp(&(&b.name, b.id)));
+        peers.cold_sort_by(|a, b| (&a.name, a.id).cmp(&(&b.name, b.id)));
         let calls: Vec<_> =
             peers.iter().map(|peer| self.rpc().call(peer.id, method, request, timeout)).collect();
         let answers = peers.into_iter().zip(join_all(calls).await);

@@ -8,7 +8,7 @@ use etcd_machine::{
     Caller, Command, KeyValue, KvError, LeaseId, Need, RangeRequest, RangeResponse, RequestOp, Response,
     Revision, TxnRequest, TxnResponse,
 };
-use etcd_store::{Handle, Holder, LeaseTimes, Renewal, StateEngine};
+use etcd_store::{Handle, Holder, LeaseTimes, Renewal};
 use futures_util::future::BoxFuture;
 use node::Feature;
 
@@ -316,7 +316,7 @@ impl Store {
         &self.handle
     }
 
-    pub(crate) fn reader(&self) -> etcd_machine::Reader<StateEngine> {
+    pub(crate) fn reader(&self) -> etcd_machine::Reader {
         self.handle.reader().by(self.caller.clone())
     }
 }

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use http::{Method, StatusCode};
 use percent_encoding::{NON_ALPHANUMERIC, percent_encode};
+use types::ColdSort;
 
 use crate::api::ApiFailure;
 use crate::{Cause, Client};
@@ -149,7 +150,7 @@ impl Target {
                 unreachable.extend(page.unreachable);
                 cursor = page.next;
             }
-            unreachable.sort();
+            unreachable.cold_sort();
             unreachable.dedup();
             if !unreachable.is_empty() {
                 output::warning(format_args!(
@@ -157,7 +158,7 @@ impl Target {
                     unreachable.join(", ")
                 ));
             }
-            entries.sort_by(|a, b| a.key.0.cmp(&b.key.0));
+            entries.cold_sort_by(|a, b| a.key.0.cmp(&b.key.0));
             Ok(entries)
         })
     }

@@ -11,6 +11,7 @@ use futures_util::future::BoxFuture;
 use hickory_resolver::TokioResolver;
 use hickory_resolver::net::NetError;
 use hickory_resolver::proto::rr::RData;
+use types::ColdSort;
 
 use report::failure::Failure;
 
@@ -77,7 +78,7 @@ async fn find_with(
         let what = format!("DNS has no SRV record {}", names.join(" and no "));
         return Err(Failure::new(what).next(format_args!("dig +short SRV {}", names[0])));
     }
-    found.sort();
+    found.cold_sort();
     Ok(found)
 }
 

@@ -7,6 +7,7 @@
 //! Where no revision is known, the clock in microseconds has the same properties, but is a far larger number.
 
 use destination::KnownRevision;
+use types::ColdSort;
 
 /// Where that clock starts: 2026-01-01. Revisions stay exact in JSON for centuries.
 const CLOCK_START_MS: i64 = 1_767_225_600_000;
@@ -73,7 +74,7 @@ impl Bumps<'_> {
                 .saturating_mul(WRITES_PER_MS_MAX)
         };
         let mut known: Vec<_> = known.iter().filter(|it| it.keyspace == keyspace).collect();
-        known.sort_by_key(|it| std::cmp::Reverse(it.time_ms));
+        known.cold_sort_by_key(|it| std::cmp::Reverse(it.time_ms));
         let Some(latest) = known.first() else {
             return Bump { by: writes_since(moment_ms), floor: writes_since(CLOCK_START_MS) };
         };

@@ -15,6 +15,7 @@ use keyspaces::{DEFAULT, EVENTUAL, RESTORING_OPTION, SYSTEM};
 use report::failure::Failure;
 use report::output;
 use serde_json::Value;
+use types::ColdSort;
 
 use crate::bump::Bumps;
 use crate::etcd::{self, Auth, Session};
@@ -105,7 +106,7 @@ async fn write(
     // ZooKeeper's sessions start to expire when their image is loaded.
     let (adopted, mut ordered): (Vec<_>, Vec<_>) =
         backup.iter().partition(|(entry, _)| adopts_system && entry.name == SYSTEM);
-    ordered.sort_by_key(|(entry, _)| entry.model == zookeeper_store::MODEL);
+    ordered.cold_sort_by_key(|(entry, _)| entry.model == zookeeper_store::MODEL);
     for (entry, file) in &ordered {
         let done = format!("done {}", entry.name);
         // A restart between two attempts empties a memory-only keyspace.

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use gateway_routes::{FIELDS, FieldKind, InvalidRoute, Route, Spec, join_words};
 use serde_json::{Value, json};
+use types::ColdSort;
 
 use crate::location::Location;
 use crate::scope::named;
@@ -124,7 +125,7 @@ impl<'a> Draft<'a> {
             );
         }
         let mut entries = self.entries.clone();
-        entries.sort_by_key(|entry| entry.field != PRELUDE);
+        entries.cold_sort_by_key(|entry| entry.field != PRELUDE);
         entries.iter_mut().filter(|entry| entry.field == PRELUDE).for_each(|entry| entry.field = "rules");
         loop {
             let spec = self.spec(&entries);

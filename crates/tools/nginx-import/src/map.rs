@@ -4,6 +4,7 @@
 //! the value too, or the use is refused.
 
 use gateway_routes::{Part, Pattern};
+use types::ColdSort;
 
 use crate::draft::Draft;
 use crate::pattern;
@@ -152,7 +153,7 @@ impl<'a> Draft<'a> {
         self.uses_captures = uses_captures;
         rules.extend(matches_empty.then(|| (Rank::Empty, set_if("^$", default.clone()))));
         rules.push((Rank::Default, set(default)));
-        rules.sort_by_key(|(rank, _)| *rank);
+        rules.cold_sort_by_key(|(rank, _)| *rank);
         Ok(rules.into_iter().map(|(_, words)| words).collect())
     }
 }

@@ -8,6 +8,7 @@ use std::fmt;
 use serde::de::{Deserializer, SeqAccess, Visitor};
 use serde_json::Value;
 use serde_json::value::RawValue;
+use types::ColdSort;
 
 use crate::builder::{Builder, Timestamp};
 use crate::error::{ReadError, quote};
@@ -206,7 +207,7 @@ fn string(value: &RawValue) -> String {
 fn labelled(name: &Value, labels: &Value) -> String {
     let labels = labels.as_object().into_iter().flatten().filter(|(key, _)| *key != "__name__");
     let mut labels: Vec<String> = labels.map(|(key, value)| format!("{key}={value}")).collect();
-    labels.sort();
+    labels.cold_sort();
     match name.as_str() {
         Some(name) if labels.is_empty() => name.to_owned(),
         name => format!("{}{{{}}}", name.unwrap_or_default(), labels.join(",")),

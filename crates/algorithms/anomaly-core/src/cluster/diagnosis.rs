@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use types::ColdSort;
+
 use super::observer::Report;
 use super::tracker::{Reading, median};
 use crate::event::Finding;
@@ -17,7 +19,7 @@ pub(crate) fn findings(reports: &[Report]) -> Vec<Finding> {
         findings.extend(report.absences.iter().cloned());
         findings.extend(report.readings.iter().filter_map(|reading| judge(reading, &report.member, reports)));
     }
-    findings.sort_by_key(|finding| (finding.cause(), finding.since_ms));
+    findings.cold_sort_by_key(|finding| (finding.cause(), finding.since_ms));
     findings
 }
 

@@ -1,5 +1,7 @@
 //! Groups findings into one event for each incident, and merges the events that other members hold.
 
+use types::ColdSort;
+
 use super::diagnosis;
 use super::observer::Report;
 use crate::event::{Event, Evidence, Finding};
@@ -141,7 +143,7 @@ impl EventLog {
     }
 
     fn trim(&mut self) {
-        self.events.sort_by(|a, b| (a.started_ms, &a.id).cmp(&(b.started_ms, &b.id)));
+        self.events.cold_sort_by(|a, b| (a.started_ms, &a.id).cmp(&(b.started_ms, &b.id)));
         while self.events.len() > EVENTS_MAX {
             self.events.remove(self.events.iter().position(|event| event.ended_ms.is_some()).unwrap_or(0));
         }
@@ -199,7 +201,7 @@ fn add_finding(event: &mut Event, mut finding: Finding) {
         }
         None => findings.push(finding),
     }
-    findings.sort_by_key(|finding| (finding.cause(), finding.since_ms));
+    findings.cold_sort_by_key(|finding| (finding.cause(), finding.since_ms));
     findings.truncate(FINDINGS_MAX);
 
     let first = &findings[0];

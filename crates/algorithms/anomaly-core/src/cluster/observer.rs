@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
+use types::ColdSort;
 
 use super::liveness::{Liveness, PeerTraffic};
 use super::tracker::{Reading, Tracker};
@@ -73,7 +74,7 @@ impl Observer {
                 Some(_) => {}
             }
         }
-        of_routes.sort_by_key(|reading| reading.deviates_since_ms.is_none());
+        of_routes.cold_sort_by_key(|reading| reading.deviates_since_ms.is_none());
         readings.extend(of_routes.into_iter().take(ROUTE_READINGS_MAX));
         Report {
             member: member.to_owned(),

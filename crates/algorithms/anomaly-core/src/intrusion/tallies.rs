@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
+use types::ColdSort;
 
 use crate::event::Evidence;
 use crate::metric::Cause;
@@ -103,7 +104,7 @@ impl Tallies {
         let mut suspicions = Vec::new();
         for (cause, subjects) in &self.0 {
             let mut busiest: Vec<_> = subjects.iter().collect();
-            busiest.sort_by_key(|(_, tally)| Reverse(tally.evidence.count));
+            busiest.cold_sort_by_key(|(_, tally)| Reverse(tally.evidence.count));
             suspicions.extend(busiest.into_iter().take(REPORTED_MAX).map(|(subject, tally)| Suspicion {
                 cause: *cause,
                 subject: subject.clone(),
@@ -118,7 +119,7 @@ impl Tallies {
 /// Makes room for many at once, so that a flood of new names does not cost a search each.
 fn drop_quieter_half(subjects: &mut BTreeMap<Subject, Tally>) {
     let mut all: Vec<_> = std::mem::take(subjects).into_iter().collect();
-    all.sort_by_key(|(_, tally)| Reverse(tally.evidence.count));
+    all.cold_sort_by_key(|(_, tally)| Reverse(tally.evidence.count));
     subjects.extend(all.into_iter().take(SUBJECTS_MAX / 2));
 }
 

@@ -6,7 +6,7 @@
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
-use types::Rng;
+use types::{ColdSort, Rng};
 
 use super::backend::Backend;
 
@@ -63,7 +63,7 @@ impl Maglev {
 
 /// In the order of the names. The quotas add up to [`SIZE`].
 fn preferences(mut backends: Vec<&Backend>) -> Vec<Preference> {
-    backends.sort_by(|a, b| a.member.name.cmp(&b.member.name));
+    backends.cold_sort_by(|a, b| a.member.name.cmp(&b.member.name));
     let total: u64 = backends.iter().map(|backend| u64::from(backend.weight())).sum();
     let preference = |backend: &&Backend| {
         let mut rng = Rng::new(backend.token);

@@ -7,6 +7,7 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 use keyspaces::LISTED_GROUPS_MAX;
 use serde_json::json;
+use types::ColdSort;
 
 use crate::failure::{Failure, Outcome};
 use crate::output::{self, size};
@@ -167,7 +168,7 @@ fn rows_of_groups(endpoint: &str, own: &MemberStatus) -> Vec<(String, [Cell; 7])
             rows.extend(shards.iter().map(|group| group_row(endpoint, group, own)));
             continue;
         }
-        shards.sort_by_key(|group| group.role());
+        shards.cold_sort_by_key(|group| group.role());
         for alike in shards.chunk_by(|a, b| a.role() == b.role()) {
             let role = Cell::verdict(
                 format!("{} ({} of {})", alike[0].role(), alike.len(), shards.len()),
@@ -211,7 +212,7 @@ fn print_groups(mut rows: Vec<(String, [Cell; 7])>) -> Result<(), Failure> {
     if rows.is_empty() {
         return Ok(());
     }
-    rows.sort_by(|(a, _), (b, _)| a.cmp(b));
+    rows.cold_sort_by(|(a, _), (b, _)| a.cmp(b));
     let mut table = Table::new(&["keyspace", "endpoint", "role", "size", "term", "index", "model"]);
     rows.into_iter().for_each(|(_, row)| table.add_row(row));
     output::line(format_args!("\n{table}")).map(drop)

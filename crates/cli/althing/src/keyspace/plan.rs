@@ -3,6 +3,7 @@
 use api_types::placement::{Placement, ShardLoad, WaitingRepair};
 use clap::Args;
 use report::output::size;
+use types::ColdSort;
 
 use crate::failure::Outcome;
 use crate::output;
@@ -70,7 +71,7 @@ fn loads(placement: &Placement) -> Option<String> {
     let mut listed: Vec<_> = placement.loads.iter().collect();
     let mut note = String::new();
     if listed.len() > LOADS_MAX {
-        listed.sort_by_key(|load| std::cmp::Reverse((load.requests_per_second, load.size_bytes)));
+        listed.cold_sort_by_key(|load| std::cmp::Reverse((load.requests_per_second, load.size_bytes)));
         note = format!("\nthese are the {LOADS_MAX} busiest of {} shards; --json lists all", listed.len());
         listed.truncate(LOADS_MAX);
     }

@@ -7,6 +7,7 @@ use api_types::backup::repair::{PATH, RepairReport, RepairRequest, ShardReport};
 use clap::Args;
 use client::Client;
 use http::Method;
+use types::ColdSort;
 
 use super::command::parse_name;
 use crate::failure::{Failure, Outcome};
@@ -59,7 +60,7 @@ pub(super) async fn run(
 fn describe(ShardReport { shard, survivors, lost, repaired_from, error }: &ShardReport) -> String {
     let list = |names: &[String]| {
         let mut names = names.to_vec();
-        names.sort();
+        names.cold_sort();
         if names.is_empty() { "none".to_owned() } else { names.join(", ") }
     };
     let state = match (repaired_from, error) {

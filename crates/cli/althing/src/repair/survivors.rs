@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use keyspaces::{GroupId, Replica};
 use node::Survey;
 use serde::{Deserialize, Serialize};
-use types::NodeId;
+use types::{ColdSort, NodeId};
 
 use crate::failure::Failure;
 
@@ -72,7 +72,7 @@ impl Survivors {
     /// Reads the files, and checks them against the data of this member, whose summary is `own` now.
     pub fn read(paths: &[PathBuf], member: NodeId, own: &Summary) -> Result<Survivors, Failure> {
         let mut all = paths.iter().map(|path| Summary::read(path)).collect::<Result<Vec<_>, _>>()?;
-        all.sort_by_key(|(member, _)| *member);
+        all.cold_sort_by_key(|(member, _)| *member);
         all.dedup();
         let survivors = Survivors(all);
         survivors.check(member, own).map_err(|why| {

@@ -6,6 +6,7 @@ use std::fmt;
 use console::{Alignment, measure_text_width, pad_str};
 use report::escape;
 use trace_spans::{Attributes, Trace, TraceSpan};
+use types::ColdSort;
 
 use super::started;
 use crate::output;
@@ -130,7 +131,7 @@ impl Waterfall<'_> {
     fn write_longest(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut spans: Vec<&TraceSpan> =
             self.trace.spans.iter().filter(|span| span.critical_us > 0).collect();
-        spans.sort_by_key(|span| Reverse(span.critical_us));
+        spans.cold_sort_by_key(|span| Reverse(span.critical_us));
         let total_us: f64 = spans.iter().map(|span| span.critical_us as f64).sum();
         write!(f, "\nLongest on the critical path ({CRITICAL}):")?;
         for span in spans.into_iter().take(LONGEST_MAX) {

@@ -6,6 +6,7 @@ use clap::error::ErrorKind;
 use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches};
 use serde::Serialize;
 use serde_json::value::{RawValue, to_raw_value};
+use types::ColdSort;
 
 /// Each flag's name, the name of its value, and its help.
 const FLAGS: [(&str, &str, &str); 15] = [
@@ -187,7 +188,7 @@ impl FromArgMatches for Operations {
             let positions = matches.indices_of(name).into_iter().flatten();
             given.extend(positions.zip(values).map(|(position, value)| (position, (name, value.as_str()))));
         }
-        given.sort_unstable();
+        given.cold_sort();
         Operations::parse(given.into_iter().map(|(_, flag)| flag))
             .map_err(|why| clap::Error::raw(ErrorKind::InvalidValue, why + "\n"))
     }

@@ -12,6 +12,7 @@ use report::campaign::{Begun, Campaign, Cases, Failed, Kind, Operations};
 use report::failure::{Failure, Outcome};
 use report::output::{self, bad, progress_bar};
 use sim_algorithms::{Options, Report, Statistics};
+use types::ColdSort;
 use types::sync::lock;
 
 use super::summary;
@@ -83,7 +84,7 @@ fn run_seeds(search: &Search<Options>, bar: &ProgressBar, stop: &AtomicBool) -> 
         }
     });
     let mut found = std::mem::take(&mut *lock(&found));
-    found.failures.sort_by_key(|report| report.seed);
+    found.failures.cold_sort_by_key(|report| report.seed);
     found
 }
 

@@ -7,6 +7,7 @@ use report::table::Table;
 use serde::Serialize;
 use sim_consensus::compare::Measured;
 use sim_consensus::regions::{self, FAILOVER_MAX, Layout, RegionsRun};
+use types::ColdSort;
 
 /// The voters of group 0 in a large cluster.
 const VOTERS: u64 = 5;
@@ -71,7 +72,7 @@ impl Row {
 /// By the nearest rank.
 fn percentile_ms(times: impl Iterator<Item = Duration>, percent: usize) -> Option<u128> {
     let mut times: Vec<Duration> = times.collect();
-    times.sort_unstable();
+    times.cold_sort();
     times.get((times.len() * percent).div_ceil(100).saturating_sub(1)).map(Duration::as_millis)
 }
 

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use types::ColdSort;
 
 use super::figures::Histogram;
 
@@ -53,8 +54,9 @@ pub enum Breaker {
 
 impl GatewayFigures {
     pub(super) fn of(mut routes: Vec<RouteFigures>) -> GatewayFigures {
-        routes
-            .sort_by(|a, b| b.breaker.cmp(&a.breaker).then(b.latency.count().total_cmp(&a.latency.count())));
+        routes.cold_sort_by(|a, b| {
+            b.breaker.cmp(&a.breaker).then(b.latency.count().total_cmp(&a.latency.count()))
+        });
         routes.truncate(ROUTES_MAX);
         GatewayFigures { read_at: timing::unix_now().as_secs_f64(), routes }
     }

@@ -15,6 +15,7 @@ use rpc::{Cause, Codec, Method};
 use schemars::JsonSchema;
 use serde::Serialize;
 use service_kit::{ApiError, Host, Identity};
+use types::ColdSort;
 
 pub use figures::{Figures, Histogram, Replica};
 use gateway::GatewayFigures;
@@ -166,7 +167,7 @@ impl Cluster {
                 figures: answer.ok(),
             });
         }
-        members.sort_by(|a, b| a.name.cmp(&b.name));
+        members.cold_sort_by(|a, b| a.name.cmp(&b.name));
         let (cluster_id, served_by) = (hex(self.host.cluster_id()), hex(self.host.member_id()));
         Overview { cluster_id, served_by, members, keyspaces: self.describe_keyspaces() }
     }

@@ -6,6 +6,7 @@ use keyspaces::{DEFAULT, Keyspaces};
 use schemars::JsonSchema;
 use serde::Serialize;
 use service_kit::{ApiError, Host, Identity, StoreError, ops};
+use types::ColdSort;
 
 use super::{Entry, Excerpt, Listing, PAGE_LEN, Query, VALUE_BYTES_MAX, text};
 
@@ -77,7 +78,7 @@ fn readable(permissions: Option<&[Permission]>) -> Vec<Interval> {
     };
     let for_reading = permissions.iter().filter(|permission| permission.kind != PermissionKind::Write);
     let mut intervals: Vec<_> = for_reading.filter_map(interval).collect();
-    intervals.sort_by(|a, b| a.start.cmp(&b.start));
+    intervals.cold_sort_by(|a, b| a.start.cmp(&b.start));
     intervals
 }
 

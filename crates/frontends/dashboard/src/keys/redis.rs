@@ -6,6 +6,7 @@ use redis_store::{Shard, rights_from, unix_ms};
 use schemars::JsonSchema;
 use serde::Serialize;
 use service_kit::{ApiError, Identity};
+use types::ColdSort;
 
 use super::resp::Reply;
 use super::{Entry, Excerpt, Listing, PAGE_LEN, Query, VALUE_BYTES_MAX, text};
@@ -87,7 +88,7 @@ pub(super) async fn list(
         }
         tokio::task::yield_now().await;
     }
-    entries.sort_by(|a, b| a.key.cmp(&b.key));
+    entries.cold_sort_by(|a, b| a.key.cmp(&b.key));
     Ok(Listing { entries, next: (shard < shards.len()).then(|| format!("{shard}-{position}")) })
 }
 

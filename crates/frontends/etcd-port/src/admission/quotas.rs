@@ -6,8 +6,8 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use etcd_machine::{Event, RangeRequest, ReadError, Revision};
-use etcd_store::{Next, PrefixQuota as Quota, StateEngine, Subscription};
+use etcd_machine::{Event, Listing, RangeRequest, ReadError, Reader, Revision};
+use etcd_store::{Next, PrefixQuota as Quota, Subscription};
 use serving::Shutdown;
 
 /// Bytes of pairs that are read at a time to be counted.
@@ -23,9 +23,6 @@ struct Count {
     /// What changed since.
     changed: i64,
 }
-
-type Listing = etcd_machine::Listing<StateEngine>;
-type Reader = etcd_machine::Reader<StateEngine>;
 
 /// Keeps the count until the server or the node stops.
 pub(crate) async fn count(quotas: &[Quota], reader: &Reader, mut events: Subscription, shutdown: &Shutdown) {

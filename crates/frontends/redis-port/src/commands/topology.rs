@@ -2,7 +2,7 @@
 
 use redis_machine::reshard::{SlotRange, SlotSet};
 use redis_machine::{Error, Output, Result, SLOTS, slot_of};
-use types::NodeId;
+use types::{ColdSort, NodeId};
 
 use crate::endpoints::Endpoint;
 use crate::hub::Hub;
@@ -111,7 +111,7 @@ fn write_slots(hub: &Hub, shards: &Shards, out: &mut Output) {
         entries
             .extend(shards.layout.map.slots_of(shard).ranges().iter().map(|range| (*range, servers.clone())));
     }
-    entries.sort_by_key(|(range, _)| range.start);
+    entries.cold_sort_by_key(|(range, _)| range.start);
     out.array(entries.len());
     for (range, servers) in entries {
         out.array(2 + servers.len());

@@ -20,7 +20,7 @@ pub(super) struct Context {
     pub(super) keyspace: String,
     pub(super) stores: Stores,
     pub(super) users: Users,
-    pub(super) user_table: etcd_machine::Reader<etcd_store::StateEngine>,
+    pub(super) user_table: etcd_machine::Reader,
 }
 
 /// An eventual keyspace has none of the commands of later versions.

@@ -7,6 +7,7 @@ use etcd_machine::Need;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use service_kit::{ApiError, Identity};
+use types::ColdSort;
 
 use super::message::{Call, Reply};
 use super::view;
@@ -42,7 +43,7 @@ pub fn list(term: &Term, identity: &Identity, call: &Call) -> Result<Reply, ApiE
         .filter(|limit| (1..=LIMIT_MAX).contains(limit))
         .ok_or_else(|| ApiError::invalid(format_args!("the limit must be between 1 and {LIMIT_MAX}")))?;
     let mut live: Vec<Record> = term.open_transactions().iter().map(|live| live.record().clone()).collect();
-    live.sort_by_key(|record| record.attempt.sequence);
+    live.cold_sort_by_key(|record| record.attempt.sequence);
     let (finished, mut records): (Vec<_>, Vec<_>) =
         live.into_iter().partition(|record| record.is_finished() && !record.needs_operator());
     if !call.flag("open")? {

@@ -1,8 +1,8 @@
 //! Changes of users and roles, as etcd's auth store makes them (`server/auth/store.go`).
 
 use state_machine::{Feature, Version};
-use storage::{EngineError, View};
-use types::Wire;
+use storage::EngineError;
+use types::{ColdSort, Wire};
 
 use super::rows::{grants, put_role, put_user, role, user, users};
 use crate::layout::{AUTH, GRANTS, ROLE, TOKEN_SECRET_KEY, USER, named_key};
@@ -14,8 +14,8 @@ use crate::users::{
 use crate::write::Fallible;
 
 /// Makes a change. Each that changes something is a revision of its own, but for the one that turns the checks on.
-pub(crate) fn change<V: View>(
-    store: &mut Store<V>,
+pub(crate) fn change(
+    store: &mut Store,
     status: &mut AuthStatus,
     version: Version,
     change: AuthChange,
@@ -107,7 +107,7 @@ pub(crate) fn change<V: View>(
                 Some(old) => old.kind = permission.kind,
                 None => permissions.push(permission),
             }
-            permissions.sort_by(|a, b| a.key.cmp(&b.key));
+            permissions.cold_sort_by(|a, b| a.key.cmp(&b.key));
             Ok(Changed::Yes)
         })?,
         AuthChange::RoleRevokePermission { role, key, range_end } => {
@@ -140,10 +140,10 @@ enum Changed {
 
 type Done = Result<Changed, AuthError>;
 
-fn with_user<V: View>(
-    store: &mut Store<V>,
+fn with_user(
+    store: &mut Store,
     name: &str,
-    job: impl FnOnce(&mut Store<V>, User) -> Done,
+    job: impl FnOnce(&mut Store, User) -> Done,
 ) -> Result<Done, EngineError> {
     Ok(match user(store, name)? {
         Some(user) => job(store, user),
@@ -151,8 +151,8 @@ fn with_user<V: View>(
     })
 }
 
-fn with_role<V: View>(
-    store: &mut Store<V>,
+fn with_role(
+    store: &mut Store,
     name: &str,
     job: impl FnOnce(&mut Vec<Permission>) -> Done,
 ) -> Result<Done, EngineError> {
@@ -164,12 +164,7 @@ fn with_role<V: View>(
     Ok(done)
 }
 
-fn change_grant<V: View>(
-    store: &mut Store<V>,
-    name: &str,
-    grant: Grant,
-    revokes: bool,
-) -> Result<Done, EngineError> {
+fn change_grant(store: &mut Store, name: &str, grant: Grant, revokes: bool) -> Result<Done, EngineError> {
     if name != ANONYMOUS_ROLE && role(store, name)?.is_none() {
         return Ok(Err(AuthError::RoleNotFound));
     }
@@ -184,7 +179,7 @@ fn change_grant<V: View>(
     Ok(Ok(Changed::Yes))
 }
 
-fn put_grants<V: View>(store: &mut Store<V>, role: &str, all: &Vec<Grant>) {
+fn put_grants(store: &mut Store, role: &str, all: &Vec<Grant>) {
     match all.is_empty() {
         true => store.remove(AUTH, named_key(GRANTS, role)),
         false => store.put(AUTH, named_key(GRANTS, role), all.to_bytes()),
@@ -192,8 +187,8 @@ fn put_grants<V: View>(store: &mut Store<V>, role: &str, all: &Vec<Grant>) {
 }
 
 /// Adds the user and its role if they are missing.
-fn put_account<V: View>(
-    store: &mut Store<V>,
+fn put_account(
+    store: &mut Store,
     name: &str,
     account: &AclAccount,
     revision: u64,
@@ -212,7 +207,7 @@ fn put_account<V: View>(
 }
 
 /// Either of the user and its role may be missing.
-fn delete_account<V: View>(store: &mut Store<V>, name: &str) -> Result<(), EngineError> {
+fn delete_account(store: &mut Store, name: &str) -> Result<(), EngineError> {
     if user(store, name)?.is_some() {
         store.remove(AUTH, named_key(USER, name));
     }
@@ -220,12 +215,7 @@ fn delete_account<V: View>(store: &mut Store<V>, name: &str) -> Result<(), Engin
 }
 
 /// Role `root` and the built-in roles can be given without being made.
-fn grant_role<V: View>(
-    store: &mut Store<V>,
-    version: Version,
-    name: &str,
-    granted: String,
-) -> Result<Done, EngineError> {
+fn grant_role(store: &mut Store, version: Version, name: &str, granted: String) -> Result<Done, EngineError> {
     let feature = if granted == MIRROR_ROLE { Feature::Mirrors } else { Feature::ScopedPermissions };
     let is_built_in = version.has(feature) && BUILT_IN_ROLES.contains(&granted.as_str());
     let exists = is_built_in || granted == ROOT || role(store, &granted)?.is_some();
@@ -240,7 +230,7 @@ fn grant_role<V: View>(
     })
 }
 
-fn delete_role<V: View>(store: &mut Store<V>, name: &str) -> Result<Done, EngineError> {
+fn delete_role(store: &mut Store, name: &str) -> Result<Done, EngineError> {
     if role(store, name)?.is_none() {
         return Ok(Err(AuthError::RoleNotFound));
     }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use storage::{EngineError, View};
+use storage::EngineError;
 
 use super::Need;
 use super::rights::{Rights, RightsCache};
@@ -15,8 +15,8 @@ use crate::write::Fallible;
 use crate::{KeyRange, KvError, LeaseId};
 
 /// One caller before one state.
-pub(crate) struct Guard<'s, V> {
-    store: &'s Store<V>,
+pub(crate) struct Guard<'s> {
+    store: &'s Store,
     who: Who,
 }
 
@@ -27,14 +27,14 @@ enum Who {
     User(Option<Arc<str>>, Arc<Rights>),
 }
 
-impl<'s, V: View> Guard<'s, V> {
+impl<'s> Guard<'s> {
     /// Refuses those who are nobody, or nobody any more.
     pub(crate) fn new(
-        store: &'s Store<V>,
+        store: &'s Store,
         status: AuthStatus,
         cache: &RightsCache,
         caller: &Caller,
-    ) -> Fallible<Guard<'s, V>> {
+    ) -> Fallible<Guard<'s>> {
         let who = match caller {
             _ if !status.enabled => Who::Trusted,
             Caller::Server => Who::Trusted,
@@ -72,11 +72,11 @@ impl<'s, V: View> Guard<'s, V> {
 
     /// As [`Guard::new`], for a Redis connection that has logged in, while authentication is on.
     pub(crate) fn of_connection(
-        store: &'s Store<V>,
+        store: &'s Store,
         status: AuthStatus,
         cache: &RightsCache,
         caller: &Caller,
-    ) -> Fallible<Guard<'s, V>> {
+    ) -> Fallible<Guard<'s>> {
         if let Caller::User { name, revision } = caller
             && let Some(rights) = cache.of(store, status, name)?
             && rights.user.keeps_connection(*revision)

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 
-use storage::{EngineError, View};
+use storage::EngineError;
 use types::sync::lock;
 
 use super::rows::{grants, role, user};
@@ -43,9 +43,9 @@ struct Known {
 
 impl RightsCache {
     /// The rights of a user, or `None` if there is no such user.
-    pub(crate) fn of<V: View>(
+    pub(crate) fn of(
         &self,
-        store: &Store<V>,
+        store: &Store,
         status: AuthStatus,
         name: &Arc<str>,
     ) -> Result<Option<Arc<Rights>>, EngineError> {
@@ -59,11 +59,7 @@ impl RightsCache {
     }
 
     /// The rights of callers who have not logged in.
-    pub(crate) fn anonymous<V: View>(
-        &self,
-        store: &Store<V>,
-        status: AuthStatus,
-    ) -> Result<Arc<Rights>, EngineError> {
+    pub(crate) fn anonymous(&self, store: &Store, status: AuthStatus) -> Result<Arc<Rights>, EngineError> {
         let mut known = self.at(status);
         if let Some(rights) = &known.anonymous {
             return Ok(rights.clone());
@@ -88,7 +84,7 @@ impl RightsCache {
     }
 }
 
-fn gather<V: View>(store: &Store<V>, name: &str) -> Result<Option<Rights>, EngineError> {
+fn gather(store: &Store, name: &str) -> Result<Option<Rights>, EngineError> {
     let Some(user) = user(store, name)? else { return Ok(None) };
     let mut policy = Policy::default();
     for role in &user.roles {
@@ -100,7 +96,7 @@ fn gather<V: View>(store: &Store<V>, name: &str) -> Result<Option<Rights>, Engin
 }
 
 /// What one role allows.
-pub(crate) fn role_policy<V: View>(store: &Store<V>, name: &str) -> Result<Policy, EngineError> {
+pub(crate) fn role_policy(store: &Store, name: &str) -> Result<Policy, EngineError> {
     let stored = role(store, name)?;
     let is_built_in = stored.is_none() && BUILT_IN_ROLES.contains(&name);
     let rule = |scope, permission| Rule { role: name.to_owned(), scope, permission };

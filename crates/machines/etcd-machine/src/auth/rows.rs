@@ -1,7 +1,7 @@
 //! Users and roles as they stand in the engine.
 
 use bytes::Bytes;
-use storage::{EngineError, View};
+use storage::EngineError;
 use types::{Reader, Wire, WireError};
 
 use crate::NAME_LEN_MAX;
@@ -9,47 +9,47 @@ use crate::layout::{AUTH, GRANTS, ROLE, TOKEN_SECRET_KEY, USER, named_bounds, na
 use crate::store::Store;
 use crate::users::{AclState, Grant, Permission, PermissionKind, Secret, User};
 
-pub(crate) fn user<V: View>(store: &Store<V>, name: &str) -> Result<Option<User>, EngineError> {
+pub(crate) fn user(store: &Store, name: &str) -> Result<Option<User>, EngineError> {
     row(store, USER, name)?.map(|row| decode(row, "user")).transpose()
 }
 
-pub(crate) fn role<V: View>(store: &Store<V>, name: &str) -> Result<Option<Vec<Permission>>, EngineError> {
+pub(crate) fn role(store: &Store, name: &str) -> Result<Option<Vec<Permission>>, EngineError> {
     row(store, ROLE, name)?.map(|row| decode(row, "role")).transpose()
 }
 
-pub(super) fn grants<V: View>(store: &Store<V>, role: &str) -> Result<Vec<Grant>, EngineError> {
+pub(super) fn grants(store: &Store, role: &str) -> Result<Vec<Grant>, EngineError> {
     row(store, GRANTS, role)?.map_or(Ok(Vec::new()), |row| decode(row, "grant"))
 }
 
 /// The roles that have scoped permissions, sorted, and those.
-pub(crate) fn all_grants<V: View>(store: &Store<V>) -> Result<Vec<(String, Vec<Grant>)>, EngineError> {
+pub(crate) fn all_grants(store: &Store) -> Result<Vec<(String, Vec<Grant>)>, EngineError> {
     named(store, GRANTS, "grant")
 }
 
 /// Names come from requests, tokens and certificates: the engine is not asked for one that it cannot hold.
-fn row<V: View>(store: &Store<V>, kind: u8, name: &str) -> Result<Option<Bytes>, EngineError> {
+fn row(store: &Store, kind: u8, name: &str) -> Result<Option<Bytes>, EngineError> {
     if name.len() > NAME_LEN_MAX { Ok(None) } else { store.get(AUTH, &named_key(kind, name)) }
 }
 
 /// Every user's name, sorted, and the user.
-pub(crate) fn users<V: View>(store: &Store<V>) -> Result<Vec<(String, User)>, EngineError> {
+pub(crate) fn users(store: &Store) -> Result<Vec<(String, User)>, EngineError> {
     named(store, USER, "user")
 }
 
 /// Every role's name, sorted, and its permissions.
-pub(crate) fn roles<V: View>(store: &Store<V>) -> Result<Vec<(String, Vec<Permission>)>, EngineError> {
+pub(crate) fn roles(store: &Store) -> Result<Vec<(String, Vec<Permission>)>, EngineError> {
     named(store, ROLE, "role")
 }
 
-pub(crate) fn token_secret<V: View>(store: &Store<V>) -> Result<Option<Secret>, EngineError> {
+pub(crate) fn token_secret(store: &Store) -> Result<Option<Secret>, EngineError> {
     Ok(store.get(AUTH, TOKEN_SECRET_KEY)?.map(Secret))
 }
 
-pub(super) fn put_user<V: View>(store: &mut Store<V>, name: &str, user: &User) {
+pub(super) fn put_user(store: &mut Store, name: &str, user: &User) {
     store.put(AUTH, named_key(USER, name), user.to_bytes());
 }
 
-pub(super) fn put_role<V: View>(store: &mut Store<V>, name: &str, permissions: &Vec<Permission>) {
+pub(super) fn put_role(store: &mut Store, name: &str, permissions: &Vec<Permission>) {
     store.put(AUTH, named_key(ROLE, name), permissions.to_bytes());
 }
 
@@ -64,11 +64,7 @@ pub(crate) fn is_auth_row(key: &Bytes, value: Bytes) -> bool {
     }
 }
 
-fn named<V: View, T: Wire>(
-    store: &Store<V>,
-    kind: u8,
-    what: &'static str,
-) -> Result<Vec<(String, T)>, EngineError> {
+fn named<T: Wire>(store: &Store, kind: u8, what: &'static str) -> Result<Vec<(String, T)>, EngineError> {
     let rows = store.scan(AUTH, named_bounds(kind)).map(|row| {
         let (key, value) = row?;
         let name = String::from_utf8(key.slice(1..).to_vec()).map_err(|_| undecodable(what))?;

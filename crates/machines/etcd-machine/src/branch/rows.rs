@@ -9,7 +9,7 @@
 use std::ops::Bound;
 
 use bytes::Bytes;
-use storage::{EngineError, View};
+use storage::EngineError;
 use types::{WallTime, Wire};
 
 use super::command::{BranchId, BranchState, BranchWrite};
@@ -45,42 +45,38 @@ impl Intent {
     }
 }
 
-pub(crate) fn put_intent<V: View>(store: &mut Store<V>, id: &[u8], intent: &Intent) {
+pub(crate) fn put_intent(store: &mut Store, id: &[u8], intent: &Intent) {
     store.put(BRANCHES, key(PREPARED, id), intent.to_bytes());
 }
 
-pub(crate) fn intent<V: View>(store: &Store<V>, id: &[u8]) -> Result<Option<Intent>, EngineError> {
+pub(crate) fn intent(store: &Store, id: &[u8]) -> Result<Option<Intent>, EngineError> {
     store.get(BRANCHES, &key(PREPARED, id))?.map(decode).transpose()
 }
 
 /// Replaces a branch's intent, if it has one, by how it ended.
-pub(crate) fn end<V: View>(store: &mut Store<V>, id: &[u8], is_committed: bool) {
+pub(crate) fn end(store: &mut Store, id: &[u8], is_committed: bool) {
     store.remove(BRANCHES, key(PREPARED, id));
     store.put(BRANCHES, key(ENDED, id), is_committed.to_bytes());
 }
 
 /// How a branch ended, if that is on record.
-pub(crate) fn ending<V: View>(store: &Store<V>, id: &[u8]) -> Result<Option<BranchState>, EngineError> {
+pub(crate) fn ending(store: &Store, id: &[u8]) -> Result<Option<BranchState>, EngineError> {
     let is_committed: Option<bool> = store.get(BRANCHES, &key(ENDED, id))?.map(decode).transpose()?;
     Ok(is_committed
         .map(|is_committed| if is_committed { BranchState::Committed } else { BranchState::RolledBack }))
 }
 
-pub(crate) fn forget<V: View>(store: &mut Store<V>, id: &[u8]) {
+pub(crate) fn forget(store: &mut Store, id: &[u8]) {
     store.remove(BRANCHES, key(ENDED, id));
 }
 
 /// Every branch whose ending is on record.
-pub(crate) fn ended<V: View>(store: &Store<V>) -> Result<Vec<BranchId>, EngineError> {
+pub(crate) fn ended(store: &Store) -> Result<Vec<BranchId>, EngineError> {
     rows(store, ENDED).map(|row| Ok(Bytes::copy_from_slice(&row?.0[1..]))).collect()
 }
 
 /// Whether `epoch` is the latest of its coordinator. It is recorded if it is new.
-pub(crate) fn pass_fence<V: View>(
-    store: &mut Store<V>,
-    coordinator: u64,
-    epoch: u64,
-) -> Result<bool, EngineError> {
+pub(crate) fn pass_fence(store: &mut Store, coordinator: u64, epoch: u64) -> Result<bool, EngineError> {
     let key = key(FENCE, &coordinator.to_be_bytes());
     let highest: u64 = store.get(BRANCHES, &key)?.map(decode).transpose()?.unwrap_or(0);
     if epoch > highest {
@@ -89,7 +85,7 @@ pub(crate) fn pass_fence<V: View>(
     Ok(epoch >= highest)
 }
 
-pub(crate) fn load_locks<V: View>(store: &Store<V>) -> Result<Locks, EngineError> {
+pub(crate) fn load_locks(store: &Store) -> Result<Locks, EngineError> {
     let mut locks = Locks::default();
     for row in rows(store, PREPARED) {
         let (key, value) = row?;
@@ -112,7 +108,7 @@ fn key(kind: u8, name: &[u8]) -> Bytes {
     [&[kind], name].concat().into()
 }
 
-fn rows<V: View>(store: &Store<V>, kind: u8) -> Rows<'_> {
+fn rows(store: &Store, kind: u8) -> Rows<'_> {
     store.scan(BRANCHES, (Bound::Included(key(kind, &[])), Bound::Excluded(key(kind + 1, &[]))))
 }
 

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use state_machine::{Feature, InstallError, Record, Records};
-use storage::{Engine, EngineError, WriteBatch};
+use storage::{AnyEngine, Engine, EngineError, WriteBatch};
 use types::{Buggify, Wire, buggify};
 
 use crate::layout::{META, META_KEY, VALUES};
@@ -14,7 +14,7 @@ use crate::values;
 
 /// Durably replaces all that the engine holds.
 pub(crate) fn replace(
-    engine: &impl Engine,
+    engine: &AnyEngine,
     bugs: Bugs,
     buggify: &Buggify,
     records: &mut Records<'_>,
@@ -62,7 +62,7 @@ pub(crate) fn replace(
 }
 
 /// Marks the engine, durably, as waiting for a checkpoint, and empties it of all but that mark.
-pub(crate) fn start_over(engine: &impl Engine) -> Result<(), EngineError> {
+pub(crate) fn start_over(engine: &AnyEngine) -> Result<(), EngineError> {
     let mut batch = WriteBatch::default();
     // `clear` spares this space.
     for row in Store::new(engine.view()).scan_all(META) {

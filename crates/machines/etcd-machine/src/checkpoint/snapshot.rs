@@ -4,7 +4,7 @@ use std::ops::Bound;
 
 use bytes::Bytes;
 use state_machine::{Record, RecordIter, Snapshot, Tally};
-use storage::{EngineError, Scan, Space, View};
+use storage::{AnyView, EngineError, Scan, Space, View};
 use types::{Epoch, Wire};
 
 use super::readable::meta_of;
@@ -17,14 +17,14 @@ use crate::{Revision, values};
 
 /// The store at one slot.
 #[derive(Debug)]
-pub struct StoreSnapshot<V> {
-    store: Store<V>,
+pub struct StoreSnapshot {
+    store: Store,
     compacted: Revision,
     bugs: Bugs,
 }
 
-impl<V: View> StoreSnapshot<V> {
-    pub(crate) fn new(view: V, bugs: Bugs) -> Result<StoreSnapshot<V>, EngineError> {
+impl StoreSnapshot {
+    pub(crate) fn new(view: AnyView, bugs: Bugs) -> Result<StoreSnapshot, EngineError> {
         let refusal =
             |reason: &str| EngineError { operation: "make a checkpoint", reason: reason.to_owned() };
         let meta = Meta::load(&view)?.ok_or_else(|| refusal("nothing was ever applied"))?;
@@ -42,7 +42,7 @@ impl<V: View> StoreSnapshot<V> {
     }
 }
 
-impl<V: View> Snapshot for StoreSnapshot<V> {
+impl Snapshot for StoreSnapshot {
     fn records(&self, after: Option<(Space, Bytes)>) -> Result<RecordIter<'_>, EngineError> {
         let kept =
             |row| Ok(as_of_all(&self.store, self.compacted, row)?.filter(|record| !self.is_left_out(record)));
@@ -61,11 +61,11 @@ impl<V: View> Snapshot for StoreSnapshot<V> {
 }
 
 /// See [`Snapshot::digest`].
-pub(crate) fn digest(view: &impl View) -> Result<u128, EngineError> {
+pub(crate) fn digest(view: &AnyView) -> Result<u128, EngineError> {
     Ok(digest_while(view, &mut |_| true)?.unwrap_or_default())
 }
 
-fn digest_while(view: &impl View, goes_on: &mut dyn FnMut(u64) -> bool) -> Result<Option<u128>, EngineError> {
+fn digest_while(view: &AnyView, goes_on: &mut dyn FnMut(u64) -> bool) -> Result<Option<u128>, EngineError> {
     let mut tally = Tally::default();
     let compacted = Meta::load(view)?.map_or(-1, |meta| meta.compacted);
     let store = Store::new(view.clone());
@@ -88,8 +88,8 @@ fn digest_while(view: &impl View, goes_on: &mut dyn FnMut(u64) -> bool) -> Resul
 }
 
 /// Every row above a space and key, in that order.
-fn rows_after<V: View>(
-    view: &V,
+fn rows_after(
+    view: &AnyView,
     after: Option<(Space, Bytes)>,
 ) -> impl Iterator<Item = Result<Record, EngineError>> {
     let first = after.as_ref().map_or(SPACES[0], |(space, _)| *space);
@@ -104,11 +104,7 @@ fn rows_after<V: View>(
 }
 
 /// A row as every replica has it; `None` if it is this replica's own, or can no longer be read, so that others may have removed it.
-fn as_of_all<V: View>(
-    store: &Store<V>,
-    compacted: Revision,
-    mut row: Record,
-) -> Result<Option<Record>, EngineError> {
+fn as_of_all(store: &Store, compacted: Revision, mut row: Record) -> Result<Option<Record>, EngineError> {
     let is_local = row.space == META && row.key == MIGRATION_KEY;
     if is_local || is_unreadable(compacted, (row.space, &row.key, &row.value)) {
         return Ok(None);

@@ -1,6 +1,6 @@
 //! Executes the commands of branches, and keeps all others away from their keys (`branch/mod.rs`).
 
-use storage::{EngineError, View};
+use storage::EngineError;
 
 use super::Group;
 use crate::branch::{self, BranchCommand, BranchId, BranchState, Intent, LockChange, Prepare};
@@ -8,7 +8,7 @@ use crate::range::latest;
 use crate::write::Fallible;
 use crate::{Command, KvError, LeaseId, auth, lease, needs_of};
 
-impl<V: View> Group<V> {
+impl Group {
     /// LocksHold: whether `command` must wait for a prepared branch. Both sides of a transaction count.
     pub(super) fn is_blocked(&self, command: &Command) -> Result<bool, EngineError> {
         if self.locks.is_empty() {

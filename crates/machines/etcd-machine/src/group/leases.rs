@@ -1,7 +1,6 @@
 //! Executes the commands of leases.
 
 use state_machine::Feature;
-use storage::View;
 use types::Slot;
 
 use super::Group;
@@ -11,7 +10,7 @@ use crate::usage::Charge;
 use crate::write::Fallible;
 use crate::{KvError, LeaseId, Response};
 
-impl<V: View> Group<V> {
+impl Group {
     pub(super) fn grant(&mut self, id: LeaseId, ttl_seconds: i64) -> Fallible<Response> {
         if lease::exists(&self.store, id)? {
             return Ok(Err(KvError::LeaseExists));

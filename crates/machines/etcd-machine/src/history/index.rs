@@ -11,7 +11,7 @@ use std::ops::Bound;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use bytes::Bytes;
-use storage::{EngineError, View};
+use storage::EngineError;
 use types::sync::lock;
 
 use super::WatchedRange;
@@ -93,9 +93,9 @@ impl Default for HistoryIndex {
 
 impl HistoryIndex {
     /// The changes of `ranges` from `at` on, as far as one segment goes. `at` must be readable in `snapshot`.
-    pub(super) fn matches<V: View>(
+    pub(super) fn matches(
         &self,
-        snapshot: &Snapshot<V>,
+        snapshot: &Snapshot,
         at: Position,
         ranges: &[WatchedRange],
     ) -> Result<Matches, EngineError> {
@@ -185,11 +185,7 @@ impl Segments {
 
 impl Segment {
     /// Reads from `start` on, and not as far as `next`, where another segment begins.
-    fn read<V: View>(
-        snapshot: &Snapshot<V>,
-        start: Position,
-        next: Option<Position>,
-    ) -> Result<Segment, EngineError> {
+    fn read(snapshot: &Snapshot, start: Position, next: Option<Position>) -> Result<Segment, EngineError> {
         let present = (snapshot.meta.revision.saturating_add(1), 0);
         let mut segment =
             Segment { end: next.map_or(present, |next| next.min(present)), ..Segment::default() };

@@ -11,7 +11,7 @@ use std::ops::Bound;
 use std::sync::{Mutex, MutexGuard};
 
 use bytes::Bytes;
-use storage::{EngineError, View};
+use storage::EngineError;
 use types::sync::lock;
 
 use crate::layout::{REVISIONS, revision_key};
@@ -73,9 +73,9 @@ impl Counts {
     }
 
     /// The longest tail of `keys` whose count is known: where it begins, and how many keys it has at `revision`.
-    pub(super) fn tail<V: View>(
+    pub(super) fn tail(
         &self,
-        snapshot: &Snapshot<V>,
+        snapshot: &Snapshot,
         keys: &KeyRange,
         revision: Revision,
     ) -> Result<Option<(Bytes, i64)>, EngineError> {
@@ -120,11 +120,7 @@ impl Counted {
     }
 
     /// The count at another readable revision; `None` if too much has changed in between.
-    fn count_at<V: View>(
-        &self,
-        snapshot: &Snapshot<V>,
-        revision: Revision,
-    ) -> Result<Option<i64>, EngineError> {
+    fn count_at(&self, snapshot: &Snapshot, revision: Revision) -> Result<Option<i64>, EngineError> {
         if revision == self.revision {
             return Ok(Some(self.count));
         }

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use state_machine::mirror::{Bump, MirrorChange, Mirroring};
 use state_machine::{Header, Record};
-use storage::{Engine, EngineError, Space, View, WriteBatch};
+use storage::{AnyEngine, AnyView, Engine, EngineError, Space, View, WriteBatch};
 use types::{WallTime, Wire};
 
 use super::Machine;
@@ -54,11 +54,8 @@ pub(super) struct MirrorState {
     must_persist: bool,
 }
 
-impl<E: Engine> Machine<E> {
-    pub(super) fn load_mirroring(
-        &mut self,
-        store: &Store<E::View>,
-    ) -> Result<Option<Arc<Mirroring>>, EngineError> {
+impl Machine {
+    pub(super) fn load_mirroring(&mut self, store: &Store) -> Result<Option<Arc<Mirroring>>, EngineError> {
         let stored = store.get(META, MIRROR_KEY)?.map(Mirroring::from_bytes).transpose();
         self.mirror.stored = stored.map_err(|_| undecodable("state of a mirror"))?.map(Arc::new);
         self.reader.set_copying(store.get(META, COPY_KEY)?.is_some());
@@ -66,7 +63,7 @@ impl<E: Engine> Machine<E> {
     }
 
     /// Adds the header's [`Mirroring`] to the batch, if it has changed.
-    pub(super) fn store_mirroring(&mut self, mirroring: &Arc<Mirroring>, store: &mut Store<E::View>) {
+    pub(super) fn store_mirroring(&mut self, mirroring: &Arc<Mirroring>, store: &mut Store) {
         if self.mirror.stored.as_ref().is_some_and(|stored| Arc::ptr_eq(stored, mirroring)) {
             return;
         }
@@ -118,8 +115,8 @@ impl<E: Engine> Machine<E> {
     }
 }
 
-impl<V: View> Group<V> {
-    fn clear(&mut self, view: V) -> Result<(), EngineError> {
+impl Group {
+    fn clear(&mut self, view: AnyView) -> Result<(), EngineError> {
         self.store.start_over(view, |space| space == META || KEPT.contains(&space));
         for alarm in alarm::all(&self.store)? {
             alarm::change(&mut self.store, &mut self.meta.raised, alarm, false)?;
@@ -210,7 +207,7 @@ fn emptied(meta: &Meta) -> Meta {
 }
 
 /// Removes the source's users and roles from `META`, and returns them as rows of `AUTH`.
-fn take_copied_auth<V: View>(store: &mut Store<V>) -> Result<Vec<(Bytes, Bytes)>, EngineError> {
+fn take_copied_auth(store: &mut Store) -> Result<Vec<(Bytes, Bytes)>, EngineError> {
     let after = store.scan(META, (Bound::Included(Bytes::from_static(COPIED_AUTH)), Bound::Unbounded));
     let mut rows = after.collect::<Result<Vec<_>, _>>()?;
     rows.retain(|(key, _)| key.starts_with(COPIED_AUTH));
@@ -222,7 +219,7 @@ fn take_copied_auth<V: View>(store: &mut Store<V>) -> Result<Vec<(Bytes, Bytes)>
 }
 
 /// `meta` is that of the last committed batch, without its revisions.
-fn clear_engine(engine: &impl Engine, meta: &Meta) -> Result<(), EngineError> {
+fn clear_engine(engine: &AnyEngine, meta: &Meta) -> Result<(), EngineError> {
     let (store, mut kept, mut batch) = (Store::new(engine.view()), Vec::new(), WriteBatch::default());
     for space in KEPT {
         for row in store.scan_all(space) {
@@ -239,7 +236,7 @@ fn clear_engine(engine: &impl Engine, meta: &Meta) -> Result<(), EngineError> {
 }
 
 /// Does nothing unless the engine is being emptied. It can be interrupted and repeated.
-pub(super) fn finish_clearing(engine: &impl Engine) -> Result<(), EngineError> {
+pub(super) fn finish_clearing(engine: &AnyEngine) -> Result<(), EngineError> {
     let Some(kept) = engine.view().get(META, CLEARING_KEY)? else { return Ok(()) };
     let kept = Vec::<KeptRow>::from_bytes(kept).map_err(|_| undecodable("list of kept rows"))?;
     engine.clear()?;

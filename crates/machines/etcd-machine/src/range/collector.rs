@@ -3,7 +3,7 @@
 use std::cmp::Ordering;
 
 use bytes::Bytes;
-use storage::{EngineError, View};
+use storage::EngineError;
 
 use super::Lazy;
 use crate::read_limit::{ReadLimit, size_bytes};
@@ -16,8 +16,8 @@ use crate::{RangeRequest, RangeResponse, SortOrder, SortTarget, values};
 /// As in etcd the limit is applied to the rows in key order, and one row more than the limit is kept to know
 /// whether there are more, unless an order or a filter is given; then it is applied after those. A target
 /// without an order therefore sorts the first `limit + 1` rows and drops the last of them.
-pub(super) struct Collector<'r, V> {
-    store: &'r Store<V>,
+pub(super) struct Collector<'r> {
+    store: &'r Store,
     request: &'r RangeRequest,
     left: &'r mut ReadLimit,
     limit: Option<usize>,
@@ -29,12 +29,8 @@ pub(super) struct Collector<'r, V> {
     kept: Vec<(Bytes, Pair)>,
 }
 
-impl<'r, V: View> Collector<'r, V> {
-    pub(super) fn new(
-        store: &'r Store<V>,
-        request: &'r RangeRequest,
-        left: &'r mut ReadLimit,
-    ) -> Collector<'r, V> {
+impl<'r> Collector<'r> {
+    pub(super) fn new(store: &'r Store, request: &'r RangeRequest, left: &'r mut ReadLimit) -> Collector<'r> {
         let limit = usize::try_from(request.limit).ok().filter(|limit| *limit > 0);
         let descending = request.sort_order == SortOrder::Descend;
         let by_key_ascending = request.sort_target == SortTarget::Key && !descending;

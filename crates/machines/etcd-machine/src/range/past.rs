@@ -14,7 +14,7 @@ use std::iter::Peekable;
 use std::ops::Bound;
 
 use bytes::Bytes;
-use storage::{EngineError, RowOrTombstone, RowsAndTombstones, View};
+use storage::{EngineError, RowOrTombstone, RowsAndTombstones};
 
 use super::latest;
 use crate::layout::{
@@ -41,9 +41,9 @@ pub(crate) struct WrittenPairs {
 }
 
 impl WrittenPairs {
-    pub(crate) fn find<V: View>(
+    pub(crate) fn find(
         &mut self,
-        store: &Store<V>,
+        store: &Store,
         key: &[u8],
         revision: Revision,
     ) -> Result<Pair, EngineError> {
@@ -62,22 +62,18 @@ impl WrittenPairs {
 }
 
 /// The pair that a put wrote, if it is known to be replaced or deleted.
-pub(crate) fn replaced<V: View>(
-    store: &Store<V>,
-    key: &[u8],
-    modified: Revision,
-) -> Result<Pair, EngineError> {
+pub(crate) fn replaced(store: &Store, key: &[u8], modified: Revision) -> Result<Pair, EngineError> {
     version(store, key, modified)?.ok_or_else(|| undecodable("history of a key"))
 }
 
-fn version<V: View>(store: &Store<V>, key: &[u8], modified: Revision) -> Result<Option<Pair>, EngineError> {
+fn version(store: &Store, key: &[u8], modified: Revision) -> Result<Option<Pair>, EngineError> {
     let row = store.get_uncached(VERSIONS, &version_key(key, modified))?;
     row.map(|row| Ok(OldPair::decode(row)?.pair)).transpose()
 }
 
 /// See [`visit_at`](super::visit_at).
-pub(super) fn visit_past<V: View>(
-    store: &Store<V>,
+pub(super) fn visit_past(
+    store: &Store,
     keys: &KeyRange,
     (revision, current): (Revision, Revision),
     visit: &mut Visit<'_>,
@@ -120,8 +116,8 @@ pub(super) fn visit_past<V: View>(
 type Visit<'a> = dyn FnMut(Bytes, Option<Pair>) -> Result<bool, EngineError> + 'a;
 
 /// The keys of a range that were deleted after `revision`; `None` if more than `changes_max` changes have followed it.
-fn recently_deleted<V: View>(
-    store: &Store<V>,
+fn recently_deleted(
+    store: &Store,
     keys: &KeyRange,
     (revision, current): (Revision, Revision),
     changes_max: usize,
@@ -144,8 +140,8 @@ fn recently_deleted<V: View>(
 }
 
 /// Merges a scan of `LATEST` with the keys that were deleted after `revision`.
-fn visit_recent<V: View>(
-    store: &Store<V>,
+fn visit_recent(
+    store: &Store,
     latest: impl Iterator<Item = RowOrTombstone>,
     deleted: BTreeSet<Bytes>,
     revision: Revision,
@@ -187,18 +183,14 @@ struct Found {
     pair: Option<Pair>,
 }
 
-fn pair_at<V: View>(store: &Store<V>, key: &[u8], revision: Revision) -> Result<Option<Pair>, EngineError> {
+fn pair_at(store: &Store, key: &[u8], revision: Revision) -> Result<Option<Pair>, EngineError> {
     if let Some(pair) = latest(store, key)?.filter(|pair| pair.mod_revision <= revision) {
         return Ok(Some(pair));
     }
     old_pair_at(store, key, revision)
 }
 
-fn old_pair_at<V: View>(
-    store: &Store<V>,
-    key: &[u8],
-    revision: Revision,
-) -> Result<Option<Pair>, EngineError> {
+fn old_pair_at(store: &Store, key: &[u8], revision: Revision) -> Result<Option<Pair>, EngineError> {
     let newest = store.scan(VERSIONS, version_bounds_since(key, revision)).next().transpose()?;
     visible(newest.map(|(_, value)| value), revision)
 }
@@ -209,8 +201,8 @@ fn visible(newest: Option<Bytes>, revision: Revision) -> Result<Option<Pair>, En
 }
 
 /// Goes through `VERSIONS` key by key.
-struct Versions<'s, V> {
-    store: &'s Store<V>,
+struct Versions<'s> {
+    store: &'s Store,
     rows: Peekable<RowsAndTombstones<'s>>,
     high: Bound<Bytes>,
     revision: Revision,
@@ -218,7 +210,7 @@ struct Versions<'s, V> {
     passed: usize,
 }
 
-impl<V: View> Versions<'_, V> {
+impl Versions<'_> {
     /// The key of the next row or tombstone.
     fn peek_key(&mut self) -> Result<Option<Bytes>, EngineError> {
         match self.rows.peek() {

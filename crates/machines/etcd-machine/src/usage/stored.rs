@@ -6,7 +6,7 @@
 use std::ops::Bound;
 
 use bytes::Bytes;
-use storage::{EngineError, Scan, View, WriteBatch};
+use storage::{AnyView, EngineError, Scan, View, WriteBatch};
 use types::{Slot, Wire};
 
 use super::{History, Ledger};
@@ -48,7 +48,7 @@ impl Stored {
 
 impl Ledger {
     /// Takes the account from the engine, if it has one of the state at `applied`.
-    pub(super) fn load(&mut self, view: &impl View, applied: Slot) -> Result<(), EngineError> {
+    pub(super) fn load(&mut self, view: &AnyView, applied: Slot) -> Result<(), EngineError> {
         let total = view.get(USAGE, TOTAL_KEY)?.and_then(|row| Total::from_bytes(row).ok());
         let Some(total) = total.filter(|total| total.applied == applied) else { return Ok(()) };
         let mut history = History::default();
@@ -68,7 +68,7 @@ impl Ledger {
     /// Adds what has changed to `batch`, which brings the state in `view` to `applied`.
     pub(crate) fn store(
         &mut self,
-        view: &impl View,
+        view: &AnyView,
         applied: Slot,
         batch: &mut WriteBatch,
     ) -> Result<(), EngineError> {
@@ -99,7 +99,7 @@ fn bucket_key(revision: Revision) -> Bytes {
     Bytes::copy_from_slice(&revision.to_be_bytes())
 }
 
-fn bucket_rows(view: &impl View) -> impl Iterator<Item = Result<(Bytes, Bytes), EngineError>> {
+fn bucket_rows(view: &AnyView) -> impl Iterator<Item = Result<(Bytes, Bytes), EngineError>> {
     let all = Scan { space: USAGE, low: Bound::Unbounded, high: Bound::Unbounded, descending: false };
     view.scan(all).filter(|row| !matches!(row, Ok((key, _)) if key == TOTAL_KEY))
 }

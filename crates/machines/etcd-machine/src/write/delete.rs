@@ -3,7 +3,7 @@
 use std::ops::Bound;
 
 use bytes::Bytes;
-use storage::{EngineError, View, WriteBatch};
+use storage::{EngineError, WriteBatch};
 
 use super::Writer;
 use crate::layout::{
@@ -38,7 +38,7 @@ impl Chunk {
     }
 }
 
-impl<V: View> Writer<'_, V> {
+impl Writer<'_> {
     /// Deletes a range. If the pairs are asked for, they are returned until `left` is reached. All are deleted in any case.
     pub(crate) fn delete_range(
         &mut self,

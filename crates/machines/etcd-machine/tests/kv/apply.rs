@@ -17,7 +17,7 @@ fn body(key: &str) -> Bytes {
 }
 
 /// Applies one entry and returns what became of its only command.
-fn apply_one(kv: &mut Kv<MemEngine>, entry: Entry) -> Outcome {
+fn apply_one(kv: &mut Kv, entry: Entry) -> Outcome {
     let next = kv.applied().0.next();
     let mut output = kv.apply(next, &[entry]).unwrap();
     output.executed.pop().unwrap().outcome

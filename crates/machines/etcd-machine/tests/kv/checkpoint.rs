@@ -27,7 +27,7 @@ fn full_store(seed: u64) -> Harness {
     store
 }
 
-pub fn chunks(kv: &Kv<MemEngine>) -> Vec<Bytes> {
+pub fn chunks(kv: &Kv) -> Vec<Bytes> {
     let mut writer = kv.checkpoint().unwrap();
     assert_eq!(writer.at(), kv.applied());
     let mut chunks = Vec::new();
@@ -45,7 +45,7 @@ fn from(chunks: &[Bytes]) -> impl FnMut(u64) -> Option<Bytes> {
 }
 
 fn verify(chunks: &[Bytes]) -> Result<CheckpointSummary, CheckpointError> {
-    let mut verifier = ChunkVerifier::of::<etcd_machine::Machine<MemEngine>>();
+    let mut verifier = ChunkVerifier::of::<etcd_machine::Machine>();
     chunks.iter().try_for_each(|chunk| verifier.accept(chunk))?;
     verifier.finish()
 }

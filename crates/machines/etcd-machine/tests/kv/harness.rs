@@ -10,9 +10,9 @@ use types::{Batch, Epoch, SessionId, Slot, WallTime, Wire};
 pub const SESSION: SessionId = SessionId(0xbeef);
 
 pub struct Harness {
-    pub kv: Kv<MemEngine>,
+    pub kv: Kv,
     pub engine: MemEngine,
-    pub reader: Reader<MemEngine>,
+    pub reader: Reader,
     /// Everything that watchers were told.
     pub events: Vec<RevisionEvents>,
     /// Everything that the lessor was told.
@@ -26,7 +26,7 @@ pub fn entry(session: SessionId, number: u64, wall_ms: i64, body: Bytes) -> (Epo
     (Epoch::of(1), Content::Commands(Batch { wall: WallTime(wall_ms), commands: vec![command] }.to_bytes()))
 }
 
-pub fn open(engine: &MemEngine) -> Kv<MemEngine> {
+pub fn open(engine: &MemEngine) -> Kv {
     Kv::open(engine.clone()).unwrap()
 }
 
@@ -45,7 +45,7 @@ impl Harness {
         Harness::on(engine, kv)
     }
 
-    fn on(engine: MemEngine, mut kv: Kv<MemEngine>) -> Harness {
+    fn on(engine: MemEngine, mut kv: Kv) -> Harness {
         kv.apply(Slot(1), &[entry(SESSION, 0, 0, Bytes::new())]).unwrap();
         let reader = kv.reader();
         Harness { kv, engine, reader, events: Vec::new(), leases: Vec::new(), number: 1 }

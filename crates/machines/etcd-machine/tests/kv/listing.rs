@@ -1,7 +1,6 @@
 //! Ranges in pages: etcd-api.md §4.4, "RangeStream".
 
 use etcd_machine::*;
-use storage::MemEngine;
 
 use crate::harness::*;
 
@@ -21,7 +20,7 @@ fn filled() -> Harness {
 }
 
 /// All pages put together, and how many pairs each had.
-fn collect(mut listing: Listing<MemEngine>, bytes_max: usize) -> (RangeResponse, Vec<usize>) {
+fn collect(mut listing: Listing, bytes_max: usize) -> (RangeResponse, Vec<usize>) {
     let (mut whole, mut sizes) = (RangeResponse::default(), Vec::new());
     loop {
         let Page { part, is_last } = listing.page(bytes_max).unwrap();

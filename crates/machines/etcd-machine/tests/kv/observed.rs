@@ -85,7 +85,7 @@ pub fn batch_bytes(batch: &WriteBatch) -> usize {
 
 pub struct Replica {
     pub engine: Observed,
-    pub kv: Kv<Observed>,
+    pub kv: Kv,
     pub log: Vec<(Epoch, Content)>,
     number: u64,
 }

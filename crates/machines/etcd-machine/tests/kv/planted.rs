@@ -13,7 +13,7 @@ fn compare<T>(bug: Planted, show: impl Fn(Option<Planted>) -> T) -> (T, T) {
 }
 
 /// Everything is durable, the power fails, and the store is opened again.
-fn restarted(store: &Harness, planted: Option<Planted>) -> Kv<MemEngine> {
+fn restarted(store: &Harness, planted: Option<Planted>) -> Kv {
     store.engine.persist().unwrap();
     store.engine.crash();
     Kv::open_planted(store.engine.clone(), planted).unwrap()
@@ -117,7 +117,7 @@ fn sessions_expire_in_whatever_groups_entries_come() {
     assert_eq!(compare(Planted::ExpiresPerGroup, are_equal), (true, false));
 }
 
-fn chunks(kv: &Kv<MemEngine>) -> Vec<Bytes> {
+fn chunks(kv: &Kv) -> Vec<Bytes> {
     let mut writer = kv.checkpoint().unwrap();
     let mut chunks = Vec::new();
     while let Some((chunk, _)) = writer.chunk(chunks.len() as u64).unwrap() {

@@ -26,7 +26,7 @@ fn a_reader_follows_every_apply() {
 #[derive(Clone, Default)]
 struct Interrupted {
     inner: MemEngine,
-    reader: Arc<Mutex<Option<Reader<Interrupted>>>>,
+    reader: Arc<Mutex<Option<Reader>>>,
 }
 
 impl Engine for Interrupted {

@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use types::NodeId;
+use types::{ColdSort, NodeId};
 
 use super::room::Room;
 use super::{Lack, Margin, Planner, Shard};
@@ -89,7 +89,7 @@ impl Planner<'_> {
         let losses =
             |shard: &Shard<'_>| shard.group.replicas.iter().filter(|it| lost.contains(&it.member)).count();
         let mut shards = Vec::from_iter(self.idle.iter().filter(|shard| losses(shard) > 0));
-        shards.sort_by_key(|shard| Reverse(shard.demand.bytes));
+        shards.cold_sort_by_key(|shard| Reverse(shard.demand.bytes));
         for shard in shards {
             let (demand, mut hosts) = (shard.demand, shard.group.hosts());
             for _ in 0..losses(shard) {

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use types::NodeId;
+use types::{ColdSort, NodeId};
 
 use super::hosts::Host;
 use super::{Lack, Margin, Planner, Shard};
@@ -225,7 +225,7 @@ impl<'a> Planner<'a> {
         let high = self.bytes_low() + self.mean_bytes / 10 + 2 * MIB;
         let mut heavy: Vec<_> =
             self.hosts.all.iter().filter(|host| host.is_eligible && host.bytes > high).collect();
-        heavy.sort_by_key(|host| std::cmp::Reverse(host.bytes));
+        heavy.cold_sort_by_key(|host| std::cmp::Reverse(host.bytes));
         heavy.into_iter().map(|host| host.id).collect()
     }
 
@@ -292,7 +292,7 @@ impl<'a> Planner<'a> {
             reliefs.extend(choices.into_iter().filter(|to| *to != member).filter_map(|to| relief(None, to)));
             if shard.keyspace.is_placed() && self.is_healthy(shard) {
                 let mut holders = shard.group.hosts();
-                holders.sort_by_key(|holder| std::cmp::Reverse(self.hosts.host(*holder).bytes));
+                holders.cold_sort_by_key(|holder| std::cmp::Reverse(self.hosts.host(*holder).bytes));
                 let zone = self.hosts.leader_zone(shard.keyspace);
                 for holder in holders {
                     let places = self.equal_places(shard, holder, Margin::Wide).into_iter();
@@ -329,7 +329,7 @@ impl Requests {
         let high = BUSY_MEMBER_REQUESTS.max(self.mean + self.mean / 5);
         let mut overloaded: Vec<_> =
             self.by_member.clone().into_iter().filter(|(_, own)| *own > high).collect();
-        overloaded.sort_by_key(|(_, own)| std::cmp::Reverse(*own));
+        overloaded.cold_sort_by_key(|(_, own)| std::cmp::Reverse(*own));
         overloaded
     }
 

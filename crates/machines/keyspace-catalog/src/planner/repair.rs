@@ -1,6 +1,6 @@
 //! The moves that give each group the replicas that it should have, on members that stay.
 
-use types::NodeId;
+use types::{ColdSort, NodeId};
 
 use super::{Margin, Planner, REPAIRS_PER_MEMBER, Shard};
 use crate::automation::Mode;
@@ -36,7 +36,7 @@ impl Planner<'_> {
             let spare = if self.catalog.mode() == Mode::Off { (0, 0) } else { (up - replicas.len() / 2, up) };
             due.extend(self.needs(shard).into_iter().map(|(reason, from)| (spare, reason, from, shard)));
         }
-        due.sort_by_key(|(spare, reason, ..)| (*spare, *reason));
+        due.cold_sort_by_key(|(spare, reason, ..)| (*spare, *reason));
         for (_, reason, from, shard) in due {
             match reason {
                 // It has several needs, and the totals already count the move for the first.

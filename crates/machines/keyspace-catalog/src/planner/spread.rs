@@ -2,7 +2,7 @@
 
 use std::cmp::Reverse;
 
-use types::NodeId;
+use types::{ColdSort, NodeId};
 
 use super::hosts::{Cost, Spread};
 use super::{BALANCING_PER_MEMBER, Margin, Planner, Shard};
@@ -20,7 +20,7 @@ impl Planner<'_> {
                 moves.extend(better.map(|(before, after, _)| (Reverse(gain(before, after)), shard, from)));
             }
         }
-        moves.sort_by_key(|(gain, ..)| *gain);
+        moves.cold_sort_by_key(|(gain, ..)| *gain);
         for (_, shard, from) in moves {
             let mut order = orders[shard.demand.position].clone();
             order.retain(|index| self.hosts.all[*index].incoming < BALANCING_PER_MEMBER);
@@ -43,7 +43,7 @@ impl Planner<'_> {
     fn emptiest_first(&self, position: usize) -> Vec<usize> {
         let hosts = &self.hosts.all;
         let mut order: Vec<_> = (0..hosts.len()).filter(|index| hosts[*index].is_eligible).collect();
-        order.sort_by_key(|index| {
+        order.cold_sort_by_key(|index| {
             (hosts[*index].by_keyspace[position], hosts[*index].replicas, hosts[*index].incoming)
         });
         order

@@ -12,7 +12,7 @@ use super::{Player, list, text};
 pub struct Kv;
 
 impl Player for Kv {
-    type Machine = Machine<MemEngine>;
+    type Machine = Machine;
 
     const FILE: &'static str = "kv.gz";
 

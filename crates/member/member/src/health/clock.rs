@@ -5,6 +5,7 @@ use std::time::Duration;
 use node::Feature;
 use node::cluster_time::{self, Offset, TOLERANCE_MS};
 use serving::health::Condition;
+use types::ColdSort;
 
 use super::replicas::name_of;
 use crate::Context;
@@ -62,7 +63,7 @@ impl ClockWatch {
             return false;
         }
         self.unheard_rounds = 0;
-        clocks.sort_unstable();
+        clocks.cold_sort();
         // Of two middle clocks, the one that has not jumped is right.
         let middle = [clocks[(clocks.len() - 1) / 2], clocks[clocks.len() / 2]];
         self.agreed = self.agreed.clamp(middle[0], middle[1]);

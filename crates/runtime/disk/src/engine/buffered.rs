@@ -16,7 +16,7 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, Weak};
 use std::time::Duration;
 
 use budget::memory::CacheShare;
-use storage::{Engine, EngineError, KEY_LEN_MAX, WriteBatch};
+use storage::{AnyView, Engine, EngineError, KEY_LEN_MAX, WriteBatch};
 
 use super::BACKGROUND_NICE;
 use super::buffered_view::BufferedView;
@@ -53,8 +53,8 @@ struct Shared {
 }
 
 struct State {
-    /// What a view taken now sees.
-    view: BufferedView,
+    /// What a view taken now sees. A change copies it only while a reader shares it.
+    view: Arc<BufferedView>,
     /// The last layer that was loaded, to be filled again.
     empty: Option<Layer>,
     /// An earlier layer that a view still had.
@@ -88,7 +88,7 @@ impl Buffered {
         let (fresh, sparse, cache) = Default::default();
         let view = BufferedView { version: 0, fresh, sealed: None, base: lsm.view(), sparse, cache };
         let state = Mutex::new(State {
-            view,
+            view: Arc::new(view),
             empty: None,
             retired: None,
             layer_bytes: LAYER_BYTES,
@@ -164,7 +164,11 @@ impl Engine for Buffered {
     type View = BufferedView;
 
     fn view(&self) -> BufferedView {
-        self.shared.lock().view.clone()
+        BufferedView::clone(&self.shared.lock().view)
+    }
+
+    fn any_view(&self) -> AnyView {
+        AnyView::new(self.shared.lock().view.clone())
     }
 
     fn write(&self, batch: WriteBatch) -> Result<(), EngineError> {
@@ -178,7 +182,7 @@ impl Engine for Buffered {
         sparse.write(version + 1, &batch);
         let size_bytes = fresh.write(version + 1, batch);
         let mut state = self.shared.lock();
-        state.view.version = version + 1;
+        state.view_mut().version = version + 1;
         let added = size_bytes - std::mem::replace(&mut state.fresh_bytes, size_bytes);
         state = self.shared.hold_up(state, added);
         // An idle engine has no share until it claims one.
@@ -215,7 +219,7 @@ impl Engine for Buffered {
         state.is_clearing = false;
         self.shared.merger.post(());
         cleared?;
-        let view = &mut state.view;
+        let view = state.view_mut();
         view.renew(Layer::default());
         (view.version, view.base) = (view.version + 1, self.shared.lsm.view());
         view.cache.clear(view.version);
@@ -231,6 +235,10 @@ impl Engine for Buffered {
 }
 
 impl State {
+    fn view_mut(&mut self) -> &mut BufferedView {
+        Arc::make_mut(&mut self.view)
+    }
+
     fn is_running(&self) -> bool {
         !self.is_stopping && self.failed.is_none()
     }
@@ -291,7 +299,8 @@ impl Shared {
         let mut state = self.wait_until_loaded(state)?;
         if !state.view.fresh.is_empty() {
             let empty = state.empty.take().unwrap_or_default();
-            state.view.sealed = Some(state.view.renew(empty));
+            let view = state.view_mut();
+            view.sealed = Some(view.renew(empty));
             state.fresh_bytes = 0;
             self.loader.post(());
         }
@@ -312,7 +321,8 @@ impl Shared {
         drop(state);
         self.lsm.load(&sealed)?;
         let mut state = self.lock();
-        (state.view.base, state.view.sealed) = (self.lsm.view(), None);
+        let view = state.view_mut();
+        (view.base, view.sealed) = (self.lsm.view(), None);
         let (earlier, layer_bytes) = (state.retired.take(), state.layer_bytes);
         self.changed.notify_all();
         drop(state);
@@ -349,7 +359,7 @@ impl Shared {
             self.merger.post(());
             if !state.is_clearing {
                 // It may have the sealed layer already, which lies over it and says the same.
-                state.view.base = self.lsm.view();
+                state.view_mut().base = self.lsm.view();
             }
             self.changed.notify_all();
         }

@@ -28,7 +28,7 @@ use std::path::Path;
 use bytes::Bytes;
 use encryption::Keyring;
 use storage::{
-    Engine, EngineError, MemEngine, MemView, RowsAndTombstones, Scan, Space, Tally, View, WriteBatch,
+    AnyView, Engine, EngineError, MemEngine, MemView, RowsAndTombstones, Scan, Space, Tally, View, WriteBatch,
 };
 
 pub use buffered::Buffered;
@@ -178,6 +178,13 @@ impl Engine for StateEngine {
         match self {
             StateEngine::Disk(disk) => StateView::Disk(disk.view()),
             StateEngine::Memory(memory) => StateView::Memory(memory.view()),
+        }
+    }
+
+    fn any_view(&self) -> AnyView {
+        match self {
+            StateEngine::Disk(disk) => disk.any_view(),
+            StateEngine::Memory(memory) => memory.any_view(),
         }
     }
 

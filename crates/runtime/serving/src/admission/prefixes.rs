@@ -1,6 +1,7 @@
 //! Settings by key prefix, such as `/a/=low,/a/b/=high`.
 
 use bytes::Bytes;
+use types::ColdSort;
 
 /// Values for prefixes of keys.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -44,7 +45,7 @@ impl<T> Prefixes<T> {
             }
             prefixes.push((prefix, value));
         }
-        prefixes.sort_by_key(|(prefix, _)| std::cmp::Reverse(prefix.len()));
+        prefixes.cold_sort_by_key(|(prefix, _)| std::cmp::Reverse(prefix.len()));
         Ok(Prefixes(prefixes))
     }
 

@@ -6,6 +6,7 @@ use schemars::SchemaGenerator;
 use schemars::generate::SchemaSettings;
 use schemars::transform::RecursiveTransform;
 use serde_json::{Value, json};
+use types::ColdSort;
 
 use super::access::Access;
 use super::operation::{JSON, Operation, Parameter, SCHEMAS_PATH, Schema};
@@ -67,7 +68,7 @@ fn document(routes: &[Described]) -> Value {
     let (mut paths, mut others) = (json!({}), json!({}));
     let mut routes: Vec<_> = routes.iter().collect();
     // schemars numbers types of the same name in the order in which it meets them.
-    routes.sort_by_key(|route| (&route.path, &route.method));
+    routes.cold_sort_by_key(|route| (&route.path, &route.method));
     for route in routes {
         match &route.operation {
             Some(described) => {

@@ -11,6 +11,7 @@ use axum::Router;
 use http::{Method, Request, Response, Uri};
 use http_body_util::BodyExt;
 use tower_service::Service;
+use types::ColdSort;
 
 use super::access::Login;
 use super::pattern;
@@ -173,7 +174,7 @@ fn fallbacks(entries: &[Entry<'_>]) -> Result<Endpoint, RouteError> {
         }
         fallbacks.push((prefix.clone(), endpoint.clone()));
     }
-    fallbacks.sort_by_key(|(prefix, _)| Reverse(prefix.len()));
+    fallbacks.cold_sort_by_key(|(prefix, _)| Reverse(prefix.len()));
     Ok(Endpoint(Arc::new(move |request| {
         match fallbacks.iter().find(|(prefix, _)| pattern::is_below(prefix, request.uri().path())) {
             Some((_, Endpoint(answer))) => answer(request),

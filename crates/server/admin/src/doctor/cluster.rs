@@ -1,6 +1,7 @@
 //! What the members' answers say about the cluster: whether it serves, and what it can bear.
 
 use consensus_dispatch::ProtocolName;
+use types::ColdSort;
 
 use super::facts::{Facts, Finding, Member, Origin};
 use super::problems::{CONDITION, DISKS_HUNG, DISKS_SLOW, LINKS_BROKEN, MEMBERS_DOWN};
@@ -106,7 +107,7 @@ fn quorum(facts: &Facts, members: &[Member]) -> Finding {
 
 fn leader(facts: &Facts) -> Finding {
     let mut leaders: Vec<u64> = facts.answering().map(|(_, state)| state.leader).collect();
-    leaders.sort_unstable();
+    leaders.cold_sort();
     leaders.dedup();
     match leaders[..] {
         [0] | [] => Finding::wrong(
@@ -283,7 +284,7 @@ fn versions(facts: &Facts) -> Finding {
         None => format!("etcd API {}", state.version),
     };
     let mut versions: Vec<String> = facts.answering().map(|(_, state)| version(state)).collect();
-    versions.sort();
+    versions.cold_sort();
     versions.dedup();
     match &versions[..] {
         [one] => Finding::fine("versions", one),

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use super::facts::{Disk, Facts, Finding, Member, State};
 use report::output::size;
+use types::ColdSort;
 
 /// What a sync may take on a disk that is good for this.
 const SYNC_GOOD: Duration = Duration::from_millis(10);
@@ -108,7 +109,7 @@ fn judge(p99_seconds: f64, p50_seconds: Option<f64>, limit: Duration, facts: &Fa
 fn clocks(facts: &Facts) -> Option<Finding> {
     let ahead = |(member, state): (_, &State)| Some((state.told.clock_seconds? - state.told_at, member));
     let mut clocks: Vec<(f64, &Member)> = facts.answering().filter_map(ahead).collect();
-    clocks.sort_by(|(a, _), (b, _)| a.total_cmp(b));
+    clocks.cold_sort_by(|(a, _), (b, _)| a.total_cmp(b));
     let ((late, behind), (early, before)) = (clocks.first()?, clocks.last()?);
     // This machine's is one of them: it judges certificates, too.
     let apart = early.max(0.0) - late.min(0.0);

@@ -7,6 +7,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use rustix::process::{Resource, getrlimit};
+use types::ColdSort;
 
 use super::facts::{Disk, Machine};
 use report::failure::Failure;
@@ -67,7 +68,7 @@ fn syncs(file: &File) -> io::Result<Vec<Duration>> {
             break;
         }
     }
-    took.sort_unstable();
+    took.cold_sort();
     Ok(took)
 }
 

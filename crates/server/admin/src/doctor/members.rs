@@ -6,6 +6,7 @@ use super::facts::{Member, State};
 use api_types::member_status::MemberStatus;
 use client::{CallError, Client, ServerStatus, members};
 use futures_util::future::join_all;
+use types::ColdSort;
 
 /// Answers that a round trip is the median of.
 const ROUND_TRIPS: usize = 9;
@@ -55,7 +56,7 @@ async fn ask(member: &Client) -> Result<State, CallError> {
         member.try_status().await?;
         round_trips.push(started.elapsed());
     }
-    round_trips.sort_unstable();
+    round_trips.cold_sort();
     let (started, asked_at) = (Instant::now(), SystemTime::now());
     let told = member.member_status().await.unwrap_or_default();
     Ok(state(status, round_trips[ROUND_TRIPS / 2], told, asked_at + started.elapsed() / 2))

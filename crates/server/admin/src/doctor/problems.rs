@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
 use serving::health::Severity;
+use types::ColdSort;
 
 use super::facts::{Finding, Origin, Subject};
 
@@ -32,7 +33,7 @@ pub struct Problem<'a> {
 pub fn problems(findings: &[Finding]) -> Vec<Problem<'_>> {
     let mut waiting: Vec<&Finding> = findings.iter().filter(|finding| finding.severity.is_some()).collect();
     // Causes come before what may follow from them.
-    waiting.sort_by_key(|finding| match finding.origin {
+    waiting.cold_sort_by_key(|finding| match finding.origin {
         Origin::Own | Origin::Shared(_) => (0, Reverse(finding.severity)),
         Origin::EffectOf(_) | Origin::Unreachable => (1, Reverse(finding.severity)),
         Origin::AnyOutage => (2, Reverse(finding.severity)),
@@ -48,9 +49,9 @@ pub fn problems(findings: &[Finding]) -> Vec<Problem<'_>> {
         }
     }
     for problem in &mut problems {
-        problem.effects.sort_by_key(|finding| Reverse(finding.severity));
+        problem.effects.cold_sort_by_key(|finding| Reverse(finding.severity));
     }
-    problems.sort_by_key(|problem| (Reverse(problem.severity()), !problem.has_key(MEMBERS_DOWN)));
+    problems.cold_sort_by_key(|problem| (Reverse(problem.severity()), !problem.has_key(MEMBERS_DOWN)));
     problems
 }
 
@@ -115,7 +116,7 @@ impl Problem<'_> {
         let causes = self.causes.iter().filter(|_| self.has_key(MEMBERS_DOWN));
         let mut names: Vec<_> =
             causes.filter_map(|finding| Some(finding.subject.as_ref()?.name.as_str())).collect();
-        names.sort_unstable();
+        names.cold_sort();
         names
     }
 }
@@ -143,7 +144,7 @@ fn merged(findings: &[&Finding]) -> Vec<Finding> {
         }
     }
     let finding = |Line { first, mut members, text }: Line<'_>| {
-        members.sort_unstable();
+        members.cold_sort();
         let what =
             if members.is_empty() { text.to_owned() } else { format!("{}: {text}", members.join(", ")) };
         Finding { what, ..first.clone() }

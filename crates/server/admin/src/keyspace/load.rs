@@ -12,6 +12,7 @@ use report::output::readable;
 use service_kit::{ApiError, Host, Identity, Route, json};
 use serving::http::Body;
 use serving::routes::{Access, Operation, Outcome, Schema, handler, path_parameter};
+use types::ColdSort;
 
 use super::placement::{member_name, parse_id};
 use super::routes::refusal;
@@ -156,7 +157,7 @@ impl Tally {
 
     fn busiest(self, limit: usize) -> Vec<HotSpot> {
         let mut all: Vec<_> = self.0.into_iter().collect();
-        all.sort_by_key(|(_, (rate, _))| std::cmp::Reverse(*rate));
+        all.cold_sort_by_key(|(_, (rate, _))| std::cmp::Reverse(*rate));
         let spot = |(name, (rate, shards)): (Vec<u8>, (u64, BTreeSet<u32>))| HotSpot {
             name: readable(&name),
             shards: shards.into_iter().collect(),

@@ -11,6 +11,7 @@ use std::{fs, io};
 
 use registry_service::Definitions;
 use report::input;
+use types::ColdSort;
 
 use syntax::{LineError, Node};
 
@@ -136,6 +137,6 @@ fn expand(path: &Path) -> io::Result<Vec<PathBuf>> {
             files.push(entry.path());
         }
     }
-    files.sort();
+    files.cold_sort();
     Ok(files)
 }

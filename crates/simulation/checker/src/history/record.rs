@@ -1,7 +1,7 @@
 //! Writing a history down as it happens.
 
 use event_schema::OpId;
-use types::Time;
+use types::{ColdSort, Time};
 
 use super::{Call, ClientId, History, Level, Operation, Outcome};
 
@@ -22,7 +22,7 @@ impl History {
     /// Equal times count as concurrent here; [`invoke`](History::invoke) and [`complete`](History::complete)
     /// keep the order in which they are called instead.
     pub fn from_operations(mut operations: Vec<Operation>) -> History {
-        operations.sort_by_key(|operation| operation.invoked);
+        operations.cold_sort_by_key(|operation| operation.invoked);
         let clock = operations.iter().flat_map(|op| op.returned.into_iter().chain([op.invoked])).max();
         History { operations, clock: clock.unwrap_or_default(), ..History::default() }
     }

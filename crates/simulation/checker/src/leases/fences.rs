@@ -16,7 +16,7 @@
 
 use bytes::Bytes;
 use event_schema::OpId;
-use types::Time;
+use types::{ColdSort, Time};
 
 use crate::history::Text;
 use crate::{ClientId, Revision, Verdict, Violation};
@@ -81,10 +81,10 @@ pub struct FenceHistory {
 /// Judges whether fencing tokens kept old holders out: see the rules of this module.
 pub fn check_fences(history: &FenceHistory) -> Verdict {
     let mut holds: Vec<&Hold> = history.holds.iter().collect();
-    holds.sort_by_key(|hold| (&hold.lock, hold.token));
+    holds.cold_sort_by_key(|hold| (&hold.lock, hold.token));
     let mut writes: Vec<&GuardedWrite> = history.writes.iter().collect();
     writes.retain(|write| matches!(write.outcome, WriteOutcome::Accepted(_)));
-    writes.sort_by_key(|write| &write.lock);
+    writes.cold_sort_by_key(|write| &write.lock);
     let judge = || {
         holds.chunk_by(|a, b| a.lock == b.lock).try_for_each(check_holds)?;
         writes.chunk_by(|a, b| a.lock == b.lock).try_for_each(check_writes)
@@ -109,7 +109,7 @@ fn check_holds(holds: &[&Hold]) -> Result<(), Box<Violation>> {
     }
     let mut held: Vec<(Revision, Option<Revision>, &Hold)> =
         holds.iter().filter_map(|hold| hold.held.map(|(from, until)| (from, until, *hold))).collect();
-    held.sort_by_key(|(from, ..)| *from);
+    held.cold_sort_by_key(|(from, ..)| *from);
     match held.windows(2).find(|pair| pair[0].1.is_none_or(|until| until > pair[1].0)) {
         None => Ok(()),
         Some(pair) => {
@@ -135,7 +135,7 @@ fn check_writes(writes: &[&GuardedWrite]) -> Result<(), Box<Violation>> {
             ordered.push((at, write));
         }
     }
-    ordered.sort_by_key(|(at, _)| *at);
+    ordered.cold_sort_by_key(|(at, _)| *at);
     if let Some(pair) = ordered.windows(2).find(|pair| pair[0].1.token > pair[1].1.token) {
         let (new, old) = (pair[0].1, pair[1].1);
         return broken(RULE, expected(new.token), format!("token {}", old.token), [old.id, new.id]);
@@ -155,9 +155,9 @@ type Span = (Time, Time, Revision, OpId);
 /// One that begins after another ended and has an older token than that; and that other.
 fn overtaken(spans: Vec<Span>) -> Option<(Span, Span)> {
     let mut ends = spans.clone();
-    ends.sort_by_key(|span| span.1);
+    ends.cold_sort_by_key(|span| span.1);
     let mut begins = spans;
-    begins.sort_by_key(|span| span.0);
+    begins.cold_sort_by_key(|span| span.0);
     let (mut ends, mut newest) = (ends.into_iter().peekable(), None::<Span>);
     for span in begins {
         while let Some(over) = ends.next_if(|over| over.1 < span.0) {

@@ -4,6 +4,8 @@
 //! revision, its deadline. A write that mends the earliest deadline comes first, as jobs do that are done by
 //! earliest deadline; one that would break what fits comes last.
 
+use types::ColdSort;
+
 use super::plan::Plan;
 use crate::Revision;
 use crate::lower::{Key, LowFound, LowItem, LowOp, LowStep, Value};
@@ -35,7 +37,7 @@ impl Forecast {
             forecast.add_read(&plan.lowered.ops[*op], *revision);
         }
         // Stable: at one revision the write stays before the reads.
-        forecast.facts.iter_mut().for_each(|facts| facts.sort_by_key(|(revision, _)| *revision));
+        forecast.facts.iter_mut().for_each(|facts| facts.cold_sort_by_key(|(revision, _)| *revision));
         forecast
     }
 

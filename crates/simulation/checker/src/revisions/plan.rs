@@ -1,6 +1,7 @@
 //! Assigns operations to revisions, as far as replies and watchers tell. Each revision must come from exactly one write.
 
 use event_schema::OpId;
+use types::ColdSort;
 
 use crate::lower::{Key, LowChange, LowOp, Lowered};
 use crate::{Revision, Verdict, Violation};
@@ -70,7 +71,7 @@ impl<'a> Plan<'a> {
                 self.reads.push((revision, index));
             }
         }
-        self.reads.sort_unstable();
+        self.reads.cold_sort();
         Ok(())
     }
 
@@ -100,7 +101,7 @@ impl<'a> Plan<'a> {
                 None => {}
             }
         }
-        self.spare.sort_by_key(|index| lowered.ops[*index].invoked);
+        self.spare.cold_sort_by_key(|index| lowered.ops[*index].invoked);
         Ok(())
     }
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use types::Time;
+use types::{ColdSort, Time};
 
 use super::{Event, WatchRequest};
 use crate::{Change, History, Item, Revision};
@@ -43,7 +43,7 @@ impl Timeline {
             events.push(Event { revision: change.revision, key: change.key.clone(), item, previous });
         }
         // Stable: what one transaction did stays in its order.
-        events.sort_by_key(|event| event.revision);
+        events.cold_sort_by_key(|event| event.revision);
         Timeline { events, last, compactions: Vec::new() }
     }
 

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use anti_entropy::{Node, Record};
 use event_schema::{Details, Value};
 use sim_kernel::schedule::REQUEST_KEYS;
-use types::NodeId;
+use types::{ColdSort, NodeId};
 
 #[derive(Default)]
 pub(super) struct Inspector {
@@ -19,7 +19,7 @@ impl Inspector {
     pub fn observe(&mut self, node: NodeId, core: &Node, cart: &Record) -> Option<Details> {
         let mut vector: Vec<(String, u64)> =
             cart.version_vector().map(|(replica, count)| (self.name_of(replica, node), count)).collect();
-        vector.sort();
+        vector.cold_sort();
         let vector = vector.into_iter().map(|(name, count)| (name.into(), count.into())).collect();
         let hashes = REQUEST_KEYS.iter().filter_map(|key| {
             Some(((*key).into(), format!("{:04x}", core.leaf_hash(key.as_bytes())? & 0xffff).into()))

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use anti_entropy::{Member, Ring};
 use sim_kernel::schedule::{Fault, MemberChange, Target, Timed};
-use types::NodeId;
+use types::{ColdSort, NodeId};
 
 use super::setup::Setup;
 
@@ -21,7 +21,7 @@ impl Membership {
         let (replicas, zones) = (setup.config.quorums.n(), setup.zones);
         let mut members: BTreeMap<_, _> = (1..=nodes).map(NodeId).map(|id| (id, member(id, zones))).collect();
         let mut changes: Vec<&Timed> = faults.iter().collect();
-        changes.sort_by_key(|timed| timed.at);
+        changes.cold_sort_by_key(|timed| timed.at);
         let mut mentioned = BTreeSet::new();
         for timed in changes {
             if let Fault::Member { who: Target::Node(node), change } = timed.fault

@@ -5,7 +5,6 @@ use std::collections::BTreeSet;
 use checker::{FinalState, Verdict};
 use consensus::Consensus;
 use sim_kernel::Violation;
-use storage::MemEngine;
 use types::NodeId;
 
 use super::Cluster;
@@ -54,10 +53,7 @@ pub(crate) fn check_history<P: Consensus>(
 }
 
 /// Everything that ever happened to the store, as a replica remembers it; what is compacted, as watchers were told of it.
-fn changes(
-    reader: &etcd_machine::Reader<MemEngine>,
-    oracle: &Oracle,
-) -> Result<Vec<checker::Change>, Violation> {
+fn changes(reader: &etcd_machine::Reader, oracle: &Oracle) -> Result<Vec<checker::Change>, Violation> {
     let mut from = reader.compact_revision().map_err(|error| unreadable(&error))?.max(1);
     let mut changes: Vec<_> = oracle.events_before(from).flat_map(changes_at).collect();
     let upto = reader.revision().map_err(|error| unreadable(&error))?;
@@ -84,7 +80,7 @@ fn changes_at(revision: &etcd_machine::RevisionEvents) -> impl Iterator<Item = c
 }
 
 /// What is left in the end.
-fn final_state(reader: &etcd_machine::Reader<MemEngine>) -> Result<FinalState, Violation> {
+fn final_state(reader: &etcd_machine::Reader) -> Result<FinalState, Violation> {
     let (revision, response) = reader.range(&convert::everything()).map_err(|error| unreadable(&error))?;
     let items = response.kvs.iter().map(|kv| (kv.key.clone(), convert::item(kv))).collect();
     Ok(FinalState { revision, items })

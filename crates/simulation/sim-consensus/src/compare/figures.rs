@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use serde::Serialize;
+use types::ColdSort;
 
 use super::scenario::{Aim, Scenario};
 use crate::meter::Measured;
@@ -86,7 +87,7 @@ impl Figures {
 
 impl Latencies {
     fn of(mut times: Vec<Duration>) -> Latencies {
-        times.sort_unstable();
+        times.cold_sort();
         let at = |percent: usize| {
             let place = (times.len() * percent).div_ceil(100).saturating_sub(1);
             times.get(place).map_or(0, |time| u64::try_from(time.as_micros()).unwrap_or(u64::MAX))
@@ -101,8 +102,8 @@ impl Recovery {
         let time = |run: &&Measured| if aim == Aim::Whole { run.whole_after } else { run.answered_after };
         let mut times: Vec<u64> = runs.iter().filter_map(time).map(|time| time.as_millis() as u64).collect();
         let mut kept: Vec<u64> = runs.iter().map(|run| run.kept_percent).collect();
-        times.sort_unstable();
-        kept.sort_unstable();
+        times.cold_sort();
+        kept.cold_sort();
         // Who did not recover took longest.
         let (middle, last) = ((runs.len() - 1) / 2, runs.len() - 1);
         Recovery {

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use storage::Armed;
-use types::{NodeId, Rng, Time};
+use types::{ColdSort, NodeId, Rng, Time};
 
 use super::profile::{FaultProfile, ScheduleParameters};
 use super::{ByzantineNode, CrashPoint, Fault, MemberChange, Schedule, Shape, Target, Timed};
@@ -29,7 +29,7 @@ pub fn generate(seed: u64, parameters: &ScheduleParameters) -> Schedule {
         let mut draw = Draw { rng, parameters, at };
         faults.extend(draw.next());
     }
-    faults.sort_by_key(|timed: &Timed| timed.at);
+    faults.cold_sort_by_key(|timed: &Timed| timed.at);
     Schedule {
         net: parameters.profile.net,
         byzantine_nodes: ByzantineNode::draw_all(seed, parameters),

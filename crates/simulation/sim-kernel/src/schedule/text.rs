@@ -6,7 +6,7 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use storage::{Act, Armed, DiskFault};
-use types::{NodeId, Time};
+use types::{ColdSort, NodeId, Time};
 
 use super::{
     ByzantineNode, CrashPoint, Fault, LOCK_KINDS, MemberChange, REQUEST_KEYS, Request, Schedule, Shape,
@@ -227,7 +227,7 @@ impl FromStr for Schedule {
                 }
             }
         }
-        schedule.faults.sort_by_key(|timed| timed.at);
+        schedule.faults.cold_sort_by_key(|timed| timed.at);
         Ok(schedule)
     }
 }

@@ -7,6 +7,7 @@ use std::time::{Duration, SystemTime};
 use std::{fs, io};
 
 use serving::routes::Pending;
+use types::ColdSort;
 
 use super::Certificates;
 use super::certificate::Certificate;
@@ -76,7 +77,7 @@ impl Directory {
         }
         // Of two for one name, the one that lasts longer wins.
         let mut all: Vec<_> = self.pairs.values().filter_map(|pair| pair.certificate.as_ref()).collect();
-        all.sort_by_key(|certificate| certificate.expires_at);
+        all.cold_sort_by_key(|certificate| certificate.expires_at);
         let by_name =
             all.into_iter().flat_map(|it| it.names.iter().map(move |name| (name.clone(), it.clone())));
         self.certificates.files.store(Arc::new(by_name.collect()));

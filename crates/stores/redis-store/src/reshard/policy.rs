@@ -2,6 +2,7 @@
 
 use keyspaces::{Reason, ShardLoad};
 use redis_machine::reshard::{SlotMap, SlotRange, Transfer};
+use types::ColdSort;
 
 /// A split makes at most this many shards out of one.
 const PARTS_MAX: u64 = 4;
@@ -51,7 +52,7 @@ impl Limits {
         mut idle: Vec<usize>,
         member_bytes: Option<u64>,
     ) -> Option<(usize, usize)> {
-        idle.sort_by_key(|shard| loads[*shard].bytes);
+        idle.cold_sort_by_key(|shard| loads[*shard].bytes);
         let [first, second, ..] = idle[..] else { return None };
         let bytes_max =
             member_bytes.map_or(u64::MAX, |bytes| MERGED_BYTES_MIN.max(bytes / 8)).min(self.bytes / 4);

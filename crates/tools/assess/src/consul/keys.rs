@@ -5,6 +5,7 @@ use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use registry_service::compatibility::{VALUE_BYTES_MAX, check_key, entry_bytes};
 use report::failure::Failure;
 use serde::Deserialize;
+use types::ColdSort;
 
 use crate::assessment::{Assessment, Finding};
 use crate::pace::Pace;
@@ -38,7 +39,7 @@ enum Batch<'a> {
 
 pub(super) async fn examine(consul: &Consul, assessment: &mut Assessment) -> Result<Census, Failure> {
     let mut names: Vec<String> = consul.get("kv/?keys&stale").await?;
-    names.sort_unstable();
+    names.cold_sort();
     for name in &names {
         if let Err(error) = check_key(name) {
             assessment.block(Finding::new("size", "of a key", error.message).at(name));

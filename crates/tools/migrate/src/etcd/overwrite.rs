@@ -14,6 +14,7 @@ use etcd_proto::mvccpb::event::EventType;
 use prost::Message;
 use report::failure::Failure;
 use report::output::{self, progress_bar};
+use types::ColdSort;
 
 use super::claims::Claims;
 use super::remote::{Remote, count_all};
@@ -233,7 +234,7 @@ async fn living_claims(client: &Client) -> Result<Claims, Failure> {
 
 /// At most `count` ranges that hold every key once, and about as many of the `samples` each.
 fn ranges(mut samples: Vec<Bytes>, count: usize) -> Vec<KeyRange> {
-    samples.sort();
+    samples.cold_sort();
     let mut limits: Vec<_> =
         (1..count).filter_map(|index| samples.get(index * samples.len() / count).cloned()).collect();
     // To etcd, a range that ends at this key has no end.

@@ -11,6 +11,7 @@ use etcd_proto::authpb::{Permission, Role, User};
 use etcd_proto::etcdserverpb as pb;
 use report::failure::Failure;
 use tonic::Status;
+use types::ColdSort;
 
 use super::remote::{Remote, unless_exists};
 use super::snapshot::Auth;
@@ -117,7 +118,7 @@ impl Session {
         unless_gone(remote.call(&role).await)?;
         let mut users = remote.call(&pb::AuthUserListRequest {}).await?.users;
         users.retain(|name| name.starts_with(USER_PREFIX) && name.len() == self.user.len());
-        users.sort_by_key(|name| *name == self.user);
+        users.cold_sort_by_key(|name| *name == self.user);
         for name in users {
             let user = pb::AuthUserDeleteRequest { name };
             unless_gone(remote.call(&user).await)?;

@@ -8,6 +8,7 @@ use redis_machine::follow::{Change, Position};
 use redis_machine::parse_i64;
 use tokio::io::AsyncReadExt;
 use tokio::sync::mpsc;
+use types::ColdSort;
 
 use super::lifetimes::with_expiry_time;
 use super::source::{Connection, Server};
@@ -92,7 +93,7 @@ pub(super) async fn primaries(seed: &Server) -> io::Result<Vec<Primary>> {
     if found.is_empty() {
         return Err(unsupported("no node of its cluster has slots"));
     }
-    found.sort_by(|left, right| left.slots.cmp(&right.slots));
+    found.cold_sort_by(|left, right| left.slots.cmp(&right.slots));
     Ok(found)
 }
 

@@ -9,6 +9,7 @@ use super::tree::Tree;
 use super::{log, snapshot};
 use report::failure::Failure;
 use report::output;
+use types::ColdSort;
 
 /// ZooKeeper keeps its files in this subdirectory of `dataDir` and of `dataLogDir`.
 pub(super) const SUBDIRECTORY: &str = "version-2";
@@ -195,7 +196,7 @@ fn list(directory: &Path, kind: &str) -> Result<Vec<DataFile>, Failure> {
             files.push(DataFile { zxid, path: entry.path() });
         }
     }
-    files.sort();
+    files.cold_sort();
     Ok(files)
 }
 

@@ -3,6 +3,8 @@
 use std::cmp::Reverse;
 use std::collections::HashSet;
 
+use types::ColdSort;
+
 use super::rows::Table;
 use crate::error::ReadError;
 use crate::options::Options;
@@ -97,7 +99,7 @@ impl Columns {
             }
         }
         seen.retain(|(_, values)| (2..=row_count / 2).contains(&values.len()));
-        seen.sort_by_key(|(_, values)| values.len());
+        seen.cold_sort_by_key(|(_, values)| values.len());
         seen.into_iter().map(|(column, _)| column).collect()
     }
 }

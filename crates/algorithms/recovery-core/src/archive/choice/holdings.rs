@@ -2,6 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use types::ColdSort;
+
 use crate::archive::{Head, Index, Origin};
 
 /// The characters of a disk's id that name a cluster.
@@ -80,7 +82,7 @@ impl Holdings {
     /// Sorts them, and finds out which are from the same cluster.
     pub fn new(mut all: Vec<Holding>) -> Holdings {
         // A timeline without a moment must not make its cluster count as the first.
-        all.sort_by_key(|holding| (holding.start_ms().is_none(), holding.begun_ms, holding.end_ms()));
+        all.cold_sort_by_key(|holding| (holding.start_ms().is_none(), holding.begun_ms, holding.end_ms()));
         let mut clusters: Vec<Cluster> = Vec::new();
         for holding in all.iter_mut().filter(|it| it.start_ms().is_some() || !it.disks().is_empty()) {
             let shares_disk = |cluster: &Cluster| holding.disks().iter().any(|it| cluster.disks.contains(it));
@@ -105,7 +107,7 @@ impl Holdings {
             holding.cluster_begun_ms = cluster.begun_ms;
         }
         find_lifetimes(&mut all);
-        all.sort_by_key(|holding| (holding.end_ms() == 0, holding.end_ms()));
+        all.cold_sort_by_key(|holding| (holding.end_ms() == 0, holding.end_ms()));
         Holdings { all }
     }
 

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use types::{Time, assert_invariant};
+use types::{ColdSort, Time, assert_invariant};
 
 use super::{Output, Read, Stop, Wanted, Writer};
 use crate::archive::index::Stamp;
@@ -240,7 +240,7 @@ impl Writer {
         let is_awaited = |wanted: &Wanted| {
             waiting.front().is_some_and(|cut| cut.slots.get(&wanted.group) > Some(&wanted.after))
         };
-        due.sort_by_key(|wanted| (feeds[&wanted.group].failure.is_some(), !is_awaited(wanted)));
+        due.cold_sort_by_key(|wanted| (feeds[&wanted.group].failure.is_some(), !is_awaited(wanted)));
         due.truncate(READS_IN_FLIGHT.saturating_sub(feeds.values().filter(|feed| feed.is_reading).count()));
         for wanted in due {
             self.shipping.feeds.entry(wanted.group).and_modify(|feed| feed.is_reading = true);

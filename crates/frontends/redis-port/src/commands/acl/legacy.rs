@@ -3,6 +3,7 @@
 use etcd_machine::{AuthChange, Command, Grant};
 use redis_machine::{Error, Result};
 use redis_store::{AclRule, AclUser};
+use types::ColdSort;
 
 use super::{Stored, Users, inexpressible, refusal, unavailable};
 
@@ -40,7 +41,7 @@ impl Users<'_> {
             .map(|grant| (grant, true));
         let added = new_grants.iter().filter(|grant| !old_grants.contains(grant)).map(|grant| (grant, false));
         let mut steps: Vec<_> = removed.chain(added).collect();
-        steps.sort_by_key(|(grant, revokes)| {
+        steps.cold_sort_by_key(|(grant, revokes)| {
             matches!(grant.scope, etcd_machine::Scope::DeniedCommands(_)) == *revokes
         });
         changes.extend(steps.into_iter().map(|(grant, revokes)| AuthChange::Scoped {

@@ -12,6 +12,7 @@ use etcd_machine::{Grant, Secret, User};
 use redis_machine::{Error, Output, Result, excerpt, parse_i64, table};
 use redis_store::{AclPermissions, refusal_of};
 use service_kit::{Accounts, KeyspaceRights};
+use types::ColdSort;
 
 use crate::session::Session;
 
@@ -152,7 +153,7 @@ impl Users<'_> {
         &self.session.hub.name
     }
 
-    fn table(&self) -> etcd_machine::Reader<etcd_store::StateEngine> {
+    fn table(&self) -> etcd_machine::Reader {
         self.session.hub.keyspaces.default_store().reader()
     }
 
@@ -266,7 +267,7 @@ impl Users<'_> {
             return Ok(0);
         }
         // The client's own user goes last, since it needs its rights for the others.
-        deleted.sort_by_key(|name| **name == *self.session.login.user());
+        deleted.cold_sort_by_key(|name| **name == *self.session.login.user());
         for name in &deleted {
             match self.is_upgraded() {
                 true => self.delete_one(name).await?,

@@ -11,6 +11,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 use service_kit::outbox::{Destination, Queued};
 use service_kit::{ApiError, ops};
+use types::ColdSort;
 use types::sync::lock;
 
 use self::queue::Queue;
@@ -50,7 +51,7 @@ impl Queues {
     pub(super) fn messages(&self, destination: &Destination) -> Vec<Queued> {
         let mut waiting: Vec<_> =
             self.queues().get(destination).map_or_else(Vec::new, |queue| queue.messages().cloned().collect());
-        waiting.sort_by(|first, second| first.position.cmp(&second.position));
+        waiting.cold_sort_by(|first, second| first.position.cmp(&second.position));
         waiting
     }
 
