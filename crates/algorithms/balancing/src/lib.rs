@@ -5,7 +5,7 @@
 //! ```
 //!
 //! Time and randomness are arguments, so the gateway and [`compare`] run the same code.
-//! Not here: sockets, HTTP, and where the list of backends comes from (`gateway`).
+//! Not here: sockets, HTTP, and where the list of backends comes from (`gateway-proxy`).
 
 mod breaker;
 mod budget;

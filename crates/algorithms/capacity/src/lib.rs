@@ -1,6 +1,6 @@
 //! How far a member lets its keyspaces grow: the one rule by which writes are admitted and replicas are placed.
 //!
-//! `budget` applies it to what a member holds now, and the planner in `catalog` to what the member would hold after a move. So no move
+//! `budget` applies it to what a member holds now, and the planner in `keyspace-catalog` to what the member would hold after a move. So no move
 //! leaves a member refusing the writes that it accepted before.
 
 const MIB: u64 = 1 << 20;

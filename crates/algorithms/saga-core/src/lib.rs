@@ -5,7 +5,7 @@
 //! ```
 //!
 //! The driver must store a record before it makes the calls that follow from it. The server and the simulator both run this
-//! code. Not here: HTTP, and where records are stored (`dtm`).
+//! code. Not here: HTTP, and where records are stored (`saga-service`).
 //!
 //! # Source
 //! Garcia-Molina and Salem, "Sagas", SIGMOD 1987. The statuses and the rules for retries are those of dtm.

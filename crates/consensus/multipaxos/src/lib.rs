@@ -55,7 +55,7 @@
 //! | `planted` | known bugs that tests can switch on, to show that the checks catch them |
 //!
 //! Not here: sockets, disks and clocks (the server or a simulator), sessions and retries (`consensus::Submitter`), the meaning of
-//! commands (`kv`).
+//! commands (`etcd-machine`).
 //!
 //! # Source
 //! Lamport, "The Part-Time Parliament" (1998) and "Paxos Made Simple" (2001); Chandra, Griesemer and Redstone, "Paxos Made

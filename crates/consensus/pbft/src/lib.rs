@@ -59,7 +59,7 @@
 //! `statement` and `digest` (what is signed), and `record` (what is stored).
 //!
 //! Not here: sockets, disks and clocks (the server or a simulator), sessions and retries (`consensus::Submitter`), the meaning of
-//! commands (`kv`).
+//! commands (`etcd-machine`).
 
 #[macro_use]
 mod planted;

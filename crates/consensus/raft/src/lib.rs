@@ -27,7 +27,7 @@
 //! | `invariants`, `planted` | checks of the state; known bugs that tests can switch on |
 //!
 //! Not here: sockets, disks and clocks (the server or a simulator), sessions and retries (`consensus::Submitter`), the meaning of
-//! commands (`kv`).
+//! commands (`etcd-machine`).
 //!
 //! # Source
 //! Ongaro and Ousterhout, "In Search of an Understandable Consensus Algorithm" (2014); Ongaro, "Consensus: Bridging Theory and

@@ -50,7 +50,7 @@
 //! | `planted` | known bugs that tests can switch on, to show that the checks catch them |
 //!
 //! Not here: sockets, disks and clocks (the server or a simulator), the client table (`consensus::Submitter` and the state machine),
-//! the meaning of commands (`kv`).
+//! the meaning of commands (`etcd-machine`).
 //!
 //! # Source
 //! Liskov and Cowling, "Viewstamped Replication Revisited" (2012).

@@ -52,7 +52,7 @@
 //! | `planted` | known bugs that tests can switch on, to show that the checks catch them |
 //!
 //! Not here: sockets, disks and clocks (the server or a simulator), sessions and retries (`consensus::Submitter`), the meaning of
-//! commands (`kv`).
+//! commands (`etcd-machine`).
 //!
 //! # Source
 //! Junqueira, Reed and Serafini, "Zab: High-performance broadcast for primary-backup systems", DSN'11; Medeiros,

@@ -10,7 +10,7 @@
 //! - SilentWhenQuiet  After its start, a member sends nothing until it has seen something unusual, or an administrator asks.
 //! - NoConsensus      Nothing is proposed, so it works without a quorum and beside members of any version.
 //!
-//! Not here: the detector, the rules, and what makes an incident (`anomaly`).
+//! Not here: the detector, the rules, and what makes an incident (`anomaly-core`).
 
 mod exchange;
 mod messages;

@@ -14,7 +14,7 @@
 //! - `BadRequestGetsStatus`: whatever bytes a client sends, the answer is a status and never a panic.
 //! - `NoAnswerBeforeCatchUp`: no client is answered from the state before the member has caught up after its start (`catch_up`).
 //!
-//! Not here: what requests mean (`kv`), how they are replicated (`node`), and sockets, TLS, HTTP and login (`serving`).
+//! Not here: what requests mean (`etcd-machine`), how they are replicated (`node`), and sockets, TLS, HTTP and login (`serving`).
 
 mod admission;
 mod api;

@@ -9,7 +9,7 @@
 //!
 //! Callers are checked against this member's copy of the users, so that no request needs a quorum of group 0.
 //!
-//! Not here: replication (`eventual-store`), and the Redis commands (`resp`).
+//! Not here: replication (`eventual-store`), and the Redis commands (`redis-port`).
 
 mod api;
 mod backup;

@@ -16,7 +16,7 @@
 //!   OwnThread         a connection to a backend is used only by the worker thread that opened it
 //!
 //! Not here: the fields of routes (`gateway-routes`); the API, the rows and certificates (`gateway-control`);
-//! the policies, the breaker and the limiters (`balancing`); health checks (`registry`).
+//! the policies, the breaker and the limiters (`balancing`); health checks (`registry-service`).
 
 mod access_log;
 mod cache;

@@ -9,7 +9,7 @@
 //! **Invariant:** a connection has at most one batch in flight, and is closed if that batch's outcome is unknown. So its commands take
 //! effect in the order in which they were sent.
 //!
-//! Not here: what commands do to the data (`redis`).
+//! Not here: what commands do to the data (`redis-machine`).
 
 mod access;
 mod batches;

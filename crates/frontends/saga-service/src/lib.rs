@@ -6,7 +6,7 @@
 //!              the leader of `system`: driver ◀───────┘──▶ callback ──▶ the services' URLs
 //! ```
 //!
-//! A request only changes a record. The leader reads the record, makes the calls that the crate `saga` names, and stores their answers
+//! A request only changes a record. The leader reads the record, makes the calls that the crate `saga-core` names, and stores their answers
 //! by compare-and-swap. A new leader goes on from the records, so a branch may be called twice and is never forgotten.
 
 mod callback;

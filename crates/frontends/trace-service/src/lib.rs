@@ -9,7 +9,7 @@
 //! Traces are in memory only, and each part stays on the member that recorded or received it. With authentication on, reading them
 //! and sending spans need a permission for their service in the scope `traces`.
 //!
-//! Not here: spans, sampling and the critical path (`spans`).
+//! Not here: spans, sampling and the critical path (`trace-spans`).
 
 mod cluster;
 mod exporter;

@@ -1,4 +1,4 @@
-//! The OpenAPI operations of the query API. The schemas are literals, since `spans` does not depend on schemars.
+//! The OpenAPI operations of the query API. The schemas are literals, since `trace-spans` does not depend on schemars.
 
 use serving::routes::{Operation, Schema};
 

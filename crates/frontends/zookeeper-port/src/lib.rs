@@ -7,7 +7,7 @@
 //!   api: browsing, backup and import
 //! ```
 //!
-//! Not here: packets, the order of requests, watches and sessions. They are pure code in `znodes`.
+//! Not here: packets, the order of requests, watches and sessions. They are pure code in `zookeeper-machine`.
 
 mod admission;
 mod api;

@@ -4,7 +4,7 @@
 //!   the keys below NAME/ ──▶ an Entry each ──▶ Queue: holders, then waiters ──▶ Lock, as clients see it
 //! ```
 //!
-//! The lock service and the simulator both run this code. Not here: leases (`kv`), and HTTP, waiting and deadlocks (`locks`).
+//! The lock service and the simulator both run this code. Not here: leases (`etcd-machine`), and HTTP, waiting and deadlocks (`lock-service`).
 
 pub mod entry;
 mod queue;

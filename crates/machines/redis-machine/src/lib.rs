@@ -10,7 +10,7 @@
 //! its seed, order depends on content, and scripts are limited by counted instructions and bytes. A script that needs more
 //! runs on one replica, which logs its writes (`long_script`).
 //!
-//! Not here: sockets, the parsing of requests, and the commands that concern one connection or member (`resp`).
+//! Not here: sockets, the parsing of requests, and the commands that concern one connection or member (`redis-port`).
 
 mod acl;
 mod answers;

@@ -15,7 +15,7 @@
 //! - ClientNoticesFirst: a connection whose renewals the leader does not confirm falls silent, early enough for its client to give up
 //!   before the session can expire.
 //!
-//! Not here: sockets, clocks and the cluster's users (`zookeeper`).
+//! Not here: sockets, clocks and the cluster's users (`zookeeper-port`).
 
 #[macro_use]
 mod planted;

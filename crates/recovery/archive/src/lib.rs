@@ -8,7 +8,7 @@
 //!
 //! No write waits for the destination. Logs keep unarchived entries only up to a bound; past it there is a gap.
 //!
-//! Not here: any decision (`recovery_core::archive`), the files' format (`timeline`), and how a cut is taken (`streams`).
+//! Not here: any decision (`recovery_core::archive`), the files' format (`timeline`), and how a cut is taken (`replica-reader`).
 
 mod board;
 mod cuts;

@@ -9,7 +9,7 @@
 //! This crate calls, waits and stores. Each change of role, and each cut to apply, is decided by [`recovery_core::mirror`], which asserts
 //! their invariants. The source never waits for a mirror, except for a bounded time after a member's start (`restart`).
 //!
-//! Not here: how a group executes its source's entries (`state-machine`), how replicas are read (`streams`), and how a keyspace without
+//! Not here: how a group executes its source's entries (`state-machine`), how replicas are read (`replica-reader`), and how a keyspace without
 //! a log is compared (its `Model`). `docs/internals/mirror.md` describes the whole.
 
 pub mod api;

@@ -14,7 +14,7 @@
 //! - Certificates are verified by the rules of Go, so those that work with etcd work here (`chain`). A refusal names its
 //!   cause ([`explain`]).
 //!
-//! Not here: sockets (`etcd`, `node`), and what a name may do (`kv`).
+//! Not here: sockets (`etcd-port`, `node`), and what a name may do (`etcd-machine`).
 
 mod certificate;
 mod chain;

@@ -13,7 +13,7 @@
 //! - CheapUnlessKept  A request without trace headers and with one store call takes no lock and allocates nothing, unless it is kept.
 //! - BoundedMemory    The recorder never holds more than its limit, and one class of traces cannot evict another.
 //!
-//! Not here: OTLP, and collecting a trace from several members (`traces`).
+//! Not here: OTLP, and collecting a trace from several members (`trace-service`).
 
 mod buffer;
 mod clock;

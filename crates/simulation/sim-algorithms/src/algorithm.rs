@@ -28,7 +28,7 @@ pub enum Algorithm {
     ZooKeeper,
     /// An eventually consistent keyspace.
     Eventual,
-    /// Locks with fences, in the `kv` machine on Raft.
+    /// Locks with fences, in the etcd machine on Raft.
     Locks,
     /// A coordinator of sagas, and the services that it calls.
     Saga,

@@ -1,4 +1,4 @@
-//! The ZooKeeper scenario: the `znodes` machine on ZAB, with the server's own connections, watches and session timers.
+//! The ZooKeeper scenario: the ZooKeeper machine on ZAB, with the server's own connections, watches and session timers.
 //!
 //! ```text
 //!   client.rs ──packets──▶ member.rs (zookeeper_machine::Connection) ──▶ log ──▶ every replica's machine

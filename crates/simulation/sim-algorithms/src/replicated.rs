@@ -1,7 +1,7 @@
 //! Simulates one consensus group that runs an in-memory state machine, with checkpoints and leader timers. The Redis, ZooKeeper
 //! and lock scenarios each implement [`Service`] on top of it.
 //!
-//! The driver of `sim-consensus` cannot run these scenarios: it is tied to the `kv` machine and to the real log on a simulated disk.
+//! The driver of `sim-consensus` cannot run these scenarios: it is tied to the etcd machine and to the real log on a simulated disk.
 //! This one takes any machine, and keeps the log in a [`MemoryDisk`].
 
 mod checks;

@@ -10,7 +10,7 @@ pub type Describe = fn(Bytes) -> Option<String>;
 /// A trace has no more of one entry's commands than this.
 const TEXT_CHARS_MAX: usize = 120;
 
-/// Describes a command of the `kv` machine, such as `put cart=milk`.
+/// Describes a command of the etcd machine, such as `put cart=milk`.
 pub fn describe_kv(body: Bytes) -> Option<String> {
     Some(match Proposal::from_bytes(body).ok()?.command {
         Command::Put(put) => operation(&RequestOp::Put(put)),

@@ -4,7 +4,7 @@
 //!   operator ──▶ a member ──reads, one group at a time──▶ keyspace_catalog::Observation ──steps, over the network──▶ groups
 //! ```
 //!
-//! The decisions are those of the `catalog` crate. Members read outdated catalogs, crash and pause, and their steps are lost, repeated
+//! The decisions are those of the `keyspace-catalog` crate. Members read outdated catalogs, crash and pause, and their steps are lost, repeated
 //! and delayed. Consensus is abstracted: a group executes a request at once if a majority of its voters run it and are connected.
 //! The operator creates keyspaces with and without placement, adds and removes shards, and adds, drains and removes members.
 //! In every fourth seed the cluster also replaces members that are down, rebuilds replicas, and balances by load, on members with

@@ -11,7 +11,7 @@
 //! - OneHop      What came through a tunnel is never forwarded again.
 //! - AtMostOnce  A request is sent to one host, once. Another host is tried only while no byte of the client's has left.
 //!
-//! Not here: where replicas belong (`catalog`), and Redis Cluster's redirections.
+//! Not here: where replicas belong (`keyspace-catalog`), and Redis Cluster's redirections.
 
 mod forwarder;
 mod http_client;

@@ -17,7 +17,7 @@
 //!
 //! The large calls that front-ends and stores await return boxed futures. An `async fn` would be compiled again in each of them.
 //!
-//! Not here: the rules (`catalog`), and any client protocol.
+//! Not here: the rules (`keyspace-catalog`), and any client protocol.
 
 mod actions;
 mod addresses;

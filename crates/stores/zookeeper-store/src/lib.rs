@@ -1,6 +1,6 @@
 //! The znodes machine on a node: the `zookeeper` model of keyspaces, and a front-end's access to it.
 //!
-//! Not here: sockets (`zookeeper`).
+//! Not here: sockets (`zookeeper-port`).
 
 mod export;
 mod history;

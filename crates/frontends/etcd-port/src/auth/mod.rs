@@ -10,7 +10,7 @@
 //! - AccessChecked  Every RPC has a level in `access`, which is checked before the RPC is answered.
 //! - NoSecretsKept  Passwords are never stored or logged, and tokens are never logged.
 //!
-//! Not here: users, roles and their permissions (`kv`).
+//! Not here: users, roles and their permissions (`etcd-machine`).
 
 mod access;
 mod access_log;

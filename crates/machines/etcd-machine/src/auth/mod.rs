@@ -11,7 +11,7 @@
 //! - `OnePermissionTable`: one table says what each operation needs. It has no default, so a missing operation does not compile.
 //! - Only hashes of passwords are stored, and they are never printed.
 //!
-//! Not here: authentication (`etcd`).
+//! Not here: authentication (`etcd-port`).
 
 mod change;
 mod codec;

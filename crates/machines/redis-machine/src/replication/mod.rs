@@ -15,7 +15,7 @@
 //!   started, and forgets it when its state changes in a way that the stream cannot express. A repair, which may lose committed entries,
 //!   restarts every replica that it keeps, so no id survives it.
 //!
-//! Not here: proposing marks (`redis-store`), and the protocol (`resp`).
+//! Not here: proposing marks (`redis-store`), and the protocol (`redis-port`).
 
 mod backlog;
 mod effects;

@@ -7,7 +7,7 @@
 //!
 //! Invariant `ExactOrRefused`: a rule means what it does in Redis 7.4, or the whole change is refused.
 //!
-//! Not here: hashing and proposing (`resp`), and checking commands (`redis`).
+//! Not here: hashing and proposing (`redis-port`), and checking commands (`redis-machine`).
 
 mod legacy;
 mod login;
