@@ -1,5 +1,5 @@
-//! `cargo xtask layers`: every crate imports only from the folders that its own folder may import, and some crates
-//! do not reach certain folders even through other crates.
+//! Checks that every crate imports only from the folders that its own folder may import, and some crates
+//! do not reach certain others even through other crates.
 //!
 //! Development dependencies are not checked: they are in no shipped build.
 
@@ -14,85 +14,37 @@ use serde_json::Value;
 
 use crate::command::{cargo_program, output, root};
 
-/// For each folder below `crates/`, the folders that its crates may import. `ARCHITECTURE.md` shows this table.
-const MAY_IMPORT: [(&str, &[&str]); 13] = [
-    ("base", &["base"]),
-    ("consensus", &["base", "consensus"]),
-    ("algorithms", &["base"]),
-    ("machines", &["base", "algorithms", "machines"]),
-    ("wire", &["base", "wire"]),
-    ("runtime", &["base", "consensus", "algorithms", "wire", "runtime"]),
-    ("stores", &["base", "consensus", "algorithms", "machines", "wire", "runtime", "stores"]),
-    ("frontends", &["base", "consensus", "algorithms", "machines", "wire", "runtime", "stores"]),
-    (
-        "tools",
-        &["base", "consensus", "algorithms", "machines", "wire", "runtime", "stores", "frontends", "tools"],
-    ),
-    (
-        "recovery",
-        &["base", "consensus", "algorithms", "machines", "wire", "runtime", "stores", "tools", "recovery"],
-    ),
-    (
-        "server",
-        &[
-            "base",
-            "consensus",
-            "algorithms",
-            "machines",
-            "wire",
-            "runtime",
-            "stores",
-            "frontends",
-            "tools",
-            "recovery",
-            "server",
-        ],
-    ),
-    ("simulation", &["base", "consensus", "algorithms", "machines", "simulation"]),
-    (
-        "cli",
-        &[
-            "base",
-            "consensus",
-            "algorithms",
-            "machines",
-            "wire",
-            "runtime",
-            "stores",
-            "frontends",
-            "tools",
-            "recovery",
-            "server",
-            "simulation",
-            "cli",
-        ],
-    ),
+/// The folders below `crates/`, lowest first, each with what it may not import although that stands before it. No folder may import a
+/// later one, so folders cannot form a cycle. `ARCHITECTURE.md` shows this table.
+const FOLDERS: [(&str, &[&str]); 15] = [
+    ("base", &[]),
+    ("consensus", &[]),
+    ("algorithms", &["consensus", "algorithms"]),
+    ("machines", &["consensus"]),
+    ("simulation", &[]),
+    ("wire", &["consensus", "algorithms", "machines", "simulation"]),
+    ("runtime", &["machines", "simulation"]),
+    ("support", &["simulation"]),
+    ("stores", &["simulation", "support"]),
+    ("frontends", &["simulation", "support", "frontends"]),
+    ("member", &["simulation", "frontends"]),
+    ("recovery", &["simulation", "frontends"]),
+    ("server", &["simulation"]),
+    ("tools", &["simulation"]),
+    ("cli", &[]),
 ];
 
-/// For some crates and folders, the folders and crates that they may not depend on, directly or through other crates.
-const MAY_NOT_REACH: [(&str, &[&str]); 4] = [
-    ("support/client", &["stores", "frontends", "runtime/node", "runtime/serving"]),
-    ("member/member", &["frontends"]),
-    ("server", &["tools/migrate"]),
-    ("recovery", &["tools/migrate"]),
-];
+/// For some crates, the crates that they may not depend on, directly or through other crates.
+const MAY_NOT_REACH: [(&str, &[&str]); 1] = [("support/client", &["runtime/node", "runtime/serving"])];
 
-/// Single crates that a folder may import besides.
-const MAY_ALSO_IMPORT: [(&str, &str); 4] = [
-    // Of the machines, only their trait.
-    ("runtime", "machines/state-machine"),
-    // The client for directories and S3, which members and the command line share.
-    ("tools", "recovery/destination"),
-    // What a service is started with.
-    ("recovery", "member/config"),
-    ("recovery", "member/member"),
-];
+/// The one exception to what [`FOLDERS`] excludes: of the machines, the runtime knows their trait.
+const MAY_ALSO_IMPORT: (&str, &str) = ("runtime", "machines/state-machine");
 
 /// Folders whose crates touch no clock, file or socket. Each has a `clippy.toml` that bans the types.
 const PURE: [&str; 5] = ["base", "consensus", "algorithms", "machines", "simulation"];
 
 /// Folders whose crates make up a member. A simulation runs several members in one address space.
-pub const SERVER: [&str; 5] = ["runtime", "stores", "frontends", "recovery", "server"];
+pub const SERVER: [&str; 6] = ["runtime", "stores", "frontends", "member", "recovery", "server"];
 
 /// Checks the workspace.
 ///
@@ -116,7 +68,7 @@ pub fn check() -> anyhow::Result<()> {
         }
     }
     ensure!(faults.is_empty(), "{}\nsee ARCHITECTURE.md", faults.join("\n"));
-    println!("{} crates import only what their folders allow", imports.len());
+    println!("{} crates import only what their folders allow, and the folders form no cycle", imports.len());
     Ok(())
 }
 
@@ -141,16 +93,10 @@ fn imports(metadata: &Value) -> anyhow::Result<BTreeMap<String, Vec<String>>> {
 /// The violations of [`MAY_NOT_REACH`], each with a shortest path of imports. A path ends at its first forbidden crate.
 fn forbidden_paths(imports: &BTreeMap<String, Vec<String>>) -> Vec<String> {
     let mut faults = Vec::new();
-    let mut rules = Vec::new();
-    for (subject, forbidden) in MAY_NOT_REACH {
-        let before = rules.len();
-        let starts = imports.keys().filter(|name| *name == subject || folder(name) == subject);
-        rules.extend(starts.map(|start| (start.as_str(), forbidden)));
-        if rules.len() == before {
-            faults.push(format!("MAY_NOT_REACH names {subject}, which does not exist"));
+    for (start, forbidden) in MAY_NOT_REACH {
+        if !imports.contains_key(start) {
+            faults.push(format!("MAY_NOT_REACH names {start}, which does not exist"));
         }
-    }
-    for (start, forbidden) in rules {
         let (mut seen, mut queue) = (BTreeSet::from([start]), VecDeque::from([(start, start.to_owned())]));
         while let Some((importer, path)) = queue.pop_front() {
             for imported in imports.get(importer).into_iter().flatten().map(String::as_str) {
@@ -158,7 +104,7 @@ fn forbidden_paths(imports: &BTreeMap<String, Vec<String>>) -> Vec<String> {
                     continue;
                 }
                 let path = format!("{path} -> {imported}");
-                if forbidden.contains(&imported) || forbidden.contains(&folder(imported)) {
+                if forbidden.contains(&imported) {
                     faults.push(format!("{start} may not depend on {imported}: {path}"));
                 } else {
                     queue.push_back((imported, path));
@@ -170,9 +116,10 @@ fn forbidden_paths(imports: &BTreeMap<String, Vec<String>>) -> Vec<String> {
 }
 
 fn may_import(importer: &str, imported: &str) -> bool {
-    let allowed = MAY_IMPORT.iter().find(|(name, _)| *name == folder(importer));
-    MAY_ALSO_IMPORT.contains(&(folder(importer), imported))
-        || allowed.is_some_and(|(_, folders)| folders.contains(&folder(imported)))
+    let place = |path| FOLDERS.iter().position(|(name, _)| *name == folder(path));
+    let (Some(own), Some(other)) = (place(importer), place(imported)) else { return false };
+    let (_, excluded) = FOLDERS[own];
+    other <= own && (!excluded.contains(&folder(imported)) || MAY_ALSO_IMPORT == (folder(importer), imported))
 }
 
 fn folder(path: &str) -> &str {
@@ -195,6 +142,11 @@ mod tests {
             ("machines/etcd-machine", "consensus/raft"),
             ("frontends/redis-port", "frontends/etcd-port"),
             ("simulation/checker", "runtime/node"),
+            ("support/report", "stores/keyspaces"),
+            ("member/config", "frontends/etcd-port"),
+            ("recovery/backup", "server/admin"),
+            ("server/built-in", "tools/migrate"),
+            ("server/built-in", "simulation/checker"),
             ("unknown/thing", "base/types"),
             ("cli/althing", "/repo/e2e"),
         ] {
@@ -203,57 +155,30 @@ mod tests {
     }
 
     #[test]
+    fn no_two_folders_may_import_each_other() {
+        for (place, (lower, _)) in FOLDERS.iter().enumerate() {
+            for (higher, _) in &FOLDERS[place + 1..] {
+                assert!(
+                    !may_import(&format!("{lower}/a"), &format!("{higher}/b")),
+                    "{lower} imports {higher}"
+                );
+            }
+        }
+    }
+
+    #[test]
     fn the_client_reaches_no_server_crate() {
         let faults = faults_of(&[
-            ("support/client", &["wire/api-types", "support/report", "runtime/tls"]),
-            ("support/report", &["stores/keyspaces"]),
+            ("support/client", &["wire/api-types", "runtime/tls"]),
             ("runtime/tls", &["runtime/serving"]),
-            ("stores/keyspaces", &["runtime/node"]),
-            ("member/member", &[]),
         ]);
-        assert_eq!(
-            faults,
-            [
-                "support/client may not depend on stores/keyspaces: support/client -> support/report -> stores/keyspaces",
-                "support/client may not depend on runtime/serving: support/client -> runtime/tls -> runtime/serving",
-            ]
-        );
-    }
-
-    #[test]
-    fn a_member_reaches_stores_but_no_front_end() {
-        let faults = faults_of(&[
-            ("support/client", &[]),
-            ("member/member", &["stores/keyspaces", "member/config"]),
-            ("member/config", &["frontends/etcd-port"]),
-        ]);
-        let path = "member/member -> member/config -> frontends/etcd-port";
-        assert_eq!(faults, [format!("member/member may not depend on frontends/etcd-port: {path}")]);
-    }
-
-    #[test]
-    fn no_part_of_a_member_reaches_the_importers() {
-        let faults = faults_of(&[
-            ("support/client", &[]),
-            ("member/member", &[]),
-            ("server/built-in", &["recovery/backup"]),
-            ("recovery/backup", &["tools/migrate"]),
-        ]);
-        assert_eq!(
-            faults,
-            [
-                "server/built-in may not depend on tools/migrate: server/built-in -> recovery/backup -> tools/migrate",
-                "recovery/backup may not depend on tools/migrate: recovery/backup -> tools/migrate",
-            ]
-        );
+        let path = "support/client -> runtime/tls -> runtime/serving";
+        assert_eq!(faults, [format!("support/client may not depend on runtime/serving: {path}")]);
     }
 
     #[test]
     fn a_rule_for_a_renamed_crate_does_not_pass_silently() {
-        assert_eq!(
-            faults_of(&[("support/client", &[]), ("member/config", &[])]),
-            ["MAY_NOT_REACH names member/member, which does not exist"]
-        );
+        assert_eq!(faults_of(&[]), ["MAY_NOT_REACH names support/client, which does not exist"]);
     }
 
     #[test]
@@ -275,8 +200,6 @@ mod tests {
         let owned = |(importer, imported): &(&str, &[&str])| {
             (importer.to_string(), imported.iter().map(ToString::to_string).collect())
         };
-        let mut imports: BTreeMap<_, _> = imports.iter().map(owned).collect();
-        imports.entry("recovery/replica-reader".to_owned()).or_default();
-        forbidden_paths(&imports)
+        forbidden_paths(&imports.iter().map(owned).collect())
     }
 }

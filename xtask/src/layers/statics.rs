@@ -27,7 +27,7 @@ pub(super) fn check(path: &Path) -> io::Result<Vec<String>> {
     } else if path.extension().is_some_and(|extension| extension == "rs") {
         for name in shared_statics(&fs::read_to_string(path)?) {
             faults.push(format!(
-                "{}: declare {name} in `env::process_local!`, or list its type as immutable in {}",
+                "{}: declare {name} in `sim_hooks::process_local!`, or list its type as immutable in {}",
                 path.display(),
                 file!()
             ));
