@@ -16,7 +16,8 @@ type Writer = super::Writer<<Kv as Player>::Machine>;
 
 pub fn all() -> Vec<Scenario> {
     let (users, copy) = users();
-    vec![random(), users, copy, cluster(), import(), large_values(), acl_users()]
+    let (acl_users, acl_copy) = acl_users();
+    vec![random(), users, copy, cluster(), import(), large_values(), acl_users, acl_copy]
 }
 
 /// Values that are stored apart from their pairs, and the checkpoint of their lease.
@@ -229,9 +230,10 @@ fn users() -> (Scenario, Scenario) {
     (log.scenario, copy.scenario)
 }
 
-/// A Redis user is created, rotates its password, is disabled and is deleted.
-fn acl_users() -> Scenario {
+/// A Redis user is created, rotates its password, is disabled and is deleted. Another keyspace copies each step.
+fn acl_users() -> (Scenario, Scenario) {
     let mut log = Writer::new::<Kv>("acl-users");
+    let mut copy = Writer::new::<Kv>("copied acl-users");
     let reader = log.applier.machine().reader();
     let account = |is_disabled, passwords: &[&str]| etcd_machine::AclAccount {
         is_disabled,
@@ -256,8 +258,10 @@ fn acl_users() -> Scenario {
         for _ in 0..2 {
             log.run(&Command::Auth(AuthChange::Acl(change.clone())).by(Caller::Server));
         }
+        let table = reader.auth_table(false).expect("it is in memory");
+        copy.run(&Command::Cluster(ClusterChange::CopyAuth(table)).by(Caller::Server));
     }
-    log.scenario
+    (log.scenario, copy.scenario)
 }
 
 /// Members, the catalog and alarms.

@@ -1,11 +1,13 @@
 //! Logs for the Redis machine, which also serves memcached.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 use redis_machine::memcached::{self, Action, Count, Delete, Expiry, Get, Mode, Operation, Store};
 use redis_machine::reshard::{Layout, MoveLimits, Mover, Report, Side, SlotRange, SlotSet, Step};
 use redis_machine::{
-    Access, Batch, ClientId, DbKey, Import, KeyRange, Machine, Origin, Part, Request, Rights, Route, Setting,
-    ShardPosition, table,
+    Access, Acl, Batch, ClientId, DbKey, Import, KeyRange, Machine, Origin, Part, Request, Rights, Route,
+    Setting, ShardPosition, table,
 };
 use state_machine::StateMachine;
 use types::{Rng, Wire};
@@ -23,10 +25,33 @@ const FILL: &str = "set string 10 ; rpush list a b 1 2 ; sadd set a 1 2 ; hset h
 const ARGUMENTS: &str = "0 0 0 1 1 1 1 2 2 3 -1 -1 -2 10 100 1.5 inf -inf 9223372036854775807 -9223372036854775808 a a b b g c * $ > - + \
     (1 [a 1-1 nx xx gt lt ch incr get ex px keepttl left right min max count limit maxlen withscores byscore rev store alpha replace";
 
+/// The arguments of a command are `1`, `2` and so on, so these tell its first key from the others.
+const ACL_RULES: [&str; 6] = [
+    "+@all",
+    "+@all %R~* &1",
+    "+@all %W~* &[12]",
+    "+@all %R~1 %W~[^1]",
+    "+@all %W~1 %R~[^1]",
+    "+@all -@write +set -config +config|get %R~* %W~?",
+];
+
+/// Commands whose need for access depends on their options, or on what they call.
+const ACL_LINES: [&str; 6] = [
+    "set 1 2 get",
+    "bitfield 1 set u8 0 1",
+    "sort 1 by w* store 2",
+    "zunionstore 1 1 2",
+    "eval return_1 1 1",
+    "eval return_redis.call('set','1','2') 0",
+];
+
+const POLICIES: &str = "allkeys-lru allkeys-lfu allkeys-random volatile-lru volatile-lfu volatile-random volatile-ttl noeviction";
+
 pub fn all() -> Vec<Scenario> {
     let (source, target) = reshard();
     let mut all: Vec<_> = include_str!("redis.txt").split("\n## ").skip(1).map(scripted).collect();
     all.extend([random(), limits(), memcached(), import(), follow(), marks(), source, target]);
+    all.extend([acl(), cache(), sizes()]);
     all
 }
 
@@ -138,6 +163,86 @@ fn limits() -> Scenario {
     for _ in 0..3 {
         log.now_ms += redis_machine::ORIGIN_TIMEOUT_MS;
         log.run(&Request::Tick);
+    }
+    log.scenario
+}
+
+/// Every command under the rules of `ACL` users: its categories, and the access that it needs to its keys and channels.
+fn acl() -> Scenario {
+    let mut log = Writer::new::<Redis>("acl");
+    let specs = Vec::from_iter(table().specs().iter().filter(|spec| spec.route() != Route::FrontEnd));
+    let mut lines = Vec::from_iter(specs.iter().map(|spec| {
+        let words = spec.name.split('|').map(str::to_owned).chain((1..).map(|word: u32| word.to_string()));
+        Vec::from_iter(words.take(spec.arity.unsigned_abs() as usize)).join(" ")
+    }));
+    lines.extend(ACL_LINES.map(str::to_owned));
+    let categories = BTreeSet::from_iter(specs.iter().flat_map(|spec| spec.acl_categories()));
+    let by_category = categories.iter().map(|category| format!("-@all +@{category} ~* &*"));
+    for rules in by_category.chain(ACL_RULES.map(str::to_owned)) {
+        let mut acl = Acl::default();
+        rules.split(' ').for_each(|rule| acl.add_rule(&bytes(rule)));
+        let mut rights = Rights::default();
+        rights.acl = Some(acl);
+        log.append(lines.iter().zip(2..).map(|(line, number)| {
+            Request::Batch(Batch { rights: Some(rights.clone()), ..batch(client(1, number), line, &[]) })
+                .to_bytes()
+        }));
+    }
+    log.scenario
+}
+
+/// Each policy evicts for the quota that requests carry, and ticks go on after that quota has fallen.
+fn cache() -> Scenario {
+    let mut log = Writer::new::<Redis>("cache");
+    let write =
+        |quota_bytes, line: &str| Request::Batch(Batch { quota_bytes, ..batch(client(1, 1), line, &[]) });
+    for policy in POLICIES.split(' ') {
+        run(&mut log, &format!("flushall ; config set maxmemory-policy {policy}"));
+        for key in 0..20 {
+            log.now_ms += 1_000;
+            let expiry =
+                if key < 10 { format!("expire k{key} {}", 200 - 2 * key) } else { "get k9".to_owned() };
+            log.run(&write(8_000, &format!("setrange k{key} 1000 x ; {expiry} ; keys *")));
+        }
+    }
+    run(&mut log, "flushall ; config set maxmemory-policy allkeys-lru");
+    run(&mut log, &Vec::from_iter((0..1_500).map(|key| format!("set k{key} v"))).join(" ; "));
+    log.run(&write(8_000, "set new v ; dbsize"));
+    for _ in 0..3 {
+        log.run(&Request::Tick);
+    }
+    for key in 0..12 {
+        let value = bytes(&"x".repeat(1_000));
+        let store =
+            Store { mode: Mode::Set, value, flags: 0, expiry: Expiry(0), cas: None, invalidates: false };
+        let operations = vec![Operation { key: bytes(&format!("item{key}")), action: Action::Store(store) }];
+        log.run(&Request::Memcached(memcached::Batch { rights: None, quota_bytes: 8_000, operations }));
+    }
+    run(&mut log, "keys *");
+    log.scenario
+}
+
+/// The estimated sizes of values, by which keys are evicted and writes refused.
+fn sizes() -> Scenario {
+    let mut log = Writer::new::<Redis>("sizes");
+    for offset in [0, 20, 130, 1_100, 9_000, 70_000, 600_000] {
+        run(&mut log, &format!("setrange k {offset} x ; memory usage k ; del k"));
+    }
+    let additions = [
+        "rpush k #",
+        "sadd k #",
+        "hset k # v",
+        "hsetex k ex 100 fields 1 # v",
+        "zadd k 0 #",
+        "zadd k # #",
+        "xadd k * f #",
+    ];
+    for addition in additions {
+        for (count, width) in [(1, 1), (10, 30), (300, 3), (10, 3_000)] {
+            let commands = (0..count).map(|element| addition.replace('#', &format!("{element:0width$}")));
+            run(&mut log, &Vec::from_iter(commands).join(" ; "));
+            run(&mut log, "memory usage k ; object encoding k ; del k");
+        }
     }
     log.scenario
 }

@@ -19,11 +19,7 @@ use crate::players::{Kv, Player, Redis, Znodes, apply};
 use crate::scenarios::{self, Scenario};
 
 /// The commands that no release has. Each must be behind a `Feature`. Empty this when a release is recorded.
-const UNRELEASED: &[&str] = &[
-    "etcd_machine::Command::Auth(AuthChange::Acl(_))",
-    "etcd_machine::Command::Cluster(ClusterChange::SetRecord { .. })",
-    "Request::Mark(_)",
-];
+const UNRELEASED: &[&str] = &[];
 
 #[test]
 fn every_kv_command_is_recorded() {
