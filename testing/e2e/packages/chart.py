@@ -62,7 +62,8 @@ def main() -> int:
         node.start(flags.image)
         check_default_command()
         upgrades.check_new_installations()
-        upgrades.check_existing_installation(released_chart(flags.released))
+        upgrades.check_latest_installation(released_chart(flags.released))
+        upgrades.check_unsized_installation(released_chart(upgrades.UNSIZED_RELEASE))
         Scenario().run()
     except (machine.Failed, OSError):
         print(node.logs(), file=sys.stderr)
@@ -71,9 +72,9 @@ def main() -> int:
 
 
 def released_chart(commit: str) -> Path:
-    run("git", "-c", "safe.directory=*", "archive", "--output=/scratch/released.tar", commit, "ops/helm", cwd=machine.CHECKOUT)
+    run("git", "-c", "safe.directory=*", "archive", f"--prefix={commit}/", "--output=/scratch/released.tar", commit, "ops/helm", cwd=machine.CHECKOUT)
     run("tar", "-xf", "released.tar", cwd=Path("/scratch"))
-    return Path("/scratch/ops/helm/althing")
+    return Path("/scratch", commit, "ops/helm/althing")
 
 
 def check_default_command() -> None:

@@ -9,6 +9,8 @@ from release import CHART, Release
 
 UNSCHEDULED = {"nodeSelector": {"no": "node"}}
 NO_VOLUMES = {"storage": {"className": "none"}}
+# Release 0.4.0, the last whose chart had volumes of a fixed size and no memory limit.
+UNSIZED_RELEASE = "4697c4e0"
 
 
 def check_new_installations() -> None:
@@ -34,8 +36,9 @@ def stateful_set_in(manifests: str) -> Json:
     return json.loads(run("kubectl", "patch", "--local", "--type=merge", "--patch={}", "--filename=-", "--output=json", stdin=manifest))
 
 
-def check_existing_installation(released_chart: Path) -> None:
-    release = Release("existing", {**UNSCHEDULED, **NO_VOLUMES, "ports": {"redis": {"port": 6379}}})
+def upgrade_unchanged(name: str, released_chart: Path, warnings: list[str]) -> Release:
+    """Installs a released chart, and checks that an upgrade leaves its StatefulSet alone and prints `warnings`."""
+    release = Release(name, {**UNSCHEDULED, **NO_VOLUMES, "ports": {"redis": {"port": 6379}}})
     release.helm("install", chart=released_chart)
     installed = release.stateful_set()["spec"]
     release.values["image"]["tag"] = installed["template"]["spec"]["containers"][0]["image"].rsplit(":", 1)[1]
@@ -44,9 +47,19 @@ def check_existing_installation(released_chart: Path) -> None:
     for flags in (["--reuse-values"], []):
         notes = release.helm("upgrade", *flags)
         check(release.stateful_set()["spec"] == installed, f"an upgrade with {flags} has changed the StatefulSet")
-        check("would need 21Gi" in notes and "no memory limit" in notes, f"the notes do not warn:\n{notes}")
+        check(all(warning in notes for warning in warnings), f"the notes do not warn:\n{notes}")
         check(not release.get("networkpolicies", "apis/networking.k8s.io/v1")["items"], "an upgrade has added a NetworkPolicy")
-    print("an upgrade from the released chart leaves the StatefulSet as it is, also with --reuse-values or `helm template`, and warns")
+    return release
+
+
+def check_latest_installation(released_chart: Path) -> None:
+    upgrade_unchanged("latest", released_chart, [])
+    print("an upgrade from the released chart leaves the StatefulSet as it is, also with --reuse-values or `helm template`")
+
+
+def check_unsized_installation(released_chart: Path) -> None:
+    release = upgrade_unchanged("existing", released_chart, ["would need 21Gi", "no memory limit"])
+    print("an upgrade from the chart of 0.4.0 leaves it as it is too, and warns")
 
     release.helm("upgrade", "--reset-values", chart=released_chart)
     release.helm("upgrade", "--reuse-values", "--set=networkPolicy.enabled=true,resources.limits.memory=8Gi")

@@ -136,13 +136,19 @@ lose_a_shard() {
     sleep 8
 }
 
-# The production cluster on the last release. That has no `init`, and ignores the setting that turns authentication on.
+# The production cluster on the last release.
 last_release() {
-    touch althing_0.4.0_amd64.deb althing_0.5.0_amd64.deb
-    downgrade() { for machine in admin n1 n2 n3; do ssh "$machine" dpkg -i althing_0.4.0_amd64.deb; done; }
+    local package=althing_0.5.0_amd64.deb
+    echo released >"$package"
+    touch althing_0.6.0_amd64.deb
+    downgrade() {
+        dpkg -i "$package"
+        for machine in n1 n2 n3; do
+            scp -q "$package" "$machine:"
+            ssh "$machine" dpkg -i "$package"
+        done
+    }
     small '' '/^..deploy/a downgrade'
-    althing user add root <root.password
-    althing auth enable
 }
 
 # Another program fills the disk of n3, while clients write.

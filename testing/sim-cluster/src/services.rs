@@ -60,10 +60,10 @@ pub const CLIENT_TLS: &str = "client-tls";
 /// It needs a small member, so it runs only when it is named.
 pub const CACHE: &str = "evicting-cache";
 
-/// It needs authentication and the newest cluster version, so it runs only when it is named.
+/// It needs authentication and cluster version 4, so it runs only when it is named.
 pub const ACL_USERS: &str = "acl-users";
 
-/// It needs the newest cluster version, so it runs only when it is named.
+/// It needs cluster version 4, so it runs only when it is named.
 pub const FOLLOWERS: &str = "redis-followers";
 
 /// What a seed adds to its services. Their keyspaces are not placed, so they leave the seed's schedule as it is.

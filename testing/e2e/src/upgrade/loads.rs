@@ -1,7 +1,8 @@
-//! Every workload that the latest release can serve without authentication.
+//! Every workload that a release can serve without authentication, on members of the usual size.
 
 use std::time::Duration;
 
+use anyhow::Context;
 use cluster::Cluster;
 use cluster::wait::eventually;
 use workloads::crowd::{HashFields, WithCrowd};
@@ -10,18 +11,20 @@ use workloads::inserts::Inserts;
 use workloads::lifecycle::Lifecycle;
 use workloads::memcached::Items;
 use workloads::outbox::{Outbox, Unordered};
-use workloads::redis::{MemoryOnly, RedisKeys};
+use workloads::redis::{Followers, MemoryOnly, RedisKeys};
 use workloads::services::{ETCD_LOAD, SHARDED};
 use workloads::settings::{Settings, TUNED};
 use workloads::{Running, services};
 
 const COMPACTED: &str = "compacted";
+const FOLLOWED: &str = "followed";
 const VOLATILE: &str = "volatile";
 
 /// The keyspaces beside those of [`services`], with the options of `keyspace create`.
-const KEYSPACES: [(&str, &str); 3] = [
+const KEYSPACES: [(&str, &str); 4] = [
     (COMPACTED, "--model etcd"),
     (TUNED, "--model redis"),
+    (FOLLOWED, "--model redis"),
     (VOLATILE, "--model redis --replicas 3 --durability none"),
 ];
 
@@ -55,6 +58,8 @@ pub fn create_keyspaces(cluster: &Cluster) -> anyhow::Result<()> {
 
 impl Loads {
     pub fn start(cluster: &Cluster) -> anyhow::Result<Loads> {
+        let status = eventually(|| cluster.admin().json("upgrade status --json"))?;
+        let version = status["version"].as_u64().context("the status has no version")?;
         let crowds = WithCrowd(WithCrowd(Inserts(RedisKeys("redis")), HashFields(SHARDED)), Items);
         let mut movable = services::start(cluster)?;
         movable.extend([
@@ -67,7 +72,6 @@ impl Loads {
                 cluster,
             ),
             Running::start("crowds", crowds, cluster),
-            Running::start("outbox", Unordered(Outbox("cache")), cluster),
         ]);
         let mut bound = services::start_probes(cluster, DETECTION_LIMIT);
         bound.extend([
@@ -76,6 +80,12 @@ impl Loads {
             // It is told of no restart, because none that `can-stop` has allowed may excuse a loss.
             Running::start("memory-only", MemoryOnly::new(VOLATILE, cluster, Vec::new), cluster),
         ]);
+        if version >= 4 {
+            movable.push(Running::start("outbox", Outbox("cache"), cluster));
+            bound.push(Running::start("Redis followers", Followers(FOLLOWED), cluster));
+        } else {
+            movable.push(Running::start("outbox", Unordered(Outbox("cache")), cluster));
+        }
         Ok(Loads { movable, bound })
     }
 
