@@ -66,28 +66,28 @@ pub fn initial_cluster(data: &[u8]) {
 
 /// `--config-file`.
 pub fn config_file(data: &[u8]) {
-    with_text(data, althing::fuzzing::config_file);
+    with_text(data, command_line::fuzzing::config_file);
 }
 
 /// The command line and the environment of `serve`.
 pub fn serve_flags(data: &[u8]) {
-    with_text(data, althing::fuzzing::flags);
+    with_text(data, command_line::fuzzing::flags);
 }
 
 /// A list of URLs.
 pub fn urls(data: &[u8]) {
-    with_text(data, althing::fuzzing::urls);
+    with_text(data, command_line::fuzzing::urls);
 }
 
 /// What is written behind options of the command line.
 pub fn option_values(data: &[u8]) {
-    with_text(data, althing::fuzzing::option_values);
+    with_text(data, command_line::fuzzing::option_values);
 }
 
 /// `althing txn`; what it comes to is a request that the server reads.
 pub fn txn_syntax(data: &[u8]) {
     let Ok(text) = std::str::from_utf8(data) else { return };
-    if let Some(request) = althing::fuzzing::txn(text) {
+    if let Some(request) = command_line::fuzzing::txn(text) {
         let asked = etcd_port::fuzzing::request(&[&[3], &request[..]].concat());
         assert!(
             matches!(asked, Some(etcd_port::fuzzing::Decoded::Command(etcd_machine::Command::Txn(_)))),

@@ -92,13 +92,14 @@ impl Simulator for Launcher {
 /// Starts `althing`.
 pub fn spawn(machine: Machine, arguments: Vec<String>, must_stop: Arc<AtomicBool>) -> Process {
     machine.spawn(move || {
-        let shutdown = async {
+        let shutdown = async move {
             while !must_stop.load(Ordering::Relaxed) {
                 tokio::time::sleep(SIGNAL_POLL).await;
             }
             "terminated"
         };
-        let code = althing::embedded::run(&arguments, shutdown, || sim_env::exit(EXIT_RESTART));
+        let code =
+            command_line::embedded::run(&arguments, Box::pin(shutdown), || sim_env::exit(EXIT_RESTART));
         (0..=u8::MAX).find(|number| ExitCode::from(*number) == code).map_or(1, i32::from)
     })
 }

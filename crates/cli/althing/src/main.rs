@@ -1,9 +1,9 @@
-//! The binary. All that it does stands in the library beside it, where fuzz targets reach it too.
+//! The binary. Link-time optimisation runs at this crate's level, so it stays at level 3 and holds no code of its own.
 
 use std::process::ExitCode;
 
 use allocator as _;
 
 fn main() -> ExitCode {
-    althing::main()
+    command_line::main()
 }

@@ -1,8 +1,9 @@
-//! Runs the manual's tutorial, and the first example of each service's page, exactly as the Markdown has them.
+//! Runs the README, the manual's tutorial, and the first example of each service's page, exactly as the Markdown has them.
 //!
 //! The examples use the standard ports, so they run in a network namespace of their own.
 
 pub(crate) mod examples;
+mod readme;
 pub mod runbooks;
 pub(crate) mod shell;
 
@@ -12,9 +13,11 @@ use std::process::Command;
 use anyhow::{Context, ensure};
 use cluster::tools::{self, Althing};
 
+use self::examples::Example;
 use self::shell::Shell;
 
 const TUTORIAL: &str = "start.md";
+const README: &str = "../README.md";
 
 /// Programs in `/usr/bin`, and their Debian packages.
 const PROGRAMS: [(&str, &str); 6] = [
@@ -29,7 +32,7 @@ const PROGRAMS: [(&str, &str); 6] = [
 /// Options of the suite.
 #[derive(clap::Args)]
 pub struct ManualOptions {
-    /// Pages such as start.md or services/redis.md [default: the tutorial and every service]
+    /// Pages such as start.md, services/redis.md or ../README.md [default: the README, the tutorial and every service]
     pages: Vec<String>,
     /// The manual, such as share/doc/althing/docs of a package [default: the checkout's]
     #[arg(long, value_name = "DIR")]
@@ -58,29 +61,39 @@ pub fn run(althing: &Althing, options: &ManualOptions) -> anyhow::Result<()> {
     let (dev, steps) = tutorial.split_first().context("the tutorial has no example")?;
     let mut failed = Vec::new();
     for page in pages {
-        // A cluster for each page, so that no example depends on another's data.
-        let cluster = shell.start(dev)?;
-        let first: Vec<_> = examples::parse(&read(&page)?).into_iter().take(1).collect();
-        match shell.run(if page == TUTORIAL { steps } else { &first }) {
+        let examples = examples::parse(&read(&page)?);
+        let outcome = match page.as_str() {
+            README => readme::run(&shell, &althing.binary, &examples),
+            TUTORIAL => run_with_cluster(&shell, dev, steps),
+            _ => run_with_cluster(&shell, dev, examples.get(..1).unwrap_or_default()),
+        };
+        match outcome {
             Ok(()) => println!("manual: {page} runs as written"),
             Err(error) => {
                 println!("manual: {page} FAILED: {error:#}");
                 failed.push(page);
             }
         }
-        shell::interrupt(cluster)?;
     }
     ensure!(failed.is_empty(), "examples failed in {}", failed.join(", "));
     Ok(())
 }
 
-/// The tutorial, and the services in the table of contents. Indented entries are further pages about the same service.
+/// Starts a cluster for each page, so that no example depends on another's data.
+fn run_with_cluster(shell: &Shell, dev: &Example, examples: &[Example]) -> anyhow::Result<()> {
+    let home = shell.new_home()?;
+    let cluster = shell.start_in(&home, dev)?;
+    let outcome = shell.run_in(&home, examples);
+    outcome.and(shell::interrupt(cluster))
+}
+
+/// The README, the tutorial, and the services in the table of contents. Indented entries are further pages about the same service.
 fn all_pages(summary: &str) -> anyhow::Result<Vec<String>> {
     let entries =
         summary.lines().filter_map(|line| line.strip_prefix("- [")?.split_once("](")?.1.strip_suffix(')'));
     let services: Vec<&str> = entries.filter(|page| page.starts_with("services/")).collect();
     ensure!(!services.is_empty(), "SUMMARY.md lists no service");
-    Ok(std::iter::once(TUTORIAL).chain(services).map(str::to_owned).collect())
+    Ok([README, TUTORIAL].into_iter().chain(services).map(str::to_owned).collect())
 }
 
 fn shell(althing: &Althing) -> anyhow::Result<Shell> {

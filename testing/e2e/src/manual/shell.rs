@@ -34,9 +34,14 @@ impl Shell {
         Ok(Shell { dir, search_path })
     }
 
+    /// Creates an empty directory for commands to run in.
+    pub fn new_home(&self) -> anyhow::Result<PathBuf> {
+        Ok(tempfile::tempdir_in(&self.dir)?.keep())
+    }
+
     /// Starts one command that keeps running, as in another terminal, and waits for the output that the page shows.
-    pub fn start(&self, example: &Example) -> anyhow::Result<Process> {
-        let (mut process, log) = self.spawn(&format!("exec {}", example.commands))?;
+    pub fn start_in(&self, home: &Path, example: &Example) -> anyhow::Result<Process> {
+        let (mut process, log) = self.spawn(home, &format!("exec {}", example.commands))?;
         let started = wait::until("the command prints what the page shows", || {
             ensure!(!process.has_ended()?, "{} has ended", example.commands.trim());
             Ok(example.check(&read(&log)).is_ok())
@@ -46,6 +51,11 @@ impl Shell {
 
     /// Runs `examples` in one Bash. Each command must succeed, and each example print what the page shows.
     pub fn run(&self, examples: &[Example]) -> anyhow::Result<()> {
+        self.run_in(&self.new_home()?, examples)
+    }
+
+    /// As [`Shell::run`], in a given directory.
+    pub fn run_in(&self, home: &Path, examples: &[Example]) -> anyhow::Result<()> {
         ensure!(!examples.is_empty(), "the page has no example");
         let results = tempfile::tempdir()?;
         let file = |index: usize, kind: &str| results.path().join(format!("{index}.{kind}"));
@@ -54,7 +64,7 @@ impl Shell {
             let (output, done) = (file(index, "out"), file(index, "done"));
             script += &format!("exec >>'{}' 2>&1\n{commands}touch '{}'\n", output.display(), done.display());
         }
-        let (mut process, _) = self.spawn(&script)?;
+        let (mut process, _) = self.spawn(home, &script)?;
         let ended = wait::within(LIMIT, "the examples end", || Ok(process.has_ended()?.then_some(())));
         // Ends the background jobs, if there are any.
         signal(&process, Signal::KILL).ok();
@@ -66,16 +76,15 @@ impl Shell {
         ended
     }
 
-    fn spawn(&self, script: &str) -> anyhow::Result<(Process, PathBuf)> {
-        let home = tempfile::tempdir_in(&self.dir)?.keep();
+    fn spawn(&self, home: &Path, script: &str) -> anyhow::Result<(Process, PathBuf)> {
         let mut bash = Command::new("bash");
         // Variables such as ALTHING_ENDPOINTS would send the examples to the developer's own cluster.
-        bash.env_clear().env("PATH", &self.search_path).env("HOME", &home);
-        Process::logged(self.dir.path(), bash.args(["-euc", script]).current_dir(&home).process_group(0))
+        bash.env_clear().env("PATH", &self.search_path).env("HOME", home);
+        Process::logged(self.dir.path(), bash.args(["-euc", script]).current_dir(home).process_group(0))
     }
 }
 
-/// Sends Ctrl-C to a command of [`Shell::start`], and waits for its end.
+/// Sends Ctrl-C to a command of [`Shell::start_in`], and waits for its end.
 pub(crate) fn interrupt(mut process: Process) -> anyhow::Result<()> {
     signal(&process, Signal::INT)?;
     wait::until("the command ends after Ctrl-C", || process.has_ended())

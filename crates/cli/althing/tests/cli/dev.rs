@@ -1,27 +1,36 @@
 //! `althing dev`: a cluster that mends itself, keeps its data, and leaves no process behind.
 
+use std::io::ErrorKind;
+use std::net::TcpListener;
 use std::path::Path;
+use std::process::Command;
+use std::sync::Mutex;
 
 use cluster::process::Logged;
 use rustix::process::{Pid, Signal, kill_process, test_kill_process};
+use tokio::net::TcpSocket;
 
-use crate::process::{failure_of, free_port, spawn, stdout_of, wait_for};
+use crate::process::{PROGRAM, failure_of, free_port, spawn, stdout_of, text, wait_for};
 
-/// A base port from which three nodes' ports fit, none of which is in use.
+/// The ports of clusters from neighbouring base ports overlap. A poisoned lock excludes the others as well.
+static ONE_CLUSTER: Mutex<()> = Mutex::new(());
+
+/// A base port from which four nodes' ports fit, none of which is in use.
 fn base_port() -> u16 {
-    wait_for("three pairs of free ports", || {
+    wait_for("four pairs of free ports", || {
         // Above the ports that other tests are given.
         let port = 6_000 + free_port();
         let free = |offset: u16| {
-            [0, 1].iter().all(|more| std::net::TcpListener::bind(("127.0.0.1", port + offset + more)).is_ok())
+            [0, 1].iter().all(|more| TcpListener::bind(("127.0.0.1", port + offset + more)).is_ok())
         };
-        [0, 20_000, 30_000].into_iter().all(free).then_some(port)
+        [0, 20_000, 30_000, 40_000].into_iter().all(free).then_some(port)
     })
 }
 
-fn start(dir: &Path, port: u16) -> Logged {
+fn start(dir: &Path, port: u16, flags: &[&str]) -> Logged {
     let port = port.to_string();
-    let mut dev = spawn(&["dev", "--base-port", &port, "--data-dir", dir.to_str().unwrap()]);
+    let mut dev =
+        spawn(&[&["dev", "--base-port", &port, "--data-dir", dir.to_str().unwrap()], flags].concat());
     dev.wait_for_line("Ctrl-C stops the cluster").unwrap();
     dev
 }
@@ -41,9 +50,10 @@ fn wait_until_gone(pids: &[Pid]) {
 
 #[test]
 fn a_node_that_is_killed_comes_back_and_nothing_is_lost() {
+    let _turn = ONE_CLUSTER.lock();
     let dir = tempfile::tempdir().unwrap();
     let port = base_port();
-    let mut dev = start(dir.path(), port);
+    let mut dev = start(dir.path(), port, &[]);
     let endpoints = format!("127.0.0.1:{port},127.0.0.1:{},127.0.0.1:{}", port + 20_000, port + 30_000);
     stdout_of(&["--endpoints", &endpoints, "put", "greeting", "hello"]);
 
@@ -77,7 +87,7 @@ fn a_node_that_is_killed_comes_back_and_nothing_is_lost() {
         dir.path().to_str().unwrap(),
     ]);
     assert!(other.contains("holds a cluster of 3 nodes"), "{other}");
-    let dev = start(dir.path(), port);
+    let dev = start(dir.path(), port, &[]);
     assert_eq!(stdout_of(&["--endpoints", &endpoints, "--user=root:secret", "get", "greeting"]), "hello\n");
 
     // Whatever happens to us, no node outlives us.
@@ -88,8 +98,89 @@ fn a_node_that_is_killed_comes_back_and_nothing_is_lost() {
 
 #[test]
 fn a_port_in_use_is_named() {
-    let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let port = listener.local_addr().unwrap().port().to_string();
     let refused = failure_of(&["dev", "--nodes", "1", "--base-port", &port, "--ephemeral"]);
     assert!(refused.contains(&format!("port {port}")) && refused.contains("--base-port"), "{refused}");
+}
+
+#[test]
+fn outgoing_connections_on_its_ports_stop_neither_a_new_cluster_nor_a_stored_one() {
+    let _turn = ONE_CLUSTER.lock();
+    let dir = tempfile::tempdir().unwrap();
+    let port = base_port();
+    let address = |dev: &mut Logged, node: &str, column: usize| {
+        let row = dev.wait_for_line(&format!("{node}.log")).unwrap();
+        row.split_whitespace().nth(column).unwrap().to_owned()
+    };
+
+    let held = [hold(port + 40_000), hold(port + 40_001)];
+    let mut dev = start(dir.path(), port, &["--nodes=4"]);
+    dev.wait_for_line(&format!("holds port {}: n4 uses", port + 40_001)).unwrap();
+    assert_eq!(address(&mut dev, "n2", 2), format!("127.0.0.1:{}", port + 20_001));
+    stdout_of(&["--endpoints", &address(&mut dev, "n4", 1), "put", "greeting", "hello"]);
+    let moved = address(&mut dev, "n4", 2);
+    dev.signal(Signal::INT).unwrap();
+    assert!(dev.wait().unwrap().success(), "{}", dev.said());
+    drop(held);
+
+    let _held = hold(port + 20_001);
+    let mut dev = start(dir.path(), port, &["--nodes=4"]);
+    dev.wait_for_line(&format!("holds port {}: n2 uses", port + 20_001)).unwrap();
+    assert_eq!(address(&mut dev, "n4", 2), moved);
+    assert_eq!(stdout_of(&["--endpoints", &address(&mut dev, "n2", 1), "get", "greeting"]), "hello\n");
+}
+
+/// The suite `manual` of `e2e` runs both examples on the standard ports, with `redis-cli`.
+#[test]
+fn the_readmes_example_kills_the_leader_and_reaches_no_other_server() {
+    let _turn = ONE_CLUSTER.lock();
+    let clone = tempfile::tempdir().unwrap();
+    std::fs::create_dir_all(clone.path().join("target/debug")).unwrap();
+    std::os::unix::fs::symlink(PROGRAM, clone.path().join("target/debug/althing")).unwrap();
+    let readme = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../../../README.md")).unwrap();
+    let blocks: Vec<_> =
+        readme.split("```sh\n").skip(1).map(|rest| rest.split_once("```").unwrap().0).collect();
+    let run = |block: &str| {
+        let mut shell = Command::new("/bin/sh");
+        shell.env_clear().env("PATH", "/usr/bin:/bin").current_dir(clone.path());
+        shell.args(["-c", block]).output().unwrap()
+    };
+    let assert_refused = |block: &str, why: &str| {
+        let output = run(block);
+        assert!(!output.status.success() && output.stdout.is_empty(), "{output:?}");
+        assert!(text(&output.stderr).contains(why), "{output:?}");
+    };
+    assert_eq!(blocks[0], "cargo run -- dev\n");
+    assert_refused(blocks[1], "no `althing dev` is running");
+
+    let other_redis = TcpListener::bind(("127.0.0.1", free_port())).unwrap();
+    let listen = format!("--listen=redis={}", other_redis.local_addr().unwrap().port());
+    let mut dev = start(&clone.path().join("althing-dev"), base_port(), &[&listen]);
+    assert!(dev.said().contains("development build"), "{}", dev.said());
+    assert_refused(blocks[2], "no port for redis");
+    other_redis.set_nonblocking(true).unwrap();
+    assert_eq!(other_redis.accept().unwrap_err().kind(), ErrorKind::WouldBlock);
+
+    let output = run(blocks[1]);
+    assert_eq!(text(&output.stdout), "ok, revision 2\nshipped\n", "{output:?}");
+    dev.wait_for_line("killed by signal 9").unwrap();
+
+    // The process ids that a killed `dev` leaves behind are not used.
+    dev.signal(Signal::KILL).unwrap();
+    dev.wait().unwrap();
+    wait_until_gone(&pids(&dev));
+    assert_refused(blocks[1], "no `althing dev` is running");
+}
+
+/// Occupies a port as an outgoing connection does: without listening, and without `SO_REUSEADDR`.
+fn hold(port: u16) -> TcpSocket {
+    let socket = TcpSocket::new_v4().unwrap();
+    // An earlier cluster's connections may linger on the port.
+    socket.set_reuseaddr(true).unwrap();
+    socket.bind(([127, 0, 0, 1], port).into()).unwrap();
+    // Linux remembers that all sockets on a port allow reuse, until one of them listens.
+    drop(TcpListener::bind(("127.0.0.1", port)).unwrap());
+    socket.set_reuseaddr(false).unwrap();
+    socket
 }

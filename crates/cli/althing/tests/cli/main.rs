@@ -7,6 +7,7 @@ mod check;
 mod commands;
 mod detect;
 mod dev;
+mod development_build;
 mod extension;
 mod first_start;
 mod init;

@@ -12,7 +12,7 @@ use rustix::process::Signal;
 /// What a member logs once it serves.
 pub const READY: &str = "ready to serve client requests";
 
-const PROGRAM: &str = env!("CARGO_BIN_EXE_althing");
+pub const PROGRAM: &str = env!("CARGO_BIN_EXE_althing");
 
 /// The program with these arguments, in a clean environment.
 pub fn althing(arguments: &[&str]) -> Command {

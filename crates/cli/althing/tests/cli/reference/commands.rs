@@ -6,9 +6,9 @@ use super::{Page, code, prose, table};
 
 #[test]
 fn the_page_is_current() {
-    let mut root = althing::command();
+    let mut root = command_line::command();
     root.build();
-    let overview = althing::GROUPS.iter().map(|(heading, names)| {
+    let overview = command_line::GROUPS.iter().map(|(heading, names)| {
         let links: Vec<String> = names.iter().map(|name| format!("[`{name}`](#althing-{name})")).collect();
         [(*heading).to_owned(), links.join(", ")]
     });
@@ -18,7 +18,7 @@ fn the_page_is_current() {
         "## Client options".to_owned(),
         table(["option", "meaning"], shared.map(row)),
     ];
-    for (heading, names) in althing::GROUPS {
+    for (heading, names) in command_line::GROUPS {
         blocks.push(format!("## {heading}"));
         names.iter().for_each(|name| describe(root.find_subcommand(name).unwrap(), "althing", &mut blocks));
     }

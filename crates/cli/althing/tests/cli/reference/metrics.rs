@@ -48,7 +48,7 @@ fn the_page_is_current() {
     let mut key = tempfile::NamedTempFile::new().unwrap();
     key.write_all(b"MDEyMzQ1Njc4OWFiY2RlZjAxMjM0NTY3ODlhYmNkZWY=\n").unwrap();
     let ports: Vec<_> =
-        althing::BUILT_IN.iter().map(|it| format!("{}=127.0.0.1:{}", it.name, free_port())).collect();
+        dev_cluster::BUILT_IN.iter().map(|it| format!("{}=127.0.0.1:{}", it.name, free_port())).collect();
     let peer_url = format!("https://127.0.0.1:{}", free_port());
     let server = Server::start_with(&[
         &format!("--listen={}", ports.join(",")),

@@ -4,9 +4,10 @@ use super::{Page, code, prose, table};
 
 #[test]
 fn the_page_is_current() {
-    let services =
-        althing::BUILT_IN.iter().map(|it| [code([it.name]), it.dev_port.to_string(), it.protocol.to_owned()]);
-    let root = althing::command();
+    let services = dev_cluster::BUILT_IN
+        .iter()
+        .map(|it| [code([it.name]), it.dev_port.to_string(), it.protocol.to_owned()]);
+    let root = command_line::command();
     let mut listeners = Vec::new();
     for name in ["serve", "agent", "gateway", "proxy", "dev", "lab"] {
         for flag in root.find_subcommand(name).unwrap().get_arguments().filter(|flag| !flag.is_hide_set()) {

@@ -1,0 +1,228 @@
+//! The flags of `althing import` and `althing snapshot`. The crate `migrate` does the work, and `timeline` that on archives.
+
+mod archive;
+mod restore;
+
+use std::path::{Path, PathBuf};
+
+use backup::StoppedMembers;
+use clap::{Args, Subcommand};
+use client::Client;
+use destination::Destination;
+use report::failure::{Failure, Outcome};
+use report::output;
+
+use crate::key_file::KeyFileArg;
+use restore::RestoreArgs;
+
+/// `althing import`.
+#[derive(Clone, Debug, Args)]
+pub struct ImportArgs {
+    /// A snapshot file, a directory from `snapshot save --all`, s3://BUCKET/PREFIX/NAME, a copy of etcd's member/snap/db, or HOST:PORT of a running cluster;
+    /// for a Redis keyspace, an RDB file or redis://[[USER]:PASSWORD@]HOST[:PORT]; for a ZooKeeper keyspace, ZooKeeper's dataDir or snapshot file;
+    /// for the registry, consul://HOST[:PORT]
+    #[arg(value_name = "SOURCE")]
+    source: String,
+    /// Keep copying the source's changes; on Ctrl-C, drain them and finish
+    #[arg(long)]
+    follow: bool,
+    /// ZooKeeper's dataLogDir, if its transaction logs are not in SOURCE
+    #[arg(long, value_name = "DIR", conflicts_with = "follow")]
+    log_dir: Option<PathBuf>,
+    /// Raise revisions, fences and zxids by N, and compact there, so that clients never see them go backwards
+    #[arg(long, value_name = "N", default_value_t = 0, conflicts_with = "follow", value_parser = clap::value_parser!(i64).range(0..=1 << 48))]
+    bump_revision: i64,
+    #[command(flatten)]
+    key_file: KeyFileArg,
+    #[command(flatten)]
+    login: SourceLogin,
+}
+
+/// How to reach a running source. `--cacert`, `--cert`, `--key` and `--user` are the target's.
+#[derive(Clone, Debug, Args)]
+pub struct SourceLogin {
+    /// CA certificates that verify a running source, in PEM [default: the system's]
+    #[arg(long, value_name = "FILE")]
+    source_cacert: Option<PathBuf>,
+    /// Client certificate for a running source, in PEM
+    #[arg(long, value_name = "FILE", requires = "source_key")]
+    source_cert: Option<PathBuf>,
+    /// Private key of that certificate, in PEM
+    #[arg(long, value_name = "FILE", requires = "source_cert")]
+    source_key: Option<PathBuf>,
+    /// Log in to a running etcd as this user, who needs the role root
+    #[arg(long, value_name = "NAME:PASSWORD", env = "ALTHING_SOURCE_USER", hide_env_values = true)]
+    source_user: Option<String>,
+}
+
+impl SourceLogin {
+    /// Reads the certificates.
+    ///
+    /// # Errors
+    /// A file cannot be read, or the user has no password.
+    pub fn credentials(&self, source: &str) -> Result<client::Credentials, Failure> {
+        let options = tls::Options {
+            trusted_ca_file: self.source_cacert.clone(),
+            cert_file: self.source_cert.clone(),
+            key_file: self.source_key.clone(),
+            protocols: vec!["h2".to_owned()],
+            ..tls::Options::default()
+        };
+        let is_secure =
+            client::is_secure(source) || self.source_cacert.is_some() || self.source_cert.is_some();
+        let tls = is_secure
+            .then(|| tls::Tls::dialing(options))
+            .transpose()
+            .map_err(|error| Failure::new(types::with_sources(&error)))?;
+        let user = self.source_user.as_deref().filter(|user| !user.is_empty());
+        let user = user
+            .map(|user| {
+                user.split_once(':').ok_or_else(|| Failure::new("--source-user must be NAME:PASSWORD"))
+            })
+            .transpose()?;
+        Ok(client::Credentials {
+            tls: tls.map(Into::into),
+            user: user.map(|(name, password)| (name.to_owned(), password.to_owned())),
+            keyspace: None,
+        })
+    }
+}
+
+/// A destination of backups.
+#[derive(Clone, Debug, Args)]
+pub struct Location {
+    /// The members' --backup-to, which is a directory or s3://BUCKET/PREFIX; or one timeline or backup in it
+    location: String,
+    #[command(flatten)]
+    key_file: KeyFileArg,
+}
+
+/// `althing snapshot`.
+#[derive(Clone, Debug, Subcommand)]
+pub enum SnapshotCommand {
+    /// Save a snapshot of a member's data to a file, as `etcdctl snapshot save` does; of a Redis keyspace, an RDB file; of a
+    /// ZooKeeper keyspace, its nodes and sessions; of an eventual keyspace, the keys of all members
+    Save {
+        /// The file to write; with --all or --format zookeeper, a new directory
+        file: PathBuf,
+        /// Save every keyspace, and how it was created
+        #[arg(long)]
+        all: bool,
+        /// Save a ZooKeeper keyspace as a dataDir that ZooKeeper itself starts from
+        #[arg(long, value_parser = ["zookeeper"], conflicts_with_all = ["all", "data_dir", "encryption_key_file"])]
+        format: Option<String>,
+        /// Read the data directory of a stopped member, not a running cluster; repeat it for several members
+        #[arg(long, value_name = "DIR")]
+        data_dir: Vec<PathBuf>,
+        #[command(flatten)]
+        key_file: KeyFileArg,
+    },
+    /// Verify a snapshot file, and show what it holds
+    Status {
+        /// The snapshot file, a directory from `save --all`, or s3://BUCKET/PREFIX/NAME
+        file: PathBuf,
+        #[command(flatten)]
+        key_file: KeyFileArg,
+    },
+    /// List the timelines and scheduled backups of a destination, oldest first
+    List(Location),
+    /// List the flushes, deletions and other mass changes in a continuous archive, or all changes of one key
+    Events {
+        #[command(flatten)]
+        location: Location,
+        /// Show who changed this key of --keyspace, and when
+        #[arg(long = "of-key", value_name = "KEY")]
+        of_key: Option<String>,
+        /// Only from this time on: RFC 3339, or as in "2h ago"
+        #[arg(long, value_name = "TIME", value_parser = restore::parse_time)]
+        since: Option<i64>,
+    },
+    /// Prove that a destination can be restored: replay its timeline and compare the cluster's digests, or read its newest backup
+    Verify {
+        #[command(flatten)]
+        location: Location,
+        /// Check only what the newest moment needs, not the whole window
+        #[arg(long)]
+        newest: bool,
+    },
+    /// Restore a snapshot, or a moment of a destination: the whole cluster into an empty one, or one --keyspace into any
+    Restore(RestoreArgs),
+}
+
+/// Does what is asked of a snapshot.
+///
+/// # Errors
+/// The cluster's refusal, no answer, or a file that cannot be written or is not sound.
+pub async fn run_snapshot(client: &Client, command: &SnapshotCommand) -> Outcome {
+    match command {
+        SnapshotCommand::List(location) => archive::list(client, location).await,
+        SnapshotCommand::Events { location, of_key, since } => {
+            archive::events(client, location, of_key.as_deref(), *since).await
+        }
+        SnapshotCommand::Verify { location, newest } => archive::verify(client, location, *newest).await,
+        SnapshotCommand::Save { file, .. } if destination::is_remote(&file.to_string_lossy()) => {
+            Err(Failure::new("snapshot save writes only local files")
+                .next("members write to S3 with --backup-to"))
+        }
+        SnapshotCommand::Save { file, format: Some(_), .. } => {
+            migrate::export_to_zookeeper(client, file).await
+        }
+        SnapshotCommand::Save { file, all, data_dir, key_file, .. } if !data_dir.is_empty() => {
+            let (keys, parent) = (key_file.keys()?, file.parent().unwrap_or(file));
+            let members = StoppedMembers::open(
+                data_dir,
+                &Path::new(".").join(parent),
+                built_in::models(),
+                keys.clone(),
+            )?;
+            match all {
+                true => migrate::save_all_from(client, &members, file, keys.as_ref()).await,
+                false => migrate::save_from(client, &members, file, keys.as_ref()).await,
+            }
+        }
+        SnapshotCommand::Save { file, all, key_file, .. } => {
+            let keys = key_file.keys()?;
+            let saved = match all {
+                true => migrate::save_all(client, file, keys.as_ref()).await?,
+                false => migrate::save(client, file, keys.as_ref()).await?,
+            };
+            if keys.is_none() && client.member_status().await.is_some_and(|status| status.is_encrypted) {
+                output::warning(
+                    "the member encrypts its data, but this backup is not encrypted: add --encryption-key-file",
+                );
+            }
+            Ok(saved)
+        }
+        SnapshotCommand::Status { file, key_file } => {
+            let downloaded = match file.to_str().filter(|location| destination::is_remote(location)) {
+                Some(location) => Some(Destination::download(location).await?),
+                None => None,
+            };
+            migrate::status(
+                client,
+                downloaded.as_ref().map_or(file.as_path(), |copy| copy.path()),
+                key_file.keys()?.as_ref(),
+            )
+        }
+        SnapshotCommand::Restore(args) => restore::run(client, args).await,
+    }
+}
+
+/// Warns of what a running source uses and Althing lacks, imports everything, and says what that was.
+///
+/// # Errors
+/// As for [`migrate::import`], or the key file cannot be read.
+pub async fn run(client: &Client, args: &ImportArgs) -> Outcome {
+    let ImportArgs { source, follow, log_dir, bump_revision, key_file, login } = args;
+    let options = migrate::ImportOptions {
+        follow: *follow,
+        log_dir: log_dir.clone(),
+        keys: key_file.keys()?,
+        bump_revision: *bump_revision,
+        source_credentials: login.credentials(source)?.into(),
+        ..migrate::ImportOptions::default()
+    };
+    let credentials = options.source_credentials.clone();
+    assess::warn(source, &assess::Options { credentials, ..assess::Options::default() }).await;
+    migrate::import(client, source, &options).await
+}

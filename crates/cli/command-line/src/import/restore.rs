@@ -1,0 +1,115 @@
+//! `althing snapshot restore`: a file or backup as `althing import` takes it, or a moment of a destination.
+
+use std::path::Path;
+use std::time::SystemTime;
+
+use clap::Args;
+use client::Client;
+use destination::{is_remote, new_name};
+use migrate::{Chosen, ImportOptions, Place};
+use recovery_core::archive::{Label, Preference, When};
+use report::failure::{Failure, Outcome};
+use report::output;
+use restore_source::{History, Source, chosen, fetch, known_revisions};
+use serde_json::json;
+use timeline::{Survey, time};
+
+use super::ImportArgs;
+
+/// `althing snapshot restore`.
+#[derive(Clone, Debug, Args)]
+pub struct RestoreArgs {
+    #[command(flatten)]
+    import: ImportArgs,
+    /// If SOURCE is a --backup-to: the state at this time, in RFC 3339 or as in "10m ago" [default: the newest]
+    #[arg(long, value_name = "TIME", value_parser = parse_label, conflicts_with_all = ["before", "follow"])]
+    at: Option<Label>,
+    /// The state just before this event of `althing snapshot events`
+    #[arg(long, value_name = "EVENT", conflicts_with = "follow")]
+    before: Option<String>,
+    /// Restore --keyspace as a new keyspace with this name, in which nothing expires
+    #[arg(long = "as", value_name = "NAME", conflicts_with_all = ["replace", "follow"])]
+    copy: Option<String>,
+    /// Restore --keyspace over what it holds now, which is first saved to a file in this directory
+    #[arg(long, conflicts_with = "follow")]
+    replace: bool,
+    /// With --replace, also bring back deleted keys whose lease is still alive. This revives locks that were released since
+    #[arg(long, requires = "replace")]
+    recreate_leased_keys: bool,
+    /// If several histories fit, take the one that was written last. That may be a drill's, or another cluster's
+    #[arg(long, conflicts_with = "follow")]
+    latest_timeline: bool,
+}
+
+/// Milliseconds since 1970.
+pub fn parse_time(text: &str) -> Result<i64, String> {
+    time::parse(text, time::now_ms())
+}
+
+fn parse_label(text: &str) -> Result<Label, String> {
+    time::parse_label(text, time::now_ms())
+}
+
+pub async fn run(
+    client: &Client,
+    RestoreArgs { import, at, before, copy, replace, recreate_leased_keys, latest_timeline }: &RestoreArgs,
+) -> Outcome {
+    let (source, keys) = (&import.source, import.key_file.keys()?);
+    let when = at.map(When::At).or(before.clone().map(When::Before)).unwrap_or(When::Newest);
+    let place = match (copy, replace) {
+        (Some(name), _) => Place::Copy(name.clone()),
+        (None, true) => Place::Over(format!("replaced-{}-", new_name(SystemTime::now())).into()),
+        (None, false) => Place::Own,
+    };
+    if !matches!(place, Place::Own) && client.keyspace().is_none() {
+        return Err(Failure::new("--as and --replace restore one keyspace")
+            .next("name it with --keyspace, even if it is default"));
+    }
+    let options = ImportOptions {
+        keys: keys.clone(),
+        bump_revision: import.bump_revision,
+        recreates_leased_keys: *recreate_leased_keys,
+        ..ImportOptions::default()
+    };
+    let is_named =
+        migrate::is_backup(Path::new(source)) || Path::new(source).is_file() && !matches!(place, Place::Own);
+    if let Some(name) = client.keyspace().filter(|_| when == When::Newest && is_named) {
+        let chosen = Chosen::named(source);
+        return migrate::restore_keyspace(client, &chosen, (name, &place), &options).await;
+    }
+    if when == When::Newest && matches!(place, Place::Own) && !is_destination(client, source).await? {
+        return super::run(client, import).await;
+    }
+    let scratch = destination::private_directory(&std::env::temp_dir())?;
+    let source = Source { location: source, keys: keys.as_ref(), tls: None };
+    let history =
+        if *latest_timeline { History::Preferred(Preference::Latest) } else { History::OfCluster(client) };
+    let fetched = fetch(&source, (&when, client.keyspace()), history, scratch.path()).await?;
+    fetched.notes.iter().for_each(output::warning);
+    let moment = time::format(fetched.moment_ms);
+    match client.json {
+        true => output::json(
+            &json!({ "source": fetched.location, "moment": moment, "moment_ms": fetched.moment_ms }),
+        )?,
+        false => output::line(format_args!("restoring {moment} from {}", fetched.location))?,
+    };
+    let options = ImportOptions { known_revisions: known_revisions(&source).await, ..options };
+    match client.keyspace() {
+        Some(name) => migrate::restore_keyspace(client, &chosen(&fetched), (name, &place), &options).await,
+        None => migrate::restore_chosen(client, &chosen(&fetched), &options).await,
+    }
+}
+
+/// Whether `source` holds timelines or backups, or is a timeline. One whole backup is restored as it is, with its own revisions.
+async fn is_destination(client: &Client, source: &str) -> Result<bool, Failure> {
+    if !is_remote(source) && !Path::new(source).is_dir() {
+        return Ok(false);
+    }
+    let (destination, name) = Survey::split(source);
+    let is_backup = |name: &str| destination::time_of(name).is_some();
+    if let Some(name) = name {
+        return Ok(!is_backup(name) || client.keyspace().is_some());
+    }
+    let names = destination::Destination::open(destination)?.directories().await?;
+    Ok(names.iter().any(|name| Survey::split(name).1.is_some()))
+}

@@ -1,0 +1,25 @@
+//! `althing serve`, which takes etcd's own flags. The crate `member-process` does the work.
+
+mod args;
+#[cfg(development)]
+pub mod fuzzing;
+
+use config::settings::{self, Settings};
+use member_process::Host;
+use report::failure::Outcome;
+
+pub use args::{ServeArgs, command_line};
+
+/// Serves in `host` until it is told to stop, or only checks the configuration.
+///
+/// # Errors
+/// A configuration that cannot be served, or a failure while serving.
+pub fn run(args: &ServeArgs, host: Host) -> Outcome {
+    if args.version && !args.only_checks {
+        return crate::version::print_as_etcd();
+    }
+    args.check()?;
+    let settings = Settings::gather(&args.given, args.config_file.as_deref(), settings::environment()?)?;
+    args.warn(&settings);
+    if args.only_checks { member_process::check(settings) } else { member_process::run(settings, host) }
+}

@@ -1,0 +1,155 @@
+//! `althing dev`: a whole cluster of real `serve` processes on loopback, to try things out.
+//!
+//! ```text
+//!   plan ── ports free? directory ours? ──▶ nodes (processes) ──▶ board (what people see)
+//!                                             ▲    │ death: start again after 2 s
+//!                                             └────┘
+//! ```
+
+mod board;
+mod demo;
+mod leader;
+mod nodes;
+mod options;
+mod plan;
+mod ports;
+mod reservation;
+mod run_file;
+mod services;
+
+use std::path::PathBuf;
+use std::process::ExitCode;
+use std::time::{Duration, Instant};
+
+use board::Board;
+use demo::Demo;
+use nodes::Nodes;
+use plan::Plan;
+use process_kit::{block_on, shutdown_requested};
+use report::escape::shell_word;
+use report::failure::{Failure, Outcome};
+use run_file::RunFile;
+
+pub use leader::print_leader;
+pub use options::Options;
+pub use ports::NamedPort;
+pub use services::{BUILT_IN, BuiltIn};
+
+/// How often the nodes are looked at.
+const LOOK_INTERVAL: Duration = Duration::from_millis(250);
+/// How long a cluster may take to elect its first leader.
+const START_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Runs a cluster until it is told to stop.
+///
+/// # Errors
+/// Something is in the way: a port, the directory, a node that cannot start.
+pub fn run(options: &Options) -> Outcome {
+    let memory;
+    let dir = match &options.data_dir {
+        Some(dir) => dir,
+        None => {
+            memory = memory_dir()?;
+            &memory.0
+        }
+    };
+    let mut plan = Plan::new(options, dir.clone())?;
+    let is_stored = plan.load_shape(options)?;
+    plan.reserve_ports(is_stored)?;
+    plan.choose_named_ports(options)?;
+    if !is_stored {
+        plan.store_shape(options)?;
+    }
+    block_on(Box::pin(supervise(plan, options)))
+}
+
+async fn supervise(plan: Plan, options: &Options) -> Outcome {
+    let restart = options.restarts;
+    let mut run_file = RunFile::create(&plan.dir)?;
+    let mut stop = shutdown_requested(false);
+    let mut board = Board::new(&plan);
+    let mut nodes = Nodes::start(plan)?;
+    let mut demo = None;
+    let started = Instant::now();
+    let mut looks = tokio::time::interval(LOOK_INTERVAL);
+    looks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    loop {
+        tokio::select! {
+            why = &mut stop => {
+                board.say(&format!("{why}: stopping {}", nodes.plan().count()));
+                break;
+            }
+            _ = looks.tick() => {}
+        }
+        let now = Instant::now();
+        for death in nodes.reap(now, restart) {
+            // A script may have found a node ready, and killed it, before the table is shown.
+            if !(board.shown() || restart && death.was_stopped) {
+                return Err(not_started(&nodes, death));
+            }
+            board.death(&nodes, &death, restart);
+        }
+        for index in nodes.restart_due(now)? {
+            board.restarted(&nodes, index);
+        }
+        if !nodes.any_left() {
+            let again =
+                if options.data_dir.is_none() { "althing dev" } else { "althing dev   (the data was kept)" };
+            return Err(Failure::new("all nodes have exited").next(again));
+        }
+        if board.shown() {
+            run_file.update(&nodes)?;
+        }
+        board.look(&nodes).await;
+        if !board.has_formed() && started.elapsed() > START_TIMEOUT {
+            return Err(no_leader(&nodes));
+        }
+        if options.demo && board.shown() {
+            demo.get_or_insert_with(|| Demo::start(nodes.plan()));
+        }
+    }
+    drop(run_file);
+    if let Some(demo) = demo {
+        demo.stop().await;
+    }
+    // On another thread: our own connections to the nodes must go on to be closed in good order.
+    let killed = tokio::task::spawn_blocking(|| nodes.stop()).await.map_err(Failure::new)?;
+    for name in killed {
+        board.say(&format!("{name} did not stop in time and was killed"));
+    }
+    board.say("stopped");
+    Ok(ExitCode::SUCCESS)
+}
+
+fn not_started(nodes: &Nodes, death: nodes::Death) -> Failure {
+    let node = &nodes.plan().nodes[death.index];
+    Failure::new(format_args!("{} did not start: {}", node.name, death.how))
+        .next(format_args!("tail {}", shell_word(node.log.display())))
+}
+
+fn no_leader(nodes: &Nodes) -> Failure {
+    let log = &nodes.plan().nodes[0].log;
+    Failure::new(format_args!("no leader was elected within {} s", START_TIMEOUT.as_secs()))
+        .next(format_args!("tail {}", shell_word(log.display())))
+}
+
+/// A directory in memory, removed when dropped.
+struct MemoryDir(PathBuf);
+
+fn memory_dir() -> Result<MemoryDir, Failure> {
+    // Linux mounts a file system of shared memory here; elsewhere the temporary directory has to do.
+    let shared_memory = PathBuf::from("/dev/shm");
+    let parent = if shared_memory.is_dir() { shared_memory } else { std::env::temp_dir() };
+    let dir = parent.join(format!("althing-dev-{}", std::process::id()));
+    std::fs::create_dir(&dir)
+        .map_err(|error| Failure::new(format_args!("cannot create {}: {error}", dir.display())))?;
+    Ok(MemoryDir(dir))
+}
+
+impl Drop for MemoryDir {
+    fn drop(&mut self) {
+        if let Err(error) = std::fs::remove_dir_all(&self.0) {
+            eprintln!("warning: cannot remove {}: {error}", self.0.display());
+        }
+    }
+}

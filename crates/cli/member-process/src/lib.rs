@@ -1,0 +1,10 @@
+//! The process of `althing serve`: checks a member's settings, prepares a new cluster, and runs the member until it must stop.
+
+mod check;
+mod first_start;
+mod initial_root;
+mod restore_from;
+mod run;
+
+pub use check::check;
+pub use run::{Host, run};
