@@ -64,7 +64,7 @@ for (const application of positionals.length > 0 ? positionals : Object.keys(DES
       continue;
     }
     if (values.check) {
-      console.error(`${file} does not match its source: run \`cargo xtask web --update\``);
+      console.error(`${file} does not match its source: run \`cargo xtask web\``);
       process.exitCode = 1;
     } else {
       await mkdir(destination, { recursive: true });

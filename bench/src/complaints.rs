@@ -23,6 +23,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
+use cluster::Identity;
 use cluster::tools::{self, Althing, AlthingArgs};
 use cluster::{Cluster, free_ports};
 use etcd_proto::etcdserverpb as pb;
@@ -130,7 +131,8 @@ pub fn run(flags: &Flags) -> anyhow::Result<()> {
         systems.insert(0, System::Etcd(tools::etcd()?));
     }
     let mut report = format!(
-        "{}. Three nodes each, one system after the other; for 20 GiB of data, one node. {} puts a second go on. Medians of {} rounds.\n\n",
+        "{}.\n\n{}. Three nodes each, one system after the other; for 20 GiB of data, one node. {} puts a second go on. Medians of {} rounds.\n\n",
+        Identity::of(&althing.binary)?,
         machine::measure()?,
         flags.rate,
         flags.rounds

@@ -8,9 +8,9 @@ use std::process::Command;
 
 use anyhow::{Context, ensure};
 use clap::ValueEnum;
-use cluster::Cluster;
 use cluster::tools::{self, Althing, AlthingArgs};
 use cluster::wait::until;
+use cluster::{Cluster, Identity};
 use e2e::redis::members::{self, SECOND};
 use e2e::redis::programs;
 use e2e::request_costs::budgets::{self, Count};
@@ -71,6 +71,11 @@ struct Counted {
 /// A request fails or is over its budget, or a tool cannot be installed.
 pub fn run(flags: &Flags) -> anyhow::Result<()> {
     let althing = flags.althing.find()?;
+    let identity = Identity::of(&althing.binary)?;
+    if flags.write {
+        identity.require_release()?;
+    }
+    println!("{identity}");
     if Command::new("valgrind").arg("--version").output().is_err() {
         tools::install(&["valgrind"])?;
     }

@@ -41,6 +41,11 @@ fn main() -> anyhow::Result<()> {
         Bench::Peers(flags) => peers::run(&flags),
         Bench::Page => peers::page::write(),
         Bench::Instructions(flags) => instructions::run(&flags),
+        Bench::Complaints(_) | Bench::Transactions(_) if cfg!(unoptimised) => {
+            anyhow::bail!(
+                "this benchmark generates its own load, so it must be optimised: run it with `cargo xtask bench`"
+            )
+        }
         Bench::Complaints(flags) => complaints::run(&flags),
         Bench::Protocols(flags) => protocols::run(&flags),
         Bench::Transactions(flags) => transactions::run(&flags),

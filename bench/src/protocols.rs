@@ -14,6 +14,7 @@ mod report;
 use std::fmt;
 use std::path::{Path, PathBuf};
 
+use cluster::Identity;
 use cluster::tools::{Althing, BinaryArgs};
 use cluster::{Cluster, free_ports};
 use consensus_dispatch::ProtocolName;
@@ -81,16 +82,22 @@ type Compared = Vec<(Contestant, Figures)>;
 /// A cluster does not start, a request fails, or a file cannot be written.
 pub fn run(flags: &Flags) -> anyhow::Result<()> {
     let binary = flags.althing.find()?;
+    let identity = Identity::of(&binary)?;
+    if flags.svg.is_some() {
+        identity.require_release()?;
+    }
     let extent = flags.extent.settled();
     let machine = machine::measure()?;
     let contestants = contestants(&flags.protocols, flags.replicas_max);
     let rounds = by_turns(&contestants, extent.rounds, |contestant| measure(&binary, *contestant, &extent))?;
     let figures = rounds.iter().map(|rounds| Figures::median(rounds));
     let compared: Compared = contestants.iter().copied().zip(figures).collect();
-    let report = report::markdown(&extent, &machine, &compared);
-    match flags.json {
-        true => println!("{}", report::json(&extent, &machine, &compared)),
-        false => println!("\n{report}"),
+    if flags.json {
+        let mut json = report::json(&extent, &machine, &compared);
+        json["sha256"] = identity.sha256.into();
+        println!("{json}");
+    } else {
+        println!("\n{identity}\n\n{}", report::markdown(&extent, &machine, &compared));
     }
     if let Some(dir) = &flags.svg {
         plots::write(&compared, dir)?;

@@ -10,6 +10,7 @@ use anyhow::{Context, ensure};
 use crate::command::{self, root, target_dir};
 use crate::docs::files;
 use crate::links::Page;
+use crate::needs;
 
 /// Checks the links, and builds the book.
 ///
@@ -17,7 +18,11 @@ use crate::links::Page;
 /// As [`check`], or mdBook is missing or fails.
 pub fn build() -> anyhow::Result<()> {
     check()?;
-    command::run(Command::new(mdbook()?).args(["build", "docs", "--dest-dir"]).arg(target_dir().join("book")))
+    command::run(
+        Command::new(needs::program("mdbook"))
+            .args(["build", "docs", "--dest-dir"])
+            .arg(target_dir().join("book")),
+    )
 }
 
 /// Checks the links of the manual, the benchmarks' pages and those in the repository's root.
@@ -63,24 +68,6 @@ fn pages(root: &Path) -> anyhow::Result<BTreeMap<PathBuf, Page>> {
     let beside = fs::read_dir(root)?.flatten().map(|entry| entry.path());
     paths.extend(beside.filter(|path| path.extension().is_some_and(|extension| extension == "md")));
     paths.into_iter().map(|path| Ok((path.clone(), Page::parse(&fs::read_to_string(path)?)))).collect()
-}
-
-/// The installed mdBook, or else conda-forge's.
-fn mdbook() -> anyhow::Result<PathBuf> {
-    if Command::new("mdbook").arg("--version").output().is_ok() {
-        return Ok("mdbook".into());
-    }
-    let prefix = root().join("target/tools/mdbook");
-    let program = prefix.join("bin/mdbook");
-    if !program.is_file() {
-        command::run(
-            Command::new("micromamba")
-                .args(["create", "-y", "-q", "-c", "conda-forge", "mdbook=0.5", "-p"])
-                .arg(prefix),
-        )
-        .context("mdBook is needed: run `cargo install --locked mdbook`")?;
-    }
-    Ok(program)
 }
 
 #[cfg(test)]

@@ -4,13 +4,8 @@ use std::ffi::OsString;
 use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitStatus, Stdio};
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
 
 use anyhow::{Context, ensure};
-
-/// How often a command in the background is looked after.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
 
 /// The workspace's root.
 pub fn root() -> &'static Path {
@@ -25,79 +20,59 @@ pub fn target_dir() -> PathBuf {
 /// How a program is compiled before it is run.
 #[derive(Clone, Copy)]
 pub enum Profile {
+    /// What `cargo run` and `cargo test` build, and every harness.
+    Development,
     /// What users install, what is packaged and what benchmarks measure.
     Release,
-    /// As optimised as `Release`, but linked in seconds: for programs that are not measured.
+    /// Optimised and incremental: for campaigns, and for programs that generate measured load.
     Tuning,
-    /// What `cargo test --workspace` builds.
-    Test,
-    /// A server that is fast enough for end-to-end tests: `.cargo/server.toml`.
-    Server,
-    /// A simulator at full speed: `.cargo/simulator.toml`.
-    Simulator,
 }
 
 impl Profile {
     /// Where its binaries land.
     pub fn dir(self) -> PathBuf {
         target_dir().join(match self {
+            Profile::Development => "debug",
             Profile::Release => "release",
             Profile::Tuning => "tuning",
-            Profile::Test => "debug",
-            Profile::Server | Profile::Simulator => "quick/debug",
         })
     }
 
-    /// Builds what `arguments` select.
+    /// Builds these programs. The release is the server alone, so it takes none.
     ///
     /// # Errors
     /// The build fails.
-    pub fn build(self, arguments: &[&str]) -> anyhow::Result<()> {
-        let config = match self {
-            Profile::Release => return cargo(&[&["build", "--release"], arguments].concat()),
-            Profile::Tuning => return cargo(&[&["build", "--profile", "tuning"], arguments].concat()),
-            Profile::Test => return cargo(&[&["build", "--workspace"], arguments].concat()),
-            Profile::Server => ".cargo/server.toml",
-            Profile::Simulator => ".cargo/simulator.toml",
+    pub fn build(self, programs: &[&str]) -> anyhow::Result<()> {
+        // As a part of the workspace, a library has the same features for every program.
+        let mut arguments = match self {
+            Profile::Development => vec!["build", "--workspace"],
+            Profile::Release => vec!["build", "--release"],
+            Profile::Tuning => vec!["build", "--profile", "tuning", "--workspace"],
         };
-        // As a part of the workspace, a library has the features with which tests have compiled it. Only the programs lie apart:
-        // they must not take the place of those that tests run.
-        run(Command::new(cargo_program())
-            .args(["build", "--workspace", "--config", config])
-            .args(arguments)
-            .env("CARGO_BUILD_BUILD_DIR", target_dir())
-            .env("CARGO_TARGET_DIR", target_dir().join("quick")))
+        arguments.extend(programs.iter().flat_map(|program| ["--bin", program]));
+        cargo(&arguments)
     }
 }
 
-/// Runs commands in the time that nobody else wants.
-#[derive(Default)]
-pub struct Background {
-    is_cancelled: AtomicBool,
-}
-
-impl Background {
-    /// Runs a program in the workspace's root.
-    ///
-    /// # Errors
-    /// It cannot be started, fails, or is cancelled.
-    pub fn run(&self, program: &Path, arguments: &[&str]) -> anyhow::Result<()> {
-        let mut command = Command::new("nice");
-        command.args(["-n", "19"]).arg(program).args(arguments).current_dir(root());
-        let mut child = command.spawn().context("cannot start nice")?;
-        while child.try_wait()?.is_none() {
-            if self.is_cancelled.load(Ordering::Relaxed) {
-                child.kill()?;
-            }
-            std::thread::sleep(LOOK_EVERY);
+/// Lets a command run as if it were typed in the workspace's root, unless it has a directory of its own.
+///
+/// `cargo run` describes this package in variables. Build scripts watch some of them, so a Cargo that inherited them would
+/// compile libraries again.
+pub fn prepare(command: &mut Command) -> &mut Command {
+    for (name, _) in std::env::vars_os() {
+        if ["CARGO_PKG_", "CARGO_MANIFEST_"].iter().any(|start| name.to_string_lossy().starts_with(start)) {
+            command.env_remove(name);
         }
-        succeeded(&command, child.wait()?)
     }
+    if command.get_current_dir().is_none() {
+        command.current_dir(root());
+    }
+    command
+}
 
-    /// Ends what runs, and what is begun later.
-    pub fn cancel(&self) {
-        self.is_cancelled.store(true, Ordering::Relaxed);
-    }
+/// Runs a command without showing its output.
+pub fn succeeds(command: &mut Command) -> bool {
+    prepare(command).output().is_ok_and(|output| output.status.success())
 }
 
 /// Runs cargo with these arguments.
@@ -118,7 +93,7 @@ pub fn cargo_program() -> OsString {
 /// # Errors
 /// It cannot be started, or fails.
 pub fn run(command: &mut Command) -> anyhow::Result<()> {
-    let status = command.current_dir(root()).status();
+    let status = prepare(command).status();
     let status = status.with_context(|| format!("cannot start {}", command.get_program().display()))?;
     succeeded(command, status)
 }
@@ -128,7 +103,7 @@ pub fn run(command: &mut Command) -> anyhow::Result<()> {
 /// # Errors
 /// It cannot be started, or fails.
 pub fn output(command: &mut Command) -> anyhow::Result<String> {
-    let output = command.current_dir(root()).stderr(Stdio::inherit()).output();
+    let output = prepare(command).stderr(Stdio::inherit()).output();
     let output = output.with_context(|| format!("cannot start {}", command.get_program().display()))?;
     succeeded(command, output.status)?;
     Ok(String::from_utf8(output.stdout)?)
@@ -146,7 +121,7 @@ pub struct Finished {
 /// It cannot be started. That it fails is no error.
 pub fn tee(mut command: Command) -> anyhow::Result<Finished> {
     let (mut reader, writer) = io::pipe()?;
-    let child = command.current_dir(root()).stdout(writer.try_clone()?).stderr(writer).spawn();
+    let child = prepare(&mut command).stdout(writer.try_clone()?).stderr(writer).spawn();
     let mut child = child.with_context(|| format!("cannot start {}", command.get_program().display()))?;
     // It holds the writing end, which must close with the child.
     drop(command);
@@ -181,12 +156,9 @@ mod tests {
     }
 
     #[test]
-    fn what_runs_in_the_background_tells_how_it_ended_and_can_be_cancelled() {
-        let background = Background::default();
-        assert!(background.run(Path::new("true"), &[]).is_ok());
-        assert!(background.run(Path::new("false"), &[]).is_err());
-        background.cancel();
-        assert!(background.run(Path::new("sleep"), &["60"]).is_err());
+    fn the_variables_that_describe_this_package_are_not_passed_on() {
+        let variables = output(&mut Command::new("env")).unwrap();
+        assert!(!variables.contains("CARGO_PKG_NAME=") && !variables.contains("CARGO_MANIFEST_DIR="));
     }
 
     #[test]

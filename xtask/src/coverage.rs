@@ -15,7 +15,7 @@ use crate::layers::SERVER;
 const PERCENT_MIN: f64 = 50.0;
 
 /// Instrumented but not counted: they instantiate generic functions of the server.
-const PROGRAMS: [&str; 2] = ["althing", "sim-cluster"];
+const PROGRAMS: [&str; 4] = ["command-line", "gateway-process", "member-process", "sim-cluster"];
 
 /// Cargo does not know what a wrapper adds, so these settings keep the artifacts apart from those of tests. With one codegen unit,
 /// the linker cannot drop unused code from the count.

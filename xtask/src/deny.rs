@@ -1,31 +1,21 @@
-//! `cargo deny`, with what to do where there is no network to fetch the advisories from.
+//! `cargo deny`, on what we depend on.
 
-use std::process::{Command, Stdio};
+use std::process::Command;
 
-use crate::command::{cargo, root};
+use crate::{command, needs};
 
-/// Checks what we depend on, installing cargo-deny first if it is missing.
-///
 /// # Errors
-/// A check fails, or cargo-deny cannot be installed.
-pub fn run() -> anyhow::Result<()> {
-    if !succeeds(&["deny", "--version"]) {
-        // It runs for seconds; optimised, it would be built for minutes.
-        cargo(&["install", "cargo-deny", "--locked", "--debug"])?;
-    }
-    cargo(&["deny", "check", "bans", "licenses", "sources"])?;
-    // The database of advisories is a Git repository that not every machine can reach.
-    if succeeds(&["deny", "fetch", "db"]) {
-        cargo(&["deny", "check", "advisories"])
-    } else {
-        println!("warning: advisories were not checked: their database cannot be fetched from here");
-        Ok(())
-    }
+/// A licence, a source or a duplicate is against `deny.toml`.
+pub fn policy() -> anyhow::Result<()> {
+    check(&["bans", "licenses", "sources"])
 }
 
-fn succeeds(arguments: &[&str]) -> bool {
-    let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
-    let mut command = Command::new(cargo);
-    command.args(arguments).current_dir(root()).stdout(Stdio::null()).stderr(Stdio::null());
-    command.status().is_ok_and(|status| status.success())
+/// # Errors
+/// A library has a known vulnerability.
+pub fn advisories() -> anyhow::Result<()> {
+    check(&["advisories"])
+}
+
+fn check(topics: &[&str]) -> anyhow::Result<()> {
+    command::run(Command::new(needs::program("cargo-deny")).arg("check").args(topics))
 }

@@ -1,33 +1,16 @@
-//! `cargo xtask docs`: what documents say about the code is so. The tests that they name exist, and every class of
-//! faults has its row, and the page of protocols and the evidence are up to date.
+//! What documents say about the code is so: the tests that they name exist, every class of faults has its row, and the evidence is
+//! up to date.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, ensure};
 
-use clap::Args;
-
 use crate::command::root;
-use crate::{evidence, ledger, protocols};
+use crate::{evidence, ledger};
 
 /// Classes of faults in `reliability/faults.md`.
 const CLASSES: usize = 58;
-
-#[derive(Args)]
-pub struct DocsArgs {
-    /// Write what is computed: the table of protocols, the evidence and the sums of the ledger
-    #[arg(long)]
-    write: bool,
-}
-
-/// Writes what is computed, or checks all documents.
-///
-/// # Errors
-/// As [`check`].
-pub fn docs(args: &DocsArgs) -> anyhow::Result<()> {
-    if args.write { protocols::write().and_then(|()| evidence::pages::write()) } else { check() }
-}
 
 /// Checks all documents.
 ///
@@ -35,7 +18,6 @@ pub fn docs(args: &DocsArgs) -> anyhow::Result<()> {
 /// The first that is wrong.
 pub fn check() -> anyhow::Result<()> {
     ledger::check()?;
-    protocols::check()?;
     evidence::pages::check()?;
     let documents = [files(&root().join("docs"), "md")?, files(&root().join("reliability"), "md")?].concat();
     documents.iter().try_for_each(|path| named_tests_exist(path))

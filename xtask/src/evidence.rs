@@ -5,29 +5,34 @@
 //!      └─────▶ reliability/ledger.jsonl, for a campaign ────┘
 //! ```
 //!
+//! The parts are the rows of the tier `evidence` in the table of checks.
 //! A part passes only if its program succeeded and printed the figures that show it. Anything else is recorded as a failure.
 //! The benchmarks keep their own figures, and write their own page.
 
-mod campaigns;
+pub mod campaigns;
 mod comparison;
 mod figures;
-mod outside;
+pub mod outside;
 pub mod pages;
 mod programs;
 pub mod results;
 
 use std::path::PathBuf;
 use std::process::Command;
+use std::time::Instant;
 
 use anyhow::ensure;
-use clap::{ArgGroup, Args, ValueEnum, value_parser};
+use clap::builder::PossibleValuesParser;
+use clap::{ArgGroup, Args, value_parser};
 use report::campaign::Kind;
-use serde::{Deserialize, Serialize};
 
 use self::programs::{Program, Programs};
 use self::results::{Outcome, Record, Results, abbreviated};
-use crate::steps::Steps;
-use crate::{command, tasks};
+use crate::builds::{Build, SIM_CLUSTER};
+use crate::check::results::{Entry, Verdict, summarize};
+use crate::check::row::{Row, Step};
+use crate::check::table::TABLE;
+use crate::{command, package, tasks};
 
 const CAMPAIGN_MINUTES_MAX: u32 = 15;
 
@@ -35,7 +40,8 @@ const CAMPAIGN_MINUTES_MAX: u32 = 15;
 #[command(group = ArgGroup::new("built").args(["althing", "programs"]).multiple(true).requires("commit"))]
 pub struct EvidenceArgs {
     /// Only these parts [default: all that have not passed at this commit]
-    parts: Vec<Part>,
+    #[arg(value_parser = PossibleValuesParser::new(Part::all().map(Part::name)))]
+    parts: Vec<String>,
     /// Test this optimised build, instead of making the release build
     #[arg(long, value_name = "FILE")]
     althing: Option<PathBuf>,
@@ -50,42 +56,16 @@ pub struct EvidenceArgs {
     minutes: u32,
 }
 
-/// One part of the evidence, in the order of the pages' rows.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-enum Part {
-    /// Redis' TCL suite
-    Redis,
-    /// redis-py's own tests, on Redis and on Althing
-    RedisPy,
-    /// libmemcached's test of the protocol
-    Memccapable,
-    /// pymemcache's integration tests
-    Pymemcache,
-    /// kazoo's own tests
-    Kazoo,
-    /// py-consul's own tests, on Consul and on Althing
-    PyConsul,
-    /// Tests of HTTP's caching rules, through the gateway
-    HttpCache,
-    /// `etcdctl check perf --load=m`; needs an idle machine
-    EtcdPerfM,
-    /// `etcdctl check perf --load=l`; needs an idle machine
-    EtcdPerfL,
-    /// `althing sim compare`: the consensus protocols' costs and recovery times
-    Comparison,
-    /// A campaign of fresh seeds for every protocol of `althing sim`
-    Sim,
-    /// A campaign of fresh seeds for whole simulated servers
-    Cluster,
-    /// A campaign of faults on real processes, with every service; needs root
-    Nemesis,
-    /// `bench peers --save`; needs an idle machine
-    Benchmarks,
+/// One row of the evidence.
+#[derive(Clone, Copy)]
+struct Part {
+    row: &'static Row,
+    method: Method,
 }
 
 /// How a part is run.
-enum Method {
+#[derive(Clone, Copy)]
+pub enum Method {
     Suite(&'static outside::Suite),
     Comparison,
     Campaign(campaigns::Runner),
@@ -98,15 +78,13 @@ enum Method {
 /// A part failed, a program cannot be built or found, or a result cannot be saved.
 pub fn run(args: &EvidenceArgs) -> anyhow::Result<()> {
     let mut programs = Programs::new(args)?;
-    let mut parts = args.parts.clone();
-    if parts.is_empty() {
-        let results = Results::load()?;
-        for &part in Part::value_variants() {
-            if results.has_passed(part, &programs.commit(part.server())?) {
-                println!("{} has already passed at this commit", part.name());
-            } else {
-                parts.push(part);
-            }
+    let results = Results::load()?;
+    let mut parts = Vec::new();
+    for part in Part::all() {
+        if args.parts.is_empty() && results.has_passed(part.name(), &programs.commit(part.server())?) {
+            println!("{} has already passed at this commit", part.name());
+        } else if args.parts.is_empty() || args.parts.iter().any(|name| name == part.name()) {
+            parts.push(part);
         }
     }
     // All at once: a missing program must not replace a result, and a build must not disturb a measurement.
@@ -114,22 +92,41 @@ pub fn run(args: &EvidenceArgs) -> anyhow::Result<()> {
         part.programs().into_iter().try_for_each(|program| programs.provide(program))?;
     }
     let commits = parts.iter().map(|part| programs.commit(part.server())).collect::<Result<Vec<_>, _>>()?;
-    Steps::timed(|steps| {
-        let mut failed = Vec::new();
-        for (&part, commit) in parts.iter().zip(commits) {
-            let step = || run_and_save(part, commit, &programs, args.minutes);
-            if let Err(error) = steps.run(&part.name(), step) {
-                eprintln!("error: {error:#}");
-                failed.push(part.name());
-            }
-        }
-        ensure!(failed.is_empty(), "these parts failed: {}", failed.join(" "));
-        Ok(())
-    })
+    let begun = Instant::now();
+    let mut entries = Vec::new();
+    for (&part, commit) in parts.iter().zip(commits) {
+        println!("\n── {}", part.name());
+        let started = Instant::now();
+        let verdict = if let Err(error) = part.row.provide_needs() {
+            Verdict::NotRun(format!("{error:#}"))
+        } else if let Err(error) = run_and_save(part, commit, &programs, args.minutes) {
+            eprintln!("error: {error:#}");
+            Verdict::Failed
+        } else {
+            Verdict::Passed
+        };
+        entries.push(Entry {
+            name: part.name().to_owned(),
+            scope: Vec::new(),
+            verdict,
+            seconds: started.elapsed().as_secs(),
+        });
+    }
+    summarize(entries, begun.elapsed().as_secs(), "cargo xtask evidence")
+}
+
+/// Runs one part on the release build, for `cargo xtask check`.
+///
+/// # Errors
+/// As [`run`].
+pub fn run_row(row: &'static Row) -> anyhow::Result<()> {
+    let parts = vec![Part::of(row).expect("it is a row of the evidence").name().to_owned()];
+    run(&EvidenceArgs { parts, althing: None, programs: None, commit: None, minutes: CAMPAIGN_MINUTES_MAX })
 }
 
 fn run_and_save(part: Part, commit: String, programs: &Programs, minutes: u32) -> anyhow::Result<()> {
     let version = (part.server() == Program::Althing).then(|| programs.version()).transpose()?;
+    let sha256 = Some(package::sha256(programs.path(part.server()))?);
     let outcome = part.run(programs, &commit, minutes).unwrap_or_else(|error| {
         eprintln!("error: {error:#}");
         Outcome::default()
@@ -137,39 +134,41 @@ fn run_and_save(part: Part, commit: String, programs: &Programs, minutes: u32) -
     let has_passed = outcome.has_passed;
     let date = command::output(Command::new("date").args(["-u", "+%Y-%m-%d"]))?.trim_end().to_owned();
     let cores = std::thread::available_parallelism()?.get();
-    Results::save(part, Record { commit, version, date, cores, outcome })?;
+    Results::save(part.name(), Record { commit, version, sha256, date, cores, outcome })?;
     pages::write()?;
     ensure!(has_passed, "{} is recorded as failed", part.name());
     Ok(())
 }
 
+impl Method {
+    /// The build that has the code under test.
+    pub fn build(self) -> Build {
+        match self {
+            Method::Campaign(campaigns::Runner::Cluster) => SIM_CLUSTER.build,
+            _ => Build::Release,
+        }
+    }
+}
+
 impl Part {
-    fn name(self) -> String {
-        self.to_possible_value().expect("no part is hidden").get_name().to_owned()
+    /// In the order of the pages' rows.
+    fn all() -> impl Iterator<Item = Part> {
+        TABLE.iter().filter_map(Part::of)
     }
 
-    fn method(self) -> Method {
-        match self {
-            Part::Redis => Method::Suite(&outside::REDIS),
-            Part::RedisPy => Method::Suite(&outside::REDIS_PY),
-            Part::Memccapable => Method::Suite(&outside::MEMCCAPABLE),
-            Part::Pymemcache => Method::Suite(&outside::PYMEMCACHE),
-            Part::Kazoo => Method::Suite(&outside::KAZOO),
-            Part::PyConsul => Method::Suite(&outside::PY_CONSUL),
-            Part::HttpCache => Method::Suite(&outside::HTTP_CACHE),
-            Part::EtcdPerfM => Method::Suite(&outside::ETCD_PERF_M),
-            Part::EtcdPerfL => Method::Suite(&outside::ETCD_PERF_L),
-            Part::Comparison => Method::Comparison,
-            Part::Sim => Method::Campaign(campaigns::Runner::Protocols),
-            Part::Cluster => Method::Campaign(campaigns::Runner::Cluster),
-            Part::Nemesis => Method::Campaign(campaigns::Runner::Nemesis),
-            Part::Benchmarks => Method::Benchmarks,
-        }
+    fn of(row: &'static Row) -> Option<Part> {
+        let [Step::Evidence(method)] = row.steps[..] else { return None };
+        Some(Part { row, method })
+    }
+
+    /// On the command line, and in the saved results.
+    fn name(self) -> &'static str {
+        self.row.name.trim_start_matches("evidence/")
     }
 
     /// The kind of its lines in the ledger.
     fn kind(self) -> Option<Kind> {
-        match self.method() {
+        match self.method {
             Method::Campaign(runner) => Some(runner.kind()),
             Method::Suite(_) | Method::Comparison | Method::Benchmarks => None,
         }
@@ -177,11 +176,11 @@ impl Part {
 
     /// The program that has the code under test.
     fn server(self) -> Program {
-        if self == Part::Cluster { Program::SimCluster } else { Program::Althing }
+        if self.method.build() == Build::Release { Program::Althing } else { Program::SimCluster }
     }
 
     fn programs(self) -> Vec<Program> {
-        let drivers: &[Program] = match self.method() {
+        let drivers: &[Program] = match self.method {
             Method::Suite(suite) => suite.programs(),
             Method::Campaign(campaigns::Runner::Nemesis) => &[Program::Nemesis],
             Method::Benchmarks => &[Program::Bench, Program::StockClient],
@@ -191,7 +190,7 @@ impl Part {
     }
 
     fn run(self, programs: &Programs, commit: &str, minutes: u32) -> anyhow::Result<Outcome> {
-        match self.method() {
+        match self.method {
             Method::Suite(suite) => suite.run(programs),
             Method::Comparison => comparison::run(programs.path(Program::Althing)),
             Method::Campaign(runner) => runner.run(programs, commit, minutes),
@@ -201,7 +200,6 @@ impl Part {
 }
 
 fn benchmarks(programs: &Programs, commit: &str) -> anyhow::Result<Outcome> {
-    tasks::install_peers()?;
     command::run(
         tasks::bench_command(programs.path(Program::Bench))?
             .args(["peers", "--save", "--commit", abbreviated(commit), "--althing"])
@@ -241,9 +239,9 @@ mod tests {
     }
 
     #[test]
-    fn a_part_is_saved_under_its_name_on_the_command_line() {
-        for part in Part::value_variants() {
-            assert_eq!(serde_json::json!(part), part.name());
+    fn every_saved_result_has_a_row() {
+        for name in Results::load().unwrap().0.keys() {
+            assert!(Part::all().any(|part| part.name() == name), "{name}");
         }
     }
 }

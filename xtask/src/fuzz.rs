@@ -15,7 +15,8 @@ use anyhow::{Context, bail, ensure};
 use clap::Args;
 use report::campaign::{Begun, Campaign, Cases, Failed, Kind};
 
-use crate::command::{cargo, root, run};
+use crate::command::{root, run};
+use crate::needs::{self, Need};
 
 /// Files that a target's committed corpus has at most, besides those that were named by hand, and bytes of each.
 const KEPT_FILES_MAX: usize = 50;
@@ -76,6 +77,14 @@ pub fn fuzz(args: &FuzzArgs) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// Runs every target for six seconds.
+///
+/// # Errors
+/// As [`fuzz`].
+pub fn briefly() -> anyhow::Result<()> {
+    fuzz(&FuzzArgs { target: None, minutes: 0.1, keep: false, ledger: None, json: false })
+}
+
 fn campaign(begun: &Begun, rows: &[Row]) -> Campaign {
     let promise = "no panic, no hang, memory in proportion";
     let findings = rows.iter().flat_map(|row| row.findings.iter().map(move |file| (row, file)));
@@ -110,11 +119,7 @@ fn chosen(target: Option<&str>) -> anyhow::Result<Vec<String>> {
 /// `cargo fuzz` wants the unstable flags of a nightly compiler; with this variable a stable one takes them too.
 /// There is no unsafe code in the workspace for a sanitizer to watch.
 fn build() -> anyhow::Result<()> {
-    let mut version = Command::new("cargo");
-    version.args(["fuzz", "--version"]).stdout(Stdio::null()).stderr(Stdio::null());
-    if !version.status().is_ok_and(|status| status.success()) {
-        cargo(&["install", "cargo-fuzz", "--locked"])?;
-    }
+    needs::provide(&[Need::CargoFuzz])?;
     let mut command = Command::new("cargo");
     command.args(["fuzz", "build", "--fuzz-dir", "fuzz/libfuzzer", "--sanitizer", "none"]);
     run(command.env("RUSTC_BOOTSTRAP", "1").env("CARGO_TARGET_DIR", work()))

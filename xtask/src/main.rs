@@ -1,44 +1,47 @@
 //! Developer commands: `cargo xtask --help`.
 
 mod book;
-mod ci;
+mod builds;
+mod check;
+mod code_size;
 mod command;
 mod coverage;
-mod debian;
 mod deny;
 mod dev_cluster;
 mod dist;
 mod docs;
 mod evidence;
-mod full;
 mod fuzz;
 mod layers;
 mod ledger;
 mod links;
+mod lints;
+mod needs;
+mod nginx_guards;
+mod one_build;
 mod package;
 mod parts;
+#[cfg(test)]
 mod protocols;
 mod released;
 mod simulation;
-mod steps;
-mod suites;
 mod tasks;
 mod web;
+mod workspace;
 
 use std::path::PathBuf;
+use std::process::ExitCode;
 
 use clap::Parser;
 
 #[derive(Parser)]
 #[command(name = "cargo xtask", about = "Developer commands", disable_help_subcommand = true)]
 enum Task {
-    /// The gate: lints, tests, short real-process tests and a few seeds; what .ci/run calls
-    Ci,
-    /// The long checks that the gate leaves out
-    Full {
-        /// Only these parts [default: all]
-        parts: Vec<full::Part>,
-    },
+    /// Run checks: those of a change, the gate, all of them, or some by name
+    Check(check::CheckArgs),
+    /// One row or build of `check`, which starts a process for each
+    #[command(hide = true)]
+    Job { name: String, scope: Vec<String> },
     /// Run other projects' suites, the campaigns and the benchmarks on the release build, and write the results into the manual
     Evidence(evidence::EvidenceArgs),
     /// Write a tarball, a .deb, a container image and their checksums to target/package
@@ -47,12 +50,8 @@ enum Task {
         #[arg(long, value_name = "FILE")]
         binary: Option<PathBuf>,
     },
-    /// Check that imports between crates point one way
-    Layers,
-    /// Lint and type-check the dashboard and the lab, and check that their committed bundles match the source
-    Web(web::WebArgs),
-    /// Licences, sources, duplicates and known vulnerabilities of what we depend on
-    Deny,
+    /// Rebuild the committed bundles of the dashboard and the lab
+    Web,
     /// Build target/dist/althing with profile-guided optimisation
     Dist,
     /// Search for broken promises: `althing sim` with these arguments; `sim cluster` simulates whole servers
@@ -73,13 +72,15 @@ enum Task {
         #[arg(trailing_var_arg = true, allow_hyphen_values = true, required = true)]
         line: Vec<String>,
     },
-    /// Slow tests with real processes and real clients; `cargo xtask e2e help` lists the suites [default: all]
+    /// One suite of real processes and clients, with options of its own; `--help` lists the suites
+    #[command(disable_help_flag = true)]
     E2e {
-        /// A suite and its arguments; `--consensus NAME` says which protocol its clusters run
-        #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
+        /// A suite and its arguments
+        #[arg(required = true, trailing_var_arg = true, allow_hyphen_values = true)]
         arguments: Vec<String>,
     },
     /// Real clusters under faults, as root: kills, partitions, broken disks, wrong clocks
+    #[command(disable_help_flag = true)]
     Nemesis {
         /// Arguments of the run; `--help` lists them
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
@@ -94,8 +95,8 @@ enum Task {
     },
     /// Hostile bytes for every decoder, with libFuzzer [default: every target for a minute]
     Fuzz(fuzz::FuzzArgs),
-    /// Check what documents say about the code: the tests that they name, the figures, the tables of faults and protocols
-    Docs(docs::DocsArgs),
+    /// Write the saved evidence and the sums of the ledger into the manual
+    Docs,
     /// Check the manual's links, and build it with mdBook into target/book
     Book,
     /// What was tried so far, summed up from reliability/ledger.jsonl
@@ -108,26 +109,32 @@ enum Task {
     },
 }
 
-fn main() -> anyhow::Result<()> {
-    match Task::parse() {
-        Task::Ci => ci::run(),
-        Task::Full { parts } => full::run(&parts),
+fn main() -> ExitCode {
+    run(Task::parse()).unwrap_or_else(|error| {
+        eprintln!("error: {error:#}");
+        ExitCode::FAILURE
+    })
+}
+
+fn run(task: Task) -> anyhow::Result<ExitCode> {
+    match task {
+        Task::Check(args) => check::run(&args),
+        Task::Job { name, scope } => return check::execute(&name, scope),
         Task::Evidence(args) => evidence::run(&args),
         Task::Package { binary } => package::run(binary).map(drop),
-        Task::Layers => layers::check(),
-        Task::Web(args) => web::web(&args),
-        Task::Deny => deny::run(),
+        Task::Web => web::update(),
         Task::Dist => dist::dist(),
         Task::Sim { arguments } => tasks::sim(&arguments),
         Task::Coverage { arguments } => coverage::measure(&arguments),
         Task::Replay { line } => tasks::replay(&line),
         Task::E2e { arguments } => tasks::e2e(&arguments),
         Task::Nemesis { arguments } => tasks::nemesis(&arguments),
-        Task::Bench { arguments } => tasks::bench(&arguments[0], &arguments[1..]),
+        Task::Bench { arguments } => tasks::bench(&arguments),
         Task::Fuzz(args) => fuzz::fuzz(&args),
-        Task::Docs(args) => docs::docs(&args),
-        Task::Book => book::build(),
+        Task::Docs => evidence::pages::write(),
+        Task::Book => needs::provide(&[needs::MDBOOK]).and_then(|()| book::build()),
         Task::Ledger(args) => ledger::ledger(&args),
         Task::Bugbank { arguments } => tasks::bugbank(&arguments),
-    }
+    }?;
+    Ok(ExitCode::SUCCESS)
 }

@@ -17,7 +17,7 @@ use anyhow::{Context, ensure};
 use crate::command::{self, Profile, output, root, target_dir};
 
 /// The scripts that dpkg runs.
-pub const MAINTAINER_SCRIPTS: [&str; 3] = ["ops/debian/postinst", "ops/debian/prerm", "ops/debian/postrm"];
+const MAINTAINER_SCRIPTS: [&str; 3] = ["ops/debian/postinst", "ops/debian/prerm", "ops/debian/postrm"];
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 
@@ -63,7 +63,7 @@ pub fn run(binary: Option<PathBuf>) -> anyhow::Result<Packages> {
     let binary = match binary {
         Some(path) => path.canonicalize().with_context(|| format!("cannot find {}", path.display()))?,
         None => {
-            Profile::Release.build(&["--locked", "--package", "althing"])?;
+            command::cargo(&["build", "--release", "--locked"])?;
             Profile::Release.dir().join("althing")
         }
     };
@@ -118,7 +118,11 @@ fn checksums(files: &[&Path]) -> anyhow::Result<String> {
 }
 
 /// A file's checksum, in hexadecimal.
-fn sha256(file: &Path) -> anyhow::Result<String> {
+/// The SHA-256 of a file, in hexadecimal.
+///
+/// # Errors
+/// It cannot be read.
+pub fn sha256(file: &Path) -> anyhow::Result<String> {
     let printed = output(Command::new("sha256sum").stdin(fs::File::open(file)?))?;
     Ok(printed.split(' ').next().context("sha256sum printed nothing")?.to_owned())
 }

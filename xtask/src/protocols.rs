@@ -1,9 +1,11 @@
 //! What each protocol offers, and the claims that it is tested with: computed for `docs/internals/protocols/README.md`.
+//!
+//! It is a test, so that `cargo xtask` need not compile the protocols.
 
 use std::collections::BTreeMap;
 use std::fs;
 
-use anyhow::{Context, bail, ensure};
+use anyhow::{bail, ensure};
 use consensus::Capabilities;
 use consensus::conformance::{CLAIMS, Claim, Topic};
 use consensus_dispatch::ProtocolName;
@@ -12,28 +14,6 @@ use crate::command::root;
 use crate::{docs, parts};
 
 const FILE: &str = "docs/internals/protocols/README.md";
-
-/// Computes the page anew.
-///
-/// # Errors
-/// It cannot be read or written, or a protocol is not tested.
-pub fn write() -> anyhow::Result<()> {
-    Ok(fs::write(root().join(FILE), filled_in(&read()?)?)?)
-}
-
-/// What the gate wants: a page that says what the code says.
-///
-/// # Errors
-/// It does not.
-pub fn check() -> anyhow::Result<()> {
-    let text = read()?;
-    ensure!(filled_in(&text)? == text, "{FILE} is not what the code says: cargo xtask docs --write");
-    Ok(())
-}
-
-fn read() -> anyhow::Result<String> {
-    fs::read_to_string(root().join(FILE)).with_context(|| format!("cannot read {FILE}"))
-}
 
 fn filled_in(text: &str) -> anyhow::Result<String> {
     ProtocolName::ALL.iter().try_for_each(|protocol| has_suite(protocol.name()))?;
@@ -90,6 +70,17 @@ fn title(topic: Topic) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_page_says_what_the_code_says() {
+        let text = fs::read_to_string(root().join(FILE)).unwrap();
+        let current = filled_in(&text).unwrap();
+        if std::env::var_os("UPDATE_DOCS").is_some() {
+            fs::write(root().join(FILE), current).unwrap();
+        } else {
+            assert!(current == text, "{FILE} is outdated: run `UPDATE_DOCS=1 cargo test -p xtask protocols`");
+        }
+    }
 
     #[test]
     fn what_is_not_declared_is_not_offered() {

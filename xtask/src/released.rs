@@ -1,6 +1,7 @@
 //! Builds of the released versions, from this repository's history.
 
 use std::fs;
+use std::path::PathBuf;
 use std::process::Command;
 
 use anyhow::Context;
@@ -10,17 +11,25 @@ use crate::command::{cargo_program, run, target_dir};
 /// The first release, which serves only etcd.
 pub const FIRST: &str = "d6473f4";
 
-/// The latest release.
-pub const LATEST: &str = "4697c4e0";
+/// The release before the latest, 0.4.0. The test of the Helm chart starts from it, because its chart has other defaults.
+pub const PREVIOUS: &str = "4697c4e0";
 
-/// Returns the path of a released `althing`, which is built on first use and kept below `target/`.
+/// The latest release, 0.5.0.
+pub const LATEST: &str = "c1bf6675";
+
+/// Where a released `althing` is kept.
+pub fn path(commit: &str) -> PathBuf {
+    target_dir().join(format!("released/althing-{commit}"))
+}
+
+/// Builds a released `althing`, unless it is there already.
 ///
 /// # Errors
 /// The clone lacks the commit, or the build fails.
-pub fn build(commit: &str) -> anyhow::Result<String> {
-    let binary = target_dir().join(format!("released/althing-{commit}"));
+pub fn build(commit: &str) -> anyhow::Result<()> {
+    let binary = path(commit);
     if binary.is_file() {
-        return Ok(binary.display().to_string());
+        return Ok(());
     }
     let source = tempfile::tempdir()?;
     let archive = source.path().join("source.tar");
@@ -28,14 +37,20 @@ pub fn build(commit: &str) -> anyhow::Result<String> {
         .context("the released commit is needed: in a shallow clone, run `git fetch --unshallow`")?;
     run(Command::new("tar").arg("-xf").arg(&archive).arg("-C").arg(source.path()))?;
     let build_dir = target_dir().join("released/build");
-    run(Command::new(cargo_program())
-        .args(["build", "--locked", "--manifest-path"])
-        .arg(source.path().join("Cargo.toml"))
-        .arg("--config")
-        .arg(source.path().join(".cargo/server.toml"))
+    let mut cargo = Command::new(cargo_program());
+    cargo.args(["build", "--locked", "--manifest-path"]).arg(source.path().join("Cargo.toml"));
+    // Only the latest is a baseline for speed. The earlier ones have settings that compile sooner.
+    let built = if commit == LATEST {
+        cargo.arg("--release");
+        "release/althing"
+    } else {
+        cargo.arg("--config").arg(source.path().join(".cargo/server.toml"));
+        "debug/althing"
+    };
+    run(cargo
         .env("CARGO_TARGET_DIR", &build_dir)
         .envs([("CARGO_INCREMENTAL", "0"), ("CARGO_PROFILE_DEV_DEBUG", "none")]))?;
-    fs::rename(build_dir.join("debug/althing"), &binary)?;
+    fs::rename(build_dir.join(built), &binary)?;
     fs::remove_dir_all(build_dir)?;
-    Ok(binary.display().to_string())
+    Ok(())
 }

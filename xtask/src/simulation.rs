@@ -1,15 +1,25 @@
-//! The simulator's share of the gate and of `cargo xtask full`.
+//! The simulator's share of the gate and of the full checks.
 
 use std::fs;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
 use anyhow::ensure;
-use consensus::FaultModel;
-use consensus_dispatch::ProtocolName;
 use report::campaign::Campaign;
 
-use crate::command::{self, Background, Profile};
+use crate::builds::{RELEASE, SIM};
+use crate::command;
+
+/// The consensus protocols, the default first. A test compares them with the server's, so that this program need not compile those.
+pub const PROTOCOLS: [&str; 5] = ["raft", "zab", "vsr", "multipaxos", BYZANTINE];
+const BYZANTINE: &str = "pbft";
+
+const FEW: SeedBudget =
+    SeedBudget { default_protocol: 500, other_protocols: 300, byzantine: 200, algorithms: 100 };
+
+/// For the default protocol, more than ten times the median that the bug bank's most elusive bug needs.
+const MANY: SeedBudget =
+    SeedBudget { default_protocol: 10_000, other_protocols: 4_000, byzantine: 1_000, algorithms: 2_000 };
 
 /// Seeds of each protocol whose traces are compared between two builds.
 const COMPARED_SEEDS: &str = "4";
@@ -29,48 +39,63 @@ const ATTACKS: &[&str] = &[
 ];
 
 /// How many seeds each protocol runs.
-pub struct SeedBudget {
+struct SeedBudget {
     /// For the default protocol.
-    pub default_protocol: u64,
+    default_protocol: u64,
     /// For each other crash-tolerant protocol; they share most of their code with the default one.
-    pub other_protocols: u64,
+    other_protocols: u64,
     /// For a Byzantine protocol, whose seeds take ten times as long.
-    pub byzantine: u64,
+    byzantine: u64,
     /// For each of [`ALGORITHMS`].
-    pub algorithms: u64,
+    algorithms: u64,
+}
+
+/// # Errors
+/// A seed violates an invariant.
+pub fn check_few_seeds() -> anyhow::Result<()> {
+    run_seeds(&FEW).map(drop)
+}
+
+/// Also checks that every buggify point fired in some campaign: one that never fires tests nothing.
+///
+/// # Errors
+/// A seed violates an invariant, or a point did not fire.
+pub fn check_many_seeds() -> anyhow::Result<()> {
+    let campaigns = run_seeds(&MANY)?;
+    let points = never_fired(&campaigns);
+    ensure!(points.is_empty(), "no seed of any protocol fired {}", points.join(", "));
+    Ok(())
 }
 
 /// Runs the budget of every protocol, and returns one campaign for each consensus protocol.
-///
-/// # Errors
-/// A seed violates an invariant.
-pub fn run_seeds(sim: &Path, budget: &SeedBudget, background: &Background) -> anyhow::Result<Vec<Campaign>> {
-    let ledger = Profile::Simulator.dir().join("seeds.jsonl");
-    fs::write(&ledger, "")?;
-    let file = ledger.display().to_string();
-    for protocol in ProtocolName::ALL {
-        let seeds = match protocol.capabilities().fault {
-            FaultModel::Byzantine => budget.byzantine,
-            FaultModel::Crash if *protocol == ProtocolName::default() => budget.default_protocol,
-            FaultModel::Crash => budget.other_protocols,
+fn run_seeds(budget: &SeedBudget) -> anyhow::Result<Vec<Campaign>> {
+    let ledger = tempfile::NamedTempFile::new()?;
+    let sim = |protocol: &str, seeds: u64| {
+        let mut command = Command::new(SIM.path());
+        command.args(["--protocol", protocol, "--seeds", &seeds.to_string()]);
+        command
+    };
+    for protocol in PROTOCOLS {
+        let seeds = match protocol {
+            BYZANTINE => budget.byzantine,
+            _ if protocol == PROTOCOLS[0] => budget.default_protocol,
+            _ => budget.other_protocols,
         };
-        let count = seeds.to_string();
-        let words = ["--protocol", protocol.name(), "--seeds", &count, "--buggify", "--ledger", &file];
-        background.run(sim, &words)?;
+        command::run(sim(protocol, seeds).args(["--buggify", "--ledger"]).arg(ledger.path()))?;
     }
     for algorithm in ALGORITHMS {
-        background.run(sim, &["--protocol", algorithm, "--seeds", &budget.algorithms.to_string()])?;
+        command::run(&mut sim(algorithm, budget.algorithms))?;
     }
-    Ok(report::campaign::read(&ledger)?)
+    Ok(report::campaign::read(ledger.path())?)
 }
 
 /// Checks that each attack on proof of work succeeds as its formula says.
 ///
 /// # Errors
 /// A measured value is outside its tolerance.
-pub fn check_attacks(sim: &Path) -> anyhow::Result<()> {
+pub fn check_attacks() -> anyhow::Result<()> {
     for attack in ATTACKS {
-        let mut command = Command::new(sim);
+        let mut command = Command::new(SIM.path());
         command.args(["--protocol", "pow", "--json"]).args(attack.split(' '));
         let summary: serde_json::Value = serde_json::from_str(&command::output(&mut command)?)?;
         let comparisons = &summary["comparisons"];
@@ -81,56 +106,55 @@ pub fn check_attacks(sim: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Runs more seeds of eventually consistent keyspaces than of other algorithms, and measures repair on a million keys.
-///
-/// # Errors
-/// A seed violates an invariant, or repair sends too much.
-pub fn check_eventual(sim: &Path) -> anyhow::Result<()> {
-    command::run(Command::new(sim).args(["--protocol", "eventual", "--seeds", "5000"]))?;
-    command::cargo(&["test", "--package", "anti-entropy", "--lib", "--", "--ignored", "--nocapture"])
-}
-
-/// Checks that every buggify point fired in some campaign: one that never fires tests nothing.
-///
-/// # Errors
-/// Names those that did not.
-pub fn check_buggify_coverage(campaigns: &[Campaign]) -> anyhow::Result<()> {
-    let points = never_fired(campaigns);
-    ensure!(points.is_empty(), "no seed of any protocol fired {}", points.join(", "));
-    Ok(())
-}
-
 fn never_fired(campaigns: &[Campaign]) -> Vec<&str> {
     let Some((first, others)) = campaigns.split_first() else { return Vec::new() };
     let is_quiet = |site: &&String| others.iter().all(|it| it.quiet_sites.contains(site));
     first.quiet_sites.iter().filter(is_quiet).map(String::as_str).collect()
 }
 
-/// Checks that `althing`, compiled without the planted bugs, replays what `sim` finds with them compiled in.
+/// Checks that the release, compiled without the planted bugs, replays what `sim` finds with them compiled in.
 ///
 /// # Errors
 /// The trace hashes of a protocol differ.
-pub fn check_same_traces(sim: &Path, althing: &Path) -> anyhow::Result<()> {
+pub fn check_shipped_traces() -> anyhow::Result<()> {
+    check_same_traces(&SIM.path(), &RELEASE.path())
+}
+
+fn check_same_traces(sim: &Path, althing: &Path) -> anyhow::Result<()> {
     let file = sim.with_extension("hashes");
-    for protocol in ProtocolName::ALL {
+    for protocol in PROTOCOLS {
         let hashes = |command: &mut Command| {
-            command.args(["--protocol", protocol.name(), "--seeds", COMPARED_SEEDS, "--buggify", "--hashes"]);
+            command.args(["--protocol", protocol, "--seeds", COMPARED_SEEDS, "--buggify", "--hashes"]);
             command::run(command.arg(&file).stdout(Stdio::null()))?;
             let hashes = fs::read(&file)?;
             fs::remove_file(&file)?;
             anyhow::Ok(hashes)
         };
         let are_same = hashes(&mut Command::new(sim))? == hashes(Command::new(althing).arg("sim"))?;
-        ensure!(are_same, "the feature `planted` changes runs of {protocol} in which nothing is planted");
+        ensure!(are_same, "`cfg(development)` changes runs of {protocol} in which nothing is planted");
     }
     Ok(())
 }
 
 #[cfg(test)]
 mod tests {
+    use consensus::FaultModel;
+    use consensus_dispatch::ProtocolName;
     use report::campaign::{Begun, Kind};
 
     use super::*;
+
+    #[test]
+    fn the_protocols_are_the_servers() {
+        assert_eq!(ProtocolName::ALL.iter().map(|it| it.name()).collect::<Vec<_>>(), PROTOCOLS);
+        assert_eq!(ProtocolName::default().name(), PROTOCOLS[0]);
+        for protocol in ProtocolName::ALL {
+            assert_eq!(
+                matches!(protocol.capabilities().fault, FaultModel::Byzantine),
+                protocol.name() == BYZANTINE
+            );
+        }
+    }
 
     /// Scripts stand for the programs: each writes the hashes that it is asked for, and one has other ones for ZAB.
     #[test]

@@ -5,56 +5,14 @@ use std::process::{Command, Stdio};
 
 use anyhow::Context;
 
-use crate::command::{Profile, root, run};
-use crate::debian;
+use crate::builds::{BENCH, BUGBANK, E2E, KNOWN_SEEDS, NEMESIS, RELEASE, SIM, SIM_CLUSTER, TUNED_BENCH};
+use crate::command::{Profile, cargo, root, run, target_dir};
+use crate::needs::{self, Need};
 
-/// The suites of `e2e` that need no arguments, in the order in which `cargo xtask e2e` runs them.
-const E2E_SUITES: [&str; 13] = [
-    "released",
-    "etcdctl",
-    "differential",
-    "settings",
-    "certificates",
-    "import",
-    "clients",
-    "kubernetes",
-    "patroni",
-    "alerts",
-    "bad-input",
-    "members",
-    "plug",
-];
+const HELP: [&str; 2] = ["--help", "-h"];
 
-/// `althing sim` without the rest of the binary, and the bug bank. The bugs are compiled into both, and only the bank plants them.
-pub struct Simulator {
-    /// Takes the arguments of `althing sim`.
-    pub sim: PathBuf,
-    /// `crates/simulation/sim-consensus/examples/bugbank.rs`.
-    pub bugbank: PathBuf,
-    /// `crates/simulation/sim-consensus/examples/known_seeds.rs`.
-    pub known_seeds: PathBuf,
-}
-
-impl Simulator {
-    /// # Errors
-    /// The build fails.
-    pub fn build() -> anyhow::Result<Simulator> {
-        Profile::Simulator.build(&[
-            "--example",
-            "sim",
-            "--example",
-            "bugbank",
-            "--example",
-            "known_seeds",
-        ])?;
-        let examples = Profile::Simulator.dir().join("examples");
-        Ok(Simulator {
-            sim: examples.join("sim"),
-            bugbank: examples.join("bugbank"),
-            known_seeds: examples.join("known_seeds"),
-        })
-    }
-}
+/// The benchmarks that generate load in their own process, which must be optimised. The others start clients.
+const LOADING_IN_PROCESS: [&str; 2] = ["complaints", "transactions"];
 
 /// `althing sim`, or after `cluster` the simulation of the whole server.
 ///
@@ -62,19 +20,9 @@ impl Simulator {
 /// A promise was broken, or the build fails.
 pub fn sim(arguments: &[String]) -> anyhow::Result<()> {
     match arguments.split_first() {
-        Some((first, rest)) if first == "cluster" => run(Command::new(sim_cluster()?).args(rest)),
-        _ => run(Command::new(Simulator::build()?.sim).args(arguments)),
+        Some((first, rest)) if first == "cluster" => run(Command::new(SIM_CLUSTER.built()?).args(rest)),
+        _ => run(Command::new(SIM.built()?).args(arguments)),
     }
-}
-
-/// Builds `sim-cluster`, and returns where it is.
-///
-/// # Errors
-/// The build fails.
-pub fn sim_cluster() -> anyhow::Result<PathBuf> {
-    // With the features that the libraries have in the gate's seeds.
-    Profile::Tuning.build(&["--workspace", "--bin", "sim-cluster"])?;
-    Ok(Profile::Tuning.dir().join("sim-cluster"))
 }
 
 /// `althing sim --seed N --trace FILE`, from the line that a failure printed.
@@ -100,36 +48,12 @@ fn replay_arguments(line: &[String]) -> Vec<String> {
     arguments
 }
 
-/// Builds all of `althing`, and `e2e`, which tries it. Returns where `althing` is.
-///
-/// # Errors
-/// The build fails.
-pub fn whole() -> anyhow::Result<PathBuf> {
-    Profile::Server.build(&["--bin", "althing", "--bin", "e2e"])?;
-    Ok(Profile::Server.dir().join("althing"))
-}
-
-/// One suite of `e2e`, or all of them; flags alone, as `--consensus NAME`, are for each.
+/// One suite of `e2e`.
 ///
 /// # Errors
 /// A claim does not hold, or the build fails.
 pub fn e2e(arguments: &[String]) -> anyhow::Result<()> {
-    whole()?;
-    let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
-    match arguments.first() {
-        Some(first) if !first.starts_with('-') => suite(Profile::Server, &arguments),
-        _ => E2E_SUITES
-            .iter()
-            .try_for_each(|name| suite(Profile::Server, &[&[*name], &arguments[..]].concat())),
-    }
-}
-
-/// One suite of `e2e` with its flags, by the programs that have been built with `profile`.
-///
-/// # Errors
-/// A claim does not hold.
-pub fn suite(profile: Profile, arguments: &[&str]) -> anyhow::Result<()> {
-    run(Command::new(profile.dir().join("e2e")).args(arguments))
+    run(Command::new(E2E.built()?).args(arguments))
 }
 
 /// Real clusters under faults, in network namespaces.
@@ -137,39 +61,49 @@ pub fn suite(profile: Profile, arguments: &[&str]) -> anyhow::Result<()> {
 /// # Errors
 /// A promise was broken, the run could not take place, or the build fails.
 pub fn nemesis(arguments: &[String]) -> anyhow::Result<()> {
-    Profile::Release.build(&["--package", "althing", "--package", "nemesis"])?;
-    run(Command::new(Profile::Release.dir().join("nemesis")).args(arguments))
+    let server = shipped_server(arguments, &["--list", "--plan", "--check"])?;
+    run(Command::new(NEMESIS.built()?).args(arguments).args(server))
 }
 
 /// A comparison of whole clusters.
 ///
 /// # Errors
 /// A cluster does not start, a request fails, or the build fails.
-pub fn bench(what: &str, arguments: &[String]) -> anyhow::Result<()> {
-    Profile::Release.build(&["--package", "althing", "--package", "bench"])?;
-    if what == "peers" {
+pub fn bench(arguments: &[String]) -> anyhow::Result<()> {
+    let is_one_of = |names: &[&str]| names.contains(&arguments[0].as_str()) && !has_any(arguments, &HELP);
+    let bench = if is_one_of(&LOADING_IN_PROCESS) { TUNED_BENCH } else { BENCH }.built()?;
+    if is_one_of(&["peers"]) {
+        needs::provide(needs::OF_PEERS)?;
         stock_client()?;
-        install_peers()?;
     }
-    run(bench_command(&Profile::Release.dir().join("bench"))?.arg(what).args(arguments))
+    run(bench_command(&bench)?.args(arguments).args(shipped_server(arguments, &["page"])?))
 }
 
-/// Builds the etcd client of `bench peers`, and returns where it is.
+/// Makes the release build, and returns the flag that names it. There is none if the arguments name another binary, or have one of
+/// the words with which a harness starts no server.
+fn shipped_server(arguments: &[String], serverless: &[&str]) -> anyhow::Result<Option<String>> {
+    if has_any(arguments, &[&["--althing"], &HELP[..], serverless].concat()) {
+        return Ok(None);
+    }
+    let path = RELEASE.built()?;
+    // Relative, because the ledger keeps the arguments of a failed run.
+    Ok(Some(format!("--althing={}", path.strip_prefix(root()).unwrap_or(&path).display())))
+}
+
+fn has_any(arguments: &[String], words: &[&str]) -> bool {
+    arguments.iter().filter_map(|argument| argument.split('=').next()).any(|word| words.contains(&word))
+}
+
+/// Builds the etcd client of `bench peers` with optimisation, puts it beside `bench`, and returns where it is.
 ///
 /// # Errors
 /// The build fails.
 pub fn stock_client() -> anyhow::Result<PathBuf> {
-    debian::provide_protoc()?;
-    Profile::Release.build(&["--package", "stock-client", "--features", "etcd-client"])?;
-    Ok(Profile::Release.dir().join("stock-client"))
-}
-
-/// Installs those peers and clients that `bench peers` does not fetch itself.
-///
-/// # Errors
-/// apt fails.
-pub fn install_peers() -> anyhow::Result<()> {
-    debian::install(&["memcached", "libmemcached-tools", "nginx-light", "nghttp2-client", "strace"])
+    needs::provide(&[Need::Protoc])?;
+    cargo(&["build", "--profile", "tuning", "--package", "stock-client", "--features", "etcd-client"])?;
+    let path = BENCH.path().with_file_name("stock-client");
+    std::fs::copy(Profile::Tuning.dir().join("stock-client"), &path)?;
+    Ok(path)
 }
 
 /// A command for this `bench`, with its data on disk: where temporary files often are, in memory, a durable write costs nothing.
@@ -177,7 +111,7 @@ pub fn install_peers() -> anyhow::Result<()> {
 /// # Errors
 /// The directory cannot be made.
 pub fn bench_command(bench: &Path) -> anyhow::Result<Command> {
-    let data = Profile::Release.dir().join("bench-data");
+    let data = target_dir().join("bench-data");
     std::fs::create_dir_all(&data)?;
     let mut command = Command::new(bench);
     command.env("TMPDIR", data);
@@ -190,11 +124,10 @@ pub fn bench_command(bench: &Path) -> anyhow::Result<Command> {
 /// # Errors
 /// A planted bug is not caught, or the build fails.
 pub fn bugbank(arguments: &[String]) -> anyhow::Result<()> {
-    let simulator = Simulator::build()?;
     if arguments == ["seeds"] {
-        return run(Command::new(simulator.known_seeds).arg("--update"));
+        return run(Command::new(KNOWN_SEEDS.built()?).arg("--update"));
     }
-    let mut bugbank = Command::new(simulator.bugbank);
+    let mut bugbank = Command::new(BUGBANK.built()?);
     let Some(("update", arguments)) = arguments.split_first().map(|(first, rest)| (first.as_str(), rest))
     else {
         return run(bugbank.args(arguments));

@@ -1,14 +1,14 @@
-//! `cargo xtask web`: the checks of the dashboard and the lab. Only these need npm: `cargo build` embeds the committed bundles.
+//! The checks and bundles of the dashboard and the lab. Only these need npm: `cargo build` embeds the committed bundles.
 
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::Command;
 
 use anyhow::ensure;
-use clap::Args;
 
+use crate::builds::ALTHING;
 use crate::command::{root, run};
-use crate::debian;
+use crate::needs;
 
 /// The browser test that is short enough for the gate, below `web/tests`.
 const SMOKE_TEST: &str = "dashboard/smoke.test.js";
@@ -16,19 +16,13 @@ const SMOKE_TEST: &str = "dashboard/smoke.test.js";
 /// In `node_modules`: a copy of the lock file that it was installed from.
 const INSTALLED_LOCK: &str = "node_modules/.installed-lock.json";
 
-#[derive(Args)]
-pub struct WebArgs {
-    /// Rebuild the committed bundles instead of comparing them with their source
-    #[arg(long)]
-    update: bool,
-}
-
-/// Runs the command.
+/// Rebuilds the committed bundles.
 ///
 /// # Errors
-/// A check fails.
-pub fn web(args: &WebArgs) -> anyhow::Result<()> {
-    if args.update { lint_and_build(&[]) } else { check() }
+/// The linter or the type checker finds a fault.
+pub fn update() -> anyhow::Result<()> {
+    needs::provide(&[needs::NPM])?;
+    lint_and_build(&[])
 }
 
 /// Runs the linter and the type checker, and compares the committed bundles with their source.
@@ -39,19 +33,19 @@ pub fn check() -> anyhow::Result<()> {
     lint_and_build(&["--check"])
 }
 
-/// Runs the short browser test against `althing`.
+/// Runs the short browser test against the development build.
 ///
 /// # Errors
-/// Chromium cannot be installed, or the test fails.
-pub fn smoke_test(althing: &Path) -> anyhow::Result<()> {
-    run_tests(althing, &[directory().join("tests").join(SMOKE_TEST)])
+/// The test fails.
+pub fn smoke_test() -> anyhow::Result<()> {
+    run_tests(&[directory().join("tests").join(SMOKE_TEST)])
 }
 
-/// Runs all browser tests against `althing`.
+/// Runs all browser tests against the development build.
 ///
 /// # Errors
 /// As [`smoke_test`].
-pub fn browser_tests(althing: &Path) -> anyhow::Result<()> {
+pub fn browser_tests() -> anyhow::Result<()> {
     let mut files = Vec::new();
     for application in fs::read_dir(directory().join("tests"))? {
         for file in fs::read_dir(application?.path())? {
@@ -60,7 +54,7 @@ pub fn browser_tests(althing: &Path) -> anyhow::Result<()> {
     }
     ensure!(!files.is_empty(), "web/tests has no tests");
     files.sort();
-    run_tests(althing, &files)
+    run_tests(&files)
 }
 
 fn lint_and_build(build_arguments: &[&str]) -> anyhow::Result<()> {
@@ -71,13 +65,11 @@ fn lint_and_build(build_arguments: &[&str]) -> anyhow::Result<()> {
 }
 
 /// One file at a time: each starts a browser and servers of its own.
-fn run_tests(althing: &Path, files: &[PathBuf]) -> anyhow::Result<()> {
+fn run_tests(files: &[PathBuf]) -> anyhow::Result<()> {
     install_packages()?;
-    debian::provide("/usr/bin/chromium", "chromium")?;
-    debian::provide("curl", "curl")?;
     let mut node = Command::new("node");
     node.args(["--test", "--test-concurrency=1", "--test-reporter=spec"]).args(files);
-    run(node.env("ALTHING", std::path::absolute(althing)?))
+    run(node.env("ALTHING", ALTHING.path()))
 }
 
 fn install_packages() -> anyhow::Result<()> {
@@ -86,7 +78,6 @@ fn install_packages() -> anyhow::Result<()> {
     if fs::read(&installed).is_ok_and(|installed| installed == lock) {
         return Ok(());
     }
-    debian::provide("npm", "npm")?;
     run(npm().arg("ci"))?;
     Ok(fs::write(installed, lock)?)
 }

@@ -19,6 +19,7 @@ use std::time::Instant;
 
 use anyhow::{Context, ensure};
 use clap::ValueEnum;
+use cluster::Identity;
 use cluster::tools::{Althing, AlthingArgs};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use serde::{Deserialize, Serialize};
@@ -92,6 +93,9 @@ pub fn run(flags: &Flags) -> anyhow::Result<()> {
     if let Some(path) = &flags.baseline {
         let binary = path.canonicalize().with_context(|| format!("cannot find {}", path.display()))?;
         builds.push(Althing { binary, consensus: builds[0].consensus });
+    }
+    if flags.save {
+        builds.iter().try_for_each(|build| Identity::of(&build.binary)?.require_release())?;
     }
     let extent = flags.extent.settled();
     let mut results = Results {

@@ -2,10 +2,10 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
 use anyhow::{Context, ensure};
-use cluster::tools::{self, Althing};
+use cluster::Identity;
+use cluster::tools::Althing;
 use serde::{Deserialize, Serialize};
 
 use super::Part;
@@ -66,10 +66,9 @@ pub enum Kind {
 
 impl Build {
     pub fn of(althing: &Althing, commit: Option<String>) -> anyhow::Result<Build> {
-        let version = tools::run(Command::new(&althing.binary).arg("--version"))?;
-        let version = version.split_whitespace().nth(1).context("--version prints no version")?.to_owned();
-        let digest = tools::run(Command::new("sha256sum").arg(&althing.binary))?;
-        Ok(Build { version, commit, sha256: digest.split_whitespace().next().map(str::to_owned) })
+        let identity = Identity::of(&althing.binary)?;
+        eprintln!("measuring {identity}");
+        Ok(Build { version: identity.version, commit, sha256: Some(identity.sha256) })
     }
 }
 

@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
+use cluster::Identity;
 use cluster::tools::AlthingArgs;
 use e2e::transactions::databases::{self, Database, Engine};
 use e2e::transactions::members::Members;
@@ -87,7 +88,7 @@ impl fmt::Display for Round {
 /// # Errors
 /// A transfer fails, money is lost, or a figure is beyond its limit.
 pub fn run(flags: &Flags) -> anyhow::Result<()> {
-    println!("{}\n", machine::measure()?);
+    println!("{}\n{}\n", Identity::of(&flags.althing.find()?.binary)?, machine::measure()?);
     let bench = Bench::start(flags)?;
     let ways = FLOORS.map(|(how, _)| how);
     for how in ways {

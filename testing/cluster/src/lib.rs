@@ -13,6 +13,7 @@
 mod client;
 mod cluster;
 pub mod http;
+mod identity;
 mod inspect;
 mod layout;
 mod node;
@@ -26,6 +27,7 @@ pub mod wait;
 
 pub use client::Client;
 pub use cluster::Cluster;
+pub use identity::Identity;
 pub use inspect::items;
 pub use node::Node;
 pub use ports::{free_port, free_ports};

@@ -66,7 +66,7 @@ impl BinaryArgs {
         };
         ensure!(
             path.is_file(),
-            "no althing binary at {}: `cargo build --release -p althing` makes one",
+            "no althing binary at {}: build it, or name another with --althing",
             path.display()
         );
         Ok(path.canonicalize()?)

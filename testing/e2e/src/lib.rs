@@ -1,7 +1,7 @@
 //! Slow tests with real processes and real clients.
 //!
 //! Each suite starts its own clusters on loopback ports of its own, in temporary directories, and leaves nothing
-//! behind. They are programs, not `#[test]`s: they print what they did, and `cargo xtask e2e` runs them all.
+//! behind. They are programs, not `#[test]`s: they print what they did, and `cargo xtask check` runs them.
 
 pub mod alerts;
 pub mod anomalies;

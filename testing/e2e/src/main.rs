@@ -1,8 +1,10 @@
 //! Slow tests with real processes and real clients: `cargo xtask e2e`.
 
+mod covered_by;
+
 use std::path::PathBuf;
 
-use clap::{Parser, Subcommand};
+use clap::{CommandFactory, Parser, Subcommand};
 use cluster::tools::AlthingArgs;
 
 #[derive(Parser)]
@@ -115,6 +117,9 @@ enum Suite {
     Released(e2e::released::ReleasedOptions),
     /// Replace released members one at a time under load, go back, and finalize; nothing acknowledged may be lost.
     Upgrade(e2e::upgrade::UpgradeOptions),
+    /// Runs nothing, and fails unless these command lines together run every part of every suite.
+    #[command(hide = true)]
+    CoveredBy { lines: Vec<String> },
 }
 
 fn main() -> anyhow::Result<()> {
@@ -166,5 +171,6 @@ fn main() -> anyhow::Result<()> {
         Suite::HungSync => e2e::hung_sync::run(&althing),
         Suite::RequestCosts(options) => e2e::request_costs::run(&althing, &options),
         Suite::BadInput => e2e::bad_input::run(&althing),
+        Suite::CoveredBy { lines } => covered_by::check(&Flags::command(), &lines),
     }
 }

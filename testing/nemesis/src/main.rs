@@ -117,9 +117,13 @@ fn main() -> anyhow::Result<ExitCode> {
     if flags.plan {
         return Ok(ExitCode::SUCCESS);
     }
+    let identity = cluster::Identity::of(&flags.althing.find()?.binary)?;
+    if flags.ledger.is_some() {
+        identity.require_release()?;
+    }
     let directory = directory(&flags)?;
     let begun = report::campaign::Begun::now();
-    let mut report = Report::default();
+    let mut report = Report { althing_sha256: Some(identity.sha256), ..Report::default() };
     for (number, plan) in plans.iter().enumerate() {
         let directory = match plans.len() {
             1 => directory.clone(),

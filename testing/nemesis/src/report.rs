@@ -13,6 +13,8 @@ use crate::plan::Plan;
 /// Everything that is known after a run, or after a history was judged again.
 #[derive(Debug, Default, Serialize)]
 pub struct Report {
+    /// The SHA-256 of the binary that ran.
+    pub althing_sha256: Option<String>,
     /// The seed of plan and clients.
     pub seed: u64,
     /// How many nodes.
@@ -108,7 +110,18 @@ impl Report {
 
     /// Adds what another run came to.
     pub fn absorb(&mut self, other: Report) {
-        let Report { seed, nodes, seconds, operations, faults, corruption, notes, findings, checks } = other;
+        let Report {
+            althing_sha256: _,
+            seed,
+            nodes,
+            seconds,
+            operations,
+            faults,
+            corruption,
+            notes,
+            findings,
+            checks,
+        } = other;
         (self.seed, self.nodes) = (seed, nodes);
         self.seconds += seconds;
         self.operations.add(operations);
@@ -190,6 +203,7 @@ impl Report {
         for Judgement { check, verdict, why, size, seconds } in &self.checks {
             lines.push(format!("{check}: {verdict} (of {size}, {seconds:.2} s) {why}"));
         }
+        lines.extend(self.althing_sha256.iter().map(|hash| format!("SHA-256 of althing: {hash}")));
         lines.extend(self.notes.iter().map(|note| format!("note: {note}")));
         lines.extend(self.findings.iter().map(|finding| format!("finding: {finding}")));
         lines.push(format!("verdict: {}\n", self.verdict()));

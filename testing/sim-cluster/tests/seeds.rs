@@ -1,4 +1,4 @@
-//! The gate's few seeds, and the command line. Longer searches are in `cargo xtask full cluster`.
+//! The gate's few seeds, and the command line. Longer searches are in `cargo xtask check cluster`.
 
 #![cfg(all(target_os = "linux", target_env = "gnu"))]
 

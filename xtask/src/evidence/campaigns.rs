@@ -5,7 +5,6 @@ use std::process::Command;
 use std::time::{Duration, SystemTime};
 
 use anyhow::{Context, ensure};
-use consensus_dispatch::ProtocolName;
 use report::campaign::{self, Begun, Campaign, Cases, Failed, Kind};
 use serde::Deserialize;
 
@@ -61,7 +60,7 @@ impl Runner {
 
     /// # Errors
     /// It cannot be started, or does not say what it ran.
-    pub fn run(self, programs: &Programs, commit: &str, minutes: u32) -> anyhow::Result<Outcome> {
+    pub(super) fn run(self, programs: &Programs, commit: &str, minutes: u32) -> anyhow::Result<Outcome> {
         let has_passed = match self {
             Runner::Protocols => protocols(programs.path(Program::Althing), commit, minutes),
             Runner::Cluster => cluster(programs.path(Program::SimCluster), commit, minutes),
@@ -73,7 +72,7 @@ impl Runner {
 
 /// Every protocol gets the same share of the time.
 fn protocols(althing: &Path, commit: &str, minutes: u32) -> anyhow::Result<bool> {
-    let consensus = ProtocolName::ALL.iter().map(|protocol| vec![protocol.name(), "--buggify"]);
+    let consensus = simulation::PROTOCOLS.into_iter().map(|protocol| vec![protocol, "--buggify"]);
     let runs: Vec<_> = consensus.chain(simulation::ALGORITHMS.iter().map(|name| vec![*name])).collect();
     let seconds = format!("{:.1}", f64::from(minutes) * 60.0 / runs.len() as f64);
     let mut has_passed = true;

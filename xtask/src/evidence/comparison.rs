@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::process::Command;
 
-use consensus_dispatch::ProtocolName;
 use serde::Deserialize;
 use serde_json::Number;
 
@@ -12,6 +11,7 @@ use super::figures::Figures;
 use super::results::Outcome;
 use crate::command;
 use crate::ledger::grouped;
+use crate::simulation::PROTOCOLS;
 
 /// The arguments of `althing` that the figures come from.
 pub const ARGUMENTS: &str = "sim compare --protocols all --seeds 20";
@@ -75,7 +75,7 @@ fn read(output: &str) -> anyhow::Result<Figures> {
 
 /// The costs of a write and the times to recover, with a column for each protocol.
 pub fn tables(figures: &Figures) -> String {
-    let names: Vec<&str> = ProtocolName::ALL.iter().map(|protocol| protocol.name()).collect();
+    let names = PROTOCOLS;
     let row = |title: &str, cell: &dyn Fn(&str) -> Option<String>| {
         let cells = names.iter().map(|name| cell(name).unwrap_or_else(|| "–".to_owned()));
         format!("| {title} | {} |\n", cells.collect::<Vec<_>>().join(" | "))

@@ -6,7 +6,7 @@ use super::figures::{Figures, fill, scan};
 use super::programs::{Program, Programs};
 use super::results::Outcome;
 use crate::command::{self, Finished};
-use crate::{debian, dev_cluster};
+use crate::dev_cluster;
 
 /// One suite.
 pub struct Suite {
@@ -20,19 +20,18 @@ pub struct Suite {
 
 enum Driver {
     /// A suite of `e2e`, which knows the tests that may fail.
-    E2e { arguments: &'static str, packages: &'static [&'static str] },
+    E2e { arguments: &'static str },
     /// `etcdctl check perf`, against three members.
     CheckPerf { load: &'static str },
 }
 
-const PYTHON: &[&str] = &["python3-venv", "iproute2"];
 const PYTEST_SUMMARY: &str = "{passed} tests pass, {failed} fail, and the suite skips {skipped}";
 const CHECK_PERF_SUMMARY: &str = "{writes} writes a second; {failed} of its limits are missed";
 
 pub const REDIS: Suite = Suite {
     title: "Redis' own suite",
     summary: "{passed} tests pass, {listed} fail for a listed reason, and {unexplained} fail for none",
-    driver: Driver::E2e { arguments: "redis suite", packages: PYTHON },
+    driver: Driver::E2e { arguments: "redis suite" },
     read: |output| {
         scan(
             output,
@@ -44,42 +43,42 @@ pub const REDIS: Suite = Suite {
 pub const REDIS_PY: Suite = Suite {
     title: "redis-py's tests, with RESP3",
     summary: "{passed} tests pass, and {peer} on Debian's Redis",
-    driver: Driver::E2e { arguments: "redis redis-py", packages: PYTHON },
+    driver: Driver::E2e { arguments: "redis redis-py" },
     read: |output| scan_both(output, " on Althing: {passed} tests pass", " on Redis: {peer} tests pass"),
 };
 
 pub const MEMCCAPABLE: Suite = Suite {
     title: "`memccapable`",
     summary: "{passed} of {total} tests pass",
-    driver: Driver::E2e { arguments: "memcached", packages: PYTHON },
+    driver: Driver::E2e { arguments: "memcached" },
     read: |output| scan(output, "memccapable passes {passed} of {total}"),
 };
 
 pub const PYMEMCACHE: Suite = Suite {
     title: "pymemcache's integration tests",
     summary: PYTEST_SUMMARY,
-    driver: Driver::E2e { arguments: "memcached --all", packages: PYTHON },
+    driver: Driver::E2e { arguments: "memcached --all" },
     read: read_pytest,
 };
 
 pub const KAZOO: Suite = Suite {
     title: "kazoo's tests",
     summary: PYTEST_SUMMARY,
-    driver: Driver::E2e { arguments: "zookeeper kazoo", packages: PYTHON },
+    driver: Driver::E2e { arguments: "zookeeper kazoo" },
     read: read_pytest,
 };
 
 pub const PY_CONSUL: Suite = Suite {
     title: "py-consul's tests",
     summary: "{passed} of {total} tests pass, and {peer} on Consul",
-    driver: Driver::E2e { arguments: "registry py-consul", packages: PYTHON },
+    driver: Driver::E2e { arguments: "registry py-consul" },
     read: |output| scan_both(output, "Althing passes {passed} of {total}", "Consul passes {peer} of "),
 };
 
 pub const HTTP_CACHE: Suite = Suite {
     title: "http-cache-tests",
     summary: "{passed} of {total} required tests pass",
-    driver: Driver::E2e { arguments: "gateway --sites", packages: &[] },
+    driver: Driver::E2e { arguments: "gateway --sites" },
     read: |output| scan(output, "http-cache-tests: {passed} of {total} required tests pass"),
 };
 
@@ -113,17 +112,15 @@ impl Suite {
 
     /// # Errors
     /// It cannot be started.
-    pub fn run(&self, programs: &Programs) -> anyhow::Result<Outcome> {
+    pub(super) fn run(&self, programs: &Programs) -> anyhow::Result<Outcome> {
         let althing = programs.path(Program::Althing);
         let finished = match self.driver {
-            Driver::E2e { arguments, packages } => {
-                debian::install(packages)?;
+            Driver::E2e { arguments } => {
                 let mut e2e = Command::new(programs.path(Program::E2e));
                 e2e.args(arguments.split(' ')).arg("--althing").arg(althing);
                 command::tee(e2e)?
             }
             Driver::CheckPerf { load } => {
-                debian::install(&["etcd-client"])?;
                 // Where temporary files often are, in memory, a durable write costs nothing.
                 std::fs::create_dir_all(command::target_dir())?;
                 let dir = tempfile::tempdir_in(command::target_dir())?;

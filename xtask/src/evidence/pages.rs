@@ -3,7 +3,6 @@
 use std::fs;
 
 use anyhow::{Context, ensure};
-use clap::ValueEnum;
 use report::campaign::Campaign;
 
 use super::results::{Record, Results, abbreviated};
@@ -40,7 +39,7 @@ pub fn write() -> anyhow::Result<()> {
 /// One does not.
 pub fn check() -> anyhow::Result<()> {
     let stale: Vec<&str> = stale_pages()?.into_iter().map(|(page, _)| page).collect();
-    ensure!(stale.is_empty(), "the evidence in {} is stale: cargo xtask docs --write", stale.join(" and "));
+    ensure!(stale.is_empty(), "the evidence in {} is stale: cargo xtask docs", stale.join(" and "));
     Ok(())
 }
 
@@ -68,8 +67,8 @@ fn filled_in(text: &str, name: &str, section: &str) -> anyhow::Result<String> {
 
 fn suites(results: &Results) -> String {
     let mut table = "| Suite | Result | Commit | Date | Part |\n|---|---|---|---|---|".to_owned();
-    for &part in Part::value_variants() {
-        let Method::Suite(suite) = part.method() else { continue };
+    for part in Part::all() {
+        let Method::Suite(suite) = part.method else { continue };
         table += &row(suite.title, part, results, |record| {
             let cores = if suite.is_timed() { format!(" on {} cores", record.cores) } else { String::new() };
             let summary = figures::fill(suite.summary, &record.outcome.figures);
@@ -87,8 +86,8 @@ fn suites(results: &Results) -> String {
 /// A row sums up all campaigns at its commit, so a later clean one does not hide a failure.
 fn campaigns(results: &Results, ledger: &[Campaign]) -> String {
     let mut table = "| campaign | result | commit | date | part |\n|---|---|---|---|---|".to_owned();
-    for &part in Part::value_variants() {
-        let Method::Campaign(runner) = part.method() else { continue };
+    for part in Part::all() {
+        let Method::Campaign(runner) = part.method else { continue };
         table += &row(runner.title(), part, results, |record| {
             let is_own = |line: &&Campaign| line.kind == runner.kind() && results.is_current(line);
             let lines: Vec<&Campaign> = ledger.iter().filter(is_own).collect();
@@ -107,7 +106,7 @@ fn campaigns(results: &Results, ledger: &[Campaign]) -> String {
 }
 
 fn compared(results: &Results) -> String {
-    let Some(record) = results.0.get(&Part::Comparison) else { return "Not run.".to_owned() };
+    let Some(record) = results.0.get("comparison") else { return "Not run.".to_owned() };
     let run = format!("`althing {}`", comparison::ARGUMENTS);
     let when = format!("at commit `{}`, on {}", abbreviated(&record.commit), record.date);
     if record.outcome.has_passed {
@@ -118,7 +117,7 @@ fn compared(results: &Results) -> String {
 }
 
 fn row(title: &str, part: Part, results: &Results, result: impl Fn(&Record) -> String) -> String {
-    let cells = results.0.get(&part).map_or_else(
+    let cells = results.0.get(part.name()).map_or_else(
         || "Not run | | |".to_owned(),
         |record| format!("{} | `{}` | {} |", result(record), abbreviated(&record.commit), record.date),
     );

@@ -7,8 +7,8 @@ use std::process::Command;
 use anyhow::{Context, ensure};
 
 use super::EvidenceArgs;
-use crate::command::{Profile, output};
-use crate::tasks;
+use crate::command::output;
+use crate::{builds, tasks};
 
 /// All but what the evidence writes, so that committing a result does not outdate it.
 const SOURCES: [&str; 6] = ["--", ".", ":!docs", ":!README.md", ":!reliability", ":!bench/results"];
@@ -53,13 +53,21 @@ impl Programs {
     /// Finds or builds a program.
     ///
     /// # Errors
-    /// It is not where it was said to be, or the build fails.
+    /// It is not where it was said to be, the build fails, or the server is a development build.
     pub fn provide(&mut self, program: Program) -> anyhow::Result<()> {
         if self.provided.contains_key(&program) {
             return Ok(());
         }
         let path = self.given(program).map_or_else(|| program.build(), Ok)?;
         ensure!(path.is_file(), "there is no program at {}", path.display());
+        if program == Program::Althing {
+            let version = output(Command::new(path.canonicalize()?).arg("--version"))?;
+            ensure!(
+                !version.contains("development build"),
+                "{} is a development build, and evidence is of what ships",
+                path.display()
+            );
+        }
         self.provided.insert(program, path.canonicalize()?);
         Ok(())
     }
@@ -111,17 +119,12 @@ impl Program {
 
     fn build(self) -> anyhow::Result<PathBuf> {
         match self {
-            Program::SimCluster => tasks::sim_cluster(),
+            Program::Althing => builds::RELEASE.built(),
+            Program::E2e => builds::E2E.built(),
+            Program::SimCluster => builds::SIM_CLUSTER.built(),
+            Program::Nemesis => builds::NEMESIS.built(),
+            Program::Bench => builds::BENCH.built(),
             Program::StockClient => tasks::stock_client(),
-            Program::E2e => {
-                Profile::Server.build(&["--bin", self.name()])?;
-                Ok(Profile::Server.dir().join(self.name()))
-            }
-            // Each alone, so that `althing` has the features with which users install it.
-            Program::Althing | Program::Nemesis | Program::Bench => {
-                Profile::Release.build(&["--package", self.name()])?;
-                Ok(Profile::Release.dir().join(self.name()))
-            }
         }
     }
 }

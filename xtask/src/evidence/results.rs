@@ -18,7 +18,7 @@ const COMMIT_DIGITS: usize = 8;
 
 /// A record for each part that has run.
 #[derive(Default, Serialize, Deserialize)]
-pub struct Results(pub(super) BTreeMap<Part, Record>);
+pub struct Results(pub(super) BTreeMap<String, Record>);
 
 /// One run of a part.
 #[derive(Serialize, Deserialize)]
@@ -27,6 +27,9 @@ pub(super) struct Record {
     /// What `althing --version` printed. Pages name the commit instead, because a build between releases has the number of one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub version: Option<String>,
+    /// Of the program that has the code under test.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub sha256: Option<String>,
     pub date: String,
     pub cores: usize,
     #[serde(flatten)]
@@ -51,9 +54,9 @@ impl Results {
     }
 
     /// Replaces one part's record. It reads the file anew, because another run may have saved other parts meanwhile.
-    pub(super) fn save(part: Part, record: Record) -> anyhow::Result<()> {
+    pub(super) fn save(part: &str, record: Record) -> anyhow::Result<()> {
         let mut results = Results::load()?;
-        results.0.insert(part, record);
+        results.0.insert(part.to_owned(), record);
         let path = root().join(FILE);
         let draft = path.with_extension(format!("{}.tmp", std::process::id()));
         fs::write(&draft, serde_json::to_string_pretty(&results)? + "\n")
@@ -61,15 +64,14 @@ impl Results {
             .with_context(|| format!("cannot write {FILE}"))
     }
 
-    pub(super) fn has_passed(&self, part: Part, commit: &str) -> bool {
-        self.0.get(&part).is_some_and(|record| record.commit == commit && record.outcome.has_passed)
+    pub(super) fn has_passed(&self, part: &str, commit: &str) -> bool {
+        self.0.get(part).is_some_and(|record| record.commit == commit && record.outcome.has_passed)
     }
 
     /// Whether a line of the ledger is of the commit at which its kind of campaign last ran.
     pub fn is_current(&self, campaign: &Campaign) -> bool {
-        self.0
-            .iter()
-            .any(|(part, record)| part.kind() == Some(campaign.kind) && record.commit == campaign.commit)
+        let parts = Part::all().filter(|part| part.kind() == Some(campaign.kind));
+        parts.filter_map(|part| self.0.get(part.name())).any(|record| record.commit == campaign.commit)
     }
 }
 
@@ -88,9 +90,9 @@ mod tests {
                 "redis": {"commit": "a", "date": "", "cores": 2, "passed": false}}"#,
         )
         .unwrap();
-        assert!(results.has_passed(Part::Kazoo, "a"));
-        assert!(!results.has_passed(Part::Kazoo, "b"));
-        assert!(!results.has_passed(Part::Redis, "a"));
-        assert!(!results.has_passed(Part::Sim, "a"));
+        assert!(results.has_passed("kazoo", "a"));
+        assert!(!results.has_passed("kazoo", "b"));
+        assert!(!results.has_passed("redis", "a"));
+        assert!(!results.has_passed("sim", "a"));
     }
 }

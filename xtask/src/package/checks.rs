@@ -1,26 +1,35 @@
-//! The parts of `cargo xtask full` that try a release's files where users put them.
+//! The checks that try a release's files where users put them.
 
 use std::process::Command;
 
-use anyhow::Context;
-
-use crate::command::{run, target_dir};
-use crate::{debian, released};
+use crate::builds::{E2E, RELEASE};
+use crate::command::run;
+use crate::{needs, released};
 
 /// Checks the workflow that publishes the files.
 ///
 /// # Errors
-/// actionlint cannot be installed, or finds a fault.
+/// actionlint finds a fault.
 pub fn workflow() -> anyhow::Result<()> {
-    debian::provide("shellcheck", "shellcheck")?;
-    let prefix = target_dir().join("tools/actionlint");
-    let actionlint = prefix.join("bin/actionlint");
-    if !actionlint.is_file() {
-        let create = ["create", "--yes", "--quiet", "--channel", "conda-forge", "--no-deps", "--prefix"];
-        run(Command::new("micromamba").args(create).arg(&prefix).arg("actionlint"))
-            .context("micromamba is needed: see https://mamba.readthedocs.io")?;
-    }
-    run(&mut Command::new(actionlint))
+    run(&mut Command::new(needs::program("actionlint")))
+}
+
+/// Unpacks the tarball outside the checkout, and runs Patroni and its own copy of the tutorial on it.
+///
+/// # Errors
+/// A check fails.
+pub fn tarball() -> anyhow::Result<()> {
+    let tarball = super::run(Some(RELEASE.path()))?.tarball;
+    let dir = tempfile::tempdir()?;
+    run(Command::new("tar").arg("-xf").arg(tarball).args(["--strip-components=1", "-C"]).arg(dir.path()))?;
+    let althing = dir.path().join("bin/althing");
+    run(Command::new(E2E.path()).args(["patroni", "--althing"]).arg(&althing))?;
+    let docs = dir.path().join("share/doc/althing/docs");
+    run(Command::new(E2E.path())
+        .args(["manual", "start.md", "--althing"])
+        .arg(&althing)
+        .arg("--docs")
+        .arg(docs))
 }
 
 /// Installs the Debian package on a machine made of namespaces, and runs its unit under systemd.
@@ -28,8 +37,7 @@ pub fn workflow() -> anyhow::Result<()> {
 /// # Errors
 /// A check fails.
 pub fn systemd() -> anyhow::Result<()> {
-    debian::install(&["python3", "iproute2", "openssl", "systemd"])?;
-    run(script("unit.py").arg(super::run(None)?.deb))
+    run(script("unit.py").arg(super::run(Some(RELEASE.path()))?.deb))
 }
 
 /// Runs the Helm chart and the image on a real kubelet.
@@ -37,9 +45,8 @@ pub fn systemd() -> anyhow::Result<()> {
 /// # Errors
 /// A check fails.
 pub fn kubelet() -> anyhow::Result<()> {
-    debian::install(&["python3", "iproute2", "openssl", "nftables"])?;
-    let packages = super::run(None)?;
-    run(script("chart.py").args([packages.deb, packages.image]).args(["--released", released::LATEST]))
+    let packages = super::run(Some(RELEASE.path()))?;
+    run(script("chart.py").args([packages.deb, packages.image]).args(["--released", released::PREVIOUS]))
 }
 
 fn script(name: &str) -> Command {

@@ -1,7 +1,7 @@
 //! The corruption campaign: harms the files of a closed log in every way, opens it, and looks for a lie.
 //!
 //! ```sh
-//! cargo run --release -p storage --example corrupt -- 100000 [--ledger FILE]
+//! cargo run --profile tuning -p storage --example corrupt -- 100000 [--ledger FILE]
 //! ```
 //!
 //! After each harm, every slot must read as exactly what was written, or be called damaged, or the log must refuse to
@@ -122,7 +122,7 @@ fn ledger_line(begun: &Begun, table: &Table, undetected: Vec<String>) -> Campaig
     let failed = |case| Failed {
         case,
         promise: "no lie about what was written".to_owned(),
-        replay: "cargo run --release -p storage --example corrupt".to_owned(),
+        replay: "cargo run --profile tuning -p storage --example corrupt".to_owned(),
         closed: None,
     };
     Campaign {

@@ -8,8 +8,8 @@
 //! The macros do nothing in a release build. Faulty code that needs more than a macro is in
 //! `replica/planted.rs`.
 
-/// Whether one of these bugs is planted in this replica. The names are variants of the calling crate's `Planted`. Without that crate's
-/// feature `planted`, this is the constant `false`.
+/// Whether one of these bugs is planted in this replica. The names are variants of the calling crate's `Planted`. In a
+/// release build, this is the constant `false`.
 #[macro_export]
 #[allow(clippy::crate_in_macro_def)]
 macro_rules! planted {

@@ -1,7 +1,7 @@
 //! The web dashboard: its embedded files and the routes that only it needs.
 //!
 //! ```text
-//!   /ui/                      ──▶ assets       the bundle that `cargo xtask web --update` builds from web/dashboard
+//!   /ui/                      ──▶ assets       the bundle that `cargo xtask web` builds from web/dashboard
 //!   /althing/v1/dashboard/ ─┬───▶ session      who is logged in, and the login
 //!                           ├───▶ cluster      every member's figures and their history, asked for over the peer port
 //!                           ├───▶ services     the health of each service in the registry

@@ -1,4 +1,4 @@
-//! How long the checkers take: `cargo run --release -p checker --example figures`.
+//! How long the checkers take: `cargo run --profile tuning -p checker --example figures`.
 
 #![allow(clippy::disallowed_types, clippy::disallowed_methods, reason = "this program measures time")]
 

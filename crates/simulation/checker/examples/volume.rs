@@ -1,4 +1,4 @@
-//! How long the checkers take on histories of real size: `cargo run --release -p checker --example volume -- 1000000`.
+//! How long the checkers take on histories of real size: `cargo run --profile tuning -p checker --example volume -- 1000000`.
 
 #![allow(clippy::disallowed_types, clippy::disallowed_methods, reason = "this program measures time")]
 

@@ -25,7 +25,7 @@ fn the_groups_follow_the_cluster_under_faults() {
 }
 
 #[test]
-#[ignore = "takes a minute or two; `cargo xtask full keyspaces` runs it"]
+#[ignore = "takes a minute or two; `cargo xtask check keyspaces` runs it"]
 fn the_groups_follow_the_cluster_for_many_seeds() {
     sweep(12..500);
 }

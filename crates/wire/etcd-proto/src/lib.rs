@@ -1,6 +1,6 @@
 //! etcd's protobuf messages, and a gRPC client for each of its services.
 //!
-//! `generated/` comes from `proto/`: `UPDATE_PROTO=1 cargo test -p proto-codegen` writes it. `bytes` fields share the memory of the
+//! `generated/` comes from `proto/`: `UPDATE_PROTO=1 cargo test -p proto-codegen --features generate` writes it. `bytes` fields share the memory of the
 //! message that they came in.
 //!
 //! The typed clients only encode and decode. All calls go through [`Grpc`], which carries encoded messages, so tonic's call path is

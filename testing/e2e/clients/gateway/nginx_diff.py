@@ -1,3 +1,4 @@
+# mypy: disallow-untyped-defs
 """Gives each configuration to nginx and, imported, to a gateway, and compares what clients and backends see.
 
 Usage: nginx_diff.py ALTHING DIRECTORY

@@ -1,3 +1,4 @@
+# mypy: disallow-untyped-defs
 """Gives random configurations to nginx and, imported, to a gateway, and sends both the same random requests.
 
 The gateway must never admit what nginx refuses, with or without `--keep-going`. If the import refuses nothing, the two must also answer

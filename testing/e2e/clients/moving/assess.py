@@ -1,3 +1,4 @@
+# mypy: disallow-untyped-defs
 """`althing assess` names what each system has and Althing lacks, finds a plain one ready, and prints no secret."""
 
 import json

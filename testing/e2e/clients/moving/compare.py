@@ -1,3 +1,4 @@
+# mypy: disallow-untyped-defs
 """`althing compare` finds every planted difference, and none that is only a follower's lag."""
 
 import json

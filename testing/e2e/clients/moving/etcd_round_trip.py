@@ -1,3 +1,4 @@
+# mypy: disallow-untyped-defs
 """From etcd to Althing and back, by the steps of docs/migrating/etcd.md, under a writer and a client that keeps a cache by watching."""
 
 import base64

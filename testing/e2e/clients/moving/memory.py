@@ -1,3 +1,4 @@
+# mypy: disallow-untyped-defs
 """The sizes that `althing assess` predicts are within a third of what an import then takes. The server must be an optimised build."""
 
 import json

@@ -1,3 +1,4 @@
+# mypy: disallow-untyped-defs
 """The five systems and Althing on the loopback interface, each with the little of a client that the checks need."""
 
 import base64

@@ -1,3 +1,4 @@
+# mypy: disallow-untyped-defs
 """A request on one port does not wait for the pipelines that are queued on another.
 
 The member is paused while the requests are sent, and the kernel stamps each reply as it arrives. So the check is of order, not of time.

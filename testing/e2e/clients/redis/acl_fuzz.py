@@ -1,3 +1,4 @@
+# mypy: disallow-untyped-defs
 """Compares seeded random ACL sequences between Althing and Redis 7.4, and shrinks the first one that differs.
 
 Each change of a user is followed by logins and by commands: directly, in transactions, in scripts and through ACL DRYRUN.

@@ -1,3 +1,4 @@
+# mypy: disallow-untyped-defs
 """Compares a new member with a real server on generated commands, transactions and scripts, across restarts.
 
 A seed decides a round. A round that differs is shrunk to a few steps, which are printed with the flags that repeat it.

@@ -1,3 +1,4 @@
+# mypy: disallow-untyped-defs
 """Redis 7.4 and Valkey 9 follow a keyspace under generated commands, kills and changes of leader, and must end equal."""
 
 import argparse

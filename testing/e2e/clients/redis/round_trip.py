@@ -1,3 +1,4 @@
+# mypy: disallow-untyped-defs
 """Moves a job queue and sessions from Valkey to a keyspace and back, as the manual does. No job may be lost or run twice."""
 
 import argparse

@@ -1,3 +1,4 @@
+# mypy: disallow-untyped-defs
 """Runs Redis' own test suite against a member.
 
 Every test must pass, or stand with its reason in suite_differences.txt.

@@ -8,6 +8,8 @@ use cluster::tools::{self, Althing};
 
 use crate::registry::setup::conda_program;
 
+const UPGRADING: &str = "operating/upgrading.md";
+
 /// Files that the pages need, and their Debian packages.
 const PACKAGES: [(&str, &str); 11] = [
     ("/usr/bin/curl", "curl"),
@@ -28,9 +30,9 @@ const PACKAGES: [(&str, &str); 11] = [
 pub struct RunbooksOptions {
     /// Pages such as operating/members.md, or one scene such as operating/members.md#quorum [default: all]
     pages: Vec<String>,
-    /// The last release's althing binary, for the page on upgrading; `cargo xtask full manual` builds it
+    /// The released althing binary that the page on upgrading starts from; `cargo xtask check manual` builds it
     #[arg(long, value_name = "FILE")]
-    released: PathBuf,
+    released: Option<PathBuf>,
     /// Write each output that differs into its page
     #[arg(long)]
     update: bool,
@@ -41,6 +43,8 @@ pub struct RunbooksOptions {
 /// # Errors
 /// A command fails, or prints something other than its page shows.
 pub fn run(althing: &Althing, options: &RunbooksOptions) -> anyhow::Result<()> {
+    let upgrades = options.pages.is_empty() || options.pages.iter().any(|page| page.starts_with(UPGRADING));
+    ensure!(!upgrades || options.released.is_some(), "{UPGRADING} needs --released");
     for (file, package) in PACKAGES {
         if !Path::new(file).is_file() {
             tools::install(&[package])?;
@@ -49,7 +53,6 @@ pub fn run(althing: &Althing, options: &RunbooksOptions) -> anyhow::Result<()> {
     let etcd = tools::etcd()?;
     let programs = [
         ("althing", althing.binary.clone()),
-        ("released", options.released.clone()),
         ("consul", conda_program("consul")?),
         ("etcd", etcd.join("etcd")),
         ("etcdctl", etcd.join("etcdctl")),
@@ -59,6 +62,7 @@ pub fn run(althing: &Althing, options: &RunbooksOptions) -> anyhow::Result<()> {
         .arg("-B")
         .arg(tools::scripts_dir().join("runbooks/main.py"))
         .args(programs.map(|(name, file)| format!("--program={name}={}", file.display())))
+        .args(options.released.iter().map(|file| format!("--program=released={}", file.display())))
         .args(options.update.then_some("--update"))
         .args(&options.pages)
         .status()

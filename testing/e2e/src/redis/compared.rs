@@ -8,12 +8,8 @@ use super::clients::script;
 use super::current::{self, run};
 use super::programs;
 
-/// For the gate, which must also pass where Redis 7.4 cannot be had.
+/// For the gate.
 pub(super) fn briefly(althing: &Althing) -> anyhow::Result<()> {
-    if Command::new("micromamba").arg("--version").output().is_err() {
-        println!("NOT RUN: the comparisons with Redis 7.4 need micromamba: see https://mamba.readthedocs.io");
-        return Ok(());
-    }
     generate(althing, "5", "3")?;
     run(python("followers.py", althing).env("REDIS74_SERVER", programs::redis_7_4()?).arg("--briefly"))
 }

@@ -55,10 +55,7 @@ struct Meter {
 /// # Errors
 /// A request fails or is over its budget, or the binary was built with link-time optimisation.
 pub fn run(althing: &Althing, options: &RequestCostsOptions) -> anyhow::Result<()> {
-    if !cfg!(target_arch = "x86_64") {
-        println!("NOT RUN: allocations are counted only on x86-64");
-        return Ok(());
-    }
+    anyhow::ensure!(cfg!(target_arch = "x86_64"), "allocations are counted only on x86-64");
     let mut meter = Meter::start(althing)?;
     // Lone clients come first, because after a crowd a lone write waits for company.
     let outcome = lone_put(&mut meter).and_then(|()| redis(&mut meter));

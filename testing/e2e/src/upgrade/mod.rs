@@ -16,7 +16,7 @@ use rustix::process::Signal;
 /// `e2e upgrade`.
 #[derive(clap::Args)]
 pub struct UpgradeOptions {
-    /// The released althing binary; `cargo xtask full upgrade` builds it
+    /// The released althing binary; `cargo xtask check upgrade` builds it
     #[arg(long, value_name = "FILE")]
     released: PathBuf,
     /// What to run

@@ -11,7 +11,7 @@ use std::path::Path;
 use anyhow::ensure;
 use prost::Message;
 
-const UPDATE: &str = "UPDATE_PROTO=1 cargo test -p proto-codegen";
+const UPDATE: &str = "UPDATE_PROTO=1 cargo test -p proto-codegen --features generate";
 
 const FILES: [&str; 8] = [
     "auth.proto",

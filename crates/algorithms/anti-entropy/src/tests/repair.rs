@@ -72,7 +72,7 @@ fn repair_sends_bytes_in_proportion_to_the_difference() {
 }
 
 #[test]
-#[ignore = "fills a million keys; `cargo xtask full seeds` runs it"]
+#[ignore = "fills a million keys; `cargo xtask check seeds` runs it"]
 fn repair_of_100_differences_in_a_million_keys_sends_at_most_2_percent() {
     const KEYS: usize = 1_000_000;
     let (sent, data) = (repair_bytes(&filled(KEYS, &VALUE.into()), 100, None), data_bytes(KEYS));

@@ -1,4 +1,4 @@
-//! The machine through its public interface. Redis' own suite (`cargo xtask full redis`) judges what each command answers.
+//! The machine through its public interface. Redis' own suite (`cargo xtask check redis`) judges what each command answers.
 
 mod bounded_work;
 mod caches;

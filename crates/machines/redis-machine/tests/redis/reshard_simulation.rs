@@ -76,7 +76,7 @@ fn reshards_lose_nothing_and_serve_nothing_stale() {
 }
 
 #[test]
-#[ignore = "takes a minute; `cargo xtask full redis` runs it"]
+#[ignore = "takes a minute; `cargo xtask check redis` runs it"]
 fn many_reshards_lose_nothing_and_serve_nothing_stale() {
     assert_eq!(first_violation(8..500, None), None);
 }

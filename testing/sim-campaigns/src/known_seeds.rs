@@ -13,7 +13,7 @@ use sim_consensus::bugbank::{self, Bug};
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// One line for each bug: its name, a space, its seed.
-const FILE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/examples/known_seeds.txt");
+const FILE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/known_seeds.txt");
 
 /// Seeds that `--update` tries for one bug.
 const SEARCH_SEEDS_MAX: u64 = 10_000;

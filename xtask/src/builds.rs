@@ -1,0 +1,122 @@
+//! The programs that checks and commands run, and the build that makes each.
+
+use std::path::PathBuf;
+
+use crate::command::{self, Profile};
+use crate::released;
+
+/// One call of Cargo.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Build {
+    /// The development build of the server, and `e2e`.
+    Development,
+    /// The programs of `cargo test`.
+    Tests,
+    /// Another program of the development build.
+    Harness(&'static str),
+    /// The programs of `testing/sim-campaigns`, optimised.
+    Simulator,
+    /// Another program, optimised.
+    Tuned(&'static str),
+    /// The server as it ships.
+    Release,
+    /// The server at the commit of a release.
+    Released(&'static str),
+}
+
+/// A file that a build makes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Program {
+    pub build: Build,
+    file: &'static str,
+}
+
+pub const ALTHING: Program = Program { build: Build::Development, file: "althing" };
+pub const E2E: Program = Program { build: Build::Development, file: "e2e" };
+pub const BENCH: Program = Program::harness("bench");
+pub const NEMESIS: Program = Program::harness("nemesis");
+pub const PLANTED_SERVER: Program = Program::harness("planted-server");
+pub const SIM: Program = Program { build: Build::Simulator, file: "sim" };
+pub const BUGBANK: Program = Program { build: Build::Simulator, file: "bugbank" };
+pub const KNOWN_SEEDS: Program = Program { build: Build::Simulator, file: "known-seeds" };
+const EXPLOREBANK: Program = Program { build: Build::Simulator, file: "explorebank" };
+pub const SIM_CLUSTER: Program = Program::tuned("sim-cluster");
+pub const TUNED_BENCH: Program = Program::tuned("bench");
+pub const RELEASE: Program = Program { build: Build::Release, file: "althing" };
+
+impl Build {
+    pub fn name(self) -> &'static str {
+        match self {
+            Build::Development => "development",
+            Build::Tests => "tests",
+            Build::Simulator => "simulator",
+            Build::Release => "release",
+            Build::Harness(name) | Build::Tuned(name) | Build::Released(name) => name,
+        }
+    }
+
+    /// Builds it. Only [`Build::Tests`] takes `packages`, which are Cargo's flags that select some.
+    ///
+    /// # Errors
+    /// The build fails.
+    pub fn make(self, packages: &[String]) -> anyhow::Result<()> {
+        match self {
+            Build::Development => Profile::Development.build(&[ALTHING.file, E2E.file]),
+            Build::Tests => {
+                let packages: Vec<&str> = packages.iter().map(String::as_str).collect();
+                command::cargo(&[&["test", "--no-run"], &packages[..]].concat())
+            }
+            Build::Harness(file) => Profile::Development.build(&[file]),
+            Build::Simulator => {
+                Profile::Tuning.build(&[SIM, BUGBANK, KNOWN_SEEDS, EXPLOREBANK].map(|it| it.file))
+            }
+            Build::Tuned(file) => Profile::Tuning.build(&[file]),
+            Build::Release => Profile::Release.build(&[]),
+            Build::Released(commit) => released::build(commit),
+        }
+    }
+}
+
+impl Program {
+    const fn harness(file: &'static str) -> Program {
+        Program { build: Build::Harness(file), file }
+    }
+
+    const fn tuned(file: &'static str) -> Program {
+        Program { build: Build::Tuned(file), file }
+    }
+
+    /// The program that a word such as `$e2e` stands for in the table of checks.
+    pub fn named(word: &str) -> Option<Program> {
+        let released = |commit| Some(Program { build: Build::Released(commit), file: "althing" });
+        match word.strip_prefix('$')? {
+            "release" => Some(RELEASE),
+            "first" => released(released::FIRST),
+            "previous" => released(released::PREVIOUS),
+            "latest" => released(released::LATEST),
+            file => [ALTHING, E2E, BENCH, NEMESIS, SIM, BUGBANK, KNOWN_SEEDS, EXPLOREBANK, SIM_CLUSTER]
+                .into_iter()
+                .find(|program| program.file == file),
+        }
+    }
+
+    /// Where it is once it has been built.
+    pub fn path(self) -> PathBuf {
+        let profile = match self.build {
+            Build::Development | Build::Tests | Build::Harness(_) => Profile::Development,
+            Build::Simulator | Build::Tuned(_) => Profile::Tuning,
+            Build::Release => Profile::Release,
+            Build::Released(commit) => return released::path(commit),
+        };
+        profile.dir().join(self.file)
+    }
+
+    /// Builds it, and returns where it is.
+    ///
+    /// # Errors
+    /// The build fails.
+    pub fn built(self) -> anyhow::Result<PathBuf> {
+        self.build.make(&[])?;
+        Ok(self.path())
+    }
+}

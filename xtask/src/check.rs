@@ -1,0 +1,92 @@
+//! `cargo xtask check`: selects rows from the table of checks, and runs them.
+//!
+//! ```text
+//!   table ──▶ selection ──▶ jobs: the rows and their builds ──▶ runner ──▶ target/checks/: a log for each, and results.json
+//!                ▲                                                                                                │
+//!                └─ a tier, names, the change, or --again ◀───────────────────────────────────────────────────────┘
+//! ```
+
+mod audit;
+mod change;
+mod jobs;
+pub mod results;
+pub mod row;
+mod runner;
+pub mod table;
+
+use std::io::Write;
+
+use anyhow::ensure;
+use clap::{ArgGroup, Args};
+
+use self::change::Change;
+pub use self::jobs::execute;
+use self::results::Results;
+use self::row::{Row, Selected, Tier};
+use self::table::TABLE;
+
+#[derive(Args)]
+#[command(arg_required_else_help = true, group = ArgGroup::new("rows").args(["names", "changed", "gate", "full"]))]
+pub struct CheckArgs {
+    /// Checks such as `redis/crashes`, or groups such as `redis`
+    names: Vec<String>,
+    /// The quick checks that guard what differs from BASE, untracked files included [default: the upstream branch, or else HEAD]
+    #[arg(long, value_name = "BASE")]
+    changed: Option<Option<String>>,
+    /// What every change must pass, as .ci/run does
+    #[arg(long)]
+    gate: bool,
+    /// The gate and all the long checks
+    #[arg(long)]
+    full: bool,
+    /// Repeat what failed or was not run; with a selection, leave out what passed when it last ran
+    #[arg(long)]
+    again: bool,
+    /// Run nothing, and show the selected checks [default: all]
+    #[arg(long)]
+    list: bool,
+}
+
+/// # Errors
+/// A check failed or was not run, or a name is unknown.
+pub fn run(args: &CheckArgs) -> anyhow::Result<()> {
+    let change = args.changed.as_ref().map(|base| Change::since(base.as_deref())).transpose()?;
+    let up_to = |tier| TABLE.iter().filter(|row| row.tier <= tier).map(Row::whole).collect();
+    let mut selection = match &change {
+        Some(change) => change.selection(),
+        None if args.gate => up_to(Tier::Gate),
+        None if args.full => up_to(Tier::Full),
+        None if !args.names.is_empty() => named(&args.names)?,
+        None if args.again => Results::load()?.selection(),
+        None => up_to(Tier::Evidence),
+    };
+    if args.again {
+        let results = Results::load()?;
+        selection.retain(|selected| !results.has_passed(selected));
+    }
+    let outcome = if selection.is_empty() {
+        println!("No check is selected, so nothing was checked.");
+        Ok(())
+    } else if args.list {
+        selection
+            .iter()
+            .try_for_each(|selected| writeln!(std::io::stdout(), "{selected}"))
+            .map_err(Into::into)
+    } else {
+        runner::run(jobs::plan(selection))
+    };
+    if let Some(change) = change {
+        change.print_left_out();
+    }
+    outcome
+}
+
+fn named(names: &[String]) -> anyhow::Result<Vec<Selected>> {
+    for name in names {
+        ensure!(
+            TABLE.iter().any(|row| row.is_named(name)),
+            "no check is called {name}: see cargo xtask check --list"
+        );
+    }
+    Ok(TABLE.iter().filter(|row| names.iter().any(|name| row.is_named(name))).map(Row::whole).collect())
+}

@@ -1,0 +1,350 @@
+//! The table of all checks. The gate, the full run, the evidence and the checks of a change are selections from it.
+//!
+//! A row starts with its tier, its name, and about how long it takes on two cores once it is built.
+//!
+//! | then | says |
+//! |---|---|
+//! | `runs`, `calls` | Its steps. A word with `$` is a program, which is built first: `$althing` is the development build, `$release` the shipped one, and `$latest`, `$previous` and `$first` are releases |
+//! | `on` | A build that it needs without naming it in a command |
+//! | `needs` | What the machine must have. Every suite of `e2e` also gets [`OF_SUITES`] |
+//! | `guards`, `guarding` | The crates, paths and file endings whose change calls for it. A suite also guards its own sources |
+//! | `sharing` | What may run beside it. By default a row of the gate takes one lane, and any other runs alone |
+
+use std::sync::LazyLock;
+
+use super::audit;
+use super::change::Change;
+use super::row::Sharing::{AllLanes, Background, FixedPorts};
+use super::row::{Row, evidence, full, gate, guarding};
+use crate::builds::Build::{Development, Release, Simulator, Tests};
+use crate::builds::PLANTED_SERVER;
+use crate::evidence::Method::{Benchmarks, Campaign, Comparison, Suite};
+use crate::evidence::campaigns::Runner;
+use crate::evidence::outside;
+use crate::needs::Need::{
+    self, Advisories, CargoDeny, CargoFuzz, Conda, Micromamba, Package, Protoc, PythonLinters, Root, Tool,
+    X86_64,
+};
+use crate::needs::{CURL, GO, IP, MDBOOK, MEMCCAPABLE, NGINX, NPM, OF_PEERS, OF_SUITES, OPENSSL, SHELLCHECK};
+use crate::{
+    book, code_size, deny, docs, fuzz, layers, lints, nginx_guards, one_build, package, simulation, web,
+};
+
+const S: u64 = 1;
+const MIN: u64 = 60;
+
+const BROWSER: &[Need] = &[NPM, CURL, Package("chromium")];
+
+/// Files that a crate's tests read from outside its folder.
+pub const READ_BY_TESTS: &[(&str, &str)] = &[
+    ("docs/reference", "althing"),
+    ("docs/openapi.json", "althing"),
+    ("ops/", "althing"),
+    ("README.md", "bench"),
+    ("docs/reference/benchmarks.md", "bench"),
+    ("docs/internals/protocols/README.md", "xtask"),
+];
+
+/// Rows in the background start in this order. The simulator comes before clippy, whose lock would keep the tests from starting.
+pub static TABLE: LazyLock<Vec<Row>> = LazyLock::new(|| {
+    [simulations(), sources(), etcd(), redis(), services(), clusters(), operations(), shipped(), published()]
+        .into_iter()
+        .flatten()
+        .flatten()
+        .collect()
+});
+
+#[rustfmt::skip]
+fn simulations() -> Vec<Vec<Row>> { vec![
+    guarding("crates/base crates/consensus crates/simulation etcd-machine state-machine sim-campaigns", [
+        gate("bugbank/known-seeds", 30 * S).runs("$known-seeds").sharing(Background),
+        full("bugbank/search", 30 * MIN).runs("$bugbank 3000 5"),
+        full("bugbank/exploration", 5 * MIN).runs("$explorebank"),
+    ]),
+    guarding("crates/base crates/consensus crates/algorithms crates/machines crates/simulation sim-cli", [
+        gate("seeds/short", 2 * MIN).calls(simulation::check_few_seeds).on(Simulator).sharing(Background),
+        full("seeds/long", 30 * MIN).calls(simulation::check_many_seeds).on(Simulator),
+    ]),
+    guarding("sim-algorithms", [
+        full("bugbank/algorithms", MIN).runs("cargo test -p sim-algorithms -- --ignored --nocapture"),
+        full("seeds/attacks", 5 * MIN).calls(simulation::check_attacks).on(Simulator).guards("proof-of-work"),
+        full("seeds/eventual", 5 * MIN).runs("$sim --protocol eventual --seeds 5000")
+            .runs("cargo test -p anti-entropy -- --ignored --nocapture").guards("anti-entropy"),
+    ]),
+    guarding("crates/runtime crates/stores crates/frontends crates/recovery crates/server sim-cluster sim-env workloads", [
+        full("cluster/services", 20 * MIN).runs("$sim-cluster --seeds 100 --all-services --twice"),
+        full("cluster/attrition", 5 * MIN).runs("$sim-cluster --seeds 5 --all-services --attrition"),
+        full("cluster/lasting", 10 * MIN).runs("$sim-cluster --seeds 45 --lasting"),
+        full("cluster/mirror", 10 * MIN).runs("$sim-cluster --seeds 50 --mirror"),
+        full("cluster/redis-followers", 3 * MIN).runs("$sim-cluster --seeds 30 --service redis-followers"),
+        full("cluster/fresh-seeds", 15 * MIN).runs("$sim-cluster --minutes 15"),
+    ]),
+    guarding("sim-cluster sim-env sim-hooks workloads", [
+        full("cluster-bugbank", 60 * MIN).runs("$sim-cluster --bugbank"),
+    ]),
+] }
+
+#[rustfmt::skip]
+fn sources() -> Vec<Vec<Row>> { vec![
+    guarding("*.rs *.toml Cargo.lock", [
+        gate("tests", 15 * MIN).runs("cargo test --no-fail-fast").scoped("--workspace", Change::packages)
+            .on(Development).on(Tests).sharing(AllLanes).shown(),
+        gate("lint/format", 20 * S).runs("cargo fmt --all --check"),
+        // The features add two programs that `cargo test` leaves out.
+        gate("lint/clippy", 8 * MIN).needs(&[Protoc]).sharing(Background)
+            .runs("cargo clippy --workspace --all-targets --features stock-client/etcd-client,proto-codegen/generate -- -D warnings"),
+        gate("layers", 2 * S).calls(layers::check),
+        gate("table/rows", 2 * S).calls(audit::rows),
+    ]),
+    guarding("*Cargo.toml Cargo.lock", [
+        gate("one-build", MIN).calls(one_build::check).on(Development).sharing(Background).guards(".cargo/ xtask/src/one_build.rs"),
+        gate("dependencies", 10 * S).calls(deny::policy).needs(&[CargoDeny]).guards("deny.toml"),
+        full("advisories", 10 * S).calls(deny::advisories).needs(&[CargoDeny, Advisories]).guards("deny.toml"),
+    ]),
+    vec![
+        gate("lint/shipped-cores", 2 * MIN).calls(lints::shipped_cores).sharing(Background)
+            .guards(lints::CORES).guards("sim-hooks"),
+        gate("lint/python", MIN).calls(lints::python).needs(&[PythonLinters]).guards("*.py clients/python testing/e2e/runbooks"),
+        gate("lint/shell", 5 * S).calls(lints::shell).needs(&[SHELLCHECK]).guards("*.sh .ci/ ops/debian testing/e2e/runbooks"),
+        gate("lint/go", 30 * S).calls(lints::go).needs(&[GO]).guards("*.go *go.mod"),
+        gate("lint/web", MIN).calls(web::check).needs(&[NPM]).guards("web/ dashboard lab"),
+        gate("table/suites", S).calls(audit::suites).on(Development).guards("e2e xtask"),
+        gate("proto-codegen", MIN).runs("cargo test -p proto-codegen --features generate").sharing(Background)
+            .guards("etcd-proto proto-codegen"),
+        full("portable", 10 * MIN).runs("cargo test -p node --features os/portable --test failures --test rebuild").guards("os disk"),
+        full("fuzz", 10 * MIN).calls(fuzz::briefly).needs(&[CargoFuzz]).guards("fuzz crates/base crates/consensus crates/wire"),
+    ],
+    vec![
+        gate("docs/claims", 5 * S).calls(docs::check).guards("*.rs docs/ reliability/"),
+        gate("docs/links", 2 * S).calls(book::check).guards("*.md docs/"),
+        gate("docs/runbook-syntax", 2 * S).runs("python3 -B testing/e2e/runbooks/test_runbooks.py").guards("docs/ testing/e2e/runbooks"),
+        full("manual/book", 10 * S).calls(book::build).needs(&[MDBOOK]).guards("docs/"),
+        full("manual/examples", 3 * MIN).runs("$e2e manual").scoped("", Change::examples).guards("crates/cli"),
+        full("manual/runbooks", 40 * MIN).runs("$e2e runbooks").scoped("--released $latest", Change::runbooks)
+            .needs(&[Root, Micromamba]).guards("crates/cli admin crates/tools"),
+    ],
+] }
+
+#[rustfmt::skip]
+fn etcd() -> Vec<Vec<Row>> { vec![
+    guarding("etcd-machine etcd-store etcd-port etcd-proto rpc", [
+        gate("etcdctl/secure", MIN).runs("$e2e etcdctl --secure").sharing(FixedPorts).guards("tls docs/services/etcd.md"),
+        full("etcdctl/pbft", 2 * MIN).runs("$e2e etcdctl --consensus pbft --proxied").guards("pbft bft-proxy"),
+        full("differential", 3 * MIN).runs("$e2e differential"),
+        full("import", 3 * MIN).runs("$e2e import").guards("migrate bbolt"),
+        full("clients", 10 * MIN).runs("$e2e clients").needs(&[NPM, Protoc, GO, Package("golang-etcd-server-dev")]),
+        full("kubernetes", 5 * MIN).runs("$e2e kubernetes --events-keyspace").needs(&[Micromamba]),
+        full("patroni", 3 * MIN).runs("$e2e patroni"),
+    ]),
+    guarding("config tls", [
+        gate("settings", 30 * S).runs("$e2e settings").sharing(FixedPorts).guards("command-line member member-process"),
+        full("certificates", MIN).runs("$e2e certificates"),
+    ]),
+] }
+
+#[rustfmt::skip]
+fn redis() -> Vec<Vec<Row>> { vec![
+    guarding("redis-machine redis-store redis-port", [
+        gate("redis/smoke", 30 * S).runs("$e2e redis"),
+        gate("redis/reshard", 40 * S).runs("$e2e redis reshard"),
+        gate("redis/generated", 30 * S).runs("$e2e redis generated acl").needs(&[Micromamba]),
+        full("redis/crashes", 3 * MIN).runs("$e2e redis --rounds 5 crashes"),
+        full("redis/features", 2 * MIN).runs("$e2e redis features"),
+        full("redis/memory-only", 2 * MIN).runs("$e2e redis memory-only"),
+        full("redis/shards", 5 * MIN).runs("$e2e redis reshard-features forwarding").guards("forwarding"),
+        full("redis/reshard-seeds", MIN).runs("cargo test -p redis-machine -- --ignored"),
+        full("redis/differential", 10 * MIN).runs("$e2e redis differential").needs(&[Micromamba]),
+        full("redis/followers", 5 * MIN).runs("$e2e redis followers round-trip").needs(&[Micromamba, NPM]),
+        full("redis/import", 5 * MIN).runs("$e2e redis-import").runs("$e2e redis moving").needs(&[Micromamba, NPM]).guards("migrate"),
+        full("redis/clients", 10 * MIN).runs("$e2e redis clients redis-py").needs(&[NPM]),
+        full("redis/suite", 15 * MIN).runs("$e2e redis suite"),
+        full("speed/redis-costs", 5 * MIN).runs("$e2e redis costs --althing $release").needs(&[Micromamba]),
+        full("speed/redis-stalls", 3 * MIN).runs("$e2e redis stalls --althing $release").needs(&[Micromamba]),
+        full("speed/bullmq", 3 * MIN).runs("$e2e redis bullmq --althing $release --baseline $latest").needs(&[NPM]),
+    ]),
+    guarding("memcached-port redis-machine redis-store testing/e2e/clients/python_pymemcache.py", [
+        gate("memcached/smoke", 20 * S).runs("$e2e memcached").needs(&[MEMCCAPABLE]),
+        full("memcached/all", MIN).runs("$e2e memcached --all").needs(&[MEMCCAPABLE]),
+    ]),
+    guarding("anti-entropy eventual-store eventual-service", [
+        gate("eventual/smoke", 20 * S).runs("$e2e eventual"),
+        full("eventual/all", 5 * MIN).runs("$e2e eventual crashes members operations security clients"),
+    ]),
+] }
+
+#[rustfmt::skip]
+fn services() -> Vec<Vec<Row>> { vec![
+    guarding("zookeeper-machine zookeeper-store zookeeper-port", [
+        gate("zookeeper/smoke", 30 * S).runs("$e2e zookeeper"),
+        full("zookeeper/features", 8 * MIN).runs("$e2e zookeeper features settings kazoo differential").needs(&[Package("zookeeper")]),
+        full("zookeeper/clients", 10 * MIN).runs("$e2e zookeeper cli curator crashes import patroni").needs(&[Package("zookeeper")]),
+        full("engines", 10 * MIN).runs("$e2e engines").needs(&[Micromamba]),
+    ]),
+    guarding("registry-catalog registry-service registry-agent registry-gossip", [
+        gate("registry/crashes", 25 * S).runs("$e2e registry crashes"),
+        full("registry/all", 15 * MIN).runs("$e2e registry").needs(&[Micromamba, NPM]),
+        full("gossip", 5 * MIN).runs("$e2e gossip --all").guards("swim gossip"),
+    ]),
+    guarding("gateway-proxy gateway-control gateway-routes gateway-process nginx-import", [
+        gate("gateway/smoke", MIN).runs("$e2e gateway").needs(&[NGINX]),
+        full("gateway/all", 15 * MIN).runs("$e2e gateway --all").needs(&[NGINX, NPM, Tool("wrk", "wrk")]),
+        full("gateway/planted-bugs", 15 * MIN).calls(nginx_guards::check).on(PLANTED_SERVER.build).needs(&[NGINX, OPENSSL])
+            .guards("planted-server testing/e2e/clients/gateway"),
+    ]),
+    guarding("atomic-commit transaction-service", [
+        gate("transactions/failover", MIN).runs("$e2e transactions"),
+        gate("transactions/clients", 2 * MIN).runs("$e2e transactions clients").guards("clients/python"),
+        full("transactions/traps", 5 * MIN).runs("$e2e transactions traps").guards("examples/bank"),
+        full("transactions/mysql", 10 * MIN).runs("$e2e transactions traps --mysql lost_commits")
+            .runs("$e2e transactions clients --mysql").runs("$e2e transactions orm-bank --mysql")
+            .needs(&[Micromamba]).guards("clients/python"),
+        full("transactions/go", 2 * MIN).runs("$e2e transactions go").needs(&[GO]).guards("clients/go"),
+        full("transactions/generated", 5 * MIN).runs("$e2e transactions generated").needs(&[GO, NPM]).guards("docs/openapi.json"),
+        full("transactions/bank", 6 * MIN).runs("$e2e transactions bank"),
+        full("transactions/outbox-bank", 6 * MIN).runs("$e2e transactions outbox-bank").needs(&[GO]).guards("clients/"),
+        full("speed/outbox", 12 * MIN).runs("$e2e transactions outbox-load --althing $release"),
+    ]),
+    vec![
+        gate("locks", 50 * S).runs("$e2e locks").guards("lock-queue lock-service lock-job"),
+        gate("sagas", 45 * S).runs("$e2e sagas").guards("saga-core saga-service testing/e2e/clients/python_dtmcli.py"),
+        full("tracing", 2 * MIN).runs("$e2e tracing").guards("trace-spans trace-service"),
+    ],
+    guarding("anomaly-core anomaly-service", [
+        full("anomalies/faults", 10 * MIN).runs("$e2e anomalies short faults route intrusions"),
+        full("anomalies/mixed-versions", 2 * MIN).runs("$e2e anomalies mixed-versions --released $first"),
+        full("anomalies/quiet", 11 * MIN).runs("$e2e anomalies quiet"),
+    ]),
+    guarding("web/ dashboard lab", [
+        gate("browser/smoke", 30 * S).calls(web::smoke_test).on(Development).needs(BROWSER).sharing(AllLanes),
+        full("browser/all", 15 * MIN).calls(web::browser_tests).on(Development).needs(BROWSER),
+    ]),
+] }
+
+#[rustfmt::skip]
+fn clusters() -> Vec<Vec<Row>> { vec![
+    guarding("crates/consensus storage journal disk node scheduler transport cluster workloads", [
+        gate("plug/short", MIN).sharing(AllLanes)
+            .runs("$e2e plug --writers 4 --readers 2 --leader-kills 2 --follower-kills 2 --cluster-kills 2"),
+        gate("health", 45 * S).runs("$e2e health").guards("supervisor"),
+        gate("bad-input", MIN).runs("$e2e bad-input").needs(&[Root]).sharing(FixedPorts).guards("config member"),
+        full("plug/long", 5 * MIN).runs("$e2e plug"),
+        full("members", 3 * MIN).runs("$e2e members"),
+        full("hung-sync", MIN).runs("$e2e hung-sync"),
+        full("groups", 10 * MIN).runs("python3 -B testing/e2e/groups/main.py $release").guards("keyspaces testing/e2e/groups"),
+    ]),
+    guarding("crates/consensus crates/runtime crates/stores storage nemesis workloads", [
+        full("nemesis/kills", 2 * MIN).runs("$nemesis --althing $release --services --faults kill --seed 4 --minutes 0.5").needs(&[Root]),
+        full("nemesis/lost-writes", 2 * MIN).runs("$nemesis --althing $release --services --lose-writes").needs(&[Root]),
+        full("nemesis/upgrade", 17 * MIN).runs("$nemesis --althing $release --services --minutes 15 --upgrade-from $latest").needs(&[Root]),
+    ]),
+    guarding("keyspace-catalog keyspaces admin built-in", [
+        gate("keyspaces/lifecycle", 35 * S).runs("$e2e keyspaces"),
+        full("keyspaces/features", 2 * MIN).runs("$e2e keyspaces backups").runs("$e2e keyspaces dev"),
+        full("keyspaces/faults", 5 * MIN).runs("$e2e keyspaces faults").runs("$e2e keyspaces recovery"),
+        full("keyspaces/mixed-versions", MIN).runs("$e2e keyspaces mixed-versions --released $first"),
+        full("keyspaces/journal", MIN).runs("cargo test -p storage -- --ignored").guards("storage"),
+        full("keyspaces/seeds", 2 * MIN).runs("cargo test -p sim-keyspaces -- --ignored").guards("sim-keyspaces"),
+    ]),
+    guarding("keyspace-catalog keyspaces balancing forwarding", [
+        gate("placement/smoke", 40 * S).runs("$e2e placement"),
+        gate("placement/repair", 40 * S).runs("$e2e placement repair"),
+        full("placement/forwarding", 5 * MIN).runs("$e2e placement forwarding scan stopping transactions"),
+        full("placement/moves", 10 * MIN).runs("$e2e placement growth moves survivors"),
+        full("placement/healing", 15 * MIN).runs("$e2e placement healing lasting"),
+    ]),
+    guarding("budget serving scheduler", [
+        gate("budgets", 25 * S).runs("$e2e budgets").needs(&[Root]),
+        full("neighbours", 10 * MIN).runs("$e2e neighbours").guards("crates/frontends testing/e2e/src/budgets"),
+    ]),
+    guarding("crates/runtime raft leader-log storage etcd-machine etcd-store etcd-port redis-machine redis-store redis-port", [
+        gate("request-costs", 15 * S).runs("$e2e request-costs").needs(&[X86_64]),
+        full("speed/instructions", 10 * MIN).runs("$bench instructions --althing $release").needs(&[Micromamba]),
+    ]),
+] }
+
+#[rustfmt::skip]
+fn operations() -> Vec<Vec<Row>> { vec![
+    guarding("crates/recovery recovery-core migrate", [
+        gate("backup/undo", 35 * S).runs("$e2e backup undo"),
+        full("backup/all", 15 * MIN).runs("$e2e backup"),
+        full("backup/largest-value", 5 * MIN).runs("$e2e backup largest-value"),
+    ]),
+    guarding("encryption disk", [
+        gate("encryption/smoke", MIN).runs("$e2e encryption"),
+        full("encryption/all", 10 * MIN).runs("$e2e encryption --all --released $first").needs(&[Root]),
+        full("encryption/plug", 5 * MIN).runs("$e2e plug --encrypted"),
+    ]),
+    guarding("service-kit serving admin tls client api-types", [
+        gate("rights", 50 * S).runs("$e2e rights").guards("crates/frontends"),
+        gate("login/credentials", 20 * S).runs("$e2e login"),
+        full("login/recipe", MIN).runs("$e2e login recipe").scoped("", Change::recipe).needs(&[Micromamba]),
+        full("login/faults", 3 * MIN).runs("$e2e login restore without-quorum outbound"),
+    ]),
+    guarding("crates/machines crates/stores storage journal disk node transport", [
+        gate("released", MIN).runs("$e2e released").sharing(FixedPorts),
+        full("upgrade/rights", 2 * MIN).runs("$e2e rights --released $latest").runs("$e2e rights --released $previous"),
+        full("upgrade/latest", 10 * MIN).runs("$e2e upgrade --released $latest services etcd"),
+        full("upgrade/mirrored", 10 * MIN).runs("$e2e upgrade --released $latest mirrored").guards("crates/recovery"),
+        full("upgrade/previous", 10 * MIN).runs("$e2e upgrade --released $previous services etcd"),
+        full("upgrade/first", 3 * MIN).runs("$e2e upgrade --released $first etcd"),
+    ]),
+    guarding("assess migrate", [
+        full("moving/tools", 5 * MIN).runs("$e2e moving assess compare etcd").needs(&[Micromamba]),
+        full("moving/memory", 3 * MIN).runs("$e2e moving memory --althing $release").needs(&[Micromamba]),
+    ]),
+    guarding("ops/prometheus ops/grafana metrics", [
+        full("alerts/queries", MIN).runs("$e2e alerts"),
+        full("alerts/firing", 8 * MIN).runs("$e2e alerts --all").needs(&[Root, Package("libfaketime")]),
+    ]),
+] }
+
+#[rustfmt::skip]
+fn shipped() -> Vec<Vec<Row>> { vec![
+    guarding("crates/ Cargo.toml Cargo.lock", [
+        full("shipped/clippy", 8 * MIN).runs("cargo clippy --release -- -D warnings"),
+        full("shipped/code-size", MIN).calls(code_size::check).on(Release).needs(&[Tool("readelf", "binutils")]),
+    ]),
+    guarding("crates/base crates/consensus crates/simulation", [
+        full("shipped/traces", MIN).calls(simulation::check_shipped_traces).on(Simulator).on(Release),
+    ]),
+    guarding(".github/", [
+        full("package/workflow", 5 * S).calls(package::checks::workflow).needs(&[SHELLCHECK, Conda("actionlint", "actionlint")]),
+    ]),
+    guarding("xtask/src/package xtask/src/package.rs testing/e2e/packages", [
+        full("package/tarball", 5 * MIN).calls(package::checks::tarball).on(Development).on(Release).needs(OF_SUITES),
+        full("systemd", 5 * MIN).calls(package::checks::systemd).on(Release)
+            .needs(&[Root, IP, OPENSSL, Package("python3"), Package("systemd")]).guards("ops/systemd ops/debian ops/althing.yaml"),
+        full("kubelet", 20 * MIN).calls(package::checks::kubelet).on(Release)
+            .needs(&[Root, Micromamba, IP, OPENSSL, Package("python3"), Package("nftables")]).guards("ops/helm"),
+    ]),
+    guarding("ops/helm *Containerfile .dockerignore", [
+        full("helm", 15 * MIN).runs("$e2e helm").needs(&[Root, Micromamba]),
+    ]),
+] }
+
+/// In the order of the manual's rows.
+#[rustfmt::skip]
+fn published() -> Vec<Vec<Row>> { vec![
+    guarding("docs/reference/tested-with.md", [
+        evidence("evidence/redis", 10 * MIN, Suite(&outside::REDIS)).needs(OF_SUITES),
+        evidence("evidence/redis-py", 5 * MIN, Suite(&outside::REDIS_PY)).needs(OF_SUITES),
+        evidence("evidence/memccapable", MIN, Suite(&outside::MEMCCAPABLE)).needs(OF_SUITES).needs(&[MEMCCAPABLE]),
+        evidence("evidence/pymemcache", MIN, Suite(&outside::PYMEMCACHE)).needs(OF_SUITES).needs(&[MEMCCAPABLE]),
+        evidence("evidence/kazoo", 3 * MIN, Suite(&outside::KAZOO)).needs(OF_SUITES),
+        evidence("evidence/py-consul", 5 * MIN, Suite(&outside::PY_CONSUL)).needs(OF_SUITES).needs(&[Micromamba]),
+        evidence("evidence/http-cache", 3 * MIN, Suite(&outside::HTTP_CACHE)).needs(OF_SUITES).needs(&[NPM]),
+        evidence("evidence/etcd-perf-m", MIN, Suite(&outside::ETCD_PERF_M)).needs(&[Package("etcd-client")]),
+        evidence("evidence/etcd-perf-l", MIN, Suite(&outside::ETCD_PERF_L)).needs(&[Package("etcd-client")]),
+    ]),
+    guarding("docs/internals/protocols/README.md", [
+        evidence("evidence/comparison", 2 * MIN, Comparison),
+    ]),
+    guarding("docs/internals/reliability.md", [
+        evidence("evidence/sim", 15 * MIN, Campaign(Runner::Protocols)),
+        evidence("evidence/cluster", 15 * MIN, Campaign(Runner::Cluster)),
+        evidence("evidence/nemesis", 17 * MIN, Campaign(Runner::Nemesis)).needs(&[Root]),
+    ]),
+    guarding("docs/reference/benchmarks.md", [
+        evidence("evidence/benchmarks", 30 * MIN, Benchmarks).needs(OF_PEERS).needs(&[Micromamba]),
+    ]),
+] }

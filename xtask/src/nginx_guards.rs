@@ -1,0 +1,47 @@
+//! Proves the comparison with nginx: it must find each bug that can be planted in the gateway's guards.
+
+use std::process::Command;
+
+use anyhow::ensure;
+
+use crate::builds::PLANTED_SERVER;
+use crate::command;
+
+const BUGS: [&str; 7] = [
+    "rewrite-decodes-twice",
+    "host-may-be-empty",
+    "ipv4-site-takes-ipv6",
+    "refused-name-is-inherited",
+    "line-feed-passes-dollar",
+    "underscore-header-is-missed",
+    "odd-header-names-pass",
+];
+
+/// The script prints this before the arguments that repeat a finding. A crash does not.
+const FINDING: &str = "; repeat it with ";
+
+/// # Errors
+/// A bug is not found, or what was found also happens without it.
+pub fn check() -> anyhow::Result<()> {
+    let mut missed = Vec::new();
+    for bug in BUGS {
+        println!("── {bug}");
+        let mut planted = search();
+        planted.env("ALTHING_PLANT", bug);
+        let output = command::tee(planted)?.output;
+        match output.lines().find_map(|line| line.split_once(FINDING)) {
+            Some((_, again)) => command::run(search().args(again.split(' ')))?,
+            None => missed.push(bug),
+        }
+    }
+    ensure!(missed.is_empty(), "the search did not find {}", missed.join(", "));
+    Ok(())
+}
+
+fn search() -> Command {
+    let mut python = Command::new("python3");
+    python
+        .args(["-B", "testing/e2e/clients/gateway/nginx_fuzz.py", "--guards-only"])
+        .arg(PLANTED_SERVER.path());
+    python
+}
