@@ -78,7 +78,7 @@ impl Monitor {
             let silences = self.state().silences.all();
             file.write(silences)
         };
-        if let Ok(Err(error)) = tokio::task::spawn_blocking(save).await {
+        if let Ok(Err(error)) = serving::spawn_blocking(save).await {
             tracing::warn!(%error, "cannot save the silences of anomalies");
         }
     }

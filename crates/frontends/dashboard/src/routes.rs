@@ -87,9 +87,7 @@ impl Dashboard {
     async fn services(self: Arc<Self>, _: Identity, _: Request<Body>) -> Outcome {
         self.host.system()?;
         let catalog = (self.registry)().ok_or_else(|| ApiError::unavailable("the registry is starting"))?;
-        tokio::task::spawn_blocking(move || json::ok(&Services::of(&catalog)))
-            .await
-            .map_err(ApiError::internal)
+        serving::spawn_blocking(move || json::ok(&Services::of(&catalog))).await.map_err(ApiError::internal)
     }
 
     async fn keys(self: Arc<Self>, caller: Identity, request: Request<Body>) -> Outcome {

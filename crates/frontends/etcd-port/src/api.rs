@@ -57,7 +57,7 @@ impl KeyspaceApi for Api {
     fn catching_up(&self) -> Option<Pending<'_, bool>> {
         let handle = &self.0.default.handle;
         handle.waiting()?;
-        Some(Box::pin(handle.wait_ready()))
+        Some(handle.wait_ready())
     }
 
     fn is_auth_enabled(&self) -> bool {

@@ -99,7 +99,7 @@ fn admit_in_background(context: &ServerContext, keyspaces: Keyspaces, node: Node
             }
         }
     };
-    tokio::spawn(async move {
+    serving::spawn(async move {
         tokio::select! {
             _ = tokio::time::timeout(ADMIT_TIMEOUT, admit) => {}
             () = shutdown.requested() => {}

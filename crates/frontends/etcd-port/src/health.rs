@@ -32,13 +32,13 @@ pub(crate) async fn watch(
 ) -> Result<ReceiverStream<Answer>, Status> {
     let (news, output) = mpsc::channel(1);
     if request.service.is_empty() {
-        tokio::spawn(tell(context.clone(), news));
+        serving::spawn(tell(context.clone(), news));
     } else {
         // The protocol asks to go on, in case the service comes up one day; here none will.
         let unknown = pb::HealthCheckResponse { status: ServingStatus::ServiceUnknown.into() };
         news.try_send(Ok(unknown)).ok();
         let context = context.clone();
-        tokio::spawn(async move {
+        serving::spawn(async move {
             tokio::select! { () = news.closed() => {}, _ = context.interrupted(false) => {} }
         });
     }

@@ -4,6 +4,7 @@ use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use etcd_proto::etcdserverpb as pb;
+use futures_util::future::BoxFuture;
 use metrics::{Counter, HistogramSnapshot};
 use serving::health::{Condition, ErrorKind, Report, Requests};
 use serving::prometheus::{Collector, Text};
@@ -37,8 +38,10 @@ impl Inspector {
     }
 
     /// The answer to `Maintenance.Status`, if the state can be read.
-    pub async fn status(&self) -> Option<pb::StatusResponse> {
-        maintenance::status(&self.contexts()?.default, Call::internal(), pb::StatusRequest {}).await.ok()
+    pub fn status(&self) -> BoxFuture<'_, Option<pb::StatusResponse>> {
+        Box::pin(async move {
+            maintenance::status(&self.contexts()?.default, Call::internal(), pb::StatusRequest {}).await.ok()
+        })
     }
 
     /// How long writes took, for each kind and keyspace that has had any.

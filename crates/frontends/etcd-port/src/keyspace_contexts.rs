@@ -86,7 +86,7 @@ impl Contexts {
         others.insert(name, context.clone());
 
         let (contexts, keyspaces, started) = (self.clone(), keyspaces.clone(), context.clone());
-        tokio::spawn(async move {
+        serving::spawn(async move {
             tokio::select! {
                 () = keyspaces.closed(id) => {}
                 () = contexts.default.stopped() => {}

@@ -82,7 +82,7 @@ pub(crate) async fn leases(
     context.barrier(&call).await?;
     let reader = context.reader_by(&call.caller);
     // There may be a million: whoever lists them must not hold up everybody whose socket this thread serves.
-    let read = tokio::task::spawn_blocking(move || reader.leases()).await;
+    let read = serving::spawn_blocking(move || reader.leases()).await;
     let leases = read.map_err(|_stopping| errors::STOPPED)?.map_err(errors::of_read)?;
     Ok(pb::LeaseLeasesResponse {
         header: Some(context.header_now()),

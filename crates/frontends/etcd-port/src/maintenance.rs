@@ -205,6 +205,6 @@ async fn hash_at(
     revision: etcd_machine::Revision,
 ) -> Result<etcd_machine::KvHash, Status> {
     let reader = context.reader_by(&call.caller);
-    let hashed = tokio::task::spawn_blocking(move || reader.hash(revision)).await;
+    let hashed = serving::spawn_blocking(move || reader.hash(revision)).await;
     hashed.map_err(|_| errors::STOPPED)?.map_err(errors::of_read)
 }

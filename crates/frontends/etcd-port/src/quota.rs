@@ -193,7 +193,7 @@ impl Monitor<'_> {
 
     async fn count(&self) {
         let (reader, shutdown) = (self.quota.reader.clone(), self.shutdown.clone());
-        let counting = tokio::task::spawn_blocking(move || reader.count_usage(|| !shutdown.is_requested()));
+        let counting = serving::spawn_blocking(move || reader.count_usage(|| !shutdown.is_requested()));
         if let Ok(Err(error)) = counting.await {
             tracing::warn!(%error, "cannot count the size of the store; its quota is not enforced until then");
             tokio::time::sleep(COUNT_RETRY_AFTER).await;

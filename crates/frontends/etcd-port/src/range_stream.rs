@@ -62,7 +62,7 @@ pub(crate) fn read_on<T: Send + 'static>(
     make: impl Fn(Page) -> T + Send + 'static,
 ) -> ReceiverStream<Result<T, Status>> {
     let (parts, output) = mpsc::channel(1);
-    tokio::spawn(async move { send(&context, listing, &parts, make).await });
+    serving::spawn(async move { send(&context, listing, &parts, make).await });
     ReceiverStream::new(output)
 }
 

@@ -49,7 +49,7 @@ pub(crate) async fn snapshot(
     let header = context.header(backup.revision());
     let (parts, output) = mpsc::channel(2);
     let (metrics, started) = (context.metrics.clone(), Instant::now());
-    tokio::task::spawn_blocking(move || match send(&backup, header, &parts) {
+    serving::spawn_blocking(move || match send(&backup, header, &parts) {
         Ok(()) => metrics.snapshots.record(started.elapsed()),
         Err(Interruption::Gone) => {}
         Err(Interruption::Engine(error)) => {

@@ -20,7 +20,7 @@ pub(crate) async fn one(table: &Table) -> Result<Listing, LockError> {
 /// The locks whose names start with `prefix` and which the caller may read.
 pub(crate) async fn all(store: Store, prefix: String) -> Result<Listing, LockError> {
     store.barrier().await?;
-    tokio::task::spawn_blocking(move || collect(&store, &prefix)).await.map_err(|_| LockError::stopping())?
+    serving::spawn_blocking(move || collect(&store, &prefix)).await.map_err(|_| LockError::stopping())?
 }
 
 fn collect(store: &Store, prefix: &str) -> Result<Listing, LockError> {

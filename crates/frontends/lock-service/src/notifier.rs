@@ -33,7 +33,7 @@ impl Notifier {
         let notify = Arc::new(Notify::new());
         let mut keyspaces = self.lock();
         let waiters = keyspaces.entry(keyspace.to_owned()).or_insert_with(|| {
-            tokio::spawn(self.clone().follow(keyspace.to_owned(), store.watch("", store.revision() + 1)));
+            serving::spawn(self.clone().follow(keyspace.to_owned(), store.watch("", store.revision() + 1)));
             Waiters::new()
         });
         for key in &keys {

@@ -28,15 +28,19 @@ const FIRST_KEEP_ALIVE_GAP: Duration = Duration::from_millis(5);
 /// Starts the work. It ends when the result is dropped.
 pub(crate) fn start(hub: &Arc<Hub>) -> JoinSet<()> {
     let mut tasks = JoinSet::new();
-    tasks.spawn(serving::supervise("Redis settings", hub.clone(), follow_settings));
-    tasks.spawn(serving::supervise("Redis users and limits", hub.clone(), follow_users_and_limits));
-    tasks.spawn(serving::supervise("Redis housekeeping", hub.clone(), every_second));
-    tasks.spawn(serving::supervise("Redis statistics", hub.clone(), measure));
-    tasks.spawn(serving::supervise("Redis leadership", hub.clone(), note_leadership));
-    tasks.spawn(serving::supervise("Redis failover notices", hub.clone(), announce_failovers));
-    tasks.spawn(serving::supervise("releasing Redis clients", hub.clone(), health::release_waiting_clients));
-    tasks.spawn(serving::supervise("Redis space checks", hub.clone(), health::watch_room));
-    tasks.spawn(serving::supervise("Redis waits", hub.clone(), health::watch_waits));
+    for task in [
+        serving::supervise("Redis settings", hub.clone(), follow_settings),
+        serving::supervise("Redis users and limits", hub.clone(), follow_users_and_limits),
+        serving::supervise("Redis housekeeping", hub.clone(), every_second),
+        serving::supervise("Redis statistics", hub.clone(), measure),
+        serving::supervise("Redis leadership", hub.clone(), note_leadership),
+        serving::supervise("Redis failover notices", hub.clone(), announce_failovers),
+        serving::supervise("releasing Redis clients", hub.clone(), health::release_waiting_clients),
+        serving::supervise("Redis space checks", hub.clone(), health::watch_room),
+        serving::supervise("Redis waits", hub.clone(), health::watch_waits),
+    ] {
+        serving::spawn_in(&mut tasks, task);
+    }
     tasks
 }
 
@@ -58,7 +62,7 @@ pub(crate) async fn follow_catalog(hub: &Arc<Hub>) {
         tasks.truncate((0..new.count()).take_while(|shard| new.shares(*shard, &old)).count());
         for link in &new.links[tasks.len()..] {
             let mut of_added = start_for_shard(hub, link);
-            of_added.spawn(invalidate_caches(hub.clone(), link.clone()));
+            serving::spawn_in(&mut of_added, invalidate_caches(hub.clone(), link.clone()));
             tasks.push(of_added);
         }
     }
@@ -68,8 +72,12 @@ pub(crate) async fn follow_catalog(hub: &Arc<Hub>) {
 fn start_for_shard(hub: &Arc<Hub>, shard: &Arc<ShardLink>) -> JoinSet<()> {
     let mut tasks = JoinSet::new();
     let state = (hub.clone(), shard.clone());
-    tasks.spawn(serving::supervise("Redis keep-alive", state.clone(), |(hub, shard)| keep_alive(hub, shard)));
-    tasks.spawn(serving::supervise("Redis read reports", state, |(hub, shard)| report_used_keys(hub, shard)));
+    for task in [
+        serving::supervise("Redis keep-alive", state.clone(), |(hub, shard)| keep_alive(hub, shard)),
+        serving::supervise("Redis read reports", state, |(hub, shard)| report_used_keys(hub, shard)),
+    ] {
+        serving::spawn_in(&mut tasks, task);
+    }
     tasks
 }
 

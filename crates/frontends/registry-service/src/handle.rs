@@ -4,6 +4,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use etcd_machine::Revision;
+use futures_util::future::BoxFuture;
 use registry_catalog::{Catalog, Key, Node, Status};
 use service_kit::{ApiError, Outbound};
 use serving::Shutdown;
@@ -58,11 +59,13 @@ impl Registry {
     ///
     /// # Errors
     /// A file is invalid, or the data directory cannot be written. The old definitions stay in force.
-    pub async fn reload(&self) -> Result<(), ApiError> {
-        match self.backend.local() {
-            Some(local) => local.reload().await,
-            None => Ok(()),
-        }
+    pub fn reload(&self) -> BoxFuture<'_, Result<(), ApiError>> {
+        Box::pin(async move {
+            match self.backend.local() {
+                Some(local) => local.reload().await,
+                None => Ok(()),
+            }
+        })
     }
 
     /// In an agent, waits until the catalog no longer shows results from before its start.
@@ -76,23 +79,30 @@ impl Registry {
     ///
     /// # Errors
     /// The store is unavailable.
-    pub async fn set_node_health(&self, node: &str, status: Status, output: &str) -> Result<(), ApiError> {
-        self.update(|txn| {
-            let check = txn.check(&Key::new(node, LIVENESS_CHECK));
-            if let Some(check) = check.filter(|check| check.status != status || check.output != output) {
-                catalog::set_status(txn, check, status, output);
-            }
-            Ok(())
+    pub fn set_node_health<'a>(
+        &'a self,
+        node: &'a str,
+        status: Status,
+        output: &'a str,
+    ) -> BoxFuture<'a, Result<(), ApiError>> {
+        Box::pin(async move {
+            self.update(|txn| {
+                let check = txn.check(&Key::new(node, LIVENESS_CHECK));
+                if let Some(check) = check.filter(|check| check.status != status || check.output != output) {
+                    catalog::set_status(txn, check, status, output);
+                }
+                Ok(())
+            })
+            .await
         })
-        .await
     }
 
     /// Removes a node with its instances and checks.
     ///
     /// # Errors
     /// The store is unavailable.
-    pub async fn deregister_node(&self, node: &str) -> Result<(), ApiError> {
-        self.update(|txn| Ok(catalog::deregister_node(txn, node))).await.map(drop)
+    pub fn deregister_node<'a>(&'a self, node: &'a str) -> BoxFuture<'a, Result<(), ApiError>> {
+        Box::pin(async move { self.update(|txn| Ok(catalog::deregister_node(txn, node))).await.map(drop) })
     }
 }
 
@@ -189,9 +199,9 @@ impl Registry {
     }
 
     /// Changes instances and checks on this process's node. An agent needs no member for that.
-    pub(crate) async fn update_own<T>(
+    pub(crate) async fn update_own<T: Send>(
         &self,
-        plan: impl Fn(&mut Transaction<'_>) -> Result<T, ApiError>,
+        plan: impl Fn(&mut Transaction<'_>) -> Result<T, ApiError> + Sync,
     ) -> Result<T, ApiError> {
         match self.backend.local() {
             Some(local) => local.change(|rows| rows.apply(plan)).await,
@@ -200,10 +210,10 @@ impl Registry {
     }
 
     /// Changes instances and checks on any node for a client, which finds the change in the catalog afterwards unless no member is reachable.
-    pub(crate) async fn update_node<T>(
+    pub(crate) async fn update_node<T: Send>(
         &self,
         node: &str,
-        plan: impl Fn(&mut Transaction<'_>) -> Result<T, ApiError>,
+        plan: impl Fn(&mut Transaction<'_>) -> Result<T, ApiError> + Sync,
     ) -> Result<T, ApiError> {
         let Some(local) = self.backend.local().filter(|_| node == self.node_name()) else {
             return self.update(plan).await;
@@ -216,9 +226,9 @@ impl Registry {
 
     /// As [`update`](Registry::update), for a write that restarts a timer. A member first plans it on its local copy, so it enters the
     /// log on arrival, however slowly entries are applied. An expiry reads the latest rows, and so finds it.
-    pub(crate) async fn renew<T>(
+    pub(crate) async fn renew<T: Send>(
         &self,
-        plan: impl Fn(&mut Transaction<'_>) -> Result<T, ApiError>,
+        plan: impl Fn(&mut Transaction<'_>) -> Result<T, ApiError> + Sync,
     ) -> Result<T, ApiError> {
         if let Some(state) = self.loaded().filter(|_| !self.is_agent()) {
             let mut txn = Transaction::new(&state);
@@ -235,28 +245,38 @@ impl Registry {
 
     /// Plans a change on the latest rows and commits it, planning again after a conflict. When it returns, the change is
     /// durable, and visible in the local copy unless that lags far behind.
-    pub(crate) async fn update<T>(
+    pub(crate) async fn update<T: Send>(
         &self,
-        plan: impl Fn(&mut Transaction<'_>) -> Result<T, ApiError>,
+        plan: impl Fn(&mut Transaction<'_>) -> Result<T, ApiError> + Sync,
     ) -> Result<T, ApiError> {
         Ok(self.update_with_revision(plan).await?.1)
     }
 
     /// The same, and returns the revision of the commit too.
-    pub(crate) async fn update_with_revision<T>(
+    pub(crate) async fn update_with_revision<T: Send>(
         &self,
-        plan: impl Fn(&mut Transaction<'_>) -> Result<T, ApiError>,
+        plan: impl Fn(&mut Transaction<'_>) -> Result<T, ApiError> + Sync,
     ) -> Result<(Revision, T), ApiError> {
+        let mut result = None;
+        let revision = self.commit_plan(&mut |txn| plan(txn).map(|planned| result = Some(planned))).await?;
+        Ok((revision, result.expect("the plan has succeeded")))
+    }
+
+    /// The part of an update that is compiled once for all plans.
+    async fn commit_plan(
+        &self,
+        plan: &mut (dyn FnMut(&mut Transaction<'_>) -> Result<(), ApiError> + Send),
+    ) -> Result<Revision, ApiError> {
         let deadline = Instant::now() + CONFLICT_TIMEOUT;
         let mut backoff_ms = 0;
         while Instant::now() < deadline {
             let state = self.latest().await?;
             let mut txn = Transaction::new(&state);
-            let result = plan(&mut txn)?;
-            let Some(writes) = txn.finish() else { return Ok((state.revision(), result)) };
+            plan(&mut txn)?;
+            let Some(writes) = txn.finish() else { return Ok(state.revision()) };
             if let Some(revision) = self.backend.commit(writes).await? {
                 self.reach(revision).await.ok();
-                return Ok((revision, result));
+                return Ok(revision);
             }
             self.stats.write_conflicts.add(1);
             tokio::time::sleep(Duration::from_millis(rand::random_range(0..=backoff_ms))).await;

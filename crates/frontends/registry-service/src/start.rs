@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use registry_catalog::{Node, NodeKind};
 use service_kit::{ApiError, Host, Outbound, Store, StoreError, ops};
 use serving::Shutdown;
@@ -53,26 +54,36 @@ impl Registry {
     ///
     /// # Errors
     /// As for [`Registry::reload`].
-    pub async fn for_agent(settings: AgentSettings) -> Result<Arc<Registry>, ApiError> {
-        let AgentSettings { node, data_dir, read_definitions, client, requires_token, outbound, shutdown } =
-            settings;
-        let node = Box::new(Node { kind: NodeKind::Agent, ..node });
-        let (local, names) = Local::new(&node, data_dir, read_definitions);
-        local.reload().await?;
-        let backend = Backend::Agent { node, client: client.clone(), requires_token, local: Box::new(local) };
-        let registry = Arc::new(Registry::new(backend, names, outbound, shutdown));
-        let agent = registry.clone();
-        tokio::spawn(async move {
-            let local = agent.backend.local().expect("an agent");
-            tokio::select! {
-                biased;
-                () = agent.shutdown.requested() => {}
-                () = serving::supervise("following the catalog", (), |()| follow_member(&agent, &*client)) => {}
-                () = serving::supervise("registering local services", (), |()| sync::run(&agent, local)) => {}
-                () = serving::supervise("scheduling health checks", (), |()| monitor::run(&agent)) => {}
-            }
-        });
-        Ok(registry)
+    pub fn for_agent(settings: AgentSettings) -> BoxFuture<'static, Result<Arc<Registry>, ApiError>> {
+        Box::pin(async move {
+            let AgentSettings {
+                node,
+                data_dir,
+                read_definitions,
+                client,
+                requires_token,
+                outbound,
+                shutdown,
+            } = settings;
+            let node = Box::new(Node { kind: NodeKind::Agent, ..node });
+            let (local, names) = Local::new(&node, data_dir, read_definitions);
+            local.reload().await?;
+            let backend =
+                Backend::Agent { node, client: client.clone(), requires_token, local: Box::new(local) };
+            let registry = Arc::new(Registry::new(backend, names, outbound, shutdown));
+            let agent = registry.clone();
+            serving::spawn(async move {
+                let local = agent.backend.local().expect("an agent");
+                tokio::select! {
+                    biased;
+                    () = agent.shutdown.requested() => {}
+                    () = serving::supervise("following the catalog", (), |()| follow_member(&agent, &*client)) => {}
+                    () = serving::supervise("registering local services", (), |()| sync::run(&agent, local)) => {}
+                    () = serving::supervise("scheduling health checks", (), |()| monitor::run(&agent)) => {}
+                }
+            });
+            Ok(registry)
+        })
     }
 }
 

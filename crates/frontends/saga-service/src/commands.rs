@@ -9,7 +9,7 @@ use service_kit::{ApiError, Feature, Host, OutboundError};
 use crate::delivery::SERVICE_SCHEME;
 use crate::error::DtmError;
 use crate::parents::Parents;
-use crate::records::{self, OPEN, Records, Writer};
+use crate::records::{self, Change, OPEN, Records, Writer};
 use crate::request::{BranchRequest, TransRequest};
 use crate::stats::Stats;
 use crate::topics;
@@ -31,7 +31,7 @@ pub(crate) struct Commands<'c> {
 impl Commands<'_> {
     pub(crate) async fn prepare(&self, request: &TransRequest) -> Result<(), DtmError> {
         let trans_type = request.trans_type()?;
-        self.create_or_change(request, Status::Prepared, |transaction| {
+        self.create_or_change(request, Status::Prepared, &|transaction| {
             Ok(transaction.prepare_again(trans_type)?)
         })
         .await
@@ -39,7 +39,7 @@ impl Commands<'_> {
 
     pub(crate) async fn submit(&self, request: &TransRequest) -> Result<(), DtmError> {
         let (trans_type, delay_seconds) = (request.trans_type()?, request.delay_seconds()?);
-        self.create_or_change(request, Status::Submitted, |transaction| {
+        self.create_or_change(request, Status::Submitted, &|transaction| {
             request.add_headers(transaction)?;
             Ok(transaction.submit(trans_type, delay_seconds)?)
         })
@@ -54,7 +54,7 @@ impl Commands<'_> {
     pub(crate) async fn abort(&self, request: &TransRequest) -> Result<(), DtmError> {
         let trans_type = request.trans_type()?;
         self.set_parent(request.gid()?).await;
-        self.change(request.gid()?, |transaction| {
+        self.change(request.gid()?, &|transaction| {
             request.add_headers(transaction)?;
             Ok(transaction.abort(trans_type, request.rollback_reason())?)
         })
@@ -68,7 +68,7 @@ impl Commands<'_> {
     pub(crate) async fn register_branch(&self, request: &BranchRequest) -> Result<(), DtmError> {
         let (trans_type, branch) = request.to_branch()?;
         self.check_urls(urls_of(&branch)).await?;
-        match self.change(request.gid()?, |transaction| Ok(transaction.register(trans_type, &branch)?)).await
+        match self.change(request.gid()?, &|transaction| Ok(transaction.register(trans_type, &branch)?)).await
         {
             Err(error @ DtmError::UnknownGid) => Err(DtmError::Refused(error.to_string())),
             result => result,
@@ -76,12 +76,12 @@ impl Commands<'_> {
     }
 
     pub(crate) async fn force_stop(&self, gid: &str) -> Result<(), DtmError> {
-        self.change(gid, |transaction| Ok(transaction.force_stop()?)).await
+        self.change(gid, &|transaction| Ok(transaction.force_stop()?)).await
     }
 
     pub(crate) async fn retry_now(&self, gid: &str) -> Result<(), DtmError> {
         let now = records::now();
-        self.change(gid, |transaction| {
+        self.change(gid, &|transaction| {
             transaction.retry_now(now, now);
             Ok(())
         })
@@ -143,10 +143,10 @@ impl Commands<'_> {
         &self,
         request: &TransRequest,
         status: Status,
-        change: impl Fn(&mut Transaction) -> Result<(), DtmError>,
+        change: Change<'_>,
     ) -> Result<(), DtmError> {
         self.set_parent(request.gid()?).await;
-        match self.change(request.gid()?, &change).await {
+        match self.change(request.gid()?, change).await {
             Err(DtmError::UnknownGid) => {}
             result => return result,
         }
@@ -164,14 +164,10 @@ impl Commands<'_> {
         if self.records.save(&transaction, 0, Writer::Client).await? {
             return Ok(());
         }
-        self.change(request.gid()?, &change).await
+        self.change(request.gid()?, change).await
     }
 
-    async fn change(
-        &self,
-        gid: &str,
-        change: impl Fn(&mut Transaction) -> Result<(), DtmError>,
-    ) -> Result<(), DtmError> {
+    async fn change(&self, gid: &str, change: Change<'_>) -> Result<(), DtmError> {
         let (transaction, has_changed) = self.records.update(gid, Writer::Client, change).await?;
         if has_changed {
             self.stats.count_change(&transaction);

@@ -102,7 +102,7 @@ impl Driver {
         let changed = Arc::new(Notify::new());
         let state = (self.clone(), gid, changed.clone());
         let task = serving::supervise("saga", state, |(driver, gid, changed)| driver.drive(gid, changed));
-        Task { handle: running.spawn(task), changed }
+        Task { handle: serving::spawn_in(running, task), changed }
     }
 
     async fn drive(self: Arc<Self>, gid: String, changed: Arc<Notify>) {
@@ -142,7 +142,7 @@ impl Driver {
             transaction.advance(answers, records::now());
             Ok(())
         };
-        let (transaction, has_changed) = self.records.update(gid, Writer::Driver, change).await?;
+        let (transaction, has_changed) = self.records.update(gid, Writer::Driver, &change).await?;
         if has_changed {
             self.stats.count_change(&transaction);
         }

@@ -44,7 +44,8 @@ impl Parents {
             return self.insert(gid.to_owned(), context);
         }
         let (host, request) = (host.clone(), (gid.to_owned(), context));
-        let shared = tokio::spawn(async move { drop(host.ask_peers(&SHARE, &request, SHARE_TIMEOUT).await) });
+        let shared =
+            serving::spawn(async move { drop(host.ask_peers(&SHARE, &request, SHARE_TIMEOUT).await) });
         tokio::time::timeout(SHARE_WAIT, shared).await.ok();
     }
 

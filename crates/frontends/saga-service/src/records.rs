@@ -21,6 +21,9 @@ const TIME_LEN: usize = 17;
 
 const REMOVAL_BATCH: i64 = 500;
 
+/// Changes a transaction. It runs again after a conflict.
+pub(crate) type Change<'a> = &'a (dyn Fn(&mut Transaction) -> Result<(), DtmError> + Sync);
+
 /// Who changes a record.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Writer {
@@ -85,7 +88,7 @@ impl Records {
         &self,
         gid: &str,
         writer: Writer,
-        change: impl Fn(&mut Transaction) -> Result<(), DtmError>,
+        change: Change<'_>,
     ) -> Result<(Transaction, bool), DtmError> {
         loop {
             let record = self.load(gid).await?.ok_or(DtmError::UnknownGid)?;

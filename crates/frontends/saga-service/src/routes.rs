@@ -233,7 +233,7 @@ async fn all(Call { caller, records, parameters, .. }: Call, _: Body) -> Reply {
     let filter = parameters.filter()?;
     records.0.barrier().await?;
     let is_own = caller.filter_in(Scope::Sagas, Verb::Write)?;
-    tokio::task::spawn_blocking(move || queries::all(&records, &filter, is_own))
+    serving::spawn_blocking(move || queries::all(&records, &filter, is_own))
         .await
         .map_err(ApiError::unavailable)?
 }

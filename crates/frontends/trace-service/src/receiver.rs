@@ -74,7 +74,7 @@ impl Receiver {
             }
             accept(batch, recorder, &stats)
         };
-        tokio::task::spawn_blocking(decode).await.map_err(ApiError::internal)?
+        serving::spawn_blocking(decode).await.map_err(ApiError::internal)?
     }
 }
 

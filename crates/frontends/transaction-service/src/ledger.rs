@@ -102,7 +102,7 @@ impl Ledger for Records {
 
     fn committed_since(&self, since_ms: u64) -> Answer<'_, Vec<InDoubt>> {
         let records = self.clone();
-        let read = tokio::task::spawn_blocking(move || records.committed(since_ms));
+        let read = serving::spawn_blocking(move || records.committed(since_ms));
         Box::pin(async { read.await.map_err(BranchError::unavailable)?.map_err(BranchError::unavailable) })
     }
 

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 
+use futures_util::future::BoxFuture;
 use service_kit::{ApiError, Feature, Host, Store};
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
@@ -127,7 +128,12 @@ impl Term {
 
     /// Runs a task until the epoch ends.
     pub fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
-        let (task, ended, panicked) = (Box::pin(task), self.ended(), self.panicked.clone());
+        self.spawn_boxed(Box::pin(task));
+    }
+
+    fn spawn_boxed(&self, task: BoxFuture<'static, ()>) {
+        let ended = self.ended();
+        let panicked = self.panicked.clone();
         tokio::spawn(async move {
             tokio::select! {
                 result = serving::catch_panic("transaction", task) => result.unwrap_or_else(|_| panicked.notify_one()),

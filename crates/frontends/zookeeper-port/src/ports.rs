@@ -92,7 +92,7 @@ impl Ports {
         let start = || {
             let (current, service) = watch::channel(None);
             let (ports, name) = (self.clone(), name.to_owned());
-            tokio::spawn(async move {
+            serving::spawn(async move {
                 let follow = serving::supervise("ZooKeeper service", (), |()| ports.follow(&name, &current));
                 tokio::select! {
                     () = follow => {}

@@ -11,8 +11,8 @@ use rpc::{Codec, Method};
 use service_kit::Host;
 use serving::health::{Condition, Report};
 use serving::prometheus::{Collector, Text, quoted};
+use serving::spawn_blocking;
 use tokio::sync::watch;
-use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
 use crate::Context;

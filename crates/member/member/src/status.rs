@@ -113,7 +113,7 @@ pub(crate) fn route(context: &Context) -> Route {
         Operation::new("member", "getMemberStatus", "Read this member's models, services and health")
             .response(200, "What the member that answers says about itself.", Schema::of::<MemberStatus>());
     let answer = handler(&Arc::new(context.clone()), async |context: Arc<Context>, _, _| {
-        let status = tokio::task::spawn_blocking(move || context.status()).await;
+        let status = serving::spawn_blocking(move || context.status()).await;
         Ok(json::ok(&status.map_err(ApiError::internal)?))
     });
     Route::get(PATH, Access::User, Some(operation), answer)

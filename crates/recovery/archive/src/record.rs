@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use keyspaces::{Feature, Keyspaces};
 use recovery_core::archive::Ancestry;
 use tokio::time::Instant;
@@ -45,20 +46,25 @@ impl Record {
 
 /// Records what a new cluster is being restored from, so that its first timeline has a parent. A cluster that cannot have an archive
 /// of this version records nothing.
-pub async fn record_restore(keyspaces: &Keyspaces, ancestry: &Ancestry) {
-    let deadline = Instant::now() + VERSION_DELAY;
-    while keyspaces.default_store().trusts_peers() {
-        if is_available(keyspaces) {
-            let recorded = async { Record::read(keyspaces)?.replace(keyspaces, ancestry).await };
-            match recorded.await {
-                Ok(()) => return,
-                Err(error) => {
-                    tracing::warn!("cannot record the source of the restore yet: {}", with_sources(&error))
+pub fn record_restore<'a>(keyspaces: &'a Keyspaces, ancestry: &'a Ancestry) -> BoxFuture<'a, ()> {
+    Box::pin(async move {
+        let deadline = Instant::now() + VERSION_DELAY;
+        while keyspaces.default_store().trusts_peers() {
+            if is_available(keyspaces) {
+                let recorded = async { Record::read(keyspaces)?.replace(keyspaces, ancestry).await };
+                match recorded.await {
+                    Ok(()) => return,
+                    Err(error) => {
+                        tracing::warn!(
+                            "cannot record the source of the restore yet: {}",
+                            with_sources(&error)
+                        )
+                    }
                 }
+            } else if Instant::now() >= deadline {
+                return;
             }
-        } else if Instant::now() >= deadline {
-            return;
+            tokio::time::sleep(RETRY_DELAY).await;
         }
-        tokio::time::sleep(RETRY_DELAY).await;
-    }
+    })
 }

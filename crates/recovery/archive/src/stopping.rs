@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use keyspaces::{DEFAULT, Feature};
 use member::Context;
 
@@ -10,24 +11,26 @@ use crate::deletions::DRAIN;
 const WAIT_MAX: Duration = Duration::from_secs(3);
 
 /// Waits a few seconds at most until all writes so far are archived. Call it while the member still serves.
-pub async fn store_last_writes(context: &Context) {
-    let (keyspaces, default) = (&context.keyspaces, context.keyspaces.default_store());
-    let is_archiving = context.config.backup.as_ref().is_some_and(|backups| backups.archive.is_some())
-        && keyspaces.has(Feature::Timelines)
-        && default.trusts_peers()
-        && !keyspaces.is_read_only();
-    if !is_archiving {
-        return;
-    }
-    // A cut has all keyspaces with a log, whichever is named.
-    let (rpc, keyspace) = (context.host.rpc(), DEFAULT.to_owned());
-    let drained = async {
-        match default.leader()? {
-            leader if leader.0 == context.host.member_id() => rpc.call_self(&DRAIN, &keyspace).await,
-            leader => rpc.call(leader, &DRAIN, &keyspace, WAIT_MAX).await.ok(),
+pub fn store_last_writes(context: &Context) -> BoxFuture<'_, ()> {
+    Box::pin(async move {
+        let (keyspaces, default) = (&context.keyspaces, context.keyspaces.default_store());
+        let is_archiving = context.config.backup.as_ref().is_some_and(|backups| backups.archive.is_some())
+            && keyspaces.has(Feature::Timelines)
+            && default.trusts_peers()
+            && !keyspaces.is_read_only();
+        if !is_archiving {
+            return;
         }
-    };
-    if tokio::time::timeout(WAIT_MAX, drained).await != Ok(Some(true)) {
-        tracing::warn!("the continuous archive may lack the last writes before this stop");
-    }
+        // A cut has all keyspaces with a log, whichever is named.
+        let (rpc, keyspace) = (context.host.rpc(), DEFAULT.to_owned());
+        let drained = async {
+            match default.leader()? {
+                leader if leader.0 == context.host.member_id() => rpc.call_self(&DRAIN, &keyspace).await,
+                leader => rpc.call(leader, &DRAIN, &keyspace, WAIT_MAX).await.ok(),
+            }
+        };
+        if tokio::time::timeout(WAIT_MAX, drained).await != Ok(Some(true)) {
+            tracing::warn!("the continuous archive may lack the last writes before this stop");
+        }
+    })
 }

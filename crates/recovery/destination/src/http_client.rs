@@ -152,7 +152,7 @@ async fn add_checksum(request: &mut Request<Bytes>) -> Result<(), HttpError> {
     let has_checksum = request.headers().keys().any(|name| name.as_str().starts_with("x-amz-checksum-"));
     if request.method() == Method::PUT && !has_checksum {
         let body = request.body().clone();
-        let digest = tokio::task::spawn_blocking(move || BASE64_STANDARD.encode(Md5::digest(&body))).await;
+        let digest = supervisor::spawn_blocking(move || BASE64_STANDARD.encode(Md5::digest(&body))).await;
         let digest = digest.map_err(|error| HttpError::new(HttpErrorKind::Unknown, error))?;
         request.headers_mut().insert("content-md5", HeaderValue::try_from(digest).expect("Base64 is ASCII"));
     }

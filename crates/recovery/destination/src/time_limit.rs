@@ -35,7 +35,7 @@ impl TimeLimit {
         }
         let overdue = self.overdue.clone();
         overdue.fetch_add(1, Ordering::Relaxed);
-        tokio::spawn(async move {
+        supervisor::spawn(async move {
             // The caller has been told that it failed.
             drop(operation.await);
             overdue.fetch_sub(1, Ordering::Relaxed);

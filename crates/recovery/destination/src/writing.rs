@@ -86,7 +86,7 @@ impl Destination {
             return Ok(None);
         };
         let done = async move {
-            let done = tokio::task::spawn_blocking(move || work(path)).await?;
+            let done = supervisor::spawn_blocking(move || work(path)).await?;
             done.map_err(|error| object_store::Error::Generic { store: "directory", source: error.into() })
         };
         self.in_time(done).await.map(Some).map_err(|error| self.failure(error))

@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::future::{FutureExt, Shared};
+use futures_util::future::{BoxFuture, FutureExt, Shared};
 use keyspaces::export::{Export, Request};
 use keyspaces::history::Capture;
 use keyspaces::{GroupId, RunningGroup};
@@ -150,14 +150,14 @@ impl Cluster {
     ///
     /// # Errors
     /// The member does not answer, or lacks that state.
-    pub async fn count(
+    pub fn count(
         &self,
         member: NodeId,
         group: GroupId,
         cut: Option<u64>,
         timeout: Duration,
-    ) -> Result<Count, CallError> {
-        self.call(member, &COUNT, &Subject { cut, group }, timeout).await
+    ) -> BoxFuture<'_, Result<Count, CallError>> {
+        Box::pin(async move { self.call(member, &COUNT, &Subject { cut, group }, timeout).await })
     }
 
     async fn local_count(&self, subject: &Subject) -> Result<Count, ReplicaError> {
@@ -230,6 +230,6 @@ async fn blocking<T: Send + 'static>(
     capture: Arc<dyn Capture>,
     read: impl FnOnce(&dyn Capture) -> io::Result<T> + Send + 'static,
 ) -> Result<T, ReplicaError> {
-    let read = tokio::task::spawn_blocking(move || read(&*capture)).await;
+    let read = serving::spawn_blocking(move || read(&*capture)).await;
     read.map_err(ReplicaError::unreadable)?.map_err(ReplicaError::unreadable)
 }

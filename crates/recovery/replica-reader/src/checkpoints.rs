@@ -4,6 +4,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use futures_util::stream::{self, StreamExt};
 use keyspaces::GroupId;
 use keyspaces::export::Chunks;
@@ -51,18 +52,20 @@ impl Cluster {
     ///
     /// # Errors
     /// None has. A checkpoint that cannot be read to its end yields an error with the cause.
-    pub async fn checkpoint(
-        &self,
-        hosts: &[NodeId],
+    pub fn checkpoint<'a>(
+        &'a self,
+        hosts: &'a [NodeId],
         group: GroupId,
         slot: Slot,
-    ) -> Result<(Slot, Chunks), NoAnswer> {
-        let open = |host| async move {
-            let opened =
-                tokio::time::timeout(OPEN_TIMEOUT, self.checkpoint_on(host, AtLeast { group, slot }));
-            opened.await.map_err(|_| self.call_error(host, rpc::CallError::Unknown(Cause::TimedOut)))?
-        };
-        Ok(first_answer(group, hosts, open).await?.1)
+    ) -> BoxFuture<'a, Result<(Slot, Chunks), NoAnswer>> {
+        Box::pin(async move {
+            let open = |host| async move {
+                let opened =
+                    tokio::time::timeout(OPEN_TIMEOUT, self.checkpoint_on(host, AtLeast { group, slot }));
+                opened.await.map_err(|_| self.call_error(host, rpc::CallError::Unknown(Cause::TimedOut)))?
+            };
+            Ok(first_answer(group, hosts, open).await?.1)
+        })
     }
 
     pub(crate) async fn local_checkpoint(&self, wanted: AtLeast) -> Result<Checkpoint, ReplicaError> {
@@ -104,7 +107,7 @@ fn chunks_of(checkpoint: Checkpoint) -> Chunks {
     let chunks = stream::try_unfold(Some((checkpoint, 0)), |next| async move {
         let Some((mut checkpoint, index)) = next else { return Ok(None) };
         let (read, checkpoint) =
-            tokio::task::spawn_blocking(move || (checkpoint.chunk(index), checkpoint)).await?;
+            serving::spawn_blocking(move || (checkpoint.chunk(index), checkpoint)).await?;
         let missing = || io::Error::other(format!("the checkpoint has no chunk {index}"));
         let (chunk, is_last) = read.map_err(io::Error::other)?.ok_or_else(missing)?;
         Ok(Some((chunk, (!is_last).then_some((checkpoint, index + 1)))))

@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use keyspaces::export::Exporter;
 use keyspaces::history::History;
 use keyspaces::{ETCD, GroupId, Keyspace, Keyspaces, RunningGroup};
@@ -113,18 +115,31 @@ impl Cluster {
         request: &Q,
         timeout: Duration,
     ) -> Result<R, CallError> {
-        let rpc = self.host().rpc();
-        let answer = if member == self.me() {
-            match tokio::time::timeout(timeout, rpc.call_self(method, request)).await {
-                Ok(answer) => answer.ok_or(rpc::CallError::NotSent(Cause::Declined)),
-                Err(_) => Err(rpc::CallError::Unknown(Cause::TimedOut)),
+        let request = method.encode_request(request);
+        let answer = self.call_encoded(member, &method.encoded(), &request, timeout).await;
+        answer.and_then(|bytes| method.decode_response(bytes)).map_err(|cause| self.call_error(member, cause))
+    }
+
+    fn call_encoded<'a>(
+        &'a self,
+        member: NodeId,
+        method: &'a Method<Bytes, Bytes>,
+        request: &'a Bytes,
+        timeout: Duration,
+    ) -> BoxFuture<'a, Result<Bytes, rpc::CallError>> {
+        Box::pin(async move {
+            let rpc = self.host().rpc();
+            if member == self.me() {
+                match tokio::time::timeout(timeout, rpc.call_self(method, request)).await {
+                    Ok(answer) => answer.ok_or(rpc::CallError::NotSent(Cause::Declined)),
+                    Err(_) => Err(rpc::CallError::Unknown(Cause::TimedOut)),
+                }
+            } else if self.replicas.is_reachable(member) {
+                rpc.call(member, method, request, timeout).await
+            } else {
+                Err(rpc::CallError::NotSent(Cause::Disconnected))
             }
-        } else if self.replicas.is_reachable(member) {
-            rpc.call(member, method, request, timeout).await
-        } else {
-            Err(rpc::CallError::NotSent(Cause::Disconnected))
-        };
-        answer.map_err(|cause| self.call_error(member, cause))
+        })
     }
 
     /// Calls the `hosts` of `group` in turn, and returns the first answer with its member. Each has `timeout`.

@@ -13,7 +13,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use consensus::Membership;
-use futures_util::future::join_all;
+use futures_util::future::{BoxFuture, join_all};
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use keyspaces::{Catalog, Feature, GroupId, RunningGroup};
 use node::LogEnd;
@@ -131,48 +131,54 @@ impl Cluster {
     }
 
     /// Delays new writes to the shards of `keyspace` that this member leads. One that it begins to lead is held from the next cut on.
-    pub async fn hold_writes(&self, keyspace: &str, duration: Duration) {
-        for group in self.replicas.keyspaces.groups().into_iter().filter(|group| group.keyspace == keyspace) {
-            self.holds.current().insert(group.id, Instant::now() + duration);
-            group.node.log_end(Some(duration)).await;
-        }
+    pub fn hold_writes<'a>(&'a self, keyspace: &'a str, duration: Duration) -> BoxFuture<'a, ()> {
+        Box::pin(async move {
+            for group in
+                self.replicas.keyspaces.groups().into_iter().filter(|group| group.keyspace == keyspace)
+            {
+                self.holds.current().insert(group.id, Instant::now() + duration);
+                group.node.log_end(Some(duration)).await;
+            }
+        })
     }
 
     /// Takes a cut. A group that has no leader after `patience` is left out.
     ///
     /// # Errors
     /// Group 0 has no leader, or no attempt has succeeded in time.
-    pub async fn cut(&self, patience: Duration, capture: Option<u64>) -> Result<Cut, CutError> {
-        let (keyspaces, begun, mut least_hold) = (&self.replicas.keyspaces, Instant::now(), HOLD_MIN);
-        let timeout = keyspaces.config().election_timeout;
-        loop {
-            let (generation, catalog) = keyspaces.stored_catalog()?;
-            let logged = catalog.groups().filter(|(keyspace, group)| {
-                keyspace.is_ready() && group.is_ready() && self.history_of(Some(keyspace)).is_some()
-            });
-            let mut groups: Vec<_> =
-                [GroupId(0)].into_iter().chain(logged.map(|(_, group)| group.id)).collect();
-            groups.cold_sort();
-            let asked = Instant::now();
-            let (leaders, round_trip) = self.confirmed_leaders(&groups, |_| Probe::default()).await;
-            let is_late = begun.elapsed() >= patience;
-            if leaders.contains_key(&GroupId(0)) && (leaders.len() == groups.len() || is_late) {
-                let hold = (HOLD_ROUND_TRIPS * round_trip).max(least_hold).min(timeout / 2);
-                least_hold = 2 * hold;
-                if let Some((time_ms, points)) = self.attempt(&leaders, hold, capture).await
-                    && self.has_applied(points[0].slot, timeout).await
-                    && keyspaces.stored_catalog()?.0 == generation
-                {
-                    return Ok(Cut { time_ms, catalog, points });
+    pub fn cut(&self, patience: Duration, capture: Option<u64>) -> BoxFuture<'_, Result<Cut, CutError>> {
+        Box::pin(async move {
+            let (keyspaces, begun, mut least_hold) = (&self.replicas.keyspaces, Instant::now(), HOLD_MIN);
+            let timeout = keyspaces.config().election_timeout;
+            loop {
+                let (generation, catalog) = keyspaces.stored_catalog()?;
+                let logged = catalog.groups().filter(|(keyspace, group)| {
+                    keyspace.is_ready() && group.is_ready() && self.history_of(Some(keyspace)).is_some()
+                });
+                let mut groups: Vec<_> =
+                    [GroupId(0)].into_iter().chain(logged.map(|(_, group)| group.id)).collect();
+                groups.cold_sort();
+                let asked = Instant::now();
+                let (leaders, round_trip) = self.confirmed_leaders(&groups, |_| Probe::default()).await;
+                let is_late = begun.elapsed() >= patience;
+                if leaders.contains_key(&GroupId(0)) && (leaders.len() == groups.len() || is_late) {
+                    let hold = (HOLD_ROUND_TRIPS * round_trip).max(least_hold).min(timeout / 2);
+                    least_hold = 2 * hold;
+                    if let Some((time_ms, points)) = self.attempt(&leaders, hold, capture).await
+                        && self.has_applied(points[0].slot, timeout).await
+                        && keyspaces.stored_catalog()?.0 == generation
+                    {
+                        return Ok(Cut { time_ms, catalog, points });
+                    }
+                } else if is_late {
+                    return Err(CutError::NoLeader);
                 }
-            } else if is_late {
-                return Err(CutError::NoLeader);
+                if begun.elapsed() >= patience + 4 * timeout {
+                    return Err(CutError::Unsettled);
+                }
+                tokio::time::sleep(RETRY_DELAY.max(asked.elapsed().min(timeout / 4))).await;
             }
-            if begun.elapsed() >= patience + 4 * timeout {
-                return Err(CutError::Unsettled);
-            }
-            tokio::time::sleep(RETRY_DELAY.max(asked.elapsed().min(timeout / 4))).await;
-        }
+        })
     }
 
     async fn attempt(

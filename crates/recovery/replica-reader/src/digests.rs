@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use keyspaces::GroupId;
 use node::Checkpoint;
 use rpc::{Codec, Method};
@@ -81,32 +82,44 @@ impl Cluster {
     ///
     /// # Errors
     /// None has, or can read its state.
-    pub async fn digest(&self, hosts: &[NodeId], group: GroupId, slot: Slot) -> Result<Digest, NoAnswer> {
-        Ok(self.call_any(group, hosts, &DIGEST, &AtLeast { group, slot }, DIGEST_TIMEOUT).await?.1)
+    pub fn digest<'a>(
+        &'a self,
+        hosts: &'a [NodeId],
+        group: GroupId,
+        slot: Slot,
+    ) -> BoxFuture<'a, Result<Digest, NoAnswer>> {
+        Box::pin(async move {
+            Ok(self.call_any(group, hosts, &DIGEST, &AtLeast { group, slot }, DIGEST_TIMEOUT).await?.1)
+        })
     }
 
     /// Has one of `hosts` begin the digest of its data at `slot` or later.
     ///
     /// # Errors
     /// As for [`digest`](Cluster::digest).
-    pub async fn begin_mirrored_digest(
-        &self,
-        hosts: &[NodeId],
+    pub fn begin_mirrored_digest<'a>(
+        &'a self,
+        hosts: &'a [NodeId],
         group: GroupId,
         slot: Slot,
-    ) -> Result<MirroredDigest, NoAnswer> {
-        let wanted = MirroredDigest { host: NodeId(0), group, slot };
-        let timeout = keyspaces::request_timeout(self.keyspaces().config().election_timeout);
-        let (host, slot) = self.call_any(group, hosts, &BEGIN, &wanted, timeout).await?;
-        Ok(MirroredDigest { host, group, slot })
+    ) -> BoxFuture<'a, Result<MirroredDigest, NoAnswer>> {
+        Box::pin(async move {
+            let wanted = MirroredDigest { host: NodeId(0), group, slot };
+            let timeout = keyspaces::request_timeout(self.keyspaces().config().election_timeout);
+            let (host, slot) = self.call_any(group, hosts, &BEGIN, &wanted, timeout).await?;
+            Ok(MirroredDigest { host, group, slot })
+        })
     }
 
     /// `None` if it is not ready after a short wait.
     ///
     /// # Errors
     /// Its member does not answer, or has lost it.
-    pub async fn poll_mirrored_digest(&self, digest: MirroredDigest) -> Result<Option<u128>, CallError> {
-        self.call(digest.host, &POLL, &digest, 2 * POLL_WAIT).await
+    pub fn poll_mirrored_digest(
+        &self,
+        digest: MirroredDigest,
+    ) -> BoxFuture<'_, Result<Option<u128>, CallError>> {
+        Box::pin(async move { self.call(digest.host, &POLL, &digest, 2 * POLL_WAIT).await })
     }
 
     async fn local_digest(&self, wanted: AtLeast) -> Result<Digest, ReplicaError> {
@@ -149,6 +162,6 @@ async fn compute<T: Send + 'static, E: std::error::Error + Send + Sync + 'static
     checkpoint: Checkpoint,
     digest: fn(Checkpoint) -> Result<T, E>,
 ) -> Result<T, ReplicaError> {
-    let computed = tokio::task::spawn_blocking(move || digest(checkpoint)).await;
+    let computed = serving::spawn_blocking(move || digest(checkpoint)).await;
     computed.map_err(ReplicaError::unreadable)?.map_err(ReplicaError::unreadable)
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::future::{join, join_all};
+use futures_util::future::{BoxFuture, join, join_all};
 use keyspaces::GroupId;
 use node::CommittedEntries;
 use rpc::{Codec, Method};
@@ -117,28 +117,32 @@ impl Cluster {
     ///
     /// # Errors
     /// Entries count as compacted only if the leader lacks them too: a replica that is silent may still have them.
-    pub async fn entries(
-        &self,
-        cut: &Cut,
+    pub fn entries<'a>(
+        &'a self,
+        cut: &'a Cut,
         preferred: Option<NodeId>,
         wanted: Wanted,
-    ) -> Result<Entries, ReadError> {
-        let mut search = Search::new(wanted.group, cut.leader_of(wanted.group));
-        for host in self.sources(cut, wanted.group, preferred) {
-            let answer = self.entries_on(host, wanted).await;
-            if let Some(outcome) = search.hear(host, answer) {
-                return outcome;
+    ) -> BoxFuture<'a, Result<Entries, ReadError>> {
+        Box::pin(async move {
+            let mut search = Search::new(wanted.group, cut.leader_of(wanted.group));
+            for host in self.sources(cut, wanted.group, preferred) {
+                let answer = self.entries_on(host, wanted).await;
+                if let Some(outcome) = search.hear(host, answer) {
+                    return outcome;
+                }
             }
-        }
-        search.end()
+            search.end()
+        })
     }
 
     /// The user of a connection, which only the member that holds it knows. The others decline.
-    pub async fn user_of(&self, group: GroupId, client: String) -> Option<String> {
-        let (question, members) = (Connection { group, client }, self.host().members());
-        let calls: Vec<_> =
-            members.iter().map(|member| self.call(member.id, &USER, &question, APPLY_TIMEOUT)).collect();
-        join_all(calls).await.into_iter().flatten().next()
+    pub fn user_of(&self, group: GroupId, client: String) -> BoxFuture<'_, Option<String>> {
+        Box::pin(async move {
+            let (question, members) = (Connection { group, client }, self.host().members());
+            let calls: Vec<_> =
+                members.iter().map(|member| self.call(member.id, &USER, &question, APPLY_TIMEOUT)).collect();
+            join_all(calls).await.into_iter().flatten().next()
+        })
     }
 
     async fn entries_on(&self, host: NodeId, wanted: Wanted) -> Result<Found, CallError> {

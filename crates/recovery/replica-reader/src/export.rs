@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::StreamExt;
+use futures_util::future::BoxFuture;
 use keyspaces::export::{Export, Exporter, Request, Shards};
 use keyspaces::{Catalog, DEFAULT, ETCD, GroupId, Keyspace, Ring};
 use rpc::{Codec, StreamMethod};
@@ -69,18 +70,28 @@ impl Cluster {
     ///
     /// # Errors
     /// As for [`export`](Cluster::export).
-    pub async fn export_from(&self, basis: Basis, name: &str, is_anonymous: bool) -> io::Result<Export> {
-        let keyspace = match &basis {
-            Basis::Moment(moment) => moment.cut.catalog.keyspace(name).cloned(),
-            Basis::Latest | Basis::Lost => self.catalog()?.keyspace(name).cloned(),
-        };
-        if keyspace.is_none() && name != DEFAULT {
-            return Err(io::Error::new(io::ErrorKind::NotFound, format!("there is no keyspace {name:?}")));
-        }
-        let shards = LiveShards { cluster: self, keyspace, is_anonymous, basis: basis.clone() };
-        let export = self.exporter(shards.model())?.assemble(&shards).await?;
-        // The moment must last as long as the file is read.
-        Ok(Export { data: export.data.inspect(move |_| _ = &basis).boxed(), ..export })
+    pub fn export_from<'a>(
+        &'a self,
+        basis: Basis,
+        name: &'a str,
+        is_anonymous: bool,
+    ) -> BoxFuture<'a, io::Result<Export>> {
+        Box::pin(async move {
+            let keyspace = match &basis {
+                Basis::Moment(moment) => moment.cut.catalog.keyspace(name).cloned(),
+                Basis::Latest | Basis::Lost => self.catalog()?.keyspace(name).cloned(),
+            };
+            if keyspace.is_none() && name != DEFAULT {
+                return Err(io::Error::new(
+                    io::ErrorKind::NotFound,
+                    format!("there is no keyspace {name:?}"),
+                ));
+            }
+            let shards = LiveShards { cluster: self, keyspace, is_anonymous, basis: basis.clone() };
+            let export = self.exporter(shards.model())?.assemble(&shards).await?;
+            // The moment must last as long as the file is read.
+            Ok(Export { data: export.data.inspect(move |_| _ = &basis).boxed(), ..export })
+        })
     }
 
     /// The catalog that this member has applied.

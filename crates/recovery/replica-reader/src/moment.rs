@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::future::join_all;
+use futures_util::future::{BoxFuture, join_all};
 use keyspaces::SYSTEM;
 use tokio::sync::oneshot;
 use types::NodeId;
@@ -38,55 +38,61 @@ pub enum Basis {
 
 impl Cluster {
     /// Takes a cut if the cluster can. It waits for elections only where a majority of replicas is within reach.
-    pub async fn basis(self: &Arc<Self>) -> Basis {
-        if !self.can_cut() {
-            return Basis::Latest;
-        }
-        let has_majority = |hosts: Vec<NodeId>| {
-            2 * hosts.iter().filter(|host| self.replicas.is_reachable(**host)).count() > hosts.len()
-        };
-        let keyspaces = &self.replicas.keyspaces;
-        let can_elect = has_majority(keyspaces.default_store().voters().0)
-            && keyspaces.catalog().groups().all(|(_, group)| has_majority(group.hosts()));
-        let (id, patience) = (
-            encryption::random_id() as u64,
-            if can_elect { self.replicas.quorum_timeout() } else { Duration::ZERO },
-        );
-        let cut = match self.cut(patience, Some(id)).await {
-            Ok(cut) => cut,
-            Err(error) => {
-                tracing::warn!("cannot take a cut for a backup: {error}");
-                return Basis::Lost;
+    pub fn basis(self: &Arc<Self>) -> BoxFuture<'_, Basis> {
+        Box::pin(async move {
+            if !self.can_cut() {
+                return Basis::Latest;
             }
-        };
-        let (alive, mut ended) = oneshot::channel();
-        let (cluster, leaders) =
-            (self.clone(), cut.points.iter().map(|point| point.leader).collect::<BTreeSet<_>>());
-        self.replicas.host.spawn(async move {
-            let mut is_needed = true;
-            while is_needed {
-                is_needed = tokio::time::timeout(LEASE / 4, &mut ended).await.is_err();
-                join_all(
-                    leaders.iter().map(|member| cluster.keep(*member, id, is_needed)).collect::<Vec<_>>(),
-                )
-                .await;
-            }
-        });
-        let mut moment = Moment { id, cut, committed: Some(Vec::new()), _keeps_captures: alive };
-        if let Some(group) =
-            moment.cut.catalog.keyspace(SYSTEM).and_then(|system| system.groups.first()).map(|group| group.id)
-        {
-            moment.committed = match moment.cut.leader_of(group) {
-                Some(leader) => self
-                    .decisions(leader, group, id)
-                    .await
-                    .inspect_err(|error| {
-                        tracing::warn!("cannot read the decisions of transactions for a backup: {error}")
-                    })
-                    .ok(),
-                None => None,
+            let has_majority = |hosts: Vec<NodeId>| {
+                2 * hosts.iter().filter(|host| self.replicas.is_reachable(**host)).count() > hosts.len()
             };
-        }
-        Basis::Moment(Arc::new(moment))
+            let keyspaces = &self.replicas.keyspaces;
+            let can_elect = has_majority(keyspaces.default_store().voters().0)
+                && keyspaces.catalog().groups().all(|(_, group)| has_majority(group.hosts()));
+            let (id, patience) = (
+                encryption::random_id() as u64,
+                if can_elect { self.replicas.quorum_timeout() } else { Duration::ZERO },
+            );
+            let cut = match self.cut(patience, Some(id)).await {
+                Ok(cut) => cut,
+                Err(error) => {
+                    tracing::warn!("cannot take a cut for a backup: {error}");
+                    return Basis::Lost;
+                }
+            };
+            let (alive, mut ended) = oneshot::channel();
+            let (cluster, leaders) =
+                (self.clone(), cut.points.iter().map(|point| point.leader).collect::<BTreeSet<_>>());
+            self.replicas.host.spawn(async move {
+                let mut is_needed = true;
+                while is_needed {
+                    is_needed = tokio::time::timeout(LEASE / 4, &mut ended).await.is_err();
+                    join_all(
+                        leaders.iter().map(|member| cluster.keep(*member, id, is_needed)).collect::<Vec<_>>(),
+                    )
+                    .await;
+                }
+            });
+            let mut moment = Moment { id, cut, committed: Some(Vec::new()), _keeps_captures: alive };
+            if let Some(group) = moment
+                .cut
+                .catalog
+                .keyspace(SYSTEM)
+                .and_then(|system| system.groups.first())
+                .map(|group| group.id)
+            {
+                moment.committed = match moment.cut.leader_of(group) {
+                    Some(leader) => self
+                        .decisions(leader, group, id)
+                        .await
+                        .inspect_err(|error| {
+                            tracing::warn!("cannot read the decisions of transactions for a backup: {error}")
+                        })
+                        .ok(),
+                    None => None,
+                };
+            }
+            Basis::Moment(Arc::new(moment))
+        })
     }
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use futures_util::future::join_all;
+use futures_util::future::{BoxFuture, join_all};
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use keyspaces::{Group, GroupId, Keyspaces};
 use rpc::{Codec, Method};
@@ -64,21 +64,23 @@ impl Replicas {
     }
 
     /// This member's replica, if it has one.
-    pub async fn local(&self, group: GroupId) -> Option<Position> {
-        let node = self.keyspaces.group(group)?.node.clone();
-        let voters: Vec<_> = node.members().into_iter().filter(keyspaces::is_voter).collect();
-        let has_majority =
-            2 * voters.iter().filter(|voter| self.is_reachable(voter.id)).count() > voters.len();
-        let timeout = if has_majority { self.quorum_timeout() } else { MINORITY_TIMEOUT };
-        // A barrier is refused at once while there is no leader.
-        let confirmed = async {
-            while node.read_barrier(timeout).await.is_err() {
-                tokio::time::sleep(MINORITY_TIMEOUT).await;
-            }
-        };
-        let is_current = tokio::time::timeout(timeout, confirmed).await.is_ok();
-        let has_caught_up = is_current || node.waiting().is_none();
-        Some(Position { is_current, has_caught_up, applied: node.replication().applied.0 })
+    pub fn local(&self, group: GroupId) -> BoxFuture<'_, Option<Position>> {
+        Box::pin(async move {
+            let node = self.keyspaces.group(group)?.node.clone();
+            let voters: Vec<_> = node.members().into_iter().filter(keyspaces::is_voter).collect();
+            let has_majority =
+                2 * voters.iter().filter(|voter| self.is_reachable(voter.id)).count() > voters.len();
+            let timeout = if has_majority { self.quorum_timeout() } else { MINORITY_TIMEOUT };
+            // A barrier is refused at once while there is no leader.
+            let confirmed = async {
+                while node.read_barrier(timeout).await.is_err() {
+                    tokio::time::sleep(MINORITY_TIMEOUT).await;
+                }
+            };
+            let is_current = tokio::time::timeout(timeout, confirmed).await.is_ok();
+            let has_caught_up = is_current || node.waiting().is_none();
+            Some(Position { is_current, has_caught_up, applied: node.replication().applied.0 })
+        })
     }
 
     /// The best of the replicas on `hosts`. This member's is preferred if it is current.
@@ -99,10 +101,12 @@ impl Replicas {
     }
 
     /// Every replica that answers.
-    pub async fn all(&self, group: &Group) -> Vec<(Position, NodeId)> {
-        let questions: Vec<_> =
-            group.all_replicas().map(|replica| self.ask(replica.member, group.id)).collect();
-        join_all(questions).await.into_iter().flatten().collect()
+    pub fn all<'a>(&'a self, group: &'a Group) -> BoxFuture<'a, Vec<(Position, NodeId)>> {
+        Box::pin(async move {
+            let questions: Vec<_> =
+                group.all_replicas().map(|replica| self.ask(replica.member, group.id)).collect();
+            join_all(questions).await.into_iter().flatten().collect()
+        })
     }
 
     async fn ask(&self, member: NodeId, group: GroupId) -> Option<(Position, NodeId)> {

@@ -60,51 +60,54 @@ struct ReplayedShards<'a> {
 ///
 /// # Errors
 /// The moment is not there, a file is missing or damaged, a key is wrong, or `scratch` cannot be written.
-pub async fn fetch(
-    survey: &Survey,
-    Choice { holding, until_ms }: Choice<'_>,
-    (when, keyspace): (&When, Option<&str>),
-    models: &[Arc<dyn Model>],
-    scratch: &Path,
-) -> Result<Fetched, Error> {
-    let (location, directory) = (survey.location_of(holding), scratch.join("backup"));
-    std::fs::create_dir(&directory).map_err(|error| unwritable(&directory, error))?;
-    let Some(head) = holding.head() else {
-        let directory = survey.destination().fetch(&holding.name, keyspace, &directory).await?;
-        let manifest = survey.backup(holding).and_then(|stored| stored.manifest.as_ref());
-        let gaps = manifest.map(Manifest::gaps).unwrap_or_default();
-        let moment_ms = holding.end_ms();
-        return Ok(Fetched {
-            directory,
-            location,
-            moment_ms,
-            notes: Vec::new(),
-            gaps,
-            ancestry: Ancestry::restored_from(holding, None),
-        });
-    };
-    let replayer = Replayer::new(survey.timeline(holding), head.index.clone(), models, scratch.to_owned());
-    let replayer = replayer.until(until_ms).showing_progress();
-    let mut notes = Vec::new();
-    if head.is_rebuilt {
-        notes.push(format!(
-            "the index of {location} is lost or damaged, and was rebuilt from its newest segment"
-        ));
-    }
-    let exported = async {
-        let (moment, catalog) = replayer.moment(when, keyspace).await?;
-        let manifest = replayer.export(&moment, &catalog, keyspace, &directory, &mut notes).await?;
-        Ok((moment, manifest))
-    };
-    let (moment, manifest) = match exported.await {
-        Ok(exported) => exported,
-        Err(error) => return Err(replayer.with_nearest(error, keyspace).await),
-    };
-    notes.extend(
-        replayer.damage().into_iter().map(|damage| format!("{damage}; this moment does not need it")),
-    );
-    let ancestry = Ancestry::restored_from(holding, Some(&moment));
-    Ok(Fetched { directory, location, moment_ms: moment.wall_ms, notes, gaps: manifest.gaps(), ancestry })
+pub fn fetch<'a>(
+    survey: &'a Survey,
+    Choice { holding, until_ms }: Choice<'a>,
+    (when, keyspace): (&'a When, Option<&'a str>),
+    models: &'a [Arc<dyn Model>],
+    scratch: &'a Path,
+) -> BoxFuture<'a, Result<Fetched, Error>> {
+    Box::pin(async move {
+        let (location, directory) = (survey.location_of(holding), scratch.join("backup"));
+        std::fs::create_dir(&directory).map_err(|error| unwritable(&directory, error))?;
+        let Some(head) = holding.head() else {
+            let directory = survey.destination().fetch(&holding.name, keyspace, &directory).await?;
+            let manifest = survey.backup(holding).and_then(|stored| stored.manifest.as_ref());
+            let gaps = manifest.map(Manifest::gaps).unwrap_or_default();
+            let moment_ms = holding.end_ms();
+            return Ok(Fetched {
+                directory,
+                location,
+                moment_ms,
+                notes: Vec::new(),
+                gaps,
+                ancestry: Ancestry::restored_from(holding, None),
+            });
+        };
+        let replayer =
+            Replayer::new(survey.timeline(holding), head.index.clone(), models, scratch.to_owned());
+        let replayer = replayer.until(until_ms).showing_progress();
+        let mut notes = Vec::new();
+        if head.is_rebuilt {
+            notes.push(format!(
+                "the index of {location} is lost or damaged, and was rebuilt from its newest segment"
+            ));
+        }
+        let exported = async {
+            let (moment, catalog) = replayer.moment(when, keyspace).await?;
+            let manifest = replayer.export(&moment, &catalog, keyspace, &directory, &mut notes).await?;
+            Ok((moment, manifest))
+        };
+        let (moment, manifest) = match exported.await {
+            Ok(exported) => exported,
+            Err(error) => return Err(replayer.with_nearest(error, keyspace).await),
+        };
+        notes.extend(
+            replayer.damage().into_iter().map(|damage| format!("{damage}; this moment does not need it")),
+        );
+        let ancestry = Ancestry::restored_from(holding, Some(&moment));
+        Ok(Fetched { directory, location, moment_ms: moment.wall_ms, notes, gaps: manifest.gaps(), ancestry })
+    })
 }
 
 impl Replayer {

@@ -7,7 +7,7 @@ use std::time::SystemTime;
 use bytes::{Bytes, BytesMut};
 use destination::Destination;
 use encryption::Keyring;
-use futures_util::future::{try_join, try_join_all};
+use futures_util::future::{BoxFuture, try_join, try_join_all};
 use futures_util::stream::{self, BoxStream, StreamExt, TryStreamExt};
 use keyspaces::export::Chunks;
 use recovery_core::archive::index::StoredFile;
@@ -62,26 +62,30 @@ impl Timeline {
     }
 
     /// Its files and heads, and the destination's marker.
-    pub async fn inspect(&self) -> Result<Inspection, Error> {
-        let marker = async { Ok(marker::read(&self.destination).await?) };
-        let (destination, listing) = try_join(marker, self.listing()).await?;
-        let heads = self.heads(listing.clone()).await?;
-        Ok(Inspection { destination, listing, heads })
+    pub fn inspect(&self) -> BoxFuture<'_, Result<Inspection, Error>> {
+        Box::pin(async move {
+            let marker = async { Ok(marker::read(&self.destination).await?) };
+            let (destination, listing) = try_join(marker, self.listing()).await?;
+            let heads = self.heads(listing.clone()).await?;
+            Ok(Inspection { destination, listing, heads })
+        })
     }
 
     /// The index of its last writer, without listing all segments unless that must be rebuilt.
-    pub async fn latest_index(&self) -> Result<Arc<Index>, Error> {
-        let mut heads = self.heads(self.list(&format!("{}/index", self.name)).await?).await?;
-        if heads.first().is_none_or(|head| head.is_rebuilt) {
-            heads = self.heads(self.listing().await?).await?;
-        }
-        match &heads[..] {
-            [] => Err(self.no_index()),
-            [only] => Ok(only.index.clone()),
-            all => Err(Error::Ambiguous(
-                all.iter().map(|it| format!("{}@{}", self.location(), it.writer)).collect(),
-            )),
-        }
+    pub fn latest_index(&self) -> BoxFuture<'_, Result<Arc<Index>, Error>> {
+        Box::pin(async move {
+            let mut heads = self.heads(self.list(&format!("{}/index", self.name)).await?).await?;
+            if heads.first().is_none_or(|head| head.is_rebuilt) {
+                heads = self.heads(self.listing().await?).await?;
+            }
+            match &heads[..] {
+                [] => Err(self.no_index()),
+                [only] => Ok(only.index.clone()),
+                all => Err(Error::Ambiguous(
+                    all.iter().map(|it| format!("{}@{}", self.location(), it.writer)).collect(),
+                )),
+            }
+        })
     }
 
     pub(crate) fn no_index(&self) -> Error {
@@ -171,32 +175,34 @@ impl Timeline {
     }
 
     /// Stores each of `chunks` as a frame of the base `name`. An empty frame ends it.
-    pub async fn write_base(&self, name: String, chunks: Chunks) -> Result<StoredFile, Error> {
-        self.destination.require_directory(&self.name).await?;
-        let file = FileName::Base(name.clone());
-        let (frames, mut object) =
-            (self.frames(&file), self.destination.writer(&self.directory(&file), &name));
-        let written = async {
-            let filled = chunks.try_filter(|chunk| std::future::ready(!chunk.is_empty()));
-            let (mut payloads, mut bytes) = (filled.chain(stream::iter([Ok(Bytes::new())])), 0);
-            for number in 0.. {
-                let Some(payload) = payloads.try_next().await? else { break };
-                let frames = frames.clone();
-                let frame = tokio::task::spawn_blocking(move || frames.seal(number, &payload)).await?;
-                bytes += frame.len() as u64;
-                object.put(frame.into()).await?;
-            }
-            io::Result::Ok(bytes)
-        };
-        let written = match written.await {
-            Ok(bytes) => object.shutdown().await.map(|()| bytes),
-            Err(error) => {
-                object.abort().await.ok(); // the first error says more
-                Err(error)
-            }
-        };
-        let bytes = written.map_err(|source| Error::Upload { place: frames.location, source })?;
-        Ok(StoredFile { name, bytes, key: self.current_key() })
+    pub fn write_base(&self, name: String, chunks: Chunks) -> BoxFuture<'_, Result<StoredFile, Error>> {
+        Box::pin(async move {
+            self.destination.require_directory(&self.name).await?;
+            let file = FileName::Base(name.clone());
+            let (frames, mut object) =
+                (self.frames(&file), self.destination.writer(&self.directory(&file), &name));
+            let written = async {
+                let filled = chunks.try_filter(|chunk| std::future::ready(!chunk.is_empty()));
+                let (mut payloads, mut bytes) = (filled.chain(stream::iter([Ok(Bytes::new())])), 0);
+                for number in 0.. {
+                    let Some(payload) = payloads.try_next().await? else { break };
+                    let frames = frames.clone();
+                    let frame = supervisor::spawn_blocking(move || frames.seal(number, &payload)).await?;
+                    bytes += frame.len() as u64;
+                    object.put(frame.into()).await?;
+                }
+                io::Result::Ok(bytes)
+            };
+            let written = match written.await {
+                Ok(bytes) => object.shutdown().await.map(|()| bytes),
+                Err(error) => {
+                    object.abort().await.ok(); // the first error says more
+                    Err(error)
+                }
+            };
+            let bytes = written.map_err(|source| Error::Upload { place: frames.location, source })?;
+            Ok(StoredFile { name, bytes, key: self.current_key() })
+        })
     }
 
     /// The chunks of a base. The stream ends with an error unless the file is whole.
@@ -225,15 +231,17 @@ impl Timeline {
     }
 
     /// Deletes these files, if they are there.
-    pub async fn remove(&self, files: &[FileName]) -> Result<(), Error> {
-        for some in files.chunks(DELETIONS_IN_FLIGHT) {
-            let places: Vec<_> = some.iter().map(|file| (self.directory(file), file.name())).collect();
-            try_join_all(Vec::from_iter(
-                places.iter().map(|(directory, name)| self.destination.remove(directory, name)),
-            ))
-            .await?;
-        }
-        Ok(())
+    pub fn remove<'a>(&'a self, files: &'a [FileName]) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(async move {
+            for some in files.chunks(DELETIONS_IN_FLIGHT) {
+                let places: Vec<_> = some.iter().map(|file| (self.directory(file), file.name())).collect();
+                try_join_all(Vec::from_iter(
+                    places.iter().map(|(directory, name)| self.destination.remove(directory, name)),
+                ))
+                .await?;
+            }
+            Ok(())
+        })
     }
 
     pub(crate) async fn read(&self, file: &FileName, range: std::ops::Range<u64>) -> Result<Bytes, Error> {

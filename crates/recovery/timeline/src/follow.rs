@@ -1,6 +1,7 @@
 //! Reads a timeline as a mirror follows it: its newest cut, the bases, and the entries as they are stored.
 
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use futures_util::stream::{BoxStream, TryStreamExt};
 use keyspaces::Catalog;
 use recovery_core::archive::When;
@@ -13,19 +14,32 @@ const SEGMENTS_AT_ONCE: u64 = 64;
 
 type Chunks = BoxStream<'static, Result<Bytes, Error>>;
 
+/// A cut's wall-clock time, its catalog and each group's place.
+type StoredCut = (i64, Catalog, Vec<Place>);
+
+/// Records, and the segment in which to go on.
+type RecordPage = (Vec<Bytes>, u64);
+
 impl Replayer {
-    /// The wall-clock time, the catalog and each group's place of the last cut. `Err` has a keyspace in which that cut has a gap.
+    /// The last cut. `Err` has a keyspace in which that cut has a gap.
     ///
     /// # Errors
     /// There is none, or it cannot be read.
-    pub async fn newest_cut(&self) -> Result<Result<(i64, Catalog, Vec<Place>), String>, Error> {
-        let (moment, catalog) = self.moment(&When::Newest, None).await?;
-        if let Some(stale) = moment.positions.values().find(|position| position.is_stale) {
-            return Ok(Err(self.stream(stale.place.group)?.keyspace.clone()));
-        }
-        // A cut that equals the one before it is not stored, so the last one holds until the end, unless a gap lasts.
-        let time_ms = if self.index.lacking().next().is_none() { self.index.end_ms } else { moment.time_ms };
-        Ok(Ok((self.index.wall_ms(time_ms), catalog, moment.positions.values().map(|it| it.place).collect())))
+    pub fn newest_cut(&self) -> BoxFuture<'_, Result<Result<StoredCut, String>, Error>> {
+        Box::pin(async move {
+            let (moment, catalog) = self.moment(&When::Newest, None).await?;
+            if let Some(stale) = moment.positions.values().find(|position| position.is_stale) {
+                return Ok(Err(self.stream(stale.place.group)?.keyspace.clone()));
+            }
+            // A cut that equals the one before it is not stored, so the last one holds until the end, unless a gap lasts.
+            let time_ms =
+                if self.index.lacking().next().is_none() { self.index.end_ms } else { moment.time_ms };
+            Ok(Ok((
+                self.index.wall_ms(time_ms),
+                catalog,
+                moment.positions.values().map(|it| it.place).collect(),
+            )))
+        })
     }
 
     /// The slot and the chunks of the newest base up to `place`. The empty state has no chunks.
@@ -43,47 +57,52 @@ impl Replayer {
     ///
     /// # Errors
     /// A file is missing or damaged.
-    pub async fn records_after(
+    pub fn records_after(
         &self,
         after: Place,
         last: u64,
         segment: Option<u64>,
         bytes_max: usize,
-    ) -> Result<Option<(Vec<Bytes>, u64)>, Error> {
-        let stream = self.stream(after.group)?;
-        let Some(base) = stream.base_for(after.lineage, after.slot) else { return Ok(None) };
-        let start =
-            Base { slot: after.slot, segment: base.segment.max(segment.unwrap_or_default()), ..base.clone() };
-        let route = self.with_reader(move |reader, files| {
-            let near =
-                reader.route_from(files, after.group, &start, last, start.segment + SEGMENTS_AT_ONCE)?;
-            if near.blocks.is_empty() {
-                reader.route_from(files, after.group, &start, last, u64::MAX)
-            } else {
-                Ok(near)
-            }
-        });
-        let route = route.await?;
-        let (mut blocks, mut records, mut reached) = (self.records(&route), Vec::new(), None);
-        let mut bytes = 0;
-        for at in &route.blocks {
-            let Some(block) = self.unless_damaged(&at.piece.file(), blocks.try_next().await)?.flatten()
-            else {
-                break;
+    ) -> BoxFuture<'_, Result<Option<RecordPage>, Error>> {
+        Box::pin(async move {
+            let stream = self.stream(after.group)?;
+            let Some(base) = stream.base_for(after.lineage, after.slot) else { return Ok(None) };
+            let start = Base {
+                slot: after.slot,
+                segment: base.segment.max(segment.unwrap_or_default()),
+                ..base.clone()
             };
-            bytes += block.iter().map(Bytes::len).sum::<usize>();
-            records.extend(block);
-            reached = Some(at.piece.first);
-            if bytes >= bytes_max {
-                break;
+            let route = self.with_reader(move |reader, files| {
+                let near =
+                    reader.route_from(files, after.group, &start, last, start.segment + SEGMENTS_AT_ONCE)?;
+                if near.blocks.is_empty() {
+                    reader.route_from(files, after.group, &start, last, u64::MAX)
+                } else {
+                    Ok(near)
+                }
+            });
+            let route = route.await?;
+            let (mut blocks, mut records, mut reached) = (self.records(&route), Vec::new(), None);
+            let mut bytes = 0;
+            for at in &route.blocks {
+                let Some(block) = self.unless_damaged(&at.piece.file(), blocks.try_next().await)?.flatten()
+                else {
+                    break;
+                };
+                bytes += block.iter().map(Bytes::len).sum::<usize>();
+                records.extend(block);
+                reached = Some(at.piece.first);
+                if bytes >= bytes_max {
+                    break;
+                }
             }
-        }
-        let has_later_base =
-            stream.base_for(after.lineage, last).is_some_and(|later| later.slot > after.slot);
-        match reached {
-            None if !has_later_base => Err(self.unreachable(self.index.end_ms)),
-            reached => Ok(reached.map(|segment| (records, segment))),
-        }
+            let has_later_base =
+                stream.base_for(after.lineage, last).is_some_and(|later| later.slot > after.slot);
+            match reached {
+                None if !has_later_base => Err(self.unreachable(self.index.end_ms)),
+                reached => Ok(reached.map(|segment| (records, segment))),
+            }
+        })
     }
 
     /// The last copy of the keyspace without a log that has this id, and its file.

@@ -7,6 +7,7 @@
 use std::ops::Range;
 
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use futures_util::stream::{self, StreamExt, TryStreamExt};
 use recovery_core::archive::index::Merge;
 use recovery_core::archive::{Block, Header, Piece, Segment};
@@ -95,17 +96,19 @@ impl Timeline {
     ///
     /// # Errors
     /// A source is damaged, or the store fails.
-    pub async fn merge(&self, Merge { sources, into }: &Merge) -> Result<(), Error> {
-        let timeline = self.clone();
-        let read = move |piece: Piece| timeline.clone().read_segment(piece);
-        let mut segments = stream::iter(sources.clone()).map(read).buffered(SOURCES_IN_FLIGHT);
-        let mut merged = Segment::default();
-        while let Some(segment) = segments.try_next().await? {
-            merged.merge(segment);
-        }
-        let (timeline, piece) = (self.clone(), into.piece.clone());
-        let bytes = blocking(move || Ok(timeline.encode_piece(&piece, &merged, None))).await?;
-        self.put(&into.piece.file(), bytes).await
+    pub fn merge<'a>(&'a self, Merge { sources, into }: &'a Merge) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(async move {
+            let timeline = self.clone();
+            let read = move |piece: Piece| timeline.clone().read_segment(piece);
+            let mut segments = stream::iter(sources.clone()).map(read).buffered(SOURCES_IN_FLIGHT);
+            let mut merged = Segment::default();
+            while let Some(segment) = segments.try_next().await? {
+                merged.merge(segment);
+            }
+            let (timeline, piece) = (self.clone(), into.piece.clone());
+            let bytes = blocking(move || Ok(timeline.encode_piece(&piece, &merged, None))).await?;
+            self.put(&into.piece.file(), bytes).await
+        })
     }
 
     async fn read_segment(self, piece: Piece) -> Result<Segment, Error> {

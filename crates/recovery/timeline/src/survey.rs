@@ -5,6 +5,7 @@ use std::time::SystemTime;
 
 use destination::{Destination, KnownRevision, Stored};
 use encryption::Keyring;
+use futures_util::future::BoxFuture;
 use futures_util::stream::{self, StreamExt};
 use recovery_core::archive::{
     Backup, Bugs, Cause, Choice, ChoiceError, Head, Holding, Holdings, Preference, When, WriterId,
@@ -44,47 +45,51 @@ impl Survey {
     ///
     /// # Errors
     /// It refuses or does not answer.
-    pub async fn of(
-        destination: &Arc<Destination>,
-        only: Option<&str>,
-        keys: Option<&Keyring>,
-    ) -> Result<Survey, Error> {
-        let is_wanted = |name: &str| only.is_none_or(|only| name_in(only) == name);
-        let mut names = destination.directories().await?;
-        names.retain(|name| is_wanted(name));
-        let has_backups = names.iter().any(|name| destination::time_of(name).is_some());
-        let mut backups = if has_backups { destination.list(&[]).await? } else { Vec::new() };
-        backups.retain(|stored| is_wanted(&stored.name));
-        names.retain(|name| name.starts_with(PREFIX));
+    pub fn of<'a>(
+        destination: &'a Arc<Destination>,
+        only: Option<&'a str>,
+        keys: Option<&'a Keyring>,
+    ) -> BoxFuture<'a, Result<Survey, Error>> {
+        Box::pin(async move {
+            let is_wanted = |name: &str| only.is_none_or(|only| name_in(only) == name);
+            let mut names = destination.directories().await?;
+            names.retain(|name| is_wanted(name));
+            let has_backups = names.iter().any(|name| destination::time_of(name).is_some());
+            let mut backups = if has_backups { destination.list(&[]).await? } else { Vec::new() };
+            backups.retain(|stored| is_wanted(&stored.name));
+            names.retain(|name| name.starts_with(PREFIX));
 
-        let (mut holdings, mut unreadable) = (Vec::from_iter(backups.iter().map(holding_of)), Vec::new());
-        let timelines: Vec<_> = names
-            .iter()
-            .map(|name| Timeline::new(destination.clone(), name.clone(), keys.cloned()))
-            .collect();
-        let found: Vec<_> =
-            stream::iter(timelines).map(heads_of).buffered(TIMELINES_IN_FLIGHT).boxed().collect().await;
-        for (name, heads) in names.into_iter().zip(found) {
-            match heads {
-                Ok(heads) => {
-                    holdings.extend(Holding::of_timeline(&name, begun_ms(&name).unwrap_or(0), heads))
+            let (mut holdings, mut unreadable) = (Vec::from_iter(backups.iter().map(holding_of)), Vec::new());
+            let timelines: Vec<_> = names
+                .iter()
+                .map(|name| Timeline::new(destination.clone(), name.clone(), keys.cloned()))
+                .collect();
+            let found: Vec<_> =
+                stream::iter(timelines).map(heads_of).buffered(TIMELINES_IN_FLIGHT).boxed().collect().await;
+            for (name, heads) in names.into_iter().zip(found) {
+                match heads {
+                    Ok(heads) => {
+                        holdings.extend(Holding::of_timeline(&name, begun_ms(&name).unwrap_or(0), heads))
+                    }
+                    Err(error) if error.is_damage() || matches!(error, Error::Key(_)) => {
+                        unreadable.push((name, error))
+                    }
+                    Err(error) => return Err(error),
                 }
-                Err(error) if error.is_damage() || matches!(error, Error::Key(_)) => {
-                    unreadable.push((name, error))
-                }
-                Err(error) => return Err(error),
             }
-        }
-        if let Some((_, writer)) = only.and_then(|only| only.split_once('@')) {
-            holdings.retain(|holding| holding.head().is_some_and(|head| head.writer.to_string() == writer));
-        }
-        Ok(Survey {
-            location: only.map_or(destination.location().to_owned(), |only| destination.location_of(only)),
-            holdings: Holdings::new(holdings),
-            unreadable,
-            destination: destination.clone(),
-            keys: keys.cloned(),
-            backups,
+            if let Some((_, writer)) = only.and_then(|only| only.split_once('@')) {
+                holdings
+                    .retain(|holding| holding.head().is_some_and(|head| head.writer.to_string() == writer));
+            }
+            Ok(Survey {
+                location: only
+                    .map_or(destination.location().to_owned(), |only| destination.location_of(only)),
+                holdings: Holdings::new(holdings),
+                unreadable,
+                destination: destination.clone(),
+                keys: keys.cloned(),
+                backups,
+            })
         })
     }
 

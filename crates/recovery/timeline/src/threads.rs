@@ -9,7 +9,7 @@ use crate::Error;
 pub(crate) async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, Error> + Send + 'static,
 ) -> Result<T, Error> {
-    match tokio::task::spawn_blocking(work).await {
+    match supervisor::spawn_blocking(work).await {
         Ok(done) => done,
         Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
         Err(_) => Err(Error::Interrupted),
@@ -21,7 +21,7 @@ pub(crate) fn wait_for<T: Send + 'static>(
     request: impl Future<Output = Result<T, Error>> + Send + 'static,
 ) -> Result<T, Error> {
     let (sender, answer) = oneshot::channel();
-    tokio::spawn(async move { _ = sender.send(request.await) });
+    supervisor::spawn(async move { _ = sender.send(request.await) });
     answer.blocking_recv().map_err(|_| Error::Interrupted)?
 }
 
@@ -30,7 +30,7 @@ pub(crate) fn read_ahead<T: Send + 'static>(
     mut items: BoxStream<'static, Result<T, Error>>,
 ) -> impl FnMut() -> Result<Option<T>, Error> {
     let (sender, mut receiver) = mpsc::channel(1);
-    tokio::spawn(async move {
+    supervisor::spawn(async move {
         while let Some(item) = items.next().await {
             if sender.send(item.map(Some)).await.is_err() {
                 return;

@@ -1,5 +1,6 @@
 //! Lists the changes of one key, by replaying its keyspace.
 
+use futures_util::future::BoxFuture;
 use node::Summary;
 use recovery_core::archive::index::Place;
 use recovery_core::archive::{Moment, Reader};
@@ -14,39 +15,46 @@ impl Replayer {
     ///
     /// # Errors
     /// A file is missing or damaged, or the keyspace has no log.
-    pub async fn changes_of(
-        &self,
-        keyspace: &str,
-        key: &[u8],
+    pub fn changes_of<'a>(
+        &'a self,
+        keyspace: &'a str,
+        key: &'a [u8],
         since_ms: Option<i64>,
-    ) -> Result<Vec<Summary>, Error> {
-        let (index, location) = (&self.index, self.timeline.location());
-        let start_ms = index.start_ms.ok_or_else(|| Error::NoMoment(location.clone()))?;
-        let groups: Vec<_> =
-            index.streams.iter().filter(|(_, it)| it.keyspace == keyspace).map(|(group, _)| *group).collect();
-        if groups.is_empty() {
-            return Err(Error::NoSuchKeyspace {
-                location,
-                name: keyspace.to_owned(),
-                wall_ms: index.wall_ms(index.end_ms),
-            });
-        }
-        let since_ms = match since_ms.map(|wall_ms| (wall_ms, index.readings(wall_ms))) {
-            Some((_, readings)) if !readings.is_empty() => readings[0].time_ms,
-            Some((wall_ms, _)) if wall_ms > index.wall_ms(index.end_ms) => index.end_ms,
-            _ => start_ms,
-        };
-        let key = key.to_vec();
-        self.with_reader(move |reader, replayer| {
-            let since = reader.moment_at(replayer, since_ms)?.map_err(|_| replayer.unreachable(since_ms))?;
-            let mut changes = Vec::new();
-            for group in groups {
-                replayer.trace(reader, &since, group, &key, &mut changes)?;
+    ) -> BoxFuture<'a, Result<Vec<Summary>, Error>> {
+        Box::pin(async move {
+            let (index, location) = (&self.index, self.timeline.location());
+            let start_ms = index.start_ms.ok_or_else(|| Error::NoMoment(location.clone()))?;
+            let groups: Vec<_> = index
+                .streams
+                .iter()
+                .filter(|(_, it)| it.keyspace == keyspace)
+                .map(|(group, _)| *group)
+                .collect();
+            if groups.is_empty() {
+                return Err(Error::NoSuchKeyspace {
+                    location,
+                    name: keyspace.to_owned(),
+                    wall_ms: index.wall_ms(index.end_ms),
+                });
             }
-            changes.cold_sort_by_key(|change| change.time);
-            Ok(changes)
+            let since_ms = match since_ms.map(|wall_ms| (wall_ms, index.readings(wall_ms))) {
+                Some((_, readings)) if !readings.is_empty() => readings[0].time_ms,
+                Some((wall_ms, _)) if wall_ms > index.wall_ms(index.end_ms) => index.end_ms,
+                _ => start_ms,
+            };
+            let key = key.to_vec();
+            self.with_reader(move |reader, replayer| {
+                let since =
+                    reader.moment_at(replayer, since_ms)?.map_err(|_| replayer.unreachable(since_ms))?;
+                let mut changes = Vec::new();
+                for group in groups {
+                    replayer.trace(reader, &since, group, &key, &mut changes)?;
+                }
+                changes.cold_sort_by_key(|change| change.time);
+                Ok(changes)
+            })
+            .await
         })
-        .await
     }
 
     fn trace(

@@ -2,6 +2,7 @@
 //!
 //! A restore goes around damage where it can. A verification reports all that it meets.
 
+use futures_util::future::BoxFuture;
 use futures_util::stream::{self, StreamExt, TryStreamExt};
 use recovery_core::archive::index::{Base, Place, Stream};
 use recovery_core::archive::{FileName, Reader, When};
@@ -49,30 +50,33 @@ impl Replayer {
     ///
     /// # Errors
     /// A file is missing or damaged, or a state differs from the cluster's.
-    pub async fn verify(&self, depth: Depth) -> Result<Proof, Error> {
-        self.moment(&When::Newest, None).await?;
-        if depth == Depth::Window {
-            self.check_pieces().await?;
-        }
-        let mut proof = Proof { proved_ms: Some(self.index.end_ms), ..Proof::default() };
-        for copied in self.index.copied.values().filter(|copied| depth.includes(copied.ended_ms)) {
-            for copy in depth.of(&copied.copies) {
-                self.timeline.read_base(&copy.file).map_ok(drop).try_collect::<()>().await?;
-                proof.bases += 1;
+    pub fn verify(&self, depth: Depth) -> BoxFuture<'_, Result<Proof, Error>> {
+        Box::pin(async move {
+            self.moment(&When::Newest, None).await?;
+            if depth == Depth::Window {
+                self.check_pieces().await?;
             }
-        }
-        self.with_reader(move |reader, replayer| {
-            let index = replayer.index.clone();
-            for (group, stream) in index.streams.iter().filter(|(_, stream)| depth.includes(stream.ended_ms))
-            {
-                let proved_ms = replayer.verify_stream(reader, *group, stream, depth, &mut proof)?;
-                if stream.ended_ms.is_none() {
-                    proof.proved_ms = proof.proved_ms.min(proved_ms);
+            let mut proof = Proof { proved_ms: Some(self.index.end_ms), ..Proof::default() };
+            for copied in self.index.copied.values().filter(|copied| depth.includes(copied.ended_ms)) {
+                for copy in depth.of(&copied.copies) {
+                    self.timeline.read_base(&copy.file).map_ok(drop).try_collect::<()>().await?;
+                    proof.bases += 1;
                 }
             }
-            Ok(proof)
+            self.with_reader(move |reader, replayer| {
+                let index = replayer.index.clone();
+                for (group, stream) in
+                    index.streams.iter().filter(|(_, stream)| depth.includes(stream.ended_ms))
+                {
+                    let proved_ms = replayer.verify_stream(reader, *group, stream, depth, &mut proof)?;
+                    if stream.ended_ms.is_none() {
+                        proof.proved_ms = proof.proved_ms.min(proved_ms);
+                    }
+                }
+                Ok(proof)
+            })
+            .await
         })
-        .await
     }
 
     /// Checks the header of every piece that is kept, and its copy of the index.

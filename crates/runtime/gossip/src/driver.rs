@@ -8,6 +8,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use swim::{Config, LimitError, Member, Output, Packet, Swim};
 use tokio::net::UdpSocket;
 use tokio::sync::{Notify, watch};
@@ -85,23 +86,25 @@ impl Gossip {
     }
 
     /// Receives, probes and gossips until the future is dropped.
-    pub async fn run(self) {
-        let mut fallbacks = JoinSet::new();
-        loop {
-            self.receive_waiting();
-            let (outputs, deadline) = self.advance();
-            for output in outputs {
-                self.schedule_fallback(&output, &mut fallbacks);
-                self.carry_out(output).await;
+    pub fn run(self) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            let mut fallbacks = JoinSet::new();
+            loop {
+                self.receive_waiting();
+                let (outputs, deadline) = self.advance();
+                for output in outputs {
+                    self.schedule_fallback(&output, &mut fallbacks);
+                    self.carry_out(output).await;
+                }
+                tokio::select! {
+                    _ = self.0.socket.readable() => {}
+                    () = self.0.wake.notified() => {}
+                    () = tokio::time::sleep_until(deadline) => {}
+                }
+                // `readable` does not yield while datagrams keep coming.
+                tokio::task::yield_now().await;
             }
-            tokio::select! {
-                _ = self.0.socket.readable() => {}
-                () = self.0.wake.notified() => {}
-                () = tokio::time::sleep_until(deadline) => {}
-            }
-            // `readable` does not yield while datagrams keep coming.
-            tokio::task::yield_now().await;
-        }
+        })
     }
 
     /// Sets the addresses to join through.

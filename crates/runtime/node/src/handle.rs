@@ -16,6 +16,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use consensus::{AdminRequest, Refusal, Waiting};
 use consensus_dispatch::ProtocolNumber;
+use futures_util::future::BoxFuture;
 use state_machine::Version;
 use tokio::sync::oneshot;
 use transport::{PeerRpc, Peers, question_frame};
@@ -107,11 +108,17 @@ impl Handle {
     ///
     /// # Errors
     /// [`ProposeError`]; it is safe to try again.
-    pub async fn raise_version(&self, version: Version, timeout: Duration) -> Result<(), ProposeError> {
-        if self.version() < version {
-            self.propose_encoded(version.to_command(), None, timeout).await?;
-        }
-        Ok(())
+    pub fn raise_version(
+        &self,
+        version: Version,
+        timeout: Duration,
+    ) -> BoxFuture<'_, Result<(), ProposeError>> {
+        Box::pin(async move {
+            if self.version() < version {
+                self.propose_encoded(version.to_command(), None, timeout).await?;
+            }
+            Ok(())
+        })
     }
 
     async fn propose_encoded(
@@ -278,26 +285,35 @@ impl Handle {
     ///
     /// # Errors
     /// [`AdminError`].
-    pub async fn transfer_leadership(&self, to: Option<NodeId>, timeout: Duration) -> Result<(), AdminError> {
-        if to == Some(self.id()) && self.leader() == to {
-            return Ok(());
-        }
-        self.admin(AdminRequest::TransferLeadership(to.map(|member| self.replica_on(member))), timeout).await
+    pub fn transfer_leadership(
+        &self,
+        to: Option<NodeId>,
+        timeout: Duration,
+    ) -> BoxFuture<'_, Result<(), AdminError>> {
+        Box::pin(async move {
+            if to == Some(self.id()) && self.leader() == to {
+                return Ok(());
+            }
+            self.admin(AdminRequest::TransferLeadership(to.map(|member| self.replica_on(member))), timeout)
+                .await
+        })
     }
 
     /// Transfers leadership if this node leads and there is another voter, so that a clean stop does not cost the group an election
     /// timeout.
-    pub async fn hand_over(&self, timeout: Duration) {
-        let has_successor = self.shared.status().membership.voters().any(|voter| voter != self.shared.id);
-        if has_successor && self.leader() == Some(self.id()) {
-            match self.transfer_leadership(None, timeout).await {
-                Ok(()) if self.shared.keyspace.is_some() => {
-                    tracing::debug!(keyspace = self.shared.keyspace, "handed leadership over")
+    pub fn hand_over(&self, timeout: Duration) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            let has_successor = self.shared.status().membership.voters().any(|voter| voter != self.shared.id);
+            if has_successor && self.leader() == Some(self.id()) {
+                match self.transfer_leadership(None, timeout).await {
+                    Ok(()) if self.shared.keyspace.is_some() => {
+                        tracing::debug!(keyspace = self.shared.keyspace, "handed leadership over")
+                    }
+                    Ok(()) => tracing::info!("handed leadership over"),
+                    Err(error) => tracing::warn!("leadership was not handed over: {error}"),
                 }
-                Ok(()) => tracing::info!("handed leadership over"),
-                Err(error) => tracing::warn!("leadership was not handed over: {error}"),
             }
-        }
+        })
     }
 
     async fn admin(&self, admin: AdminRequest, timeout: Duration) -> Result<(), AdminError> {
@@ -350,13 +366,15 @@ impl Handle {
 
     /// Waits until this member may serve clients: it has applied all that it may have served before, and published its name
     /// and client URLs. Returns `false` if the node failed before.
-    pub async fn wait_ready(&self) -> bool {
-        let mut waiting = self.shared.waiting.subscribe();
-        let mut failure = self.shared.failure.subscribe();
-        tokio::select! {
-            ready = waiting.wait_for(Option::is_none) => ready.is_ok(),
-            _ = failure.wait_for(Option::is_some) => false,
-        }
+    pub fn wait_ready(&self) -> BoxFuture<'_, bool> {
+        Box::pin(async move {
+            let mut waiting = self.shared.waiting.subscribe();
+            let mut failure = self.shared.failure.subscribe();
+            tokio::select! {
+                ready = waiting.wait_for(Option::is_none) => ready.is_ok(),
+                _ = failure.wait_for(Option::is_some) => false,
+            }
+        })
     }
 
     /// The node's metrics.

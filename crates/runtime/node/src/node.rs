@@ -13,6 +13,7 @@ use std::time::Duration;
 use consensus::{FaultModel, Keys, Membership, Out, ReadLevel, Role, Submitter, SubmitterConfig};
 use consensus_dispatch::dispatch;
 use disk::{KeyedLog, OnDemandThread, WaitsForRoom};
+use futures_util::future::BoxFuture;
 use scheduler::Class;
 use state_machine::{LEASE_DRIFT_PPM, Version};
 use storage::Disk;
@@ -103,15 +104,17 @@ impl Node {
 
     /// Waits until the node stops by itself, and returns the reason. What it has acknowledged is safe on disk, but it serves nothing
     /// more: the caller must drop it, and may then start it again.
-    pub async fn failed(&self) -> NodeError {
-        let mut failure = self.shared.failure.subscribe();
-        let error = failure.wait_for(Option::is_some).await.ok().and_then(|error| error.clone());
-        match (error, &self.rebuilder) {
-            (Some(error), Some(rebuilder)) => rebuilder.after_failure(error, &self.shared),
-            (Some(error), None) => error,
-            // The sender lives in `self.shared`.
-            (None, _) => std::future::pending().await,
-        }
+    pub fn failed(&self) -> BoxFuture<'_, NodeError> {
+        Box::pin(async move {
+            let mut failure = self.shared.failure.subscribe();
+            let error = failure.wait_for(Option::is_some).await.ok().and_then(|error| error.clone());
+            match (error, &self.rebuilder) {
+                (Some(error), Some(rebuilder)) => rebuilder.after_failure(error, &self.shared),
+                (Some(error), None) => error,
+                // The sender lives in `self.shared`.
+                (None, _) => std::future::pending().await,
+            }
+        })
     }
 
     /// From now on a full disk fails the node, also in a write that waits for room. Whatever waits for that write then ends.
@@ -127,23 +130,25 @@ impl Node {
     }
 
     /// As [`stop`](Node::stop), without the checkpoint: for a replica whose data is about to be removed.
-    pub async fn retire(mut self) {
-        let (drained, done) = oneshot::channel();
-        if self.port.offer(ClientInput::Drain { drained }).is_ok() {
-            self.port.dispatch();
-            // Whatever is not decided in time is answered `Stopped`.
-            tokio::time::timeout(DRAIN_TIMEOUT, done).await.ok();
-        }
-        let shared = self.shared.clone();
-        let stopped = tokio::task::spawn_blocking(move || {
-            self.end();
-            if !shared.has_failed()
-                && let Err(error) = shared.store.persist_engine()
-            {
-                tracing::warn!("the state was not synced, and will be replayed from the log: {error}");
+    pub fn retire(mut self) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            let (drained, done) = oneshot::channel();
+            if self.port.offer(ClientInput::Drain { drained }).is_ok() {
+                self.port.dispatch();
+                // Whatever is not decided in time is answered `Stopped`.
+                tokio::time::timeout(DRAIN_TIMEOUT, done).await.ok();
             }
-        });
-        stopped.await.ok();
+            let shared = self.shared.clone();
+            let stopped = supervisor::spawn_blocking(move || {
+                self.end();
+                if !shared.has_failed()
+                    && let Err(error) = shared.store.persist_engine()
+                {
+                    tracing::warn!("the state was not synced, and will be replayed from the log: {error}");
+                }
+            });
+            stopped.await.ok();
+        })
     }
 
     fn end(&mut self) {

@@ -53,7 +53,10 @@ impl Rpc {
         let legacy = Legacy::start(&node, &mut tasks);
         let shared = Arc::new(Shared { client, server: server.clone(), legacy });
         let rpc = Rpc { shared, scope: 0, link: Link::Group(node) };
-        tasks.spawn(supervisor::report_panic("calls from older members", rpc.serve_legacy()));
+        supervisor::spawn_in(
+            &mut tasks,
+            supervisor::report_panic("calls from older members", rpc.serve_legacy()),
+        );
         let stopping = stop.subscribe();
         let accept = async move {
             while let Some((member, socket)) = incoming.accept().await {
@@ -64,7 +67,7 @@ impl Rpc {
                 });
             }
         };
-        tasks.spawn(supervisor::report_panic("RPC listener", Box::pin(accept)));
+        supervisor::spawn_in(&mut tasks, supervisor::report_panic("RPC listener", Box::pin(accept)));
         (rpc, Listener { stop, tasks })
     }
 
@@ -96,7 +99,7 @@ impl Rpc {
     ) -> Result<R, CallError> {
         let call = self.prepare(member, method.name, (method.request.encode)(request), timeout)?;
         let response = self.send_call(call).await?;
-        (method.response.decode)(response).ok_or(CallError::Unknown(Cause::Malformed))
+        method.decode_response(response)
     }
 
     /// Runs this member's own handler of `method`. `None` if there is none, or it declines.

@@ -5,6 +5,8 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use types::Wire;
 
+use crate::error::{CallError, Cause};
+
 /// How a type is sent. A method's encodings are part of the peer protocol, and change only with the cluster version.
 #[derive(Debug)]
 pub struct Codec<T> {
@@ -51,6 +53,25 @@ impl<Q, R> Method<Q, R> {
     /// `name` is unique among the methods, and consists of ASCII letters, `-` and `.`.
     pub const fn new(name: &'static str, request: Codec<Q>, response: Codec<R>) -> Method<Q, R> {
         Method { name, request, response }
+    }
+
+    /// The same method with its messages left encoded, for code that is compiled once for all methods.
+    pub fn encoded(&self) -> Method<Bytes, Bytes> {
+        const AS_IS: Codec<Bytes> = Codec { encode: Bytes::clone, decode: Some };
+        Method::new(self.name, AS_IS, AS_IS)
+    }
+
+    /// Encodes a request.
+    pub fn encode_request(&self, request: &Q) -> Bytes {
+        (self.request.encode)(request)
+    }
+
+    /// Decodes a response.
+    ///
+    /// # Errors
+    /// It is malformed, so the outcome of the call is unknown.
+    pub fn decode_response(&self, response: Bytes) -> Result<R, CallError> {
+        (self.response.decode)(response).ok_or(CallError::Unknown(Cause::Malformed))
     }
 }
 

@@ -39,5 +39,5 @@ pub use hangup::HangupCheck;
 pub use hooked_io::{HookedIo, Hooks};
 pub use listener::{Listener, Stream};
 pub use shutdown::{Shutdown, Tasks};
-pub use supervisor::{catch_panic, report_panic, supervise};
+pub use supervisor::{catch_panic, report_panic, spawn, spawn_blocking, spawn_in, supervise};
 pub use task_failures::TaskFailures;

@@ -13,6 +13,8 @@ use flate2::{Compression, write::GzEncoder};
 use pprof::{Frames, ProfilerGuardBuilder, Report};
 use prost::Message;
 
+use crate::routes::Pending;
+
 /// Samples a second of processor time.
 const FREQUENCY: i32 = 100;
 /// Code that must not be interrupted while it looks at the stack itself.
@@ -83,16 +85,18 @@ struct Function {
 }
 
 /// Samples the process for `seconds`, and returns the gzipped profile. Only one can be taken at a time.
-pub async fn take(seconds: u64) -> Result<Vec<u8>, String> {
-    let profiler = ProfilerGuardBuilder::default().frequency(FREQUENCY).blocklist(&UNINTERRUPTED).build();
-    let profiler = profiler.map_err(|error| error.to_string())?;
-    tokio::time::sleep(Duration::from_secs(seconds)).await;
-    // Names are looked up in the program's own file, which takes a while.
-    let written = tokio::task::spawn_blocking(move || {
-        let report = profiler.report().build().map_err(|error| error.to_string())?;
-        compressed(&Writer::write(&report, seconds).encode_to_vec()).map_err(|error| error.to_string())
-    });
-    written.await.map_err(|_| "the server stops".to_owned())?
+pub fn take(seconds: u64) -> Pending<'static, Result<Vec<u8>, String>> {
+    Box::pin(async move {
+        let profiler = ProfilerGuardBuilder::default().frequency(FREQUENCY).blocklist(&UNINTERRUPTED).build();
+        let profiler = profiler.map_err(|error| error.to_string())?;
+        tokio::time::sleep(Duration::from_secs(seconds)).await;
+        // Names are looked up in the program's own file, which takes a while.
+        let written = supervisor::spawn_blocking(move || {
+            let report = profiler.report().build().map_err(|error| error.to_string())?;
+            compressed(&Writer::write(&report, seconds).encode_to_vec()).map_err(|error| error.to_string())
+        });
+        written.await.map_err(|_| "the server stops".to_owned())?
+    })
 }
 
 fn compressed(bytes: &[u8]) -> io::Result<Vec<u8>> {

@@ -6,6 +6,8 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
+use crate::routes::Pending;
+
 /// The tasks of one server. Dropping it aborts them; [`stop`](Tasks::stop) lets them finish.
 #[derive(Debug, Default)]
 pub struct Tasks {
@@ -29,16 +31,18 @@ impl Tasks {
 
     /// tokio's task code is compiled for each type of future, so all tasks have the same one.
     fn spawn_boxed(&mut self, caller: &'static Location<'static>, task: supervisor::Task<'static>) {
-        self.tasks.spawn(supervisor::report_panic(caller, task));
+        supervisor::spawn_in(&mut self.tasks, supervisor::report_panic(caller, task));
     }
 
     /// Sends the signal, waits up to `grace` for the tasks, and aborts those that are left.
-    pub async fn stop(mut self, grace: Duration) {
-        self.stopping.send_replace(true);
-        let ended = async { while self.tasks.join_next().await.is_some() {} };
-        if tokio::time::timeout(grace, ended).await.is_err() {
-            tracing::warn!("closed client connections whose requests were not answered within {grace:?}");
-        }
+    pub fn stop(mut self, grace: Duration) -> Pending<'static, ()> {
+        Box::pin(async move {
+            self.stopping.send_replace(true);
+            let ended = async { while self.tasks.join_next().await.is_some() {} };
+            if tokio::time::timeout(grace, ended).await.is_err() {
+                tracing::warn!("closed client connections whose requests were not answered within {grace:?}");
+            }
+        })
     }
 }
 

@@ -1,6 +1,6 @@
 //! Keeps background tasks from failing unnoticed: logs and counts their panics and errors, and restarts them.
 //!
-//! Each function wraps a future, and the caller spawns the result. So a task still ends with whatever owns it.
+//! Each function below wraps a future, and the caller spawns the result. So a task still ends with whatever owns it.
 //!
 //! ```text
 //!   supervise     starts the task again after a back-off
@@ -8,7 +8,11 @@
 //!   catch_panic   for a step whose caller handles the failure
 //! ```
 //!
+//! Off the path of a request, tasks start by [`spawn()`], [`spawn_in`] and [`spawn_blocking`], which are compiled once.
+//!
 //! Not here: the threads of a replica, whose failure stops that replica.
+
+mod spawn;
 
 use std::any::Any;
 use std::collections::BTreeMap;
@@ -22,6 +26,8 @@ use std::time::{Duration, Instant};
 
 use timing::Backoff;
 use types::sync::lock;
+
+pub use spawn::{BlockingHandle, spawn, spawn_blocking, spawn_in};
 
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(10));
 

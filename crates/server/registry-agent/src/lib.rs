@@ -184,16 +184,16 @@ async fn start_gossip(config: &Config) -> Result<Gossip, Failure> {
         .await
         .map_err(|error| cannot_listen(registry_gossip::LISTENER, local, &error))?;
     let gossip = Gossip::new(socket, me, &keyring, gossip::Config::LAN);
-    tokio::spawn(serving::supervise("gossip", gossip.clone(), Gossip::run));
+    serving::spawn(serving::supervise("gossip", gossip.clone(), Gossip::run));
     match TcpListener::bind(local).await {
-        Ok(listener) => drop(tokio::spawn(serving::report_panic(
+        Ok(listener) => drop(serving::spawn(serving::report_panic(
             "gossip over TCP",
             Box::pin(gossip.clone().serve_tcp(listener)),
         ))),
         Err(error) => tracing::warn!(%local, %error, "gossip cannot fall back to TCP"),
     }
     let state = (gossip.clone(), config.join.clone());
-    tokio::spawn(serving::supervise("gossip seeds", state, |(gossip, seeds)| {
+    serving::spawn(serving::supervise("gossip seeds", state, |(gossip, seeds)| {
         join::follow_seeds(gossip, seeds)
     }));
     Ok(gossip)

@@ -8,6 +8,7 @@ mod routes;
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use gossip::Gossip;
 pub use key_file::{KEY_FLAG, keyring};
 pub use metadata::{Metadata, member_name};
@@ -24,19 +25,21 @@ pub const PORT: u16 = 8301;
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Looks up `HOST:PORT`s and makes them the seeds. Keeps the old seeds if none is found.
-pub async fn set_seeds(gossip: &Gossip, authorities: &[String]) {
-    let is_ipv4 = gossip.me().address.is_ipv4();
-    let mut seeds: Vec<SocketAddr> = Vec::new();
-    for authority in authorities {
-        match tokio::time::timeout(LOOKUP_TIMEOUT, tokio::net::lookup_host(authority)).await {
-            Ok(Ok(found)) => seeds.extend(found.filter(|address| address.is_ipv4() == is_ipv4)),
-            Ok(Err(error)) => tracing::warn!(authority, %error, "cannot look up a gossip address"),
-            Err(_) => tracing::warn!(authority, "the lookup of a gossip address timed out"),
+pub fn set_seeds<'a>(gossip: &'a Gossip, authorities: &'a [String]) -> BoxFuture<'a, ()> {
+    Box::pin(async move {
+        let is_ipv4 = gossip.me().address.is_ipv4();
+        let mut seeds: Vec<SocketAddr> = Vec::new();
+        for authority in authorities {
+            match tokio::time::timeout(LOOKUP_TIMEOUT, tokio::net::lookup_host(authority)).await {
+                Ok(Ok(found)) => seeds.extend(found.filter(|address| address.is_ipv4() == is_ipv4)),
+                Ok(Err(error)) => tracing::warn!(authority, %error, "cannot look up a gossip address"),
+                Err(_) => tracing::warn!(authority, "the lookup of a gossip address timed out"),
+            }
         }
-    }
-    if !seeds.is_empty() {
-        gossip.set_seeds(seeds);
-    }
+        if !seeds.is_empty() {
+            gossip.set_seeds(seeds);
+        }
+    })
 }
 
 /// Lets the registry show each node's gossip port. The members' shared node gets that of a member at its address, or else of any.

@@ -128,7 +128,7 @@ impl ReplicaHandle for Store {
     fn free_space(&self) -> Option<BoxFuture<'static, ()>> {
         let core = self.0.local.core.clone();
         Some(Box::pin(async move {
-            tokio::task::spawn_blocking(move || core.send(Input::FreeSpace).is_ok()).await.ok(); // or it has stopped
+            ::supervisor::spawn_blocking(move || core.send(Input::FreeSpace).is_ok()).await.ok(); // or it has stopped
         }))
     }
 

@@ -147,7 +147,7 @@ impl Replica {
         let ring = Ring::new(&definition.members, self.config.quorums.n());
         let options = Options::of(&definition.keyspace).unwrap_or_else(|_| store.options());
         store.0.options.send_replace(options);
-        let told = tokio::task::spawn_blocking(move || {
+        let told = ::supervisor::spawn_blocking(move || {
             store.0.links.set_members(&members);
             store.0.local.core.send(Input::Options(options)).ok();
             store.0.local.core.send(Input::Ring(ring)).ok(); // or it has reported a fault
@@ -157,11 +157,14 @@ impl Replica {
         if definition.members.iter().any(|member| member.id == me && member.is_leaving) {
             let timeout = self.config.request_timeout;
             let finish = move |(store, keyspaces)| drain::finish_when_empty(store, keyspaces, timeout);
-            self.drain.spawn(::supervisor::supervise(
-                "draining an eventual replica",
-                (self.store.clone(), keyspaces.clone()),
-                finish,
-            ));
+            ::supervisor::spawn_in(
+                &mut self.drain,
+                ::supervisor::supervise(
+                    "draining an eventual replica",
+                    (self.store.clone(), keyspaces.clone()),
+                    finish,
+                ),
+            );
         }
     }
 

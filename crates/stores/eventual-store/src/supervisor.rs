@@ -207,7 +207,7 @@ impl Supervisor {
                 // Before `follow`, which lets the other members in.
                 let input = Input::EnableJoining { is_complete: self.is_new(definition.id, wanted) };
                 let core = replica.store.0.local.core.clone();
-                tokio::task::spawn_blocking(move || core.send(input).is_ok()).await.ok(); // or it has stopped
+                ::supervisor::spawn_blocking(move || core.send(input).is_ok()).await.ok(); // or it has stopped
             }
             replica.follow(&self.stores.keyspaces, definition, &wanted.members).await;
             self.replicas.insert(definition.id, replica);
@@ -283,6 +283,6 @@ async fn blocking<T: Send + 'static>(
     path: &Path,
     work: impl FnOnce() -> Result<T, Fault> + Send + 'static,
 ) -> Result<T, Failure> {
-    let outcome = tokio::task::spawn_blocking(work).await.unwrap_or(Err(Fault::Panic));
+    let outcome = ::supervisor::spawn_blocking(work).await.unwrap_or(Err(Fault::Panic));
     outcome.map_err(|fault| Failure { path: path.to_owned(), fault })
 }

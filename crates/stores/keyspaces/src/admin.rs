@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use consensus::FaultModel;
 use consensus_dispatch::ProtocolNumber;
+use futures_util::future::BoxFuture;
 use keyspace_catalog::memory_only::{is_memory_only, is_recorded_option};
 use keyspace_catalog::{
     Catalog, CatalogError, DEFAULT, EVENTUAL, Group, Keyspace, Member, SYSTEM, Spec, Update, check_zone,
@@ -15,6 +16,7 @@ use crate::cluster::{Keyspaces, unavailable};
 use crate::error::KeyspaceError;
 use crate::etcd_model::ETCD;
 use crate::locate::LocatedKeyspace;
+use crate::mirror::CatalogChange;
 use crate::model::RESTORING_OPTION;
 use crate::observe::catalog_members;
 use crate::repair::restored_mark;
@@ -40,80 +42,89 @@ impl Keyspaces {
     ///
     /// # Errors
     /// [`KeyspaceError`]; only after `Unfinished` may the keyspace exist.
-    pub async fn create(&self, spec: &Spec) -> Result<LocatedKeyspace, KeyspaceError> {
-        self.check_spec(spec)?;
-        self.check_feature(spec).await?;
-        if spec.replicas.is_some()
-            || spec.leader_zone.is_some()
-            || spec.model == EVENTUAL
-            || is_memory_only(&spec.options)
-        {
-            self.await_zones().await?;
-        }
-        let name = &spec.name;
-        self.update_catalog(|catalog, members| {
-            let mut next = catalog.create(spec, members)?;
-            // A restored keyspace has the options of its backup.
-            let model = self.model(&spec.model).filter(|_| !self.is_restoring());
-            for (option, value) in
-                model.map_or(&[][..], |it| it.default_options(spec, self.0.default.version()))
+    pub fn create<'a>(&'a self, spec: &'a Spec) -> BoxFuture<'a, Result<LocatedKeyspace, KeyspaceError>> {
+        Box::pin(async move {
+            self.check_spec(spec)?;
+            self.check_feature(spec).await?;
+            if spec.replicas.is_some()
+                || spec.leader_zone.is_some()
+                || spec.model == EVENTUAL
+                || is_memory_only(&spec.options)
             {
-                next = next.with_default_option(name, option, value)?;
+                self.await_zones().await?;
             }
-            let room = budget::disk::admit(spec.shards as u64 * NEW_SHARD_BYTES);
-            room.map_err(|shortage| KeyspaceError::Unavailable(shortage.cause))?;
-            self.check_placed(spec, &next).map(|()| next)
+            let name = &spec.name;
+            self.update_catalog(|catalog, members| {
+                let mut next = catalog.create(spec, members)?;
+                // A restored keyspace has the options of its backup.
+                let model = self.model(&spec.model).filter(|_| !self.is_restoring());
+                for (option, value) in
+                    model.map_or(&[][..], |it| it.default_options(spec, self.0.default.version()))
+                {
+                    next = next.with_default_option(name, option, value)?;
+                }
+                let room = budget::disk::admit(spec.shards as u64 * NEW_SHARD_BYTES);
+                room.map_err(|shortage| KeyspaceError::Unavailable(shortage.cause))?;
+                self.check_placed(spec, &next).map(|()| next)
+            })
+            .await?;
+            tracing::info!(keyspace = name, model = spec.model, "created a keyspace");
+            let patience = 2 * self.timeout() + WAIT_PER_SHARD * spec.shards;
+            let ready = tokio::time::timeout(patience, self.wait_until_ready(name)).await;
+            let located = ready.map_err(|_| {
+                KeyspaceError::Unfinished(format!(
+                    "keyspace {name:?} was created, and will serve once every voting member has started it"
+                ))
+            })?;
+            self.publish_users().await;
+            Ok(located)
         })
-        .await?;
-        tracing::info!(keyspace = name, model = spec.model, "created a keyspace");
-        let patience = 2 * self.timeout() + WAIT_PER_SHARD * spec.shards;
-        let ready = tokio::time::timeout(patience, self.wait_until_ready(name)).await;
-        let located = ready.map_err(|_| {
-            KeyspaceError::Unfinished(format!(
-                "keyspace {name:?} was created, and will serve once every voting member has started it"
-            ))
-        })?;
-        self.publish_users().await;
-        Ok(located)
     }
 
     /// Changes a keyspace's placement and options. Each member applies them when it learns of that.
     ///
     /// # Errors
     /// They are invalid or cannot be met, the upgrade is not finalized, or group 0 is not available.
-    pub async fn update(&self, name: &str, update: &Update) -> Result<(), KeyspaceError> {
-        let invalid = |message: &str| Err(KeyspaceError::Invalid(message.to_owned()));
-        if name == DEFAULT {
-            return invalid(
-                "keyspace \"default\" is on every member, and its quota is each member's --quota-backend-bytes",
-            );
-        }
-        if update.options.contains_key(RESTORING_OPTION) {
-            return invalid("only a restore sets the option restoring");
-        }
-        if let Some(option) = update.options.keys().find(|option| is_recorded_option(option)) {
-            return invalid(&format!("only the cluster itself sets the option {option}"));
-        }
-        let is_resized = |keyspace: &Keyspace, _: &Group| keyspace.name == name && update.replicas.is_some();
-        loop {
-            let (generation, seen) = self.observe(&is_resized).await?;
-            let keyspace =
-                seen.catalog.keyspace(name).ok_or_else(|| KeyspaceError::NotFound(name.to_owned()))?;
-            if !self.await_feature(Feature::KeyspaceUpdates).await {
-                return invalid("keyspaces can be updated after `althing upgrade finalize`");
+    pub fn update<'a>(
+        &'a self,
+        name: &'a str,
+        update: &'a Update,
+    ) -> BoxFuture<'a, Result<(), KeyspaceError>> {
+        Box::pin(async move {
+            let invalid = |message: &str| Err(KeyspaceError::Invalid(message.to_owned()));
+            if name == DEFAULT {
+                return invalid(
+                    "keyspace \"default\" is on every member, and its quota is each member's --quota-backend-bytes",
+                );
             }
-            let spec = update.applied_to(keyspace);
-            if let Some(model) = self.model(&spec.model) {
-                model.check_update(keyspace, &spec).map_err(KeyspaceError::Invalid)?;
+            if update.options.contains_key(RESTORING_OPTION) {
+                return invalid("only a restore sets the option restoring");
             }
-            self.check_spec(&spec)?;
-            self.check_feature(&spec).await?;
-            let next = seen.update(name, update)?;
-            self.check_placed(&spec, &next)?;
-            if self.replace_catalog(generation, &next).await? {
-                return Ok(());
+            if let Some(option) = update.options.keys().find(|option| is_recorded_option(option)) {
+                return invalid(&format!("only the cluster itself sets the option {option}"));
             }
-        }
+            let is_resized =
+                |keyspace: &Keyspace, _: &Group| keyspace.name == name && update.replicas.is_some();
+            loop {
+                let (generation, seen) = self.observe(&is_resized).await?;
+                let keyspace =
+                    seen.catalog.keyspace(name).ok_or_else(|| KeyspaceError::NotFound(name.to_owned()))?;
+                if !self.await_feature(Feature::KeyspaceUpdates).await {
+                    return invalid("keyspaces can be updated after `althing upgrade finalize`");
+                }
+                let spec = update.applied_to(keyspace);
+                if let Some(model) = self.model(&spec.model) {
+                    model.check_update(keyspace, &spec).map_err(KeyspaceError::Invalid)?;
+                }
+                self.check_spec(&spec)?;
+                self.check_feature(&spec).await?;
+                let next = seen.update(name, update)?;
+                self.check_placed(&spec, &next)?;
+                if self.replace_catalog(generation, &next).await? {
+                    return Ok(());
+                }
+            }
+        })
     }
 
     /// Replaces the catalog by what `change` makes of the current catalog and members, and returns the result. `change` runs again if
@@ -123,93 +134,115 @@ impl Keyspaces {
     /// The refusal of `change`, an initial member of a new group does not answer, or group 0 is not available.
     pub async fn update_catalog<E: Into<KeyspaceError>>(
         &self,
-        change: impl Fn(&Catalog, &[Member]) -> Result<Catalog, E>,
+        change: impl Fn(&Catalog, &[Member]) -> Result<Catalog, E> + Sync,
     ) -> Result<Catalog, KeyspaceError> {
-        loop {
-            self.barrier().await?;
-            // The catalog first: it is replaced only if no removal has begun since, so these members are still there.
-            let (generation, catalog) = self.stored_catalog()?;
-            let members = self.current_members().await?;
-            let catalog =
-                if generation == 0 { self.first_catalog(&members) } else { self.in_current_form(catalog) };
-            let next = change(&catalog, &catalog_members(&members)).map_err(Into::into)?;
-            if next == catalog {
-                return Ok(next);
+        self.apply_catalog_change(&|catalog, members| change(catalog, members).map_err(Into::into)).await
+    }
+
+    fn apply_catalog_change<'a>(
+        &'a self,
+        change: CatalogChange<'a>,
+    ) -> BoxFuture<'a, Result<Catalog, KeyspaceError>> {
+        Box::pin(async move {
+            loop {
+                self.barrier().await?;
+                // The catalog first: it is replaced only if no removal has begun since, so these members are still there.
+                let (generation, catalog) = self.stored_catalog()?;
+                let members = self.current_members().await?;
+                let catalog = if generation == 0 {
+                    self.first_catalog(&members)
+                } else {
+                    self.in_current_form(catalog)
+                };
+                let next = change(&catalog, &catalog_members(&members))?;
+                if next == catalog {
+                    return Ok(next);
+                }
+                if generation == 0 {
+                    self.ensure_catalog().await?;
+                    self.await_zones().await?;
+                    continue;
+                }
+                self.check_open_files(&catalog, &next)?;
+                // A new group commits nothing until all of its initial members are connected.
+                self.check_versions(&initial_members(&catalog, &next, members), Version::BASE).await?;
+                if self.replace_catalog(generation, &next).await? {
+                    return Ok(next);
+                }
             }
-            if generation == 0 {
-                self.ensure_catalog().await?;
-                self.await_zones().await?;
-                continue;
-            }
-            self.check_open_files(&catalog, &next)?;
-            // A new group commits nothing until all of its initial members are connected.
-            self.check_versions(&initial_members(&catalog, &next, members), Version::BASE).await?;
-            if self.replace_catalog(generation, &next).await? {
-                return Ok(next);
-            }
-        }
+        })
     }
 
     /// Finds the keyspace `name`, and creates it from [`default_spec`](Keyspaces::default_spec) if it does not exist.
     ///
     /// # Errors
     /// As for [`create`](Keyspaces::create), or it exists with another model.
-    pub async fn ensure(&self, name: &str, model: &str) -> Result<LocatedKeyspace, KeyspaceError> {
-        let open = match self.create(&self.default_spec(name, model)).await {
-            Err(KeyspaceError::Catalog(CatalogError::Exists(_))) => self.locate_current(name).await?,
-            created => created?,
-        };
-        match open.keyspace.model == model {
-            true => Ok(open),
-            false => Err(KeyspaceError::OtherModel {
-                name: name.to_owned(),
-                found: open.keyspace.model,
-                wanted: model.to_owned(),
-            }),
-        }
+    pub fn ensure<'a>(
+        &'a self,
+        name: &'a str,
+        model: &'a str,
+    ) -> BoxFuture<'a, Result<LocatedKeyspace, KeyspaceError>> {
+        Box::pin(async move {
+            let open = match self.create(&self.default_spec(name, model)).await {
+                Err(KeyspaceError::Catalog(CatalogError::Exists(_))) => self.locate_current(name).await?,
+                created => created?,
+            };
+            match open.keyspace.model == model {
+                true => Ok(open),
+                false => Err(KeyspaceError::OtherModel {
+                    name: name.to_owned(),
+                    found: open.keyspace.model,
+                    wanted: model.to_owned(),
+                }),
+            }
+        })
     }
 
     /// Deletes a keyspace with all its data. Each member stops its groups and removes their files when it learns of that.
     ///
     /// # Errors
     /// It does not exist, is `default` or `system`, or group 0 is not available.
-    pub async fn delete(&self, name: &str) -> Result<(), KeyspaceError> {
-        if name == SYSTEM {
-            return Err(KeyspaceError::Invalid(format!(
-                "keyspace {SYSTEM:?} holds the records of Althing's services, and cannot be deleted"
-            )));
-        }
-        let deleted = loop {
-            self.barrier().await?;
-            let (generation, catalog) = self.stored_catalog()?;
-            if self.replace_catalog(generation, &catalog.delete(name)?).await? {
-                break catalog;
+    pub fn delete<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<(), KeyspaceError>> {
+        Box::pin(async move {
+            if name == SYSTEM {
+                return Err(KeyspaceError::Invalid(format!(
+                    "keyspace {SYSTEM:?} holds the records of Althing's services, and cannot be deleted"
+                )));
             }
-        };
-        tracing::info!(keyspace = name, "deleted a keyspace");
-        let closed = async {
-            for (_, group) in deleted.groups().filter(|(keyspace, _)| keyspace.name == name) {
-                self.closed(group.id).await;
-            }
-        };
-        tokio::time::timeout(self.timeout(), closed).await.ok(); // it is deleted all the same
-        Ok(())
+            let deleted = loop {
+                self.barrier().await?;
+                let (generation, catalog) = self.stored_catalog()?;
+                if self.replace_catalog(generation, &catalog.delete(name)?).await? {
+                    break catalog;
+                }
+            };
+            tracing::info!(keyspace = name, "deleted a keyspace");
+            let closed = async {
+                for (_, group) in deleted.groups().filter(|(keyspace, _)| keyspace.name == name) {
+                    self.closed(group.id).await;
+                }
+            };
+            tokio::time::timeout(self.timeout(), closed).await.ok(); // it is deleted all the same
+            Ok(())
+        })
     }
 
     /// Marks `system` as restored, and lets the services use it if it was created with [`RESTORING_OPTION`].
     ///
     /// # Errors
     /// It does not exist, or group 0 is not available.
-    pub async fn finish_restore(&self, name: &str) -> Result<(), KeyspaceError> {
-        if let Some(store) = self.open(name).await?.groups[0].kv() {
-            store
-                .propose(restored_mark(), self.timeout())
-                .await
-                .map_err(unavailable)?
-                .result
-                .map_err(unavailable)?;
-        }
-        self.update_catalog(|catalog, _| catalog.without_option(name, RESTORING_OPTION)).await.map(drop)
+    pub fn finish_restore<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<(), KeyspaceError>> {
+        Box::pin(async move {
+            if let Some(store) = self.open(name).await?.groups[0].kv() {
+                store
+                    .propose(restored_mark(), self.timeout())
+                    .await
+                    .map_err(unavailable)?
+                    .result
+                    .map_err(unavailable)?;
+            }
+            self.update_catalog(|catalog, _| catalog.without_option(name, RESTORING_OPTION)).await.map(drop)
+        })
     }
 
     /// Checks that this member can open the replicas that `next` adds to it. The other members are taken to have the same limit.

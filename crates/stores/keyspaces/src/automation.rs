@@ -102,14 +102,16 @@ impl Keyspaces {
     ///
     /// # Errors
     /// The upgrade is not finalized, or the cluster is Byzantine.
-    pub async fn require_feature(&self, feature: Feature) -> Result<(), KeyspaceError> {
-        self.check_not_byzantine()?;
-        match self.await_feature(feature).await {
-            true => Ok(()),
-            false => {
-                Err(KeyspaceError::Invalid("this is possible after `althing upgrade finalize`".to_owned()))
+    pub fn require_feature(&self, feature: Feature) -> BoxFuture<'_, Result<(), KeyspaceError>> {
+        Box::pin(async move {
+            self.check_not_byzantine()?;
+            match self.await_feature(feature).await {
+                true => Ok(()),
+                false => Err(KeyspaceError::Invalid(
+                    "this is possible after `althing upgrade finalize`".to_owned(),
+                )),
             }
-        }
+        })
     }
 
     /// Whether this member counts as dead, and may take replicas again. `back_since` is kept between calls.

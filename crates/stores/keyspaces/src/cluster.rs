@@ -231,21 +231,25 @@ impl Keyspaces {
     }
 
     /// Waits until the keyspace `name` is ready and runs here, however long it takes until somebody creates it.
-    pub async fn wait_for(&self, name: &str) -> OpenKeyspace {
-        let mut running = self.0.running.subscribe();
-        loop {
-            if let Some(open) = running.borrow_and_update().open(name) {
-                return open;
+    pub fn wait_for<'a>(&'a self, name: &'a str) -> BoxFuture<'a, OpenKeyspace> {
+        Box::pin(async move {
+            let mut running = self.0.running.subscribe();
+            loop {
+                if let Some(open) = running.borrow_and_update().open(name) {
+                    return open;
+                }
+                running.changed().await.ok(); // the sender lives in `self`
             }
-            running.changed().await.ok(); // the sender lives in `self`
-        }
+        })
     }
 
     /// Returns once this member's replica of a group has stopped: it was moved or deleted, or this member is being removed or stops.
-    pub async fn closed(&self, id: GroupId) {
-        let Some(replica) = self.group(id).map(|group| group.replica) else { return };
-        let is_gone = |running: &Running| running.group(id).is_none_or(|group| group.replica != replica);
-        self.0.running.subscribe().wait_for(is_gone).await.ok();
+    pub fn closed(&self, id: GroupId) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            let Some(replica) = self.group(id).map(|group| group.replica) else { return };
+            let is_gone = |running: &Running| running.group(id).is_none_or(|group| group.replica != replica);
+            self.0.running.subscribe().wait_for(is_gone).await.ok();
+        })
     }
 
     /// The keyspace `name`, other than `default`. One that was just created through another member is waited for.

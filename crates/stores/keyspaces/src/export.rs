@@ -107,7 +107,7 @@ impl Export {
     /// What `write` produces, on a thread that may block. Its writes fail once the reader has left.
     pub fn written_by(write: impl FnOnce(&mut dyn Write) -> io::Result<()> + Send + 'static) -> Export {
         let (sender, mut receiver) = mpsc::channel(2);
-        let writer = tokio::task::spawn_blocking(move || {
+        let writer = supervisor::spawn_blocking(move || {
             let mut out = BufWriter::with_capacity(CHUNK_BYTES, Sender(sender));
             write(&mut out).and_then(|()| out.flush())
         });

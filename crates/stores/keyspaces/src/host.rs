@@ -217,7 +217,7 @@ impl Host {
         let (config, catalog, member) = (self.keyspaces.0.config.clone(), catalog.clone(), self.member());
         let running: BTreeSet<_> =
             self.replicas.keys().chain(self.loading.replicas().keys()).copied().collect();
-        let stored = tokio::task::spawn_blocking(move || {
+        let stored = supervisor::spawn_blocking(move || {
             let raised = config.port.version.raise(Version::BASE);
             let Some(data_dir) = data_dir(&config) else { return Ok(Vec::new()) };
             if let Err(error) = raised.and_then(|()| directory::remove_retired(data_dir, &catalog, member)) {
@@ -281,7 +281,7 @@ impl Host {
                 directory::replica_directory(data_dir(&self.keyspaces.0.config)?, it.id, it.replica.serial);
             Some((it.keyspace().name.clone(), path))
         }));
-        let sizes = tokio::task::spawn_blocking(move || {
+        let sizes = supervisor::spawn_blocking(move || {
             let mut sizes = BTreeMap::<String, u64>::new();
             for (keyspace, path) in directories {
                 *sizes.entry(keyspace).or_default() += directory::size_bytes(&path);
@@ -509,7 +509,7 @@ impl Starting {
         let (quota_bytes, data_dir) =
             (keyspaces.quota_bytes(keyspace), data_dir(&keyspaces.0.config).map(Path::to_owned));
         let data_dir = data_dir.filter(|_| !keyspace.is_memory_only());
-        let task = tokio::task::spawn_blocking(move || {
+        let task = supervisor::spawn_blocking(move || {
             let (keyspace, _) = catalog.group(id).expect("the group is from this catalog");
             let created = data_dir
                 .map_or(Ok(()), |data_dir| directory::create(&data_dir, id, replica.serial, keyspace));

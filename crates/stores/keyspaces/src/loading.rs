@@ -47,7 +47,7 @@ impl<T: Send + 'static> Loading<T> {
         let jobs = Vec::from_iter(loads.into_iter().map(|load| async move { (load.group, load.open.await) }));
         let (sender, outcomes) = mpsc::unbounded_channel();
         let mut task = JoinSet::new();
-        task.spawn(async move {
+        supervisor::spawn_in(&mut task, async move {
             let mut opened = start_in_turn(jobs, true);
             while let Some(outcome) = opened.next().await {
                 sender.send(outcome).ok(); // or this task is being aborted

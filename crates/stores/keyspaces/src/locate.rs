@@ -74,14 +74,16 @@ impl Keyspaces {
     }
 
     /// Waits until the keyspace `name` is ready, however long it takes until somebody creates it.
-    pub async fn wait_until_ready(&self, name: &str) -> LocatedKeyspace {
-        let mut running = self.0.running.subscribe();
-        loop {
-            if let Some(located) = running.borrow_and_update().locate(name) {
-                return located;
+    pub fn wait_until_ready<'a>(&'a self, name: &'a str) -> BoxFuture<'a, LocatedKeyspace> {
+        Box::pin(async move {
+            let mut running = self.0.running.subscribe();
+            loop {
+                if let Some(located) = running.borrow_and_update().locate(name) {
+                    return located;
+                }
+                running.changed().await.ok(); // the sender lives in `self`
             }
-            running.changed().await.ok(); // the sender lives in `self`
-        }
+        })
     }
 
     /// The keyspace `name`, other than `default`. One that was just created through another member is waited for.

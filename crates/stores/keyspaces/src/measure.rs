@@ -208,7 +208,7 @@ async fn measure(keyspaces: &Keyspaces) {
             let faults = keyspaces.has(Feature::ReplicaRepair).then(|| faults.observe(keyspaces, elapsed));
             let measure =
                 move || (measured.replica_loads(), faults.map(|faults| measured.fitness(faults, stays_slow)));
-            if let Ok((replicas, fitness)) = tokio::task::spawn_blocking(measure).await {
+            if let Ok((replicas, fitness)) = supervisor::spawn_blocking(measure).await {
                 keyspaces.report(&catalog, replicas, fitness);
             }
         }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::{Arc, LazyLock};
 
+use futures_util::future::BoxFuture;
 use keyspace_catalog::{Catalog, Keyspace, Member, Spec};
 use node::{Config, Keyring, OfflineMember, ProposeError, RepairError, StartError};
 
@@ -75,20 +76,22 @@ impl Keyspaces {
     ///
     /// # Errors
     /// The refusal of `change`, or group 0 is not available.
-    pub async fn update_catalog_for_mirror(
-        &self,
-        change: CatalogChange<'_>,
-    ) -> Result<Catalog, KeyspaceError> {
-        self.ensure_catalog().await?;
-        loop {
-            self.barrier().await?;
-            let (generation, catalog) = self.stored_catalog()?;
-            let next =
-                change(&self.in_current_form(catalog), &catalog_members(&self.current_members().await?))?;
-            if self.store_catalog(generation, &next).await? {
-                return Ok(next);
+    pub fn update_catalog_for_mirror<'a>(
+        &'a self,
+        change: CatalogChange<'a>,
+    ) -> BoxFuture<'a, Result<Catalog, KeyspaceError>> {
+        Box::pin(async move {
+            self.ensure_catalog().await?;
+            loop {
+                self.barrier().await?;
+                let (generation, catalog) = self.stored_catalog()?;
+                let next =
+                    change(&self.in_current_form(catalog), &catalog_members(&self.current_members().await?))?;
+                if self.store_catalog(generation, &next).await? {
+                    return Ok(next);
+                }
             }
-        }
+        })
     }
 
     /// A mirror chooses where its keyspaces run, and nothing else about them.

@@ -20,27 +20,31 @@ impl Keyspaces {
     ///
     /// # Errors
     /// There is no such member, one of its shards has no quorum, the others cannot take its replicas, or group 0 is not available.
-    pub async fn drain(&self, member: NodeId) -> Result<(), KeyspaceError> {
-        self.check_not_byzantine()?;
-        self.await_zones().await?;
-        self.update_topology(|topology| {
-            let Outlook { topology, live, signals } = self.outlook(topology.with_drained(member)?);
-            topology.check_drain(member, &live, &signals)?;
-            Ok(topology)
+    pub fn drain(&self, member: NodeId) -> BoxFuture<'_, Result<(), KeyspaceError>> {
+        Box::pin(async move {
+            self.check_not_byzantine()?;
+            self.await_zones().await?;
+            self.update_topology(|topology| {
+                let Outlook { topology, live, signals } = self.outlook(topology.with_drained(member)?);
+                topology.check_drain(member, &live, &signals)?;
+                Ok(topology)
+            })
+            .await
         })
-        .await
     }
 
     /// Lets a drained member hold replicas again.
     ///
     /// # Errors
     /// There is no such member, or group 0 is not available.
-    pub async fn undrain(&self, member: NodeId) -> Result<(), KeyspaceError> {
-        self.update_topology(|topology| match topology.catalog.is_draining(member) {
-            true => topology.with_undrained(member),
-            false => topology.with_undrained(member).map(|_| topology),
+    pub fn undrain(&self, member: NodeId) -> BoxFuture<'_, Result<(), KeyspaceError>> {
+        Box::pin(async move {
+            self.update_topology(|topology| match topology.catalog.is_draining(member) {
+                true => topology.with_undrained(member),
+                false => topology.with_undrained(member).map(|_| topology),
+            })
+            .await
         })
-        .await
     }
 
     /// Records that this member, a former host of the ring `name`, has passed all of its keys on.
@@ -58,9 +62,11 @@ impl Keyspaces {
     ///
     /// # Errors
     /// Group 0 is not available.
-    pub async fn topology(&self) -> Result<Topology, KeyspaceError> {
-        self.barrier().await?;
-        self.known_topology()
+    pub fn topology(&self) -> BoxFuture<'_, Result<Topology, KeyspaceError>> {
+        Box::pin(async move {
+            self.barrier().await?;
+            self.known_topology()
+        })
     }
 
     /// The catalog and the members as this member has applied them. It needs no quorum.
@@ -93,7 +99,7 @@ impl Keyspaces {
 
     async fn update_topology(
         &self,
-        change: impl Fn(Topology) -> Result<Topology, CatalogError>,
+        change: impl Fn(Topology) -> Result<Topology, CatalogError> + Sync,
     ) -> Result<(), KeyspaceError> {
         let changed = |catalog: &Catalog, members: &[Member]| {
             change(Topology { catalog: catalog.clone(), members: members.to_vec() }).map(|next| next.catalog)

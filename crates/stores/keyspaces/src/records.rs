@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use etcd_machine::{Caller, ClusterChange, ClusterRecord, Command, Response};
+use futures_util::future::BoxFuture;
 
 use crate::cluster::{Keyspaces, unavailable};
 use crate::error::KeyspaceError;
@@ -21,11 +22,22 @@ impl Keyspaces {
     ///
     /// # Errors
     /// Group 0 has no leader. The change may still take effect.
-    pub async fn set_record(&self, name: &str, generation: u64, bytes: Bytes) -> Result<bool, KeyspaceError> {
-        let record = ClusterRecord { generation: generation + 1, bytes };
-        let command = Command::Cluster(ClusterChange::SetRecord { name: name.to_owned(), record });
-        let applied =
-            self.0.default.propose(command.by(Caller::Server), self.timeout()).await.map_err(unavailable)?;
-        Ok(applied.result.map_err(unavailable)? == Response::Cluster { is_changed: true })
+    pub fn set_record<'a>(
+        &'a self,
+        name: &'a str,
+        generation: u64,
+        bytes: Bytes,
+    ) -> BoxFuture<'a, Result<bool, KeyspaceError>> {
+        Box::pin(async move {
+            let record = ClusterRecord { generation: generation + 1, bytes };
+            let command = Command::Cluster(ClusterChange::SetRecord { name: name.to_owned(), record });
+            let applied = self
+                .0
+                .default
+                .propose(command.by(Caller::Server), self.timeout())
+                .await
+                .map_err(unavailable)?;
+            Ok(applied.result.map_err(unavailable)? == Response::Cluster { is_changed: true })
+        })
     }
 }

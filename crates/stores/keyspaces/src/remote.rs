@@ -167,7 +167,7 @@ impl Keyspaces {
         };
         let mut replicas = self.replicas();
         replicas.retain(|replica| replica.keyspace == name);
-        tokio::task::spawn_blocking(move || replicas.into_iter().filter_map(of_replica).collect()).await.ok()
+        supervisor::spawn_blocking(move || replicas.into_iter().filter_map(of_replica).collect()).await.ok()
     }
 }
 

@@ -9,6 +9,7 @@
 use std::sync::MutexGuard;
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use keyspace_catalog::{GroupId, Replica};
 use node::{OfflineMember, Storage, Survey};
 use tokio::sync::oneshot;
@@ -36,13 +37,19 @@ impl Keyspaces {
     ///
     /// # Errors
     /// It does not run here, its files are not usable, or group 0 is not available.
-    pub async fn repair(&self, group: GroupId, goes_on_alone: bool) -> Result<Survey, KeyspaceError> {
-        let running = self.group(group).filter(|_| group != GroupId(0));
-        let replica = running.map(|running| running.replica).ok_or_else(no_replica)?;
-        let (reply, answer) = oneshot::channel();
-        self.repairs().push(Repair { group, replica, goes_on_alone, reply });
-        self.0.wake_host.notify_one();
-        answer.await.map_err(|_| unavailable("the member is stopping"))?
+    pub fn repair(
+        &self,
+        group: GroupId,
+        goes_on_alone: bool,
+    ) -> BoxFuture<'_, Result<Survey, KeyspaceError>> {
+        Box::pin(async move {
+            let running = self.group(group).filter(|_| group != GroupId(0));
+            let replica = running.map(|running| running.replica).ok_or_else(no_replica)?;
+            let (reply, answer) = oneshot::channel();
+            self.repairs().push(Repair { group, replica, goes_on_alone, reply });
+            self.0.wake_host.notify_one();
+            answer.await.map_err(|_| unavailable("the member is stopping"))?
+        })
     }
 
     /// Whether a backup is being restored into the cluster, as far as this member has applied group 0.
@@ -81,7 +88,7 @@ impl Repair {
                     catalog.with_survivor(group, replica, members).ok_or_else(no_replica)
                 })
                 .await?;
-            tokio::task::spawn_blocking(|| member.go_on_alone())
+            supervisor::spawn_blocking(|| member.go_on_alone())
                 .await
                 .map_err(unavailable)?
                 .map_err(unavailable)?;
@@ -107,7 +114,7 @@ impl Repair {
             return Err(unavailable("a request still reads the replica"));
         }
         let open = move || model.open_offline(&directory, keys.as_ref());
-        tokio::task::spawn_blocking(open).await.map_err(unavailable)?.map_err(unavailable)
+        supervisor::spawn_blocking(open).await.map_err(unavailable)?.map_err(unavailable)
     }
 }
 

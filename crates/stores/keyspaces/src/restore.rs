@@ -1,5 +1,6 @@
 //! The steps by which a restore takes the place of a keyspace in a running cluster.
 
+use futures_util::future::BoxFuture;
 use keyspace_catalog::{SYSTEM, Update};
 
 use crate::cluster::Keyspaces;
@@ -11,14 +12,16 @@ impl Keyspaces {
     ///
     /// # Errors
     /// It does not exist, or group 0 is not available.
-    pub async fn begin_restore(&self) -> Result<(), KeyspaceError> {
-        let options = [(RESTORING_OPTION.to_owned(), Some(true.to_string()))].into();
-        let update = Update { options, ..Update::default() };
-        loop {
-            let (generation, seen) = self.observe(&|_, _| false).await?;
-            if self.replace_catalog(generation, &seen.update(SYSTEM, &update)?).await? {
-                return Ok(());
+    pub fn begin_restore(&self) -> BoxFuture<'_, Result<(), KeyspaceError>> {
+        Box::pin(async move {
+            let options = [(RESTORING_OPTION.to_owned(), Some(true.to_string()))].into();
+            let update = Update { options, ..Update::default() };
+            loop {
+                let (generation, seen) = self.observe(&|_, _| false).await?;
+                if self.replace_catalog(generation, &seen.update(SYSTEM, &update)?).await? {
+                    return Ok(());
+                }
             }
-        }
+        })
     }
 }

@@ -1,6 +1,6 @@
 //! The background tasks of a member's keyspaces, from start to stop.
 
-use futures_util::future::join_all;
+use futures_util::future::{BoxFuture, join_all};
 use rpc::Rpc;
 use supervisor::supervise;
 use tokio::sync::oneshot;
@@ -35,20 +35,20 @@ impl Runner {
         let (stop, stopped) = oneshot::channel();
         let (mut host, mut background) = (JoinSet::new(), JoinSet::new());
         host.spawn(Host::new(keyspaces.clone()).run(stopped));
-        background.spawn(supervise("reconciler", keyspaces.clone(), reconciler::run));
-        background.spawn(supervise("status messages", keyspaces.clone(), status::run));
-        background.spawn(supervise("load reports", keyspaces.clone(), measure::run));
-        background.spawn(supervise("disk probe", keyspaces.clone(), disk_probe::run));
-        background.spawn(supervise("leadership transfers", keyspaces.clone(), leadership::run));
-        background.spawn(supervise("peer addresses", keyspaces.clone(), addresses::run));
-        background.spawn(supervise("freeing disk space", keyspaces.clone(), space::run));
-        background.spawn(supervise("memory-only keyspaces", keyspaces.clone(), memory_only::run));
-        background.spawn(remote::serve(keyspaces.clone()));
-        background.spawn(supervise(
-            "version of a new cluster",
-            keyspaces.clone(),
-            upgrade::raise_new_cluster,
-        ));
+        for task in [
+            supervise("reconciler", keyspaces.clone(), reconciler::run),
+            supervise("status messages", keyspaces.clone(), status::run),
+            supervise("load reports", keyspaces.clone(), measure::run),
+            supervise("disk probe", keyspaces.clone(), disk_probe::run),
+            supervise("leadership transfers", keyspaces.clone(), leadership::run),
+            supervise("peer addresses", keyspaces.clone(), addresses::run),
+            supervise("freeing disk space", keyspaces.clone(), space::run),
+            supervise("memory-only keyspaces", keyspaces.clone(), memory_only::run),
+            Box::pin(remote::serve(keyspaces.clone())),
+            supervise("version of a new cluster", keyspaces.clone(), upgrade::raise_new_cluster),
+        ] {
+            supervisor::spawn_in(&mut background, task);
+        }
         let (mut supervisors, mut stop_supervisors) = (JoinSet::new(), Vec::new());
         for model in keyspaces.models() {
             let (stop, stopped) = oneshot::channel();
@@ -78,11 +78,13 @@ impl Runner {
     }
 
     /// Lets other members lead the groups that this one leads, group 0 included.
-    pub async fn hand_over(&self) {
-        self.keyspaces.refuse_leadership();
-        let (groups, timeout) = (self.keyspaces.groups(), self.keyspaces.0.config.election_timeout);
-        let transfers: Vec<_> = groups.iter().map(|group| group.node.hand_over(timeout)).collect();
-        join_all(transfers).await;
+    pub fn hand_over(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            self.keyspaces.refuse_leadership();
+            let (groups, timeout) = (self.keyspaces.groups(), self.keyspaces.0.config.election_timeout);
+            let transfers: Vec<_> = groups.iter().map(|group| group.node.hand_over(timeout)).collect();
+            join_all(transfers).await;
+        })
     }
 
     /// Stops every replica but that of group 0, which must be stopped afterwards: they all use its peer port.

@@ -57,7 +57,7 @@ pub(crate) async fn run(keyspaces: Keyspaces) {
     loop {
         tokio::time::sleep(keyspaces.scaled(INTERVAL)).await;
         let measuring = keyspaces.clone();
-        let Ok(measured) = tokio::task::spawn_blocking(move || measure(&measuring)).await else { return };
+        let Ok(measured) = supervisor::spawn_blocking(move || measure(&measuring)).await else { return };
         let mut earlier = std::mem::take(&mut histories);
         for now in measured {
             let key = (now.replica.keyspace.clone(), now.replica.shard);
@@ -114,7 +114,7 @@ impl History {
             && std::mem::take(&mut self.is_work_due)
             && let Some(work) = replica.handle.free_space()
         {
-            self.work.spawn(work);
+            supervisor::spawn_in(&mut self.work, work);
         }
     }
 }

@@ -11,7 +11,7 @@
 
 use std::time::{Duration, Instant};
 
-use futures_util::future::join_all;
+use futures_util::future::{BoxFuture, join_all};
 use keyspace_catalog::{DEFAULT, GroupId};
 use node::{MemberInfo, Version, VersionAnswer};
 use types::NodeId;
@@ -78,29 +78,31 @@ impl Keyspaces {
     ///
     /// # Errors
     /// Group 0 is not available.
-    pub async fn upgrade_status(&self) -> Result<UpgradeStatus, KeyspaceError> {
-        let members = self.current_members().await?;
-        let answers = self.ask_versions(&members, Version::UNBOUND).await;
-        let member = |(MemberInfo { id, name, .. }, answer): (_, std::io::Result<_>)| MemberVersions {
-            id,
-            name,
-            answer: answer.map_err(|error| error.to_string()),
-        };
-        let members: Vec<_> = members.into_iter().zip(answers).map(member).collect();
-        let group = |id, keyspace: &str, shard| {
-            let version = lowest_version(&members, self.cluster_id_of(id));
-            GroupVersion { id, keyspace: keyspace.to_owned(), shard, version }
-        };
-        let mut groups = vec![group(GroupId(0), DEFAULT, 0)];
-        for keyspace in self.stored_catalog()?.1.keyspaces() {
-            let ready = keyspace.groups.iter().enumerate().filter(|(_, listed)| listed.is_ready());
-            groups.extend(ready.map(|(shard, listed)| group(listed.id, &keyspace.name, shard)));
-        }
-        Ok(UpgradeStatus {
-            version: self.0.default.version(),
-            supported: self.supported_version(),
-            members,
-            groups,
+    pub fn upgrade_status(&self) -> BoxFuture<'_, Result<UpgradeStatus, KeyspaceError>> {
+        Box::pin(async move {
+            let members = self.current_members().await?;
+            let answers = self.ask_versions(&members, Version::UNBOUND).await;
+            let member = |(MemberInfo { id, name, .. }, answer): (_, std::io::Result<_>)| MemberVersions {
+                id,
+                name,
+                answer: answer.map_err(|error| error.to_string()),
+            };
+            let members: Vec<_> = members.into_iter().zip(answers).map(member).collect();
+            let group = |id, keyspace: &str, shard| {
+                let version = lowest_version(&members, self.cluster_id_of(id));
+                GroupVersion { id, keyspace: keyspace.to_owned(), shard, version }
+            };
+            let mut groups = vec![group(GroupId(0), DEFAULT, 0)];
+            for keyspace in self.stored_catalog()?.1.keyspaces() {
+                let ready = keyspace.groups.iter().enumerate().filter(|(_, listed)| listed.is_ready());
+                groups.extend(ready.map(|(shard, listed)| group(listed.id, &keyspace.name, shard)));
+            }
+            Ok(UpgradeStatus {
+                version: self.0.default.version(),
+                supported: self.supported_version(),
+                members,
+                groups,
+            })
         })
     }
 
@@ -113,31 +115,35 @@ impl Keyspaces {
     ///
     /// # Errors
     /// The cluster runs PBFT, or a member is older or does not answer; the error names it. After `Unfinished`, call it again.
-    pub async fn finalize(&self) -> Result<UpgradeStatus, KeyspaceError> {
-        if self.check_not_byzantine().is_err() {
-            let base = Version::BASE;
-            return Err(KeyspaceError::Invalid(format!("a cluster that runs pbft stays at version {base}")));
-        }
-        self.raise_group_0().await?;
-        let deadline = Instant::now() + self.timeout();
-        loop {
-            let waits_for = match self.upgrade_status().await {
-                Ok(status) => match status.behind().next() {
-                    Some(group) => {
-                        format!("a replica of keyspace {:?} has no checkpoint of it yet", group.keyspace)
-                    }
-                    None => return Ok(status.clone()),
-                },
-                Err(error) => error.to_string(),
-            };
-            if Instant::now() >= deadline {
-                return Err(KeyspaceError::Unfinished(format!(
-                    "version {} is being activated, but that is unfinished: {waits_for}",
-                    Version::SUPPORTED
+    pub fn finalize(&self) -> BoxFuture<'_, Result<UpgradeStatus, KeyspaceError>> {
+        Box::pin(async move {
+            if self.check_not_byzantine().is_err() {
+                let base = Version::BASE;
+                return Err(KeyspaceError::Invalid(format!(
+                    "a cluster that runs pbft stays at version {base}"
                 )));
             }
-            tokio::time::sleep(POLL_INTERVAL).await;
-        }
+            self.raise_group_0().await?;
+            let deadline = Instant::now() + self.timeout();
+            loop {
+                let waits_for = match self.upgrade_status().await {
+                    Ok(status) => match status.behind().next() {
+                        Some(group) => {
+                            format!("a replica of keyspace {:?} has no checkpoint of it yet", group.keyspace)
+                        }
+                        None => return Ok(status.clone()),
+                    },
+                    Err(error) => error.to_string(),
+                };
+                if Instant::now() >= deadline {
+                    return Err(KeyspaceError::Unfinished(format!(
+                        "version {} is being activated, but that is unfinished: {waits_for}",
+                        Version::SUPPORTED
+                    )));
+                }
+                tokio::time::sleep(POLL_INTERVAL).await;
+            }
+        })
     }
 
     async fn raise_group_0(&self) -> Result<(), KeyspaceError> {

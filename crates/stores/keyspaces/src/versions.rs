@@ -99,7 +99,7 @@ impl Keyspaces {
             let config = self.0.config.clone();
             // The question is not signed, so the member would report it as an intrusion.
             let needs_signature = query.to != query.from && self.check_not_byzantine().is_err();
-            tokio::task::spawn_blocking(move || match needs_signature {
+            supervisor::spawn_blocking(move || match needs_signature {
                 true => Err(io::Error::other("not asked under pbft")),
                 false => query.ask(&config).map_err(|error| match error.kind() {
                     // This is how a socket reports its read timeout.

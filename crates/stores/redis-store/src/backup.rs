@@ -112,7 +112,7 @@ impl<'a> RdbKeyspace<'a> {
     /// It is damaged or does not fit the keyspace, or as for [`apply`](RdbKeyspace::apply).
     async fn import(&self, file: Body) -> Result<(), ApiError> {
         let bytes = file.collect().await.map_err(ApiError::invalid)?.to_bytes();
-        let parsed = tokio::task::spawn_blocking(|| RdbFile::parse(bytes)).await;
+        let parsed = serving::spawn_blocking(|| RdbFile::parse(bytes)).await;
         let file = parsed.map_err(ApiError::unavailable)?.map_err(ApiError::invalid)?;
         check_databases(&file, self.layout.is_cluster()).map_err(ApiError::conflict)?;
         for import in import_batches(&file).flatten() {

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use budget::memory::{Buffer, buffer_bytes_max};
 use bytes::Bytes;
-use futures_util::future::join_all;
+use futures_util::future::{BoxFuture, join_all};
 use keyspaces::{GroupId, Keyspaces};
 use node::Feature;
 use redis_machine::replication::{Anchor, Backlog, Cursor, LAG_BYTES_MAX, Mark, Retention, Span};
@@ -190,15 +190,17 @@ impl Feed {
     ///
     /// # Errors
     /// [`FeedError`].
-    pub async fn snapshot(&self) -> Result<(Export, Cursor), FeedError> {
-        if let Some(nonce) = self.join().await? {
-            let anchor = Some(Anchor { stream: rand::random(), nonce, offset: 0 });
-            propose(&self.shard, Mark { anchor, ..new_mark(&self.shard) }).await?;
-        }
-        let cursor_at_end =
-            || self.span().and_then(|span| self.backlog().cursor(span.stream, span.offsets.end));
-        let taken = self.shard.inspect(|state| Some((state.export(), cursor_at_end()?))).await;
-        taken.filter(|_| !self.shard.node().is_copying()).ok_or(FeedError::Interrupted)
+    pub fn snapshot(&self) -> BoxFuture<'_, Result<(Export, Cursor), FeedError>> {
+        Box::pin(async move {
+            if let Some(nonce) = self.join().await? {
+                let anchor = Some(Anchor { stream: rand::random(), nonce, offset: 0 });
+                propose(&self.shard, Mark { anchor, ..new_mark(&self.shard) }).await?;
+            }
+            let cursor_at_end =
+                || self.span().and_then(|span| self.backlog().cursor(span.stream, span.offsets.end));
+            let taken = self.shard.inspect(|state| Some((state.export(), cursor_at_end()?))).await;
+            taken.filter(|_| !self.shard.node().is_copying()).ok_or(FeedError::Interrupted)
+        })
     }
 
     /// The stream after `offset`, if its id passes `is_stream` and any host still has it.
@@ -228,8 +230,10 @@ impl Feed {
     ///
     /// # Errors
     /// The shard is not available.
-    pub async fn request_acknowledgements(&self) -> Result<(), FeedError> {
-        Ok(propose(&self.shard, Mark { wants_acknowledgement: true, ..new_mark(&self.shard) }).await?)
+    pub fn request_acknowledgements(&self) -> BoxFuture<'_, Result<(), FeedError>> {
+        Box::pin(async move {
+            Ok(propose(&self.shard, Mark { wants_acknowledgement: true, ..new_mark(&self.shard) }).await?)
+        })
     }
 
     fn backlog(&self) -> &Backlog {

@@ -57,8 +57,7 @@ impl Pieces {
         while self.rest.is_empty()
             && let Some(mut chunks) = self.further.take()
         {
-            let produced =
-                tokio::task::spawn_blocking(move || chunks.next().map(|chunk| (chunk, chunks))).await;
+            let produced = serving::spawn_blocking(move || chunks.next().map(|chunk| (chunk, chunks))).await;
             if let Some((chunk, chunks)) =
                 produced.map_err(|error| RunError::Unavailable(error.to_string()))?
             {

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use budget::LongReads;
 use budget::memory::{Buffer, buffer_bytes_max, refuse_buffer};
+use futures_util::future::BoxFuture;
 use redis_machine::{Batch, Error, Interpreter, Outcome, ReadLimit, TooLong};
 
 use crate::shard::{Shard, unix_ms};
@@ -67,27 +68,30 @@ impl Reads {
         };
         match shard.inspect(read).await? {
             Ok(outcome) => Some(outcome),
-            Err(TooLong) => Box::pin(self.run_long(shard, batch.clone(), seed)).await,
+            Err(TooLong) => self.run_long(shard, batch.clone(), seed).await,
         }
     }
 
     /// A script that outlasts `busy-reply-threshold` is stopped, and goes through the log, where `SCRIPT KILL` on any member can end it.
-    async fn run_long(&self, shard: &Shard, batch: Batch, seed: u64) -> Option<Outcome> {
-        let (reader, stop, has_script) =
-            (shard.reader().clone(), StopFlag(Arc::default()), batch.commands.cursor().has_script());
-        let (mut interpreter, now_ms) = (Interpreter::until(stop.0.clone()), shard.read_time_ms());
-        let read = move || {
-            let limit = ReadLimit { reply_bytes: buffer_bytes_max(), scanned_bytes: None, refuse };
-            let (reserved, copy) = (Buffer::of(limit.reply_bytes.min(RESERVED_BYTES_MAX)), reader.detached());
-            let outcome = copy.lock().read_within(&batch, now_ms, seed, limit, Some(&mut interpreter));
-            (outcome, reserved)
-        };
-        if !has_script {
-            return self.long.run(read).await.0?.ok();
-        }
-        let threshold_ms = shard.inspect(|state| state.settings().number("busy-reply-threshold")).await;
-        let limit = Duration::from_millis(threshold_ms.unsigned_abs()).min(SCRIPT_TIME_MAX);
-        tokio::time::timeout(limit, self.long.run(read)).await.ok()?.0?.ok()
+    fn run_long<'a>(&'a self, shard: &'a Shard, batch: Batch, seed: u64) -> BoxFuture<'a, Option<Outcome>> {
+        Box::pin(async move {
+            let (reader, stop, has_script) =
+                (shard.reader().clone(), StopFlag(Arc::default()), batch.commands.cursor().has_script());
+            let (mut interpreter, now_ms) = (Interpreter::until(stop.0.clone()), shard.read_time_ms());
+            let read = move || {
+                let limit = ReadLimit { reply_bytes: buffer_bytes_max(), scanned_bytes: None, refuse };
+                let (reserved, copy) =
+                    (Buffer::of(limit.reply_bytes.min(RESERVED_BYTES_MAX)), reader.detached());
+                let outcome = copy.lock().read_within(&batch, now_ms, seed, limit, Some(&mut interpreter));
+                (outcome, reserved)
+            };
+            if !has_script {
+                return self.long.run(read).await.0?.ok();
+            }
+            let threshold_ms = shard.inspect(|state| state.settings().number("busy-reply-threshold")).await;
+            let limit = Duration::from_millis(threshold_ms.unsigned_abs()).min(SCRIPT_TIME_MAX);
+            tokio::time::timeout(limit, self.long.run(read)).await.ok()?.0?.ok()
+        })
     }
 }
 

@@ -271,14 +271,14 @@ impl Shard {
     async fn propose(&self, request: &Request) -> Result<Outcome, RunError> {
         let outcome = self.propose_once(request).await?;
         if long_script::is_unfinished(&outcome) {
-            return Box::pin(long_script::finish(self, request, outcome)).await;
+            return long_script::finish(self, request, outcome).await;
         }
         Ok(outcome)
     }
 
     async fn propose_once(&self, request: &Request) -> Result<Outcome, RunError> {
         if long_script::has_script(request) {
-            return Box::pin(long_script::propose(self, request)).await;
+            return long_script::propose(self, request).await;
         }
         self.propose_within(request, TIMEOUT).await
     }
@@ -303,7 +303,7 @@ impl Shard {
                 Err(error @ (ProposeError::NoLeader | ProposeError::Busy)) => {
                     return Err(RunError::Unavailable(error.to_string()));
                 }
-                Err(ProposeError::ReadOnly) => return Box::pin(mirror::answer(self, request)).await,
+                Err(ProposeError::ReadOnly) => return mirror::answer(self, request).await,
                 Err(ProposeError::Unknown | ProposeError::Stopped)
                 | Ok((_, Outcome { is_discarded: true, .. })) => {
                     return Err(RunError::Unknown);

@@ -81,7 +81,7 @@ impl Branches {
     pub fn ended(&self) -> BoxFuture<'_, Result<Vec<BranchId>, StoreError>> {
         Box::pin(async move {
             let reader = self.store.reader();
-            let ended = tokio::task::spawn_blocking(move || reader.ended_branches()).await;
+            let ended = serving::spawn_blocking(move || reader.ended_branches()).await;
             Ok(ended.map_err(|error| StoreError::Unavailable(error.to_string()))??)
         })
     }

@@ -223,7 +223,7 @@ impl Host {
 
     fn spawn_boxed(&self, work: serving::routes::Pending<'static, ()>) {
         let shutdown = self.0.shutdown.clone();
-        tokio::spawn(async move {
+        serving::spawn(async move {
             tokio::select! {
                 () = work => {}
                 () = shutdown.requested() => {}

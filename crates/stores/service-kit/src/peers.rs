@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use futures_util::future::join_all;
+use bytes::Bytes;
+use futures_util::future::{BoxFuture, join_all};
 use rpc::{CallError, Codec, Method, Registration};
 use types::ColdSort;
 
@@ -41,14 +42,16 @@ impl Host {
 
     /// Returns when no member that reaches a quorum acts on older users and roles than this one has. A member that does not answer
     /// stops trusting its copy by itself, when its lease ends. Needs `Feature::ScopedPermissions`.
-    pub async fn announce_users(&self) {
-        let lease_end = tokio::time::sleep(USERS_LEASE);
-        let others = self.members().into_iter().filter(|member| member.id.0 != self.member_id());
-        let calls: Vec<_> =
-            others.map(|member| self.rpc().call(member.id, &LEARN_USERS, &(), USERS_LEASE)).collect();
-        if join_all(calls).await.iter().any(Result::is_err) {
-            lease_end.await;
-        }
+    pub fn announce_users(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            let lease_end = tokio::time::sleep(USERS_LEASE);
+            let others = self.members().into_iter().filter(|member| member.id.0 != self.member_id());
+            let calls: Vec<_> =
+                others.map(|member| self.rpc().call(member.id, &LEARN_USERS, &(), USERS_LEASE)).collect();
+            if join_all(calls).await.iter().any(Result::is_err) {
+                lease_end.await;
+            }
+        })
     }
 
     /// Answers the other members' [`announce_users`](Host::announce_users), once `default` has caught up.
@@ -74,13 +77,34 @@ impl Host {
         request: &Q,
         timeout: Duration,
     ) -> Vec<PeerAnswer<R>> {
-        let mut peers = self.members();
-        peers.retain(|member| member.id.0 != self.member_id());
-        peers.cold_sort_by(|a, b| (&a.name, a.id).cmp(&(&b.name, b.id)));
-        let calls: Vec<_> =
-            peers.iter().map(|peer| self.rpc().call(peer.id, method, request, timeout)).collect();
-        let answers = peers.into_iter().zip(join_all(calls).await);
-        answers.map(|(peer, answer)| PeerAnswer { id: peer.id.0, name: peer.name, answer }).collect()
+        let request = method.encode_request(request);
+        let answers = self.ask_peers_encoded(&method.encoded(), &request, timeout).await;
+        let mut decoded = Vec::with_capacity(answers.len());
+        for PeerAnswer { id, name, answer } in answers {
+            decoded.push(PeerAnswer {
+                id,
+                name,
+                answer: answer.and_then(|bytes| method.decode_response(bytes)),
+            });
+        }
+        decoded
+    }
+
+    fn ask_peers_encoded<'a>(
+        &'a self,
+        method: &'a Method<Bytes, Bytes>,
+        request: &'a Bytes,
+        timeout: Duration,
+    ) -> BoxFuture<'a, Vec<PeerAnswer<Bytes>>> {
+        Box::pin(async move {
+            let mut peers = self.members();
+            peers.retain(|member| member.id.0 != self.member_id());
+            peers.cold_sort_by(|a, b| (&a.name, a.id).cmp(&(&b.name, b.id)));
+            let calls: Vec<_> =
+                peers.iter().map(|peer| self.rpc().call(peer.id, method, request, timeout)).collect();
+            let answers = peers.into_iter().zip(join_all(calls).await);
+            answers.map(|(peer, answer)| PeerAnswer { id: peer.id.0, name: peer.name, answer }).collect()
+        })
     }
 
     /// Calls the member that leads `store`, which must be another one.

@@ -124,7 +124,7 @@ impl Shares {
     async fn follow(&self, system: &Store) -> Result<Infallible, StoreError> {
         system.caught_up().await?;
         let (store, revision) = (system.clone(), system.revision());
-        let counted = tokio::task::spawn_blocking(move || Usage::count(&store, revision)).await;
+        let counted = serving::spawn_blocking(move || Usage::count(&store, revision)).await;
         *self.usage() = counted.map_err(|_| StoreError::Unknown)??;
         let mut watch = system.watch("", revision + 1);
         loop {

@@ -71,7 +71,7 @@ impl Store {
                 true => check_anonymous(&export, has_secrets).map(|()| export),
                 false => Ok(export),
             };
-            tokio::task::spawn_blocking(check).await?
+            supervisor::spawn_blocking(check).await?
         })
     }
 

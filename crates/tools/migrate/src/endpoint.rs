@@ -5,16 +5,17 @@ use std::{fmt, io};
 
 use bytes::Bytes;
 use client::Credentials;
+use futures_util::future::BoxFuture;
 use http::{Request, Response, header};
-use http_body_util::Empty;
+use http_body_util::Full;
 use hyper::body::Incoming;
-use hyper_util::rt::TokioIo;
 use percent_encoding::percent_decode_str;
 use report::failure::Failure;
+use serving::Stream;
+use serving::http::Http1Client;
 use tls::Tls;
 use tls::rustls::ClientConfig;
 use tls::rustls::pki_types::ServerName;
-use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
@@ -22,11 +23,6 @@ use types::with_sources;
 use url::Url;
 
 use crate::file::SILENCE_MAX;
-
-/// A connection, with or without TLS.
-pub trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
-
-impl<S: AsyncRead + AsyncWrite + Send + Unpin> Stream for S {}
 
 /// A server of another system. It prints as `HOST:PORT`, without its login.
 #[derive(Clone)]
@@ -104,34 +100,42 @@ impl Endpoint {
     ///
     /// # Errors
     /// It cannot be reached, or TLS fails.
-    pub async fn connect(&self) -> io::Result<Box<dyn Stream>> {
-        let stream = timeout(SILENCE_MAX, TcpStream::connect((self.host.as_str(), self.port))).await??;
-        stream.set_nodelay(true)?;
-        let Some(tls) = &self.tls else { return Ok(Box::new(stream)) };
-        let name = ServerName::try_from(self.host.clone()).map_err(io::Error::other)?;
-        match timeout(SILENCE_MAX, tls.connect(name, stream)).await? {
-            Ok(stream) => Ok(Box::new(stream)),
-            Err(error) => {
-                let why = tls::explain(&error).unwrap_or_else(|| with_sources(&error));
-                Err(io::Error::new(error.kind(), format!("TLS failed: {why}")))
+    pub fn connect(&self) -> BoxFuture<'_, io::Result<Box<dyn Stream>>> {
+        Box::pin(async move {
+            let stream = timeout(SILENCE_MAX, TcpStream::connect((self.host.as_str(), self.port))).await??;
+            stream.set_nodelay(true)?;
+            let Some(tls) = &self.tls else { return Ok(Box::new(stream) as Box<dyn Stream>) };
+            let name = ServerName::try_from(self.host.clone()).map_err(io::Error::other)?;
+            match timeout(SILENCE_MAX, tls.connect(name, stream)).await? {
+                Ok(stream) => Ok(Box::new(stream)),
+                Err(error) => {
+                    let why = tls::explain(&error).unwrap_or_else(|| with_sources(&error));
+                    Err(io::Error::new(error.kind(), format!("TLS failed: {why}")))
+                }
             }
-        }
+        })
     }
 
     /// Sends a `GET` over HTTP/1.1, on a connection of its own.
     ///
     /// # Errors
     /// As for [`connect`](Endpoint::connect), or no response comes.
-    pub async fn get(&self, path: &str, headers: &[(&str, &str)]) -> io::Result<Response<Incoming>> {
-        let mut request = Request::get(path).header(header::HOST, self.to_string());
-        for (name, value) in headers {
-            request = request.header(*name, *value);
-        }
-        let request = request.body(Empty::<Bytes>::new()).map_err(io::Error::other)?;
-        let handshake = hyper::client::conn::http1::handshake(TokioIo::new(self.connect().await?));
-        let (mut sender, connection) = handshake.await.map_err(io::Error::other)?;
-        tokio::spawn(connection);
-        timeout(SILENCE_MAX, sender.send_request(request)).await?.map_err(io::Error::other)
+    pub fn get<'a>(
+        &'a self,
+        path: &'a str,
+        headers: &'a [(&'a str, &'a str)],
+    ) -> BoxFuture<'a, io::Result<Response<Incoming>>> {
+        Box::pin(async move {
+            let mut request = Request::get(path).header(header::HOST, self.to_string());
+            for (name, value) in headers {
+                request = request.header(*name, *value);
+            }
+            let request = request.body(Full::new(Bytes::new())).map_err(io::Error::other)?;
+            let handshake = Http1Client::handshake(self.connect().await?);
+            let Http1Client { mut sender, connection } = handshake.await.map_err(io::Error::other)?;
+            serving::spawn(connection);
+            timeout(SILENCE_MAX, sender.send_request(request)).await?.map_err(io::Error::other)
+        })
     }
 }
 

@@ -27,10 +27,11 @@ mod zookeeper;
 pub use self::zookeeper::{ZookeeperConfig, export as export_to_zookeeper};
 pub use consul::{Consul, ConsulNode, is_url as is_consul_url, read_catalog};
 pub use directory::{Chosen, is_backup, restore_chosen, save as save_all_from};
-pub use endpoint::{Endpoint, Stream};
+pub use endpoint::Endpoint;
 pub use etcd::RESTORE_USER_PREFIX;
 pub use one_keyspace::{Place, restore_keyspace};
 pub use rdb::{RedisConfig, endpoint as redis_endpoint, is_url as is_redis_url, promote};
+pub use serving::Stream;
 pub use znode_image::download as download_znodes;
 
 use std::path::{Path, PathBuf};

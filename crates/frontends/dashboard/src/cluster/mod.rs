@@ -254,7 +254,7 @@ impl Cluster {
     /// There may be thousands of routes, so this takes a thread of its own.
     async fn read<R: Send + 'static>(self: Arc<Self>, read: fn(&dyn Source) -> R) -> Option<R> {
         let (_reading, cluster) = (self.reading.lock().await, self.clone());
-        tokio::task::spawn_blocking(move || read(&*cluster.source)).await.ok()
+        serving::spawn_blocking(move || read(&*cluster.source)).await.ok()
     }
 }
 

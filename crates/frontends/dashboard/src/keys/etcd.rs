@@ -63,7 +63,7 @@ pub(super) async fn list(
     let readable =
         readable(identity.rights_in(&query.keyspace)?.as_ref().map(|rights| &rights.permissions[..]));
     let from = query.cursor.as_deref().map(text::unescape).unwrap_or_default();
-    let listed = tokio::task::spawn_blocking(move || walk(&readable, &query.prefix, from, first_key)).await;
+    let listed = serving::spawn_blocking(move || walk(&readable, &query.prefix, from, first_key)).await;
     Ok(listed.map_err(ApiError::internal)??)
 }
 

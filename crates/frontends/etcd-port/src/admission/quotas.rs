@@ -50,7 +50,7 @@ async fn count_from_now(
     let listings = quotas.iter().map(|quota| list(reader, quota)).collect::<Result<Vec<_>, _>>()?;
     let mut counts: Vec<Count> =
         listings.iter().map(|listing| Count { upto: listing.revision(), changed: 0 }).collect();
-    let mut looking = tokio::task::spawn_blocking(|| {
+    let mut looking = serving::spawn_blocking(|| {
         listings.into_iter().map(size_bytes).collect::<Result<Vec<i64>, ReadError>>()
     });
     let mut found: Option<Vec<i64>> = None;

@@ -57,7 +57,7 @@ pub(super) fn open(
     }
     let upgraded = hyper::upgrade::on(&mut request);
     let (head, _) = request.into_parts();
-    tokio::spawn(async move {
+    serving::spawn(async move {
         let Ok(upgraded) = upgraded.await else { return };
         let mut config = WebSocketConfig::default();
         config.read_buffer_size = READ_BYTES;

@@ -84,7 +84,7 @@ pub(crate) async fn observe(
 ) -> Result<ReceiverStream<Result<pb::LeaderResponse, Status>>, Status> {
     context.barrier(&call).await?;
     let (sender, output) = mpsc::channel(1);
-    tokio::spawn(send_leaders(context.clone(), call, prefix(&request), sender));
+    serving::spawn(send_leaders(context.clone(), call, prefix(&request), sender));
     Ok(ReceiverStream::new(output))
 }
 

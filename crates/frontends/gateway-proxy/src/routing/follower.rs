@@ -57,7 +57,7 @@ impl Follower {
     pub(crate) async fn run(mut self, link: Link, stop: impl Future<Output = ()>) {
         let state = (self.latest.subscribe(), self.file.clone());
         let saver =
-            tokio::spawn(supervise("gateway snapshot", state, |(latest, file)| save_changes(latest, file)));
+            serving::spawn(supervise("gateway snapshot", state, |(latest, file)| save_changes(latest, file)));
         let (follower, link) = (tokio::sync::Mutex::new(&mut self), &link);
         tokio::select! {
             () = supervise("gateway routes", &follower, |follower| async move { follower.lock().await.follow(link).await }) => {}
@@ -113,7 +113,7 @@ async fn save_changes(mut latest: watch::Receiver<Option<Snapshot>>, file: Snaps
     while latest.changed().await.is_ok() {
         let Some(snapshot) = latest.borrow_and_update().clone() else { continue };
         let (began, target) = (Instant::now(), file.clone());
-        if let Ok(Err(error)) = tokio::task::spawn_blocking(move || snapshot.save(&target)).await {
+        if let Ok(Err(error)) = serving::spawn_blocking(move || snapshot.save(&target)).await {
             tracing::error!(path = %file.path.display(), %error, "cannot write the gateway's snapshot");
         }
         let mut closing = latest.clone();

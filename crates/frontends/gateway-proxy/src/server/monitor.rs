@@ -232,7 +232,7 @@ impl Monitor {
             let connection = http1::Builder::new()
                 .timer(TokioTimer::new())
                 .serve_connection(TokioIo::new(stream), service);
-            connections.spawn(async move { drop((connection.await, permit)) });
+            serving::spawn_in(&mut connections, async move { drop((connection.await, permit)) });
         }
     }
 

@@ -10,9 +10,8 @@ use budget::memory::Buffer;
 use redis_machine::args::is;
 use redis_machine::replication::{Cursor, Lost, Read};
 use redis_machine::{FollowerSnapshot, parse_i64, table};
-use serving::Stream;
+use serving::{Stream, spawn_blocking};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
-use tokio::task::spawn_blocking;
 use tokio::time::{Instant, timeout};
 use types::sync::lock;
 

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use budget::descriptors::{Permit, Port};
+use futures_util::future::BoxFuture;
 use hickory_proto::op::ResponseCode;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
@@ -22,12 +23,14 @@ const TCP_CONNECTIONS_MAX: usize = 1024;
 const ERROR_PAUSE: Duration = Duration::from_millis(50);
 
 /// Answers queries until the registry's process stops. Both sockets should have the same address.
-pub async fn serve(registry: Arc<Registry>, udp: UdpSocket, tcp: TcpListener) {
-    tokio::select! {
-        () = serve_udp(&registry, Socket::new(udp)) => {}
-        () = serve_tcp(&registry, tcp) => {}
-        () = registry.shutdown.requested() => {}
-    }
+pub fn serve(registry: Arc<Registry>, udp: UdpSocket, tcp: TcpListener) -> BoxFuture<'static, ()> {
+    Box::pin(async move {
+        tokio::select! {
+            () = serve_udp(&registry, Socket::new(udp)) => {}
+            () = serve_tcp(&registry, tcp) => {}
+            () = registry.shutdown.requested() => {}
+        }
+    })
 }
 
 async fn serve_udp(registry: &Registry, socket: Socket) {
@@ -58,7 +61,7 @@ async fn serve_tcp(registry: &Arc<Registry>, listener: TcpListener) {
         match listener.accept().await {
             Ok((stream, client)) => {
                 if let Ok(permit) = port.admit(client.ip()) {
-                    connections.spawn(serve_connection(registry.clone(), stream, permit));
+                    serving::spawn_in(&mut connections, serve_connection(registry.clone(), stream, permit));
                 }
             }
             Err(error) => pause_after(&error).await,

@@ -78,14 +78,14 @@ impl Local {
             *current = rows;
             Ok::<(), std::io::Error>(())
         };
-        tokio::task::spawn_blocking(commit).await.map_err(ApiError::internal)?.map_err(ApiError::internal)?;
+        serving::spawn_blocking(commit).await.map_err(ApiError::internal)?.map_err(ApiError::internal)?;
         Ok(result)
     }
 
     pub async fn reload(&self) -> Result<(), ApiError> {
         let reader = self.read_definitions.lock().await;
         let read = reader.clone();
-        let definitions = tokio::task::spawn_blocking(move || read()).await.map_err(ApiError::internal)?;
+        let definitions = serving::spawn_blocking(move || read()).await.map_err(ApiError::internal)?;
         let definitions = definitions.map_err(ApiError::internal)?;
         self.change(|rows| rows.set_definitions(&definitions)).await
     }

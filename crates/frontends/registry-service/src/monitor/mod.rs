@@ -85,7 +85,10 @@ impl Monitor {
                 let (state, run) = ((job.clone(), self.registry.clone()), move |(job, registry)| {
                     Job::run(job, registry, is_takeover)
                 });
-                let task = self.tasks.spawn(serving::supervise("health check or session timer", state, run));
+                let task = serving::spawn_in(
+                    &mut self.tasks,
+                    serving::supervise("health check or session timer", state, run),
+                );
                 running.push((job, task));
             }
         }

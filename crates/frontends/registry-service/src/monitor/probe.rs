@@ -7,13 +7,14 @@ use bytes::{Buf, BufMut, Bytes};
 use futures_util::FutureExt;
 use http::{HeaderValue, Method, Request, Response, StatusCode, Uri, header};
 use http_body_util::{BodyExt, Full, Limited};
-use hyper::client::conn::{http1, http2};
+use hyper::client::conn::http2;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use prost::Message;
 use registry_catalog::{CheckKind, HttpCheck, Status};
 use service_kit::Outbound;
+use serving::Stream;
+use serving::http::Http1Client;
 use tls::rustls::pki_types::ServerName;
-use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_rustls::TlsConnector;
 use url::Url;
 
@@ -27,9 +28,6 @@ const GRPC_FRAME_HEADER_BYTES: usize = 5;
 const GRPC_SERVING: i32 = 1;
 
 type Failure = Box<dyn Error + Send + Sync>;
-
-trait Io: AsyncRead + AsyncWrite + Send + Unpin {}
-impl<T: AsyncRead + AsyncWrite + Send + Unpin> Io for T {}
 
 /// The result of a probe. Its output is never empty.
 pub(super) struct Outcome {
@@ -161,8 +159,8 @@ async fn send_http(outbound: &Outbound, check: &HttpCheck) -> Result<Response<()
     let tls = TlsMode { skips_verification: check.tls_skip_verify, is_http2: false };
     let kind = CheckKind::Http(check.clone());
     let io = connect(outbound, &kind, (uri.scheme_str() == Some("https")).then_some(tls)).await?;
-    let (mut sender, connection) = http1::handshake(TokioIo::new(io)).boxed().await?;
-    Ok(drive(connection.boxed(), sender.send_request(request)).await?.map(drop))
+    let Http1Client { mut sender, connection } = Http1Client::handshake(io).await?;
+    Ok(drive(connection, sender.send_request(request)).await?.map(drop))
 }
 
 async fn probe_grpc(
@@ -216,7 +214,7 @@ async fn connect(
     outbound: &Outbound,
     kind: &CheckKind,
     tls: Option<TlsMode>,
-) -> Result<Box<dyn Io>, Failure> {
+) -> Result<Box<dyn Stream>, Failure> {
     let (host, port) = target(kind).ok_or("the address is malformed")?;
     let stream = outbound.connect(&host, port).await?;
     let Some(mode) = tls else { return Ok(Box::new(stream)) };

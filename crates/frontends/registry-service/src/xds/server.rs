@@ -75,7 +75,7 @@ impl StreamingService<DiscoveryRequest> for Discovery {
         // A slow client holds up only its own stream, and then gets the latest state.
         let (sender, mut receiver) = mpsc::channel(1);
         let registry = self.0.clone();
-        tokio::spawn(async move {
+        serving::spawn(async move {
             let _open = InFlight::new(&registry.stats.xds_streams);
             let result = tokio::select! {
                 result = run_stream(&registry, request.into_inner(), &sender) => result,

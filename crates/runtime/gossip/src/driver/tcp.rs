@@ -7,6 +7,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use swim::{Message, Output, Packet};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
@@ -34,19 +35,21 @@ pub(super) fn answered_by(packet: &Packet) -> Option<RequestId> {
 
 impl Gossip {
     /// Answers the requests that others repeat over TCP, until the future is dropped.
-    pub async fn serve_tcp(self, listener: TcpListener) {
-        let mut connections = JoinSet::new();
-        loop {
-            if connections.len() >= CONNECTIONS_MAX {
-                connections.join_next().await;
-            }
-            match listener.accept().await {
-                Ok((stream, _)) => {
-                    drop(connections.spawn(timeout(CONNECTION_TIMEOUT, self.clone().answer(stream))))
+    pub fn serve_tcp(self, listener: TcpListener) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            let mut connections = JoinSet::new();
+            loop {
+                if connections.len() >= CONNECTIONS_MAX {
+                    connections.join_next().await;
                 }
-                Err(_) => sleep(ACCEPT_ERROR_PAUSE).await,
+                match listener.accept().await {
+                    Ok((stream, _)) => {
+                        drop(connections.spawn(timeout(CONNECTION_TIMEOUT, self.clone().answer(stream))))
+                    }
+                    Err(_) => sleep(ACCEPT_ERROR_PAUSE).await,
+                }
             }
-        }
+        })
     }
 
     pub(super) fn schedule_fallback(&self, output: &Output, tasks: &mut JoinSet<()>) {

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use consensus::{FaultModel, Role};
+use futures_util::future::BoxFuture;
 use state_machine::{Feature, RESET_TIME};
 use types::{NodeId, WallTime};
 
@@ -102,11 +103,13 @@ impl Handle {
     ///
     /// # Errors
     /// [`ProposeError`]; it is safe to try again.
-    pub async fn reset_time(&self, timeout: Duration) -> Result<bool, ProposeError> {
-        if !self.version().has(Feature::TimeReset) {
-            return Ok(false);
-        }
-        self.propose_encoded(Bytes::from_static(RESET_TIME), None, timeout).await.map(|_| true)
+    pub fn reset_time(&self, timeout: Duration) -> BoxFuture<'_, Result<bool, ProposeError>> {
+        Box::pin(async move {
+            if !self.version().has(Feature::TimeReset) {
+                return Ok(false);
+            }
+            self.propose_encoded(Bytes::from_static(RESET_TIME), None, timeout).await.map(|_| true)
+        })
     }
 
     pub(super) fn refuses(&self) -> bool {

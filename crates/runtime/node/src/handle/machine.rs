@@ -59,7 +59,7 @@ impl<M: StateMachine> MachineHandle<M> {
         let is_deferred = node.defers_writes() && !M::is_local(command);
         let is_refused = node.is_read_only() && !M::is_local(command);
         async move {
-            if is_deferred && !is_refused && !Box::pin(node.await_logged_writes(timeout)).await {
+            if is_deferred && !is_refused && !node.await_logged_writes(timeout).await {
                 return Err(ProposeError::NoLeader);
             }
             if is_refused || is_deferred && node.is_read_only() {

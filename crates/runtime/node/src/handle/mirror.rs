@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use state_machine::mirror::{MirrorCommand, Mirroring};
 use state_machine::{Feature, Version};
 use tokio::sync::watch;
@@ -50,26 +51,28 @@ impl Handle {
     /// Waits while writes to leaderless keyspaces are deferred. Returns `false` if they still are after `timeout`.
     pub async fn await_leaderless_writes(&self, timeout: Duration) -> bool {
         let flag = &self.shared.tap.settings.deferral.is_leaderless_deferred;
-        !flag.load(Ordering::Acquire) || Box::pin(self.await_cleared(flag, timeout)).await
+        !flag.load(Ordering::Acquire) || self.await_cleared(flag, timeout).await
     }
 
     /// The same for writes to this group.
-    pub(super) async fn await_logged_writes(&self, timeout: Duration) -> bool {
-        self.await_cleared(&self.shared.tap.settings.deferral.is_logged_deferred, timeout).await
+    pub(super) fn await_logged_writes(&self, timeout: Duration) -> BoxFuture<'_, bool> {
+        self.await_cleared(&self.shared.tap.settings.deferral.is_logged_deferred, timeout)
     }
 
-    async fn await_cleared(&self, flag: &AtomicBool, timeout: Duration) -> bool {
-        let cleared = async {
-            loop {
-                // Before the load, so that no wake-up is missed.
-                let notified = self.shared.tap.settings.deferral.cleared.notified();
-                if !flag.load(Ordering::Acquire) {
-                    return;
+    fn await_cleared<'a>(&'a self, flag: &'a AtomicBool, timeout: Duration) -> BoxFuture<'a, bool> {
+        Box::pin(async move {
+            let cleared = async {
+                loop {
+                    // Before the load, so that no wake-up is missed.
+                    let notified = self.shared.tap.settings.deferral.cleared.notified();
+                    if !flag.load(Ordering::Acquire) {
+                        return;
+                    }
+                    notified.await;
                 }
-                notified.await;
-            }
-        };
-        tokio::time::timeout(timeout, cleared).await.is_ok()
+            };
+            tokio::time::timeout(timeout, cleared).await.is_ok()
+        })
     }
 
     /// Whether the group holds only a part of its source's checkpoint, and must not be read.
@@ -88,17 +91,19 @@ impl Handle {
     ///
     /// # Errors
     /// [`ProposeError`]; it is safe to try again.
-    pub async fn propose_mirror(
-        &self,
-        command: &MirrorCommand,
+    pub fn propose_mirror<'a>(
+        &'a self,
+        command: &'a MirrorCommand,
         cluster_version: Version,
         timeout: Duration,
-    ) -> Result<(), ProposeError> {
-        self.raise_version(cluster_version, timeout).await?;
-        if self.version().has(Feature::Mirrors) {
-            self.propose_encoded(command.to_command(), None, timeout).await?;
-        }
-        Ok(())
+    ) -> BoxFuture<'a, Result<(), ProposeError>> {
+        Box::pin(async move {
+            self.raise_version(cluster_version, timeout).await?;
+            if self.version().has(Feature::Mirrors) {
+                self.propose_encoded(command.to_command(), None, timeout).await?;
+            }
+            Ok(())
+        })
     }
 
     /// Makes the log keep the entries from `slot` on for a mirror, up to `bytes_max` of them. Repeat the call, since it also frees a disk

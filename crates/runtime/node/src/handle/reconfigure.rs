@@ -7,6 +7,7 @@
 use std::time::{Duration, Instant};
 
 use consensus::{AdminRequest, Change, ChangeRefusal, Refusal, Standing};
+use futures_util::future::BoxFuture;
 use transport::MemberContext;
 use types::{NodeId, Wire};
 
@@ -23,12 +24,18 @@ impl Handle {
     ///
     /// # Errors
     /// [`AdminError`].
-    pub async fn reconfigure(&self, changes: &[Change], timeout: Duration) -> Result<(), AdminError> {
-        match self.attempt_until(changes, Instant::now() + timeout).await {
-            // A member that learns of its removal stops, possibly before the answer arrives.
-            Err(AdminError::Stopped) if self.is_removed_by(changes) => Ok(()),
-            outcome => outcome,
-        }
+    pub fn reconfigure<'a>(
+        &'a self,
+        changes: &'a [Change],
+        timeout: Duration,
+    ) -> BoxFuture<'a, Result<(), AdminError>> {
+        Box::pin(async move {
+            match self.attempt_until(changes, Instant::now() + timeout).await {
+                // A member that learns of its removal stops, possibly before the answer arrives.
+                Err(AdminError::Stopped) if self.is_removed_by(changes) => Ok(()),
+                outcome => outcome,
+            }
+        })
     }
 
     async fn attempt_until(&self, changes: &[Change], deadline: Instant) -> Result<(), AdminError> {

@@ -48,7 +48,10 @@ impl Carrier {
                 receiver.clone().receive(&tunnels, notice.from, notice.body);
             }
         };
-        tasks.spawn(supervisor::report_panic("notices from older members", Box::pin(receive)));
+        supervisor::spawn_in(
+            tasks,
+            supervisor::report_panic("notices from older members", Box::pin(receive)),
+        );
         carrier
     }
 
@@ -81,7 +84,7 @@ impl Carrier {
         match (notice.try_get_u8(), notice.try_get_u64_le()) {
             (Ok(REQUEST), Ok(call)) => {
                 let answer = tunnels.clone().receive(notice);
-                tokio::spawn(async move { self.send(from, ANSWER, call, &answer.await) });
+                supervisor::spawn(async move { self.send(from, ANSWER, call, &answer.await) });
             }
             (Ok(ANSWER), Ok(call)) => {
                 if let Some(caller) = self.waiting().remove(&call) {

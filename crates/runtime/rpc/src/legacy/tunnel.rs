@@ -61,7 +61,7 @@ impl Tunnels {
         let (queue, mut chunks) = mpsc::channel::<Bytes>(1);
         let (input, mut sink) = tokio::io::duplex(CHUNK_BYTES);
         self.lock().insert(id, Some(queue));
-        tokio::spawn(async move {
+        supervisor::spawn(async move {
             while let Some(chunk) = chunks.recv().await {
                 // Input that nobody reads is discarded. Refusing it would cut off the last output.
                 sink.write_all(&chunk).await.ok();
@@ -112,7 +112,7 @@ impl Registered {
     /// Starts sending what is written to the result, once the other end is registered too.
     pub(crate) fn start(self, link: Link) -> DuplexStream {
         let (output, source) = tokio::io::duplex(CHUNK_BYTES);
-        tokio::spawn(async move { self.run(source, &link).await });
+        supervisor::spawn(async move { _ = self.run(source, &link).await });
         output
     }
 

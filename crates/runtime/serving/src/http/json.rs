@@ -10,6 +10,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::{ApiError, Body, full_body};
+use crate::routes::Pending;
 
 /// The usual limit of a request's body.
 pub const BODY_BYTES_MAX: usize = 1 << 20;
@@ -21,23 +22,25 @@ const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
 ///
 /// # Errors
 /// It is larger than `bytes_max`, breaks off, or comes too slowly.
-pub async fn read_bytes(body: Body, bytes_max: usize) -> Result<Bytes, ApiError> {
-    let too_large = || {
-        let message = format!("the body is larger than {bytes_max} bytes");
-        ApiError::new(StatusCode::PAYLOAD_TOO_LARGE, "too_large", message)
-    };
-    if body.size_hint().lower() > bytes_max as u64 {
-        return Err(too_large());
-    }
-    match tokio::time::timeout(BODY_TIMEOUT, Limited::new(body, bytes_max).collect()).await {
-        Ok(Ok(collected)) => Ok(collected.to_bytes()),
-        Ok(Err(error)) if error.is::<LengthLimitError>() => Err(too_large()),
-        Ok(Err(error)) => Err(ApiError::invalid(format_args!("cannot read the body: {error}"))),
-        Err(_) => {
-            let message = format!("the body did not arrive within {BODY_TIMEOUT:?}");
-            Err(ApiError::new(StatusCode::REQUEST_TIMEOUT, "timeout", message))
+pub fn read_bytes(body: Body, bytes_max: usize) -> Pending<'static, Result<Bytes, ApiError>> {
+    Box::pin(async move {
+        let too_large = || {
+            let message = format!("the body is larger than {bytes_max} bytes");
+            ApiError::new(StatusCode::PAYLOAD_TOO_LARGE, "too_large", message)
+        };
+        if body.size_hint().lower() > bytes_max as u64 {
+            return Err(too_large());
         }
-    }
+        match tokio::time::timeout(BODY_TIMEOUT, Limited::new(body, bytes_max).collect()).await {
+            Ok(Ok(collected)) => Ok(collected.to_bytes()),
+            Ok(Err(error)) if error.is::<LengthLimitError>() => Err(too_large()),
+            Ok(Err(error)) => Err(ApiError::invalid(format_args!("cannot read the body: {error}"))),
+            Err(_) => {
+                let message = format!("the body did not arrive within {BODY_TIMEOUT:?}");
+                Err(ApiError::new(StatusCode::REQUEST_TIMEOUT, "timeout", message))
+            }
+        }
+    })
 }
 
 /// Reads a JSON body of at most [`BODY_BYTES_MAX`]. An empty body counts as `{}`.

@@ -18,6 +18,7 @@ use quick_cache::sync::Cache;
 use tokio::sync::{Mutex, Semaphore};
 
 use super::throttle::Throttle;
+use crate::routes::Pending;
 
 /// Hashes that are computed at a time; others wait, and the rest of the server goes on.
 const AT_ONCE: usize = 2;
@@ -83,54 +84,64 @@ impl Passwords {
     }
 
     /// Hashes a new password.
-    pub async fn hash(&self, password: String) -> Result<Bytes, PasswordError> {
-        let cost = self.cost;
-        let hash = self.work(move || bcrypt::non_truncating_hash(password, cost)).await?;
-        hash.map(Bytes::from).map_err(|_| PasswordError::TooLong)
+    pub fn hash(&self, password: String) -> Pending<'_, Result<Bytes, PasswordError>> {
+        Box::pin(async move {
+            let cost = self.cost;
+            let hash = self.work(move || bcrypt::non_truncating_hash(password, cost)).await?;
+            hash.map(Bytes::from).map_err(|_| PasswordError::TooLong)
+        })
     }
 
     /// Whether `hash` is that of `password`. It is not throttled, so it is only for callers who may set the password.
-    pub async fn is_hash_of(&self, hash: &[u8], password: String) -> Result<bool, PasswordError> {
-        let hash = String::from_utf8_lossy(hash).into_owned();
-        self.work(move || is_password_of(&password, &hash)).await
+    pub fn is_hash_of<'a>(
+        &'a self,
+        hash: &'a [u8],
+        password: String,
+    ) -> Pending<'a, Result<bool, PasswordError>> {
+        Box::pin(async move {
+            let hash = String::from_utf8_lossy(hash).into_owned();
+            self.work(move || is_password_of(&password, &hash)).await
+        })
     }
 
     /// The index of the hash that `password` matches.
-    pub async fn check(
-        &self,
+    pub fn check<'a>(
+        &'a self,
         from: IpAddr,
-        name: &str,
-        password: &str,
-        hashes: &[&[u8]],
-    ) -> Result<Option<usize>, PasswordError> {
-        let attempt = self.digest([name.as_bytes(), password.as_bytes()].iter().chain(hashes));
-        if self.wrong.get(&attempt).is_some() {
-            return Ok(None);
-        }
-        let deadline = Instant::now() + WAIT_MAX;
-        let mut throttle =
-            entry(&self.throttles, &(from, self.digest(&[name.as_bytes()]))).lock_owned().await;
-        if self.wrong.get(&attempt).is_some() {
-            return Ok(None);
-        }
-        match throttle.paused_until(Instant::now()) {
-            Some(until) if until > deadline => return Err(PasswordError::Throttled),
-            Some(until) => tokio::time::sleep_until(until.into()).await,
-            None => {}
-        }
-        if let Some(index) = self.right.get(&attempt) {
-            return Ok(Some(index));
-        }
-        // Counted first: a guesser who gets no quick answer knows enough, and may hang up.
-        let before = *throttle;
-        *throttle = before.failed(Instant::now());
-        let found = self.verify(from, password, hashes).await?;
-        match found {
-            Some(index) => self.right.insert(attempt, index),
-            None => self.wrong.insert(attempt, ()),
-        }
-        *throttle = if found.is_some() { before } else { before.failed(Instant::now()) };
-        Ok(found)
+        name: &'a str,
+        password: &'a str,
+        hashes: &'a [&'a [u8]],
+    ) -> Pending<'a, Result<Option<usize>, PasswordError>> {
+        Box::pin(async move {
+            let attempt = self.digest([name.as_bytes(), password.as_bytes()].iter().chain(hashes));
+            if self.wrong.get(&attempt).is_some() {
+                return Ok(None);
+            }
+            let deadline = Instant::now() + WAIT_MAX;
+            let mut throttle =
+                entry(&self.throttles, &(from, self.digest(&[name.as_bytes()]))).lock_owned().await;
+            if self.wrong.get(&attempt).is_some() {
+                return Ok(None);
+            }
+            match throttle.paused_until(Instant::now()) {
+                Some(until) if until > deadline => return Err(PasswordError::Throttled),
+                Some(until) => tokio::time::sleep_until(until.into()).await,
+                None => {}
+            }
+            if let Some(index) = self.right.get(&attempt) {
+                return Ok(Some(index));
+            }
+            // Counted first: a guesser who gets no quick answer knows enough, and may hang up.
+            let before = *throttle;
+            *throttle = before.failed(Instant::now());
+            let found = self.verify(from, password, hashes).await?;
+            match found {
+                Some(index) => self.right.insert(attempt, index),
+                None => self.wrong.insert(attempt, ()),
+            }
+            *throttle = if found.is_some() { before } else { before.failed(Instant::now()) };
+            Ok(found)
+        })
     }
 
     /// Without hashes it takes as long as with one, so that timing does not reveal which users exist.
@@ -161,7 +172,7 @@ impl Passwords {
             let _worker = worker; // the job goes on even if its client leaves
             job()
         };
-        tokio::task::spawn_blocking(job).await.map_err(|_| PasswordError::Stopped)
+        supervisor::spawn_blocking(job).await.map_err(|_| PasswordError::Stopped)
     }
 
     fn digest<'a>(&self, parts: impl IntoIterator<Item = &'a &'a [u8]>) -> Digest {

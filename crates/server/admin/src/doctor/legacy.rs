@@ -18,7 +18,7 @@ const OMITTED_PREFIXES: [&str; 3] = ["#", "grpc_", "althing_gateway_"];
 pub async fn describe(inspector: Inspector) -> Option<Bytes> {
     let mut answer = inspector.status().await?.encode_length_delimited_to_vec();
     let metrics =
-        tokio::task::spawn_blocking(move || inspector.metrics()).await.ok().flatten().unwrap_or_default();
+        serving::spawn_blocking(move || inspector.metrics()).await.ok().flatten().unwrap_or_default();
     let is_needed = |line: &&str| !OMITTED_PREFIXES.iter().any(|prefix| line.starts_with(prefix));
     answer.extend(metrics.split_inclusive('\n').filter(is_needed).flat_map(str::bytes));
     Some(answer.into())

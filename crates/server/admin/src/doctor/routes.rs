@@ -144,7 +144,7 @@ impl DoctorRoutes {
 
     async fn describe(&self) -> Option<Description> {
         let (status, read) = (self.inspector.status().await?, self.status.clone());
-        Some(Description { status, told: tokio::task::spawn_blocking(move || read()).await.ok()? })
+        Some(Description { status, told: serving::spawn_blocking(move || read()).await.ok()? })
     }
 
     /// From the transport's own probes; zero to this member itself.

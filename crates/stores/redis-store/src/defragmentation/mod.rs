@@ -18,7 +18,7 @@ use std::time::{Duration, Instant};
 use budget::memory::{footprint, set_fragmented_bytes, usage};
 use keyspaces::Keyspaces;
 use redis_machine::Relocation;
-use tokio::task::spawn_blocking;
+use serving::spawn_blocking;
 use tokio::time::sleep;
 
 use self::pass::{Pass, Report};

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use keyspaces::{GroupId, Keyspace, Keyspaces};
 use node::Merged;
 use redis_machine::reshard::SlotSet;
@@ -66,7 +67,7 @@ impl Link {
             observer,
             route: route.clone(),
         };
-        tasks.spawn(serving::supervise("link to a Redis shard", attacher, Attacher::run));
+        serving::spawn_in(&mut tasks, serving::supervise("link to a Redis shard", attacher, Attacher::run));
         Link { group, route, _attacher: tasks }
     }
 
@@ -151,26 +152,30 @@ impl Link {
     ///
     /// # Errors
     /// No replica answers.
-    pub async fn summary(&self, client: ClientId) -> Result<Summary, RunError> {
-        loop {
-            match self.replica().await? {
-                Replica::Local(shard) => return Ok(shard.summary(client).await),
-                Replica::Remote(remote) => match remote.summary(client).await {
-                    Ok(summary) => return Ok(summary),
-                    Err(CallError::Failed(error)) => return Err(error),
-                    Err(CallError::Closed | CallError::Lost) => {}
-                },
+    pub fn summary(&self, client: ClientId) -> BoxFuture<'_, Result<Summary, RunError>> {
+        Box::pin(async move {
+            loop {
+                match self.replica().await? {
+                    Replica::Local(shard) => return Ok(shard.summary(client).await),
+                    Replica::Remote(remote) => match remote.summary(client).await {
+                        Ok(summary) => return Ok(summary),
+                        Err(CallError::Failed(error)) => return Err(error),
+                        Err(CallError::Closed | CallError::Lost) => {}
+                    },
+                }
             }
-        }
+        })
     }
 
     /// A summary with every write that was acknowledged before this call.
     ///
     /// # Errors
     /// The shard is not available.
-    pub async fn current_summary(&self) -> Result<Summary, RunError> {
-        self.run(&mut Request::Batch(Batch::default()), Mode::Read).await?;
-        self.summary(ClientId::default()).await
+    pub fn current_summary(&self) -> BoxFuture<'_, Result<Summary, RunError>> {
+        Box::pin(async move {
+            self.run(&mut Request::Batch(Batch::default()), Mode::Read).await?;
+            self.summary(ClientId::default()).await
+        })
     }
 
     pub(crate) async fn export(self, scope: &ExportScope) -> Result<(SlotSet, Download), RunError> {

@@ -66,9 +66,9 @@ pub(crate) async fn supervise(host: Host, keyspaces: Keyspaces) {
             let (name, first_group) = (keyspace.name.clone(), keyspace.groups[0].id);
             let driver =
                 Driver { host: host.clone(), keyspaces: keyspaces.clone(), name, first_group, epoch };
-            let task = earlier
-                .remove(&(first_group, epoch))
-                .unwrap_or_else(|| tasks.spawn(serving::supervise("reshard", driver, Driver::run)));
+            let task = earlier.remove(&(first_group, epoch)).unwrap_or_else(|| {
+                serving::spawn_in(&mut tasks, serving::supervise("reshard", driver, Driver::run))
+            });
             drivers.insert((first_group, epoch), task);
         }
         earlier.values().for_each(AbortHandle::abort);
@@ -86,7 +86,7 @@ impl Driver {
                 && layout.reshard.is_some_and(|reshard| reshard.obstacle.as_ref() != Some(&reason))
             {
                 tracing::warn!(keyspace = self.name, "the reshard waits: {reason}");
-                self.record(Some(&reason), |_| {}).await.ok(); // it is only shown
+                self.record(Some(&reason), &|_| {}).await.ok(); // it is only shown
             }
             sleep(RETRY_INTERVAL).await;
         }
@@ -129,7 +129,7 @@ impl Driver {
             ))
             .await?;
         }
-        self.record(None, Layout::mark_prepared).await
+        self.record(None, &Layout::mark_prepared).await
     }
 
     /// Stops the movers of a cancelled reshard for good, and records which slots they have left on their way. The leader of shard 0 does it.
@@ -143,7 +143,7 @@ impl Driver {
         // Every shard has been assigned before, and so keeps its slots.
         let reports =
             send_to_all(&links, &Step::Assign { epoch: self.epoch + 1, slots: SlotSet::default() }).await?;
-        self.record(None, |layout| layout.settle_cancellation(&reports)).await
+        self.record(None, &|layout| layout.settle_cancellation(&reports)).await
     }
 
     /// Brings one shard into the epoch. An added one is seeded from the `first` before.
@@ -232,18 +232,18 @@ impl Driver {
                 layout.reshard = None;
             }
         };
-        self.record(None, end).await
+        self.record(None, &end).await
     }
 
     async fn record_moved(&self, moved: Transfer) -> Result<(), Obstacle> {
-        self.record(None, |layout| layout.map.record(moved)).await
+        self.record(None, &|layout| layout.map.record(moved)).await
     }
 
     /// Changes the layout, and removes the groups that it no longer needs, unless this reshard is over.
     async fn record(
         &self,
         obstacle: Option<&str>,
-        change: impl Fn(&mut Layout) + Sync,
+        change: &(dyn Fn(&mut Layout) + Sync),
     ) -> Result<(), Obstacle> {
         let update = self.keyspaces.update_catalog(|catalog, _| -> Result<Catalog, CatalogError> {
             let Some((keyspace, mut layout)) = self.find(catalog) else { return Ok(catalog.clone()) };

@@ -62,7 +62,7 @@ pub(crate) fn start(host: &Host, keyspaces: &Keyspaces) {
 async fn slot_sizes(keyspaces: Keyspaces, group: GroupId) -> Option<Vec<u64>> {
     let shard = keyspaces.group(group)?.machine::<Shard>()?.clone();
     let keys = shard.inspect(|state| state.source_keys()).await;
-    tokio::task::spawn_blocking(move || keys.slot_sizes()).await.ok()
+    serving::spawn_blocking(move || keys.slot_sizes()).await.ok()
 }
 
 impl Resizer {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
+use futures_util::future::BoxFuture;
 use redis_machine::{LongScript, Outcome, Output, Refusal, Request, SCRIPT_LEASE_MS, ScriptRun, ScriptStep};
 use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
@@ -38,18 +39,23 @@ pub(super) fn has_script(request: &Request) -> bool {
 }
 
 /// Proposes a request that may be slow to apply. The time in which this replica applies entries does not count towards its timeout.
-pub(super) async fn propose(shard: &Shard, request: &Request) -> Result<Outcome, RunError> {
-    let mut proposal = pin!(shard.propose_within(request, NO_TIMEOUT));
-    let mut idle = Duration::ZERO;
-    while idle <= TIMEOUT {
-        if let Ok(result) = timeout(PAUSE_MAX, &mut proposal).await {
-            return result;
+pub(super) fn propose<'a>(
+    shard: &'a Shard,
+    request: &'a Request,
+) -> BoxFuture<'a, Result<Outcome, RunError>> {
+    Box::pin(async move {
+        let mut proposal = pin!(shard.propose_within(request, NO_TIMEOUT));
+        let mut idle = Duration::ZERO;
+        while idle <= TIMEOUT {
+            if let Ok(result) = timeout(PAUSE_MAX, &mut proposal).await {
+                return result;
+            }
+            if shard.reader().try_lock().is_some() {
+                idle += PAUSE_MAX;
+            }
         }
-        if shard.reader().try_lock().is_some() {
-            idle += PAUSE_MAX;
-        }
-    }
-    Err(RunError::Unknown)
+        Err(RunError::Unknown)
+    })
 }
 
 pub(super) fn is_unfinished(outcome: &Outcome) -> bool {
@@ -57,40 +63,42 @@ pub(super) fn is_unfinished(outcome: &Outcome) -> bool {
 }
 
 /// Takes a request whose `outcome` [`is_unfinished`] to its end.
-pub(super) async fn finish(
-    shard: &Shard,
-    request: &Request,
+pub(super) fn finish<'a>(
+    shard: &'a Shard,
+    request: &'a Request,
     mut outcome: Outcome,
-) -> Result<Outcome, RunError> {
-    let started = Instant::now();
-    while is_unfinished(&outcome) {
-        if let Some(Refusal::LongScript(id)) = outcome.refusal.take() {
-            // A task of its own, because a script goes on when its client leaves.
-            match tokio::spawn(run(shard.clone(), id)).await.map_err(|_| RunError::Unknown)?? {
-                Some(step) => outcome.append(step),
-                // This member was too slow to renew the hold. Nothing was written, so the step is proposed again.
-                None if shard.inspect(|state| state.has_lapsed(id)).await => {}
-                None => {
-                    let mut out = Output::new(false);
-                    out.error(&shard.inspect(|state| state.interruption(id)).await);
-                    outcome.replies.append(&mut out.bytes);
-                    outcome.ends.push(outcome.replies.len());
+) -> BoxFuture<'a, Result<Outcome, RunError>> {
+    Box::pin(async move {
+        let started = Instant::now();
+        while is_unfinished(&outcome) {
+            if let Some(Refusal::LongScript(id)) = outcome.refusal.take() {
+                // A task of its own, because a script goes on when its client leaves.
+                match tokio::spawn(run(shard.clone(), id)).await.map_err(|_| RunError::Unknown)?? {
+                    Some(step) => outcome.append(step),
+                    // This member was too slow to renew the hold. Nothing was written, so the step is proposed again.
+                    None if shard.inspect(|state| state.has_lapsed(id)).await => {}
+                    None => {
+                        let mut out = Output::new(false);
+                        out.error(&shard.inspect(|state| state.interruption(id)).await);
+                        outcome.replies.append(&mut out.bytes);
+                        outcome.ends.push(outcome.replies.len());
+                    }
                 }
+            } else {
+                wait_for_hold(shard, matches!(request, Request::Batch(_)), started).await?;
             }
-        } else {
-            wait_for_hold(shard, matches!(request, Request::Batch(_)), started).await?;
+            let Request::Batch(batch) = request else {
+                outcome = shard.propose_once(request).await?;
+                continue;
+            };
+            let Some(rest) = batch.rest_after(&outcome) else { break };
+            match shard.propose_once(&Request::Batch(rest)).await {
+                Ok(part) => outcome.append(part),
+                Err(error) => return Err(if outcome.ends.is_empty() { error } else { RunError::Unknown }),
+            }
         }
-        let Request::Batch(batch) = request else {
-            outcome = shard.propose_once(request).await?;
-            continue;
-        };
-        let Some(rest) = batch.rest_after(&outcome) else { break };
-        match shard.propose_once(&Request::Batch(rest)).await {
-            Ok(part) => outcome.append(part),
-            Err(error) => return Err(if outcome.ends.is_empty() { error } else { RunError::Unknown }),
-        }
-    }
-    Ok(outcome)
+        Ok(outcome)
+    })
 }
 
 /// Waits until a request may get an answer. Only a batch can be answered with `BUSY`; others time out.

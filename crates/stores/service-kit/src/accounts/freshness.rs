@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use etcd_store::{Handle, ReadError};
+use futures_util::future::BoxFuture;
 use tokio::sync::Mutex;
 
 /// How long a confirmed copy of the users is used without asking again.
@@ -40,15 +41,17 @@ impl Freshness {
     }
 
     /// A task does the asking, so that clients who give up early still lead to a verdict.
-    pub(super) async fn renew(self: Arc<Self>) {
-        let renewal = async move {
-            let _asking = self.asking.lock().await;
-            if !self.is_usable() && self.ask().await.is_err() {
-                self.usable_until_ms.store(u64::MAX, Ordering::Release);
-                tokio::spawn(self.clone().wait_for_quorum());
-            }
-        };
-        tokio::spawn(renewal).await.ok();
+    pub(super) fn renew(self: Arc<Self>) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            let renewal = async move {
+                let _asking = self.asking.lock().await;
+                if !self.is_usable() && self.ask().await.is_err() {
+                    self.usable_until_ms.store(u64::MAX, Ordering::Release);
+                    serving::spawn(self.clone().wait_for_quorum());
+                }
+            };
+            serving::spawn(renewal).await.ok();
+        })
     }
 
     async fn wait_for_quorum(self: Arc<Self>) {

@@ -4,10 +4,11 @@ use std::io;
 
 use client::Credentials;
 use redis_machine::Output;
+use serving::Stream;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 
 use super::dump::Dump;
-use crate::endpoint::{Endpoint, Stream};
+use crate::endpoint::Endpoint;
 use crate::file::{SILENCE_MAX, bytes_bar};
 use report::failure::Failure;
 

@@ -105,7 +105,7 @@ impl MysqlBranch {
     /// No client waits for the reset.
     fn release(self) {
         let MysqlBranch { mut pooled, is_resettable: true, .. } = self else { return };
-        tokio::spawn(async move {
+        serving::spawn(async move {
             if let Ok(true) = within_timeout(async { Ok(pooled.connection.reset().await?) }).await {
                 pooled.release();
             }
