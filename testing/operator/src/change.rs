@@ -150,6 +150,11 @@ impl Change {
         self.steps.front() == Some(&Step::Mend)
     }
 
+    /// Whether the current step is [`Step::Remove`].
+    pub fn is_removing(&self) -> bool {
+        self.steps.front() == Some(&Step::Remove)
+    }
+
     /// Whether no step is left.
     pub fn is_done(&self) -> bool {
         self.steps.is_empty()

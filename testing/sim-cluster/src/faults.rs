@@ -13,7 +13,7 @@ use types::{NodeId, Time};
 
 use crate::processes;
 use crate::site::{DiskTrouble, Site};
-use crate::{actions, damage, journal};
+use crate::{actions, damage, journal, outages};
 
 /// For this long before a crash at a sync, no sync completes, so that there are writes to lose.
 const SYNC_WINDOW: Duration = Duration::from_millis(300);
@@ -131,6 +131,7 @@ fn lose_power(site: &mut Site, node: usize, rot: u32, lasts: Duration) -> anyhow
 }
 
 fn pause(site: &mut Site, node: usize, lasts: Duration) -> anyhow::Result<()> {
+    note_silence(site, node, lasts);
     site.try_after(lasts, move |site| site.signal(node, Signal::CONT));
     site.signal(node, Signal::STOP)
 }
@@ -145,8 +146,25 @@ fn strobe(site: &mut Site, node: usize, step_ms: i64, every: Duration, lasts: Du
 
 fn disturb(site: &mut Site, shape: &Shape, lasts: Duration, disturbance: Disturbance) {
     let key = site.next_key();
-    lock(&site.network).disturb(key, links(site, shape), disturbance);
+    let links = links(site, shape);
+    if !matches!(disturbance, Disturbance::Storm(_)) {
+        for node in resolve(site, Target::All).into_iter().filter(|node| is_cut_off(site, *node, &links)) {
+            note_silence(site, index(node), lasts);
+        }
+    }
+    lock(&site.network).disturb(key, links, disturbance);
     site.after(lasts, move |site| lock(&site.network).clear(key));
+}
+
+/// Whether half of the initial members or more have no connection with `node` while these links are blocked.
+fn is_cut_off(site: &Site, node: NodeId, blocked: &BTreeSet<Link>) -> bool {
+    let members = (1..=site.setup.members as u64).map(NodeId);
+    let lost = members.filter(|&other| blocked.contains(&(node, other)) || blocked.contains(&(other, node)));
+    2 * lost.count() >= site.setup.members
+}
+
+fn note_silence(site: &Site, node: usize, lasts: Duration) {
+    outages::note_silence(site.cluster.nodes[node].ip, lasts, site.setup.replace_dead_after);
 }
 
 fn links(site: &Site, shape: &Shape) -> BTreeSet<Link> {

@@ -19,7 +19,7 @@ use types::sync::lock;
 use types::{Fingerprinter, NodeId, Time};
 
 use crate::child::Failure;
-use crate::restarts;
+use crate::outages;
 use crate::setup::Setup;
 
 /// Nothing may block while it holds this lock, since its process could be killed then.
@@ -152,7 +152,7 @@ impl<S: Subscriber> Layer<S> for MemberLogs {
             }
         }
         if let Some(machine) = Machine::current() {
-            restarts::note_log(machine.ip(), &text);
+            outages::note_log(machine.ip(), &text);
         }
         // The operator would otherwise wait for such a mirror until the run's time is out.
         if text.contains("cannot apply what the source has sent") {

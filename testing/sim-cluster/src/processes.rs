@@ -18,7 +18,7 @@ use rustix::process::Signal;
 use sim_env::{Machine, Process};
 use types::sync::lock;
 
-use crate::{journal, restarts};
+use crate::{journal, outages};
 
 /// Stands for `exec`: the member is started again at once.
 const EXIT_RESTART: i32 = 200;
@@ -59,7 +59,7 @@ impl Simulator for Launcher {
             loop {
                 let current = *lock(&process);
                 let (code, said) = (current.wait(), current.take_stderr());
-                restarts::note_exit(machine.ip());
+                outages::note_exit(machine.ip());
                 io::Write::write_all(&mut log, &said).expect("the log is on no faulty disk");
                 journal::record(
                     id,
@@ -134,7 +134,7 @@ impl Control for Member {
         match signal {
             Signal::KILL => self.kill(),
             Signal::TERM => {
-                restarts::note_stop(self.ip);
+                outages::note_stop(self.ip);
                 self.must_stop.store(true, Ordering::Relaxed);
             }
             Signal::STOP => {

@@ -22,7 +22,7 @@ use workloads::transactions::Transactions;
 use workloads::zookeeper::Znodes;
 
 use crate::client_tls::{self, Handshakes};
-use crate::restarts;
+use crate::outages;
 use crate::scenario::ROOT;
 use crate::sql::Application;
 
@@ -158,7 +158,7 @@ pub const SERVICES: &[Service] = &[
         port: MEMORY_ONLY_KEYSPACE,
         create: Some("--model redis --replicas 3 --durability none"),
         start: |cluster| {
-            let load = MemoryOnly::new(MEMORY_ONLY_KEYSPACE, cluster, restarts::all);
+            let load = MemoryOnly::new(MEMORY_ONLY_KEYSPACE, cluster, outages::all);
             Ok(Running::start(MEMORY_ONLY, load, cluster))
         },
     },

@@ -48,6 +48,8 @@ pub struct Setup {
     pub services: Vec<&'static Service>,
     /// Flags of `althing serve`, for all members.
     pub flags: Vec<String>,
+    /// The members' `--replace-dead-after`.
+    pub replace_dead_after: Duration,
     /// Whether the operator and the clients log in.
     pub has_authentication: bool,
     /// Whether the cluster turns authentication on by itself, and not its operator.
@@ -104,10 +106,10 @@ impl Setup {
         if options.lasting {
             flags.retain(|flag| !flag.starts_with("--memory-limit") && !flag.starts_with("--disk-reserve"));
         }
-        if options.attrition || options.lasting || seed.is_multiple_of(2) {
-            // Shorter than the long faults.
-            flags.push("--replace-dead-after=5s".to_owned());
-        }
+        // The first is shorter than the long faults, and the second is the default.
+        let heals_soon = options.attrition || options.lasting || seed.is_multiple_of(2);
+        let replace_dead_after = Duration::from_secs(if heals_soon { 5 } else { 300 });
+        flags.extend(heals_soon.then(|| format!("--replace-dead-after={}s", replace_dead_after.as_secs())));
         let has_schedule = !options.attrition && !options.lasting && !options.mirror;
         if seed.is_multiple_of(ARCHIVE_EVERY) && !is_bft(protocol) && has_schedule {
             flags.extend(workloads::ladder::flags(archive::DIRECTORY));
@@ -165,6 +167,7 @@ impl Setup {
             protocol,
             services,
             flags,
+            replace_dead_after,
             has_authentication,
             has_zones,
             sync_time,

@@ -20,6 +20,7 @@ use types::{NodeId, Rng, Time};
 
 use crate::child::Failure;
 use crate::journal;
+use crate::outages;
 use crate::processes;
 use crate::setup::Setup;
 
@@ -340,6 +341,9 @@ impl Site {
                 change.release();
             }
             change.go_on(self)?;
+            if change.is_removing() {
+                outages::note_removal(self.cluster.nodes[change.node()].ip);
+            }
             if !change.is_done() {
                 self.changes.insert(lane, (change, held_until));
             }

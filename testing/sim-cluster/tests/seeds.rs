@@ -79,6 +79,16 @@ fn a_stalled_member_disconnects_zookeeper_clients_while_a_session_renewal_hangs(
     assert!(seconds < 8.0, "{output}");
 }
 
+/// Any even seed with three members will do: all are hosts, and a silent one is given up after five seconds.
+#[test]
+fn a_memory_only_keyspace_is_emptied_when_one_host_restarts_and_another_stays_cut_off() {
+    let dir = tempfile::tempdir().unwrap();
+    fs::write(dir.path().join("faults"), "at 1s for 16s cut n3\nat 2s for 500ms crash n2").unwrap();
+    let (code, output) = run(dir.path(), "--seed 10 --service memory-only --schedule faults --logs");
+    assert_eq!(code, Some(0), "{output}");
+    assert!(output.contains("3 members") && output.contains("emptied 1 times"), "{output}");
+}
+
 #[test]
 fn a_seed_that_outlasts_the_watchdog_fails_with_its_replay_line() {
     let dir = tempfile::tempdir().unwrap();

@@ -11,7 +11,7 @@ use workloads::inserts::Inserts;
 use workloads::lifecycle::Lifecycle;
 use workloads::memcached::Items;
 use workloads::outbox::{Outbox, Unordered};
-use workloads::redis::{Followers, MemoryOnly, RedisKeys};
+use workloads::redis::{Followers, MemoryOnly, Outages, RedisKeys};
 use workloads::services::{ETCD_LOAD, SHARDED};
 use workloads::settings::{Settings, TUNED};
 use workloads::{Running, services};
@@ -78,7 +78,7 @@ impl Loads {
             Running::start("settings", Settings::new(cluster, 1), cluster),
             Running::start("keyspaces", Lifecycle::new(cluster), cluster),
             // It is told of no restart, because none that `can-stop` has allowed may excuse a loss.
-            Running::start("memory-only", MemoryOnly::new(VOLATILE, cluster, Vec::new), cluster),
+            Running::start("memory-only", MemoryOnly::new(VOLATILE, cluster, Outages::default), cluster),
         ]);
         if version >= 4 {
             movable.push(Running::start("outbox", Outbox("cache"), cluster));

@@ -1,5 +1,5 @@
-//! A keyspace with `--durability none`. It may lose everything, but only all at once and after half of its replicas have
-//! restarted, and it must say so.
+//! A keyspace with `--durability none`. It may lose everything, but only all at once, and it must say so. That takes the
+//! restart of a replica, and half of the replicas must have restarted or been given up.
 //!
 //! The first write to an empty keyspace names its *generation*, and every write increments a counter.
 
@@ -24,7 +24,27 @@ const PAUSE: Duration = Duration::from_millis(150);
 pub struct MemoryOnly {
     keyspace: &'static str,
     admin: Client,
-    restarts: fn() -> Vec<Restart>,
+    outages: fn() -> Outages,
+}
+
+/// What can excuse a loss.
+#[derive(Debug, Default)]
+pub struct Outages {
+    /// The replicas that lost their memory.
+    pub restarts: Vec<Restart>,
+    /// The replicas that the cluster did not have to wait for.
+    pub absences: Vec<Absence>,
+}
+
+/// A time in which a replica was silent and could be given up: `--replace-dead-after` had passed, or its member was being removed.
+#[derive(Clone, Copy, Debug)]
+pub struct Absence {
+    /// Its machine.
+    pub host: Ipv4Addr,
+    /// When it could first be given up.
+    pub from: Instant,
+    /// When it could answer again.
+    pub until: Instant,
 }
 
 /// The end of a process that ran a replica of the keyspace.
@@ -45,13 +65,13 @@ pub struct Generations {
     times_emptied: u64,
     replicas: usize,
     /// Those since the clients began.
-    restarts: Vec<Restart>,
+    outages: Outages,
 }
 
 impl MemoryOnly {
-    /// Asks the first member of `cluster` how often the keyspace was emptied. `restarts` returns all that have happened.
-    pub fn new(keyspace: &'static str, cluster: &Cluster, restarts: fn() -> Vec<Restart>) -> MemoryOnly {
-        MemoryOnly { keyspace, admin: cluster.althing(0), restarts }
+    /// Asks the first member of `cluster` how often the keyspace was emptied. `outages` returns all that have happened.
+    pub fn new(keyspace: &'static str, cluster: &Cluster, outages: fn() -> Outages) -> MemoryOnly {
+        MemoryOnly { keyspace, admin: cluster.althing(0), outages }
     }
 
     /// How often the keyspace was emptied, and its number of replicas.
@@ -64,24 +84,27 @@ impl MemoryOnly {
 }
 
 impl Generations {
-    /// A generation that clients saw gone must have lost half of its replicas by then. One of them restarted after the generation's
-    /// last write, since that still had a quorum.
+    /// A generation that clients saw gone must have lost half of its replicas by then. One of them restarted or was absent after the
+    /// generation's last write, since that still had a quorum.
     fn check_loss(&self, name: u64, calls: &[CounterCall]) -> anyhow::Result<()> {
         let begun = calls.iter().map(|call| call.answered).min();
         let others =
             self.calls.iter().filter(|(other, _)| **other != Some(name)).flat_map(|(_, calls)| calls);
         let later = others.filter(|call| begun < Some(call.sent));
         let Some(gone) = later.map(|call| call.answered).min() else { return Ok(()) };
-        let restarts = || self.restarts.iter().filter(|restart| restart.at < gone);
-        let (hosts, replicas) = (BTreeSet::from_iter(restarts().map(|restart| restart.host)), self.replicas);
-        ensure!(
-            2 * hosts.len() >= replicas,
-            "generation {name} was lost, although of its {replicas} replicas only {hosts:?} had restarted"
-        );
+        let restarts = || self.outages.restarts.iter().filter(|restart| restart.at < gone);
+        let restarted = BTreeSet::from_iter(restarts().map(|restart| restart.host));
         let written = calls.iter().filter(|call| call.increments).map(|call| call.sent).max();
+        let absences = self.outages.absences.iter().filter(|it| it.from < gone && written <= Some(it.until));
+        let absent = BTreeSet::from_iter(absences.map(|absence| absence.host));
+        let replicas = self.replicas;
         ensure!(
-            restarts().any(|restart| written <= Some(restart.at)),
-            "generation {name} was lost, although no replica restarted after its last write"
+            !restarted.is_empty() && 2 * restarted.union(&absent).count() >= replicas,
+            "generation {name} was lost, although of its {replicas} replicas only {restarted:?} had restarted, and {absent:?} could be given up"
+        );
+        ensure!(
+            !absent.is_empty() || restarts().any(|restart| written <= Some(restart.at)),
+            "generation {name} was lost, although no replica restarted or could be given up after its last write"
         );
         Ok(())
     }
@@ -110,8 +133,9 @@ impl Workload for MemoryOnly {
         cluster.read_everywhere(keyspace, |member| call(&mut net::redis(member)?, false))?;
         let calls = std::mem::take(&mut lock(&history).calls);
         let (times_emptied, replicas) = eventually(|| self.describe())?;
-        let restarts = (self.restarts)().into_iter().filter(|restart| restart.at >= started).collect();
-        Ok(Generations { calls, increments_sent: increments.into_inner(), times_emptied, replicas, restarts })
+        let mut outages = (self.outages)();
+        outages.restarts.retain(|restart| restart.at >= started);
+        Ok(Generations { calls, increments_sent: increments.into_inner(), times_emptied, replicas, outages })
     }
 
     fn check(history: &Generations) -> anyhow::Result<String> {
@@ -181,9 +205,9 @@ mod tests {
             host: Ipv4Addr::new(10, 0, 0, host),
             at: start + Duration::from_secs(second),
         };
-        let restarts = restarts.iter().map(restart).collect();
+        let outages = Outages { restarts: restarts.iter().map(restart).collect(), absences: Vec::new() };
         let mut history =
-            Generations { increments_sent: 9, times_emptied, replicas: 3, restarts, ..Default::default() };
+            Generations { increments_sent: 9, times_emptied, replicas: 3, outages, ..Default::default() };
         for (&(generation, value), turn) in seen.iter().zip(0..) {
             let [sent, answered] =
                 [2 * turn, 2 * turn + 1].map(|seconds| start + Duration::from_secs(seconds));
@@ -210,6 +234,26 @@ mod tests {
         assert!(!holds(&[]) && !holds(&[(1, 3)]) && !holds(&[(1, 3), (1, 4)]), "a minority restarted");
         assert!(!holds(&[(1, 3), (2, 6)]), "the second restart came after the loss");
         assert!(!holds(&[(1, 0), (2, 1)]), "the keyspace had a quorum after both restarts");
+    }
+
+    #[test]
+    fn a_replica_that_could_be_given_up_counts_beside_one_that_restarted() {
+        let holds = |restarts: &[(u8, u64)], absent: &[u8], seconds: [u64; 2]| {
+            // The last write is sent in second 2, and the keyspace is seen empty in second 5.
+            let mut history = history(&[(Some(0), 1), (Some(0), 2), (None, 0)], 1, restarts);
+            history.calls.values_mut().flatten().for_each(|call| call.increments = call.value > 0);
+            let start = history.calls[&Some(0)][0].sent;
+            let [from, until] = seconds.map(|second| start + Duration::from_secs(second));
+            let absence = |&host: &u8| Absence { host: Ipv4Addr::new(10, 0, 0, host), from, until };
+            history.outages.absences = absent.iter().map(absence).collect();
+            MemoryOnly::check(&history).is_ok()
+        };
+        assert!(holds(&[(1, 3)], &[2], [1, 9]));
+        assert!(holds(&[(1, 0)], &[2], [3, 4]), "the first may not have had its vote back");
+        assert!(!holds(&[], &[1, 2], [3, 9]), "no replica restarted");
+        assert!(!holds(&[(1, 3)], &[1], [3, 9]), "the other two were a majority");
+        assert!(!holds(&[(1, 3)], &[2], [6, 9]), "it was given up too early");
+        assert!(!holds(&[(1, 3)], &[2], [0, 1]), "it was back before the last write");
     }
 
     #[test]

@@ -23,7 +23,7 @@ pub use expiry::Expiry;
 pub use followers::Followers;
 pub use keys::RedisKeys;
 pub use listings::Listings;
-pub use memory_only::{MemoryOnly, Restart};
+pub use memory_only::{Absence, MemoryOnly, Outages, Restart};
 pub use removals::Removals;
 pub use scripts::Scripts;
 pub use sentinels::Sentinels;
