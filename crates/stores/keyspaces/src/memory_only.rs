@@ -107,7 +107,7 @@ fn log_losses(catalog: &Catalog, known: &mut BTreeMap<String, u64>) {
             tracing::warn!(
                 keyspace = keyspace.name,
                 times,
-                "a keyspace without durability has lost its data, because too many of its replicas restarted; it begins again empty"
+                "a keyspace without durability has lost its data, because too many of its replicas restarted or are gone; it begins again empty"
             );
         }
         known.insert(keyspace.name.clone(), times);

@@ -227,7 +227,7 @@ fn recent_loss(keyspace: &keyspaces::Keyspace) -> Option<Condition> {
     let age = keyspace.last_emptied_unix_seconds()?.abs_diff(node::cluster_time::since_epoch().as_secs());
     (age < SHOWN_SECONDS).then(|| {
         let cause = format!(
-            "keyspace {} lost its data, because it has no files and too many replicas restarted",
+            "keyspace {} lost its data, because it has no files and too many replicas restarted or are gone",
             keyspace.name
         );
         let advice =
