@@ -294,7 +294,7 @@ fn operations() -> Vec<Vec<Row>> { vec![
     ]),
     guarding("ops/prometheus ops/grafana metrics", [
         full("alerts/queries", MIN).runs("$e2e alerts"),
-        full("alerts/firing", 8 * MIN).runs("$e2e alerts --all").needs(&[Root, Package("libfaketime")]),
+        full("alerts/firing", 8 * MIN).runs("$e2e alerts --all --althing $release").needs(&[Root, Package("libfaketime")]),
     ]),
 ] }
 
