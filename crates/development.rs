@@ -10,8 +10,7 @@ fn main() {
     println!("cargo::rerun-if-changed=../../development.rs");
     // Declared here, so that a crate that uses the switch without this script gets a warning.
     println!("cargo::rustc-check-cfg=cfg(development)");
-    let is_fuzzing = env::var_os("CARGO_CFG_FUZZING").is_some();
-    if is_fuzzing || env::var_os("PROFILE").is_some_and(|profile| profile == "debug") {
+    if env::var_os("PROFILE").is_some_and(|profile| profile == "debug") {
         println!("cargo::rustc-cfg=development");
     }
 }
