@@ -3,7 +3,7 @@
 //! ```text
 //!   bytes ──▶ target: decode, encode, use what came out ──▶ returns, or panics: a claim does not hold
 //!               ▲                        ▲
-//!   libFuzzer (fuzz/libfuzzer)     tests/bounded.rs: the corpus and mutations of it
+//!   libFuzzer (bin/libfuzzer.rs)   tests/bounded.rs: the corpus and mutations of it
 //! ```
 //!
 //! A target is a function of bytes. What all of them claim: no panic, no endless work, and no more memory than
@@ -53,7 +53,7 @@ pub use zab::{zab_recovery, zab_steps};
 /// A decoder under hostile bytes.
 #[derive(Clone, Copy, Debug)]
 pub struct Target {
-    /// The function's name, and that of its corpus and of its libFuzzer program.
+    /// The function's name, and that of its corpus.
     pub name: &'static str,
     /// Feeds it bytes.
     pub run: fn(&[u8]),

@@ -42,15 +42,15 @@ targets! {
 }
 
 #[test]
-fn every_target_is_tested_and_has_a_program_for_libfuzzer() {
+fn every_target_is_tested_and_has_a_corpus() {
     let names: Vec<_> = TARGETS.iter().map(|target| target.name).collect();
     assert_eq!(names, TESTED);
-    let programs = files(&Path::new(env!("CARGO_MANIFEST_DIR")).join("libfuzzer/fuzz_targets"));
-    let mut programs: Vec<_> = programs.iter().filter_map(|path| path.file_stem()?.to_str()).collect();
+    let corpora = files(&Path::new(env!("CARGO_MANIFEST_DIR")).join("corpus"));
+    let mut corpora: Vec<_> = corpora.iter().filter_map(|path| path.file_stem()?.to_str()).collect();
     let mut names = names;
-    programs.sort_unstable();
+    corpora.sort_unstable();
     names.sort_unstable();
-    assert_eq!(programs, names);
+    assert_eq!(corpora, names);
 }
 
 #[test]

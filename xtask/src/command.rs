@@ -43,6 +43,11 @@ impl Profile {
     /// # Errors
     /// The build fails.
     pub fn build(self, programs: &[&str]) -> anyhow::Result<()> {
+        run(&mut self.command(programs))
+    }
+
+    /// The call of Cargo that builds these programs.
+    pub fn command(self, programs: &[&str]) -> Command {
         // As a part of the workspace, a library has the same features for every program.
         let mut arguments = match self {
             Profile::Development => vec!["build", "--workspace"],
@@ -50,7 +55,9 @@ impl Profile {
             Profile::Tuning => vec!["build", "--profile", "tuning", "--workspace"],
         };
         arguments.extend(programs.iter().flat_map(|program| ["--bin", program]));
-        cargo(&arguments)
+        let mut cargo = Command::new(cargo_program());
+        cargo.args(arguments);
+        cargo
     }
 }
 

@@ -9,17 +9,13 @@ use std::{env, fs};
 
 use anyhow::{Context, ensure};
 
-use crate::command::{cargo_program, output, root, run, target_dir};
+use crate::command::{Profile, output, root, run, target_dir};
 use crate::layers::SERVER;
 
 const PERCENT_MIN: f64 = 50.0;
 
 /// Instrumented but not counted: they instantiate generic functions of the server.
 const PROGRAMS: [&str; 4] = ["command-line", "gateway-process", "member-process", "sim-cluster"];
-
-/// Cargo does not know what a wrapper adds, so these settings keep the artifacts apart from those of tests. With one codegen unit,
-/// the linker cannot drop unused code from the count.
-const SETTINGS: [&str; 3] = ["opt-level=0", "codegen-units=1", "incremental=false"];
 
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 struct Lines {
@@ -91,14 +87,11 @@ fn build(dir: &Path) -> anyhow::Result<PathBuf> {
         packages
             .extend(entries.filter(|it| it.path().is_dir()).map(|it| it.file_name().display().to_string()));
     }
-    run(Command::new(cargo_program())
-        .args(["build", "--workspace", "--bin", "sim-cluster"])
-        .args(packages.iter().flat_map(|name| {
-            SETTINGS.map(|setting| format!("--config=profile.dev.package.{name}.{setting}"))
-        }))
+    // Cargo keeps what this kind of wrapper compiles apart from the development build, and shares the libraries.
+    run(Profile::Development
+        .command(&["sim-cluster"])
         .env("COVERAGE_PACKAGES", packages.join(" "))
-        .env("COVERAGE_NEXT_WRAPPER", env::var_os("RUSTC_WRAPPER").unwrap_or_default())
-        .env("RUSTC_WRAPPER", root().join("xtask/instrument.sh"))
+        .env("RUSTC_WORKSPACE_WRAPPER", root().join("xtask/instrument.sh"))
         .env("CARGO_BUILD_BUILD_DIR", target_dir())
         .env("CARGO_TARGET_DIR", dir))?;
     Ok(dir.join("debug/sim-cluster"))

@@ -15,8 +15,8 @@ use anyhow::{Context, bail, ensure};
 use clap::Args;
 use report::campaign::{Begun, Campaign, Cases, Failed, Kind};
 
-use crate::command::{root, run};
-use crate::needs::{self, Need};
+use crate::command::{Profile, root, run};
+use crate::needs;
 
 /// Files that a target's committed corpus has at most, besides those that were named by hand, and bytes of each.
 const KEPT_FILES_MAX: usize = 50;
@@ -56,15 +56,20 @@ struct Row {
     findings: BTreeSet<PathBuf>,
 }
 
-/// Builds the programs and runs them.
+/// Runs a campaign on an optimised build.
 ///
 /// # Errors
 /// A claim is broken, there is no such target, or the build fails.
 pub fn fuzz(args: &FuzzArgs) -> anyhow::Result<()> {
+    search(Profile::Tuning, args)
+}
+
+fn search(profile: Profile, args: &FuzzArgs) -> anyhow::Result<()> {
     let targets = chosen(args.target.as_deref())?;
-    build()?;
+    let program = build(profile)?;
     let begun = Begun::now();
-    let rows: Vec<Row> = targets.iter().map(|target| run_target(target, args)).collect::<Result<_, _>>()?;
+    let rows: Vec<Row> =
+        targets.iter().map(|target| run_target(&program, target, args)).collect::<Result<_, _>>()?;
     print!("{}", if args.json { as_json(&rows) } else { as_table(&rows) });
     if let Some(path) = &args.ledger {
         campaign(&begun, &rows).append(path)?;
@@ -77,12 +82,15 @@ pub fn fuzz(args: &FuzzArgs) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Runs every target for six seconds.
+/// Runs every target for six seconds, unoptimised.
 ///
 /// # Errors
 /// As [`fuzz`].
 pub fn briefly() -> anyhow::Result<()> {
-    fuzz(&FuzzArgs { target: None, minutes: 0.1, keep: false, ledger: None, json: false })
+    search(
+        Profile::Development,
+        &FuzzArgs { target: None, minutes: 0.1, keep: false, ledger: None, json: false },
+    )
 }
 
 fn campaign(begun: &Begun, rows: &[Row]) -> Campaign {
@@ -102,9 +110,9 @@ fn campaign(begun: &Begun, rows: &[Row]) -> Campaign {
     }
 }
 
-/// Every program there is, or one.
+/// Every target, or one.
 fn chosen(target: Option<&str>) -> anyhow::Result<Vec<String>> {
-    let mut targets: Vec<String> = files(&root().join("fuzz/libfuzzer/fuzz_targets"))?
+    let mut targets: Vec<String> = files(&root().join("fuzz/corpus"))?
         .iter()
         .filter_map(|path| Some(path.file_stem()?.to_str()?.to_owned()))
         .collect();
@@ -116,21 +124,21 @@ fn chosen(target: Option<&str>) -> anyhow::Result<Vec<String>> {
     Ok(targets)
 }
 
-/// `cargo fuzz` wants the unstable flags of a nightly compiler; with this variable a stable one takes them too.
-/// There is no unsafe code in the workspace for a sanitizer to watch.
-fn build() -> anyhow::Result<()> {
-    needs::provide(&[Need::CargoFuzz])?;
-    let mut command = Command::new("cargo");
-    command.args(["fuzz", "build", "--fuzz-dir", "fuzz/libfuzzer", "--sanitizer", "none"]);
-    run(command.env("RUSTC_BOOTSTRAP", "1").env("CARGO_TARGET_DIR", work()))
+/// Only our own crates are compiled again, with counters. They have no unsafe code for a sanitizer to watch.
+fn build(profile: Profile) -> anyhow::Result<PathBuf> {
+    needs::provide(&[needs::CXX])?;
+    let mut cargo = profile.command(&["libfuzzer"]);
+    cargo.args(["--features", "fuzz/link-libfuzzer"]);
+    run(cargo.env("RUSTC_WORKSPACE_WRAPPER", root().join("fuzz/instrument.sh")))?;
+    Ok(profile.dir().join("libfuzzer"))
 }
 
-fn run_target(target: &str, args: &FuzzArgs) -> anyhow::Result<Row> {
+fn run_target(program: &Path, target: &str, args: &FuzzArgs) -> anyhow::Result<Row> {
     let (learnt, findings) = (work().join("corpus").join(target), work().join("findings").join(target));
     fs::create_dir_all(&learnt)?;
     fs::create_dir_all(&findings)?;
     let before: BTreeSet<_> = files(&findings)?.into_iter().collect();
-    let mut command = program(target)?;
+    let mut command = command_for(program, target);
     command.args([&learnt, &committed(target)]).args([
         format!("-artifact_prefix={}/", findings.display()),
         format!("-max_total_time={}", (args.minutes * 60.0).ceil()),
@@ -148,7 +156,7 @@ fn run_target(target: &str, args: &FuzzArgs) -> anyhow::Result<Row> {
         bail!("the program of {target} ended with {}:\n{said}", output.status);
     }
     if args.keep {
-        keep(target, &learnt)?;
+        keep(program, target, &learnt)?;
     }
     eprintln!("{target}: {executions} executions, {} findings", found.len());
     Ok(Row {
@@ -161,14 +169,14 @@ fn run_target(target: &str, args: &FuzzArgs) -> anyhow::Result<Row> {
 }
 
 /// Replaces the inputs that libFuzzer named by a small set that reaches as much as all that was learnt.
-fn keep(target: &str, learnt: &Path) -> anyhow::Result<()> {
+fn keep(program: &Path, target: &str, learnt: &Path) -> anyhow::Result<()> {
     let merged = work().join("merged").join(target);
     if merged.exists() {
         fs::remove_dir_all(&merged)?;
     }
     fs::create_dir_all(&merged)?;
     let committed = committed(target);
-    let mut command = program(target)?;
+    let mut command = command_for(program, target);
     command.args(["-merge=1", &format!("-max_len={KEPT_BYTES_MAX}")]).args([&merged, learnt, &committed]);
     let status = command.stdout(Stdio::null()).stderr(Stdio::null()).status()?;
     ensure!(status.success(), "merging the corpus of {target} ended with {status}");
@@ -198,11 +206,10 @@ fn is_learnt(file: &Path) -> bool {
     name.len() == 40 && name.bytes().all(|byte| byte.is_ascii_hexdigit())
 }
 
-fn program(target: &str) -> anyhow::Result<Command> {
-    let output = Command::new("rustc").arg("-vV").output().context("cannot start rustc")?;
-    let text = String::from_utf8(output.stdout)?;
-    let host = text.lines().find_map(|line| line.strip_prefix("host: ")).context("rustc names no host")?;
-    Ok(Command::new(work().join(host).join("release").join(target)))
+fn command_for(program: &Path, target: &str) -> Command {
+    let mut command = Command::new(program);
+    command.env("FUZZ_TARGET", target);
+    command
 }
 
 fn work() -> PathBuf {

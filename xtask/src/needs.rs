@@ -28,10 +28,10 @@ pub enum Need {
     CargoDeny,
     /// The database of known vulnerabilities, a Git repository that not every machine can reach.
     Advisories,
-    CargoFuzz,
 }
 
 pub const CURL: Need = Need::Tool("curl", "curl");
+pub const CXX: Need = Need::Tool("c++", "g++");
 pub const GO: Need = Need::Tool("go", "golang-go");
 pub const IP: Need = Need::Tool("ip", "iproute2");
 pub const MDBOOK: Need = Need::Conda("mdbook", "mdbook=0.5");
@@ -100,7 +100,6 @@ impl Need {
                 .all(|name| succeeds(Command::new(python_linter(name)).arg("--version"))),
             Need::CargoDeny => program("cargo-deny").is_file(),
             Need::Advisories => succeeds(Command::new(program("cargo-deny")).args(["fetch", "db"])),
-            Need::CargoFuzz => succeeds(Command::new("cargo").args(["fuzz", "--version"])),
         }
     }
 
@@ -134,7 +133,6 @@ impl Need {
                 let prefix = tools_dir().join("cargo-deny");
                 cargo(&["install", "cargo-deny", "--locked", "--debug", "--root", &prefix.to_string_lossy()])
             }),
-            Need::CargoFuzz => cargo(&["install", "cargo-fuzz", "--locked"]),
             _ => Ok(()),
         }
     }
@@ -151,7 +149,6 @@ impl fmt::Display for Need {
             Need::PythonLinters => "ruff and mypy",
             Need::CargoDeny => "cargo-deny",
             Need::Advisories => "access to RustSec's database",
-            Need::CargoFuzz => "cargo-fuzz",
         })
     }
 }

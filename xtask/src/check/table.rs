@@ -22,10 +22,11 @@ use crate::evidence::Method::{Benchmarks, Campaign, Comparison, Suite};
 use crate::evidence::campaigns::Runner;
 use crate::evidence::outside;
 use crate::needs::Need::{
-    self, Advisories, CargoDeny, CargoFuzz, Conda, Micromamba, Package, Protoc, PythonLinters, Root, Tool,
-    X86_64,
+    self, Advisories, CargoDeny, Conda, Micromamba, Package, Protoc, PythonLinters, Root, Tool, X86_64,
 };
-use crate::needs::{CURL, GO, IP, MDBOOK, MEMCCAPABLE, NGINX, NPM, OF_PEERS, OF_SUITES, OPENSSL, SHELLCHECK};
+use crate::needs::{
+    CURL, CXX, GO, IP, MDBOOK, MEMCCAPABLE, NGINX, NPM, OF_PEERS, OF_SUITES, OPENSSL, SHELLCHECK,
+};
 use crate::{
     book, code_size, deny, docs, fuzz, layers, lints, nginx_guards, one_build, package, simulation, web,
 };
@@ -90,9 +91,9 @@ fn sources() -> Vec<Vec<Row>> { vec![
         gate("tests", 15 * MIN).runs("cargo test --no-fail-fast").scoped("--workspace", Change::packages)
             .on(Development).on(Tests).sharing(AllLanes).shown(),
         gate("lint/format", 20 * S).runs("cargo fmt --all --check"),
-        // The features add two programs that `cargo test` leaves out.
+        // The features add the programs that `cargo test` leaves out.
         gate("lint/clippy", 8 * MIN).needs(&[Protoc]).sharing(Background)
-            .runs("cargo clippy --workspace --all-targets --features stock-client/etcd-client,proto-codegen/generate -- -D warnings"),
+            .runs("cargo clippy --workspace --all-targets --features stock-client/etcd-client,proto-codegen/generate,fuzz/libfuzzer -- -D warnings"),
         gate("layers", 2 * S).calls(layers::check),
         gate("table/rows", 2 * S).calls(audit::rows),
     ]),
@@ -112,7 +113,7 @@ fn sources() -> Vec<Vec<Row>> { vec![
         gate("proto-codegen", MIN).runs("cargo test -p proto-codegen --features generate").sharing(Background)
             .guards("etcd-proto proto-codegen"),
         full("portable", 10 * MIN).runs("cargo test -p node --features os/portable --test failures --test rebuild").guards("os disk"),
-        full("fuzz", 10 * MIN).calls(fuzz::briefly).needs(&[CargoFuzz]).guards("fuzz crates/base crates/consensus crates/wire"),
+        full("fuzz", 10 * MIN).calls(fuzz::briefly).needs(&[CXX]).guards("fuzz crates/base crates/consensus crates/wire"),
     ],
     vec![
         gate("docs/claims", 5 * S).calls(docs::check).guards("*.rs docs/ reliability/"),
