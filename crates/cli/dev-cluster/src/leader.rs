@@ -12,7 +12,16 @@ use crate::run_file::{self, RunningNode};
 
 /// Covers the cluster's start, or a node's restart and an election.
 const TIMEOUT: Duration = Duration::from_secs(60);
+/// After this long, it says what it waits for.
+const QUIET_WAIT: Duration = Duration::from_secs(5);
 const RETRY_DELAY: Duration = Duration::from_millis(250);
+
+enum Look {
+    /// The shell variables.
+    Found(String),
+    /// The reason.
+    NotReady(String),
+}
 
 enum Role {
     Leader,
@@ -28,28 +37,30 @@ enum Role {
 /// # Errors
 /// No cluster runs there, it has no port for the keyspace, or it does not get ready.
 pub fn print_leader(dir: &Path, keyspace: &str) -> Outcome {
+    keyspaces::check_name(keyspace).map_err(Failure::new)?;
     process_kit::block_on(Box::pin(async {
         let started = Instant::now();
-        while started.elapsed() < TIMEOUT {
+        let mut reported = None;
+        loop {
             let nodes = run_file::read(dir)?;
-            // A node that was restarted meanwhile has another process id.
-            if let Some(variables) = variables(&nodes, keyspace).await?
-                && run_file::read(dir)? == nodes
-            {
-                return output::line(variables);
+            let reason = match look(&nodes, keyspace).await? {
+                Look::Found(variables) if run_file::read(dir)? == nodes => return output::line(variables),
+                Look::Found(_) => "a node has just restarted".to_owned(),
+                Look::NotReady(reason) => reason,
+            };
+            if started.elapsed() > TIMEOUT {
+                return Err(Failure::new(format_args!("gave up after {} s: {reason}", TIMEOUT.as_secs())));
+            }
+            if started.elapsed() > QUIET_WAIT && reported.as_ref() != Some(&reason) {
+                eprintln!("waiting: {reason}");
+                reported = Some(reason);
             }
             tokio::time::sleep(RETRY_DELAY).await;
         }
-        Err(Failure::new(format_args!(
-            "found no leader and follower of {keyspace} within {} s",
-            TIMEOUT.as_secs()
-        ))
-        .next("see whether `althing dev` shows every node as up, and whether the keyspace exists"))
     }))
 }
 
-/// `None` if the cluster is not ready.
-async fn variables(nodes: &[RunningNode], keyspace: &str) -> Result<Option<String>, Failure> {
+async fn look(nodes: &[RunningNode], keyspace: &str) -> Result<Look, Failure> {
     if nodes.len() == 1 {
         return Err(Failure::new("the cluster has only one node, and so no follower"));
     }
@@ -60,16 +71,21 @@ async fn variables(nodes: &[RunningNode], keyspace: &str) -> Result<Option<Strin
             Failure::new(format_args!("this cluster has no port for {keyspace}"))
                 .next(format_args!("start it with a free port: althing dev --listen {keyspace}=PORT"))
         })?;
-        let Some(pid) = node.pid else { return Ok(None) };
+        let not_serving = || Ok(Look::NotReady(format!("the node at {} does not serve", node.endpoint)));
+        let Some(pid) = node.pid else { return not_serving() };
         match role(node, keyspace).await? {
             Role::Leader => leaders.push(format!("pid={pid} leader={port}")),
             Role::Follower => follower = Some(port),
             Role::NoReplica => {}
-            Role::NotReady => return Ok(None),
+            Role::NotReady => return not_serving(),
         }
     }
-    let [leader] = &leaders[..] else { return Ok(None) };
-    Ok(follower.map(|port| format!("{leader} follower={port}")))
+    Ok(match (&leaders[..], follower) {
+        ([leader], Some(port)) => Look::Found(format!("{leader} follower={port}")),
+        _ if nodes.is_empty() => Look::NotReady("the cluster is starting".to_owned()),
+        ([], None) => Look::NotReady(format!("no node has a keyspace called {keyspace}")),
+        _ => Look::NotReady(format!("{keyspace} lacks a leader or a follower")),
+    })
 }
 
 async fn role(node: &RunningNode, keyspace: &str) -> Result<Role, Failure> {

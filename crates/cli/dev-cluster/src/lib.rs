@@ -9,6 +9,7 @@
 mod board;
 mod demo;
 mod leader;
+mod moved_peers;
 mod nodes;
 mod options;
 mod plan;
@@ -24,10 +25,11 @@ use std::time::{Duration, Instant};
 use board::Board;
 use demo::Demo;
 use nodes::Nodes;
-use plan::Plan;
+use plan::{NodePlan, Plan};
 use process_kit::{block_on, shutdown_requested};
 use report::escape::shell_word;
 use report::failure::{Failure, Outcome};
+use report::output;
 use run_file::RunFile;
 
 pub use leader::print_leader;
@@ -55,15 +57,18 @@ pub fn run(options: &Options) -> Outcome {
     };
     let mut plan = Plan::new(options, dir.clone())?;
     let is_stored = plan.load_shape(options)?;
+    let wanted: Vec<u16> = plan.nodes.iter().map(|node| node.peer_port).collect();
     plan.reserve_ports(is_stored)?;
+    let moved = plan.nodes.iter().find(|node| is_stored && !wanted.contains(&node.peer_port)).cloned();
     plan.choose_named_ports(options)?;
     if !is_stored {
         plan.store_shape(options)?;
     }
-    block_on(Box::pin(supervise(plan, options)))
+    block_on(Box::pin(supervise(plan, moved, options)))
 }
 
-async fn supervise(plan: Plan, options: &Options) -> Outcome {
+/// `moved` is the node, if any, whose peer port differs from the one in the list of members.
+async fn supervise(plan: Plan, mut moved: Option<NodePlan>, options: &Options) -> Outcome {
     let restart = options.restarts;
     let mut run_file = RunFile::create(&plan.dir)?;
     let mut stop = shutdown_requested(false);
@@ -103,6 +108,14 @@ async fn supervise(plan: Plan, options: &Options) -> Outcome {
         board.look(&nodes).await;
         if !board.has_formed() && started.elapsed() > START_TIMEOUT {
             return Err(no_leader(&nodes));
+        }
+        if let Some(node) = moved.take_if(|_| board.shown())
+            && let Err(failure) = moved_peers::publish(nodes.plan(), &node, options).await
+        {
+            output::warning(format_args!(
+                "`members` and `upgrade` keep the old peer port of {}, so restart `dev` once that is free: {failure}",
+                node.name
+            ));
         }
         if options.demo && board.shown() {
             demo.get_or_insert_with(|| Demo::start(nodes.plan()));

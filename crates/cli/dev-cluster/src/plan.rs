@@ -61,7 +61,7 @@ struct Shape {
     /// Older files have none: there was only one.
     #[serde(default = "raft")]
     consensus: String,
-    /// As the first start chose them. Older files have none: the ports follow from `base_port`.
+    /// As the list of members has them. Older files have none: the ports follow from `base_port`.
     #[serde(default)]
     peer_ports: Vec<u16>,
 }
@@ -143,7 +143,7 @@ impl Plan {
         Ok(true)
     }
 
-    /// Makes the directory of a new cluster.
+    /// Makes the directory if it is new, and records the cluster's shape in it.
     ///
     /// # Errors
     /// It cannot be written.
@@ -263,7 +263,8 @@ impl NodePlan {
         format!("127.0.0.1:{}", self.client_port)
     }
 
-    fn peer_url(&self) -> String {
+    /// Where the other nodes reach it.
+    pub fn peer_url(&self) -> String {
         format!("http://127.0.0.1:{}", self.peer_port)
     }
 

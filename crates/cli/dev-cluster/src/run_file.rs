@@ -77,7 +77,7 @@ pub fn read(dir: &Path) -> Result<Vec<RunningNode>, Failure> {
     let path = dir.join(NAME);
     let not_running = || {
         Failure::new(format_args!("no `althing dev` is running with the data directory {}", dir.display()))
-            .next("start it in another terminal, or name its directory with --data-dir")
+            .next("start it in another terminal, or add --data-dir with the directory that its first line names")
     };
     let file = match File::open(&path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Err(not_running()),

@@ -129,6 +129,18 @@ fn outgoing_connections_on_its_ports_stop_neither_a_new_cluster_nor_a_stored_one
     dev.wait_for_line(&format!("holds port {}: n2 uses", port + 20_001)).unwrap();
     assert_eq!(address(&mut dev, "n4", 2), moved);
     assert_eq!(stdout_of(&["--endpoints", &address(&mut dev, "n2", 1), "get", "greeting"]), "hello\n");
+    let first = address(&mut dev, "n1", 1);
+    let moved = address(&mut dev, "n2", 2);
+    wait_for("the new peer port in the list of members", || {
+        stdout_of(&["--endpoints", &first, "members"]).contains(&moved).then_some(())
+    });
+
+    kill_process(pids(&dev)[0], Signal::STOP).unwrap();
+    let mut finder = spawn(&["dev", "--find-leader=default", "--data-dir", dir.path().to_str().unwrap()]);
+    let said = finder.wait_for_line(&format!("waiting: the node at {first} does not serve"));
+    kill_process(pids(&dev)[0], Signal::CONT).unwrap();
+    said.unwrap();
+    finder.wait_for_line("follower=").unwrap();
 }
 
 /// The suite `manual` of `e2e` runs both examples on the standard ports, with `redis-cli`.
