@@ -38,7 +38,8 @@ pub const NEMESIS: Program = Program::harness("nemesis");
 pub const PLANTED_SERVER: Program = Program::harness("planted-server");
 pub const SIM: Program = Program { build: Build::Simulator, file: "sim" };
 pub const BUGBANK: Program = Program { build: Build::Simulator, file: "bugbank" };
-pub const KNOWN_SEEDS: Program = Program { build: Build::Simulator, file: "known-seeds" };
+const KNOWN_SEEDS: Program = Program::harness("known-seeds");
+pub const TUNED_KNOWN_SEEDS: Program = Program { build: Build::Simulator, file: "known-seeds" };
 const EXPLOREBANK: Program = Program { build: Build::Simulator, file: "explorebank" };
 pub const SIM_CLUSTER: Program = Program::tuned("sim-cluster");
 pub const TUNED_BENCH: Program = Program::tuned("bench");
@@ -68,7 +69,7 @@ impl Build {
             }
             Build::Harness(file) => Profile::Development.build(&[file]),
             Build::Simulator => {
-                Profile::Tuning.build(&[SIM, BUGBANK, KNOWN_SEEDS, EXPLOREBANK].map(|it| it.file))
+                Profile::Tuning.build(&[SIM, BUGBANK, TUNED_KNOWN_SEEDS, EXPLOREBANK].map(|it| it.file))
             }
             Build::Tuned(file) => Profile::Tuning.build(&[file]),
             Build::Release => Profile::Release.build(&[]),

@@ -7,14 +7,18 @@ use std::process::{Command, Stdio};
 use anyhow::ensure;
 use report::campaign::Campaign;
 
-use crate::builds::{RELEASE, SIM};
+use crate::builds::{ALTHING, RELEASE, SIM};
 use crate::command;
 
 /// The consensus protocols, the default first. A test compares them with the server's, so that this program need not compile those.
 pub const PROTOCOLS: [&str; 5] = ["raft", "zab", "vsr", "multipaxos", BYZANTINE];
 const BYZANTINE: &str = "pbft";
 
+/// For the development build, where a seed takes about ten times as long.
 const FEW: SeedBudget =
+    SeedBudget { default_protocol: 150, other_protocols: 75, byzantine: 30, algorithms: 100 };
+
+const SOME: SeedBudget =
     SeedBudget { default_protocol: 500, other_protocols: 300, byzantine: 200, algorithms: 100 };
 
 /// For the default protocol, more than ten times the median that the bug bank's most elusive bug needs.
@@ -53,7 +57,13 @@ struct SeedBudget {
 /// # Errors
 /// A seed violates an invariant.
 pub fn check_few_seeds() -> anyhow::Result<()> {
-    run_seeds(&FEW).map(drop)
+    run_seeds(&ALTHING.path(), &["sim"], &FEW).map(drop)
+}
+
+/// # Errors
+/// A seed violates an invariant.
+pub fn check_some_seeds() -> anyhow::Result<()> {
+    run_seeds(&SIM.path(), &[], &SOME).map(drop)
 }
 
 /// Also checks that every buggify point fired in some campaign: one that never fires tests nothing.
@@ -61,18 +71,18 @@ pub fn check_few_seeds() -> anyhow::Result<()> {
 /// # Errors
 /// A seed violates an invariant, or a point did not fire.
 pub fn check_many_seeds() -> anyhow::Result<()> {
-    let campaigns = run_seeds(&MANY)?;
+    let campaigns = run_seeds(&SIM.path(), &[], &MANY)?;
     let points = never_fired(&campaigns);
     ensure!(points.is_empty(), "no seed of any protocol fired {}", points.join(", "));
     Ok(())
 }
 
 /// Runs the budget of every protocol, and returns one campaign for each consensus protocol.
-fn run_seeds(budget: &SeedBudget) -> anyhow::Result<Vec<Campaign>> {
+fn run_seeds(program: &Path, subcommand: &[&str], budget: &SeedBudget) -> anyhow::Result<Vec<Campaign>> {
     let ledger = tempfile::NamedTempFile::new()?;
     let sim = |protocol: &str, seeds: u64| {
-        let mut command = Command::new(SIM.path());
-        command.args(["--protocol", protocol, "--seeds", &seeds.to_string()]);
+        let mut command = Command::new(program);
+        command.args(subcommand).args(["--protocol", protocol, "--seeds", &seeds.to_string()]);
         command
     };
     for protocol in PROTOCOLS {

@@ -5,7 +5,9 @@ use std::process::{Command, Stdio};
 
 use anyhow::Context;
 
-use crate::builds::{BENCH, BUGBANK, E2E, KNOWN_SEEDS, NEMESIS, RELEASE, SIM, SIM_CLUSTER, TUNED_BENCH};
+use crate::builds::{
+    BENCH, BUGBANK, E2E, NEMESIS, RELEASE, SIM, SIM_CLUSTER, TUNED_BENCH, TUNED_KNOWN_SEEDS,
+};
 use crate::command::{Profile, cargo, root, run, target_dir};
 use crate::needs::{self, Need};
 
@@ -125,7 +127,7 @@ pub fn bench_command(bench: &Path) -> anyhow::Result<Command> {
 /// A planted bug is not caught, or the build fails.
 pub fn bugbank(arguments: &[String]) -> anyhow::Result<()> {
     if arguments == ["seeds"] {
-        return run(Command::new(KNOWN_SEEDS.built()?).arg("--update"));
+        return run(Command::new(TUNED_KNOWN_SEEDS.built()?).arg("--update"));
     }
     let mut bugbank = Command::new(BUGBANK.built()?);
     let Some(("update", arguments)) = arguments.split_first().map(|(first, rest)| (first.as_str(), rest))

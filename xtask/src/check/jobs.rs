@@ -171,7 +171,7 @@ mod tests {
     fn the_gate_builds_one_server() {
         for row in TABLE.iter().filter(|row| row.tier == Tier::Gate) {
             let is_cheap =
-                |build: &Build| matches!(build, Build::Development | Build::Tests | Build::Simulator);
+                |build: &Build| matches!(build, Build::Development | Build::Tests | Build::Harness(_));
             assert!(row.whole().builds().iter().all(is_cheap), "{}", row.name);
         }
     }

@@ -46,7 +46,7 @@ pub const READ_BY_TESTS: &[(&str, &str)] = &[
     ("docs/internals/protocols/README.md", "xtask"),
 ];
 
-/// Rows in the background start in this order. The simulator comes before clippy, whose lock would keep the tests from starting.
+/// Rows in the background start in this order. The seeds come before clippy, whose lock would keep the tests from starting.
 pub static TABLE: LazyLock<Vec<Row>> = LazyLock::new(|| {
     [simulations(), sources(), etcd(), redis(), services(), clusters(), operations(), shipped(), published()]
         .into_iter()
@@ -63,7 +63,8 @@ fn simulations() -> Vec<Vec<Row>> { vec![
         full("bugbank/exploration", 5 * MIN).runs("$explorebank"),
     ]),
     guarding("crates/base crates/consensus crates/algorithms crates/machines crates/simulation sim-cli", [
-        gate("seeds/short", 2 * MIN).calls(simulation::check_few_seeds).on(Simulator).sharing(Background),
+        gate("seeds/short", 4 * MIN).calls(simulation::check_few_seeds).on(Development).sharing(Background),
+        full("seeds/medium", 80 * S).calls(simulation::check_some_seeds).on(Simulator),
         full("seeds/long", 30 * MIN).calls(simulation::check_many_seeds).on(Simulator),
     ]),
     guarding("sim-algorithms", [
@@ -88,9 +89,9 @@ fn simulations() -> Vec<Vec<Row>> { vec![
 #[rustfmt::skip]
 fn sources() -> Vec<Vec<Row>> { vec![
     guarding("*.rs *.toml Cargo.lock", [
-        gate("tests", 15 * MIN).runs("cargo test --no-fail-fast").scoped("--workspace", Change::packages)
+        gate("tests", 14 * MIN).runs("cargo test --no-fail-fast").scoped("--workspace", Change::packages)
             .on(Development).on(Tests).sharing(AllLanes).shown(),
-        gate("lint/format", 20 * S).runs("cargo fmt --all --check"),
+        gate("lint/format", 30 * S).runs("cargo fmt --all --check"),
         // The features add the programs that `cargo test` leaves out.
         gate("lint/clippy", 8 * MIN).needs(&[Protoc]).sharing(Background)
             .runs("cargo clippy --workspace --all-targets --features stock-client/etcd-client,proto-codegen/generate,fuzz/libfuzzer -- -D warnings"),
@@ -99,16 +100,16 @@ fn sources() -> Vec<Vec<Row>> { vec![
     ]),
     guarding("*Cargo.toml Cargo.lock", [
         gate("one-build", MIN).calls(one_build::check).on(Development).sharing(Background).guards(".cargo/ xtask/src/one_build.rs"),
-        gate("dependencies", 10 * S).calls(deny::policy).needs(&[CargoDeny]).guards("deny.toml"),
+        gate("dependencies", 15 * S).calls(deny::policy).needs(&[CargoDeny]).guards("deny.toml"),
         full("advisories", 10 * S).calls(deny::advisories).needs(&[CargoDeny, Advisories]).guards("deny.toml"),
     ]),
     vec![
         gate("lint/shipped-cores", 2 * MIN).calls(lints::shipped_cores).sharing(Background)
             .guards(lints::CORES).guards("sim-hooks"),
-        gate("lint/python", MIN).calls(lints::python).needs(&[PythonLinters]).guards("*.py clients/python testing/e2e/runbooks"),
+        gate("lint/python", 85 * S).calls(lints::python).needs(&[PythonLinters]).guards("*.py clients/python testing/e2e/runbooks"),
         gate("lint/shell", 5 * S).calls(lints::shell).needs(&[SHELLCHECK]).guards("*.sh .ci/ ops/debian testing/e2e/runbooks"),
         gate("lint/go", 30 * S).calls(lints::go).needs(&[GO]).guards("*.go *go.mod"),
-        gate("lint/web", MIN).calls(web::check).needs(&[NPM]).guards("web/ dashboard lab"),
+        gate("lint/web", 55 * S).calls(web::check).needs(&[NPM]).guards("web/ dashboard lab"),
         gate("table/suites", S).calls(audit::suites).on(Development).guards("e2e xtask"),
         gate("proto-codegen", MIN).runs("cargo test -p proto-codegen --features generate").sharing(Background)
             .guards("etcd-proto proto-codegen"),
@@ -129,7 +130,7 @@ fn sources() -> Vec<Vec<Row>> { vec![
 #[rustfmt::skip]
 fn etcd() -> Vec<Vec<Row>> { vec![
     guarding("etcd-machine etcd-store etcd-port etcd-proto rpc", [
-        gate("etcdctl/secure", MIN).runs("$e2e etcdctl --secure").sharing(FixedPorts).guards("tls docs/services/etcd.md"),
+        gate("etcdctl/secure", 2 * MIN).runs("$e2e etcdctl --secure").sharing(FixedPorts).guards("tls docs/services/etcd.md"),
         full("etcdctl/pbft", 2 * MIN).runs("$e2e etcdctl --consensus pbft --proxied").guards("pbft bft-proxy"),
         full("differential", 3 * MIN).runs("$e2e differential"),
         full("import", 3 * MIN).runs("$e2e import").guards("migrate bbolt"),
@@ -138,7 +139,7 @@ fn etcd() -> Vec<Vec<Row>> { vec![
         full("patroni", 3 * MIN).runs("$e2e patroni"),
     ]),
     guarding("config tls", [
-        gate("settings", 30 * S).runs("$e2e settings").sharing(FixedPorts).guards("command-line member member-process"),
+        gate("settings", 10 * S).runs("$e2e settings").sharing(FixedPorts).guards("command-line member member-process"),
         full("certificates", MIN).runs("$e2e certificates"),
     ]),
 ] }
@@ -146,9 +147,9 @@ fn etcd() -> Vec<Vec<Row>> { vec![
 #[rustfmt::skip]
 fn redis() -> Vec<Vec<Row>> { vec![
     guarding("redis-machine redis-store redis-port", [
-        gate("redis/smoke", 30 * S).runs("$e2e redis"),
-        gate("redis/reshard", 40 * S).runs("$e2e redis reshard"),
-        gate("redis/generated", 30 * S).runs("$e2e redis generated acl").needs(&[Micromamba]),
+        gate("redis/smoke", 20 * S).runs("$e2e redis"),
+        gate("redis/reshard", 30 * S).runs("$e2e redis reshard"),
+        gate("redis/generated", 20 * S).runs("$e2e redis generated acl").needs(&[Micromamba]),
         full("redis/crashes", 3 * MIN).runs("$e2e redis --rounds 5 crashes"),
         full("redis/features", 2 * MIN).runs("$e2e redis features"),
         full("redis/memory-only", 2 * MIN).runs("$e2e redis memory-only"),
@@ -164,7 +165,7 @@ fn redis() -> Vec<Vec<Row>> { vec![
         full("speed/bullmq", 3 * MIN).runs("$e2e redis bullmq --althing $release --baseline $latest").needs(&[NPM]),
     ]),
     guarding("memcached-port redis-machine redis-store testing/e2e/clients/python_pymemcache.py", [
-        gate("memcached/smoke", 20 * S).runs("$e2e memcached").needs(&[MEMCCAPABLE]),
+        gate("memcached/smoke", 30 * S).runs("$e2e memcached").needs(&[MEMCCAPABLE]),
         full("memcached/all", MIN).runs("$e2e memcached --all").needs(&[MEMCCAPABLE]),
     ]),
     guarding("anti-entropy eventual-store eventual-service", [
@@ -176,24 +177,24 @@ fn redis() -> Vec<Vec<Row>> { vec![
 #[rustfmt::skip]
 fn services() -> Vec<Vec<Row>> { vec![
     guarding("zookeeper-machine zookeeper-store zookeeper-port", [
-        gate("zookeeper/smoke", 30 * S).runs("$e2e zookeeper"),
+        gate("zookeeper/smoke", 10 * S).runs("$e2e zookeeper"),
         full("zookeeper/features", 8 * MIN).runs("$e2e zookeeper features settings kazoo differential").needs(&[Package("zookeeper")]),
         full("zookeeper/clients", 10 * MIN).runs("$e2e zookeeper cli curator crashes import patroni").needs(&[Package("zookeeper")]),
         full("engines", 10 * MIN).runs("$e2e engines").needs(&[Micromamba]),
     ]),
     guarding("registry-catalog registry-service registry-agent registry-gossip", [
-        gate("registry/crashes", 25 * S).runs("$e2e registry crashes"),
+        gate("registry/crashes", 30 * S).runs("$e2e registry crashes"),
         full("registry/all", 15 * MIN).runs("$e2e registry").needs(&[Micromamba, NPM]),
         full("gossip", 5 * MIN).runs("$e2e gossip --all").guards("swim gossip"),
     ]),
     guarding("gateway-proxy gateway-control gateway-routes gateway-process nginx-import", [
-        gate("gateway/smoke", MIN).runs("$e2e gateway").needs(&[NGINX]),
+        gate("gateway/smoke", 45 * S).runs("$e2e gateway").needs(&[NGINX]),
         full("gateway/all", 15 * MIN).runs("$e2e gateway --all").needs(&[NGINX, NPM, Tool("wrk", "wrk")]),
         full("gateway/planted-bugs", 15 * MIN).calls(nginx_guards::check).on(PLANTED_SERVER.build).needs(&[NGINX, OPENSSL])
             .guards("planted-server testing/e2e/clients/gateway"),
     ]),
     guarding("atomic-commit transaction-service", [
-        gate("transactions/failover", MIN).runs("$e2e transactions"),
+        gate("transactions/failover", 20 * S).runs("$e2e transactions"),
         gate("transactions/clients", 2 * MIN).runs("$e2e transactions clients").guards("clients/python"),
         full("transactions/traps", 5 * MIN).runs("$e2e transactions traps").guards("examples/bank"),
         full("transactions/mysql", 10 * MIN).runs("$e2e transactions traps --mysql lost_commits")
@@ -206,8 +207,8 @@ fn services() -> Vec<Vec<Row>> { vec![
         full("speed/outbox", 12 * MIN).runs("$e2e transactions outbox-load --althing $release"),
     ]),
     vec![
-        gate("locks", 50 * S).runs("$e2e locks").guards("lock-queue lock-service lock-job"),
-        gate("sagas", 45 * S).runs("$e2e sagas").guards("saga-core saga-service testing/e2e/clients/python_dtmcli.py"),
+        gate("locks", 15 * S).runs("$e2e locks").guards("lock-queue lock-service lock-job"),
+        gate("sagas", 30 * S).runs("$e2e sagas").guards("saga-core saga-service testing/e2e/clients/python_dtmcli.py"),
         full("tracing", 2 * MIN).runs("$e2e tracing").guards("trace-spans trace-service"),
     ],
     guarding("anomaly-core anomaly-service", [
@@ -216,7 +217,7 @@ fn services() -> Vec<Vec<Row>> { vec![
         full("anomalies/quiet", 11 * MIN).runs("$e2e anomalies quiet"),
     ]),
     guarding("web/ dashboard lab", [
-        gate("browser/smoke", 30 * S).calls(web::smoke_test).on(Development).needs(BROWSER).sharing(AllLanes),
+        gate("browser/smoke", 2 * MIN).calls(web::smoke_test).on(Development).needs(BROWSER).sharing(AllLanes),
         full("browser/all", 15 * MIN).calls(web::browser_tests).on(Development).needs(BROWSER),
     ]),
 ] }
@@ -224,10 +225,10 @@ fn services() -> Vec<Vec<Row>> { vec![
 #[rustfmt::skip]
 fn clusters() -> Vec<Vec<Row>> { vec![
     guarding("crates/consensus storage journal disk node scheduler transport cluster workloads", [
-        gate("plug/short", MIN).sharing(AllLanes)
+        gate("plug/short", 20 * S).sharing(AllLanes)
             .runs("$e2e plug --writers 4 --readers 2 --leader-kills 2 --follower-kills 2 --cluster-kills 2"),
-        gate("health", 45 * S).runs("$e2e health").guards("supervisor"),
-        gate("bad-input", MIN).runs("$e2e bad-input").needs(&[Root]).sharing(FixedPorts).guards("config member"),
+        gate("health", 35 * S).runs("$e2e health").guards("supervisor"),
+        gate("bad-input", 30 * S).runs("$e2e bad-input").needs(&[Root]).sharing(FixedPorts).guards("config member"),
         full("plug/long", 5 * MIN).runs("$e2e plug"),
         full("members", 3 * MIN).runs("$e2e members"),
         full("hung-sync", MIN).runs("$e2e hung-sync"),
@@ -239,7 +240,7 @@ fn clusters() -> Vec<Vec<Row>> { vec![
         full("nemesis/upgrade", 17 * MIN).runs("$nemesis --althing $release --services --minutes 15 --upgrade-from $latest").needs(&[Root]),
     ]),
     guarding("keyspace-catalog keyspaces admin built-in", [
-        gate("keyspaces/lifecycle", 35 * S).runs("$e2e keyspaces"),
+        gate("keyspaces/lifecycle", 15 * S).runs("$e2e keyspaces"),
         full("keyspaces/features", 2 * MIN).runs("$e2e keyspaces backups").runs("$e2e keyspaces dev"),
         full("keyspaces/faults", 5 * MIN).runs("$e2e keyspaces faults").runs("$e2e keyspaces recovery"),
         full("keyspaces/mixed-versions", MIN).runs("$e2e keyspaces mixed-versions --released $first"),
@@ -247,14 +248,14 @@ fn clusters() -> Vec<Vec<Row>> { vec![
         full("keyspaces/seeds", 2 * MIN).runs("cargo test -p sim-keyspaces -- --ignored").guards("sim-keyspaces"),
     ]),
     guarding("keyspace-catalog keyspaces balancing forwarding", [
-        gate("placement/smoke", 40 * S).runs("$e2e placement"),
-        gate("placement/repair", 40 * S).runs("$e2e placement repair"),
+        gate("placement/smoke", 10 * S).runs("$e2e placement"),
+        gate("placement/repair", 25 * S).runs("$e2e placement repair"),
         full("placement/forwarding", 5 * MIN).runs("$e2e placement forwarding scan stopping transactions"),
         full("placement/moves", 10 * MIN).runs("$e2e placement growth moves survivors"),
         full("placement/healing", 15 * MIN).runs("$e2e placement healing lasting"),
     ]),
     guarding("budget serving scheduler", [
-        gate("budgets", 25 * S).runs("$e2e budgets").needs(&[Root]),
+        gate("budgets", 20 * S).runs("$e2e budgets").needs(&[Root]),
         full("neighbours", 10 * MIN).runs("$e2e neighbours").guards("crates/frontends testing/e2e/src/budgets"),
     ]),
     guarding("crates/runtime raft leader-log storage etcd-machine etcd-store etcd-port redis-machine redis-store redis-port", [
@@ -266,23 +267,23 @@ fn clusters() -> Vec<Vec<Row>> { vec![
 #[rustfmt::skip]
 fn operations() -> Vec<Vec<Row>> { vec![
     guarding("crates/recovery recovery-core migrate", [
-        gate("backup/undo", 35 * S).runs("$e2e backup undo"),
+        gate("backup/undo", 5 * S).runs("$e2e backup undo"),
         full("backup/all", 15 * MIN).runs("$e2e backup"),
         full("backup/largest-value", 5 * MIN).runs("$e2e backup largest-value"),
     ]),
     guarding("encryption disk", [
-        gate("encryption/smoke", MIN).runs("$e2e encryption"),
+        gate("encryption/smoke", 20 * S).runs("$e2e encryption"),
         full("encryption/all", 10 * MIN).runs("$e2e encryption --all --released $first").needs(&[Root]),
         full("encryption/plug", 5 * MIN).runs("$e2e plug --encrypted"),
     ]),
     guarding("service-kit serving admin tls client api-types", [
         gate("rights", 50 * S).runs("$e2e rights").guards("crates/frontends"),
-        gate("login/credentials", 20 * S).runs("$e2e login"),
+        gate("login/credentials", 10 * S).runs("$e2e login"),
         full("login/recipe", MIN).runs("$e2e login recipe").scoped("", Change::recipe).needs(&[Micromamba]),
         full("login/faults", 3 * MIN).runs("$e2e login restore without-quorum outbound"),
     ]),
     guarding("crates/machines crates/stores storage journal disk node transport", [
-        gate("released", MIN).runs("$e2e released").sharing(FixedPorts),
+        gate("released", 25 * S).runs("$e2e released").sharing(FixedPorts),
         full("upgrade/rights", 2 * MIN).runs("$e2e rights --released $latest").runs("$e2e rights --released $previous"),
         full("upgrade/latest", 10 * MIN).runs("$e2e upgrade --released $latest services etcd"),
         full("upgrade/mirrored", 10 * MIN).runs("$e2e upgrade --released $latest mirrored").guards("crates/recovery"),
