@@ -104,14 +104,14 @@ fn sources() -> Vec<Vec<Row>> { vec![
         full("advisories", 10 * S).calls(deny::advisories).needs(&[CargoDeny, Advisories]).guards("deny.toml"),
     ]),
     vec![
-        gate("lint/shipped-cores", 2 * MIN).calls(lints::shipped_cores).sharing(Background)
+        full("lint/shipped-cores", 2 * MIN).calls(lints::shipped_cores).sharing(Background)
             .guards(lints::CORES).guards("sim-hooks"),
         gate("lint/python", 85 * S).calls(lints::python).needs(&[PythonLinters]).guards("*.py clients/python testing/e2e/runbooks"),
         gate("lint/shell", 5 * S).calls(lints::shell).needs(&[SHELLCHECK]).guards("*.sh .ci/ ops/debian testing/e2e/runbooks"),
         gate("lint/go", 30 * S).calls(lints::go).needs(&[GO]).guards("*.go *go.mod"),
         gate("lint/web", 55 * S).calls(web::check).needs(&[NPM]).guards("web/ dashboard lab"),
         gate("table/suites", S).calls(audit::suites).on(Development).guards("e2e xtask"),
-        gate("proto-codegen", MIN).runs("cargo test -p proto-codegen --features generate").sharing(Background)
+        full("proto-codegen", MIN).runs("cargo test -p proto-codegen --features generate").sharing(Background)
             .guards("etcd-proto proto-codegen"),
         full("portable", 10 * MIN).runs("cargo test -p node --features os/portable --test failures --test rebuild").guards("os disk"),
         full("fuzz", 10 * MIN).calls(fuzz::briefly).needs(&[CXX]).guards("fuzz crates/base crates/consensus crates/wire"),
