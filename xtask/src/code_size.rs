@@ -1,10 +1,11 @@
 //! Reports how much machine code each crate adds to the release, against `xtask/code-budgets.txt`, and checks that none of it is for tests.
 //!
 //! A function counts for the crate that compiled it, which for a generic or `async` function is the caller. The symbol table lists local
-//! symbols under their object file, and the release has one object file for each crate.
+//! symbols under their object file, and the release has one object file for each crate. A global symbol has no file. It counts with the
+//! local function before it, because the linker keeps an object's code together.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
 use std::process::Command;
@@ -15,7 +16,7 @@ use crate::command::{Profile, output, root};
 
 const BUDGETS: &str = "xtask/code-budgets.txt";
 
-/// Rows of the budgets that are not crates: the sum, code in C or assembly and exported functions, and each crate without a row.
+/// Rows of the budgets that are not crates: the sum, code in C or assembly, and each crate without a row.
 const TOTAL: &str = "(total)";
 const OTHER: &str = "(other)";
 const DEFAULT: &str = "(default)";
@@ -39,24 +40,29 @@ pub fn check() -> anyhow::Result<()> {
 }
 
 fn kilobytes_by_crate(symbols: &str) -> anyhow::Result<BTreeMap<String, u64>> {
-    let mut bytes = BTreeMap::<&str, u64>::new();
-    // Functions that were merged have several names.
-    let mut addresses = BTreeSet::new();
+    // By address, because functions that were merged have several names.
+    let mut functions = BTreeMap::new();
     let mut file = OTHER;
     for line in symbols.lines() {
         match line.split_whitespace().collect::<Vec<_>>()[..] {
             [_, _, _, "FILE", .., name] => {
                 file = name.split('.').next().filter(|_| name.contains("-cgu.")).unwrap_or(OTHER);
             }
-            [_, address, size, "FUNC", binding, ..] if addresses.insert(address) => {
+            [_, address, size, "FUNC", binding, ..] => {
                 let size = size
                     .strip_prefix("0x")
                     .map_or_else(|| size.parse(), |hex| u64::from_str_radix(hex, 16))?;
-                *bytes.entry(if binding == "LOCAL" { file } else { OTHER }).or_default() += size;
-                *bytes.entry(TOTAL).or_default() += size;
+                functions.entry(address).or_insert(((binding == "LOCAL").then_some(file), size));
             }
             _ => {}
         }
+    }
+    let mut bytes = BTreeMap::<&str, u64>::new();
+    let mut owner = OTHER;
+    for (file, size) in functions.into_values() {
+        owner = file.unwrap_or(owner);
+        *bytes.entry(owner).or_default() += size;
+        *bytes.entry(TOTAL).or_default() += size;
     }
     Ok(bytes.into_iter().map(|(name, bytes)| (name.replace('_', "-"), bytes.div_ceil(1000))).collect())
 }
@@ -116,11 +122,11 @@ mod tests {
         7: 40    2000 FUNC   LOCAL  DEFAULT  15 meter
         8: 00       0 FILE   LOCAL  DEFAULT ABS node.77aa-cgu.0
         9: 50    5000 FUNC   LOCAL  DEFAULT  15 node::start
-       10: 60    1000 FUNC   GLOBAL DEFAULT  15 main";
+       10: 18    1000 FUNC   GLOBAL DEFAULT  15 redis_port::open";
 
     #[test]
     fn a_function_counts_once_for_the_crate_that_compiled_it() {
-        let expected = [(OTHER, 3), (TOTAL, 111), ("node", 5), ("redis-port", 103)];
+        let expected = [(OTHER, 2), (TOTAL, 111), ("node", 5), ("redis-port", 104)];
         let expected = BTreeMap::from(expected.map(|(name, size)| (name.to_owned(), size)));
         assert_eq!(kilobytes_by_crate(SYMBOLS).unwrap(), expected);
     }

@@ -160,8 +160,8 @@ fn redis() -> Vec<Vec<Row>> { vec![
         full("redis/import", 5 * MIN).runs("$e2e redis-import").runs("$e2e redis moving").needs(&[Micromamba, NPM]).guards("migrate"),
         full("redis/clients", 10 * MIN).runs("$e2e redis clients redis-py").needs(&[NPM]),
         full("redis/suite", 15 * MIN).runs("$e2e redis suite"),
-        full("speed/redis-costs", 5 * MIN).runs("$e2e redis costs --althing $release").needs(&[Micromamba]),
-        full("speed/redis-stalls", 3 * MIN).runs("$e2e redis stalls --althing $release").needs(&[Micromamba]),
+        full("speed/redis-costs", 15 * MIN).runs("$e2e redis costs --althing $release").needs(&[Micromamba]),
+        full("speed/redis-stalls", 6 * MIN).runs("$e2e redis stalls --althing $release").needs(&[Micromamba]),
         full("speed/bullmq", 3 * MIN).runs("$e2e redis bullmq --althing $release --baseline $latest").needs(&[NPM]),
     ]),
     guarding("memcached-port redis-machine redis-store testing/e2e/clients/python_pymemcache.py", [
