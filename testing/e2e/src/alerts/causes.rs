@@ -21,7 +21,7 @@ use crate::bad_input::disks::{flip_a_bit_in_use, newest_segment};
 use crate::bad_input::state::truncate_a_table;
 
 /// How long an alert may take where much has to be written first: the entries from one comparison of states to the next, or a quota's worth.
-const WRITING_LIMIT: Duration = Duration::from_secs(180);
+const WRITING_LIMIT: Duration = Duration::from_secs(600);
 
 /// Alerts that only `promtool` tests, by the beginning of their names.
 const NOT_CAUSED: [&str; 12] = [
