@@ -43,6 +43,8 @@ def write(number: int) -> None:
     assert client.set_many(items(number), expire=3600) == []
     client.add("rounds", 0)
     assert client.incr("rounds", 1) == number
+    assert client.touch("rounds", 0) is True
+    assert client.touch("missing", 0) is False
     assert client.set("cas", number)
     _, token = client.gets("cas")
     assert client.cas("cas", "first", token) is True
