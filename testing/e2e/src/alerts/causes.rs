@@ -231,7 +231,8 @@ fn stuck_member(stage: &mut Stage) -> anyhow::Result<()> {
     stage.calm(&alerts)?;
     let _stuck = Tracer::attach(stage.pid(stage.follower()?)?, "fdatasync:delay_exit=600s")?;
     let _writes = Traffic::of_writes(&stage.runtime, &stage.access, stage.leader()?, 3)?;
-    stage.until_fired("a member's `fdatasync` does not return (strace); clients write", &alerts, |_| Ok(()))
+    let how = "a member's `fdatasync` does not return (strace); clients write";
+    stage.until_fired_within(WRITING_LIMIT, how, &alerts, |_| Ok(()))
 }
 
 fn odd_state(stage: &mut Stage) -> anyhow::Result<()> {
