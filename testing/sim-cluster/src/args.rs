@@ -80,9 +80,18 @@ pub struct Options {
     /// Instead of the usual faults, cause one that does not end; nine consecutive seeds have each kind
     #[arg(long, conflicts_with_all = ["attrition", "mirror"])]
     pub lasting: bool,
+    /// Instead of the usual faults, limit the rate of links, and check that a burst and a backlog cross them once
+    #[arg(long, conflicts_with_all = ["attrition", "lasting", "mirror"])]
+    pub narrow: bool,
     /// Add a mirror cluster: switch over and back under faults, then lose the source and promote by force
     #[arg(long, conflicts_with_all = ["attrition", "all_dialogues"])]
     pub mirror: bool,
+    /// Instead of the usual faults and services, fork the history under open work; three consecutive seeds have each kind of fork
+    #[arg(long, conflicts_with_all = ["attrition", "lasting", "mirror", "all_services", "all_dialogues", "service"])]
+    pub forks: bool,
+    /// Instead of the usual services and faults, archive to a bucket with a narrow link, an expiry rule and a lock
+    #[arg(long, conflicts_with_all = ["attrition", "lasting", "mirror", "all_services", "all_dialogues", "service"])]
+    pub bucket: bool,
     /// Run only this service; repeatable
     #[arg(long, value_name = "NAME", value_parser = PossibleValuesParser::new(SERVICES.iter().chain(EXTRAS).chain(DIALOGUES).map(|it| it.name)))]
     pub service: Vec<String>,
@@ -109,8 +118,11 @@ impl Options {
         let attrition = self.attrition.then(|| " --attrition".to_owned());
         all.into_iter()
             .chain(attrition)
+            .chain(self.narrow.then(|| " --narrow".to_owned()))
             .chain(self.lasting.then(|| " --lasting".to_owned()))
             .chain(self.mirror.then(|| " --mirror".to_owned()))
+            .chain(self.forks.then(|| " --forks".to_owned()))
+            .chain(self.bucket.then(|| " --bucket".to_owned()))
             .chain(dialogues)
             .chain(services)
             .chain(protocol)

@@ -1,5 +1,6 @@
 //! The search for planted bugs. Every bug gets the same runs: each long fault at each member, the deaths of `--attrition`,
-//! each fault of `--lasting`, a cache beside a small member, ACL users, then ordinary seeds. The bugs of the crate `mirror` get seeds of `--mirror` instead.
+//! each fault of `--lasting`, `--narrow`, a cache beside a small member, ACL users, `--bucket`, then ordinary seeds. The bugs of the crate `mirror` get seeds of `--mirror` instead,
+//! and those of forks get seeds of `--forks`.
 
 use std::process::ExitCode;
 
@@ -10,7 +11,7 @@ use crate::child::{Failure, Job};
 use crate::lasting::Lasting;
 use crate::planted::{BUGS, Bug};
 use crate::schedule;
-use crate::services::{ACL_USERS, CACHE, FOLLOWERS};
+use crate::services::{ACL_USERS, CACHE, FOLLOWERS, HUNG_BACKENDS, HUNG_HOLDERS, SUBSCRIBERS};
 
 const DEFAULT_SEEDS: u64 = 500;
 
@@ -33,10 +34,13 @@ pub fn run(args: &Args, first: &Job) -> anyhow::Result<ExitCode> {
     let (mut runs, mut code) = (plan(args, first)?, ExitCode::SUCCESS);
     let mut mirror_runs: Vec<_> = seeds(args, first).collect();
     mirror_runs.iter_mut().for_each(|run| run.job.options.mirror = true);
+    let mut fork_runs: Vec<_> = seeds(args, first).collect();
+    fork_runs.iter_mut().for_each(|run| run.job.options.forks = true);
     let is_wanted = |bug: &&Bug| first.options.plant.as_ref().is_none_or(|name| name == bug.name);
     for Bug { name, crates, effect } in BUGS.iter().filter(is_wanted) {
+        let runs = if crate::forks::BUGS.contains(name) { &mut fork_runs } else { &mut runs };
         let (job, failure) =
-            search(args, if *crates == "mirror" { &mut mirror_runs } else { &mut runs }, name)?.unzip();
+            search(args, if *crates == "mirror" { &mut mirror_runs } else { runs }, name)?.unzip();
         if job.is_none() {
             code = ExitCode::FAILURE;
         }
@@ -68,15 +72,22 @@ fn plan(args: &Args, first: &Job) -> anyhow::Result<Vec<Run>> {
         options: Options { lasting: true, ..first.options.clone() },
         ..first.clone()
     });
-    let named = [CACHE, ACL_USERS, FOLLOWERS].map(|name| Job {
-        seed: NAMED_SERVICE_SEED,
-        options: Options { service: vec![name.to_owned()], ..first.options.clone() },
-        ..first.clone()
-    });
+    let narrow = Job { options: Options { narrow: true, ..first.options.clone() }, ..first.clone() };
+    let named =
+        [CACHE, ACL_USERS, FOLLOWERS, "consul-api", HUNG_BACKENDS, HUNG_HOLDERS, SUBSCRIBERS].map(|name| {
+            Job {
+                seed: NAMED_SERVICE_SEED,
+                options: Options { service: vec![name.to_owned()], ..first.options.clone() },
+                ..first.clone()
+            }
+        });
+    let bucket = Job { options: Options { bucket: true, ..first.options.clone() }, ..first.clone() };
     Ok(faults
         .chain([attrition])
         .chain(lasting)
+        .chain([narrow])
         .chain(named)
+        .chain([bucket])
         .map(|job| Run { job, holds_without_bug: None })
         .chain(seeds(args, &first))
         .collect())
@@ -117,6 +128,9 @@ fn describe(job: &Job) -> String {
         Some(schedule) => format!("`{}`", schedule.trim()),
         None if job.options.attrition => format!("seed {} of `--attrition`", job.seed),
         None if job.options.lasting => format!("seed {} of `--lasting`", job.seed),
+        None if job.options.narrow => format!("seed {} of `--narrow`", job.seed),
+        None if job.options.forks => format!("seed {} of `--forks`", job.seed),
+        None if job.options.bucket => format!("seed {} of `--bucket`", job.seed),
         None if job.options.mirror => format!("seed {} of `--mirror`", job.seed),
         None => format!("seed {}", job.seed),
     }

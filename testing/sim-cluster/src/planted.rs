@@ -24,6 +24,11 @@ pub const BUGS: &[Bug] = &[
         effect: "Leaders stay on a link that drops large packets",
     },
     Bug {
+        name: "slow-writes-are-repeated",
+        crates: "node",
+        effect: "A write that is slow to cross a narrow link is sent again and again",
+    },
+    Bug {
         name: "short-disk-stops-all",
         crates: "member",
         effect: "One nearly full disk makes all members refuse writes for good",
@@ -52,6 +57,41 @@ pub const BUGS: &[Bug] = &[
         name: "can-stop-ignores-links",
         crates: "admin",
         effect: "`can-stop` approves the stop of the only member that reaches the others",
+    },
+    Bug {
+        name: "can-stop-trusts-reports",
+        crates: "admin",
+        effect: "`can-stop` counts a member whose disk has just hung, or that has returned far behind",
+    },
+    Bug {
+        name: "slow-member-keeps-leading",
+        crates: "keyspaces",
+        effect: "A member with slow links or little CPU keeps leading",
+    },
+    Bug {
+        name: "commit-times-are-not-compared",
+        crates: "keyspaces",
+        effect: "Leaders move although all members are equally slow",
+    },
+    Bug {
+        name: "ports-are-not-tried",
+        crates: "admin",
+        effect: "`doctor` finds nothing wrong while a firewall drops a port",
+    },
+    Bug {
+        name: "cpu-waits-are-not-reported",
+        crates: "member",
+        effect: "`doctor` does not name a lack of CPU",
+    },
+    Bug {
+        name: "packet-loss-is-not-reported",
+        crates: "member",
+        effect: "`doctor` does not name packet loss",
+    },
+    Bug {
+        name: "inodes-are-not-reported",
+        crates: "member",
+        effect: "`doctor` does not name a lack of inodes",
     },
     Bug {
         name: "old-state-after-restart",
@@ -145,14 +185,69 @@ pub const BUGS: &[Bug] = &[
         effect: "A transaction's messages are lost if the leader changes between its decision and its end",
     },
     Bug {
+        name: "hung-client-keeps-its-rows",
+        crates: "transaction-service",
+        effect: "An application that hangs keeps its rows locked after the time-out",
+    },
+    Bug {
+        name: "rollback-is-presumed",
+        crates: "transaction-service",
+        effect: "An enlisted branch is shown as rolled back while it holds its rows",
+    },
+    Bug {
+        name: "guard-only-reads",
+        crates: "transaction-service",
+        effect: "A guarded transaction commits although its lock was lost before the guard",
+    },
+    Bug {
+        name: "quota-is-read-once",
+        crates: "service-kit",
+        effect: "A running service keeps the quota of `system` that it started with",
+    },
+    Bug {
         name: "outbox-orders-by-end",
         crates: "coordinator",
         effect: "Messages are delivered in the order in which their transactions end, not in that of their commits",
     },
     Bug {
+        name: "outbox-ignores-keys",
+        crates: "transaction-service",
+        effect: "A subscriber gets one message at a time, so a key that hangs holds up all others",
+    },
+    Bug {
+        name: "outbox-reorders-key",
+        crates: "transaction-service",
+        effect: "Messages with the same key are delivered in parallel",
+    },
+    Bug {
+        name: "outbox-hides-lag",
+        crates: "transaction-service",
+        effect: "A subscriber that falls behind without failing is not reported",
+    },
+    Bug {
+        name: "unsubscribe-drops-backlog",
+        crates: "transaction-service",
+        effect: "Replacing a subscriber's URL by one with a new password loses its backlog",
+    },
+    Bug {
+        name: "silent-address-hides-the-rest",
+        crates: "dial",
+        effect: "A service whose first address is silent fails its health check, although the second answers",
+    },
+    Bug {
         name: "restore-keeps-zxid",
         crates: "migrate",
         effect: "A restore does not raise zxids, so ZooKeeper clients that kept running cannot connect",
+    },
+    Bug {
+        name: "upload-is-repeated-on-a-timer",
+        crates: "archive",
+        effect: "An upload that is moving is sent again beside itself",
+    },
+    Bug {
+        name: "marker-is-written-once",
+        crates: "archive",
+        effect: "A bucket's expiry rule removes the destination's marker",
     },
     Bug {
         name: "archive-skips-segment",
@@ -200,6 +295,16 @@ pub const BUGS: &[Bug] = &[
         effect: "A forced promotion does not raise revisions, so fences and zxids repeat",
     },
     Bug {
+        name: "fork-holds-nothing",
+        crates: "keyspaces",
+        effect: "After a fork, open work goes on, and time-outs undo what the lost history has completed",
+    },
+    Bug {
+        name: "repair-without-bump",
+        crates: "keyspaces",
+        effect: "A repair does not raise revisions, so fences go back",
+    },
+    Bug {
         name: "backup-needs-every-member",
         crates: "eventual-store",
         effect: "With an eventual keyspace, no backup can be taken while a member is down",
@@ -238,6 +343,21 @@ pub const BUGS: &[Bug] = &[
         name: "first-start-is-not-marked",
         crates: "althing",
         effect: "A member that restarts before authentication is on serves clients without a login",
+    },
+    Bug {
+        name: "silence-is-speed",
+        crates: "gateway-proxy",
+        effect: "A frozen backend looks ever faster, and attracts requests",
+    },
+    Bug {
+        name: "callbacks-pick-at-random",
+        crates: "saga-service",
+        effect: "A hung instance keeps its share of the calls to `service://`",
+    },
+    Bug {
+        name: "hung-holder-is-not-reported",
+        crates: "lock-index",
+        effect: "`doctor` is clean while a lock's holder hangs",
     },
     Bug {
         name: "cache-ignores-cookies",

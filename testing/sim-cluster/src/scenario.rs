@@ -13,17 +13,19 @@ use sim_kernel::schedule::Schedule;
 use types::Time;
 use workloads::ladder::Ladder;
 use workloads::services::{await_progress, start_bulk_deletes, start_probes};
-use workloads::{Running, digests, net};
+use workloads::{Running, digests, hung_backends, hung_holders, net};
 
 use crate::child::Failure;
 use crate::processes::{self, Launcher};
 use crate::schedule::FAULT_PHASE;
-use crate::services::{ACL_USERS, CACHE, CLIENT_TLS, FOLLOWERS, MEMORY_ONLY};
+use crate::services::{
+    ACL_USERS, CACHE, CLIENT_TLS, FOLLOWERS, HUNG_BACKENDS, HUNG_HOLDERS, MEMORY_ONLY, SUBSCRIBERS,
+};
 use crate::setup::{KEY_FILE, Setup};
 use crate::site::Site;
 use crate::{
-    archive, attrition, client_tls, damage, faults, first_start, initial_root, journal, lasting, mirror,
-    mirror_loss, restore,
+    archive, attrition, bucket, client_tls, damage, faults, first_start, forks, initial_root, journal,
+    lasting, mirror, mirror_loss, narrow, restore,
 };
 
 /// A member is cut off after 3 s and stalled after 5 s, and then needs a few rounds of checks to act.
@@ -41,7 +43,12 @@ pub fn run(setup: Setup, schedule: Schedule, stop_after: Option<Duration>) -> Re
     let has_stopped =
         || faults_began.get().zip(stop_after).is_some_and(|(began, limit)| sim_env::now() - *began >= limit);
     let limit = schedule.end().since(Time(0))
-        + PATIENCE * if setup.has_attrition || setup.has_mirror || setup.lasting.is_some() { 6 } else { 3 };
+        + PATIENCE
+            * if setup.has_attrition || setup.has_bucket || setup.has_mirror || setup.lasting.is_some() {
+                6
+            } else {
+                3
+            };
     let scenario = std::thread::spawn(move || match Site::new(setup) {
         Ok(mut site) => {
             let outcome = phases(&mut site, schedule, faults_began);
@@ -62,6 +69,12 @@ pub fn run(setup: Setup, schedule: Schedule, stop_after: Option<Duration>) -> Re
 }
 
 fn phases(site: &mut Site, schedule: Schedule, faults_began: &OnceLock<Duration>) -> Result<(), Failure> {
+    if site.setup.has_fork {
+        return check("fork", forks::run(site));
+    }
+    if site.setup.has_bucket {
+        return check("bucket", bucket::run(&site.setup, &mut site.rng));
+    }
     let mut loads = check("start", start(site))?;
     let ladder =
         check("archive", site.setup.has_archive().then(|| archive::start(site, &schedule)).transpose())?;
@@ -69,6 +82,7 @@ fn phases(site: &mut Site, schedule: Schedule, faults_began: &OnceLock<Duration>
     let mut pair = None;
     match site.setup.has_attrition {
         _ if site.setup.has_mirror => pair = Some(check("switchover", mirror::run(site, schedule))?),
+        _ if site.setup.has_narrow_links => check("narrow links", narrow::run(site))?,
         true => check("healing", attrition::run(site, &mut loads))?,
         false => match site.setup.lasting {
             Some(fault) => check("lasting fault", lasting::run(site, &mut loads, fault))?,
@@ -90,6 +104,7 @@ fn phases(site: &mut Site, schedule: Schedule, faults_began: &OnceLock<Duration>
         processes::set_login(None);
         net::set_token(None);
     }
+    check_hung_applications(site)?;
     let explained = [damage::findings(site), vec!["keyspace volatile lost its data".to_owned()]].concat();
     check("doctor", doctor::finds_at_most(site, &explained))?;
     check("replicas are equal", digests::compare(&site.cluster))?;
@@ -103,6 +118,24 @@ fn phases(site: &mut Site, schedule: Schedule, faults_began: &OnceLock<Duration>
     let has_keyspaces = site.setup.protocol.capabilities().fault == consensus::FaultModel::Crash;
     if has_keyspaces && site.setup.seed.is_multiple_of(RESTORE_EVERY) {
         check("restore", restore::check(site))?;
+    }
+    Ok(())
+}
+
+fn check_hung_applications(site: &Site) -> Result<(), Failure> {
+    let running = site.cluster.running();
+    let addresses = |port| running.iter().map(|node| site.cluster.addresses(port)[*node]).collect::<Vec<_>>();
+    for name in [HUNG_BACKENDS, HUNG_HOLDERS].into_iter().filter(|name| site.setup.has_service(name)) {
+        let admin = site.admin();
+        check(name, admin.insist("upgrade finalize", "pbft stays at version"))?;
+        let members = addresses("default");
+        let outcome = match name {
+            HUNG_BACKENDS => {
+                hung_backends::check(&admin, members[0], addresses("gateway")[0], site.setup.seed)
+            }
+            _ => hung_holders::check(&admin, &members, site.setup.seed),
+        };
+        journal::note(None, "checked", format!("{name}: {}", check(name, outcome)?));
     }
     Ok(())
 }
@@ -144,12 +177,14 @@ fn start(site: &mut Site) -> anyhow::Result<Vec<Running>> {
 
 fn create_keyspaces(admin: &Client, setup: &Setup) -> anyhow::Result<()> {
     await_replicas(admin)?;
-    if [MEMORY_ONLY, CACHE, ACL_USERS, FOLLOWERS].into_iter().any(|name| setup.has_service(name)) {
+    if [MEMORY_ONLY, CACHE, ACL_USERS, FOLLOWERS, SUBSCRIBERS].into_iter().any(|name| setup.has_service(name))
+    {
         // If the first start was interrupted, the cluster has not enabled the feature by itself.
         admin.insist("upgrade finalize", "pbft stays at version")?;
     }
     if setup.services.iter().any(|it| {
-        ["registry", "sagas", "transactions", "outbox", "admin-api", "coordinator-api"].contains(&it.name)
+        ["registry", "sagas", "transactions", "outbox", SUBSCRIBERS, "admin-api", "coordinator-api"]
+            .contains(&it.name)
     }) {
         admin.insist("keyspace create system", "already exists")?;
     }

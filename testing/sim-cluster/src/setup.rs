@@ -11,8 +11,11 @@ use types::Rng;
 use crate::args::Options;
 use crate::dialogues::DIALOGUES;
 use crate::lasting::{Lasting, SMALL_MEMORY};
-use crate::services::{ACL_USERS, CACHE, EXTRAS, FOLLOWERS, LIMITED_USERS, MEMORY_ONLY, SERVICES, Service};
-use crate::{archive, attrition};
+use crate::services::{
+    ACL_USERS, CACHE, EXTRAS, FOLLOWERS, HUNG_BACKENDS, HUNG_HOLDERS, HUNG_TRANSACTIONS, LIMITED_USERS,
+    MEMORY_ONLY, SERVICES, SUBSCRIBERS, SYSTEM_QUOTA, Service,
+};
+use crate::{archive, attrition, narrow};
 
 /// Holds the key of clusters that encrypt their data.
 pub const KEY_FILE: &str = "data.key";
@@ -59,8 +62,14 @@ pub struct Setup {
     pub has_attrition: bool,
     /// The fault that does not end, in place of the others.
     pub lasting: Option<Lasting>,
+    /// Whether links have a rate, in place of the faults.
+    pub has_narrow_links: bool,
     /// Whether a second cluster mirrors this one.
     pub has_mirror: bool,
+    /// Whether the history forks, in place of the faults.
+    pub has_fork: bool,
+    /// Whether clusters archive to a simulated bucket, in place of the services and the faults.
+    pub has_bucket: bool,
     /// How long a sync takes on a healthy disk.
     pub sync_time: Duration,
 }
@@ -72,14 +81,23 @@ impl Setup {
         if let Some(fault) = lasting.filter(|_| !options.all_services && options.service.is_empty()) {
             options.service = fault.services().iter().map(|name| (*name).to_owned()).collect();
         }
+        if options.narrow && !options.all_services && options.service.is_empty() {
+            options.service.push(narrow::SERVICE.to_owned());
+        }
+        if options.forks {
+            options.service = ["locks", "transactions", "outbox", "sagas"].map(str::to_owned).into();
+        }
         let options = &options;
         let mut rng = random::rng(seed, Purpose::Setup, [0; 3]);
         let other = pick(&mut rng, ProtocolName::ALL);
         let drawn = pick(&mut rng, &[ProtocolName::default(), other]);
         // A BFT cluster has only the keyspace `default`, and no scoped permissions.
         let is_bft = |protocol: ProtocolName| protocol.capabilities().fault == FaultModel::Byzantine;
-        let names_services =
-            options.attrition || options.mirror || options.all_services || !options.service.is_empty();
+        let names_services = options.bucket
+            || options.attrition
+            || options.mirror
+            || options.all_services
+            || !options.service.is_empty();
         let drawn = if is_bft(drawn) && names_services { ProtocolName::default() } else { drawn };
         let protocol = options.protocol.as_ref().map_or(Ok(drawn), |name| name.parse())?;
         let members = match protocol.capabilities().fault {
@@ -87,7 +105,9 @@ impl Setup {
             FaultModel::Byzantine => 4,
         };
         let members = if options.attrition { attrition::MEMBERS } else { members };
+        let members = if options.narrow { narrow::MEMBERS } else { members };
         let members = lasting.map_or(members, |fault| fault.members(seed));
+        let members = if options.bucket { 3 } else { members };
         let setting = |(name, values): &(&str, &[&str])| {
             let value = pick(&mut rng, values);
             (!value.is_empty()).then(|| format!("--{name}={value}"))
@@ -110,13 +130,15 @@ impl Setup {
         let heals_soon = options.attrition || options.lasting || seed.is_multiple_of(2);
         let replace_dead_after = Duration::from_secs(if heals_soon { 5 } else { 300 });
         flags.extend(heals_soon.then(|| format!("--replace-dead-after={}s", replace_dead_after.as_secs())));
-        let has_schedule = !options.attrition && !options.lasting && !options.mirror;
+        let has_schedule =
+            !options.forks && !options.narrow && !options.attrition && !options.lasting && !options.mirror;
         if seed.is_multiple_of(ARCHIVE_EVERY) && !is_bft(protocol) && has_schedule {
             flags.extend(workloads::ladder::flags(archive::DIRECTORY));
         }
         let (wants_authentication, has_zones) = (rng.below(4) == 0 && !is_bft(protocol), rng.below(3) == 0);
-        // The clients of `--lasting` do not log in.
-        let wants_authentication = wants_authentication && !options.lasting;
+        // The clients of `--lasting`, `--forks` and `--narrow` do not log in.
+        let wants_authentication =
+            wants_authentication && !options.lasting && !options.forks && !options.narrow;
         let sync_time = random::pick_micros(&mut rng, &[100, 1_000, 5_000]);
         let mut services = choose_services(&mut rng, options, wants_authentication);
         if options.mirror {
@@ -156,11 +178,19 @@ impl Setup {
             "{protocol} replaces no members"
         );
         anyhow::ensure!(!(is_bft(protocol) && options.mirror), "{protocol} has no mirrors");
+        anyhow::ensure!(
+            !(is_bft(protocol) && options.narrow),
+            "{protocol} has no Redis keyspaces, which --narrow needs"
+        );
+        anyhow::ensure!(!(is_bft(protocol) && options.bucket), "{protocol} has no archive");
         let draws_initial_root = random::rng(seed, Purpose::Setup, [3, 0, 0]).below(2) == 0;
         Ok(Setup {
             has_initial_root: has_authentication && draws_initial_root && !options.mirror,
             has_mirror: options.mirror,
+            has_bucket: options.bucket,
+            has_fork: options.forks,
             seed,
+            has_narrow_links: options.narrow,
             has_attrition: options.attrition,
             lasting,
             members,
@@ -196,6 +226,9 @@ impl Setup {
 
 impl fmt::Display for Setup {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.has_bucket {
+            return write!(f, "{} members, {}, a bucket", self.members, self.protocol);
+        }
         let names: Vec<_> = self.services.iter().map(|it| it.name).collect();
         let services = if names.iter().eq(SERVICES.iter().map(|it| &it.name)) {
             "all services".to_owned()
@@ -240,7 +273,19 @@ fn choose_extras(
         let is_drawn = rng.below(3) == 0;
         // Only a quarter of the seeds have authentication.
         let is_drawn = if extra.name == LIMITED_USERS { has_authentication && !is_drawn } else { is_drawn };
-        (seed_chooses && is_drawn && ![CACHE, ACL_USERS, FOLLOWERS].contains(&extra.name))
+        (seed_chooses
+            && is_drawn
+            && ![
+                CACHE,
+                ACL_USERS,
+                FOLLOWERS,
+                HUNG_BACKENDS,
+                HUNG_HOLDERS,
+                SUBSCRIBERS,
+                HUNG_TRANSACTIONS,
+                SYSTEM_QUOTA,
+            ]
+            .contains(&extra.name))
             || options.service.iter().any(|name| name == extra.name)
     };
     EXTRAS.iter().filter(is_chosen).collect()

@@ -11,12 +11,17 @@
 //! A workload knows only addresses. Its keyspaces must exist, and every member must be up when it finishes. The faults are the
 //! caller's.
 
+pub mod backlog;
+pub mod catch_up;
 pub mod crowd;
 pub mod digests;
 pub mod etcd;
 pub mod eventual;
+pub mod forks;
 pub mod freshness;
 pub mod healing;
+pub mod hung_backends;
+pub mod hung_holders;
 pub mod idempotency;
 pub mod indexes;
 pub mod inserts;
@@ -38,6 +43,7 @@ pub mod sagas;
 mod server;
 pub mod services;
 pub mod settings;
+pub mod subscribers;
 mod target;
 pub mod transactions;
 pub mod zookeeper;

@@ -75,10 +75,18 @@ fn simulations() -> Vec<Vec<Row>> { vec![
     ]),
     guarding("crates/runtime crates/stores crates/frontends crates/recovery crates/server sim-cluster sim-env workloads", [
         full("cluster/services", 20 * MIN).runs("$sim-cluster --seeds 100 --all-services --twice"),
+        full("cluster/bucket", 2 * MIN).runs("$sim-cluster --seeds 6 --bucket"),
         full("cluster/attrition", 5 * MIN).runs("$sim-cluster --seeds 5 --all-services --attrition"),
         full("cluster/lasting", 10 * MIN).runs("$sim-cluster --seeds 45 --lasting"),
+        full("cluster/narrow", 5 * MIN).runs("$sim-cluster --seeds 30 --narrow"),
+        full("cluster/hung-backends", 4 * MIN).runs("$sim-cluster --seeds 24 --service hung-backends"),
+        full("cluster/hung-holders", 2 * MIN).runs("$sim-cluster --seeds 12 --service hung-holders"),
         full("cluster/mirror", 10 * MIN).runs("$sim-cluster --seeds 50 --mirror"),
+        full("cluster/hung-transactions", 4 * MIN).runs("$sim-cluster --seeds 30 --service hung-transactions"),
+        full("cluster/system-quota", 2 * MIN).runs("$sim-cluster --seeds 15 --service system-quota"),
+        full("cluster/forks", 5 * MIN).runs("$sim-cluster --seeds 60 --forks"),
         full("cluster/redis-followers", 3 * MIN).runs("$sim-cluster --seeds 30 --service redis-followers"),
+        full("cluster/subscribers", 5 * MIN).runs("$sim-cluster --seeds 20 --service subscribers"),
         full("cluster/fresh-seeds", 15 * MIN).runs("$sim-cluster --minutes 15"),
     ]),
     guarding("sim-cluster sim-env sim-hooks workloads", [
@@ -190,6 +198,7 @@ fn services() -> Vec<Vec<Row>> { vec![
     guarding("gateway-proxy gateway-control gateway-routes gateway-process nginx-import", [
         gate("gateway/smoke", 45 * S).runs("$e2e gateway").needs(&[NGINX]),
         full("gateway/all", 15 * MIN).runs("$e2e gateway --all").needs(&[NGINX, NPM, Tool("wrk", "wrk")]),
+        full("gateway/frozen", 3 * MIN).runs("$e2e gateway --frozen").guards("balancing"),
         full("gateway/planted-bugs", 15 * MIN).calls(nginx_guards::check).on(PLANTED_SERVER.build).needs(&[NGINX, OPENSSL])
             .guards("planted-server testing/e2e/clients/gateway"),
     ]),
@@ -200,14 +209,18 @@ fn services() -> Vec<Vec<Row>> { vec![
         full("transactions/mysql", 10 * MIN).runs("$e2e transactions traps --mysql lost_commits")
             .runs("$e2e transactions clients --mysql").runs("$e2e transactions orm-bank --mysql")
             .needs(&[Micromamba]).guards("clients/python"),
+        full("transactions/deadlines", 5 * MIN).runs("$e2e transactions clients -- --deadlines -k deadlines")
+            .runs("$e2e transactions clients --mysql -- --deadlines -k deadlines"),
         full("transactions/go", 2 * MIN).runs("$e2e transactions go").needs(&[GO]).guards("clients/go"),
         full("transactions/generated", 5 * MIN).runs("$e2e transactions generated").needs(&[GO, NPM]).guards("docs/openapi.json"),
         full("transactions/bank", 6 * MIN).runs("$e2e transactions bank"),
         full("transactions/outbox-bank", 6 * MIN).runs("$e2e transactions outbox-bank").needs(&[GO]).guards("clients/"),
         full("speed/outbox", 12 * MIN).runs("$e2e transactions outbox-load --althing $release"),
+        full("speed/outbox-keys", 2 * MIN).runs("$e2e transactions outbox-keys --althing $release"),
     ]),
     vec![
-        gate("locks", 15 * S).runs("$e2e locks").guards("lock-queue lock-service lock-job"),
+        gate("locks", 15 * S).runs("$e2e locks").guards("lock-queue lock-index lock-service lock-job"),
+        full("lock-queues", 10 * MIN).runs("$e2e lock-queues").guards("lock-queue lock-index lock-service testing/e2e/clients/lock_queues.py"),
         gate("sagas", 30 * S).runs("$e2e sagas").guards("saga-core saga-service testing/e2e/clients/python_dtmcli.py"),
         full("tracing", 2 * MIN).runs("$e2e tracing").guards("trace-spans trace-service"),
     ],
@@ -228,9 +241,11 @@ fn clusters() -> Vec<Vec<Row>> { vec![
         gate("plug/short", 20 * S).sharing(AllLanes)
             .runs("$e2e plug --writers 4 --readers 2 --leader-kills 2 --follower-kills 2 --cluster-kills 2"),
         gate("health", 35 * S).runs("$e2e health").guards("supervisor"),
+        full("measured-health", 4 * MIN).runs("$e2e measured-health").needs(&[Root, IP, Package("nftables")]),
         gate("bad-input", 30 * S).runs("$e2e bad-input").needs(&[Root]).sharing(FixedPorts).guards("config member"),
         full("plug/long", 5 * MIN).runs("$e2e plug"),
         full("members", 3 * MIN).runs("$e2e members"),
+        full("narrow-peers", 8 * MIN).runs("$e2e narrow-peers"),
         full("hung-sync", MIN).runs("$e2e hung-sync"),
         full("groups", 10 * MIN).runs("python3 -B testing/e2e/groups/main.py $release").guards("keyspaces testing/e2e/groups"),
     ]),
@@ -269,6 +284,9 @@ fn operations() -> Vec<Vec<Row>> { vec![
     guarding("crates/recovery recovery-core migrate", [
         gate("backup/undo", 5 * S).runs("$e2e backup undo"),
         full("backup/all", 15 * MIN).runs("$e2e backup"),
+        full("backup/forks", 3 * MIN).runs("$e2e backup forks").guards("saga-service transaction-service quorum-repair"),
+        full("backup/narrow-link", 10 * MIN).runs("$e2e backup narrow-archive narrow-mirror"),
+        full("backup/leftovers", MIN).runs("$e2e backup leftovers"),
         full("backup/largest-value", 5 * MIN).runs("$e2e backup largest-value"),
     ]),
     guarding("encryption disk", [
@@ -276,7 +294,7 @@ fn operations() -> Vec<Vec<Row>> { vec![
         full("encryption/all", 10 * MIN).runs("$e2e encryption --all --released $first").needs(&[Root]),
         full("encryption/plug", 5 * MIN).runs("$e2e plug --encrypted"),
     ]),
-    guarding("service-kit serving admin tls client api-types", [
+    guarding("service-kit dial serving admin tls client api-types", [
         gate("rights", 50 * S).runs("$e2e rights").guards("crates/frontends"),
         gate("login/credentials", 10 * S).runs("$e2e login"),
         full("login/recipe", MIN).runs("$e2e login recipe").scoped("", Change::recipe).needs(&[Micromamba]),

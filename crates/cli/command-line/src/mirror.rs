@@ -84,16 +84,7 @@ pub async fn run(client: &Client, command: &MirrorCommand) -> Outcome {
         MirrorCommand::Status { compare: false } => {
             client.without_login().api_get(PATH).await.map_err(failure)?
         }
-        MirrorCommand::Status { compare: true } => {
-            let before: MirrorStatus =
-                patient.api_send(Method::POST, COMPARE_PATH, &()).await.map_err(failure)?;
-            if before.delay_ms > 0 {
-                output::warning("the comparison takes as long as the mirror's delay");
-            }
-            wait(client, |status| status.digests != before.digests || status.role != Phase::Mirror)
-                .await
-                .map_err(failure)?
-        }
+        MirrorCommand::Status { compare: true } => compare(client).await?,
         &MirrorCommand::Promote { force, at } => {
             promote(&patient, &PromoteMirror { force, until_ms: at }).await?
         }
@@ -112,6 +103,28 @@ pub async fn run(client: &Client, command: &MirrorCommand) -> Outcome {
         Some(_) => Err(Failure::new("the mirror differs from its source")),
         None => Ok(printed),
     }
+}
+
+/// Waits for a new comparison, but not for a mirror that keeps failing.
+async fn compare(client: &Client) -> Result<MirrorStatus, Failure> {
+    let patient = client.with_timeout(CHANGE_TIMEOUT);
+    let before: MirrorStatus = patient.api_send(Method::POST, COMPARE_PATH, &()).await.map_err(failure)?;
+    if before.delay_ms > 0 {
+        output::warning("the comparison takes as long as the mirror's delay");
+    }
+    let mut worked = Instant::now();
+    let has_ended = |status: &MirrorStatus| {
+        if status.error.is_none() {
+            worked = Instant::now();
+        }
+        status.digests != before.digests || status.role != Phase::Mirror || worked.elapsed() > SILENCE_MAX
+    };
+    let status = wait(client, has_ended).await.map_err(failure)?;
+    if status.digests.is_none() || status.digests == before.digests {
+        let why = status.error.as_deref().unwrap_or("the cluster no longer follows that source");
+        return Err(Failure::new(format_args!("the mirror was not compared with its source: {why}")));
+    }
+    Ok(status)
 }
 
 async fn start(client: &Client, args: &StartArgs) -> Result<MirrorStatus, Failure> {
@@ -143,7 +156,8 @@ async fn start(client: &Client, args: &StartArgs) -> Result<MirrorStatus, Failur
         }
         (Err(ApiFailure::Refused { code, message, .. }), Some(directory)) if code == UNSAVED => {
             output::warning(format_args!("{message}; they are saved to {}", directory.display()));
-            migrate::save_all(client, directory, args.key_file.keys()?.as_ref()).await?;
+            backup_files::save_all(migrate::FORMATS, client, directory, args.key_file.keys()?.as_ref())
+                .await?;
             request.is_saved = true;
             send_start(client, &request).await.map_err(failure)?
         }
@@ -223,7 +237,10 @@ async fn promote(client: &Client, request: &PromoteMirror) -> Result<MirrorStatu
 }
 
 /// Polls the status, and shows what is copied and what is in the way.
-async fn wait(client: &Client, is_done: impl Fn(&MirrorStatus) -> bool) -> Result<MirrorStatus, ApiFailure> {
+async fn wait(
+    client: &Client,
+    mut is_done: impl FnMut(&MirrorStatus) -> bool,
+) -> Result<MirrorStatus, ApiFailure> {
     // Tokens end when the users are replaced.
     let client = client.without_login();
     let bar = output::progress_bar(0, "MiB applied");
@@ -312,6 +329,7 @@ fn describe(status: &MirrorStatus) -> Vec<String> {
             true => ("old source", output::bad("may still take writes: keep its clients away from it")),
             false => ("old source", "takes no writes".to_owned()),
         });
+        lines.push(("open work", "`althing fork list` shows what is in doubt".to_owned()));
     }
     for mirror in &status.mirrors {
         let lag = mirror.lag_ms.map_or("copying".to_owned(), |ms| {

@@ -6,12 +6,14 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use keyspaces::GroupId;
 use keyspaces::history::Deletion;
 use recovery_core::archive::Index;
 use replica_reader::Cut;
 use rpc::{Codec, Method};
+use timeline::time;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::Instant;
 use types::Slot;
@@ -161,7 +163,12 @@ impl Board {
             gap_ms: index.gaps.iter().filter_map(|gap| gap.to_ms).max().map(wall),
             archived: index.live_streams().map(position).collect(),
         };
-        lock(&self.state).set_progress(progress, index.last_cut_id.unwrap_or(index.end_ms), Instant::now());
+        lock(&self.state).set_progress(
+            progress,
+            index.last_cut_id.unwrap_or(index.end_ms),
+            Instant::now(),
+            time::now_ms(),
+        );
     }
 
     pub(crate) fn note_deletion(&self, deletion: Deletion) {
@@ -225,12 +232,14 @@ impl State {
         self.cuts.push_back(heard);
     }
 
-    fn set_progress(&mut self, progress: Progress, stored_id: i64, now: Instant) {
+    fn set_progress(&mut self, progress: Progress, stored_id: i64, now: Instant, now_ms: i64) {
         if progress.start_ms.is_some() && stored_id != self.stored_id {
             let stored = self.cuts.iter().rfind(|heard| heard.cut.time_ms <= stored_id);
             // Without the cut, this member has missed it, or a notice has come out of order.
             let is_later = stored_id > self.stored_id;
-            self.stored_at = stored.map(|heard| heard.at).or(is_later.then_some(now)).max(self.stored_at);
+            let age = Duration::from_millis(now_ms.saturating_sub(progress.end_ms).max(0).cast_unsigned());
+            let by_wall_clock = now.checked_sub(age).filter(|_| is_later);
+            self.stored_at = stored.map(|heard| heard.at).or(by_wall_clock).max(self.stored_at);
             self.stored_id = stored_id;
             self.cuts.retain(|heard| heard.cut.time_ms > stored_id);
         }
@@ -297,7 +306,7 @@ impl Archive {
         }
         let (mut state, at) = (lock(&self.board.state), Instant::now());
         if let Some(progress) = progress.filter(|_| taken.is_none()) {
-            state.set_progress(progress, stored_id, at);
+            state.set_progress(progress, stored_id, at, time::now_ms());
         }
         if let Some(cut) = cut {
             state.add_cut(Heard { cut, wall_ms, taken, at });
@@ -308,11 +317,17 @@ impl Archive {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use keyspaces::Catalog;
 
     use super::*;
+
+    #[test]
+    fn a_restarted_member_counts_the_lag_from_the_time_of_the_stored_cut() {
+        let (start, mut state) = (Instant::now(), State::default());
+        let progress = Progress { start_ms: Some(0), end_ms: 1000, ..Progress::default() };
+        state.set_progress(progress, 1000, start + Duration::from_secs(600), 601_000);
+        assert_eq!(state.stored_at, Some(start));
+    }
 
     #[test]
     fn the_lag_is_the_time_since_the_newest_stored_cut_was_heard_of() {
@@ -324,7 +339,7 @@ mod tests {
             state.add_cut(Heard { cut, wall_ms: 0, taken: None, at: at(second) });
         }
         let mut stored = |id, start_ms| {
-            state.set_progress(Progress { start_ms, ..Progress::default() }, id, at(9));
+            state.set_progress(Progress { start_ms, ..Progress::default() }, id, at(9), 0);
             (state.stored_at, state.cuts.len())
         };
         assert_eq!(stored(1000, None), (None, 3), "a timeline without a moment has stored nothing");

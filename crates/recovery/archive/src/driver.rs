@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use destination::DestinationError;
 use keyspaces::GroupId;
 use keyspaces::export::Chunks;
-use recovery_core::archive::writer::{Done, JobKind, Output, Read, Stop, UploadId, Wanted};
+use recovery_core::archive::writer::{AttemptId, Done, JobKind, Output, Read, Stop, UploadId, Wanted};
 use recovery_core::archive::{self as core, Change, FileName, Layout};
 use replica_reader::{Cut, Entries, ReadError};
 use tokio::task::{JoinError, JoinSet};
@@ -16,7 +17,7 @@ use types::{NodeId, Slot, Time};
 
 use crate::board::Heard;
 use crate::opening::Opened;
-use crate::uploads::{Uploaded, Uploads};
+use crate::uploads::{Sent, Uploads};
 use crate::{Archive, Error};
 
 /// All reads that are under way together ask for about this much, and each for no less than the minimum.
@@ -43,7 +44,7 @@ pub(crate) struct Driver {
 pub(crate) enum Event {
     Read(Wanted, Read, Option<NodeId>),
     Encoded(UploadId, FileName, Bytes),
-    Attempted(UploadId, Result<Uploaded, timeline::Error>),
+    Attempted(AttemptId, Result<(), timeline::Error>),
     /// The checkpoint for the base with this name.
     Checkpoint(String, Slot, Chunks),
     Job(JobKind, Result<Done, Error>),
@@ -80,6 +81,7 @@ impl Driver {
                 self.opened.writer.next_timeout().map(|time| archive.started + time.since(Time::default()));
             let mut ended = tokio::select! {
                 Some(ended) = self.tasks.join_next() => Some(ended),
+                () = self.uploads.moved() => None,
                 () = archive.board.has_news.notified() => None,
                 () = tokio::time::sleep_until(wake_at.unwrap_or(archive.started)), if wake_at.is_some() => None,
             };
@@ -114,6 +116,9 @@ impl Driver {
             });
             self.cut = Some(cut.into());
         }
+        for (id, Sent { bytes, at }) in self.uploads.take_reports() {
+            self.opened.writer.handle_sent(archive.time_of(at), id, bytes);
+        }
         for keyspace in archive.board.begin_drains() {
             self.opened.writer.drain(archive.now().mono, keyspace);
         }
@@ -123,8 +128,10 @@ impl Driver {
         let Opened { timeline, home, .. } = &self.opened;
         match output {
             Output::Read(wanted) => self.read(wanted),
-            Output::Upload(id, contents) => Uploads::encode(&mut self.tasks, timeline, id, contents),
-            Output::Repeat(id) => self.uploads.attempt(&mut self.tasks, timeline, id),
+            Output::Encode(id, contents) => Uploads::encode(&mut self.tasks, timeline, id, contents),
+            Output::Attempt(id) => self.uploads.attempt(&mut self.tasks, timeline, id),
+            Output::Abandon(id) => self.uploads.abandon(id),
+            Output::Finish(id) => self.uploads.finish(id),
             Output::Job(job) => self.start(job),
             Output::Stored(index) => {
                 self.archive.board.stored(&index);
@@ -145,7 +152,7 @@ impl Driver {
     }
 
     fn handle(&mut self, ended: Result<Event, JoinError>) {
-        let (now, Opened { writer, timeline, .. }) = (self.archive.now(), &mut self.opened);
+        let (now, writer) = (self.archive.now(), &mut self.opened.writer);
         match ended {
             Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
             Err(_) => {} // an attempt that another has made needless
@@ -164,12 +171,17 @@ impl Driver {
                 writer.handle_read(now.mono, wanted, read);
             }
             Ok(Event::Encoded(id, file, bytes)) => {
+                writer.handle_encoded(id, bytes.len() as u64);
                 self.uploads.add(id, file, bytes);
-                self.uploads.attempt(&mut self.tasks, timeline, id);
             }
-            Ok(Event::Attempted(id, Ok(Uploaded { bytes, took }))) => {
-                self.uploads.finish(id);
-                writer.handle_uploaded(now.mono, id, bytes, took);
+            Ok(Event::Attempted(id, Ok(()))) => writer.handle_uploaded(now.mono, id),
+            Ok(Event::Attempted(
+                id,
+                Err(error @ timeline::Error::Destination(DestinationError::Refused { .. })),
+            )) => {
+                if !writer.handle_upload_refused(now.mono, id) {
+                    self.log_failed_upload(error);
+                }
             }
             Ok(Event::Attempted(id, Err(error))) => {
                 match error.is_damage() {

@@ -27,6 +27,8 @@ const SURVEY_REST_MAX: Duration = Duration::from_secs(3600);
 pub(crate) struct Findings {
     /// The files that the index names and the destination lacks.
     pub(crate) missing_files: usize,
+    /// The files that are no longer needed, and that could not be deleted.
+    pub(crate) undeleted_files: usize,
     obstacle: Option<Obstacle>,
     home: Option<Home>,
     stored: Option<Stored>,
@@ -80,7 +82,7 @@ impl Findings {
             Some(Obstacle::WrongDestination(id)) => report.add(Condition::critical(
                 "archive_missing",
                 "the leader's --backup-to is not the destination that holds this cluster's archive, so nothing is archived",
-                format!("mount its file system; if the archive is lost for good, write {id} into the file {} there", marker::FILE),
+                format!("mount its file system, or check the expiry rules of its bucket; if the archive is lost for good, write {id} into the file {} there", marker::FILE),
             )),
             Some(Obstacle::Key) => report.add(Condition::critical(
                 "archive_key_missing",
@@ -96,7 +98,14 @@ impl Findings {
                     "{} files of the archive are missing, so some of its moments cannot be restored",
                     self.missing_files
                 ),
-                "later moments get new bases; find out what deletes files in the destination",
+                "later moments get new bases; find out what deletes files in the destination, such as a rule that expires them before twice the retention",
+            ));
+        }
+        if self.undeleted_files > 0 {
+            report.add(Condition::warning(
+                "archive_deletions_fail",
+                format!("{} old files of the archive cannot be deleted, so the destination keeps growing", self.undeleted_files),
+                "allow the members to delete there, and check the bucket's locks; the leader's log has the error",
             ));
         }
         let origin = self.home.as_ref().and_then(|home| home.origin.as_ref());
@@ -121,7 +130,8 @@ impl Findings {
                     "another cluster has archived to the same destination ({}), so a lost cluster is restored only if its timeline is named",
                     self.rivals.join(", ")
                 ),
-                "give a drill or a copy another --backup-to, and remove its timeline from this one",
+                "give a drill or a copy another --backup-to, and move its timeline out of this one. After a repair it may be this cluster's \
+                 own earlier timeline, with the only copy of the lost writes: do not delete it",
             ));
         }
     }

@@ -46,6 +46,10 @@ impl Driver {
                     let is_home = known_destination.is_none() || known_destination == found.destination;
                     Done::Audit(found, is_home)
                 }),
+                Job::Mark if sim_hooks::is_planted("marker-is-written-once") => Ok(Done::Mark),
+                Job::Mark => {
+                    timeline.renew_marker(known_destination).await.map(|()| Done::Mark).map_err(Error::from)
+                }
                 Job::Delete(files) => match archive.confirm_leadership(epoch).await {
                     Ok(()) => timeline.remove(&files).await.map(|()| Done::Delete).map_err(Error::from),
                     Err(error) => Err(error),
@@ -69,10 +73,12 @@ impl Driver {
         let verb = match kind {
             JobKind::Verify => "verify",
             JobKind::Base | JobKind::Copy => "keep the bases of",
+            JobKind::Delete => "delete old files of",
             _ => "maintain",
         };
         let done = outcome.inspect_err(|error| self.archive.fail(verb, error)).ok();
         self.opened.writer.handle_job(self.archive.now(), kind, done);
+        lock(&self.archive.findings).undeleted_files = self.opened.writer.undeleted_files();
         if kind == JobKind::Audit {
             let missing = self.opened.writer.missing_files().count();
             if std::mem::replace(&mut lock(&self.archive.findings).missing_files, missing) < missing {

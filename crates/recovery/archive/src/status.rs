@@ -68,7 +68,10 @@ impl Archive {
     /// A member that has just started has heard nothing yet, so it counts from its start.
     fn report_lag(&self, report: &mut Report) {
         let lag = self.board.stored_at().unwrap_or(self.started).elapsed();
-        let cause = format!("the archive lacks the last {}", in_seconds(lag));
+        let cause = match self.board.stored_at() {
+            Some(_) => format!("the archive lacks the last {}", in_seconds(lag)),
+            None => format!("the archive lacks at least the {} since this member started", in_seconds(lag)),
+        };
         match self.settings().judge(lag) {
             Lag::Kept => {}
             Lag::Late => report.add(Condition::warning("archive_behind", cause, READ_THE_LOG)),

@@ -1,33 +1,39 @@
 //! The uploads that are under way, each with its encoded file and its attempts.
 
 use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
+use destination::Progress;
 use recovery_core::archive::FileName;
-use recovery_core::archive::writer::{Contents, UploadId};
+use recovery_core::archive::writer::{AttemptId, Contents, UploadId};
 use timeline::Timeline;
+use tokio::sync::Notify;
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::Instant;
+use types::sync::lock;
 
 use crate::driver::Event;
 
-/// A further attempt takes the place of the latest, so that the earlier ones have time to finish if the store is only slow.
-const ATTEMPTS_MAX: usize = 3;
-
 #[derive(Default)]
-pub(crate) struct Uploads(BTreeMap<UploadId, Upload>);
-
-struct Upload {
-    file: FileName,
-    bytes: Bytes,
-    attempts: Vec<AbortHandle>,
+pub(crate) struct Uploads {
+    files: BTreeMap<UploadId, (FileName, Bytes)>,
+    attempts: BTreeMap<AttemptId, AbortHandle>,
+    reports: Arc<Reports>,
 }
 
-/// An attempt that has succeeded.
-pub(crate) struct Uploaded {
+#[derive(Default)]
+struct Reports {
+    /// What the writer has not been told yet.
+    latest: Mutex<BTreeMap<AttemptId, Sent>>,
+    has_news: Notify,
+}
+
+/// How far an attempt has come.
+pub(crate) struct Sent {
     pub(crate) bytes: u64,
-    pub(crate) took: Duration,
+    pub(crate) at: Instant,
 }
 
 impl Uploads {
@@ -49,24 +55,53 @@ impl Uploads {
     }
 
     pub(crate) fn add(&mut self, id: UploadId, file: FileName, bytes: Bytes) {
-        self.0.insert(id, Upload { file, bytes, attempts: Vec::new() });
+        self.files.insert(id, (file, bytes));
     }
 
-    /// Begins an attempt, unless the upload is still being encoded. [`Event::Attempted`] follows.
-    pub(crate) fn attempt(&mut self, tasks: &mut JoinSet<Event>, timeline: &Timeline, id: UploadId) {
-        let Some(Upload { file, bytes, attempts }) = self.0.get_mut(&id) else { return };
-        attempts.retain(|attempt| !attempt.is_finished());
-        attempts.drain(attempts.len().min(ATTEMPTS_MAX - 1)..).for_each(|latest| latest.abort());
-        let (timeline, file, bytes) = (timeline.clone(), file.clone(), bytes.clone());
-        attempts.push(tasks.spawn(async move {
-            let (begun, size) = (Instant::now(), bytes.len() as u64);
-            let stored = timeline.put(&file, bytes).await;
-            Event::Attempted(id, stored.map(|()| Uploaded { bytes: size, took: begun.elapsed() }))
+    /// [`Event::Attempted`] follows.
+    pub(crate) fn attempt(&mut self, tasks: &mut JoinSet<Event>, timeline: &Timeline, id: AttemptId) {
+        let (file, bytes) = self.files[&id.upload].clone();
+        let (timeline, reports) = (timeline.clone(), self.reports.clone());
+        let progress = Progress(Arc::new(move |bytes| {
+            lock(&reports.latest).insert(id, Sent { bytes, at: Instant::now() });
+            reports.has_news.notify_one();
         }));
+        let task = tasks.spawn(async move {
+            let mut put = timeline.put(&file, bytes.clone(), Some(progress));
+            if sim_hooks::is_planted("upload-is-repeated-on-a-timer") {
+                let repeat = async {
+                    tokio::time::sleep(Duration::from_secs(1)).await;
+                    timeline.put(&file, bytes, None).await
+                };
+                return Event::Attempted(
+                    id,
+                    tokio::select! { first = &mut put => first, second = repeat => second },
+                );
+            }
+            Event::Attempted(id, put.await)
+        });
+        self.attempts.retain(|_, attempt| !attempt.is_finished());
+        self.attempts.insert(id, task);
     }
 
-    /// Ends all its attempts.
+    pub(crate) fn abandon(&self, id: AttemptId) {
+        self.attempts.get(&id).into_iter().for_each(AbortHandle::abort);
+    }
+
     pub(crate) fn finish(&mut self, id: UploadId) {
-        self.0.remove(&id).into_iter().flat_map(|upload| upload.attempts).for_each(|attempt| attempt.abort());
+        self.files.remove(&id);
+        self.attempts
+            .keys()
+            .filter(|attempt| attempt.upload == id)
+            .for_each(|attempt| self.abandon(*attempt));
+    }
+
+    /// Returns when [`Uploads::take_reports`] may have something.
+    pub(crate) async fn moved(&self) {
+        self.reports.has_news.notified().await;
+    }
+
+    pub(crate) fn take_reports(&self) -> BTreeMap<AttemptId, Sent> {
+        std::mem::take(&mut lock(&self.reports.latest))
     }
 }

@@ -66,6 +66,14 @@ pub enum DestinationError {
     /// No `AWS_` variable says where credentials come from.
     #[error("there are no credentials for S3")]
     NoCredentials,
+    /// `AWS_SHARED_CREDENTIALS_FILE` gives no key.
+    #[error("cannot use the credentials in {}", path.display())]
+    Credentials {
+        /// The file.
+        path: PathBuf,
+        /// What is wrong. It never quotes the file.
+        source: Cause,
+    },
     /// The settings give no URL.
     #[error("the bucket, AWS_REGION or AWS_ENDPOINT_URL is malformed")]
     MalformedEndpoint,
@@ -103,9 +111,12 @@ impl DestinationError {
 }
 
 fn is_refusal(error: &(dyn Error + 'static)) -> bool {
-    use object_store::Error::{PermissionDenied, Unauthenticated};
-    matches!(error.downcast_ref(), Some(PermissionDenied { .. } | Unauthenticated { .. }))
-        || matches!(error.downcast_ref(), Some(OutboundError::NotAllowed(_)))
+    use object_store::Error::{AlreadyExists, PermissionDenied, Precondition, Unauthenticated};
+    // No request is conditional, so a conflict comes from a rule of the bucket.
+    matches!(
+        error.downcast_ref(),
+        Some(PermissionDenied { .. } | Unauthenticated { .. } | AlreadyExists { .. } | Precondition { .. })
+    ) || matches!(error.downcast_ref(), Some(OutboundError::NotAllowed(_)))
         || error.downcast_ref::<io::Error>().is_some_and(|it| it.kind() == io::ErrorKind::PermissionDenied)
 }
 
@@ -115,7 +126,7 @@ impl From<DestinationError> for Failure {
         match error {
             DestinationError::NoManifest { .. } => failure.next("althing snapshot list s3://BUCKET/PREFIX"),
             DestinationError::NoCredentials => failure.next(
-                "set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY; docs/operating/backup.md has other ways",
+                "set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY; docs/operating/buckets.md has other ways",
             ),
             DestinationError::MalformedEndpoint => failure.next("AWS_ENDPOINT_URL=https://HOST:PORT"),
             DestinationError::Scratch { path, .. } if path.starts_with(std::env::temp_dir()) => {

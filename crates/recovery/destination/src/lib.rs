@@ -5,15 +5,17 @@
 //!   DESTINATION/timeline-20270131T120000Z-1a2b/   a timeline of the continuous archive
 //! ```
 //!
-//! Members and the command line share this client. A file appears whole or not at all, and every request has a time limit.
+//! Members and the command line share this client. A file appears whole or not at all, and a request that stalls fails.
 //!
-//! Not here: what the files hold (`timeline`, `migrate`), and when they are written or deleted (`backup`, `archive`).
+//! Not here: what the files hold (`timeline`, `backup-files`), and when they are written or deleted (`backup`, `archive`).
 
 mod backups;
+mod credentials;
 mod error;
 mod housekeeping;
 mod http_client;
 mod manifest;
+mod outbound;
 mod reading;
 mod s3;
 mod scratch;
@@ -34,11 +36,11 @@ use service_kit::Outbound;
 pub use backups::{Stored, new_name, time_of};
 pub use error::DestinationError;
 pub use housekeeping::{is_fence, is_housekeeping};
-use http_client::Route;
-pub use manifest::{FileFormat, KnownRevision, MANIFEST_BYTES_MAX, Source, file_name, manifest_of, subject};
+pub use manifest::{FileFormat, MANIFEST_BYTES_MAX, Source, file_name, manifest_of, subject};
 pub use reading::Listed;
 pub use scratch::private_directory;
 use time_limit::TimeLimit;
+pub use writing::Progress;
 
 type Result<T, E = DestinationError> = std::result::Result<T, E>;
 
@@ -68,32 +70,26 @@ impl Destination {
     /// # Errors
     /// The location is neither, or the variables name no credentials.
     pub fn open(location: &str) -> Result<Destination> {
-        Destination::open_by(location, || Ok(Route::Direct { extra_roots: Vec::new() }))
+        Destination::open_by(location, outbound::of_commands)
     }
 
-    /// The same for a member that serves: requests go only where `--allow-outbound` allows.
+    /// The same for a member: requests go only where `outbound` allows.
     ///
     /// # Errors
     /// As for [`open`](Destination::open).
     pub fn open_through(location: &str, outbound: &Outbound) -> Result<Destination> {
-        Destination::open_by(location, || Ok(Route::Outbound(outbound.clone().into())))
+        Destination::open_by(location, || Ok(outbound.also_trusting_system()))
     }
 
-    /// The same for `--restore-from`, with the member's `--outbound-ca-file` and client certificate. The operator has named the
-    /// location on the command line, so it needs no `--allow-outbound`.
-    ///
-    /// # Errors
-    /// As for [`open`](Destination::open), or a file of `tls` cannot be used.
-    pub fn open_trusting(location: &str, tls: &tls::Options) -> Result<Destination> {
-        Destination::open_by(location, || Route::trusting(tls))
-    }
-
-    fn open_by(location: &str, route: impl FnOnce() -> Result<Route, error::Cause>) -> Result<Destination> {
+    fn open_by(
+        location: &str,
+        outbound: impl FnOnce() -> Result<Outbound, error::Cause>,
+    ) -> Result<Destination> {
         let unusable = |source| DestinationError::Unusable { location: location.to_owned(), source };
         let (store, prefix, directory): (Arc<dyn ObjectStore>, _, _) = match location.strip_prefix(S3) {
             Some(rest) if !rest.is_empty() && !rest.starts_with('/') => {
                 let (bucket, prefix) = rest.split_once('/').unwrap_or((rest, ""));
-                let connector = http_client::Connector::new(route().map_err(unusable)?);
+                let connector = outbound().and_then(http_client::Connector::new).map_err(unusable)?;
                 let store = s3::settings(bucket)?.with_http_connector(connector).build();
                 (Arc::new(store.map_err(|error| unusable(error.into()))?), Path::parse(prefix), None)
             }

@@ -7,12 +7,13 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{self, BoxStream, StreamExt, TryStreamExt};
 use object_store::{ObjectMeta, ObjectStoreExt};
+use tokio::task::JoinSet;
 use tokio::time::Instant;
 use types::ColdSort;
 
 use crate::{Destination, DestinationError, Result};
 
-/// Time-outs and retries are for a whole request, so a file is read in ranges.
+/// A request that breaks off is repeated whole, so a file is read in ranges.
 pub(crate) const READ_BYTES: u64 = 1 << 20;
 const READS_IN_FLIGHT: usize = 8;
 /// The S3 client repeats a request that fails, but not one whose answer is half a listing.
@@ -93,13 +94,17 @@ impl Destination {
         let end = range.end;
         let read = move |start: u64| {
             let (destination, directory, file) = (destination.clone(), directory.clone(), file.clone());
-            // In a task of its own, so that a slow consumer does not use up the time of the requests ahead of it.
+            // In a task of its own, so that a slow consumer does not use up the time of the requests ahead of it. The set ends
+            // the task if the consumer leaves.
             let location = destination.location.clone();
-            let part = tokio::spawn(async move {
+            let mut task = JoinSet::new();
+            task.spawn(async move {
                 destination.part(&directory, &file, start..end.min(start + READ_BYTES)).await
             });
             async move {
-                part.await
+                task.join_next()
+                    .await
+                    .expect("the set has one task")
                     .map_err(|error| DestinationError::Unavailable { location, source: error.into() })?
             }
         };

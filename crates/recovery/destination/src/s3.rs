@@ -1,21 +1,25 @@
 //! Reads and checks the `AWS_` variables.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey};
 use object_store::{ClientConfigKey, RetryConfig};
 
+use crate::credentials::CredentialsFile;
 use crate::{DestinationError, Result};
 
 /// No further attempt at a request begins after this long.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(30);
 
 pub(crate) fn settings(bucket: &str) -> Result<AmazonS3Builder> {
-    checked(AmazonS3Builder::from_env().with_bucket_name(bucket))
+    // Files are deleted one at a time, and not every store has `DeleteObjects`.
+    let settings = AmazonS3Builder::from_env().with_bucket_name(bucket).with_disable_bulk_delete(true);
+    checked(settings, CredentialsFile::from_env())
 }
 
 /// Without credentials, the library would ask the cloud's metadata address for some. That must be the operator's choice.
-fn checked(settings: AmazonS3Builder) -> Result<AmazonS3Builder> {
+fn checked(settings: AmazonS3Builder, file: Option<CredentialsFile>) -> Result<AmazonS3Builder> {
     use AmazonS3ConfigKey as Key;
     let sources: [&[Key]; 5] = [
         &[Key::AccessKeyId, Key::SecretAccessKey],
@@ -25,15 +29,20 @@ fn checked(settings: AmazonS3Builder) -> Result<AmazonS3Builder> {
         &[Key::MetadataEndpoint],
     ];
     let value = |key: &Key| settings.get_config_value(key).unwrap_or_default();
-    if !sources.iter().any(|keys| keys.iter().all(|key| !value(key).is_empty())) {
-        return Err(DestinationError::NoCredentials);
-    }
+    let file = match sources.iter().any(|keys| keys.iter().all(|key| !value(key).is_empty())) {
+        true => None,
+        false => Some(file.ok_or(DestinationError::NoCredentials)?),
+    };
     // The library panics on an address that is no URI.
     let endpoint = [Key::S3Endpoint, Key::Endpoint].iter().map(value).find(|endpoint| !endpoint.is_empty());
     let endpoint = endpoint.unwrap_or_else(|| format!("https://s3{}", value(&Key::Region)));
     let uri = format!("{endpoint}/{}", value(&Key::Bucket)).parse::<http::Uri>().ok();
     let Some(scheme @ ("http" | "https")) = uri.as_ref().and_then(http::Uri::scheme_str) else {
         return Err(DestinationError::MalformedEndpoint);
+    };
+    let settings = match file {
+        Some(file) => file.read().map(|_| settings.with_credentials(Arc::new(file)))?,
+        None => settings,
     };
     let retry = RetryConfig { retry_timeout: RETRY_TIMEOUT, ..RetryConfig::default() };
     Ok(settings
@@ -48,6 +57,7 @@ mod tests {
     /// It looks only at settings, and builds no client.
     #[test]
     fn settings_need_credentials_and_a_url() {
+        let checked = |settings| checked(settings, None);
         let at = |endpoint| {
             AmazonS3Builder::new().with_bucket_name("b").with_endpoint(endpoint).with_access_key_id("id")
         };

@@ -7,8 +7,10 @@ use object_store::aws::AmazonS3Builder;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpListener;
 
+use super::http_client::Connector;
 use super::*;
 
+const LOOPBACK: &str = "127.0.0.1";
 const LISTING: &str = "<ListBucketResult><Contents><Key>p/log/1</Key><Size>7</Size>\
     <LastModified>2027-01-31T12:00:00Z</LastModified></Contents></ListBucketResult>";
 
@@ -31,55 +33,64 @@ async fn a_directory_tells_a_missing_file_from_a_short_one() {
 async fn a_timeline_that_has_vanished_is_not_created_again() {
     let root = tempfile::tempdir().unwrap();
     let destination = Destination::open(root.path().to_str().unwrap()).unwrap();
-    let refusal = destination.put_existing("t/log", "1", Bytes::new()).await;
+    let refusal = destination.put_existing("t/log", "1", Bytes::new(), None).await;
     assert!(matches!(refusal, Err(DestinationError::Missing { .. })) && !root.path().join("t").exists());
 
     destination.put("t/index", "1", Bytes::new()).await.unwrap();
-    destination.put_existing("t/log", "1", Bytes::new()).await.unwrap();
+    destination.put_existing("t/log", "1", Bytes::new(), None).await.unwrap();
 }
 
 #[tokio::test]
 async fn an_upload_has_a_checksum_and_is_repeated_if_it_is_not_answered() {
-    for route in routes() {
-        let connector = http_client::Connector { route, timeout: Some(Duration::from_secs(1)) };
-        let (destination, requests) = s3(connector, vec![None, Some(response(200, ""))]).await;
-        destination.put("log", "1", "abc".into()).await.unwrap();
-        let last = requests.lock().unwrap().pop().unwrap();
-        assert!(last.contains("content-md5: kAFQmDzST7DWlj99KOF/cg==\r\n"), "{last}");
+    let connector = Connector { timeout: Some(Duration::from_secs(1)), ..allowing(LOOPBACK) };
+    let (destination, requests) = s3(connector, vec![None, Some(response(200, ""))]).await;
+    destination.put("log", "1", "abc".into()).await.unwrap();
+    let last = requests.lock().unwrap().pop().unwrap();
+    assert!(last.contains("content-md5: kAFQmDzST7DWlj99KOF/cg==\r\n"), "{last}");
+}
+
+#[tokio::test]
+async fn an_upload_reports_its_progress_and_stops_when_it_is_dropped() {
+    const BYTES: usize = 8 << 20;
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let destination = client_of(&listener, allowing(LOOPBACK));
+    let (report, mut reported) = tokio::sync::watch::channel(0);
+    let progress = Progress(Arc::new(move |bytes| _ = report.send(bytes)));
+    tokio::select! {
+        ended = destination.put_existing("log", "1", vec![0; BYTES].into(), Some(progress)) => panic!("{ended:?}"),
+        moved = reported.changed() => moved.unwrap(),
     }
+    let received = listener.accept().await.unwrap().0.read_to_end(&mut Vec::new()).await.unwrap();
+    assert!((*reported.borrow() as usize..BYTES).contains(&received), "{received}");
 }
 
 #[tokio::test]
 async fn a_listing_that_breaks_off_is_repeated() {
     let whole = response(200, LISTING);
     for broken in [whole[..whole.len() - 30].to_owned(), response(200, &LISTING[..40])] {
-        for route in routes() {
-            let script = vec![Some(broken.clone()), Some(whole.clone())];
-            let (destination, _) = s3(http_client::Connector::new(route), script).await;
-            assert_eq!(destination.file_names("log").await.unwrap(), ["1"]);
-        }
+        let script = vec![Some(broken.clone()), Some(whole.clone())];
+        let (destination, _) = s3(allowing(LOOPBACK), script).await;
+        assert_eq!(destination.file_names("log").await.unwrap(), ["1"]);
     }
 }
 
 #[tokio::test]
 async fn a_store_that_refuses_or_fails_is_not_taken_for_damage() {
-    let outcome = async |route, status| {
-        let (destination, _) = s3(http_client::Connector::new(route), vec![Some(response(status, ""))]).await;
+    let outcome = async |allowed, status| {
+        let (destination, _) = s3(allowing(allowed), vec![Some(response(status, ""))]).await;
         destination.read("log", "1", 0..9).await.unwrap_err()
     };
-    let [direct, _] = routes();
-    assert!(matches!(outcome(direct.clone(), 404).await, DestinationError::Missing { .. }));
-    assert!(matches!(outcome(direct.clone(), 403).await, DestinationError::Refused { .. }));
-    assert!(matches!(outcome(direct, 400).await, DestinationError::Unavailable { .. }));
+    assert!(matches!(outcome(LOOPBACK, 404).await, DestinationError::Missing { .. }));
+    assert!(matches!(outcome(LOOPBACK, 403).await, DestinationError::Refused { .. }));
+    assert!(matches!(outcome(LOOPBACK, 400).await, DestinationError::Unavailable { .. }));
 
-    let not_allowed = outcome(Route::Outbound(Outbound::new(Default::default()).into()), 200).await;
+    let not_allowed = outcome("", 200).await;
     assert!(matches!(not_allowed, DestinationError::Refused { .. }), "{not_allowed:?}");
     assert!(report::failure::Failure::from(not_allowed).what().contains("--allow-outbound"));
 }
 
-fn routes() -> [Route; 2] {
-    let outbound = Outbound::new("127.0.0.1".parse().unwrap());
-    [Route::Direct { extra_roots: Vec::new() }, Route::Outbound(outbound.into())]
+fn allowing(hosts: &str) -> Connector {
+    Connector { outbound: Outbound::new(hosts.parse().unwrap()), timeout: None }
 }
 
 fn response(status: u16, body: &str) -> String {
@@ -90,18 +101,9 @@ fn response(status: u16, body: &str) -> String {
 }
 
 /// Gives each connection the next answer of `script`, and then the last again; `None` is silence. Returns the requests' heads, too.
-async fn s3(
-    connector: http_client::Connector,
-    script: Vec<Option<String>>,
-) -> (Destination, Arc<Mutex<Vec<String>>>) {
+async fn s3(connector: Connector, script: Vec<Option<String>>) -> (Destination, Arc<Mutex<Vec<String>>>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let store = AmazonS3Builder::new()
-        .with_endpoint(format!("http://{}", listener.local_addr().unwrap()))
-        .with_allow_http(true)
-        .with_bucket_name("b")
-        .with_access_key_id("id")
-        .with_secret_access_key("secret")
-        .with_http_connector(connector);
+    let destination = client_of(&listener, connector);
     let requests = Arc::new(Mutex::new(Vec::new()));
     let recorded = requests.clone();
     tokio::spawn(async move {
@@ -119,15 +121,23 @@ async fn s3(
             }
         }
     });
+    (destination, requests)
+}
+
+fn client_of(listener: &TcpListener, connector: Connector) -> Destination {
+    let store = AmazonS3Builder::new()
+        .with_endpoint(format!("http://{}", listener.local_addr().unwrap()))
+        .with_allow_http(true)
+        .with_bucket_name("b")
+        .with_access_key_id("id")
+        .with_secret_access_key("secret")
+        .with_http_connector(connector);
     let store = Arc::new(store.build().unwrap());
-    (
-        Destination {
-            location: "s3://b/p".to_owned(),
-            store,
-            prefix: "p".into(),
-            directory: None,
-            time_limit: TimeLimit::new(DIRECTORY_TIMEOUT),
-        },
-        requests,
-    )
+    Destination {
+        location: "s3://b/p".to_owned(),
+        store,
+        prefix: "p".into(),
+        directory: None,
+        time_limit: TimeLimit::new(DIRECTORY_TIMEOUT),
+    }
 }

@@ -4,17 +4,28 @@ use std::fs::DirBuilder;
 use std::io;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::PathBuf;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use object_store::ObjectStoreExt;
 use object_store::buffered::BufWriter;
+use object_store::{ObjectStoreExt, PutOptions};
 
 use crate::{Destination, DestinationError, Result};
 
 /// Of an upload. S3 takes 10,000 parts for one file.
 const PART_BYTES: usize = 8 << 20;
 const PARTS_IN_FLIGHT: usize = 2;
+
+/// Hears how many bytes of an upload have been sent. The count starts again if the request is repeated. A directory takes all at once.
+#[derive(Clone)]
+pub struct Progress(pub Arc<dyn Fn(u64) + Send + Sync>);
+
+impl Progress {
+    pub(crate) fn report(&self, bytes: u64) {
+        self.0(bytes);
+    }
+}
 
 impl Destination {
     /// Writes a small file durably, and creates its directory.
@@ -27,13 +38,7 @@ impl Destination {
         file: &'a str,
         contents: Bytes,
     ) -> BoxFuture<'a, Result<()>> {
-        Box::pin(async move {
-            self.in_directory(directory, |path| DirBuilder::new().recursive(true).mode(0o700).create(path))
-                .await?;
-            let (store, path) = (self.store.clone(), self.path(directory).join(file));
-            let written = self.in_time(async move { store.put(&path, contents.into()).await }).await;
-            written.map(drop).map_err(|error| self.failure(error))
-        })
+        Box::pin(self.put_with(directory, file, contents, PutOptions::default()))
     }
 
     /// The same, after [`require_directory`](Destination::require_directory) of the first component of `directory`.
@@ -42,11 +47,33 @@ impl Destination {
         directory: &'a str,
         file: &'a str,
         contents: Bytes,
+        progress: Option<Progress>,
     ) -> BoxFuture<'a, Result<()>> {
         Box::pin(async move {
             self.require_directory(directory.split('/').next().unwrap_or_default()).await?;
-            self.put(directory, file, contents).await
+            let mut options = PutOptions::default();
+            match progress {
+                Some(progress) if self.directory.is_some() => progress.report(contents.len() as u64),
+                Some(progress) => _ = options.extensions.insert(progress),
+                None => {}
+            }
+            self.put_with(directory, file, contents, options).await
         })
+    }
+
+    async fn put_with(
+        &self,
+        directory: &str,
+        file: &str,
+        contents: Bytes,
+        options: PutOptions,
+    ) -> Result<()> {
+        self.in_directory(directory, |path| DirBuilder::new().recursive(true).mode(0o700).create(path))
+            .await?;
+        let (store, path) = (self.store.clone(), self.path(directory).join(file));
+        let written =
+            self.in_time(async move { store.put_opts(&path, contents.into(), options).await }).await;
+        written.map(drop).map_err(|error| self.failure(error))
     }
 
     /// Fails with `Missing` if `name` does not exist, as when a volume is not mounted. S3 has no directories, so it passes there.

@@ -3,16 +3,18 @@
 use std::collections::BTreeMap;
 use std::hash::Hasher;
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use destination::Destination;
 use futures_util::stream::{StreamExt, TryStreamExt};
 use keyspaces::{Catalog, GroupId, Version};
 use recovery_core::archive::index::Place;
-use recovery_core::archive::{Preference, When};
+use recovery_core::archive::{Holding, Index, Preference, When};
 use recovery_core::mirror::Part;
 use replica_reader::{Cut, Point};
 use report::failure::Failure;
 use timeline::{Replayer, Survey, Timeline};
+use tokio::time::Instant;
 use types::sync::lock;
 use types::{Fingerprinter, NodeId, Slot};
 
@@ -23,8 +25,12 @@ use crate::source::Base;
 use crate::{Mirror, Result};
 
 const RUN_BYTES: usize = 4 << 20;
+/// When a timeline has had no new cut for so many of its intervals, the destination is searched for one that continues it.
+const SILENT_INTERVALS: u32 = 3;
 
 pub(crate) struct Archived {
+    destination: Arc<Destination>,
+    name: String,
     timeline: Timeline,
     state: Mutex<State>,
 }
@@ -37,6 +43,17 @@ struct State {
     places: BTreeMap<GroupId, Place>,
     /// For each group, a slot and the first segment that can hold the entries after it.
     segments: BTreeMap<GroupId, (Slot, u64)>,
+    newest: Option<Newest>,
+}
+
+struct Newest {
+    index: Arc<Index>,
+    cut: Cut,
+    places: Vec<Place>,
+    /// When it was read, or when a successor was last looked for.
+    checked: Instant,
+    /// The location of a timeline that has forked from this one.
+    successor: Option<String>,
 }
 
 /// Stands for a timeline in a role.
@@ -44,6 +61,10 @@ pub(crate) fn timeline_id(location: &str) -> u64 {
     let mut hasher = Fingerprinter::default();
     hasher.write(location.trim_end_matches('/').rsplit('/').next().unwrap_or_default().as_bytes());
     hasher.finish().max(1)
+}
+
+fn by_group(places: &[Place]) -> BTreeMap<GroupId, Place> {
+    places.iter().map(|place| (GroupId(place.group), *place)).collect()
 }
 
 fn failed(failure: impl Into<Failure>) -> Error {
@@ -73,7 +94,12 @@ impl Archived {
                 "{location} holds a backup; a mirror needs a continuous archive"
             )));
         }
-        Ok(Archived { timeline: survey.timeline(holding), state: Mutex::default() })
+        Ok(Archived {
+            destination,
+            name: holding.name.clone(),
+            timeline: survey.timeline(holding),
+            state: Mutex::default(),
+        })
     }
 
     pub(crate) fn location(&self) -> String {
@@ -84,9 +110,54 @@ impl Archived {
         lock(&self.state).replayer.clone().ok_or_else(|| unavailable("the archive's index has not been read"))
     }
 
+    /// Fails if the timeline has ended, and another has forked from it.
+    pub(crate) async fn check_goes_on(&self) -> Result<()> {
+        let is_due = lock(&self.state).newest.as_ref().is_some_and(|Newest { index, checked, .. }| {
+            checked.elapsed() / SILENT_INTERVALS >= Duration::from_millis(index.interval_ms.unsigned_abs())
+        });
+        if is_due {
+            let successor = self.successor().await?;
+            if let Some(newest) = &mut lock(&self.state).newest {
+                newest.checked = Instant::now();
+                newest.successor = successor;
+            }
+        }
+        match lock(&self.state).newest.as_ref().and_then(|newest| newest.successor.as_ref()) {
+            Some(successor) => Err(unavailable(format_args!(
+                "the timeline has ended, and a restored or repaired cluster has forked from it; to follow that one, \
+                 run `althing mirror start --from {successor} --save DIR`"
+            ))),
+            None => Ok(()),
+        }
+    }
+
+    async fn successor(&self) -> Result<Option<String>> {
+        let survey = Survey::of(&self.destination, None, self.timeline.keys()).await.map_err(failed)?;
+        let is_child = |holding: &&Holding| {
+            let parent = holding.index().and_then(|index| index.origin.as_ref()?.parent.as_ref());
+            parent.is_some_and(|parent| parent.name == self.name)
+        };
+        // A drill that ended before this timeline did is no successor.
+        let related = survey.holdings.all().iter().filter(|it| is_child(it) || it.name == self.name);
+        let last = related.max_by_key(|holding| holding.end_ms()).filter(is_child);
+        Ok(last.map(|holding| self.destination.location_of(&holding.name)))
+    }
+
+    /// The last cut again, unless `index` is newer than the one that it came from.
+    fn known_cut(&self, index: &Index) -> Option<Cut> {
+        let State { newest, places, .. } = &mut *lock(&self.state);
+        let position = |index: &Index| (index.end_ms, index.next_segment);
+        let known = newest.as_ref().filter(|known| position(&known.index) >= position(index))?;
+        *places = by_group(&known.places);
+        Some(known.cut.clone())
+    }
+
     async fn newest_cut(&self) -> Result<Cut> {
         let index = self.timeline.latest_index().await.map_err(failed)?;
-        let replayer = Replayer::new(self.timeline.clone(), index, &[], Default::default());
+        if let Some(cut) = self.known_cut(&index) {
+            return Ok(cut);
+        }
+        let replayer = Replayer::new(self.timeline.clone(), index.clone(), &[], Default::default());
         let newest = replayer.newest_cut().await.map_err(failed)?;
         let (time_ms, catalog, places) = newest
             .map_err(|keyspace| unavailable(format_args!("the archive has a gap in keyspace {keyspace}")))?;
@@ -95,10 +166,13 @@ impl Archived {
             .map(|place| Point { group: GroupId(place.group), slot: Slot(place.slot), leader: NodeId(0) })
             .collect();
         let mut state = lock(&self.state);
-        (state.replayer, state.places) =
-            (Some(replayer), places.into_iter().map(|place| (GroupId(place.group), place)).collect());
+        state.replayer = Some(replayer);
+        state.places = by_group(&places);
         state.catalog = catalog.clone();
-        Ok(Cut { time_ms, catalog, points })
+        let cut = Cut { time_ms, catalog, points };
+        state.newest =
+            Some(Newest { index, cut: cut.clone(), places, checked: Instant::now(), successor: None });
+        Ok(cut)
     }
 
     /// A cursor's fingerprint is its lineage. A new lineage follows a gap or a repair, and needs a new copy.

@@ -14,7 +14,7 @@ use types::Slot;
 use types::sync::lock;
 
 use crate::api::Comparison;
-use crate::driver::Session;
+use crate::driver::{Failures, Session, Task};
 use crate::live::Live;
 use crate::parts::group_of;
 use crate::protocol;
@@ -42,7 +42,7 @@ struct Pending {
 
 impl Session {
     /// Never returns.
-    pub(crate) async fn compare_regularly(&self, source: &Live) {
+    pub(crate) async fn compare_regularly(&self, source: &Live, failures: &Failures) {
         loop {
             tokio::time::sleep(RETRY_DELAY).await;
             let is_consistent = self.relay.progress().is_ok_and(|progress| progress.value.moment().is_some());
@@ -54,8 +54,16 @@ impl Session {
             {
                 continue;
             }
-            if let Err(error) = self.compare(source, now_ms().max(wanted_ms)).await {
-                tracing::debug!("cannot compare the mirror with its source now: {}", error.describe());
+            let outcome = self.compare(source, now_ms().max(wanted_ms)).await;
+            let has_failed = outcome.is_err();
+            match outcome {
+                // The status shows the error only if an operator has asked for the comparison.
+                Err(error) if last_ms.unwrap_or(0) >= wanted_ms => {
+                    tracing::debug!("cannot compare the mirror with its source now: {}", error.describe())
+                }
+                outcome => _ = failures.record(Task::Compare, outcome),
+            }
+            if has_failed {
                 tokio::time::sleep(RETRY_INTERVAL).await;
             }
         }

@@ -45,6 +45,7 @@ pub(crate) enum Task {
     Receive,
     Pages,
     Role,
+    Compare,
 }
 
 /// The tasks whose last attempt has failed.
@@ -212,7 +213,7 @@ impl Session {
         };
         let compare = async {
             if let Source::Live(live) = &source {
-                self.compare_regularly(live).await;
+                self.compare_regularly(live, failures).await;
             }
         };
         tokio::join!(self.receive_cuts(&source, failures), self.follow_rings(&source, failures), compare);
@@ -221,7 +222,10 @@ impl Session {
     async fn receive_cuts(&self, source: &Source, failures: &Failures) {
         loop {
             let next_cut = Instant::now() + source.cut_period();
-            let outcome = self.receive_cut(source).await;
+            let outcome = match (self.receive_cut(source).await, source) {
+                (Ok(()), Source::Archived(archived)) => archived.check_goes_on().await,
+                (outcome, _) => outcome,
+            };
             if let Some(error) = outcome.as_ref().err().filter(|error| error.is_divergence()) {
                 tracing::error!("the mirror stops following, and keeps its data: {}", error.describe());
                 self.mirror.store(self.role.diverge()).await.ok(); // or after the next attempt

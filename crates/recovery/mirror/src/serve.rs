@@ -2,6 +2,7 @@
 
 use std::io;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::join_all;
@@ -15,6 +16,7 @@ use replica_reader::{Cut, Entries, Point, ReadError, Wanted};
 use service_kit::{ApiError, Identity, MIRROR_ROLE, Route, json};
 use serving::http::Body;
 use serving::routes::{Access, Operation, Outcome, Schema, handler, path_parameter};
+use tokio::time::Instant;
 use types::Wire;
 
 use crate::error::{Error, Refusal};
@@ -29,6 +31,8 @@ const REQUEST_BYTES_MAX: usize = 4 << 20;
 const INQUIRY_BYTES_MAX: usize = 64;
 /// The entries of one answer, which the groups that are behind share. The mirror holds an answer in memory.
 const FETCH_BYTES: usize = 8 << 20;
+/// No further read begins after this long, or the mirror would take this member for silent, and ask another for the same entries.
+const READING_TIME_MAX: Duration = Duration::from_secs(1);
 /// How much is stored of a mirror's URLs.
 const URLS_MAX: usize = 16;
 const URL_BYTES_MAX: usize = 256;
@@ -245,7 +249,11 @@ impl Mirror {
     ) -> Result<Option<Run>> {
         let mut records = Vec::new();
         let mut bytes = 0;
-        while cursor.slot < point.slot && bytes < bytes_max {
+        let begun = Instant::now();
+        while cursor.slot < point.slot
+            && bytes < bytes_max
+            && (bytes == 0 || begun.elapsed() < READING_TIME_MAX)
+        {
             let wanted = Wanted {
                 group: cursor.group,
                 after: cursor.slot,

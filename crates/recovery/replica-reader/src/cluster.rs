@@ -13,6 +13,7 @@ use rpc::{Cause, Method};
 use service_kit::Host;
 use types::{NodeId, Slot};
 
+use crate::answer_sizes::AnswerSizes;
 use crate::captures::Captures;
 use crate::cut::Holds;
 use crate::digests::MirroredDigests;
@@ -27,6 +28,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(5);
 pub struct Cluster {
     pub(crate) replicas: Replicas,
     pub(crate) captures: Captures,
+    pub(crate) answer_sizes: AnswerSizes,
     pub(crate) holds: Holds,
     pub(crate) mirrored_digests: MirroredDigests,
     /// By the name of the model.
@@ -41,6 +43,7 @@ impl Cluster {
         let cluster = Arc::new(Cluster {
             replicas: Replicas::start(host, keyspaces),
             captures: Captures::default(),
+            answer_sizes: AnswerSizes::default(),
             holds: Holds::default(),
             mirrored_digests: MirroredDigests::default(),
             exporters,

@@ -7,6 +7,8 @@
 //! **Invariant** (`CutIsOneInstant`): every hold is answered before any release is sent. A cut counts only if each log has the same end
 //! in both answers, that end is committed, and a quorum knows of no later leader. So with any write it has all that were acknowledged
 //! before that write began. Neither clocks nor the hold's time limit matter for this: they only decide whether an attempt succeeds.
+//!
+//! Distant leaders are held first, so the writes of near ones do not wait for a distant round trip.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -30,6 +32,8 @@ const PROBE: Method<Probe, Vec<Look>> = Method::new("backup.probe", Codec::WIRE,
 /// The first attempt holds writes for at most this many round trips, and no less than the minimum. A release normally comes after one.
 const HOLD_ROUND_TRIPS: u32 = 8;
 const HOLD_MIN: Duration = Duration::from_millis(100);
+/// A leader is near if it answers this many times as fast as the slowest.
+const NEAR_FACTOR: u32 = 4;
 const RETRY_DELAY: Duration = Duration::from_millis(20);
 const POLL_INTERVAL: Duration = Duration::from_millis(1);
 
@@ -115,6 +119,26 @@ impl Holds {
 
 type Leaders = BTreeMap<GroupId, Look>;
 
+/// What one round of questions to all members has found.
+#[derive(Default)]
+struct Round {
+    leaders: Leaders,
+    /// How long the last useful answer took.
+    took: Duration,
+    round_trips: BTreeMap<NodeId, Duration>,
+}
+
+impl Round {
+    /// The members that lead a group: the distant ones, and then the near ones.
+    fn waves(&self) -> [Vec<NodeId>; 2] {
+        let leads = |member: &NodeId| self.leaders.values().any(|look| look.member == *member);
+        let members = || self.round_trips.keys().copied().filter(leads);
+        let slowest = members().map(|member| self.round_trips[&member]).max().unwrap_or_default();
+        let (distant, near) = members().partition(|member| NEAR_FACTOR * self.round_trips[member] > slowest);
+        [distant, near]
+    }
+}
+
 impl Cluster {
     pub(crate) fn serve_probes(self: &Arc<Self>) {
         let (cluster, host) = (self.clone(), &self.replicas.host);
@@ -159,13 +183,14 @@ impl Cluster {
                     [GroupId(0)].into_iter().chain(logged.map(|(_, group)| group.id)).collect();
                 groups.cold_sort();
                 let asked = Instant::now();
-                let (leaders, round_trip) = self.confirmed_leaders(&groups, |_| Probe::default()).await;
+                let round = self.confirmed_leaders(&groups, timeout, |_| Probe::default()).await;
+                let leaders = &round.leaders;
                 let is_late = begun.elapsed() >= patience;
                 if leaders.contains_key(&GroupId(0)) && (leaders.len() == groups.len() || is_late) {
-                    let hold = (HOLD_ROUND_TRIPS * round_trip).max(least_hold).min(timeout / 2);
+                    let hold = (HOLD_ROUND_TRIPS * round.took).max(least_hold).min(timeout / 2);
                     least_hold = 2 * hold;
-                    if let Some((time_ms, points)) = self.attempt(&leaders, hold, capture).await
-                        && self.has_applied(points[0].slot, timeout).await
+                    if let Some((time_ms, points)) = self.attempt(&round, hold, capture).await
+                        && self.has_applied(points[0].slot, self.commit_timeout()).await
                         && keyspaces.stored_catalog()?.0 == generation
                     {
                         return Ok(Cut { time_ms, catalog, points });
@@ -181,35 +206,49 @@ impl Cluster {
         })
     }
 
+    /// A cut waits as long for its slots to be committed as a client waits for a write. Nothing is held meanwhile.
+    fn commit_timeout(&self) -> Duration {
+        keyspaces::request_timeout(self.replicas.keyspaces.config().election_timeout)
+    }
+
     async fn attempt(
         &self,
-        leaders: &Leaders,
+        round: &Round,
         hold: Duration,
         capture: Option<u64>,
     ) -> Option<(i64, Vec<Point>)> {
+        let leaders = &round.leaders;
         let probe = |member: NodeId, hold: Duration, capture| Probe {
             groups: leaders.values().filter(|look| look.member == member).map(|look| look.group).collect(),
             hold_us: hold.as_micros() as u64,
             capture,
         };
-        let mut members: Vec<_> = leaders.values().map(|look| look.member).collect();
-        members.cold_sort();
-        members.dedup();
-        let (mut holds, mut held) = (Vec::new(), Vec::new());
+        let mut held = Vec::new();
         let skips_hold = sim_hooks::is_planted("cut-without-hold");
-        for member in members {
-            if skips_hold {
-                held.extend(self.ask(member, probe(member, Duration::from_micros(1), capture), hold).await);
-                tokio::time::sleep(HOLD_MIN / 4).await;
-            } else {
-                holds.push(self.ask(member, probe(member, hold, capture), hold));
+        for wave in round.waves() {
+            let mut holds = Vec::new();
+            for member in wave {
+                if skips_hold {
+                    held.extend(
+                        self.ask(member, probe(member, Duration::from_micros(1), capture), hold).await,
+                    );
+                    tokio::time::sleep(HOLD_MIN / 4).await;
+                } else {
+                    holds.push(self.ask(member, probe(member, hold, capture), hold));
+                }
             }
+            held.extend(join_all(holds).await.into_iter().flatten());
         }
-        held.extend(join_all(holds).await.into_iter().flatten());
         let time_ms = node::cluster_time::since_epoch().as_millis() as i64;
         let groups: Vec<_> = leaders.keys().copied().collect();
-        let (released, _) =
-            self.confirmed_leaders(&groups, |member| probe(member, Duration::ZERO, None)).await;
+        let timeout = match held.len() < groups.len() {
+            true => self.replicas.keyspaces.config().election_timeout, // the attempt has failed already
+            false => self.commit_timeout(),
+        };
+        let released = self
+            .confirmed_leaders(&groups, timeout, |member| probe(member, Duration::ZERO, None))
+            .await
+            .leaders;
         let points = match skips_hold {
             true => leaders.values().map(|look| point_held(&held, look)).collect(),
             false => points_of(leaders, &held, &released).inspect(|points| check(points, &held, &released)),
@@ -217,13 +256,14 @@ impl Cluster {
         Some((time_ms, points?))
     }
 
-    /// Asks all members until each of the ascending `groups` has a leader that a quorum confirms. Also returns how long the last useful
-    /// answer took.
+    /// Asks all members until each of the ascending `groups` has a leader that a quorum confirms. A member whose probe names
+    /// groups gets `leader_timeout`.
     async fn confirmed_leaders(
         &self,
         groups: &[GroupId],
+        leader_timeout: Duration,
         probe: impl Fn(NodeId) -> Probe,
-    ) -> (Leaders, Duration) {
+    ) -> Round {
         let (begun, timeout) = (Instant::now(), self.replicas.keyspaces.config().election_timeout);
         let mut answers = FuturesUnordered::new();
         for member in self
@@ -234,24 +274,27 @@ impl Cluster {
             .map(|member| member.id)
             .filter(|id| self.replicas.is_reachable(*id))
         {
-            answers.push(self.ask(member, probe(member), timeout));
+            let probe = probe(member);
+            let timeout = if probe.groups.is_empty() { timeout } else { leader_timeout };
+            answers.push(async move { (member, self.ask(member, probe, timeout).await) });
         }
-        let (mut looks, mut leaders, mut round_trip) =
-            (BTreeMap::<GroupId, Vec<Look>>::new(), Leaders::new(), Duration::ZERO);
-        while leaders.len() < groups.len()
-            && let Some(answer) = answers.next().await
+        let mut looks = BTreeMap::<GroupId, Vec<Look>>::new();
+        let mut round = Round::default();
+        while round.leaders.len() < groups.len()
+            && let Some((member, answer)) = answers.next().await
         {
+            round.round_trips.insert(member, begun.elapsed());
             for look in answer.into_iter().filter(|look| groups.binary_search(&look.group).is_ok()) {
                 let (group, known) = (look.group, looks.entry(look.group).or_default());
                 known.push(look);
                 if let Some(leader) = confirmed_leader(known)
-                    && leaders.insert(group, leader.clone()).is_none()
+                    && round.leaders.insert(group, leader.clone()).is_none()
                 {
-                    round_trip = begun.elapsed();
+                    round.took = begun.elapsed();
                 }
             }
         }
-        (leaders, round_trip)
+        round
     }
 
     async fn ask(&self, member: NodeId, probe: Probe, timeout: Duration) -> Vec<Look> {
@@ -278,7 +321,14 @@ impl Cluster {
             self.capture(id, group, end.last);
         }
         let mut status = group.node.replication();
-        while hold == Some(Duration::ZERO) && status.committed < end.last && Instant::now() < deadline {
+        let deadline = Instant::now() + self.commit_timeout();
+        // The status is published after each batch, so it may still be of an earlier epoch.
+        while hold == Some(Duration::ZERO)
+            && end.is_leader
+            && status.epoch <= end.epoch
+            && status.committed < end.last
+            && Instant::now() < deadline
+        {
             tokio::time::sleep(POLL_INTERVAL).await;
             status = group.node.replication();
         }
@@ -400,6 +450,17 @@ mod tests {
         let released = Look { end: LogEnd { last: Slot(10), ..held.end }, ..held.clone() };
         let point = Point { group: GroupId(0), slot: Slot(9), leader: NodeId(1) };
         check(&[point], &[held], &Leaders::from([(GroupId(0), released)]));
+    }
+
+    #[test]
+    fn near_leaders_are_held_after_the_distant_ones() {
+        let round_trips = [(1, 0), (2, 80), (3, 2), (4, 900)];
+        let round = Round {
+            leaders: [1, 2, 3].map(|member| (GroupId(member), look(member, 4, true))).into(),
+            round_trips: round_trips.map(|(member, ms)| (NodeId(member), Duration::from_millis(ms))).into(),
+            ..Round::default()
+        };
+        assert_eq!(round.waves(), [vec![NodeId(2)], vec![NodeId(1), NodeId(3)]]);
     }
 
     #[test]

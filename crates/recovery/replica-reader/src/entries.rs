@@ -155,6 +155,20 @@ impl Cluster {
                 found.map_err(|_| self.call_error(host, rpc::CallError::Unknown(rpc::Cause::TimedOut)))?;
             return found.map_err(|error| self.replica_error(host, error));
         }
+        let wanted = Wanted { bytes_max: wanted.bytes_max.min(self.answer_sizes.of(host)), ..wanted };
+        let begun = Instant::now();
+        let found = self.remote_entries(host, wanted, timeout).await;
+        let records = found.iter().flatten().flat_map(|entries| &entries.records);
+        self.answer_sizes.record(host, records.map(|record| record.len() as u64).sum(), begun.elapsed());
+        found
+    }
+
+    async fn remote_entries(
+        &self,
+        host: NodeId,
+        wanted: Wanted,
+        timeout: Duration,
+    ) -> Result<Found, CallError> {
         match self.call(host, &ENTRIES, &wanted, timeout).await {
             Ok(Answer { refusal: None, found }) => Ok(found),
             Ok(Answer { refusal: Some(reason), .. }) => Err(self.replica_error(host, reason)),

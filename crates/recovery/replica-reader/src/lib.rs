@@ -11,6 +11,7 @@
 //!
 //! Not here: where the bytes go (`backup`, `archive`, `mirror`).
 
+mod answer_sizes;
 mod captures;
 mod checkpoints;
 mod cluster;

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 use bytes::{Bytes, BytesMut};
-use destination::Destination;
+use destination::{Destination, DestinationError, Progress};
 use encryption::Keyring;
-use futures_util::future::{BoxFuture, try_join, try_join_all};
+use futures_util::future::{BoxFuture, join_all, try_join};
 use futures_util::stream::{self, BoxStream, StreamExt, TryStreamExt};
 use keyspaces::export::Chunks;
 use recovery_core::archive::index::StoredFile;
@@ -17,7 +17,7 @@ use tokio::io::AsyncWriteExt;
 
 use crate::frame::Frames;
 use crate::threads::{blocking, wait_for};
-use crate::{Error, marker};
+use crate::{Error, marker, time};
 
 /// Starts the name of every timeline.
 pub(crate) const PREFIX: &str = "timeline-";
@@ -71,11 +71,12 @@ impl Timeline {
         })
     }
 
-    /// The index of its last writer, without listing all segments unless that must be rebuilt.
+    /// The index of its last writer, without listing all segments unless the index file is unusable or old, as under a bucket lock.
     pub fn latest_index(&self) -> BoxFuture<'_, Result<Arc<Index>, Error>> {
         Box::pin(async move {
             let mut heads = self.heads(self.list(&format!("{}/index", self.name)).await?).await?;
-            if heads.first().is_none_or(|head| head.is_rebuilt) {
+            let is_old = |index: &Index| time::now_ms() - index.wall_ms(index.end_ms) > 2 * index.interval_ms;
+            if heads.first().is_none_or(|head| head.is_rebuilt || is_old(&head.index)) {
                 heads = self.heads(self.listing().await?).await?;
             }
             match &heads[..] {
@@ -170,8 +171,43 @@ impl Timeline {
     }
 
     /// Stores a file that [`Timeline::encode`] has made. It may be repeated, and never creates the timeline's directory.
-    pub async fn put(&self, file: &FileName, bytes: Bytes) -> Result<(), Error> {
-        Ok(self.destination.put_existing(&self.directory(file), &file.name(), bytes).await?)
+    pub fn put<'a>(
+        &'a self,
+        file: &'a FileName,
+        bytes: Bytes,
+        progress: Option<Progress>,
+    ) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(async move {
+            let (directory, name) = (self.directory(file), file.name());
+            let size = bytes.len() as u64;
+            match self.destination.put_existing(&directory, &name, bytes, progress).await {
+                // An earlier attempt has stored it, in a bucket that forbids overwriting. A piece's name fixes its contents.
+                Err(DestinationError::Refused { .. })
+                    if matches!(file, FileName::Log(_))
+                        && self
+                            .destination
+                            .size(&directory, &name)
+                            .await
+                            .is_ok_and(|found| found == size) =>
+                {
+                    Ok(())
+                }
+                outcome => Ok(outcome?),
+            }
+        })
+    }
+
+    /// Writes the destination's marker again, if the timeline's directory is there. A marker that is locked needs no renewal.
+    pub fn renew_marker(&self, id: Option<String>) -> BoxFuture<'_, Result<(), Error>> {
+        Box::pin(async move {
+            self.destination.require_directory(&self.name).await?;
+            match marker::write(&self.destination, id).await {
+                Err(DestinationError::Refused { .. }) if marker::read(&self.destination).await?.is_some() => {
+                    Ok(())
+                }
+                outcome => Ok(outcome.map(drop)?),
+            }
+        })
     }
 
     /// Stores each of `chunks` as a frame of the base `name`. An empty frame ends it.
@@ -209,7 +245,7 @@ impl Timeline {
     pub(crate) fn read_base(&self, stored: &StoredFile) -> BoxStream<'static, Result<Bytes, Error>> {
         struct Reading {
             frames: Frames,
-            parts: BoxStream<'static, Result<Bytes, destination::DestinationError>>,
+            parts: BoxStream<'static, Result<Bytes, DestinationError>>,
             pending: BytesMut,
             number: u64,
         }
@@ -230,17 +266,18 @@ impl Timeline {
         stream::try_unfold(start, next).boxed()
     }
 
-    /// Deletes these files, if they are there.
+    /// Deletes these files, if they are there. One that is locked does not keep the others; the first failure is returned.
     pub fn remove<'a>(&'a self, files: &'a [FileName]) -> BoxFuture<'a, Result<(), Error>> {
         Box::pin(async move {
+            let mut outcome = Ok(());
             for some in files.chunks(DELETIONS_IN_FLIGHT) {
                 let places: Vec<_> = some.iter().map(|file| (self.directory(file), file.name())).collect();
-                try_join_all(Vec::from_iter(
-                    places.iter().map(|(directory, name)| self.destination.remove(directory, name)),
-                ))
-                .await?;
+                let removals =
+                    places.iter().map(|(directory, name)| self.destination.remove(directory, name));
+                let removals: Vec<_> = removals.collect();
+                outcome = join_all(removals).await.into_iter().fold(outcome, Result::and);
             }
-            Ok(())
+            Ok(outcome?)
         })
     }
 

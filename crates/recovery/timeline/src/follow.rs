@@ -81,7 +81,14 @@ impl Replayer {
                     Ok(near)
                 }
             });
-            let route = route.await?;
+            let mut route = route.await?;
+            // Blocks are read ahead, so those beyond this answer would be fetched twice.
+            let mut room = bytes_max as u64;
+            route.blocks.retain(|at| {
+                let fits = room > 0;
+                room = room.saturating_sub(at.block.bytes);
+                fits
+            });
             let (mut blocks, mut records, mut reached) = (self.records(&route), Vec::new(), None);
             let mut bytes = 0;
             for at in &route.blocks {

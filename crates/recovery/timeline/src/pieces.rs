@@ -107,7 +107,7 @@ impl Timeline {
             }
             let (timeline, piece) = (self.clone(), into.piece.clone());
             let bytes = blocking(move || Ok(timeline.encode_piece(&piece, &merged, None))).await?;
-            self.put(&into.piece.file(), bytes).await
+            self.put(&into.piece.file(), bytes, None).await
         })
     }
 
@@ -124,9 +124,12 @@ impl Timeline {
     }
 
     async fn part(&self, piece: &Piece, contents: &Contents, range: Range<u64>) -> Result<Bytes, Error> {
-        match range.end <= contents.start.len() as u64 {
-            true => Ok(contents.start.slice(range.start as usize..range.end as usize)),
-            false => self.read(&piece.file(), range).await,
+        let kept = contents.start.len() as u64;
+        let known = contents.start.slice(range.start.min(kept) as usize..range.end.min(kept) as usize);
+        if range.end <= kept {
+            return Ok(known);
         }
+        let rest = self.read(&piece.file(), range.start.max(kept)..range.end).await?;
+        Ok(if known.is_empty() { rest } else { [known, rest].concat().into() })
     }
 }

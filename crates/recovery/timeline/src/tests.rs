@@ -27,7 +27,7 @@ async fn with_segments(count: u64) -> (TempDir, Timeline, WriterId) {
         let end_ms = number.cast_signed() + 1;
         let index = Index { end_ms, next_segment: number + 1, stored_segments: number, ..Index::default() };
         let contents = Contents::Segment(Piece::segment(number, head.writer.clone()), segment, index.into());
-        timeline.put(&contents.file(), timeline.encode(&contents)).await.unwrap();
+        timeline.put(&contents.file(), timeline.encode(&contents), None).await.unwrap();
     }
     (directory, timeline, head.writer)
 }
@@ -74,7 +74,7 @@ async fn a_merged_file_has_its_sources_entries_in_one_block() {
 async fn an_upload_does_not_create_a_timeline_that_is_gone() {
     let (directory, timeline, writer) = with_segments(0).await;
     std::fs::remove_dir_all(directory.path().join(NAME)).unwrap();
-    let refused = timeline.put(&FileName::Index(writer), Bytes::new()).await;
+    let refused = timeline.put(&FileName::Index(writer), Bytes::new(), None).await;
     assert!(matches!(refused, Err(Error::Destination(error)) if error.is_damage()));
     assert!(!directory.path().join(NAME).exists());
 }

@@ -4,6 +4,7 @@ use std::fs::{self, File, OpenOptions};
 use std::io;
 use std::net::TcpStream;
 use std::num::NonZeroU64;
+use std::os::fd::BorrowedFd;
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::fs::OpenOptionsExt;
 use std::os::unix::net::SocketAddr;
@@ -16,7 +17,7 @@ use rustix::process::{Resource, getrlimit};
 use socket2::SockRef;
 
 use crate::usage::number;
-use crate::{OpenFiles, Usage};
+use crate::{OpenFiles, TcpSegments, Usage};
 
 /// `TMPFS_MAGIC` in `linux/magic.h`.
 const TMPFS: i128 = 0x0102_1994;
@@ -79,9 +80,20 @@ pub fn set_unacknowledged_timeout(stream: &TcpStream, timeout: Duration) -> io::
     SockRef::from(stream).set_tcp_user_timeout(Some(timeout))
 }
 
+/// Hint: let writes to this TCP socket wait while about `bytes` are not sent yet. Bytes in flight do not count, so it costs no throughput.
+pub fn limit_unsent(socket: BorrowedFd<'_>, bytes: u32) {
+    SockRef::from(&socket).set_tcp_notsent_lowat(bytes).ok();
+}
+
 /// Hint: delay ACKs on this connection. The kernel forgets this after every pause.
 pub fn delay_acks(stream: &TcpStream) {
     SockRef::from(stream).set_tcp_quickack(false).ok();
+}
+
+/// The counts of TCP segments, if the kernel tells them.
+pub fn tcp_segments() -> Option<TcpSegments> {
+    let read = |path| fs::read_to_string(path).unwrap_or_default();
+    TcpSegments::parse(&read("/proc/net/snmp"), &read("/proc/net/netstat"))
 }
 
 /// The address of a Unix socket in the abstract namespace.

@@ -3,13 +3,14 @@
 use std::fs::File;
 use std::io;
 use std::net::TcpStream;
+use std::os::fd::BorrowedFd;
 use std::os::unix::net::SocketAddr;
 use std::path::Path;
 use std::time::Duration;
 
 use nix::time::{ClockId, clock_gettime};
 
-use crate::{OpenFiles, Usage};
+use crate::{OpenFiles, TcpSegments, Usage};
 
 /// Always `None`: writes go through the page cache.
 pub fn open_direct(_path: &Path) -> Option<File> {
@@ -59,6 +60,14 @@ pub fn set_unacknowledged_timeout(_stream: &TcpStream, _timeout: Duration) -> io
 
 /// Does nothing: other systems delay ACKs by default.
 pub fn delay_acks(_stream: &TcpStream) {}
+
+/// Does nothing.
+pub fn limit_unsent(_socket: BorrowedFd<'_>, _bytes: u32) {}
+
+/// Not known.
+pub fn tcp_segments() -> Option<TcpSegments> {
+    None
+}
 
 /// Not supported.
 ///

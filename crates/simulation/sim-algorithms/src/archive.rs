@@ -4,8 +4,10 @@
 //! `operator` starts drills and copies of its disks at the others. A crash restarts all members of a cluster. A lost message is a
 //! request that hangs, and a duplicate is one that arrives late.
 
+mod bucket;
 mod cluster;
 mod leader;
+mod link;
 mod operator;
 mod oracle;
 mod store;
@@ -24,6 +26,7 @@ use types::{NodeId, Rng};
 
 use self::cluster::Cluster;
 use self::leader::Leader;
+use self::link::Link;
 use self::operator::Operator;
 pub(crate) use self::oracle::INVARIANTS;
 use self::oracle::{Oracle, Restore};
@@ -48,6 +51,8 @@ pub(crate) struct Archive {
     settings: Settings,
     rng: Rng,
     store: Store,
+    /// `None` while uploads take no time to send.
+    link: Option<Link>,
     clusters: BTreeMap<NodeId, Cluster>,
     /// Of the clusters that run.
     leaders: BTreeMap<NodeId, Leader>,
@@ -69,6 +74,7 @@ pub(crate) enum Timer {
     /// A timer of the leader with this term.
     Leader(u64, LeaderTimer),
     Operator,
+    Link,
     /// A restore that has chosen its timeline reads the files.
     Restore(Box<Restore>),
 }
@@ -107,6 +113,7 @@ impl System for Archive {
             store: Store::new(Duration::from_millis(*rng.pick(&[5, 50, 250, 1500]).unwrap_or(&0))),
             clusters: [(PRODUCTION, Cluster::new(1, &mut rng))].into(),
             leaders: BTreeMap::new(),
+            link: None,
             operator: Operator::draw(&mut rng, !options.scripted),
             oracle: Oracle::default(),
             serial: 1,
@@ -155,6 +162,7 @@ impl System for Archive {
                 self.on_timer(env, node, timer);
             }
             Timer::Leader(..) => {}
+            Timer::Link => self.tick_link(env),
             Timer::Operator => {
                 self.operate(env);
                 self.begin_restore(env);
@@ -200,7 +208,8 @@ impl System for Archive {
             }
             simulation.system.check_interval(&simulation.env)?;
         }
-        simulation.system.check_files()
+        simulation.system.check_files()?;
+        bucket::check(simulation)
     }
 }
 

@@ -8,15 +8,16 @@
 //!
 //! Invariants:
 //! - CaughtUp         A [`Store`] serves no linearizable read and no write before its member has caught up after a start.
-//! - OutboundChecked  [`Outbound`] connects only to the very addresses that it checked.
+//! - OutboundChecked  [`Outbound`] connects only to the very addresses that it checked, or asks the operator's proxy for them.
 //!
-//! Not here: any service's rows or routes.
+//! Not here: routes, or rows that only one service uses.
 
 mod access;
 mod accounts;
 mod branches;
 mod compactor;
 mod error;
+pub mod fork;
 mod go_duration;
 mod host;
 mod import;
@@ -28,6 +29,7 @@ mod shares;
 mod store;
 #[cfg(development)]
 pub mod testing;
+pub mod topics;
 mod users;
 mod watch;
 
@@ -42,7 +44,9 @@ pub use host::{DEFAULT, Directory, Host, HostSettings, SYSTEM};
 pub use import::Importer;
 pub use node::Feature;
 pub use node::cluster_time;
-pub use outbound::{AllowList, AllowListError, Outbound, OutboundError};
+pub use outbound::{
+    AllowList, AllowListError, NoProxyError, Outbound, OutboundError, Proxies, Transfer, retry_after,
+};
 pub use peers::PeerAnswer;
 pub use serving::http::json;
 pub use shares::SystemShares;

@@ -3,14 +3,19 @@
 mod archive;
 mod claims;
 mod data;
+mod forks;
 mod histories;
+mod leftovers;
 mod limits;
+mod narrow;
 mod outages;
 mod repair;
 mod replacement;
 mod restore;
 mod schedule;
 mod undo;
+
+use std::time::Duration;
 
 use anyhow::ensure;
 use cluster::tools::Althing;
@@ -25,6 +30,9 @@ pub struct BackupOptions {
     /// The keys of each model in `replacement`
     #[arg(long, default_value_t = 20_000)]
     keys: u64,
+    /// How long the link is down in `narrow-archive` and `narrow-mirror`
+    #[arg(long, default_value = "2m", value_parser = humantime::parse_duration)]
+    outage: Duration,
 }
 
 #[derive(Clone, Copy, Debug, clap::ValueEnum)]
@@ -49,8 +57,16 @@ enum Part {
     Archive,
     /// The archive with lost files, an empty mount point, a copied disk, and a keyspace whose name is used again.
     Histories,
+    /// A `--restore-at` from an earlier restore, a damaged newest backup, and the keyspace of an interrupted `--replace`.
+    Leftovers,
     /// Every member is replaced; then the cluster is destroyed, and restored from its scheduled backup in S3.
     Replacement,
+    /// An archive in S3 catches up after an outage of a narrow link, and sends each byte about once.
+    NarrowArchive,
+    /// The same for a mirror.
+    NarrowMirror,
+    /// A drill, a forced promotion and a quorum repair under open work: the services see nothing contradictory.
+    Forks,
 }
 
 /// Runs the parts.
@@ -66,9 +82,13 @@ pub fn run(althing: &Althing, options: &BackupOptions) -> anyhow::Result<()> {
         Part::LargestValue => limits::largest_value(althing),
         Part::Repair => repair::run(althing),
         Part::Schedule => schedule::run(althing),
+        Part::Forks => forks::run(althing),
         Part::Undo => undo::run(althing),
         Part::Histories => histories::run(althing),
+        Part::Leftovers => leftovers::run(althing),
         Part::Archive => archive::run(althing),
+        Part::NarrowArchive => narrow::archive(althing, options.outage),
+        Part::NarrowMirror => narrow::mirror(althing, options.outage),
         Part::Replacement => replacement::run(althing, options.keys),
     })
 }

@@ -16,6 +16,7 @@
 //! - `RestoreIsOwnHistory`: a restore gives a state that its own cluster had, at the moment that it reports.
 //! - `RefusalHasACause`: it refuses a stored moment only if a file of that moment is lost, or if several histories fit.
 //! - `IntervalIsKept`: a write is restorable after the interval and one upload.
+//! - `BytesFollowData`, `BacklogDrains`: after an outage, a narrow link carries each byte about once, and is not left idle.
 //!
 //! Not here: bytes on disk, replay and requests to a store (the crate `timeline`), and a member's part (the crate `archive`).
 

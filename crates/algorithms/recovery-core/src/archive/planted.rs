@@ -26,6 +26,14 @@ pub enum Planted {
     DeletesAtOnce,
     /// Small segments are never merged.
     NeverMerges,
+    /// An upload is repeated after a fixed time, although it is moving.
+    RepeatsOnATimer,
+    /// The pause after a failed upload grows with the outage, so the link is idle long after its end.
+    BacksOffTooLong,
+    /// The base of an idle shard and the destination's marker are written only once.
+    NeverRenews,
+    /// An idle cluster's moments are stored only by overwriting the index file.
+    NeedsToOverwrite,
 }
 
 /// The bug that is planted. In a release build there is none, and this takes no space.

@@ -19,13 +19,20 @@ use super::{Bugs, Piece, Position, Segment, StoredCut, WriterId, millis};
 
 /// A longer time without a cut is recorded as a gap.
 const SILENCE_MAX_MS: i64 = 30_000;
+/// So is a time longer than this in which a log has grown, since a restore into it would lack those writes.
+const PAUSE_MAX_MS: i64 = 3000;
+/// Of such gaps in an index. Past this, the shortest goes.
+const PAUSES_MAX: usize = 256;
 
 /// The window's start moves in steps of this fraction of the retention.
 const MARKS: i64 = 64;
+/// An idle cluster stores its cut again so many times in each retention, so that the window's start can leave old segments behind.
+const IDLE_CUTS: i64 = 8;
 
 const NOT_IN_CUT: &str = "a shard had no leader, or its log could not be read";
 const NO_BASE: &str = "entries were lost before they were archived, so a new base was needed";
 const NO_CUT: &str = "no cut was taken: the cluster was down, had no quorum, or was being restored";
+pub(super) const PAUSE: &str = "no cut is stored for these seconds, in which the logs have grown";
 const CLOCK_STEP: &str = "the clock was set ahead";
 
 /// One moment of a running cluster.
@@ -226,8 +233,11 @@ impl Recorder {
             "{time_ms} after {}",
             self.index.end_ms
         );
+        let has_grown = self.index.live_streams().any(|(group, stream)| {
+            cut.slots.get(&group).is_some_and(|slot| stream.restorable != Some((stream.lineage, *slot)))
+        });
         let (positions, lacking) = self.move_streams(time_ms, &cut.slots);
-        self.track_clock(stamp, cut);
+        self.track_clock(stamp, cut, has_grown);
         self.track_gaps(time_ms, lacking);
         self.place_events(time_ms, &positions);
         let index = &mut self.index;
@@ -236,7 +246,12 @@ impl Recorder {
         index.start_ms.get_or_insert(time_ms);
         index.end_ms = time_ms;
         let catalog = &cut.layout.catalog;
-        if self.last_cut.as_ref().is_none_or(|last| last.catalog != *catalog || last.positions != positions) {
+        let is_outdated = |last: &StoredCut| {
+            last.catalog != *catalog
+                || last.positions != positions
+                || time_ms - last.time_ms >= self.retention_ms / IDLE_CUTS
+        };
+        if self.last_cut.as_ref().is_none_or(is_outdated) {
             self.record(StoredCut { time_ms, catalog: catalog.clone(), positions });
         }
     }
@@ -266,7 +281,7 @@ impl Recorder {
     }
 
     /// Records a gap if the wall clock has skipped time since the last cut, and an era if its offset has changed.
-    fn track_clock(&mut self, Stamp { time_ms, offset_ms }: Stamp, cut: &Cut) {
+    fn track_clock(&mut self, Stamp { time_ms, offset_ms }: Stamp, cut: &Cut, has_grown: bool) {
         let elapsed = cut.began.zip(std::mem::replace(&mut self.last_began, cut.began));
         let index = &mut self.index;
         if index.start_ms.is_none() {
@@ -280,6 +295,8 @@ impl Recorder {
         if is_step || skipped_ms > SILENCE_MAX_MS || is_new_era && skipped_ms > 0 {
             let reason = if is_step { CLOCK_STEP } else { NO_CUT }.to_owned();
             index.gaps.push(Gap { keyspace: None, from_ms: index.end_ms, to_ms: Some(time_ms), reason });
+        } else if has_grown && skipped_ms > PAUSE_MAX_MS {
+            add_pause(&mut index.gaps, index.end_ms, time_ms);
         }
         if is_new_era {
             index.eras.push(Era { from_ms: time_ms, offset_ms, previous_end_ms: index.end_ms });
@@ -336,6 +353,17 @@ impl Recorder {
     }
 }
 
+fn add_pause(gaps: &mut Vec<Gap>, from_ms: i64, to_ms: i64) {
+    gaps.push(Gap { keyspace: None, from_ms, to_ms: Some(to_ms), reason: PAUSE.to_owned() });
+    let pauses = || gaps.iter().enumerate().filter(|(_, gap)| gap.reason == PAUSE);
+    if pauses().count() > PAUSES_MAX
+        && let Some((shortest, _)) =
+            pauses().min_by_key(|(_, gap)| gap.to_ms.map(|to_ms| to_ms - gap.from_ms))
+    {
+        gaps.remove(shortest);
+    }
+}
+
 fn covers(stream: &Stream, slot: u64) -> bool {
     stream.broken.is_none() && slot <= stream.slot && stream.base_for(stream.lineage, slot).is_some()
 }
@@ -372,6 +400,32 @@ mod tests {
         recording.cut(2000, 0);
         let index = recording.index();
         assert_eq!((index.start_ms, index.end_ms, index.next_segment), (Some(1000), 2000, 1));
+    }
+
+    #[test]
+    fn some_seconds_without_a_cut_are_a_gap_only_if_a_log_has_grown() {
+        let mut recording = Recording::new();
+        recording.write_at(1000);
+        recording.cut(9000, 1);
+        recording.write_at(11_000);
+        recording.write_at(19_000);
+        let is_in_gap = |wall_ms| recording.index().readings(wall_ms)[0].gap.is_some();
+        assert_eq!([5000, 10_000, 15_000, 19_000].map(is_in_gap), [false, false, true, false]);
+    }
+
+    #[test]
+    fn cuts_that_are_always_slow_neither_stop_the_retention_nor_fill_the_index() {
+        let mut recording = Recording::with_retention(1_280_000);
+        (0..=400).for_each(|cut| _ = recording.write_at(4000 + cut * 4000));
+        assert_eq!(recording.index().start_ms, Some(324_000));
+        assert_eq!(recording.index().gaps.len(), PAUSES_MAX);
+    }
+
+    #[test]
+    fn an_idle_cluster_gives_up_its_old_segments() {
+        let mut recording = Recording::with_retention(16_000);
+        (1..=41).for_each(|second| _ = recording.cut(second * 1000, 0));
+        assert_eq!((recording.index().start_ms, recording.index().first_segment), (Some(25_000), 12));
     }
 
     #[test]

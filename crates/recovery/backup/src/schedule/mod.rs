@@ -53,6 +53,8 @@ struct State {
     reviewed: Instant,
     /// Whether this member's last attempt failed, and no member has succeeded since.
     has_failed: bool,
+    /// The expired backups that this member could not delete in its last turn.
+    undeleted: usize,
 }
 
 /// What the task keeps from one turn to the next.
@@ -79,7 +81,12 @@ pub(crate) fn start(
         settings: settings.clone(),
         started,
         failures: Counter::default(),
-        state: Mutex::new(State { review: Review::default(), reviewed: started, has_failed: false }),
+        state: Mutex::new(State {
+            review: Review::default(),
+            reviewed: started,
+            has_failed: false,
+            undeleted: 0,
+        }),
     });
     schedule.cluster.host().spawn(serving::supervise("backup schedule", schedule.clone(), Schedule::run));
     Ok(schedule)
@@ -129,11 +136,24 @@ impl Schedule {
             }
             review = self.review(progress).await?;
         }
-        for name in &review.expired {
-            let deleted = self.destination.delete(name).await;
-            deleted.map_err(|source| BackupError::Delete { name: name.clone(), source })?;
-        }
+        self.delete(&review.expired).await;
         outcome
+    }
+
+    /// A backup that is locked does not keep the others, and is no failure of the new one.
+    async fn delete(&self, expired: &[String]) {
+        let mut failures = Vec::new();
+        for name in expired {
+            failures.extend(self.destination.delete(name).await.err());
+        }
+        if let Some(first) = failures.first() {
+            tracing::error!(
+                count = failures.len(),
+                "cannot delete old scheduled backups: {}",
+                with_sources(first)
+            );
+        }
+        self.state().undeleted = failures.len();
     }
 
     async fn take_backup(&self, progress: &Progress) -> Result<(), BackupError> {
@@ -205,7 +225,7 @@ impl Collector for Schedule {
         if self.is_superseded() {
             return;
         }
-        let State { review, reviewed, has_failed } = self.state().clone();
+        let State { review, reviewed, has_failed, undeleted } = self.state().clone();
         let advice =
             "look for \"scheduled backup\" in the member's log, and check --backup-to and --allow-outbound";
         let age = review.newest.map_or(self.started.elapsed(), |newest| newest.age + reviewed.elapsed());
@@ -219,6 +239,11 @@ impl Collector for Schedule {
                 "the last scheduled backup failed, or is partial",
                 advice,
             ));
+        }
+        if undeleted > 0 {
+            report.add(Condition::warning("backup_deletions_fail",
+format!("{undeleted} old backups cannot be deleted, so the destination keeps growing"),
+"allow the members to delete there, and check the bucket's locks; the member's log has the error"));
         }
         if review.has_live_rival {
             report.add(Condition::warning(

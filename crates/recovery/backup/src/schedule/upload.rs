@@ -32,8 +32,6 @@ pub(super) enum BackupError {
     Differs { place: String },
     #[error("{name} is partial: {}", gaps.join("; "))]
     Partial { name: String, gaps: Vec<String> },
-    #[error("cannot delete the old backup {name}")]
-    Delete { name: String, source: DestinationError },
 }
 
 /// Hands what is encrypted to the task that uploads it.

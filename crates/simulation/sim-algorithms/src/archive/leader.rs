@@ -7,7 +7,7 @@ use std::time::Duration;
 use event_schema::{Details, Kind};
 use recovery_core::archive::index::StoredFile;
 use recovery_core::archive::writer::{
-    Contents, Count, Done, Job, JobKind, Measured, Output, Stop, UploadId, Writer,
+    AttemptId, Contents, Count, Done, Job, JobKind, Measured, Output, Stop, UploadId, Writer,
 };
 use recovery_core::archive::{
     Ancestry, Cut, Decision, FileName, Head, Home, Index, Inspection, Opening, Origin, Situation, WriterId,
@@ -16,11 +16,12 @@ use sim_kernel::random::millis_between;
 use types::{NodeId, Time};
 
 use super::cluster::Taken;
+use super::link::Flow;
 use super::store::{FILE_BYTES, Object, Operation, Reply, Request};
 use super::{Archive, Env, LeaderTimer, Message, STORE, Timer};
 
-/// A request without an answer fails after this long.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+/// A request fails after a silence this long.
+pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Default)]
 pub(super) struct Leader {
@@ -34,7 +35,7 @@ pub(super) struct Leader {
     /// Why the last writer has stopped.
     stop: Option<Stop>,
     requests: BTreeMap<u64, Purpose>,
-    uploads: BTreeMap<UploadId, (FileName, Object)>,
+    uploads: BTreeMap<UploadId, Encoded>,
     /// The earliest timer that will advance the writer.
     advance_at: Option<Time>,
 }
@@ -47,11 +48,18 @@ enum Stage {
     Writing(Box<Writer>),
 }
 
+#[derive(Clone)]
+struct Encoded {
+    file: FileName,
+    object: Object,
+    bytes: u64,
+}
+
 enum Purpose {
     Survey,
     Open,
     Begin(Box<Home>, Head),
-    Upload(UploadId, Time),
+    Upload(AttemptId),
     Base(String),
     Job(JobKind),
 }
@@ -112,25 +120,27 @@ impl Archive {
             (Purpose::Survey | Purpose::Open | Purpose::Begin(..), _) => {
                 return self.set_timer(env, node, self.settings.interval, LeaderTimer::Open);
             }
-            (Purpose::Upload(upload, since), Some(Reply::Done)) => {
-                self.leader_at(node).uploads.remove(&upload);
-                self.tell(node, |writer| {
-                    writer.handle_uploaded(now.mono, upload, FILE_BYTES, now.mono.since(since))
-                });
+            (Purpose::Upload(attempt), Some(Reply::Done)) => {
+                self.tell(node, |writer| writer.handle_uploaded(now.mono, attempt));
+                None
+            }
+            (Purpose::Upload(attempt), Some(Reply::Locked)) => {
+                self.tell(node, |writer| _ = writer.handle_upload_refused(now.mono, attempt));
                 None
             }
             (Purpose::Upload(..), Some(Reply::Refused)) => {
                 self.tell(node, Writer::handle_missing_directory);
                 None
             }
-            (Purpose::Upload(upload, _), _) => {
-                self.tell(node, |writer| writer.handle_upload_failed(now.mono, upload));
+            (Purpose::Upload(attempt), _) => {
+                self.tell(node, |writer| writer.handle_upload_failed(now.mono, attempt));
                 None
             }
             (Purpose::Base(name), reply) => {
                 let file = StoredFile { name, bytes: FILE_BYTES, key: None };
                 Some((JobKind::Base, matches!(reply, Some(Reply::Done)).then_some(Done::Base(file))))
             }
+            (Purpose::Job(JobKind::Delete), Some(Reply::Locked)) => Some((JobKind::Delete, None)),
             (Purpose::Job(kind), reply) => Some((kind, reply.map(|reply| self.outcome(node, kind, reply)))),
         };
         if let Some((kind, done)) = done {
@@ -146,6 +156,7 @@ impl Archive {
                 Done::Audit(found, is_home)
             }
             (reply, _) if kind == JobKind::Merge => Done::Merge(matches!(reply, Reply::Done)),
+            _ if kind == JobKind::Mark => Done::Mark,
             _ => Done::Delete,
         }
     }
@@ -230,16 +241,22 @@ impl Archive {
 
     fn advance(&mut self, env: &mut Env, node: NodeId) {
         let now = env.now_at(node);
-        let Stage::Writing(writer) = &mut self.leader_at(node).stage else { return };
-        writer.advance(now);
-        let outputs: Vec<_> = std::iter::from_fn(|| writer.poll_output()).collect();
-        let next = writer.next_timeout();
+        let next = loop {
+            let Stage::Writing(writer) = &mut self.leader_at(node).stage else { return };
+            let output = writer.poll_output().or_else(|| {
+                writer.advance(now);
+                writer.poll_output()
+            });
+            match output {
+                Some(output) => self.carry_out(env, node, output),
+                None => break writer.next_timeout(),
+            }
+        };
         let advance_at = &mut self.leader_at(node).advance_at;
         if let Some(next) = next.filter(|next| advance_at.is_none_or(|earlier| *next < earlier)) {
             *advance_at = Some(next);
             self.set_timer(env, node, next.since(now.mono), LeaderTimer::Advance);
         }
-        outputs.into_iter().for_each(|output| self.carry_out(env, node, output));
     }
 
     fn carry_out(&mut self, env: &mut Env, node: NodeId, output: Output) {
@@ -249,16 +266,25 @@ impl Archive {
                 let delay = millis_between(&mut self.rng, 1, 5);
                 self.set_timer(env, node, delay, LeaderTimer::Read(wanted, read));
             }
-            Output::Upload(id, contents) => {
+            Output::Encode(id, contents) => {
                 let file = contents.file();
                 let object = match contents {
                     Contents::Segment(_, segment, index) => Object::Log(segment.into(), Some(index)),
                     Contents::Index(_, index) => Object::Index(index),
                 };
-                self.leader_at(node).uploads.insert(id, (file, object));
-                self.upload(env, node, id, true);
+                let bytes = self.size_of(&object);
+                self.leader_at(node).uploads.insert(id, Encoded { file, object, bytes });
+                self.tell(node, |writer| writer.handle_encoded(id, bytes));
             }
-            Output::Repeat(id) => self.upload(env, node, id, false),
+            Output::Attempt(attempt) => self.upload(env, node, attempt),
+            Output::Abandon(id) => {
+                self.leader_at(node).requests.retain(|_, it| !matches!(it, Purpose::Upload(it) if *it == id))
+            }
+            Output::Finish(id) => {
+                let leader = self.leader_at(node);
+                leader.uploads.remove(&id);
+                leader.requests.retain(|_, it| !matches!(it, Purpose::Upload(it) if it.upload == id));
+            }
             Output::Job(job) => self.run_job(env, node, job),
             Output::Stored(index) => self.on_stored(node, &index),
             Output::Stop(stop) => {
@@ -288,14 +314,36 @@ impl Archive {
         self.oracle.note_stored(&self.clusters[&node], index);
     }
 
-    fn upload(&mut self, env: &mut Env, node: NodeId, id: UploadId, is_first_attempt: bool) {
-        let Some((file, object)) = self.leader_at(node).uploads.get(&id).cloned() else { return };
-        self.request(
-            env,
+    fn upload(&mut self, env: &mut Env, node: NodeId, attempt: AttemptId) {
+        let request_id = self.next_serial();
+        let timeline = self.clusters[&node].own().map(|own| own.timeline).unwrap_or_default();
+        let leader = self.leader_at(node);
+        let Encoded { file, object, bytes } = leader.uploads[&attempt.upload].clone();
+        leader.requests.insert(request_id, Purpose::Upload(attempt));
+        let operation = Operation::Put { file, object, is_first_attempt: attempt.number == 0 };
+        let request = Request { is_mounted: !leader.is_unmounted, timeline, operation };
+        let flow = Flow {
             node,
-            Operation::Put { file, object, is_first_attempt },
-            Purpose::Upload(id, env.now_at(node).mono),
-        );
+            term: leader.term,
+            attempt,
+            request_id,
+            request,
+            bytes,
+            sent_bytes: 0,
+            moved: env.now(),
+        };
+        self.transmit(env, flow);
+    }
+
+    pub(super) fn on_sent(&mut self, env: &mut Env, node: NodeId, attempt: AttemptId, bytes: u64) {
+        let now = env.now_at(node);
+        self.tell(node, |writer| writer.handle_sent(now.mono, attempt, bytes));
+        self.advance(env, node);
+    }
+
+    /// Whether the request's connection is still open.
+    pub(super) fn is_awaited(&self, node: NodeId, id: u64) -> bool {
+        self.leaders.get(&node).is_some_and(|leader| leader.requests.contains_key(&id))
     }
 
     fn run_job(&mut self, env: &mut Env, node: NodeId, job: Job) {
@@ -321,6 +369,7 @@ impl Archive {
                 return self.request(env, node, Operation::Merge(merge), Purpose::Job(kind));
             }
             Job::Audit => return self.request(env, node, Operation::Inspect, Purpose::Job(kind)),
+            Job::Mark => return self.request(env, node, Operation::Mark, Purpose::Job(kind)),
             Job::Delete(files) => {
                 return self.request(env, node, Operation::Delete(files), Purpose::Job(kind));
             }
@@ -360,11 +409,12 @@ impl Archive {
         let id = self.next_serial();
         let leader = self.leader_at(node);
         leader.requests.insert(id, purpose);
-        env.send(
-            node,
-            STORE,
-            Message::Request(id, Request { is_mounted: !leader.is_unmounted, timeline, operation }),
-        );
+        let request = Request { is_mounted: !leader.is_unmounted, timeline, operation };
+        self.dispatch(env, node, id, request);
+    }
+
+    pub(super) fn dispatch(&mut self, env: &mut Env, node: NodeId, id: u64, request: Request) {
+        env.send(node, STORE, Message::Request(id, request));
         self.set_timer(env, node, REQUEST_TIMEOUT, LeaderTimer::NoReply(id));
     }
 

@@ -23,8 +23,22 @@ const INTERVAL: &str = "IntervalIsKept";
 const KNOWN_DESTINATION: &str = "DestinationIsKnown";
 const NO_NEEDLESS_FORK: &str = "NoNeedlessFork";
 const FEW_FILES: &str = "RequestsFollowData";
-pub(crate) const INVARIANTS: [&str; 6] =
-    [OWN_HISTORY, CAUSE, INTERVAL, KNOWN_DESTINATION, NO_NEEDLESS_FORK, FEW_FILES];
+pub(super) const BYTES: &str = "BytesFollowData";
+pub(super) const BACKLOG: &str = "BacklogDrains";
+pub(super) const NO_OLD_FILE: &str = "NeedsNoOldFile";
+pub(super) const NO_OVERWRITE: &str = "NeedsNoOverwrite";
+pub(crate) const INVARIANTS: [&str; 10] = [
+    OWN_HISTORY,
+    CAUSE,
+    INTERVAL,
+    KNOWN_DESTINATION,
+    NO_NEEDLESS_FORK,
+    FEW_FILES,
+    BYTES,
+    BACKLOG,
+    NO_OLD_FILE,
+    NO_OVERWRITE,
+];
 
 /// A cut's label may be so much later than its clock was, after small steps back.
 const LABEL_TOLERANCE_MS: i64 = 2500;

@@ -22,6 +22,8 @@ pub(super) struct Store {
     pub latency: Duration,
     /// One in so many first attempts of an upload gets no answer; 0 for none.
     pub hangs_one_in: u64,
+    /// Whether it refuses to overwrite and to delete.
+    pub is_locked: bool,
     pub share: Destination,
     pub mount_point: Destination,
 }
@@ -29,6 +31,7 @@ pub(super) struct Store {
 #[derive(Default)]
 pub(super) struct Destination {
     pub marker: Option<String>,
+    pub marker_renewals: u64,
     pub timelines: BTreeMap<String, Timeline>,
 }
 
@@ -67,6 +70,7 @@ pub(super) enum Operation {
     },
     Merge(Merge),
     Delete(Vec<FileName>),
+    Mark,
 }
 
 #[derive(Clone)]
@@ -77,6 +81,7 @@ pub(crate) enum Reply {
     Begun(String),
     Done,
     Refused,
+    Locked,
 }
 
 impl Request {
@@ -89,13 +94,20 @@ impl Request {
             Operation::Put { file, .. } => details("Put").field("file", file.to_string()),
             Operation::Merge(merge) => details("Merge").field("file", merge.into.piece.file().to_string()),
             Operation::Delete(_) => details("Delete"),
+            Operation::Mark => details("Mark"),
         }
     }
 }
 
 impl Store {
     pub fn new(latency: Duration) -> Store {
-        Store { latency, hangs_one_in: 0, share: Destination::default(), mount_point: Destination::default() }
+        Store {
+            latency,
+            hangs_one_in: 0,
+            is_locked: false,
+            share: Destination::default(),
+            mount_point: Destination::default(),
+        }
     }
 
     pub fn hangs(&self, request: &Request, rng: &mut Rng) -> bool {
@@ -123,6 +135,16 @@ impl Store {
                 Reply::Begun(destination.marker.get_or_insert(timeline).clone())
             }
             (_, None) => Reply::Refused,
+            (Operation::Delete(_) | Operation::Mark, _) if self.is_locked => Reply::Locked,
+            (Operation::Put { file: file @ FileName::Index(_), .. }, Some(found))
+                if self.is_locked && found.files.contains_key(&file) =>
+            {
+                Reply::Locked
+            }
+            (Operation::Mark, _) => {
+                destination.marker_renewals += 1;
+                Reply::Done
+            }
             (Operation::Put { file, object, .. }, Some(found)) => {
                 found.files.insert(file, object);
                 Reply::Done
@@ -149,7 +171,7 @@ impl Destination {
 }
 
 impl Timeline {
-    fn inspect(&self, bugs: Bugs) -> Inspection {
+    pub fn inspect(&self, bugs: Bugs) -> Inspection {
         let listing = self.files.keys().map(|file| (file.clone(), FILE_BYTES)).collect();
         let Ok(heads) = read_heads::<Infallible>(&listing, bugs, |file| match self.files.get(file) {
             Some(Object::Index(index) | Object::Log(_, Some(index))) => Ok(Some((**index).clone())),

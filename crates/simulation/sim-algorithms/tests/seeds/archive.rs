@@ -30,6 +30,10 @@ fn the_checks_catch_their_planted_bugs() {
         (Bug::NeedsTheIndex, "RefusalHasACause", 9),
         (Bug::DeletesAtOnce, "RefusalHasACause", 4),
         (Bug::NeverMerges, "RequestsFollowData", 0),
+        (Bug::RepeatsOnATimer, "BytesFollowData", 0),
+        (Bug::BacksOffTooLong, "BacklogDrains", 0),
+        (Bug::NeverRenews, "NeedsNoOldFile", 0),
+        (Bug::NeedsToOverwrite, "NeedsNoOverwrite", 1),
     ] {
         let options = Options { planted: Some(Planted::Archive(bug)), ..Options::new(Archive) };
         assert_eq!(failed_check(&options, seed), Some(check), "{bug:?}");

@@ -12,16 +12,22 @@ use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncWrite};
 
 use super::dialer::{Dialer, OutboundError, target};
+use super::proxy::{self, Path};
+use super::transfer::{Metered, paced};
 
 #[derive(Clone)]
 pub(super) struct Connector(pub(super) Arc<Dialer>);
 
-trait Transport: AsyncRead + AsyncWrite + Send + Unpin {}
+pub(super) trait Transport: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Transport for T {}
 
 /// A connection with or without TLS.
-pub(super) struct Stream(TokioIo<Box<dyn Transport>>);
+pub(super) struct Stream {
+    io: TokioIo<Metered<Box<dyn Transport>>>,
+    /// Whether a proxy reads the requests, which then carry whole URLs.
+    is_forwarded: bool,
+}
 
 impl tower_service::Service<Uri> for Connector {
     type Response = Stream;
@@ -36,17 +42,26 @@ impl tower_service::Service<Uri> for Connector {
         let dialer = self.0.clone();
         Box::pin(async move {
             let (host, port, is_secure) = target(&uri)?;
-            let tcp = dialer.connect(host, port).await?;
-            let transport: Box<dyn Transport> =
-                if is_secure { Box::new(dialer.secure(host, tcp).await?) } else { Box::new(tcp) };
-            Ok(Stream(TokioIo::new(transport)))
+            let path = dialer.path(&uri)?;
+            let mut transport: Box<dyn Transport> = match &path {
+                Path::Direct => Box::new(paced(dialer.connect(host, port).await?)),
+                Path::Forwarded(proxy) => proxy::connect(&dialer, proxy.uri()).await?,
+                Path::Tunnel(proxy) => proxy::tunnel(&dialer, proxy, host, port).await?,
+            };
+            if is_secure {
+                transport = dialer.secure(host, transport).await?;
+            }
+            Ok(Stream {
+                io: TokioIo::new(Metered::new(transport)),
+                is_forwarded: matches!(path, Path::Forwarded(_)),
+            })
         })
     }
 }
 
 impl Connection for Stream {
     fn connected(&self) -> Connected {
-        Connected::new()
+        self.io.inner().connected().proxy(self.is_forwarded)
     }
 }
 
@@ -56,20 +71,20 @@ impl Read for Stream {
         cx: &mut Context<'_>,
         buffer: ReadBufCursor<'_>,
     ) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.0).poll_read(cx, buffer)
+        Pin::new(&mut self.io).poll_read(cx, buffer)
     }
 }
 
 impl Write for Stream {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.0).poll_write(cx, bytes)
+        Pin::new(&mut self.io).poll_write(cx, bytes)
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.0).poll_flush(cx)
+        Pin::new(&mut self.io).poll_flush(cx)
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.0).poll_shutdown(cx)
+        Pin::new(&mut self.io).poll_shutdown(cx)
     }
 }

@@ -3,6 +3,11 @@
 mod allow_list;
 mod connector;
 mod dialer;
+mod proxy;
+mod retry_after;
+#[cfg(test)]
+mod tests;
+mod transfer;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -23,6 +28,9 @@ pub use allow_list::{AllowList, AllowListError};
 use connector::Connector;
 pub use dialer::OutboundError;
 use dialer::{Dialer, target};
+pub use proxy::{NoProxyError, Proxies};
+pub use retry_after::retry_after;
+pub use transfer::Transfer;
 
 /// The largest response body that [`Outbound::http`] accepts.
 const RESPONSE_BYTES_MAX: usize = 1 << 20;
@@ -54,6 +62,27 @@ impl Outbound {
             dialer.tls_config(None, false)?;
         }
         Ok(Outbound::of(dialer))
+    }
+
+    /// The same, with its HTTP requests sent through these proxies. [`connect`](Outbound::connect) stays direct.
+    #[must_use]
+    pub fn through(&self, proxies: Option<Proxies>) -> Outbound {
+        let mut dialer = self.dialer.unused_copy();
+        dialer.proxies = proxies;
+        Outbound::of(dialer)
+    }
+
+    /// The same for a public service such as S3: its CA file adds to the system's CAs, and does not replace them.
+    #[must_use]
+    pub fn also_trusting_system(&self) -> Outbound {
+        let mut dialer = self.dialer.unused_copy();
+        dialer.tls.also_trusts_system = true;
+        Outbound::of(dialer)
+    }
+
+    /// Its proxies.
+    pub fn proxies(&self) -> Option<Proxies> {
+        self.dialer.proxies.clone()
     }
 
     /// What it may connect to.
@@ -153,11 +182,23 @@ impl Outbound {
         request: Request<Bytes>,
     ) -> BoxFuture<'_, Result<Response<StreamedBody>, OutboundError>> {
         Box::pin(async move {
-            let response = self.client.request(request.map(Full::new)).await.map_err(of_client)?;
+            let response = self.send(request).await?;
             Ok(response.map(|body| {
                 body.into_data_stream().map_err(|error| OutboundError::Exchange(error.to_string())).boxed()
             }))
         })
+    }
+
+    async fn send(
+        &self,
+        mut request: Request<Bytes>,
+    ) -> Result<Response<hyper::body::Incoming>, OutboundError> {
+        if let proxy::Path::Forwarded(proxy) = self.dialer.path(request.uri())?
+            && let Some(login) = proxy.basic_auth()
+        {
+            request.headers_mut().insert(http::header::PROXY_AUTHORIZATION, login.clone());
+        }
+        self.client.request(request.map(Full::new)).await.map_err(of_client)
     }
 
     fn exchange(
@@ -171,8 +212,7 @@ impl Outbound {
                 context.write(request.headers_mut());
             }
             let exchange = async {
-                let (head, mut body) =
-                    self.client.request(request.map(Full::new)).await.map_err(of_client)?.into_parts();
+                let (head, mut body) = self.send(request).await?.into_parts();
                 let mut bytes = Vec::new();
                 while bytes.len() <= RESPONSE_BYTES_MAX
                     && let Some(frame) = body.frame().await

@@ -1,17 +1,18 @@
 //! Gives up the oldest moments of a timeline.
 //!
 //! **Invariant** (`RetentionKeepsTheWindow`): the window keeps the retention's worth of time in which cuts were taken. Time in a gap of
-//! all keyspaces does not count, so neither a clock that jumps ahead nor a long outage costs a moment.
+//! all keyspaces does not count, so neither a clock that jumps ahead nor a long outage costs a moment. A pause of some seconds counts.
 
 use types::assert_invariant;
 
 use super::Index;
+use crate::archive::recorder::PAUSE;
 
 impl Index {
     /// The latest time that is `retention_ms` of recorded time before the end.
     pub(in crate::archive) fn horizon_ms(&self, retention_ms: i64) -> i64 {
         let (mut time_ms, mut left_ms) = (self.end_ms, retention_ms);
-        for (gap, to_ms) in self.total_gaps().rev() {
+        for (gap, to_ms) in self.total_gaps().filter(|(gap, _)| gap.reason != PAUSE).rev() {
             if time_ms - to_ms >= left_ms {
                 break;
             }

@@ -16,11 +16,19 @@ pub(super) struct Audit {
     pub(super) missing: BTreeSet<FileName>,
     /// What was stored when the running audit began. Its listing must have all of that.
     pub(super) expected: Option<Arc<Index>>,
+    /// How many files the last audit has found due for deletion.
+    pub(super) overdue: usize,
+    /// A time of the timeline at which the marker needed no renewal.
+    marked_ms: Option<i64>,
     /// When each file that nothing names was first seen so.
     unnamed: BTreeMap<FileName, Time>,
 }
 
 impl Audit {
+    pub(super) fn new(index: &Index) -> Audit {
+        Audit { marked_ms: index.start_ms.map(|_| index.end_ms), ..Audit::default() }
+    }
+
     /// Whether a file is missing that the moments after `base` need.
     pub(super) fn affects(&self, base: &Base) -> bool {
         self.missing.iter().any(|file| match file {
@@ -52,9 +60,8 @@ impl Writer {
             self.recorder.last_cut = None;
         }
         self.audit.missing = missing;
-        // Readers of 0.4.0 know only the index file, so what that names stays too.
-        let Some(index_file) = &self.uploads.index_file else { return Vec::new() };
-        named.extend(index_file.named());
+        let Some(visible) = self.uploads.oldest_visible() else { return Vec::new() };
+        named.extend(visible.named());
         named.insert(FileName::Index(self.id.clone()));
         // A merge that seemed to fail may have stored its file, and the next attempt has the same name.
         let merges = self.jobs.merging.clone().into_iter().chain(self.recorder.index.next_merge(&self.id));
@@ -77,7 +84,22 @@ impl Writer {
             .map(|(file, _)| file.clone())
             .collect();
         assert_invariant!(!due.iter().any(|file| named.contains(file)), DeletedLongAfter, "{due:?}");
+        self.audit.overdue = due.len();
         due
+    }
+
+    /// Whether to write the marker after this audit. Renewals fall on fixed times of the timeline, so a new writer keeps the schedule. A
+    /// lost marker is replaced only beside all of the timeline's files, which an empty mount point does not have.
+    pub(super) fn take_marker_renewal(&mut self, found: &Inspection, is_home: bool) -> bool {
+        let Some(stored) = self.uploads.stored.as_ref().filter(|it| it.start_ms.is_some()) else {
+            return false;
+        };
+        let period = |time_ms| time_ms / self.settings.renewal_age_ms();
+        let is_old =
+            self.audit.marked_ms.replace(stored.end_ms).is_some_and(|ms| period(ms) < period(stored.end_ms));
+        let has_segments = found.listing.keys().any(|file| matches!(file, FileName::Log(_)));
+        let is_lost = found.destination.is_none() && has_segments;
+        self.settings.has_ancestry && self.stop.is_none() && if is_home { is_old } else { is_lost }
     }
 
     fn reason_to_stop(&self, found: &Inspection, is_in_place: bool) -> Option<Stop> {

@@ -38,6 +38,8 @@ pub enum JobKind {
     Audit,
     /// [`Job::Delete`].
     Delete,
+    /// [`Job::Mark`].
+    Mark,
 }
 
 /// One piece of slow work.
@@ -73,6 +75,8 @@ pub enum Job {
     Audit,
     /// Delete these files, if a quorum confirms that this member still leads.
     Delete(Vec<FileName>),
+    /// Write the destination's marker again, with the id that the cluster knows, if the timeline's directory is there.
+    Mark,
 }
 
 /// The result of a job that has not failed.
@@ -94,6 +98,8 @@ pub enum Done {
     Audit(Inspection, bool),
     /// They are gone.
     Delete,
+    /// It is written, or a lock keeps the old one.
+    Mark,
 }
 
 #[derive(Debug, Default)]
@@ -107,6 +113,8 @@ pub(super) struct Jobs {
     tried: BTreeMap<u64, Time>,
     /// The time in the name of the last base. No two get the same.
     named_ms: i64,
+    /// How many deletions in a row have failed.
+    pub(super) failed_deletions: u32,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -141,6 +149,7 @@ impl Job {
             Job::Merge(_) => JobKind::Merge,
             Job::Audit => JobKind::Audit,
             Job::Delete(_) => JobKind::Delete,
+            Job::Mark => JobKind::Mark,
         }
     }
 }
@@ -183,6 +192,9 @@ impl Writer {
         );
         let took =
             if let Some(Lane::Running { since }) = lane { now.mono.since(since) } else { Duration::ZERO };
+        if kind == JobKind::Delete {
+            self.jobs.failed_deletions = if done.is_some() { 0 } else { self.jobs.failed_deletions + 1 };
+        }
         let until = now.mono + self.rest(kind, took, done.is_some());
         self.jobs.lanes.insert(kind, Lane::Resting { until });
         match (kind, done) {
@@ -197,6 +209,9 @@ impl Writer {
                 if !due.is_empty() && self.jobs.is_free(now.mono, JobKind::Delete) {
                     self.start(now.mono, Job::Delete(due));
                 }
+                if self.jobs.is_free(now.mono, JobKind::Mark) && self.take_marker_renewal(&found, is_home) {
+                    self.start(now.mono, Job::Mark);
+                }
             }
             _ => {}
         }
@@ -205,6 +220,11 @@ impl Writer {
     fn rest(&self, kind: JobKind, took: Duration, has_succeeded: bool) -> Duration {
         let proportional = REST_MAX.min(REST_FACTOR * took);
         match kind {
+            // A lock may last for months, and each attempt costs a request for every file.
+            JobKind::Delete if !has_succeeded => {
+                let factor = 2_u32.saturating_pow(self.jobs.failed_deletions - 1);
+                self.settings.interval.saturating_mul(factor).min(self.settings.deletion_delay)
+            }
             _ if !has_succeeded => self.settings.interval,
             JobKind::Count | JobKind::Digest => self.settings.cut_period().max(proportional),
             JobKind::Audit => self.settings.interval.max(proportional),
@@ -260,7 +280,7 @@ impl Writer {
                 self.audit.expected = Some(self.uploads.stored.clone()?);
                 Some(Job::Audit)
             }
-            JobKind::Delete => None,
+            JobKind::Delete | JobKind::Mark => None,
         }
     }
 
@@ -288,7 +308,11 @@ impl Writer {
         // If this base or an entry after it is damaged, only a new one makes the next moments restorable.
         let is_suspect = is_due && self.recorder.index.verification.has_failed || self.audit.affects(base);
         let has_old_key = base.file.as_ref().is_some_and(|file| file.key != self.key);
-        stream.slot > base.slot && (saves_replay || holds_back_retention) || is_suspect || has_old_key
+        let is_old = base.file.is_some() && age_ms >= self.settings.renewal_age_ms();
+        stream.slot > base.slot && (saves_replay || holds_back_retention)
+            || is_suspect
+            || has_old_key
+            || is_old
     }
 
     fn finish_base(&mut self, done: Option<Done>) {
@@ -301,7 +325,9 @@ impl Writer {
 
     fn next_copy(&mut self, now: Time) -> Option<Job> {
         let is_usable = |copy: &&Copy| {
-            copy.file.key == self.key && !self.audit.missing.contains(&FileName::Base(copy.file.name.clone()))
+            copy.file.key == self.key
+                && self.recorder.now_ms - copy.time_ms < self.settings.renewal_age_ms()
+                && !self.audit.missing.contains(&FileName::Base(copy.file.name.clone()))
         };
         let is_due = |copied: &Copied| {
             copied.checked_ms.is_none_or(|checked_ms| {

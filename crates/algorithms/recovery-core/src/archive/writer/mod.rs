@@ -3,16 +3,17 @@
 //! ```text
 //!   cuts ──▶ shipping ──▶ recorder ──▶ uploads ──▶ Stored        the three overlap
 //!               │            ▲            │
-//!             Read          jobs        Upload                   jobs: bases, copies, counts, digests, merges, audits
+//!             Read          jobs        window                   jobs: bases, copies, counts, digests, merges, audits
 //! ```
 //!
-//! The driver gives it inputs, then calls [`Writer::advance`], and carries out all outputs side by side. No output needs an order.
+//! The driver gives it inputs, then calls [`Writer::advance`], and begins the outputs in their order. They run side by side.
 //!
 //! Invariants:
 //! - `ArchiveNeverBlocks`: nothing here holds a write back. Memory is bounded; past that, entries wait in the logs.
 //! - `ArchivedMeansStored`: [`Output::Stored`] has an index only once readers of the destination find all that it names.
 //! - `ConfirmedFirst`: nothing is stored in an existing timeline until the cluster's logs are known to continue it.
 //! - `DeletedLongAfter`: a file is deleted only when no index has named it for [`Settings::deletion_delay`].
+//! - `NeedsNoOldFile`: while cuts are stored, the index names no file that is older than twice the retention.
 //!
 //! Not here: which timeline ([`Opening`](super::Opening)).
 
@@ -25,6 +26,7 @@ mod shipping;
 #[cfg(test)]
 mod tests;
 mod uploads;
+mod window;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -41,6 +43,7 @@ pub use self::measurements::{Count, Measured};
 pub use self::settings::{Lag, Settings};
 use self::shipping::Shipping;
 use self::uploads::Uploads;
+pub use self::window::AttemptId;
 use super::ancestry::WRITERS_KEPT;
 use super::index::Handover;
 use super::recorder::Recorder;
@@ -69,10 +72,14 @@ pub struct Writer {
 pub enum Output {
     /// Read entries from a replica, and answer with [`Writer::handle_read`].
     Read(Wanted),
-    /// Store a file, and answer with [`Writer::handle_uploaded`] or [`Writer::handle_upload_failed`].
-    Upload(UploadId, Contents),
-    /// Begin another attempt of that upload, beside those that may still be under way.
-    Repeat(UploadId),
+    /// Encode a file, keep it, and answer with [`Writer::handle_encoded`].
+    Encode(UploadId, Contents),
+    /// Send that file. Report to [`Writer::handle_sent`], and answer with [`Writer::handle_uploaded`] or one of the failures.
+    Attempt(AttemptId),
+    /// End this attempt, and close its connection.
+    Abandon(AttemptId),
+    /// Abandon all attempts of this upload, and drop its file.
+    Finish(UploadId),
     /// Run a job, and answer with [`Writer::handle_job`].
     Job(Job),
     /// This index is in the destination. The logs need no longer keep what it holds.
@@ -181,11 +188,11 @@ impl Writer {
             settings,
             key,
             shipping: Shipping::new(now.mono, &index),
-            uploads: Uploads::new(now.mono),
+            uploads: Uploads::new(now.mono, settings),
+            audit: Audit::new(&index),
             recorder: Recorder::new(index, millis(settings.retention), settings.bugs),
             jobs: Jobs::default(),
             measurements: Measurements::default(),
-            audit: Audit::default(),
             drains: Drains::default(),
             stop: None,
             outputs: [Output::WantCut].into(),
@@ -211,7 +218,7 @@ impl Writer {
             self.start_jobs(now.mono);
         }
         self.start_reads(now.mono);
-        self.repeat_uploads(now.mono);
+        self.begin_attempts(now.mono);
     }
 
     /// The next thing to do.
@@ -221,7 +228,7 @@ impl Writer {
 
     /// When [`Writer::advance`] has something to do without a new input. Jobs wait for the next cut.
     pub fn next_timeout(&self) -> Option<types::Time> {
-        [self.next_flush(), self.uploads.next_repeat(), self.shipping.next_retry()]
+        [self.next_flush(), self.uploads.window.next_attempt(), self.shipping.next_retry()]
             .into_iter()
             .flatten()
             .min()
@@ -230,6 +237,11 @@ impl Writer {
     /// The files that the index names and the destination lacks, as last seen.
     pub fn missing_files(&self) -> impl Iterator<Item = &FileName> {
         self.audit.missing.iter()
+    }
+
+    /// How many files are overdue for deletion, if the last attempt to delete has failed; otherwise 0.
+    pub fn undeleted_files(&self) -> usize {
+        if self.jobs.failed_deletions > 0 { self.audit.overdue } else { 0 }
     }
 
     fn stop(&mut self, stop: Stop) {

@@ -7,7 +7,8 @@
 
 use std::time::Duration;
 
-use crate::archive::Bugs;
+use crate::archive::planted::planted;
+use crate::archive::{Bugs, millis};
 
 /// Between two cuts, at most. A restore to a time is this exact.
 const CUT_PERIOD_MAX: Duration = Duration::from_secs(1);
@@ -72,9 +73,14 @@ impl Settings {
         self.interval / 2
     }
 
-    /// How long an upload or a read may be without success before something else is tried.
+    /// How long an upload or a read may be without progress before something else is tried.
     pub(super) fn patience(&self) -> Duration {
         self.interval / 4
+    }
+
+    /// A file that is still needed is stored anew at this age. The old one is then needed for one more retention (`NeedsNoOldFile`).
+    pub(super) fn renewal_age_ms(&self) -> i64 {
+        if planted!(self.bugs, NeverRenews) { i64::MAX } else { millis(self.retention / 2).max(1) }
     }
 
     /// Within this time a running writer begins to upload a cut from after now.

@@ -37,9 +37,18 @@ impl Script {
 
     fn at(&mut self, ms: u64) -> Vec<String> {
         self.ms = ms;
+        let mut described = Vec::new();
         self.writer.advance(self.now());
-        let outputs: Vec<_> = std::iter::from_fn(|| self.writer.poll_output()).collect();
-        outputs.into_iter().filter_map(|output| self.describe(output)).collect()
+        while let Some(output) = self.writer.poll_output() {
+            match output {
+                Output::Encode(id, _) => self.writer.handle_encoded(id, 1),
+                Output::Attempt(id) => self.writer.handle_sent(self.now().mono, id, 1),
+                _ => {}
+            }
+            described.extend(self.describe(output));
+            self.writer.advance(self.now());
+        }
+        described
     }
 
     fn describe(&mut self, output: Output) -> Option<String> {
@@ -48,11 +57,12 @@ impl Script {
                 self.reads.push(wanted);
                 format!("read {}..{}", wanted.after, wanted.last)
             }
-            Output::Upload(id, Contents::Segment(piece, segment, _)) => {
+            Output::Encode(id, Contents::Segment(piece, segment, _)) => {
                 format!("upload {}: segment {} with {} cuts", id.0, piece.first, segment.cuts.len())
             }
-            Output::Upload(id, Contents::Index(..)) => format!("upload {}: index", id.0),
-            Output::Repeat(id) => format!("repeat {}", id.0),
+            Output::Encode(id, Contents::Index(..)) => format!("upload {}: index", id.0),
+            Output::Attempt(AttemptId { number: 0, .. }) | Output::Finish(_) => return None,
+            Output::Attempt(id) => format!("repeat {}", id.upload.0),
             Output::Stored(index) => format!("stored {}", index.end_ms - 100_000),
             Output::Job(Job::Count(_) | Job::Digest(_)) => return None,
             Output::Job(Job::Delete(files)) => format!("delete {}", files.len()),
@@ -88,7 +98,7 @@ impl Script {
     }
 
     fn uploaded(&mut self, id: u64) -> Vec<String> {
-        self.writer.handle_uploaded(self.now().mono, UploadId(id), 1, Duration::ZERO);
+        self.writer.handle_uploaded(self.now().mono, first_attempt(id));
         self.at(self.ms)
     }
 
@@ -108,6 +118,10 @@ impl Script {
 
 fn segment(number: u64, generation: u32) -> FileName {
     Piece::segment(number, writer(generation)).file()
+}
+
+fn first_attempt(id: u64) -> AttemptId {
+    AttemptId { upload: UploadId(id), number: 0 }
 }
 
 const NOTHING: [&str; 0] = [];
@@ -174,7 +188,7 @@ fn an_audit_stops_a_writer_that_is_not_alone_or_not_at_home() {
     let other = [FileName::Index(writer(2))];
     for (files, heads, is_home, expected) in [
         (&own[..], &[2][..], true, &[][..]),
-        (&own, &[2], false, &[]),
+        (&own, &[2], false, &["Mark"]),
         (&own, &[3], true, &["Stop(Rival)"]),
         (&own, &[2, 1], true, &["Stop(Rival)"]),
         (&[], &[], true, &["Stop(Vanished)"]),
@@ -214,6 +228,30 @@ fn a_file_that_nothing_names_is_deleted_after_the_delay() {
     assert_eq!(script.audited(&files, &[2], true), NOTHING);
     assert_eq!([script.at(59_000), script.audited(&files, &[2], true)].concat(), ["Audit"]);
     assert_eq!([script.at(63_000), script.audited(&files, &[2], true)].concat(), ["Audit", "delete 2"]);
+}
+
+#[test]
+fn deletions_that_fail_are_reported_until_one_succeeds() {
+    let files = [segment(0, 2), segment(0, 1)];
+    let mut script = Script::started();
+    script.audited(&files, &[2], true);
+    for (ms, done, undeleted) in [(60_000, None, 1), (64_000, Some(Done::Delete), 0)] {
+        assert_eq!([script.at(ms), script.audited(&files, &[2], true)].concat(), ["Audit", "delete 1"]);
+        script.writer.handle_job(script.now(), JobKind::Delete, done);
+        assert_eq!(script.writer.undeleted_files(), undeleted);
+    }
+}
+
+#[test]
+fn segments_take_the_place_of_an_index_file_that_cannot_be_overwritten() {
+    let mut script = Script::started();
+    assert_eq!(script.cut(2000, 0), ["upload 2: index"]);
+    assert!(script.writer.handle_upload_refused(script.now().mono, first_attempt(2)));
+    assert_eq!(script.at(2000), ["upload 3: segment 1 with 0 cuts"]);
+    assert_eq!(script.uploaded(3), ["stored 2000"]);
+    assert_eq!(script.cut(26_000, 0), ["upload 4: segment 2 with 0 cuts"]);
+    assert!(!script.writer.handle_upload_refused(script.now().mono, first_attempt(4)));
+    assert_eq!(script.uploaded(4), ["stored 26000", "upload 5: index"]);
 }
 
 #[test]

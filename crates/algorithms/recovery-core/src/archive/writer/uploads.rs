@@ -1,23 +1,25 @@
 //! Seals segments, and keeps their uploads and the index's under way until they succeed.
 //!
-//! Segments are uploaded side by side, and count in their order. The index file follows, one upload at a time.
+//! Segments count in their order. The index file follows, one upload at a time. If the store refuses to overwrite that file, every flush
+//! gets a segment, whose copy of the index takes its place.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
 use types::{Time, assert_invariant};
 
 use super::shipping::SEGMENT_BYTES;
-use super::{Contents, Output, Stop, UploadId, Writer};
+use super::window::Window;
+use super::{AttemptId, Contents, Output, Settings, Stop, UploadId, Writer};
 use crate::archive::Index;
 use crate::archive::planted::planted;
 
 /// No segment is sealed while so many, or so many bytes, are on their way.
 const SEGMENTS_IN_FLIGHT: usize = 16;
 const BYTES_IN_FLIGHT: usize = 3 * SEGMENT_BYTES;
-/// A needless repetition of a larger upload would slow the link down, so it is given more time.
-const SMALL_BYTES: usize = 1 << 20;
+/// An index file that was refused is tried again after so many intervals.
+const INDEX_RETRY_INTERVALS: u32 = 6;
 
 #[derive(Debug)]
 pub(super) struct Uploads {
@@ -25,8 +27,8 @@ pub(super) struct Uploads {
     pub(super) has_new_cut: bool,
     /// The last index that [`Output::Stored`] has had.
     pub(super) stored: Option<Arc<Index>>,
-    /// What this writer's index file holds.
-    pub(super) index_file: Option<Arc<Index>>,
+    index_file: IndexFile,
+    pub(super) window: Window,
     flushed: Time,
     /// The flushes whose segments are not all stored, oldest first.
     flushes: VecDeque<Flush>,
@@ -34,13 +36,9 @@ pub(super) struct Uploads {
     unwritten: Option<Flush>,
     /// The flush whose index file is on its way.
     writing: Option<Flush>,
-    in_flight: BTreeMap<UploadId, Upload>,
-    next_id: u64,
     /// The number of flushes so far, and that of the last one whose index was reported as stored.
     pub(super) count: u64,
     reported: u64,
-    /// How long the last large upload took.
-    large_took: Duration,
 }
 
 #[derive(Clone, Debug)]
@@ -51,53 +49,64 @@ struct Flush {
     upload: Option<UploadId>,
 }
 
+/// This writer's index file.
 #[derive(Debug)]
-struct Upload {
-    /// Before compression; 0 for an index file.
-    bytes: usize,
-    /// How long the latest attempt is given.
-    delay: Duration,
-    repeat_at: Time,
+enum IndexFile {
+    Unwritten,
+    Holds(Arc<Index>),
+    Refused { retry_at: Time },
 }
 
 impl Uploads {
-    pub(super) fn new(now: Time) -> Uploads {
+    pub(super) fn new(now: Time, settings: Settings) -> Uploads {
         Uploads {
             has_new_cut: false,
             stored: None,
-            index_file: None,
+            index_file: IndexFile::Unwritten,
+            window: Window::new(settings),
             flushed: now,
             flushes: VecDeque::new(),
             unwritten: None,
             writing: None,
-            in_flight: BTreeMap::new(),
-            next_id: 0,
             count: 0,
             reported: 0,
-            large_took: Duration::ZERO,
         }
     }
 
-    pub(super) fn next_repeat(&self) -> Option<Time> {
-        self.in_flight.values().map(|upload| upload.repeat_at).min()
+    /// The oldest index of this writer that a reader may take now. Readers of 0.4.0 know only the index file.
+    pub(super) fn oldest_visible(&self) -> Option<&Arc<Index>> {
+        match &self.index_file {
+            IndexFile::Unwritten => None,
+            IndexFile::Holds(index) => Some(index),
+            IndexFile::Refused { .. } => self.stored.as_ref(),
+        }
     }
 
     fn has_room(&self) -> bool {
         self.flushes.len() < SEGMENTS_IN_FLIGHT
-            && self.in_flight.values().map(|upload| upload.bytes).sum::<usize>() < BYTES_IN_FLIGHT
+            && self.window.bytes() < BYTES_IN_FLIGHT
+            && self.window.is_open()
     }
 }
 
 impl Writer {
-    /// An attempt has stored `bytes`, and took `took`. Other attempts of that upload can be dropped.
-    pub fn handle_uploaded(&mut self, now: Time, id: UploadId, bytes: u64, took: Duration) {
-        let Some(upload) = self.uploads.in_flight.remove(&id) else { return };
-        if upload.bytes > SMALL_BYTES {
-            self.uploads.large_took = took;
-        }
-        match self.uploads.writing.take_if(|flush| flush.upload == Some(id)) {
+    /// The file of an [`Output::Encode`] has this size.
+    pub fn handle_encoded(&mut self, id: UploadId, bytes: u64) {
+        self.uploads.window.on_encoded(id, bytes);
+    }
+
+    /// An attempt has sent `bytes` of its file, the last of them at the time `at`. Call it only when that has changed.
+    pub fn handle_sent(&mut self, at: Time, id: AttemptId, bytes: u64) {
+        self.outputs.extend(self.uploads.window.on_sent(at, id, bytes).map(Output::Abandon));
+    }
+
+    /// An attempt has stored its file.
+    pub fn handle_uploaded(&mut self, now: Time, id: AttemptId) {
+        let Some(bytes) = self.uploads.window.on_stored(now, id) else { return };
+        self.outputs.push_back(Output::Finish(id.upload));
+        match self.uploads.writing.take_if(|flush| flush.upload == Some(id.upload)) {
             Some(flush) => {
-                self.uploads.index_file = Some(flush.index.clone());
+                self.uploads.index_file = IndexFile::Holds(flush.index.clone());
                 self.report(&flush);
             }
             None => self.recorder.index.log_bytes += bytes,
@@ -105,11 +114,25 @@ impl Writer {
         self.complete_flushes(now);
     }
 
-    /// An attempt has failed. It is repeated soon, but not at once, since a store that refuses does so quickly.
-    pub fn handle_upload_failed(&mut self, now: Time, id: UploadId) {
-        if let Some(upload) = self.uploads.in_flight.get_mut(&id) {
-            upload.repeat_at = upload.repeat_at.min(now + self.settings.patience());
+    /// An attempt has failed.
+    pub fn handle_upload_failed(&mut self, now: Time, id: AttemptId) {
+        self.uploads.window.on_failed(now, id);
+    }
+
+    /// The store does not permit an attempt. Returns whether the archive goes on without that file.
+    pub fn handle_upload_refused(&mut self, now: Time, id: AttemptId) -> bool {
+        let may_skip = self.settings.has_ancestry && !planted!(self.settings.bugs, NeedsToOverwrite);
+        if self.uploads.writing.take_if(|flush| may_skip && flush.upload == Some(id.upload)).is_none() {
+            self.handle_upload_failed(now, id);
+            return false;
         }
+        self.uploads.window.remove(id.upload);
+        self.outputs.push_back(Output::Finish(id.upload));
+        self.uploads.index_file =
+            IndexFile::Refused { retry_at: now + INDEX_RETRY_INTERVALS * self.settings.interval };
+        self.uploads.unwritten = None;
+        self.recorder.is_urgent |= self.uploads.reported < self.uploads.count;
+        true
     }
 
     /// An attempt has failed because the timeline's directory is gone.
@@ -132,11 +155,12 @@ impl Writer {
             return;
         }
         assert_invariant!(self.shipping.is_confirmed(), ConfirmedFirst, "writer {} flushes", self.id);
+        self.recorder.has_new_files |= matches!(self.uploads.index_file, IndexFile::Refused { .. });
         let sealed = self.recorder.seal(&self.id, self.jobs.kept_segment());
         self.recorder.index.check();
         let index = Arc::new(self.recorder.index.clone());
         let upload = sealed.map(|(piece, segment)| {
-            self.upload(now, segment.bytes(), Contents::Segment(piece, segment, index.clone()))
+            self.upload(now, Some(segment.bytes()), Contents::Segment(piece, segment, index.clone()))
         });
         let uploads = &mut self.uploads;
         uploads.flushed = now;
@@ -150,34 +174,21 @@ impl Writer {
         self.complete_flushes(now);
     }
 
-    pub(super) fn repeat_uploads(&mut self, now: Time) {
-        for (id, upload) in self.uploads.in_flight.iter_mut().filter(|(_, upload)| upload.repeat_at <= now) {
-            upload.delay = upload.delay.max(self.settings.interval.min(2 * upload.delay));
-            upload.repeat_at = now + upload.delay;
-            self.outputs.push_back(Output::Repeat(*id));
+    pub(super) fn begin_attempts(&mut self, now: Time) {
+        while let Some(id) = self.uploads.window.begin_attempt(now) {
+            self.outputs.push_back(Output::Attempt(id));
         }
     }
 
-    fn upload(&mut self, now: Time, bytes: usize, contents: Contents) -> UploadId {
-        let uploads = &mut self.uploads;
-        let mut delay = self.settings.patience().max(if bytes > SMALL_BYTES {
-            2 * uploads.large_took
-        } else {
-            Duration::ZERO
-        });
-        if planted!(self.settings.bugs, WaitsForHungUploads) {
-            delay = Duration::from_secs(120);
-        }
-        let id = UploadId(uploads.next_id);
-        uploads.next_id += 1;
-        uploads.in_flight.insert(id, Upload { bytes, delay, repeat_at: now + delay });
-        self.outputs.push_back(Output::Upload(id, contents));
+    fn upload(&mut self, now: Time, segment_bytes: Option<usize>, contents: Contents) -> UploadId {
+        let id = self.uploads.window.add(now, segment_bytes);
+        self.outputs.push_back(Output::Encode(id, contents));
         id
     }
 
     fn complete_flushes(&mut self, now: Time) {
         while let Some(flush) = self.uploads.flushes.front()
-            && flush.upload.is_none_or(|id| !self.uploads.in_flight.contains_key(&id))
+            && flush.upload.is_none_or(|id| !self.uploads.window.contains(id))
             && let Some(flush) = self.uploads.flushes.pop_front()
         {
             self.recorder.index.stored_segments = flush.index.next_segment;
@@ -188,9 +199,10 @@ impl Writer {
             self.uploads.unwritten = Some(flush);
         }
         if self.uploads.writing.is_none()
+            && !matches!(self.uploads.index_file, IndexFile::Refused { retry_at } if retry_at > now)
             && let Some(flush) = self.uploads.unwritten.take()
         {
-            let upload = Some(self.upload(now, 0, Contents::Index(self.id.clone(), flush.index.clone())));
+            let upload = Some(self.upload(now, None, Contents::Index(self.id.clone(), flush.index.clone())));
             self.uploads.writing = Some(Flush { upload, ..flush });
         }
     }

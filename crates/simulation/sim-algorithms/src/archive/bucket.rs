@@ -1,0 +1,97 @@
+//! The end of a run, in which the store behaves as a real bucket: it is behind a narrow link, expires files, or locks them.
+
+use std::time::Duration;
+
+use recovery_core::archive::FileName;
+use sim_kernel::Violation;
+use types::Time;
+
+use super::link::ENTRY_BYTES;
+use super::oracle::{BACKLOG, BYTES, NO_OLD_FILE, NO_OVERWRITE};
+use super::{Archive, PRODUCTION};
+use crate::simulation::Simulation;
+
+const OUTAGE: Duration = Duration::from_secs(12);
+/// The share of the link that the writes need.
+const LOAD_PERCENT: u32 = 40;
+const SENT_PERCENT_MAX: u64 = 120;
+/// Long enough for a new writer to try its index file twice.
+const LOCKED_FOR: Duration = Duration::from_secs(24);
+
+type Checked = Result<(), Violation>;
+
+/// All faults must have ended.
+pub(super) fn check(simulation: &mut Simulation<Archive>) -> Checked {
+    simulation.system.store.hangs_one_in = 0;
+    outage_on_a_narrow_link(simulation)?;
+    simulation.system.clusters.values_mut().for_each(|cluster| cluster.is_idle = true);
+    match simulation.env.seed % 4 {
+        0 => expiry(simulation),
+        1 => lock(simulation),
+        _ => Ok(()),
+    }
+}
+
+fn outage_on_a_narrow_link(simulation: &mut Simulation<Archive>) -> Checked {
+    let Simulation { system, env, .. } = simulation;
+    let groups: u64 = system.leaders.keys().map(|node| system.clusters[node].logs.len() as u64).sum();
+    // A group gets one and a half entries with each cut.
+    let load = groups * ENTRY_BYTES * 1500 / system.settings.cut_period().as_millis() as u64;
+    system.narrow_link(env, load * 100 / u64::from(LOAD_PERCENT));
+    let interval = system.settings.interval;
+    let at_spare_rate = OUTAGE * LOAD_PERCENT / (100 - LOAD_PERCENT);
+    let drain = at_spare_rate * 3 / 2 + 2 * interval + system.store.latency;
+    for (is_down, time) in [(false, 2 * interval), (true, OUTAGE), (false, drain)] {
+        simulation.system.link.iter_mut().for_each(|link| link.is_down = is_down);
+        simulation.run_for(time)?;
+    }
+    let Simulation { system, env, .. } = simulation;
+    if let Some(link) =
+        system.link.as_ref().filter(|it| it.sent_bytes * 100 > it.needed_bytes() * SENT_PERCENT_MAX)
+    {
+        let detail = format!("{} bytes were sent, and {} were needed", link.sent_bytes, link.needed_bytes());
+        return Err(Violation { check: BYTES, detail });
+    }
+    system.widen_link(env);
+    check_lag(simulation, BACKLOG)
+}
+
+/// The bucket expires what has not been written for twice the retention. The index file is overwritten all the time.
+fn expiry(simulation: &mut Simulation<Archive>) -> Checked {
+    let system = &simulation.system;
+    let name = system.clusters[&PRODUCTION].own().map(|own| own.timeline).unwrap_or_default();
+    let files = system.store.share.timelines.get(&name).into_iter().flat_map(|it| it.files.keys());
+    let old: Vec<_> = files.filter(|file| !matches!(file, FileName::Index(_))).cloned().collect();
+    let renewals = system.store.share.marker_renewals;
+    simulation.run_for(2 * system.settings.retention)?;
+
+    let Archive { store, settings, .. } = &mut simulation.system;
+    let fail = |what: String| Err(Violation { check: NO_OLD_FILE, detail: format!("{what} has expired") });
+    let Some(timeline) = store.share.timelines.get_mut(&name) else { return fail(name) };
+    timeline.files.retain(|file, _| !old.contains(file));
+    let named =
+        timeline.inspect(settings.bugs).heads.first().map(|head| head.index.named()).unwrap_or_default();
+    match old.iter().find(|file| named.contains(file)) {
+        Some(file) => fail(file.to_string()),
+        None if store.share.marker_renewals == renewals => fail("the marker".to_owned()),
+        None => Ok(()),
+    }
+}
+
+fn lock(simulation: &mut Simulation<Archive>) -> Checked {
+    simulation.system.store.is_locked = true;
+    simulation.run_for(LOCKED_FOR / 2)?;
+    simulation.system.elect(&mut simulation.env, PRODUCTION);
+    simulation.run_for(LOCKED_FOR)?;
+    check_lag(simulation, NO_OVERWRITE)
+}
+
+/// An upload may take a further interval on a narrow link.
+fn check_lag(Simulation { system, env, .. }: &Simulation<Archive>, check: &'static str) -> Checked {
+    let newest = system.oracle.newest(system.clusters[&PRODUCTION].id);
+    let lag = env.now().since(newest.map_or(Time(0), |promise| promise.taken.at));
+    match lag <= 2 * system.settings.interval + system.store.latency {
+        true => Ok(()),
+        false => Err(Violation { check, detail: format!("the archive is {lag:?} behind") }),
+    }
+}

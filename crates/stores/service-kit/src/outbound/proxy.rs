@@ -1,0 +1,138 @@
+//! HTTP requests through the operator's proxy.
+//!
+//! A proxy may resolve a name differently. So it is given a name only if the allow list has that name, and otherwise an address that
+//! was checked here. The proxy itself needs no entry in the list.
+
+use std::sync::Arc;
+use std::task::{Context, Poll};
+
+use futures_util::future::BoxFuture;
+use http::Uri;
+use hyper_util::client::legacy::connect::proxy::Tunnel;
+use hyper_util::client::proxy::matcher::{Intercept, Matcher};
+use hyper_util::rt::TokioIo;
+use tower_service::Service;
+use types::with_sources;
+
+use super::connector::Transport;
+use super::dialer::{Dialer, OutboundError, failed, target, unbracketed};
+use super::transfer::paced;
+
+/// Which proxy serves which URL. It prints no password.
+#[derive(Clone, Debug)]
+pub struct Proxies(Arc<Matcher>);
+
+/// A proxy was asked for, and none is named. The text is left out, since it may hold a password.
+#[derive(Debug, thiserror::Error)]
+#[error("no proxy is named by a valid URL, such as http://proxy.example.com:3128")]
+pub struct NoProxyError;
+
+/// How a request reaches its server.
+pub(super) enum Path {
+    Direct,
+    /// The proxy reads the request, and passes it on. Many proxies open tunnels only to port 443.
+    Forwarded(Intercept),
+    /// By `CONNECT`.
+    Tunnel(Intercept),
+}
+
+impl Proxies {
+    /// Those of `HTTPS_PROXY`, `HTTP_PROXY`, `ALL_PROXY` and `NO_PROXY`, in upper or lower case.
+    ///
+    /// # Errors
+    /// They name no proxy.
+    pub fn from_env() -> Result<Proxies, NoProxyError> {
+        Proxies::of(Matcher::from_env())
+    }
+
+    /// One proxy for all hosts but the `exceptions`, which are written as in `NO_PROXY`.
+    ///
+    /// # Errors
+    /// The URL is malformed.
+    pub fn new(url: &str, exceptions: &str) -> Result<Proxies, NoProxyError> {
+        Proxies::of(Matcher::builder().all(url).build())?;
+        Ok(Proxies(Matcher::builder().all(url).no(exceptions).build().into()))
+    }
+
+    /// The matcher silently drops a malformed URL, so it is asked about a host that no exception names.
+    fn of(matcher: Matcher) -> Result<Proxies, NoProxyError> {
+        let urls = ["http://any.invalid", "https://any.invalid"].map(Uri::from_static);
+        let has_proxy = urls.iter().any(|url| matcher.intercept(url).is_some());
+        has_proxy.then(|| Proxies(matcher.into())).ok_or(NoProxyError)
+    }
+}
+
+impl Dialer {
+    pub(super) fn path(&self, uri: &Uri) -> Result<Path, OutboundError> {
+        let Some(proxy) = self.proxies.as_ref().and_then(|proxies| proxies.0.intercept(uri)) else {
+            return Ok(Path::Direct);
+        };
+        let (host, _, is_secure) = target(uri)?;
+        let may_forward = !is_secure && self.allowed.allows_unresolved(unbracketed(host));
+        Ok(if may_forward { Path::Forwarded(proxy) } else { Path::Tunnel(proxy) })
+    }
+}
+
+/// Connects to the proxy itself.
+pub(super) async fn connect(dialer: &Dialer, proxy: &Uri) -> Result<Box<dyn Transport>, OutboundError> {
+    let (host, port, is_secure) = target(proxy)?;
+    let authority = format!("{host}:{port}");
+    let unreachable = |error| failed(host, format!("the proxy does not answer: {error}"));
+    let stream: Box<dyn Transport> = Box::new(paced(dial::connect(&authority).await.map_err(unreachable)?));
+    if is_secure { dialer.secure(host, stream).await } else { Ok(stream) }
+}
+
+/// Has the proxy connect to an allowed host.
+pub(super) async fn tunnel(
+    dialer: &Arc<Dialer>,
+    proxy: &Intercept,
+    host: &str,
+    port: u16,
+) -> Result<Box<dyn Transport>, OutboundError> {
+    if dialer.allowed.allows_unresolved(unbracketed(host)) {
+        return tunnel_to(dialer, proxy, format!("{host}:{port}")).await;
+    }
+    let mut attempts = Vec::new();
+    for (turn, address) in (0_u32..).zip(dialer.resolve(host, port).await?) {
+        attempts.push(Box::pin(async move {
+            tokio::time::sleep(dial::QUICK_TIMEOUT * turn).await;
+            tunnel_to(dialer, proxy, address.to_string()).await
+        }));
+    }
+    Ok(futures_util::future::select_ok(attempts).await?.0)
+}
+
+fn tunnel_to(
+    dialer: &Arc<Dialer>,
+    proxy: &Intercept,
+    authority: String,
+) -> BoxFuture<'static, Result<Box<dyn Transport>, OutboundError>> {
+    let mut tunnel = Tunnel::new(proxy.uri().clone(), ToProxy(dialer.clone()));
+    if let Some(login) = proxy.basic_auth() {
+        tunnel = tunnel.with_auth(login.clone());
+    }
+    Box::pin(async move {
+        let uri: Uri = authority.parse().map_err(|error| failed(&authority, error))?;
+        let refused = |cause: String| failed(&authority, format!("through the proxy: {cause}"));
+        let opened = tunnel.call(uri).await;
+        opened.map(TokioIo::into_inner).map_err(|error| refused(with_sources(&error)))
+    })
+}
+
+/// [`connect`], as the library's tunnel takes it.
+struct ToProxy(Arc<Dialer>);
+
+impl Service<Uri> for ToProxy {
+    type Response = TokioIo<Box<dyn Transport>>;
+    type Error = OutboundError;
+    type Future = BoxFuture<'static, Result<Self::Response, OutboundError>>;
+
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), OutboundError>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, proxy: Uri) -> Self::Future {
+        let dialer = self.0.clone();
+        Box::pin(async move { connect(&dialer, &proxy).await.map(TokioIo::new) })
+    }
+}
