@@ -20,6 +20,7 @@ type Branch struct {
 	conn       *sql.Conn
 	script     script
 	isPrepared bool
+	isBroken   bool
 	// What the application may have left open. Open rows would keep the connection from closing.
 	leftovers []func()
 }
@@ -176,6 +177,7 @@ func (b *Branch) closeLeftovers() {
 }
 
 func (b *Branch) discard() {
+	b.isBroken = true
 	_ = b.conn.Raw(func(any) error { return driver.ErrBadConn })
 }
 

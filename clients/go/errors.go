@@ -28,7 +28,7 @@ type RefusedError struct {
 	Code    string
 	Message string
 	// Why a transaction aborted.
-	kind string
+	kind, lostLock string
 }
 
 // AbortedError says that nothing of a transaction takes effect.
@@ -50,12 +50,15 @@ type UnknownOutcomeError struct {
 func newRefusal(status int, body []byte) *RefusedError {
 	var answer struct {
 		Error, Message string
-		Reason         struct{ Kind string }
+		Reason         struct {
+			Kind     string
+			LostLock string `json:"lost_lock"`
+		}
 	}
 	if json.Unmarshal(body, &answer) != nil || answer.Message == "" {
 		answer.Message = fmt.Sprintf("status %d", status)
 	}
-	return &RefusedError{Status: status, Code: answer.Error, Message: answer.Message, kind: answer.Reason.Kind}
+	return &RefusedError{Status: status, Code: answer.Error, Message: answer.Message, kind: answer.Reason.Kind, lostLock: answer.Reason.LostLock}
 }
 
 func (e *RefusedError) Error() string {
@@ -67,6 +70,10 @@ func (e *RefusedError) isTransient() bool {
 }
 
 func (e *AbortedError) Error() string {
+	if errors.Is(e.Cause, ErrUnavailable) {
+		// The cause may call the outcome unknown, but a transaction that is never asked to commit aborts.
+		return fmt.Sprintf("althing: aborted (%s): the cluster did not confirm one of its steps", e.Kind)
+	}
 	return fmt.Sprintf("althing: aborted (%s): %v", e.Kind, e.Cause)
 }
 

@@ -20,6 +20,8 @@ type LockOptions struct {
 	Kind string
 	// Permits is how many may hold a semaphore.
 	Permits int
+	// MinHold keeps the lock from others for so long after the grant, even if it is released sooner. It is rounded up to seconds.
+	MinHold time.Duration
 }
 
 // Lock is a held lock, which a goroutine renews until Release. It is not re-entrant.
@@ -59,6 +61,9 @@ func (c *Client) Lock(ctx context.Context, name string, options LockOptions) (*L
 	body := map[string]any{"name": name, "kind": firstOf(options.Kind, "consensus"), "wait": false, "request_id": hex.EncodeToString(requestID)}
 	if options.TTL != 0 {
 		body["ttl_seconds"] = int64((options.TTL + time.Second - 1) / time.Second)
+	}
+	if options.MinHold != 0 {
+		body["min_hold_seconds"] = int64((options.MinHold + time.Second - 1) / time.Second)
 	}
 	if options.Permits != 0 {
 		body["permits"] = options.Permits

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/http"
 	"strings"
 	"unicode/utf8"
 )
@@ -11,20 +12,25 @@ import (
 // Destination is where a message goes: Topic, Stream or List.
 type Destination struct {
 	kind, keyspace, name string
+	key, contentType     *string
 	maxLen               *int64
 }
 
 // operation is one step as the cluster takes it.
 type operation struct {
-	Keyspace string  `json:"keyspace,omitempty"`
-	Get      *string `json:"get,omitempty"`
-	Put      *string `json:"put,omitempty"`
-	Delete   *string `json:"delete,omitempty"`
-	Value    *string `json:"value,omitempty"`
-	Publish  *string `json:"publish,omitempty"`
-	To       string  `json:"to,omitempty"`
-	Message  *string `json:"message,omitempty"`
-	MaxLen   *int64  `json:"max_len,omitempty"`
+	Keyspace    string  `json:"keyspace,omitempty"`
+	Get         *string `json:"get,omitempty"`
+	Put         *string `json:"put,omitempty"`
+	Delete      *string `json:"delete,omitempty"`
+	Value       *string `json:"value,omitempty"`
+	Publish     *string `json:"publish,omitempty"`
+	To          string  `json:"to,omitempty"`
+	Message     *string `json:"message,omitempty"`
+	MaxLen      *int64  `json:"max_len,omitempty"`
+	Key         *string `json:"key,omitempty"`
+	ContentType *string `json:"content_type,omitempty"`
+	Guard       *string `json:"guard,omitempty"`
+	Fence       int64   `json:"fence,omitempty"`
 }
 
 // The limits of one request. JSON takes up to six bytes for each byte of text, and the cluster takes 1 MiB.
@@ -60,9 +66,24 @@ func (d Destination) WithMaxLen(entries int64) Destination {
 	return d
 }
 
+// WithKey gives a topic's message a key. Messages with the same key stay in order, and a subscription may take others in parallel.
+func (d Destination) WithKey(key string) Destination {
+	d.key = &key
+	return d
+}
+
+// WithContentType sets the Content-Type with which a topic's subscribers get the message.
+func (d Destination) WithContentType(contentType string) Destination {
+	d.contentType = &contentType
+	return d
+}
+
 // Publish delivers a message if and only if the transaction commits, and returns the message's id.
 func (tx *Tx) Publish(ctx context.Context, to Destination, message string) (string, error) {
-	return tx.write(ctx, operation{Publish: &to.name, To: to.kind, Keyspace: to.keyspace, Message: &message, MaxLen: to.maxLen})
+	return tx.write(ctx, operation{
+		Publish: &to.name, To: to.kind, Keyspace: to.keyspace, Message: &message,
+		MaxLen: to.maxLen, Key: to.key, ContentType: to.contentType,
+	})
 }
 
 // Get reads a key of the client's keyspace. The transaction aborts if the key changes before the commit.
@@ -94,6 +115,20 @@ func (tx *Tx) Delete(ctx context.Context, key string) error {
 // Guard lets the transaction commit only while lock is held, however long this process pauses. The lock passes on only after every
 // database has applied the commit.
 func (tx *Tx) Guard(ctx context.Context, lock *Lock) error {
+	if err := tx.usable(); err != nil {
+		return err
+	}
+	_, err := tx.operate(ctx, operation{Keyspace: lock.client.keyspace, Guard: &lock.entry.Name, Fence: lock.entry.Fence})
+	// Earlier releases do not know the operation, and a cluster below version 5 refuses it. An abort is no bare refusal.
+	if refusal, isBare := err.(*RefusedError); isBare && (refusal.Status == http.StatusBadRequest || refusal.Status == http.StatusConflict) {
+		tx.failure = nil
+		return tx.guardByKey(ctx, lock)
+	}
+	return err
+}
+
+// guardByKey is as safe as the operation, because a Lock has been granted, and its key is never used again.
+func (tx *Tx) guardByKey(ctx context.Context, lock *Lock) error {
 	result, err := tx.operate(ctx, operation{Keyspace: lock.client.keyspace, Get: &lock.key})
 	if err == nil && result.Value == nil {
 		tx.failure = fmt.Errorf("%w: %s", ErrLockLost, lock.entry.Name)
@@ -188,7 +223,7 @@ func (tx *Tx) admit(op operation) error {
 }
 
 func (op operation) texts() (texts []string) {
-	for _, text := range []*string{&op.Keyspace, op.Get, op.Put, op.Delete, op.Value, op.Publish, op.Message} {
+	for _, text := range []*string{&op.Keyspace, op.Get, op.Put, op.Delete, op.Value, op.Publish, op.Message, op.Key, op.ContentType} {
 		if text != nil {
 			texts = append(texts, *text)
 		}

@@ -16,6 +16,8 @@ type TxOptions struct {
 	Timeout time.Duration
 	// Enlist names resources that the transaction will use, which saves a request for each. It must then use all of them.
 	Enlist []string
+	// Nested matters if the context carries a transaction.
+	Nested Nesting
 }
 
 // Tx is an open transaction, for one goroutine. Once a method has failed, it can only be rolled back.
@@ -53,19 +55,25 @@ const (
 // Transact runs work in a transaction. It commits if work returns nil, and rolls back after an error or a panic.
 // Its own errors are those of Begin and Commit.
 func (c *Client) Transact(ctx context.Context, options TxOptions, work func(*Tx) error) error {
+	if outer := outerTx(ctx); outer != nil && options.Nested == Join {
+		return outer.join(c, work)
+	}
 	tx, err := c.Begin(ctx, options)
 	if err != nil {
 		return err
 	}
 	defer tx.Rollback()
 	if err := work(tx); err != nil {
-		return err
+		return tx.rollBackAfter(err)
 	}
 	return tx.Commit(ctx)
 }
 
 // Begin begins a transaction. Call Commit or Rollback, which also release its database connections.
 func (c *Client) Begin(ctx context.Context, options TxOptions) (*Tx, error) {
+	if err := checkSeparate(ctx, options.Nested); err != nil {
+		return nil, err
+	}
 	if options.Timeout == 0 {
 		options.Timeout = 30 * time.Second
 	}
@@ -144,8 +152,7 @@ func (tx *Tx) Enlist(ctx context.Context, resource string, db *sql.DB, options *
 // ErrHeuristicDamage.
 func (tx *Tx) Commit(ctx context.Context) error {
 	if err := tx.prepare(ctx); err != nil {
-		tx.Rollback()
-		return err
+		return tx.rollBackAfter(err)
 	}
 	tx.end()
 	path := tx.path("commit")
@@ -172,13 +179,30 @@ func (tx *Tx) Commit(ctx context.Context) error {
 // Rollback gives the transaction up, and does nothing after Commit. It takes no context, because it must work after the caller's has
 // ended. It cannot fail: a transaction that the cluster does not hear of again times out.
 func (tx *Tx) Rollback() {
+	_ = tx.rollBackAfter(nil)
+}
+
+// rollBackAfter returns cause. The cluster closes the connections of a transaction that has timed out or lost its leader; cause is
+// then only a symptom, and is wrapped in the reason.
+func (tx *Tx) rollBackAfter(cause error) error {
 	if tx.isDone {
-		return
+		return cause
 	}
 	tx.end()
 	ctx, cancel := cleanupContext()
 	defer cancel()
-	_ = tx.client.call(ctx, request{path: tx.path("abort"), body: struct{}{}, repeatable: true}, &struct{}{})
+	var answer struct{ Reason struct{ Kind string } }
+	err := tx.client.call(ctx, request{path: tx.path("abort"), body: struct{}{}, repeatable: true}, &answer)
+	reason := &AbortedError{ID: tx.id, Kind: answer.Reason.Kind, Cause: cause}
+	if isNotFound(err, tx.id) {
+		reason.Kind = "unavailable"
+	}
+	for _, branch := range tx.branches {
+		if branch.isBroken && reason.Retryable() {
+			return reason
+		}
+	}
+	return cause
 }
 
 func (tx *Tx) scriptFor(ctx context.Context, resource string) (enlisted script, err error) {
@@ -256,6 +280,8 @@ func (tx *Tx) ending(err error) error {
 	switch {
 	case !errors.As(err, &refusal):
 		return nil
+	case refusal.Code == "aborted" && refusal.lostLock != "":
+		return fmt.Errorf("%w: %s", ErrLockLost, refusal.lostLock)
 	case refusal.Code == "aborted":
 		return &AbortedError{ID: tx.id, Kind: firstOf(refusal.kind, "rejected"), Cause: err}
 	case refusal.Code == "heuristic":

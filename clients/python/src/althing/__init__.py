@@ -1,7 +1,18 @@
 """Althing's distributed transactions for SQLAlchemy, its outbox, and its locks. See also `althing.aio` and `althing.django`."""
 
 from ._client import Client
-from ._errors import Aborted, Error, HeuristicDamage, LockLost, LockNotGranted, OutcomeUnknown, Refused, Unavailable
+from ._errors import (
+    Aborted,
+    Error,
+    GuardFailed,
+    HeuristicDamage,
+    LockLost,
+    LockNotGranted,
+    NestedTransactionWarning,
+    OutcomeUnknown,
+    Refused,
+    Unavailable,
+)
 from ._lock import Lock, lock
 from ._outcome import Outcome, outcome
 from ._transaction import Transaction, transaction
@@ -10,10 +21,12 @@ __all__ = [
     "Aborted",
     "Client",
     "Error",
+    "GuardFailed",
     "HeuristicDamage",
     "Lock",
     "LockLost",
     "LockNotGranted",
+    "NestedTransactionWarning",
     "Outcome",
     "OutcomeUnknown",
     "Refused",

@@ -6,6 +6,7 @@ from importlib import import_module
 from typing import Any, Never
 
 from sqlalchemy import Connection, Engine, event
+from sqlalchemy.exc import DBAPIError
 from sqlalchemy.orm import Session, SessionTransaction
 
 from ._errors import Aborted, Error
@@ -125,11 +126,14 @@ class Branch:
         if "session" in vars(self):
             self.session.after_commit_listeners(self.session)
 
+    def may_be_disconnect(self, error: BaseException) -> bool:
+        return isinstance(error, DBAPIError) and error.connection_invalidated
+
     def _begin(self) -> None:
         self._transaction = self.connection.begin()
         if self._is_postgres and getattr(self.connection.connection.dbapi_connection, "autocommit", False):
             raise Error("an engine with isolation_level=AUTOCOMMIT cannot take part in a transaction")
-        self._run(begin_statements(self._script))
+        self._run(begin_statements(self._script, joined=self._joins))
         event.listen(self.connection, "after_cursor_execute", self._observe)
         event.listen(self.connection, "commit", _refuse_commit)
         event.listen(self.connection, "rollback", self._roll_back)

@@ -11,6 +11,7 @@ from django.db import transaction as local
 
 from ._client import Client
 from ._errors import Aborted, Error, Refused
+from ._lock import Lock
 from ._savepoints import Operation
 from ._transaction import Destination, Transaction, last_write
 
@@ -63,6 +64,9 @@ class TestCaseTransaction(Transaction):
 
     def on_commit(self, hook: Callable[[], object]) -> None:
         local.on_commit(hook, using=self._alias)
+
+    def guard(self, lock: Lock) -> None:
+        self._guard_by_key(lock)
 
     def _begin(self) -> dict[str, Any]:
         return {"id": f"test-{uuid.uuid4().hex}"}

@@ -51,3 +51,11 @@ class LockNotGranted(Error):
 
 class LockLost(Error):
     """The lock was broken or could not be renewed, so another may hold it."""
+
+
+class GuardFailed(LockLost):
+    """A transaction's guard found its lock lost. Nothing of that transaction takes effect."""
+
+
+class NestedTransactionWarning(UserWarning):
+    """A transaction began inside the block of another, and the program has not said whether they belong together."""

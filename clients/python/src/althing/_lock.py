@@ -1,6 +1,7 @@
 """Locks with fences."""
 
 import math
+import os
 import threading
 import time
 import uuid
@@ -27,6 +28,7 @@ class Lock:
         self.fence: int = entry["fence"]
         self.lost = threading.Event()
         self._client = client
+        self._process = os.getpid()
         self._entry = {"name": name, "lease": entry["lease"], "fence": self.fence}
         self._ttl: int = entry["ttl_seconds"]
         self._sent, self._was_granted = sent, entry["state"] == "held"
@@ -90,7 +92,9 @@ class Lock:
                 return
 
     def _release(self) -> None:
-        """If this fails, the lease expires."""
+        """If this fails, the lease expires. A forked child leaves the block too, but the lock is its parent's."""
+        if os.getpid() != self._process:
+            return
         self._released.set()
         path = _path(self._client, "release")
         try:
@@ -112,13 +116,16 @@ def lock(
     timeout: float | None = None,
     kind: Kind = "consensus",
     permits: int | None = None,
+    min_hold: float = 0,
     client: Client | None = None,
 ) -> Iterator[Lock]:
     """Holds a lock for the length of a block. It is not re-entrant.
 
+    Nobody else gets it within `min_hold` seconds of the grant, even if the block ends sooner.
+
     Raises LockNotGranted after `timeout` seconds, and LockLost at the end of a block that did not hold it throughout.
     """
-    held = join_queue(client or default_client(), name, kind, permits, ttl)
+    held = join_queue(client or default_client(), name, kind, permits, ttl, min_hold)
     try:
         held._hold(timeout)
         yield held
@@ -129,8 +136,10 @@ def lock(
         held.check()
 
 
-def join_queue(client: Client, name: str, kind: Kind, permits: int | None, ttl: int) -> Lock:
+def join_queue(client: Client, name: str, kind: Kind, permits: int | None, ttl: int, min_hold: float) -> Lock:
     request = {"name": name, "kind": kind, "permits": permits, "ttl_seconds": ttl, "wait": False, "request_id": str(uuid.uuid4())}
+    if min_hold:
+        request["min_hold_seconds"] = math.ceil(min_hold)
     sent = time.monotonic()
     with _while_acquiring():
         return Lock(client, name, client.post(_path(client, "acquire"), request, repeatable=True), sent)

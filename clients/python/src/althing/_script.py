@@ -7,9 +7,10 @@ from typing import Any
 Parameters = tuple[Any, ...] | Mapping[str, Any]
 
 
-def begin_statements(script: dict[str, Any]) -> list[str]:
+def begin_statements(script: dict[str, Any], *, joined: bool) -> list[str]:
     """PostgreSQL's drivers send their own BEGIN."""
-    return [statement for statement in script["begin"] if statement != "BEGIN"]
+    statements = [statement for statement in script["begin"] if statement != "BEGIN"]
+    return ["; ".join(statements)] if joined and statements else statements
 
 
 def prepare_statements(script: dict[str, Any], *, joined: bool) -> list[str]:

@@ -2,15 +2,20 @@
 
 from __future__ import annotations
 
+import datetime
 import json
 import math
+import os
 from collections.abc import Callable, Hashable, Iterator, Mapping, Sequence
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import ExitStack, contextmanager
+from decimal import Decimal
 from typing import TYPE_CHECKING, Any, Literal, Protocol, TypeVar, cast
+from uuid import UUID
 
 from ._client import ANSWER_SECONDS, Client, default_client
-from ._errors import Aborted, Error, HeuristicDamage, LockLost, OutcomeUnknown, Refused, Unavailable
+from ._errors import Aborted, Error, GuardFailed, HeuristicDamage, OutcomeUnknown, Refused, Unavailable
 from ._lock import Lock
+from ._nesting import Nested, block_of, to_join
 from ._savepoints import Operation, Savepoints
 from ._script import Parameters
 
@@ -25,6 +30,9 @@ Destination = Literal["topic", "stream", "list"]
 # Of one request. The cluster takes 1 MiB.
 OPERATIONS_MAX = 256
 BYTES_MAX = 1_000_000
+
+# The transactions of a forked child's parent. Collecting them would roll back on the connections that both processes share.
+_INHERITED: list[Transaction] = []
 
 
 class Enlisted(Protocol):
@@ -42,6 +50,9 @@ class Enlisted(Protocol):
 
     def committed(self) -> None:
         """Runs the framework's hooks."""
+
+    def may_be_disconnect(self, error: BaseException) -> bool:
+        """Whether the framework reports a closed connection like this."""
 
 
 B = TypeVar("B", bound=Enlisted)
@@ -67,6 +78,8 @@ class Transaction:
         self._attempt = ""
         self._branches: dict[tuple[str, Hashable], Enlisted] = {}
         self._open = ExitStack()
+        self._process = os.getpid()
+        self._joined_blocks = 0
         # Why it must not commit, even if the application has caught this.
         self._failure: Error | None = None
 
@@ -100,16 +113,25 @@ class Transaction:
         self._write({"delete": key, "keyspace": self._client.keyspace})
 
     def publish(
-        self, name: str, message: object, *, to: Destination = "topic", keyspace: str | None = None, max_len: int | None = None
+        self,
+        name: str,
+        message: object,
+        *,
+        to: Destination = "topic",
+        keyspace: str | None = None,
+        max_len: int | None = None,
+        key: str | None = None,
+        content_type: str | None = None,
     ) -> str:
         """Delivers a message if and only if the transaction commits, and returns its id.
 
         `name` is a topic, or a key in a Redis keyspace (by default `redis`). A string is delivered as it is, and anything else as JSON.
-        A stream then keeps only its last `max_len` entries.
+        A stream then keeps only its last `max_len` entries. A topic's messages with the same `key` stay in order.
         """
         # A copy, since it may be sent later.
-        operation = {"publish": name, "message": json.loads(json.dumps(message)), "to": to, "keyspace": keyspace}
-        result = self._write(operation if max_len is None else {**operation, "max_len": max_len})
+        operation = {"publish": name, "message": json.loads(json.dumps(message, default=_as_text)), "to": to, "keyspace": keyspace}
+        options = {"max_len": max_len, "key": key, "content_type": content_type}
+        result = self._write(operation | {option: value for option, value in options.items() if value is not None})
         if result:
             return str(result["message_id"])
         # A message in a savepoint gets the id that the cluster is going to give it.
@@ -122,9 +144,35 @@ class Transaction:
 
     def guard(self, lock: Lock) -> None:
         """Lets the transaction commit only while `lock` is held, however long this process pauses."""
+        earlier_failure = self._failure
+        try:
+            self._send([{"guard": lock.name, "fence": lock.fence, "keyspace": lock.keyspace}])
+        except Refused as refusal:
+            # Earlier releases do not know the operation, and a cluster below version 5 refuses it.
+            if refusal.status not in (400, 409):
+                raise
+            self._failure = earlier_failure
+            self._guard_by_key(lock)
+
+    def _guard_by_key(self, lock: Lock) -> None:
+        """As safe as the operation, because a Lock has been granted, and its key is never used again."""
         if self._send([{"get": lock.key, "keyspace": lock.keyspace}])[0].get("value") is None:
-            self._failure = LockLost(f"the lock {lock.name} is no longer held")
+            self._failure = GuardFailed(f"the lock {lock.name} is no longer held")
             raise self._failure
+
+    @contextmanager
+    def _joined(self, client: Client | None) -> Iterator[None]:
+        """An inner block. Its work cannot be undone alone, so its failure is that of the whole."""
+        if client not in (None, self._client):
+            raise Error("a block cannot join the transaction of another client")
+        self._joined_blocks += 1
+        try:
+            yield
+        except BaseException as error:
+            self._failure = self._failure or Aborted(f"a block that joined transaction {self.id} raised {type(error).__name__}")
+            raise
+        finally:
+            self._joined_blocks -= 1
 
     def _begin(self) -> dict[str, Any]:
         recent = self._client._recent_commits.take(self._settings)
@@ -186,7 +234,7 @@ class Transaction:
 
     def _send(self, operations: list[Operation]) -> list[dict[str, Any]]:
         answer = self._step("operations", {"operations": operations}, self._timeout + ANSWER_SECONDS)
-        self._savepoints.has_sent_writes |= any("get" not in operation for operation in operations)
+        self._savepoints.has_sent_writes |= any("get" not in operation and "guard" not in operation for operation in operations)
         self._messages_sent += sum("publish" in operation for operation in operations)
         return list(answer["results"])
 
@@ -200,10 +248,16 @@ class Transaction:
         except Refused as refusal:
             self._failure = self._ending(refusal) or refusal
         except Unavailable as error:
-            self._failure = Aborted(f"transaction {self.id} aborted: {error}", "unavailable")
+            # Its text may call the outcome unknown, but a transaction that is never asked to commit aborts.
+            self._failure = Aborted(f"transaction {self.id} aborted: the cluster did not confirm one of its steps", "unavailable")
+            self._failure.__cause__ = error
         raise self._failure
 
     def _flush(self) -> None:
+        if self._process != os.getpid():
+            raise Error("a forked process cannot commit its parent's transaction")
+        if self._joined_blocks:
+            raise Aborted(f"a block that joined transaction {self.id} is still running")
         self._raise_failure()
         for branch in self._in_order():
             branch.flush()
@@ -235,10 +289,29 @@ class Transaction:
         for branch in self._branches.values():
             branch.committed()
 
-    def _abort(self) -> None:
-        """If this fails, the transaction times out."""
-        with suppress(Error):
-            self._client.post(f"transactions/{self.id}/abort", {}, repeatable=True, retry_for=1)
+    def _leave_to_parent(self) -> bool:
+        """Returns whether this is a forked child, which must touch neither the transaction nor its connections."""
+        if self._process == os.getpid():
+            return False
+        _INHERITED.append(self)
+        return True
+
+    def _abort(self) -> Error | None:
+        """Returns why it had aborted before, if that was not the application's doing. If this fails, the transaction times out."""
+        try:
+            reason = self._client.post(f"transactions/{self.id}/abort", {}, repeatable=True, retry_for=1).get("reason", {})
+        except Refused as refusal:
+            return self._ending(refusal)
+        except Error:
+            return None
+        earlier = Aborted(f"transaction {self.id} aborted: {reason.get('message')}", reason.get("kind", "rejected"))
+        return earlier if earlier.retryable else None
+
+    def _abort_after(self, error: BaseException) -> None:
+        """The cluster closes the connections of an aborted transaction. The application gets the reason, and not the symptom."""
+        reason = self._abort()
+        if reason and any(branch.may_be_disconnect(error) for branch in self._branches.values()):
+            raise reason from error
 
     def _ending(self, refusal: Refused) -> Error | None:
         match refusal.answer.get("error"):
@@ -254,10 +327,20 @@ def last_write(operations: Sequence[Operation], keyspace: str, key: str) -> Oper
     return next(writes, None)
 
 
-def _aborted(refusal: Refused) -> Aborted | None:
+def _aborted(refusal: Refused) -> Error | None:
     if refusal.answer.get("error") != "aborted":
         return None
-    return Aborted(str(refusal), refusal.answer.get("reason", {}).get("kind", "rejected"))
+    reason = refusal.answer.get("reason", {})
+    return GuardFailed(str(refusal)) if "lost_lock" in reason else Aborted(str(refusal), reason.get("kind", "rejected"))
+
+
+def _as_text(value: object) -> str:
+    """What a database returns and JSON lacks. As a string, a decimal keeps all its digits."""
+    if isinstance(value, Decimal | UUID):
+        return str(value)
+    if isinstance(value, datetime.date | datetime.time):
+        return value.isoformat()
+    raise TypeError(f"a message cannot hold a {type(value).__name__}")
 
 
 def _in_requests(operations: Sequence[Operation]) -> Iterator[list[Operation]]:
@@ -275,12 +358,19 @@ def _in_requests(operations: Sequence[Operation]) -> Iterator[list[Operation]]:
 
 
 @contextmanager
-def transaction(*, timeout: float = 30.0, client: Client | None = None) -> Iterator[Transaction]:
+def transaction(*, timeout: float = 30.0, client: Client | None = None, nested: Nested | None = None) -> Iterator[Transaction]:
     """Commits everywhere at the end of the block, or nowhere. It aborts if that takes over `timeout` seconds.
 
     After an exception nothing has taken effect, unless it is OutcomeUnknown, HeuristicDamage, an interrupt during the commit, or
     from a hook that runs after the commit.
+
+    Inside another block, `nested="join"` makes this one part of that transaction, and `"separate"` lets it commit alone. The default
+    is the latter, with a warning.
     """
+    if outer := to_join(nested, Transaction):
+        with outer._joined(client):
+            yield outer
+        return
     with running(Transaction(client or default_client(), timeout)) as tx:
         yield tx
 
@@ -288,13 +378,16 @@ def transaction(*, timeout: float = 30.0, client: Client | None = None) -> Itera
 @contextmanager
 def running(tx: Transaction) -> Iterator[Transaction]:
     try:
-        with tx._open:
+        with block_of(tx):
             yield tx
             tx._flush()
-            tx._send_held()
-            tx._prepare()
-    except BaseException:
-        tx._abort()
+        tx._send_held()
+        tx._prepare()
+        tx._open.close()
+    except BaseException as error:
+        if not tx._leave_to_parent():
+            tx._open.close()
+            tx._abort_after(error)
         raise
     tx._commit()
     tx._run_branch_hooks()

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import functools
 import inspect
+import os
 import sys
 from collections.abc import AsyncIterator, Awaitable, Callable
 from concurrent.futures import Future, ThreadPoolExecutor
@@ -14,6 +15,7 @@ from typing import TYPE_CHECKING, TypeVar
 from . import _outcome, _transaction
 from ._client import Client, default_client
 from ._lock import Kind, Lock, join_queue
+from ._nesting import Nested, block_of, to_join
 from ._script import Parameters
 
 if TYPE_CHECKING:
@@ -71,8 +73,12 @@ class Transaction:
         to: _transaction.Destination = "topic",
         keyspace: str | None = None,
         max_len: int | None = None,
+        key: str | None = None,
+        content_type: str | None = None,
     ) -> str:
-        return await _in_thread(lambda: self._tx.publish(name, message, to=to, keyspace=keyspace, max_len=max_len))
+        return await _in_thread(
+            lambda: self._tx.publish(name, message, to=to, keyspace=keyspace, max_len=max_len, key=key, content_type=content_type)
+        )
 
     def on_commit(self, hook: Callable[[], object]) -> None:
         """`hook` may be a coroutine function."""
@@ -96,24 +102,32 @@ class Transaction:
 
         await greenlet_spawn(step)
 
-    async def _give_up(self) -> None:
+    async def _give_up(self, error: BaseException) -> None:
         await self._with_branches(self._tx._open.close)
-        await _in_thread(self._tx._abort)
+        await _in_thread(lambda: self._tx._abort_after(error))
 
 
 @asynccontextmanager
-async def transaction(*, timeout: float = 30.0, client: Client | None = None) -> AsyncIterator[Transaction]:
+async def transaction(
+    *, timeout: float = 30.0, client: Client | None = None, nested: Nested | None = None
+) -> AsyncIterator[Transaction]:
     """As `althing.transaction`. A task that is cancelled inside the block aborts; during the commit, either outcome is possible."""
+    if outer := to_join(nested, Transaction):
+        with outer._tx._joined(client):
+            yield outer
+        return
     tx = Transaction(await _in_thread(lambda: _transaction.Transaction(client or default_client(), timeout)))
     try:
-        yield tx
+        with block_of(tx):
+            yield tx
         await tx._with_branches(tx._tx._flush)
         if tx._tx._savepoints.operations:
             await _in_thread(tx._tx._send_held)
         await tx._with_branches(tx._tx._prepare)
         await tx._with_branches(tx._tx._open.close)
-    except BaseException:
-        await asyncio.shield(tx._give_up())
+    except BaseException as error:
+        if not tx._tx._leave_to_parent():
+            await asyncio.shield(tx._give_up(error))
         raise
     await _in_thread(tx._tx._commit)
     await tx._with_branches(tx._tx._run_branch_hooks)
@@ -130,17 +144,21 @@ async def lock(
     timeout: float | None = None,
     kind: Kind = "consensus",
     permits: int | None = None,
+    min_hold: float = 0,
     client: Client | None = None,
 ) -> AsyncIterator[Lock]:
     """As `althing.lock`. A thread renews it, so a busy event loop does not lose it. A cancelled task leaves the queue."""
-    joined = _THREADS.submit(join_queue, client or default_client(), name, kind, permits, ttl)
+    joined = _THREADS.submit(join_queue, client or default_client(), name, kind, permits, ttl, min_hold)
+    process = os.getpid()
     try:
         held = await asyncio.wrap_future(joined)
         await _in_thread(lambda: held._hold(timeout))
         yield held
         held.check()
     finally:
-        await asyncio.shield(_in_thread(functools.partial(_leave, joined)))
+        # A forked child has neither the lock nor the threads.
+        if os.getpid() == process:
+            await asyncio.shield(_in_thread(functools.partial(_leave, joined)))
     if held.lost.is_set():
         held.check()
 

@@ -11,6 +11,7 @@ from django.db import transaction as local
 from ._client import Client, default_client
 from ._django_testing import TestCaseTransaction, committed, test_blocks
 from ._errors import Aborted, Error
+from ._nesting import Nested, to_join
 from ._savepoints import Savepoints
 from ._script import Parameters, begin_statements, prepare_statements, with_prepare
 from ._transaction import Destination, Transaction, running
@@ -33,20 +34,23 @@ def atomic(function: F, /) -> F: ...
 
 
 @overload
-def atomic(*using: str, timeout: float = 30.0, client: Client | None = None) -> _GeneratorContextManager[Transaction]: ...
+def atomic(
+    *using: str, timeout: float = 30.0, client: Client | None = None, nested: Nested | None = None
+) -> _GeneratorContextManager[Transaction]: ...
 
 
-def atomic(*using: Any, timeout: float = 30.0, client: Client | None = None) -> Any:
+def atomic(*using: Any, timeout: float = 30.0, client: Client | None = None, nested: Nested | None = None) -> Any:
     """Like Django's `atomic(durable=True)`, for all databases in `using` at once; by default, for `default`. Also a decorator.
 
     The cluster must know each database by its alias, or by the name under ALTHING_RESOURCE in its entry of DATABASES. Inside the
-    block, Django's `atomic` makes a savepoint, and its `on_commit` hooks wait until the whole transaction has committed.
+    block, Django's `atomic` makes a savepoint, and its `on_commit` hooks wait until the whole transaction has committed. `nested` is
+    as in `althing.transaction`.
 
     Inside a TestCase it is only a savepoint itself, and its keys and messages stay in this process.
     """
     if len(using) == 1 and callable(using[0]):
-        return _atomic([db.DEFAULT_DB_ALIAS], timeout, client)(using[0])
-    return _atomic(list(dict.fromkeys(using or [db.DEFAULT_DB_ALIAS])), timeout, client)
+        return _atomic([db.DEFAULT_DB_ALIAS], timeout, client, nested)(using[0])
+    return _atomic(list(dict.fromkeys(using or [db.DEFAULT_DB_ALIAS])), timeout, client, nested)
 
 
 def current() -> Transaction:
@@ -74,8 +78,17 @@ def published() -> list[Published]:
 
 
 @contextmanager
-def _atomic(aliases: Sequence[str], timeout: float, client: Client | None) -> Iterator[Transaction]:
+def _atomic(aliases: Sequence[str], timeout: float, client: Client | None, nested: Nested | None) -> Iterator[Transaction]:
     connections = [db.connections[alias] for alias in aliases]
+    if outer := to_join(nested, Transaction):
+        with outer._joined(client), ExitStack() as block:
+            for connection in connections:
+                if (_resource_of(connection), connection.alias) not in outer._branches:
+                    _refuse_open_transaction(connection)
+                    _add_branch(outer, connection)
+            block.callback(_CURRENT.reset, _CURRENT.set(outer))
+            yield outer
+        return
     resources = [_resource_of(it) for it in connections]
     is_test = any(map(test_blocks, connections))
     for connection in connections:
@@ -83,13 +96,18 @@ def _atomic(aliases: Sequence[str], timeout: float, client: Client | None) -> It
     client = client or default_client()
     begun = TestCaseTransaction(client, timeout, aliases[0]) if is_test else Transaction(client, timeout, resources)
     with running(begun) as tx:
-        for connection, resource in zip(connections, resources, strict=True):
-            if is_test:
-                tx._add(resource, connection.alias, _LocalBranch(connection, resource, tx._savepoints))
-            else:
-                tx._add(resource, connection.alias, _Branch(connection, tx._enlist(resource), tx._savepoints))
+        for connection in connections:
+            _add_branch(tx, connection)
         tx._open.callback(_CURRENT.reset, _CURRENT.set(tx))
         yield tx
+
+
+def _add_branch(tx: Transaction, connection: Any) -> None:
+    resource = _resource_of(connection)
+    if isinstance(tx, TestCaseTransaction):
+        tx._add(resource, connection.alias, _LocalBranch(connection, resource, tx._savepoints))
+    else:
+        tx._add(resource, connection.alias, _Branch(connection, tx._enlist(resource), tx._savepoints))
 
 
 def _resource_of(connection: Any) -> str:
@@ -140,6 +158,9 @@ class _LocalBranch:
     def committed(self) -> None:
         """The hooks stay with the test's own block."""
 
+    def may_be_disconnect(self, error: BaseException) -> bool:
+        return isinstance(error, db.OperationalError | db.InterfaceError | db.InternalError)
+
     def _run_last(self, statement: str, parameters: Parameters | None) -> None:
         with self._connection.cursor() as cursor:
             cursor.execute(statement, parameters)
@@ -167,7 +188,7 @@ class _Branch(_LocalBranch):
             raise Error(f"the database {alias} is in a transaction already, because its AUTOCOMMIT is off")
         super().__init__(connection, resource, savepoints)
         try:
-            self._run(begin_statements(script))
+            self._run(begin_statements(script, joined=self._is_postgres))
         except BaseException:
             self.close()
             raise

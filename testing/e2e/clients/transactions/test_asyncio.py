@@ -79,3 +79,22 @@ def test_a_lock_excludes_tasks_and_a_cancelled_waiter_leaves_the_queue() -> None
 
     asyncio.run(main())
     assert fences == sorted(set(fences)) and len(fences) == 8
+
+
+def test_a_transaction_does_not_commit_half_of_a_task_that_has_joined_it() -> None:
+    async def half(has_written: asyncio.Event) -> None:
+        async with aio.transaction(nested="join") as tx:
+            await tx.put("half", "done")
+            has_written.set()
+            await asyncio.Event().wait()
+
+    async def main() -> None:
+        has_written = asyncio.Event()
+        with pytest.raises(althing.Aborted, match="still running"):
+            async with aio.transaction() as tx:
+                task = asyncio.create_task(half(has_written))
+                await has_written.wait()
+                assert await tx.get("half") == "done"
+        task.cancel()
+
+    asyncio.run(main())

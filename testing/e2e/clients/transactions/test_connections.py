@@ -2,11 +2,8 @@
 
 import os
 import socket
-import subprocess
-import tempfile
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from pathlib import Path
 from typing import Any
 
 import althing
@@ -33,23 +30,6 @@ def closed_port() -> Iterator[int]:
     with socket.socket() as bound:
         bound.bind(("127.0.0.1", 0))
         yield bound.getsockname()[1]
-
-
-@pytest.fixture
-def pgbouncer() -> Iterator[int]:
-    url = PG.engine.url
-    with socket.create_server(("127.0.0.1", 0)) as free:
-        port = free.getsockname()[1]
-    with tempfile.TemporaryDirectory(dir="/tmp") as directory:
-        os.chmod(directory, 0o755)
-        Path(directory, "users").write_text(f'"app" "{url.password}"\n')
-        Path(directory, "ini").write_text(
-            f"[databases]\nbank = host=127.0.0.1 port={url.port}\n[pgbouncer]\nlisten_addr = 127.0.0.1\nlisten_port = {port}\n"
-            "unix_socket_dir =\nauth_type = md5\nauth_file = users\npool_mode = transaction\ndefault_pool_size = 3\n"
-        )
-        with subprocess.Popen(["/usr/sbin/pgbouncer", "-q", "ini"], cwd=directory, user=os.geteuid() or "nobody") as process:
-            yield port
-            process.kill()
 
 
 @ENDINGS

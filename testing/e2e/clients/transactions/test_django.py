@@ -69,6 +69,15 @@ def test_an_aborted_transaction_leaves_nothing_and_runs_no_hook(name: str, cause
     assert marks(name) == [True, True]
 
 
+def test_a_joined_block_adds_its_databases(name: str) -> None:
+    for commits in (False, True):
+        with suppress(KeyError), atomic():
+            atomic(*ALIASES, nested="join")(mark)(name)
+            if not commits:
+                raise KeyError
+        assert marks(name) == [commits] * 2
+
+
 def test_it_cannot_be_inside_a_local_transaction() -> None:
     with pytest.raises(althing.Error, match="in a transaction already"), transaction.atomic(), atomic():
         pass

@@ -1,11 +1,13 @@
 """Enlisted branches, and the Python package."""
 
+import os
 import socket
 import threading
 import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
+from decimal import Decimal
 from http.server import BaseHTTPRequestHandler, HTTPServer
 from typing import Any
 
@@ -14,7 +16,7 @@ import pytest
 from sqlalchemy import Engine, NullPool, create_engine, event, text
 from sqlalchemy.exc import DBAPIError
 from sqlalchemy.orm import DeclarativeBase, Mapped, Session, mapped_column
-from support import ENDPOINT, MARIA, PG, Database, Subscriber, api, until
+from support import ENDPOINT, MARIA, PG, Database, Subscriber, api, cli, until
 
 
 class Base(DeclarativeBase):
@@ -325,16 +327,85 @@ def test_a_lock_is_renewed_although_every_answer_takes_a_quarter_of_its_ttl(memb
         assert renewed.wait(3)
 
 
-def test_a_guard_stops_the_commit_of_a_holder_that_lost_its_lock() -> None:
-    with pytest.raises(althing.LockLost), althing.lock("guarded") as lock:
-        with althing.transaction() as tx:
+class BeforeGuards(althing.Client):
+    """Makes the cluster refuse the operation as 0.5.0 does."""
+
+    def post(self, path: str, body: Any, **options: Any) -> Any:
+        has_guard = any("guard" in operation for operation in body.get("operations", []))
+        return super().post(path, {"operations": [{"unknown": ""}]} if has_guard else body, **options)
+
+
+@pytest.mark.parametrize("client", [althing.Client(), BeforeGuards()])
+def test_a_guard_stops_the_commit_of_a_holder_that_lost_its_lock(client: althing.Client) -> None:
+    with pytest.raises(althing.LockLost) as lost, althing.lock("guarded") as lock:
+        with althing.transaction(client=client) as tx:
             tx.guard(lock)
             sell(tx, 1)
-        with pytest.raises(althing.Aborted), althing.transaction() as tx:
+        with pytest.raises(althing.Aborted), althing.transaction(client=client) as tx:
             tx.guard(lock)
             sell(tx, 2)
             api("locks/break", {"name": "guarded"})
+        with pytest.raises(althing.GuardFailed), althing.transaction(client=client) as tx:
+            sell(tx, 3)
+            with suppress(althing.LockLost):
+                tx.guard(lock)
+    assert (sales(), lost.type) == ([1], althing.LockLost)
+
+
+def test_a_least_holding_time_keeps_others_out_and_guards_nothing() -> None:
+    with althing.lock("nightly", kind="token", min_hold=60) as lock:
+        command = ["tx", "run", f"--guard=nightly:{lock.fence}", "--put=night=done"]
+        assert "committed" in cli(*command)
+    assert "does not hold the lock" in cli(*command)
+    with pytest.raises(althing.LockNotGranted), althing.lock("nightly", kind="token"):
+        pass
+
+
+def test_a_branch_is_not_called_rolled_back_while_it_is_open() -> None:
+    with pytest.raises(KeyError), althing.transaction() as tx:
+        sell(tx)
+        aborted = api(f"transactions/{tx.id}/abort", {})
+        raise KeyError
+    assert (aborted["finished"], [branch["state"] for branch in aborted["branches"]]) == (False, ["active"] * 2)
+    until(lambda: [branch["state"] for branch in api(f"transactions/{tx.id}")["branches"]] == ["rolled_back"] * 2)
+
+
+def test_a_nested_block_joins_or_commits_alone(recwarn: pytest.WarningsRecorder) -> None:
+    with pytest.raises(KeyError), althing.transaction():
+        for number, nested in enumerate([None, "separate", "join"], 1):
+            with althing.transaction(nested=nested) as tx:
+                sell(tx, number)
+        raise KeyError
+    assert [it.filename for it in recwarn if it.category is althing.NestedTransactionWarning] == [__file__]
+    with pytest.raises(althing.Aborted), althing.transaction(), suppress(KeyError), althing.transaction(nested="join") as tx:
+        sell(tx, 3)
+        raise KeyError
+    with althing.transaction(nested="join"), althing.transaction(nested="join") as tx:
+        sell(tx, 4)
+    assert sales() == [1, 2, 4]
+
+
+@pytest.mark.parametrize("exits", [False, True])
+def test_a_forked_child_leaves_the_lock_and_the_transaction_to_its_parent(exits: bool) -> None:
+    parent = os.getpid()
+    try:
+        with althing.lock("forked") as lock, althing.transaction() as tx:
+            sell(tx)
+            if child := os.fork():
+                os.waitpid(child, 0)
+                tx.guard(lock)
+            elif exits:
+                raise SystemExit
+    finally:
+        if os.getpid() != parent:
+            os._exit(0)
     assert sales() == [1]
+
+
+def test_a_message_takes_a_key_and_decimals(subscriber: Subscriber) -> None:
+    with althing.transaction() as tx:
+        sent = tx.publish(subscriber.topic, [Decimal("0.10")], key="customer-17", content_type="application/json")
+    assert subscriber.received() == [(sent, '["0.10"]')]
 
 
 def test_requests_follow_the_leader_until_it_fails() -> None:

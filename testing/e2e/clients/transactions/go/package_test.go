@@ -263,6 +263,8 @@ func TestAGuardStopsAHolderThatLostItsLock(t *testing.T) {
 	var aborted *althing.AbortedError
 	check(t, errors.As(err, &aborted) && aborted.Retryable(), err)
 	expectMarks(t, databases, "go-guarded", 0)
+	err = client.Transact(ctx, althing.TxOptions{}, func(tx *althing.Tx) error { return tx.Guard(ctx, lock) })
+	check(t, errors.Is(err, althing.ErrLockLost), err)
 	<-held.Done()
 	check(t, errors.Is(lock.Release(ctx), althing.ErrLockLost))
 }
@@ -311,4 +313,43 @@ func TestRequestsFollowTheLeaderUntilItFails(t *testing.T) {
 	check(t, transact() == "follower leader")
 	leader.Close()
 	check(t, transact() == "follower follower")
+}
+
+func TestJoinedWorkEndsWithTheOuterTransaction(t *testing.T) {
+	client, databases := setUp(t)
+	for expected, failure := range []error{errors.New("swallowed"), nil} {
+		err := client.Transact(ctx, althing.TxOptions{}, func(outer *althing.Tx) error {
+			_ = client.Transact(outer.Context(ctx), althing.TxOptions{Nested: althing.Join}, func(tx *althing.Tx) error {
+				mark(tx, databases, "go-joined")
+				return failure
+			})
+			expectMarks(t, databases, "go-joined", 0)
+			return nil
+		})
+		check(t, errors.Is(err, failure), err)
+		expectMarks(t, databases, "go-joined", expected)
+	}
+}
+
+func TestAClientThatHangsLosesItsRowsAndIsToldWhy(t *testing.T) {
+	client, databases := setUp(t)
+	err := client.Transact(ctx, althing.TxOptions{Timeout: 2 * time.Second}, func(tx *althing.Tx) error {
+		mark(tx, databases, "go-hung")
+		for _, db := range databases {
+			// It waits for the transaction's row with the same key.
+			must(db.Exec("INSERT INTO marks VALUES ('go-hung')"))
+		}
+		return nil
+	})
+	var aborted *althing.AbortedError
+	check(t, errors.As(err, &aborted) && aborted.Kind == "timeout", err)
+	expectMarks(t, databases, "go-hung", 1)
+}
+
+func TestATokenIsKeptForItsLeastHoldingTime(t *testing.T) {
+	client, _ := setUp(t)
+	options := althing.LockOptions{Kind: "token", MinHold: time.Minute}
+	check(t, must(client.Lock(ctx, "go-nightly", options)).Release(ctx) == nil)
+	_, err := client.Lock(ctx, "go-nightly", options)
+	check(t, errors.Is(err, althing.ErrLockNotGranted), err)
 }
