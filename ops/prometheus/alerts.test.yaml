@@ -588,6 +588,28 @@ tests:
             value: 1
           - labels: '{alertname="AlthingCertificateExpires", severity="warning"}'
             value: 1
+  - name: a message that waits, and is then set aside
+    interval: 1m
+    input_series:
+      - series: 'althing_outbox_oldest_message_seconds{job="althing", instance="a"}'
+        values: '10 70 130 190 0 0'
+      - series: 'althing_outbox_set_aside_messages{job="althing", instance="a"}'
+        values: '0 0 0 0 1 1'
+    promql_expr_test:
+      - expr: count by (alertname, severity) (ALERTS{alertstate="firing"})
+        eval_time: 2m
+        exp_samples: []
+      - expr: count by (alertname, severity) (ALERTS{alertstate="firing"})
+        eval_time: 3m
+        exp_samples:
+          - labels: '{alertname="AlthingOutboxBehind", severity="warning"}'
+            value: 1
+      - expr: count by (alertname, severity) (ALERTS{alertstate="firing"})
+        eval_time: 4m
+        exp_samples:
+          - labels: '{alertname="AlthingMessagesSetAside", severity="warning"}'
+            value: 1
+
   - name: a branch that stays prepared, then turns out to have been rolled back by hand
     interval: 1m
     input_series:

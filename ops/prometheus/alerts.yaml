@@ -303,6 +303,27 @@ groups:
             `althing tx list --open` names the transaction, and `althing tx show ID` says why it cannot finish. Make the participant
             reachable, or fix its login with `althing resource add NAME URL --replace`; the coordinator keeps trying.
 
+      - alert: AlthingOutboxBehind
+        expr: althing_outbox_oldest_message_seconds{job=~".*(althing|etcd).*"} > 60
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: "A committed message has waited {{ $value | humanizeDuration }} for delivery."
+          runbook: >-
+            `althing tx outbox list` names the receiver, and its error if it fails. If a subscriber is only slow, publish with keys,
+            and raise its limit with `althing subscription update TOPIC NAME --parallel N`.
+
+      - alert: AlthingMessagesSetAside
+        expr: althing_outbox_set_aside_messages{job=~".*(althing|etcd).*"} > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: "Subscriptions have set {{ $value }} messages aside."
+          runbook: >-
+            `althing subscription list` names them, and `althing subscription show TOPIC NAME` says why the calls failed. Repair the
+            subscriber and `retry` the messages, or `discard` them.
+
       - alert: AlthingHeuristicDamage
         expr: althing_transactions_heuristic{job=~".*(althing|etcd).*"} > 0
         labels:

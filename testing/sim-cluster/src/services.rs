@@ -18,6 +18,7 @@ use workloads::registry::{Instances, Routes};
 use workloads::sagas::Sagas;
 use workloads::services::{ETCD_LOAD, SHARDED, start_etcd};
 use workloads::settings::{Settings, TUNED};
+use workloads::subscribers::Subscribers;
 use workloads::transactions::Transactions;
 use workloads::zookeeper::Znodes;
 
@@ -25,6 +26,8 @@ use crate::client_tls::{self, Handshakes};
 use crate::outages;
 use crate::scenario::ROOT;
 use crate::sql::Application;
+use crate::sql::hangs::{self, Payouts};
+use crate::system_quota::SystemQuota;
 
 /// A workload, and what it needs of a cluster.
 pub struct Service {
@@ -66,6 +69,19 @@ pub const ACL_USERS: &str = "acl-users";
 /// It needs cluster version 4, so it runs only when it is named.
 pub const FOLLOWERS: &str = "redis-followers";
 
+/// It makes a run much longer, so it runs only when it is named.
+pub const HUNG_TRANSACTIONS: &str = "hung-transactions";
+
+/// It takes the room of the other services, so it runs only when it is named.
+pub const SYSTEM_QUOTA: &str = "system-quota";
+
+/// It needs cluster version 5, and waits a minute for `doctor`, so it runs only when it is named.
+pub const SUBSCRIBERS: &str = "subscribers";
+
+/// After the faults, an application's part hangs for minutes. These run only when they are named.
+pub const HUNG_BACKENDS: &str = "hung-backends";
+pub const HUNG_HOLDERS: &str = "hung-holders";
+
 /// What a seed adds to its services. Their keyspaces are not placed, so they leave the seed's schedule as it is.
 pub const EXTRAS: &[Service] = &[
     Service {
@@ -105,6 +121,36 @@ pub const EXTRAS: &[Service] = &[
         port: "followed",
         create: Some("--model redis"),
         start: |cluster| Ok(Running::start(FOLLOWERS, Followers("followed"), cluster)),
+    },
+    Service {
+        name: HUNG_TRANSACTIONS,
+        port: hangs::KEYSPACE,
+        create: Some("--replicas 3"),
+        start: |cluster| Ok(Running::start(HUNG_TRANSACTIONS, Payouts::new(cluster)?, cluster)),
+    },
+    Service {
+        name: SYSTEM_QUOTA,
+        port: "",
+        create: None,
+        start: |cluster| Ok(Running::start(SYSTEM_QUOTA, SystemQuota::new(cluster)?, cluster)),
+    },
+    Service {
+        name: SUBSCRIBERS,
+        port: "",
+        create: None,
+        start: |cluster| Ok(Running::start(SUBSCRIBERS, Subscribers::new(cluster, rand::random()), cluster)),
+    },
+    Service {
+        name: HUNG_BACKENDS,
+        port: "gateway",
+        create: None,
+        start: |cluster| Ok(Running::start(HUNG_BACKENDS, Inserts(Routes::new(cluster)?), cluster)),
+    },
+    Service {
+        name: HUNG_HOLDERS,
+        port: "",
+        create: None,
+        start: |cluster| Ok(Running::start(HUNG_HOLDERS, Locks, cluster)),
     },
 ];
 

@@ -41,6 +41,8 @@ fn answer(mut stream: TcpStream, handle: &dyn Fn(&str, &str) -> u16) -> std::io:
     reader.read_exact(&mut body)?;
     let Some(path) = head.first().and_then(|line| line.split(' ').nth(1)) else { return Ok(()) };
     let status = handle(path, &String::from_utf8_lossy(&body));
-    let response = format!("HTTP/1.1 {status} -\r\nContent-Length: 0\r\nConnection: close\r\n\r\n");
+    let retry_after = if status == 429 { "Retry-After: 3\r\n" } else { "" };
+    let response =
+        format!("HTTP/1.1 {status} -\r\n{retry_after}Content-Length: 0\r\nConnection: close\r\n\r\n");
     stream.write_all(response.as_bytes())
 }

@@ -62,6 +62,9 @@ pub enum Command {
     /// Register the databases and services that transactions use
     #[command(subcommand)]
     Resource(tx::resource::ResourceCommand),
+    /// Choose who gets the messages that transactions publish
+    #[command(subcommand)]
+    Subscription(tx::subscription::SubscriptionCommand),
     /// Grant, renew, show and revoke leases
     #[command(subcommand)]
     Lease(client::lease::LeaseCommand),
@@ -98,6 +101,9 @@ pub enum Command {
     /// Follow another cluster, and take its place
     #[command(subcommand)]
     Mirror(crate::mirror::MirrorCommand),
+    /// List and resume the work in doubt after a restore, promotion or repair
+    #[command(subcommand)]
+    Fork(crate::fork::ForkCommand),
     /// Show the versions in use, and finalize an upgrade
     #[command(subcommand)]
     Upgrade(crate::upgrade::UpgradeCommand),
@@ -210,6 +216,7 @@ pub fn refuse_ignored_limits(matches: &ArgMatches) -> Result<(), Failure> {
         | ("auth", "enable" | "disable")
         | ("resource", "grant" | "revoke")
         | ("members", "add" | "remove" | "promote" | "update" | "drain" | "undrain" | "maintenance")
+        | ("fork", "resume")
         | ("upgrade", "finalize")
         | ("mirror", "start" | "promote" | "forget")
         | ("repair-quorum", _)
@@ -254,9 +261,8 @@ fn uses(command: &str, option: &Arg) -> bool {
         "assess" => matches!(option, "json" | "keyspace"),
         "proxy" => option == "endpoints",
         "bench" => matches!(option, "endpoints" | "json"),
-        "keyspace" | "automation" | "mirror" | "upgrade" | "resource" | "user" | "token" | "service" => {
-            option != "keyspace"
-        }
+        "keyspace" | "automation" | "mirror" | "fork" | "upgrade" | "resource" | "user" | "token"
+        | "service" => option != "keyspace",
         _ => true,
     }
 }

@@ -15,6 +15,7 @@ mod doctor;
 mod duration;
 pub mod embedded;
 mod eventual;
+mod fork;
 #[cfg(development)]
 pub mod fuzzing;
 mod gateway;
@@ -89,6 +90,9 @@ fn run(cli: Cli) -> Outcome {
         Command::Tx(command) => block_on(Box::pin(tx::run(&client.client()?, &command))),
         Command::Saga(command) => block_on(Box::pin(saga::run(&client.client()?, &command))),
         Command::Resource(command) => block_on(Box::pin(tx::resource::run(&client.client()?, &command))),
+        Command::Subscription(command) => {
+            block_on(Box::pin(tx::subscription::run(&client.client()?, &command)))
+        }
         Command::Lease(args) => block_on(Box::pin(client::lease::run(&client.client()?, &args))),
         Command::Lock(args) => client::lock::run(&client, &args),
         Command::LockWatchdog => lock_job::run_watchdog(),
@@ -104,6 +108,7 @@ fn run(cli: Cli) -> Outcome {
         Command::Keyspace(command) => block_on(Box::pin(keyspace::run(&client.client()?, &command))),
         Command::Automation(args) => block_on(Box::pin(automation::run(&client.client()?, &args))),
         Command::Mirror(command) => block_on(Box::pin(mirror::run(&client.client()?, &command))),
+        Command::Fork(command) => block_on(Box::pin(fork::run(&client.client()?, &command))),
         Command::Upgrade(command) => block_on(Box::pin(upgrade::run(&client.client()?, &command))),
         Command::Service(command) => block_on(Box::pin(service::run(&client.client()?, &command))),
         Command::MoveLeader(args) => block_on(Box::pin(client::move_leader::run(&client.client()?, &args))),

@@ -7,7 +7,9 @@ use bytes::Bytes;
 use http::header::CONTENT_TYPE;
 use http::{HeaderValue, Method, Request, StatusCode};
 use saga_core::{Answer, Target, TransType, Transaction};
-use service_kit::outbox::{Accept, Message, Subscriber};
+use serde::de::IgnoredAny;
+use service_kit::outbox::{self, Message};
+use service_kit::topics::{Accept, Subscriber};
 use trace_spans::{Context, Kind, Span};
 
 use crate::delivery::Delivery;
@@ -53,17 +55,14 @@ pub(crate) async fn call(
     answer
 }
 
-/// Calls a subscriber with a message of the outbox, which looks like a branch of a `msg` transaction. `number` is as in
-/// [`Topics::call`](service_kit::outbox::Topics::call).
+/// Calls a subscriber with a message of the outbox, which looks like a branch of a `msg` transaction. Also returns its `Retry-After`.
 pub(crate) async fn call_subscriber(
     delivery: &Delivery,
-    subscriber: &Subscriber,
-    number: u64,
-    message: &Message,
-) -> Answer {
+    outbox::Call { subscriber, number, message, .. }: outbox::Call<'_>,
+) -> (Answer, Option<Duration>) {
     let branch_id = if number == 0 { "01".to_owned() } else { format!("01-{number:02}") };
     let op = TransType::Msg.forward_op();
-    let mut span = Span::new("dtm", op, Kind::Client).below(None);
+    let mut span = Span::new("dtm", op, Kind::Client).below(message.trace.as_deref());
     span.annotate("althing.transaction", &message.id);
     let call = Call {
         gid: &message.id,
@@ -72,23 +71,37 @@ pub(crate) async fn call_subscriber(
         op,
         payload: &message.body,
     };
-    let response = match call.to(&subscriber.url, Request::builder()) {
+    let headers = Request::builder().header(CONTENT_TYPE, content_type(subscriber, message));
+    let response = match call.to(&subscriber.url, headers) {
         Ok(request) => span
-            .scope(pin!(delivery.send(request, subscriber.timeout)))
+            .scope(pin!(delivery.send(request, subscriber.timeout())))
             .await
             .map_err(|error| error.to_string()),
         Err(error) => Err(error.to_string()),
     };
+    let retry_after =
+        response.as_ref().ok().and_then(|response| service_kit::retry_after(response.headers()));
     let answer = match response {
-        Ok(response) => {
-            judge_as(subscriber.accept, response.status(), &String::from_utf8_lossy(response.body()))
-        }
+        Ok(response) => judge_as(
+            subscriber.accept.unwrap_or_default(),
+            response.status(),
+            &String::from_utf8_lossy(response.body()),
+        ),
         Err(error) => Answer::Unknown(excerpt(&error)),
     };
     if let Answer::Unknown(error) | Answer::Failure(error) = &answer {
         span.fail(error);
     }
-    answer
+    (answer, retry_after)
+}
+
+fn content_type<'m>(subscriber: &Subscriber, message: &'m Message) -> &'m str {
+    let is_text = || serde_json::from_str::<IgnoredAny>(&message.body).is_err();
+    match &message.content_type {
+        Some(chosen) => chosen,
+        None if subscriber.detects_text && is_text() => "text/plain; charset=utf-8",
+        None => "application/json",
+    }
 }
 
 /// The branch's id, the operation and the payload.

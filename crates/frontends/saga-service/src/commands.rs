@@ -76,7 +76,10 @@ impl Commands<'_> {
     }
 
     pub(crate) async fn force_stop(&self, gid: &str) -> Result<(), DtmError> {
-        self.change(gid, &|transaction| Ok(transaction.force_stop()?)).await
+        let (stopped, _) =
+            self.records.update(gid, Writer::Operator, &|transaction| Ok(transaction.force_stop()?)).await?;
+        self.stats.count_change(&stopped);
+        Ok(())
     }
 
     pub(crate) async fn retry_now(&self, gid: &str) -> Result<(), DtmError> {
@@ -100,7 +103,10 @@ impl Commands<'_> {
         for gid in self.records.gids_local(OPEN, "", 0)?.1 {
             tokio::task::consume_budget().await;
             let Some(record) = self.records.load_local(&gid)? else { continue };
-            if record.transaction.is_retrying() && record.transaction.wakes_at() > Some(after) {
+            if record.transaction.is_retrying()
+                && record.transaction.wakes_at() > Some(after)
+                && !self.records.is_in_doubt(&record)?
+            {
                 if count == limit {
                     return Ok((count, true));
                 }
@@ -111,26 +117,10 @@ impl Commands<'_> {
         Ok((count, false))
     }
 
-    /// Refuses URLs that may not be called. One whose name does not resolve now is checked at each call, like all others.
     pub(crate) async fn check_urls(&self, urls: impl IntoIterator<Item = &str>) -> Result<(), DtmError> {
         let urls: BTreeSet<&str> = urls.into_iter().filter(|url| !url.is_empty()).collect();
         for url in urls {
-            if url
-                .parse::<http::Uri>()
-                .is_ok_and(|uri| uri.scheme_str() == Some(SERVICE_SCHEME) && uri.port().is_none())
-            {
-                if self.host.has(Feature::SagaOwnersAndServices) {
-                    continue;
-                }
-                return Err(DtmError::Invalid(
-                    "service:// URLs can be used after `althing upgrade finalize`".to_owned(),
-                ));
-            }
-            match self.host.outbound().check_url(url).await {
-                Err(error @ OutboundError::NotAllowed(_)) => return Err(ApiError::denied(error).into()),
-                Err(error @ OutboundError::Url(_)) => return Err(DtmError::Invalid(error.to_string())),
-                _ => {}
-            }
+            check_url(self.host, url).await?;
         }
         Ok(())
     }
@@ -193,6 +183,24 @@ impl Commands<'_> {
             result = tokio::time::timeout(WAIT_MAX, end) => result.unwrap_or(Err(DtmError::Ongoing)),
             () = self.host.shutdown().requested() => Err(DtmError::Ongoing),
         }
+    }
+}
+
+/// Refuses a URL that may not be called. One whose name does not resolve now is checked at each call, like all others.
+pub(crate) async fn check_url(host: &Host, url: &str) -> Result<(), ApiError> {
+    if url
+        .parse::<http::Uri>()
+        .is_ok_and(|uri| uri.scheme_str() == Some(SERVICE_SCHEME) && uri.port().is_none())
+    {
+        return match host.has(Feature::SagaOwnersAndServices) {
+            true => Ok(()),
+            false => Err(ApiError::invalid("service:// URLs can be used after `althing upgrade finalize`")),
+        };
+    }
+    match host.outbound().check_url(url).await {
+        Err(error @ OutboundError::NotAllowed(_)) => Err(ApiError::denied(error)),
+        Err(error @ OutboundError::Url(_)) => Err(ApiError::invalid(error)),
+        _ => Ok(()),
     }
 }
 

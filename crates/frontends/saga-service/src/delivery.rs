@@ -9,10 +9,12 @@ use bytes::Bytes;
 use http::header::{AUTHORIZATION, CONTENT_TYPE, LOCATION};
 use http::{HeaderValue, Request, Response, StatusCode};
 use percent_encoding::percent_decode_str;
-use rand::seq::IndexedRandom;
 use registry_catalog::Catalog;
 use service_kit::{Outbound, OutboundError};
+use tokio::time::{Instant, timeout_at};
 use url::Url;
+
+use crate::instances::{InstanceCall, Instances};
 
 /// Of a URL whose host is a service of the registry.
 pub(crate) const SERVICE_SCHEME: &str = "service";
@@ -26,27 +28,25 @@ type Error = Box<dyn std::error::Error + Send + Sync>;
 pub(crate) struct Delivery {
     pub outbound: Outbound,
     pub catalog: CatalogSource,
+    pub instances: Arc<Instances>,
 }
 
 impl Delivery {
-    pub(crate) async fn send(
-        &self,
-        request: Request<Bytes>,
-        timeout: Duration,
-    ) -> Result<Response<Bytes>, Error> {
-        let sent = tokio::time::timeout(timeout, self.follow_redirects(request, timeout)).await;
-        sent.map_err(|_| OutboundError::TimedOut(timeout))?
-    }
-
     /// Unlike Go, it does not turn a POST into a GET for 301 to 303: a login page would then count as the branch's success.
-    async fn follow_redirects(
+    pub(crate) async fn send(
         &self,
         mut request: Request<Bytes>,
         timeout: Duration,
     ) -> Result<Response<Bytes>, Error> {
+        let deadline = Instant::now() + timeout;
         for _ in 0..=REDIRECTS_MAX {
-            self.address(&mut request)?;
-            let response = self.outbound.http_truncated(request.clone(), timeout).await?;
+            let call = self.address(&mut request)?;
+            let sent = timeout_at(deadline, self.outbound.http_truncated(request.clone(), timeout)).await;
+            let result = sent.unwrap_or(Err(OutboundError::TimedOut(timeout)));
+            if let Some(call) = call {
+                call.finish(&result);
+            }
+            let response = result?;
             let (StatusCode::TEMPORARY_REDIRECT | StatusCode::PERMANENT_REDIRECT, Some(location)) =
                 (response.status(), response.headers().get(LOCATION))
             else {
@@ -66,7 +66,7 @@ impl Delivery {
     }
 
     /// Moves a login from the URL to a header, and replaces the name of a service by one of its instances.
-    fn address(&self, request: &mut Request<Bytes>) -> Result<(), Error> {
+    fn address(&self, request: &mut Request<Bytes>) -> Result<Option<InstanceCall<'_>>, Error> {
         let mut uri = request.uri().clone().into_parts();
         let authority = uri.authority.take().ok_or("the URL has no host")?;
         let (login, address) = authority.as_str().rsplit_once('@').unwrap_or(("", authority.as_str()));
@@ -79,33 +79,19 @@ impl Delivery {
                 .or_insert(HeaderValue::try_from(format!("Basic {encoded}"))?);
         }
         uri.authority = Some(address.parse()?);
+        let mut call = None;
         if request.uri().scheme_str() == Some(SERVICE_SCHEME) {
             let instance = self
                 .instance_of(address)
                 .ok_or_else(|| format!("service {address:?} has no healthy instance"))?;
-            (uri.scheme, uri.authority) = (Some(http::uri::Scheme::HTTP), Some(instance.parse()?));
+            (uri.scheme, uri.authority) = (Some(http::uri::Scheme::HTTP), Some(instance.authority.parse()?));
+            call = Some(instance);
         }
         *request.uri_mut() = uri.try_into()?;
-        Ok(())
+        Ok(call)
     }
 
-    fn instance_of(&self, service: &str) -> Option<String> {
-        let catalog = (self.catalog)()?;
-        let instances: Vec<_> = catalog.service(service)?.endpoints().collect();
-        Some(instances.choose_weighted(&mut rand::rng(), |it| u64::from(it.weight())).ok()?.authority())
+    fn instance_of(&self, service: &str) -> Option<InstanceCall<'_>> {
+        self.instances.begin(service, (self.catalog)()?.service(service)?)
     }
-}
-
-/// A URL as it may be shown. A user name without a password may be a token.
-pub(crate) fn without_password(text: &str) -> String {
-    const HIDDEN: &str = "xxxxx";
-    let hide = |mut url: Url| {
-        match url.password() {
-            Some(_) => url.set_password(Some(HIDDEN)).ok()?,
-            None if url.username().is_empty() => return None,
-            None => url.set_username(HIDDEN).ok()?,
-        }
-        Some(url.into())
-    };
-    Url::parse(text).ok().and_then(hide).unwrap_or_else(|| text.to_owned())
 }

@@ -2,25 +2,23 @@
 
 mod legacy;
 
-use std::sync::Mutex;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use etcd_machine::{Scope, Verb};
 use saga_core::Answer;
-use service_kit::outbox::{Destination, Message, Outlet, Queued, Subscriber, Topics};
+use service_kit::outbox::{Call, CallError, Destination, Outlet, Queued, Topics};
+use service_kit::topics::{TOPIC_CHARS_MAX, Topic};
 use service_kit::{ApiError, Feature, Host, Identity};
 use serving::routes::Pending;
 use tokio::time::Instant;
 use types::sync::lock;
 
-use crate::delivery::{CatalogSource, Delivery, without_password};
+use crate::delivery::{CatalogSource, Delivery};
 use crate::error::DtmError;
 use crate::lanes::Lanes;
-use crate::request::REQUEST_TIMEOUT_SECONDS;
-use crate::{callback, topics};
+use crate::{callback, commands};
 
-/// Leaves room in a gid for the rest of a message's id.
-const TOPIC_CHARS_MAX: usize = 64;
 const FORGET_LANES_EVERY: Duration = Duration::from_secs(60);
 
 /// The outlet for topics.
@@ -34,8 +32,13 @@ pub struct TopicOutlet {
 impl TopicOutlet {
     /// `catalog` is for URLs that name a service of the registry.
     pub fn new(host: Host, catalog: CatalogSource) -> TopicOutlet {
-        let delivery = Delivery { outbound: host.outbound().clone(), catalog };
+        let delivery = Delivery { outbound: host.outbound().clone(), catalog, instances: Arc::default() };
         TopicOutlet { host, delivery, lanes: Lanes::new(), lanes_forgotten_at: Mutex::new(Instant::now()) }
+    }
+
+    /// Reports the instances of subscribers that hang or fail.
+    pub fn collector(&self) -> Arc<dyn serving::prometheus::Collector> {
+        self.delivery.instances.clone()
     }
 
     fn forget_idle_lanes(&self) {
@@ -56,7 +59,7 @@ impl Outlet for TopicOutlet {
             )));
         }
         identity.require_in(&Scope::Sagas, Verb::Write, topic.as_bytes())?;
-        let subscribers = topics::subscribers(&self.host.system()?, topic).map_err(to_api)?;
+        let subscribers = Topic::read_local(&self.host.system()?, topic)?.subscribers;
         match self.host.has(Feature::OutboxCursors) {
             _ if subscribers.is_empty() => Err(no_subscribers(topic)),
             true => Ok(()),
@@ -74,34 +77,29 @@ impl Outlet for TopicOutlet {
 }
 
 impl Topics for TopicOutlet {
-    fn subscribers(&self, topic: &str) -> Result<Vec<Subscriber>, ApiError> {
-        let stored = topics::subscribers(&self.host.system()?, topic).map_err(to_api)?;
-        let with_defaults = |it: topics::Subscriber| Subscriber {
-            name: without_password(&it.url),
-            url: it.url,
-            id: it.id,
-            accept: it.accept.unwrap_or_default(),
-            timeout: Duration::from_secs(it.timeout.unwrap_or(REQUEST_TIMEOUT_SECONDS).into()),
-        };
-        Ok(stored.into_iter().map(with_defaults).collect())
+    fn check_url<'a>(&'a self, url: &'a str) -> Pending<'a, Result<(), ApiError>> {
+        Box::pin(commands::check_url(&self.host, url))
     }
 
-    fn call<'a>(
-        &'a self,
-        subscriber: &'a Subscriber,
-        number: u64,
-        message: &'a Message,
-    ) -> Pending<'a, Result<(), ApiError>> {
+    fn call<'a>(&'a self, call: Call<'a>) -> Pending<'a, Result<(), CallError>> {
         self.forget_idle_lanes();
         Box::pin(async move {
-            let call = callback::call_subscriber(&self.delivery, subscriber, number, message);
-            match self.lanes.run(message.owner.as_deref(), &subscriber.url, call).await {
-                Answer::Success => Ok(()),
-                Answer::Ongoing => {
-                    Err(ApiError::unavailable("status 425, or the word ONGOING in the answer"))
-                }
-                Answer::Failure(error) | Answer::Unknown(error) => Err(ApiError::unavailable(error)),
-            }
+            let mut retry_after = None;
+            let sent = async {
+                let (answer, pause) = callback::call_subscriber(&self.delivery, call).await;
+                retry_after = pause;
+                answer
+            };
+            let answer = match call.is_extra {
+                true => sent.await,
+                false => self.lanes.run(call.message.owner.as_deref(), &call.subscriber.url, sent).await,
+            };
+            let reason = match answer {
+                Answer::Success => return Ok(()),
+                Answer::Ongoing => "status 425, or the word ONGOING in the answer".to_owned(),
+                Answer::Failure(error) | Answer::Unknown(error) => error,
+            };
+            Err(CallError { reason, retry_after })
         })
     }
 }
@@ -117,7 +115,7 @@ fn no_subscribers(topic: &str) -> ApiError {
     ApiError::not_found(format_args!("the topic {topic:?} has no subscribers"))
 }
 
-fn to_api(error: DtmError) -> ApiError {
+pub(crate) fn to_api(error: DtmError) -> ApiError {
     match error {
         DtmError::Api(error) => error,
         other => ApiError::invalid(other),

@@ -6,8 +6,8 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use saga_core::{Branch, Callback, Millis, Status, Transaction};
 use serde_json::{Value, json};
+use service_kit::topics::without_password;
 
-use crate::delivery::without_password;
 use crate::error::DtmError;
 use crate::records::{OPEN, Record, Records, TRANSACTIONS};
 

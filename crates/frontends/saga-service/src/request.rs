@@ -14,10 +14,10 @@ use crate::error::DtmError;
 /// dtm's defaults and its limit on ids.
 const TIMEOUT_SECONDS: u32 = 35;
 const RETRY_INTERVAL_SECONDS: u32 = 10;
-pub(crate) const REQUEST_TIMEOUT_SECONDS: u32 = 3;
+const REQUEST_TIMEOUT_SECONDS: u32 = 3;
 const ID_LEN_MAX: usize = 128;
 
-pub(crate) const REQUEST_TIMEOUT_MAX_SECONDS: u32 = 600;
+const REQUEST_TIMEOUT_MAX_SECONDS: u32 = 600;
 /// A full record still has room for these.
 const ADDED_HEADERS_BYTES_MAX: usize = 64 << 10;
 const REASON_CHARS_MAX: usize = 1024;

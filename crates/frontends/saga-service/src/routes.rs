@@ -9,7 +9,7 @@ use etcd_machine::{KeyRange, Need, Scope, Verb};
 use http::{HeaderMap, Method, Request, Response, StatusCode, header};
 use percent_encoding::percent_decode_str;
 use serde_json::{Value, json};
-use service_kit::outbox::Accept;
+use service_kit::topics::{Accept, Subscriber, TIMEOUT_SECONDS_MAX};
 use service_kit::{ApiError, Feature, Host, Identity, Route, json};
 use serving::health::Report;
 use serving::http::Body;
@@ -23,9 +23,9 @@ use crate::error::DtmError;
 use crate::parents::Parents;
 use crate::queries::{self, Filter};
 use crate::records::Records;
-use crate::request::{BranchRequest, REQUEST_TIMEOUT_MAX_SECONDS, TransRequest, checked_id};
+use crate::request::{BranchRequest, TransRequest, checked_id};
 use crate::stats::Stats;
-use crate::topics::{self, Subscriber};
+use crate::topics::{self, BacklogCounter, Unsubscribed};
 
 const PREFIX: &str = "/api/dtmsvr/";
 /// With authentication on, a user needs a permission in this scope, which the role `dtm` implies.
@@ -39,9 +39,10 @@ const WRITING_GETS: [&str; 3] = ["resetCronTime", "subscribe", "unsubscribe"];
 
 /// dtm's API on one member.
 pub struct Dtm {
-    host: Host,
-    stats: Arc<Stats>,
+    pub(crate) host: Host,
+    pub(crate) stats: Arc<Stats>,
     parents: Parents,
+    count_backlog: BacklogCounter,
 }
 
 /// An admitted request, without its body.
@@ -61,14 +62,19 @@ struct Parameters(HashMap<String, String>);
 impl Dtm {
     /// Starts the background work, which drives transactions while this member leads `system`. Finished ones are kept for
     /// `retention`.
-    pub fn start(host: &Host, retention: Duration, catalog: CatalogSource) -> Arc<Dtm> {
+    pub fn start(
+        host: &Host,
+        retention: Duration,
+        catalog: CatalogSource,
+        count_backlog: BacklogCounter,
+    ) -> Arc<Dtm> {
         let stats = Arc::new(Stats::default());
         let parents = Parents::start(host);
         let state = (host.clone(), stats.clone(), parents.clone(), catalog);
         host.spawn(serving::supervise("saga driver", state, move |(host, stats, parents, catalog)| {
             driver::run(host, stats, parents, retention, catalog)
         }));
-        Arc::new(Dtm { host: host.clone(), stats, parents })
+        Arc::new(Dtm { host: host.clone(), stats, parents, count_backlog })
     }
 
     /// The API. dtm specifies it, so it is not in the OpenAPI document.
@@ -250,7 +256,7 @@ async fn subscribe(call: Call, _: Body) -> Reply {
     permit(&call.caller, text("topic"))?;
     let has_cursors = call.dtm.host.has(Feature::OutboxCursors);
     let subscriber = Subscriber { id: has_cursors.then(rand::random), ..call.parameters.subscriber()? };
-    if subscriber.has_options() && !has_cursors {
+    if topics::has_options(&subscriber) && !has_cursors {
         let refusal = "accept and timeout need cluster version 4; run `althing upgrade finalize`";
         return Err(DtmError::Invalid(refusal.to_owned()));
     }
@@ -258,9 +264,21 @@ async fn subscribe(call: Call, _: Body) -> Reply {
     topics::subscribe(&call.records.0, text("topic"), &subscriber).await.map(success)
 }
 
-async fn unsubscribe(Call { caller, records, parameters, .. }: Call, _: Body) -> Reply {
-    permit(&caller, parameters.text("topic"))?;
-    topics::unsubscribe(&records.0, parameters.text("topic"), parameters.text("url")).await.map(success)
+async fn unsubscribe(Call { dtm, caller, records, parameters, .. }: Call, _: Body) -> Reply {
+    let topic = parameters.text("topic");
+    permit(&caller, topic)?;
+    let may_hand_over = dtm.host.has(Feature::Subscriptions);
+    let Unsubscribed { fate, messages } =
+        topics::unsubscribe(&records.0, topic, parameters.text("url"), may_hand_over, dtm.count_backlog)
+            .await?;
+    let messages =
+        messages.inspect_err(|error| tracing::warn!(topic, "cannot count a backlog: {error}")).ok();
+    let mut answer = success(());
+    if messages != Some(0) {
+        tracing::warn!(topic, messages, fate, "a subscriber with undelivered messages was removed");
+        answer[fate] = messages.into();
+    }
+    Ok(answer)
 }
 
 async fn query_topics(Call { caller, records, parameters, .. }: Call, _: Body) -> Reply {
@@ -316,9 +334,8 @@ impl Parameters {
             _ => return Err(DtmError::Invalid("accept must be 2xx or dtm".to_owned())),
         };
         let timeout = self.0.get("timeout").map(|text| {
-            let seconds = text.parse().ok().filter(|it| (1..=REQUEST_TIMEOUT_MAX_SECONDS).contains(it));
-            let rule =
-                || format!("timeout must be a number of seconds from 1 to {REQUEST_TIMEOUT_MAX_SECONDS}");
+            let seconds = text.parse().ok().filter(|it| (1..=TIMEOUT_SECONDS_MAX).contains(it));
+            let rule = || format!("timeout must be a number of seconds from 1 to {TIMEOUT_SECONDS_MAX}");
             seconds.ok_or_else(|| DtmError::Invalid(rule()))
         });
         Ok(Subscriber {
@@ -326,7 +343,7 @@ impl Parameters {
             remark: self.text("remark").to_owned(),
             accept,
             timeout: timeout.transpose()?,
-            id: None,
+            ..Subscriber::default()
         })
     }
 
@@ -365,6 +382,7 @@ fn error_response(error: DtmError) -> Response<Body> {
         DtmError::Ongoing => (StatusCode::TOO_EARLY, Some("ONGOING")),
         DtmError::Invalid(_) | DtmError::TooManyBranches(_) => (StatusCode::BAD_REQUEST, None),
         DtmError::TooLarge(_) => (StatusCode::PAYLOAD_TOO_LARGE, None),
+        DtmError::InDoubt => (StatusCode::SERVICE_UNAVAILABLE, None),
         DtmError::UnknownGid => (StatusCode::INTERNAL_SERVER_ERROR, None),
         DtmError::Api(error) => (error.status, None),
     };
@@ -382,6 +400,7 @@ impl Collector for Dtm {
     }
 
     fn report_health(&self, report: &mut Report) {
+        self.stats.instances.report_health(report);
         report.conditions.extend(self.stats.failing.condition(std::time::Instant::now()));
     }
 }

@@ -1,87 +1,73 @@
-//! Topics: named lists of URLs that a message fans out to. Each is the row `dtm/topics/NAME` of `system`.
+//! dtm's requests about topics, which are named lists of URLs that a message fans out to.
 
-use etcd_machine::{KeyValue, RangeRequest, TxnRequest};
-use saga_core::BRANCHES_MAX;
-use serde::{Deserialize, Serialize};
+use etcd_machine::{KeyValue, RangeRequest, Revision, TxnRequest};
 use serde_json::{Value, json};
-use service_kit::outbox::Accept;
+use service_kit::topics::{Subscriber, TOPICS, Topic};
 use service_kit::{ApiError, Store, ops};
 
-use crate::delivery::without_password;
 use crate::error::DtmError;
 use crate::records;
 use crate::request::{Subscriptions, checked_id};
 
-const TOPICS: &str = "dtm/topics/";
-const VERSION: u32 = 1;
-const SUBSCRIBER_BYTES_MAX: usize = 2048;
-
 /// dtm's name for the topics in its key-value table.
 pub(crate) const CATEGORY: &str = "topics";
 
-#[derive(Serialize, Deserialize)]
-struct Topic {
-    version: u32,
-    subscribers: Vec<Subscriber>,
+/// Counts the outbox's messages that waited for one of a topic's subscribers at a revision of `system`.
+pub type BacklogCounter = fn(&Store, &Topic, &Subscriber, Revision) -> Result<u64, ApiError>;
+
+/// What has become of the messages that waited for a removed subscriber.
+pub(crate) struct Unsubscribed {
+    /// The field of the answer: `handed_over`, `kept` or `dropped`.
+    pub fate: &'static str,
+    pub messages: Result<u64, ApiError>,
 }
 
-#[derive(Clone, Serialize, Deserialize)]
-pub(crate) struct Subscriber {
-    pub url: String,
-    pub remark: String,
-    /// For the outbox's messages, from `Feature::OutboxCursors` on. Those of dtm's own API keep dtm's rules.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub accept: Option<Accept>,
-    /// Likewise, in seconds.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub timeout: Option<u32>,
-    /// Likewise. See [`service_kit::outbox::Subscriber::id`].
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub id: Option<u64>,
-}
-
-impl Subscriber {
-    pub(crate) fn has_options(&self) -> bool {
-        self.accept.is_some() || self.timeout.is_some()
-    }
+pub(crate) fn has_options(subscriber: &Subscriber) -> bool {
+    subscriber.accept.is_some() || subscriber.timeout.is_some()
 }
 
 /// Creates the topic if need be. For a URL that subscribes already, it changes the options that are given.
-pub(crate) async fn subscribe(store: &Store, topic: &str, subscriber: &Subscriber) -> Result<(), DtmError> {
-    if subscriber.url.is_empty() || subscriber.url.len() + subscriber.remark.len() > SUBSCRIBER_BYTES_MAX {
-        return Err(DtmError::Invalid(format!(
-            "a subscriber needs a url, which with its remark has at most {SUBSCRIBER_BYTES_MAX} bytes"
-        )));
-    }
-    update(store, topic, |subscribers| {
-        if let Some(known) = subscribers.iter_mut().find(|known| known.url == subscriber.url) {
-            if !subscriber.has_options() {
-                return Err(DtmError::Invalid("this url subscribes to the topic already".to_owned()));
+pub(crate) async fn subscribe(store: &Store, name: &str, subscriber: &Subscriber) -> Result<(), DtmError> {
+    loop {
+        let mut topic = Topic::read(store, checked_id("topic", name)?).await?;
+        match topic.subscribers.iter_mut().find(|known| known.url == subscriber.url) {
+            Some(known) if has_options(subscriber) => {
+                known.accept = subscriber.accept.or(known.accept);
+                known.timeout = subscriber.timeout.or(known.timeout);
             }
-            known.accept = subscriber.accept.or(known.accept);
-            known.timeout = subscriber.timeout.or(known.timeout);
+            Some(_) => return Err(DtmError::Invalid("this url subscribes to the topic already".to_owned())),
+            None => topic.subscribers.push(subscriber.clone()),
+        }
+        if topic.write(store, None).await?.is_some() {
             return Ok(());
         }
-        if subscribers.len() == BRANCHES_MAX {
-            return Err(DtmError::Invalid(format!("a topic has at most {BRANCHES_MAX} subscribers")));
-        }
-        subscribers.push(subscriber.clone());
-        Ok(())
-    })
-    .await
+    }
 }
 
 /// Takes the URL as it was subscribed, or as it is shown.
-pub(crate) async fn unsubscribe(store: &Store, topic: &str, url: &str) -> Result<(), DtmError> {
-    update(store, topic, |subscribers| {
-        let exact = subscribers.iter().position(|known| known.url == url);
-        let index =
-            exact.or_else(|| subscribers.iter().position(|known| without_password(&known.url) == url));
-        subscribers
-            .remove(index.ok_or_else(|| ApiError::not_found("this url does not subscribe to the topic"))?);
-        Ok(())
-    })
-    .await
+pub(crate) async fn unsubscribe(
+    store: &Store,
+    name: &str,
+    url: &str,
+    may_hand_over: bool,
+    count_backlog: BacklogCounter,
+) -> Result<Unsubscribed, DtmError> {
+    loop {
+        let before = Topic::read(store, checked_id("topic", name)?).await?;
+        let exact = before.subscribers.iter().position(|known| known.url == url);
+        let index = exact.or_else(|| before.subscribers.iter().position(|known| known.shown_url() == url));
+        let index = index.ok_or_else(|| ApiError::not_found("this url does not subscribe to the topic"))?;
+        let mut topic = before.clone();
+        let removed = topic.subscribers.remove(index);
+        let fate = match may_hand_over && topic.hand_over(&removed) {
+            true => "handed_over",
+            false if topic.subscribers.is_empty() => "kept",
+            false => "dropped",
+        };
+        if let Some(revision) = topic.write(store, None).await? {
+            return Ok(Unsubscribed { fate, messages: count_backlog(store, &before, &removed, revision) });
+        }
+    }
 }
 
 pub(crate) async fn delete(store: &Store, topic: &str) -> Result<(), DtmError> {
@@ -105,16 +91,11 @@ pub(crate) fn subscriptions<'t>(
         if let Some(pair) = store.get_local(key(topic)?)? {
             found.insert(
                 topic.to_owned(),
-                decode(&pair)?.into_iter().map(|subscriber| subscriber.url).collect(),
+                Topic::decode(&pair)?.subscribers.into_iter().map(|subscriber| subscriber.url).collect(),
             );
         }
     }
     Ok(found)
-}
-
-/// The same for one topic, with their options.
-pub(crate) fn subscribers(store: &Store, topic: &str) -> Result<Vec<Subscriber>, DtmError> {
-    store.get_local(key(topic)?)?.as_ref().map_or(Ok(Vec::new()), decode)
 }
 
 /// One topic as a row of dtm's key-value table, or none.
@@ -138,48 +119,20 @@ pub(crate) async fn scan(
     Ok((found.kvs.iter().map(row).collect::<Result<_, _>>()?, next.unwrap_or_default()))
 }
 
-async fn update(
-    store: &Store,
-    topic: &str,
-    change: impl Fn(&mut Vec<Subscriber>) -> Result<(), DtmError>,
-) -> Result<(), DtmError> {
-    let key = key(topic)?;
-    loop {
-        let pair = store.get(key.clone()).await?;
-        let mut subscribers = pair.as_ref().map(decode).transpose()?.unwrap_or_default();
-        change(&mut subscribers)?;
-        let value =
-            serde_json::to_vec(&Topic { version: VERSION, subscribers }).expect("a topic has only text keys");
-        let compare = vec![ops::unchanged(key.clone(), pair.map_or(0, |pair| pair.mod_revision))];
-        if store
-            .txn(TxnRequest { compare, success: vec![ops::put(key.clone(), value)], failure: Vec::new() })
-            .await?
-            .1
-            .succeeded
-        {
-            return Ok(());
-        }
-    }
-}
-
 fn key(topic: &str) -> Result<String, DtmError> {
     Ok(format!("{TOPICS}{}", checked_id("topic", topic)?))
 }
 
-fn decode(pair: &KeyValue) -> Result<Vec<Subscriber>, DtmError> {
-    let topic = serde_json::from_slice::<Topic>(&pair.value).ok().filter(|topic| topic.version == VERSION);
-    Ok(topic
-        .ok_or_else(|| ApiError::internal("the topic's record is damaged, or of a newer version"))?
-        .subscribers)
-}
-
 fn row(pair: &KeyValue) -> Result<Value, DtmError> {
-    let mut subscribers = decode(pair)?;
-    for subscriber in &mut subscribers {
-        subscriber.url = without_password(&subscriber.url);
-        subscriber.id = None;
-    }
-    let (name, subscribers) = (records::name_in(&pair.key, TOPICS.len()), json!(subscribers).to_string());
+    let Topic { name, subscribers, .. } = Topic::decode(pair)?;
+    let shown = |it: Subscriber| Subscriber {
+        url: it.shown_url(),
+        remark: it.remark,
+        accept: it.accept,
+        timeout: it.timeout,
+        ..Subscriber::default()
+    };
+    let subscribers = json!(subscribers.into_iter().map(shown).collect::<Vec<_>>()).to_string();
     Ok(
         json!({ "id": pair.create_revision, "cat": CATEGORY, "k": name, "v": subscribers, "version": pair.version }),
     )

@@ -7,8 +7,10 @@ use std::time::Duration;
 use http::{Method, Request, StatusCode};
 use saga_service::{Dtm, TopicOutlet};
 use serde_json::{Value, json};
-use service_kit::outbox::{Accept, Destination, Message, Outlet, Queued, Topics};
+use service_kit::fork::{OpenWork, ResumeAction};
+use service_kit::outbox::{Call, Destination, Message, Outlet, Queued, Topics};
 use service_kit::testing::{TestCluster, call};
+use service_kit::topics::{Subscriber, Topic};
 use service_kit::{Identity, Route, RouteTable, json};
 use serving::http::{Body, full_body};
 use serving::prometheus::{Collector, Text};
@@ -54,6 +56,30 @@ async fn the_next_leader_goes_on_without_repeating_recorded_steps() {
     );
     test.until("g", "succeed").await;
     assert_eq!(test.operations(), ["01 action", "02 action", "02 action"]);
+}
+
+#[tokio::test]
+async fn a_saga_that_was_open_at_a_fork_waits_for_a_decision_while_new_ones_run() {
+    let mut test = Test::start().await;
+    let old = test.saga("old", &["flaky"]);
+    assert_eq!(test.post("submit", &old).await.0, 425);
+    test.cluster.record_fork(true).await;
+    assert_eq!(test.dtm.in_doubt().unwrap(), [""; 0]);
+
+    test.cluster.record_fork(false).await;
+    test.cluster.restart_services();
+    test.dtm = start_dtm(&test.cluster);
+    test.service.is_healthy.store(true, Ordering::SeqCst);
+    assert_eq!(test.post("resetNextCronTime", &old).await.0, 503);
+    assert_eq!(test.get("resetCronTime?timeout=1").await["succeed_count"], 0);
+    assert_eq!(test.post("submit", &test.saga("new", &["ok"])).await.0, 200);
+    assert!(test.dtm.resume("dtm/old", ResumeAction::Continue).await.is_err());
+    assert_eq!(test.dtm.in_doubt().unwrap(), ["dtm/old"]);
+    assert_eq!(test.operations(), ["01 action", "01 action"]);
+
+    test.dtm.resume("dtm/old", ResumeAction::Commit).await.unwrap();
+    assert_eq!(test.dtm.in_doubt().unwrap(), [""; 0]);
+    test.until("old", "succeed").await;
 }
 
 #[tokio::test]
@@ -124,13 +150,7 @@ async fn a_message_fans_out_to_a_topic_after_its_check_back() {
 async fn a_message_of_cluster_version_3_is_not_taken_until_its_topic_has_a_subscriber() {
     let test = Test::start().await;
     let (outlet, destination) = (test.outlet(), Destination::Topic("t".to_owned()));
-    let message = Message {
-        id: "t.1".to_owned(),
-        destination: destination.clone(),
-        body: "{}".to_owned(),
-        owner: None,
-        max_len: None,
-    };
+    let message = message("{}");
     let batch = [Queued { origin: 1, position: "1".to_owned(), message }];
     assert!(outlet.deliver(&destination, &batch).await.unwrap_err().message.contains("has no subscribers"));
 
@@ -146,23 +166,64 @@ async fn a_message_of_cluster_version_3_is_not_taken_until_its_topic_has_a_subsc
 async fn a_subscription_keeps_dtms_rules_until_it_is_given_others() {
     let test = Test::start().await;
     let (outlet, subscribe) = (test.outlet(), format!("subscribe?topic=t&url={}", test.url("accepted")));
-    let destination = Destination::Topic("t".to_owned());
-    let message =
-        Message { id: "t.1".to_owned(), destination, body: "{}".to_owned(), owner: None, max_len: None };
-    let subscriber = || outlet.subscribers("t").unwrap().remove(0);
+    let message = message("{}");
+    let subscriber = || test.subscribers().remove(0);
+    let send = async |number| {
+        outlet.call(Call { subscriber: &subscriber(), number, message: &message, is_extra: false }).await
+    };
     test.get(&subscribe).await;
-    assert_eq!((subscriber().accept, subscriber().timeout.as_secs()), (Accept::Dtm, 3));
+    assert_eq!((subscriber().accept, subscriber().timeout().as_secs()), (None, 3));
     for (bad, complaint) in [("", "already"), ("&accept=3xx", "2xx or dtm"), ("&timeout=601", "1 to 600")] {
         assert!(test.get(&format!("{subscribe}{bad}")).await["message"].to_string().contains(complaint));
     }
     test.get(&format!("{subscribe}&timeout=60")).await;
-    assert!(outlet.call(&subscriber(), 0, &message).await.unwrap_err().message.contains("status 202"));
+    assert!(send(0).await.unwrap_err().reason.contains("status 202"));
 
     test.get(&format!("{subscribe}&accept=2xx")).await;
-    assert_eq!(subscriber().timeout.as_secs(), 60);
-    outlet.call(&subscriber(), 2, &message).await.unwrap();
+    assert_eq!(subscriber().timeout().as_secs(), 60);
+    send(2).await.unwrap();
     let call = |branch| format!("POST /accepted?gid=t.1&trans_type=msg&branch_id={branch}&op=action  {{}}");
     assert_eq!(test.calls(), ["01", "01-02"].map(call));
+}
+
+#[tokio::test]
+async fn a_call_to_a_subscriber_has_its_type_and_trace_and_returns_retry_after() {
+    const TRACE: &str = "4bf92f3577b34da6a3ce929d0e0e4736";
+    let test = Test::start().await;
+    let trace = trace_spans::Context::parse(&format!("00-{TRACE}-00f067aa0ba902b7-01")).map(Box::new);
+    for (detects_text, body, chosen, sent) in [
+        (false, "a,b", None, "application/json"),
+        (false, "a,b", Some("text/csv"), "text/csv"),
+        (true, "a,b", None, "text/plain; charset=utf-8"),
+        (true, "[1]", None, "application/json"),
+    ] {
+        let subscriber = &Subscriber { url: test.url("busy"), detects_text, ..Subscriber::default() };
+        let message =
+            &Message { content_type: chosen.map(str::to_owned), trace: trace.clone(), ..message(body) };
+        let error =
+            test.outlet().call(Call { subscriber, number: 0, message, is_extra: true }).await.unwrap_err();
+        assert!(error.reason.starts_with(&format!("status 429 {sent} 00-{TRACE}-")), "{error}");
+        assert_eq!(error.retry_after, Some(Duration::from_secs(30)));
+    }
+}
+
+#[tokio::test]
+async fn unsubscribe_says_what_became_of_the_backlog() {
+    let test = Test::start().await;
+    let query = |login, path| format!("subscribe?topic=t&url=http://shop:{login}@{}/{path}", test.address);
+    let steps =
+        [(query("old", "a"), "handed_over"), (query("old", "b"), "dropped"), (query("new", "a"), "kept")];
+    for (subscribe, _) in &steps {
+        test.get(subscribe).await;
+    }
+    let old = [test.subscribers()[0].cursor()];
+    for (subscribe, fate) in steps {
+        assert_eq!(
+            test.get(&format!("un{subscribe}")).await,
+            json!({ "dtm_result": "SUCCESS", fate: BACKLOG })
+        );
+        assert!(test.subscribers().last().is_none_or(|heir| heir.inherits == old));
+    }
 }
 
 #[tokio::test]
@@ -246,11 +307,20 @@ async fn the_headers_of_a_submit_replace_those_of_the_prepare() {
     assert_eq!(test.calls(), ["GET /ok?gid=g&trans_type=msg&branch_id=01&op=action new "]);
 }
 
+/// What the outbox holds for every subscriber.
+const BACKLOG: u64 = 20;
+
+fn message(body: &str) -> Message {
+    serde_json::from_value(json!({ "id": "t.1", "destination": { "topic": "t" }, "body": body }))
+        .expect("a message")
+}
+
 fn start_dtm(cluster: &TestCluster) -> Arc<Dtm> {
-    Dtm::start(&cluster.host, Duration::from_secs(3600), Arc::new(|| None))
+    Dtm::start(&cluster.host, Duration::from_secs(3600), Arc::new(|| None), |_, _, _, _| Ok(BACKLOG))
 }
 
 /// `/moved` redirects, `/refuse` answers 409, `/accepted` 202, `/flaky` 500 until it is healthy, and anything else 200.
+/// `/busy` answers 429 with the request's content type and trace.
 #[derive(Default)]
 struct Service {
     calls: Mutex<Vec<String>>,
@@ -277,6 +347,12 @@ impl Service {
                     .body(full_body(""))
                     .expect("a response"));
             }
+            "/busy" => {
+                let echoed =
+                    ["content-type", "traceparent"].map(|name| head.headers[name].to_str().expect("text"));
+                let response = http::Response::builder().status(429).header("retry-after", "30");
+                return Ok(response.body(full_body(echoed.join(" "))).expect("a response"));
+            }
             "/refuse" => StatusCode::CONFLICT,
             "/accepted" => StatusCode::ACCEPTED,
             "/flaky" if !self.is_healthy.load(Ordering::SeqCst) => StatusCode::INTERNAL_SERVER_ERROR,
@@ -302,6 +378,10 @@ impl Test {
         let routes = vec![Route::fallback("/", Access::Public, handler(&service, Service::answer))];
         let address = service_host.serve(service_host.table(routes)).await.to_string();
         Test { dtm: start_dtm(&cluster), cluster, service, address, _service_host: service_host }
+    }
+
+    fn subscribers(&self) -> Vec<Subscriber> {
+        Topic::read_local(&self.cluster.host.system().expect("system"), "t").expect("a topic").subscribers
     }
 
     fn outlet(&self) -> TopicOutlet {

@@ -7,12 +7,14 @@ use serving::health::{Condition, Report};
 use serving::prometheus::{Text, quoted};
 
 use crate::operation::Target;
+use crate::outbox;
+use crate::overdue;
 use crate::record::now_ms;
 use crate::term::Term;
 
 /// As in the alert on prepared branches.
 const PREPARED_AGE_MAX: Duration = Duration::from_secs(30);
-/// A scan or a delivery that has failed for this long needs an operator.
+/// A scan that has failed for this long needs an operator.
 const FAILING_FOR_MAX: Duration = Duration::from_secs(15);
 
 /// A member without a term reports none.
@@ -26,11 +28,7 @@ pub fn write(term: Option<&Term>, text: &mut Text) {
         open.iter().filter(|live| live.record().needs_operator()).count()
             + term.map_or(0, |term| term.unreadable().len()),
     );
-    text.gauge(
-        "althing_outbox_pending_messages",
-        "Messages of committed transactions that wait for delivery.",
-        term.map_or(0, |term| term.outbox.pending()),
-    );
+    outbox::write_metrics(term.map(|term| &term.outbox), text);
     let name = "althing_transaction_oldest_prepared_seconds";
     text.family(name, "gauge", "Age of a participant's oldest prepared branch; 0 if it has none.");
     for (target, age) in term.map(oldest_prepared).unwrap_or_default() {
@@ -60,13 +58,8 @@ pub fn report_health(term: &Term, report: &mut Report) {
             report.add(Condition::warning("resource_scan_failing", cause, "althing resource list"));
         }
     }
-    // Every user may read a condition, so it names no topic or key.
-    if let (destinations @ 1.., messages) = term.outbox.stalled_for(FAILING_FOR_MAX) {
-        let cause = format!(
-            "destinations that refuse the outbox's messages: {destinations}; messages that wait for them: {messages}"
-        );
-        report.add(Condition::warning("outbox_stalled", cause, "althing tx outbox list"));
-    }
+    outbox::report_health(&term.outbox, report);
+    overdue::report_health(term, report);
     for (target, age) in oldest_prepared(term).into_iter().filter(|(_, age)| *age > PREPARED_AGE_MAX) {
         report.add(stays_prepared(term, &target, age));
     }

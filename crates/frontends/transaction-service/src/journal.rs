@@ -50,8 +50,9 @@ impl Fence {
     /// Starts the next epoch. From then on, no earlier leader's write takes effect.
     pub async fn raise(store: &Store, cluster: u64) -> Result<Fence, ApiError> {
         let row = store.get(rows::EPOCH).await?;
-        let restored =
-            store.get_local(rows::RESTORED)?.map(|row| String::from_utf8_lossy(&row.value).into_owned());
+        let restored = store
+            .get_local(service_kit::fork::KEY)?
+            .map(|row| String::from_utf8_lossy(&row.value).into_owned());
         let (origin, holder) = rand::random();
         let mut fence =
             Fence { origin, epoch: 1, cluster, holder, writes: 0, former_origins: Vec::new(), restored };
@@ -94,6 +95,8 @@ pub struct Journal {
 pub struct End {
     /// The digest of the user in whose index it is listed.
     pub owner: Option<String>,
+    /// Whether the cluster's version lets its record go into a pack.
+    pub is_packed: bool,
 }
 
 /// A message with its position, and the transaction that has published it.
@@ -192,7 +195,7 @@ impl Content {
     fn bytes(&self) -> usize {
         match self {
             Content::Record(RecordWrite { value, messages, .. }) => {
-                value.len() + messages.iter().map(|it| it.body.len() + MESSAGE_OVERHEAD_BYTES).sum::<usize>()
+                value.len() + messages.iter().map(|it| it.bytes() + MESSAGE_OVERHEAD_BYTES).sum::<usize>()
             }
             Content::Logs(logs) => logs.len() * MESSAGE_OVERHEAD_BYTES,
         }
@@ -335,19 +338,21 @@ fn shows(responses: &[ResponseOp], fence: &Bytes) -> bool {
 
 /// Only the last write of each transaction counts.
 fn operations(batch: &[RecordWrite], number: u64) -> Vec<RequestOp> {
-    let latest: BTreeMap<_, _> = batch.iter().map(|write| (&write.id, write)).collect();
+    let latest: BTreeMap<_, _> = batch.iter().enumerate().map(|(index, write)| (&write.id, index)).collect();
     let mut operations = Vec::new();
-    for (id, write) in latest {
-        if write.end.is_some() {
-            operations.extend([ops::delete(rows::open(id)), ops::put(rows::ended(id), write.value.clone())]);
-        } else {
-            operations.push(ops::put(rows::open(id), write.value.clone()));
+    let mut ended = Vec::new();
+    for (index, RecordWrite { id, sequence, value, end, .. }) in batch.iter().enumerate() {
+        match end {
+            _ if latest[id] != index => {}
+            Some(end) => {
+                operations.push(ops::delete(rows::open(id)));
+                ended.push(archive::Ended { id, sequence: *sequence, record: value.clone(), end });
+            }
+            None => operations.push(ops::put(rows::open(id), value.clone())),
         }
     }
-    let ended: Vec<_> =
-        batch.iter().filter_map(|write| Some((&write.id, write.end.as_ref()?.owner.as_deref()))).collect();
     if !ended.is_empty() {
-        operations.extend(archive::index(&ended, number));
+        operations.extend(archive::add(&ended, number));
     }
     operations
 }

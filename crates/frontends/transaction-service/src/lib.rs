@@ -16,6 +16,7 @@
 //! - ReadsEndLast   A keyspace branch that has read keys commits only after every database and service has.
 //! - PublishedOnce  A message enters the outbox in the write that removes it from its committed transaction's record, and in no other.
 //! - CommitOrder    That write is the decision, so the messages of a destination are in the order of commits.
+//! - KnownRollback  An enlisted branch counts as rolled back only when its database shows it neither running nor prepared.
 //! - DamageShown    A transaction with heuristic damage stays open until an operator forgets it.
 
 #![cfg_attr(development, allow(missing_docs, reason = "the simulator sees internal types"))]
@@ -28,6 +29,7 @@ mod decimal;
 mod decisions;
 mod gauges;
 mod group_commit;
+mod in_doubt;
 mod journal;
 mod keyspace;
 mod leader;
@@ -37,6 +39,8 @@ mod live;
 mod metrics;
 mod operation;
 mod outbox;
+mod overdue;
+mod pack;
 mod participant;
 mod participants;
 mod raw_json;
@@ -54,5 +58,5 @@ mod transaction;
 mod xid;
 
 pub use decisions::{committed_branches, open_records};
-pub use outbox::{Outlets, RedisOutlet};
+pub use outbox::{Outlets, RedisOutlet, stored_backlog};
 pub use routes::Coordinator;

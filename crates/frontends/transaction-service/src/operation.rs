@@ -14,6 +14,8 @@ use crate::raw_json::{Json, Shape};
 const DEFAULT_KEYSPACE: &str = "default";
 /// The same for a message to a stream or a list.
 const DEFAULT_REDIS_KEYSPACE: &str = "redis";
+/// Of a message's key, and of its content type.
+const LABEL_BYTES_MAX: usize = 256;
 
 /// Names a participant. The order is that in which a one-shot transaction visits them.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -68,6 +70,10 @@ pub struct Publication {
     /// For a stream: how many entries it keeps.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub max_len: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub key: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub content_type: Option<String>,
 }
 
 /// What the name in `publish` stands for.
@@ -152,6 +158,13 @@ pub enum KeyAction {
         /// The expected value; `None` if the key must not exist.
         value: Option<String>,
     },
+    /// Reads the key of a lock's holder, and aborts the transaction unless that holder has this fence.
+    Guard {
+        /// The lock's name.
+        lock: String,
+        /// The fence of the grant.
+        fence: i64,
+    },
 }
 
 /// How transactions that touch the same keys of a keyspace are kept serializable.
@@ -190,7 +203,7 @@ impl From<ProtocolName> for Protocol {
     }
 }
 
-/// One step: `sql` or `payload` for a resource, one of `get`, `put`, `delete` and `check` for a keyspace, or `publish`.
+/// One step: `sql` or `payload` for a resource, one of `get`, `put`, `delete`, `check` and `guard` for a keyspace, or `publish`.
 #[derive(Deserialize, JsonSchema)]
 #[schemars(rename = "TransactionOperation")]
 #[serde(deny_unknown_fields, expecting = "an operation, such as {\"put\": KEY, \"value\": VALUE}")]
@@ -218,6 +231,10 @@ pub struct Fields {
     check: Option<String>,
     #[serde(default, deserialize_with = "present", skip_serializing_if = "Option::is_none")]
     value: Option<Option<String>>,
+    /// Commit only while the lock of this name is held with `fence`. It passes on only after every participant has applied the commit.
+    guard: Option<String>,
+    #[schemars(range(min = 1))]
+    fence: Option<i64>,
     /// The topic or the Redis key that gets `message` if the transaction commits.
     publish: Option<String>,
     /// What `publish` names; by default, a topic.
@@ -227,6 +244,10 @@ pub struct Fields {
     /// For a stream: when the message is added, older entries are removed until this many are left.
     #[schemars(range(min = 1))]
     max_len: Option<u64>,
+    /// For a topic: messages with the same key keep their order, and those with different keys may be delivered in parallel.
+    key: Option<String>,
+    /// For a topic: the `Content-Type` of the calls to its subscribers.
+    content_type: Option<String>,
 }
 
 /// Without white space and with sorted fields, unless it nests too deeply to be parsed.
@@ -271,8 +292,11 @@ impl Fields {
                 key,
                 value: self.value.take().ok_or("check needs a value, or null for no key")?,
             }
+        } else if let Some(lock) = self.guard.take() {
+            let fence = self.fence.take().filter(|fence| *fence > 0);
+            KeyAction::Guard { lock, fence: fence.ok_or("guard needs the lock's fence, which is positive")? }
         } else {
-            return Err("an operation needs one of sql, payload, get, put, delete, check and publish");
+            return Err("an operation needs one of sql, payload, get, put, delete, check, guard and publish");
         };
         Ok(Action::Key(action))
     }
@@ -293,7 +317,18 @@ impl Fields {
         if max_len.is_some_and(|max_len| max_len == 0 || i64::try_from(max_len).is_err()) {
             return Err("max_len must be from 1 to 2^63 - 1");
         }
-        Ok(Publication { destination, body, max_len })
+        let is_for_topic = matches!(destination, Destination::Topic(_));
+        let key = self.key.take_if(|_| is_for_topic);
+        let content_type = self.content_type.take_if(|_| is_for_topic);
+        if key.iter().chain(&content_type).any(|it| !(1..=LABEL_BYTES_MAX).contains(&it.len())) {
+            return Err("a message's key and content_type have 1 to 256 bytes");
+        }
+        let is_media_type =
+            |text: &str| text.contains('/') && text.bytes().all(|it| matches!(it, b' '..=b'~'));
+        if !content_type.as_deref().is_none_or(is_media_type) {
+            return Err("content_type must be a media type, such as text/csv");
+        }
+        Ok(Publication { destination, body, max_len, key, content_type })
     }
 
     fn first_left_over(&self) -> Option<&'static str> {
@@ -310,10 +345,14 @@ impl Fields {
             ("delete", self.delete.is_some()),
             ("check", self.check.is_some()),
             ("value", self.value.is_some()),
+            ("guard", self.guard.is_some()),
+            ("fence", self.fence.is_some()),
             ("publish", self.publish.is_some()),
             ("to", self.to.is_some()),
             ("message", self.message.is_some()),
             ("max_len", self.max_len.is_some()),
+            ("key", self.key.is_some()),
+            ("content_type", self.content_type.is_some()),
         ];
         fields.into_iter().find_map(|(name, is_left)| is_left.then_some(name))
     }
@@ -368,7 +407,13 @@ mod tests {
             (r#"{"publish": "t", "message": 1, "keyspace": "redis"}"#, "field keyspace"),
             (r#"{"publish": "l", "to": "list", "message": 1, "max_len": 5}"#, "field max_len"),
             (r#"{"publish": "s", "to": "stream", "message": 1, "max_len": 0}"#, "max_len must be"),
+            (r#"{"publish": "l", "to": "list", "message": 1, "key": "k"}"#, "field key"),
+            (r#"{"publish": "t", "message": 1, "key": ""}"#, "1 to 256 bytes"),
+            (r#"{"publish": "t", "message": 1, "content_type": "a/b\nc: d"}"#, "a media type"),
             (r#"{"check": "k"}"#, "check needs a value"),
+            (r#"{"guard": "l"}"#, "needs the lock's fence"),
+            (r#"{"guard": "l", "fence": 0}"#, "needs the lock's fence"),
+            (r#"{"put": "k", "value": "v", "guard": "l", "fence": 1}"#, "field guard"),
             (r#"{"get": "k", "delete": "k"}"#, "field delete"),
             (r#"{"get": "k", "rows": 1}"#, "field rows"),
             (r#"{"resource": "r", "sql": "SELECT 1", "row": 1}"#, "unknown field `row`"),

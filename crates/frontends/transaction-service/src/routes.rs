@@ -29,7 +29,7 @@ const LEADER_RETRY_DELAY: Duration = Duration::from_millis(50);
 
 /// A member's transaction coordinator.
 pub struct Coordinator {
-    leader: Leader,
+    pub(crate) leader: Leader,
 }
 
 impl Coordinator {
@@ -48,6 +48,10 @@ impl Coordinator {
         let route = |method, path: &str, access, operation| {
             Route::new(Methods::One(method), &format!("{PREFIX}{path}"), access, Some(operation), answer())
         };
+        let subscriptions = |method, rest: &str, operation| {
+            let path = format!("{PREFIX}subscriptions{rest}");
+            Route::new(Methods::One(method), &path, Access::Write("sagas"), Some(operation), answer())
+        };
         vec![
             route(Method::GET, "transactions", Access::User, openapi::list_transactions()),
             route(Method::POST, "transactions", Access::User, openapi::run_transaction()),
@@ -61,6 +65,14 @@ impl Coordinator {
             route(Method::GET, "outbox", Access::Root, openapi::list_outbox()),
             route(Method::GET, "outbox/messages", Access::Root, openapi::show_outbox()),
             route(Method::POST, "outbox/discard", Access::Root, openapi::discard_outbox()),
+            subscriptions(Method::GET, "", openapi::list_subscriptions()),
+            subscriptions(Method::POST, "/{topic}/{name}", openapi::add_subscription()),
+            subscriptions(Method::GET, "/{topic}/{name}", openapi::show_subscription()),
+            subscriptions(Method::PATCH, "/{topic}/{name}", openapi::update_subscription()),
+            subscriptions(Method::DELETE, "/{topic}/{name}", openapi::remove_subscription()),
+            subscriptions(Method::GET, "/{topic}/{name}/set-aside", openapi::list_set_aside()),
+            subscriptions(Method::POST, "/{topic}/{name}/set-aside/retry", openapi::retry_set_aside()),
+            subscriptions(Method::POST, "/{topic}/{name}/set-aside/discard", openapi::discard_set_aside()),
             route(Method::GET, "resources", Access::User, openapi::list_resources()),
             route(Method::POST, "resources", Access::Root, openapi::add_resource()),
             route(Method::DELETE, "resources/{name}", Access::Root, openapi::remove_resource()),

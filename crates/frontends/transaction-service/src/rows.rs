@@ -1,14 +1,18 @@
-//! The coordinator's rows in `system`. Values are JSON, and the prefix carries the format's version.
+//! The coordinator's rows in `system`. Values are JSON except in packs, and the prefix carries the format's version.
 //!
 //! ```text
 //!   epoch              the fence, rewritten by every journal write
 //!   resources/NAME     a resource's URL and roles
 //!   open/ID            a transaction that a new leader must take over
-//!   ended/ID           a finished one, kept for retries and operators
+//!   ended/ID           a finished one, kept for retries and operators; from cluster version 5, only the slot of its pack
+//!   packs/SLOT/TIME-N  the compressed records that one journal write ended, of transactions that began in one slot of time
 //!   index/TIME-N       the ids that one journal write ended, for listing and expiry
 //!   owners/USER/TIME-N those of them that belong to one user, who is named by a digest
 //!   logs/LOG           the cursors of a destination for which messages wait, which is named by a digest
 //!   messages/LOG/N     one of those messages
+//!   resumed/LOG        empty; written when an operator resumes a topic after a fork
+//!   taken/LOG          the messages that subscribers have taken ahead of those cursors
+//!   set-aside/NAME/N   a message that a subscription, which is named by a digest, has set aside
 //!   outbox/POSITION    an undelivered message of cluster version 3
 //! ```
 
@@ -23,16 +27,18 @@ use service_kit::outbox::Destination;
 
 use crate::xid::{TransactionId, digest};
 
-/// Every restore of `system` writes a new random text here.
-pub const RESTORED: &str = "restored";
 pub const EPOCH: &str = "coordinator/v1/epoch";
 pub const RESOURCES: &str = "coordinator/v1/resources/";
 pub const OPEN: &str = "coordinator/v1/open/";
 const ENDED: &str = "coordinator/v1/ended/";
+const PACKS: &str = "coordinator/v1/packs/";
 pub const INDEX: &str = "coordinator/v1/index/";
 const OWNERS: &str = "coordinator/v1/owners/";
 pub const LOGS: &str = "coordinator/v1/logs/";
 const MESSAGES: &str = "coordinator/v1/messages/";
+const RESUMED: &str = "coordinator/v1/resumed/";
+const TAKEN: &str = "coordinator/v1/taken/";
+pub const SET_ASIDE: &str = "coordinator/v1/set-aside/";
 pub const OUTBOX: &str = "coordinator/v1/outbox/";
 
 pub fn resource(name: &str) -> String {
@@ -47,6 +53,11 @@ pub fn ended(id: &TransactionId) -> String {
     format!("{ENDED}{id}")
 }
 
+/// The prefix of one slot's packs.
+pub fn packs_of(slot: u64) -> String {
+    format!("{PACKS}{slot:x}/")
+}
+
 /// The prefix of one user's index.
 pub fn index_of(owner_digest: &str) -> String {
     format!("{OWNERS}{owner_digest}/")
@@ -59,6 +70,19 @@ pub fn index_entry(since_1970: Duration, write: u64) -> String {
 
 pub fn log(destination: &Destination) -> String {
     format!("{LOGS}{}", digest_of(destination))
+}
+
+pub fn resumed(destination: &Destination) -> String {
+    format!("{RESUMED}{}", digest_of(destination))
+}
+
+pub fn taken(destination: &Destination) -> String {
+    format!("{TAKEN}{}", digest_of(destination))
+}
+
+/// The prefix of the messages that a subscription has set aside.
+pub fn set_aside_of(topic: &str, subscription: &str) -> String {
+    format!("{SET_ASIDE}{}/", digest(&format!("{subscription} {topic}")))
 }
 
 /// The prefix of a log's messages.

@@ -99,6 +99,20 @@ pub enum Feature {
     AclUsers,
     /// A Redis shard can record the effects of its writes, for Redis replicas that follow it.
     RedisFollowers,
+    /// Subscriptions have names and can set messages aside, and the outbox's messages have keys, times and trace contexts.
+    Subscriptions,
+    /// Members measure how long their commits take, and a slow one hands its leaderships over.
+    CommitProbes,
+    /// A transaction can be guarded by a lock, and a database's row may say to leave its applications' sessions alone.
+    GuardedTransactions,
+    /// The records of finished transactions are compressed together.
+    PackedTransactions,
+    /// A fork in history is recorded: a repair raises counters, and work that was open is in doubt.
+    Forks,
+    /// A lock can have a least holding time.
+    LeastHoldingTime,
+    /// The gateway's rows may hold draining backends and a panic threshold.
+    GatewayDraining,
 }
 
 /// Begins the command that raises a group's version. No machine's command begins with its first byte.
@@ -125,7 +139,7 @@ impl Version {
     }
 
     /// The version that a command of [`to_command`](Version::to_command) names.
-    pub(crate) fn of_command(body: &[u8]) -> Option<Version> {
+    pub fn of_command(body: &[u8]) -> Option<Version> {
         let [version] = body.strip_prefix(RAISE)? else { return None };
         Some(Version(*version))
     }
@@ -189,6 +203,12 @@ impl Feature {
             | Feature::MemberEviction
             | Feature::AclUsers
             | Feature::RedisFollowers => Version(4),
+            Feature::Forks
+            | Feature::GuardedTransactions
+            | Feature::PackedTransactions
+            | Feature::CommitProbes
+            | Feature::Subscriptions => Version(5),
+            Feature::LeastHoldingTime | Feature::GatewayDraining => Version(5),
         }
     }
 }

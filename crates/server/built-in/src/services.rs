@@ -11,6 +11,7 @@ use member::{Context, NeededKeyspace, Service, Setup};
 use memcached_port::Memcached;
 use registry_service::Registry;
 use report::failure::Failure;
+use service_kit::fork::OpenWork;
 use service_kit::json;
 
 use crate::monitoring::Counters;
@@ -20,16 +21,24 @@ use crate::{dns, gateway_port, gossip_port};
 
 const IN_SYSTEM: NeededKeyspace = NeededKeyspace { name: SYSTEM, model: ETCD };
 
-const SERVICES: [(&str, Start); 13] = [
-    ("admin", Start::Always(admin)),
+/// See [`Service::on_fork`].
+type OnFork = fn(&Shared) -> Option<Arc<dyn OpenWork>>;
+
+/// It tells no other system of an outcome. Fences and indexes are revisions, which rise with their keyspace.
+const NO_OPEN_WORK: OnFork = |_| None;
+
+const SERVICES: [(&str, OnFork, Start); 13] = [
+    ("admin", NO_OPEN_WORK, Start::Always(admin)),
     (
         "backup",
+        NO_OPEN_WORK,
         Start::Fallible(|_, context, setup| {
             archive::start(context, setup).map(|cluster| mirror::start(context, setup, cluster))
         }),
     ),
     (
         "traces",
+        NO_OPEN_WORK,
         Start::Always(|shared, Context { host, .. }, setup| {
             let traces = trace_service::Traces::start(
                 host,
@@ -41,6 +50,7 @@ const SERVICES: [(&str, Start); 13] = [
     ),
     (
         "locks",
+        NO_OPEN_WORK,
         Start::Always(|_, Context { host, forwarder, .. }, setup| {
             let locks = lock_service::Locks::new(host);
             let routes = forwarder.to_hosts(locks.routes(), |request, _| {
@@ -51,34 +61,40 @@ const SERVICES: [(&str, Start); 13] = [
     ),
     (
         "transactions",
+        |shared| shared.transactions.get().cloned(),
         Start::Always(|shared, context, setup| {
             let (Context { host, keyspaces, .. }, registry) = (context, shared.registry(context).clone());
+            let topics =
+                Arc::new(saga_service::TopicOutlet::new(host.clone(), Arc::new(move || registry.catalog())));
+            setup.collectors.push(topics.collector());
             let outlets = transaction_service::Outlets {
-                topics: Arc::new(saga_service::TopicOutlet::new(
-                    host.clone(),
-                    Arc::new(move || registry.catalog()),
-                )),
+                topics,
                 redis: Arc::new(transaction_service::RedisOutlet::new(host.clone(), keyspaces.clone())),
             };
             let coordinator =
                 transaction_service::Coordinator::start(host, shared.options.transaction_retention, outlets);
+            shared.transactions.get_or_init(|| coordinator.clone());
             setup.add(coordinator.routes(), coordinator);
         }),
     ),
     (
         "sagas",
+        |shared| shared.sagas.get().cloned(),
         Start::Always(|shared, context, setup| {
             let registry = shared.registry(context).clone();
             let dtm = saga_service::Dtm::start(
                 &context.host,
                 shared.options.saga_retention,
                 Arc::new(move || registry.catalog()),
+                transaction_service::stored_backlog,
             );
+            shared.sagas.get_or_init(|| dtm.clone());
             setup.add(dtm.routes(), dtm);
         }),
     ),
     (
         "registry",
+        NO_OPEN_WORK,
         Start::Fallible(|shared, context, setup| {
             prepare_snapshot(&shared.options.gateway.snapshot_file)?;
             let registry = shared.registry(context);
@@ -87,9 +103,10 @@ const SERVICES: [(&str, Start); 13] = [
             Ok(())
         }),
     ),
-    ("dashboard", Start::Always(dashboard)),
+    ("dashboard", NO_OPEN_WORK, Start::Always(dashboard)),
     (
         memcached_port::KEYSPACE,
+        NO_OPEN_WORK,
         Start::OnPort(
             NeededKeyspace { name: memcached_port::KEYSPACE, model: redis_store::MODEL },
             memcached,
@@ -97,12 +114,14 @@ const SERVICES: [(&str, Start); 13] = [
     ),
     (
         "dns",
+        NO_OPEN_WORK,
         Start::OnPort(IN_SYSTEM, |shared, context, setup, port| {
             dns::start(shared.registry(context), &mut setup.tasks, port)
         }),
     ),
     (
         options::gateway::NAME,
+        NO_OPEN_WORK,
         Start::OnPort(IN_SYSTEM, |shared, context, setup, port| {
             let monitor = gateway_port::start(&shared.options.gateway, context, setup, port)?;
             shared.gateway.get_or_init(|| monitor);
@@ -111,6 +130,7 @@ const SERVICES: [(&str, Start); 13] = [
     ),
     (
         registry_gossip::LISTENER,
+        NO_OPEN_WORK,
         Start::OnPort(IN_SYSTEM, |shared, context, setup, port| {
             let Context { host, keyspaces, .. } = context;
             let gossip =
@@ -121,6 +141,7 @@ const SERVICES: [(&str, Start); 13] = [
     ),
     (
         "anomalies",
+        NO_OPEN_WORK,
         Start::Always(|shared, context, setup| {
             let monitor = anomaly_service::Monitor::new(
                 context.host.clone(),
@@ -144,26 +165,42 @@ struct Shared {
     options: Options,
     inspector: etcd_port::Inspector,
     registry: OnceLock<Arc<Registry>>,
+    transactions: OnceLock<Arc<dyn OpenWork>>,
+    sagas: OnceLock<Arc<dyn OpenWork>>,
     gateway: Arc<OnceLock<gateway_proxy::Monitor>>,
 }
 
 struct BuiltIn {
     name: &'static str,
+    on_fork: OnFork,
     start: Start,
     shared: Arc<Shared>,
 }
 
 /// The services for one member.
 pub fn services(options: Options, inspector: etcd_port::Inspector) -> Vec<Arc<dyn Service>> {
-    let shared = Arc::new(Shared { options, inspector, registry: OnceLock::new(), gateway: Arc::default() });
+    let shared = Arc::new(Shared {
+        options,
+        inspector,
+        registry: OnceLock::new(),
+        transactions: OnceLock::new(),
+        sagas: OnceLock::new(),
+        gateway: Arc::default(),
+    });
     SERVICES
-        .map(|(name, start)| Arc::new(BuiltIn { name, start, shared: shared.clone() }) as Arc<dyn Service>)
+        .map(|(name, on_fork, start)| {
+            Arc::new(BuiltIn { name, on_fork, start, shared: shared.clone() }) as Arc<dyn Service>
+        })
         .into()
 }
 
 impl Service for BuiltIn {
     fn name(&self) -> &'static str {
         self.name
+    }
+
+    fn on_fork(&self) -> Option<Arc<dyn OpenWork>> {
+        (self.on_fork)(&self.shared)
     }
 
     fn port_needs(&self) -> Option<NeededKeyspace> {

@@ -7,6 +7,7 @@ use futures_util::future::BoxFuture;
 use serde::{Deserialize, Serialize};
 
 use crate::error::ApiError;
+use crate::topics::Subscriber;
 use crate::users::Identity;
 
 /// Where a message goes.
@@ -46,6 +47,22 @@ pub struct Message {
     /// For a stream: how many entries it keeps.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub max_len: Option<u64>,
+    /// For a topic: the messages of one key keep their order. This field and the following ones need `Feature::Subscriptions`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub key: Option<String>,
+    /// For a topic: the `Content-Type` that its sender has chosen.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub content_type: Option<String>,
+    /// For a topic: the span that has published it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub trace: Option<Box<trace_spans::Context>>,
+}
+
+impl Message {
+    /// The size of what its sender has given.
+    pub fn bytes(&self) -> usize {
+        self.body.len() + self.key.iter().chain(&self.content_type).map(String::len).sum::<usize>()
+    }
 }
 
 /// A message of a committed transaction, with its place in the outbox.
@@ -83,46 +100,34 @@ pub trait Outlet: Send + Sync {
 
 /// Delivers to the subscribers of topics. As an [`Outlet`], it takes the messages of cluster version 3.
 pub trait Topics: Outlet {
-    /// A topic's subscribers, as this member has applied them.
-    ///
-    /// # Errors
-    /// The topic cannot be read.
-    fn subscribers(&self, topic: &str) -> Result<Vec<Subscriber>, ApiError>;
+    /// Refuses a URL that may not be called.
+    fn check_url<'a>(&'a self, url: &'a str) -> BoxFuture<'a, Result<(), ApiError>>;
 
-    /// Calls a subscriber once. `number` tells it from the others that get the message, and is 0 if it was alone.
-    fn call<'a>(
-        &'a self,
-        subscriber: &'a Subscriber,
-        number: u64,
-        message: &'a Message,
-    ) -> BoxFuture<'a, Result<(), ApiError>>;
+    /// Calls a subscriber once.
+    fn call<'a>(&'a self, call: Call<'a>) -> BoxFuture<'a, Result<(), CallError>>;
 }
 
-/// One subscription to a topic.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Subscriber {
-    /// What is called. It may hold a password.
-    pub url: String,
-    /// Tells it from an earlier subscription of the same URL. Those from before cluster version 4 have none.
-    pub id: Option<u64>,
-    /// The URL, as it may be shown.
-    pub name: String,
-    /// Which answers mean that it has taken a message.
-    pub accept: Accept,
-    /// How long an answer may take.
-    pub timeout: Duration,
+/// One attempt to deliver a message to a subscriber.
+#[derive(Clone, Copy)]
+pub struct Call<'a> {
+    /// Who is called.
+    pub subscriber: &'a Subscriber,
+    /// Tells the subscriber from the others that get the message, and is 0 if it was alone.
+    pub number: u64,
+    /// What is delivered.
+    pub message: &'a Message,
+    /// Whether it runs beside another call of its subscription. The outbox bounds such calls, and the outlet bounds the others.
+    pub is_extra: bool,
 }
 
-/// Which answers of a subscriber are a success.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Accept {
-    /// Status 200, unless the body has the word `FAILURE` or `ONGOING`.
-    #[default]
-    #[serde(rename = "dtm")]
-    Dtm,
-    /// Any status from 200 to 299, whatever the body says.
-    #[serde(rename = "2xx")]
-    AnySuccess,
+/// A subscriber has not confirmed a message.
+#[derive(Debug, thiserror::Error)]
+#[error("{reason}")]
+pub struct CallError {
+    /// The start of its answer, or why there was none.
+    pub reason: String,
+    /// How long it asks not to be called.
+    pub retry_after: Option<Duration>,
 }
 
 impl fmt::Display for Destination {

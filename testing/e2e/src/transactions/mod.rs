@@ -11,6 +11,7 @@ mod lost_commits;
 mod mariadb_traps;
 pub mod members;
 mod outbox_bank;
+mod outbox_keys;
 mod outbox_load;
 mod postgres_traps;
 mod python;
@@ -73,6 +74,12 @@ enum Part {
         #[arg(long, default_value_t = 1000, value_parser = clap::value_parser!(u32).range(1..))]
         rate: u32,
     },
+    /// A subscriber that takes 20 ms a call gets messages with 100 keys, while leaders are killed
+    OutboxKeys {
+        /// For how long
+        #[arg(long, default_value_t = 60)]
+        seconds: u64,
+    },
     /// A SQLAlchemy bank on the installed wheel, while it, members, databases and connections are killed
     OrmBank {
         /// For how long
@@ -111,6 +118,9 @@ pub fn run(althing: &Althing, options: &TransactionsOptions) -> anyhow::Result<(
         if let Some(Part::OutboxLoad { seconds, rate }) = options.part {
             return outbox_load::run(althing, &flags, Duration::from_secs(seconds), rate).await;
         }
+        if let Some(Part::OutboxKeys { seconds }) = options.part {
+            return outbox_keys::run(althing, &flags, Duration::from_secs(seconds)).await;
+        }
         let rig = &mut Rig::start(
             althing,
             members,
@@ -126,7 +136,9 @@ pub fn run(althing: &Althing, options: &TransactionsOptions) -> anyhow::Result<(
             Some(Part::Go) => go::test(rig),
             Some(Part::Generated) => python::generated(rig),
             Some(Part::OutboxBank { seconds }) => outbox_bank::run(rig, Duration::from_secs(*seconds)).await,
-            Some(Part::OutboxLoad { .. }) => unreachable!("it needs no databases, and has run"),
+            Some(Part::OutboxLoad { .. } | Part::OutboxKeys { .. }) => {
+                unreachable!("it needs no databases, and has run")
+            }
             Some(Part::OrmBank { seconds }) => python::bank(rig, Duration::from_secs(*seconds)).await,
             Some(Part::Bank { seconds, pause }) => {
                 bank::run(rig, Duration::from_secs(*seconds), Duration::from_millis(*pause)).await

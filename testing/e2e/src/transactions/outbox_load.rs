@@ -125,22 +125,27 @@ async fn publish(
             .collect();
         attempt += 1;
         let body = json!({ "id": format!("load-{publisher}-{attempt}"), "operations": messages });
-        loop {
-            match apis[member % apis.len()].post("transactions", &body).await {
-                Ok((StatusCode::OK, _)) => sent += u64::from(MESSAGES_PER_COMMIT),
-                Ok((StatusCode::CONFLICT, answer)) if answer["error"] == "aborted" => {}
-                Ok((StatusCode::SERVICE_UNAVAILABLE | StatusCode::GATEWAY_TIMEOUT, _)) | Err(_) => {
-                    ensure!(Instant::now() < end + Duration::from_secs(60), "the outcome stays unknown");
-                    member += 1;
-                    tokio::time::sleep(RETRY_DELAY).await;
-                    continue;
-                }
-                Ok((status, answer)) => bail!("refused below the bound: {status} {answer}"),
-            }
-            break;
+        if commit(&apis, &mut member, &body, end).await? {
+            sent += u64::from(MESSAGES_PER_COMMIT);
         }
     }
     Ok((publisher, sent))
+}
+
+/// Repeats a transaction at one member after another until its outcome is known. Returns whether it committed.
+pub async fn commit(apis: &[Api], member: &mut usize, body: &Value, end: Instant) -> anyhow::Result<bool> {
+    loop {
+        match apis[*member % apis.len()].post("transactions", body).await {
+            Ok((StatusCode::OK, _)) => return Ok(true),
+            Ok((StatusCode::CONFLICT, answer)) if answer["error"] == "aborted" => return Ok(false),
+            Ok((StatusCode::SERVICE_UNAVAILABLE | StatusCode::GATEWAY_TIMEOUT, _)) | Err(_) => {
+                ensure!(Instant::now() < end + Duration::from_secs(60), "the outcome stays unknown");
+                *member += 1;
+                tokio::time::sleep(RETRY_DELAY).await;
+            }
+            Ok((status, answer)) => bail!("refused below the bound: {status} {answer}"),
+        }
+    }
 }
 
 fn message(publisher: usize, number: u64, padding: usize) -> Value {
@@ -150,8 +155,8 @@ fn message(publisher: usize, number: u64, padding: usize) -> Value {
 
 /// Returns two living subscribers, and the URL of a dead one.
 async fn subscribe(members: &Members) -> anyhow::Result<([Subscriber; 2], String)> {
-    let (living, dead) =
-        ([Subscriber::start()?, Subscriber::start()?], format!("http://127.0.0.1:{}/", free_ports(1)?[0].0));
+    let start = || Subscriber::start(PUBLISHERS, Duration::ZERO);
+    let (living, dead) = ([start()?, start()?], format!("http://127.0.0.1:{}/", free_ports(1)?[0].0));
     let member = ("127.0.0.1", members.cluster.nodes[0].client_port);
     for url in [&living[0].url, &living[1].url, &dead] {
         let path = format!("/api/dtmsvr/subscribe?topic=load&accept=2xx&url={url}");
@@ -175,42 +180,42 @@ fn peak_bytes(members: &Members) -> anyhow::Result<u64> {
     Ok(most)
 }
 
-/// It runs until the process ends.
-struct Subscriber {
-    url: String,
+/// Takes messages that start with the number of a sequence, and their place in it. It runs until the process ends.
+#[derive(Clone)]
+pub struct Subscriber {
+    pub url: String,
     progress: Arc<Mutex<Progress>>,
 }
 
-#[derive(Default)]
-struct Progress {
-    /// For each publisher, the number of the first message that has not come.
-    next: [u64; PUBLISHERS],
-    /// The first message that came too early.
-    gap: Option<String>,
+pub struct Progress {
+    /// For each sequence, the number of the first message that has not come.
+    pub next: Vec<u64>,
+    /// The first message that came before its predecessor was answered.
+    pub gap: Option<String>,
 }
 
 impl Subscriber {
-    fn start() -> io::Result<Subscriber> {
+    pub fn start(sequences: usize, latency: Duration) -> io::Result<Subscriber> {
         let listener = TcpListener::bind("127.0.0.1:0")?;
-        let (url, progress) =
-            (format!("http://{}/", listener.local_addr()?), Arc::<Mutex<Progress>>::default());
+        let url = format!("http://{}/", listener.local_addr()?);
+        let progress = Arc::new(Mutex::new(Progress { next: vec![0; sequences], gap: None }));
         let shared = progress.clone();
         std::thread::spawn(move || {
             for stream in listener.incoming().flatten() {
                 let progress = shared.clone();
-                std::thread::spawn(move || answer(&stream, &progress));
+                std::thread::spawn(move || answer(&stream, &progress, latency));
             }
         });
         Ok(Subscriber { url, progress })
     }
 
-    fn progress(&self) -> MutexGuard<'_, Progress> {
+    pub fn progress(&self) -> MutexGuard<'_, Progress> {
         lock(&self.progress)
     }
 }
 
 /// Returns when the connection ends.
-fn answer(mut stream: &TcpStream, progress: &Mutex<Progress>) -> anyhow::Result<()> {
+fn answer(mut stream: &TcpStream, progress: &Mutex<Progress>, latency: Duration) -> anyhow::Result<()> {
     let mut reader = BufReader::new(stream);
     loop {
         let head: Vec<String> =
@@ -219,16 +224,18 @@ fn answer(mut stream: &TcpStream, progress: &Mutex<Progress>) -> anyhow::Result<
         let mut body = vec![0; length.context("no request")?];
         reader.read_exact(&mut body)?;
         let mut words = str::from_utf8(&body)?.split(' ');
-        let publisher: usize = words.next().context("no publisher")?.parse()?;
+        let sequence: usize = words.next().context("no sequence")?.parse()?;
         let number: u64 = words.next().context("no number")?.parse()?;
+        let expected = lock(progress).next[sequence];
+        std::thread::sleep(latency);
         {
             let Progress { next, gap } = &mut *lock(progress);
-            if number > next[publisher] {
+            if number > expected {
                 gap.get_or_insert_with(|| {
-                    format!("message {number} of publisher {publisher} came before {}", next[publisher])
+                    format!("message {number} of sequence {sequence} came before {expected}")
                 });
             }
-            next[publisher] = next[publisher].max(number + 1);
+            next[sequence] = next[sequence].max(number + 1);
         }
         stream.write_all(b"HTTP/1.1 204 No Content\r\n\r\n")?;
     }

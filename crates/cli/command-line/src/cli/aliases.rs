@@ -31,6 +31,7 @@ const COMMANDS: &[(&str, &str)] = &[
     ("snapshot", "snapshots"),
     ("snapshot save", "create"),
     ("snapshot status", "show"),
+    ("subscription", "subscriptions"),
     ("token", "tokens"),
     ("token revoke", "remove"),
     ("trace", "traces"),

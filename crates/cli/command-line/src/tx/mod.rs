@@ -1,4 +1,4 @@
-//! `althing tx` and `althing resource`: distributed transactions, and the databases and services that take part in them.
+//! `althing tx`, `resource` and `subscription`: distributed transactions, their participants, and the receivers of their messages.
 
 mod command;
 mod inspect;
@@ -6,5 +6,6 @@ mod operations;
 mod outbox;
 pub mod resource;
 mod send;
+pub mod subscription;
 
 pub use command::{TxCommand, run};

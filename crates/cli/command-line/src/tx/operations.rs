@@ -8,8 +8,10 @@ use serde::Serialize;
 use serde_json::value::{RawValue, to_raw_value};
 use types::ColdSort;
 
+use crate::client::lock::guard::Guard;
+
 /// Each flag's name, the name of its value, and its help.
-const FLAGS: [(&str, &str, &str); 15] = [
+const FLAGS: &[(&str, &str, &str)] = &[
     ("sql", "RESOURCE: STATEMENT", "Run one SQL statement in a database"),
     ("param", "VALUE", "Bind the next placeholder of the preceding --sql ($1 in PostgreSQL, ? in MySQL)"),
     ("type", "TYPE", "Bind the preceding --param as this type, such as decimal, bigint or json"),
@@ -20,7 +22,10 @@ const FLAGS: [(&str, &str, &str); 15] = [
     ("del", "KEY", "Delete a key"),
     ("check", "KEY=VALUE", "Abort unless the key has this value"),
     ("absent", "KEY", "Abort if the key exists"),
+    ("guard", "NAME:FENCE", "Commit only while this lock is held with this fence"),
     ("publish", "TOPIC=MESSAGE", "If the transaction commits, deliver a message to a topic's subscribers"),
+    ("message-key", "KEY", "Order the preceding --publish only among the messages with this key"),
+    ("content-type", "TYPE", "Send the preceding --publish with this Content-Type"),
     (
         "publish-stream",
         "KEY=MESSAGE",
@@ -69,6 +74,8 @@ impl Operations {
                 }
                 "param" | "type" | "rows" => operations.amend_statement(flag, value),
                 "max-len" => operations.limit_stream(value),
+                "message-key" => operations.amend_message("key", value),
+                "content-type" => operations.amend_message("content_type", value),
                 "sql" | "call" => {
                     resource_operation(flag, value).map(|operation| operations.0.push(operation))
                 }
@@ -84,6 +91,12 @@ impl Operations {
             |last: &&mut Operation| last.get("to").is_some_and(|to| to.get() == r#""stream""#);
         let publication = self.0.last_mut().filter(is_for_stream).ok_or("must follow --publish-stream")?;
         publication.extend([field("max_len", value.parse::<u64>().map_err(|_| "needs a whole number")?)]);
+        Ok(())
+    }
+
+    fn amend_message(&mut self, name: &str, value: &str) -> Result<(), String> {
+        let is_for_topic = |last: &&mut Operation| last.contains_key("publish") && !last.contains_key("to");
+        self.0.last_mut().filter(is_for_topic).ok_or("must follow --publish")?.extend([field(name, value)]);
         Ok(())
     }
 
@@ -143,6 +156,10 @@ fn key_operation(flag: &str, text: &str, keyspace: Option<&str>) -> Result<Opera
         "get" => [field("get", text)].into(),
         "del" => [field("delete", text)].into(),
         "absent" => [field("check", text), field("value", ())].into(),
+        "guard" => {
+            let Guard { name, fence } = text.parse::<Guard>()?;
+            [field("guard", name), field("fence", fence)].into()
+        }
         "publish" => {
             let (topic, message) = text.split_once('=').ok_or("needs TOPIC=MESSAGE")?;
             return Ok([field("publish", topic), field("message", message)].into());
@@ -169,7 +186,7 @@ fn key_operation(flag: &str, text: &str, keyspace: Option<&str>) -> Result<Opera
 
 impl Args for Operations {
     fn augment_args(command: Command) -> Command {
-        command.args(FLAGS.map(|(name, value_name, help)| {
+        command.args(FLAGS.iter().map(|&(name, value_name, help)| {
             let flag = Arg::new(name).long(name).value_name(value_name).help(help).action(ArgAction::Append);
             flag.allow_hyphen_values(name == "param").help_heading("Operations, each repeatable")
         }))
@@ -183,7 +200,7 @@ impl Args for Operations {
 impl FromArgMatches for Operations {
     fn from_arg_matches(matches: &ArgMatches) -> Result<Operations, clap::Error> {
         let mut given = Vec::new();
-        for (name, ..) in FLAGS {
+        for &(name, ..) in FLAGS {
             let values = matches.get_many::<String>(name).into_iter().flatten();
             let positions = matches.indices_of(name).into_iter().flatten();
             given.extend(positions.zip(values).map(|(position, value)| (position, (name, value.as_str()))));
@@ -206,14 +223,14 @@ mod tests {
 
     #[test]
     fn flags_apply_to_what_precedes_them() {
-        let line = "tx|--put|a=1=2|--sql|pg: SELECT $1::int|--param|-5|--rows|1|--in|other|--absent|b|--publish|t=m|--publish-list|l=m";
+        let line = "tx|--put|a=1=2|--sql|pg: SELECT $1::int|--param|-5|--rows|1|--in|other|--absent|b|--publish|t=m|--message-key|k|--publish-list|l=m";
         assert_eq!(
             json!(parse(line).unwrap().in_keyspace(Some("mine"))),
             json!([
                 { "keyspace": "mine", "put": "a", "value": "1=2" },
                 { "resource": "pg", "sql": "SELECT $1::int", "params": ["-5"], "rows": 1 },
                 { "keyspace": "other", "check": "b", "value": null },
-                { "publish": "t", "message": "m" },
+                { "publish": "t", "message": "m", "key": "k" },
                 { "keyspace": "other", "publish": "l", "to": "list", "message": "m" },
             ])
         );
@@ -226,7 +243,9 @@ mod tests {
             ("tx|--sql|SELECT 1::int", "a resource's name"),
             ("tx|--call|pay: {", "needs JSON"),
             ("tx|--put|a", "KEY=VALUE"),
+            ("tx|--guard|jobs", "a colon and its fence"),
             ("tx|--publish-list|l=m|--max-len|5", "must follow --publish-stream"),
+            ("tx|--publish-list|l=m|--message-key|k", "must follow --publish"),
         ] {
             assert!(parse(line).unwrap_err().to_string().contains(reason), "{line}");
         }

@@ -42,7 +42,7 @@ pub struct Receiver {
     /// topic:NAME, stream:KEYSPACE:KEY or list:KEYSPACE:KEY
     destination: String,
     /// Only for this subscriber of the topic
-    #[arg(long, value_name = "URL")]
+    #[arg(long, value_name = "NAME|URL")]
     subscriber: Option<String>,
 }
 
@@ -61,9 +61,29 @@ async fn discard(client: &Client, receiver: &Receiver, mut body: Value) -> Outco
         body["subscriber"] = subscriber.as_str().into();
     }
     let answer: Value = client.api_send(Method::POST, &format!("{PATH}/discard"), &body).await?;
-    let count = &answer["discarded"];
-    let noun = if count == 1 { "message" } else { "messages" };
-    confirm(client, answer.clone(), format_args!("discarded {count} {noun}"))
+    let count = counted(&answer["discarded"]);
+    confirm(client, answer, format_args!("discarded {count}"))
+}
+
+/// A number of messages, with its noun.
+pub fn counted(count: &Value) -> String {
+    format!("{count} {}", if count == 1 { "message" } else { "messages" })
+}
+
+/// The age of a backlog's oldest message.
+pub fn age_cell(backlog: &Value) -> Cell {
+    Cell::new(duration_of(&backlog["oldest_age_ms"]).as_deref().unwrap_or("-"))
+}
+
+/// Whether a backlog is being delivered, or why not.
+pub fn state_cell(backlog: &Value) -> Cell {
+    let failure = duration_of(&backlog["failing_for_ms"])
+        .map(|duration| format!("failing for {duration}: {}", text(&backlog["error"])));
+    Cell::verdict(failure.as_deref().unwrap_or("delivering"), failure.is_none())
+}
+
+fn duration_of(ms: &Value) -> Option<String> {
+    Some(humantime::format_duration(Duration::from_secs(ms.as_u64()? / 1000)).to_string())
 }
 
 async fn list(client: &Client) -> Outcome {
@@ -72,19 +92,16 @@ async fn list(client: &Client) -> Outcome {
     if client.json || backlogs.is_empty() {
         return confirm(client, answer, "no messages wait");
     }
-    let mut table = Table::new(&["destination", "subscriber", "messages", "state"]);
+    let mut table = Table::new(&["destination", "subscriber", "messages", "oldest", "state"]);
     for backlog in backlogs {
         let subscribers = items(&backlog["subscribers"]);
         for row in if subscribers.is_empty() { std::slice::from_ref(backlog) } else { subscribers } {
-            let failure = row["failing_for_ms"].as_u64().map(|ms| {
-                let duration = humantime::format_duration(Duration::from_secs(ms / 1000));
-                format!("failing for {duration}: {}", text(&row["error"]))
-            });
             table.add_row([
                 Cell::new(text(&backlog["destination"])),
                 Cell::new(row["url"].as_str().unwrap_or("-")),
                 Cell::new(&row["messages"]),
-                Cell::verdict(failure.as_deref().unwrap_or("delivering"), failure.is_none()),
+                age_cell(row),
+                state_cell(row),
             ]);
         }
     }

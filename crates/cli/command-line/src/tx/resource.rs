@@ -87,6 +87,10 @@ struct Settings {
     /// Let the database round a parameter to fit its column, instead of refusing it
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     allow_rounding: Option<bool>,
+    /// Never mark or end an application's session; one that hangs then keeps its locks after the time-out
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    leave_sessions: Option<bool>,
 }
 
 #[derive(Debug, Args)]
@@ -117,19 +121,24 @@ pub async fn run(client: &Client, command: &ResourceCommand) -> Outcome {
     }
 }
 
+/// The URL of an argument. `-` reads it from standard input, which keeps its password out of the process list.
+pub(super) fn read_url(argument: &str) -> Result<String, Failure> {
+    if argument != "-" {
+        return Ok(argument.trim().to_owned());
+    }
+    let read = input::read_bytes(std::io::stdin(), URL_BYTES_MAX).and_then(|bytes| input::decode(&bytes));
+    Ok(read.map_err(|error| Failure::new(format_args!("cannot read the URL: {error}")))?.trim().to_owned())
+}
+
 async fn add(client: &Client, args: &AddArgs) -> Outcome {
-    let url = if args.url == "-" {
-        let read = input::read_bytes(std::io::stdin(), URL_BYTES_MAX).and_then(|bytes| input::decode(&bytes));
-        read.map_err(|error| Failure::new(format_args!("cannot read the URL: {error}")))?
-    } else {
-        args.url.clone()
-    };
+    let url = read_url(&args.url)?;
     let read_pem = |path: &PathBuf| {
         input::read_text_file(path, CA_BYTES_MAX)
             .map_err(|error| Failure::new(format_args!("cannot read {}: {error}", path.display())))
     };
     let ca = args.ca_file.as_ref().map(read_pem).transpose()?;
-    let mut body = json!({ "name": args.name, "url": url.trim(), "ca": ca, "roles": args.roles, "replace": args.replace });
+    let mut body =
+        json!({ "name": args.name, "url": url, "ca": ca, "roles": args.roles, "replace": args.replace });
     if let (Some(chain), Some(key)) = (&args.client_cert_file, &args.client_key_file) {
         body["client_certificate"] = format!("{}\n{}", read_pem(chain)?, read_pem(key)?).into();
     }

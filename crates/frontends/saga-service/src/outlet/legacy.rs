@@ -3,13 +3,14 @@
 use futures_util::future::join_all;
 use saga_core::{RECORD_BYTES_MAX, Status, Transaction};
 use service_kit::outbox::{Message, Queued};
+use service_kit::topics::Subscriber;
 use service_kit::{ApiError, Store};
 
 use super::{no_subscribers, to_api};
 use crate::error::DtmError;
 use crate::records::{self, Records, Writer};
 use crate::request::{Subscriptions, TransRequest};
-use crate::topics::{self, Subscriber};
+use crate::topics;
 
 /// Each subscriber gets a copy. Half of the record is left for those who subscribe before the delivery.
 pub(super) fn check_size(topic: &str, subscribers: &[Subscriber], body: &str) -> Result<(), ApiError> {

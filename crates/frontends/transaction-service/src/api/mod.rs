@@ -7,6 +7,7 @@ pub mod message;
 pub mod openapi;
 mod outbox;
 mod resources;
+mod subscriptions;
 mod transactions;
 mod view;
 
@@ -51,6 +52,7 @@ async fn route(term: &Arc<Term>, call: &Call) -> Result<Reply, ApiError> {
         ("GET", ["outbox"]) => outbox::list(term, identity),
         ("GET", ["outbox", "messages"]) => outbox::show(term, identity, call).await,
         ("POST", ["outbox", "discard"]) => outbox::discard(term, identity, call).await,
+        (_, ["subscriptions", path @ ..]) => Box::pin(subscriptions::route(term, identity, path, call)).await,
         ("POST", ["resources"]) => resources::add(term, identity, call).await,
         ("GET", ["resources"]) => resources::list(term, identity),
         ("DELETE", ["resources", name]) => resources::remove(term, identity, name, call).await,

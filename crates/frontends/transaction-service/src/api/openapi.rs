@@ -6,6 +6,7 @@ use super::enlist::{Enlist, Enlistment};
 use super::inspect::{Resolve, Transactions};
 use super::outbox::{Backlogs, Discard, Discarded, Messages};
 use super::resources::{self, Add, Removed, Resources, Role};
+use super::subscriptions::{self, Retried, Selection, SetAsideMessages, Settings, Subscriptions};
 use super::transactions::{Begin, Create, Operations, Results};
 use super::view::{Refusal, View};
 use crate::xid::TransactionId;
@@ -13,6 +14,7 @@ use crate::xid::TransactionId;
 const NAME: Schema = Schema::of::<TransactionId>();
 const TRANSACTION: Schema = Schema::of::<View<'_>>();
 const RESOURCE: Schema = Schema::of::<resources::View>();
+const SUBSCRIPTION: Schema = Schema::of::<subscriptions::View>();
 const REFUSAL: Schema = Schema::of::<Refusal<'_>>();
 const REFUSED: &str = "The error `aborted` or `heuristic`, with the transaction's fields; or `conflict`, if it has committed already.";
 
@@ -118,7 +120,11 @@ pub fn show_outbox() -> Operation {
         Schema::of::<String>(),
         "`topic:NAME`, `stream:KEYSPACE:KEY` or `list:KEYSPACE:KEY`.",
     )
-    .query("subscriber", Schema::of::<String>(), "Only those that the subscriber with this URL lacks.")
+    .query(
+        "subscriber",
+        Schema::of::<String>(),
+        "Only those that the subscriber with this name or URL lacks.",
+    )
     .query("from", Schema::of::<String>(), "The field `next` of the answer before.")
     .response(200, "The messages, oldest first.", Schema::of::<Messages<'_>>())
 }
@@ -135,6 +141,67 @@ pub fn discard_outbox() -> Operation {
         "They are gone. One whose delivery was under way may still arrive.",
         Schema::of::<Discarded>(),
     )
+}
+
+pub fn list_subscriptions() -> Operation {
+    Operation::new("subscriptions", "listSubscriptions", "List the subscriptions of the caller's topics")
+        .query("topic", Schema::of::<String>(), "Only those of this topic.")
+        .response(200, "The subscriptions.", Schema::of::<Subscriptions>())
+}
+
+pub fn add_subscription() -> Operation {
+    of_subscription("addSubscription", "Deliver a topic's messages to a URL")
+        .description("May be repeated. It is a `conflict` if the name exists with other settings.")
+        .body(Schema::of::<Settings>())
+        .response(200, "It gets the messages that commit from now on.", SUBSCRIPTION)
+}
+
+pub fn show_subscription() -> Operation {
+    of_subscription("showSubscription", "Show a subscription").response(
+        200,
+        "The subscription.",
+        SUBSCRIPTION,
+    )
+}
+
+pub fn update_subscription() -> Operation {
+    of_subscription("updateSubscription", "Change a subscription's URL, login or settings")
+        .body(Schema::of::<Settings>())
+        .response(200, "It is changed, and has kept its backlog.", SUBSCRIPTION)
+}
+
+pub fn remove_subscription() -> Operation {
+    of_subscription("removeSubscription", "Remove a subscription")
+        .description("It is refused with 409 and `has_backlog` while messages wait for it or are set aside.")
+        .query("discard", Schema::of::<bool>(), "Delete those messages instead.")
+        .response(200, "It is removed.", Schema::of::<Discarded>())
+}
+
+pub fn list_set_aside() -> Operation {
+    of_subscription("listSetAsideMessages", "List the messages that a subscription has set aside").response(
+        200,
+        "The messages, oldest first.",
+        Schema::of::<SetAsideMessages>(),
+    )
+}
+
+pub fn retry_set_aside() -> Operation {
+    of_subscription("retrySetAsideMessages", "Deliver messages that were set aside, oldest first")
+        .description("It stops with 409 and `delivery_failed` at a message that fails again.")
+        .body(Schema::of::<Selection>())
+        .response(200, "No call has failed.", Schema::of::<Retried>())
+}
+
+pub fn discard_set_aside() -> Operation {
+    of_subscription("discardSetAsideMessages", "Delete messages that were set aside")
+        .body(Schema::of::<Selection>())
+        .response(200, "They are gone.", Schema::of::<Discarded>())
+}
+
+fn of_subscription(id: &'static str, summary: &'static str) -> Operation {
+    Operation::new("subscriptions", id, summary)
+        .path("topic", Schema::of::<String>(), "")
+        .path("name", NAME, "")
 }
 
 pub fn list_resources() -> Operation {

@@ -1,9 +1,12 @@
 //! `/althing/v1/outbox`: the messages that wait for delivery, and a way to give them up.
 
+use std::sync::Arc;
+
 use etcd_machine::Need;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use service_kit::outbox::Destination;
+use service_kit::topics::Subscriber;
 use service_kit::{ApiError, Identity};
 
 use super::message::{Call, Reply};
@@ -24,6 +27,9 @@ struct Backlog {
     /// Of a topic, those that its slowest subscriber lacks.
     messages: u64,
     bytes: u64,
+    /// The age of the oldest one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    oldest_age_ms: Option<u64>,
     /// For how long this leader has failed to deliver one of them.
     #[serde(skip_serializing_if = "Option::is_none")]
     failing_for_ms: Option<u64>,
@@ -38,10 +44,15 @@ struct Backlog {
 #[derive(Serialize, JsonSchema)]
 #[schemars(rename = "OutboxSubscriber")]
 struct SubscriberBacklog {
+    /// The subscription's name.
+    name: String,
     /// Without its password.
     url: String,
     messages: u64,
     bytes: u64,
+    /// The age of the oldest one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    oldest_age_ms: Option<u64>,
     /// For how long this leader has failed to deliver the next one.
     #[serde(skip_serializing_if = "Option::is_none")]
     failing_for_ms: Option<u64>,
@@ -63,6 +74,8 @@ pub struct Messages<'m> {
 #[schemars(rename = "OutboxMessage")]
 struct Waiting<'m> {
     id: &'m str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    key: Option<&'m str>,
     message: &'m str,
     /// Who published it.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -80,35 +93,35 @@ pub struct Discard {
     /// Only the next message, which holds up the others.
     #[serde(default)]
     next: bool,
-    /// Only for the subscriber with this URL.
+    /// Only for the subscriber with this name or URL.
     subscriber: Option<String>,
 }
 
 #[derive(Serialize, JsonSchema)]
 #[schemars(inline)]
 pub struct Discarded {
-    discarded: u64,
+    pub discarded: u64,
 }
 
 pub fn list(term: &Term, identity: &Identity) -> Result<Reply, ApiError> {
     identity.require(&[Need::Root])?;
-    let failing_for_ms =
-        |it: &outbox::Backlog| it.failure.as_ref().map(|it| it.since.elapsed().as_millis() as u64);
-    let error = |it: &outbox::Backlog| it.failure.as_ref().map(|it| it.error.clone());
-    let subscriber = |(url, backlog): &(String, outbox::Backlog)| SubscriberBacklog {
-        url: url.clone(),
+    let subscriber = |(subscriber, backlog): &(Arc<Subscriber>, outbox::Backlog)| SubscriberBacklog {
+        name: subscriber.name(),
+        url: subscriber.shown_url(),
         messages: backlog.messages,
         bytes: backlog.bytes,
-        failing_for_ms: failing_for_ms(backlog),
-        error: error(backlog),
+        oldest_age_ms: backlog.age_ms(),
+        failing_for_ms: backlog.failing_for_ms(),
+        error: backlog.error(),
     };
     let backlogs = term.outbox.backlogs().into_iter().map(|(destination, backlog)| Backlog {
         destination: name(&destination),
         messages: backlog.messages,
         bytes: backlog.bytes,
-        failing_for_ms: failing_for_ms(&backlog),
-        error: error(&backlog),
-        subscribers: backlog.subscribers.values().map(subscriber).collect(),
+        oldest_age_ms: backlog.age_ms(),
+        failing_for_ms: backlog.failing_for_ms(),
+        error: backlog.error(),
+        subscribers: backlog.subscribers.iter().map(subscriber).collect(),
     });
     Ok(Reply::ok(&Backlogs { destinations: backlogs.collect() }))
 }
@@ -120,8 +133,12 @@ pub async fn show(term: &Term, identity: &Identity, call: &Call) -> Result<Reply
     let from = from.map_err(|_| ApiError::invalid("from must be the field next of an earlier answer"))?;
     let (messages, next) =
         outbox::messages(term, &destination, call.parameter("subscriber").as_deref(), from).await?;
-    let messages =
-        messages.iter().map(|it| Waiting { id: &it.id, message: &it.body, user: it.owner.as_deref() });
+    let messages = messages.iter().map(|it| Waiting {
+        id: &it.id,
+        key: it.key.as_deref(),
+        message: &it.body,
+        user: it.owner.as_deref(),
+    });
     Ok(Reply::ok(&Messages { messages: messages.collect(), next: next.map(|index| index.to_string()) }))
 }
 

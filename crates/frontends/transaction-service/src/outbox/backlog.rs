@@ -2,15 +2,19 @@
 
 use std::collections::BTreeMap;
 use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
 
 use service_kit::ApiError;
 use service_kit::outbox::{Destination, Message};
+use service_kit::topics::Subscriber;
 use tokio::time::Instant;
 
 use super::entry::{self, Entry};
-use super::log::{SKIPPED_MAX, TooManySkipped};
-use super::logs::OpenLog;
+use super::log::{Amount, SKIPPED_MAX, TooManySkipped};
+use super::logs::{OpenLog, Progress};
 use super::{Outbox, legacy, relay};
+use crate::record::now_ms;
 use crate::term::Term;
 
 /// What is read between two pauses.
@@ -25,10 +29,12 @@ const SHOWN_BYTES_MAX: usize = 8 << 20;
 pub struct Backlog {
     pub messages: u64,
     pub bytes: u64,
+    /// Of the oldest message, once its reader has read it.
+    pub age: Option<Duration>,
     /// The one that has lasted longest.
     pub failure: Option<Failure>,
-    /// By the key of their cursor: the URL of each that has messages waiting, and those messages.
-    pub subscribers: BTreeMap<String, (String, Backlog)>,
+    /// Those for which messages wait.
+    pub subscribers: Vec<(Arc<Subscriber>, Backlog)>,
 }
 
 #[derive(Clone)]
@@ -47,15 +53,41 @@ pub enum Selection<'a> {
     Id(&'a str),
 }
 
+impl Backlog {
+    pub fn age_ms(&self) -> Option<u64> {
+        self.age.map(|age| age.as_millis() as u64)
+    }
+
+    pub fn failing_for_ms(&self) -> Option<u64> {
+        self.failure.as_ref().map(|failure| failure.since.elapsed().as_millis() as u64)
+    }
+
+    pub fn error(&self) -> Option<String> {
+        self.failure.as_ref().map(|failure| failure.error.clone())
+    }
+}
+
+impl Failure {
+    /// A failure that continues an earlier one, or else begins now.
+    pub fn after(earlier: Option<Failure>, error: String) -> Failure {
+        Failure { since: earlier.map_or_else(Instant::now, |failure| failure.since), error }
+    }
+}
+
 impl Outbox {
+    /// What waits for one reader.
+    pub fn backlog_of(&self, destination: &Destination, reader: &str) -> Backlog {
+        self.logs().get(destination).and_then(|open| of_reader(open, reader)).unwrap_or_default()
+    }
+
     /// Only the destinations for which messages wait.
     pub fn backlogs(&self) -> BTreeMap<Destination, Backlog> {
         let mut backlogs = self.legacy.backlogs();
         for open in self.logs().iter() {
-            let (backlog, log) =
-                (backlogs.entry(open.log.destination.clone()).or_default(), backlog_of(open));
+            let (backlog, log) = (backlogs.entry(open.log.destination.clone()).or_default(), of_log(open));
             backlog.messages += log.messages;
             backlog.bytes += log.bytes;
+            backlog.age = log.age;
             backlog.failure = backlog.failure.take().or(log.failure);
             backlog.subscribers = log.subscribers;
         }
@@ -65,22 +97,29 @@ impl Outbox {
 }
 
 /// The numbers are those of the slowest reader.
-fn backlog_of(open: &OpenLog) -> Backlog {
+fn of_log(open: &OpenLog) -> Backlog {
     let mut all = Backlog::default();
     for reader in open.log.readers() {
-        let (waiting, failure) = (open.log.waiting_for(reader), open.failures.get(reader).cloned());
-        if waiting.messages == 0 {
-            continue;
-        }
-        (all.messages, all.bytes) = (all.messages, all.bytes).max((waiting.messages, waiting.bytes));
-        all.failure = all.failure.into_iter().chain(failure.clone()).min_by_key(|failure| failure.since);
-        if let Some(subscriber) = open.subscribers.get(reader) {
-            let own =
-                Backlog { messages: waiting.messages, bytes: waiting.bytes, failure, ..Backlog::default() };
-            all.subscribers.insert(reader.to_owned(), (subscriber.name.clone(), own));
-        }
+        let Some(own) = of_reader(open, reader) else { continue };
+        (all.messages, all.bytes) = (all.messages, all.bytes).max((own.messages, own.bytes));
+        all.age = all.age.max(own.age);
+        all.failure = all.failure.into_iter().chain(own.failure.clone()).min_by_key(|failure| failure.since);
+        all.subscribers.extend(open.subscribers.get(reader).map(|subscriber| (subscriber.clone(), own)));
     }
     all
+}
+
+/// `None` if no message waits for it.
+fn of_reader(open: &OpenLog, reader: &str) -> Option<Backlog> {
+    let Amount { messages: messages @ 1.., bytes } = open.log.waiting_for(reader) else { return None };
+    let Progress { oldest_ms, failure } = open.progress.get(reader).cloned().unwrap_or_default();
+    Some(Backlog {
+        messages,
+        bytes,
+        age: oldest_ms.map(|oldest_ms| Duration::from_millis(now_ms().saturating_sub(oldest_ms))),
+        failure: open.topic_failure.clone().or(failure),
+        subscribers: Vec::new(),
+    })
 }
 
 /// The oldest messages that wait for a destination or for one subscriber, from the index `from` on; and where to go on, if more follow.
@@ -166,11 +205,13 @@ fn readers(
     relay::read_subscribers(term, destination)?;
     let logs = term.outbox.logs();
     let Some(open) = logs.get(destination) else { return Ok(Vec::new()) };
-    let is_named = |reader: &str, url: &str| {
-        open.subscribers.get(reader).is_some_and(|it| it.url == url || it.name == url)
+    let is_named = |reader: &str, given: &str| {
+        open.subscribers
+            .get(reader)
+            .is_some_and(|it| it.url == given || it.shown_url() == given || it.name() == given)
     };
     let is_chosen = |reader: &&str| {
-        open.log.waiting_for(reader).messages > 0 && subscriber.is_none_or(|url| is_named(reader, url))
+        open.log.waiting_for(reader).messages > 0 && subscriber.is_none_or(|given| is_named(reader, given))
     };
     Ok(open.log.readers().filter(is_chosen).map(str::to_owned).collect())
 }
@@ -227,10 +268,11 @@ impl Pages<'_> {
         pass: impl Fn(&mut OpenLog, &str) -> Result<u64, TooManySkipped>,
     ) -> Result<u64, ApiError> {
         let passed = self.term.outbox.logs().move_cursors(self.destination, |open| {
+            open.discards += 1;
             self.readers.iter().try_fold(0, |most, reader| {
                 let passed = pass(open, reader)?;
                 if open.log.waiting_for(reader).messages == 0 {
-                    open.failures.remove(reader);
+                    open.progress.remove(reader);
                 }
                 Ok(passed.max(most))
             })

@@ -14,6 +14,8 @@ use crate::xid::TransactionId;
 /// A message that was read from a log.
 pub struct Entry {
     pub index: u64,
+    /// When its transaction committed, since 1970. Below cluster version 5 it is when the transaction began.
+    pub committed_ms: u64,
     pub published: Published,
 }
 
@@ -30,6 +32,14 @@ struct Row {
     owner: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     max_len: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    key: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    content_type: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    trace: Option<Box<trace_spans::Context>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    committed_ms: Option<u64>,
 }
 
 impl Entry {
@@ -38,13 +48,39 @@ impl Entry {
     }
 
     pub fn bytes(&self) -> u64 {
-        self.message().body.len() as u64
+        self.message().bytes() as u64
     }
 }
 
-pub fn put(index: u64, Published { queued, transaction, sequence }: Published) -> RequestOp {
-    let Queued { origin, position, message: Message { id, destination, body, owner, max_len } } = queued;
-    let row = Row { origin, position, transaction, sequence, id, body, owner, max_len };
+impl Row {
+    fn into_entry(self, destination: &Destination, index: u64) -> Entry {
+        let Row { id, body, owner, max_len, key, content_type, trace, .. } = self;
+        let destination = destination.clone();
+        let message = Message { id, destination, body, owner, max_len, key, content_type, trace };
+        let queued = Queued { origin: self.origin, position: self.position, message };
+        let published = Published { queued, transaction: self.transaction, sequence: self.sequence };
+        // An attempt's sequence number is its start in microseconds.
+        Entry { index, committed_ms: self.committed_ms.unwrap_or(self.sequence / 1000), published }
+    }
+}
+
+pub fn put(index: u64, published: Published, committed_ms: Option<u64>) -> RequestOp {
+    let Published { queued: Queued { origin, position, message }, transaction, sequence } = published;
+    let Message { id, destination, body, owner, max_len, key, content_type, trace } = message;
+    let row = Row {
+        origin,
+        position,
+        transaction,
+        sequence,
+        id,
+        body,
+        owner,
+        max_len,
+        key,
+        content_type,
+        trace,
+        committed_ms,
+    };
     ops::put(rows::message(&destination, index), rows::encode(&row))
 }
 
@@ -69,15 +105,11 @@ pub fn read(
         if row.key != rows::message_below(&prefix, index) {
             break;
         }
-        let Row { origin, position, transaction, sequence, id, body, owner, max_len } =
-            match rows::decode(row) {
-                Ok(row) => row,
-                Err(error) if entries.is_empty() => return Err(error),
-                Err(_) => break,
-            };
-        let message = Message { id, destination: destination.clone(), body, owner, max_len };
-        let queued = Queued { origin, position, message };
-        entries.push(Entry { index, published: Published { queued, transaction, sequence } });
+        match rows::decode::<Row>(row) {
+            Ok(row) => entries.push(row.into_entry(destination, index)),
+            Err(error) if entries.is_empty() => return Err(error),
+            Err(_) => break,
+        }
     }
     if entries.is_empty() && !indexes.is_empty() {
         let key = rows::message(destination, indexes.start);

@@ -15,11 +15,16 @@ use std::ops::Range;
 use serde::{Deserialize, Serialize};
 use service_kit::outbox::Destination;
 
+use super::runs::Runs;
+
 /// The only reader of a stream or a list. In a topic that has lost all subscribers, it keeps the messages for the next one.
 pub const SOLE_READER: &str = "";
 
 /// Messages that one reader can have discarded ahead of its cursor.
 pub const SKIPPED_MAX: usize = 256;
+
+/// Runs that are stored for one log. A new leader repeats the messages of the others.
+const STORED_RUNS_MAX: usize = 1024;
 
 /// A place between two messages.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -31,7 +36,7 @@ pub struct Offset {
 }
 
 /// So many messages, with so many bytes in their bodies.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Amount {
     pub messages: u64,
     pub bytes: u64,
@@ -46,7 +51,7 @@ pub struct Log {
     /// Where the stored messages ended when the subscribers were last read.
     seen: Offset,
     head: Offset,
-    /// By the digest of the subscription's URL and id. It is never empty.
+    /// By `Subscriber::cursor`. It is never empty.
     cursors: BTreeMap<String, Cursor>,
 }
 
@@ -58,6 +63,9 @@ struct Cursor {
     /// The discarded messages after `next`: their indexes and sizes.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     skipped: BTreeMap<u64, u64>,
+    /// The delivered messages after `next`. They have a row of their own, since every append rewrites the log's row.
+    #[serde(skip)]
+    taken: Runs,
 }
 
 /// A reader has [`SKIPPED_MAX`] discarded messages ahead of it.
@@ -99,7 +107,44 @@ impl Log {
         kept != before || kept != self.cursors.len()
     }
 
-    /// A reader has taken this message, or is not to get it. Returns whether it was still waiting for it.
+    /// Removes the cursor `former`, and moves `heir` back to it if it was behind. Returns whether there was such a cursor.
+    pub fn hand_over(&mut self, former: &str, heir: &str) -> bool {
+        let Some(former) = self.cursors.remove(former) else { return false };
+        let heir = self.cursors.entry(heir.to_owned()).or_insert_with(|| former.clone());
+        if former.next.index < heir.next.index {
+            *heir = Cursor { number: heir.number, ..former };
+        }
+        true
+    }
+
+    /// A reader has taken this message, or has set it aside.
+    pub fn take(&mut self, reader: &str, index: u64, bytes: u64) {
+        let is_waiting = self.waits(reader, index);
+        if let Some(cursor) = self.cursors.get_mut(reader).filter(|_| is_waiting) {
+            cursor.taken.insert(index, bytes);
+            cursor.advance(self.seen);
+        }
+    }
+
+    /// What readers have taken ahead of their cursors, as it is to be stored.
+    pub fn taken(&self) -> BTreeMap<String, Runs> {
+        let ahead = || self.cursors.iter().filter(|(_, cursor)| !cursor.taken.is_empty());
+        let runs_max = STORED_RUNS_MAX / ahead().count().max(1);
+        ahead().map(|(reader, cursor)| (reader.clone(), cursor.taken.first(runs_max))).collect()
+    }
+
+    /// Adds a stored result of [`taken`](Log::taken), which may be older than the cursors.
+    pub fn restore_taken(&mut self, taken: BTreeMap<String, Runs>) {
+        for (reader, mut runs) in taken {
+            let Some(Cursor { next, skipped, taken, .. }) = self.cursors.get_mut(&reader) else { continue };
+            runs.retain(|start, end| {
+                next.index < start && end <= self.seen.index && skipped.range(start..end).next().is_none()
+            });
+            *taken = runs;
+        }
+    }
+
+    /// A reader is not to get this message. Returns whether it was still waiting for it.
     ///
     /// # Errors
     /// It is not the reader's next message, and there is no room to remember it.
@@ -110,13 +155,7 @@ impl Log {
             return Err(TooManySkipped);
         }
         cursor.skipped.insert(index, bytes);
-        while let Some(bytes) = cursor.skipped.remove(&cursor.next.index) {
-            cursor.next = Offset { index: cursor.next.index + 1, bytes: cursor.next.bytes + bytes };
-        }
-        // The size of an unreadable message is not known.
-        if cursor.next.index == self.seen.index {
-            cursor.next = self.seen;
-        }
+        cursor.advance(self.seen);
         Ok(true)
     }
 
@@ -124,7 +163,7 @@ impl Log {
     pub fn pass_all(&mut self, reader: &str) -> u64 {
         let Some(cursor) = self.cursors.get_mut(reader) else { return 0 };
         let passed = cursor.before(self.seen).messages;
-        (cursor.next, cursor.skipped) = (self.seen, BTreeMap::new());
+        *cursor = Cursor { number: cursor.number, ..Cursor::at(self.seen) };
         passed
     }
 
@@ -133,6 +172,10 @@ impl Log {
         let garbage = self.deleted..self.slowest().1.next.index.min(self.deleted + count_max);
         self.deleted = garbage.end;
         garbage
+    }
+
+    pub fn has_taken_ahead(&self) -> bool {
+        self.cursors.values().any(|cursor| !cursor.taken.is_empty())
     }
 
     pub fn has_garbage(&self) -> bool {
@@ -157,15 +200,26 @@ impl Log {
         Some(self.cursors.get(reader)?.next.index..self.seen.index)
     }
 
+    /// The first consecutive indexes from `from` on that wait for a reader; `None` if there is no such reader.
+    pub fn waiting_from(&self, reader: &str, from: u64) -> Option<Range<u64>> {
+        let cursor = self.cursors.get(reader)?;
+        let mut start = from.max(cursor.next.index);
+        while let Some(end) = cursor.passed_until(start) {
+            start = end;
+        }
+        let skipped = cursor.skipped.range(start..).next().map(|(index, _)| *index);
+        Some(start..skipped.into_iter().chain(cursor.taken.next_start(start)).fold(self.seen.index, u64::min))
+    }
+
     /// Whether a reader may get this message, and has not passed it.
     pub fn waits(&self, reader: &str, index: u64) -> bool {
         let waits = |cursor: &Cursor| {
-            (cursor.next.index..self.seen.index).contains(&index) && !cursor.skipped.contains_key(&index)
+            (cursor.next.index..self.seen.index).contains(&index) && cursor.passed_until(index).is_none()
         };
         self.cursors.get(reader).is_some_and(waits)
     }
 
-    /// See [`Topics::call`](service_kit::outbox::Topics::call).
+    /// See [`Call::number`](service_kit::outbox::Call::number).
     pub fn number_of(&self, reader: &str) -> u64 {
         self.cursors.get(reader).map_or(0, |cursor| cursor.number)
     }
@@ -198,14 +252,37 @@ impl Log {
 
 impl Cursor {
     fn at(next: Offset) -> Cursor {
-        Cursor { next, number: 0, skipped: BTreeMap::new() }
+        Cursor { next, number: 0, skipped: BTreeMap::new(), taken: Runs::default() }
+    }
+
+    /// Moves on to the first message that it has not passed.
+    fn advance(&mut self, seen: Offset) {
+        loop {
+            let skipped = self.skipped.remove(&self.next.index).map(|bytes| Amount { messages: 1, bytes });
+            let Some(passed) = skipped.or_else(|| self.taken.remove(self.next.index)) else { break };
+            self.next =
+                Offset { index: self.next.index + passed.messages, bytes: self.next.bytes + passed.bytes };
+        }
+        // The size of an unreadable message is not known.
+        if self.next.index == seen.index {
+            self.next = seen;
+        }
+    }
+
+    /// If it has passed this message ahead of `next`, the next index that may be waiting.
+    fn passed_until(&self, index: u64) -> Option<u64> {
+        self.taken.end_of(index).or_else(|| self.skipped.contains_key(&index).then_some(index + 1))
     }
 
     /// What it has not passed before `end`.
     fn before(&self, end: Offset) -> Amount {
+        let taken = self.taken.total();
         Amount {
-            messages: (end.index - self.next.index).saturating_sub(self.skipped.len() as u64),
-            bytes: end.bytes.saturating_sub(self.next.bytes + self.skipped.values().sum::<u64>()),
+            messages: (end.index - self.next.index)
+                .saturating_sub(self.skipped.len() as u64 + taken.messages),
+            bytes: end
+                .bytes
+                .saturating_sub(self.next.bytes + self.skipped.values().sum::<u64>() + taken.bytes),
         }
     }
 }
@@ -266,6 +343,38 @@ mod tests {
         let passed: Vec<_> = indexes.iter().map(|index| log.pass("a", *index, 0)).collect();
         assert_eq!(passed[SKIPPED_MAX - 1..], [Ok(true), Err(TooManySkipped)]);
         assert_eq!((log.pass("a", 13, 5), log.waiting_for("a").messages), (Ok(true), 1));
+    }
+
+    #[test]
+    fn messages_that_overtake_a_stuck_one_are_one_run_and_outlast_the_leader() {
+        let mut log = log_of(&["a"]);
+        log.take("a", 13, 5);
+        log.take("a", 11, 5);
+        assert_eq!([0, 11].map(|from| log.waiting_from("a", from)), [Some(10..11), Some(12..13)]);
+        log.take("a", 12, 5);
+        let taken = crate::rows::encode(&log.taken());
+        assert_eq!(taken, r#"{"a":{"11":{"messages":3,"bytes":15}}}"#);
+        assert_eq!(log.waiting_for("a"), Amount { messages: 1, bytes: 5 });
+
+        let restored = |log: &Log| {
+            let mut restored: Log = serde_json::from_slice(&crate::rows::encode(log)).unwrap();
+            restored.restore_taken(serde_json::from_slice(&taken).unwrap());
+            restored
+        };
+        assert_eq!(restored(&log), log);
+        log.take("a", 10, 5);
+        assert_eq!(log.readable("a"), Some(14..14));
+        assert_eq!(restored(&log), log, "runs that are older than the cursor are ignored");
+    }
+
+    #[test]
+    fn an_heir_goes_on_from_the_slower_of_both_cursors() {
+        for (former, heir, number) in [("slow", "fast", 2), ("fast", "slow", 1), ("slow", "new", 1)] {
+            let mut log = log_of(&["slow", "fast"]);
+            log.pass_all("fast");
+            assert!(log.hand_over(former, heir) && !log.hand_over(former, heir));
+            assert_eq!((log.readable(heir), log.number_of(heir)), (Some(10..14), number));
+        }
     }
 
     #[test]

@@ -3,18 +3,22 @@
 //! The copy runs ahead of `system`. Only the journal writes logs, so they are fenced, and a new leader goes on from the stored cursors.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use etcd_machine::RequestOp;
-use service_kit::outbox::{Destination, Subscriber};
+use service_kit::outbox::Destination;
+use service_kit::topics::Subscriber;
 use service_kit::{ApiError, ops};
 use tokio::sync::watch;
 
 use super::backlog::Failure;
+use super::entry::{self, Entry};
 use super::log::{Log, Offset};
-use super::{entry, refusal};
+use super::refusal;
+use super::set_aside::{DeadLetter, SetAside};
+use super::subscriptions::SubscriptionName;
 use crate::journal::Published;
 use crate::rows;
-use crate::xid::digest;
 
 /// About what a message takes in `system` besides its body, and a log in the leader's memory.
 const MESSAGE_OVERHEAD_BYTES: u64 = 400;
@@ -31,6 +35,8 @@ const SAVES_MAX: usize = 64;
 const EPOCH_INDEX_BITS: u32 = 40;
 
 pub struct Logs {
+    /// Under the same lock as the cursors, so that one write has a message's copy and the cursor that passed it.
+    pub set_aside: SetAside,
     open: BTreeMap<Destination, OpenLog>,
     /// Those whose cursors are ahead of their row, or that have rows to delete.
     unsaved: BTreeSet<Destination>,
@@ -46,11 +52,24 @@ pub struct Logs {
 pub struct OpenLog {
     pub log: Log,
     /// By reader, as of the last look.
-    pub subscribers: BTreeMap<String, Subscriber>,
+    pub subscribers: BTreeMap<String, Arc<Subscriber>>,
     /// By reader.
-    pub failures: BTreeMap<String, Failure>,
+    pub progress: BTreeMap<String, Progress>,
+    /// Why the subscribers could not be read at the last look.
+    pub topic_failure: Option<Failure>,
+    /// How often an operator has discarded messages.
+    pub discards: u64,
+    has_taken_row: bool,
     /// Where the durable messages end. Its relay runs until this is dropped.
     stored: watch::Sender<Offset>,
+}
+
+/// What a reader reports about its waiting messages.
+#[derive(Clone, Default)]
+pub struct Progress {
+    /// When the oldest one was committed.
+    pub oldest_ms: Option<u64>,
+    pub failure: Option<Failure>,
 }
 
 /// A log that needs a relay, and its signal for new messages.
@@ -59,6 +78,7 @@ pub type Opened = (Destination, watch::Receiver<Offset>);
 impl Logs {
     pub fn new(epoch: u64) -> Logs {
         Logs {
+            set_aside: SetAside::default(),
             open: BTreeMap::new(),
             unsaved: BTreeSet::new(),
             appended: BTreeSet::new(),
@@ -68,11 +88,19 @@ impl Logs {
     }
 
     /// Adds a log that is stored as it is, or is empty.
-    pub fn open(&mut self, log: Log) -> Opened {
+    pub fn open(&mut self, log: Log, has_taken_row: bool) -> Opened {
         let (destination, (stored, signal)) = (log.destination.clone(), watch::channel(log.head()));
         self.charged_bytes += charge(&log);
         self.unsaved.extend(log.has_garbage().then(|| destination.clone()));
-        let open = OpenLog { log, subscribers: BTreeMap::new(), failures: BTreeMap::new(), stored };
+        let open = OpenLog {
+            log,
+            subscribers: BTreeMap::new(),
+            progress: BTreeMap::new(),
+            topic_failure: None,
+            discards: 0,
+            has_taken_row,
+            stored,
+        };
         self.open.insert(destination.clone(), open);
         (destination, signal)
     }
@@ -81,27 +109,30 @@ impl Logs {
     pub fn plan(
         &mut self,
         messages: Vec<Published>,
+        committed_ms: Option<u64>,
         saves: BTreeSet<Destination>,
     ) -> (Vec<RequestOp>, Vec<Opened>) {
-        let (mut operations, mut opened) = (Vec::new(), Vec::new());
+        let mut operations = self.set_aside.plan();
+        let mut opened = Vec::new();
         for published in messages {
             let (destination, bytes) =
-                (&published.queued.message.destination, published.queued.message.body.len());
+                (&published.queued.message.destination, published.queued.message.bytes());
             if !self.open.contains_key(destination) {
-                opened.push(self.open(Log::new(destination.clone(), self.next_index)));
+                opened.push(self.open(Log::new(destination.clone(), self.next_index), false));
             }
             self.next_index += 1;
             self.appended.insert(destination.clone());
             let index = self.change(destination, |open| open.log.append(bytes as u64));
-            operations.push(entry::put(index.expect("the log is open"), published));
+            operations.push(entry::put(index.expect("the log is open"), published, committed_ms));
         }
         for destination in &saves {
             let garbage = self.change(destination, |open| open.log.take_garbage(DELETES_MAX));
             operations.extend(garbage.filter(|it| !it.is_empty()).map(|it| entry::delete(destination, it)));
+            operations.extend(self.open.get_mut(destination).and_then(OpenLog::save_taken));
         }
         for destination in saves.union(&self.appended) {
             let Some(OpenLog { log, .. }) = self.open.get(destination) else { continue };
-            if !log.has_garbage() {
+            if !log.has_garbage() && (saves.contains(destination) || !log.has_taken_ahead()) {
                 self.unsaved.remove(destination);
             }
             if log.is_empty() {
@@ -135,12 +166,11 @@ impl Logs {
 
     /// These subscribers were read under the same lock as this call, and so after the stored messages (NoneMissed).
     pub fn set_subscribers(&mut self, destination: &Destination, subscribers: Vec<Subscriber>) {
-        let keyed: Vec<_> = subscribers.into_iter().map(|it| (reader_of(&it), it)).collect();
         let has_changed = self.change(destination, |open| {
-            let readers: Vec<&str> = keyed.iter().map(|(reader, _)| reader.as_str()).collect();
-            let has_changed = open.log.set_readers(&readers, *open.stored.borrow());
-            open.failures.retain(|reader, _| open.log.readable(reader).is_some());
-            open.subscribers = keyed.into_iter().collect();
+            let has_changed = set_readers(&mut open.log, &subscribers, *open.stored.borrow());
+            open.progress.retain(|reader, _| open.log.readable(reader).is_some());
+            open.subscribers = subscribers.into_iter().map(|it| (it.cursor(), Arc::new(it))).collect();
+            open.topic_failure = None;
             has_changed
         });
         if has_changed == Some(true) {
@@ -148,21 +178,41 @@ impl Logs {
         }
     }
 
-    /// Returns whether the reader did not fail before.
-    pub fn note_failure(&mut self, destination: &Destination, reader: &str, error: String) -> bool {
-        let Some(open) = self.open.get_mut(destination) else { return false };
-        let earlier = open.failures.remove(reader);
-        let since = earlier.as_ref().map_or_else(tokio::time::Instant::now, |failure| failure.since);
-        open.failures.insert(reader.to_owned(), Failure { since, error });
-        earlier.is_none()
+    pub fn note_topic_failure(&mut self, destination: &Destination, error: String) {
+        if let Some(open) = self.open.get_mut(destination) {
+            open.topic_failure = Some(Failure::after(open.topic_failure.take(), error));
+        }
     }
 
-    /// A reader's call has had no answer since `since`. An earlier failure of the same message says more, and stays.
-    pub fn note_silence(&mut self, destination: &Destination, reader: &str, since: tokio::time::Instant) {
-        if let Some(open) = self.open.get_mut(destination) {
-            let error = "the subscriber has not answered yet".to_owned();
-            open.failures.entry(reader.to_owned()).or_insert(Failure { since, error });
+    /// Returns what the reader had reported before.
+    pub fn set_progress(
+        &mut self,
+        destination: &Destination,
+        reader: &str,
+        progress: Progress,
+    ) -> Option<Progress> {
+        self.open.get_mut(destination)?.progress.insert(reader.to_owned(), progress)
+    }
+
+    /// Turns a message that waits for a subscriber into a dead letter, if there is room. Returns whether it did.
+    pub fn move_aside(&mut self, reader: &str, entry: Entry, error: String, quota_bytes: u64) -> bool {
+        let destination = entry.message().destination.clone();
+        let bytes = entry.bytes();
+        let Entry { index, published: Published { queued, .. }, .. } = entry;
+        let Some(open) = self.open.get(&destination).filter(|open| open.log.waits(reader, index)) else {
+            return false;
+        };
+        let (Destination::Topic(topic), Some(subscriber)) = (&destination, open.subscribers.get(reader))
+        else {
+            return false;
+        };
+        let subscription = SubscriptionName { topic: topic.clone(), name: subscriber.name() };
+        let letter = DeadLetter { subscription, index, number: open.log.number_of(reader), queued, error };
+        let fits = self.set_aside.add(letter, quota_bytes);
+        if fits {
+            self.move_cursors(&destination, |open| open.log.take(reader, index, bytes));
         }
+        fits
     }
 
     /// Some of the logs that are to be saved: the first ones after `last`, or else the first of all.
@@ -183,8 +233,9 @@ impl Logs {
         };
         let (reader, retained) = open.log.retained();
         Err(match open.subscribers.get(reader) {
-            Some(Subscriber { name, .. }) => {
-                refusal(retained.messages, format_args!("the subscriber {name} of {destination}"))
+            Some(subscriber) => {
+                let url = subscriber.shown_url();
+                refusal(retained.messages, format_args!("the subscriber {url} of {destination}"))
             }
             None => refusal(retained.messages, destination),
         })
@@ -214,9 +265,28 @@ impl Logs {
     }
 }
 
-/// The name of a subscription's cursor.
-fn reader_of(Subscriber { url, id, .. }: &Subscriber) -> String {
-    id.map_or_else(|| digest(url), |id| digest(&format!("{id} {url}")))
+impl OpenLog {
+    /// The operation that brings the row of [`Log::taken`] up to date, if one is needed.
+    fn save_taken(&mut self) -> Option<RequestOp> {
+        let had_row = std::mem::replace(&mut self.has_taken_row, self.log.has_taken_ahead());
+        let key = || rows::taken(&self.log.destination);
+        match self.has_taken_row {
+            true => Some(ops::put(key(), rows::encode(&self.log.taken()))),
+            false => had_row.then(|| ops::delete(key())),
+        }
+    }
+}
+
+/// [`Log::set_readers`], after each subscriber has taken over the cursors that it inherits.
+pub fn set_readers(log: &mut Log, subscribers: &[Subscriber], stored: Offset) -> bool {
+    let readers: Vec<String> = subscribers.iter().map(Subscriber::cursor).collect();
+    let mut has_changed = false;
+    for (subscriber, heir) in subscribers.iter().zip(&readers) {
+        for former in &subscriber.inherits {
+            has_changed |= !sim_hooks::is_planted("unsubscribe-drops-backlog") && log.hand_over(former, heir);
+        }
+    }
+    log.set_readers(&Vec::from_iter(readers.iter().map(String::as_str)), stored) || has_changed
 }
 
 /// What a log counts against its bound.
@@ -227,7 +297,7 @@ fn charge(log: &Log) -> u64 {
 
 /// All logs together get half of the quota, and each may hold as much as is still free of that. So one gets a quarter of the quota, and
 /// each further one that fills leaves room for the rest.
-fn has_room(own_bytes: u64, all_bytes: u64, quota_bytes: u64) -> bool {
+pub fn has_room(own_bytes: u64, all_bytes: u64, quota_bytes: u64) -> bool {
     let quota_bytes = if quota_bytes == 0 { QUOTA_BYTES_DEFAULT } else { quota_bytes };
     own_bytes < (quota_bytes / 2).saturating_sub(all_bytes)
 }

@@ -6,17 +6,23 @@
 //! ```
 //!
 //! A message leaves only after its transaction has ended, so its receiver finds what the transaction wrote. A message that a reader
-//! refuses stays, and holds up that reader alone, until that changes or an operator discards it.
+//! refuses holds up that reader alone, or only its own key, until it is taken, set aside or discarded.
 
 mod backlog;
 mod entry;
+mod health;
 mod legacy;
 mod log;
 mod logs;
 mod redis;
 mod relay;
+mod runs;
+mod sender;
+pub mod set_aside;
+pub mod subscriptions;
+mod window;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -26,18 +32,22 @@ use etcd_machine::RequestOp;
 use http::StatusCode;
 use service_kit::outbox::{Destination, Message, Outlet, Queued, Topics};
 use service_kit::{ApiError, Feature, Host, Identity, ops};
-use tokio::sync::Notify;
+use tokio::sync::{Notify, Semaphore};
 use types::sync::lock;
 
 pub use self::backlog::{Backlog, Selection, discard, messages};
+pub use self::health::{report_health, write_metrics};
 use self::log::Log;
 use self::logs::{Logs, Opened};
 pub use self::redis::RedisOutlet;
 pub use self::relay::{release_drained, save_cursors};
+use self::set_aside::SetAside;
+use self::subscriptions::SubscriptionName;
+pub use self::subscriptions::stored_backlog;
 use crate::journal::{Published, Publisher};
 use crate::operation::Publication;
 use crate::participant::{BranchError, ErrorKind};
-use crate::record::Record;
+use crate::record::{Record, now_ms};
 use crate::rows;
 use crate::term::Term;
 use crate::xid::Attempt;
@@ -70,6 +80,7 @@ pub struct Outbox {
     /// Whether an earlier leader has left a log. This member may learn of the cluster's version later than that one did.
     has_inherited_logs: AtomicBool,
     cursors_moved: Notify,
+    extra_calls: Semaphore,
     /// The destinations whose logs have ended, and that have not been released.
     drained: Mutex<BTreeSet<Destination>>,
     has_drained: Notify,
@@ -84,6 +95,7 @@ impl Outbox {
             logs: Mutex::new(Logs::new(epoch)),
             has_inherited_logs: AtomicBool::new(false),
             cursors_moved: Notify::new(),
+            extra_calls: Semaphore::new(sender::EXTRA_CALLS_MAX),
             drained: Mutex::default(),
             has_drained: Notify::new(),
             legacy: legacy::Queues::default(),
@@ -97,7 +109,7 @@ impl Outbox {
 
     /// Refuses a message that the caller may not send, or that could not be delivered.
     pub fn admit(&self, identity: &Identity, publication: &Publication) -> Result<(), ApiError> {
-        let Publication { destination, body, max_len } = publication;
+        let Publication { destination, body, max_len, key, content_type } = publication;
         if !self.host.has(Feature::Outbox) {
             return Err(ApiError::conflict(
                 "publish needs cluster version 3; run `althing upgrade finalize`",
@@ -108,6 +120,9 @@ impl Outbox {
                 "max_len needs cluster version 4; run `althing upgrade finalize`",
             ));
         }
+        if key.is_some() || content_type.is_some() {
+            self.require_subscriptions("a message's key or content_type")?;
+        }
         self.outlet(destination).admit(identity, destination, body)?;
         if !self.has_logs() {
             return self.legacy.admit(destination);
@@ -116,15 +131,56 @@ impl Outbox {
         self.logs().admit(destination, quota_bytes)
     }
 
-    pub fn pending(&self) -> u64 {
-        self.backlogs().values().map(|backlog| backlog.messages).sum()
+    /// Adds a message to an active transaction, and returns its id.
+    ///
+    /// Subscribers get it as dtm's gid. It starts with the topic, so that a permission for a prefix covers both. The packages for Python and Go
+    /// compute it from a branch's name for a message that they hold back, so its form must stay.
+    pub fn add_message(&self, record: &mut Record, publication: &Publication) -> Result<String, BranchError> {
+        let Publication { destination, body, max_len, key, content_type } = publication.clone();
+        let (prefix, trace) = match &destination {
+            Destination::Topic(topic) => (format!("{topic}."), trace_spans::current()),
+            Destination::Stream { .. } | Destination::List { .. } => (String::new(), None),
+        };
+        let trace =
+            trace.filter(|it| it.is_propagated() && self.host.has(Feature::Subscriptions)).map(Box::new);
+        let Attempt { origin, epoch, sequence } = record.attempt;
+        let id = format!("{prefix}{origin:016x}-{epoch:x}-{sequence:x}-{:x}", record.messages.len());
+        let owner = record.user.clone();
+        let message = Message { id: id.clone(), destination, body, owner, max_len, key, content_type, trace };
+        let bytes: usize = record.messages.iter().chain([&message]).map(Message::bytes).sum();
+        if record.messages.len() >= MESSAGES_MAX || bytes > BYTES_MAX {
+            let limit = format!(
+                "a transaction publishes at most {MESSAGES_MAX} messages and {} KiB",
+                BYTES_MAX >> 10
+            );
+            return Err(BranchError::new(ErrorKind::Rejected, limit));
+        }
+        if record.messages.len() < NOTED_MAX {
+            record.note(format!("added the message {id} for {}", message.destination));
+        }
+        record.messages.push(message);
+        Ok(id)
     }
 
-    /// How many destinations have refused a message for longer than `duration`, and how many messages wait for them.
-    pub fn stalled_for(&self, duration: Duration) -> (usize, u64) {
-        let mut stalled = self.backlogs();
-        stalled.retain(|_, backlog| backlog.failure.as_ref().is_some_and(|it| it.since.elapsed() > duration));
-        (stalled.len(), stalled.values().map(|backlog| backlog.messages).sum())
+    pub fn require_subscriptions(&self, what: &str) -> Result<(), ApiError> {
+        let refusal = || {
+            ApiError::conflict(format_args!("{what} needs cluster version 5; run `althing upgrade finalize`"))
+        };
+        self.host.has(Feature::Subscriptions).then_some(()).ok_or_else(refusal)
+    }
+
+    /// Refuses a subscriber's URL that may not be called.
+    pub async fn check_url(&self, url: &str) -> Result<(), ApiError> {
+        self.outlets.topics.check_url(url).await
+    }
+
+    pub fn set_aside_count(&self, subscription: &SubscriptionName) -> usize {
+        self.logs().set_aside.count(subscription)
+    }
+
+    /// Only the subscriptions that have set messages aside.
+    pub fn set_aside_counts(&self) -> BTreeMap<SubscriptionName, usize> {
+        self.logs().set_aside.counts()
     }
 
     fn outlet(&self, destination: &Destination) -> &dyn Outlet {
@@ -161,8 +217,16 @@ impl Appender {
         term.outbox.has_inherited_logs.store(!logs.is_empty(), Ordering::Relaxed);
         let report = |error: &ApiError| tracing::error!("{error}");
         let queued = legacy.iter().filter_map(|row| rows::decode(row).inspect_err(report).ok()).collect();
-        let logs = logs.iter().filter_map(|row| decode_log(row).inspect_err(report).ok());
-        let opened = logs.map(|log| term.outbox.logs().open(log)).collect();
+        let set_aside = SetAside::load(&term.store).await?;
+        term.outbox.logs().set_aside = set_aside;
+        let mut opened = Vec::new();
+        for mut log in logs.iter().filter_map(|row| decode_log(row).inspect_err(report).ok()) {
+            let taken = term.store.get_local(rows::taken(&log.destination))?;
+            if let Some(row) = &taken {
+                log.restore_taken(rows::decode(row).inspect_err(report).unwrap_or_default());
+            }
+            opened.push(term.outbox.logs().open(log, taken.is_some()));
+        }
         Ok(Appender { term, opened, queued })
     }
 }
@@ -177,7 +241,8 @@ impl Publisher for Appender {
                 .map(|it| ops::put(rows::outbox(&it.position), rows::encode(it)))
                 .collect();
         }
-        let (operations, opened) = self.term.outbox.logs().plan(messages, saves);
+        let committed_ms = self.term.host.has(Feature::Subscriptions).then(now_ms);
+        let (operations, opened) = self.term.outbox.logs().plan(messages, committed_ms, saves);
         self.opened.extend(opened);
         operations
     }
@@ -204,35 +269,4 @@ fn refusal(messages: u64, waited_for: impl Display) -> ApiError {
     let message =
         format!("{messages} messages are waiting for {waited_for}; `althing tx outbox list` shows why");
     ApiError::new(StatusCode::TOO_MANY_REQUESTS, "outbox_full", message)
-}
-
-/// Adds a message to an active transaction, and returns its id.
-///
-/// Subscribers get it as dtm's gid. It starts with the topic, so that a permission for a prefix covers both. The packages for Python and Go
-/// compute it from a branch's name for a message that they hold back, so its form must stay.
-pub fn add_message(
-    record: &mut Record,
-    Publication { destination, body, max_len }: &Publication,
-) -> Result<String, BranchError> {
-    let bytes = body.len() + record.messages.iter().map(|message| message.body.len()).sum::<usize>();
-    if record.messages.len() >= MESSAGES_MAX || bytes > BYTES_MAX {
-        let limit =
-            format!("a transaction publishes at most {MESSAGES_MAX} messages and {} KiB", BYTES_MAX >> 10);
-        return Err(BranchError::new(ErrorKind::Rejected, limit));
-    }
-    let prefix =
-        if let Destination::Topic(topic) = destination { format!("{topic}.") } else { String::new() };
-    let Attempt { origin, epoch, sequence } = record.attempt;
-    let id = format!("{prefix}{origin:016x}-{epoch:x}-{sequence:x}-{:x}", record.messages.len());
-    record.messages.push(Message {
-        id: id.clone(),
-        destination: destination.clone(),
-        body: body.clone(),
-        owner: record.user.clone(),
-        max_len: *max_len,
-    });
-    if record.messages.len() <= NOTED_MAX {
-        record.note(format!("added the message {id} for {destination}"));
-    }
-    Ok(id)
 }

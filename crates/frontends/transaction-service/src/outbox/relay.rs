@@ -1,10 +1,11 @@
-//! Delivers a log's messages. Each reader goes at its own pace, one call at a time, so one that fails delays no other.
+//! Delivers a log's messages. Each reader goes at its own pace, so one that fails delays no other.
 //!
 //! ```text
 //!   new messages, or a second has passed ──▶ read the subscribers ──▶ for each reader: read a page ──▶ deliver ──▶ move its cursor
 //! ```
 //!
-//! Only the page under way is in memory. Cursors are saved a moment later, so a new leader may repeat the last messages.
+//! Redis gets a page at a time, and a subscriber gets the calls of a [`Sender`].
+//! Cursors are saved a moment later, so a new leader may repeat the last messages.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -15,25 +16,23 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use service_kit::ApiError;
 use service_kit::outbox::Destination;
+use service_kit::topics::Topic;
 use tokio::sync::watch;
-use tokio::time::Instant;
 
+use super::backlog::Failure;
 use super::entry::{self, Entry};
-use super::log::{Offset, SOLE_READER};
-use super::logs::Opened;
+use super::log::Offset;
+use super::logs::{Opened, Progress};
+use super::sender::Sender;
 use super::{BATCH_MESSAGES_MAX, RETRY_MAX, RETRY_MIN};
-use crate::participant::{BranchError, guarded, within_timeout};
+use crate::participant::{BranchError, within_timeout};
 use crate::term::Term;
 
-const PAGE_BYTES: usize = 64 << 10;
+pub const PAGE_BYTES: usize = 64 << 10;
 const READ_SUBSCRIBERS_EVERY: Duration = Duration::from_secs(1);
 
 /// A message that waits longer for its transaction to end is reported as failing.
 const END_WAIT_MAX: Duration = Duration::from_secs(1);
-
-/// A call that takes longer is reported as failing. A time-out of the default length comes first.
-const SILENCE_MAX: Duration = Duration::from_secs(4);
-const WATCH_CALL_EVERY: Duration = Duration::from_millis(500);
 
 /// How long drained destinations gather before they are released, so that a busy one pays for that seldom.
 const RELEASE_DELAY: Duration = Duration::from_secs(5);
@@ -75,128 +74,125 @@ async fn run_readers(term: &Term, destination: &Destination, mut stored: watch::
 pub(super) fn read_subscribers(term: &Term, destination: &Destination) -> Result<(), ApiError> {
     let mut logs = term.outbox.logs();
     let subscribers = match destination {
-        Destination::Topic(topic) => term.outbox.outlets.topics.subscribers(topic),
+        Destination::Topic(topic) => Topic::read_local(&term.store, topic).map(|topic| topic.subscribers),
         Destination::Stream { .. } | Destination::List { .. } => Ok(Vec::new()),
     };
-    let subscribers = subscribers.inspect_err(|error| {
-        let readers = logs.get(destination).into_iter().flat_map(|open| open.log.readers());
-        for reader in readers.map(str::to_owned).collect::<Vec<_>>() {
-            logs.note_failure(destination, &reader, error.to_string());
-        }
-    });
+    let subscribers =
+        subscribers.inspect_err(|error| logs.note_topic_failure(destination, error.to_string()));
     logs.set_subscribers(destination, subscribers?);
     term.outbox.cursors_moved.notify_one();
     Ok(())
 }
 
-struct Reader<'a> {
-    term: &'a Term,
-    destination: &'a Destination,
-    name: String,
+/// The owner of one cursor.
+pub struct Reader<'a> {
+    pub term: &'a Term,
+    pub destination: &'a Destination,
+    pub name: String,
 }
 
 impl Reader<'_> {
-    /// Returns its name when its cursor is gone. After a failure it goes on with single messages, since Redis may have little room.
+    /// Returns its name when its cursor is gone.
     async fn run(self, mut looked: watch::Receiver<()>) -> String {
-        let (mut delay, mut count_max) = (RETRY_MIN, BATCH_MESSAGES_MAX);
+        match self.destination {
+            Destination::Topic(_) => self.run_for_subscriber(&mut looked).await,
+            Destination::Stream { .. } | Destination::List { .. } => self.run_for_redis(&mut looked).await,
+        }
+        self.name
+    }
+
+    /// Starts afresh after each change of the subscription.
+    async fn run_for_subscriber(&self, looked: &mut watch::Receiver<()>) {
+        let mut failure = None;
         while let Some(indexes) = self.readable() {
+            let subscriber = self
+                .term
+                .outbox
+                .logs()
+                .get(self.destination)
+                .and_then(|it| it.subscribers.get(&self.name).cloned());
+            if let Some(subscriber) = subscriber {
+                Sender::new(self, &subscriber).run(looked).await;
+                continue;
+            }
+            if !indexes.is_empty() {
+                failure = Some(Failure::after(failure, format!("{} has no subscribers", self.destination)));
+                self.report(Progress { oldest_ms: self.oldest_ms(indexes), failure: failure.clone() });
+            }
+            looked.changed().await.expect("the relay outlives its readers");
+        }
+    }
+
+    /// After a failure it goes on with single messages, since Redis may have little room.
+    async fn run_for_redis(&self, looked: &mut watch::Receiver<()>) {
+        let (mut delay, mut count_max) = (RETRY_MIN, BATCH_MESSAGES_MAX);
+        let mut progress = Progress::default();
+        while let Some(indexes) = self.readable() {
+            progress.oldest_ms = self.oldest_ms(indexes.clone());
+            progress.failure.take_if(|_| indexes.is_empty());
+            self.report(progress.clone());
             if indexes.is_empty() {
                 looked.changed().await.expect("the relay outlives its readers");
                 continue;
             }
-            match self.deliver(indexes, count_max).await {
+            match self.deliver_page(indexes, count_max).await {
                 Ok(()) => {
+                    progress.failure = None;
                     (delay, count_max) = (RETRY_MIN, BATCH_MESSAGES_MAX.min(count_max * 2));
                     tokio::task::yield_now().await;
                 }
                 Err(error) => {
-                    if self.term.outbox.logs().note_failure(
-                        self.destination,
-                        &self.name,
-                        error.message.clone(),
-                    ) {
-                        tracing::warn!("cannot deliver messages to {}; retrying: {error}", self.destination);
-                    }
+                    progress.failure = Some(Failure::after(progress.failure, error.message));
+                    self.report(progress.clone());
                     tokio::time::sleep(delay).await;
                     (delay, count_max) = (RETRY_MAX.min(delay * 2), 1);
                 }
             }
         }
-        self.name
     }
 
     fn readable(&self) -> Option<Range<u64>> {
         self.term.outbox.logs().get(self.destination)?.log.readable(&self.name)
     }
 
+    /// When the first of these messages was committed, if it can be read.
+    fn oldest_ms(&self, mut indexes: Range<u64>) -> Option<u64> {
+        let first = indexes.next()?;
+        Some(entry::read(&self.term.store, self.destination, first..first + 1, 0).ok()?.first()?.committed_ms)
+    }
+
+    /// Also logs the first of several failures in a row.
+    pub fn report(&self, progress: Progress) {
+        let failure = progress.failure.clone();
+        let before = self.term.outbox.logs().set_progress(self.destination, &self.name, progress);
+        if let (None, Some(Failure { error, .. })) = (before.and_then(|it| it.failure), failure) {
+            tracing::warn!("cannot deliver messages to {}; retrying: {error}", self.destination);
+        }
+    }
+
+    /// Waits a while for the transaction of a message to end.
+    pub async fn await_end(&self, Entry { published, .. }: &Entry) -> Result<(), BranchError> {
+        let id = &published.transaction;
+        let Some(live) = self.term.find_open(id, published.sequence) else { return Ok(()) };
+        let late =
+            |_| BranchError::unavailable(format_args!("the next message waits for transaction {id} to end"));
+        tokio::time::timeout(END_WAIT_MAX, live.ended()).await.map_err(late)
+    }
+
     /// Delivers some of the first messages, or waits a while for the transaction of the first.
-    async fn deliver(&self, indexes: Range<u64>, count_max: usize) -> Result<(), BranchError> {
+    async fn deliver_page(&self, indexes: Range<u64>, count_max: usize) -> Result<(), BranchError> {
         let indexes = indexes.start..indexes.end.min(indexes.start + count_max as u64);
         let mut page = entry::read(&self.term.store, self.destination, indexes, PAGE_BYTES)
             .map_err(BranchError::unavailable)?;
-        let unfinished = page.iter().enumerate().find_map(|(place, Entry { published, .. })| {
-            Some((place, self.term.find_open(&published.transaction, published.sequence)?))
-        });
-        match unfinished {
-            Some((0, live)) => {
-                let id = &page[0].published.transaction;
-                let late = |_| {
-                    BranchError::unavailable(format_args!(
-                        "the next message waits for transaction {id} to end"
-                    ))
-                };
-                return tokio::time::timeout(END_WAIT_MAX, live.ended()).await.map_err(late);
-            }
-            Some((place, _)) => page.truncate(place),
+        let is_open = |Entry { published, .. }: &Entry| {
+            self.term.find_open(&published.transaction, published.sequence).is_some()
+        };
+        match page.iter().position(is_open) {
+            Some(0) => return self.await_end(&page[0]).await,
+            Some(place) => page.truncate(place),
             None => {}
         }
-        match self.destination {
-            Destination::Topic(_) => self.call_each(&page).await,
-            Destination::Stream { .. } | Destination::List { .. } => self.append_all(page).await,
-        }
-    }
-
-    async fn call_each(&self, page: &[Entry]) -> Result<(), BranchError> {
-        if self.name == SOLE_READER {
-            return Err(BranchError::unavailable(format_args!("{} has no subscribers", self.destination)));
-        }
-        for entry in page {
-            // An operator may have discarded it, or changed the subscription.
-            let (subscriber, number) = match self.term.outbox.logs().get(self.destination) {
-                Some(open) if open.log.waits(&self.name, entry.index) => {
-                    (open.subscribers.get(&self.name).cloned(), open.log.number_of(&self.name))
-                }
-                _ => continue,
-            };
-            let subscriber =
-                subscriber.ok_or_else(|| BranchError::unavailable("the topic cannot be read"))?;
-            let topics = &self.term.outbox.outlets.topics;
-            let call = async {
-                topics.call(&subscriber, number, entry.message()).await.map_err(BranchError::unavailable)
-            };
-            tokio::select! {
-                biased;
-                answer = guarded(Box::pin(call)) => answer.map(|()| self.taken(std::slice::from_ref(entry)))?,
-                () = self.watch_call(entry.index) => {}
-            }
-        }
-        Ok(())
-    }
-
-    /// Reports a call that takes long. Returns once its message is no longer to be delivered to this reader.
-    async fn watch_call(&self, index: u64) {
-        let since = Instant::now();
-        loop {
-            tokio::time::sleep(WATCH_CALL_EVERY).await;
-            let mut logs = self.term.outbox.logs();
-            if !logs.get(self.destination).is_some_and(|open| open.log.waits(&self.name, index)) {
-                logs.move_cursors(self.destination, |open| open.failures.remove(&self.name));
-                return self.term.outbox.cursors_moved.notify_one();
-            }
-            if since.elapsed() > SILENCE_MAX {
-                logs.note_silence(self.destination, &self.name, since);
-            }
-        }
+        self.append_all(page).await
     }
 
     async fn append_all(&self, mut page: Vec<Entry>) -> Result<(), BranchError> {
@@ -216,15 +212,10 @@ impl Reader<'_> {
         within_timeout(call).await.map(|()| self.taken(&page))
     }
 
-    fn taken(&self, entries: &[Entry]) {
+    pub fn taken(&self, entries: &[Entry]) {
         self.term.metrics.delivered.add(entries.len() as u64);
         self.term.outbox.logs().move_cursors(self.destination, |open| {
-            open.failures.remove(&self.name);
-            for entry in entries {
-                open.log
-                    .pass(&self.name, entry.index, entry.bytes())
-                    .expect("a reader takes messages in order");
-            }
+            entries.iter().for_each(|entry| open.log.take(&self.name, entry.index, entry.bytes()));
         });
         self.term.outbox.cursors_moved.notify_one();
     }

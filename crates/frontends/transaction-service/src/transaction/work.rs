@@ -12,7 +12,6 @@ use super::enlisted::EnlistedBranch;
 use crate::limits::{BRANCHES_MAX, RESULTS_BYTES_MAX};
 use crate::live::{Live, Order, Resolution, Step};
 use crate::operation::{Action, Operation, Output, Target};
-use crate::outbox;
 use crate::participant::{Branch, BranchError, BranchStart, ErrorKind, Script, guarded, within_timeout};
 use crate::raw_json::Json;
 use crate::record::BranchRecord;
@@ -140,7 +139,7 @@ impl Work {
 
     async fn execute(&mut self, operation: &Operation) -> Result<Output, BranchError> {
         if let Action::Publish(publication) = &operation.action {
-            let id = outbox::add_message(&mut self.live.record(), publication)?;
+            let id = self.term.outbox.add_message(&mut self.live.record(), publication)?;
             return Ok(Output { message_id: Some(id), ..Output::default() });
         }
         let index = self.branch_in(&operation.target).await?;
@@ -181,8 +180,9 @@ impl Work {
     }
 
     async fn enlist(&mut self, target: &Target) -> Result<(Xid, Script), BranchError> {
-        let (xid, database) = (self.next_branch()?.xid, self.term.participants.find(target)?);
-        let script = within_timeout(database.enlistable()?.script(&xid)).await?;
+        let (start, database) = (self.next_branch()?, self.term.participants.find(target)?);
+        let script = within_timeout(database.enlistable()?.script(&start)).await?;
+        let xid = start.xid;
         let branch =
             BranchRecord { is_enlisted: true, ..BranchRecord::new(target.clone(), xid.branch, None) };
         self.live.record().branches.push(branch);

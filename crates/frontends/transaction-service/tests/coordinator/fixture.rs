@@ -8,8 +8,9 @@ use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use http::{Method, Request, StatusCode};
 use serde_json::{Value, json};
-use service_kit::outbox::{Accept, Destination, Message, Outlet, Queued, Subscriber, Topics};
+use service_kit::outbox::{Call, CallError, Destination, Message, Outlet, Queued, Topics};
 use service_kit::testing::TestCluster;
+use service_kit::topics::{Subscriber, Topic};
 use service_kit::{ApiError, Identity, Route, RouteTable, json};
 use serving::http::{Body, full_body};
 use serving::prometheus::{Collector, Text};
@@ -31,7 +32,7 @@ pub struct Fixture {
 
 #[derive(Clone)]
 pub struct Client {
-    coordinator: Arc<Coordinator>,
+    pub coordinator: Arc<Coordinator>,
     table: Arc<RouteTable>,
     login: Option<String>,
 }
@@ -41,22 +42,33 @@ pub struct Client {
 pub struct Services {
     answers: Mutex<BTreeMap<String, StatusCode>>,
     calls: Mutex<Vec<(String, Value)>>,
-    /// Of every topic.
-    subscribers: Mutex<Vec<&'static str>>,
 }
 
 impl Fixture {
     pub async fn start(retention: Duration) -> Fixture {
         let (cluster, elsewhere) = (TestCluster::start().await, TestCluster::start().await);
         let services = Arc::new(Services::default());
-        services.subscribe(&["t"]);
         let routes = vec![Route::fallback("/", Access::Public, handler(&services, Services::answer))];
         let address = elsewhere.serve(elsewhere.table(routes)).await;
         let client = Client::of(&cluster, &services, retention).await;
         for name in ["a", "b", "c"] {
             client.ok("resources", json!({ "name": name, "url": format!("http://{address}/{name}") })).await;
         }
-        Fixture { cluster, client, services, _elsewhere: elsewhere }
+        let fixture = Fixture { cluster, client, services, _elsewhere: elsewhere };
+        fixture.subscribe(&["t"]).await;
+        fixture
+    }
+
+    /// Replaces the subscribers of the topic `t`, as dtm's API would store them. The URL `s` with the id 1 is `s#1`.
+    pub async fn subscribe(&self, subscriptions: &[&str]) {
+        let subscriber = |subscription: &&str| {
+            let (url, id) = subscription.split_once('#').unwrap_or((subscription, ""));
+            Subscriber { url: url.to_owned(), id: id.parse().ok(), ..Subscriber::default() }
+        };
+        let system = self.cluster.host.system().unwrap();
+        let mut topic = Topic::read(&system, "t").await.unwrap();
+        topic.subscribers = subscriptions.iter().map(subscriber).collect();
+        topic.write(&system, None).await.unwrap().unwrap();
     }
 
     /// Drops the coordinator as a crash would, and starts another.
@@ -140,10 +152,6 @@ impl Services {
         self.answers.lock().unwrap().insert(step.to_owned(), status);
     }
 
-    pub fn subscribe(&self, subscribers: &[&'static str]) {
-        *self.subscribers.lock().unwrap() = subscribers.to_vec();
-    }
-
     /// What a service was asked, without immediate repetitions.
     pub fn steps(&self, service: &str) -> Vec<String> {
         let calls = self.calls.lock().unwrap();
@@ -204,28 +212,19 @@ impl Outlet for Services {
     }
 }
 
-/// A call to the subscriber `s` is the step `topic/s`. Its subscription with the id 1 is `s#1`.
+/// A call to the URL `s` is the step `topic/s`.
 impl Topics for Services {
-    fn subscribers(&self, _: &str) -> Result<Vec<Subscriber>, ApiError> {
-        let subscriber = |subscription: &&str| {
-            let (name, id) = subscription.split_once('#').unwrap_or((subscription, ""));
-            let (url, id) = (format!("secret@{name}"), id.parse().ok());
-            Subscriber { url, id, name: name.to_owned(), accept: Accept::Dtm, timeout: HOUR }
-        };
-        Ok(self.subscribers.lock().unwrap().iter().map(subscriber).collect())
+    fn check_url<'a>(&'a self, _: &'a str) -> Pending<'a, Result<(), ApiError>> {
+        Box::pin(async { Ok(()) })
     }
 
-    fn call<'a>(
-        &'a self,
-        subscriber: &'a Subscriber,
-        _: u64,
-        message: &'a Message,
-    ) -> Pending<'a, Result<(), ApiError>> {
+    fn call<'a>(&'a self, Call { subscriber, message, .. }: Call<'a>) -> Pending<'a, Result<(), CallError>> {
         Box::pin(async move {
             if self.status(&format!("message/{}", message.body)) == HANG {
                 std::future::pending::<()>().await;
             }
-            self.take(&format!("topic/{}", subscriber.name), message, "")
+            self.take(&format!("topic/{}", subscriber.url), message, "")
+                .map_err(|error| CallError { reason: error.message, retry_after: None })
         })
     }
 }

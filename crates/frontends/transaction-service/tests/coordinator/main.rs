@@ -8,3 +8,4 @@ mod input;
 mod outbox;
 mod recovery;
 mod rights;
+mod subscriptions;

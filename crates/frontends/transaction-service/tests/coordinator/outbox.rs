@@ -13,22 +13,22 @@ fn delivered(fixture: &Fixture) -> Vec<Value> {
     delivered_to(fixture, "topic/t")
 }
 
-fn delivered_to(fixture: &Fixture, step: &str) -> Vec<Value> {
+pub fn delivered_to(fixture: &Fixture, step: &str) -> Vec<Value> {
     fixture.services.bodies(step).iter().map(|delivery| delivery[1].clone()).collect()
 }
 
-async fn stored(fixture: &Fixture, rows: &str) -> usize {
+pub async fn stored(fixture: &Fixture, rows: &str) -> usize {
     fixture.cluster.host.system().unwrap().list(format!("coordinator/v1/{rows}/")).await.unwrap().1.len()
 }
 
-async fn until_empty(fixture: &Fixture) {
-    for rows in ["open", "outbox", "messages", "logs"] {
+pub async fn until_empty(fixture: &Fixture) {
+    for rows in ["open", "outbox", "messages", "logs", "taken"] {
         until(async || stored(fixture, rows).await == 0).await;
     }
 }
 
 /// Waits until the list shows that a delivery has failed, and returns that destination's entry.
-async fn until_failing(fixture: &Fixture, error: &str) -> Value {
+pub async fn until_failing(fixture: &Fixture, error: &str) -> Value {
     let backlog = async || fixture.client.get("outbox").await.1["destinations"][0].take();
     until(async || backlog().await["error"].to_string().contains(error)).await;
     backlog().await
@@ -145,7 +145,7 @@ async fn a_refused_message_is_shown_holds_up_the_next_and_can_be_skipped_or_disc
 #[tokio::test]
 async fn a_dead_subscriber_delays_no_other_and_keeps_its_messages_until_they_are_discarded() {
     let mut fixture = Fixture::start(HOUR).await;
-    fixture.services.subscribe(&["dead", "t"]);
+    fixture.subscribe(&["dead", "t"]).await;
     fixture.services.set("topic/dead", StatusCode::BAD_GATEWAY);
     let numbers: Vec<String> = (0..200).map(|number| number.to_string()).collect();
     fixture
@@ -161,7 +161,7 @@ async fn a_dead_subscriber_delays_no_other_and_keeps_its_messages_until_they_are
     let for_dead = |next| json!({ "destination": "topic:t", "subscriber": "dead", "next": next });
     assert_eq!(fixture.client.ok("outbox/discard", for_dead(true)).await["discarded"], 1);
     fixture.fail_over().await;
-    fixture.services.subscribe(&["dead", "t", "late"]);
+    fixture.subscribe(&["dead", "t", "late"]).await;
     fixture.client.ok("transactions", publishing("u", &["last"])).await;
     fixture.services.called("topic/late").await;
     assert_eq!(stored(&fixture, "messages").await, 200);
@@ -177,9 +177,9 @@ async fn the_backlog_of_the_last_subscriber_waits_for_the_next() {
     fixture.services.set("topic/t", StatusCode::BAD_GATEWAY);
     fixture.client.ok("transactions", publishing("t", &["kept"])).await;
     until_failing(&fixture, "as told").await;
-    fixture.services.subscribe(&[]);
+    fixture.subscribe(&[]).await;
     until_failing(&fixture, "has no subscribers").await;
-    fixture.services.subscribe(&["next"]);
+    fixture.subscribe(&["next"]).await;
     until_empty(&fixture).await;
     assert_eq!(delivered_to(&fixture, "topic/next"), ["kept"]);
 }
@@ -187,11 +187,11 @@ async fn the_backlog_of_the_last_subscriber_waits_for_the_next() {
 #[tokio::test]
 async fn a_new_subscription_of_the_same_url_does_not_get_the_old_backlog() {
     let fixture = Fixture::start(HOUR).await;
-    fixture.services.subscribe(&["again#1", "t"]);
+    fixture.subscribe(&["again#1", "t"]).await;
     fixture.services.set("topic/again", StatusCode::BAD_GATEWAY);
     fixture.client.ok("transactions", publishing("t", &["old"])).await;
     until_failing(&fixture, "as told").await;
-    fixture.services.subscribe(&["again#2", "t"]);
+    fixture.subscribe(&["again#2", "t"]).await;
     fixture.client.ok("transactions", publishing("u", &["new"])).await;
     until(async || delivered(&fixture) == ["old", "new"]).await;
     fixture.services.set("topic/again", StatusCode::OK);

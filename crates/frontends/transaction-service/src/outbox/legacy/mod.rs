@@ -60,7 +60,7 @@ impl Queues {
             messages: queue.messages().len() as u64,
             bytes: queue.bytes() as u64,
             failure: queue.failure().map(|(since, error)| Failure { since, error: error.to_owned() }),
-            subscribers: BTreeMap::new(),
+            ..Backlog::default()
         };
         self.queues().iter().map(|(destination, queue)| (destination.clone(), backlog(queue))).collect()
     }
@@ -124,6 +124,7 @@ fn next_batch(term: &Term, destination: &Destination, count_max: usize) -> Optio
 }
 
 async fn deliver(term: &Term, destination: &Destination, batch: &[Queued]) -> Result<(), BranchError> {
+    batch.iter().try_for_each(|queued| crate::in_doubt::check_message(term, queued))?;
     term.outbox.outlet(destination).deliver(destination, batch).await.map_err(BranchError::unavailable)?;
     let positions: Vec<&String> = batch.iter().map(|queued| &queued.position).collect();
     delete_rows(term, &mut positions.into_iter()).await.map_err(BranchError::unavailable)

@@ -1,0 +1,95 @@
+//! The outbox's metrics and conditions. A queue's health is the age of its oldest message.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use service_kit::outbox::Destination;
+use serving::health::{Condition, Report};
+use serving::prometheus::Text;
+
+use super::{Backlog, Outbox};
+
+/// A delivery that has failed for this long needs an operator.
+const FAILING_FOR_MAX: Duration = Duration::from_secs(15);
+/// As in the alert on the oldest message.
+const AGE_MAX: Duration = Duration::from_secs(60);
+/// A condition names so many receivers.
+const NAMED_MAX: usize = 5;
+
+/// A member without an outbox reports zeros.
+pub fn write_metrics(outbox: Option<&Outbox>, text: &mut Text) {
+    let backlogs = outbox.map(Outbox::backlogs).unwrap_or_default();
+    text.gauge(
+        "althing_outbox_pending_messages",
+        "Messages of committed transactions that wait for delivery.",
+        backlogs.values().map(|backlog| backlog.messages).sum::<u64>(),
+    );
+    text.gauge(
+        "althing_outbox_oldest_message_seconds",
+        "Age of the oldest message that waits for delivery; 0 if none waits.",
+        backlogs.values().filter_map(|backlog| backlog.age).max().unwrap_or_default().as_secs_f64(),
+    );
+    text.gauge(
+        "althing_outbox_set_aside_messages",
+        "Messages that subscriptions have set aside for an operator.",
+        outbox.map_or(0, |outbox| outbox.set_aside_counts().values().sum::<usize>()),
+    );
+}
+
+pub fn report_health(outbox: &Outbox, report: &mut Report) {
+    // Every user may read a condition, so it names topics and keys only while authentication is off.
+    let mut warn = |name: &'static str, cause: String, receivers: BTreeSet<String>, advice: &'static str| {
+        let cause = if outbox.host.users().is_enabled() {
+            cause
+        } else {
+            format!("{cause} ({})", listed(&receivers))
+        };
+        report.add(Condition::warning(name, cause, advice));
+    };
+    let backlogs = outbox.backlogs();
+    let all = || backlogs.iter().flat_map(|(destination, backlog)| receivers(destination, backlog));
+
+    let stalled: Vec<u64> = backlogs.values().filter(|it| is_stalled(it)).map(|it| it.messages).collect();
+    if !stalled.is_empty() {
+        let cause = format!(
+            "destinations that refuse the outbox's messages: {}; messages that wait for them: {}",
+            stalled.len(),
+            stalled.iter().sum::<u64>()
+        );
+        let names = all().filter(|(_, it)| is_stalled(it)).map(|(name, _)| name).collect();
+        warn("outbox_stalled", cause, names, "althing tx outbox list");
+    }
+    let behind = || all().filter(|(_, it)| it.age > Some(AGE_MAX) && !is_stalled(it));
+    if let Some(age) = behind().filter_map(|(_, it)| it.age).max()
+        && !sim_hooks::is_planted("outbox-hides-lag")
+    {
+        let cause = format!("the outbox is behind: a message has waited for {} s", age.as_secs());
+        warn("outbox_behind", cause, behind().map(|(name, _)| name).collect(), "althing tx outbox list");
+    }
+    let set_aside = outbox.set_aside_counts();
+    if !set_aside.is_empty() {
+        let cause = format!("messages that the outbox has set aside: {}", set_aside.values().sum::<usize>());
+        let names = set_aside.keys().map(|it| format!("{} of {}", it.name, it.destination())).collect();
+        warn("outbox_set_aside", cause, names, "althing subscription list");
+    }
+}
+
+fn is_stalled(backlog: &Backlog) -> bool {
+    backlog.failure.as_ref().is_some_and(|failure| failure.since.elapsed() > FAILING_FOR_MAX)
+}
+
+/// A destination's subscribers, or else the destination itself.
+fn receivers<'b>(destination: &Destination, backlog: &'b Backlog) -> Vec<(String, &'b Backlog)> {
+    if backlog.subscribers.is_empty() {
+        return vec![(destination.to_string(), backlog)];
+    }
+    backlog.subscribers.iter().map(|(it, own)| (format!("{} of {destination}", it.name()), own)).collect()
+}
+
+fn listed(names: &BTreeSet<String>) -> String {
+    let first = Vec::from_iter(names.iter().take(NAMED_MAX).map(String::as_str)).join(", ");
+    match names.len().saturating_sub(NAMED_MAX) {
+        0 => first,
+        more => format!("{first} and {more} more"),
+    }
+}

@@ -1,0 +1,208 @@
+//! Drives one subscriber's [`Window`]: reads the log, makes the calls, and moves the cursor.
+//!
+//! A message's body is in memory only during its call.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::Arc;
+
+use futures_util::StreamExt;
+use futures_util::future::{AbortHandle, Abortable, BoxFuture, abortable};
+use futures_util::stream::FuturesUnordered;
+use service_kit::outbox::{Call, CallError};
+use service_kit::topics::Subscriber;
+use tokio::sync::{SemaphorePermit, watch};
+use tokio::time::Instant;
+
+use super::BATCH_MESSAGES_MAX;
+use super::backlog::Failure;
+use super::entry::{self, Entry};
+use super::logs::Progress;
+use super::relay::{PAGE_BYTES, Reader};
+use super::window::{Verdict, Window};
+use crate::in_doubt;
+use crate::term::Term;
+
+/// The calls of all subscribers together, beyond the first of each.
+pub const EXTRA_CALLS_MAX: usize = 512;
+
+pub struct Sender<'a> {
+    reader: &'a Reader<'a>,
+    subscriber: &'a Arc<Subscriber>,
+    window: Window,
+    /// The index after the last message that was read.
+    read_to: u64,
+    read_failure: Option<Failure>,
+    /// The log's count of discards, when the window was last compared with the cursor.
+    discards: u64,
+    in_flight: BTreeMap<u64, InFlight<'a>>,
+    calls: FuturesUnordered<Abortable<BoxFuture<'a, (u64, Outcome)>>>,
+}
+
+struct InFlight<'a> {
+    abort: AbortHandle,
+    /// All calls but one hold a permit.
+    extra: Option<SemaphorePermit<'a>>,
+}
+
+enum Outcome {
+    Called(Box<Entry>, Result<(), CallError>),
+    /// Why the subscriber was not called.
+    Held(String),
+}
+
+impl<'a> Sender<'a> {
+    pub fn new(reader: &'a Reader<'a>, subscriber: &'a Arc<Subscriber>) -> Sender<'a> {
+        let parallel = if sim_hooks::is_planted("outbox-ignores-keys") { 1 } else { subscriber.parallel() };
+        Sender {
+            reader,
+            subscriber,
+            window: Window::new(parallel, subscriber.set_aside_after),
+            read_to: 0,
+            read_failure: None,
+            discards: 0,
+            in_flight: BTreeMap::new(),
+            calls: FuturesUnordered::new(),
+        }
+    }
+
+    /// Returns when the subscription has changed or is gone, and abandons the calls in flight.
+    pub async fn run(mut self, looked: &mut watch::Receiver<()>) {
+        while let Some(unread) = self.follow_log() {
+            let now = Instant::now();
+            let has_read = self.read(now, unread);
+            self.start_calls(now);
+            self.reader.report(Progress {
+                oldest_ms: self.window.oldest_ms(),
+                failure: self.window.failure(now).or_else(|| self.read_failure.clone()),
+            });
+            let timeout = self.window.next_timeout(now);
+            tokio::select! {
+                biased;
+                Some(ended) = self.calls.next() => {
+                    if let Ok((index, outcome)) = ended {
+                        self.settle(index, outcome);
+                    }
+                    tokio::task::consume_budget().await;
+                }
+                () = tokio::task::yield_now(), if has_read => {}
+                changed = looked.changed() => changed.expect("the relay outlives its readers"),
+                () = tokio::time::sleep_until(timeout.unwrap_or(now)), if timeout.is_some() => {}
+            }
+        }
+    }
+
+    /// Forgets what an operator has discarded, and returns the indexes to read next; `None` if the subscription is not the same.
+    fn follow_log(&mut self) -> Option<Range<u64>> {
+        let Reader { term, destination, name } = self.reader;
+        let logs = term.outbox.logs();
+        let open =
+            logs.get(destination).filter(|open| open.subscribers.get(name) == Some(self.subscriber))?;
+        if std::mem::replace(&mut self.discards, open.discards) != open.discards {
+            let discarded: Vec<u64> = self.window.indexes().filter(|it| !open.log.waits(name, *it)).collect();
+            for index in discarded {
+                self.window.remove(index);
+                if let Some(call) = self.in_flight.remove(&index) {
+                    call.abort.abort();
+                }
+            }
+        }
+        open.log.waiting_from(name, self.read_to)
+    }
+
+    /// Adds a page to the window, if that wants one. Returns whether it did.
+    fn read(&mut self, now: Instant, unread: Range<u64>) -> bool {
+        let since = self.read_failure.take().map_or(now, |failure| failure.since);
+        let count = self.window.wanted().min(BATCH_MESSAGES_MAX) as u64;
+        let indexes = unread.start..unread.end.min(unread.start + count);
+        if indexes.is_empty() {
+            return false;
+        }
+        match entry::read(&self.reader.term.store, self.reader.destination, indexes, PAGE_BYTES) {
+            Ok(page) => page.iter().for_each(|entry| self.push(entry)),
+            Err(error) => self.read_failure = Some(Failure { since, error: error.to_string() }),
+        }
+        self.read_failure.is_none()
+    }
+
+    fn push(&mut self, entry: &Entry) {
+        let message = entry.message();
+        let key = if sim_hooks::is_planted("outbox-reorders-key") {
+            Some(&message.id)
+        } else {
+            message.key.as_ref()
+        };
+        self.window.push(entry.index, key.map(String::as_str), entry.committed_ms);
+        self.read_to = entry.index + 1;
+    }
+
+    /// A subscriber holds no more extra calls than are still free, so those that hang leave some for the others.
+    fn start_calls(&mut self, now: Instant) {
+        let Sender { reader, subscriber, .. } = *self;
+        let permits = &reader.term.outbox.extra_calls;
+        loop {
+            let is_extra = self.in_flight.values().any(|call| call.extra.is_none());
+            let extra = match is_extra.then(|| permits.try_acquire()) {
+                None => None,
+                Some(Ok(permit)) if self.in_flight.len() <= permits.available_permits() => Some(permit),
+                Some(_) => return,
+            };
+            let Some(index) = self.window.start(now) else { return };
+            let call: BoxFuture<'a, _> =
+                Box::pin(async move { (index, send(reader, subscriber, index, is_extra).await) });
+            let (call, abort) = abortable(call);
+            self.calls.push(call);
+            self.in_flight.insert(index, InFlight { abort, extra });
+        }
+    }
+
+    fn settle(&mut self, index: u64, outcome: Outcome) {
+        self.in_flight.remove(&index);
+        match outcome {
+            Outcome::Held(reason) => self.window.handle_held(Instant::now(), index, reason),
+            Outcome::Called(entry, Ok(())) => {
+                self.window.handle_taken(index);
+                self.reader.taken(&[*entry]);
+            }
+            Outcome::Called(entry, Err(CallError { reason, retry_after })) => {
+                let verdict = self.window.handle_failed(Instant::now(), index, reason.clone(), retry_after);
+                if verdict == Verdict::SetAside && self.set_aside(*entry, reason) {
+                    self.window.remove(index);
+                }
+            }
+        }
+    }
+
+    /// Returns whether there was room for it.
+    fn set_aside(&self, entry: Entry, error: String) -> bool {
+        let Reader { term, name, .. } = self.reader;
+        let Ok(system) = term.host.system() else { return false };
+        let is_set_aside = term.outbox.logs().move_aside(name, entry, error, system.quota_bytes());
+        term.outbox.cursors_moved.notify_one();
+        is_set_aside
+    }
+}
+
+async fn send(reader: &Reader<'_>, subscriber: &Subscriber, index: u64, is_extra: bool) -> Outcome {
+    let Reader { term, destination, name } = reader;
+    let entry = match entry::read(&term.store, destination, index..index + 1, 0) {
+        Ok(mut page) => page.remove(0),
+        Err(error) => return Outcome::Held(error.to_string()),
+    };
+    let has_ended = reader.await_end(&entry).await;
+    if let Err(error) = has_ended.and_then(|()| in_doubt::check_message(term, &entry.published.queued)) {
+        return Outcome::Held(error.message);
+    }
+    let number = match term.outbox.logs().get(destination) {
+        Some(open) if open.log.waits(name, index) => open.log.number_of(name),
+        _ => return Outcome::Held("the message was discarded".to_owned()),
+    };
+    let answer = call(term, Call { subscriber, number, message: entry.message(), is_extra }).await;
+    Outcome::Called(Box::new(entry), answer)
+}
+
+/// Calls a subscriber once. A panic counts as a failed call.
+pub async fn call(term: &Term, call: Call<'_>) -> Result<(), CallError> {
+    let answer = serving::catch_panic("call to a subscriber", term.outbox.outlets.topics.call(call)).await;
+    answer.unwrap_or_else(|reason| Err(CallError { reason, retry_after: None }))
+}

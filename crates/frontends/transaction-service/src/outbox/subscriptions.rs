@@ -1,0 +1,153 @@
+//! Adds, changes and removes subscriptions, and accounts for the messages that wait for them.
+
+use std::fmt;
+
+use etcd_machine::{RangeRequest, Revision};
+use http::StatusCode;
+use serde::{Deserialize, Serialize};
+use service_kit::outbox::Destination;
+use service_kit::topics::{Subscriber, Topic};
+use service_kit::{ApiError, Store, ops};
+
+use super::log::SOLE_READER;
+use super::logs::set_readers;
+use super::{decode_log, relay, set_aside};
+use crate::rows;
+use crate::term::Term;
+
+/// How often a change is tried while others change the topic or publish to it.
+const ATTEMPTS_MAX: usize = 32;
+
+/// Names a subscription in the cluster.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct SubscriptionName {
+    pub topic: String,
+    pub name: String,
+}
+
+impl SubscriptionName {
+    pub fn destination(&self) -> Destination {
+        Destination::Topic(self.topic.clone())
+    }
+
+    pub fn not_found(&self) -> ApiError {
+        ApiError::not_found(format_args!("the topic {:?} has no subscription {}", self.topic, self.name))
+    }
+
+    fn position_in(&self, topic: &Topic) -> Option<usize> {
+        topic.subscribers.iter().position(|subscriber| subscriber.name() == self.name)
+    }
+}
+
+impl fmt::Display for SubscriptionName {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "the subscription {} of the topic {:?}", self.name, self.topic)
+    }
+}
+
+pub async fn find(term: &Term, name: &SubscriptionName) -> Result<Option<Subscriber>, ApiError> {
+    let mut topic = Topic::read(&term.store, &name.topic).await?;
+    Ok(name.position_in(&topic).map(|position| topic.subscribers.remove(position)))
+}
+
+/// Makes the new state of a subscription from its present one, if it has any.
+pub type Change<'a> = &'a (dyn Fn(Option<&Subscriber>) -> Result<Subscriber, ApiError> + Sync);
+
+/// Adds or changes a subscription, and returns it.
+pub async fn put(term: &Term, name: &SubscriptionName, change: Change<'_>) -> Result<Subscriber, ApiError> {
+    for _ in 0..ATTEMPTS_MAX {
+        let mut topic = Topic::read(&term.store, &name.topic).await?;
+        let position = name.position_in(&topic);
+        let subscriber = change(position.map(|position| topic.subscribers.remove(position)).as_ref())?;
+        if let Some(other) = topic.subscribers.iter().find(|other| other.url == subscriber.url) {
+            return Err(ApiError::conflict(format_args!(
+                "the subscription {} has this URL already",
+                other.name()
+            )));
+        }
+        topic.subscribers.insert(position.unwrap_or(topic.subscribers.len()), subscriber.clone());
+        if topic.write(&term.host.system()?, None).await?.is_some() {
+            relay::read_subscribers(term, &name.destination())?;
+            return Ok(subscriber);
+        }
+    }
+    Err(too_busy())
+}
+
+/// Removes a subscription, and returns how many messages were dropped with it.
+///
+/// # Errors
+/// Messages wait for it or are set aside, and `discard` is false.
+pub async fn remove(term: &Term, name: &SubscriptionName, discard: bool) -> Result<u64, ApiError> {
+    let waiting = unsubscribe(term, name, discard).await?;
+    if !discard {
+        return Ok(0);
+    }
+    // A topic without subscribers would keep the backlog for the next one.
+    term.outbox.logs().move_cursors(&name.destination(), |open| open.log.pass_all(SOLE_READER));
+    term.outbox.cursors_moved.notify_one();
+    term.journal.save_logs(vec![name.destination()]).await;
+    let letters = set_aside::list(term, name, None).await?;
+    set_aside::discard(term, &letters).await;
+    Ok(waiting + letters.len() as u64)
+}
+
+/// Takes a subscription out of its topic, and returns how many messages waited for it.
+async fn unsubscribe(term: &Term, name: &SubscriptionName, discard: bool) -> Result<u64, ApiError> {
+    let destination = name.destination();
+    for _ in 0..ATTEMPTS_MAX {
+        let mut topic = Topic::read(&term.store, &name.topic).await?;
+        let cursor = name.position_in(&topic).map(|position| topic.subscribers.remove(position).cursor());
+        // A message that commits after the count changes the log's row, and so fails the guard.
+        let revision = term.store.get_local(rows::log(&destination))?.map_or(0, |row| row.mod_revision);
+        let guard = (!discard).then(|| ops::unchanged(rows::log(&destination), revision));
+        relay::read_subscribers(term, &destination)?;
+        let waiting =
+            cursor.as_ref().map_or(0, |cursor| term.outbox.backlog_of(&destination, cursor).messages);
+        let set_aside = term.outbox.set_aside_count(name);
+        if !discard && (waiting > 0 || set_aside > 0) {
+            let message = format!(
+                "{name} has undelivered messages: {waiting} waiting, {set_aside} set aside; change its URL to deliver them, or remove it with --discard"
+            );
+            return Err(ApiError::new(StatusCode::CONFLICT, "has_backlog", message));
+        }
+        if cursor.is_none() {
+            return if set_aside > 0 { Ok(0) } else { Err(name.not_found()) };
+        }
+        if topic.write(&term.store, guard).await?.is_some() {
+            relay::read_subscribers(term, &destination)?;
+            return Ok(waiting);
+        }
+    }
+    Err(too_busy())
+}
+
+/// How many messages waited for one of a topic's subscribers at a revision of `system`. Any member can tell, from the saved cursors.
+///
+/// # Errors
+/// The topic's log cannot be read.
+pub fn stored_backlog(
+    system: &Store,
+    topic: &Topic,
+    subscriber: &Subscriber,
+    revision: Revision,
+) -> Result<u64, ApiError> {
+    let destination = Destination::Topic(topic.name.clone());
+    let read = |key: String| {
+        system
+            .range_local(&RangeRequest { revision, ..ops::key_range(key) })
+            .map(|(_, mut found)| found.kvs.pop())
+    };
+    let Some(row) = read(rows::log(&destination))? else { return Ok(0) };
+    let mut log = decode_log(&row)?;
+    if let Some(row) = read(rows::taken(&destination))? {
+        log.restore_taken(rows::decode(&row)?);
+    }
+    let head = log.head();
+    set_readers(&mut log, &topic.subscribers, head);
+    Ok(log.waiting_for(&subscriber.cursor()).messages)
+}
+
+fn too_busy() -> ApiError {
+    ApiError::conflict("the topic keeps changing, so nothing was done; try again")
+}

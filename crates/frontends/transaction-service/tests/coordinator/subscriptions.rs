@@ -1,0 +1,125 @@
+use http::{Method, StatusCode};
+use serde_json::{Value, json};
+use service_kit::topics::Topic;
+
+use crate::fixture::{Fixture, HANG, HOUR, until};
+use crate::outbox::{delivered_to, stored, until_empty, until_failing};
+
+const PATH: &str = "subscriptions/t/mailer";
+const URL: &str = "http://shop:old@mailer/";
+const NEW_URL: &str = "http://shop:new@mailer/";
+
+#[tokio::test]
+async fn a_key_that_hangs_holds_up_no_other_and_a_new_leader_knows_what_overtook_it() {
+    let mut fixture = start(json!({ "url": URL })).await;
+    fixture.services.set("message/a1", HANG);
+    publish(&fixture, "a1 b1 a2 b2").await;
+    until(async || stored_backlog(&fixture) == 2).await;
+    assert_eq!(delivered(&fixture, URL), ["b1", "b2"]);
+    assert!(fixture.client.get(PATH).await.1["oldest_age_ms"].as_u64() > Some(0));
+    assert!(!fixture.client.metrics().contains("althing_outbox_oldest_message_seconds 0\n"));
+
+    fixture.services.set("message/a1", StatusCode::OK);
+    fixture.fail_over().await;
+    until_empty(&fixture).await;
+    assert_eq!(delivered(&fixture, URL), ["b1", "b2", "a1", "a2"]);
+}
+
+#[tokio::test]
+async fn a_subscription_of_dtm_keeps_its_total_order_and_its_backlog_with_a_new_url() {
+    let fixture = Fixture::start(HOUR).await;
+    fixture.subscribe(&[URL, "t"]).await;
+    fixture.services.set(&format!("topic/{URL}"), StatusCode::UNAUTHORIZED);
+    publish(&fixture, "a1 a2 b1").await;
+    until_failing(&fixture, "as told").await;
+    let listed = fixture.client.get("subscriptions?topic=t").await.1["subscriptions"][0].take();
+    assert_eq!((&listed["url"], &listed["parallel"]), (&json!("http://shop:xxxxx@mailer/"), &json!(1)));
+
+    let path = format!("subscriptions/t/{}", listed["name"].as_str().unwrap());
+    let (_, changed) = fixture.client.send(Method::PATCH, &path, json!({ "url": NEW_URL }).to_string()).await;
+    assert_eq!(changed["name"], listed["name"]);
+    until_empty(&fixture).await;
+    assert_eq!(delivered(&fixture, NEW_URL), ["a1", "a2", "b1"]);
+}
+
+#[tokio::test]
+async fn a_backlog_is_removed_only_on_request_and_then_goes_to_nobody() {
+    let fixture = start(json!({ "url": URL })).await;
+    fixture.services.set("message/a1", HANG);
+    publish(&fixture, "a1 a2").await;
+    assert_eq!(remove(&fixture, "").await["error"], "has_backlog");
+    assert_eq!(remove(&fixture, "?discard").await["discarded"], 2);
+    assert_eq!(stored(&fixture, "messages").await, 0);
+    assert_eq!(remove(&fixture, "").await["error"], "not_found");
+}
+
+#[tokio::test]
+async fn a_message_that_keeps_failing_is_set_aside_until_it_is_repeated_or_discarded() {
+    let mut fixture = start(json!({ "url": URL, "set_aside_after": 1 })).await;
+    for step in ["message/a1", "message/a2"] {
+        fixture.services.set(step, StatusCode::UNPROCESSABLE_ENTITY);
+    }
+    publish(&fixture, "a1 a2 a3").await;
+    until_empty(&fixture).await;
+    fixture.fail_over().await;
+    let Fixture { client, services, .. } = &fixture;
+    assert!(client.metrics().contains("althing_outbox_set_aside_messages 2"));
+    assert_eq!(remove(&fixture, "").await["error"], "has_backlog");
+
+    services.set("message/a1", StatusCode::OK);
+    client.refused(&format!("{PATH}/set-aside/retry"), json!({ "all": true }), "delivery_failed").await;
+    assert_eq!(delivered(&fixture, URL), ["a3", "a1"]);
+    let left = client.get(&format!("{PATH}/set-aside")).await.1["messages"].take();
+    let id = &left[0]["id"];
+    assert_eq!(left, json!([{ "id": id, "key": "a", "message": "a2", "error": "as told" }]));
+    assert_eq!(client.ok(&format!("{PATH}/set-aside/discard"), json!({ "id": id })).await["discarded"], 1);
+    assert_eq!(stored(&fixture, "set-aside").await, 0);
+    assert_eq!(remove(&fixture, "").await["discarded"], 0);
+}
+
+#[tokio::test]
+async fn adding_may_be_repeated_and_bad_settings_are_refused() {
+    let Fixture { client, .. } = &start(json!({ "url": URL })).await;
+    client.ok(PATH, json!({ "url": URL })).await;
+    for (suffix, body, code, reason) in [
+        ("", json!({ "url": NEW_URL }), "conflict", "other settings"),
+        ("2", json!({ "url": URL }), "conflict", "has this URL"),
+        ("2", json!({}), "invalid", "needs a url"),
+        ("2", json!({ "url": "shop:secret@mailer" }), "invalid", "must be like"),
+        ("2", json!({ "url": "http://shop:xxxxx@mailer/" }), "invalid", "the real one"),
+        ("2", json!({ "url": NEW_URL, "parallel": 0 }), "invalid", "from 1 to 128"),
+        ("/set-aside/discard", json!({}), "invalid", "id or all"),
+        ("/set-aside/retry", json!({ "id": "t.1" }), "not_found", "no message with this id"),
+    ] {
+        let refusal = client.refused(&format!("{PATH}{suffix}"), body, code).await;
+        assert!(refusal.contains(reason), "{refusal}");
+    }
+}
+
+/// The topic `t` has only the subscription `mailer`.
+async fn start(settings: Value) -> Fixture {
+    let fixture = Fixture::start(HOUR).await;
+    fixture.subscribe(&[]).await;
+    fixture.client.ok(PATH, settings).await;
+    fixture
+}
+
+/// The first letter of each message is its key.
+async fn publish(fixture: &Fixture, messages: &str) {
+    let operations = messages.split(' ').map(|it| json!({ "publish": "t", "message": it, "key": it[..1] }));
+    fixture.client.ok("transactions", json!({ "operations": operations.collect::<Value>() })).await;
+}
+
+async fn remove(fixture: &Fixture, query: &str) -> Value {
+    fixture.client.send(Method::DELETE, &format!("{PATH}{query}"), String::new()).await.1
+}
+
+fn delivered(fixture: &Fixture, url: &str) -> Vec<Value> {
+    delivered_to(fixture, &format!("topic/{url}"))
+}
+
+fn stored_backlog(fixture: &Fixture) -> u64 {
+    let system = fixture.cluster.host.system().unwrap();
+    let topic = Topic::read_local(&system, "t").unwrap();
+    transaction_service::stored_backlog(&system, &topic, &topic.subscribers[0], system.revision()).unwrap()
+}
