@@ -67,8 +67,12 @@ enum Suite {
     Anomalies(e2e::anomalies::AnomaliesOptions),
     /// Stalled and cut-off replicas send their clients away, and wrong clocks do no lasting harm.
     Health,
+    /// `can-stop`, leaders and `doctor` under a dropped port, a starved leader, packet loss and other hidden faults.
+    MeasuredHealth(e2e::measured_health::MeasuredHealthOptions),
     /// A counter stays exact under every kind of lock with paused holders; tickets keep their order across a restart.
     Locks,
+    /// 4,096 waiters get each kind of lock in order; prints the CPU time of a hand-over.
+    LockQueues,
     /// Every route and Redis command as nobody, a revoked user, another team and the owner; scopes and revocation.
     Rights(e2e::rights::RightsOptions),
     /// Tokens, rotations and audit lines on every protocol; ports with their own authentication and TLS; two teams.
@@ -111,6 +115,8 @@ enum Suite {
     Neighbours(e2e::budgets::neighbours::NeighboursOptions),
     /// While a busy keyspace's sync hangs, its member answers PING, reads another keyspace and keeps leases alive.
     HungSync,
+    /// On links of 10 Mbit/s between members, a burst and a follower's backlog are each sent about once.
+    NarrowPeers(e2e::narrow_peers::NarrowPeersOptions),
     /// The allocations and system calls of a SET, a GET and a put are within their budgets.
     RequestCosts(e2e::request_costs::RequestCostsOptions),
     /// Data directories that the released version wrote open whole.
@@ -149,6 +155,8 @@ fn main() -> anyhow::Result<()> {
         Suite::Upgrade(options) => e2e::upgrade::run(&althing, &options),
         Suite::Rights(options) => e2e::rights::run(&althing, &options),
         Suite::Health => e2e::health::run(&althing),
+        Suite::MeasuredHealth(options) => e2e::measured_health::run(&althing, &options),
+        Suite::LockQueues => e2e::locks::long_queues(&althing),
         Suite::Locks => e2e::locks::run(&althing),
         Suite::Login(options) => e2e::login::run(&althing, &options),
         Suite::Manual(options) => e2e::manual::run(&althing, &options),
@@ -168,6 +176,7 @@ fn main() -> anyhow::Result<()> {
         Suite::Tracing => e2e::tracing::run(&althing),
         Suite::Budgets => e2e::budgets::run(&althing),
         Suite::Neighbours(options) => e2e::budgets::neighbours::run(&althing, &options),
+        Suite::NarrowPeers(options) => e2e::narrow_peers::run(&althing, &options),
         Suite::HungSync => e2e::hung_sync::run(&althing),
         Suite::RequestCosts(options) => e2e::request_costs::run(&althing, &options),
         Suite::BadInput => e2e::bad_input::run(&althing),

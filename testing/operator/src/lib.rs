@@ -4,6 +4,7 @@
 
 mod change;
 pub mod doctor;
+pub mod measured;
 mod requests;
 
 use cluster::{Client, Cluster};

@@ -77,7 +77,7 @@ pub struct Options {
     /// Run seven members, and instead of the usual faults let three die one after the other
     #[arg(long)]
     pub attrition: bool,
-    /// Instead of the usual faults, cause one that does not end; nine consecutive seeds have each kind
+    /// Instead of the usual faults, cause one that does not end; fifteen consecutive seeds have each kind
     #[arg(long, conflicts_with_all = ["attrition", "mirror"])]
     pub lasting: bool,
     /// Instead of the usual faults, limit the rate of links, and check that a burst and a backlog cross them once

@@ -6,6 +6,8 @@
 //! ```
 
 mod checks;
+mod measured;
+mod renewals;
 
 use std::fs;
 use std::os::unix::fs::FileExt;
@@ -21,6 +23,7 @@ use workloads::Running;
 use workloads::healing::hosts;
 use workloads::services::await_progress;
 
+use self::measured::Measured;
 use crate::attrition::{FOR_GOOD, pass, until};
 use crate::journal;
 use crate::services::MEMORY_ONLY;
@@ -62,10 +65,12 @@ pub enum Lasting {
     LargePackets,
     /// As `DamagedReplica`, in a keyspace that is on every member.
     DamagedUnplacedReplica,
+    /// These have steps of their own.
+    Measured(Measured),
 }
 
 impl Lasting {
-    pub const ALL: [Lasting; 11] = [
+    pub const ALL: [Lasting; 15] = [
         Lasting::SlowDisk,
         Lasting::HungDisk,
         Lasting::NearlyFullDisk,
@@ -77,6 +82,10 @@ impl Lasting {
         Lasting::DeathAndRestart,
         Lasting::LargePackets,
         Lasting::DamagedUnplacedReplica,
+        Lasting::Measured(Measured::SlowLinks),
+        Lasting::Measured(Measured::StarvedLeader),
+        Lasting::Measured(Measured::FreshFaults),
+        Lasting::Measured(Measured::MachineFaults),
     ];
 
     /// Consecutive seeds take turns.
@@ -92,6 +101,7 @@ impl Lasting {
             | Lasting::BrokenLink
             | Lasting::DeathAndRestart
             | Lasting::LargePackets
+            | Lasting::Measured(_)
             | Lasting::DamagedUnplacedReplica => 3,
             Lasting::NearlyFullDisk | Lasting::DamagedReplica => 3 + (seed % 2) as usize,
         }
@@ -100,7 +110,7 @@ impl Lasting {
     /// The services of a run that names none.
     pub fn services(self) -> &'static [&'static str] {
         match self {
-            Lasting::UnequalMembers => &["placed-etcd"],
+            Lasting::UnequalMembers | Lasting::Measured(_) => &["placed-etcd"],
             Lasting::DeathAndRestart => &["placed-etcd", MEMORY_ONLY],
             _ => &["placed-etcd", "placed-redis"],
         }
@@ -124,16 +134,21 @@ pub fn run(site: &mut Site, loads: &mut [Running], fault: Lasting) -> anyhow::Re
     }
     let all: Vec<_> = (0..site.setup.members).collect();
     checks::clients_recover(site, &all)?;
+    if let Lasting::Measured(faults) = fault {
+        return measured::run(site, faults);
+    }
     checks::diagnosis_follows_the_clients(site)?;
     checks::every_member_may_stop(site)?;
 
     let victim = if fault == Lasting::UnequalMembers { fill(site)? } else { VICTIM };
     let healthy: Vec<_> = all.iter().copied().filter(|node| *node != victim).collect();
     journal::note(None, "lasting", format!("{fault:?} at {}", site.cluster.name(victim)));
+    let holder = (fault == Lasting::HungDisk).then(|| renewals::Holder::acquire(site, victim)).transpose()?;
     begin(site, fault, victim)?;
     // Longer than the cluster waits before it acts, so that what it does is judged too.
     pass(site, 15_000, 15_000)?;
     checks::clients_recover(site, &healthy)?;
+    holder.iter().try_for_each(|holder| holder.renews(site))?;
     match fault {
         Lasting::HungDisk | Lasting::Flapping | Lasting::UnequalMembers => checks::repairs_end(site, victim)?,
         Lasting::DamagedReplica | Lasting::DamagedUnplacedReplica | Lasting::TruncatedFiles => {
@@ -157,6 +172,7 @@ pub fn run(site: &mut Site, loads: &mut [Running], fault: Lasting) -> anyhow::Re
 
 fn begin(site: &mut Site, fault: Lasting, victim: usize) -> anyhow::Result<()> {
     match fault {
+        Lasting::Measured(_) => unreachable!("these faults have steps of their own"),
         Lasting::SlowDisk => site.trouble_disk(victim, DiskTrouble::Slow(SLOW_SYNC), FOR_GOOD),
         Lasting::HungDisk => site.trouble_disk(victim, DiskTrouble::Hangs, FOR_GOOD),
         Lasting::NearlyFullDisk => site.trouble_disk(victim, DiskTrouble::NearlyFull, FOR_GOOD),

@@ -1,7 +1,7 @@
 //! What a test does to a simulation: it starts machines and processes, and injects faults.
 
 use std::io::Write;
-use std::net::Ipv4Addr;
+use std::net::{Ipv4Addr, SocketAddrV4};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
 
@@ -11,6 +11,8 @@ use crate::scheduler::Wait;
 
 /// The address of the machine on which [`run`] calls its function.
 pub const CONTROLLER_IP: Ipv4Addr = Ipv4Addr::new(10, 0, 0, 100);
+/// Packets to it are dropped. The name `silent-first.test` has this address, and then [`CONTROLLER_IP`].
+pub(crate) const SILENT_IP: Ipv4Addr = Ipv4Addr::new(10, 255, 255, 1);
 
 const MAIN_STACK_BYTES: usize = 8 << 20;
 const PANICKED: i32 = 101;
@@ -67,6 +69,20 @@ pub fn set_network(delay: impl FnMut(Duration, Ipv4Addr, Ipv4Addr) -> Option<Dur
     with(|kernel| kernel.net.links.delay = Some(Box::new(delay)));
 }
 
+/// Makes all packets from any of `from` to any of `to` share one link of this rate. `None` lifts the limit of the same two lists.
+///
+/// # Panics
+/// If the rate is 0.
+pub fn set_rate(from: &[Ipv4Addr], to: &[Ipv4Addr], bytes_per_second: Option<u64>) {
+    assert_ne!(bytes_per_second, Some(0), "cut a link with `set_network`");
+    with(|kernel| kernel.net.links.set_rate(from, to, bytes_per_second));
+}
+
+/// The bytes that one machine has sent to another, without lost packets.
+pub fn bytes_sent(from: Ipv4Addr, to: Ipv4Addr) -> u64 {
+    with(|kernel| kernel.net.links.sent.get(&(from, to)).copied().unwrap_or(0))
+}
+
 /// Leads the later connections of `from` to `address` to the machine `to`, as a changed name or load balancer does.
 pub fn set_alias(from: Machine, address: Ipv4Addr, to: Machine) {
     let (from, to) = (from.ip(), to.ip());
@@ -120,6 +136,15 @@ impl Machine {
         let thread = std::thread::Builder::new().name("main".to_owned()).stack_size(MAIN_STACK_BYTES);
         thread.spawn(start).expect("the host can start another thread");
         process
+    }
+
+    /// Makes its firewall drop attempts to connect to a TCP port, or pass them again.
+    pub fn set_port_blocked(self, port: u16, is_blocked: bool) {
+        let address = SocketAddrV4::new(self.ip(), port);
+        with(|kernel| match is_blocked {
+            true => kernel.net.blocked_ports.insert(address),
+            false => kernel.net.blocked_ports.remove(&address),
+        });
     }
 
     /// From now on its clocks gain this many parts per million.

@@ -23,6 +23,9 @@ pub struct DoctorArgs {
     /// Judge by this election timeout; a bare number is milliseconds [default: the members', or 1000]
     #[arg(long, value_name = "DURATION", value_parser = crate::duration::parse_millis)]
     election_timeout: Option<Duration>,
+    /// Do not connect to the members' advertised ports, for a machine that is not meant to reach them
+    #[arg(long)]
+    skip_ports: bool,
 }
 
 /// Prints a row for each finding, the worst problem first. Succeeds only if nothing is wrong.
@@ -32,7 +35,7 @@ pub struct DoctorArgs {
 pub async fn run(client: &Client, args: &DoctorArgs) -> Outcome {
     let timing =
         Timing { heartbeat_interval: args.heartbeat_interval, election_timeout: args.election_timeout };
-    let findings = examine(client, args.data_dir.as_deref(), timing).await?;
+    let findings = examine(client, args.data_dir.as_deref(), timing, !args.skip_ports).await?;
     let is_well = findings.iter().all(|finding| finding.verdict != Verdict::Wrong);
     print(&findings, client.json)?;
     Ok(if is_well { ExitCode::SUCCESS } else { ExitCode::FAILURE })

@@ -22,19 +22,24 @@ struct Tally(BTreeMap<NodeId, usize>);
 impl Catalog {
     /// The voter among `candidates` that the `leader` of a group, or of group 0, should hand over to. `handicap` counts what would
     /// slow each one down as a leader: the members that are up and that it does not reach, and a slow disk.
+    ///
+    /// The members whose commits are `slow` may merely be far away, so an operator's leader zone or choice of a leader counts for more.
     pub fn better_leader(
         &self,
         id: GroupId,
         leader: NodeId,
         candidates: &[NodeId],
+        slow: &[NodeId],
         handicap: impl Fn(NodeId) -> usize,
     ) -> Option<NodeId> {
         let (listed, is_paused) = (self.group(id), self.mode() == Mode::Paused);
+        let chosen = self.automation.pin(id).filter(|pin| pin.until.is_some()).map(|pin| pin.member);
         let rank = |member: NodeId| {
             let (handicap, is_departing) =
                 (if is_paused { 0 } else { handicap(member) }, self.is_departing(member));
+            let is_slow = !is_paused && slow.contains(&member) && chosen != Some(member);
             let Some((keyspace, group)) = listed else {
-                return (handicap, is_departing, false, false, false);
+                return (handicap, is_departing, false, false, is_slow, false);
             };
             let source = group.moving.and_then(|moving| moving.from);
             (
@@ -42,6 +47,7 @@ impl Catalog {
                 is_departing,
                 source.is_some_and(|source| source.member == member),
                 keyspace.leader_zone.is_some() && self.zone(member) != keyspace.leader_zone.as_deref(),
+                is_slow,
                 !is_paused && group.preferred_leader != Some(member),
             )
         };

@@ -8,11 +8,13 @@
 
 mod budgets;
 mod client_port;
+mod commit_test;
 mod context;
 mod counted_routes;
 mod disks;
 mod encrypted_data;
 mod failed_replicas;
+mod fork;
 mod frontend;
 mod group_metrics;
 mod health;

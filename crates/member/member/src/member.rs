@@ -75,7 +75,8 @@ impl Member {
         check_keys(&config.data_dir, config.encryption.as_ref())?;
         let (sockets, socket_files) = listen::bind(&config)?;
         let outbound = service_kit::Outbound::with_tls(config.allow_outbound.clone(), &config.outbound_tls)
-            .map_err(|error| Failure::new(with_sources(&error)))?;
+            .map_err(|error| Failure::new(with_sources(&error)))?
+            .through(config.outbound_proxies.clone());
         let jwt = config.jwt.as_ref().map(JwtOptions::ready).transpose()?;
         let node_config = node_config(&config, &models)?;
         let node = Node::start(&node_config).map_err(|error| match error {
@@ -196,6 +197,7 @@ fn start_parts(
     }
     context.frontends.get_or_init(|| frontends);
     let mut services = Vec::new();
+    let mut open_work = Vec::new();
     for service in &*context.services {
         let port = service.port_needs().map(|needed| claim(service.name(), needed.name, needed.model));
         if !matches!(port, Some(None)) {
@@ -206,10 +208,13 @@ fn start_parts(
                 counted_routes::count(setup, first_route, service.name());
             }
             services.push(service.name());
+            open_work.extend(service.on_fork());
         }
     }
     context.started_services.get_or_init(|| services);
     setup.routes.push(status::route(context));
+    setup.routes.push(crate::commit_test::route(&context.keyspaces));
+    crate::fork::start(&context.host, open_work, setup);
     health::start(context, setup);
     context.host.spawn(serving::supervise(
         "compacting system",

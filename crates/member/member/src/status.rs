@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use api_types::groups::GroupStatus;
-use api_types::member_status::{MemberStatus, ModelStatus, PATH, ReplicaStatus};
+use api_types::member_status::{AdvertisedPort, MemberStatus, ModelStatus, PATH, ReplicaStatus};
 use keyspaces::{DEFAULT, LocalReplica, RunningGroup, Usage};
 use node::Outage;
 use service_kit::{ApiError, Route, json};
@@ -56,6 +56,10 @@ impl Context {
             log_sync_p99_seconds: p99.log_sync,
             round_trip_p50_seconds: p50.round_trip,
             round_trip_p99_seconds: p99.round_trip,
+            cpu_wait_seconds: self.health.cpu_wait_seconds(),
+            retransmitted_share: self.health.retransmitted_share(),
+            inodes_free: budget::disk::free_inodes(),
+            advertised_ports: Some(self.advertised_ports()),
             files_open: process.open_fds,
             files_max: process.max_fds,
             certificates: certificates
@@ -78,6 +82,13 @@ impl Context {
         status
     }
 
+    /// The gossip port is not for clients.
+    fn advertised_ports(&self) -> Vec<AdvertisedPort> {
+        let mut ports = self.config.ports.advertised(self.keyspaces.default_store().id());
+        ports.retain(|port| port.listener != "gossip");
+        ports.into_iter().map(|port| AdvertisedPort { name: port.listener, address: port.address }).collect()
+    }
+
     fn peer_port_accepts_clients(&self) -> bool {
         let of = |port| self.certificates.iter().find(|(name, _)| *name == port).map(|(_, tls)| tls);
         of("peer").zip(of("client")).is_some_and(|(peer, client)| peer.accepts_clients_of(client))
@@ -95,6 +106,8 @@ impl Context {
         obstacles.dedup();
         if budget::disk::space().is_some_and(|space| space.free_bytes < START_BYTES) {
             obstacles.push("its disk is full".to_owned());
+        } else if crate::health::is_out_of_inodes() {
+            obstacles.push("its disk has no inodes left".to_owned());
         }
         if !node::holds_member(&self.config.data_dir) {
             obstacles.push("its data directory is gone".to_owned());

@@ -25,6 +25,7 @@ const FULL_BYTES: u64 = 256 << 10;
 
 sim_hooks::process_local! {
     static FREE: AtomicU64 = AtomicU64::new(u64::MAX);
+    static FREE_INODES: AtomicU64 = AtomicU64::new(u64::MAX);
     static RESERVE: AtomicU64 = AtomicU64::new(0);
     static PENDING: AtomicU64 = AtomicU64::new(0);
     static WAITING: AtomicU64 = AtomicU64::new(0);
@@ -80,6 +81,7 @@ pub fn measure(data_dir: &Path, reserve_bytes: Option<u64>) {
         let automatic = (total / 10).clamp(RESERVE_BYTES_MIN.min(total / 3), RESERVE_BYTES_MAX);
         RESERVE.store(reserve_bytes.unwrap_or(automatic), Relaxed);
         FREE.store(bytes(found.f_bavail), Relaxed);
+        FREE_INODES.store(if found.f_files > 0 { found.f_favail } else { u64::MAX }, Relaxed);
     }
 }
 
@@ -87,6 +89,11 @@ pub fn measure(data_dir: &Path, reserve_bytes: Option<u64>) {
 pub fn space() -> Option<Space> {
     let free_bytes = FREE.load(Relaxed);
     (free_bytes < u64::MAX).then(|| Space { free_bytes, reserve_bytes: RESERVE.load(Relaxed) })
+}
+
+/// How many more files can be created, if the file system limits their number.
+pub fn free_inodes() -> Option<u64> {
+    Some(FREE_INODES.load(Relaxed)).filter(|free| *free < u64::MAX)
 }
 
 /// Admits a write that adds data, and for which `bytes` must be free besides the reserve.

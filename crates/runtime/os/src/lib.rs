@@ -11,6 +11,7 @@ mod linux;
 mod log_file;
 #[cfg(any(test, not(target_os = "linux"), feature = "portable"))]
 mod portable;
+mod tcp_segments;
 mod usage;
 mod wakeup;
 
@@ -19,6 +20,7 @@ pub use linux::*;
 pub use log_file::LogFile;
 #[cfg(any(not(target_os = "linux"), feature = "portable"))]
 pub use portable::*;
+pub use tcp_segments::TcpSegments;
 pub use usage::{OpenFiles, Usage};
 pub use wakeup::Wakeup;
 

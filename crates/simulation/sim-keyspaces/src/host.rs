@@ -127,7 +127,7 @@ impl Simulation {
         let hosts: Vec<_> = fit.clone().map(|voter| group.host(voter)).collect();
         let better = match self.has(Bug::HandsOverToAnyVoter) {
             true => *hosts.first()?,
-            false => catalog.better_leader(id, leader, &hosts, |_| 0)?,
+            false => catalog.better_leader(id, leader, &hosts, &[], |_| 0)?,
         };
         fit.into_iter().find(|voter| group.host(*voter) == better)
     }

@@ -9,6 +9,7 @@ use keyspace_catalog::{GroupId, Memory, Replica, ReplicaFault, ShardLoad};
 use node::Traffic;
 use types::{NodeId, Reader, Wire, WireError};
 
+use crate::commit_times::CommitTimes;
 use crate::downtime::Downtime;
 
 /// Between two reports of a member.
@@ -109,6 +110,7 @@ pub(crate) struct Census {
     updated_at: Option<Instant>,
     /// The last event after which the request rates are misleading for a window.
     disturbed_at: Option<Instant>,
+    pub(crate) commit_times: CommitTimes,
 }
 
 impl Census {
@@ -127,6 +129,7 @@ impl Census {
             probed_at: BTreeMap::new(),
             updated_at: None,
             disturbed_at: None,
+            commit_times: CommitTimes::new(me, election_timeout),
         }
     }
 

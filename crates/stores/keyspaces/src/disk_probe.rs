@@ -122,8 +122,19 @@ impl Keyspaces {
         self.disk_health().fault(Instant::now())
     }
 
-    /// Whether a member's disk is slow, short or hung, or lately was. It should neither lead nor be forwarded to, if another can.
+    /// Whether a member should not be forwarded to, if another can be: its disk or its commits are bad, or lately were.
     pub fn is_avoided(&self, member: NodeId) -> bool {
+        if member == self.0.default.id() {
+            return self.is_disk_avoided(member);
+        }
+        let now = Instant::now();
+        let census = self.census();
+        census.fitness(member, now).is_some_and(|it| it.is_avoided)
+            || census.commit_times.is_avoided(member, now)
+    }
+
+    /// Whether a member's disk is slow, short or hung, or lately was.
+    pub(crate) fn is_disk_avoided(&self, member: NodeId) -> bool {
         let now = Instant::now();
         match member == self.0.default.id() {
             true => self.disk_health().is_avoided(now),
@@ -133,8 +144,12 @@ impl Keyspaces {
 
     /// Whether a member's syncs take so long that a quorum which needs it would lose its leader again and again.
     pub fn is_disk_too_slow(&self, member: NodeId) -> bool {
+        self.sync_time(member).is_some_and(|time| 2 * time >= self.0.config.election_timeout)
+    }
+
+    pub(crate) fn sync_time(&self, member: NodeId) -> Option<Duration> {
         let now = Instant::now();
-        let sync_time = match member == self.0.default.id() {
+        match member == self.0.default.id() {
             true => {
                 let health = self.disk_health();
                 health.pending_for(1, now).max(health.sync_time(now))
@@ -142,8 +157,7 @@ impl Keyspaces {
             false => {
                 self.census().fitness(member, now).and_then(|it| it.sync_micros).map(Duration::from_micros)
             }
-        };
-        sync_time.is_some_and(|time| 2 * time >= self.0.config.election_timeout)
+        }
     }
 
     pub(crate) fn disk_health(&self) -> MutexGuard<'_, DiskHealth> {

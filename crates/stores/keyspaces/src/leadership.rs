@@ -1,4 +1,5 @@
-//! Hands the groups that this member leads to members that reach more of the others, have a better disk, or that the catalog prefers.
+//! Hands the groups that this member leads to members that reach more of the others, have a better disk, commit more quickly, or
+//! that the catalog prefers.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -62,9 +63,10 @@ pub(crate) async fn run(keyspaces: Keyspaces) {
         led.retain(|group| group.is_leader());
         not_before.retain(|id, _| find_group(&led, *id).is_some());
         led.retain(|group| now >= *not_before.entry(group.id).or_insert(now + timeout));
+        let slow = keyspaces.slow_members();
         let due: Vec<_> = led
             .into_iter()
-            .filter_map(|group| choose(&keyspaces, &catalog, group))
+            .filter_map(|group| choose(&keyspaces, &catalog, &slow, group))
             .take(TRANSFERS_PER_ROUND)
             .collect();
         transfer_all(&keyspaces, &due).await;
@@ -101,24 +103,31 @@ impl Transfer {
 }
 
 /// The transfer to a member that should lead instead of this one, if there is any.
-fn choose(keyspaces: &Keyspaces, catalog: &Catalog, group: Arc<RunningGroup>) -> Option<Transfer> {
+fn choose(
+    keyspaces: &Keyspaces,
+    catalog: &Catalog,
+    slow: &[NodeId],
+    group: Arc<RunningGroup>,
+) -> Option<Transfer> {
     let (me, now) = (group.node.id(), Instant::now());
     let broken_links = |member| keyspaces.census().broken_links(member, now);
     // A broken link stops a member's clients, and a slow disk only delays them.
-    let handicap = |member| 2 * broken_links(member) + usize::from(keyspaces.is_avoided(member));
+    let handicap = |member| 2 * broken_links(member) + usize::from(keyspaces.is_disk_avoided(member));
     // Nearly always the catalog alone shows that nobody is better, and the group's members need not be read.
     if let Some((_, listed)) = catalog.group(group.id) {
         let hosts: Vec<_> = listed.all_replicas().map(|replica| replica.member).collect();
-        catalog.better_leader(group.id, me, &hosts, handicap)?;
+        catalog.better_leader(group.id, me, &hosts, slow, handicap)?;
     }
     let voters = group.node.members().into_iter().filter(|member| member.standing == Standing::Voter);
     let fit: Vec<_> =
         voters.map(|voter| voter.id).filter(|voter| keyspaces.is_fit_to_lead(*voter, group.id)).collect();
-    let to = catalog.better_leader(group.id, me, &fit, handicap)?;
+    let to = catalog.better_leader(group.id, me, &fit, slow, handicap)?;
     let reason = if broken_links(to) < broken_links(me) {
         "it reaches more members"
     } else if handicap(to) < handicap(me) {
         "this member's disk is slow or short"
+    } else if slow.contains(&me) && !slow.contains(&to) {
+        "this member's commits are slow"
     } else {
         PREFERRED
     };

@@ -6,6 +6,7 @@
 //!                                             └────────────────────┘
 //!   status messages between members ──▶ who is up, who leads ──▶ the planner, leadership transfers, Keyspaces::locate
 //!   load reports between members ──▶ sizes, request rates, room, bad replicas, slow disks, broken links ──▶ the planner, leadership transfers
+//!   commit probes between members ──▶ whose commits are slow ──▶ leadership transfers
 //! ```
 //!
 //! Each keyspace has a [`Model`], and each of its replicas here a [`ReplicaHandle`]. Code that works on all keyspaces uses only these.
@@ -25,12 +26,16 @@ mod admin;
 mod automation;
 mod census;
 mod cluster;
+mod commit_probe;
+mod commit_test;
+mod commit_times;
 mod directory;
 mod disk_probe;
 mod downtime;
 mod error;
 mod etcd_model;
 pub mod export;
+pub mod fork;
 mod group;
 mod group_config;
 pub mod history;
@@ -67,6 +72,7 @@ mod versions;
 pub use actions::PastAction;
 pub use automation::Outlook;
 pub use cluster::{Changes, Keyspaces, OpenKeyspace, Settings};
+pub use commit_times::SlowCommits;
 pub use directory::{StoredGroup, stored_groups};
 pub use disk_probe::DiskFault;
 pub use error::{GroupFailure, KeyspaceError};
@@ -87,7 +93,6 @@ pub use model::{Model, QUOTA_OPTION, RESTORING_OPTION, Started, Supervisor, quot
 pub use node::{Feature, Version};
 pub use observe::is_voter;
 pub use remote::ShardSamples;
-pub use repair::restored_mark;
 pub use replicas::{LocalReplica, ReplicaHandle, Usage};
 pub use restarts::{FailedReplica, Restart};
 pub use runner::Runner;

@@ -5,8 +5,10 @@
 //! Not here: I/O, and conversions from a server's types.
 
 pub mod backup;
+pub mod commit_test;
 pub mod credentials;
 pub mod eventual;
+pub mod fork;
 pub mod groups;
 pub mod health;
 pub mod keyspace;

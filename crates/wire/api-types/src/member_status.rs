@@ -46,6 +46,14 @@ pub struct MemberStatus {
     pub round_trip_p50_seconds: Option<f64>,
     /// The 99th percentile of the round trips to its farthest peer, in the last minute.
     pub round_trip_p99_seconds: Option<f64>,
+    /// How long a thread that is ready waits for a CPU: the median of the last ten seconds.
+    pub cpu_wait_seconds: Option<f64>,
+    /// The share of its machine's TCP segments that are retransmissions, from 0 to 1: the median of the last twenty seconds.
+    pub retransmitted_share: Option<f64>,
+    /// How many more files its disk can hold, if their number is limited.
+    pub inodes_free: Option<u64>,
+    /// Where clients reach its `--listen` ports.
+    pub advertised_ports: Option<Vec<AdvertisedPort>>,
     /// File descriptors in use.
     pub files_open: u64,
     /// Their limit; 0 if none is known.
@@ -76,6 +84,15 @@ pub struct MemberStatus {
     pub large_packets_lost_from: Vec<String>,
     /// Why it could not start again, if it stopped now.
     pub restart_obstacles: Vec<String>,
+}
+
+/// A port for clients.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct AdvertisedPort {
+    /// Its name in `--listen`.
+    pub name: String,
+    /// `HOST:PORT`.
+    pub address: String,
 }
 
 /// A data model, and this member's replicas of its keyspaces.

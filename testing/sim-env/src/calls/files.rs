@@ -80,13 +80,16 @@ replace! {
 
 fn open_file(directory: c_int, path: &CStr, flags: c_int, mode: c_uint) -> io::Result<RawFd> {
     kernel::with(|kernel| {
-        if let Some(file) = host::open_system_file(&kernel.disks, kernel.machine(), as_path(path))? {
+        if let Some(file) = host::open_system_file(kernel, as_path(path))? {
             return Ok(file.into_raw_fd());
         }
         host::check_visible(as_path(path))?;
         // SAFETY: `path` is a C string.
         let is_new = flags & libc::O_CREAT != 0
             && unsafe { libc::faccessat(directory, path.as_ptr(), libc::F_OK, 0) } != 0;
+        if is_new && kernel.disks.is_out_of_inodes(kernel.machine()) {
+            return Err(io::Error::from_raw_os_error(libc::ENOSPC));
+        }
         // Only some hosts have direct I/O on tmpfs, and a truncation must be recorded first.
         let host_flags = flags & !(libc::O_DIRECT | libc::O_TRUNC);
         // SAFETY: as above.

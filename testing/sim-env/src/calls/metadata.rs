@@ -16,6 +16,7 @@ const BLOCK_BYTES: u64 = 4096;
 const DISK_BYTES: u64 = 64 << 30;
 /// Unless a fault limits the room.
 const FREE_BYTES: u64 = 48 << 30;
+const INODES: u64 = 4 << 20;
 const OPEN_FILES_MAX: u64 = 65_536;
 
 replace! {
@@ -45,6 +46,9 @@ replace! {
             out.write_bytes(0, 1);
             let out = &mut *out;
             (out.f_bsize, out.f_frsize) = (BLOCK_BYTES, BLOCK_BYTES);
+            let is_out = kernel::with(|kernel| kernel.disks.is_out_of_inodes(kernel.machine()));
+            let inodes = if is_out { 0 } else { INODES };
+            (out.f_files, out.f_ffree, out.f_favail) = (INODES, inodes, inodes);
             (out.f_blocks, out.f_bfree, out.f_bavail) = (DISK_BYTES / BLOCK_BYTES, free, free);
         }))
     }

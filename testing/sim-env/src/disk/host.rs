@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use rustix::fs::{MemfdFlags, memfd_create};
 
-use super::Disks;
+use crate::kernel::Kernel;
 
 /// The working directory, by a name that is the same in every run.
 pub(crate) const WORKING_DIRECTORY: &str = "/proc/self/cwd";
@@ -28,11 +28,19 @@ pub(crate) fn check_visible(path: &Path) -> io::Result<()> {
 }
 
 /// Opens one of the system files that a simulated machine has.
-pub(crate) fn open_system_file(disks: &Disks, machine: usize, path: &Path) -> io::Result<Option<File>> {
+pub(crate) fn open_system_file(kernel: &Kernel, path: &Path) -> io::Result<Option<File>> {
+    let machine = kernel.machine();
     let content = match path.to_str() {
         Some("/proc/meminfo") => "MemTotal: 8388608 kB\n".to_owned(),
         Some("/proc/sys/kernel/random/boot_id") => {
-            format!("{machine:08x}-0000-4000-8000-{:012x}\n", disks.reboots.get(&machine).unwrap_or(&0))
+            format!(
+                "{machine:08x}-0000-4000-8000-{:012x}\n",
+                kernel.disks.reboots.get(&machine).unwrap_or(&0)
+            )
+        }
+        Some("/proc/net/snmp") => {
+            let counts = kernel.net.segments.get(&kernel.ip()).copied().unwrap_or_default();
+            format!("Tcp: OutSegs RetransSegs\nTcp: {} {}\n", counts.sent, counts.retransmitted)
         }
         _ => return Ok(None),
     };

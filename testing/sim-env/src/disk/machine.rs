@@ -31,6 +31,11 @@ impl Machine {
         self.with_disk(|volume, _| volume.faults = faults);
     }
 
+    /// While this is set, the machine can create no file.
+    pub fn set_out_of_inodes(self, is_out: bool) {
+        self.with_disk(|volume, _| volume.is_out_of_inodes = is_out);
+    }
+
     /// Makes everything on the disk durable, at once.
     pub fn sync_disk(self) {
         self.with_disk(|volume, _| volume.sync_all()).expect("the host lets us change a mounted directory");

@@ -64,6 +64,10 @@ impl Disks {
         self.volumes.values_mut().find(|volume| path.starts_with(&volume.root))
     }
 
+    pub(crate) fn is_out_of_inodes(&self, machine: usize) -> bool {
+        self.volumes.get(&machine).is_some_and(|volume| volume.is_out_of_inodes)
+    }
+
     /// The disk that holds an open file.
     pub(crate) fn volume_of(&mut self, fd: RawFd) -> Option<&mut Volume> {
         self.volumes.get_mut(&self.open.get(&fd)?.volume?)

@@ -16,6 +16,7 @@ pub(crate) struct Volume {
     pub(super) root: PathBuf,
     pub(crate) names: Names,
     pub(crate) faults: Faults,
+    pub(super) is_out_of_inodes: bool,
     /// Files with unsynced changes, by simulated inode number. Each is opened anew, so it shares no lock or position with a process.
     dirty: BTreeMap<u64, (File, Unsynced)>,
 }
@@ -29,6 +30,7 @@ impl Volume {
             names: Names::new(&root, &trash),
             root,
             faults: Faults::default(),
+            is_out_of_inodes: false,
             dirty: BTreeMap::new(),
         })
     }

@@ -6,7 +6,7 @@ mod ports;
 mod tcp;
 mod udp;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::{Ipv4Addr, SocketAddrV4};
 use std::time::Duration;
 
@@ -52,6 +52,13 @@ pub(crate) struct Object {
     interests: Vec<Interest>,
 }
 
+/// Counts of the TCP segments with data.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Segments {
+    pub(crate) sent: u64,
+    pub(crate) retransmitted: u64,
+}
+
 struct Descriptor {
     process: usize,
     object: u64,
@@ -67,6 +74,10 @@ pub(crate) struct Net {
     pub(crate) links: Links,
     /// Where a machine's connections to an address really go.
     pub(crate) aliases: BTreeMap<(Ipv4Addr, Ipv4Addr), Ipv4Addr>,
+    /// The ports at which a firewall drops attempts to connect.
+    pub(crate) blocked_ports: BTreeSet<SocketAddrV4>,
+    /// By the machine that sent them.
+    pub(crate) segments: BTreeMap<Ipv4Addr, Segments>,
     /// Objects whose waiting threads must look again.
     pub(crate) changed: Vec<u64>,
     now: Duration,

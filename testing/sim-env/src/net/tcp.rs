@@ -214,6 +214,9 @@ impl Net {
     }
 
     fn answer_syn(&mut self, packet: &Packet, from: SocketAddrV4, to: SocketAddrV4) -> Option<()> {
+        if self.blocked_ports.contains(&to) {
+            return Some(());
+        }
         let listener = self.ports.find(packet.to, Protocol::Tcp, to)?;
         let Object { kind: Kind::Listener(_), options, .. } = *self.object(listener).ok()? else {
             return None;
@@ -263,6 +266,13 @@ impl Net {
                 return;
             };
             let bytes = if let Segment::Data(bytes) = &segment { bytes.len() } else { 0 };
+            if bytes > 0 && object.remote.is_some() {
+                let counts = self.segments.entry(from).or_default();
+                match stream.lost_since {
+                    None => counts.sent += 1,
+                    Some(_) => counts.retransmitted += 1,
+                }
+            }
             let Some(at) = self.links.arrival(now, from, to, bytes) else {
                 stream.unsent.push_front(segment);
                 let waited = now - *stream.lost_since.get_or_insert(now);

@@ -166,11 +166,11 @@ fn leadership_goes_to_the_member_that_reaches_the_most_others() {
     let catalog = automatic("abc", &[placed("k", 1, 3)]).catalog;
     let broken_links = |member: NodeId| usize::from(member != NodeId(2));
     for group in [GroupId(0), GroupId(1)] {
-        assert_eq!(catalog.better_leader(group, NodeId(1), &[NodeId(2)], broken_links), Some(NodeId(2)));
-        assert_eq!(catalog.better_leader(group, NodeId(2), &[NodeId(1), NodeId(3)], broken_links), None);
+        assert_eq!(catalog.better_leader(group, NodeId(1), &[NodeId(2)], &[], broken_links), Some(NodeId(2)));
+        assert_eq!(catalog.better_leader(group, NodeId(2), &[NodeId(1), NodeId(3)], &[], broken_links), None);
     }
     assert_eq!(
-        catalog.with_mode(Mode::Paused).better_leader(GroupId(1), NodeId(1), &[NodeId(2)], broken_links),
+        catalog.with_mode(Mode::Paused).better_leader(GroupId(1), NodeId(1), &[NodeId(2)], &[], broken_links),
         None
     );
 }

@@ -80,12 +80,21 @@ fn a_leader_hands_over_only_to_a_member_that_ranks_better() {
     let catalog = cluster("aabc").with_keyspace(&spec).unwrap().catalog;
     let better = |leader, candidates: &[u64]| {
         let candidates: Vec<_> = candidates.iter().copied().map(NodeId).collect();
-        catalog.better_leader(GroupId(1), NodeId(leader), &candidates, |_| 0).map(|member| member.0)
+        catalog.better_leader(GroupId(1), NodeId(leader), &candidates, &[], |_| 0).map(|member| member.0)
     };
     assert_eq!(better(3, &[4, 2, 1]), Some(1));
     assert_eq!(better(3, &[4, 2]), Some(2), "the preferred one is down, and its zone is not");
     assert_eq!(better(3, &[4]), None);
     assert_eq!(better(1, &[2, 3, 4]), None);
+}
+
+#[test]
+fn a_slow_leader_hands_over_but_not_out_of_its_leader_zone() {
+    let spec = Spec { leader_zone: Some("a".into()), ..placed("cache", 1, 4) };
+    let catalog = cluster("aabc").with_keyspace(&spec).unwrap().catalog;
+    let better =
+        |group, to| catalog.better_leader(GroupId(group), NodeId(1), &[NodeId(to)], &[NodeId(1)], |_| 0);
+    assert_eq!([better(1, 2), better(1, 3), better(0, 3)], [Some(NodeId(2)), None, Some(NodeId(3))]);
 }
 
 #[test]

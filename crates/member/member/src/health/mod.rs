@@ -11,6 +11,7 @@
 
 mod clock;
 mod latency;
+mod machine;
 mod peers;
 mod progress;
 mod replicas;
@@ -29,6 +30,7 @@ use types::NodeId;
 use types::sync::lock;
 
 pub(crate) use self::latency::recent as recent_latencies;
+pub(crate) use self::machine::is_out_of_inodes;
 use crate::{Context, Setup};
 
 /// What the background work has found.
@@ -42,6 +44,7 @@ pub(crate) struct Health {
 #[derive(Default)]
 struct State {
     peers: peers::Peers,
+    machine: machine::Machine,
     /// The keyspaces that `--listen` needs and that are being created, once for each port.
     awaited: Vec<&'static str>,
     /// The keyspaces that `--listen` needs and that have existed.
@@ -68,6 +71,7 @@ struct HealthMetrics(Arc<Health>, Collectors);
 /// Starts the background work. Call it after the models and services have started.
 pub(crate) fn start(context: &Context, setup: &mut Setup) {
     peers::start(context);
+    machine::start(&context.health);
     context.host.spawn(supervise("replica health", context.clone(), replicas::run));
     context.host.spawn(supervise("symptoms of services", context.clone(), symptoms::run));
     context.host.spawn(supervise("recent latencies", context.clone(), latency::run));
@@ -102,6 +106,14 @@ impl Health {
     /// The members that do not answer this one.
     pub fn silent_members(&self) -> Vec<NodeId> {
         self.state().peers.silent()
+    }
+
+    pub fn cpu_wait_seconds(&self) -> Option<f64> {
+        self.state().machine.cpu_wait_seconds()
+    }
+
+    pub fn retransmitted_share(&self) -> Option<f64> {
+        self.state().machine.retransmitted_share()
     }
 
     pub fn symptoms(&self) -> Vec<Symptoms> {
@@ -162,6 +174,7 @@ impl Collector for HealthMetrics {
 
     fn report_health(&self, report: &mut Report) {
         serving::refusals::report(report);
+        report.conditions.extend(machine::inode_shortage());
         let State { of_replicas, of_clock, of_services, unserved, waits, .. } = &*self.0.state();
         report.waits.extend(waits.iter().cloned());
         for (keyspace, cause) in unserved {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use keyspaces::{DEFAULT, DiskFault, ETCD, GroupId, LISTED_GROUPS_MAX, RunningGroup};
+use keyspaces::{DEFAULT, DiskFault, ETCD, GroupId, LISTED_GROUPS_MAX, RunningGroup, SlowCommits};
 use node::Outage;
 use serving::health::{Condition, Wait};
 
@@ -59,6 +59,7 @@ impl Watch {
         conditions.extend(self.context.keyspaces.catalog().keyspaces().iter().filter_map(recent_loss));
         conditions.extend(self.missing_keyspaces());
         conditions.extend(self.context.keyspaces.disk_fault().map(of_disk));
+        conditions.extend(self.context.keyspaces.slow_commits().map(of_commits));
         self.context.health.state().waits = self.waits(&groups);
         log_changes(&changed);
         self.was_ready |= unready.is_none();
@@ -219,6 +220,13 @@ fn of_disk(fault: DiskFault) -> Condition {
             Condition::critical("disk_hung", cause, advice)
         }
     }
+}
+
+fn of_commits(SlowCommits { own, usual }: SlowCommits) -> Condition {
+    let cause =
+        format!("its commits take {} ms, and the other members' {} ms", own.as_millis(), usual.as_millis());
+    let advice = "check its network and its CPU; if it is just far away, raise --election-timeout";
+    Condition::warning("commits_slow", cause, advice)
 }
 
 /// The warning about a memory-only keyspace that was emptied a short while ago.

@@ -112,6 +112,19 @@ impl Handle {
         })
     }
 
+    /// Commits the empty command, which changes no data. Success shows that this replica has stored and applied it, and so everything
+    /// before it (`DurableBeforeApply`).
+    ///
+    /// # Errors
+    /// [`ProposeError`]; it is safe to try again.
+    pub fn commit_empty(&self, timeout: Duration) -> BoxFuture<'_, Result<(), ProposeError>> {
+        Box::pin(async move {
+            // A core that hangs does not keep its own deadline.
+            let applied = tokio::time::timeout(timeout, self.propose_encoded(Bytes::new(), None, timeout));
+            applied.await.unwrap_or(Err(ProposeError::Unknown)).map(drop)
+        })
+    }
+
     pub(super) fn refuses(&self) -> bool {
         self.shared.refuses.load(Ordering::Relaxed) && self.outage().is_some()
     }

@@ -1,5 +1,7 @@
 //! Whether every keyspace keeps its quorum when one member stops. A member that cannot be asked counts as down, and so does one whose
-//! disk cannot take writes. The quorum must be one that a single survivor reaches, since that one has to lead it.
+//! disk cannot take writes or whose test commit has failed.
+//!
+//! The quorum must be one that a single survivor reaches, since that one has to lead it.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -89,6 +91,7 @@ fn replicas_of_default(facts: &Facts) -> Vec<(&Member, GroupStatus)> {
         // A member that hides its status hides its other keyspaces too. etcd names no protocol, and has none.
         let is_known = state.told.release.is_some() || state.consensus.is_empty();
         let replica = GroupStatus {
+            keyspace: DEFAULT.to_owned(),
             has_leader: state.leader != 0 && is_known,
             is_stalled: state.told.is_stalled,
             is_recovering: state.told.is_recovering,
@@ -114,9 +117,26 @@ fn of_group(facts: &Facts, replicas: &[(&Member, &GroupStatus)], stopped: u64) -
     if replicas.is_empty() {
         return Some("none of its replicas answers".to_owned());
     }
-    Votes::of(facts, replicas, Some(stopped))
-        .filter(|votes| votes.up < votes.needed)
-        .map(|votes| votes.to_string())
+    let votes = Votes::of(facts, replicas, Some(stopped)).filter(|votes| votes.up < votes.needed)?;
+    let failures = replicas.iter().filter_map(|(member, group)| {
+        Some(format!(
+            "; {} cannot commit now: {}",
+            member.name,
+            test_failure(member, &group.keyspace, group.shard)?
+        ))
+    });
+    Some([votes.to_string()].into_iter().chain(failures).collect())
+}
+
+/// Why a replica has not proved that it can commit, if its member was asked to.
+fn test_failure<'a>(member: &'a Member, keyspace: &str, shard: u64) -> Option<&'a str> {
+    match member.state.as_ref().ok()?.commit_test.as_ref()? {
+        Ok(test) => {
+            let replica = test.replicas.iter().find(|it| it.shard == shard && it.keyspace == keyspace);
+            replica.map_or(Some("its replicas have just changed"), |replica| replica.error.as_deref())
+        }
+        Err(why) => Some(why),
+    }
 }
 
 /// Assumes that some key has its replicas on all the members that are missing.
@@ -125,6 +145,8 @@ fn of_ring(views: &[(&Member, &RingStatus)], stopped: u64) -> Option<String> {
     let is_in_ring = |id| ring.member_ids.is_empty() || ring.member_ids.contains(&hex(id));
     let left =
         views.iter().filter(|(member, own)| member.id != stopped && is_in_ring(member.id) && !own.is_joining);
+    // A ring has no log to test, but it shares its disk and its network with `default`.
+    let left = left.filter(|(member, _)| test_failure(member, DEFAULT, 0).is_none());
     let (up, replicas) = (left.count() as u64, ring.replicas.min(ring.members));
     let homes = replicas.saturating_sub(ring.members.saturating_sub(up));
     let reached = if ring.is_sloppy && homes > 0 { up } else { homes };
@@ -157,6 +179,7 @@ impl Votes {
         let counts = |(member, group): &&(&Member, &GroupStatus)| {
             let is_fit = group.is_serving()
                 && !group.is_recovering
+                && test_failure(member, &group.keyspace, group.shard).is_none()
                 && committed.saturating_sub(group.applied) <= BEHIND_MAX;
             is_fit && Some(member.id) != stopped && voters.contains(&hex(member.id))
         };
@@ -187,6 +210,7 @@ fn are_linked(one: &Member, other: &Member) -> bool {
                 .silent_members
                 .iter()
                 .chain(&state.told.large_packets_lost_from)
+                .chain(state.commit_test.iter().flatten().flat_map(|test| &test.unreached_members))
                 .any(|id| *id == hex(to.id))
         })
     };
@@ -199,6 +223,8 @@ fn hex(id: u64) -> String {
 
 #[cfg(test)]
 mod tests {
+    use api_types::commit_test::{CommitTest, TestedReplica};
+
     use super::*;
     use crate::doctor::facts::State;
     use crate::doctor::facts::testing::{change, healthy, silence};
@@ -247,6 +273,29 @@ mod tests {
         assert_eq!([1, 2, 3].map(|id| blocked(&facts, id)), ["cache default", "", ""]);
         let reason = &obstacles(&facts, 1)[0].reason;
         assert_eq!(reason, "1 of 3 voters are up, in sync and reach each other, and a quorum is 2");
+    }
+
+    #[test]
+    fn a_replica_that_looks_well_counts_only_if_its_test_succeeds() {
+        let after = |test: Result<CommitTest, String>| {
+            let mut facts = cluster();
+            change(&mut facts, 3, |state| state.commit_test = Some(test));
+            facts
+        };
+        let passed = |name: &str| TestedReplica { keyspace: name.to_owned(), shard: 0, error: None };
+        let mut test =
+            CommitTest { replicas: vec![passed("cache"), passed(DEFAULT)], ..CommitTest::default() };
+        assert_eq!(blocked(&after(Ok(test.clone())), 1), "");
+        assert_eq!(
+            blocked(&after(Ok(CommitTest { unreached_members: vec![hex(2)], ..test.clone() })), 1),
+            "cache default"
+        );
+        for untested in [Ok(CommitTest::default()), Err("no answer".to_owned())] {
+            assert_eq!(blocked(&after(untested), 1), "cache default cart");
+        }
+        test.replicas[0].error = Some("no leader".to_owned());
+        let [only] = &obstacles(&after(Ok(test)), 1)[..] else { panic!("only the cache has failed") };
+        assert!(only.reason.ends_with("a quorum is 2; n3 cannot commit now: no leader"));
     }
 
     #[test]

@@ -4,7 +4,7 @@ use consensus_dispatch::ProtocolName;
 use types::ColdSort;
 
 use super::facts::{Facts, Finding, Member, Origin};
-use super::problems::{CONDITION, DISKS_HUNG, DISKS_SLOW, LINKS_BROKEN, MEMBERS_DOWN};
+use super::problems::{CONDITION, DISKS_HUNG, DISKS_SLOW, INODES_SHORT, LINKS_BROKEN, MEMBERS_DOWN};
 use client::{CallError, Cause};
 use report::escape::shell_word;
 use report::output::size;
@@ -242,6 +242,10 @@ fn of_condition(facts: &Facts, member: &Member, condition: &Condition) -> Findin
     let loses_packets = facts.answering().any(|(_, state)| !state.told.large_packets_lost_from.is_empty());
     let origin = match name.as_str() {
         "disk_hung" => Origin::Shared(DISKS_HUNG.to_owned()),
+        "inodes_short" => Origin::Shared(INODES_SHORT.to_owned()),
+        "replica_failed" | "replica_stalled" | "replica_stuck" | "task_failing" if has("inodes_short") => {
+            Origin::EffectOf(INODES_SHORT)
+        }
         "disk_slow" => Origin::Shared(DISKS_SLOW.to_owned()),
         "replica_stalled" | "replica_stuck" if has("disk_hung") => Origin::EffectOf(DISKS_HUNG),
         "replica_stalled" | "replica_stuck" if has("disk_slow") => Origin::EffectOf(DISKS_SLOW),

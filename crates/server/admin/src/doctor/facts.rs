@@ -2,10 +2,13 @@
 
 use std::time::{Duration, SystemTime};
 
+use api_types::commit_test::CommitTest;
 use api_types::member_status::MemberStatus;
 use api_types::placement::Placement;
 use client::CallError;
 use serving::health::Severity;
+
+use super::ports::TriedPort;
 
 /// Everything that findings follow from.
 #[derive(Clone, Debug)]
@@ -94,6 +97,14 @@ pub struct State {
     pub told: MemberStatus,
     /// When it told that, by this machine's clock, in seconds since 1970.
     pub told_at: f64,
+    /// The client URL at which it answered; empty if it was asked over the peer port.
+    pub url: String,
+    /// Its other client URLs.
+    pub other_urls: Vec<String>,
+    /// Its ports, if they were tried.
+    pub ports: Option<Vec<TriedPort>>,
+    /// Its test commits, or why it made none, if it was asked for them.
+    pub commit_test: Option<Result<CommitTest, String>>,
 }
 
 /// One thing that was looked at.
@@ -124,7 +135,7 @@ pub enum Origin {
     Shared(String),
     /// It follows from the findings with this key.
     EffectOf(&'static str),
-    /// It follows from members that are down, from broken links, or from disks that hang, if there are any.
+    /// It follows from members that are down, from broken or lossy links, from disks that hang or from a lack of CPU, if there are any.
     Unreachable,
     /// Any outage can cause it.
     AnyOutage,
@@ -305,6 +316,7 @@ pub mod testing {
                 certificates: vec![("client".to_owned(), 90.0 * 86_400.0)],
                 ..MemberStatus::default()
             },
+            ..State::default()
         }
     }
 

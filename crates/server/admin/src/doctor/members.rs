@@ -41,14 +41,16 @@ async fn ask_any(client: &Client, urls: &[String]) -> Result<State, CallError> {
             Ok(alone) => ask(&alone).await,
             Err(failure) => Err(CallError::unreachable(failure.what())),
         };
-        if state.is_ok() {
+        if let Ok(state) = &mut state {
+            state.url.clone_from(url);
+            state.other_urls = urls.iter().filter(|other| *other != url).cloned().collect();
             break;
         }
     }
     state
 }
 
-async fn ask(member: &Client) -> Result<State, CallError> {
+pub async fn ask(member: &Client) -> Result<State, CallError> {
     let status = member.try_status().await?;
     let mut round_trips = Vec::new();
     for _ in 0..ROUND_TRIPS {
@@ -76,5 +78,6 @@ pub fn state(status: ServerStatus, round_trip: Duration, told: MemberStatus, tol
         errors: status.errors,
         told,
         told_at: timing::unix_time(told_at).as_secs_f64(),
+        ..State::default()
     }
 }

@@ -12,6 +12,7 @@
 
 mod can_stop;
 mod cluster;
+mod commit_tests;
 mod conditions;
 mod eventual;
 mod facts;
@@ -20,7 +21,9 @@ mod keyspaces;
 mod legacy;
 mod machine;
 mod members;
+mod ports;
 mod problems;
+mod root_causes;
 mod routes;
 mod upgrade;
 mod zones;
@@ -71,7 +74,7 @@ impl Timing {
     }
 }
 
-/// Examines this machine, the disk of `data_dir`, and the client's cluster.
+/// Examines this machine, the disk of `data_dir`, and the client's cluster. If it `tries_ports`, it connects to each advertised one.
 ///
 /// # Errors
 /// The data directory cannot be measured.
@@ -79,10 +82,14 @@ pub fn examine<'a>(
     client: &'a Client,
     data_dir: Option<&'a Path>,
     timing: Timing,
+    tries_ports: bool,
 ) -> BoxFuture<'a, Result<Vec<Finding>, Failure>> {
     Box::pin(async move {
         let machine = machine::examine(data_dir)?;
-        let members = members::examine(client).await;
+        let mut members = members::examine(client).await;
+        if tries_ports && let Ok(members) = &mut members {
+            ports::try_all(members).await;
+        }
         let has_quorum = members.is_ok() && members::has_quorum(client).await;
         let timing = timing.or_told_by(members.as_deref().unwrap_or_default());
         Ok(findings(&Facts {
@@ -99,12 +106,13 @@ pub fn examine<'a>(
 }
 
 /// The keyspaces that would not serve without the member `id`, and what would keep it from coming back.
+/// If the members' reports show no obstacle, the remaining members must each commit an empty entry.
 ///
 /// # Errors
 /// No endpoint tells who the members are.
 pub fn obstacles_to_stopping(client: &Client, id: u64) -> BoxFuture<'_, Result<Vec<Obstacle>, Failure>> {
     Box::pin(async move {
-        let facts = Facts {
+        let mut facts = Facts {
             placement: client.known_placement().await,
             members: Ok(members::examine(client).await?),
             heartbeat_interval: Duration::ZERO,
@@ -114,21 +122,25 @@ pub fn obstacles_to_stopping(client: &Client, id: u64) -> BoxFuture<'_, Result<V
             upgrade: None,
             own_certificate: None,
         };
+        if can_stop::obstacles(&facts, id).is_empty() && !sim_hooks::is_planted("can-stop-trusts-reports") {
+            commit_tests::run(client, &mut facts, id).await;
+        }
         Ok(can_stop::obstacles(&facts, id))
     })
 }
 
 /// Everything that there is to say, the cluster first.
 fn findings(facts: &Facts) -> Vec<Finding> {
-    cluster::findings(facts)
+    let found = cluster::findings(facts)
         .into_iter()
         .chain(keyspaces::findings(facts))
         .chain(eventual::findings(facts))
         .chain(zones::findings(facts))
         .chain(healing::findings(facts))
         .chain(facts.upgrade.as_ref().and_then(upgrade::reminder))
-        .chain(conditions::findings(facts))
-        .collect()
+        .chain(ports::findings(facts))
+        .chain(conditions::findings(facts));
+    root_causes::explain(facts, found.collect())
 }
 
 impl Finding {

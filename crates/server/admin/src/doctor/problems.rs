@@ -16,6 +16,10 @@ pub const LINKS_BROKEN: &str = "links broken";
 /// The keys of the disks that hang, and of those that are slow.
 pub const DISKS_HUNG: &str = "disks hung";
 pub const DISKS_SLOW: &str = "disks slow";
+/// The keys of what the members' machines lack.
+pub const INODES_SHORT: &str = "inodes short";
+pub const PACKETS_LOST: &str = "packets lost";
+pub const CPU_SHORT: &str = "cpu short";
 
 /// The topic of what a member reports about itself. Such a finding begins with the member's name and a colon.
 pub const CONDITION: &str = "condition";
@@ -62,13 +66,17 @@ fn place_of(finding: &Finding, problems: &[Problem<'_>]) -> Option<usize> {
         Origin::Own => None,
         Origin::Shared(key) => with_key(key),
         Origin::EffectOf(key) => with_key(key),
-        Origin::Unreachable => [MEMBERS_DOWN, LINKS_BROKEN, DISKS_HUNG].into_iter().find_map(with_key),
+        Origin::Unreachable => {
+            [MEMBERS_DOWN, LINKS_BROKEN, DISKS_HUNG, PACKETS_LOST, CPU_SHORT].into_iter().find_map(with_key)
+        }
         Origin::AnyOutage => {
             let mut outages =
                 (0..problems.len()).filter(|place| problems[*place].severity() == Severity::Critical);
+            let of_machine = [PACKETS_LOST, CPU_SHORT].into_iter().find_map(with_key);
             // With several outages, nothing says which one it follows from.
             match (outages.next(), outages.next()) {
                 (Some(only), None) => Some(only),
+                (None, _) if of_machine.is_some() => of_machine,
                 _ => problems.iter().position(|problem| problem.causes[0].origin == Origin::AnyOutage),
             }
         }

@@ -1,0 +1,148 @@
+//! Connects to every port that the members advertise. A member cannot see a firewall in front of it, or a wrong `--advertise`.
+
+use std::net::IpAddr;
+use std::time::Duration;
+
+use api_types::member_status::AdvertisedPort;
+use futures_util::future::join_all;
+
+use super::facts::{Facts, Finding, Member, State};
+
+const ABOUT: &str = "ports";
+
+/// The key of the ports that cannot be reached.
+pub const PORTS_UNREACHED: &str = "ports unreached";
+
+/// Long enough for TCP to repeat a lost attempt twice.
+const TIMEOUT: Duration = Duration::from_secs(4);
+
+/// Stands for the name of a member's further client URLs. No name in `--listen` has a space.
+const OTHER_CLIENT: &str = "other client";
+
+/// One attempt to connect.
+#[derive(Clone, Debug)]
+pub struct TriedPort {
+    port: AdvertisedPort,
+    outcome: Outcome,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum Outcome {
+    Connected,
+    Failed(String),
+    /// Its address is that of the member's loopback, and the member may be on another machine.
+    NotTried,
+}
+
+/// Adds the outcomes to the state of each member that answers.
+pub async fn try_all(members: &mut [Member]) {
+    if !sim_hooks::is_planted("ports-are-not-tried") {
+        let tries: Vec<_> = members.iter_mut().flat_map(|member| &mut member.state).map(try_member).collect();
+        join_all(tries).await;
+    }
+}
+
+async fn try_member(state: &mut State) {
+    let Some(mut ports) = state.told.advertised_ports.clone() else { return };
+    let others =
+        state.other_urls.iter().flat_map(|url| client::authority(url)).filter(|it| !client::is_unix(it));
+    ports.extend(others.map(|address| AdvertisedPort { name: OTHER_CLIENT.to_owned(), address }));
+    let is_here = client::authority(&state.url).is_ok_and(|it| client::is_unix(&it) || is_loopback(&it));
+    let tries: Vec<_> = ports.into_iter().map(|port| try_port(port, is_here)).collect();
+    state.ports = Some(join_all(tries).await);
+}
+
+async fn try_port(port: AdvertisedPort, is_member_here: bool) -> TriedPort {
+    if is_loopback(&port.address) && !is_member_here {
+        return TriedPort { port, outcome: Outcome::NotTried };
+    }
+    let outcome = match tokio::time::timeout(TIMEOUT, dial::connect(&port.address)).await {
+        Ok(Ok(_)) => Outcome::Connected,
+        Ok(Err(error)) => Outcome::Failed(error.to_string()),
+        Err(_) => Outcome::Failed(format!("no answer within {TIMEOUT:?}")),
+    };
+    TriedPort { port, outcome }
+}
+
+fn is_loopback(address: &str) -> bool {
+    let host = address.rsplit_once(':').map_or(address, |(host, _)| host).trim_matches(['[', ']']);
+    host == "localhost" || host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback() || ip.is_unspecified())
+}
+
+pub fn findings(facts: &Facts) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    let mut untried = Vec::new();
+    let mut connected = 0;
+    for (member, state) in facts.answering() {
+        if state.ports.is_none() && state.told.advertised_ports.as_ref().is_none_or(|it| !it.is_empty()) {
+            untried.push(member.name.clone());
+        }
+        for TriedPort { port, outcome } in state.ports.iter().flatten() {
+            match outcome {
+                Outcome::Connected => connected += 1,
+                Outcome::Failed(why) => findings.push(unreached(member, port, why)),
+                Outcome::NotTried => {
+                    untried.push(format!("{} on the loopback of {}", port.name, member.name))
+                }
+            }
+        }
+    }
+    if !untried.is_empty() {
+        let next =
+            "althing doctor tries the ports that members list, unless they are on another machine's loopback";
+        findings.push(Finding::unknown(ABOUT, format_args!("not tried: {}", untried.join(", ")), next));
+    }
+    if findings.is_empty() && connected > 0 {
+        findings.push(Finding::fine(ABOUT, "every advertised port accepts connections from here"));
+    }
+    findings
+}
+
+fn unreached(member: &Member, AdvertisedPort { name, address }: &AdvertisedPort, why: &str) -> Finding {
+    let what = format!("cannot reach the {name} port of {} at {address}: {why}", member.name);
+    let next = "check firewalls and the advertised address; if this machine is not meant to reach it, use --skip-ports";
+    let finding = match name.as_str() {
+        // Clients try each of a member's URLs, which are often for different networks.
+        OTHER_CLIENT => Finding::risk(ABOUT, what, next),
+        _ => Finding::wrong(ABOUT, what, next).critical().merged_as(PORTS_UNREACHED),
+    };
+    finding.concerning_member(member)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::doctor::facts::testing::{change, healthy};
+
+    async fn finding(url: &str, address: &str) -> String {
+        let mut facts = healthy();
+        facts.members.as_mut().unwrap().truncate(1);
+        change(&mut facts, 1, |state| {
+            state.url = url.to_owned();
+            state.told.advertised_ports =
+                Some(vec![AdvertisedPort { name: "redis".to_owned(), address: address.to_owned() }]);
+        });
+        assert_eq!(findings(&facts)[0].what, "not tried: n1");
+        try_all(facts.members.as_mut().unwrap()).await;
+        let [only] = &findings(&facts)[..] else { panic!("{:?}", findings(&facts)) };
+        format!("{}: {}", only.verdict.word(), only.what)
+    }
+
+    #[tokio::test]
+    async fn a_port_is_fine_only_if_it_was_tried_and_accepts() {
+        let socket = tokio::net::TcpSocket::new_v4().unwrap();
+        socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
+        let address = socket.local_addr().unwrap().to_string();
+        assert!(
+            finding("http://[::1]:2379", &address)
+                .await
+                .starts_with("wrong: cannot reach the redis port of n1")
+        );
+        let _listener = socket.listen(1).unwrap();
+        assert!(finding("http://localhost:2379", &address).await.starts_with("ok"));
+        assert_eq!(
+            finding("http://db1:2379", &address).await,
+            "unknown: not tried: redis on the loopback of n1"
+        );
+    }
+}
