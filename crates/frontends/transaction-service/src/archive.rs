@@ -1,12 +1,18 @@
 //! Finished transactions: listed newest first, and removed after the retention time.
+//!
+//! From cluster version 5, their records are in packs. An assigned id tells the slot of its pack, and any other id has a row that does.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use etcd_machine::{RangeRequest, RequestOp, Revision, SortOrder, TxnRequest};
+use bytes::Bytes;
+use etcd_machine::{KeyValue, RangeRequest, RequestOp, Revision, SortOrder, TxnRequest};
 use serde::{Deserialize, Serialize};
 use service_kit::{ApiError, Store, ops};
+use types::ColdSort;
 
+use crate::journal::End;
+use crate::pack::{Pack, slot_of};
 use crate::record::Record;
 use crate::rows;
 use crate::xid::TransactionId;
@@ -19,34 +25,86 @@ const INDEX_ROWS_PER_READ: i64 = 64;
 #[serde(untagged)]
 enum IndexRow {
     Ids(Vec<TransactionId>),
-    /// From cluster version 3: with the users whose own index has an entry for the same write.
-    Owned {
-        ids: Vec<TransactionId>,
-        owners: Vec<String>,
-    },
+    /// From cluster version 3.
+    Full(Listing),
+}
+
+/// What one journal write has ended.
+#[derive(Default, Serialize, Deserialize)]
+struct Listing {
+    ids: Vec<TransactionId>,
+    /// The users whose own index has an entry for the same write.
+    owners: Vec<String>,
+    /// The slots that have a pack of that write.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    slots: Vec<u64>,
+}
+
+/// A transaction that a journal write ends.
+pub struct Ended<'w> {
+    pub id: &'w TransactionId,
+    /// That of its attempt.
+    pub sequence: u64,
+    pub record: Bytes,
+    pub end: &'w End,
 }
 
 /// The record of a finished transaction, as this member has applied it.
 pub fn find(store: &Store, id: &TransactionId) -> Result<Option<Record>, ApiError> {
-    store.get_local(rows::ended(id))?.as_ref().map(rows::decode).transpose()
+    if let Some(sequence) = id.sequence()
+        && let Some(record) = find_packed(store, slot_of(sequence), id)?
+    {
+        return Ok(Some(record));
+    }
+    match store.get_local(rows::ended(id))? {
+        Some(row) if row.value.starts_with(b"{") => rows::decode(&row).map(Some),
+        Some(row) => find_packed(store, rows::decode(&row)?, id),
+        None => Ok(None),
+    }
 }
 
-/// The index rows for the transactions that one journal write ends, each with the digest of its owner's name.
-pub fn index(ended: &[(&TransactionId, Option<&str>)], write: u64) -> Vec<RequestOp> {
+/// A transaction ends a second time if an audit opens it again, so the newest pack counts.
+fn find_packed(store: &Store, slot: u64, id: &TransactionId) -> Result<Option<Record>, ApiError> {
+    let mut packs = store.range_local(&ops::prefix_range(rows::packs_of(slot)))?.1.kvs;
+    packs.cold_sort_by_key(|row| row.mod_revision);
+    packs.iter().rev().find_map(|row| Pack::read(row).and_then(|pack| pack.find(id)).transpose()).transpose()
+}
+
+/// The rows for the transactions that one journal write ends.
+pub fn add(ended: &[Ended<'_>], write: u64) -> Vec<RequestOp> {
     let entry = rows::index_entry(rows::since_1970(), write);
+    let mut puts = Vec::new();
+    let mut packs = BTreeMap::<u64, Pack>::new();
     let mut by_owner = BTreeMap::<&str, Vec<&TransactionId>>::new();
-    for (id, owner) in ended {
-        if let Some(owner) = owner {
+    for Ended { id, sequence, record, end } in ended {
+        if let Some(owner) = &end.owner {
             by_owner.entry(owner).or_default().push(id);
         }
+        if !end.is_packed {
+            puts.push(ops::put(rows::ended(id), record.clone()));
+            continue;
+        }
+        let slot = slot_of(*sequence);
+        packs.entry(slot).or_default().add(id, record.clone());
+        if id.sequence() != Some(*sequence) {
+            puts.push(ops::put(rows::ended(id), rows::encode(&slot)));
+        }
     }
-    let ids = ended.iter().map(|(id, _)| (*id).clone()).collect();
-    let all = match by_owner.is_empty() {
+    puts.extend(packs.iter().map(|(slot, pack)| ops::put(rows::packs_of(*slot) + &entry, pack.compress())));
+    puts.extend(
+        by_owner.iter().map(|(owner, ids)| ops::put(rows::index_of(owner) + &entry, rows::encode(ids))),
+    );
+    let ids = ended.iter().map(|ended| ended.id.clone()).collect();
+    let all = match by_owner.is_empty() && packs.is_empty() {
         true => IndexRow::Ids(ids),
-        false => IndexRow::Owned { ids, owners: by_owner.keys().map(|owner| (*owner).to_owned()).collect() },
+        false => IndexRow::Full(Listing {
+            ids,
+            owners: by_owner.into_keys().map(str::to_owned).collect(),
+            slots: packs.into_keys().collect(),
+        }),
     };
-    let own = by_owner.iter().map(|(owner, ids)| ops::put(rows::index_of(owner) + &entry, rows::encode(ids)));
-    own.chain([ops::put(format!("{}{entry}", rows::INDEX), rows::encode(&all))]).collect()
+    puts.push(ops::put(format!("{}{entry}", rows::INDEX), rows::encode(&all)));
+    puts
 }
 
 /// Visits the last `limit` finished transactions of an index that are still kept and readable, newest first. It stops at those that
@@ -57,7 +115,7 @@ pub fn visit_newest(
     since: Duration,
     revision: Revision,
     limit: usize,
-    visit: impl FnMut(Record),
+    mut visit: impl FnMut(Record),
 ) -> Result<(), ApiError> {
     let request = RangeRequest {
         key: format!("{index}{}", rows::index_entry(since, 0)).into(),
@@ -65,19 +123,39 @@ pub fn visit_newest(
         limit: limit as i64,
         ..ops::prefix_range(index.to_owned())
     };
-    let index = store.range_local(&request)?.1.kvs;
-    let ids =
-        index.iter().filter(|row| row.mod_revision >= revision).flat_map(|row| read(row).0.into_iter().rev());
-    ids.take(limit).filter_map(|id| find(store, &id).ok()?).for_each(visit);
+    let mut seen = BTreeSet::new();
+    for row in store.range_local(&request)?.1.kvs.iter().filter(|row| row.mod_revision >= revision) {
+        let packs = packs_of_write(store, &String::from_utf8_lossy(&row.key[index.len()..]))?;
+        for id in read(row).ids.into_iter().rev() {
+            let packed = packs.iter().find_map(|pack| pack.find(&id).ok()?);
+            if let Some(record) = packed.or_else(|| find(store, &id).ok()?)
+                && seen.insert(id)
+            {
+                visit(record);
+            }
+            if seen.len() == limit {
+                return Ok(());
+            }
+        }
+    }
     Ok(())
 }
 
-/// The ids and the owners in an index row.
-fn read(index_row: &etcd_machine::KeyValue) -> (Vec<TransactionId>, Vec<String>) {
+/// The readable packs of the write with this index entry.
+fn packs_of_write(store: &Store, entry: &str) -> Result<Vec<Pack>, ApiError> {
+    let listing = store.get_local(format!("{}{entry}", rows::INDEX))?.as_ref().map(read).unwrap_or_default();
+    let mut packs = Vec::new();
+    for slot in listing.slots {
+        packs.extend(store.get_local(rows::packs_of(slot) + entry)?.and_then(|row| Pack::read(&row).ok()));
+    }
+    Ok(packs)
+}
+
+fn read(index_row: &KeyValue) -> Listing {
     match rows::decode(index_row) {
-        Ok(IndexRow::Ids(ids)) => (ids, Vec::new()),
-        Ok(IndexRow::Owned { ids, owners }) => (ids, owners),
-        Err(_) => Default::default(),
+        Ok(IndexRow::Ids(ids)) => Listing { ids, ..Listing::default() },
+        Ok(IndexRow::Full(listing)) => listing,
+        Err(_) => Listing::default(),
     }
 }
 
@@ -98,10 +176,11 @@ async fn remove_before(store: &Store, cutoff: Duration) -> Result<(), ApiError> 
     loop {
         let (_, expired) = store.range_local(&request)?;
         for row in expired.kvs {
-            let ((ids, owners), entry) =
-                (read(&row), String::from_utf8_lossy(&row.key[rows::INDEX.len()..]).into_owned());
+            let Listing { ids, owners, slots } = read(&row);
+            let entry = String::from_utf8_lossy(&row.key[rows::INDEX.len()..]).into_owned();
+            let packs = slots.iter().map(|slot| rows::packs_of(*slot) + &entry);
             let own_rows = owners.iter().map(|owner| rows::index_of(owner) + &entry);
-            let deletes = ids.iter().map(rows::ended).chain(own_rows).map(ops::delete);
+            let deletes = ids.iter().map(rows::ended).chain(own_rows).chain(packs).map(ops::delete);
             // The comparison keeps a late copy of this write from deleting a new transaction with the same id.
             let request = TxnRequest {
                 compare: vec![ops::unchanged(row.key.clone(), row.mod_revision)],
@@ -113,5 +192,106 @@ async fn remove_before(store: &Store, cutoff: Duration) -> Result<(), ApiError> 
         if !expired.more {
             return Ok(());
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use service_kit::testing::TestCluster;
+    use types::Rng;
+
+    use super::*;
+    use crate::operation::Target;
+    use crate::record::{BranchRecord, Event, State};
+    use crate::xid::{Attempt, digest};
+
+    #[tokio::test]
+    async fn both_forms_are_found_listed_and_expired_and_the_last_end_counts() {
+        let cluster = TestCluster::start().await;
+        let store = cluster.host.system().unwrap();
+        let mut records = [transfers(2, false), transfers(2, true)].concat();
+        for (write, is_packed) in [(1, false), (2, true), (3, true)] {
+            records.iter_mut().for_each(|record| record.note("ended again"));
+            store.write(end(&records, write, is_packed)).await.unwrap();
+            let expected: Vec<_> = records.iter().map(rows::encode).collect();
+            let found = records.iter().map(|record| rows::encode(&find(&store, &record.id).unwrap()));
+            assert_eq!(found.collect::<Vec<_>>(), expected);
+            let mut listed = Vec::new();
+            let list = |record: Record| listed.insert(0, rows::encode(&record));
+            visit_newest(&store, rows::INDEX, Duration::ZERO, 0, 100, list).unwrap();
+            assert_eq!(listed, expected);
+        }
+
+        let pack = store.list("coordinator/v1/packs/").await.unwrap().1.pop().unwrap();
+        store.write(vec![ops::put(pack.key, pack.value.slice(..40))]).await.unwrap();
+        assert!(find(&store, &records[1].id).is_err(), "a missing record would mean abort");
+
+        remove_before(&store, rows::since_1970() + EXPIRE_EVERY).await.unwrap();
+        assert_eq!(store.list("coordinator/").await.unwrap().1, []);
+    }
+
+    /// The figures of the manual's page on sizing. At 1,000 commits a second, a write ends 100.
+    #[test]
+    fn a_finished_transfer_keeps_little() {
+        for (is_chosen, bytes_max) in [(false, 100), (true, 320)] {
+            let puts = end(&transfers(100, is_chosen), 1, true);
+            let charged = puts.iter().map(|put| match put {
+                RequestOp::Put(put) => 2 * put.key.len() + put.value.len() + 64,
+                _ => 0,
+            });
+            let each = charged.sum::<usize>() / 100;
+            assert!(each <= bytes_max, "{each} bytes");
+        }
+    }
+
+    fn end(records: &[Record], write: u64, is_packed: bool) -> Vec<RequestOp> {
+        let end = &End { owner: None, is_packed };
+        let ended = records.iter().map(|record| Ended {
+            id: &record.id,
+            sequence: record.attempt.sequence,
+            record: rows::encode(record),
+            end,
+        });
+        add(&ended.collect::<Vec<_>>(), write)
+    }
+
+    /// Commits in PostgreSQL and MariaDB, about a millisecond apart.
+    fn transfers(count: u64, is_chosen: bool) -> Vec<Record> {
+        let mut rng = Rng::new(1);
+        let transfer = |number: u64| {
+            let sequence = 1_790_000_000_000_000 + number * 1000 + rng.below(1000);
+            let attempt = Attempt { origin: 0x9e37_79b9_7f4a_7c15, epoch: 3, sequence };
+            let mut record = Record::new(TransactionId::assigned(attempt), attempt);
+            if is_chosen {
+                record.id = format!("order-{}", 1_000_000 + number).try_into().unwrap();
+                record.fingerprint =
+                    Some(digest(&record.id.to_string()) + &digest(&number.to_string())[..16]);
+            }
+            let mut at_ms = sequence / 1000;
+            (record.state, record.prepared_at_ms) = (State::Committed, Some(at_ms + rng.below(9)));
+            let receipts =
+                [format!("{}/1789990000.123456+marker", 5_000_000 + number), record.xid(1).qualifier()];
+            for ((name, receipt), branch) in ["pg", "maria"].into_iter().zip(receipts).zip(0..) {
+                record.branches.push(BranchRecord::new(
+                    Target::Resource(name.to_owned()),
+                    branch,
+                    Some(receipt),
+                ));
+            }
+            for event in [
+                "began",
+                "preparing",
+                "resource pg prepared",
+                "resource maria prepared",
+                "decided to commit",
+                "resource pg committed",
+                "resource maria committed",
+            ] {
+                at_ms += rng.below(5);
+                record.timeline.push(Event { at_ms, event: event.to_owned() });
+            }
+            record
+        };
+        (0..count).map(transfer).collect()
     }
 }

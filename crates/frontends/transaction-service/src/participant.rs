@@ -3,7 +3,7 @@
 //! ```text
 //!   Participant::begin ─▶ Branch::execute … ─▶ Branch::prepare ─▶ Branch::finish      at most once each
 //!   after any failure or failover:  Participant::finish, until it succeeds
-//!   every few seconds:              Participant::prepared, Participant::clean_up
+//!   every few seconds:              Participant::prepared, Participant::clean_up, Enlistable::running
 //! ```
 //!
 //! Any of these futures may be dropped at a time-out, and its branch with it.
@@ -70,20 +70,39 @@ pub trait Participant: Send + Sync {
 /// A database in which applications can prepare branches themselves.
 pub trait Enlistable: Sync {
     /// What the application has to run.
-    fn script<'a>(&'a self, xid: &'a Xid) -> Answer<'a, Script>;
+    fn script<'a>(&'a self, start: &'a BranchStart) -> Answer<'a, Script>;
 
     /// The branch's receipt, if it is prepared. Fails if the coordinator would not be allowed to finish it.
     fn confirm<'a>(&'a self, xid: &'a Xid) -> Answer<'a, Option<String>>;
 
     /// Ends a confirmed branch. After an error the coordinator turns to [`Participant::finish`].
     fn finish_prepared<'a>(&'a self, xid: &'a Xid, decision: Outcome) -> Answer<'a, ()>;
+
+    /// Looks up a branch that has not been confirmed.
+    fn standing<'a>(&'a self, xid: &'a Xid) -> Answer<'a, Standing>;
+
+    /// Lists the branches that are open on a connection, whichever cluster started them. Some may have just ended.
+    fn running(&self) -> Answer<'_, Vec<Xid>>;
+
+    /// Closes the connection on which a branch is running. A connection that has left the branch is not touched.
+    fn end_session<'a>(&'a self, xid: &'a Xid) -> Answer<'a, ()>;
+}
+
+/// How far an application has taken an enlisted branch.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Standing {
+    /// It is open on the application's connection, and may hold locks.
+    Running,
+    Prepared,
+    /// A branch that never began counts as rolled back.
+    Ended(Ending),
 }
 
 #[derive(Serialize, JsonSchema)]
 pub struct Script {
     pub kind: Kind,
     /// Statements to run before the work. Leave out `BEGIN` if the driver sends its own, but none of the others: they mark the
-    /// transaction, so that `check` refuses any other.
+    /// transaction, so that `check` refuses any other, and so that it can be ended after its time-out.
     pub begin: Vec<String>,
     /// Statements to run just before `prepare`, by a client that has run those of `begin`. They fail if the transaction has ended.
     /// Without them, that goes unnoticed if the driver has begun another.
@@ -224,6 +243,9 @@ pub struct BranchError {
     /// The five characters of the SQL standard, if a database gave the error.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub sqlstate: Option<String>,
+    /// The lock's name, if a `guard` found that its fence does not hold it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub lost_lock: Option<String>,
 }
 
 impl From<OutboundError> for BranchError {
@@ -263,6 +285,7 @@ impl BranchError {
             kind,
             message: message.to_string().chars().take(MESSAGE_CHARS_MAX).collect(),
             sqlstate: None,
+            lost_lock: None,
         }
     }
 
@@ -278,6 +301,7 @@ impl BranchError {
     pub fn at(self, place: impl fmt::Display) -> BranchError {
         BranchError {
             sqlstate: self.sqlstate,
+            lost_lock: self.lost_lock,
             ..BranchError::new(self.kind, format_args!("{place}: {}", self.message))
         }
     }

@@ -72,6 +72,9 @@ pub struct Record {
     /// Only an operator can find out its outcome.
     #[serde(skip)]
     pub is_in_doubt: bool,
+    /// It was decided before a fork, and its branches are not finished until an operator resumes it.
+    #[serde(skip)]
+    pub is_held: bool,
     /// The participants that its client has named, with or without a branch so far.
     #[serde(skip)]
     pub targets: BTreeSet<Target>,
@@ -162,6 +165,7 @@ impl Record {
             is_forgotten: false,
             is_one_phase: false,
             is_in_doubt: false,
+            is_held: false,
             targets: BTreeSet::new(),
         }
     }
@@ -217,6 +221,14 @@ impl Record {
     pub fn must_wait(&self, index: usize) -> bool {
         self.branches[index].receipt.as_deref() == Some(HOLDS_READS)
             && self.pending().any(|branch| matches!(branch.target, Target::Resource(_)))
+    }
+
+    /// Whether a branch is the application's to roll back: it is enlisted, and the transaction aborted without its vote.
+    pub fn is_left_to_client(&self, branch: &BranchRecord) -> bool {
+        self.state == State::Aborted
+            && !self.is_overridden
+            && branch.is_enlisted
+            && branch.state == BranchState::Active
     }
 
     pub fn is_finished(&self) -> bool {

@@ -11,6 +11,7 @@ use tokio::time::Instant;
 
 use crate::ledger::Records;
 use crate::operation::Target;
+use crate::overdue;
 use crate::participant::{BranchError, Participant, Prepared, within_timeout};
 use crate::record::{BranchRecord, BranchState, Record, State, now_ms};
 use crate::term::Term;
@@ -61,7 +62,8 @@ async fn scan(term: &Arc<Term>, target: &Target) -> Result<(), BranchError> {
             term.metrics.orphans.add(1);
         }
     }
-    participant.clean_up(&Records { term: term.clone(), target: target.clone() }).await
+    let cleaned = participant.clean_up(&Records { term: term.clone(), target: target.clone() }).await;
+    cleaned.and(overdue::end_sessions(term, target, &*participant).await)
 }
 
 fn remember(term: &Term, target: &Target, listed: &[Prepared]) {

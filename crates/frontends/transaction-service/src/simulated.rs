@@ -4,10 +4,12 @@ use std::sync::{Arc, OnceLock};
 
 pub use atomic_commit::{Outcome, Protocol};
 
-use crate::address::{Address, Kind};
+use crate::address::Address;
+pub use crate::address::Kind;
 pub use crate::operation::{Action, Output};
 pub use crate::participant::{
-    Answer, Branch, BranchError, BranchStart, Ending, ErrorKind, InDoubt, Participant, Prepared,
+    Answer, Branch, BranchError, BranchStart, Ending, Enlistable, ErrorKind, InDoubt, Participant, Prepared,
+    Script, Standing,
 };
 pub use crate::xid::Xid;
 

@@ -16,6 +16,7 @@ use crate::live::{Inbox, Live};
 use crate::metrics::Metrics;
 use crate::operation::Target;
 use crate::outbox::{Outbox, Outlets};
+use crate::overdue::Overdue;
 use crate::participants::Participants;
 use crate::record::{Record, State};
 use crate::xid::{Attempt, TransactionId, Xid, digest};
@@ -52,6 +53,7 @@ pub struct Scan {
     pub failing_since: Option<Instant>,
     /// This cluster's branches at the last one that succeeded, and since when each is prepared.
     pub prepared: BTreeMap<Xid, Instant>,
+    pub overdue: Overdue,
 }
 
 /// A transaction that exists.
@@ -126,6 +128,14 @@ impl Term {
         self.is_extended().then_some(()).ok_or_else(refusal)
     }
 
+    /// Refuses what needs [`Feature::GuardedTransactions`].
+    pub fn require_guarded(&self, what: &str) -> Result<(), ApiError> {
+        let refusal = || {
+            ApiError::conflict(format_args!("{what} needs cluster version 5; run `althing upgrade finalize`"))
+        };
+        self.host.has(Feature::GuardedTransactions).then_some(()).ok_or_else(refusal)
+    }
+
     /// Runs a task until the epoch ends.
     pub fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
         self.spawn_boxed(Box::pin(task));
@@ -171,7 +181,9 @@ impl Term {
     pub fn end(&self, record: &mut Record) -> impl Future<Output = ()> + Send + use<> {
         let mut messages = std::mem::take(&mut record.messages);
         messages.retain(|_| record.state == State::Committed);
-        self.journal.end(record, messages, End { owner: self.owner(record.user.as_deref()).map(digest) })
+        let owner = self.owner(record.user.as_deref()).map(digest);
+        let is_packed = self.host.has(Feature::PackedTransactions);
+        self.journal.end(record, messages, End { owner, is_packed })
     }
 
     /// Enters a client's transaction, unless that client has used its id.

@@ -35,6 +35,12 @@ impl TransactionId {
         TransactionId(format!("{ASSIGNED_PREFIX}{}.{:x}", attempt.epoch, attempt.sequence))
     }
 
+    /// The sequence number of the attempt that an assigned id is named after.
+    pub(crate) fn sequence(&self) -> Option<u64> {
+        let (_epoch, sequence) = self.0.strip_prefix(ASSIGNED_PREFIX)?.split_once('.')?;
+        u64::from_str_radix(sequence, 16).ok()
+    }
+
     /// The id under which an orphaned branch is finished and reported.
     pub(crate) fn of_orphan(xid: &Xid) -> TransactionId {
         let Attempt { epoch, sequence, .. } = xid.attempt;
@@ -118,13 +124,16 @@ impl Xid {
     /// Reads what `Display` wrote. Anything else is the name of somebody else's branch.
     pub fn parse(text: &str) -> Option<Xid> {
         let (qualifier, transaction) = text.split_once(':')?;
+        Some(Xid { transaction: transaction.to_owned().try_into().ok()?, ..Xid::of_enlisted(qualifier)? })
+    }
+
+    /// The enlisted branch with this qualifier. Its transaction ran step by step, and so has an assigned id.
+    pub(crate) fn of_enlisted(qualifier: &str) -> Option<Xid> {
         let mut numbers = qualifier.strip_prefix(QUALIFIER_PREFIX)?.split('-');
         let mut next = || u64::from_str_radix(numbers.next()?, 16).ok();
-        let xid = Xid {
-            attempt: Attempt { origin: next()?, epoch: next()?, sequence: next()? },
-            branch: next()?.try_into().ok()?,
-            transaction: transaction.to_owned().try_into().ok()?,
-        };
+        let attempt = Attempt { origin: next()?, epoch: next()?, sequence: next()? };
+        let xid =
+            Xid { transaction: TransactionId::assigned(attempt), attempt, branch: next()?.try_into().ok()? };
         (xid.qualifier() == qualifier).then_some(xid)
     }
 }

@@ -17,7 +17,7 @@ use super::message::{Call, Reply};
 use super::{fingerprint, view};
 use crate::limits::{BRANCHES_MAX, CHAIN_WAIT_MAX, OPERATIONS_MAX, TIMEOUT_DEFAULT, TIMEOUT_MAX};
 use crate::live::{Begun, Live, Resolution, Step};
-use crate::operation::{Action, Concurrency, Fields, Operation, Output, ProtocolName, Target};
+use crate::operation::{Action, Concurrency, Fields, KeyAction, Operation, Output, ProtocolName, Target};
 use crate::raw_json::Json;
 use crate::record::{Record, State};
 use crate::term::{Admission, Known, Term};
@@ -310,6 +310,9 @@ fn check(
         return Err(ApiError::invalid(format_args!("a transaction has at most {BRANCHES_MAX} participants")));
     }
     for operation in operations {
+        if let Action::Key(KeyAction::Guard { .. }) = &operation.action {
+            term.require_guarded("guard")?;
+        }
         if let Action::Publish(publication) = &operation.action {
             term.outbox.admit(identity, publication)?;
         }

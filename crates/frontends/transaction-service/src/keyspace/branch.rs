@@ -9,7 +9,7 @@ use etcd_machine::{BranchRead, BranchState, BranchWrite, Prepare, Verb};
 use super::client::Client;
 use super::lock_table::Mode;
 use super::locks::BranchLocks;
-use super::request::Found;
+use super::request::{Found, Grant, Holder};
 use crate::operation::{Action, Concurrency, KeyAction, Output};
 use crate::participant::{Answer, Branch, BranchError, BranchStart, Ending, ErrorKind};
 use crate::record::HOLDS_READS;
@@ -83,8 +83,33 @@ impl KeyspaceBranch {
             }
             KeyAction::Put { value, .. } => self.write(key, Some(value.clone().into())).await?,
             KeyAction::Delete { .. } => self.write(key, None).await?,
+            KeyAction::Guard { lock, fence } => self.guard(lock, *fence).await?,
         }
         Ok(Output::default())
+    }
+
+    /// A holder stays one for as long as its key is unchanged, which `prepare` checks as for any read.
+    async fn guard(&mut self, lock: &str, fence: i64) -> Result<(), BranchError> {
+        let grant = Grant { lock: lock.to_owned(), fence };
+        let Some(Holder { key, found }) = self.client.find_holder(&self.start.caller, grant).await? else {
+            if sim_hooks::is_planted("guard-only-reads") {
+                return Ok(());
+            }
+            let error = BranchError::new(
+                ErrorKind::Rejected,
+                format_args!("fence {fence} does not hold the lock {lock:?}"),
+            );
+            return Err(BranchError { lost_lock: Some(lock.to_owned()), ..error });
+        };
+        match self.reads.get(&key) {
+            Some(earlier) if earlier.as_ref() == Some(&found) => Ok(()),
+            Some(_) => Err(stale_read(&key)),
+            None => {
+                self.grow(key.len())?;
+                self.touch(&key, Mode::Shared).await?;
+                self.remember(key, Some(found))
+            }
+        }
     }
 
     async fn read(&mut self, key: Bytes) -> Result<Option<Bytes>, BranchError> {
@@ -95,15 +120,19 @@ impl KeyspaceBranch {
             self.grow(key.len())?;
             self.touch(&key, Mode::Shared).await?;
             let found = self.client.read(&self.start.caller, key.clone()).await?;
-            self.read_bytes += found.as_ref().map_or(0, |pair| pair.value.len());
-            if self.read_bytes > READ_BYTES_MAX {
-                let message =
-                    format!("a transaction reads at most {} MiB of a keyspace", READ_BYTES_MAX >> 20);
-                return Err(BranchError::new(ErrorKind::Rejected, message));
-            }
-            self.reads.insert(key.clone(), found);
+            self.remember(key.clone(), found)?;
         }
         Ok(self.reads[&key].as_ref().map(|pair| pair.value.clone()))
+    }
+
+    fn remember(&mut self, key: Bytes, found: Option<Found>) -> Result<(), BranchError> {
+        self.read_bytes += found.as_ref().map_or(0, |pair| pair.value.len());
+        if self.read_bytes > READ_BYTES_MAX {
+            let message = format!("a transaction reads at most {} MiB of a keyspace", READ_BYTES_MAX >> 20);
+            return Err(BranchError::new(ErrorKind::Rejected, message));
+        }
+        self.reads.insert(key, found);
+        Ok(())
     }
 
     async fn write(&mut self, key: Bytes, value: Option<Bytes>) -> Result<(), BranchError> {
@@ -147,13 +176,7 @@ impl KeyspaceBranch {
         self.vote = if state == BranchState::Prepared { Vote::Prepared } else { Vote::NotPrepared };
         match state {
             BranchState::Prepared => Ok(()),
-            BranchState::StaleRead(key) => {
-                let key = String::from_utf8_lossy(&key);
-                Err(BranchError::new(
-                    ErrorKind::Conflict,
-                    format_args!("{key:?} was changed after this transaction read it"),
-                ))
-            }
+            BranchState::StaleRead(key) => Err(stale_read(&key)),
             BranchState::Fenced => {
                 Err(BranchError::new(ErrorKind::Unavailable, "the coordinator has a new leader"))
             }
@@ -229,10 +252,17 @@ pub(super) async fn finish(
     })
 }
 
+fn stale_read(key: &[u8]) -> BranchError {
+    let key = String::from_utf8_lossy(key);
+    BranchError::new(ErrorKind::Conflict, format_args!("{key:?} was changed after this transaction read it"))
+}
+
+/// For a guard, the lock's name.
 pub(super) fn key_of(action: &KeyAction) -> Bytes {
     let (KeyAction::Get { key }
     | KeyAction::Put { key, .. }
     | KeyAction::Delete { key }
-    | KeyAction::Check { key, .. }) = action;
+    | KeyAction::Check { key, .. }
+    | KeyAction::Guard { lock: key, .. }) = action;
     key.clone().into()
 }

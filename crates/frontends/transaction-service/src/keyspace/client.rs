@@ -13,7 +13,7 @@ use tokio::time::Instant;
 use types::NodeId;
 
 use super::errors::of_store;
-use super::request::{Found, Reply, Request, Served, Step, Waiting};
+use super::request::{Found, Grant, Holder, Reply, Request, Served, Step, Waiting};
 use super::serve::{BRANCHES, serve};
 use crate::limits::CALL_TIMEOUT;
 use crate::participant::{BranchError, ErrorKind};
@@ -79,6 +79,18 @@ impl Client {
     pub(super) async fn read(&self, caller: &Caller, key: Bytes) -> Result<Option<Found>, BranchError> {
         match self.call(caller, Step::Read(key)).await? {
             Reply::Read(found) => Ok(found),
+            other => Err(failure(other)),
+        }
+    }
+
+    /// A linearizable read of the holder, unless the grant has ended or has not been made.
+    pub(super) async fn find_holder(
+        &self,
+        caller: &Caller,
+        grant: Grant,
+    ) -> Result<Option<Holder>, BranchError> {
+        match self.call(caller, Step::FindHolder(grant)).await? {
+            Reply::Holder(holder) => Ok(holder),
             other => Err(failure(other)),
         }
     }

@@ -89,7 +89,7 @@ impl Participant for Keyspace {
                 let key = service_kit::ops::key_range(branch::key_of(action));
                 etcd_machine::validate_range(&key).map_err(|refusal| of_store(refusal.into()))
             }
-            _ => invalid("a keyspace takes only get, put, delete and check"),
+            _ => invalid("a keyspace takes only get, put, delete, check and guard"),
         }
     }
 

@@ -22,6 +22,15 @@ pub(super) enum Step {
     Command(BranchCommand),
     ListPrepared,
     ListEnded,
+    /// A linearizable read of a lock's holder. From cluster version 5.
+    FindHolder(Grant),
+}
+
+/// A lock, and the fence of one of its holders.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Grant {
+    pub(super) lock: String,
+    pub(super) fence: Revision,
 }
 
 /// The answer of a member that has served a request.
@@ -40,6 +49,14 @@ pub(super) enum Reply {
     Ended(Vec<BranchId>),
     Forgotten,
     Failed(BranchError),
+    Holder(Option<Holder>),
+}
+
+/// The key by which a lock is held.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Holder {
+    pub(super) key: Bytes,
+    pub(super) found: Found,
 }
 
 /// A key's value, and the revision of its last change.
@@ -68,6 +85,8 @@ types::wire_fields! {
     Served { instance, reply }
     Found { value, revision }
     Waiting { id, age_ms }
+    Grant { lock, fence }
+    Holder { key, found }
 }
 
 impl Wire for Request {
@@ -93,6 +112,7 @@ impl Wire for Step {
             Step::Command(command) => tagged(1, command, out),
             Step::ListPrepared => out.push(2),
             Step::ListEnded => out.push(3),
+            Step::FindHolder(grant) => tagged(4, grant, out),
         }
     }
 
@@ -102,6 +122,7 @@ impl Wire for Step {
             1 => Step::Command(BranchCommand::decode(input)?),
             2 => Step::ListPrepared,
             3 => Step::ListEnded,
+            4 => Step::FindHolder(Grant::decode(input)?),
             tag => return Err(WireError::Tag { what: "step of a branch", tag }),
         })
     }
@@ -121,6 +142,7 @@ impl Wire for Reply {
             Reply::State(BranchState::Unknown) => out.push(8),
             Reply::State(BranchState::StaleRead(key)) => tagged(9, key, out),
             Reply::State(BranchState::Fenced) => out.push(10),
+            Reply::Holder(holder) => tagged(11, holder, out),
         }
     }
 
@@ -140,6 +162,7 @@ impl Wire for Reply {
             8 => Reply::State(BranchState::Unknown),
             9 => Reply::State(BranchState::StaleRead(Bytes::decode(input)?)),
             10 => Reply::State(BranchState::Fenced),
+            11 => Reply::Holder(Option::decode(input)?),
             tag => return Err(WireError::Tag { what: "reply of a keyspace", tag }),
         })
     }
@@ -180,7 +203,8 @@ mod tests {
     #[test]
     fn every_request_reaches_the_host_unchanged() {
         let finish = Step::Command(BranchCommand::Finish { id: KEY, commits: true });
-        for step in [Step::Read(KEY), finish, Step::ListPrepared, Step::ListEnded] {
+        let find = Step::FindHolder(Grant { lock: "jobs".to_owned(), fence: 4 });
+        for step in [Step::Read(KEY), finish, find, Step::ListPrepared, Step::ListEnded] {
             for caller in [Caller::Nobody, Caller::Server, Caller::User { name: "ada".into(), revision: 7 }] {
                 let request = Request { keyspace: "events".to_owned(), caller, step: step.clone() };
                 assert_eq!(Request::from_bytes(request.to_bytes()), Ok(request));
@@ -194,6 +218,7 @@ mod tests {
         let states = [Prepared, Committed, RolledBack, Unknown, StaleRead(KEY), Fenced].map(Reply::State);
         let others = [
             Reply::Read(None),
+            Reply::Holder(Some(Holder { key: KEY, found: Found { value: KEY, revision: 3 } })),
             Reply::Read(Some(Found { value: KEY, revision: 3 })),
             Reply::Prepared(vec![Waiting { id: KEY, age_ms: 5 }]),
             Reply::Ended(vec![KEY]),

@@ -1,11 +1,13 @@
 //! Executes the coordinator's requests on this member's replica of a keyspace.
 
+use bytes::Bytes;
 use etcd_machine::BranchCommand;
+use lock_index::{LockReader, QueueError};
 use rpc::{Codec, Method};
-use service_kit::{Branches, Host, StoreError};
+use service_kit::{Branches, Host, Store, StoreError};
 
 use super::errors::{of_api, of_store};
-use super::request::{Found, Reply, Request, Served, Step, Waiting};
+use super::request::{Found, Grant, Holder, Reply, Request, Served, Step, Waiting};
 use crate::participant::{BranchError, ErrorKind};
 
 /// `None` means that the request was not executed.
@@ -31,7 +33,10 @@ pub(super) async fn serve(host: &Host, request: &Request) -> Result<Served, Bran
     Ok(Served { instance: branches.instance(), reply })
 }
 
-async fn execute(branches: &Branches, Request { caller, step, .. }: &Request) -> Result<Reply, StoreError> {
+async fn execute(
+    branches: &Branches,
+    Request { keyspace, caller, step }: &Request,
+) -> Result<Reply, StoreError> {
     Ok(match step.clone() {
         Step::Read(key) => {
             let pair = branches.store().by(caller).get(key).await?;
@@ -54,5 +59,30 @@ async fn execute(branches: &Branches, Request { caller, step, .. }: &Request) ->
             )
         }
         Step::ListEnded => Reply::Ended(branches.ended().await?),
+        Step::FindHolder(grant) => {
+            Reply::Holder(find_holder(&branches.store().by(caller), keyspace, grant).await?)
+        }
     })
+}
+
+/// A waiter has a key and a fence too, so only the queue can tell a holder.
+async fn find_holder(
+    store: &Store,
+    keyspace: &str,
+    Grant { lock, fence }: Grant,
+) -> Result<Option<Holder>, StoreError> {
+    store.barrier().await?;
+    let reader =
+        LockReader { handle: store.handle(), keyspace, reader: store.reader(), name: lock.as_bytes() };
+    let key = match reader.read(|queue| queue.holder_key(fence).map(Bytes::copy_from_slice)) {
+        Ok(Some(key)) => key,
+        Ok(None) | Err(QueueError::TooManyKeys) => return Ok(None),
+        Err(QueueError::Read(error)) => return Err(error.into()),
+        Err(error @ QueueError::Stopped) => return Err(StoreError::Unavailable(error.to_string())),
+    };
+    let pair = store.get_local(key)?.filter(|pair| pair.create_revision == fence);
+    Ok(pair.map(|pair| Holder {
+        key: pair.key,
+        found: Found { value: pair.value, revision: pair.mod_revision },
+    }))
 }

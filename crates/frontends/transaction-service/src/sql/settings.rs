@@ -18,6 +18,9 @@ pub struct Settings {
     pub max_age_seconds: u32,
     /// Whether the database may round a parameter to fit its column.
     pub allow_rounding: bool,
+    /// Whether applications' sessions are left unmarked, and so keep their locks after a time-out.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub leave_sessions: bool,
 }
 
 /// The settings to change. A new resource has the defaults, and a replaced one keeps its own.
@@ -32,11 +35,17 @@ pub struct SettingsChange {
     #[schemars(range(min = 1, max = MAX_AGE_SECONDS_MAX))]
     max_age_seconds: Option<u32>,
     allow_rounding: Option<bool>,
+    leave_sessions: Option<bool>,
 }
 
 impl Settings {
-    pub const DEFAULT: Settings =
-        Settings { pool_size: 40, recovery_pool_size: 8, max_age_seconds: 1800, allow_rounding: false };
+    pub const DEFAULT: Settings = Settings {
+        pool_size: 40,
+        recovery_pool_size: 8,
+        max_age_seconds: 1800,
+        allow_rounding: false,
+        leave_sessions: false,
+    };
 
     /// For a resource that cluster version 1 registered.
     pub const LEGACY: Settings = Settings { allow_rounding: true, ..Settings::DEFAULT };
@@ -64,6 +73,7 @@ impl Settings {
                 MAX_AGE_SECONDS_MAX,
             )?,
             allow_rounding: change.allow_rounding.unwrap_or(self.allow_rounding),
+            leave_sessions: change.leave_sessions.unwrap_or(self.leave_sessions),
         })
     }
 }

@@ -7,6 +7,7 @@ use futures_util::future::BoxFuture;
 use tokio::time::Instant;
 use trace_spans::Span;
 
+use super::enlisted;
 use crate::operation::Target;
 use crate::participant::{Branch, BranchError, Ending, ErrorKind, InDoubt, guarded, within_timeout};
 use crate::term::Term;
@@ -53,5 +54,11 @@ pub async fn finish(branch: Box<dyn Branch>, outcome: Outcome) -> Response {
 /// Every other try, which verifies the outcome.
 pub async fn finish_in_doubt(term: Arc<Term>, target: Target, branch: InDoubt, outcome: Outcome) -> Response {
     let call = async { term.participants.find(&target)?.finish(&branch, outcome).await };
+    within_timeout(call).await.map_or_else(Response::Failed, Response::Ended)
+}
+
+/// The same for an enlisted branch that has not voted.
+pub async fn roll_back_enlisted(term: Arc<Term>, target: Target, branch: InDoubt) -> Response {
+    let call = async { enlisted::roll_back(&*term.participants.find(&target)?, &branch).await };
     within_timeout(call).await.map_or_else(Response::Failed, Response::Ended)
 }

@@ -300,7 +300,10 @@ impl Driver {
     fn answer_if_ready(&mut self) {
         let Answer::DueBy(due) = self.answer else { return };
         let record = self.live.record();
-        if self.is_durable() && (record.is_finished() || due <= Instant::now()) {
+        // A client rolls its own branches back only after this answer, so they get one try.
+        let has_ended = record.state.outcome().is_some()
+            && record.pending().all(|branch| record.is_left_to_client(branch) && branch.error.is_some());
+        if self.is_durable() && (has_ended || due <= Instant::now()) {
             if record.state == State::Committed && record.attempt.epoch == self.term.epoch() {
                 self.term.metrics.commit_duration.record(self.started.elapsed());
             }
@@ -338,6 +341,12 @@ impl Driver {
                 let outcome = if record.is_overridden { opposite(decision) } else { decision };
                 match slot.branch.take() {
                     Some(branch) => calls::finish(branch, outcome).boxed(),
+                    // After a restore, the branch may have voted and committed in the lost history.
+                    None if record.is_left_to_client(&record.branches[index])
+                        && record.attempt.origin == term.origin() =>
+                    {
+                        calls::roll_back_enlisted(term, target, record.in_doubt(index)).boxed()
+                    }
                     None => calls::finish_in_doubt(term, target, record.in_doubt(index), outcome).boxed(),
                 }
             }

@@ -5,7 +5,9 @@ use std::sync::Arc;
 use atomic_commit::Outcome;
 
 use crate::operation::{Action, Output};
-use crate::participant::{Answer, Branch, BranchError, Ending, ErrorKind, Participant, within_timeout};
+use crate::participant::{
+    Answer, Branch, BranchError, Ending, ErrorKind, InDoubt, Participant, Standing, within_timeout,
+};
 use crate::xid::Xid;
 
 pub struct EnlistedBranch {
@@ -45,11 +47,35 @@ impl Branch for EnlistedBranch {
     fn finish(self: Box<Self>, decision: Outcome) -> Answer<'static, Ending> {
         Box::pin(async move {
             let database = self.database.enlistable()?;
-            // If the application prepares it after this, the scan rolls it back.
-            if self.receipt.is_none() && database.confirm(&self.xid).await?.is_none() {
-                return Ok(Ending::RolledBack);
+            if self.receipt.is_none()
+                && let Some(ending) = ending_unless_prepared(&*self.database, &self.xid).await?
+            {
+                return Ok(ending);
             }
             database.finish_prepared(&self.xid, decision).await.map(|()| decision.into())
         })
+    }
+}
+
+/// Tries again to end a branch whose transaction aborted without its vote.
+pub async fn roll_back(database: &dyn Participant, branch: &InDoubt) -> Result<Ending, BranchError> {
+    match ending_unless_prepared(database, &branch.xid).await? {
+        Some(ending) => Ok(ending),
+        None => database.finish(branch, Outcome::Abort).await,
+    }
+}
+
+/// Fails while the branch runs (KnownRollback). The scan ends its session, and also finds a branch that begins after this.
+async fn ending_unless_prepared(
+    database: &dyn Participant,
+    xid: &Xid,
+) -> Result<Option<Ending>, BranchError> {
+    match database.enlistable()?.standing(xid).await? {
+        Standing::Running if sim_hooks::is_planted("rollback-is-presumed") => Ok(Some(Ending::RolledBack)),
+        Standing::Running => {
+            Err(BranchError::unavailable("the branch is still open on the application's connection"))
+        }
+        Standing::Prepared => Ok(None),
+        Standing::Ended(ending) => Ok(Some(ending)),
     }
 }

@@ -2,6 +2,7 @@ use std::time::Duration;
 
 use http::StatusCode;
 use serde_json::json;
+use service_kit::ops;
 
 use crate::fixture::{Fixture, HANG, HOUR, calls, transaction, until};
 
@@ -129,4 +130,27 @@ async fn a_commit_can_begin_the_next_transaction_which_leaves_no_trace_if_it_is_
     until(async || client.get(&later).await.1["state"] == "aborted").await;
     client.refused(&format!("{unused}/commit"), json!({}), "not_found").await;
     assert!(client.metrics().contains("outcome=\"aborted\"} 1\n"));
+}
+
+#[tokio::test]
+async fn a_guard_commits_only_for_the_holder_of_its_lock() {
+    let Fixture { client, cluster, .. } = &Fixture::start(HOUR).await;
+    let store = cluster.host.keyspace("default").unwrap();
+    let guarded = |fence: i64| json!({ "operations": [{ "guard": "jobs", "fence": fence }, { "put": "k", "value": fence.to_string() }] });
+    let is_lost =
+        async |fence| client.post("transactions", guarded(fence)).await.1["reason"]["lost_lock"] == "jobs";
+    let first = store.write(vec![ops::put("jobs/1", "")]).await.unwrap();
+    let second = store.write(vec![ops::put("jobs/2", "")]).await.unwrap();
+    client.ok("transactions", guarded(first)).await;
+    assert!(is_lost(second).await, "it only waits");
+
+    let path = client.begin(json!({})).await;
+    client.ok(&format!("{path}/operations"), guarded(first)).await;
+    store.write(vec![ops::delete("jobs/1")]).await.unwrap();
+    client.ok("transactions", guarded(second)).await;
+    client.refused(&format!("{path}/commit"), json!({}), "aborted").await;
+    store.write(vec![ops::delete("jobs/2"), ops::put("jobs/1", "")]).await.unwrap();
+    assert!(is_lost(first).await, "its key has a new fence");
+    assert!(is_lost(second).await, "its key is gone");
+    assert_eq!(store.get("k").await.unwrap().unwrap().value, second.to_string());
 }

@@ -12,8 +12,8 @@ use client::proto::{mvccpb, pb};
 /// A lock, and the fence of its holder.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Guard {
-    name: String,
-    fence: i64,
+    pub name: String,
+    pub fence: i64,
 }
 
 impl FromStr for Guard {

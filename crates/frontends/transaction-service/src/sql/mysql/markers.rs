@@ -1,4 +1,4 @@
-//! The marker table. Each branch inserts its own row just before it prepares, which serves twice: the row exists exactly
+//! The marker table. Each branch inserts its own row before it prepares, which serves twice: the row exists exactly
 //! if the branch committed, and it makes every branch a writer, without which MariaDB would forget it in a crash.
 
 use mysql_async::Conn;
@@ -21,9 +21,9 @@ const ROWS_PER_DELETE: usize = 500;
 pub enum Marker {
     /// It committed.
     Present,
-    /// It was rolled back, or has not begun to prepare.
+    /// It was rolled back, or has not inserted its row yet.
     Absent,
-    /// It is preparing or prepared.
+    /// It is running or prepared.
     Locked,
 }
 

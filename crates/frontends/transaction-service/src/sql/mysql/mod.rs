@@ -10,6 +10,7 @@ mod flavor;
 mod login;
 mod markers;
 mod recovery;
+mod sessions;
 
 use atomic_commit::{Outcome, Protocol};
 use mysql_async::prelude::Queryable;
@@ -27,7 +28,7 @@ use crate::address::Kind;
 use crate::operation::Action;
 use crate::participant::{
     Answer, Branch, BranchError, BranchStart, Checked, Ending, Enlistable, ErrorKind, InDoubt, Ledger,
-    Participant, Prepared, Script,
+    Participant, Prepared, Script, Standing,
 };
 use crate::xid::Xid;
 
@@ -172,21 +173,26 @@ impl Participant for Mysql {
 }
 
 impl Enlistable for Mysql {
-    fn script<'a>(&'a self, xid: &'a Xid) -> Answer<'a, Script> {
+    fn script<'a>(&'a self, start: &'a BranchStart) -> Answer<'a, Script> {
         Box::pin(async move {
+            let xid = &start.xid;
             let (flavor, name) = (*self.flavor.get_or_try_init(|| self.ask_flavor()).await?, xa_name(xid));
-            Ok(Script {
+            let mut script = Script {
                 kind: if flavor == Flavor::Mysql { Kind::Mysql } else { Kind::Mariadb },
                 begin: vec![format!("XA START {name}")],
                 // `XA END` fails unless this very transaction is active.
                 check: Vec::new(),
-                prepare: vec![
-                    markers::insert_statement(&self.pools.endpoint, xid),
-                    format!("XA END {name}"),
-                    format!("{} {name}", flavor.prepare_and_detach()),
-                ],
+                prepare: vec![format!("XA END {name}"), format!("{} {name}", flavor.prepare_and_detach())],
                 rollback: vec![format!("XA END {name}"), finish_statement(xid, Outcome::Abort)],
-            })
+            };
+            if !self.pools.endpoint.settings.leave_sessions {
+                script.begin.push(sessions::enter_statement(xid));
+                script.prepare.push(sessions::leave_statement(xid));
+                // Clients judge by the last statement, and this one fails if the XA transaction is still open.
+                script.rollback.extend([sessions::leave_statement(xid), "ROLLBACK".to_owned()]);
+            }
+            script.begin.push(markers::insert_statement(&self.pools.endpoint, xid));
+            Ok(script)
         })
     }
 
@@ -202,6 +208,27 @@ impl Enlistable for Mysql {
             pooled.connection.conn.query_drop(finish_statement(xid, decision)).await?;
             pooled.release();
             Ok(())
+        })
+    }
+
+    fn standing<'a>(&'a self, xid: &'a Xid) -> Answer<'a, Standing> {
+        Box::pin(async move {
+            let mut pooled = self.pools.recovery.get().await?;
+            sessions::standing(&mut pooled.connection, xid).await.inspect(|_| pooled.release())
+        })
+    }
+
+    fn running(&self) -> Answer<'_, Vec<Xid>> {
+        Box::pin(async move {
+            let mut pooled = self.pools.recovery.get().await?;
+            sessions::running(&mut pooled.connection.conn).await.inspect(|_| pooled.release())
+        })
+    }
+
+    fn end_session<'a>(&'a self, xid: &'a Xid) -> Answer<'a, ()> {
+        Box::pin(async move {
+            let mut pooled = self.pools.recovery.get().await?;
+            sessions::end(&mut pooled.connection, xid).await.map(|()| pooled.release())
         })
     }
 }

@@ -13,7 +13,7 @@ use crate::participant::{BranchError, Ending, ErrorKind, InDoubt};
 use crate::sql::pool::Pool;
 use crate::xid::Xid;
 
-const NO_SUCH_THREAD: u16 = 1094;
+pub const NO_SUCH_THREAD: u16 = 1094;
 const XAER_NOTA: u16 = 1397;
 const XA_RBROLLBACK: u16 = 1402;
 

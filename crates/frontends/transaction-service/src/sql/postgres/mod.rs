@@ -9,6 +9,7 @@ mod handshake;
 mod markers;
 mod receipt;
 mod recovery;
+mod sessions;
 mod speculation;
 mod types;
 mod wire;
@@ -29,7 +30,7 @@ use crate::address::Kind;
 use crate::operation::Action;
 use crate::participant::{
     Answer, Branch, BranchError, BranchStart, Checked, Ending, Enlistable, ErrorKind, InDoubt, Ledger,
-    Participant, Prepared, Script,
+    Participant, Prepared, Script, Standing,
 };
 use crate::xid::Xid;
 
@@ -228,8 +229,9 @@ fn may_be_branch(xid: &Xid) -> String {
 }
 
 impl Enlistable for Postgres {
-    fn script<'a>(&'a self, xid: &'a Xid) -> Answer<'a, Script> {
+    fn script<'a>(&'a self, start: &'a BranchStart) -> Answer<'a, Script> {
         Box::pin(async move {
+            let xid = &start.xid;
             let can_finish = self.guard.get_or_try_init(|| self.can_finish()).await?;
             let can_finish = if_unbroken(&may_be_branch(xid), can_finish);
             let guard = match self.has_markers {
@@ -239,9 +241,13 @@ impl Enlistable for Postgres {
                     markers::CANNOT_FINISH
                 ),
             };
+            let mut begin = vec!["BEGIN".to_owned(), format!("SET LOCAL {BRANCH_SETTING} = '{xid}'")];
+            if !self.pools.endpoint.settings.leave_sessions {
+                begin.extend(sessions::mark_statements(start));
+            }
             Ok(Script {
                 kind: Kind::Postgresql,
-                begin: vec!["BEGIN".to_owned(), format!("SET LOCAL {BRANCH_SETTING} = '{xid}'")],
+                begin,
                 check: vec![format!("SELECT {}", if_unbroken(&is_marked(xid), "true"))],
                 prepare: vec![
                     "SET CONSTRAINTS ALL IMMEDIATE".to_owned(),
@@ -269,6 +275,41 @@ impl Enlistable for Postgres {
         Box::pin(async move {
             let mut pooled = self.pools.recovery.get().await?;
             recovery::finish_prepared(&mut pooled.connection, xid, decision).await.map(|()| pooled.release())
+        })
+    }
+
+    /// Looks in the order in which a branch moves on, so that it cannot pass unseen.
+    fn standing<'a>(&'a self, xid: &'a Xid) -> Answer<'a, Standing> {
+        Box::pin(async move {
+            if self.running().await?.contains(xid) {
+                return Ok(Standing::Running);
+            }
+            if self.confirm(xid).await?.is_some() {
+                return Ok(Standing::Prepared);
+            }
+            let mut pooled = self.pools.recovery.get().await?;
+            let has_committed =
+                self.has_markers && markers::is_present(&mut pooled.connection.wire, xid).await?;
+            pooled.release();
+            Ok(Standing::Ended(match has_committed {
+                true => Ending::Committed,
+                false if self.pools.endpoint.settings.leave_sessions => Ending::Unknown,
+                false => Ending::RolledBack,
+            }))
+        })
+    }
+
+    fn running(&self) -> Answer<'_, Vec<Xid>> {
+        Box::pin(async move {
+            let mut pooled = self.pools.recovery.get().await?;
+            sessions::running(&mut pooled.connection.wire).await.inspect(|_| pooled.release())
+        })
+    }
+
+    fn end_session<'a>(&'a self, xid: &'a Xid) -> Answer<'a, ()> {
+        Box::pin(async move {
+            let mut pooled = self.pools.recovery.get().await?;
+            sessions::end(&mut pooled.connection.wire, xid).await.map(|()| pooled.release())
         })
     }
 }

@@ -1,0 +1,83 @@
+//! Ends the database sessions of applications that hang in a transaction which can no longer commit.
+//!
+//! The scan does this, and not the transaction's task, because there may be no task: a change of leader drops active transactions
+//! without a record, and an application can begin its branch after the abort.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use serving::health::{Condition, Report};
+use tokio::time::Instant;
+
+use crate::operation::Target;
+use crate::participant::{BranchError, Participant};
+use crate::record::State;
+use crate::term::Term;
+use crate::xid::Xid;
+
+/// A working application rolls back by itself within this time, and keeps its connection.
+const GRACE: Duration = Duration::from_millis(1500);
+/// A session that lasts this long needs an operator.
+const OVERDUE_FOR_MAX: Duration = Duration::from_secs(10);
+
+/// The overdue branches of one database.
+#[derive(Clone, Debug, Default)]
+pub struct Overdue {
+    /// When a scan first saw each.
+    since: BTreeMap<Xid, Instant>,
+    /// Why the last scan could not end one.
+    obstacle: Option<BranchError>,
+}
+
+/// One step of a participant's scan.
+pub async fn end_sessions(
+    term: &Term,
+    target: &Target,
+    participant: &dyn Participant,
+) -> Result<(), BranchError> {
+    let Ok(database) = participant.enlistable() else { return Ok(()) };
+    let running = database.running().await?;
+    let earlier = term.scans().get(target).map(|scan| scan.overdue.since.clone()).unwrap_or_default();
+    let mut overdue = Overdue::default();
+    for xid in running {
+        if !cannot_commit(term, &xid) {
+            continue;
+        }
+        let since = earlier.get(&xid).copied().unwrap_or_else(Instant::now);
+        if since.elapsed() >= GRACE && !sim_hooks::is_planted("hung-client-keeps-its-rows") {
+            match database.end_session(&xid).await {
+                Ok(()) => tracing::warn!(%xid, "ending a session of {target} that outlasts its transaction"),
+                Err(error) => overdue.obstacle = Some(error),
+            }
+        }
+        overdue.since.insert(xid, since);
+    }
+    if let Some(scan) = term.scans().get_mut(target) {
+        scan.overdue = overdue;
+    }
+    Ok(())
+}
+
+/// Names the databases in which sessions do not end.
+pub fn report_health(term: &Term, report: &mut Report) {
+    for (target, scan) in term.scans().iter().filter(|(_, scan)| scan.error.is_none()) {
+        let Overdue { since, obstacle } = &scan.overdue;
+        let count = since.values().filter(|since| since.elapsed() > OVERDUE_FOR_MAX).count();
+        if count > 0 {
+            let why = obstacle.as_ref().map(|error| format!(" ({error})")).unwrap_or_default();
+            let cause =
+                format!("{target} has sessions that keep the locks of aborted transactions: {count}{why}");
+            let advice =
+                "restart the application that hangs, or let the resource's database user end its sessions";
+            report.add(Condition::warning("session_outlasts_transaction", cause, advice));
+        }
+    }
+}
+
+/// Branches from before a restore are left alone, since the cluster that began them may still run.
+fn cannot_commit(term: &Term, xid: &Xid) -> bool {
+    let open = term.find_open(&xid.transaction, xid.attempt.sequence);
+    term.is_responsible_for(xid)
+        && !term.is_from_before_restore(xid)
+        && open.is_none_or(|live| live.record().state == State::Aborted)
+}

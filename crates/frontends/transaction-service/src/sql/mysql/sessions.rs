@@ -1,0 +1,93 @@
+//! Finds and ends the sessions in which applications run enlisted branches.
+//!
+//! An enlisted branch inserts its marker first, so an uncommitted marker shows that it runs. Two user locks tie it to its connection:
+//!
+//! ```text
+//!   application:  take `session` ─▶ work ─▶ prepare or roll back ─▶ release `session` ─▶ pass `gate` ─▶ other work
+//!   coordinator:  take `gate` ─▶ kill the holder of `session` ─▶ release `gate`
+//! ```
+//!
+//! A connection that the coordinator has found holding `session` cannot pass the gate before it is killed.
+
+use std::collections::BTreeSet;
+
+use mysql_async::Conn;
+use mysql_async::prelude::Queryable;
+
+use super::connection::{Connection, code};
+use super::markers::{self, Marker};
+use super::recovery::{self, NO_SUCH_THREAD};
+use crate::limits::CALL_TIMEOUT;
+use crate::participant::{BranchError, Ending, Standing};
+use crate::xid::Xid;
+
+/// The names of a branch's user locks, quoted.
+struct Locks {
+    session: String,
+    gate: String,
+}
+
+impl Locks {
+    /// MySQL allows 64 characters.
+    fn of(xid: &Xid) -> Locks {
+        let name = xid.qualifier();
+        Locks { session: format!("'{name}.s'"), gate: format!("'{name}.g'") }
+    }
+}
+
+pub fn enter_statement(xid: &Xid) -> String {
+    format!("DO GET_LOCK({}, 0)", Locks::of(xid).session)
+}
+
+pub fn leave_statement(xid: &Xid) -> String {
+    let Locks { session, gate } = Locks::of(xid);
+    format!("DO RELEASE_LOCK({session}), GET_LOCK({gate}, {}), RELEASE_LOCK({gate})", CALL_TIMEOUT.as_secs())
+}
+
+pub async fn standing(connection: &mut Connection, xid: &Xid) -> Result<Standing, BranchError> {
+    let marker = markers::read(connection, xid).await?;
+    if recovery::prepared(&mut connection.conn).await?.contains(xid) {
+        return Ok(Standing::Prepared);
+    }
+    Ok(match marker {
+        Marker::Locked => Standing::Running,
+        Marker::Present => Standing::Ended(Ending::Committed),
+        Marker::Absent => Standing::Ended(Ending::RolledBack),
+    })
+}
+
+/// The server's own lists of transactions and user locks need privileges or plugins, and a dirty read needs neither.
+pub async fn running(conn: &mut Conn) -> Result<Vec<Xid>, BranchError> {
+    let begun = markers_at(conn, "READ UNCOMMITTED").await?;
+    if begun.is_empty() {
+        return Ok(Vec::new());
+    }
+    let prepared = recovery::prepared(conn).await?;
+    let committed = markers_at(conn, "READ COMMITTED").await?;
+    Ok(begun.into_iter().filter(|xid| !committed.contains(xid) && !prepared.contains(xid)).collect())
+}
+
+/// After an error, close the connection: it may hold the gate.
+pub async fn end(connection: &mut Connection, xid: &Xid) -> Result<(), BranchError> {
+    let Locks { session, gate } = Locks::of(xid);
+    let has_gate =
+        connection.conn.query_first(format!("SELECT GET_LOCK({gate}, 0) <=> 1")).await? == Some(true);
+    // A client that has rolled back with statements of its own still holds `session`.
+    if has_gate && standing(connection, xid).await? == Standing::Running {
+        // The server looks the id up itself, because a proxy may take a number for one of its own sessions.
+        match connection.conn.query_drop(format!("KILL CONNECTION IS_USED_LOCK({session})")).await {
+            Err(error) if code(&error) == Some(NO_SUCH_THREAD) => {
+                return Err(BranchError::unavailable("no connection is marked as the branch's"));
+            }
+            result => result?,
+        }
+    }
+    Ok(connection.conn.query_drop(format!("DO RELEASE_LOCK({gate})")).await?)
+}
+
+async fn markers_at(conn: &mut Conn, isolation: &str) -> Result<BTreeSet<Xid>, BranchError> {
+    conn.query_drop(format!("SET TRANSACTION ISOLATION LEVEL {isolation}; BEGIN")).await?;
+    let rows: Vec<Vec<u8>> = conn.query("SELECT xid FROM althing_branches").await?;
+    conn.query_drop("COMMIT").await?;
+    Ok(rows.iter().filter_map(|row| Xid::parse(str::from_utf8(row).ok()?)).collect())
+}
