@@ -3,10 +3,10 @@
 use std::pin::pin;
 use std::time::Duration;
 
-use etcd_machine::{Compare, KvError, LeaseId, Need, RequestOp};
+use etcd_machine::{Compare, LeaseId, Need, RequestOp};
 use lock_queue::Queue;
 use lock_queue::entry::{self, Claim, Entry, Hold};
-use service_kit::{StoreError, ops};
+use service_kit::{Feature, ops};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 use trace_spans::Span;
@@ -15,10 +15,10 @@ use crate::api::{Acquire, Kind, Lease, Standing, State};
 use crate::error::LockError;
 use crate::table::{ENTRIES_MAX, Table};
 use crate::waiting::{self, Context, EntryId};
-use crate::{deadlock, release};
+use crate::{deadlock, min_hold, release};
 
 const TTL_SECONDS: u32 = 10;
-/// Of a TTL and of a lock-delay: a day.
+/// Of a TTL, a lock-delay and a least holding time: a day.
 const SECONDS_MAX: u32 = 86_400;
 const TEXT_LEN_MAX: usize = 256;
 /// How often one lease may hold one lock.
@@ -36,8 +36,13 @@ struct Attempt {
 }
 
 /// Answers with a grant, or with a place if the request does not want to wait.
-pub(crate) async fn acquire(context: Context, request: Acquire) -> Result<Standing, LockError> {
+pub(crate) async fn acquire(context: Context, mut request: Acquire) -> Result<Standing, LockError> {
     validate(&request)?;
+    request.min_hold_seconds = request.min_hold_seconds.filter(|seconds| *seconds > 0);
+    if request.min_hold_seconds.is_some() && !context.host.has(Feature::LeastHoldingTime) {
+        let message = "a least holding time needs cluster version 5; run `althing upgrade finalize`";
+        return Err(LockError::Conflict(message.to_owned()));
+    }
     let request_id = request.request_id.clone().unwrap_or_else(|| format!("{:032x}", rand::random::<u128>()));
     let lease = request.lease.map_or_else(|| context.table.lease_for(&request_id), |lease| lease.0);
     let attempt = Attempt { context, request, request_id, lease, started: Instant::now(), hold: None };
@@ -65,6 +70,9 @@ fn validate(request: &Acquire) -> Result<(), LockError> {
         return invalid(&format!(
             "a TTL must be 1 to {SECONDS_MAX} seconds, and a lock-delay no more than that"
         ));
+    }
+    if request.min_hold_seconds > Some(SECONDS_MAX) {
+        return invalid(&format!("a least holding time is at most {SECONDS_MAX} seconds"));
     }
     if request.wait == Some(false) && request.timeout_ms.is_some_and(|timeout| timeout > 0) {
         return invalid("timeout_ms has no effect without wait");
@@ -105,41 +113,37 @@ impl Attempt {
     async fn join(&mut self) -> Result<Standing, LockError> {
         let table = self.context.table.clone();
         table.store.permit(&[Need::Write(&entry::key(&table.name, self.lease), b"")])?;
-        let mut queue = table.read().await?;
+        table.store.barrier().await?;
         // A refusal costs no write.
-        self.check(&queue)?;
-        let ttl_seconds = self.open_lease().await?;
+        let mut queued = self.admitted_entry()?;
+        let ttl_seconds = match self.request.lease {
+            Some(_) => table.renew(self.lease).await?,
+            None => table.open_lease(self.lease, self.request.ttl_seconds.unwrap_or(TTL_SECONDS)).await?,
+        };
         loop {
-            let was_queued = queue.entry_of(self.lease).is_some();
-            let (compare, operations) = match queue.entry_of(self.lease) {
+            let (compare, operations) = match &queued {
                 Some(entry) => self.enter_again(entry),
                 None => self.enter(ttl_seconds).await?,
             };
-            let is_done;
-            (is_done, queue) = table.change(compare, operations).await?;
-            if is_done {
-                let entry = queue.entry_of(self.lease).ok_or_else(|| table.lost())?;
-                table.renew_delay(entry).await?;
-                return Ok(Standing { member: queue.describe_entry(entry), ttl_seconds });
+            if let Some(revision) = table.change(compare, operations).await? {
+                let id = EntryId { lease: self.lease, fence: queued.map_or(revision, |entry| entry.fence) };
+                return id.standing(&table, ttl_seconds).await;
             }
             self.hold = None;
-            self.check(&queue)?;
-            // Its key exists and is no entry, so another try would fail in the same way.
-            if !was_queued && queue.entry_of(self.lease).is_none() {
-                let name = &table.name;
-                return Err(LockError::Conflict(format!(
-                    "this lease belongs to a lock-delay of {name:?}: use another"
-                )));
-            }
+            queued = self.admitted_entry()?;
         }
+    }
+
+    /// Checks the request against the queue, and returns the entry that its lease has there already.
+    fn admitted_entry(&self) -> Result<Option<Entry>, LockError> {
+        self.table().read(|queue| self.check(queue).map(|()| queue.entry_of(self.lease).cloned()))?
     }
 
     /// Refuses what cannot join this queue.
     fn check(&self, queue: &Queue) -> Result<(), LockError> {
-        let Acquire { name, kind, permits, .. } = &self.request;
+        let Acquire { name, kind, permits, min_hold_seconds, .. } = &self.request;
         let conflict = |message| Err(LockError::Conflict(message));
-        let mut known_permits = queue.entries().iter().filter_map(|entry| entry.claim.permits);
-        if let Some(other) = known_permits.find(|other| permits.is_some_and(|own| own != *other)) {
+        if let Some(other) = permits.and_then(|own| queue.other_permits(own)) {
             return conflict(format!("{name:?} is in use as a semaphore with {other} permits"));
         }
         match queue.entry_of(self.lease).map(|entry| &entry.claim) {
@@ -153,26 +157,19 @@ impl Attempt {
             {
                 conflict(format!("this lease has acquired {name:?} {HOLDS_MAX} times without a release"))
             }
+            Some(claim) if *min_hold_seconds > claim.min_hold.map(|it| it.seconds) => {
+                conflict(format!("a re-entry cannot extend the least holding time of {name:?}"))
+            }
             Some(_) => Ok(()),
             None if self.is_try() && !queue.admits(*kind, *permits) => Err(LockError::Busy(name.clone())),
             None if queue.entries().len() >= ENTRIES_MAX => {
                 conflict(format!("the queue of {name:?} is full, with {ENTRIES_MAX} entries"))
             }
+            None if queue.has_key(&entry::key(name, self.lease)) => {
+                conflict(format!("this lease belongs to a lock-delay of {name:?}: use another"))
+            }
             None => Ok(()),
         }
-    }
-
-    /// Creates or renews the lease, and returns its TTL.
-    async fn open_lease(&self) -> Result<i64, LockError> {
-        let table = self.table();
-        if self.request.lease.is_none() {
-            let ttl_seconds = self.request.ttl_seconds.unwrap_or(TTL_SECONDS).into();
-            match table.store.grant_lease_with_id(self.lease, ttl_seconds).await {
-                Err(StoreError::Refused(KvError::LeaseExists)) => {}
-                granted => return Ok(granted?),
-            }
-        }
-        table.renew(self.lease).await
     }
 
     async fn enter(&mut self, ttl_seconds: i64) -> Result<(Vec<Compare>, Vec<RequestOp>), LockError> {
@@ -183,6 +180,9 @@ impl Attempt {
             let (lease, _) = self.table().store.grant_lease(ttl_seconds + i64::from(delay_seconds)).await?;
             claim.delay_lease = Some(Lease(lease));
             operations.push(ops::put_leased(entry::key(name, lease), claim.delay().encode(), lease));
+        }
+        if let Some(seconds) = self.request.min_hold_seconds {
+            operations.push(min_hold::reserve(name, &mut claim, self.lease, seconds));
         }
         self.hold = Some(claim.add_hold(&self.request_id));
         operations.push(ops::put_leased(entry::key(name, self.lease), claim.encode(), self.lease));
@@ -225,7 +225,8 @@ impl Attempt {
             if self.request.lease.is_none() {
                 self.table().renew(self.lease).await?;
             }
-            self.table().renew_delay(id.find(&self.table().read_local()?)?).await?;
+            let (entry, _) = id.find(self.table())?;
+            self.table().renew_delay(&entry).await?;
         }
     }
 

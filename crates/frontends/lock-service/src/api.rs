@@ -21,8 +21,8 @@ pub struct Acquire {
     pub permits: Option<u32>,
     /// The caller's session, in hexadecimal. Without it, a lease is created.
     pub lease: Option<Lease>,
-    /// The TTL of a created lease.
-    #[schemars(range(min = 1, max = 86_400), extend("default" = 10))]
+    /// The TTL of a created lease; 10 if it is not given. Leave it out with `lease`.
+    #[schemars(range(min = 1, max = 86_400))]
     pub ttl_seconds: Option<u32>,
     /// How long to wait; 0: not at all. Without it, for ever.
     pub timeout_ms: Option<u64>,
@@ -33,6 +33,10 @@ pub struct Acquire {
     /// How long nobody is granted the lock after this lease has expired.
     #[schemars(range(max = 86_400))]
     pub lock_delay_seconds: Option<u32>,
+    /// The least holding time: the lock stays taken for this long after the grant, even if it is released or expires.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(range(max = 86_400))]
+    pub min_hold_seconds: Option<u32>,
     /// Shown in listings.
     pub label: Option<String>,
 }
@@ -49,7 +53,7 @@ pub struct Renew {
     pub lease: Lease,
     /// The `create_revision` of the entry's key, from the answer to `acquire`.
     pub fence: Revision,
-    /// For `wait`: answer as soon as the place is another than this.
+    /// For `wait`: answer as soon as the place is another than this. A move beyond place 10 does not end a wait early.
     pub place: Option<usize>,
 }
 

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use etcd_machine::LeaseId;
-use lock_queue::entry;
+use lock_queue::{Queue, entry};
 use service_kit::Store;
 
 use crate::error::LockError;
@@ -20,8 +20,12 @@ const LOCKS_MAX: usize = 1024;
 /// This member must have applied the entry, and with it all older ones.
 pub(crate) fn check(table: &Table, waiter: EntryId) -> Result<(), LockError> {
     let store = &table.store;
-    // Nobody waits for a lease whose only entry is the last of its queue.
-    if locks_of(store, waiter.lease)?.len() < 2 {
+    // A cycle needs somebody who waits for this lease, in another queue. Most waiters are done here, without reading any queue whole.
+    let mut is_awaited = false;
+    for name in locks_of(store, waiter.lease)?.iter().filter(|name| **name != table.name) {
+        is_awaited |= read(table, name, |queue| queue.waiters().next().map(|_| ()))?.is_some();
+    }
+    if !is_awaited {
         return Ok(());
     }
     let mut queues = BTreeMap::new();
@@ -32,20 +36,33 @@ pub(crate) fn check(table: &Table, waiter: EntryId) -> Result<(), LockError> {
             if queues.contains_key(&name) || queues.len() >= LOCKS_MAX {
                 continue;
             }
-            let queue = match (Table { store: store.clone(), name: name.clone() }).read_local() {
-                Err(error) if error.is_permission_denied() => continue,
-                result => result?,
-            };
+            let if_waiting = |queue: &Queue| (queue.place(queue.entry_of(lease)?) > 0).then(|| queue.clone());
+            let Some(queue) = read(table, &name, if_waiting)? else { continue };
             unvisited
                 .extend(queue.entries().iter().map(|entry| entry.lease).filter(|lease| seen.insert(*lease)));
             queues.insert(name, queue);
         }
+    }
+    if queues.len() < 2 {
+        return Ok(());
     }
     match find_cycle(queues.into_values().collect(), waiter.lease, waiter.fence) {
         Some(cycle) => {
             Err(LockError::Deadlock(cycle.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")))
         }
         None => Ok(()),
+    }
+}
+
+/// Looks at another lock of the keyspace, if the caller may read it.
+fn read<T>(
+    table: &Table,
+    name: &str,
+    look: impl FnOnce(&Queue) -> Option<T>,
+) -> Result<Option<T>, LockError> {
+    match (Table { name: name.to_owned(), ..table.clone() }).read(look) {
+        Err(error) if error.is_permission_denied() => Ok(None),
+        result => result,
     }
 }
 

@@ -1,10 +1,10 @@
 //! Locks with fences, as ordinary keys of an etcd keyspace, over HTTP.
 //!
 //! ```text
-//!   routes ──▶ acquire, release, waiting, listing ──▶ Table (the keys, with the caller's rights) ──▶ lock_queue::Queue (who holds)
+//!   routes ──▶ acquire, release, waiting, listing ──▶ Table (the keys, with the caller's rights) ──▶ lock_index ──▶ Queue (who holds)
 //! ```
 //!
-//! A lock is the queue of keys below `NAME/`, in the order of their creation, as in etcd's own recipe. The server keeps nothing
+//! A lock is the queue of keys below `NAME/`, in the order of their creation, as in etcd's own recipe. The server stores nothing
 //! else, so any member serves any request and a failover loses nothing. The fence of a holder is its key's `create_revision`, which
 //! a transaction can compare in the same commit as its write.
 
@@ -13,7 +13,7 @@ pub mod api;
 mod deadlock;
 mod error;
 mod listing;
-mod notifier;
+mod min_hold;
 mod openapi;
 mod release;
 mod routes;
@@ -21,5 +21,6 @@ mod table;
 mod wait_graph;
 mod waiting;
 
+pub use lock_index::PLACES_ANNOUNCED;
 pub use lock_queue::Queue;
 pub use routes::{Locks, PATH};

@@ -1,6 +1,6 @@
 //! Leaving a queue: by one's own release, after a time-out, or by an operator's hand.
 
-use etcd_machine::{CompareResult, CompareTarget, LeaseId};
+use etcd_machine::{CompareResult, CompareTarget, LeaseId, Revision};
 use lock_queue::entry::{Entry, Hold};
 use service_kit::ops;
 
@@ -37,9 +37,11 @@ async fn remove_hold(
     lease: LeaseId,
     matches: impl Fn(&Entry, &Hold) -> bool,
 ) -> Result<Option<Released>, LockError> {
-    let mut queue = table.read().await?;
+    table.store.barrier().await?;
     loop {
-        let Some(entry) = queue.entry_of(lease).cloned() else { return Ok(None) };
+        let found = table
+            .read(|queue| queue.entry_of(lease).map(|entry| (entry.clone(), queue.would_grant(entry))))?;
+        let Some((entry, was_held)) = found else { return Ok(None) };
         let Some(index) = entry.claim.holds.iter().rposition(|hold| matches(&entry, hold)) else {
             return Ok(None);
         };
@@ -49,24 +51,30 @@ async fn remove_hold(
             0 => table.delete(&entry),
             _ => vec![ops::put_leased(entry.key.clone(), claim.encode(), lease)],
         };
-        let is_done;
-        (is_done, queue) =
-            table.change(vec![ops::unchanged(entry.key.clone(), entry.mod_revision)], operations).await?;
-        if is_done {
-            // The grant may have come since the read, so judge by the entries that were ahead at the commit.
-            queue.retain(|other| other.fence < entry.fence);
-            let was = if queue.admits(claim.kind, claim.permits) { State::Held } else { State::Waiting };
+        let unchanged = ops::unchanged(entry.key.clone(), entry.mod_revision);
+        if let Some(revision) = table.change(vec![unchanged], operations).await? {
+            let was = if was_held || was_granted_by(table, &entry, revision)? {
+                State::Held
+            } else {
+                State::Waiting
+            };
             return Ok(Some(Released { was, count: claim.holds.len() }));
         }
     }
 }
 
+/// Whether a waiter's grant came before it left at `revision`. Only if those ahead of it are gone by now must the history tell.
+fn was_granted_by(table: &Table, entry: &Entry, revision: Revision) -> Result<bool, LockError> {
+    Ok(table.read(|queue| queue.would_grant(entry))? && table.load(revision)?.would_grant(entry))
+}
+
 /// Removes the holders that it finds, never those who follow them.
 pub(crate) async fn break_lock(table: &Table, request: &Break) -> Result<Broken, LockError> {
-    let queue = table.read().await?;
+    table.store.barrier().await?;
+    let queue = table.load(0)?;
     let chosen: Vec<&Entry> = match request.fence {
-        Some(fence) => queue.entries().iter().filter(|entry| entry.fence == fence).collect(),
-        None => queue.holders().iter().collect(),
+        Some(fence) => queue.entries_at(fence).collect(),
+        None => queue.holders().collect(),
     };
     if let Some(data) = chosen.iter().find(|entry| entry.lease == 0) {
         let key = String::from_utf8_lossy(&data.key);
@@ -78,7 +86,9 @@ pub(crate) async fn break_lock(table: &Table, request: &Break) -> Result<Broken,
     for entry in chosen {
         let is_same =
             ops::compare(entry.key.clone(), CompareResult::Equal, CompareTarget::Create(entry.fence));
-        if table.change(vec![is_same], table.delete(entry)).await?.0 {
+        let deletes =
+            queue.hidden_at(entry.fence).chain([entry]).map(|it| ops::delete(it.key.clone())).collect();
+        if table.change(vec![is_same], deletes).await?.is_some() {
             removed.push(queue.describe_entry(entry));
         }
     }

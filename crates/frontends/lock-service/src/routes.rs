@@ -3,33 +3,35 @@
 use std::sync::Arc;
 
 use http::{Request, Response, StatusCode};
+use lock_index::Stall;
 use metrics::Counter;
-use service_kit::{ApiError, DEFAULT, Host, Identity, Route, Store, json};
+use service_kit::{ApiError, DEFAULT, Host, Identity, Route, json};
+use serving::health::{Condition, Report};
 use serving::http::Body;
 use serving::prometheus::{Collector, Text};
 use serving::routes::{Access, Outcome, handler};
 
 use crate::api::{Acquire, Break, Release, Renew, Standing, State};
 use crate::error::LockError;
-use crate::notifier::Notifier;
-use crate::table::Table;
+use crate::table::{Keyspace, Table};
 use crate::waiting::{self, Context, EntryId};
 use crate::{acquire, listing, openapi, release};
 
 /// Where the API is.
 pub const PATH: &str = "/althing/v1/locks";
 
+const STALLS_REPORTED_MAX: usize = 10;
+
 /// The lock service of one member.
 pub struct Locks {
     host: Host,
-    notifier: Notifier,
     deadlocks: Counter,
 }
 
 impl Locks {
     /// Serves the locks of every etcd keyspace of `host`.
     pub fn new(host: &Host) -> Arc<Locks> {
-        Arc::new(Locks { host: host.clone(), notifier: Notifier::default(), deadlocks: Counter::default() })
+        Arc::new(Locks { host: host.clone(), deadlocks: Counter::default() })
     }
 
     /// The API. A handler checks the caller's rights to the lock's keys.
@@ -50,47 +52,46 @@ impl Locks {
     }
 
     async fn list(self: Arc<Self>, caller: Identity, request: Request<Body>) -> Outcome {
-        let (_, store) = self.keyspace(&caller, &request)?;
+        let keyspace = self.keyspace(&caller, &request)?;
         let (name, prefix) = (json::query(&request, "name"), json::query(&request, "prefix"));
         Ok(json::ok(&match name {
-            Some(name) => listing::one(&Table::new(store, &name)?).await?,
-            None => listing::all(store, prefix.unwrap_or_default()).await?,
+            Some(name) => listing::one(&Table::new(keyspace, &name)?).await?,
+            None => listing::all(keyspace, prefix.unwrap_or_default()).await?,
         }))
     }
 
     async fn acquire(self: Arc<Self>, caller: Identity, request: Request<Body>) -> Outcome {
-        let (keyspace, store) = self.keyspace(&caller, &request)?;
+        let keyspace = self.keyspace(&caller, &request)?;
         let request: Acquire = json::read(request.into_body()).await?;
-        let result =
-            acquire::acquire(self.context(keyspace, Table::new(store, &request.name)?), request).await;
+        let result = acquire::acquire(self.context(Table::new(keyspace, &request.name)?), request).await;
         self.deadlocks.add(matches!(result, Err(LockError::Deadlock(_))).into());
         Ok(respond(&result?))
     }
 
     async fn wait(self: Arc<Self>, caller: Identity, request: Request<Body>) -> Outcome {
-        let (keyspace, store) = self.keyspace(&caller, &request)?;
+        let keyspace = self.keyspace(&caller, &request)?;
         trace_spans::quiet(); // a long poll
         let request: Renew = json::read(request.into_body()).await?;
-        let context = self.context(keyspace, Table::new(store, &request.name)?);
+        let context = self.context(Table::new(keyspace, &request.name)?);
         Ok(respond(&waiting::wait(&context, &request).await?))
     }
 
     async fn renew(self: Arc<Self>, caller: Identity, request: Request<Body>) -> Outcome {
-        let (_, store) = self.keyspace(&caller, &request)?;
+        let keyspace = self.keyspace(&caller, &request)?;
         let Renew { name, lease, fence, .. } = json::read(request.into_body()).await?;
-        Ok(respond(&waiting::renew(&Table::new(store, &name)?, EntryId { lease: lease.0, fence }).await?))
+        Ok(respond(&waiting::renew(&Table::new(keyspace, &name)?, EntryId { lease: lease.0, fence }).await?))
     }
 
     async fn release(self: Arc<Self>, caller: Identity, request: Request<Body>) -> Outcome {
-        let (_, store) = self.keyspace(&caller, &request)?;
+        let keyspace = self.keyspace(&caller, &request)?;
         let request: Release = json::read(request.into_body()).await?;
-        Ok(json::ok(&release::release(&Table::new(store, &request.name)?, &request).await?))
+        Ok(json::ok(&release::release(&Table::new(keyspace, &request.name)?, &request).await?))
     }
 
     async fn break_lock(self: Arc<Self>, caller: Identity, request: Request<Body>) -> Outcome {
-        let (_, store) = self.keyspace(&caller, &request)?;
+        let keyspace = self.keyspace(&caller, &request)?;
         let request: Break = json::read(request.into_body()).await?;
-        let broken = release::break_lock(&Table::new(store, &request.name)?, &request).await?;
+        let broken = release::break_lock(&Table::new(keyspace, &request.name)?, &request).await?;
         caller.audit(format_args!("removed {} claims from the lock {}", broken.removed.len(), request.name));
         Ok(json::ok(&broken))
     }
@@ -104,14 +105,14 @@ impl Locks {
     }
 
     /// The keyspace that a request names, with the caller's rights.
-    fn keyspace(&self, caller: &Identity, request: &Request<Body>) -> Result<(String, Store), ApiError> {
+    fn keyspace(&self, caller: &Identity, request: &Request<Body>) -> Result<Keyspace, ApiError> {
         let name = json::query(request, "keyspace").unwrap_or_else(|| DEFAULT.to_owned());
         let store = self.host.keyspace(&name)?.by(&caller.caller);
-        Ok((name, store))
+        Ok(Keyspace { name, store })
     }
 
-    fn context(&self, keyspace: String, table: Table) -> Context {
-        Context { host: self.host.clone(), notifier: self.notifier.clone(), keyspace, table }
+    fn context(&self, table: Table) -> Context {
+        Context { host: self.host.clone(), table }
     }
 }
 
@@ -124,6 +125,27 @@ fn respond(standing: &Standing) -> Response<Body> {
 }
 
 impl Collector for Locks {
+    fn report_health(&self, report: &mut Report) {
+        for Stall { keyspace, name, fence, waiters, duration } in
+            lock_index::stalls().into_iter().take(STALLS_REPORTED_MAX)
+        {
+            // Every user may read a condition, but not every lock's name.
+            let lock = if self.host.users().is_enabled() {
+                "a lock".to_owned()
+            } else {
+                format!("the lock {name:?}")
+            };
+            let cause = format!(
+                "{lock} in keyspace {keyspace} has stopped changing hands: fence {fence} has held it for {} s, and {waiters} wait",
+                duration.as_secs()
+            );
+            let advice = format!(
+                "`althing locks --keyspace {keyspace}` shows the holder: restart it, or use `althing locks break`"
+            );
+            report.add(Condition::warning("lock_stalled", cause, advice).in_keyspace(&keyspace));
+        }
+    }
+
     fn write_metrics(&self, text: &mut Text) {
         text.counter(
             "althing_lock_deadlocks_total",

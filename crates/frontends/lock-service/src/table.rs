@@ -1,67 +1,86 @@
 //! Reads and changes the keys of one lock, with the caller's rights.
 
-use etcd_machine::{Compare, KvError, LeaseId, RangeRequest, RequestOp, ResponseOp, TxnRequest};
+use etcd_machine::{Compare, KvError, LeaseId, RequestOp, Revision, TxnRequest};
+use lock_index::{Interest, KEYS_MAX, LockReader, QueueError, Waiter};
 use lock_queue::Queue;
 use lock_queue::entry::{self, Entry};
 use service_kit::{Store, StoreError, ops};
 use sha2::{Digest, Sha256};
 
 use crate::error::LockError;
+use crate::min_hold;
 
-/// Holders and waiters of one lock. Every change of a lock reads them all.
-pub(crate) const ENTRIES_MAX: usize = 4096;
-/// Leaves room for lock-delay keys, and for requests that passed the limit together.
-const KEYS_MAX: i64 = 4 * ENTRIES_MAX as i64;
+/// Holders and waiters of one lock. An entry has up to three keys, and requests may pass the limit together.
+pub(crate) const ENTRIES_MAX: usize = KEYS_MAX / 4;
 const NAME_LEN_MAX: usize = 1024;
+
+/// A keyspace, with the caller's rights.
+#[derive(Clone)]
+pub(crate) struct Keyspace {
+    pub name: String,
+    pub store: Store,
+}
 
 /// One lock of one keyspace.
 #[derive(Clone)]
 pub(crate) struct Table {
     pub store: Store,
+    pub keyspace: String,
     pub name: String,
 }
 
 impl Table {
-    pub(crate) fn new(store: Store, name: &str) -> Result<Table, LockError> {
+    pub(crate) fn new(keyspace: Keyspace, name: &str) -> Result<Table, LockError> {
         if name.is_empty() || name.len() > NAME_LEN_MAX {
             return Err(LockError::Invalid(format!("a lock's name has 1 to {NAME_LEN_MAX} bytes")));
         }
-        Ok(Table { store, name: name.to_owned() })
+        Ok(Table { store: keyspace.store, keyspace: keyspace.name, name: name.to_owned() })
     }
 
-    /// A linearizable read.
-    pub(crate) async fn read(&self) -> Result<Queue, LockError> {
-        self.store.barrier().await?;
-        self.read_local()
+    /// Looks at the queue as this member has applied it. After a barrier or a change, that is a linearizable read.
+    pub(crate) fn read<T>(&self, look: impl FnOnce(&Queue) -> T) -> Result<T, LockError> {
+        self.reader().read(look).map_err(|error| self.explain(error))
     }
 
-    pub(crate) fn read_local(&self) -> Result<Queue, LockError> {
-        self.queue_of(self.store.range_local(&self.range())?.1)
+    /// Reads all keys as they were at `revision`, or for 0 as they are.
+    pub(crate) fn load(&self, revision: Revision) -> Result<Queue, LockError> {
+        Ok(self.reader().load(revision).map_err(|error| self.explain(error))?.1)
     }
 
-    /// Runs `operations` if the conditions hold. Returns whether they did, and the queue right afterwards.
+    pub(crate) fn waiter(&self, fence: Revision, interest: Interest) -> Waiter {
+        self.reader().waiter(fence, interest)
+    }
+
+    /// Runs `operations` if the conditions hold, and then returns their revision.
     pub(crate) async fn change(
         &self,
         compare: Vec<Compare>,
-        mut operations: Vec<RequestOp>,
-    ) -> Result<(bool, Queue), LockError> {
-        operations.push(RequestOp::Range(self.range()));
-        let request =
-            TxnRequest { compare, success: operations, failure: vec![RequestOp::Range(self.range())] };
-        let mut response = match self.store.txn(request).await {
-            Err(StoreError::Refused(KvError::LeaseNotFound)) => return Err(self.lost()),
-            result => result?.1,
-        };
-        let Some(ResponseOp::Range(_, found)) = response.responses.pop() else {
-            unreachable!("both branches end with a read")
-        };
-        Ok((response.succeeded, self.queue_of(found)?))
+        operations: Vec<RequestOp>,
+    ) -> Result<Option<Revision>, LockError> {
+        match self.store.txn(TxnRequest { compare, success: operations, failure: Vec::new() }).await {
+            Ok((revision, response)) => Ok(response.succeeded.then_some(revision)),
+            Err(StoreError::Refused(KvError::LeaseNotFound)) => Err(self.lost()),
+            Err(error) => Err(error.into()),
+        }
     }
 
     /// Deletes an entry and its lock-delay key. Their leases are left to expire: a session may be in use for other locks.
     pub(crate) fn delete(&self, entry: &Entry) -> Vec<RequestOp> {
         let delay = entry.claim.delay_lease.map(|lease| entry::key(&self.name, lease.0));
-        [entry.key.clone()].into_iter().chain(delay).map(ops::delete).collect()
+        [entry.key.clone()]
+            .into_iter()
+            .chain(delay)
+            .map(ops::delete)
+            .chain(min_hold::cancel(&self.name, entry))
+            .collect()
+    }
+
+    /// Creates a lease, or renews it if an earlier attempt has created it. Returns its TTL in seconds.
+    pub(crate) async fn open_lease(&self, lease: LeaseId, ttl_seconds: u32) -> Result<i64, LockError> {
+        match self.store.grant_lease_with_id(lease, ttl_seconds.into()).await {
+            Err(StoreError::Refused(KvError::LeaseExists)) => self.renew(lease).await,
+            granted => Ok(granted?),
+        }
     }
 
     /// Renews a lease, and returns its TTL in seconds.
@@ -89,17 +108,19 @@ impl Table {
         LockError::Lost(self.name.clone())
     }
 
-    fn range(&self) -> RangeRequest {
-        RangeRequest { limit: KEYS_MAX, ..entry::range(&self.name) }
+    fn reader(&self) -> LockReader<'_> {
+        let Table { store, keyspace, name } = self;
+        LockReader { handle: store.handle(), keyspace, reader: store.reader(), name: name.as_bytes() }
     }
 
-    fn queue_of(&self, found: etcd_machine::RangeResponse) -> Result<Queue, LockError> {
-        if found.more {
-            let (name, count) = (&self.name, found.count);
-            return Err(LockError::Conflict(format!(
-                "{count} keys start with \"{name}/\": a lock needs that prefix for itself"
-            )));
+    fn explain(&self, error: QueueError) -> LockError {
+        match error {
+            QueueError::TooManyKeys => LockError::Conflict(format!(
+                "more than {KEYS_MAX} keys start with \"{}/\": a lock needs that prefix for itself",
+                self.name
+            )),
+            QueueError::Stopped => StoreError::Unavailable(error.to_string()).into(),
+            QueueError::Read(error) => StoreError::from(error).into(),
         }
-        Ok(Queue::new(&self.name, found.kvs))
     }
 }

@@ -36,7 +36,7 @@ pub(crate) fn find_cycle(mut queues: Vec<Queue>, lease: LeaseId, fence: Revision
     let mut frontier = VecDeque::from([lease]);
     while let Some(waiter) = frontier.pop_front() {
         for queue in &queues {
-            let entry = queue.waiters().iter().find(|entry| entry.lease == waiter);
+            let entry = queue.waiters().find(|entry| entry.lease == waiter);
             let Some(entry) = entry.filter(|entry| waiter != lease || entry.fence == fence) else { continue };
             for blocker in queue.blockers(entry) {
                 if reached_by.contains_key(&blocker.lease) {

@@ -3,14 +3,14 @@
 use std::time::Duration;
 
 use etcd_machine::{LeaseId, Revision};
-use lock_queue::Queue;
+use lock_index::Interest;
 use lock_queue::entry::Entry;
 use service_kit::Host;
 use tokio::time::Instant;
 
 use crate::api::{Member, Renew, Standing};
 use crate::error::LockError;
-use crate::notifier::Notifier;
+use crate::min_hold;
 use crate::table::Table;
 
 /// The longest that `wait` blocks, which is below the time-outs of most HTTP clients and proxies.
@@ -23,8 +23,6 @@ const READ_WAIT_MAX: Duration = Duration::from_millis(100);
 #[derive(Clone)]
 pub(crate) struct Context {
     pub host: Host,
-    pub notifier: Notifier,
-    pub keyspace: String,
     pub table: Table,
 }
 
@@ -36,9 +34,23 @@ pub(crate) struct EntryId {
 }
 
 impl EntryId {
-    pub(crate) fn find(self, queue: &Queue) -> Result<&Entry, LockError> {
-        let entry = queue.entry_of(self.lease).filter(|entry| entry.fence == self.fence);
-        entry.ok_or_else(|| LockError::Lost(queue.name().to_owned()))
+    /// The entry and where it stands, as this member has applied them.
+    pub(crate) fn find(self, table: &Table) -> Result<(Entry, Member), LockError> {
+        let found = table.read(|queue| {
+            let entry = queue.entry_of(self.lease).filter(|entry| entry.fence == self.fence)?;
+            Some((entry.clone(), queue.describe_entry(entry)))
+        });
+        found?.ok_or_else(|| table.lost())
+    }
+
+    /// What the client is told. Every grant passes through here.
+    pub(crate) async fn standing(self, table: &Table, ttl_seconds: i64) -> Result<Standing, LockError> {
+        let (entry, member) = self.find(table)?;
+        table.renew_delay(&entry).await?;
+        if member.place == 0 {
+            min_hold::start(table, &entry).await?;
+        }
+        Ok(Standing { member, ttl_seconds })
     }
 }
 
@@ -50,26 +62,28 @@ pub(crate) fn renewal_interval(ttl_seconds: i64) -> Duration {
 /// Renews an entry's leases, and tells where it stands.
 pub(crate) async fn renew(table: &Table, id: EntryId) -> Result<Standing, LockError> {
     // A stale request must not keep a session alive. A local read comes first, because the other kind waits for entries to be applied.
-    let known = match table.read_local().and_then(|queue| id.find(&queue).cloned()) {
-        Ok(entry) => entry,
-        Err(_) => id.find(&table.read().await?)?.clone(),
-    };
-    let (ttl_seconds, queue) = tokio::try_join!(table.renew(id.lease), read_with(table, &known))?;
-    let entry = id.find(&queue)?;
-    table.renew_delay(entry).await?;
-    Ok(Standing { member: queue.describe_entry(entry), ttl_seconds })
+    if id.find(table).is_err() {
+        table.store.barrier().await?;
+    }
+    let (known, member) = id.find(table)?;
+    let (ttl_seconds, ()) =
+        tokio::try_join!(table.renew(id.lease), catch_up(table, &known, member.place == 0))?;
+    id.standing(table, ttl_seconds).await
 }
 
-/// A queue that has `entry` only if it still exists. While a slow entry holds up reads, the leader vouches for it instead. The local copy
-/// may then show too much ahead of it, so a grant is never early.
-async fn read_with(table: &Table, entry: &Entry) -> Result<Queue, LockError> {
+/// Waits until the local queue has `entry` only if it still exists. While a slow entry holds up reads, the leader vouches for it instead.
+/// The local copy may then show too much ahead of it, so a grant is never early.
+///
+/// A member whose disk hangs refuses reads. The leader then vouches only for a holder: a waiter would never see its grant here.
+async fn catch_up(table: &Table, entry: &Entry, is_holder: bool) -> Result<(), LockError> {
+    let confirms = || table.store.confirms(entry.key.clone(), entry.fence, entry.lease);
     let confirmed = async {
         tokio::time::sleep(READ_WAIT_MAX).await;
-        table.store.confirms(entry.key.clone(), entry.fence, entry.lease).await
+        confirms().await
     };
     tokio::select! {
-        queue = table.read() => queue,
-        true = confirmed => table.read_local(),
+        passed = table.store.barrier() => { if passed.is_err() && is_holder && confirms().await { Ok(()) } else { Ok(passed?) } }
+        true = confirmed => Ok(()),
     }
 }
 
@@ -77,9 +91,15 @@ async fn read_with(table: &Table, entry: &Entry) -> Result<Queue, LockError> {
 pub(crate) async fn wait(context: &Context, request: &Renew) -> Result<Standing, LockError> {
     let id = EntryId { lease: request.lease.0, fence: request.fence };
     let started = Instant::now();
-    let Standing { ttl_seconds, .. } = renew(&context.table, id).await?;
-    let deadline = started + renewal_interval(ttl_seconds).min(POLL_MAX);
-    Ok(Standing { member: until_moved(context, id, request.place, deadline).await?, ttl_seconds })
+    let standing = renew(&context.table, id).await?;
+    if has_moved(&standing.member, request.place) {
+        return Ok(standing);
+    }
+    let deadline = started + renewal_interval(standing.ttl_seconds).min(POLL_MAX);
+    match until_moved(context, id, request.place, deadline).await? {
+        Member { place: 0, .. } => id.standing(&context.table, standing.ttl_seconds).await,
+        member => Ok(Standing { member, ..standing }),
+    }
 }
 
 /// Waits until the entry holds the lock, has left `place`, or the deadline has come. This member must have applied the entry.
@@ -91,34 +111,21 @@ pub(crate) async fn until_moved(
     place: Option<usize>,
     deadline: Instant,
 ) -> Result<Member, LockError> {
-    let store = &context.table.store;
+    let waiter =
+        context.table.waiter(id.fence, if place.is_some() { Interest::Place } else { Interest::Grant });
     loop {
-        let queue = context.table.read_local()?;
-        let entry = id.find(&queue)?;
-        let member = queue.describe_entry(entry);
-        if member.place == 0 || place.is_some_and(|place| place != member.place) || Instant::now() >= deadline
-        {
+        let (_, member) = id.find(&context.table)?;
+        if has_moved(&member, place) || Instant::now() >= deadline {
             return Ok(member);
         }
-        let watched: Vec<&Entry> = match place {
-            Some(_) => queue.entries().iter().filter(|other| other.fence <= entry.fence).collect(),
-            None => queue.predecessors(entry).chain([entry]).collect(),
-        };
-        let keys = watched.iter().map(|entry| entry.key.clone()).collect();
-        let subscription = context.notifier.subscribe(&context.keyspace, store, keys);
-        let is_present = |entry: &&Entry| {
-            store
-                .get_local(entry.key.clone())
-                .is_ok_and(|pair| pair.is_some_and(|pair| pair.create_revision == entry.fence))
-        };
-        if !watched.iter().all(is_present) {
-            continue;
-        }
-        drop(queue);
         tokio::select! {
-            () = subscription.woken() => {}
+            () = waiter.woken() => {}
             () = tokio::time::sleep_until(deadline) => {}
             () = context.host.shutdown().requested() => return Err(LockError::stopping()),
         }
     }
+}
+
+fn has_moved(member: &Member, known_place: Option<usize>) -> bool {
+    member.place == 0 || known_place.is_some_and(|place| place != member.place)
 }

@@ -223,6 +223,7 @@ async fn bad_requests_are_refused_and_write_nothing() {
         json!({ "name": "l", "permits": 2 }),
         json!({ "name": "l", "ttl_seconds": 86_401 }),
         json!({ "name": "l", "lease": "xyz" }),
+        json!({ "name": "l", "min_hold_seconds": 86_401 }),
         json!({ "name": "l", "timeout": 5 }),
     ] {
         let (status, answer) =
@@ -245,6 +246,66 @@ async fn the_leader_vouches_for_a_holder_of_any_kind_until_it_is_broken() {
         assert!(!confirms(fence + 1, lease).await && !confirms(fence, lease ^ 1).await, "{kind}");
         api.post("break", json!({})).await;
         assert!(!confirms(fence, lease).await, "{kind}");
+    }
+}
+
+#[tokio::test]
+async fn a_least_holding_time_starts_with_the_grant_and_outlasts_the_release() {
+    let (_cluster, api) = start().await;
+    let request = json!({ "min_hold_seconds": 600, "lock_delay_seconds": 600, "wait": false });
+    let holder = api.acquire(json!({})).await;
+    let leaver = api.acquire(request.clone()).await;
+    let waiter = api.acquire(request).await;
+    assert_eq!(api.on("release", &leaver).await["was"], "waiting");
+    api.on("release", &holder).await;
+    assert_eq!(api.on("wait", &waiter).await["state"], "held", "a waiter leaves nothing behind");
+    assert_eq!(
+        api.acquire(json!({ "lease": waiter["lease"], "min_hold_seconds": 601 })).await["error"],
+        "conflict"
+    );
+
+    assert_eq!(api.on("release", &waiter).await, json!({ "was": "held", "count": 0 }));
+    assert!(!guarded_write(&api.store, &waiter).await);
+    assert_eq!(api.acquire(json!({ "kind": "token" })).await["error"], "busy");
+    assert_eq!(api.post("break", json!({})).await["removed"][0]["min_hold_seconds"], 600);
+
+    let short = api.acquire(json!({ "kind": "token", "min_hold_seconds": 1 })).await;
+    assert_eq!(api.on("release", &short).await["was"], "held");
+    assert_eq!(api.acquire(json!({})).await["state"], "held", "the time ends by itself");
+}
+
+/// Reading a key allocates, so allocations count the keys that were read.
+#[test]
+fn joining_polling_leaving_and_handing_over_cost_no_more_in_a_long_queue() {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    let (_cluster, api) = runtime.block_on(start());
+    let allocations = |kind: &str, length: usize| {
+        let request = json!({ "kind": kind, "permits": (kind == "semaphore").then_some(1), "wait": false });
+        let (holder, next) = runtime.block_on(async {
+            api.store.write(vec![ops::delete_prefix("l/")]).await.unwrap();
+            let holder = api.acquire(json!({})).await;
+            let next = api.acquire(request.clone()).await;
+            api.store
+                .write((0..length).map(|it| ops::put(format!("l/other-{it}"), "")).collect())
+                .await
+                .unwrap();
+            api.on("renew", &next).await;
+            (holder, next)
+        });
+        let work = async {
+            let last = api.acquire(request).await;
+            let poll = json!({ "lease": last["lease"], "fence": last["fence"], "place": 1 });
+            assert_eq!(api.post("wait", poll).await["place"], length + 2);
+            assert_eq!(api.acquire(json!({ "kind": "token" })).await["error"], "busy");
+            assert_eq!(api.on("release", &last).await["was"], "waiting");
+            api.on("release", &holder).await;
+            assert_eq!(api.on("wait", &next).await["state"], "held");
+        };
+        allocation_counter::measure(|| runtime.block_on(work)).count_total
+    };
+    for kind in ["consensus", "ticket", "read", "write", "semaphore"] {
+        let [short, long] = [10, 1_000].map(|length| allocations(kind, length));
+        assert!(long < 2 * short, "{kind}: {short} allocations among 10 waiters, and {long} among 1,000");
     }
 }
 

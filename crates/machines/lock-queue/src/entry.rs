@@ -8,6 +8,9 @@
 //!
 //! A lock-delay key is created in the same revision as its holder's key, on a lease that is longer by the delay. A release deletes
 //! both. An expiry leaves the second key, which keeps the holder's place until its own lease expires.
+//!
+//! A least holding time has such a key too. It is on the entry's own lease while that waits. The grant moves it to a lease that lasts
+//! for that time and is never renewed, and a release then leaves it alone.
 
 use bytes::Bytes;
 use etcd_machine::{Compare, CompareResult, CompareTarget, KeyValue, LeaseId, RangeRequest, Revision};
@@ -50,9 +53,21 @@ pub struct Claim {
     /// The lease of this entry's lock-delay key.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub delay_lease: Option<Lease>,
-    /// Whether this is a lock-delay key.
+    /// The least holding time, in the entry and in the key that enforces it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub min_hold: Option<MinHold>,
+    /// Whether this key only keeps an entry's place, for a lock-delay or a least holding time.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_delay: bool,
+}
+
+/// A least holding time.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MinHold {
+    /// Counted from the grant.
+    pub seconds: u32,
+    /// Names its key. The lease exists only from the grant on.
+    pub lease: Lease,
 }
 
 /// One acquire.
@@ -67,8 +82,10 @@ pub struct Hold {
 impl Entry {
     /// Reads a key below the prefix of `name`. As for etcd, any key there is an exclusive entry unless its value says otherwise.
     pub fn parse(name: &str, pair: KeyValue) -> Entry {
-        let stored = (pair.key == key(name, pair.lease)).then(|| serde_json::from_slice(&pair.value).ok());
-        let claim = stored.flatten().filter(|claim: &Claim| claim.version == VERSION);
+        let claim = serde_json::from_slice(&pair.value).ok().filter(|claim: &Claim| {
+            let marker = claim.min_hold.filter(|_| claim.is_delay);
+            claim.version == VERSION && pair.key == key(name, marker.map_or(pair.lease, |it| it.lease.0))
+        });
         Entry {
             key: pair.key,
             lease: pair.lease,
@@ -89,6 +106,7 @@ impl Claim {
             label,
             holds: Vec::new(),
             delay_lease: None,
+            min_hold: None,
             is_delay: false,
         }
     }
@@ -102,6 +120,11 @@ impl Claim {
     /// The value of the lock-delay key that goes with this one.
     pub fn delay(&self) -> Claim {
         Claim { is_delay: true, ..Claim::new(self.kind, self.permits, self.label.clone()) }
+    }
+
+    /// The value of the key that enforces this claim's least holding time.
+    pub fn min_hold_marker(&self) -> Claim {
+        Claim { min_hold: self.min_hold, ..self.delay() }
     }
 
     /// Records an acquire, or one more attempt of it.

@@ -6,36 +6,144 @@
 //!   Exclusion     holders are one exclusive entry, or only readers, or at most `permits` semaphore entries
 //!   QueueOrder    no entry holds the lock while an entry ahead of it waits
 //!   GrantIsFinal  a holder stays one until its key is deleted, because entries ahead of it can only leave
+//!
+//! A queue can follow the changes of its keys. Neither a change nor a question about one entry reads the other entries.
 
+use std::collections::{BTreeMap, BTreeSet, VecDeque, vec_deque};
+
+use bytes::Bytes;
 use etcd_machine::{KeyValue, LeaseId, Revision};
 
 use crate::entry::{self, Entry};
 use crate::view::{Kind, Lease, Lock, Member, State};
 
 /// The entries of a lock, oldest first.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct Queue {
     name: String,
-    entries: Vec<Entry>,
+    /// Ordered by fence and key.
+    entries: VecDeque<Entry>,
     /// How many entries at the front hold the lock.
     holders: usize,
+    /// Keys that keep a place, by fence and key. Such a key counts only when no other entry has its fence.
+    hidden: BTreeMap<(Revision, Bytes), Entry>,
+    /// Of every key, hidden or not.
+    fences: BTreeMap<Bytes, Revision>,
+    /// The keys of semaphores, by their permits.
+    permits: BTreeSet<(u32, Bytes)>,
 }
 
+/// Changes.
 impl Queue {
     /// Reads the keys that start with `NAME/`.
     pub fn new(name: &str, pairs: impl IntoIterator<Item = KeyValue>) -> Queue {
-        let mut entries: Vec<Entry> = pairs.into_iter().map(|pair| Entry::parse(name, pair)).collect();
-        // A lock-delay key counts only when its holder's key is gone.
-        entries.sort_by_key(|entry| (entry.fence, entry.claim.is_delay));
-        entries.dedup_by(|later, earlier| later.claim.is_delay && later.fence == earlier.fence);
-        let holders = count_holders(&entries);
-        Queue { name: name.to_owned(), entries, holders }
+        Queue::of(name, pairs.into_iter().map(|pair| Entry::parse(name, pair)).collect())
     }
 
+    /// A queue of entries that are given in any order.
+    pub fn of(name: &str, mut entries: Vec<Entry>) -> Queue {
+        entries.sort_by_key(|entry| entry.fence);
+        let mut queue = Queue { name: name.to_owned(), ..Queue::default() };
+        entries.into_iter().for_each(|entry| queue.put(entry));
+        queue
+    }
+
+    /// Adds a key, or replaces its value.
+    pub fn put(&mut self, entry: Entry) {
+        let role = |it: &Entry| (it.fence, it.claim.kind, it.claim.permits, it.claim.is_delay);
+        if let Some(index) =
+            self.index_of(&entry.key).filter(|index| role(&self.entries[*index]) == role(&entry))
+        {
+            self.entries[index] = entry;
+            return;
+        }
+        self.delete(&entry.key);
+        self.fences.insert(entry.key.clone(), entry.fence);
+        self.permits.extend(entry.claim.permits.map(|permits| (permits, entry.key.clone())));
+        let first = self.count_ahead(entry.fence);
+        match self.entries.get(first).filter(|other| other.fence == entry.fence) {
+            Some(_) if entry.claim.is_delay => self.hide(entry),
+            Some(other) if other.claim.is_delay => {
+                let delay = self.replace(first, entry);
+                self.hide(delay);
+            }
+            _ => {
+                let index =
+                    self.entries.partition_point(|it| (it.fence, &it.key) < (entry.fence, &entry.key));
+                self.entries.insert(index, entry);
+                self.holders = self.holders.min(index);
+            }
+        }
+        self.admit_waiters();
+    }
+
+    /// Removes a key. Returns its fence, if it was there.
+    pub fn delete(&mut self, key: &[u8]) -> Option<Revision> {
+        let index = self.index_of(key);
+        let (key, fence) = self.fences.remove_entry(key)?;
+        let gone = match index {
+            Some(index) => self.vacate(index),
+            None => self.hidden.remove(&(fence, key)).expect("a key is an entry, or hidden"),
+        };
+        if let Some(permits) = gone.claim.permits {
+            self.permits.remove(&(permits, gone.key));
+        }
+        self.admit_waiters();
+        Some(fence)
+    }
+
+    /// Removes the other entries, as if they had been released.
+    pub fn retain(&mut self, mut keep: impl FnMut(&Entry) -> bool) {
+        let mut doomed = Vec::new();
+        for entry in self.entries.iter().filter(|entry| !keep(entry)) {
+            doomed.extend(self.hidden_at(entry.fence).chain([entry]).map(|it| it.key.clone()));
+        }
+        for key in doomed {
+            self.delete(&key);
+        }
+    }
+
+    /// Takes an entry out. A hidden key inherits its place.
+    fn vacate(&mut self, index: usize) -> Entry {
+        let fence = self.entries[index].fence;
+        let is_alone = self.entries_at(fence).len() == 1;
+        let heir = self.hidden_at(fence).next().filter(|_| is_alone).map(|heir| (fence, heir.key.clone()));
+        if let Some(heir) = heir.and_then(|heir| self.hidden.remove(&heir)) {
+            return self.replace(index, heir);
+        }
+        self.holders -= usize::from(index < self.holders);
+        self.entries.remove(index).expect("the index is an entry's")
+    }
+
+    fn replace(&mut self, index: usize, entry: Entry) -> Entry {
+        let old = &self.entries[index].claim;
+        if (old.kind, old.permits) != (entry.claim.kind, entry.claim.permits) {
+            self.holders = self.holders.min(index);
+        }
+        std::mem::replace(&mut self.entries[index], entry)
+    }
+
+    fn hide(&mut self, entry: Entry) {
+        self.hidden.insert((entry.fence, entry.key.clone()), entry);
+    }
+
+    fn admit_waiters(&mut self) {
+        while self
+            .waiters()
+            .next()
+            .is_some_and(|next| self.shares(self.holders, next.claim.kind, next.claim.permits))
+        {
+            self.holders += 1;
+        }
+    }
+}
+
+/// Views.
+impl Queue {
     /// The key of the holder with this fence. A write is safe while that key's `create_revision` is the fence.
     pub fn holder_key(&self, fence: Revision) -> Option<&[u8]> {
-        let holder = self.holders().iter().find(|entry| entry.fence == fence && !entry.claim.is_delay)?;
-        Some(&holder.key)
+        let holder = self.entries_at(fence).next().filter(|entry| !entry.claim.is_delay)?;
+        (self.count_ahead(fence) < self.holders).then_some(&holder.key[..])
     }
 
     /// The lock's name.
@@ -44,59 +152,86 @@ impl Queue {
     }
 
     /// The holders, then the waiters.
-    pub fn entries(&self) -> &[Entry] {
+    pub fn entries(&self) -> &VecDeque<Entry> {
         &self.entries
     }
 
     /// The entries that hold the lock.
-    pub fn holders(&self) -> &[Entry] {
-        &self.entries[..self.holders]
+    pub fn holders(&self) -> vec_deque::Iter<'_, Entry> {
+        self.entries.range(..self.holders)
     }
 
     /// The entries that wait, the next one first.
-    pub fn waiters(&self) -> &[Entry] {
-        &self.entries[self.holders..]
+    pub fn waiters(&self) -> vec_deque::Iter<'_, Entry> {
+        self.entries.range(self.holders..)
+    }
+
+    /// The entries with this fence. There are several only if one transaction has created them.
+    pub fn entries_at(&self, fence: Revision) -> vec_deque::Iter<'_, Entry> {
+        self.entries.range(self.count_ahead(fence)..self.count_upto(fence))
+    }
+
+    /// The keys that would keep the place of the entry with this fence.
+    pub fn hidden_at(&self, fence: Revision) -> impl Iterator<Item = &Entry> {
+        self.hidden
+            .range((fence, Bytes::new())..)
+            .map(|(_, entry)| entry)
+            .take_while(move |entry| entry.fence == fence)
+    }
+
+    /// The entry just ahead of a fence.
+    pub fn predecessor(&self, fence: Revision) -> Option<&Entry> {
+        self.entries.get(self.count_ahead(fence).checked_sub(1)?)
     }
 
     /// The lease's entry, if it holds the lock or waits for it.
     pub fn entry_of(&self, lease: LeaseId) -> Option<&Entry> {
-        let key = entry::key(&self.name, lease);
-        self.entries.iter().find(|entry| entry.key == key && !entry.claim.is_delay)
+        self.entries.get(self.index_of(&entry::key(&self.name, lease))?).filter(|entry| !entry.claim.is_delay)
+    }
+
+    /// Whether this key exists, hidden or not.
+    pub fn has_key(&self, key: &[u8]) -> bool {
+        self.fences.contains_key(key)
+    }
+
+    /// How many keys it has, hidden or not.
+    pub fn key_count(&self) -> usize {
+        self.fences.len()
+    }
+
+    /// The permits of a semaphore entry that disagrees with `permits`.
+    pub fn other_permits(&self, permits: u32) -> Option<u32> {
+        let extremes = self.permits.first().into_iter().chain(self.permits.last());
+        extremes.map(|(other, _)| *other).find(|other| *other != permits)
     }
 
     /// 0 for a holder, 1 for the first waiter, and so on.
     pub fn place(&self, entry: &Entry) -> usize {
-        self.waiters().partition_point(|waiter| waiter.fence <= entry.fence)
+        self.count_upto(entry.fence).saturating_sub(self.holders)
     }
 
     /// Whether a new entry would hold the lock at once.
     pub fn admits(&self, kind: Kind, permits: Option<u32>) -> bool {
-        self.waiters().is_empty() && shares_with(self.holders(), kind, permits)
+        self.shares(self.entries.len(), kind, permits)
+    }
+
+    /// Whether the entries ahead of `entry` let it hold the lock. It need not be in the queue any more.
+    pub fn would_grant(&self, entry: &Entry) -> bool {
+        self.shares(self.count_ahead(entry.fence), entry.claim.kind, entry.claim.permits)
     }
 
     /// The entries ahead of a waiter that it may have to wait for, oldest first.
-    pub fn blockers<'q>(&'q self, waiter: &'q Entry) -> impl DoubleEndedIterator<Item = &'q Entry> {
+    pub fn blockers<'q>(&'q self, waiter: &'q Entry) -> impl Iterator<Item = &'q Entry> {
         let both_read = |other: &Entry| waiter.claim.kind == Kind::Read && other.claim.kind == Kind::Read;
-        self.entries.iter().filter(move |other| other.fence < waiter.fence && !both_read(other))
-    }
-
-    /// Entries of which one must leave before the waiter can hold the lock: the nearest, or as many as there are permits.
-    pub fn predecessors<'q>(&'q self, waiter: &'q Entry) -> impl Iterator<Item = &'q Entry> {
-        self.blockers(waiter).rev().take(waiter.claim.permits.unwrap_or(1) as usize)
-    }
-
-    /// Removes the other entries, as if they had left.
-    pub fn retain(&mut self, keep: impl FnMut(&Entry) -> bool) {
-        self.entries.retain(keep);
-        self.holders = count_holders(&self.entries);
+        self.entries.range(..self.count_ahead(waiter.fence)).filter(move |other| !both_read(other))
     }
 
     /// The lock as a listing shows it.
     pub fn describe(&self) -> Lock {
         Lock {
             name: self.name.clone(),
-            holders: self.holders().iter().map(|entry| self.describe_entry(entry)).collect(),
-            waiters: self.waiters().iter().map(|entry| self.describe_entry(entry)).collect(),
+            holders: self.holders().map(|entry| self.describe_entry(entry)).collect(),
+            waiters: self.waiters().map(|entry| self.describe_entry(entry)).collect(),
         }
     }
 
@@ -117,27 +252,33 @@ impl Queue {
             key: String::from_utf8_lossy(&entry.key).into_owned(),
             lease: Lease(entry.lease),
             count: entry.claim.holds.len(),
+            min_hold_seconds: entry.claim.min_hold.map(|it| it.seconds),
             label: entry.claim.label.clone(),
         }
     }
-}
 
-fn count_holders(entries: &[Entry]) -> usize {
-    let holds = |index: &usize| {
-        let claim = &entries[*index].claim;
-        shares_with(&entries[..*index], claim.kind, claim.permits)
-    };
-    (0..entries.len()).take_while(holds).count()
-}
+    /// Whether the first `ahead` entries all hold the lock, and one more may join them.
+    fn shares(&self, ahead: usize, kind: Kind, permits: Option<u32>) -> bool {
+        let Some(first) = self.entries.front().filter(|_| ahead > 0) else { return true };
+        match kind {
+            _ if ahead > self.holders || first.claim.kind != kind || first.claim.permits != permits => false,
+            Kind::Read => true,
+            Kind::Semaphore => ahead < permits.unwrap_or(1) as usize,
+            Kind::Consensus | Kind::Token | Kind::Ticket | Kind::Write => false,
+        }
+    }
 
-/// Whether one more entry may join `holders`, which are all of one kind and one number of permits.
-fn shares_with(holders: &[Entry], kind: Kind, permits: Option<u32>) -> bool {
-    let Some(first) = holders.first() else { return true };
-    match kind {
-        _ if first.claim.kind != kind || first.claim.permits != permits => false,
-        Kind::Read => true,
-        Kind::Semaphore => holders.len() < permits.unwrap_or(1) as usize,
-        Kind::Consensus | Kind::Token | Kind::Ticket | Kind::Write => false,
+    fn index_of(&self, key: &[u8]) -> Option<usize> {
+        let wanted = (*self.fences.get(key)?, key);
+        self.entries.binary_search_by(|entry| (entry.fence, &entry.key[..]).cmp(&wanted)).ok()
+    }
+
+    fn count_ahead(&self, fence: Revision) -> usize {
+        self.entries.partition_point(|entry| entry.fence < fence)
+    }
+
+    fn count_upto(&self, fence: Revision) -> usize {
+        self.entries.partition_point(|entry| entry.fence <= fence)
     }
 }
 
@@ -156,7 +297,7 @@ mod tests {
         );
         assert_eq!(places(&queue), [0, 0, 1, 2]);
         assert!(!queue.admits(Kind::Read, None));
-        assert_eq!(queue.predecessors(&queue.entries[3]).next().unwrap().fence, 12);
+        assert_eq!(queue.predecessor(13).unwrap().fence, 12);
         assert_eq!(queue.holder_key(11), Some(&b"l/2"[..]));
         assert_eq!(queue.holder_key(12), None, "a waiter's number guards nothing");
     }
@@ -173,7 +314,7 @@ mod tests {
         assert_eq!(expired.holder_key(10), None);
     }
 
-    /// Exclusion and GrantIsFinal, and that a waiter need only watch its predecessors.
+    /// Exclusion and GrantIsFinal.
     #[test]
     fn random_arrivals_and_departures_keep_the_invariants() {
         const KINDS: [Kind; 6] =
@@ -189,7 +330,7 @@ mod tests {
                     present.remove(rng.below(present.len() as u64) as usize);
                 }
                 let after = queue("l", &present);
-                let kinds: Vec<Kind> = after.holders().iter().map(|entry| entry.claim.kind).collect();
+                let kinds: Vec<Kind> = after.holders().map(|entry| entry.claim.kind).collect();
                 let only = |kind| kinds.iter().all(|held| *held == kind);
                 assert!(
                     kinds.len() == 1 || only(Kind::Read) || only(Kind::Semaphore) && kinds.len() == 2,
@@ -198,11 +339,44 @@ mod tests {
                 for entry in before.entries.iter().filter(|entry| after.entries.contains(entry)) {
                     let holds = after.place(entry) == 0;
                     assert!(holds || before.place(entry) > 0, "seed {seed}: a grant was taken back");
-                    let is_blocked = before.place(entry) > 0
-                        && before.predecessors(entry).all(|ahead| after.entries.contains(ahead));
-                    assert!(!(holds && is_blocked), "seed {seed}: granted without a wake-up");
+                    assert_eq!(after.would_grant(entry), holds, "seed {seed}");
                 }
                 before = after;
+            }
+        }
+    }
+
+    #[test]
+    fn a_queue_that_follows_changes_equals_one_that_is_read_anew() {
+        for seed in 0..50 {
+            let mut rng = Rng::new(seed);
+            let mut stored = BTreeMap::<LeaseId, KeyValue>::new();
+            let mut followed = Queue::new("l", []);
+            for step in 0..80 {
+                let lease = rng.between(1, 9) as LeaseId;
+                if rng.below(3) == 0 {
+                    let fence = stored.remove(&lease).map(|pair| pair.create_revision);
+                    assert_eq!(followed.delete(&entry::key("l", lease)), fence);
+                } else {
+                    let kind = *rng.pick(&[Kind::Read, Kind::Read, Kind::Semaphore, Kind::Write]).unwrap();
+                    let mut claim = Claim::new(kind, (kind == Kind::Semaphore).then_some(2), None);
+                    // Two keys can share a revision, and one of them may keep the other's place.
+                    claim.is_delay = lease == 5 && rng.below(4) > 0;
+                    let fence = stored.get(&lease).map_or(step / 2, |pair| pair.create_revision);
+                    stored.insert(lease, pair("l", lease, fence, &claim));
+                    followed.put(Entry::parse("l", stored[&lease].clone()));
+                }
+                let read = Queue::new("l", stored.values().cloned());
+                assert_eq!(
+                    (&followed.entries, followed.holders),
+                    (&read.entries, read.holders),
+                    "seed {seed}"
+                );
+                assert_eq!(
+                    (&followed.hidden, &followed.permits),
+                    (&read.hidden, &read.permits),
+                    "seed {seed}"
+                );
             }
         }
     }

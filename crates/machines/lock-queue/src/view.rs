@@ -89,7 +89,7 @@ pub enum State {
     Held,
     /// It waits.
     Waiting,
-    /// Its lease has expired, and its lock-delay runs.
+    /// Its holder is gone, and a lock-delay or a least holding time runs.
     Expired,
 }
 
@@ -114,6 +114,9 @@ pub struct Member {
     pub lease: Lease,
     /// Acquires that are not released yet.
     pub count: usize,
+    /// Its least holding time.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub min_hold_seconds: Option<u32>,
     /// As given to `acquire`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub label: Option<String>,

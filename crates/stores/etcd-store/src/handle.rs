@@ -115,6 +115,11 @@ impl Handle {
         self.machine.reader().clone()
     }
 
+    /// Whether both handles lead to one run of one replica.
+    pub fn is_same(&self, other: &Handle) -> bool {
+        Arc::ptr_eq(&self.shared, &other.shared)
+    }
+
     /// The engine that holds the store, for its merges and its use of the disk.
     pub fn engine(&self) -> &node::StateEngine {
         state_engine(self.machine.reader())

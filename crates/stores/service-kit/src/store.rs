@@ -1,6 +1,6 @@
 //! Typed access to one etcd keyspace from inside a member.
 
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -13,6 +13,7 @@ use futures_util::future::BoxFuture;
 use node::Feature;
 
 use crate::error::StoreError;
+use crate::host::Directory;
 use crate::ops;
 use crate::shares::Shares;
 use crate::watch::Watch;
@@ -29,7 +30,7 @@ pub struct StoreLimits {
     pub timeout: Duration,
     /// The most bytes of keys and values in one write.
     pub request_bytes_max: usize,
-    /// Writes that take space are refused above this size; 0: never.
+    /// Writes that take space are refused above this size, unless the keyspace has a quota of its own; 0: never.
     pub quota_bytes: u64,
     /// The shortest lease: one that outlives a change of leader.
     pub lease_ttl_min_seconds: i64,
@@ -43,13 +44,31 @@ pub struct Store {
     handle: Handle,
     caller: Caller,
     limits: StoreLimits,
+    /// `default` has none, since its settings are the member's flags.
+    entry: Option<DirectoryEntry>,
     /// Only `system` has them.
     shares: Option<Arc<Shares>>,
 }
 
+/// Where a keyspace's settings are looked up. Services keep a store for as long as they run, so it must hold no copy of them.
+#[derive(Clone, Debug)]
+struct DirectoryEntry {
+    directory: Weak<dyn Directory>,
+    name: Arc<str>,
+}
+
 impl Store {
     pub(crate) fn new(handle: Handle, limits: StoreLimits) -> Store {
-        Store { handle, caller: Caller::Server, limits, shares: None }
+        Store { handle, caller: Caller::Server, limits, entry: None, shares: None }
+    }
+
+    pub(crate) fn listed_in(mut self, directory: &Arc<dyn Directory>, name: &str) -> Store {
+        self.entry = Some(DirectoryEntry { directory: Arc::downgrade(directory), name: name.into() });
+        if sim_hooks::is_planted("quota-is-read-once") {
+            self.limits.quota_bytes = self.quota_bytes();
+            self.entry = None;
+        }
+        self
     }
 
     pub(crate) fn with_shares(self, shares: Option<Arc<Shares>>) -> Store {
@@ -63,7 +82,7 @@ impl Store {
 
     pub(crate) fn is_full(&self) -> bool {
         let usage = self.handle.reader().usage();
-        usage.is_counted && (1..usage.bytes).contains(&self.limits.quota_bytes)
+        usage.is_counted && (1..usage.bytes).contains(&self.quota_bytes())
     }
 
     /// The same keyspace, with the rights of `caller`.
@@ -111,9 +130,10 @@ impl Store {
         Ok(self.reader().list(request)?.page(bytes_max)?.part.kvs)
     }
 
-    /// The keyspace's quota; 0 if it has none.
+    /// The keyspace's quota at this moment; 0 if it has none.
     pub fn quota_bytes(&self) -> u64 {
-        self.limits.quota_bytes
+        let own = self.entry.as_ref().and_then(|entry| entry.directory.upgrade()?.quota_bytes(&entry.name));
+        own.unwrap_or(self.limits.quota_bytes)
     }
 
     /// A linearizable read of one key.
@@ -308,15 +328,17 @@ impl Store {
         }
     }
 
-    pub(crate) fn limits(&self) -> StoreLimits {
-        self.limits
+    pub(crate) fn request_bytes_max(&self) -> usize {
+        self.limits.request_bytes_max
     }
 
-    pub(crate) fn handle(&self) -> &Handle {
+    /// The replica behind it, which checks no rights.
+    pub fn handle(&self) -> &Handle {
         &self.handle
     }
 
-    pub(crate) fn reader(&self) -> etcd_machine::Reader {
+    /// Reads what this member has applied, with the caller's rights.
+    pub fn reader(&self) -> etcd_machine::Reader {
         self.handle.reader().by(self.caller.clone())
     }
 }

@@ -28,6 +28,19 @@ pub fn run(althing: &Althing) -> anyhow::Result<()> {
     tickets_keep_their_order(&cli, &mut cluster)
 }
 
+/// Runs the longest queues. The script starts a member of its own.
+///
+/// # Errors
+/// A waiter does not get the lock in its turn.
+pub fn long_queues(althing: &Althing) -> anyhow::Result<()> {
+    let script = tools::scripts_dir().join("clients/lock_queues.py");
+    println!(
+        "{}",
+        tools::run(Command::new("python3").arg("-B").arg(script).arg(&althing.binary))?.trim_end()
+    );
+    Ok(())
+}
+
 fn etcdctl_holds_the_same_lock(cli: &Cli) -> anyhow::Result<()> {
     let mut etcdctl = Command::new(tools::etcd()?.join("etcdctl"));
     etcdctl.args(["--endpoints", &cli.endpoints, "lock", "shared"]).stdout(std::process::Stdio::null());

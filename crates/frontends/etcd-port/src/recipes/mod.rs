@@ -16,6 +16,7 @@ pub(crate) mod lock;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use lock_index::{Interest, LockReader, QueueError};
 use tonic::Status;
 
 use crate::call::Call;
@@ -98,6 +99,8 @@ async fn grant_session(context: &ServerContext, call: &Call) -> Result<i64, Stat
 async fn wait_turn(context: &Arc<ServerContext>, call: &Call, candidate: &Candidate) -> Result<bool, Status> {
     let mut waited = false;
     while let Some(before) = predecessor(context, call, candidate)? {
+        // Keeps the queue in the index. It wakes nobody here: a candidate whose own key is gone still waits for those before it.
+        let _indexed = lock_of(context, call, candidate).waiter(candidate.revision, Interest::Grant);
         let mut key_waiter = KeyWaiter::new(context, before.clone(), Change::Delete);
         // It may have gone before the notice stood.
         if predecessor(context, call, candidate)? == Some(before) {
@@ -115,6 +118,15 @@ async fn wait_turn(context: &Arc<ServerContext>, call: &Call, candidate: &Candid
 /// The key just before `candidate` in its line. The local state is fresh enough: it holds `candidate` itself, so all
 /// that came before it.
 fn predecessor(context: &ServerContext, call: &Call, candidate: &Candidate) -> Result<Option<Bytes>, Status> {
+    let indexed = lock_of(context, call, candidate)
+        .read(|queue| Some(queue.predecessor(candidate.revision)?.key.clone()));
+    match indexed {
+        Ok(key) => return Ok(key),
+        Err(QueueError::Read(error)) => return Err(errors::of_read(error)),
+        Err(QueueError::Stopped) => return Err(errors::STOPPED.into()),
+        // etcd has no such limit.
+        Err(QueueError::TooManyKeys) => {}
+    }
     let request = etcd_machine::RangeRequest {
         limit: 1,
         keys_only: true,
@@ -124,6 +136,15 @@ fn predecessor(context: &ServerContext, call: &Call, candidate: &Candidate) -> R
         ..below(&candidate.prefix)
     };
     Ok(first(context, call, &request)?.map(|pair| pair.key))
+}
+
+fn lock_of<'a>(context: &'a ServerContext, call: &Call, candidate: &'a Candidate) -> LockReader<'a> {
+    LockReader {
+        handle: &context.handle,
+        keyspace: context.other.as_ref().map_or(service_kit::DEFAULT, |other| other.group.keyspace.as_str()),
+        reader: context.reader_by(&call.caller),
+        name: &candidate.prefix[..candidate.prefix.len() - 1],
+    }
 }
 
 /// Who is first in the line of `prefix`.

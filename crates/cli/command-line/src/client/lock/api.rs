@@ -65,6 +65,7 @@ pub async fn run(client: &Client, args: &LockArgs, job: Option<Command>) -> Outc
         wait: Some(false),
         request_id: Some(request_id.clone()),
         lock_delay_seconds: args.lock_delay,
+        min_hold_seconds: args.min_hold,
         label: args.label.clone(),
     };
     let sent = Instant::now();
@@ -135,15 +136,15 @@ async fn wait(
     mut sent: Instant,
 ) -> Result<(Standing, Instant), Failure> {
     let mut request = renew_request(&args.name, &standing.member);
+    let mut shown = None;
     // A grant that comes late, after a pause or an election, may have no time left: ask again.
     while standing.member.state != State::Held
         || sent.elapsed() > Duration::from_secs(standing.ttl_seconds.unsigned_abs()) / 2
     {
-        if args.kind == Kind::Ticket
-            && standing.member.place > 0
-            && request.place != Some(standing.member.place)
-        {
-            request.place = Some(standing.member.place);
+        if args.kind == Kind::Ticket && standing.member.place > 0 && shown != Some(standing.member.place) {
+            shown = Some(standing.member.place);
+            // Further back, a place would be outdated by every hand-over, and each would cost a request.
+            request.place = shown.filter(|place| *place <= lock_service::PLACES_ANNOUNCED);
             show_place(client, &standing.member);
         }
         let sending = Instant::now();

@@ -32,6 +32,9 @@ pub struct LockArgs {
     /// If the lease expires, grant the lock to nobody for this long
     #[arg(long, value_name = "DURATION", value_parser = crate::duration::seconds(0..=u32::MAX))]
     pub(super) lock_delay: Option<u32>,
+    /// Keep the lock taken for at least this long, even if the command ends sooner
+    #[arg(long, value_name = "DURATION", value_parser = crate::duration::seconds(0..=u32::MAX))]
+    pub(super) min_hold: Option<u32>,
     /// What `althing locks` shows about this holder
     #[arg(long, value_name = "TEXT")]
     pub(super) label: Option<String>,
@@ -43,10 +46,21 @@ pub struct LockArgs {
 impl LockArgs {
     /// Whether etcd's Lock service can do all that is asked.
     pub(super) fn is_plain(&self) -> bool {
-        let LockArgs { kind, permits, timeout, lease, lock_delay, label, name: _, ttl: _, command: _ } = self;
+        let LockArgs {
+            kind,
+            permits,
+            timeout,
+            lease,
+            lock_delay,
+            min_hold,
+            label,
+            name: _,
+            ttl: _,
+            command: _,
+        } = self;
         matches!(
-            (kind, permits, timeout, lease, lock_delay, label),
-            (Kind::Consensus, None, None, None, None, None)
+            (kind, permits, timeout, lease, lock_delay, min_hold, label),
+            (Kind::Consensus, None, None, None, None, None, None)
         )
     }
 }

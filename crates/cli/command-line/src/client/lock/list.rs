@@ -104,6 +104,7 @@ fn row(name: &str, member: &Member) -> [String; 6] {
         State::Held if member.count > 1 => format!("held {} times", member.count),
         State::Held => "held".to_owned(),
         State::Waiting => format!("waiting, place {}", member.place),
+        State::Expired if member.min_hold_seconds.is_some() => "kept for its least holding time".to_owned(),
         State::Expired => "expired, in lock-delay".to_owned(),
     };
     let label = readable(member.label.as_deref().unwrap_or_default().as_bytes());

@@ -1,0 +1,168 @@
+//! One followed lock: its queue, the waiters that a change wakes, and whether its holder seems to hang.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use etcd_machine::{Event, EventKind, Revision};
+use lock_queue::Queue;
+use tokio::sync::Notify;
+use tokio::time::Instant;
+
+use crate::{KEYS_MAX, QueueError, parse};
+
+/// Waiters up to this place hear of each move. Telling all would make a hand-over cost a request for every waiter.
+pub const PLACES_ANNOUNCED: usize = 10;
+/// A lock without waiters is forgotten when nobody has read it for this long.
+const IDLE_AFTER: Duration = Duration::from_secs(5);
+/// A leader keeps its lock for good while its standbys wait. So a queue that stands still for this long is a stall only if it
+/// moved quickly before.
+const STALL_AFTER: Duration = Duration::from_secs(60);
+const STALL_QUICK_MOVES_MIN: u32 = 10;
+const QUICK_MOVE: Duration = Duration::from_secs(5);
+
+/// What wakes a waiter.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Interest {
+    /// Its grant, or the deletion of its key.
+    Grant,
+    /// These, and each move within the first [`PLACES_ANNOUNCED`] places.
+    Place,
+}
+
+/// A lock that has stopped changing hands.
+pub struct Stall {
+    /// The keyspace that holds it.
+    pub keyspace: String,
+    /// Its name.
+    pub name: String,
+    /// Of its oldest holder.
+    pub fence: Revision,
+    /// How many wait for it.
+    pub waiters: usize,
+    /// For how long this member has seen it stand still.
+    pub duration: Duration,
+}
+
+/// The interest, the entry's fence, and a serial number.
+pub(crate) type WaiterId = (Interest, Revision, u64);
+/// A queue, and the revision at which its keys were read.
+type Loaded = (Revision, Queue);
+
+pub(crate) struct Followed {
+    loaded: Option<Loaded>,
+    waiters: BTreeMap<WaiterId, Arc<Notify>>,
+    serial: u64,
+    read_at: Instant,
+    /// When a holder last left.
+    moved_at: Instant,
+    /// How many holders in a row have left within [`QUICK_MOVE`].
+    quick_moves: u32,
+}
+
+impl Followed {
+    pub(crate) fn new() -> Followed {
+        let now = Instant::now();
+        Followed {
+            loaded: None,
+            waiters: BTreeMap::new(),
+            serial: 0,
+            read_at: now,
+            moved_at: now,
+            quick_moves: 0,
+        }
+    }
+
+    pub(crate) fn queue(
+        &mut self,
+        load: &dyn Fn() -> Result<Loaded, QueueError>,
+    ) -> Result<&Queue, QueueError> {
+        self.read_at = Instant::now();
+        let loaded = self.loaded.take().map_or_else(load, Ok)?;
+        Ok(&self.loaded.insert(loaded).1)
+    }
+
+    /// Forgets the queue. The first of the woken waiters reads it again.
+    pub(crate) fn unload(&mut self) {
+        self.loaded = None;
+        self.moved_at = Instant::now();
+        self.waiters.values().for_each(|waiter| waiter.notify_one());
+    }
+
+    pub(crate) fn add_waiter(&mut self, fence: Revision, interest: Interest) -> (WaiterId, Arc<Notify>) {
+        self.serial += 1;
+        let id = (interest, fence, self.serial);
+        (id, self.waiters.entry(id).or_default().clone())
+    }
+
+    pub(crate) fn remove_waiter(&mut self, id: WaiterId) {
+        self.waiters.remove(&id);
+    }
+
+    pub(crate) fn apply(&mut self, revision: Revision, event: &Event) {
+        let Some((_, queue)) = self.loaded.as_mut().filter(|(read_at, _)| *read_at < revision) else {
+            return;
+        };
+        let was_free = queue.entries().is_empty();
+        let granted_before = fence_at(queue, 0);
+        let deleted = match event.kind {
+            EventKind::Put => {
+                queue.put(parse(queue.name(), &event.kv));
+                None
+            }
+            EventKind::Delete => queue.delete(&event.kv.key),
+        };
+        if queue.key_count() > KEYS_MAX {
+            return self.unload();
+        }
+        let granted = fence_at(queue, 0);
+        let announced = fence_at(queue, PLACES_ANNOUNCED);
+        for interest in [Interest::Grant, Interest::Place] {
+            self.wake(interest, granted_before + 1, granted);
+        }
+        if was_free {
+            self.moved_at = Instant::now();
+        }
+        let Some(fence) = deleted else { return };
+        self.wake(Interest::Grant, fence, fence);
+        self.wake(Interest::Place, fence, announced.max(fence));
+        if fence <= granted_before {
+            let is_quick = self.moved_at.elapsed() < QUICK_MOVE;
+            self.quick_moves = if is_quick { self.quick_moves.saturating_add(1) } else { 0 };
+            self.moved_at = Instant::now();
+        }
+    }
+
+    pub(crate) fn is_idle(&self) -> bool {
+        self.waiters.is_empty() && self.read_at.elapsed() >= IDLE_AFTER
+    }
+
+    pub(crate) fn stall(&self, keyspace: &str) -> Option<Stall> {
+        let (_, queue) = self.loaded.as_ref()?;
+        let holder = queue.holders().next().filter(|holder| !holder.claim.is_delay)?;
+        let waiters = queue.waiters().len();
+        let duration = self.moved_at.elapsed();
+        let is_stalled = duration >= STALL_AFTER && waiters > 0 && self.quick_moves >= STALL_QUICK_MOVES_MIN;
+        (is_stalled && !sim_hooks::is_planted("hung-holder-is-not-reported")).then(|| Stall {
+            keyspace: keyspace.to_owned(),
+            name: queue.name().to_owned(),
+            fence: holder.fence,
+            waiters,
+            duration,
+        })
+    }
+
+    fn wake(&self, interest: Interest, from: Revision, upto: Revision) {
+        if from <= upto {
+            self.waiters
+                .range((interest, from, 0)..=(interest, upto, u64::MAX))
+                .for_each(|(_, waiter)| waiter.notify_one());
+        }
+    }
+}
+
+/// The fence of the last entry whose place is at most `place`, or 0.
+fn fence_at(queue: &Queue, place: usize) -> Revision {
+    let count = (queue.holders().len() + place).min(queue.entries().len());
+    count.checked_sub(1).map_or(0, |last| queue.entries()[last].fence)
+}
