@@ -1,6 +1,7 @@
 //! Compares the policies in a discrete-event simulation with one bad backend.
 //!
-//! Requests arrive as a Poisson process with random keys. A backend answers in 5 to 15 ms, however many requests it has.
+//! Requests arrive as a Poisson process with random keys. A backend takes half to one and a half times the mean latency,
+//! however many requests it has.
 //! There are no retries, so every failure reaches a client.
 
 use std::collections::BTreeMap;
@@ -10,10 +11,10 @@ use types::{Rng, Time};
 
 use crate::{Member, Outcome, OutlierConfig, Policy, Pool, PoolConfig, Query, Ticket};
 
-/// The load on each backend if all get the same share.
-const REQUESTS_PER_SECOND_PER_BACKEND: f64 = 200.0;
-const LATENCY_US_MIN: u64 = 5_000;
-const LATENCY_US_MAX: u64 = 15_000;
+/// The requests in flight at each backend if all are well and get the same share.
+const LOAD_PER_BACKEND: f64 = 2.0;
+/// When a client gives up on a frozen backend.
+const CLIENT_TIMEOUT: Duration = Duration::from_secs(30);
 const SLOWDOWN: u32 = 10;
 const FAILURE_LATENCY: Duration = Duration::from_millis(1);
 /// The index of the backend that has the fault.
@@ -28,6 +29,8 @@ pub enum Fault {
     Slow,
     /// It fails every request after 1 ms.
     Failing,
+    /// It answers nothing after the first tenth of the run, and its health check keeps passing.
+    Frozen,
 }
 
 /// The parameters of one run.
@@ -37,6 +40,8 @@ pub struct Experiment {
     pub backends: usize,
     /// How many requests are sent, at least 1.
     pub requests: usize,
+    /// The mean latency of a healthy backend.
+    pub latency: Duration,
     /// Whether outliers are ejected.
     pub ejection: bool,
     /// The same seed gives the same figures.
@@ -71,8 +76,10 @@ impl Experiment {
             }
             let query = Query { hash: rng.next_u64(), excluded: &[] };
             let (ticket, &index) = pool.pick(now, query).expect("every backend is healthy");
-            let (latency, outcome) = respond(if index == FAULTY { fault } else { Fault::None }, &mut rng);
-            faulty += usize::from(index == FAULTY);
+            let is_faulty = index == FAULTY && (fault != Fault::Frozen || number >= self.requests / 10);
+            let (latency, outcome) =
+                respond(if is_faulty { fault } else { Fault::None }, self.latency, &mut rng);
+            faulty += usize::from(is_faulty);
             errors += usize::from(outcome != Outcome::Success);
             latencies.push(latency);
             in_flight.insert((now + latency, number), (ticket, outcome));
@@ -94,7 +101,7 @@ impl Experiment {
         };
         let mut pool = Pool::new(config, Time::default(), Rng::keyed(self.seed, &[0]));
         for index in 0..self.backends {
-            let member = Member { name: format!("backend-{index}"), weight: 1, local: true, healthy: true };
+            let member = Member::new(format!("backend-{index}"), 1);
             pool.upsert(Time::default(), member, index);
         }
         pool
@@ -103,16 +110,18 @@ impl Experiment {
     /// The exponentially distributed time between two requests.
     fn gap(&self, rng: &mut Rng) -> Duration {
         let uniform = rng.between(1, 1 << 53) as f64 / (1u64 << 53) as f64;
-        let rate = REQUESTS_PER_SECOND_PER_BACKEND * self.backends as f64;
+        let rate = LOAD_PER_BACKEND / self.latency.as_secs_f64() * self.backends as f64;
         Duration::from_secs_f64(libm::fabs(libm::log(uniform)) / rate)
     }
 }
 
-fn respond(fault: Fault, rng: &mut Rng) -> (Duration, Outcome) {
-    let latency = Duration::from_micros(rng.between(LATENCY_US_MIN, LATENCY_US_MAX));
+fn respond(fault: Fault, mean: Duration, rng: &mut Rng) -> (Duration, Outcome) {
+    let mean_us = mean.as_micros() as u64;
+    let latency = Duration::from_micros(rng.between(mean_us / 2, mean_us * 3 / 2));
     match fault {
         Fault::None => (latency, Outcome::Success),
         Fault::Slow => (latency * SLOWDOWN, Outcome::Success),
+        Fault::Frozen => (CLIENT_TIMEOUT, Outcome::Cancelled),
         Fault::Failing => (FAILURE_LATENCY, Outcome::Failure),
     }
 }

@@ -18,6 +18,8 @@ mod split;
 pub use breaker::{Breaker, BreakerConfig, BreakerState, Permit};
 pub use budget::RetryBudget;
 pub use policy::{Policy, UnknownPolicy, hash};
-pub use pool::{BackendId, Census, Member, Outcome, OutlierConfig, Pool, PoolConfig, Query, Ticket};
+pub use pool::{
+    BackendId, Census, Duty, Member, Outcome, OutlierConfig, Pool, PoolConfig, Query, Stuck, Ticket,
+};
 pub use rate::{Gcra, RateLimiter};
 pub use split::ReadWriteSplit;

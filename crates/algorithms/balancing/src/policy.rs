@@ -17,7 +17,7 @@ pub enum Policy {
     Weighted,
     /// The fewest requests in flight for its weight.
     LeastConnections,
-    /// The cheaper of two random backends, by peak EWMA latency times requests in flight.
+    /// The cheaper of two random backends, by peak EWMA latency or silence, times requests in flight.
     #[default]
     P2c,
     /// Consistent hashing on a ring with virtual nodes.

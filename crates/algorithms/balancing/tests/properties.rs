@@ -5,10 +5,11 @@
 use std::time::Duration;
 
 use balancing::compare::{Experiment, Fault};
-use balancing::{Member, Outcome, OutlierConfig, Policy, Pool, PoolConfig, Query, Ticket, hash};
+use balancing::{Duty, Member, Outcome, OutlierConfig, Policy, Pool, PoolConfig, Query, Ticket, hash};
 use types::{Rng, Time};
 
 const START: Time = Time(0);
+const BY_LOAD: [Policy; 3] = [Policy::P2c, Policy::LeastConnections, Policy::BoundedLoad];
 const MAGLEV_SIZE: u64 = 65_537;
 
 #[test]
@@ -98,7 +99,8 @@ fn p2c_shares_one_clients_requests_by_weight_despite_jitter_and_an_error() {
 #[test]
 fn p2c_avoids_a_slow_backend() {
     for seed in 0..3 {
-        let experiment = Experiment { backends: 10, requests: 20_000, ejection: false, seed };
+        let experiment =
+            Experiment { backends: 10, requests: 20_000, latency: ms(10), ejection: false, seed };
         let (healthy, slow) =
             (experiment.run(Policy::P2c, Fault::None), experiment.run(Policy::P2c, Fault::Slow));
         assert!(slow.faulty_share <= 0.01, "{slow:?}");
@@ -108,7 +110,7 @@ fn p2c_avoids_a_slow_backend() {
 
 #[test]
 fn a_backend_that_fails_fast_attracts_least_connections_but_not_p2c() {
-    let experiment = Experiment { backends: 10, requests: 20_000, ejection: false, seed: 1 };
+    let experiment = Experiment { backends: 10, requests: 20_000, latency: ms(10), ejection: false, seed: 1 };
     let errors = |experiment: Experiment, policy| experiment.run(policy, Fault::Failing).error_share;
     assert!((errors(experiment, Policy::RoundRobin) - 0.1).abs() < 0.001);
     assert!(errors(experiment, Policy::LeastConnections) > 0.3);
@@ -230,7 +232,7 @@ fn the_local_zone_keeps_its_healthy_share_times_1_4() {
 #[test]
 fn slow_start_raises_a_new_backends_share_gradually() {
     for policy in [Policy::Random, Policy::Maglev] {
-        let config = PoolConfig { policy, outlier: None, slow_start: Duration::from_secs(10) };
+        let config = PoolConfig { policy, slow_start: Duration::from_secs(10), ..PoolConfig::default() };
         let mut pool = configured(config, &[1; 3]);
         route(&mut pool, START, 0);
         pool.upsert(START, member(3, 1), 3);
@@ -336,8 +338,121 @@ fn a_low_success_rate_ejects_without_failures_in_a_row() {
     assert_eq!(drive(&mut pool, at(10), 100, &mut every_other_fails), 0);
 }
 
+#[test]
+fn a_backend_that_hangs_lags_or_fails_for_good_gets_little_at_any_latency() {
+    for (seed, latency) in (0..).zip([1, 20, 200, 500].map(ms)) {
+        for backends in [2, 5] {
+            let experiment = Experiment { backends, requests: 2_000, latency, ejection: true, seed };
+            let check = |policy, fault, share_max| {
+                let share = experiment.run(policy, fault).faulty_share;
+                assert!(share <= share_max, "{policy}, {fault:?}: {share} in {experiment:?}");
+            };
+            for policy in BY_LOAD {
+                check(policy, Fault::Frozen, 0.04);
+            }
+            check(Policy::P2c, Fault::Slow, 0.2);
+            check(Policy::P2c, Fault::Failing, 0.15);
+        }
+    }
+}
+
+/// By requests in flight alone, the frozen backend would get as many as the other has streams.
+#[test]
+fn a_frozen_backend_is_passed_over_and_reported_although_the_other_has_many_streams() {
+    for policy in BY_LOAD {
+        let mut pool = pool(policy, &[1]);
+        for _ in 0..500 {
+            let (stream, _) = pool.pick(START, Query::default()).unwrap();
+            pool.report(START, stream, Outcome::Success);
+        }
+        pool.upsert(START, member(1, 1), 1);
+        let mut hung = Vec::new();
+        for (step, hash) in (1..).zip(keys(200)) {
+            let now = START + ms(100 * step);
+            match pool.pick(now, Query { hash, excluded: &[] }).unwrap() {
+                (ticket, 1) => hung.push(ticket),
+                (ticket, _) => answer(&mut pool, now + ms(5), ticket),
+            }
+        }
+        assert!(hung.len() <= 7, "{policy}: {}", hung.len());
+        assert_eq!(
+            pool.stuck(at(21)).map(|(index, it)| (*index, it.requests)).collect::<Vec<_>>(),
+            [(1, hung.len())]
+        );
+        answer(&mut pool, at(21), hung[0]);
+        assert_eq!(pool.stuck(at(21)).count(), 0);
+    }
+}
+
+#[test]
+fn long_polls_do_not_count_against_a_healthy_backend() {
+    for (policy, polls_in_ten) in
+        BY_LOAD.into_iter().flat_map(|policy| [1, 5, 10].map(|polls| (policy, polls)))
+    {
+        let (mut pool, mut rng) = (pool(policy, &[1, 1]), Rng::new(3));
+        let mut polls = std::collections::VecDeque::new();
+        let mut first = 0u32;
+        for (step, hash) in (0..).zip(keys(3_000)) {
+            let now = START + ms(20 * step);
+            if polls.front().is_some_and(|(due, _)| *due <= now) {
+                answer(&mut pool, now, polls.pop_front().unwrap().1);
+            }
+            let (ticket, &index) = pool.pick(now, Query { hash, excluded: &[] }).unwrap();
+            first += u32::from(index == 0);
+            match rng.below(10) < polls_in_ten {
+                true => polls.push_back((now + ms(8_000), ticket)),
+                false => answer(&mut pool, now + ms(5), ticket),
+            }
+            assert_eq!(pool.stuck(now).count(), 0, "{policy}");
+        }
+        assert!(first.abs_diff(1_500) < 300, "{policy}, {polls_in_ten} polls in ten: {first}");
+    }
+}
+
+#[test]
+fn a_draining_backend_keeps_its_sessions_and_gets_nothing_else() {
+    for policy in Policy::ALL {
+        let mut pool = pool(policy, &[1; 2]);
+        let (ticket, &index) = pool.pick(START, Query::default()).unwrap();
+        for (duty, healthy, keeps) in
+            [(Duty::Draining, true, true), (Duty::Draining, false, false), (Duty::Maintenance, true, false)]
+        {
+            pool.upsert(START, Member { duty, healthy, ..member(index, 1) }, index);
+            assert_eq!(counts(&mut pool, START, 50)[index], 0);
+            assert_eq!(pool.pick_token(START, ticket.token).is_some(), keeps);
+            assert_eq!(pool.healthy_target(ticket.token).is_some(), keeps);
+        }
+    }
+}
+
+#[test]
+fn a_panic_ignores_health_checks_but_not_maintenance() {
+    let mut pool = configured(
+        PoolConfig { policy: Policy::RoundRobin, panic_percent: 50, ..PoolConfig::default() },
+        &[1; 4],
+    );
+    pool.upsert(START, Member { duty: Duty::Maintenance, healthy: false, ..member(3, 1) }, 3);
+    for (index, healthy, expected) in
+        [(0, false, [0, 3, 3, 0]), (1, false, [2, 2, 2, 0]), (0, true, [3, 0, 3, 0])]
+    {
+        pool.upsert(START, Member { healthy, ..member(index, 1) }, index);
+        assert_eq!(counts(&mut pool, START, 6)[..4], expected);
+    }
+    [0, 2].into_iter().for_each(|index| pool.remove(&member(index, 1).name));
+    assert_eq!(route(&mut pool, START, 0), 1);
+}
+
+fn answer(pool: &mut Pool<usize>, now: Time, ticket: Ticket) {
+    pool.report(now, ticket, Outcome::Success);
+    pool.release(ticket);
+}
+
+fn ms(count: u64) -> Duration {
+    Duration::from_millis(count)
+}
+
 fn member(index: usize, weight: u32) -> Member {
-    Member { name: format!("10.0.0.{index}:80"), weight, local: true, healthy: true }
+    Member::new(format!("10.0.0.{index}:80"), weight)
 }
 
 fn pool(policy: Policy, weights: &[u32]) -> Pool<usize> {

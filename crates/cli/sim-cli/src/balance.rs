@@ -1,4 +1,4 @@
-//! `althing sim balance`: the load-balancing policies side by side, with a slow and with a failing backend.
+//! `althing sim balance`: the load-balancing policies side by side, with a slow, a failing and a frozen backend.
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -37,6 +37,7 @@ struct Row {
     slow: Figures,
     failing: Figures,
     failing_with_ejection: Figures,
+    frozen: Figures,
 }
 
 /// Runs every policy against every fault, and prints the figures.
@@ -45,7 +46,13 @@ struct Row {
 /// A plot cannot be written.
 pub fn run(args: &BalanceArgs, json: bool) -> Outcome {
     let (backends, requests) = (args.backends as usize, args.requests as usize);
-    let experiment = Experiment { backends, requests, ejection: false, seed: args.seed };
+    let experiment = Experiment {
+        backends,
+        requests,
+        latency: Duration::from_millis(10),
+        ejection: false,
+        seed: args.seed,
+    };
     let bar = progress_bar(Policy::ALL.len() as u64, "policies");
     let rows: Vec<Row> =
         bar.wrap_iter(Policy::ALL.into_iter()).map(|policy| measure(experiment, policy)).collect();
@@ -58,9 +65,11 @@ pub fn run(args: &BalanceArgs, json: bool) -> Outcome {
     } else {
         output::line(format_args!(
             "{requests} requests to {backends} backends that answer in 5 to 15 ms, without retries.\n\n\
-             One backend is ten times slower:\n{}\n\nOne backend fails every request in 1 ms:\n{}",
+             One backend is ten times slower:\n{}\n\nOne backend fails every request in 1 ms:\n{}\n\n\
+             One backend freezes, and clients wait for 30 s:\n{}",
             slow_table(&rows),
-            failing_table(&rows)
+            failing_table(&rows),
+            frozen_table(&rows)
         ))?;
     }
     if let Some(dir) = &args.svg {
@@ -79,6 +88,7 @@ fn measure(experiment: Experiment, policy: Policy) -> Row {
         healthy: experiment.run(policy, Fault::None),
         slow: experiment.run(policy, Fault::Slow),
         failing: experiment.run(policy, Fault::Failing),
+        frozen: experiment.run(policy, Fault::Frozen),
         failing_with_ejection: Experiment { ejection: true, ..experiment }.run(policy, Fault::Failing),
     }
 }
@@ -106,6 +116,14 @@ fn failing_table(rows: &[Row]) -> Table {
             percent(failing.error_share),
             percent(failing_with_ejection.error_share),
         ]);
+    }
+    table
+}
+
+fn frozen_table(rows: &[Row]) -> Table {
+    let mut table = Table::new(&["policy", "requests that hang"]);
+    for Row { policy, frozen, .. } in rows {
+        table.add_row([policy.to_string(), percent(frozen.error_share)]);
     }
     table
 }
@@ -158,6 +176,7 @@ fn as_json(row: &Row) -> Value {
         "policy": row.policy.name(),
         "healthy": figures(&row.healthy),
         "slow": figures(&row.slow),
+        "frozen": figures(&row.frozen),
         "failing": figures(&row.failing),
         "failing_with_ejection": figures(&row.failing_with_ejection),
     })

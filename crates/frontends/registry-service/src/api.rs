@@ -51,8 +51,12 @@ async fn instances(call: &Call<'_>) -> Reply {
 
 async fn register(call: &Call<'_>) -> Reply {
     call.ensure_own_node().await?;
-    let id = consul::register_service(call, true).await?;
-    Ok(json::ok(&json!({ "node": call.registry.node_name(), "id": id })))
+    let (id, replaced) = consul::register_service(call, true).await?;
+    let mut answer = json!({ "node": call.registry.node_name(), "id": id });
+    if let Some(address) = replaced {
+        answer["replaced"] = address.into();
+    }
+    Ok(json::ok(&answer))
 }
 
 async fn targets(call: &Call<'_>) -> Reply {
@@ -125,6 +129,7 @@ fn describe(endpoint: &Endpoint) -> Value {
         "zone": endpoint.zone(),
         "weight": endpoint.weight(),
         "status": endpoint.status(),
+        "draining": endpoint.is_draining(),
         "checks": checks,
     })
 }

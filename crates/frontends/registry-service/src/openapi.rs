@@ -107,6 +107,7 @@ const REGISTRY_INSTANCE: Schema = Schema::named(
             "meta": {"type": "object", "additionalProperties": {"type": "string"}},
             "zone": {"type": "string"},
             "weight": {"type": "integer", "description": "In its current status; 0 means no traffic."},
+            "draining": {"type": "boolean", "description": "Whether it gets only its sticky sessions."},
             "status": {"type": "string", "enum": ["passing", "warning", "critical"]},
             "checks": {
                 "type": "array",
@@ -164,7 +165,11 @@ const REGISTRY_KEY: Schema = Schema::named(
     r#"{
         "type": "object",
         "required": ["node", "id"],
-        "properties": {"node": {"type": "string"}, "id": {"type": "string"}}
+        "properties": {
+            "node": {"type": "string"},
+            "id": {"type": "string"},
+            "replaced": {"type": "string", "description": "After a registration: the other address that this id had before."}
+        }
     }"#,
     &[],
 );

@@ -51,7 +51,11 @@ pub(crate) async fn run(
     let drive = |system| {
         let driver = Arc::new(Driver {
             records: Records(system),
-            delivery: Delivery { outbound: host.outbound().clone(), catalog: catalog.clone() },
+            delivery: Delivery {
+                outbound: host.outbound().clone(),
+                catalog: catalog.clone(),
+                instances: stats.instances.clone(),
+            },
             retention,
             stats: stats.clone(),
             parents: parents.clone(),
@@ -113,6 +117,10 @@ impl Driver {
             let transaction = match self.advance(&gid, &answers).await {
                 Ok(transaction) => transaction,
                 Err(DtmError::UnknownGid) => return,
+                Err(DtmError::InDoubt) => {
+                    changed.notified().await;
+                    continue;
+                }
                 Err(error) => {
                     tracing::warn!(%error, gid, "cannot update a dtm transaction; trying again");
                     sleep(RETRY_DELAY).await;

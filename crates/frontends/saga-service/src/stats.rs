@@ -1,10 +1,13 @@
 //! The series that this service adds to `/metrics`.
 
+use std::sync::Arc;
+
 use metrics::Counter;
 use saga_core::{Answer, Status, TransType, Transaction};
 use serving::prometheus::Text;
 
 use crate::failing::Failing;
+use crate::instances::Instances;
 
 const OUTCOMES: [Status; 2] = [Status::Succeed, Status::Failed];
 const RESULTS: [&str; 4] = ["success", "failure", "ongoing", "error"];
@@ -15,6 +18,7 @@ pub(crate) struct Stats {
     pub open: Counter,
     pub retrying: Counter,
     pub failing: Failing,
+    pub instances: Arc<Instances>,
     finished: [[Counter; OUTCOMES.len()]; TransType::ALL.len()],
     calls: [Counter; RESULTS.len()],
 }

@@ -227,12 +227,8 @@ impl Balancer {
         for node in env.nodes().skip(1) {
             let is_linked = !env.network.is_cut((GATEWAY, node)) && !env.network.is_cut((node, GATEWAY));
             let is_healthy = is_linked && env.is_up(node) && env.machine(node).paused_until <= env.now();
-            let member = Member {
-                name: format!("n{}", node.0),
-                weight: 1,
-                local: true,
-                healthy: is_healthy || ignores_checks,
-            };
+            let member =
+                Member { healthy: is_healthy || ignores_checks, ..Member::new(format!("n{}", node.0), 1) };
             for pool in &mut gateway.pools {
                 match members.contains(&node) {
                     true => pool.upsert(env.now(), member.clone(), node),

@@ -50,6 +50,9 @@ struct Stored {
     /// These replace both, and need cluster version 4.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     newest_routes: Vec<Row>,
+    /// These replace all others.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    version_5_routes: Vec<Row>,
 }
 
 impl Snapshot {
@@ -65,9 +68,10 @@ impl Snapshot {
             reset: true,
             rows: routes.chain(catalog).chain(self.acme.rows()).collect(),
         };
+        let version_5_routes = legacy::simplify_routes_of_version_5(&mut feed.rows);
         let newest_routes = legacy::close_routes_of_version_4(&mut feed.rows);
         let newer_routes = legacy::close_unknown_routes(&mut feed.rows);
-        file.write(&wire::encode(&Stored { feed, newer_routes, newest_routes }))
+        file.write(&wire::encode(&Stored { feed, newer_routes, newest_routes, version_5_routes }))
     }
 }
 
@@ -102,8 +106,9 @@ impl SnapshotFile {
     pub fn load(&self) -> io::Result<Option<Feed>> {
         match FileReader::read_all(&self.path, self.keys.as_ref()) {
             Ok(bytes) => {
-                let Stored { mut feed, newer_routes, newest_routes } = serde_json::from_slice(&bytes)?;
-                feed.rows.extend(newer_routes.into_iter().chain(newest_routes));
+                let Stored { mut feed, newer_routes, newest_routes, version_5_routes } =
+                    serde_json::from_slice(&bytes)?;
+                feed.rows.extend(newer_routes.into_iter().chain(newest_routes).chain(version_5_routes));
                 Ok(Some(feed))
             }
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),

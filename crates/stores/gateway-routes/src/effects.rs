@@ -4,7 +4,8 @@ use crate::reader::Reader;
 use crate::{FIELDS, Generation, InvalidRoute, KeySource, PathMatch, Protocol, Route};
 
 /// Fields, and the field without which they have no effect.
-const DEPENDENT: [(&str, &str); 19] = [
+const DEPENDENT: [(&str, &str); 20] = [
+    ("drain", "affinity_cookie"),
     ("real_ip_header", "real_ip_from"),
     ("real_ip_recursive", "real_ip_from"),
     ("order", "regex"),
@@ -26,15 +27,17 @@ const DEPENDENT: [(&str, &str); 19] = [
     ("idempotency_ttl", "idempotency"),
 ];
 /// Fields that need one of two others.
-const DEPENDENT_ON_EITHER: [(&str, [&str; 2]); 4] = [
+const DEPENDENT_ON_EITHER: [(&str, [&str; 2]); 6] = [
+    ("drain", ["backends", "split"]),
+    ("panic_threshold", ["service", "split"]),
     ("index", ["root", "alias"]),
     ("try_files", ["root", "alias"]),
     ("precompressed", ["root", "alias"]),
     ("basic_auth_realm", ["basic_auth_file", "basic_auth_users"]),
 ];
 /// The fields from [`Generation::WebServer`] on that a tcp route may have.
-const FOR_TCP: [&str; 6] =
-    ["gateways", "backends", "tls_ca_file", "tls_skip_verify", "close_after", "eject_on"];
+const FOR_TCP: [&str; 7] =
+    ["gateways", "backends", "tls_ca_file", "tls_skip_verify", "close_after", "eject_on", "panic_threshold"];
 /// What `match: first` cannot have, since only its rules run.
 #[rustfmt::skip]
 const NOT_FOR_FIRST: [&str; 16] = [
@@ -102,6 +105,7 @@ impl Reader<'_> {
         if self.has("rewrite") && route.matching.regex.is_some() {
             return Err(InvalidRoute::new("rewrite", "cannot be combined with regex; use rules"));
         }
+        check_drain(route)?;
         if self.has("hash_by") && !route.backends.pool.policy.uses_hash() {
             return Err(InvalidRoute::new("hash_by", "needs the policy ring, maglev or bounded-load"));
         }
@@ -138,4 +142,21 @@ impl Reader<'_> {
         }
         Ok(())
     }
+}
+
+fn check_drain(route: &Route) -> Result<(), InvalidRoute> {
+    let backends = &route.backends;
+    let names: Vec<&String> = match &backends.fixed[..] {
+        [] => route.services.iter().map(|(service, _)| service).collect(),
+        fixed => fixed.iter().map(|backend| &backend.authority).collect(),
+    };
+    if let Some(unknown) =
+        backends.drain.iter().find(|it| !names.iter().any(|name| name.eq_ignore_ascii_case(it)))
+    {
+        return Err(InvalidRoute::new("drain", format_args!("{unknown:?} is not in backends or split")));
+    }
+    if !names.is_empty() && names.iter().all(|name| backends.drains(name)) {
+        return Err(InvalidRoute::new("drain", "leaves nothing for new clients"));
+    }
+    Ok(())
 }

@@ -29,6 +29,8 @@ pub enum Generation {
     WebServer,
     /// `Feature::GatewayRealIp`.
     RealIp,
+    /// `Feature::GatewayDraining`.
+    Draining,
 }
 
 /// What a [`Field`] takes.
@@ -133,6 +135,8 @@ pub const FIELDS: &[Field] = &[
     web("tls_ca_file", Text("FILE"), None, "CA certificates that verify this route's backends, if not the gateway's"),
     web("tls_skip_verify", Switch, None, "Do not verify the backends' certificates (insecure)"),
     web("affinity_cookie", Text("NAME"), None, "Set this cookie, and keep each client with its backend by it"),
+    newest("drain", List("NAME"), "Fixed backends, or services of a split, that get only the clients whose cookie names them"),
+    newest("panic_threshold", Number, "Ignore health checks while less than this percentage of the instances pass them"),
     field("policy", Text("NAME"), Some("p2c"), "random, round-robin, weighted, least-connections, p2c, ring, maglev or bounded-load"),
     field("hash_by", KEY, Some("ip"), "What ring, maglev and bounded-load hash: ip, path, header:NAME or cookie:NAME"),
     field("slow_start", DURATION, Some("0s"), "Time over which a new or recovered backend's share rises"),
@@ -188,6 +192,10 @@ pub const NGINX_DEFAULTS: [(&str, &str); 16] = [
     ("drop_underscores", "true"),
     ("accel_redirect", "true"),
 ];
+
+const fn newest(name: &'static str, kind: FieldKind, help: &'static str) -> Field {
+    Field { since: Generation::Draining, ..field(name, kind, None, help) }
+}
 
 const fn later(
     name: &'static str,

@@ -140,6 +140,8 @@ pub struct Backends {
     pub tls_ca_file: Option<PathBuf>,
     pub tls_skip_verify: bool,
     pub fixed: Vec<FixedBackend>,
+    /// Fixed backends or services, in lower case.
+    pub drain: Vec<String>,
     pub pool: PoolConfig,
     pub breaker: Option<BreakerConfig>,
     /// Otherwise it counts only requests that reached no backend, which a caller cannot bring about.
@@ -230,6 +232,13 @@ impl Route {
         self.is_restricted()
             || self.rate_limit.is_some()
             || self.site.as_ref().is_some_and(|site| site.max_body.is_some() && !self.has_nginx_defaults)
+    }
+}
+
+impl Backends {
+    /// Whether this fixed backend or service gets only its sticky sessions.
+    pub fn drains(&self, name: &str) -> bool {
+        self.drain.iter().any(|drained| drained.eq_ignore_ascii_case(name))
     }
 }
 

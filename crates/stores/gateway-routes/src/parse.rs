@@ -127,10 +127,12 @@ impl Reader<'_> {
             tls_ca_file: self.optional("tls_ca_file", values::file_path)?,
             tls_skip_verify: self.is_on("tls_skip_verify")?,
             fixed: self.list("backends", BACKENDS_MAX, values::fixed_backend)?,
+            drain: self.drain()?,
             pool: PoolConfig {
                 policy: self
                     .get("policy", |text| text.parse::<Policy>().map_err(|error| error.to_string()))?,
                 outlier: Some(outlier).filter(|outlier| outlier.failures > 0),
+                panic_percent: self.optional("panic_threshold", |text| number(text, 0..=100))?.unwrap_or(0),
                 slow_start: self.get("slow_start", duration_or_off)?.unwrap_or_default(),
             },
             breaker: Some(breaker).filter(|breaker| breaker.failures > 0),
@@ -138,6 +140,10 @@ impl Reader<'_> {
                 .optional("breaker_on", counted)?
                 .unwrap_or(self.has("breaker_after") || self.has("breaker_for")),
         })
+    }
+
+    fn drain(&self) -> Result<Vec<String>, InvalidRoute> {
+        self.list("drain", BACKENDS_MAX, |text| Ok(text.trim().to_ascii_lowercase()))
     }
 
     fn services(&self) -> Result<Vec<(String, u32)>, InvalidRoute> {
@@ -156,7 +162,12 @@ impl Reader<'_> {
         if let Some(pair) = services.windows(2).find(|pair| pair[0].0 == pair[1].0) {
             return Err(InvalidRoute::new("split", format_args!("{:?} is given twice", pair[0].0)));
         }
-        services.retain(|(_, weight)| *weight > 0);
+        let drain = self.drain()?;
+        services.retain(|(service, weight)| *weight > 0 || drain.contains(service));
+        services
+            .iter_mut()
+            .filter(|(service, _)| drain.contains(service))
+            .for_each(|(_, weight)| *weight = 0);
         if services.is_empty() {
             return Err(InvalidRoute::new("split", "one weight must be above 0"));
         }
@@ -249,6 +260,16 @@ mod tests {
             (json!({ "split": ["a=1"] }), "service: cannot be combined with split"),
             (json!({ "service": null, "split": ["a=0"] }), "split: one weight"),
             (json!({ "service": null, "redirect": "a.test" }), "redirect: begin it with"),
+            (json!({ "panic_threshold": 101 }), "from 0 to 100"),
+            (json!({ "drain": "a" }), "drain: has no effect without affinity_cookie"),
+            (
+                json!({ "service": null, "split": "a=1", "affinity_cookie": "c", "drain": "b" }),
+                "is not in backends or split",
+            ),
+            (
+                json!({ "service": null, "split": "a=1", "affinity_cookie": "c", "drain": "A" }),
+                "nothing for new clients",
+            ),
             (json!({ "allow": [] }), "allow: list 1 to"),
             (json!({ "allow": null }), "allow: has no value"),
             (json!({ "deny": "a.test" }), "is not an address"),

@@ -17,7 +17,8 @@ mod service;
 pub use advice::list_command;
 pub use catalog::{Catalog, Indexes};
 pub use model::{
-    Check, CheckKind, FromFiles, HttpCheck, Instance, Key, Node, NodeKind, Schedule, Status, Weights,
+    Check, CheckKind, DRAIN_REASON, FromFiles, HttpCheck, Instance, Key, NODE_MAINTENANCE, Node, NodeKind,
+    SERVICE_MAINTENANCE, Schedule, Status, Weights,
 };
 pub use rows::{PREFIX, Row, RowError, RowKey, Stored, without_credentials};
 pub use service::{Endpoint, EndpointChange, Service};

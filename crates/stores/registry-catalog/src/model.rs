@@ -4,6 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
+/// The id of a node's maintenance check.
+pub const NODE_MAINTENANCE: &str = "_node_maintenance";
+/// How the id of an instance's maintenance check begins.
+pub const SERVICE_MAINTENANCE: &str = "_service_maintenance:";
+/// The reason for maintenance under which an instance keeps its sticky sessions.
+pub const DRAIN_REASON: &str = "althing:drain";
+
 /// Identifies an instance or a check. Ids are unique within a node.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Key {
@@ -17,6 +24,11 @@ impl Key {
     /// The key of `id` on `node`.
     pub fn new(node: &str, id: &str) -> Key {
         Key { node: node.to_owned(), id: id.to_owned() }
+    }
+
+    /// An instance's name in a pool of backends. Hash policies and affinity cookies depend on it.
+    pub fn member_name(&self) -> String {
+        format!("{}/{}", self.node, self.id)
     }
 }
 
@@ -178,6 +190,16 @@ pub struct Check {
 }
 
 impl Check {
+    /// Whether it stands for maintenance mode, of its instance or of its node.
+    pub fn is_maintenance(&self) -> bool {
+        self.id == NODE_MAINTENANCE || self.id.starts_with(SERVICE_MAINTENANCE)
+    }
+
+    /// Whether it stands for maintenance mode that keeps sticky sessions.
+    pub fn is_drain(&self) -> bool {
+        self.is_maintenance() && self.notes == DRAIN_REASON
+    }
+
     /// Its node and id.
     pub fn key(&self) -> Key {
         Key::new(&self.node, &self.id)

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use balancing::{Duty, Member};
 use etcd_machine::Revision;
 use imbl::OrdMap;
 use imbl::ordmap::DiffItem;
@@ -103,6 +104,32 @@ impl Endpoint {
             Status::Passing => self.instance.weights.passing,
             Status::Warning => self.instance.weights.warning,
             Status::Critical => 0,
+        }
+    }
+
+    /// Whether it is being drained, and would get traffic otherwise.
+    pub fn is_draining(&self) -> bool {
+        self.checks.iter().any(|check| check.is_drain())
+            && self.checks.iter().all(|check| check.is_drain() || check.status != Status::Critical)
+    }
+
+    /// The instance as a backend in the pool of a caller in `zone`.
+    pub fn member(&self, zone: Option<&str>) -> Member {
+        let duty = if self.is_draining() {
+            Duty::Draining
+        } else if self.checks.iter().any(|check| check.is_maintenance()) {
+            Duty::Maintenance
+        } else {
+            Duty::Active
+        };
+        let weight = self.weight();
+        Member {
+            name: self.instance.key().member_name(),
+            // The hash tables keep their shape while an instance is critical.
+            weight: if weight == 0 { self.instance.weights.passing } else { weight }.into(),
+            local: zone.is_none_or(|zone| zone == self.zone()),
+            healthy: weight > 0 || duty == Duty::Draining,
+            duty,
         }
     }
 

@@ -114,3 +114,13 @@ pub(super) fn replace_under_load(althing: &Althing) -> anyhow::Result<()> {
     println!("{}", tools::run(&mut python)?.trim_end());
     Ok(())
 }
+
+pub(super) fn frozen_backend(althing: &Althing) -> anyhow::Result<()> {
+    tools::install(&["haproxy"])?;
+    let script = tools::scripts_dir().join("clients/gateway/frozen.py");
+    println!(
+        "{}",
+        tools::run(Command::new("python3").arg("-B").arg(script).arg(&althing.binary))?.trim_end()
+    );
+    Ok(())
+}

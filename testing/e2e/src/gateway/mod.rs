@@ -31,11 +31,17 @@ pub struct GatewayOptions {
     /// Only the HTTPS sites: Pebble, HAProxy and http-cache-tests
     #[arg(long, conflicts_with = "all")]
     sites: bool,
+    /// Only a frozen backend, beside HAProxy's leastconn
+    #[arg(long, conflicts_with_all = ["all", "sites"])]
+    frozen: bool,
 }
 
 /// # Errors
 /// A request fails that should not, or the reverse.
 pub fn run(althing: &Althing, options: &GatewayOptions) -> anyhow::Result<()> {
+    if options.frozen {
+        return long::frozen_backend(althing);
+    }
     if options.sites {
         return long::sites(althing);
     }

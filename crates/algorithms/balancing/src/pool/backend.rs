@@ -6,6 +6,7 @@ use types::Time;
 
 use super::ewma::PeakEwma;
 use super::outlier::OutlierState;
+use super::silence::Unanswered;
 use crate::policy::hash;
 
 /// A backend as the registry describes it.
@@ -19,6 +20,19 @@ pub struct Member {
     pub local: bool,
     /// Whether its health checks pass.
     pub healthy: bool,
+    /// What the operator lets it do.
+    pub duty: Duty,
+}
+
+/// The requests that a healthy backend may get.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Duty {
+    /// All.
+    Active,
+    /// Only those that name it by its token.
+    Draining,
+    /// None.
+    Maintenance,
 }
 
 /// Identifies a backend for as long as it stays in its pool.
@@ -39,6 +53,7 @@ pub(super) struct Backend {
     /// When it last answered well.
     pub(super) answered_at: Time,
     pub(super) latency: PeakEwma,
+    pub(super) unanswered: Unanswered,
     pub(super) outlier: OutlierState,
     /// When its slow start began.
     pub(super) warming_since: Option<Time>,
@@ -52,8 +67,21 @@ pub(super) struct Backend {
 const WARMTH_MIN: f64 = 0.1;
 
 impl Member {
-    pub(super) fn is_usable(&self) -> bool {
-        self.healthy && self.weight > 0
+    /// A healthy, active backend in the caller's zone.
+    pub fn new(name: String, weight: u32) -> Member {
+        Member { name, weight, local: true, healthy: true, duty: Duty::Active }
+    }
+
+    pub(super) fn is_active(&self) -> bool {
+        self.duty == Duty::Active && self.weight > 0
+    }
+
+    pub(super) fn is_usable(&self, is_in_panic: bool) -> bool {
+        self.is_active() && (self.healthy || is_in_panic)
+    }
+
+    pub(super) fn is_draining(&self) -> bool {
+        self.duty == Duty::Draining && self.healthy
     }
 
     pub(super) fn tier(&self) -> usize {
@@ -70,6 +98,7 @@ impl Backend {
             answered_at: Time::default(),
             in_flight: 0,
             latency: PeakEwma::default(),
+            unanswered: Unanswered::default(),
             outlier: OutlierState::default(),
             warming_since: None,
             position: None,

@@ -44,6 +44,10 @@ impl PeakEwma {
         }
     }
 
+    pub(super) fn avoid_until(&mut self, until: Time) {
+        self.avoided_until = self.avoided_until.max(until);
+    }
+
     pub(super) fn clear_penalty(&mut self) {
         (self.penalty, self.avoided_until) = Default::default();
     }

@@ -6,7 +6,7 @@
 //! ```
 //!
 //! Invariants:
-//!   UnhealthyGetsNothing  a backend that is unhealthy, removed or of weight 0 is never picked
+//!   UnhealthyGetsNothing  a backend that is removed, in maintenance or of weight 0 is never picked, and an unhealthy one only in a panic
 //!   EjectionIsNoOutage    while a healthy backend exists, `pick` finds one, if need be an ejected one
 //!   StateSurvivesChanges  adding or removing a backend keeps the counters and latencies of the others
 
@@ -15,7 +15,9 @@ mod ejection;
 mod ewma;
 mod maglev;
 mod outlier;
+mod panic;
 mod ring;
+mod silence;
 mod tier;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -24,8 +26,11 @@ use std::time::Duration;
 use types::{Rng, Time};
 
 use self::backend::Backend;
-pub use self::backend::{BackendId, Member};
+pub use self::backend::{BackendId, Duty, Member};
 pub use self::outlier::OutlierConfig;
+use self::panic::HealthyShare;
+pub use self::silence::Stuck;
+use self::silence::{Baseline, Sent};
 use self::tier::{Choice, Tier};
 use crate::Policy;
 
@@ -47,6 +52,8 @@ pub struct PoolConfig {
     pub outlier: Option<OutlierConfig>,
     /// The time over which a new or recovered backend's share rises to its full value.
     pub slow_start: Duration,
+    /// Health checks are ignored while fewer than this percentage of the active backends pass them.
+    pub panic_percent: u32,
 }
 
 /// What a pick depends on.
@@ -66,10 +73,17 @@ pub struct Ticket {
     /// Names that backend for [`Pool::pick_token`], in every pool that has it.
     pub token: u64,
     picked_at: Time,
+    serial: u64,
     /// Whether the backend was picked although it was ejected.
     last_resort: bool,
     /// Whether the request tests an ejected backend.
     is_probe: bool,
+}
+
+impl Ticket {
+    fn sent(self) -> Sent {
+        (self.picked_at, self.serial)
+    }
 }
 
 /// How a request to a backend ended.
@@ -94,7 +108,7 @@ pub struct Census {
     pub available: usize,
     /// Healthy by their checks, but ejected as outliers.
     pub ejected: usize,
-    /// Unhealthy by their checks, or of weight 0.
+    /// Unhealthy by their checks, not active, or of weight 0.
     pub unhealthy: usize,
 }
 
@@ -120,6 +134,11 @@ pub struct Pool<T> {
     answered_at: Time,
     /// Backends that are added before the first pick need no slow start.
     has_picked: bool,
+    /// The slot of the backend that last answered well.
+    last_answerer: Option<usize>,
+    tickets_issued: u64,
+    healthy_share: HealthyShare,
+    is_in_panic: bool,
 }
 
 impl<T> Pool<T> {
@@ -140,23 +159,30 @@ impl<T> Pool<T> {
             typical_latency: None,
             answered_at: Time::default(),
             has_picked: false,
+            last_answerer: None,
+            tickets_issued: 0,
+            healthy_share: HealthyShare::default(),
+            is_in_panic: false,
         }
     }
 
     /// Adds a backend, or updates the one of that name. One that becomes healthy starts with a clean record, and an
     /// ejected one is probed at once.
     pub fn upsert(&mut self, now: Time, member: Member, target: T) {
+        self.healthy_share.add(&member);
         let (slot, was_usable) = match self.slots.get(&member.name) {
             Some(&slot) => (slot, self.update(slot, member)),
             None => (self.insert(member), false),
         };
         self.targets[slot] = Some(target);
-        if was_usable != self.backends[slot].member.is_usable() {
+        let member = &self.backends[slot].member;
+        if was_usable != member.is_usable(false) || !member.is_active() {
             self.clear_ejection(slot);
             self.backends[slot].outlier = Default::default();
             self.start_afresh(now, slot);
         }
         self.allow_probe(slot);
+        self.review_panic();
     }
 
     /// Removes a backend. Its tickets stay valid, and no longer have an effect.
@@ -167,6 +193,9 @@ impl<T> Pool<T> {
         self.leave_tier(slot);
         self.targets[slot] = None;
         self.vacant.push(slot);
+        self.healthy_share.remove(&self.backends[slot].member);
+        self.last_answerer.take_if(|last| *last == slot);
+        self.review_panic();
     }
 
     /// Chooses a backend, and counts the request as in flight there.
@@ -178,11 +207,13 @@ impl<T> Pool<T> {
         self.begin(now, slot?, chosen.is_none())
     }
 
-    /// Picks the backend that `token` names, if it is available.
+    /// Picks the backend that `token` names, if it is available or draining.
     pub fn pick_token(&mut self, now: Time, token: u64) -> Option<(Ticket, &T)> {
         self.allow_due_probes(now);
         let slot = *self.by_token.get(&token)?;
-        self.backends[slot].position?;
+        if self.backends[slot].position.is_none() && !self.backends[slot].member.is_draining() {
+            return None;
+        }
         self.has_picked = true;
         self.begin(now, slot, false)
     }
@@ -197,15 +228,24 @@ impl<T> Pool<T> {
             other => other,
         };
         let (elapsed, backend) = (now.since(ticket.picked_at), &mut self.backends[slot]);
+        backend.unanswered.remove(ticket.sent());
         match outcome {
             Outcome::Success => {
-                backend.latency.observe(now, elapsed);
                 backend.latency.clear_penalty();
                 (backend.answered_at, self.answered_at) = (now, now);
-                let typical = self.typical_latency.get_or_insert(elapsed.as_secs_f64());
-                *typical += (elapsed.as_secs_f64() - *typical) * TYPICAL_LATENCY_GAIN;
+                self.last_answerer = Some(slot);
+                // A late answer that others have overtaken ends a long poll, and says nothing about the backend's speed.
+                let was_overtaken = backend.unanswered.succeed(ticket.sent());
+                if !was_overtaken || elapsed < silence::overdue_after(self.typical_latency) {
+                    backend.latency.observe(now, elapsed);
+                    let typical = self.typical_latency.get_or_insert(elapsed.as_secs_f64());
+                    *typical += (elapsed.as_secs_f64() - *typical) * TYPICAL_LATENCY_GAIN;
+                }
             }
-            Outcome::Failure | Outcome::Unreachable => backend.latency.penalise(now),
+            Outcome::Failure | Outcome::Unreachable => {
+                backend.latency.penalise(now);
+                backend.unanswered.fail(now, ticket.sent());
+            }
             Outcome::Abandoned | Outcome::Cancelled => {
                 if backend.latency.estimate(now).is_none_or(|estimate| estimate < elapsed.as_secs_f64()) {
                     backend.latency.observe(now, elapsed);
@@ -215,9 +255,17 @@ impl<T> Pool<T> {
         self.judge(now, slot, ticket, outcome)
     }
 
+    /// Makes `p2c` prefer the other backends until then, or until this one answers well.
+    pub fn avoid(&mut self, ticket: Ticket, until: Time) {
+        if let Some(slot) = self.slot_of(ticket) {
+            self.backends[slot].latency.avoid_until(until);
+        }
+    }
+
     /// Ends a request.
     pub fn release(&mut self, ticket: Ticket) {
         if let Some(slot) = self.slot_of(ticket) {
+            self.backends[slot].unanswered.remove(ticket.sent());
             self.backends[slot].in_flight -= 1;
             self.tiers[self.backends[slot].member.tier()].in_flight -= 1;
         }
@@ -236,7 +284,8 @@ impl<T> Pool<T> {
     /// What the caller gave with the backend that `token` names, while that is healthy.
     pub fn healthy_target(&self, token: u64) -> Option<&T> {
         let slot = *self.by_token.get(&token)?;
-        self.targets[slot].as_ref().filter(|_| self.backends[slot].member.is_usable())
+        let member = &self.backends[slot].member;
+        self.targets[slot].as_ref().filter(|_| member.is_usable(self.is_in_panic) || member.is_draining())
     }
 
     /// Whether the ticket has waited long, and its backend has answered no other request meanwhile.
@@ -245,6 +294,19 @@ impl<T> Pool<T> {
         let wait = self.typical_latency.map_or(most, |typical| (10.0 * typical).clamp(least, most));
         now.since(ticket.picked_at).as_secs_f64() >= wait
             && self.slot_of(ticket).is_some_and(|slot| self.backends[slot].answered_at <= ticket.picked_at)
+    }
+
+    /// The backends that hang or fail although their checks pass, while another answers.
+    pub fn stuck(&self, now: Time) -> impl Iterator<Item = (&T, Stuck)> {
+        let baseline = self.baseline(now);
+        self.backends.iter().zip(&self.targets).filter_map(move |(backend, target)| {
+            let is_outdone = backend.member.is_usable(false) && backend.answered_at < self.answered_at;
+            let stuck = backend
+                .unanswered
+                .stuck(&baseline)
+                .filter(|it| is_outdone && now.since(self.answered_at) < it.duration);
+            target.as_ref().zip(stuck)
+        })
     }
 
     /// Counts the backends. One that waits for a request to probe it is available.
@@ -276,7 +338,9 @@ impl<T> Pool<T> {
     /// Returns whether the backend was usable before.
     fn update(&mut self, slot: usize, member: Member) -> bool {
         let old = &self.backends[slot].member;
-        let (was_usable, moves) = (old.is_usable(), (old.weight, old.local) != (member.weight, member.local));
+        self.healthy_share.remove(old);
+        let (was_usable, moves) =
+            (old.is_usable(false), (old.weight, old.local) != (member.weight, member.local));
         if moves {
             self.leave_tier(slot);
         }
@@ -296,11 +360,27 @@ impl<T> Pool<T> {
     /// Brings the tier's list of available backends in line with this backend's state.
     fn refresh(&mut self, slot: usize) {
         let backend = &self.backends[slot];
-        let available = backend.member.is_usable() && backend.outlier.ejected_until.is_none();
+        let available = backend.member.is_usable(self.is_in_panic) && backend.outlier.ejected_until.is_none();
         self.tiers[backend.member.tier()].set_available(&mut self.backends, slot, available);
     }
 
+    /// When a panic begins or ends, the unhealthy backends come into use or leave it.
+    fn review_panic(&mut self) {
+        let is_in_panic = self.healthy_share.is_below(self.config.panic_percent);
+        if std::mem::replace(&mut self.is_in_panic, is_in_panic) == is_in_panic {
+            return;
+        }
+        for slot in 0..self.backends.len() {
+            if self.targets[slot].is_some() && !self.backends[slot].member.healthy {
+                self.clear_ejection(slot);
+                self.backends[slot].outlier = Default::default();
+                self.refresh(slot);
+            }
+        }
+    }
+
     fn start_afresh(&mut self, now: Time, slot: usize) {
+        self.backends[slot].unanswered.excuse();
         self.backends[slot].latency = Default::default();
         self.backends[slot].warming_since = self.has_picked.then_some(now);
     }
@@ -322,8 +402,16 @@ impl<T> Pool<T> {
         let backend = &mut self.backends[slot];
         backend.in_flight += 1;
         self.tiers[backend.member.tier()].in_flight += 1;
-        let ticket =
-            Ticket { backend: backend.id, token: backend.token, picked_at: now, last_resort, is_probe };
+        self.tickets_issued += 1;
+        let ticket = Ticket {
+            backend: backend.id,
+            token: backend.token,
+            picked_at: now,
+            serial: self.tickets_issued,
+            last_resort,
+            is_probe,
+        };
+        backend.unanswered.add(ticket.sent());
         Some((ticket, self.targets[slot].as_ref()?))
     }
 
@@ -343,11 +431,25 @@ impl<T> Pool<T> {
         let local_share = OVERPROVISIONING * local.available.len() as f64 / local.members.len().max(1) as f64;
         let stays = local_share >= 1.0 || self.draw(query.hash, Draw::Zone) < local_share;
         let typical_latency = self.typical_latency.unwrap_or(0.0);
-        let choice = Choice { now, hash: query.hash, excluded: query.excluded, typical_latency };
+        let choice = Choice {
+            baseline: self.baseline(now),
+            hash: query.hash,
+            excluded: query.excluded,
+            typical_latency,
+        };
         let order = if stays { [LOCAL, REMOTE] } else { [REMOTE, LOCAL] };
         order.into_iter().find_map(|tier| {
             self.tiers[tier].choose(self.config.policy, &mut self.backends, &choice, &mut self.rng)
         })
+    }
+
+    fn baseline(&self, now: Time) -> Baseline {
+        let overdue_after = silence::overdue_after(self.typical_latency);
+        let answering = self
+            .last_answerer
+            .map(|slot| &self.backends[slot].unanswered)
+            .filter(|it| it.silence(now) < overdue_after);
+        Baseline { now, overdue_after, long_polls: answering.map_or(0, |it| it.overdue(now, overdue_after)) }
     }
 
     fn choose_ejected(&mut self, excluded: &[BackendId]) -> Option<usize> {

@@ -3,11 +3,12 @@
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 
-use types::{Rng, Time};
+use types::Rng;
 
 use super::backend::{Backend, BackendId};
 use super::maglev::Maglev;
 use super::ring::Ring;
+use super::silence::Baseline;
 use crate::Policy;
 
 /// Bounded load's c, in percent (Mirrokni, Thorup and Zadimoghaddam, 2016).
@@ -38,7 +39,7 @@ pub(super) struct Tier {
 
 /// What a policy may base one choice on.
 pub(super) struct Choice<'a> {
-    pub(super) now: Time,
+    pub(super) baseline: Baseline,
     pub(super) hash: u64,
     pub(super) excluded: &'a [BackendId],
     /// Assumed of a backend that has not answered yet, in seconds.
@@ -52,7 +53,7 @@ impl Choice<'_> {
 
     /// Less if `a` is the better backend. Latencies that are alike leave the choice to the requests in flight.
     fn compare(&self, a: &Backend, b: &Backend) -> Ordering {
-        let (of_a, of_b) = (self.latency(a), self.latency(b));
+        let (of_a, of_b) = (self.latency(a, b), self.latency(b, a));
         let by_load = || {
             if of_a < of_b * LATENCY_RATIO_ALIKE && of_b < of_a * LATENCY_RATIO_ALIKE {
                 return scaled_load(a, b).cmp(&scaled_load(b, a));
@@ -61,13 +62,33 @@ impl Choice<'_> {
                 |latency: f64, it: &Backend| latency * f64::from(it.in_flight + 1) / f64::from(it.weight());
             cost(of_a, a).total_cmp(&cost(of_b, b))
         };
-        a.latency.is_avoided(self.now).cmp(&b.latency.is_avoided(self.now)).then_with(by_load)
+        self.is_shunned(a).cmp(&self.is_shunned(b)).then_with(by_load)
     }
 
-    fn latency(&self, backend: &Backend) -> f64 {
+    fn is_silent(&self, backend: &Backend) -> bool {
+        backend.unanswered.is_silent(&self.baseline)
+    }
+
+    fn is_shunned(&self, backend: &Backend) -> bool {
+        backend.latency.is_avoided(self.baseline.now) || self.is_silent(backend)
+    }
+
+    /// A backend is at least as slow as its silence is long. An overdue request may be a long poll, which `is_silent` judges: here
+    /// it only keeps the backend from looking faster than its rival.
+    fn latency(&self, backend: &Backend, rival: &Backend) -> f64 {
+        let Baseline { now, overdue_after, .. } = self.baseline;
+        let own = |it: &Backend| {
+            let silence = it.unanswered.silence(now);
+            (silence < overdue_after).then(|| self.estimate(it).max(silence.as_secs_f64()))
+        };
+        let overdue = || self.estimate(backend).max(own(rival).unwrap_or_else(|| self.estimate(rival)));
+        own(backend).unwrap_or_else(overdue) + LATENCY_NOISE_SECONDS
+    }
+
+    fn estimate(&self, backend: &Backend) -> f64 {
         // An idle backend without samples counts as fast, so that it gets its first request at once.
         let unmeasured = if backend.in_flight == 0 { 0.0 } else { self.typical_latency };
-        backend.latency.estimate(self.now).unwrap_or(unmeasured) + LATENCY_NOISE_SECONDS
+        backend.latency.estimate(self.baseline.now).unwrap_or(unmeasured)
     }
 }
 
@@ -200,7 +221,9 @@ impl Tier {
 
     /// Ties are broken at random, in proportion to the weights.
     fn least_connections(&self, backends: &[Backend], choice: &Choice<'_>, rng: &mut Rng) -> Option<usize> {
-        let mut candidates = self.candidates(backends, choice);
+        let are_all_silent = self.candidates(backends, choice).all(|it| choice.is_silent(it));
+        let mut candidates =
+            self.candidates(backends, choice).filter(|it| are_all_silent || !choice.is_silent(it));
         let mut best = candidates.next()?;
         let mut tied_weight = u64::from(best.weight());
         for backend in candidates {
@@ -221,6 +244,7 @@ impl Tier {
     fn two_choices(&self, backends: &[Backend], choice: &Choice<'_>, rng: &mut Rng) -> Option<usize> {
         let count = self.available.len() as u64;
         let at = |position: u64| &backends[self.available[(position % count) as usize]];
+        let mut last_resort = None;
         for _ in 0..DRAWS_MAX {
             let position = rng.below(count);
             let (first, second) = (at(position), at(position + 1 + rng.below(count - 1)));
@@ -230,10 +254,18 @@ impl Tier {
                     Ordering::Equal => rng.below(own + other) < own,
                     order => order.is_lt(),
                 };
-                return Some(if is_first { first.id.slot } else { second.id.slot });
+                let better = if is_first { first } else { second };
+                if count <= 2 || !choice.is_shunned(better) {
+                    return Some(better.id.slot);
+                }
+                last_resort = Some(better.id.slot);
             }
         }
-        self.candidates(backends, choice).min_by(|a, b| choice.compare(a, b)).map(|backend| backend.id.slot)
+        last_resort.or_else(|| {
+            self.candidates(backends, choice)
+                .min_by(|a, b| choice.compare(a, b))
+                .map(|backend| backend.id.slot)
+        })
     }
 
     fn bounded_load(&mut self, backends: &[Backend], choice: &Choice<'_>) -> Option<usize> {
@@ -243,7 +275,12 @@ impl Tier {
                 (LOAD_BOUND_PERCENT * load * u128::from(backend.weight())).div_ceil(100 * total_weight);
             u128::from(backend.in_flight) < bound
         };
-        self.on_ring(backends, choice, has_room)
+        // Checked first, because the ring would be walked whole to find nothing.
+        if self.candidates(backends, choice).all(|it| choice.is_silent(it)) {
+            return self.on_ring(backends, choice, has_room);
+        }
+        let are_all_full = self.candidates(backends, choice).all(|it| choice.is_silent(it) || !has_room(it));
+        self.on_ring(backends, choice, |it| !choice.is_silent(it) && (are_all_full || has_room(it)))
     }
 
     fn on_ring(

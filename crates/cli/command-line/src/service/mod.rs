@@ -1,4 +1,6 @@
-//! `althing service`: register, deregister and list the instances of services.
+//! `althing service`: register, drain, deregister and list the instances of services.
+
+mod drain;
 
 use std::time::Duration;
 
@@ -27,6 +29,14 @@ pub enum ServiceCommand {
         /// Its node. A running agent restores what is removed elsewhere, so make that agent the endpoint instead [default: the endpoint's]
         #[arg(long)]
         node: Option<String>,
+    },
+    /// Give an instance no new clients, and let it keep the sticky sessions that it has
+    Drain {
+        /// The instance's id. If an agent has registered it, make that agent the endpoint
+        id: String,
+        /// Give it new clients again
+        #[arg(long)]
+        undo: bool,
     },
     /// List instances and their health
     List {
@@ -98,6 +108,8 @@ struct Instance {
     weight: u16,
     tags: Vec<String>,
     status: String,
+    #[serde(default)]
+    draining: bool,
 }
 
 /// Runs one subcommand.
@@ -108,12 +120,19 @@ pub async fn run(client: &Client, command: &ServiceCommand) -> Outcome {
     match command {
         ServiceCommand::Register(args) => {
             let answer: Value = client.api_send(Method::POST, PATH, &args.definition()).await?;
+            if let Some(address) = answer["replaced"].as_str() {
+                output::warning(format_args!(
+                    "this replaces the instance at {}, which had the same id; to keep both, give each its own --id",
+                    escape::controls(address)
+                ));
+            }
             confirm(client, "registered", &answer)
         }
         ServiceCommand::Deregister { id, node } => {
             let path = with_query(&[("id", Some(id)), ("node", node.as_ref())]);
             confirm(client, "deregistered", &client.api_send(Method::DELETE, &path, &()).await?)
         }
+        ServiceCommand::Drain { id, undo } => drain::run(client, id, !undo).await,
         ServiceCommand::List { name } => list(client, name.as_ref()).await,
     }
 }
@@ -153,14 +172,14 @@ async fn list(client: &Client, service: Option<&String>) -> Outcome {
     }
     let Listing { instances } = serde_json::from_value(answer).map_err(Failure::new)?;
     let mut table = Table::new(&["service", "id", "node", "address", "status", "weight", "zone", "tags"]);
-    for Instance { service, id, node, address, port, zone, weight, tags, status } in instances {
+    for Instance { service, id, node, address, port, zone, weight, tags, status, draining } in instances {
         let host = if address.contains(':') { format!("[{address}]") } else { address };
         table.add_row([
             Cell::new(escape::controls(service)),
             Cell::new(escape::controls(id)),
             Cell::new(escape::controls(node)),
             Cell::new(escape::controls(if port == 0 { host } else { format!("{host}:{port}") })),
-            Cell::verdict(&status, status == "passing"),
+            Cell::verdict(if draining { "draining" } else { status.as_str() }, status == "passing"),
             Cell::new(weight),
             Cell::new(escape::controls(zone)),
             Cell::new(escape::controls(tags.join(", "))),

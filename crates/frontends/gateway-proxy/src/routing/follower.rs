@@ -70,8 +70,13 @@ impl Follower {
     async fn follow(&mut self, link: &Link) {
         let (mut after, mut last_error, mut sweeps) = (None, None, tokio::time::interval(SWEEP_EVERY));
         loop {
-            let mut call =
-                std::pin::pin!(link.feed(FeedRequest { after, acme: true, web_server: true, real_ip: true }));
+            let mut call = std::pin::pin!(link.feed(FeedRequest {
+                after,
+                acme: true,
+                web_server: true,
+                real_ip: true,
+                draining: true
+            }));
             let answer = loop {
                 tokio::select! {
                     answer = &mut call => break answer,

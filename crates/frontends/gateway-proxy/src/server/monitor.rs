@@ -99,7 +99,11 @@ impl Collector for Monitor {
             report.add(Condition::warning("gateway_certificate", cause, advice));
         }
         for (name, route) in &table.by_name {
-            report.conditions.extend(without_instance(name, route).or_else(|| unanswered(name, route)));
+            report.conditions.extend(
+                without_instance(name, route)
+                    .or_else(|| unanswered(name, route))
+                    .or_else(|| stuck_backend(name, route)),
+            );
             for (error, counter) in SERVER_ERRORS.into_iter().zip(&route.stats.server_errors) {
                 report.count_error("gateway", error, ErrorKind::Server, counter.get());
             }
@@ -292,6 +296,19 @@ fn unanswered(name: &str, route: &ActiveRoute) -> Option<Condition> {
     let advice =
         "look at the backends' logs, or restart them; an HTTP check would take a hung one out of the route";
     Some(Condition::critical("route_unanswered", cause, advice).failing_route(name))
+}
+
+fn stuck_backend(name: &str, route: &ActiveRoute) -> Option<Condition> {
+    let stuck: Vec<_> = route.upstreams().flat_map(|upstream| upstream.stuck()).collect();
+    let ((address, first), others) = stuck.split_first()?;
+    let others =
+        if others.is_empty() { String::new() } else { format!(", and {} more are stuck", others.len()) };
+    let cause = format!("the backend {address} of route {name} {first}{others}");
+    Some(Condition::warning(
+        "backend_stuck",
+        cause,
+        "look at its log, or restart it; no health check has noticed",
+    ))
 }
 
 fn write_requests(text: &mut Text, routes: &[(String, &ActiveRoute)]) {

@@ -3,9 +3,11 @@
 use std::fmt::Display;
 use std::sync::{Arc, Mutex, MutexGuard};
 
-use balancing::{Breaker, BreakerState, Census, Member, Outcome, Permit, Pool, Query, RetryBudget, Ticket};
+use balancing::{
+    Breaker, BreakerState, Census, Duty, Member, Outcome, Permit, Pool, Query, RetryBudget, Stuck, Ticket,
+};
 use gateway_routes::{Backends, Place};
-use registry_catalog::{Endpoint, EndpointChange, Key, Service};
+use registry_catalog::{Endpoint, EndpointChange, Service};
 use types::sync::lock;
 use types::{Rng, Time};
 
@@ -85,27 +87,20 @@ impl Upstream {
 
     /// Applies the difference between two versions of the service.
     pub(crate) fn update(&self, old: &Service, new: &Service, zone: Option<&str>, cache: &mut BackendCache) {
-        let name = |key: &Key| format!("{}/{}", key.node, key.id);
         let (mut puts, mut removals) = (Vec::new(), Vec::new());
         for change in new.changes_since(old) {
             match change {
-                EndpointChange::Put(key, endpoint) if self.includes(endpoint) => {
-                    let member = Member {
-                        name: name(key),
-                        // The hash tables keep their shape while an instance is critical.
-                        weight: if endpoint.weight() == 0 {
-                            endpoint.instance.weights.passing
-                        } else {
-                            endpoint.weight()
-                        }
-                        .into(),
-                        local: zone.is_none_or(|zone| zone == endpoint.zone()),
-                        healthy: endpoint.weight() > 0,
-                    };
+                EndpointChange::Put(_, endpoint) if self.includes(endpoint) => {
+                    let mut member = endpoint.member(zone);
+                    if member.duty == Duty::Active && self.settings.drains(&self.service) {
+                        member.duty = Duty::Draining;
+                    }
                     let place = Place::Tcp(endpoint.host().to_owned(), endpoint.instance.port);
                     puts.push((member, cache.get(self.address(place), endpoint.authority())));
                 }
-                EndpointChange::Put(key, _) | EndpointChange::Removed(key) => removals.push(name(key)),
+                EndpointChange::Put(key, _) | EndpointChange::Removed(key) => {
+                    removals.push(key.member_name())
+                }
             }
         }
         let (now, mut state) = (now(), lock(&self.state));
@@ -127,8 +122,8 @@ impl Upstream {
     /// Adds the route's fixed backends.
     pub(crate) fn add_fixed(&self, cache: &mut BackendCache) {
         for fixed in &self.settings.fixed {
-            let member =
-                Member { name: fixed.authority.clone(), weight: fixed.weight, local: true, healthy: true };
+            let duty = if self.settings.drains(&fixed.authority) { Duty::Draining } else { Duty::Active };
+            let member = Member { duty, ..Member::new(fixed.authority.clone(), fixed.weight) };
             let backend = cache.get(self.address(fixed.place.clone()), fixed.authority.clone());
             lock(&self.state).pool.upsert(now(), member, backend);
         }
@@ -159,6 +154,9 @@ impl Upstream {
             Refusal::BreakerOpen(wait)
         })?;
         budget.deposit(now);
+        if sim_hooks::is_planted("silence-is-speed") {
+            pool.report(now, ticket, Outcome::Abandoned);
+        }
         Ok(self.lease(now, backend, ticket, permit))
     }
 
@@ -188,6 +186,15 @@ impl Upstream {
     pub(crate) fn status(&self) -> (Census, BreakerState) {
         let mut state = lock(&self.state);
         (state.pool.census(now()), state.breaker.as_ref().map_or(BreakerState::Closed, Breaker::state))
+    }
+
+    /// The addresses of the backends that hang or fail while others answer.
+    pub(crate) fn stuck(&self) -> Vec<(String, Stuck)> {
+        lock(&self.state)
+            .pool
+            .stuck(now())
+            .map(|(backend, stuck)| (backend.authority.clone(), stuck))
+            .collect()
     }
 
     fn lease(

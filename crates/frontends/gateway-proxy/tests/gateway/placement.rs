@@ -45,6 +45,32 @@ async fn a_host_with_routes_of_its_own_does_not_fall_through_to_a_wildcard() {
 }
 
 #[tokio::test]
+async fn a_drained_fixed_backend_or_service_keeps_only_its_sessions() {
+    let fixture = Fixture::start().await;
+    let mut addresses = Vec::new();
+    for name in ["old", "new"] {
+        let port = Backend::named(name).await.port;
+        fixture.register_with(port, |instance| instance.service = name.to_owned()).await;
+        addresses.push(format!("127.0.0.1:{port}"));
+    }
+    for (field, old, new) in
+        [("split", "old", "new"), ("backends", addresses[0].as_str(), addresses[1].as_str())]
+    {
+        let both = [format!("{old}=9"), format!("{new}=1")];
+        fixture.route(json!({ "service": null, field: both[0], "affinity_cookie": "backend" })).await;
+        let first = fixture.get("/").await;
+        let cookie = [("cookie", header(first.headers(), "set-cookie").split(';').next().unwrap())];
+        fixture
+            .route(json!({ "service": null, field: both, "affinity_cookie": "backend", "drain": old }))
+            .await;
+        for _ in 0..6 {
+            assert_eq!(fixture.send("GET", "/", &cookie, "").await.body(), "old");
+            assert_eq!(fixture.get("/").await.body(), "new");
+        }
+    }
+}
+
+#[tokio::test]
 async fn a_cookie_keeps_a_client_with_its_backend_until_that_leaves() {
     let fixture = Fixture::start().await;
     let backends = [("a", Backend::named("a").await), ("b", Backend::named("b").await)];

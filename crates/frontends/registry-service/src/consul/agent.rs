@@ -1,6 +1,8 @@
 //! `/v1/agent/`: changes of the instances and checks on this process's node.
 
-use registry_catalog::{Check, CheckKind, Key, NodeKind, Status};
+use registry_catalog::{
+    Check, CheckKind, Instance, Key, NODE_MAINTENANCE, NodeKind, SERVICE_MAINTENANCE, Status,
+};
 use service_kit::{ApiError, OutboundError};
 
 use super::call::{Call, Reply, empty};
@@ -10,17 +12,18 @@ use crate::local::sync;
 use crate::monitor;
 use crate::rejection::rejected;
 use crate::state::Transaction;
-use crate::state::catalog::{
-    self, LIVENESS_CHECK, NODE_MAINTENANCE, SERVICE_MAINTENANCE, unknown_check, unknown_instance,
-};
+use crate::state::catalog::{self, LIVENESS_CHECK, unknown_check, unknown_instance};
 
 pub(super) async fn register(call: &Call<'_>) -> Reply {
     register_service(call, call.flag("replace-existing-checks")?.unwrap_or(false)).await?;
     Ok(empty())
 }
 
-/// Registers the service definition in the body. Returns the instance's id.
-pub(crate) async fn register_service(call: &Call<'_>, replaces_checks: bool) -> Result<String, ApiError> {
+/// Registers the service definition in the body. Returns the instance's id, and the address that this id had before if that was another.
+pub(crate) async fn register_service(
+    call: &Call<'_>,
+    replaces_checks: bool,
+) -> Result<(String, Option<String>), ApiError> {
     let mut fields = Fields::parse(&call.body)?;
     let mut instance = definitions::agent_instance(&mut fields, call.registry.node_name())?;
     let checks = definitions::instance_checks(&mut fields, &instance, Scripts::Remote)?;
@@ -37,10 +40,18 @@ pub(crate) async fn register_service(call: &Call<'_>, replaces_checks: bool) -> 
     let plan = |txn: &mut Transaction<'_>| {
         require_own_node(call, txn)?;
         call.rights.write_instance(&txn.state().catalog, &instance.key())?;
-        catalog::register_instance(txn, &instance, &checks, replaces_checks)
+        let old = txn.instance(&instance.key()).map(|old| address_of(old));
+        catalog::register_instance(txn, &instance, &checks, replaces_checks)?;
+        Ok(old.filter(|old| *old != address_of(&instance)))
     };
-    call.registry.update_node(call.registry.node_name(), plan).await?;
-    Ok(instance.id)
+    let replaced = call.registry.update_node(call.registry.node_name(), plan).await?;
+    Ok((instance.id, replaced))
+}
+
+/// An instance without any address is on its node's machine.
+fn address_of(instance: &Instance) -> String {
+    let host = [&instance.address, &instance.source_address].into_iter().find(|host| !host.is_empty());
+    format!("{}:{}", host.unwrap_or(&instance.node), instance.port)
 }
 
 pub(super) async fn deregister(call: &Call<'_>, id: &str) -> Reply {

@@ -9,7 +9,7 @@ use super::call::{Call, Reply, text};
 use super::filter::Filter;
 use super::records;
 use crate::backend::Backend;
-use crate::state::catalog::{LIVENESS_CHECK, MEMBERS_SERVICE, is_maintenance};
+use crate::state::catalog::{LIVENESS_CHECK, MEMBERS_SERVICE};
 
 /// The release of Consul whose status codes and field names this API follows. Clients choose their behaviour by it.
 const API_VERSION: &str = "1.20.0";
@@ -153,7 +153,11 @@ fn health(endpoint: &Endpoint) -> (Status, &'static str) {
     let status = endpoint.status();
     (
         status,
-        if endpoint.checks.iter().any(|check| is_maintenance(check)) { "maintenance" } else { status.name() },
+        if endpoint.checks.iter().any(|check| check.is_maintenance()) {
+            "maintenance"
+        } else {
+            status.name()
+        },
     )
 }
 

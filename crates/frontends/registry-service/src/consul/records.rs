@@ -4,7 +4,7 @@ use etcd_machine::Revision;
 use registry_catalog::{Catalog, Check, CheckKind, Endpoint, Instance, Key, Node, Stored};
 use serde_json::{Map, Value, json};
 
-use crate::state::{Entry, Session, catalog};
+use crate::state::{Entry, Session};
 
 pub(super) fn node(node: &Stored<Node>, datacenter: &str) -> Value {
     let record = json!({
@@ -139,7 +139,7 @@ fn tagged_addresses(instance: &Instance) -> Map<String, Value> {
 
 pub(super) fn check_of(check: &Stored<Check>, instance: Option<&Instance>) -> Value {
     let kind = match check.kind {
-        CheckKind::Manual if catalog::is_maintenance(check) => "maintenance",
+        CheckKind::Manual if check.is_maintenance() => "maintenance",
         CheckKind::Manual => "",
         CheckKind::Ttl { .. } => "ttl",
         CheckKind::Http(_) => "http",

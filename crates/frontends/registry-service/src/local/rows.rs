@@ -154,7 +154,7 @@ impl Rows {
                     "" => check.kind != CheckKind::Manual || check.status != Status::Critical,
                     id => own.instance(&Key::new(&node, id)).is_none(),
                 };
-                if is_wanted || catalog::is_maintenance(check) {
+                if is_wanted || check.is_maintenance() {
                     txn.put(&Row::Check(definition(check)));
                 }
             }

@@ -12,9 +12,6 @@ use super::transaction::Transaction;
 pub const LIVENESS_CHECK: &str = "serfHealth";
 /// The service under which Consul's clients expect the servers.
 pub(crate) const MEMBERS_SERVICE: &str = "consul";
-/// The id of a node's maintenance check, and the start of an instance's.
-pub(crate) const NODE_MAINTENANCE: &str = "_node_maintenance";
-pub(crate) const SERVICE_MAINTENANCE: &str = "_service_maintenance:";
 const CHECKS_PER_INSTANCE_MAX: usize = 64;
 /// Longer outputs are cut, as in Consul.
 pub(crate) const OUTPUT_BYTES_MAX: usize = 4096;
@@ -127,10 +124,6 @@ pub(crate) fn deregister_check(txn: &mut Transaction<'_>, key: &Key) -> bool {
 /// Records a result. It writes even an unchanged one, because the write restarts a TTL.
 pub(crate) fn set_status(txn: &mut Transaction<'_>, check: &Check, status: Status, output: &str) {
     txn.put(&Row::Check(Check { status, output: cut_output(output).to_owned(), ..check.clone() }));
-}
-
-pub(crate) fn is_maintenance(check: &Check) -> bool {
-    check.id == NODE_MAINTENANCE || check.id.starts_with(SERVICE_MAINTENANCE)
 }
 
 pub(crate) fn cut_output(output: &str) -> &str {

@@ -14,6 +14,33 @@ use super::wire::Row;
 /// What decides which requests a route gets, beside its hosts and listeners.
 const PLACEMENT: [&str; 7] = ["name", "path", "match", "regex", "order", "gateways", "defaults"];
 
+/// For a gateway from before cluster version 5, which then sends nothing to a draining backend, and never panics. Returns the
+/// replaced rows as they were.
+pub(crate) fn simplify_routes_of_version_5(rows: &mut [Row]) -> Vec<Row> {
+    let replace = |row: &mut Row| {
+        let spec = simplified(serde_json::from_str(row.value.as_deref()?).ok()?)?;
+        Some(Row { key: row.key.clone(), value: row.value.replace(json!(spec).to_string()) })
+    };
+    rows.iter_mut().filter(|row| row.key.starts_with(PREFIX)).filter_map(replace).collect()
+}
+
+fn simplified(mut spec: Spec) -> Option<Spec> {
+    let Route { services, backends, .. } =
+        Route::parse(&spec).ok().filter(|route| route.needs.0 >= Generation::Draining)?;
+    spec.retain(|field, _| field != "drain" && field != "panic_threshold");
+    if let Some(split) = spec.get_mut("split").filter(|split| !split.is_null()) {
+        *split = services.iter().map(|(service, weight)| format!("{service}={weight}")).collect();
+    }
+    if !backends.fixed.is_empty() {
+        let active = backends.fixed.iter().filter(|it| !backends.drains(&it.authority));
+        spec.insert(
+            "backends".to_owned(),
+            active.map(|it| format!("{}={}", it.authority, it.weight)).collect(),
+        );
+    }
+    Some(spec)
+}
+
 /// For a gateway from before cluster version 4. `rows` must include all routes. Returns the replaced rows as they were.
 ///
 /// That gateway sends a request without a `Host` to the routes of `*`, so those are closed if another route should get it.
@@ -95,6 +122,19 @@ mod tests {
     use serde_json::Value;
 
     use super::*;
+
+    #[test]
+    fn a_gateway_of_version_4_sends_nothing_to_a_draining_backend() {
+        for (field, given, drain, expected) in [
+            ("split", json!(["a=1", "b=2"]), "a", json!(["a=0", "b=2"])),
+            ("backends", json!(["a.test:1", "b.test:1=2"]), "a.test:1", json!(["b.test:1=2"])),
+        ] {
+            let spec = json!({ "name": "r", "affinity_cookie": "c", field: given, "drain": drain });
+            let old = simplified(serde_json::from_value(spec).unwrap()).unwrap();
+            assert_eq!(old[field], expected);
+            assert!(Route::parse(&old).unwrap().needs.0 < Generation::Draining);
+        }
+    }
 
     #[test]
     fn a_gateway_of_version_3_closes_new_guards_and_serves_the_rest() {

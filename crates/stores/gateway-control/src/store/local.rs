@@ -67,10 +67,13 @@ impl Local {
     pub(crate) async fn feed(&self, request: FeedRequest) -> Result<Feed, ApiError> {
         let mut feed = self.changes(&request).await?;
         let has_routes = feed.rows.iter().any(|row| row.key.starts_with(routes::PREFIX));
+        if has_routes && !request.real_ip && !feed.reset {
+            feed = self.changes(&FeedRequest { after: None, ..request }).await?;
+        }
+        if !request.draining {
+            legacy::simplify_routes_of_version_5(&mut feed.rows);
+        }
         if has_routes && !request.real_ip {
-            if !feed.reset {
-                feed = self.changes(&FeedRequest { after: None, ..request }).await?;
-            }
             legacy::close_routes_of_version_4(&mut feed.rows);
             if !request.web_server {
                 legacy::close_unknown_routes(&mut feed.rows);
@@ -209,6 +212,7 @@ impl Local {
             Generation::Sites => (Feature::GatewaySites, 2),
             Generation::WebServer => (Feature::GatewayWebServer, 3),
             Generation::RealIp => (Feature::GatewayRealIp, 4),
+            Generation::Draining => (Feature::GatewayDraining, 5),
         };
         if self.host.has(feature) {
             return Ok(());

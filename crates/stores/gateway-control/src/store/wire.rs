@@ -33,6 +33,9 @@ pub struct FeedRequest {
     /// The same for the fields of cluster version 4.
     #[serde(default)]
     pub real_ip: bool,
+    /// Whether it knows the fields of cluster version 5. Otherwise it gets routes without their draining backends and panic thresholds.
+    #[serde(default)]
+    pub draining: bool,
 }
 
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
