@@ -130,8 +130,7 @@ impl Exporter {
         if response.status().is_success() {
             return Ok(());
         }
-        let asked = response.headers().get(header::RETRY_AFTER).and_then(|value| value.to_str().ok());
-        let asked = Duration::from_secs(asked.and_then(|seconds| seconds.parse().ok()).unwrap_or(0));
+        let asked = service_kit::retry_after(response.headers()).unwrap_or_default();
         Err(Failure {
             why: format!("the collector answered {}", response.status()),
             retry_after: matches!(response.status().as_u16(), 429 | 502..=504).then_some(asked),

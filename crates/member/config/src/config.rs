@@ -99,6 +99,18 @@ pub struct Config {
     pub allow_outbound: service_kit::AllowList,
     /// The CA and the client certificate of health checks and callbacks.
     pub outbound_tls: tls::Options,
+    /// The proxies of outbound HTTP requests.
+    pub outbound_proxies: Option<service_kit::Proxies>,
+}
+
+/// The proxies that `--outbound-proxy-from-env` selects.
+///
+/// # Errors
+/// It is on, and the variables name no proxy.
+pub fn outbound_proxies(is_on: bool) -> Result<Option<service_kit::Proxies>, Failure> {
+    is_on.then(service_kit::Proxies::from_env).transpose().map_err(|error| {
+        Failure::new(format_args!("--outbound-proxy-from-env: {error}")).next("set HTTPS_PROXY or HTTP_PROXY")
+    })
 }
 
 fn requires_client_certificates(settings: &Settings) -> bool {
@@ -167,6 +179,7 @@ impl Config {
                     .next("--allow-outbound=db.example.com,10.0.0.0/8")
             })?,
             outbound_tls: certificates::outbound(settings)?,
+            outbound_proxies: outbound_proxies(settings.is_on("outbound-proxy-from-env")?)?,
             api: ApiSettings::from_settings(settings)?,
             election_timeout,
             members,

@@ -30,7 +30,7 @@ pub mod yaml;
 use std::path::Path;
 
 pub use api::ApiSettings;
-pub use config::Config;
+pub use config::{Config, outbound_proxies};
 use data_dir::DataDir;
 use discovery::discover;
 use report::failure::Failure;

@@ -22,17 +22,6 @@ pub trait Source {
     async fn export(&self, entry: &Entry) -> Result<Option<Export>, Failure>;
 }
 
-/// What a timeline or a backup says that a keyspace has reached.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct KnownRevision {
-    /// The keyspace's name.
-    pub keyspace: String,
-    /// Its revision or zxid.
-    pub revision: i64,
-    /// The last time at which that was current, in milliseconds since 1970.
-    pub time_ms: i64,
-}
-
 /// The format of a keyspace's file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FileFormat {

@@ -14,9 +14,13 @@ const DER_SEQUENCE: u8 = 0x30;
 
 /// Returns the certificates of a PEM file: at least one.
 pub(crate) fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
-    let bytes = read(path)?;
-    let all: Vec<_> = sections(path, &clean_pem(&bytes))?;
-    if all.is_empty() { Err(missing(path, &bytes, "certificate")) } else { Ok(all) }
+    certificates_in(path, &read(path)?)
+}
+
+/// The same for the contents of a file. `path` names them in errors.
+pub(crate) fn certificates_in(path: &Path, bytes: &[u8]) -> Result<Vec<CertificateDer<'static>>, TlsError> {
+    let all: Vec<_> = sections(path, &clean_pem(bytes))?;
+    if all.is_empty() { Err(missing(path, bytes, "certificate")) } else { Ok(all) }
 }
 
 /// Returns the first private key of a PEM file. As in Go, its content tells PKCS #1, PKCS #8 and SEC 1 apart, whatever its label says.

@@ -57,6 +57,10 @@ pub struct Options {
     pub key_file: Option<PathBuf>,
     /// PEM: the authorities that are believed; without it, whoever dials believes those of the system.
     pub trusted_ca_file: Option<PathBuf>,
+    /// Whether the system's CAs are trusted besides those of that file.
+    pub also_trusts_system: bool,
+    /// PEM text with further CAs to trust.
+    pub extra_ca_pem: Option<String>,
     /// PEM or DER: certificate revocation lists.
     pub crl_file: Option<PathBuf>,
     /// Whether those who dial us must show a certificate.

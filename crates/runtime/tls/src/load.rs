@@ -97,13 +97,23 @@ fn verifier(options: &Arc<Options>, provider: &CryptoProvider) -> Result<Arc<Ver
     Ok(Arc::new(Verifier::new(trust, algorithms, options.clone())))
 }
 
-/// The certificates of the named file, or those that the system trusts and that can be parsed.
+/// The CAs that `options` trust. Those of the system that cannot be parsed are left out.
 fn anchors(options: &Options) -> Result<Vec<Certificate>, TlsError> {
-    let Some(path) = &options.trusted_ca_file else {
+    let mut anchors = Vec::new();
+    if let Some(path) = &options.trusted_ca_file {
+        anchors = files::certificates(path)?.iter().map(|der| parse(path, der)).collect::<Result<_, _>>()?;
+    }
+    if let Some(pem) = &options.extra_ca_pem {
+        let name = Path::new("the additional CA certificate");
+        for der in files::certificates_in(name, pem.as_bytes())? {
+            anchors.push(parse(name, &der)?);
+        }
+    }
+    if options.trusted_ca_file.is_none() || options.also_trusts_system {
         let system = rustls_native_certs::load_native_certs().certs;
-        return Ok(system.iter().filter_map(|der| Certificate::parse(der).ok()).collect());
-    };
-    files::certificates(path)?.iter().map(|der| parse(path, der)).collect()
+        anchors.extend(system.iter().filter_map(|der| Certificate::parse(der).ok()));
+    }
+    Ok(anchors)
 }
 
 /// The certificate chain and key that this side presents. rustls would compare the two only for certificates of version 3.

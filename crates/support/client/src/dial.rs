@@ -13,7 +13,7 @@ use tls::Tls;
 use tls::rustls::ClientConfig;
 use tls::rustls::pki_types::ServerName;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite};
-use tokio::net::{TcpStream, UnixStream};
+use tokio::net::UnixStream;
 use tokio_rustls::TlsConnector;
 use tonic::codegen::Service;
 use tonic::transport::{Channel, Endpoint, Error};
@@ -70,11 +70,7 @@ impl Dialer {
     async fn dial(&self) -> io::Result<Box<dyn Stream>> {
         let stream: Box<dyn Stream> = match self.socket_path() {
             Some(path) => Box::new(UnixStream::connect(path).await?),
-            None => {
-                let stream = TcpStream::connect(&*self.address).await?;
-                stream.set_nodelay(true)?;
-                Box::new(stream)
-            }
+            None => Box::new(::dial::connect(&self.address).await?),
         };
         let Some(tls) = &self.tls else { return Ok(stream) };
         let name = ServerName::try_from(self.host().to_owned()).map_err(io::Error::other)?;

@@ -112,8 +112,7 @@ impl Connection {
     /// # Errors
     /// Nobody listens there.
     pub async fn open(address: &str, keep_messages: bool) -> io::Result<Connection> {
-        let socket = TcpStream::connect(address).await?;
-        socket.set_nodelay(true)?;
+        let socket = dial::connect(address).await?;
         let mut connection = Connection {
             socket,
             input: vec![0; INPUT_BYTES].into(),

@@ -1,11 +1,12 @@
 //! Clocks, randomness, and what else a program can ask about its host.
 
-use std::ffi::{CStr, c_char, c_int, c_uint, c_void};
+use std::ffi::{CStr, CString, c_char, c_int, c_uint, c_void};
 use std::time::Duration;
 
 use libc::{addrinfo, clockid_t, cpu_set_t, pid_t, timespec};
 
 use super::{fail, replace, slice_mut};
+use crate::control::{CONTROLLER_IP, SILENT_IP};
 use crate::kernel::with;
 
 const PROCESSORS: usize = 2;
@@ -41,6 +42,14 @@ replace! {
     }
 
     fn getaddrinfo(name: *const c_char, service: *const c_char, hints: *const addrinfo, found: *mut *mut addrinfo) -> c_int {
+        if !name.is_null() && CStr::from_ptr(name) == c"silent-first.test" {
+            let [first, second] = [SILENT_IP, CONTROLLER_IP].map(|ip| CString::new(ip.to_string()).expect("it has no NUL"));
+            // With the hints of the standard library, an address gives a list of one item.
+            return match real(first.as_ptr(), service, hints, found) {
+                0 => real(second.as_ptr(), service, hints, &raw mut (**found).ai_next),
+                error => error,
+            };
+        }
         if name.is_null() || CStr::from_ptr(name) != c"localhost" {
             return libc::EAI_NONAME;
         }

@@ -85,6 +85,9 @@ pub struct GatewayArgs {
     /// CA certificates that verify the ACME server, in PEM [default: the system's]
     #[arg(long, value_name = "FILE", requires = "acme_directory")]
     acme_ca_file: Option<PathBuf>,
+    /// Obey HTTPS_PROXY, HTTP_PROXY and NO_PROXY for ACME
+    #[arg(long, requires = "acme_directory")]
+    outbound_proxy_from_env: bool,
     /// Default certificate for tls:// addresses, in PEM
     #[arg(long, value_name = "FILE", requires = "key_file")]
     cert_file: Option<PathBuf>,
@@ -173,7 +176,8 @@ impl GatewayArgs {
             low_priority: false,
             zone: self.zone.clone(),
             snapshot_file,
-            outbound: Outbound::new(self.allow_outbound.clone().unwrap_or_default()),
+            outbound: Outbound::new(self.allow_outbound.clone().unwrap_or_default())
+                .through(config::outbound_proxies(self.outbound_proxy_from_env)?),
             backend_tls: tls::Options {
                 trusted_ca_file: self.backend_ca_file.clone(),
                 cert_file: self.backend_cert_file.clone(),

@@ -236,10 +236,16 @@ const SERVICES: &[Flag] = &[
     flag(
         "outbound-ca-file",
         "",
-        "CA certificates that verify health checks and callbacks, if not the system's",
+        "CA certificates that verify health checks and callbacks, if not the system's. S3 is verified by both",
     ),
     flag("outbound-cert-file", "", "Client certificate for health checks and callbacks"),
     flag("outbound-key-file", "", "Private key of that certificate"),
+    flag(
+        "outbound-proxy-from-env",
+        "false",
+        "Obey HTTPS_PROXY, HTTP_PROXY and NO_PROXY for S3, ACME, callbacks, mirrors and traces",
+    )
+    .switch(),
 ];
 
 const BUDGETS: &[Flag] = &[
@@ -393,6 +399,8 @@ const BACKUPS: &[Flag] = &[
         "Althing only: a directory or s3://BUCKET/PREFIX whose newest moment a new cluster starts with",
     ),
     flag("restore-at", "", "Althing only: with --restore-from, start with the last moment up to this time"),
+    flag("restore-discard", "", "Althing only: with --restore-from, restore a moment again and give up this later timeline or backup, or `all`"),
+    flag("restore-resume-open-work", "false", "Althing only: with --restore-from, let open sagas, transactions and messages go on at once, although they may have ended otherwise since").switch(),
     flag(
         "restore-latest-timeline",
         "false",

@@ -8,17 +8,18 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use instant_acme::{
     Account, AuthorizationStatus, ChallengeType, Error, Identifier, NewOrder, Order, OrderStatus, RetryPolicy,
 };
-use service_kit::Outbound;
+use service_kit::{Outbound, OutboundError};
 use serving::routes::Pending;
 use tokio::time::{sleep, timeout};
 
 use super::Certificates;
 use super::authority::{Acme, Authority};
+use super::backoff::FailedOrder;
 use super::certificate::Certificate;
 use super::rows::{HOSTS, HostRow};
 use crate::store::Link;
@@ -31,8 +32,6 @@ const PROPAGATION_WAIT: Duration = Duration::from_secs(1);
 const ORDER_TIMEOUT: Duration = Duration::from_secs(90);
 const LOCK_SECONDS: u64 = 120;
 const POLLING: RetryPolicy = RetryPolicy::new().backoff(1.5).timeout(ORDER_TIMEOUT);
-/// The pauses after failed orders. Let's Encrypt allows five failures an hour for a host.
-const BACKOFF_SECONDS: [u64; 5] = [5, 30, 120, 600, 1800];
 /// So that an order outlasts an election.
 const WRITE_RETRIES: u32 = 30;
 
@@ -100,11 +99,11 @@ impl Issuer {
         }
         let result =
             timeout(ORDER_TIMEOUT, self.order(host, &mut draft)).await.unwrap_or(Err(Error::Timeout(None)));
+        let retry_after = self.authority.take_retry_after();
         draft.row = match &result {
             Ok(issued) => issued.clone(),
             Err(error) => HostRow {
-                locked_until: unix_seconds()
-                    + BACKOFF_SECONDS[(old.failures as usize).min(BACKOFF_SECONDS.len() - 1)],
+                locked_until: unix_seconds() + self.pause_after(host, error, retry_after),
                 failures: old.failures.saturating_add(1),
                 error: Some(error.to_string()),
                 challenge: None,
@@ -116,6 +115,26 @@ impl Issuer {
             self.issued.insert(host.to_owned());
         }
         result.map(drop)
+    }
+
+    /// In seconds.
+    fn pause_after(&self, host: &str, error: &Error, retry_after: Option<Duration>) -> u64 {
+        let rows = self.certificates.acme();
+        let stored = rows.hosts.get(host);
+        let retry_after = match error {
+            // The CA has put off the next poll beyond the order's time.
+            Error::Timeout(Some(next)) => next.saturating_duration_since(Instant::now()),
+            _ => retry_after.unwrap_or_default(),
+        };
+        let order = FailedOrder {
+            earlier_failures: stored.map_or(0, |host| host.row.failures),
+            is_unreachable: matches!(error, Error::Other(cause) if cause.is::<OutboundError>()),
+            // The row's clock drops the running second.
+            retry_after: retry_after.as_secs() + 1,
+            expires_in: stored
+                .and_then(|host| host.certificate.as_ref()?.expires_at.checked_sub(unix_seconds())),
+        };
+        order.pause()
     }
 
     async fn order(&self, host: &str, draft: &mut Draft) -> Result<HostRow, Error> {

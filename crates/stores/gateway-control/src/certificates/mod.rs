@@ -6,6 +6,7 @@
 //! ```
 
 mod authority;
+mod backoff;
 mod certificate;
 mod directory;
 mod issuer;

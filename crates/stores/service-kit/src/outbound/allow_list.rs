@@ -19,12 +19,28 @@ pub struct AllowList {
 pub struct AllowListError(String);
 
 impl AllowList {
+    /// For a location that the operator has named to a command.
+    pub fn everything() -> AllowList {
+        AllowList {
+            names: Vec::new(),
+            ranges: vec![IpNet::V4(Default::default()), IpNet::V6(Default::default())],
+        }
+    }
+
+    /// Whether `host` is allowed whatever it resolves to.
+    pub(super) fn allows_unresolved(&self, host: &str) -> bool {
+        let allows_all = || AllowList::everything().ranges.iter().all(|range| self.ranges.contains(range));
+        host.parse()
+            .map_or_else(|_| self.has_name(host) || allows_all(), |address| self.allows(host, address))
+    }
+
     /// Whether a connection to `address`, which `host` resolved to, is allowed.
     pub fn allows(&self, host: &str, address: IpAddr) -> bool {
-        let host = host.trim_end_matches('.');
-        let address = address.to_canonical();
-        self.names.iter().any(|name| name.eq_ignore_ascii_case(host))
-            || self.ranges.iter().any(|range| range.contains(&address))
+        self.has_name(host) || self.ranges.iter().any(|range| range.contains(&address.to_canonical()))
+    }
+
+    fn has_name(&self, host: &str) -> bool {
+        self.names.iter().any(|name| name.eq_ignore_ascii_case(host.trim_end_matches('.')))
     }
 }
 

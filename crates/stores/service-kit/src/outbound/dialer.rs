@@ -12,10 +12,11 @@ use tls::rustls::pki_types::ServerName;
 use tls::{Tls, TlsError};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
-use tokio_rustls::client::TlsStream;
 use types::sync::lock;
 
 use super::allow_list::AllowList;
+use super::connector::Transport;
+use super::proxy::Proxies;
 
 /// Why an outbound call failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -44,7 +45,8 @@ pub enum OutboundError {
 
 pub(super) struct Dialer {
     pub(super) allowed: AllowList,
-    tls: tls::Options,
+    pub(super) tls: tls::Options,
+    pub(super) proxies: Option<Proxies>,
     /// Each is loaded at its first use, because a machine may have no CA certificates.
     configs: Mutex<BTreeMap<TlsUse, Tls<ClientConfig>>>,
 }
@@ -54,7 +56,12 @@ type TlsUse = (Option<&'static str>, bool);
 
 impl Dialer {
     pub(super) fn new(allowed: AllowList, tls: tls::Options) -> Dialer {
-        Dialer { allowed, tls, configs: Mutex::default() }
+        Dialer { allowed, tls, proxies: None, configs: Mutex::default() }
+    }
+
+    /// One with the same settings, which the caller may change.
+    pub(super) fn unused_copy(&self) -> Dialer {
+        Dialer { proxies: self.proxies.clone(), ..Dialer::new(self.allowed.clone(), self.tls.clone()) }
     }
 
     pub(super) fn tls_config(
@@ -86,19 +93,20 @@ impl Dialer {
 
     pub(super) async fn connect(&self, host: &str, port: u16) -> Result<TcpStream, OutboundError> {
         let addresses = self.resolve(host, port).await?;
-        let stream = TcpStream::connect(&addresses[..]).await.map_err(|error| failed(host, error))?;
-        stream.set_nodelay(true).map_err(|error| failed(host, error))?;
-        Ok(stream)
+        dial::connect_any(&addresses).await.map_err(|error| failed(host, error))
     }
 
     pub(super) async fn secure(
         &self,
         host: &str,
-        stream: TcpStream,
-    ) -> Result<TlsStream<TcpStream>, OutboundError> {
-        let config = self.tls_config(None, false).map_err(|error| failed(host, error))?;
+        stream: Box<dyn Transport>,
+    ) -> Result<Box<dyn Transport>, OutboundError> {
+        let config =
+            self.tls_config(None, self.tls.skips_verification).map_err(|error| failed(host, error))?;
         let name = ServerName::try_from(unbracketed(host).to_owned()).map_err(|error| failed(host, error))?;
-        TlsConnector::from(config).connect(name, stream).await.map_err(|error| failed(host, error))
+        Ok(Box::new(
+            TlsConnector::from(config).connect(name, stream).await.map_err(|error| failed(host, error))?,
+        ))
     }
 }
 
@@ -111,10 +119,10 @@ pub(super) fn target(uri: &Uri) -> Result<(&str, u16, bool), OutboundError> {
     }
 }
 
-fn unbracketed(host: &str) -> &str {
+pub(super) fn unbracketed(host: &str) -> &str {
     host.trim_start_matches('[').trim_end_matches(']')
 }
 
-fn failed(host: &str, reason: impl ToString) -> OutboundError {
+pub(super) fn failed(host: &str, reason: impl ToString) -> OutboundError {
     OutboundError::Connect { host: host.to_owned(), reason: reason.to_string() }
 }

@@ -120,7 +120,13 @@ impl Session for Connection {
                 .client_found_rows(true)
                 .max_allowed_packet(Some(MESSAGE_BYTES_MAX))
                 .stmt_cache_size(CACHED_STATEMENTS_MAX);
-            let mut conn = login::connect(endpoint, options).await?;
+            let mut conn = tokio::select! {
+                biased;
+                conn = login::connect(endpoint, options.clone()) => conn?,
+                Some(other) = answering_instead(addresses) => {
+                    login::connect(endpoint, options.resolved_ips(Some(vec![other.ip()]))).await?
+                }
+            };
             conn.query_drop("SET autocommit = 1").await?;
             let about = conn
                 .query_first("SELECT VERSION() LIKE '%MariaDB%', COALESCE(@@global.init_connect, '')")
@@ -142,6 +148,16 @@ impl Session for Connection {
         let sql = "SELECT CONCAT(@@read_only) IN ('0', 'OFF') AND NOT @@innodb_read_only";
         Box::pin(async move { Ok(self.conn.query_first(sql).await? == Some(true)) })
     }
+}
+
+/// The address that answers, if the first does not. The driver takes no open socket, and would wait for minutes on a silent address.
+/// MySQL counts a probe as an aborted connection, so only a slow login leads to one.
+async fn answering_instead(addresses: &[SocketAddr]) -> Option<SocketAddr> {
+    let [first, _, ..] = addresses else { return None };
+    tokio::time::sleep(dial::QUICK_TIMEOUT).await;
+    // If the probe fails, the driver's own attempt reports why.
+    let answering = dial::connect_any(addresses).await.and_then(|probe| probe.peer_addr());
+    answering.ok().filter(|address| address != first)
 }
 
 impl Catalog for Connection {

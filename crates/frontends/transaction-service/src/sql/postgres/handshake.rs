@@ -30,8 +30,7 @@ pub async fn open(
     addresses: &[SocketAddr],
 ) -> Result<(Wire, i32), BranchError> {
     let address = &endpoint.address;
-    let socket = TcpStream::connect(addresses).await?;
-    socket.set_nodelay(true)?;
+    let socket = dial::connect_any(addresses).await?;
     let server = socket.peer_addr()?;
     let (mut wire, certificate_hash) = secure(socket, endpoint, name).await?;
     let parameters = [

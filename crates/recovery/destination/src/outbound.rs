@@ -1,0 +1,20 @@
+//! How commands reach S3: as members do, but to any address, and through the proxy that the variables name.
+
+use service_kit::{AllowList, Outbound, Proxies};
+
+use crate::error::Cause;
+
+pub(crate) fn of_commands() -> Result<Outbound, Cause> {
+    let variable = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
+    let is_on = |value: String| ["1", "true", "on", "yes", "y"].contains(&&*value.to_ascii_lowercase());
+    let tls = tls::Options {
+        extra_ca_pem: variable("AWS_PROXY_CA_CERTIFICATE"),
+        skips_verification: variable("AWS_ALLOW_INVALID_CERTIFICATES").is_some_and(is_on),
+        ..tls::Options::default()
+    };
+    let proxies = match variable("AWS_PROXY_URL") {
+        Some(url) => Some(Proxies::new(&url, &variable("AWS_PROXY_EXCLUDES").unwrap_or_default())?),
+        None => Proxies::from_env().ok(),
+    };
+    Ok(Outbound::with_tls(AllowList::everything(), &tls)?.through(proxies))
+}

@@ -1,0 +1,88 @@
+//! Dialing and proxies, against listeners on the loopback interface.
+
+use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
+use tokio::net::{TcpListener, TcpSocket};
+use tokio::sync::mpsc;
+use tokio::time::timeout;
+
+use super::*;
+
+const TIMEOUT: Duration = Duration::from_secs(30);
+const LOGIN: &str = "proxy-authorization: basic yw5uonnly3jlda==";
+
+#[tokio::test]
+async fn a_silent_address_does_not_hide_the_next() {
+    // A listener whose backlog is full drops further handshakes.
+    let silent = bound().listen(1).unwrap();
+    let (address, mut waiting) = (silent.local_addr().unwrap(), Vec::new());
+    while let Ok(Ok(stream)) = timeout(Duration::from_millis(200), TcpStream::connect(address)).await {
+        waiting.push(stream);
+    }
+    let (live, _heads) = server().await;
+    let stream = timeout(TIMEOUT, dial::connect_any(&[address, live])).await.unwrap().unwrap();
+    assert_eq!(stream.peer_addr().unwrap(), live);
+}
+
+#[cfg(target_os = "linux")]
+#[tokio::test]
+async fn a_refusal_keeps_its_kind() {
+    let closed = bound();
+    let error = dial::connect_any(&[closed.local_addr().unwrap()]).await.unwrap_err();
+    assert_eq!(error.kind(), std::io::ErrorKind::ConnectionRefused);
+}
+
+#[tokio::test]
+async fn a_proxy_gets_a_name_only_if_that_name_is_allowed() {
+    let (proxy, mut heads) = server().await;
+    let (target, mut direct) = server().await;
+    let url = format!("http://localhost:{}/a", target.port());
+    let call = async |allowed: &str, exceptions: &str| {
+        let proxies = Proxies::new(&format!("http://ann:secret@{proxy}"), exceptions).unwrap();
+        assert!(!format!("{proxies:?}").contains("secret"));
+        let outbound = Outbound::new(allowed.parse().unwrap()).through(Some(proxies));
+        outbound.http(Request::get(&url).body(Bytes::new()).unwrap(), TIMEOUT).await
+    };
+
+    call("localhost", "").await.unwrap();
+    let head = heads.try_recv().unwrap();
+    assert!(head.starts_with(&format!("get {url} ")) && head.contains(LOGIN), "{head}");
+
+    call("127.0.0.1", "").await.unwrap();
+    let (head, inner) = (heads.try_recv().unwrap(), heads.try_recv().unwrap());
+    assert!(head.starts_with(&format!("connect {target} ")) && head.contains(LOGIN), "{head}");
+    assert!(inner.starts_with("get /a ") && !inner.contains(LOGIN), "{inner}");
+
+    assert_eq!(call("127.0.0.2", "").await.unwrap_err(), OutboundError::NotAllowed("localhost".into()));
+    assert!(direct.is_empty());
+
+    call("127.0.0.1", "localhost").await.unwrap();
+    assert!(heads.is_empty() && !direct.try_recv().unwrap().contains(LOGIN));
+    assert!(Proxies::new("http://no proxy", "").is_err());
+}
+
+fn bound() -> TcpSocket {
+    let socket = TcpSocket::new_v4().unwrap();
+    socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();
+    socket
+}
+
+/// Answers every request with 200, and reports its head in lower case.
+async fn server() -> (SocketAddr, mpsc::UnboundedReceiver<String>) {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let (address, (sender, heads)) = (listener.local_addr().unwrap(), mpsc::unbounded_channel());
+    tokio::spawn(async move {
+        while let Ok((stream, _)) = listener.accept().await {
+            let (mut stream, mut head) = (BufReader::new(stream), String::new());
+            while stream.read_line(&mut head).await.is_ok_and(|bytes| bytes > 0) {
+                if head.ends_with("\r\n\r\n") {
+                    sender.send(std::mem::take(&mut head).to_lowercase()).unwrap();
+                    stream
+                        .write_all(b"HTTP/1.1 200 OK\r\ncontent-length: 0\r\nconnection: close\r\n\r\n")
+                        .await
+                        .unwrap();
+                }
+            }
+        }
+    });
+    (address, heads)
+}
