@@ -2,4 +2,5 @@
 
 pub mod archive;
 pub mod mirror;
+pub mod restore;
 pub mod scheduled_backups;

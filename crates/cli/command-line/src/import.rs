@@ -1,4 +1,4 @@
-//! The flags of `althing import` and `althing snapshot`. The crate `migrate` does the work, and `timeline` that on archives.
+//! The flags of `althing import` and `althing snapshot`. The crates `migrate`, `backup-files`, `restore` and `timeline` do the work.
 
 mod archive;
 mod restore;
@@ -32,6 +32,9 @@ pub struct ImportArgs {
     /// Raise revisions, fences and zxids by N, and compact there, so that clients never see them go backwards
     #[arg(long, value_name = "N", default_value_t = 0, conflicts_with = "follow", value_parser = clap::value_parser!(i64).range(0..=1 << 48))]
     bump_revision: i64,
+    /// Let sagas, transactions and messages that were open go on at once, although they may have ended otherwise since
+    #[arg(long)]
+    resume_open_work: bool,
     #[command(flatten)]
     key_file: KeyFileArg,
     #[command(flatten)]
@@ -176,15 +179,20 @@ pub async fn run_snapshot(client: &Client, command: &SnapshotCommand) -> Outcome
                 keys.clone(),
             )?;
             match all {
-                true => migrate::save_all_from(client, &members, file, keys.as_ref()).await,
-                false => migrate::save_from(client, &members, file, keys.as_ref()).await,
+                true => {
+                    backup_files::directory::save(migrate::FORMATS, client, &members, file, keys.as_ref())
+                        .await
+                }
+                false => {
+                    backup_files::save_from(migrate::FORMATS, client, &members, file, keys.as_ref()).await
+                }
             }
         }
         SnapshotCommand::Save { file, all, key_file, .. } => {
             let keys = key_file.keys()?;
             let saved = match all {
-                true => migrate::save_all(client, file, keys.as_ref()).await?,
-                false => migrate::save(client, file, keys.as_ref()).await?,
+                true => backup_files::save_all(migrate::FORMATS, client, file, keys.as_ref()).await?,
+                false => backup_files::save(migrate::FORMATS, client, file, keys.as_ref()).await?,
             };
             if keys.is_none() && client.member_status().await.is_some_and(|status| status.is_encrypted) {
                 output::warning(
@@ -213,14 +221,14 @@ pub async fn run_snapshot(client: &Client, command: &SnapshotCommand) -> Outcome
 /// # Errors
 /// As for [`migrate::import`], or the key file cannot be read.
 pub async fn run(client: &Client, args: &ImportArgs) -> Outcome {
-    let ImportArgs { source, follow, log_dir, bump_revision, key_file, login } = args;
+    let ImportArgs { source, follow, log_dir, bump_revision, resume_open_work, key_file, login } = args;
     let options = migrate::ImportOptions {
         follow: *follow,
         log_dir: log_dir.clone(),
         keys: key_file.keys()?,
         bump_revision: *bump_revision,
         source_credentials: login.credentials(source)?.into(),
-        ..migrate::ImportOptions::default()
+        resumes_open_work: *resume_open_work,
     };
     let credentials = options.source_credentials.clone();
     assess::warn(source, &assess::Options { credentials, ..assess::Options::default() }).await;

@@ -16,18 +16,23 @@ use config::settings::Settings;
 use config::url::{Address, Url};
 use etcd_machine::{AuthChange, AuthTable, Caller, Command};
 use member::Context;
-use migrate::{Chosen, ImportOptions};
 use recovery_core::archive::{Label, Preference, When};
+use recovery_core::restore::source::Pin;
 use report::failure::Failure;
-use restore_source::{History, Source};
+use restore::source::{History, Moment, Source, Wanted};
+use restore::{Options, Prepared};
+use service_kit::{AllowList, Outbound};
 use serving::client_port::ListenerKind;
-use timeline::{Fetched, Survey, time};
+use timeline::{Survey, time};
+use types::with_sources;
 
 use super::first_start::{is_founding, mark, raise_version};
 
 const MARKER: &str = "restoring";
 /// In that directory: the time of `--restore-at`. An age such as "10m ago" must mean the same after an interruption.
 const TIME_FILE: &str = "time";
+/// As `--restore-discard`, it turns off the check for settings that are left over.
+const DISCARD_ALL: &str = "all";
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 const RETRY_DELAY: Duration = Duration::from_secs(2);
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -40,6 +45,9 @@ pub struct Restore {
     at_text: String,
     at: Option<Label>,
     preference: Preference,
+    /// `--restore-discard`.
+    discarded: String,
+    resumes_open_work: bool,
     directory: PathBuf,
 }
 
@@ -53,6 +61,12 @@ impl Restore {
             return Err(
                 Failure::new(format_args!("{flag} needs something to restore")).next("--restore-from=DIR")
             );
+        }
+        let discarded = settings.text("restore-discard").trim();
+        if !matches!(discarded, "" | DISCARD_ALL) && Survey::split(discarded).1.is_none() {
+            let flag = settings.cite("restore-discard");
+            return Err(Failure::new(format_args!("{flag} names neither a timeline nor a backup"))
+                .next("`althing snapshot list` shows their names"));
         }
         let invalid = |why| Failure::new(format_args!("{}: {why}", settings.cite("restore-at")));
         let label =
@@ -73,6 +87,8 @@ impl Restore {
             at_text: at.to_owned(),
             at: label,
             preference,
+            discarded: discarded.to_owned(),
+            resumes_open_work: settings.is_on("restore-resume-open-work")?,
             directory,
         }))
     }
@@ -131,31 +147,31 @@ impl Restore {
 
     async fn restore(&self, context: &Context) -> Result<(), Failure> {
         let (keys, scratch) = (context.config.encryption.clone(), self.directory.join("moment"));
-        let (mut options, mut fetched) =
-            (ImportOptions { keys, precedes_restart: true, ..ImportOptions::default() }, None);
+        let options = Options {
+            is_first_start: true,
+            resumes_open_work: self.resumes_open_work,
+            ..Options::new(migrate::FORMATS, keys)
+        };
+        let mut fetched: Option<Moment> = None;
         loop {
             match (is_restored(context).await, &fetched) {
                 (Some(true), _) if remove_temporary_users(context).await.is_some() => return Ok(()),
                 (None | Some(true), _) => tokio::time::sleep(POLL_INTERVAL).await,
                 (Some(false), None) => {
-                    let tls = Some(&context.config.outbound_tls);
-                    let source =
-                        Source { location: &self.source, keys: context.config.encryption.as_ref(), tls };
-                    let found = self.fetch(&source, &scratch).await?;
+                    let found = self.fetch(&context.config, &scratch).await?;
                     // An older version cannot store all that a backup may have.
                     while let Err(failure) = raise_version(&context.keyspaces).await {
                         tracing::warn!("--restore-from waits for the cluster's version: {failure}");
                         tokio::time::sleep(RETRY_DELAY).await;
                     }
-                    options.known_revisions = restore_source::known_revisions(&source).await;
-                    archive::record_restore(&context.keyspaces, &found.ancestry).await;
+                    archive::record_restore(&context.keyspaces, &found.fetched.ancestry).await;
                     fetched = Some(found);
                 }
                 (Some(false), Some(fetched)) => {
                     unlock(context).await;
-                    let chosen = Chosen { adapts_placement: true, ..restore_source::chosen(fetched) };
+                    let chosen = fetched.chosen();
                     let client = Client::to(&[format!("unix://{}", self.socket())]);
-                    if let Err(failure) = migrate::restore_chosen(&client, &chosen, &options).await {
+                    if let Err(failure) = Prepared::verify(&chosen, &options)?.restore(&client).await {
                         tracing::error!("--restore-from: {failure}");
                         tokio::time::sleep(RETRY_DELAY).await;
                     }
@@ -164,12 +180,21 @@ impl Restore {
         }
     }
 
-    async fn fetch(&self, source: &Source<'_>, scratch: &Path) -> Result<Fetched, Failure> {
+    async fn fetch(&self, config: &Config, scratch: &Path) -> Result<Moment, Failure> {
         fs::remove_dir_all(scratch).ok(); // an earlier start may have left it
         fs::create_dir(scratch).map_err(Failure::new)?;
         let when = self.at.map_or(When::Newest, When::At);
         let history = History::Preferred(self.preference.clone());
-        let found = restore_source::fetch(source, (&when, None), history, scratch).await?;
+        let wanted =
+            Wanted { when: &when, keyspace: None, history, pin: self.pin(), discarded: &self.discarded };
+        // The operator has named the location, so it needs no `--allow-outbound`.
+        let outbound = Outbound::with_tls(AllowList::everything(), &config.outbound_tls)
+            .map_err(|error| Failure::new(with_sources(&error)))?
+            .through(config.outbound_proxies.clone());
+        let source =
+            Source { location: &self.source, keys: config.encryption.as_ref(), outbound: Some(&outbound) };
+        let fetched = restore::source::fetch(&source, &wanted, &built_in::models(), scratch).await?;
+        let found = &fetched.fetched;
         found.notes.iter().for_each(|note| tracing::warn!("{note}"));
         let moment = time::format(found.moment_ms);
         // A member has no exit code with which to say that it serves another moment.
@@ -178,7 +203,16 @@ impl Restore {
                 .next(format_args!("choose a time outside the gaps that `althing snapshot list` shows; the last moment before yours is {moment}")));
         }
         tracing::info!(source = found.location, moment, "restoring the cluster");
-        Ok(found)
+        Ok(fetched)
+    }
+
+    fn pin(&self) -> Option<Pin> {
+        match self.at {
+            _ if self.discarded == DISCARD_ALL => None,
+            Some(_) if self.at_text.contains("ago") => Some(Pin::Age),
+            Some(label) => Some(Pin::Time(label)),
+            None => Survey::split(&self.source).1.map(|_| Pin::Name),
+        }
     }
 
     fn socket(&self) -> String {
@@ -216,7 +250,7 @@ async fn is_restored(context: &Context) -> Option<bool> {
 async fn remove_temporary_users(context: &Context) -> Option<()> {
     let default = context.keyspaces.default_store();
     for (name, _) in default.reader().by(Caller::Server).users().ok()? {
-        if name.starts_with(migrate::RESTORE_USER_PREFIX) {
+        if name.starts_with(restore::USER_PREFIX) {
             default
                 .propose(Command::Auth(AuthChange::UserDelete { name }).by(Caller::Server), TIMEOUT)
                 .await

@@ -9,7 +9,7 @@
 //! **Invariant** (`GapsAreNamed`): a file either has every write that was acknowledged before it was begun, or names its gaps. The files of
 //! one backup are from one [`Cut`](replica_reader::Cut), or name that as a gap.
 //!
-//! Not here: the models' formats (their [`Exporter`](keyspaces::export::Exporter)), and verifying and restoring files (`migrate`).
+//! Not here: the models' formats (their [`Exporter`](keyspaces::export::Exporter)), and verifying and restoring files (`backup-files`, `restore`).
 
 mod any_model;
 mod backups;

@@ -1,4 +1,4 @@
-//! Turns a moment into a backup directory, which `migrate` restores like any other. No cluster is touched meanwhile.
+//! Turns a moment into a backup directory, which `restore` loads like any other. No cluster is touched meanwhile.
 
 use std::fs::File;
 use std::io::{self, BufWriter, Read, Write};

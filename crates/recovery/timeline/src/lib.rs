@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   segments, bases, an index ──▶ Timeline (in a directory, or S3)
-//!   a destination ──▶ Survey ──▶ Replayer ──┬──▶ fetch: a backup directory, which `migrate` restores
+//!   a destination ──▶ Survey ──▶ Replayer ──┬──▶ fetch: a backup directory, which `restore` loads
 //!                                           ├──▶ verify: compares digests
 //!                                           └──▶ follow: for a mirror
 //! ```

@@ -3,13 +3,14 @@
 use std::sync::Arc;
 use std::time::SystemTime;
 
-use destination::{Destination, KnownRevision, Stored};
+use destination::{Destination, Stored};
 use encryption::Keyring;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{self, StreamExt};
 use recovery_core::archive::{
     Backup, Bugs, Cause, Choice, ChoiceError, Head, Holding, Holdings, Preference, When, WriterId,
 };
+use recovery_core::restore::KnownRevision;
 use types::with_sources;
 
 use crate::files::PREFIX;

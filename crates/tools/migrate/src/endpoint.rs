@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::{fmt, io};
 
+use backup_files::file::SILENCE_MAX;
 use bytes::Bytes;
 use client::Credentials;
 use futures_util::future::BoxFuture;
@@ -16,13 +17,10 @@ use serving::http::Http1Client;
 use tls::Tls;
 use tls::rustls::ClientConfig;
 use tls::rustls::pki_types::ServerName;
-use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 use types::with_sources;
 use url::Url;
-
-use crate::file::SILENCE_MAX;
 
 /// A server of another system. It prints as `HOST:PORT`, without its login.
 #[derive(Clone)]
@@ -102,8 +100,7 @@ impl Endpoint {
     /// It cannot be reached, or TLS fails.
     pub fn connect(&self) -> BoxFuture<'_, io::Result<Box<dyn Stream>>> {
         Box::pin(async move {
-            let stream = timeout(SILENCE_MAX, TcpStream::connect((self.host.as_str(), self.port))).await??;
-            stream.set_nodelay(true)?;
+            let stream = timeout(SILENCE_MAX, dial::connect(&self.to_string())).await??;
             let Some(tls) = &self.tls else { return Ok(Box::new(stream) as Box<dyn Stream>) };
             let name = ServerName::try_from(self.host.clone()).map_err(io::Error::other)?;
             match timeout(SILENCE_MAX, tls.connect(name, stream)).await? {

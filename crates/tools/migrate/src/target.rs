@@ -1,7 +1,6 @@
 //! A keyspace whose model has a JSON API of its own for backups: Redis and ZooKeeper.
 
-use std::time::Duration;
-
+use backup_files::retry::{ATTEMPTS, RETRY_DELAY, TIMEOUT};
 use bytes::Bytes;
 use client::Client;
 use client::api::ApiFailure;
@@ -10,13 +9,6 @@ use keyspaces::DEFAULT;
 use report::failure::Failure;
 use serde::de::DeserializeOwned;
 use tonic::body::Body;
-
-/// Covers an election, and the loading of a large value.
-pub const TIMEOUT: Duration = Duration::from_secs(60);
-/// Enough for an election.
-pub const ATTEMPTS: u32 = 10;
-/// Between two attempts.
-pub const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// What a model's API says about a keyspace.
 pub trait Contents: DeserializeOwned {

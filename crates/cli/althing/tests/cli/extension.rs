@@ -13,6 +13,7 @@ use config::settings::Settings;
 use http::Request;
 use http_body_util::BodyExt;
 use keyspaces::export::{self, Export, Exporter, Stopped};
+use keyspaces::fork::OnFork;
 use keyspaces::{GroupId, Keyspace, Keyspaces, Model, ReplicaHandle, RunningGroup, Started, Usage};
 use member::{Context, Frontend, Member, ServedModel, Service, Setup};
 use node::{Binding, Keyring, MachineHandle, Node, OfflineMember, RepairError, Source, StartError};
@@ -68,7 +69,7 @@ fn a_new_model_and_service_appear_in_status_backup_and_openapi() {
         assert_eq!(openapi["paths"]["/greeting"]["get"]["operationId"], "greet");
 
         let backup = dir.path().join("backup");
-        migrate::save_all(&from, &backup, None).await.unwrap();
+        backup_files::save_all(migrate::FORMATS, &from, &backup, None).await.unwrap();
         migrate::import(&to, backup.to_str().unwrap(), &Default::default()).await.unwrap();
         let restored = target.context().keyspaces.open("notes").await.unwrap();
         assert_eq!(value(&restored.groups[0]).unwrap(), "hello");
@@ -129,6 +130,10 @@ impl Service for Greeter {
         "greeter"
     }
 
+    fn on_fork(&self) -> Option<Arc<dyn service_kit::fork::OpenWork>> {
+        None
+    }
+
     fn start(&self, _: &Context, setup: &mut Setup, _: Option<BoundPort>) -> Result<(), Failure> {
         let operation = Operation::new("greeter", "greet", "Greet").status(200, "A greeting.");
         setup.collectors.push(Arc::new(Greeter));
@@ -148,6 +153,10 @@ struct RegisterModel;
 impl Model for RegisterModel {
     fn name(&self) -> &'static str {
         "register"
+    }
+
+    fn on_fork(&self) -> OnFork {
+        OnFork::Nothing
     }
 
     fn start_group(

@@ -7,7 +7,7 @@ use recovery_core::archive::{Choice, Holding, Preference, When};
 use report::failure::{Failure, Outcome};
 use report::output;
 use report::table::Table;
-use restore_source::{Source, preference_of};
+use restore::source::{Source, preference_of};
 use serde_json::json;
 use timeline::{Depth, Replayer, Survey, status_of, time};
 use types::with_sources;
@@ -15,7 +15,7 @@ use types::with_sources;
 use super::Location;
 
 async fn survey(Location { location, key_file }: &Location) -> Result<Survey, Failure> {
-    Source { location, keys: key_file.keys()?.as_ref(), tls: None }.survey().await
+    Source { location, keys: key_file.keys()?.as_ref(), outbound: None }.survey().await
 }
 
 /// The current history. The cluster is asked only if there are several. A warning names the timeline that it has continued.

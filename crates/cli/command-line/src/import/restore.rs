@@ -1,16 +1,17 @@
 //! `althing snapshot restore`: a file or backup as `althing import` takes it, or a moment of a destination.
 
 use std::path::Path;
-use std::time::SystemTime;
 
+use backup_files::directory::is_backup;
 use clap::Args;
 use client::Client;
-use destination::{is_remote, new_name};
-use migrate::{Chosen, ImportOptions, Place};
+use destination::is_remote;
 use recovery_core::archive::{Label, Preference, When};
+use recovery_core::restore::keyspace::Place;
 use report::failure::{Failure, Outcome};
 use report::output;
-use restore_source::{History, Source, chosen, fetch, known_revisions};
+use restore::source::{History, Source, Wanted, fetch};
+use restore::{Chosen, Options, Prepared, restore_keyspace};
 use serde_json::json;
 use timeline::{Survey, time};
 
@@ -58,33 +59,35 @@ pub async fn run(
     let when = at.map(When::At).or(before.clone().map(When::Before)).unwrap_or(When::Newest);
     let place = match (copy, replace) {
         (Some(name), _) => Place::Copy(name.clone()),
-        (None, true) => Place::Over(format!("replaced-{}-", new_name(SystemTime::now())).into()),
+        (None, true) => Place::Over,
         (None, false) => Place::Own,
     };
     if !matches!(place, Place::Own) && client.keyspace().is_none() {
         return Err(Failure::new("--as and --replace restore one keyspace")
             .next("name it with --keyspace, even if it is default"));
     }
-    let options = ImportOptions {
-        keys: keys.clone(),
+    let options = Options {
+        resumes_open_work: import.resume_open_work,
         bump_revision: import.bump_revision,
         recreates_leased_keys: *recreate_leased_keys,
-        ..ImportOptions::default()
+        ..Options::new(migrate::FORMATS, keys.clone())
     };
     let is_named =
-        migrate::is_backup(Path::new(source)) || Path::new(source).is_file() && !matches!(place, Place::Own);
+        is_backup(Path::new(source)) || Path::new(source).is_file() && !matches!(place, Place::Own);
     if let Some(name) = client.keyspace().filter(|_| when == When::Newest && is_named) {
         let chosen = Chosen::named(source);
-        return migrate::restore_keyspace(client, &chosen, (name, &place), &options).await;
+        return restore_keyspace(client, &chosen, (name, &place), &options).await;
     }
     if when == When::Newest && matches!(place, Place::Own) && !is_destination(client, source).await? {
         return super::run(client, import).await;
     }
     let scratch = destination::private_directory(&std::env::temp_dir())?;
-    let source = Source { location: source, keys: keys.as_ref(), tls: None };
+    let source = Source { location: source, keys: keys.as_ref(), outbound: None };
     let history =
         if *latest_timeline { History::Preferred(Preference::Latest) } else { History::OfCluster(client) };
-    let fetched = fetch(&source, (&when, client.keyspace()), history, scratch.path()).await?;
+    let wanted = Wanted { when: &when, keyspace: client.keyspace(), history, pin: None, discarded: "" };
+    let found = fetch(&source, &wanted, &built_in::models(), scratch.path()).await?;
+    let fetched = &found.fetched;
     fetched.notes.iter().for_each(output::warning);
     let moment = time::format(fetched.moment_ms);
     match client.json {
@@ -93,10 +96,10 @@ pub async fn run(
         )?,
         false => output::line(format_args!("restoring {moment} from {}", fetched.location))?,
     };
-    let options = ImportOptions { known_revisions: known_revisions(&source).await, ..options };
+    let chosen = found.chosen();
     match client.keyspace() {
-        Some(name) => migrate::restore_keyspace(client, &chosen(&fetched), (name, &place), &options).await,
-        None => migrate::restore_chosen(client, &chosen(&fetched), &options).await,
+        Some(name) => restore_keyspace(client, &chosen, (name, &place), &options).await,
+        None => Prepared::verify(&chosen, &options)?.restore(client).await,
     }
 }
 

@@ -1,6 +1,6 @@
 //! What the members' answers say about each keyspace other than `default`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::can_stop::Votes;
 use super::cluster::{BEHIND_MAX, QUOTA_USED_MAX};
@@ -8,6 +8,7 @@ use super::facts::{Facts, Finding, Member};
 use api_types::groups::GroupStatus;
 use api_types::placement::PlacedShard;
 use keyspaces::LISTED_GROUPS_MAX;
+use recovery_core::restore::keyspace::is_staging;
 use report::output::size;
 
 const ABOUT: &str = "keyspace";
@@ -36,6 +37,8 @@ pub fn findings(facts: &Facts) -> Vec<Finding> {
             groups.entry(group.name()).or_default();
         }
     }
+    let names: BTreeSet<_> = groups.keys().map(|group| keyspace_of(group)).collect();
+    findings.extend(names.into_iter().filter(|name| is_staging(name)).map(unfinished_replacement));
     let of_groups = groups
         .iter()
         .flat_map(|(name, replicas)| of_group(facts, name, replicas).into_iter().map(move |it| (name, it)));
@@ -49,6 +52,15 @@ pub fn findings(facts: &Facts) -> Vec<Finding> {
         findings.push(finding);
     }
     findings
+}
+
+fn unfinished_replacement(name: &str) -> Finding {
+    let what = format!("{name}: a `snapshot restore --replace` has not finished, and has replaced nothing");
+    Finding::wrong(
+        ABOUT,
+        what,
+        format!("unless it still runs, repeat it, or: althing keyspace delete {name}"),
+    )
 }
 
 /// Keeps only the first of many `items` of one `kind`. Each comes with the number of those that were left out for it.
@@ -191,6 +203,14 @@ mod tests {
         });
         let said: Vec<_> = findings(&facts).into_iter().map(|finding| finding.what).collect();
         assert_eq!(said, ["large: no leader (and 999 more such findings in this keyspace)"]);
+    }
+
+    #[test]
+    fn the_keyspace_of_an_interrupted_replacement_is_named() {
+        let mut facts = healthy();
+        let staged = GroupStatus { keyspace: "restoring-0000abcd-jobs".to_owned(), ..GroupStatus::default() };
+        change(&mut facts, 1, |state| state.told.groups = vec![staged]);
+        says(&facts, "restoring-0000abcd-jobs: a `snapshot restore --replace` has not finished");
     }
 
     fn with_events() -> Facts {

@@ -2,6 +2,7 @@
 
 use std::io;
 
+use backup_files::file::{SILENCE_MAX, bytes_bar};
 use client::Credentials;
 use http::{Response, StatusCode};
 use http_body_util::BodyExt;
@@ -14,7 +15,6 @@ use types::with_sources;
 use url::Url;
 
 use crate::endpoint::Endpoint;
-use crate::file::{SILENCE_MAX, bytes_bar};
 
 const PORT: u16 = 8500;
 const TLS_PORT: u16 = 8501;

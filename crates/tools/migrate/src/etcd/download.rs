@@ -5,9 +5,9 @@ use std::fs::File;
 use encryption::{FileWriter, Keyring};
 use etcd_proto::etcdserverpb::{KvClient, MaintenanceClient, SnapshotRequest};
 use indicatif::{ProgressBar, ProgressStyle};
+use restore::remote::probe;
 use tempfile::NamedTempFile;
 
-use super::remote::probe;
 use super::snapshot::Snapshot;
 use client::{Channel, refused};
 use report::failure::Failure;

@@ -12,13 +12,14 @@
 use std::cell::Cell;
 use std::time::{Duration, Instant};
 
+use backup_files::format::Auth;
 use etcd_proto::leasepb::Lease;
 use tokio::signal::unix::{SignalKind, signal};
 
 use super::batch::Batches;
 use super::copy::copy;
 use super::lag::LagDisplay;
-use super::snapshot::{Auth, EMPTY_REVISION, Snapshot};
+use super::snapshot::{EMPTY_REVISION, Snapshot};
 use super::source::{Source, WATCH_TIMEOUT};
 use super::spool::{Revisions, Spool};
 use super::target::Target;

@@ -15,33 +15,27 @@ mod download;
 mod follow;
 mod lag;
 mod overwrite;
-mod remote;
-mod session;
 mod snapshot;
 mod source;
 mod spool;
 mod summary;
 mod target;
-mod users;
-
-pub use overwrite::{Overwrite, is_unused};
-pub use session::{Session, USER_PREFIX as RESTORE_USER_PREFIX};
-pub use snapshot::Auth;
 
 use std::path::Path;
 use std::process::ExitCode;
 
 use api_types::backup::manifest::Entry;
+use backup_files::file::replace;
+use backup_files::format::{Auth, BackupFile, Format, InPlace, Restore, Verified};
 use client::{Channel, Client, authority};
 use encryption::Keyring;
+use recovery_core::restore::{Bump, Bumps};
 use report::failure::{Failure, Outcome};
 use report::output;
 use tonic::async_trait;
 
-use crate::bump::{Bump, Bumps};
-use crate::file::replace;
-use crate::format::{BackupFile, Format, Restore, Verified};
-use crate::{ImportOptions, restore};
+use crate::ImportOptions;
+use overwrite::Overwrite;
 use snapshot::{EMPTY_REVISION, Snapshot, Summary};
 use source::Source;
 use target::Target;
@@ -81,10 +75,6 @@ impl Format for EtcdFormat {
         download::catch_up(channel.clone()).await?;
         save(channel, path, keys).await
     }
-
-    async fn import(&self, client: &Client, path: &Path, options: &ImportOptions) -> Outcome {
-        import(client, &path.to_string_lossy(), options).await
-    }
 }
 
 #[async_trait(?Send)]
@@ -121,8 +111,8 @@ impl BackupFile for Snapshot {
         self.leases.iter_mut().for_each(|lease| lease.ttl = etcd_machine::LEASE_TTL_MAX_SECONDS);
     }
 
-    fn in_place(&self) -> Option<Overwrite<'_>> {
-        Some(Overwrite(self))
+    fn in_place(&self) -> Option<Box<dyn InPlace + '_>> {
+        Some(Box::new(Overwrite(self)))
     }
 
     fn auth(&self) -> Option<&Auth> {
@@ -162,11 +152,11 @@ pub async fn import(client: &Client, source: &str, options: &ImportOptions) -> O
         false => {
             let snapshot = fetch(source, options).await?;
             let has_auth = snapshot.auth.is_enabled;
-            (import_snapshot(client, snapshot, target.takes_users(), options.bump_revision).await?, has_auth)
+            (import_snapshot(client, snapshot, target.takes_users(), &options.of_restore()).await?, has_auth)
         }
     };
     if client.keyspace() == Some(keyspaces::SYSTEM) {
-        restore::release_system(client).await?;
+        restore::release_system(client, &options.of_restore()).await?;
     }
     summary::report(client, "imported", &summary, None)?;
     match has_auth && target.takes_users() && !client.json {
@@ -209,9 +199,9 @@ async fn import_snapshot(
     client: &Client,
     snapshot: Snapshot,
     takes_users: bool,
-    bump: i64,
+    options: &restore::Options,
 ) -> Result<Summary, Failure> {
-    let summary = snapshot.summary;
+    let (summary, bump) = (snapshot.summary, options.bump_revision);
     if takes_users && snapshot.auth.is_enabled {
         let entry = Entry {
             name: keyspaces::DEFAULT.to_owned(),
@@ -219,7 +209,14 @@ async fn import_snapshot(
             ..Entry::default()
         };
         let fingerprint = format!("{}-{}", summary.revision, summary.changes);
-        restore::run(client, &[(entry, Box::new(snapshot))], &fingerprint, Bumps::Given(bump)).await?;
+        restore::restore_files(
+            client,
+            &[(entry, Box::new(snapshot))],
+            &fingerprint,
+            Bumps::Given(bump),
+            options,
+        )
+        .await?;
         return Ok(summary);
     }
     let mut target = Target::empty(client).await?;

@@ -5,6 +5,7 @@
 use std::collections::HashMap;
 use std::ops::{Bound, RangeBounds};
 
+use backup_files::format::{Auth, InPlace};
 use bytes::Bytes;
 use client::{Client, refused};
 use destination::{is_fence, is_housekeeping};
@@ -12,15 +13,16 @@ use etcd_proto::etcdserverpb::{self as pb, request_op::Request};
 use etcd_proto::mvccpb::KeyValue;
 use etcd_proto::mvccpb::event::EventType;
 use prost::Message;
+use recovery_core::restore::Bump;
 use report::failure::Failure;
 use report::output::{self, progress_bar};
+use restore::remote::{Remote, count_all, failure};
+use tonic::async_trait;
 use types::ColdSort;
 
 use super::claims::Claims;
-use super::remote::{Remote, count_all};
-use super::snapshot::{Auth, Digest, Snapshot, digest};
-use super::target::{Target, failure};
-use crate::bump::Bump;
+use super::snapshot::{Digest, Snapshot, digest};
+use super::target::Target;
 
 /// Below the defaults of `--max-txn-ops` and `--max-request-bytes`.
 const BATCH_OPERATIONS: usize = 100;
@@ -73,14 +75,13 @@ struct Writer {
     batch: pb::TxnRequest,
 }
 
-/// Whether the client's keyspace, which is `system`, holds nothing that a client has put there.
-pub async fn is_unused(client: &Client) -> Result<bool, Failure> {
-    Ok(Target::of(client).await?.keys(|key| !is_housekeeping(key)).await?.is_empty())
-}
+#[async_trait(?Send)]
+impl InPlace for Overwrite<'_> {
+    async fn is_unused(&self, client: &Client) -> Result<bool, Failure> {
+        Ok(Target::of(client).await?.keys(|key| !is_housekeeping(key)).await?.is_empty())
+    }
 
-impl Overwrite<'_> {
-    /// For a keyspace in use. It is not atomic, and may be repeated.
-    pub async fn replace(&self, client: &Client, recreates_claims: bool) -> Result<(), Failure> {
+    async fn replace(&self, client: &Client, recreates_claims: bool) -> Result<(), Failure> {
         let is_system = client.keyspace() == Some(keyspaces::SYSTEM);
         let claims = if recreates_claims { living_claims(client).await? } else { Claims::dropped(is_system) };
         let Deviations { left_alone, not_recreated } = self.write(client, claims, is_system).await?;
@@ -98,14 +99,15 @@ impl Overwrite<'_> {
         Ok(())
     }
 
-    /// For an unused `system` of a new cluster: it also gets the snapshot's leases, and goes on past its revision.
-    pub async fn adopt(&self, client: &Client, bump: Bump) -> Result<(), Failure> {
+    async fn adopt(&self, client: &Client, bump: Bump) -> Result<(), Failure> {
         let mut target = Target::of(client).await?;
         target.skip_to(bump.raise(self.0.revision())).await?;
         target.finish(&self.0.leases, &Auth::default()).await?;
         self.write(client, living_claims(client).await?, false).await.map(drop)
     }
+}
 
+impl Overwrite<'_> {
     async fn write(
         &self,
         client: &Client,

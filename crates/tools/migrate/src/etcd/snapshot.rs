@@ -14,6 +14,8 @@ use std::collections::BTreeMap;
 use std::io::{self, BufRead, BufReader, Read};
 use std::path::Path;
 
+use backup_files::file::unreadable;
+use backup_files::format::Auth;
 use bbolt::{BboltError, Database, Row};
 use bytes::Bytes;
 use encryption::{FileReader, Keyring};
@@ -25,7 +27,6 @@ use prost::Message;
 use sha2::{Digest as _, Sha256};
 
 use super::batch::{delete_event, of_revision};
-use crate::file::unreadable;
 use report::failure::Failure;
 use types::with_sources;
 
@@ -70,18 +71,6 @@ pub(super) struct Summary {
     pub users: usize,
     /// Whether the file had a digest. A wrong digest is an error.
     pub is_verified: bool,
-}
-
-/// Users and roles.
-#[derive(Default)]
-pub struct Auth {
-    pub is_enabled: bool,
-    /// Grows with every change of a user or a role.
-    pub revision: u64,
-    pub roles: Vec<Role>,
-    pub users: Vec<User>,
-    /// The same as Althing stores them, with all that etcd lacks.
-    pub stored: Option<Bytes>,
 }
 
 /// A file's contents, decrypted as they are read.

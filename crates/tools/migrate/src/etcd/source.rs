@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use backup_files::format::Auth;
 use encryption::Keyring;
 use etcd_proto::Streaming;
 use etcd_proto::etcdserverpb as pb;
@@ -10,14 +11,14 @@ use etcd_proto::leasepb::Lease;
 use etcd_proto::mvccpb::{Event, event::EventType};
 use pb::WatchClient;
 use pb::watch_request::RequestUnion;
+use restore::remote::{Remote, concurrently, count_all, is_compacted, is_transient, probe};
 use tempfile::NamedTempFile;
 use tokio_stream::StreamExt;
 use tonic::{Code, Status};
 
 use super::batch::revision_of;
 use super::download::{cannot_write, download};
-use super::remote::{Remote, concurrently, count_all, is_compacted, is_transient, probe};
-use super::snapshot::{Auth, Snapshot};
+use super::snapshot::Snapshot;
 use crate::ImportOptions;
 use client::{Channel, Client, Credentials, authority, refused};
 use report::failure::Failure;

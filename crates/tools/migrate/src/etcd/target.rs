@@ -1,17 +1,17 @@
 //! Writing to the cluster that is imported into. Every write is repeated through an outage, and takes effect once.
 
+use backup_files::format::Auth;
 use bytes::Bytes;
 use etcd_proto::althingpb::ImportRequest;
 use etcd_proto::etcdserverpb as pb;
 use etcd_proto::leasepb::Lease;
 use etcd_proto::mvccpb::KeyValue;
 use prost::Message;
+use restore::remote::{Remote, concurrently, count_all, failure, is_compacted, probe, unless_exists};
+use restore::{Session, Users};
 use tonic::Status;
 
-use super::remote::{Remote, concurrently, count_all, is_compacted, probe, unless_exists};
-use super::session::Session;
-use super::snapshot::{Auth, EMPTY_REVISION, Summary};
-use super::users::Users;
+use super::snapshot::{EMPTY_REVISION, Summary};
 use client::{Client, EncodedRequest, refused};
 use report::failure::Failure;
 use report::output;
@@ -212,16 +212,5 @@ async fn write_once(remote: &Remote, duplicate: &str, batch: &ImportRequest) -> 
             Ok(Written::Earlier)
         }
         Err(status) => Err(status),
-    }
-}
-
-pub(super) fn failure(what: &str, status: &Status) -> Failure {
-    let failure = Failure::new(format_args!("cannot import {what}: {}", refused(status).what()));
-    match status.message() {
-        message if message.contains("space exceeded") => failure.next("use a larger --quota-backend-bytes"),
-        message if message.contains("too large") || message.contains("larger than max") => {
-            failure.next("docs/migrating/etcd.md lists the limits on keys and revisions")
-        }
-        _ => failure,
     }
 }

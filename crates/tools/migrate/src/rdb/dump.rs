@@ -3,11 +3,11 @@
 use std::path::Path;
 use std::process::ExitCode;
 
+use backup_files::file::magic;
 use encryption::Keyring;
 use redis_machine::RdbFile;
 use serde_json::json;
 
-use crate::file::magic;
 use client::Client;
 use report::failure::{Failure, Outcome};
 use report::output;

@@ -5,6 +5,7 @@
 use std::io;
 use std::time::{Duration, Instant};
 
+use backup_files::retry::RETRY_DELAY;
 use client::{Client, Credentials};
 use futures_util::future::LocalBoxFuture;
 use futures_util::future::try_join_all;
@@ -23,7 +24,6 @@ use super::replication::{Primary, Replication, Stretch, clock_offset_ms, local_m
 use super::source::{Server, endpoint};
 use super::upload::{upload, with_hint};
 use super::verify::{Changed, Reference, verify};
-use crate::target::RETRY_DELAY;
 
 /// How many reads of a stream may wait here. Later ones wait in the source's buffer for its replica.
 const QUEUED_MAX: usize = 4096;

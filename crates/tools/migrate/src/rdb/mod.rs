@@ -23,14 +23,13 @@ pub use source::{endpoint, is_url};
 use std::path::Path;
 
 use api_types::rdb::Contents;
+use backup_files::file::{chunks_of, save_chunks};
+use backup_files::format::{BackupFile, Format, Restore, Verified};
 use client::{Client, Credentials};
 use encryption::Keyring;
 use report::failure::{Failure, Outcome};
 use tonic::async_trait;
 
-use crate::ImportOptions;
-use crate::file::{chunks_of, save_chunks};
-use crate::format::{BackupFile, Format, Restore, Verified};
 use crate::target;
 use dump::Dump;
 use pieces::DumpFile;
@@ -75,14 +74,15 @@ impl Format for RdbFormat {
     fn read(&self, path: &Path, keys: Option<&Keyring>) -> Result<Verified, Failure> {
         Ok(Box::new(DumpFile::read(path, keys)?))
     }
+}
 
-    async fn import(&self, client: &Client, path: &Path, options: &ImportOptions) -> Outcome {
-        // The keyspace is checked first, since the source may take long to read.
-        let target = Target::empty(client).await?;
-        let dump = DumpFile::read(path, options.keys.as_ref())?;
-        upload_file(&target, &dump).await.inspect_err(warn_of_incomplete_import)?;
-        dump.totals.print(client, "imported", None)
-    }
+/// Imports an RDB file, and says what it held.
+pub async fn import_file(client: &Client, path: &Path, keys: Option<&Keyring>) -> Outcome {
+    // The keyspace is checked first, since the source may take long to read.
+    let target = Target::empty(client).await?;
+    let dump = DumpFile::read(path, keys)?;
+    upload_file(&target, &dump).await.inspect_err(warn_of_incomplete_import)?;
+    dump.totals.print(client, "imported", None)
 }
 
 #[async_trait(?Send)]

@@ -4,13 +4,13 @@ use std::io;
 use std::ops::Range;
 use std::path::Path;
 
+use backup_files::file::unreadable;
 use encryption::{FileReader, Keyring};
 use redis_machine::{RdbError, RdbFile, RdbTrailer, Setting};
 use redis_store::check_databases;
 use report::failure::Failure;
 
 use super::dump::Totals;
-use crate::file::unreadable;
 
 /// A piece is larger only if one value is.
 const PIECE_BYTES: u64 = 8 << 20;

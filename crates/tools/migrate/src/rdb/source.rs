@@ -2,6 +2,7 @@
 
 use std::io;
 
+use backup_files::file::{SILENCE_MAX, bytes_bar};
 use client::Credentials;
 use redis_machine::Output;
 use serving::Stream;
@@ -9,7 +10,6 @@ use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 
 use super::dump::Dump;
 use crate::endpoint::Endpoint;
-use crate::file::{SILENCE_MAX, bytes_bar};
 use report::failure::Failure;
 
 const PORT: u16 = 6379;

@@ -4,12 +4,12 @@ use std::cell::Cell;
 use std::io;
 use std::path::Path;
 
+use backup_files::file::{magic, unreadable};
 use encryption::{FileReader, Keyring};
 use report::failure::Failure;
 use zookeeper_machine::{Image, ImageError, ImageNode, ImageReader, ImageSession};
 
 use super::totals::Totals;
-use crate::file::{magic, unreadable};
 
 const CHUNK_BYTES: u64 = 256 << 10;
 

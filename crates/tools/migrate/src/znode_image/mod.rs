@@ -13,6 +13,8 @@ pub use totals::Totals;
 
 use std::path::Path;
 
+use backup_files::file::{SILENCE_MAX, bytes_bar, chunks_of, counter, save_chunks};
+use backup_files::format::{BackupFile, Format, Restore, Verified};
 use bytes::BytesMut;
 use client::Client;
 use encryption::Keyring;
@@ -22,8 +24,6 @@ use tonic::async_trait;
 use zookeeper_machine::{Image, ImageNode, Lifetime, image_chunks};
 use zookeeper_port::{IMPORT_PART_BYTES_MAX, Summary};
 
-use crate::file::{SILENCE_MAX, bytes_bar, chunks_of, counter, save_chunks};
-use crate::format::{BackupFile, Format, Restore, Verified};
 use crate::target;
 use file::ImageFile;
 

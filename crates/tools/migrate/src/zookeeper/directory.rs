@@ -45,7 +45,7 @@ pub(super) fn snapshot_alone(path: &Path, log_dir: Option<&Path>) -> Result<Reco
     let named = path.file_name().and_then(|name| zxid_in_name(name.to_str()?, "snapshot"));
     let file = DataFile { zxid: named.unwrap_or(0), path: path.to_owned() };
     let is_beside_logs =
-        named.is_some() && list(crate::file::parent(path), "log").is_ok_and(|logs| !logs.is_empty());
+        named.is_some() && list(backup_files::file::parent(path), "log").is_ok_and(|logs| !logs.is_empty());
     if log_dir.is_some() || is_beside_logs {
         return Err(file
             .unusable("the import of one file would leave out the writes in the transaction logs")

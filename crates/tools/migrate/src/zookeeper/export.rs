@@ -4,6 +4,7 @@ use std::fs;
 use std::io::Write;
 use std::path::Path;
 
+use backup_files::file::{replace, unwritable};
 use client::Client;
 use futures_util::future::LocalBoxFuture;
 use report::failure::{Failure, Outcome};
@@ -13,7 +14,6 @@ use zookeeper_machine::protocol::PACKET_BYTES_MAX;
 
 use super::directory::{SUBDIRECTORY, has_data_files};
 use super::snapshot;
-use crate::file::{replace, unwritable};
 use crate::znode_image;
 
 /// Saves the client's keyspace, or `zookeeper`, as `version-2/snapshot.ZXID` in `data_dir`.

@@ -201,7 +201,7 @@ impl Holding {
         }
     }
 
-    pub(super) fn origin(&self) -> Option<&Origin> {
+    pub(crate) fn origin(&self) -> Option<&Origin> {
         self.index()?.origin.as_ref()
     }
 
@@ -211,14 +211,14 @@ impl Holding {
             && self.origin().is_none_or(|it| it.parent.is_none())
     }
 
-    pub(super) fn is_complete(&self) -> bool {
+    pub(crate) fn is_complete(&self) -> bool {
         !matches!(&self.contents, Contents::Backup(backup) if !backup.is_complete)
     }
 
     /// Whether `later` has taken its place: this one had ended when that one's cluster began, or is an earlier part of that cluster.
     ///
     /// Among timelines with an origin no clock decides that.
-    pub(super) fn is_superseded_by(&self, later: &Holding) -> bool {
+    pub(crate) fn is_superseded_by(&self, later: &Holding) -> bool {
         if let (Some(head), Some(origin)) = (self.head(), later.origin()) {
             let names = [self.name.clone(), format!("{}@{}", self.name, head.writer)];
             return names

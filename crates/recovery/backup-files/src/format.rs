@@ -2,22 +2,19 @@
 
 use std::path::Path;
 
+use bytes::Bytes;
 use client::Client;
 use encryption::Keyring;
+use etcd_proto::authpb::{Role, User};
+use recovery_core::restore::Bump;
 use report::failure::{Failure, Outcome};
 use tonic::async_trait;
 
-use crate::ImportOptions;
-use crate::bump::Bump;
-use crate::etcd::{Auth, EtcdFormat, Overwrite};
-use crate::eventual::EventualFormat;
 use crate::generic::GenericFormat;
-use crate::rdb::RdbFormat;
-use crate::znode_image::ImageFormat;
 
-/// In the order in which a keyspace is asked for its format. An eventual one comes first, because it answers without a quorum.
-/// etcd's files have no magic bytes, so that format comes last and takes whatever is left.
-const FORMATS: [&dyn Format; 5] = [&EventualFormat, &RdbFormat, &ImageFormat, &GenericFormat, &EtcdFormat];
+/// The formats of a program, in the order in which a file or a keyspace is tried against them.
+#[derive(Clone, Copy)]
+pub struct Formats(pub &'static [&'static dyn Format]);
 
 /// A file that has been read whole and found sound.
 pub type Verified = Box<dyn BackupFile>;
@@ -29,6 +26,21 @@ pub struct Restore {
     pub resumes: bool,
     /// Raises the revision or zxid.
     pub bump: Bump,
+}
+
+/// Users and roles.
+#[derive(Default)]
+pub struct Auth {
+    /// Whether authentication is on.
+    pub is_enabled: bool,
+    /// Grows with every change of a user or a role.
+    pub revision: u64,
+    /// The roles, as etcd has them.
+    pub roles: Vec<Role>,
+    /// The users, likewise.
+    pub users: Vec<User>,
+    /// The same as Althing stores them, with all that etcd lacks.
+    pub stored: Option<Bytes>,
 }
 
 /// A kind of backup file.
@@ -58,13 +70,6 @@ pub trait Format {
 
     /// Reads a file whole, and compares its checksum if it has one.
     fn read(&self, path: &Path, keys: Option<&Keyring>) -> Result<Verified, Failure>;
-
-    /// Restores a file into the client's keyspace, and says what it held.
-    async fn import(&self, client: &Client, path: &Path, options: &ImportOptions) -> Outcome {
-        let file = self.read(path, options.keys.as_ref())?;
-        file.restore(client, Restore { resumes: false, bump: Bump::given(options.bump_revision) }).await?;
-        file.report(client, "imported", None)
-    }
 }
 
 /// One keyspace's backup.
@@ -101,7 +106,7 @@ pub trait BackupFile {
     }
 
     /// What can be written over a keyspace that is in use; `None` if the keyspace must be exchanged for another.
-    fn in_place(&self) -> Option<Overwrite<'_>> {
+    fn in_place(&self) -> Option<Box<dyn InPlace + '_>> {
         None
     }
 
@@ -111,29 +116,44 @@ pub trait BackupFile {
     }
 }
 
-/// The format in which a model's keyspaces are saved.
-pub fn of_model(model: &str) -> &'static dyn Format {
-    FORMATS.into_iter().find(|format| format.model() == Some(model)).unwrap_or(&GenericFormat)
+/// A backup that ordinary writes can put over a keyspace.
+#[async_trait(?Send)]
+pub trait InPlace {
+    /// Whether the client's keyspace, which is `system`, holds nothing that a client has put there.
+    async fn is_unused(&self, client: &Client) -> Result<bool, Failure>;
+
+    /// For a keyspace in use. It is not atomic, and may be repeated.
+    async fn replace(&self, client: &Client, recreates_claims: bool) -> Result<(), Failure>;
+
+    /// For an unused `system` of a new cluster: it also gets the backup's leases, and goes on past its revision.
+    async fn adopt(&self, client: &Client, bump: Bump) -> Result<(), Failure>;
 }
 
-/// The format of a file.
-pub fn of_file(path: &Path, keys: Option<&Keyring>) -> Result<&'static dyn Format, Failure> {
-    for format in FORMATS {
-        if format.matches_file(path, keys)? {
-            return Ok(format);
-        }
+impl Formats {
+    /// The format in which a model's keyspaces are saved.
+    pub(crate) fn of_model(self, model: &str) -> &'static dyn Format {
+        self.0.iter().copied().find(|format| format.model() == Some(model)).unwrap_or(&GenericFormat)
     }
-    Ok(&EtcdFormat)
-}
 
-/// The format in which the client's keyspace is saved. That of `default` is known without asking.
-pub async fn of_keyspace(client: &Client) -> Result<&'static dyn Format, Failure> {
-    if client.keyspace().is_some_and(|name| name != keyspaces::DEFAULT) {
-        for format in FORMATS {
-            if format.matches_keyspace(client).await? {
+    /// The format of a file.
+    pub fn of_file(self, path: &Path, keys: Option<&Keyring>) -> Result<&'static dyn Format, Failure> {
+        for &format in self.0 {
+            if format.matches_file(path, keys)? {
                 return Ok(format);
             }
         }
+        Ok(self.of_model(keyspaces::ETCD))
     }
-    Ok(&EtcdFormat)
+
+    /// The format in which the client's keyspace is saved. That of `default` is known without asking.
+    pub(crate) async fn of_keyspace(self, client: &Client) -> Result<&'static dyn Format, Failure> {
+        if client.keyspace().is_some_and(|name| name != keyspaces::DEFAULT) {
+            for &format in self.0 {
+                if format.matches_keyspace(client).await? {
+                    return Ok(format);
+                }
+            }
+        }
+        Ok(self.of_model(keyspaces::ETCD))
+    }
 }

@@ -6,7 +6,6 @@ use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::Path;
 use std::process::ExitCode;
-use std::time::SystemTime;
 
 use api_types::backup::manifest::{Entry, Manifest};
 use client::Client;
@@ -18,51 +17,17 @@ use report::output;
 use serde_json::json;
 use sha2::{Digest, Sha256};
 
-use crate::ImportOptions;
-use crate::bump::Bumps;
 use crate::file::{parent, unreadable, unwritable};
-use crate::format::{self, Verified};
-use crate::restore;
+use crate::format::{Formats, Verified};
 use crate::source;
-use crate::unfilled::Unfilled;
 
 /// What a command ends with if it did its work on a backup that has gaps.
 const PARTIAL_EXIT_CODE: u8 = 3;
 /// Every format ends with a checksum within this many bytes.
 const TAIL_BYTES: u64 = 32;
 
-type Files = Vec<(Entry, Verified)>;
-
-/// A backup directory that holds a moment which was chosen from a destination.
-pub struct Chosen<'a> {
-    /// The directory. For one keyspace it may be that keyspace's file instead.
-    pub directory: &'a Path,
-    /// The timeline or backup that it came from.
-    pub origin: &'a str,
-    /// The moment, in milliseconds since 1970.
-    pub moment_ms: i64,
-    /// Whether a keyspace gives up its number of replicas and its leader zone if the cluster cannot provide them.
-    pub adapts_placement: bool,
-}
-
-impl Chosen<'_> {
-    /// A backup directory or file that was named. Its moment is that of its manifest, or else the time at which it was written.
-    pub fn named(path: &str) -> Chosen<'_> {
-        let directory = Path::new(path);
-        let text = report::input::read_text_file(&directory.join(Manifest::FILE), MANIFEST_BYTES_MAX).ok();
-        let recorded = text.and_then(|text| serde_json::from_str::<Manifest>(&text).ok()?.moment_ms);
-        let written = directory.metadata().and_then(|found| found.modified()).map_or(0, millis);
-        Chosen { directory, origin: path, moment_ms: recorded.unwrap_or(written), adapts_placement: false }
-    }
-
-    pub(crate) fn bumps<'a>(&self, options: &'a ImportOptions) -> Bumps<'a> {
-        let (known, now_ms) = (&options.known_revisions, millis(SystemTime::now()));
-        match options.bump_revision {
-            0 => Bumps::Estimated { known, moment_ms: self.moment_ms, now_ms },
-            given => Bumps::Given(given),
-        }
-    }
-}
+/// The keyspaces of a backup.
+pub type Files = Vec<(Entry, Verified)>;
 
 /// Whether `path` is a directory from [`save`].
 pub fn is_backup(path: &Path) -> bool {
@@ -70,7 +35,7 @@ pub fn is_backup(path: &Path) -> bool {
 }
 
 /// Refuses to save or restore one keyspace only.
-fn check_all_keyspaces(client: &Client) -> Result<(), Failure> {
+pub fn check_all_keyspaces(client: &Client) -> Result<(), Failure> {
     let refusal = || Failure::new("a backup directory holds all keyspaces").next("omit --keyspace");
     client.keyspace().map_or(Ok(()), |_| Err(refusal()))
 }
@@ -89,6 +54,7 @@ pub(super) fn check_new(client: &Client, directory: &Path) -> Result<(), Failure
 /// # Errors
 /// The directory exists or cannot be written, no keyspace can be read, or the backup that was written is partial.
 pub fn save<'a>(
+    formats: Formats,
     client: &'a Client,
     from: &'a dyn Source,
     directory: &'a Path,
@@ -103,7 +69,7 @@ pub fn save<'a>(
             let saved = async {
                 let (export, path) = (from.export(entry).await?, unfinished.path().join(file_name(entry)?));
                 let gaps = export.as_ref().map(|export| export.gaps.clone()).unwrap_or_default();
-                files.push((entry.clone(), source::save(client, entry, export, &path, keys).await?));
+                files.push((entry.clone(), source::save(formats, client, entry, export, &path, keys).await?));
                 Ok(gaps)
             };
             let saved = saved.await.map_err(|failure: Failure| failure.what().to_owned());
@@ -126,64 +92,26 @@ pub fn save<'a>(
 ///
 /// # Errors
 /// One is missing or damaged, or the backup is partial.
-pub(super) fn status(client: &Client, directory: &Path, keys: Option<&Keyring>) -> Outcome {
-    let (manifest, files) = read(directory, keys, None)?;
+pub fn status(formats: Formats, client: &Client, directory: &Path, keys: Option<&Keyring>) -> Outcome {
+    let (manifest, files) = read(formats, directory, keys, None)?;
     report(client, &manifest, &files, "the backup is intact, but partial")
 }
 
-/// Restores every keyspace into an empty cluster. Nothing is written before all files are verified.
+/// Tells the backup from others, by the checksums of its files.
 ///
 /// # Errors
-/// The backup is damaged, the cluster is not empty, or it refuses something; or the backup that was restored is partial.
-pub(super) async fn restore(client: &Client, directory: &Path, options: &ImportOptions) -> Outcome {
-    check_all_keyspaces(client)?;
-    let (manifest, files) = read(directory, options.keys.as_ref(), None)?;
+/// A file cannot be read.
+pub fn fingerprint(directory: &Path, files: &Files, keys: Option<&Keyring>) -> Result<String, Failure> {
     let mut digest = Sha256::new();
-    for (entry, _) in &files {
+    for (entry, _) in files {
         let path = directory.join(file_name(entry)?);
-        digest.update(tail(&path, options.keys.as_ref()).map_err(|error| unreadable(path.display(), error))?);
+        digest.update(tail(&path, keys).map_err(|error| unreadable(path.display(), error))?);
     }
-    let fingerprint: String = digest.finalize().iter().map(|byte| format!("{byte:02x}")).collect();
-    restore::run(client, &files, &fingerprint, Bumps::Given(options.bump_revision)).await?;
-    report(client, &manifest, &files, "the backup was restored, but is partial")
-}
-
-/// Restores every keyspace of a chosen moment into an empty cluster, with revisions above all that clients can have seen.
-///
-/// # Errors
-/// The backup is damaged, the cluster is not empty, or it refuses something; or the backup that was restored is partial.
-pub fn restore_chosen<'a>(
-    client: &'a Client,
-    chosen: &'a Chosen<'_>,
-    options: &'a ImportOptions,
-) -> LocalBoxFuture<'a, Outcome> {
-    Box::pin(async move {
-        let (manifest, mut files) = read(chosen.directory, options.keys.as_ref(), None)?;
-        for (entry, _) in files.iter_mut().filter(|_| chosen.adapts_placement) {
-            if restore::check_placement(client, &[&*entry]).await.is_err() {
-                output::warning(format_args!(
-                    "keyspace {} cannot be placed as it was, so every member hosts it",
-                    entry.name
-                ));
-                (entry.replicas, entry.leader_zone) = (None, None);
-            }
-        }
-        let unless_emptied = |(entry, file): (Entry, Verified)| -> (Entry, Verified) {
-            match options.precedes_restart && keyspaces::is_memory_only(&entry.options) {
-                true => (entry, Box::new(Unfilled { file, origin: chosen.origin.to_owned() })),
-                false => (entry, file),
-            }
-        };
-        let files: Files = files.into_iter().map(unless_emptied).collect();
-        // A second replay gives the same data, but not the same bytes.
-        let name = chosen.origin.rsplit('/').next().unwrap_or_default();
-        restore::run(client, &files, &format!("{name}@{}", chosen.moment_ms), chosen.bumps(options)).await?;
-        report(client, &manifest, &files, "the backup was restored, but is partial")
-    })
+    Ok(digest.finalize().iter().map(|byte| format!("{byte:02x}")).collect())
 }
 
 /// Ends a command that has done its work. `verdict` heads the list of gaps, if there are any.
-pub(super) fn conclude(client: &Client, verdict: &str, gaps: &[String]) -> Outcome {
+pub fn conclude(client: &Client, verdict: &str, gaps: &[String]) -> Outcome {
     if gaps.is_empty() {
         return Ok(ExitCode::SUCCESS);
     }
@@ -194,7 +122,8 @@ pub(super) fn conclude(client: &Client, verdict: &str, gaps: &[String]) -> Outco
 }
 
 /// Verifies all keyspaces, or `only` one.
-pub(super) fn read(
+pub fn read(
+    formats: Formats,
     directory: &Path,
     keys: Option<&Keyring>,
     only: Option<&str>,
@@ -214,7 +143,7 @@ pub(super) fn read(
     }
     let verified = |entry: &Entry| {
         let path = directory.join(file_name(entry)?);
-        let (file, name) = (format::of_model(&entry.model).read(&path, keys)?, path.display().to_string());
+        let (file, name) = (formats.of_model(&entry.model).read(&path, keys)?, path.display().to_string());
         file.require_checksum(&name)?;
         if file.model() != entry.model {
             let (found, listed) = (file.model(), &entry.model);
@@ -229,7 +158,8 @@ pub(super) fn read(
     Ok((manifest, files))
 }
 
-fn report(client: &Client, manifest: &Manifest, files: &Files, verdict: &str) -> Outcome {
+/// Says what each file holds, and [concludes](conclude).
+pub fn report(client: &Client, manifest: &Manifest, files: &Files, verdict: &str) -> Outcome {
     files
         .iter()
         .try_for_each(|(entry, file)| file.report(client, &entry.name, Some(&entry.name)).map(drop))?;
@@ -240,10 +170,6 @@ fn tail(path: &Path, keys: Option<&Keyring>) -> io::Result<Vec<u8>> {
     let file = FileReader::open(path, keys)?;
     let mut bytes = vec![0; file.size().min(TAIL_BYTES) as usize];
     file.read_exact_at(&mut bytes, file.size().saturating_sub(TAIL_BYTES)).map(|()| bytes)
-}
-
-fn millis(time: SystemTime) -> i64 {
-    timing::unix_time(time).as_millis() as i64
 }
 
 fn sync(directory: &Path) -> io::Result<()> {

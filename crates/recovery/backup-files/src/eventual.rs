@@ -22,7 +22,7 @@ use types::Wire;
 
 use crate::file::{magic, replace, unreadable, unwritable};
 use crate::format::{BackupFile, Format, Restore, Verified};
-use crate::target::{ATTEMPTS, RETRY_DELAY};
+use crate::retry::{ATTEMPTS, RETRY_DELAY};
 use api_types::backup::EVENTUAL_MAGIC as MAGIC;
 use client::Client;
 use client::eventual::Target;

@@ -4,6 +4,8 @@ use std::time::Duration;
 
 use api_types::backup::manifest::RESTORE_USERS_PATH;
 use api_types::upgrade::{self, UpgradeStatus};
+use backup_files::format::Auth;
+use backup_files::retry::ATTEMPTS;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
@@ -18,27 +20,25 @@ use report::output;
 use state_machine::Version;
 use tonic::Status;
 
-use super::remote::{Remote, unless_exists};
-use super::snapshot::Auth;
-use super::target::failure;
-use crate::target::ATTEMPTS;
+use crate::remote::{Remote, failure, unless_exists};
 
 /// A new cluster raises its version just after its start.
 const VERSION_PAUSE: Duration = Duration::from_millis(300);
 
 /// The users of the cluster that is restored into.
-pub(super) struct Users {
+pub struct Users {
     client: Client,
     remote: Remote,
 }
 
 impl Users {
-    pub(super) fn of(client: &Client) -> Users {
+    /// Those of the client's cluster.
+    pub fn of(client: &Client) -> Users {
         Users { client: client.clone(), remote: Remote::new(client.clone()) }
     }
 
     /// Adds all users and roles. It does not turn authentication on.
-    pub(super) async fn restore(&self, auth: &Auth) -> Result<(), Failure> {
+    pub async fn restore(&self, auth: &Auth) -> Result<(), Failure> {
         if let Some(stored) = &auth.stored {
             if self.load(stored).await? {
                 return Ok(());
@@ -62,7 +62,8 @@ impl Users {
         Ok(())
     }
 
-    pub(super) async fn enable(&self) -> Result<(), Failure> {
+    /// Turns authentication on.
+    pub async fn enable(&self) -> Result<(), Failure> {
         match self.remote.call(&pb::AuthEnableRequest {}).await {
             // That refusal follows an attempt whose answer was lost.
             Err(status) if !status.message().contains("user name is empty") => {
@@ -94,7 +95,7 @@ impl Users {
         }
     }
 
-    pub(super) async fn add_role(&self, role: &Role) -> Result<(), Status> {
+    pub(crate) async fn add_role(&self, role: &Role) -> Result<(), Status> {
         let name = text(&role.name);
         let request = pb::AuthRoleAddRequest { name: name.clone() };
         unless_exists(self.remote.call(&request).await)?;
@@ -112,7 +113,8 @@ impl Users {
         Ok(())
     }
 
-    pub(super) async fn add_user(&self, user: &User) -> Result<(), Status> {
+    /// Adds one user, with its roles.
+    pub async fn add_user(&self, user: &User) -> Result<(), Status> {
         let request = user_request(user);
         unless_exists(self.remote.call(&request).await)?;
         for role in &user.roles {

@@ -5,30 +5,29 @@
 //!
 //! Progress is recorded as the permissions of a role, because a key would change the revisions that are being restored.
 
+use backup_files::format::Auth;
 use client::{Client, refused};
 use etcd_machine::{AuthTable, ROOT};
 use etcd_proto::authpb::{Permission, Role, User};
 use etcd_proto::etcdserverpb as pb;
+use recovery_core::restore::cluster::Found;
 use report::failure::Failure;
 use tonic::Status;
 use types::ColdSort;
 
-use super::remote::{Remote, unless_exists};
-use super::snapshot::Auth;
-use super::users::Users;
+use crate::remote::{Remote, unless_exists};
+use crate::users::Users;
 
 const ROLE: &str = AuthTable::RESTORE_ROLE;
 /// Starts the name of a restore's temporary user.
 pub const USER_PREFIX: &str = "althing-restore-";
 
-/// See the module's description.
+/// The record of progress and the temporary login of one restore or import.
 pub struct Session {
     /// What the restore must use.
     pub client: Client,
-    /// The backup's fingerprint, and the keyspaces that are done.
-    records: Vec<Permission>,
-    /// Whether the cluster had authentication on when this attempt began.
-    pub was_locked: bool,
+    /// What the cluster was like when this attempt began.
+    pub found: Found,
     user: String,
 }
 
@@ -43,23 +42,11 @@ impl Session {
             Vec::new()
         };
         let user = format!("{USER_PREFIX}{:08x}", rand::random::<u32>());
-        Ok(Session { client: client.clone(), records, was_locked: status.enabled, user })
+        let records = records.iter().map(|it| String::from_utf8_lossy(&it.key).into_owned()).collect();
+        Ok(Session { client: client.clone(), found: Found { records, is_locked: status.enabled }, user })
     }
 
-    /// Whether an earlier attempt has begun to write.
-    pub fn is_begun(&self) -> bool {
-        !self.records.is_empty()
-    }
-
-    pub fn has(&self, record: &str) -> bool {
-        self.records.iter().any(|permission| permission.key == record)
-    }
-
-    /// The rest of the record that starts with `prefix`.
-    pub fn after(&self, prefix: &str) -> Option<&str> {
-        self.records.iter().find_map(|permission| str::from_utf8(&permission.key).ok()?.strip_prefix(prefix))
-    }
-
+    /// Stores a step of progress.
     pub async fn record(&self, record: &str) -> Result<(), Failure> {
         let key_permission = vec![Permission { key: record.to_owned().into(), ..Permission::default() }];
         Users::of(&self.client)
@@ -70,7 +57,7 @@ impl Session {
 
     /// Turns authentication on if the backup has it on.
     pub async fn lock(&mut self, auth: &Auth) -> Result<(), Failure> {
-        if !auth.is_enabled && !self.was_locked {
+        if !auth.is_enabled && !self.found.is_locked {
             return Ok(());
         }
         let password = format!("{:032x}", rand::random::<u128>());
@@ -87,9 +74,9 @@ impl Session {
     }
 
     /// Lets the backup's users in, and removes all traces of the restore.
-    pub async fn finish(self, auth: &Auth) -> Result<(), Failure> {
+    pub async fn finish(&self, auth: &Auth) -> Result<(), Failure> {
         Users::of(&self.client).restore(auth).await?;
-        if !auth.is_enabled && self.was_locked && auth.users.iter().any(|user| user.name == ROOT) {
+        if !auth.is_enabled && self.found.is_locked && auth.users.iter().any(|user| user.name == ROOT) {
             // Authentication stays on, and the backup's `root` has never needed its role.
             let grant = pb::AuthUserGrantRoleRequest { user: ROOT.to_owned(), role: ROOT.to_owned() };
             Remote::new(self.client.clone()).call(&grant).await.map_err(|status| refused(&status))?;

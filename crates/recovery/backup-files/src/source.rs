@@ -17,7 +17,7 @@ use report::failure::Failure;
 use tonic::async_trait;
 
 use crate::file::{chunks_of, save_chunks};
-use crate::format::{self, Verified};
+use crate::format::{Formats, Verified};
 
 /// Covers a member's wait for a quorum: of group 0 for the list, and of each shard in turn for a file.
 const LIST_TIMEOUT: Duration = Duration::from_secs(20);
@@ -113,13 +113,14 @@ impl Source for Cluster {
 
 /// Saves what [`Source::export`] has returned, and verifies it.
 pub(crate) async fn save(
+    formats: Formats,
     client: &Client,
     entry: &Entry,
     export: Option<Export>,
     path: &Path,
     keys: Option<&Keyring>,
 ) -> Result<Verified, Failure> {
-    let format = format::of_model(&entry.model);
+    let format = formats.of_model(&entry.model);
     let Some(export) = export else {
         return format.save_latest(&client.in_keyspace(&entry.name), path, keys).await;
     };

@@ -10,6 +10,7 @@ use api_types::keyspace::{self, KeyspaceInfo};
 use bytes::Bytes;
 use client::Client;
 use client::api::ApiFailure;
+use destination::FileFormat;
 use encryption::{FileReader, Keyring};
 use http::{Method, StatusCode};
 use http_body_util::StreamBody;
@@ -23,7 +24,7 @@ use tonic::body::Body;
 
 use crate::file::{chunks_of, magic, save_chunks, unreadable};
 use crate::format::{BackupFile, Format, Restore, Verified};
-use crate::target::TIMEOUT;
+use crate::retry::TIMEOUT;
 
 const CHUNK_BYTES: u64 = 256 << 10;
 /// A restore is one request, which is given up if it is slower than this.
@@ -52,7 +53,7 @@ impl Format for GenericFormat {
     async fn matches_keyspace(&self, client: &Client) -> Result<bool, Failure> {
         let path = format!("{}/{}", keyspace::PATH, client.keyspace().unwrap_or(DEFAULT));
         match api(client).api_get::<KeyspaceInfo>(&path).await {
-            Ok(keyspace) => Ok(crate::format::of_model(&keyspace.model).model().is_none()),
+            Ok(keyspace) => Ok(FileFormat::of(&keyspace.model) == FileFormat::Keyspace),
             Err(ApiFailure::Refused { status: StatusCode::NOT_FOUND, .. }) => Ok(false),
             Err(failure) => Err(failure.into()),
         }

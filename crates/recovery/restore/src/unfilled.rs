@@ -2,12 +2,11 @@
 
 use std::process::ExitCode;
 
+use backup_files::format::{BackupFile, Restore, Verified};
 use client::Client;
 use report::failure::{Failure, Outcome};
 use report::output;
 use tonic::async_trait;
-
-use crate::format::{BackupFile, Restore, Verified};
 
 /// The file of a memory-only keyspace, in a restore after which all members restart. Its keys would not survive that.
 pub struct Unfilled {

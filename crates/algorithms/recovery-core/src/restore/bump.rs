@@ -6,7 +6,6 @@
 //!
 //! Where no revision is known, the clock in microseconds has the same properties, but is a far larger number.
 
-use destination::KnownRevision;
 use types::ColdSort;
 
 /// Where that clock starts: 2026-01-01. Revisions stay exact in JSON for centuries.
@@ -14,6 +13,17 @@ const CLOCK_START_MS: i64 = 1_767_225_600_000;
 const WRITES_PER_MS_MAX: i64 = 1000;
 /// How far the clock of a restore may be behind the cluster's.
 const CLOCK_ERROR_MS: i64 = 10_000;
+
+/// What a timeline or a backup says that a keyspace has reached.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct KnownRevision {
+    /// The keyspace's name.
+    pub keyspace: String,
+    /// Its revision or zxid.
+    pub revision: i64,
+    /// The last time at which that was current, in milliseconds since 1970.
+    pub time_ms: i64,
+}
 
 /// How one keyspace is raised.
 #[derive(Clone, Copy)]
@@ -28,15 +38,24 @@ pub struct Bump {
 pub enum Bumps<'a> {
     /// By the operator's number.
     Given(i64),
-    /// As the module describes.
-    Estimated { known: &'a [KnownRevision], moment_ms: i64, now_ms: i64 },
+    /// Above all that clients can have seen, at a million writes a second.
+    Estimated {
+        /// What the destination knows.
+        known: &'a [KnownRevision],
+        /// The moment that is restored.
+        moment_ms: i64,
+        /// The wall clock when the restore began.
+        now_ms: i64,
+    },
 }
 
 impl Bump {
+    /// By exactly this much.
     pub fn given(by: i64) -> Bump {
         Bump { by, floor: 0 }
     }
 
+    /// The revision at which a keyspace goes on that was saved at `revision`.
     pub fn raise(self, revision: i64) -> i64 {
         revision.saturating_add(self.by).max(self.floor)
     }
@@ -44,14 +63,14 @@ impl Bump {
 
 impl Bumps<'_> {
     /// What a restore records, to go on with the same bumps when it is [`resumed`](Bumps::resumed).
-    pub fn record(self) -> i64 {
+    pub(super) fn record(self) -> i64 {
         match self {
             Bumps::Given(by) => by,
             Bumps::Estimated { now_ms, .. } => now_ms,
         }
     }
 
-    pub fn resumed(mut self, record: i64) -> Self {
+    pub(super) fn resumed(mut self, record: i64) -> Self {
         // A smaller number is the `--bump-revision` of another command.
         if let Bumps::Estimated { now_ms, .. } = &mut self
             && record > CLOCK_START_MS
@@ -61,6 +80,7 @@ impl Bumps<'_> {
         self
     }
 
+    /// The bump of one keyspace.
     pub fn of(self, keyspace: &str) -> Bump {
         let (known, moment_ms, now_ms) = match self {
             Bumps::Given(by) => return Bump::given(by),

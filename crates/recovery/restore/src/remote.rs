@@ -8,7 +8,8 @@ use etcd_proto::etcdserverpb as pb;
 use tokio::task::JoinSet;
 use tonic::{Code, Status};
 
-use client::{Client, EncodedRequest, is_outage};
+use client::{Client, EncodedRequest, is_outage, refused};
+use report::failure::Failure;
 
 /// How long after its first failure a call is still repeated: longer than an election or a restart takes.
 const RETRY_FOR: Duration = Duration::from_secs(20);
@@ -20,27 +21,28 @@ const IN_FLIGHT_MAX: usize = 64;
 
 /// A cluster. Clones share one connection.
 #[derive(Clone)]
-pub(super) struct Remote {
+pub struct Remote {
     client: Client,
 }
 
 impl Remote {
-    pub(super) fn new(client: Client) -> Remote {
+    /// The cluster of `client`, with a time limit of its own for each attempt.
+    pub fn new(client: Client) -> Remote {
         Remote { client: client.with_timeout(TIMEOUT) }
     }
 
     /// Repeats a call until it is answered or refused. A write may therefore be executed twice.
-    pub(super) async fn call<R: Unary>(&self, request: &R) -> Result<R::Response, Status> {
+    pub async fn call<R: Unary>(&self, request: &R) -> Result<R::Response, Status> {
         R::decode_response(self.repeat(&EncodedRequest::of(request)).await?)
     }
 
     /// Makes one attempt.
-    pub(super) async fn call_once<R: Unary>(&self, request: &R) -> Result<R::Response, Status> {
+    pub async fn call_once<R: Unary>(&self, request: &R) -> Result<R::Response, Status> {
         R::decode_response(self.attempt(&EncodedRequest::of(request)).await?)
     }
 
     /// As [`Remote::call`], with encoded messages.
-    pub(super) async fn repeat(&self, request: &EncodedRequest) -> Result<Bytes, Status> {
+    pub async fn repeat(&self, request: &EncodedRequest) -> Result<Bytes, Status> {
         let mut first_failure = None;
         loop {
             match self.attempt(request).await {
@@ -64,13 +66,13 @@ impl Remote {
     }
 
     /// A linearizable read.
-    pub(super) async fn range(&self, request: pb::RangeRequest) -> Result<pb::RangeResponse, Status> {
+    pub async fn range(&self, request: pb::RangeRequest) -> Result<pb::RangeResponse, Status> {
         self.call(&request).await
     }
 }
 
 /// Whether the same call may succeed later. A new connection logs in again, which replaces an expired token.
-pub(super) fn is_transient(status: &Status) -> bool {
+pub fn is_transient(status: &Status) -> bool {
     is_outage(status)
         || status.code() == Code::Unauthenticated
         || has_old_token(status)
@@ -83,29 +85,30 @@ fn has_old_token(status: &Status) -> bool {
 }
 
 /// The cheapest read at a revision; 0 is the latest.
-pub(super) fn probe(revision: i64) -> pb::RangeRequest {
+pub fn probe(revision: i64) -> pb::RangeRequest {
     pb::RangeRequest { key: "\0".into(), count_only: true, revision, ..Default::default() }
 }
 
 /// Counts all keys at a revision.
-pub(super) fn count_all(revision: i64) -> pb::RangeRequest {
+pub fn count_all(revision: i64) -> pb::RangeRequest {
     pb::RangeRequest { range_end: "\0".into(), ..probe(revision) }
 }
 
 /// For a write that an earlier attempt may have made.
-pub(super) fn unless_exists<T>(result: Result<T, Status>) -> Result<(), Status> {
+pub fn unless_exists<T>(result: Result<T, Status>) -> Result<(), Status> {
     match result {
         Err(status) if !status.message().contains("already exists") => Err(status),
         _ => Ok(()),
     }
 }
 
-pub(super) fn is_compacted(status: &Status) -> bool {
+/// Whether a read was refused because its revision is gone.
+pub fn is_compacted(status: &Status) -> bool {
     status.message().ends_with("required revision has been compacted")
 }
 
 /// Runs calls several at a time, and returns their results in no particular order.
-pub(super) async fn concurrently<T: 'static>(
+pub async fn concurrently<T: 'static>(
     mut calls: impl Iterator<Item = impl Future<Output = Result<T, Status>> + 'static>,
 ) -> Result<Vec<T>, Status> {
     let (mut running, mut results) = (JoinSet::new(), Vec::new());
@@ -115,5 +118,17 @@ pub(super) async fn concurrently<T: 'static>(
         }
         let Some(joined) = running.join_next().await else { return Ok(results) };
         results.push(joined.expect("a call does not panic")?);
+    }
+}
+
+/// Why the cluster has not taken `what`.
+pub fn failure(what: &str, status: &Status) -> Failure {
+    let failure = Failure::new(format_args!("cannot import {what}: {}", refused(status).what()));
+    match status.message() {
+        message if message.contains("space exceeded") => failure.next("use a larger --quota-backend-bytes"),
+        message if message.contains("too large") || message.contains("larger than max") => {
+            failure.next("docs/migrating/etcd.md lists the limits on keys and revisions")
+        }
+        _ => failure,
     }
 }

@@ -1,0 +1,22 @@
+//! The files of a backup: how they are saved, recognised and verified.
+//!
+//! ```text
+//!   a running cluster, or stopped members ──▶ save ──▶ one file for each keyspace ──▶ directory, with a manifest
+//! ```
+//!
+//! Each file is in a [`Format`](format::Format). Those of eventual keyspaces and of unknown models are here.
+//!
+//! Not here: the formats of etcd, Redis and ZooKeeper (`migrate`), the members' side (`backup`), and loading files (`restore`).
+
+pub mod directory;
+mod eventual;
+pub mod file;
+pub mod format;
+mod generic;
+pub mod retry;
+mod save;
+mod source;
+
+pub use eventual::EventualFormat;
+pub use generic::GenericFormat;
+pub use save::{save, save_all, save_from};

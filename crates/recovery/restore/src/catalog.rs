@@ -1,0 +1,147 @@
+//! A restore's requests about keyspaces.
+
+use api_types::backup::manifest::{Entry, RESTORE_KEYSPACE_PATH};
+use api_types::keyspace::{CHANGE_TIMEOUT, CreateRequest, KeyspaceInfo, KeyspaceList, PATH, UpdateRequest};
+use api_types::placement::{DrainState, Role};
+use backup_files::format::{InPlace, Verified};
+use client::Client;
+use futures_util::future::LocalBoxFuture;
+use http::Method;
+use keyspaces::{DEFAULT, EVENTUAL, RESTORING_OPTION, SYSTEM};
+use recovery_core::restore::Unplaceable;
+use report::failure::Failure;
+use report::output;
+use serde_json::Value;
+
+use crate::Options;
+
+/// A member that has just started creates the keyspaces of its listeners, and may do so first. Returns whether this call has.
+pub async fn create(client: &Client, entry: &Entry, file: &Verified) -> Result<bool, Failure> {
+    let Err(refusal) = client.api_send::<Value>(Method::POST, PATH, &create_request(entry)).await else {
+        return Ok(true);
+    };
+    let existing = client.api_get::<KeyspaceList>(PATH).await?.keyspaces;
+    match existing.iter().find(|keyspace| keyspace.name == entry.name) {
+        Some(found) => check_target(client, entry, file, found).await.map(|()| false),
+        None => Err(refusal.into()),
+    }
+}
+
+/// A ZooKeeper keyspace that `--listen` has created lacks the backup's timeouts and logins. Its own options and quota stay.
+pub async fn add_options(client: &Client, entry: &Entry) -> Result<(), Failure> {
+    let path = format!("{PATH}/{}", entry.name);
+    let found: KeyspaceInfo = client.api_get(&path).await?;
+    let lacking = entry
+        .options
+        .iter()
+        .filter(|(name, _)| *name != keyspaces::QUOTA_OPTION && !found.options.contains_key(*name));
+    let request = UpdateRequest {
+        options: lacking.map(|(name, value)| (name.clone(), Some(value.clone()))).collect(),
+        ..UpdateRequest::default()
+    };
+    if !request.options.is_empty() {
+        client.api_send::<Value>(Method::PATCH, &path, &request).await?;
+    }
+    Ok(())
+}
+
+/// Keeps the services away from `system`, so that they do not act on half of its records.
+pub async fn hide_system(client: &Client) -> Result<(), Failure> {
+    let (client, path) = (
+        client.in_keyspace(DEFAULT).with_timeout(CHANGE_TIMEOUT),
+        format!("{RESTORE_KEYSPACE_PATH}{SYSTEM}"),
+    );
+    Ok(client.api_send::<Value>(Method::POST, &path, &()).await.map(drop)?)
+}
+
+/// Tells the services that `system` has been restored, which records a fork in the cluster's history.
+///
+/// # Errors
+/// The cluster refuses, or does not answer.
+pub fn release_system<'a>(
+    client: &'a Client,
+    options: &'a Options,
+) -> LocalBoxFuture<'a, Result<(), Failure>> {
+    Box::pin(async move {
+        let client = client.in_keyspace(DEFAULT).with_timeout(CHANGE_TIMEOUT);
+        let query = if options.resumes_open_work { "?resume=true" } else { "" };
+        client.api_send::<Value>(Method::POST, &format!("{PATH}/{SYSTEM}/restored{query}"), &()).await?;
+        if !options.resumes_open_work {
+            output::warning("work that was open may be in doubt, and wait to be resumed: althing fork list");
+        }
+        Ok(())
+    })
+}
+
+/// Refuses the keyspace that was `found` unless it has the backup's model, and no data.
+pub async fn check_target(
+    client: &Client,
+    entry: &Entry,
+    file: &Verified,
+    found: &KeyspaceInfo,
+) -> Result<(), Failure> {
+    if entry.name == SYSTEM {
+        let used = Failure::new("clients have used the services of this cluster already")
+            .next("restore into a new cluster, or one keyspace at a time with --keyspace NAME --replace");
+        return if in_place(file)?.is_unused(&client.in_keyspace(SYSTEM)).await? {
+            Ok(())
+        } else {
+            Err(used)
+        };
+    }
+    if found.model != entry.model {
+        return Err(Failure::new(format_args!(
+            "it has the model {}, and the backup {}",
+            found.model, entry.model
+        )));
+    }
+    file.check_target(&client.in_keyspace(&entry.name)).await
+}
+
+/// What the members lack to host a keyspace.
+pub async fn unmet_placement(client: &Client, entry: &Entry) -> Result<Option<Unplaceable>, Failure> {
+    if entry.replicas.is_none() && entry.leader_zone.is_none() {
+        return Ok(None);
+    }
+    let mut hosts = client.placement(None).await?.members;
+    hosts.retain(|load| load.role != Role::Learner && load.state == DrainState::Active);
+    let zones: Vec<_> = hosts.into_iter().map(|load| load.zone).collect();
+    Ok(recovery_core::restore::check_placement(entry.replicas, entry.leader_zone.as_deref(), &zones).err())
+}
+
+/// Refuses a keyspace that the members cannot host.
+pub async fn check_placement(client: &Client, entry: &Entry) -> Result<(), Failure> {
+    let Some(needs) = unmet_placement(client, entry).await? else { return Ok(()) };
+    let Entry { name, model, .. } = entry;
+    let advice =
+        format!("to place it otherwise, create it first: althing keyspace create {name} --model {model} …");
+    Err(Failure::new(format_args!("keyspace {name} {needs}; nothing was restored")).next(advice))
+}
+
+/// Fails unless the file can be written over a keyspace, as that of `system` must.
+pub fn in_place(file: &Verified) -> Result<Box<dyn InPlace + '_>, Failure> {
+    file.in_place()
+        .ok_or_else(|| Failure::new(format_args!("a backup of the model {} does not fit here", file.model())))
+}
+
+/// `system` stays hidden from the services until it is whole.
+fn create_request(entry: &Entry) -> CreateRequest {
+    let mut options = entry.options.clone();
+    if entry.name == SYSTEM {
+        options.insert(RESTORING_OPTION.to_owned(), true.to_string());
+    }
+    let has_groups = entry.model != EVENTUAL;
+    CreateRequest {
+        name: entry.name.clone(),
+        model: Some(entry.model.clone()),
+        consensus: has_groups.then(|| entry.consensus.clone()),
+        shards: has_groups.then_some(entry.shards),
+        replicas: entry.replicas,
+        leader_zone: entry.leader_zone.clone(),
+        options,
+    }
+}
+
+pub async fn delete(client: &Client, name: &str) -> Result<(), Failure> {
+    Ok(client.api_send::<Value>(Method::DELETE, &format!("{PATH}/{name}"), &()).await.map(drop)?)
+}

@@ -1,0 +1,62 @@
+//! Restores a cluster or one keyspace from a backup, or from a moment of the archive.
+//!
+//! ```text
+//!   source: a destination ──▶ chosen: a verified directory ──┬──▶ whole_cluster
+//!                                                            └──▶ one_keyspace
+//! ```
+//!
+//! It writes through a cluster's API, for `althing snapshot restore` and `althing serve --restore-from` alike.
+//!
+//! Not here: which steps are taken (`recovery_core::restore`), the files' formats (`backup-files`, `migrate`), and flags.
+
+mod catalog;
+mod chosen;
+mod one_keyspace;
+pub mod remote;
+mod session;
+pub mod source;
+mod unfilled;
+mod users;
+mod whole_cluster;
+
+use backup_files::format::Formats;
+use encryption::Keyring;
+
+pub use catalog::release_system;
+pub use chosen::{Chosen, Prepared, restore_directory};
+pub use one_keyspace::restore_keyspace;
+pub use session::{Session, USER_PREFIX};
+pub use users::Users;
+pub use whole_cluster::restore_files;
+
+/// How to restore.
+#[derive(Clone)]
+pub struct Options {
+    /// The formats that can be read.
+    pub formats: Formats,
+    /// Decrypts the source, and encrypts temporary files.
+    pub keys: Option<Keyring>,
+    /// Added to revisions and zxids. If it is 0, those of a [`Chosen`] moment rise by an estimate.
+    pub bump_revision: i64,
+    /// Whether a restore over a keyspace in use brings back Consul sessions, and keys whose lease is alive. That revives released locks.
+    pub recreates_leased_keys: bool,
+    /// Whether work that was open goes on at once, and is not held in doubt.
+    pub resumes_open_work: bool,
+    /// For `--restore-from`: all members restart afterwards, which empties the memory-only keyspaces. And no operator can place a
+    /// keyspace first, so one gives up its number of replicas and its leader zone if the cluster cannot provide them.
+    pub is_first_start: bool,
+}
+
+impl Options {
+    /// With every choice at its default.
+    pub fn new(formats: Formats, keys: Option<Keyring>) -> Options {
+        Options {
+            formats,
+            keys,
+            bump_revision: 0,
+            recreates_leased_keys: false,
+            resumes_open_work: false,
+            is_first_start: false,
+        }
+    }
+}
