@@ -52,7 +52,7 @@ impl Branches {
 
     /// Refuses a branch that touches so many keys, or so many bytes of keys and values.
     pub fn check_size(&self, keys: usize, bytes: usize) -> Result<(), StoreError> {
-        let bytes_max = self.store.limits().request_bytes_max;
+        let bytes_max = self.store.request_bytes_max();
         if bytes > bytes_max {
             return Err(StoreError::TooLarge { bytes_max });
         }

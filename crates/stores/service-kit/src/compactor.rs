@@ -16,16 +16,12 @@ const RETENTION_MIN: Duration = Duration::from_secs(1);
 /// Runs for as long as the member does, and works while it leads `system`.
 pub fn compact_system(host: Host) -> BoxFuture<'static, ()> {
     Box::pin(async move {
-        let host = &host;
-        host.with_system(|system| async move { compact_while_leading(host, &system).await }).await;
+        host.with_system(|system| async move { compact_while_leading(&system).await }).await;
     })
 }
 
-async fn compact_while_leading(host: &Host, system: &Store) {
-    let is_crowded = &|| {
-        let quota_bytes = host.system().map_or(0, |system| system.limits().quota_bytes);
-        (1..system.reader().usage().bytes).contains(&(quota_bytes / 4 * 3))
-    };
+async fn compact_while_leading(system: &Store) {
+    let is_crowded = &|| (1..system.reader().usage().bytes).contains(&(system.quota_bytes() / 4 * 3));
     let compact = |_epoch| async move {
         loop {
             let revision = system.revision();

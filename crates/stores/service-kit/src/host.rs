@@ -240,9 +240,9 @@ impl Host {
             return Some(self.0.default.clone());
         }
         let Parts { directory, limits, .. } = &*self.0;
-        let quota_bytes = directory.quota_bytes(name).unwrap_or(limits.quota_bytes);
         directory.find(name).map(|handle| {
-            Store::new(handle, StoreLimits { quota_bytes, ..*limits })
+            Store::new(handle, *limits)
+                .listed_in(directory, name)
                 .with_shares((name == SYSTEM).then(|| self.0.shares.clone()))
         })
     }

@@ -95,7 +95,7 @@ impl Shares {
             budget::disk::admit_essential().and_then(|()| budget::disk::admit_elsewhere(SYSTEM))?
         }
         let owner = SHARES[index].owner_of(value);
-        match self.usage().refusal(index, owner, store.limits().quota_bytes) {
+        match self.usage().refusal(index, owner, store.quota_bytes()) {
             Some(cause) => Err(StoreError::ShareFull(cause)),
             None if store.is_full() => Err(etcd_machine::KvError::NoSpace.into()),
             None => Ok(()),
@@ -246,7 +246,7 @@ impl Collector for SystemShares {
                 .filter(|((share, _), _)| *share == index)
                 .max_by_key(|(_, held)| **held);
             let owner = largest.map(|((_, owner), _)| owner.clone());
-            if let Some(cause) = usage.refusal(index, owner, system.limits().quota_bytes) {
+            if let Some(cause) = usage.refusal(index, owner, system.quota_bytes()) {
                 let advice = "delete some, shorten their retention, or run althing keyspace update system --quota SIZE";
                 report.add(Condition::critical("system_share_full", cause, advice).in_keyspace(SYSTEM));
             }
