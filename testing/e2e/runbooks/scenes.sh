@@ -208,6 +208,18 @@ two_lone_members() {
     eventually curl -sf 127.0.0.1:2479/readyz
 }
 
+# A member whose keyspace system is restored to a moment when a message and a TCC transaction were open.
+work_in_doubt() {
+    local dtm=127.0.0.1:2379/api/dtmsvr seat='"gid": "seat-17", "trans_type": "tcc"'
+    packaged 'allow-outbound: 127.0.0.1'
+    althing keyspace create system
+    eventually curl -sf $dtm/submit -d '{"gid": "mail-17", "trans_type": "msg", "steps": [{"action": "service://mail/send"}], "payloads": [""]}'
+    curl -sf $dtm/prepare -d "{$seat}"
+    curl -sf $dtm/registerBranch -d "{$seat"', "branch_id": "01", "confirm": "service://seats/confirm", "cancel": "service://seats/cancel"}'
+    althing snapshot save --all backup
+    althing snapshot restore backup --keyspace system --replace
+}
+
 # A member without TLS that goes by the name db1.
 application_cluster() {
     echo 127.0.0.1 db1 >>"$SCENE/hosts"

@@ -24,7 +24,7 @@ use crate::outages;
 use crate::processes;
 use crate::setup::Setup;
 
-const PORTS: (u16, u16) = (2379, 2380);
+pub const PORTS: (u16, u16) = (2379, 2380);
 const TICK: Duration = Duration::from_millis(100);
 /// Between an exit that a fault explains and the next start.
 const RESTART_DELAY: Duration = Duration::from_secs(1);
@@ -125,6 +125,7 @@ impl Site {
         let althing = Althing { binary: "althing".into(), consensus: setup.protocol };
         let mut ports: Vec<_> =
             setup.services.iter().map(|it| it.port).filter(|port| !port.is_empty()).collect();
+        ports.extend(setup.has_narrow_links.then_some(crate::narrow::KEYSPACE));
         ports.extend(setup.lasting.iter().flat_map(|_| crate::lasting::KEYSPACES));
         let mut cluster = Cluster::plan_at(&althing, &vec![PORTS; setup.members])?
             .with_flags(&setup.flags)

@@ -10,6 +10,7 @@
 //! # Source
 //! Garcia-Molina and Salem, "Sagas", SIGMOD 1987. The statuses and the rules for retries are those of dtm.
 
+mod fork;
 mod progress;
 mod transaction;
 

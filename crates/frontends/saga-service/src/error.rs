@@ -13,6 +13,9 @@ pub(crate) enum DtmError {
     /// Accepted, and not finished yet: dtm's `ONGOING`.
     #[error("the transaction is still running")]
     Ongoing,
+    /// Its outcome is unknown, so this is no `FAILURE`.
+    #[error("the transaction is in doubt since the cluster went back in time; see `althing fork list`")]
+    InDoubt,
     #[error("no transaction has this gid")]
     UnknownGid,
     #[error("a transaction has at most {0} branches")]

@@ -29,6 +29,8 @@ pub(crate) type Change<'a> = &'a (dyn Fn(&mut Transaction) -> Result<(), DtmErro
 pub(crate) enum Writer {
     Client,
     Driver,
+    /// May change a transaction that is in doubt, which ends the doubt.
+    Operator,
 }
 
 /// A transaction as it is stored.
@@ -49,6 +51,11 @@ impl Records {
 
     pub(crate) fn load_local(&self, gid: &str) -> Result<Option<Record>, DtmError> {
         self.0.get_local(key(gid))?.as_ref().map(decode).transpose()
+    }
+
+    /// Whether it was open at the last fork, and has not been resumed.
+    pub(crate) fn is_in_doubt(&self, record: &Record) -> Result<bool, DtmError> {
+        Ok(!record.transaction.status.is_final() && record.mod_revision < self.0.in_doubt_below()?)
     }
 
     /// Writes a transaction unless its record has changed since `mod_revision`, which is 0 for a new one.
@@ -72,7 +79,7 @@ impl Records {
         if transaction.status.is_final() {
             success.push(ops::delete(format!("{OPEN}{gid}")));
             success.push(ops::put(format!("{FINISHED}{now:016x}/{gid}"), ""));
-        } else if writer == Writer::Client {
+        } else if writer != Writer::Driver {
             success.push(ops::put(format!("{OPEN}{gid}"), ""));
         }
         let request = TxnRequest {
@@ -92,6 +99,9 @@ impl Records {
     ) -> Result<(Transaction, bool), DtmError> {
         loop {
             let record = self.load(gid).await?.ok_or(DtmError::UnknownGid)?;
+            if writer != Writer::Operator && self.is_in_doubt(&record)? {
+                return Err(DtmError::InDoubt);
+            }
             let mut transaction = record.transaction.clone();
             change(&mut transaction)?;
             if transaction == record.transaction {

@@ -65,6 +65,35 @@ fn a_saga_rolls_back_at_its_time_out_or_retry_limit() {
 }
 
 #[test]
+fn after_a_fork_a_saga_goes_forward_without_limits_or_undoes_every_step() {
+    let open = transaction("saga", 2, json!({ "timeout_to_fail": 15, "retry_limit": 1 }), Status::Submitted);
+    assert!(open.needs_decision());
+    let mut saga = open.clone();
+    saga.resume_forward().unwrap();
+    assert_eq!(
+        run(&mut saga, |_, count| if count < 2 { error() } else { Answer::Success }),
+        "f0@0 f0@10 f0@30 f1@30"
+    );
+    let mut saga = open;
+    saga.resume_backward().unwrap();
+    assert!(saga.resume_forward().is_err());
+    assert_eq!(run(&mut saga, |_, _| Answer::Success), "u1@0 u0@0");
+}
+
+#[test]
+fn after_a_fork_no_operator_reverses_a_decision_or_decides_for_a_sender() {
+    for mut open in ["tcc", "xa"].map(with_branches) {
+        assert!(open.needs_decision());
+        open.resume_forward().unwrap();
+        assert!(!open.needs_decision() && open.resume_backward().is_err());
+    }
+    let mut message = transaction("msg", 1, json!({}), Status::Prepared);
+    assert!(message.resume_backward().is_err());
+    message.resume_forward().unwrap();
+    assert_eq!(run(&mut message, |_, _| refusal()), "c@35");
+}
+
+#[test]
 fn tcc_confirms_in_reverse_and_retries_a_refused_confirm() {
     let mut tcc = with_branches("tcc");
     tcc.submit(TransType::Tcc, 0).unwrap();

@@ -72,6 +72,7 @@ impl Leader {
         );
         let term = Arc::new(term);
         let mut appender = Appender::load(term.clone()).await?;
+        let in_doubt_below = store.in_doubt_below()?;
         for row in open {
             let Ok(mut record) = rows::decode::<Record>(&row).inspect_err(|error| tracing::error!("{error}"))
             else {
@@ -81,6 +82,9 @@ impl Leader {
             };
             if !record.is_finished() {
                 record.note(format!("taken over in epoch {}", fence.epoch));
+            }
+            if row.mod_revision < in_doubt_below {
+                transaction::hold(&mut record);
             }
             transaction::resume(&term, record);
         }

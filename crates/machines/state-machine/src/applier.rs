@@ -20,7 +20,7 @@ use types::{Batch, Epoch, SessionId, Slot, WallTime, Wire, WireError, assert_inv
 use crate::checkpoint::{self, CheckpointWriter, InstallError, Records, StagedChunks};
 use crate::header::Header;
 use crate::machine::{Fatal, Snapshot, StateMachine};
-use crate::mirror::{MirrorCommand, Mirroring};
+use crate::mirror::{Bump, MirrorChange, MirrorCommand, Mirroring};
 use crate::session::Admission;
 use crate::version::{Feature, Version};
 
@@ -240,6 +240,7 @@ impl<M: StateMachine> Applier<M> {
         }
         let mut next_version = version;
         let (mut resets_time, mut mirror_commands) = (false, Vec::new());
+        let mut bump = None;
         let is_writable = self.header.is_writable();
         let mut admitted = Vec::with_capacity(batch.commands.len());
         let first = output.executed.len();
@@ -265,6 +266,12 @@ impl<M: StateMachine> Applier<M> {
             {
                 mirror_commands
                     .push(command.map_err(|error| self.unknown(format!("cannot be decoded: {error}")))?);
+                admitted.push(None);
+            } else if outcome == Outcome::Done
+                && version.has(Feature::Forks)
+                && let Some(found) = Bump::of_command(&body)
+            {
+                bump = Some(found);
                 admitted.push(None);
             } else if outcome == Outcome::Done {
                 let mut command = self.decode(body, &mut next_version)?;
@@ -300,6 +307,10 @@ impl<M: StateMachine> Applier<M> {
             "{replies} replies to {replies_due} commands, up to slot {slot}"
         );
         self.header.version = next_version;
+        // A mirror's counters are those of its source.
+        if bump.is_some() && is_writable {
+            self.machine.mirror(MirrorChange::Open { wall: self.header.wall, bump })?;
+        }
         for command in mirror_commands {
             self.mirror_command(command)?;
         }

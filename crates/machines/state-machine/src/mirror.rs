@@ -23,6 +23,8 @@ use crate::machine::Record;
 
 /// Begins every [`MirrorCommand`]. No machine's command begins with its first byte.
 const PREFIX: &[u8] = b"\xffmirror";
+/// Begins the command of a [`Bump`].
+const FORK_PREFIX: &[u8] = b"\xfffork";
 
 /// The part of a [`Header`] that only a mirror, its source, and their successors have.
 #[derive(Clone, Debug, Default)]
@@ -129,7 +131,7 @@ pub enum MirrorChange<'a> {
     Open {
         /// The group's time.
         wall: WallTime,
-        /// Set if the source may have gone on beyond this state.
+        /// Set if the source, or a replica that a repair gave up, may have gone on beyond this state.
         bump: Option<Bump>,
     },
 }
@@ -139,6 +141,20 @@ impl Bump {
     pub fn raise(self, counter: i64) -> i64 {
         const RAISED_MAX: i64 = 1 << 62;
         counter.saturating_add(self.by).max(self.at_least).min(RAISED_MAX).max(counter)
+    }
+
+    /// The command that raises the counters of a writable group, after the other commands of its entry. The machine gets it as
+    /// [`MirrorChange::Open`]. It needs [`Feature::Forks`](crate::Feature::Forks).
+    pub fn to_command(self) -> Bytes {
+        let mut out = FORK_PREFIX.to_vec();
+        self.encode(&mut out);
+        out.into()
+    }
+
+    /// `None` if `body` is anything else.
+    #[inline]
+    pub(crate) fn of_command(body: &Bytes) -> Option<Bump> {
+        body.starts_with(FORK_PREFIX).then(|| Bump::from_bytes(body.slice(FORK_PREFIX.len()..)).ok())?
     }
 }
 

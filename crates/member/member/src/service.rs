@@ -5,6 +5,7 @@ use std::sync::Arc;
 use config::ports::BoundPort;
 use report::failure::Failure;
 use service_kit::Route;
+use service_kit::fork::OpenWork;
 use serving::Tasks;
 use serving::client_port::KeyspaceApi;
 use serving::prometheus::Collector;
@@ -26,6 +27,10 @@ pub trait Service: Send + Sync + 'static {
     /// # Errors
     /// It cannot start, and so neither can the member.
     fn start(&self, context: &Context, setup: &mut Setup, port: Option<BoundPort>) -> Result<(), Failure>;
+
+    /// The work that it holds back after a restore, a forced promotion or a repair. `None` only if it stores nothing that makes it tell
+    /// another system of an outcome. Called once, after [`start`](Service::start).
+    fn on_fork(&self) -> Option<Arc<dyn OpenWork>>;
 }
 
 /// A keyspace that is created if it is missing.

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use keyspaces::fork::{self, ForkCause};
 use keyspaces::{RELAY, SYSTEM};
 use recovery_core::mirror::{Role, Shard};
 use state_machine::mirror::{Action, Bump};
@@ -46,14 +47,15 @@ impl Mirror {
                 session.reach_target(&mut session.progress().await?).await?;
             }
         }
-        let bump = role.forced_at_ms.map(|cut_ms| bump(cut_ms, now_ms()));
+        let bump = role.forced_at_ms.map(bump);
         // If this fails, `lead` tries again and reports the cause.
         let is_peer_fenced = self.must_fence(role)
             && matches!(timeout(FIRST_FENCE_TIMEOUT, self.fence(role)).await, Ok(Ok(())));
-        // The mark tells the services that transactions may have been decided after the cut.
+        // A switchover loses nothing: without a bump, the step leaves the event out.
+        let event = fork::event(&fork::new(ForkCause::Promotion), self.keyspaces().default_store().version())
+            .to_bytes();
         let open = |shard: &Shard| {
-            let mark = (shard.keyspace == SYSTEM).then(|| keyspaces::restored_mark().to_bytes());
-            Action::Open(bump, Vec::from_iter(mark))
+            Action::Open(bump, Vec::from_iter((shard.keyspace == SYSTEM).then(|| event.clone())))
         };
         self.step_others(role, open).await?;
         self.step_default(role, Action::Open(bump, Vec::new())).await?;
@@ -93,33 +95,9 @@ impl Mirror {
     }
 }
 
-/// No keyspace takes a million writes in a second. The margin covers a wrong clock, and an old source that goes on for a while. The
-/// clock in microseconds exceeds what a restore, or the promotion of another mirror, has led to.
-fn bump(cut_ms: i64, now_ms: i64) -> Bump {
-    const MARGIN: i64 = 1 << 32;
-    /// 2026-01-01. Revisions stay exact in JSON for centuries.
-    const CLOCK_START_MS: i64 = 1_767_225_600_000;
+fn bump(cut_ms: i64) -> Bump {
     if sim_hooks::is_planted("promotion-without-bump") {
         return Bump { by: 0, at_least: 0 };
     }
-    let micros_since =
-        |then_ms: i64| now_ms.saturating_sub(then_ms).max(0).saturating_mul(1000).saturating_add(MARGIN);
-    Bump { by: micros_since(cut_ms), at_least: micros_since(CLOCK_START_MS) }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_bump_passes_the_source_and_an_earlier_promotion_from_a_later_cut() {
-        const NOW_MS: i64 = 1_800_000_000_000;
-        let (cut_ms, revision) = (NOW_MS - 3_600_000, 500);
-        assert!(bump(cut_ms, NOW_MS).raise(revision) > revision + 3600 * 1_000_000);
-        assert!(
-            bump(NOW_MS + 60_000, NOW_MS).raise(revision) > revision + 60 * 1_000_000,
-            "the source's clock was ahead"
-        );
-        assert!(bump(cut_ms, NOW_MS + 1000).raise(revision) > bump(NOW_MS, NOW_MS).raise(1 << 30));
-    }
+    fork::bump(cut_ms, now_ms())
 }

@@ -21,7 +21,7 @@ use consensus_dispatch::ProtocolNumber;
 use disk::{KeyedLog, RealDisk};
 use encryption::{KeyError, Keyring, key_of_directory};
 use leader_log::Record;
-use state_machine::{Content, StateMachine};
+use state_machine::{Content, StateMachine, Version};
 use storage::{LogOp, LogOptions, Recovery};
 use types::with_sources;
 use types::{Batch, Command, Epoch, NodeId, SessionId, Slot, SlotState, Wire};
@@ -43,6 +43,8 @@ pub struct Survey {
     pub cluster: u64,
     /// Its consensus protocol.
     pub protocol: ProtocolNumber,
+    /// The version under which appended commands are executed.
+    pub version: Version,
     /// The member's id.
     pub member: NodeId,
     /// The members, as far as this one knows them.
@@ -107,8 +109,8 @@ pub enum RepairError {
 pub struct OfflineMember {
     /// The directory `member`.
     path: PathBuf,
-    /// Appended to the log by the repair.
-    command: Option<Bytes>,
+    /// Appended to the log by the repair, each as an entry.
+    commands: Vec<Bytes>,
     identity: MemberIdentity,
     log: KeyedLog<RealDisk>,
     membership: Membership,
@@ -211,7 +213,16 @@ impl OfflineMember {
         if !membership.members.contains_key(&identity.member) {
             return Err(RepairError::NotMember { member: identity.member });
         }
+        let batches = kept.unapplied.into_iter().filter_map(|(_, content)| match content {
+            Content::Commands(payload) => Batch::from_bytes(payload).ok(),
+            Content::Nothing | Content::Membership(_) => None,
+        });
+        let batches: Vec<Batch> = batches.collect();
+        let logged = batches.iter().flat_map(|batch| &batch.commands);
+        let raised =
+            logged.filter_map(|it| Version::of_command(&it.body)).max().filter(|it| *it > state.version);
         let survey = Survey {
+            version: raised.unwrap_or(state.version),
             cluster: identity.cluster,
             protocol: identity.protocol,
             member: identity.member,
@@ -223,18 +234,17 @@ impl OfflineMember {
         };
         let new_epoch = (rules.next_epoch)(meta, kept.last_epoch);
         let (path, clearing) = (directory.join("member"), kept.clearing);
-        let member =
-            OfflineMember { path, command: None, identity, log, membership, survey, clearing, new_epoch };
-        let batches = kept.unapplied.into_iter().filter_map(|(_, content)| match content {
-            Content::Commands(payload) => Batch::from_bytes(payload).ok(),
-            Content::Nothing | Content::Membership(_) => None,
-        });
-        Ok((member, batches.collect()))
+        // The command in the log has no effect if its session has expired, so it is repeated.
+        let commands = Vec::from_iter(raised.map(Version::to_command));
+        Ok((
+            OfflineMember { path, commands, identity, log, membership, survey, clearing, new_epoch },
+            batches,
+        ))
     }
 
-    /// Has the machine execute `command` right after the repair, before any client's.
-    pub fn append(&mut self, command: &impl Wire) {
-        self.command = Some(command.to_bytes());
+    /// Has the machine execute an encoded `command` right after the repair, before any client's.
+    pub fn append(&mut self, command: Bytes) {
+        self.commands.push(command);
     }
 
     /// What the data holds.
@@ -295,13 +305,13 @@ impl OfflineMember {
         let mut ops: Vec<LogOp> = self.clearing.into_iter().collect();
         ops.push(LogOp::SetMeta(meta));
         ops.push(LogOp::Put(self.survey.last.next(), Record { epoch, entry }.to_bytes()));
-        if let Some(body) = self.command {
+        for (body, offset) in self.commands.into_iter().zip(2..) {
             let session = SessionId(rand::random());
             let command = |(number, body)| Command { session, number, acked_below: 0, body };
             let batch =
                 Batch { commands: [(0, Bytes::new()), (1, body)].map(command).into(), ..Batch::default() };
             let entry = Entry { kind: EntryKind::Commands, payload: batch.to_bytes() };
-            ops.push(LogOp::Put(self.survey.last.plus(2), Record { epoch, entry }.to_bytes()));
+            ops.push(LogOp::Put(self.survey.last.plus(offset), Record { epoch, entry }.to_bytes()));
         }
         let written = self.log.append(&ops).and_then(|()| self.log.sync());
         written.map_err(|error| RepairError::Write { reason: with_sources(&error) })?;

@@ -75,6 +75,11 @@ pub(crate) fn finish_restore() -> Operation {
         "finishRestore",
         "End a restore, so that the services may use the keyspace system; needs the role root",
     )
+    .query(
+        "resume",
+        Schema::literal(r#"{"type": "boolean", "default": false}"#, &[]),
+        "Let open work go on at once, instead of leaving it in doubt.",
+    )
     .response(200, "The keyspace system.", Schema::of::<KeyspaceInfo>())
 }
 

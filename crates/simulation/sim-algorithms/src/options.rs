@@ -64,6 +64,8 @@ pub enum Planted {
     NoBarrier,
     /// A saga's coordinator takes a call without an answer for a success.
     SilenceIsSuccess,
+    /// A saga's coordinator that is restored goes on as if nothing was lost.
+    ForkIgnored,
     /// The gateway's hash of a key depends on the number of backends, as with `hash % n`.
     HashDependsOnPoolSize,
     /// The gateway does not tell its pools that a backend is down.

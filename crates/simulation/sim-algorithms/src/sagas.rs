@@ -3,6 +3,7 @@
 //! The coordinator's disk stands in for the replicated store that holds the server's records. The `services` have the barrier that
 //! dtm's clients provide.
 
+mod restore;
 mod services;
 
 use std::collections::BTreeMap;
@@ -44,6 +45,8 @@ pub(crate) struct Sagas {
     rng: Rng,
     /// The coordinator's disk. Sagas count from 1.
     records: Vec<Transaction>,
+    /// Every earlier state of each saga. A restore could bring any of them back.
+    past: Vec<(usize, Transaction)>,
     /// What the coordinator is doing for each open saga. A crash empties it.
     activities: BTreeMap<usize, Activity>,
     services: Services,
@@ -93,6 +96,7 @@ impl System for Sagas {
         Sagas {
             rng: random::rng(env.seed, Purpose::Client, [0; 3]),
             records: Vec::new(),
+            past: Vec::new(),
             activities: BTreeMap::new(),
             services: Services::new(planted!(options, NoBarrier)),
             calls: 0,
@@ -205,7 +209,8 @@ impl System for Sagas {
         })?;
         let Sagas { records, services, .. } = &mut simulation.system;
         (1..).zip(records.iter()).for_each(|(saga, record)| services.check_outcome(saga, record));
-        services.violation.take().map_or(Ok(()), Err)
+        services.violation.take().map_or(Ok(()), Err)?;
+        simulation.system.check_restores(millis(simulation.env.now()))
     }
 }
 
@@ -253,6 +258,7 @@ impl Sagas {
 
     fn on_stored(&mut self, env: &mut Env, saga: usize, record: Transaction) {
         let status = record.status;
+        self.past.push((saga, self.records[saga - 1].clone()));
         if std::mem::replace(&mut self.records[saga - 1], record).status != status {
             env.statistics.increase(status.name(), 1);
             self.trace(env, saga);

@@ -10,6 +10,7 @@ use api_types::rings::RingStatus;
 use futures_util::future::BoxFuture;
 use keyspaces::export::pages::Paging;
 use keyspaces::export::{Export, Exporter, Request, Stopped};
+use keyspaces::fork::OnFork;
 use keyspaces::{
     EVENTUAL, GroupId, Keyspace, Keyspaces, Model, ReplicaHandle, Setting, Spec, Supervisor, Usage,
     hide_secrets,
@@ -47,6 +48,11 @@ impl EventualModel {
 impl Model for EventualModel {
     fn name(&self) -> &'static str {
         EVENTUAL
+    }
+
+    /// It has no log that a repair could cut short.
+    fn on_fork(&self) -> OnFork {
+        OnFork::Nothing
     }
 
     fn settings(&self) -> &'static [Setting] {

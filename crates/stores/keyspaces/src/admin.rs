@@ -12,14 +12,13 @@ use keyspace_catalog::{
 };
 use node::{Feature, MemberInfo, Version};
 
-use crate::cluster::{Keyspaces, unavailable};
+use crate::cluster::Keyspaces;
 use crate::error::KeyspaceError;
 use crate::etcd_model::ETCD;
 use crate::locate::LocatedKeyspace;
 use crate::mirror::CatalogChange;
 use crate::model::RESTORING_OPTION;
 use crate::observe::catalog_members;
-use crate::repair::restored_mark;
 
 /// About what the files of an empty replica take.
 const NEW_SHARD_BYTES: u64 = 2 << 20;
@@ -224,24 +223,6 @@ impl Keyspaces {
             };
             tokio::time::timeout(self.timeout(), closed).await.ok(); // it is deleted all the same
             Ok(())
-        })
-    }
-
-    /// Marks `system` as restored, and lets the services use it if it was created with [`RESTORING_OPTION`].
-    ///
-    /// # Errors
-    /// It does not exist, or group 0 is not available.
-    pub fn finish_restore<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<(), KeyspaceError>> {
-        Box::pin(async move {
-            if let Some(store) = self.open(name).await?.groups[0].kv() {
-                store
-                    .propose(restored_mark(), self.timeout())
-                    .await
-                    .map_err(unavailable)?
-                    .result
-                    .map_err(unavailable)?;
-            }
-            self.update_catalog(|catalog, _| catalog.without_option(name, RESTORING_OPTION)).await.map(drop)
         })
     }
 

@@ -10,6 +10,7 @@ use keyspace_catalog::{Keyspace, Spec};
 use node::{Config, Keyring, OfflineMember, RepairError, StartError};
 
 use crate::export::Exporter;
+use crate::fork::OnFork;
 use crate::history::History;
 use crate::model::{Model, Started};
 use crate::replicas::{ReplicaHandle, Usage};
@@ -38,6 +39,10 @@ pub(crate) struct EtcdReplica {
 impl Model for EtcdModel {
     fn name(&self) -> &'static str {
         ETCD
+    }
+
+    fn on_fork(&self) -> OnFork {
+        OnFork::RaiseCounters
     }
 
     fn check(&self, spec: &Spec) -> Result<(), String> {

@@ -10,6 +10,7 @@ use node::{Config, Keyring, OfflineMember, ProposeError, RepairError, StartError
 
 use crate::cluster::{Keyspaces, unavailable};
 use crate::error::KeyspaceError;
+use crate::fork::OnFork;
 use crate::model::{Model, Started};
 use crate::observe::catalog_members;
 use crate::replicas::{ReplicaHandle, Usage};
@@ -37,6 +38,11 @@ pub type CatalogChange<'a> = &'a (dyn Fn(&Catalog, &[Member]) -> Result<Catalog,
 impl Model for RelayModel {
     fn name(&self) -> &'static str {
         RELAY
+    }
+
+    /// No client sees its revisions.
+    fn on_fork(&self) -> OnFork {
+        OnFork::Nothing
     }
 
     fn check(&self, _: &Spec) -> Result<(), String> {

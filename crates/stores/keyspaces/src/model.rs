@@ -15,6 +15,7 @@ use tokio::sync::oneshot;
 use crate::cluster::Keyspaces;
 use crate::export::Exporter;
 use crate::export::pages::Paging;
+use crate::fork::OnFork;
 use crate::history::History;
 use crate::replicas::ReplicaHandle;
 use crate::setting::{Setting, hide_secrets};
@@ -35,6 +36,9 @@ pub type Supervisor = BoxFuture<'static, Result<(), Box<dyn Error + Send + Sync>
 pub trait Model: Send + Sync + 'static {
     /// Its name in `--model` and in the catalog.
     fn name(&self) -> &'static str;
+
+    /// What its shards do after a repair, which may have lost writes that clients have seen. Also called without a running member.
+    fn on_fork(&self) -> OnFork;
 
     /// The options of its keyspaces, as `keyspace show` lists them. By default the quota is the only one.
     fn settings(&self) -> &'static [Setting] {

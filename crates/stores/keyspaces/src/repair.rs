@@ -101,11 +101,13 @@ impl Repair {
         Ok(survey)
     }
 
+    /// The fork is written only if the replica goes on alone.
     async fn open(&self, keyspaces: &Keyspaces) -> Result<OfflineMember, KeyspaceError> {
         let (config, catalog) = (keyspaces.config(), keyspaces.catalog());
-        let model =
-            catalog.group(self.group).and_then(|(keyspace, _)| keyspaces.model(&keyspace.model)).cloned();
-        let (Some(model), Storage::Directory(data_dir)) = (model, &config.storage) else {
+        let found = catalog.group(self.group).and_then(|(keyspace, _)| {
+            Some((keyspace.name.clone(), keyspaces.model(&keyspace.model)?.clone()))
+        });
+        let (Some((keyspace, model)), Storage::Directory(data_dir)) = (found, &config.storage) else {
             return Err(no_replica());
         };
         let (directory, keys) =
@@ -113,20 +115,14 @@ impl Repair {
         if !timing::wait_until(RELEASE_TIMEOUT, RELEASE_PAUSE, || !disk::is_in_use(&directory)).await {
             return Err(unavailable("a request still reads the replica"));
         }
-        let open = move || model.open_offline(&directory, keys.as_ref());
+        let open = move || {
+            model.open_offline(&directory, keys.as_ref()).map(|mut member| {
+                crate::fork::append_to(&mut member, &keyspace, &*model);
+                member
+            })
+        };
         supervisor::spawn_blocking(open).await.map_err(unavailable)?.map_err(unavailable)
     }
-}
-
-/// The write that tells the services that `system` may have lost acknowledged writes: a new value of its key `restored`.
-pub fn restored_mark() -> etcd_machine::Proposal {
-    let value = format!("{:032x}", rand::random::<u128>()).into();
-    etcd_machine::Command::Put(etcd_machine::PutRequest {
-        key: "restored".into(),
-        value,
-        ..Default::default()
-    })
-    .by(etcd_machine::Caller::Server)
 }
 
 fn no_replica() -> KeyspaceError {

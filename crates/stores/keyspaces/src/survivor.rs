@@ -37,7 +37,7 @@ impl Survivor {
     /// Has the repair replace the catalog by `next`, unless the cluster has none.
     pub fn replace_catalog(&mut self, next: &Catalog) {
         if self.generation > 0 {
-            self.member.append(&Command::Cluster(self.stored.change_to(next)).by(Caller::Server));
+            self.member.append(Command::Cluster(self.stored.change_to(next)).by(Caller::Server).to_bytes());
         }
     }
 }

@@ -5,6 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use keyspaces::export::Exporter;
+use keyspaces::fork::OnFork;
 use keyspaces::history::History;
 use keyspaces::{
     Feature, Keyspace, Model, QUOTA_OPTION, ReplicaHandle, Setting, Spec, Started, Usage, Values, Version,
@@ -104,6 +105,11 @@ impl RedisModel {
 impl Model for RedisModel {
     fn name(&self) -> &'static str {
         MODEL
+    }
+
+    /// Stream ids and memcached's CAS values follow the clock.
+    fn on_fork(&self) -> OnFork {
+        OnFork::Nothing
     }
 
     fn settings(&self) -> &'static [Setting] {

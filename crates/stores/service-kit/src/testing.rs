@@ -78,6 +78,15 @@ impl TestCluster {
         self.host = new_host(&self.nodes, &self.tasks);
     }
 
+    /// Records a fork in `system`, as a restore does.
+    pub async fn record_fork(&self, is_resumed: bool) {
+        use api_types::fork::{Fork, ForkCause, KEY};
+        let fork =
+            Fork { id: rand::random::<u64>().to_string(), cause: ForkCause::Restore, at_ms: 0, is_resumed };
+        let system = self.host.system().expect("the keyspace system");
+        system.write(vec![crate::ops::put(KEY, fork.to_value())]).await.expect("the fork is stored");
+    }
+
     /// Turns authentication on, with `root` and with `user`, who may read and write below `prefix`. Passwords equal names.
     pub async fn enable_authentication(&self, user: &str, prefix: &str) {
         let mut changes = Vec::new();

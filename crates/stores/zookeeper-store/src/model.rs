@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use consensus_dispatch::ProtocolName;
 use keyspaces::export::Exporter;
+use keyspaces::fork::OnFork;
 use keyspaces::history::History;
 use keyspaces::{Keyspace, Model, ReplicaHandle, Setting, Spec, Started, Usage};
 use node::{Binding, Config, Keyring, Node, OfflineMember, RepairError, Source, StartError};
@@ -27,6 +28,10 @@ pub struct ZookeeperModel;
 impl Model for ZookeeperModel {
     fn name(&self) -> &'static str {
         MODEL
+    }
+
+    fn on_fork(&self) -> OnFork {
+        OnFork::RaiseCounters
     }
 
     fn settings(&self) -> &'static [Setting] {

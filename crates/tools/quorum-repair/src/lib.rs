@@ -8,7 +8,9 @@ use std::fs::File;
 use std::path::{Path, PathBuf};
 
 use encryption::Keyring;
-use keyspaces::{Catalog, GroupId, Keyspace, Replica, StoredGroup, Survivor};
+use keyspaces::{
+    Catalog, DEFAULT, EtcdModel, Feature, GroupId, Keyspace, Replica, StoredGroup, Survivor, fork,
+};
 use node::{OfflineMember, Standing, Survey};
 use report::failure::{Failure, Outcome};
 use report::output;
@@ -91,6 +93,15 @@ pub fn run(options: &Options<'_>) -> Outcome {
             output::warning("the catalog is unreadable: any shard that is not listed above would be lost")
         }
     }
+    if groups.iter().chain([&survivor.member]).all(|group| group.survey().version.has(Feature::Forks)) {
+        output::line(
+            "Revisions and fences rise, and open sagas, transactions and messages wait for `althing fork resume`.",
+        )?;
+    } else {
+        output::warning(
+            "before cluster version 5, a repair can take revisions and fences back, and open sagas go on at once",
+        );
+    }
     if !options.accepts_data_loss {
         let files: String = options
             .survivors
@@ -122,7 +133,7 @@ fn repair<'a>(
     let (me, members) = (survivor.member.survey().member, survivors.members());
     let failed = |error: node::RepairError| Failure::new(types::with_sources(&error));
     let aside = |survey: &Survey| format!("before-repair-{}-{}", survey.last_epoch, survey.last);
-    for (stored, mut group) in groups {
+    for (stored, group) in groups {
         if members.len() > 1
             && survivors.best(stored.id).map(|(best, _)| best)
                 != Some(Replica { member: me, serial: stored.serial })
@@ -139,9 +150,6 @@ fn repair<'a>(
                 target.display()
             ))?;
             continue;
-        }
-        if stored.keyspace == keyspaces::SYSTEM {
-            group.append(&keyspaces::restored_mark());
         }
         // The cluster promotes or removes them as its catalog says.
         group.go_on_with(&members, Standing::Learner).map_err(failed)?;
@@ -162,10 +170,11 @@ fn repair<'a>(
         survivor
             .replace_catalog(&best.fold(catalog, |catalog, (id, replica)| catalog.with_adopted(id, replica)));
     }
+    fork::append_to(&mut survivor.member, DEFAULT, &EtcdModel::default());
     survivor.member.go_on_with(&members, Standing::Joining).map_err(failed)
 }
 
-/// Opens every group but group 0.
+/// Opens every group but group 0. Each records the fork if it goes on.
 fn open_groups(stored: &[StoredGroup], keys: Option<&Keyring>) -> Result<Vec<OfflineMember>, Failure> {
     let mut models = built_in::models();
     models.push(std::sync::Arc::new(keyspaces::RelayModel));
@@ -177,9 +186,11 @@ fn open_groups(stored: &[StoredGroup], keys: Option<&Keyring>) -> Result<Vec<Off
             ))
         };
         let found = models.iter().find(|known| known.name() == model);
-        let opened =
-            found.ok_or_else(|| refusal(format!("unknown model {model:?}")))?.open_offline(path, keys);
-        opened.map_err(|error| refusal(types::with_sources(&error)))
+        let model = found.ok_or_else(|| refusal(format!("unknown model {model:?}")))?;
+        let mut group =
+            model.open_offline(path, keys).map_err(|error| refusal(types::with_sources(&error)))?;
+        fork::append_to(&mut group, keyspace, &**model);
+        Ok(group)
     };
     stored.iter().map(open).collect()
 }

@@ -53,7 +53,9 @@ fn lose_two(cluster: &mut Cluster) -> anyhow::Result<()> {
             .mentions(&format!("keyspace repair {keyspace} --i-accept-data-loss"), "repaired from")?;
     }
     eventually(|| cluster.althing(behind).prints(&format!("--keyspace {EVENTS} get latest"), "write"))?;
-    eventually(|| admin.run(&format!("--keyspace {EVENTS} put latest repair")))?;
+    let said = eventually(|| admin.run(&format!("--keyspace {EVENTS} put latest repair")))?;
+    let revision: u64 = said.split(' ').next_back().context("no revision")?.parse()?;
+    ensure!(revision > 1 << 32, "the lost replicas may have given out revision {revision}");
     println!("shards of three models go on from the survivor with the newest log");
 
     cluster.restart(&lost[1..])?;

@@ -2,6 +2,8 @@
 
 mod database;
 mod driver;
+pub mod hangs;
+mod sessions;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -66,6 +68,7 @@ impl Application {
 
     /// Resolves the transactions that are in doubt as the manual says: by looking at the other participants and at the client.
     pub fn resolve(&self, member: SocketAddr) -> anyhow::Result<()> {
+        resume_decided(member)?;
         let open = net::json(member, &format!("GET {TRANSACTIONS}?open=true"), &Value::Null)?;
         for record in items(&open["transactions"]).filter(|it| it["state"] == "preparing") {
             let xid = record["branches"][0]["xid"].as_str().and_then(Xid::parse).context("no branch")?;
@@ -90,6 +93,18 @@ impl Application {
         }
         Ok(History { told: lock(&self.told).clone(), rows: states.map(|state| state.rows()) })
     }
+}
+
+/// As `althing fork resume --all`. A cluster below version 5 holds nothing back.
+fn resume_decided(member: SocketAddr) -> anyhow::Result<()> {
+    let response = net::request(member, "GET /althing/v1/fork", "")?;
+    ensure!(matches!(response.status, 200 | 409), "{}", response.body);
+    let status: Value = serde_json::from_str(&response.body)?;
+    for work in items(&status["in_doubt"]).filter(|work| work["needs_decision"] == false) {
+        let order = json!({ "fork": status["fork"]["id"], "names": [work["name"]], "action": "continue" });
+        net::json(member, "POST /althing/v1/fork/resume", &order)?;
+    }
+    Ok(())
 }
 
 impl Workload for Application {

@@ -59,6 +59,7 @@ fn it_stops_when_its_standard_input_ends() {
 #[test]
 fn a_quorum_is_repaired_only_by_consent_and_on_a_stopped_member() {
     let mut server = Server::start();
+    server.client(&["upgrade", "finalize"]);
     server.client(&["put", "kept", "yes"]);
     let data_dir =
         server.arguments().iter().find_map(|flag| flag.strip_prefix("--data-dir=")).unwrap().to_owned();
@@ -75,6 +76,9 @@ fn a_quorum_is_repaired_only_by_consent_and_on_a_stopped_member() {
 
     server.restart();
     assert_eq!(server.client(&["get", "kept"]), "yes\n");
+    let said = server.client(&["put", "new", "yes"]);
+    let revision: u64 = said.split_whitespace().last().unwrap().parse().unwrap();
+    assert!(revision > 1 << 32, "lost members may have given out revision {revision}");
     assert!(failure_of(&["repair-quorum", "--data-dir", "/nonexistent"]).contains("holds no member"));
 }
 

@@ -9,6 +9,7 @@
 mod calls;
 mod driver;
 mod enlisted;
+mod held;
 mod orders;
 mod undecided;
 mod work;
@@ -20,6 +21,7 @@ use etcd_machine::Caller;
 use tokio::time::Instant;
 
 use self::driver::Driver;
+pub use self::held::hold;
 use self::work::{Phases, Work};
 use crate::limits::CHAIN_WAIT_MAX;
 use crate::live::{Inbox, Live, Step};
@@ -86,6 +88,7 @@ pub fn resume(term: &Arc<Term>, record: Record) -> bool {
     let Some((live, inbox)) = term.adopt(record) else { return false };
     let (owner, mut orders) = (term.clone(), inbox.orders);
     term.spawn(async move {
+        held::wait_for_operator(&owner, &live, &mut orders).await;
         undecided::find_outcome(&owner, &live, &mut orders).await;
         orders::drive(Driver::recover(owner, live), orders).await;
     });

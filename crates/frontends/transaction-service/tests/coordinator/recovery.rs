@@ -1,6 +1,7 @@
 use etcd_machine::{BranchState, BranchWrite, Caller, Prepare};
 use http::{Method, StatusCode};
 use serde_json::json;
+use service_kit::fork::{OpenWork, ResumeAction};
 use service_kit::{DEFAULT, ops};
 
 use crate::fixture::{Fixture, HANG, HOUR, calls, transaction, until};
@@ -132,6 +133,25 @@ async fn an_operator_can_abandon_a_participant_that_is_gone() {
     client.when("state", "committed").await;
     let shown = client.ok("transactions/t/resolve", json!({ "action": "forget", "force": true })).await;
     assert_eq!((&shown["finished"], &shown["branches"][1]["state"]), (&json!(true), &json!("abandoned")));
+}
+
+#[tokio::test]
+async fn a_decided_transaction_is_held_after_a_fork_and_keeps_its_decision() {
+    let mut fixture = Fixture::start(HOUR).await;
+    fixture.services.set("b/commit", StatusCode::BAD_GATEWAY);
+    fixture.client.run_in_background(transaction("2pc", &["a", "b"]));
+    fixture.services.called("b/commit").await;
+    fixture.cluster.record_fork(false).await;
+    fixture.fail_over().await;
+    let coordinator = &fixture.client.coordinator;
+    assert!(coordinator.resume("tx/t", ResumeAction::Rollback).await.is_err());
+    assert_eq!(coordinator.in_doubt().unwrap(), ["tx/t"]);
+    coordinator.resume("tx/t", ResumeAction::Continue).await.unwrap();
+
+    fixture.fail_over().await;
+    assert_eq!(fixture.client.coordinator.in_doubt().unwrap(), [""; 0]);
+    fixture.services.set("b/commit", StatusCode::OK);
+    assert_eq!(fixture.client.when("finished", true).await["state"], "committed");
 }
 
 #[tokio::test]

@@ -1,7 +1,7 @@
 //! The catalog in group 0, and the copy of its users in other stores.
 
 use etcd_machine::*;
-use state_machine::mirror::{Action, MirrorCommand, StepNumber};
+use state_machine::mirror::{Action, Bump, MirrorCommand, StepNumber};
 use types::Wire;
 
 use crate::harness::*;
@@ -92,6 +92,28 @@ fn a_mirror_changes_its_catalog_before_it_has_reached_its_sources_upgrade() {
         store.run_bytes(step.to_command()).ok(); // a step has no reply
         assert!(is_changed(&mut store, set_rows(generation, &[("a", Some("1"))])));
     }
+}
+
+#[test]
+fn a_fork_raises_the_revision_only_after_the_upgrade_and_only_in_a_writable_group() {
+    // Neither a fork nor a step has a reply.
+    let fork = Bump { by: 100, at_least: 1000 }.to_command();
+    let step =
+        |generation, action| MirrorCommand::Step(StepNumber { generation, sequence: 0 }, action).to_command();
+    let mut store = Harness::new();
+    store.run_bytes(fork.clone()).ok();
+    assert_eq!(store.put("a", "1"), 2);
+
+    store.upgrade();
+    for command in [step(1, Action::Freeze), fork.clone(), step(2, Action::Thaw)] {
+        store.run_bytes(command).ok();
+    }
+    assert_eq!(store.put("a", "2"), 3);
+    for revision in [1001, 1102] {
+        store.run_bytes(fork.clone()).ok();
+        assert_eq!(store.put("b", "1"), revision);
+    }
+    assert_eq!(store.get("a").unwrap().mod_revision, 3);
 }
 
 #[test]

@@ -102,8 +102,10 @@ impl KeyspaceRoutes {
         Ok(json::ok(&self.show(&name).await?))
     }
 
-    async fn finish_restore(self: Arc<Self>, _: Identity, _: Request<Body>) -> Outcome {
-        self.keyspaces.finish_restore(keyspaces::SYSTEM).await.map_err(refusal)?;
+    async fn finish_restore(self: Arc<Self>, _: Identity, request: Request<Body>) -> Outcome {
+        let resume = json::query(&request, "resume").map_or(Ok(false), |text| text.parse());
+        let resume = resume.map_err(|_| ApiError::invalid("resume must be true or false"))?;
+        self.keyspaces.finish_restore(resume).await.map_err(refusal)?;
         Ok(json::ok(&self.show(keyspaces::SYSTEM).await?))
     }
 

@@ -75,7 +75,7 @@ impl Services {
         }
     }
 
-    fn booked(&self, saga: usize) -> impl Iterator<Item = NodeId> {
+    pub fn booked(&self, saga: usize) -> impl Iterator<Item = NodeId> {
         let steps = self.effects.range((saga, NodeId(0))..(saga + 1, NodeId(0)));
         steps.filter(|(_, effect)| **effect == Effect::Booked).map(|((_, node), _)| *node)
     }

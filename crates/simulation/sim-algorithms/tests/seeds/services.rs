@@ -46,6 +46,7 @@ fn the_checks_catch_their_planted_bugs() {
         (Planted::UnguardedWrites, Locks, PAUSED_HOLDER, "FencesRise"),
         (Planted::FirstWaiterHolds, Locks, PAUSED_HOLDER, "QueueOrder"),
         (Planted::NoBarrier, Saga, late_action, "AllOrNothing"),
+        (Planted::ForkIgnored, Saga, "at 1s for 0s saga n1", "AllOrNothing"),
         (Planted::SilenceIsSuccess, Saga, "at 1s for 0s saga n1\nat 1s for 100ms drop n1>n3", "AllOrNothing"),
         (Planted::HashDependsOnPoolSize, Balancer, JOINING_BACKEND, "MinimalMovement"),
         (Planted::IgnoresHealthChecks, Balancer, "at 1500ms for 2s crash n2", "UnhealthyGetsNothing"),

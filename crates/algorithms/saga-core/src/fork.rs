@@ -1,0 +1,48 @@
+//! How an operator decides a transaction whose record went back in time, and which may have ended since.
+
+use crate::transaction::{ChangeError, Status, TransType, Transaction};
+
+impl Transaction {
+    /// Whether a lost history may have ended it either way. Otherwise, going on only repeats that history's calls.
+    ///
+    /// Repeating a saga's action does not tell: after its compensation, a service's barrier skips the action and reports success.
+    pub fn needs_decision(&self) -> bool {
+        match self.trans_type {
+            TransType::Saga => matches!(self.status, Status::Prepared | Status::Submitted),
+            TransType::Tcc | TransType::Xa => self.status == Status::Prepared,
+            // The check-back asks the sender, which has not gone back.
+            TransType::Msg => false,
+        }
+    }
+
+    /// Has it go forward. Only a service's refusal can still roll a saga back.
+    pub fn resume_forward(&mut self) -> Result<(), ChangeError> {
+        match self.status {
+            // Its sender decides.
+            Status::Prepared if self.trans_type == TransType::Msg => {}
+            Status::Prepared | Status::Submitted => {
+                self.status = Status::Submitted;
+                self.options.timeout_seconds = None;
+                self.options.retry_limit = None;
+            }
+            Status::Aborting | Status::Succeed | Status::Failed => return Err(self.decided_otherwise()),
+        }
+        Ok(())
+    }
+
+    /// Has every branch undone, since the lost history may have come further than the record says.
+    pub fn resume_backward(&mut self) -> Result<(), ChangeError> {
+        if self.needs_decision() {
+            self.begin_rollback("rolled back by an operator after a fork".to_owned());
+            self.branches.iter_mut().for_each(|branch| branch.needs_undo = true);
+        }
+        if self.status == Status::Aborting { Ok(()) } else { Err(self.decided_otherwise()) }
+    }
+
+    fn decided_otherwise(&self) -> ChangeError {
+        let (trans_type, status) = (self.trans_type.name(), self.status.name());
+        ChangeError::Refused(format!(
+            "a transaction of type {trans_type} with status '{status}' can only go on, or be forgotten"
+        ))
+    }
+}

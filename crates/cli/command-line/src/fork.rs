@@ -1,0 +1,140 @@
+//! `althing fork`: lists and resumes the work that was open when the cluster went back in time.
+
+use api_types::fork::{ForkStatus, PATH, RESUME_PATH, RESUMED_MAX, ResumeAction, ResumeReport, ResumeWork};
+use api_types::keyspace::CHANGE_TIMEOUT;
+use clap::{Args, Subcommand};
+use client::Client;
+use http::Method;
+use report::failure::{Failure, Outcome};
+use report::output;
+use report::table::Table;
+
+/// `althing fork`.
+#[derive(Debug, Subcommand)]
+pub enum ForkCommand {
+    /// Show the last fork in history, and the work that is in doubt
+    List,
+    /// Let work in doubt go on; what may have ended either way needs a decision
+    Resume(ResumeArgs),
+}
+
+/// `althing fork resume`.
+#[derive(Debug, Args)]
+pub struct ResumeArgs {
+    /// The work, as `althing fork list` names it
+    #[arg(value_name = "NAME", required_unless_present = "all")]
+    names: Vec<String>,
+    /// All work that is in doubt
+    #[arg(long, conflicts_with = "names")]
+    all: bool,
+    /// Go forward, without a time-out
+    #[arg(long, group = "action")]
+    commit: bool,
+    /// Undo every branch
+    #[arg(long, group = "action")]
+    rollback: bool,
+    /// End it without calling anybody
+    #[arg(long, group = "action")]
+    forget: bool,
+    /// Go on as if nothing was lost; a time-out may then undo what has been completed
+    #[arg(long, group = "action")]
+    ignore_fork: bool,
+}
+
+/// Runs a subcommand.
+///
+/// # Errors
+/// The cluster refuses or does not answer, or some of the work is not resumed.
+pub async fn run(client: &Client, command: &ForkCommand) -> Outcome {
+    let client = client.with_timeout(CHANGE_TIMEOUT);
+    let status = read_all(&client).await?;
+    match command {
+        ForkCommand::List if client.json => output::json(&serde_json::json!(status)),
+        ForkCommand::List => show(&status),
+        ForkCommand::Resume(args) => resume(&client, &status, args).await,
+    }
+}
+
+async fn read_all(client: &Client) -> Result<ForkStatus, Failure> {
+    let mut status: ForkStatus = client.api_get(PATH).await?;
+    while let Some(after) = status.next.take() {
+        let after: String = form_urlencoded::byte_serialize(after.as_bytes()).collect();
+        let page: ForkStatus = client.api_get(&format!("{PATH}?after={after}")).await?;
+        status.in_doubt.extend(page.in_doubt);
+        status.next = page.next;
+    }
+    Ok(status)
+}
+
+fn show(status: &ForkStatus) -> Outcome {
+    if let Some(fork) = &status.fork {
+        output::line(format_args!(
+            "history forked at {}, by a {}",
+            timeline::time::format(fork.at_ms),
+            fork.cause
+        ))?;
+    }
+    if status.in_doubt.is_empty() {
+        return output::line("nothing is in doubt");
+    }
+    let mut table = Table::new(&["name", "at the fork", "needs"]);
+    for work in &status.in_doubt {
+        let needs = if work.needs_decision { "--commit, --rollback or --forget" } else { "no decision" };
+        table.add_row([readable(&work.name), readable(&work.state), needs.to_owned()]);
+    }
+    output::line(table)
+}
+
+async fn resume(client: &Client, status: &ForkStatus, args: &ResumeArgs) -> Outcome {
+    let mut names: Vec<String> = status.in_doubt.iter().map(|work| work.name.clone()).collect();
+    if let Some(unknown) = args.names.iter().find(|name| !names.contains(name)) {
+        return Err(Failure::new(format_args!("{unknown:?} is not in doubt; nothing was resumed"))
+            .next("althing fork list"));
+    }
+    names.retain(|name| args.all || args.names.contains(name));
+    let mut total = ResumeReport::default();
+    for names in names.chunks(RESUMED_MAX) {
+        let fork = status.fork.as_ref().ok_or_else(|| {
+            Failure::new("these transactions are from a fork before cluster version 5")
+                .next("althing tx resolve")
+        })?;
+        let request = ResumeWork { fork: fork.id.clone(), names: names.to_vec(), action: args.action() };
+        let report: ResumeReport = client.api_send(Method::POST, RESUME_PATH, &request).await?;
+        if !client.json {
+            show_report(&report)?;
+        }
+        total.resumed.extend(report.resumed);
+        total.failed.extend(report.failed);
+    }
+    let printed = match client.json {
+        true => output::json(&serde_json::json!(total))?,
+        false => output::line(format_args!("{} of {} resumed", total.resumed.len(), names.len()))?,
+    };
+    if total.failed.is_empty() {
+        return Ok(printed);
+    }
+    Err(Failure::new("not everything was resumed").next("ask the services how each has ended, then: althing fork resume NAME --commit, --rollback or --forget"))
+}
+
+fn show_report(report: &ResumeReport) -> Outcome {
+    let resumed = report.resumed.iter().map(|name| format!("{}: resumed", readable(name)));
+    let failed = report.failed.iter().map(|it| format!("{}: {}", readable(&it.name), readable(&it.reason)));
+    output::line(resumed.chain(failed).collect::<Vec<_>>().join("\n"))
+}
+
+/// Clients choose the names.
+fn readable(text: &str) -> String {
+    output::readable(text.as_bytes())
+}
+
+impl ResumeArgs {
+    fn action(&self) -> ResumeAction {
+        match self {
+            ResumeArgs { commit: true, .. } => ResumeAction::Commit,
+            ResumeArgs { rollback: true, .. } => ResumeAction::Rollback,
+            ResumeArgs { forget: true, .. } => ResumeAction::Forget,
+            ResumeArgs { ignore_fork: true, .. } => ResumeAction::IgnoreFork,
+            _ => ResumeAction::Continue,
+        }
+    }
+}

@@ -1,0 +1,68 @@
+//! Lists and resumes the transactions that were open at a fork. [`Records::update`] keeps the driver and clients away from them.
+
+use futures_util::future::BoxFuture;
+use saga_core::{ChangeError, Status, Transaction};
+use service_kit::fork::{OpenWork, ResumeAction, WorkInDoubt};
+use service_kit::{ApiError, ops};
+
+use crate::outlet::to_api;
+use crate::records::{self, OPEN, Record, Records, Writer};
+use crate::routes::Dtm;
+
+const PREFIX: &str = "dtm/";
+
+impl OpenWork for Dtm {
+    fn in_doubt(&self) -> Result<Vec<String>, ApiError> {
+        let system = self.host.system()?;
+        let below = system.in_doubt_below()?;
+        let (_, open) = system.range_local(&ops::prefix_range(OPEN))?;
+        let older = open.kvs.iter().filter(|row| row.mod_revision < below);
+        Ok(older.map(|row| format!("{PREFIX}{}", records::name_in(&row.key, OPEN.len()))).collect())
+    }
+
+    fn describe(&self, name: &str) -> Result<Option<WorkInDoubt>, ApiError> {
+        let Some(Record { transaction, .. }) = find(&Records(self.host.system()?), name)? else {
+            return Ok(None);
+        };
+        let Transaction { trans_type, status, branches, .. } = &transaction;
+        let done = branches.iter().filter(|branch| branch.forward.status == Status::Succeed).count();
+        let state =
+            format!("{}, {}, {done} of {} branches done", trans_type.name(), status.name(), branches.len());
+        Ok(Some(WorkInDoubt { name: name.to_owned(), state, needs_decision: transaction.needs_decision() }))
+    }
+
+    fn resume<'a>(&'a self, name: &'a str, action: ResumeAction) -> BoxFuture<'a, Result<(), ApiError>> {
+        Box::pin(async move {
+            let records = Records(self.host.system()?);
+            let too_late = || ApiError::conflict("another request has resumed it");
+            let Record { mut transaction, mod_revision, .. } = find(&records, name)?.ok_or_else(too_late)?;
+            apply(&mut transaction, action).map_err(ApiError::conflict)?;
+            let now = records::now();
+            transaction.retry_now(now, now);
+            transaction.updated_at = now;
+            if !records.save(&transaction, mod_revision, Writer::Operator).await.map_err(to_api)? {
+                return Err(too_late());
+            }
+            self.stats.count_change(&transaction);
+            Ok(())
+        })
+    }
+}
+
+fn find(records: &Records, name: &str) -> Result<Option<Record>, ApiError> {
+    let Some(gid) = name.strip_prefix(PREFIX) else { return Ok(None) };
+    let Some(record) = records.load_local(gid).map_err(to_api)? else { return Ok(None) };
+    Ok(records.is_in_doubt(&record).map_err(to_api)?.then_some(record))
+}
+
+fn apply(transaction: &mut Transaction, action: ResumeAction) -> Result<(), ChangeError> {
+    match action {
+        ResumeAction::Continue if transaction.needs_decision() => {
+            Err(ChangeError::Refused("it may have ended either way, and needs a decision".to_owned()))
+        }
+        ResumeAction::Continue | ResumeAction::IgnoreFork => Ok(()),
+        ResumeAction::Commit => transaction.resume_forward(),
+        ResumeAction::Rollback => transaction.resume_backward(),
+        ResumeAction::Forget => transaction.force_stop(),
+    }
+}
