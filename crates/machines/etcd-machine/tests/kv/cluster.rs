@@ -96,21 +96,20 @@ fn a_mirror_changes_its_catalog_before_it_has_reached_its_sources_upgrade() {
 
 #[test]
 fn a_fork_raises_the_revision_only_after_the_upgrade_and_only_in_a_writable_group() {
-    // Neither a fork nor a step has a reply.
     let fork = Bump { by: 100, at_least: 1000 }.to_command();
     let step =
         |generation, action| MirrorCommand::Step(StepNumber { generation, sequence: 0 }, action).to_command();
     let mut store = Harness::new();
-    store.run_bytes(fork.clone()).ok();
+    store.apply_without_reply(fork.clone());
     assert_eq!(store.put("a", "1"), 2);
 
     store.upgrade();
     for command in [step(1, Action::Freeze), fork.clone(), step(2, Action::Thaw)] {
-        store.run_bytes(command).ok();
+        store.apply_without_reply(command);
     }
     assert_eq!(store.put("a", "2"), 3);
     for revision in [1001, 1102] {
-        store.run_bytes(fork.clone()).ok();
+        store.apply_without_reply(fork.clone());
         assert_eq!(store.put("b", "1"), revision);
     }
     assert_eq!(store.get("a").unwrap().mod_revision, 3);

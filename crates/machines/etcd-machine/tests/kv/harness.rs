@@ -73,8 +73,13 @@ impl Harness {
 
     /// Makes the newest version active.
     pub fn upgrade(&mut self) {
-        let (next, raise) = (self.kv.applied().0.next(), state_machine::Version::SUPPORTED.to_command());
-        self.kv.apply(next, &[entry(SESSION, self.number, 0, raise)]).unwrap();
+        self.apply_without_reply(state_machine::Version::SUPPORTED.to_command());
+    }
+
+    /// For a command that the applier executes itself.
+    pub fn apply_without_reply(&mut self, body: Bytes) {
+        let next = self.kv.applied().0.next();
+        self.kv.apply(next, &[entry(SESSION, self.number, 0, body)]).unwrap();
         self.number += 1;
     }
 
