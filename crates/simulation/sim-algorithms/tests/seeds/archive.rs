@@ -27,7 +27,7 @@ fn the_checks_catch_their_planted_bugs() {
         (Bug::RetentionFollowsTheClock, "RefusalHasACause", 16),
         (Bug::KeepsFutureTimes, "RefusalHasACause", 16),
         (Bug::SearchNeedsEverySegment, "RefusalHasACause", 3),
-        (Bug::NeedsTheIndex, "RefusalHasACause", 9),
+        (Bug::NeedsTheIndex, "RefusalHasACause", 11),
         (Bug::DeletesAtOnce, "RefusalHasACause", 4),
         (Bug::NeverMerges, "RequestsFollowData", 0),
         (Bug::RepeatsOnATimer, "BytesFollowData", 0),

@@ -249,9 +249,9 @@ fn segments_take_the_place_of_an_index_file_that_cannot_be_overwritten() {
     assert!(script.writer.handle_upload_refused(script.now().mono, first_attempt(2)));
     assert_eq!(script.at(2000), ["upload 3: segment 1 with 0 cuts"]);
     assert_eq!(script.uploaded(3), ["stored 2000"]);
-    assert_eq!(script.cut(26_000, 0), ["upload 4: segment 2 with 0 cuts"]);
+    assert_eq!(script.cut(26_000, 0), ["upload 4: segment 2 with 0 cuts", "upload 5: index"]);
     assert!(!script.writer.handle_upload_refused(script.now().mono, first_attempt(4)));
-    assert_eq!(script.uploaded(4), ["stored 26000", "upload 5: index"]);
+    assert_eq!(script.uploaded(4), ["stored 26000"]);
 }
 
 #[test]
