@@ -25,6 +25,9 @@ const SOME: SeedBudget =
 const MANY: SeedBudget =
     SeedBudget { default_protocol: 10_000, other_protocols: 4_000, byzantine: 1_000, algorithms: 2_000 };
 
+/// A run with `--narrow` varies much less from seed to seed.
+const SEEDS_PER_NARROW_SEED: u64 = 30;
+
 /// Seeds of each protocol whose traces are compared between two builds.
 const COMPARED_SEEDS: &str = "4";
 
@@ -92,6 +95,7 @@ fn run_seeds(program: &Path, subcommand: &[&str], budget: &SeedBudget) -> anyhow
             _ => budget.other_protocols,
         };
         command::run(sim(protocol, seeds).args(["--buggify", "--ledger"]).arg(ledger.path()))?;
+        command::run(sim(protocol, seeds / SEEDS_PER_NARROW_SEED).arg("--narrow"))?;
     }
     for algorithm in ALGORITHMS {
         command::run(&mut sim(algorithm, budget.algorithms))?;

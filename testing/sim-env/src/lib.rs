@@ -24,8 +24,8 @@ mod scheduler;
 
 pub use calls::disable_address_randomization;
 pub use control::{
-    CONTROLLER_IP, Machine, Process, drop_large_packets, exit, fingerprint, now, reset_connections, run,
-    set_alias, set_network, with_capture,
+    CONTROLLER_IP, Machine, Process, bytes_sent, drop_large_packets, exit, fingerprint, now,
+    reset_connections, run, set_alias, set_network, set_rate, with_capture,
 };
 pub use disk::DiskFaults;
 

@@ -133,6 +133,25 @@ fn tokio_gets_its_bytes_in_order_over_a_lossy_network() {
     assert!(received == sent);
 }
 
+fn connections_share_the_rate_of_their_link() {
+    let process = Machine::new(SERVER.0).spawn(|| {
+        let listener = TcpListener::bind(SERVER).unwrap();
+        listener
+            .incoming()
+            .take(2)
+            .map(|stream| stream.unwrap().read_to_end(&mut Vec::new()).unwrap() as i32)
+            .sum()
+    });
+    sleep(SECOND);
+    sim_env::set_rate(&[sim_env::CONTROLLER_IP], &[SERVER.0], Some(10_000));
+    let began = Instant::now();
+    for mut stream in [SERVER; 2].map(|address| TcpStream::connect(address).unwrap()) {
+        stream.write_all(&[0; 30_000]).unwrap();
+    }
+    assert_eq!((process.wait(), began.elapsed().as_secs()), (60_000, 6));
+    assert_eq!(sim_env::bytes_sent(sim_env::CONTROLLER_IP, SERVER.0), 60_000);
+}
+
 /// One test, because parallel tests would share the standard library's locks with simulated threads.
 #[test]
 fn the_simulated_kernel_behaves_as_linux_does() {
@@ -142,6 +161,7 @@ fn the_simulated_kernel_behaves_as_linux_does() {
     simulate(1, a_paused_process_is_silent_and_a_killed_one_closes_its_sockets);
     simulate(1, a_power_loss_leaves_connections_half_open);
     simulate(1, a_partition_loses_datagrams);
+    simulate(1, connections_share_the_rate_of_their_link);
     simulate(1, tokio_gets_its_bytes_in_order_over_a_lossy_network);
 }
 

@@ -24,6 +24,15 @@ pub(crate) const PAGE_ROWS: usize = 256;
 /// Background work adds no row to a message that has reached this size.
 pub(crate) const PAGE_BYTES: usize = 256 << 10;
 
+/// The lowest share of a link, in bytes a second, at which data is still sent only once.
+const RATE_MIN: usize = 16 << 10;
+const TRANSIT_TIME_MAX: Duration = Duration::from_secs(60);
+
+/// How much longer the answer to a message of this size may take before the message counts as lost. Zero for a small one.
+pub(crate) fn transit_time(bytes: usize) -> Duration {
+    Duration::from_secs((bytes / RATE_MIN) as u64).min(TRANSIT_TIME_MAX)
+}
+
 /// How many replicas a key has (N), and how many must answer a read (R) and a write (W).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Quorums {

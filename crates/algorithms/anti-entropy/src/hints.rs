@@ -8,7 +8,7 @@ use std::collections::btree_map::Entry;
 use bytes::Bytes;
 use types::{NodeId, Time};
 
-use crate::config::PAGE_ROWS;
+use crate::config::{PAGE_ROWS, transit_time};
 use crate::journal::StoreError;
 use crate::local::Local;
 use crate::message::{Body, Sender};
@@ -74,7 +74,8 @@ impl Hints {
             hints.push((key, digest));
         }
         let exchange = local.new_exchange();
-        self.in_flight.insert(member, Delivery { exchange, deadline: local.deadline(), hints });
+        let deadline = local.deadline() + transit_time(page.bytes);
+        self.in_flight.insert(member, Delivery { exchange, deadline, hints });
         local.send(member, exchange, Body::Hints { rows: page.rows });
         Ok(())
     }

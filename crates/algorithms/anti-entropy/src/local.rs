@@ -60,6 +60,8 @@ pub(crate) struct Page {
     pub rows: Vec<Row>,
     /// How many of the wanted keys it deals with. Those without a row, or too large to send, are left out.
     pub consumed: usize,
+    /// The size of its keys and records.
+    pub bytes: usize,
 }
 
 impl Local {
@@ -162,17 +164,16 @@ impl Local {
 
     /// The rows of as many of these keys as fit one message.
     pub fn page<'a>(&self, keys: impl IntoIterator<Item = &'a Bytes>) -> Result<Page, StoreError> {
-        let mut page = Page { rows: Vec::new(), consumed: 0 };
-        let mut page_bytes = 0;
+        let mut page = Page { rows: Vec::new(), consumed: 0, bytes: 0 };
         for key in keys {
             page.consumed += 1;
             let Some(Stored { record, .. }) = self.store.get(key)? else { continue };
             let size = record.size();
             if size <= SENT_RECORD_BYTES_MAX {
-                page_bytes += key.len() + size;
+                page.bytes += key.len() + size;
                 page.rows.push(Row { key: key.clone(), record });
             }
-            if page_bytes >= PAGE_BYTES {
+            if page.bytes >= PAGE_BYTES {
                 break;
             }
         }

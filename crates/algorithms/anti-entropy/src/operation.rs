@@ -10,6 +10,7 @@
 use bytes::Bytes;
 use types::{NodeId, Time};
 
+use crate::config::transit_time;
 use crate::joining;
 use crate::journal::StoreError;
 use crate::local::Local;
@@ -59,6 +60,8 @@ struct Contact {
     counts: bool,
     /// It was silent for a whole retry interval.
     is_late: bool,
+    /// When it was sent the question that it has not answered.
+    asked_at: Option<Time>,
 }
 
 /// A request that has been checked.
@@ -72,7 +75,15 @@ pub(crate) struct Plan {
 
 impl Contact {
     fn new(node: NodeId, home: NodeId) -> Contact {
-        Contact { node, home, fetched: None, has_stored: false, counts: false, is_late: false }
+        Contact {
+            node,
+            home,
+            fetched: None,
+            has_stored: false,
+            counts: false,
+            is_late: false,
+            asked_at: None,
+        }
     }
 
     fn hint_for(&self) -> Option<NodeId> {
@@ -152,6 +163,7 @@ impl Operation {
                 self.record = record;
                 self.phase = Phase::Storing { changed };
                 self.due = self.next_due(local);
+                self.contacts.iter_mut().for_each(|contact| contact.asked_at = None);
                 self.mark_stored(from, true);
                 self.ask_silent(local);
             }
@@ -171,10 +183,16 @@ impl Operation {
     }
 
     pub fn on_due(&mut self, local: &mut Local) -> Result<(), StoreError> {
-        if self.has_replied() || local.now.mono >= self.deadline {
+        // A hint for a copy that is still on its way would send the record a second time.
+        let is_awaited = |contact| self.is_silent(contact) && self.is_in_transit(local, contact);
+        let is_over = self.has_replied() && !self.contacts.iter().any(is_awaited);
+        if is_over || local.now.mono >= self.deadline {
             return self.finish(local);
         }
         self.due = self.next_due(local);
+        if self.has_replied() {
+            return Ok(());
+        }
         self.add_stand_ins();
         self.ask_silent(local);
         self.advance(local)
@@ -229,14 +247,25 @@ impl Operation {
         }
     }
 
-    fn ask_silent(&self, local: &mut Local) {
-        for contact in self.contacts.iter().filter(|contact| self.is_silent(contact)) {
+    /// Whether the record is so large that it may still be on its way to or from `contact`.
+    fn is_in_transit(&self, local: &Local, contact: &Contact) -> bool {
+        !contact.has_stored
+            && contact.asked_at.is_some_and(|at| local.now.mono < at + transit_time(self.record.size()))
+    }
+
+    fn ask_silent(&mut self, local: &mut Local) {
+        for index in 0..self.contacts.len() {
+            let contact = &self.contacts[index];
+            if !self.is_silent(contact) || self.is_in_transit(local, contact) {
+                continue;
+            }
             let key = self.key.clone();
             let body = match self.phase {
                 Phase::Reading { .. } => Body::Fetch { key },
                 _ => Body::Store { key, record: self.record.clone(), hint_for: contact.hint_for() },
             };
             local.send_now(contact.node, self.exchange, body);
+            self.contacts[index].asked_at = Some(local.now.mono);
         }
     }
 

@@ -12,7 +12,7 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 use types::{NodeId, Time};
 
-use crate::config::{KEY_BYTES_MAX, PAGE_ROWS};
+use crate::config::{KEY_BYTES_MAX, PAGE_ROWS, transit_time};
 use crate::joining::{self, Source};
 use crate::journal::StoreError;
 use crate::local::Local;
@@ -27,6 +27,8 @@ const RANGES_PER_QUESTION: usize = 16;
 pub(crate) struct Repair {
     round: Option<Round>,
     last_peer: Option<NodeId>,
+    /// The size of the latest page that arrived, even too late. The next one gets the time for as much.
+    page_bytes: usize,
 }
 
 /// A comparison with one peer.
@@ -118,6 +120,7 @@ impl Repair {
         rows: &[Row],
         answered: u32,
     ) -> Result<(), StoreError> {
+        self.page_bytes = rows.iter().map(|row| row.key.len() + row.record.size()).sum();
         let Some(mut round) = self.take_round(from) else { return Ok(()) };
         for row in rows {
             local.counters.rows_repaired += u64::from(local.merge(&row.key, &row.record)?);
@@ -140,7 +143,8 @@ impl Repair {
             return self.copy_next_source(local);
         };
         round.exchange = local.new_exchange();
-        round.deadline = local.deadline();
+        let answer_bytes = if round.wanted.is_empty() { 0 } else { self.page_bytes };
+        round.deadline = local.deadline() + transit_time(answer_bytes);
         local.send(round.peer, round.exchange, question);
         self.round = Some(round);
         Ok(())

@@ -8,4 +8,5 @@ mod merging;
 mod placement;
 mod quorums;
 mod repair;
+mod slow_links;
 mod values;

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use types::{NodeId, Time};
 
-use crate::config::PAGE_ROWS;
+use crate::config::{PAGE_ROWS, transit_time};
 use crate::journal::StoreError;
 use crate::local::Local;
 use crate::message::{Body, Sender, Version};
@@ -107,7 +107,7 @@ impl Transfer {
             partition,
             attempt: attempt.clone(),
             exchange,
-            deadline: local.deadline(),
+            deadline: local.deadline() + transit_time(page.bytes),
             versions: page.versions(),
             last_key: last.key.clone(),
             unconfirmed: attempt.live_homes.clone(),

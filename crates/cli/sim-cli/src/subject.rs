@@ -41,6 +41,9 @@ pub struct SubjectArgs {
     /// Use the fixed cluster, clients and timeouts of `althing sim compare` instead of the seed's
     #[arg(long, alias = "calm")]
     baseline: bool,
+    /// Limit the rate of links, and check that large writes cross each link once and that backlogs drain
+    #[arg(long, conflicts_with_all = ["nodes", "clients", "scripted", "schedule", "baseline", "buggify"])]
+    narrow: bool,
     /// Enable buggify points, which make rare but legal code paths more likely
     #[arg(long)]
     buggify: bool,
@@ -70,6 +73,7 @@ impl SubjectArgs {
         match subject {
             Subject::Consensus(mut options) => {
                 (options.baseline, options.buggify) = (self.baseline, self.buggify);
+                options.narrow = self.narrow;
                 options.clients = if self.scripted { Some(0) } else { self.clients };
                 (options.schedule, options.schedule_file) = (schedule, schedule_file);
                 schedule::check(&options, seeds)?;
@@ -82,8 +86,9 @@ impl SubjectArgs {
                 );
                 Err(Failure::new(what).exit_code(USAGE))
             }
-            Subject::Algorithm(_) if self.clients.is_some() => {
-                let what = format!("--clients is for consensus protocols, not for {}", self.protocol);
+            Subject::Algorithm(_) if self.clients.is_some() || self.narrow => {
+                let flag = if self.narrow { "--narrow" } else { "--clients" };
+                let what = format!("{flag} is for consensus protocols, not for {}", self.protocol);
                 Err(Failure::new(what).exit_code(USAGE))
             }
             Subject::Algorithm(options) if self.scripted && options.algorithm.requests().is_empty() => {

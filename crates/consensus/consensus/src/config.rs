@@ -74,6 +74,10 @@ pub struct Config {
 const KIB: u64 = 1024;
 const MIB: u64 = 1024 * KIB;
 
+/// The most data that a core sends again merely because its answer is late. A larger repeat would take the bandwidth that the first copy
+/// needs on a narrow link, so it waits for a sign that the first copy is lost.
+pub const REPEAT_BYTES_MAX: u64 = 16 * KIB;
+
 impl Config {
     /// The defaults. The timeouts, `inflight_messages_max`, `checkpoint_entries` and `retained_entries` are etcd 3.6's
     /// (`--heartbeat-interval`, `--election-timeout`, `MaxInflightMsgs`, `--snapshot-count`, `--snapshot-catchup-entries`).

@@ -23,7 +23,7 @@ mod restart_gate;
 mod submitter;
 
 pub use admin::AdminRequest;
-pub use config::Config;
+pub use config::{Config, REPEAT_BYTES_MAX};
 pub use fault_model::FaultModel;
 pub use keys::{KeyError, Keys, Signature};
 pub use membership::{Change, ChangeRefusal, Member, Membership, Standing};

@@ -3,7 +3,7 @@
 //! ```text
 //!   submit, read ──▶ waiting ──poll──▶ attempt ──▶ applied here / read point known ──▶ answered
 //!                       ▲                 │
-//!                       └─ refused, new leader, no answer in time
+//!                       └─ refused, new leader, lost (`loss`)
 //! ```
 //!
 //! Each node runs one submitter for all of its clients, in the server and in the simulators. That program, the *driver*, knows a request
@@ -28,6 +28,8 @@
 mod api;
 #[macro_use]
 mod planted;
+// After `planted`, whose macro it uses.
+mod loss;
 #[cfg(test)]
 mod tests;
 
@@ -35,12 +37,13 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use types::{Command, SessionId, Time, assert_invariant, buggify};
+use types::{Command, Epoch, SessionId, Time, assert_invariant, buggify};
 
 pub use api::{Outcome, SubmitRequest, SubmitterConfig};
 #[cfg(development)]
 pub use planted::Planted;
 
+use self::loss::{Attempt, LossDetector};
 use crate::admin::AdminRequests;
 use crate::pacing::Pacing;
 use crate::{Event, ReadLevel, Refusal, Request, Token};
@@ -61,6 +64,7 @@ pub struct Submitter {
     reads: BTreeMap<u64, Read>,
     /// The numbers of the writes that the next poll sends, in order.
     writes_due: Vec<u64>,
+    loss: LossDetector,
     /// Holds new commands back while several proposals are in flight, so that they form larger batches.
     pacing: Pacing,
     /// Whether the latest poll held `writes_due` back to batch them.
@@ -83,8 +87,8 @@ struct Write {
     ticket: u64,
     body: Bytes,
     deadline: Time,
-    /// When the latest attempt was made; `None` if it was refused, or none was made.
-    sent_at: Option<Time>,
+    /// The latest attempt; `None` if it was refused, or none was made.
+    sent: Option<Attempt>,
     /// How many attempts were not refused. Each of them may still execute.
     attempts_open: u32,
     /// Why the latest refused attempt was refused.
@@ -119,6 +123,7 @@ impl Submitter {
             writes: BTreeMap::new(),
             reads: BTreeMap::new(),
             writes_due: Vec::new(),
+            loss: LossDetector::default(),
             reads_due: Vec::new(),
             proposed: Vec::new(),
             read_rounds: BTreeMap::new(),
@@ -134,14 +139,7 @@ impl Submitter {
         match request {
             SubmitRequest::Write(body) => {
                 let refusal = Refusal::NoLeader;
-                self.enqueue_write(Write {
-                    ticket,
-                    body,
-                    deadline,
-                    sent_at: None,
-                    attempts_open: 0,
-                    refusal,
-                });
+                self.enqueue_write(Write { ticket, body, deadline, sent: None, attempts_open: 0, refusal });
             }
             SubmitRequest::Read(level) => {
                 self.reads
@@ -160,6 +158,7 @@ impl Submitter {
         let mut requests = Vec::new();
         self.proposed.clear();
         self.poll_writes(now, &mut requests);
+        self.poll_probe(now, &mut requests);
         self.poll_reads(now, &mut requests);
         if buggify!(self.config.buggify, "submitter.errand.later") {
             return requests;
@@ -182,10 +181,10 @@ impl Submitter {
             }
             Event::Refused { token, refusal } => self.refused(*token, *refusal, outcomes),
             // Earlier attempts may have been lost with the previous leader, or refused for lack of one.
-            Event::Leadership { leader: Some(_), .. }
+            Event::Leadership { leader: Some(_), epoch, .. }
                 if !buggify!(self.config.buggify, "submitter.leader.not_noticed") =>
             {
-                self.retry_all();
+                self.retry_with_leader(*epoch);
             }
             _ => {}
         }
@@ -201,6 +200,7 @@ impl Submitter {
             self.session_opened = true;
             return None;
         }
+        self.loss.executed(number);
         self.writes.remove(&number).map(|write| write.ticket)
     }
 
@@ -240,13 +240,14 @@ impl Submitter {
         self.session = SessionId(self.session.0.wrapping_add(1));
         self.session_opened = false;
         self.number_next = 1;
+        self.loss = LossDetector::default();
         self.pacing.reset();
         self.writes_due.clear();
         // A late refusal names the old session's numbers, which now belong to other commands.
         self.proposed.clear();
         for (_, write) in std::mem::take(&mut self.writes) {
             // Attempts in the expired session can no longer execute, so they do not count as open.
-            self.enqueue_write(Write { sent_at: None, attempts_open: 0, ..write });
+            self.enqueue_write(Write { sent: None, attempts_open: 0, ..write });
         }
     }
 
@@ -283,8 +284,7 @@ impl Submitter {
             retry_after *= 10;
         }
         let late = |at: Option<Time>| at.is_none_or(|at| now >= at + retry_after);
-        self.writes_due =
-            self.writes.iter().filter(|(_, write)| late(write.sent_at)).map(|(number, _)| *number).collect();
+        self.retry_late_writes(now, retry_after);
         self.reads_due =
             self.reads.iter().filter(|(_, read)| late(read.asked_at)).map(|(ticket, _)| *ticket).collect();
         self.read_rounds.retain(|_, tickets| tickets.iter().any(|ticket| self.reads.contains_key(ticket)));
@@ -352,7 +352,7 @@ impl Submitter {
                 AckedBelowOutstanding,
                 "sending {number}, acknowledged below {acked_below}"
             );
-            write.sent_at = Some(now);
+            write.sent = Some(Attempt { at: now, number_next: self.number_next, epoch: self.loss.epoch });
             write.attempts_open += 1;
             let body = write.body.clone();
             let is_full = bytes + body.len() as u64 > self.config.batch_bytes_max
@@ -438,7 +438,7 @@ impl Submitter {
                 "{token:?} refuses command {number}, which has no open attempt"
             );
             // Without a send time, the command is due again at the next timeout check.
-            write.sent_at = None;
+            write.sent = None;
             write.attempts_open -= 1;
             write.refusal = refusal;
             // `NoLeader` is temporary, so the command is retried. It is also retried if an earlier attempt may still execute, because the
@@ -459,11 +459,11 @@ impl Submitter {
         }
     }
 
-    /// Makes every outstanding command and read due at the next poll.
-    fn retry_all(&mut self) {
+    /// Makes the commands and reads that the leader of `epoch` may lack due at the next poll.
+    fn retry_with_leader(&mut self, epoch: Epoch) {
         self.pacing.reset();
         self.held = false;
-        self.writes_due = self.writes.keys().copied().collect();
+        self.retry_writes_in(epoch);
         self.reads_due = self.reads.keys().copied().collect();
         self.read_rounds.clear();
     }

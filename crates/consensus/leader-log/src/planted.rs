@@ -149,4 +149,8 @@ types::bank! {
     "corruption" RepairEndsEarly,
     /// A log with damaged records is treated as a shorter, intact log ("Protocol-Aware Recovery", FAST'18).
     "corruption" DamageIsTruncation,
+    /// A peer that returns gets a full append after every heartbeat, until the first has arrived (Althing 0.5.0).
+    "bandwidth" ProbesWithEntries,
+    /// Chunks of a checkpoint are sent again while they are still on their way (Althing 0.5.0).
+    "bandwidth" RepeatsSlowChunks,
 }

@@ -14,6 +14,7 @@ mod normal_case;
 mod outbox;
 pub(crate) mod recovery;
 mod snapshot;
+mod stall;
 mod state_transfer;
 mod status;
 mod submit;

@@ -255,8 +255,18 @@ impl Pool {
     /// The timers of this replica's (`own`) requests restart, because the other backups only now learn of those requests and start their
     /// own timers.
     pub fn take_overdue(&mut self, now: Time, timeout: Duration, own: NodeId) -> Vec<Request> {
+        // A long queue whose head keeps moving is only slow, and relaying it would slow it further.
+        let is_draining = |queue: &Queue| {
+            let head = queue.waiting.values().find(|it| it.timed);
+            queue.bytes > consensus::REPEAT_BYTES_MAX && head.is_some_and(|head| now < head.since + timeout)
+        };
         let mut due = Vec::new();
-        for it in self.queues.values_mut().flat_map(|queue| queue.waiting.values_mut()) {
+        for it in self
+            .queues
+            .values_mut()
+            .filter(|queue| !is_draining(queue))
+            .flat_map(|queue| queue.waiting.values_mut())
+        {
             if !it.relayed && now >= it.since + timeout {
                 it.relayed = true;
                 if it.request.origin == own {

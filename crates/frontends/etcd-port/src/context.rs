@@ -149,15 +149,29 @@ impl ServerContext {
 
     /// Whether this member knows a leader, and keeps up with it.
     pub(crate) fn has_leader(&self) -> bool {
-        self.handle.metrics().has_leader.load(Ordering::Relaxed) && self.handle.outage().is_none()
+        self.knows_leader() && self.handle.outage().is_none()
+    }
+
+    /// Whether this member knows a leader. That suffices to pass renewals on, even while its own disk hangs.
+    pub(crate) fn knows_leader(&self) -> bool {
+        self.handle.metrics().has_leader.load(Ordering::Relaxed)
     }
 
     /// Returns why a stream must end: the server stops, or (if that matters to the client) no leader was known
     /// for three election timeouts.
     pub(crate) async fn interrupted(&self, requires_leader: bool) -> Status {
+        self.interrupted_without(Self::has_leader, requires_leader).await
+    }
+
+    /// As [`interrupted`](Self::interrupted), with the stream's own test for a leader.
+    pub(crate) async fn interrupted_without(
+        &self,
+        has_leader: fn(&Self) -> bool,
+        requires_leader: bool,
+    ) -> Status {
         tokio::select! {
             () = self.stopped() => errors::STOPPED.into(),
-            () = self.leader_lost(), if requires_leader => errors::NO_LEADER.into(),
+            () = self.leader_lost(has_leader), if requires_leader => errors::NO_LEADER.into(),
         }
     }
 
@@ -166,12 +180,12 @@ impl ServerContext {
         self.shutdown.requested().await;
     }
 
-    async fn leader_lost(&self) {
+    async fn leader_lost(&self, has_leader: fn(&Self) -> bool) {
         let mut looks = tokio::time::interval(self.config.election_timeout);
         let mut without = 0;
         while without < LEADERLESS_CHECKS_MAX {
             looks.tick().await;
-            without = if self.has_leader() { 0 } else { without + 1 };
+            without = if has_leader(self) { 0 } else { without + 1 };
         }
     }
 

@@ -115,7 +115,7 @@ async fn start_renewals(
     renewals: mpsc::Sender<JoinHandle<Answer>>,
     requires_leader: bool,
 ) {
-    let interrupted = context.interrupted(requires_leader);
+    let interrupted = context.interrupted_without(ServerContext::knows_leader, requires_leader);
     tokio::pin!(interrupted);
     loop {
         let next = tokio::select! {

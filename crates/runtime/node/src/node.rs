@@ -264,7 +264,13 @@ fn launch<P: Driven>(
     }
 
     let session = SessionId::of(id, rand::random());
-    let submitter = Submitter::new(session, SubmitterConfig::default());
+    let submitter_config = SubmitterConfig {
+        #[cfg(development)]
+        planted: sim_hooks::is_planted("slow-writes-are-repeated")
+            .then_some(consensus::Planted::RepeatsSlowCommands),
+        ..SubmitterConfig::default()
+    };
+    let submitter = Submitter::new(session, submitter_config);
     let core_thread = CoreThread::new(CoreStart {
         core,
         out,

@@ -52,7 +52,7 @@ impl Bug {
             Bug::Core(bug) => bug.protocol,
             _ => Options::default().protocol,
         };
-        Options { protocol, planted: Some(self), ..Options::default() }
+        Options { protocol, planted: Some(self), narrow: self.row() == "bandwidth", ..Options::default() }
     }
 }
 

@@ -18,6 +18,7 @@
 //! [`PROMISES`] and `docs/internals/simulation.md` list the checks.
 
 mod assertion;
+mod bandwidth;
 #[cfg(development)]
 pub mod bugbank;
 mod cluster;
@@ -26,6 +27,7 @@ mod convert;
 pub mod explore;
 mod membership;
 mod meter;
+mod narrow;
 mod node;
 mod options;
 mod oracle;

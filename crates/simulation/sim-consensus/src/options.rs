@@ -19,6 +19,8 @@ pub struct Options {
     pub schedule_file: Option<String>,
     /// Whether the cluster, its clients and its time-outs are those of comparisons instead of the seed's.
     pub baseline: bool,
+    /// Whether links have a rate, and carry a burst and a backlog of large writes in place of the seed's clients and faults.
+    pub narrow: bool,
     /// Whether what is rare and legal is done more often at buggify points (`types::buggify`). Nothing comes of it in a
     /// build without the feature of that name.
     pub buggify: bool,
@@ -49,6 +51,9 @@ impl Options {
         }
         if self.baseline {
             line.push_str(" --calm");
+        }
+        if self.narrow {
+            line.push_str(" --narrow");
         }
         if self.buggify {
             line.push_str(" --buggify");

@@ -18,7 +18,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use consensus::{
-    Action, AdminRequest, Consensus, Dest, GateQueue, Input, Out, Request, RestartGate, Submitter,
+    Action, AdminRequest, Consensus, Dest, GateQueue, Input, Lane, Out, Request, RestartGate, Submitter,
     TransferId, WriteSeq,
 };
 use etcd_machine::{CheckpointWriter, Kv};
@@ -63,7 +63,7 @@ pub(crate) struct Backlog {
 /// What waits behind a gate.
 #[derive(Debug)]
 pub(crate) enum Held<P: Consensus> {
-    Send { to: Dest, bytes: Bytes, text: String, cause: Stamp },
+    Send { to: Dest, lane: Lane, bytes: Bytes, text: String, cause: Stamp },
     Event(P::Event),
 }
 
@@ -377,9 +377,10 @@ impl<P: Consensus> Process<P> {
                 Action::ReadLog { first, last, bytes_max } => {
                     self.disk_queue.push_back(DiskJob::Read { first, last, bytes_max });
                 }
-                Action::Send { to, message, after, lane: _ } => {
+                Action::Send { to, message, after, lane } => {
                     let text = describe(&message, shared);
-                    let held = Held::Send { to, bytes: disk::bytes_of(&message), text, cause: self.cause };
+                    let held =
+                        Held::Send { to, lane, bytes: disk::bytes_of(&message), text, cause: self.cause };
                     self.admit(self.mutation.send_gate(after), held, shared)?;
                 }
                 Action::Event { event, after } => {
@@ -400,9 +401,9 @@ impl<P: Consensus> Process<P> {
 
     fn release(&mut self, free: Held<P>, shared: &mut Shared) -> Result<(), Stop> {
         match free {
-            Held::Send { to, bytes, text, cause } => {
+            Held::Send { to, lane, bytes, text, cause } => {
                 for node in to.nodes() {
-                    self.send(*node, &bytes, &text, cause, shared);
+                    self.send(*node, lane, &bytes, &text, cause, shared);
                 }
                 Ok(())
             }
@@ -410,13 +411,13 @@ impl<P: Consensus> Process<P> {
         }
     }
 
-    fn send(&mut self, to: NodeId, bytes: &Bytes, text: &str, cause: Stamp, shared: &mut Shared) {
+    fn send(&mut self, to: NodeId, lane: Lane, bytes: &Bytes, text: &str, cause: Stamp, shared: &mut Shared) {
         if buggify!(self.buggify, "driver.send.not") {
             return;
         }
-        shared.send(self.id, to, bytes.clone(), text, cause);
+        shared.send(self.id, to, lane, bytes.clone(), text, cause);
         if buggify!(self.buggify, "driver.send.twice") {
-            shared.send(self.id, to, bytes.clone(), text, cause);
+            shared.send(self.id, to, lane, bytes.clone(), text, cause);
         }
         if self.reconnects_at <= shared.now() && buggify!(self.buggify, "driver.send.connection_breaks") {
             self.reconnects_at = shared.now() + RECONNECT;

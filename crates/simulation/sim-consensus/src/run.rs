@@ -15,8 +15,8 @@ use types::{Buggify, Time};
 use crate::cluster::Cluster;
 use crate::options::{Options, idles};
 use crate::report::{Failure, Report, add_coverage};
-use crate::schedule;
 use crate::setup::Setup;
+use crate::{narrow, schedule};
 
 /// Runs one seed.
 pub fn run_seed(options: &Options, seed: u64) -> Report {
@@ -39,7 +39,13 @@ pub fn trace_header(options: &Options, seed: u64, build: &str) -> event_schema::
 
 /// Runs one seed of one protocol.
 pub fn run<P: Consensus>(options: &Options, seed: u64, recorder: Recorder) -> Report {
-    play::<P, ()>(options, seed, recorder, |_, _| Ok(())).0
+    play::<P, ()>(
+        options,
+        seed,
+        recorder,
+        |cluster, _| if options.narrow { narrow::run(cluster) } else { Ok(()) },
+    )
+    .0
 }
 
 /// The same; `watch` sees the cluster before anything happens, and may let it go on up to the end of its fault phase.

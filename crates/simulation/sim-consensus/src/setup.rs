@@ -136,6 +136,9 @@ impl Setup {
     /// Draws a setup. Of the options only what the protocol can do and the numbers of nodes and clients count: whatever else
     /// a seed decides is the same for every protocol.
     pub fn draw(seed: u64, options: &Options) -> Setup {
+        if options.narrow {
+            return crate::narrow::setup(seed, baseline(options));
+        }
         let mut setup = if options.baseline { baseline(options) } else { Setup::of_seed(seed, options) };
         setup.workload.clients = options.clients.unwrap_or(setup.workload.clients);
         setup

@@ -6,12 +6,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use checker::{ClientId, History, Outcome};
+use consensus::Lane;
 use event_schema::{Details, Kind, MessageId, OpId, Recorder, Stamp};
 use sim_kernel::Violation;
 use sim_kernel::network::Network;
 use sim_kernel::queue::Queue;
 use types::{Buggify, Fingerprinter, NodeId, Time};
 
+use crate::bandwidth::Bandwidth;
 use crate::meter::Meter;
 use crate::oracle::Oracle;
 use crate::report::Counters;
@@ -95,6 +97,8 @@ pub(crate) struct Shared {
     pub(crate) setup: Setup,
     pub(crate) queue: Queue<Event>,
     pub(crate) net: Network,
+    /// `None` if links have no rate.
+    pub(crate) bandwidth: Option<Bandwidth>,
     pub(crate) twins: Twins,
     pub(crate) oracle: Oracle,
     pub(crate) history: History,
@@ -137,6 +141,7 @@ impl Shared {
             setup,
             queue: Queue::default(),
             net,
+            bandwidth: None,
             twins: Twins::default(),
             oracle,
             history: History::new(),
@@ -191,9 +196,25 @@ impl Shared {
     }
 
     /// Puts a message on its way to whoever it reaches, and whatever it has become.
-    pub(crate) fn send(&mut self, from: NodeId, to: NodeId, bytes: Bytes, text: &str, cause: Stamp) {
+    pub(crate) fn send(
+        &mut self,
+        from: NodeId,
+        to: NodeId,
+        lane: Lane,
+        bytes: Bytes,
+        text: &str,
+        cause: Stamp,
+    ) {
+        let queued = match self.bandwidth.as_mut().filter(|_| !self.net.is_cut((from, to))) {
+            Some(bandwidth) => bandwidth.enqueue(self.queue.now(), (from, to), lane, bytes.len() as u64),
+            None => Some(Duration::ZERO),
+        };
+        let Some(queued) = queued else {
+            self.counters.lost += 1;
+            return;
+        };
         if !self.twins.has_byzantine_nodes() {
-            return self.carry((from, to), bytes, Duration::ZERO, text, cause);
+            return self.carry((from, to), bytes, queued, text, cause);
         }
         for Delivery { to, bytes, late, tampering } in
             self.twins.deliveries(self.queue.now(), from, to, &bytes)
@@ -201,7 +222,7 @@ impl Shared {
             let text = tampering
                 .filter(|_| self.recorder.is_on())
                 .map_or(text.to_owned(), |tampering| format!("{tampering} {text}"));
-            self.carry((from, to), bytes, late, &text, cause);
+            self.carry((from, to), bytes, queued + late, &text, cause);
         }
     }
 

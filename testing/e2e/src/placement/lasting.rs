@@ -110,7 +110,7 @@ fn affected_for(cluster: &Cluster, healthy: &[usize]) -> anyhow::Result<Duration
     Ok(affected)
 }
 
-fn peak_memory_kib(cluster: &Cluster, node: usize) -> anyhow::Result<u32> {
+pub(crate) fn peak_memory_kib(cluster: &Cluster, node: usize) -> anyhow::Result<u32> {
     let status =
         std::fs::read_to_string(format!("/proc/{}/status", cluster.pid(node).context("it has ended")?))?;
     let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:")).context("no peak is told")?;

@@ -3,7 +3,7 @@
 mod forwarding;
 mod growth;
 mod healing;
-mod lasting;
+pub(crate) mod lasting;
 mod moves;
 mod redis_load;
 mod repair;

@@ -12,7 +12,7 @@ use crate::{ReadLevel, Refusal};
 /// Timeouts and batch sizes of a [`Submitter`](crate::Submitter).
 #[derive(Clone, Debug)]
 pub struct SubmitterConfig {
-    /// A request without an answer is sent again after this long.
+    /// A request without an answer is sent again after this long. For large commands, a probe is sent instead.
     pub retry_after: Duration,
     /// While this many proposals (batches of commands) are in flight, new commands are held back and batched. The default is a
     /// compromise. If the limit is 1, then eight concurrent clients wait for each other, and each put costs the servers a third more CPU.

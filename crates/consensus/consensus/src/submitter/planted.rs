@@ -25,6 +25,8 @@ types::bank! {
     "sessions" RefusesTooEarly,
     /// Every read request has the same token, so a late answer serves a later read (etcd #20418).
     "reads" ReusesReadTokens,
+    /// A late command is sent again, however large it is (Althing 0.5.0).
+    "bandwidth" RepeatsSlowCommands,
 }
 
 impl Submitter {

@@ -252,3 +252,38 @@ fn a_command_is_retried_no_sooner_than_an_eighth_of_the_retry_delay() {
     let has_sites = !Buggify::draw(0, 1).coverage().is_empty();
     assert_eq!(most > 2, has_sites, "the most attempts in 8 s: {most}");
 }
+
+/// A command that is too large to repeat on a timer.
+const LARGE: &[u8] = &[0; 8192];
+
+#[test]
+fn a_large_command_is_sent_again_only_after_a_later_one_has_executed() {
+    let numbers_at = |submitter: &mut Submitter, seconds| {
+        let now = Time(0) + Duration::from_secs(seconds);
+        submitter.timer(now, &mut Vec::new());
+        Vec::from_iter(proposal(&submitter.poll(now)).1.into_iter().map(|(number, _)| number))
+    };
+    let mut submitter = submitter();
+    let ticket = submitter.submit(Time(0), write(LARGE), FAR);
+    assert_eq!(numbers_at(&mut submitter, 0), [0, 1]);
+    assert_eq!(numbers_at(&mut submitter, 1), [0, 2], "a probe, which can open the session");
+    assert_eq!(numbers_at(&mut submitter, 2), [0, 3]);
+
+    submitter.executed(SESSION, 0);
+    assert_eq!(submitter.executed(SESSION, 2), None, "no client waits for a probe");
+    assert_eq!(numbers_at(&mut submitter, 3), [1]);
+    submitter.executed(SESSION, 3);
+    assert_eq!(numbers_at(&mut submitter, 4), [4], "probe 3 was ahead of the second attempt");
+    assert_eq!(submitter.executed(SESSION, 1), Some(ticket));
+}
+
+#[test]
+fn a_large_command_goes_to_each_leader_once() {
+    let mut submitter = submitter();
+    submitter.submit(Time(0), write(LARGE), FAR);
+    submitter.poll(Time(0));
+    for proposals in [1, 0] {
+        submitter.event(&new_leader(), &mut Vec::new());
+        assert_eq!(submitter.poll(Time(1)).len(), proposals);
+    }
+}

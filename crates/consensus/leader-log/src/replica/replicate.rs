@@ -20,7 +20,7 @@
 
 use std::collections::BTreeMap;
 
-use consensus::{Action, Change, Config, Entry, Lane, Out};
+use consensus::{Action, Change, Config, Entry, Lane, Out, REPEAT_BYTES_MAX};
 use types::{Epoch, NodeId, Now, Slot, Time, assert_invariant, buggify};
 
 use super::handover::Handover;
@@ -177,7 +177,7 @@ impl Replica {
         if now.mono + early_by >= leading.heartbeat_at {
             leading.heartbeat_due = true;
             leading.heartbeat_at = now.mono + interval;
-            self.retry_transfers(out);
+            self.retry_transfers(now, out);
             self.hand_over_if_disk_stalled(now);
             self.yield_to_higher_priority(now);
         }
@@ -248,18 +248,26 @@ impl Replica {
     }
 
     /// Sends one append to `peers`, and charges it to their windows.
+    ///
+    /// A probe is repeated after every heartbeat, and may be rejected. So a peer that is being probed gets a large append without its
+    /// entries.
     fn send_append(
         &mut self,
         prev: Slot,
         prev_epoch: Epoch,
         entries: Vec<Record>,
-        peers: Vec<NodeId>,
+        mut peers: Vec<NodeId>,
         out: &mut Out<impl Core>,
     ) {
         self.assert_leads();
         let (end, last) = (prev.plus(entries.len() as u64), self.log.last());
         assert_invariant!(end <= last, ProgressWithinLog, "sending up to {end:?}, last {last:?}");
-        let bytes = entries.iter().map(Record::cost_bytes).sum();
+        let bytes: u64 = entries.iter().map(Record::cost_bytes).sum();
+        if bytes > REPEAT_BYTES_MAX && !planted!(self, ProbesWithEntries) {
+            let is_probed = |peer: &mut NodeId| self.progress(*peer).is_some_and(|it| !it.is_replicating());
+            let probed = peers.extract_if(.., is_probed).collect();
+            self.send_append(prev, prev_epoch, Vec::new(), probed, out);
+        }
         let commit = self.commit;
         for peer in &peers {
             if let Some(progress) = self.progress(*peer) {

@@ -10,27 +10,30 @@
 //!        └── no reply for a while: resend from the first missing chunk; after several attempts, give up
 //! ```
 //!
+//! Large chunks may just be slow, so they are sent again only once they have left the link. To learn that, the leader sends an *echo*
+//! behind them: an empty chunk of a transfer that does not exist, which the peer answers with that transfer's id.
+//!
 //! The entries appended during the transfer are the peer's *backlog*. Compaction keeps them until the peer has them. Otherwise the
 //! peer would need another checkpoint at once, and a large state would be sent for ever.
 //!
 //! The driver's snapshot is closed as soon as the peer has staged all of it, because an open snapshot pins disk space and the
-//! installation may take minutes. The leader keeps the last chunk in memory and resends it while it waits. The reply shows whether
-//! the peer is still installing, or has restarted and lost the staged chunks.
+//! installation may take minutes. The leader resends the last chunk while it waits, or an empty one in place of a large one. The reply
+//! shows whether the peer is still installing, or has restarted and lost the staged chunks.
 
 use bytes::Bytes;
-use consensus::{CheckpointMeta, Dest, Event, Lane, Out, TransferId, WriteSeq};
+use consensus::{CheckpointMeta, Dest, Event, Lane, Out, REPEAT_BYTES_MAX, TransferId, WriteSeq};
 use types::{NodeId, Now, Slot, buggify};
 
 use super::Replica;
 use super::progress::{Flow, Progress};
-use crate::{Common, Core};
+use crate::{Common, Core, NUMBER_MAX};
 
 /// One transfer to one peer.
 #[derive(Clone, Debug, Hash)]
 pub(crate) struct Transfer {
     pub id: TransferId,
-    /// The checkpoint's slot, known once the first chunk has been read.
-    at: Option<Slot>,
+    /// The checkpoint's position, known once the first chunk has been read.
+    meta: Option<Box<CheckpointMeta>>,
     /// The next chunk to read.
     next: u64,
     /// Whether a chunk is being read. They are read one at a time, because their number is unknown until the last.
@@ -45,6 +48,10 @@ pub(crate) struct Transfer {
     idle: u64,
     /// Retries since the peer last replied.
     retries: u64,
+    /// How many large chunks were sent.
+    large_sent: u64,
+    /// How many of them have arrived or are lost, as an echo has shown.
+    large_passed: u64,
 }
 
 /// One piece of a checkpoint.
@@ -61,13 +68,47 @@ pub(crate) struct Chunk {
 const RETRY_AFTER_HEARTBEATS: u64 = 5;
 /// Retries without an answer before the transfer is given up.
 const RETRIES_MAX: u64 = 3;
+/// Heartbeat intervals for which a peer that answers heartbeats may take to receive one chunk. The transfer holds back compaction meanwhile.
+const TRANSIT_HEARTBEATS_MAX: u64 = 300;
 /// Compaction stops waiting for a peer whose backlog has grown by this factor, because it is not catching up.
 const BACKLOG_GROWTH_MAX: u64 = 2;
 
+impl Chunk {
+    /// A chunk that is never the next in order, so that the peer only answers it.
+    fn empty(meta: CheckpointMeta) -> Chunk {
+        Chunk { meta, index: NUMBER_MAX - 1, bytes: Bytes::new(), is_last: false }
+    }
+
+    fn is_large(&self) -> bool {
+        self.bytes.len() as u64 > REPEAT_BYTES_MAX
+    }
+}
+
 impl Transfer {
     fn new(id: TransferId) -> Transfer {
-        let (reading, is_closed) = (false, false);
-        Transfer { id, at: None, next: 0, reading, acked: 0, last: None, is_closed, idle: 0, retries: 0 }
+        Transfer {
+            id,
+            meta: None,
+            next: 0,
+            reading: false,
+            acked: 0,
+            last: None,
+            is_closed: false,
+            idle: 0,
+            retries: 0,
+            large_sent: 0,
+            large_passed: 0,
+        }
+    }
+
+    /// Whether large chunks may still be on their way.
+    fn is_in_transit(&self) -> bool {
+        self.large_passed < self.large_sent && !self.is_staged()
+    }
+
+    /// The id of an echo that follows all large chunks so far.
+    fn echo_id(&self) -> TransferId {
+        TransferId(!self.id.0.wrapping_add(self.large_sent))
     }
 
     /// Whether the peer has every chunk, and none is being read.
@@ -140,8 +181,10 @@ impl Replica {
         if transfer.is_staged() {
             let again = transfer.next_chunk(window).and_then(|_| transfer.last.clone());
             self.close_transfer(peer, out);
-            if let Some(chunk) = again {
-                self.on_chunk_read(id, chunk, out);
+            match again {
+                Some(chunk) if chunk.is_large() => self.send_chunk(peer, id, Chunk::empty(chunk.meta), out),
+                Some(chunk) => self.on_chunk_read(id, chunk, out),
+                None => {}
             }
         } else if let Some(index) = transfer.next_chunk(window) {
             self.emit(Event::ReadChunk { transfer: id, index }, WriteSeq::NONE, out);
@@ -152,12 +195,18 @@ impl Replica {
     pub(crate) fn on_chunk_read(&mut self, id: TransferId, chunk: Chunk, out: &mut Out<impl Core>) {
         let Some(peer) = self.peer_of(id) else { return };
         let Some(transfer) = self.transfer(peer, id) else { return };
-        transfer.at = Some(chunk.meta.at);
+        transfer.meta = Some(Box::new(chunk.meta.clone()));
+        transfer.large_sent += u64::from(chunk.is_large());
         transfer.idle = 0;
         transfer.reading = false;
         if chunk.is_last {
             transfer.last = Some(chunk.clone());
         }
+        self.send_chunk(peer, id, chunk, out);
+        self.read_chunk(peer, out);
+    }
+
+    fn send_chunk(&self, peer: NodeId, id: TransferId, chunk: Chunk, out: &mut Out<impl Core>) {
         let Chunk { meta, index, bytes: chunk, is_last: last } = chunk;
         let (epoch, wall) = (self.epoch, self.wall);
         let (incarnation, start) = (self.stamp.incarnation, self.start());
@@ -169,7 +218,6 @@ impl Replica {
         if !buggify!(self.config.buggify, "replica.transfer.chunk_not_sent") {
             self.send_now(Dest::Node(peer), message, Lane::Bulk, out);
         }
-        self.read_chunk(peer, out);
     }
 
     /// Handles a peer's report that the chunks below `next` are staged, or that its installation has `failed`.
@@ -184,6 +232,14 @@ impl Replica {
     ) {
         let Some(progress) = self.progress(from) else { return };
         progress.contact = now.mono;
+        if let Flow::Checkpoint(transfer) = &mut progress.flow
+            && id == transfer.echo_id()
+            && transfer.is_in_transit()
+        {
+            // The peer may still be staging what has just arrived, so the wait begins again.
+            transfer.large_passed = transfer.large_sent;
+            transfer.idle = 0;
+        }
         let gives_up = buggify!(self.config.buggify, "replica.transfer.given_up");
         let goes_back = buggify!(self.config.buggify, "replica.transfer.goes_back");
         let Some(transfer) = self.transfer(from, id) else { return };
@@ -211,9 +267,11 @@ impl Replica {
     }
 
     /// Once per heartbeat interval: retries stalled transfers, and gives up those that have had too many retries.
-    pub(crate) fn retry_transfers(&mut self, out: &mut Out<impl Core>) {
+    pub(crate) fn retry_transfers(&mut self, now: Now, out: &mut Out<impl Core>) {
+        let silence_max = 2 * self.config.election_timeout;
+        let waits_for_echo = !planted!(self, RepeatsSlowChunks);
         let Some(leading) = self.leading.as_deref_mut() else { return };
-        let (mut again, mut over) = (Vec::new(), Vec::new());
+        let (mut echoes, mut again, mut over) = (Vec::new(), Vec::new(), Vec::new());
         for (peer, progress) in &mut leading.progress {
             let Flow::Checkpoint(transfer) = &mut progress.flow else { continue };
             if transfer.reading {
@@ -223,12 +281,22 @@ impl Replica {
             if transfer.idle < RETRY_AFTER_HEARTBEATS {
                 continue;
             }
-            if transfer.retries >= RETRIES_MAX {
+            if transfer.is_in_transit() && waits_for_echo {
+                if transfer.idle >= TRANSIT_HEARTBEATS_MAX || now.mono.since(progress.contact) >= silence_max
+                {
+                    over.push(*peer);
+                } else {
+                    echoes.extend(transfer.meta.clone().map(|meta| (*peer, transfer.echo_id(), *meta)));
+                }
+            } else if transfer.retries >= RETRIES_MAX {
                 over.push(*peer);
             } else {
                 transfer.go_back();
                 again.push(*peer);
             }
+        }
+        for (peer, id, meta) in echoes {
+            self.send_chunk(peer, id, Chunk::empty(meta), out);
         }
         for peer in again {
             self.read_chunk(peer, out);
@@ -297,7 +365,9 @@ impl Replica {
         let Some(leading) = &self.leading else { return Slot(u64::MAX) };
         let wanted = leading.progress.values().filter_map(|progress| match &progress.flow {
             // Until the first chunk has been read, the checkpoint's slot is unknown, so keep the whole log.
-            Flow::Checkpoint(transfer) => Some(transfer.at.unwrap_or(self.log.base())),
+            Flow::Checkpoint(transfer) => {
+                Some(transfer.meta.as_ref().map_or(self.log.base(), |meta| meta.at))
+            }
             _ => progress.backlog_bytes_max.map(|_| progress.matched),
         });
         wanted.min().unwrap_or(Slot(u64::MAX))

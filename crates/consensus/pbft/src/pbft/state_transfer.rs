@@ -12,10 +12,11 @@
 //! quorum has executed. It is the *low water mark*, and the *high water mark* lies `window` slots above it.
 
 use bytes::Bytes;
-use consensus::{Event, Out, TransferId, WriteSeq};
+use consensus::{Event, Out, REPEAT_BYTES_MAX, TransferId, WriteSeq};
 use types::{BrokenInvariant, NodeId, Now, Slot, Time, assert_invariant, ensure_invariant};
 
 use super::Pbft;
+use super::stall::Stall;
 use crate::message::Body;
 use crate::{Digest, Manifest};
 
@@ -36,7 +37,15 @@ pub(crate) struct StateTransfer {
     requested_at: Time,
     /// When the latest chunk was staged, or else when the transfer began.
     progress_at: Time,
+    /// The size of the latest chunk, which the next one probably has too.
+    chunk_bytes: Option<u64>,
+    /// How many requests were sent.
+    requests: usize,
+    stall: Stall,
 }
+
+/// Election timeouts that a large chunk may take before its transfer counts as stalled.
+const LARGE_CHUNK_TIMEOUTS: u32 = 8;
 
 impl StateTransfer {
     /// Checks that an installation has all chunks, and is ahead of `executed`.
@@ -64,9 +73,11 @@ impl Pbft {
     pub(crate) fn on_state(&mut self, now: Now, from: NodeId, manifest: Manifest) {
         // A stalled transfer gives way to a later snapshot, because all peers may have closed the old one.
         let is_stuck = |current: &StateTransfer| {
+            let timeouts =
+                if current.chunk_bytes > Some(REPEAT_BYTES_MAX) { LARGE_CHUNK_TIMEOUTS } else { 1 };
             !current.installing
                 && manifest.meta.at > current.manifest.meta.at
-                && now.mono >= current.progress_at + self.config.common.election_timeout
+                && now.mono >= current.progress_at + self.config.common.election_timeout * timeouts
         };
         let is_free = self.state_transfer.as_ref().is_none_or(is_stuck);
         // The snapshot must not be above the high water mark. A peer sends its stable checkpoint before the offer, which moves that
@@ -86,6 +97,9 @@ impl Pbft {
             installing: false,
             requested_at: now.mono,
             progress_at: now.mono,
+            chunk_bytes: None,
+            requests: 0,
+            stall: Stall::default(),
         });
         self.request_chunk(now);
     }
@@ -93,6 +107,7 @@ impl Pbft {
     fn request_chunk(&mut self, now: Now) {
         let Some(current) = &mut self.state_transfer else { return };
         current.requested_at = now.mono;
+        current.requests += 1;
         let (from, body) =
             (current.from, Body::FetchChunk { slot: current.manifest.meta.at, index: current.staged });
         self.send(from, body);
@@ -103,7 +118,10 @@ impl Pbft {
         let others = self.config.others();
         let timeout = self.config.common.heartbeat_interval * 2;
         let Some(current) = &mut self.state_transfer else { return };
-        if !current.installing && !current.staging && now.mono >= current.requested_at + timeout {
+        // If no peer has delivered the first chunk in time, it may be large.
+        let bytes = current.chunk_bytes.unwrap_or(if current.requests < others.len() { 0 } else { u64::MAX });
+        let is_late = !current.installing && !current.staging && now.mono >= current.requested_at + timeout;
+        if is_late && current.stall.poll_repeat(&self.config.common, now.mono, current.staged, bytes) {
             let after = others.iter().find(|node| **node > current.from).or(others.first());
             current.from = after.copied().unwrap_or(current.from);
             self.request_chunk(now);
@@ -120,6 +138,7 @@ impl Pbft {
             && !current.installing;
         if is_next && expected == Some(&Digest::of(&chunk)) {
             current.staging = true;
+            current.chunk_bytes = Some(chunk.len() as u64);
             let (from, transfer) = (current.from, current.transfer);
             self.emit(Event::StageChunk { from, transfer, index, chunk }, WriteSeq::NONE, out);
         }

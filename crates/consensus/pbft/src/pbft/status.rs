@@ -14,11 +14,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use consensus::REPEAT_BYTES_MAX;
 use types::{NodeId, Now, Slot, Time, assert_invariant};
 
 use super::Pbft;
+use super::stall::Stall;
 use crate::message::{Body, Status};
-use crate::{Certificate, Digest, Named, Statement};
+use crate::{Certificate, Digest, Named, Request, Statement};
 
 /// The status timer, what peers have reported, and the limits on answering them.
 #[derive(Clone, Debug, Default, Hash)]
@@ -39,12 +41,48 @@ pub(crate) struct Peers {
     active: BTreeMap<NodeId, u64>,
     /// What this replica had executed at its last status.
     pub executed_at_last_status: Option<Slot>,
+    /// The size of the latest batch that this replica has fetched.
+    fetched_bytes: u64,
+    /// Paces the repeats of this replica's overdue requests.
+    requests: Stall,
+    /// Paces the repeats of proposals to each peer.
+    proposals: BTreeMap<NodeId, Stall>,
+    /// The answers to each peer's fetches that may still be on their way.
+    fetched: BTreeMap<NodeId, Fetched>,
+}
+
+/// The batches that a peer was sent, and has not executed.
+#[derive(Clone, Debug, Default, Hash)]
+struct Fetched {
+    sizes: BTreeMap<(Slot, Digest), u64>,
+    /// The sum of `sizes`.
+    bytes: u64,
+    stall: Stall,
+}
+
+impl Fetched {
+    fn forget_upto(&mut self, slot: Slot) {
+        while let Some(first) = self.sizes.first_entry().filter(|first| first.key().0 <= slot) {
+            self.bytes -= first.remove();
+        }
+    }
+
+    /// Notes a batch, and returns whether to send it.
+    fn admit(&mut self, batch: (Slot, Digest), bytes: u64) -> bool {
+        let is_new = self.sizes.insert(batch, bytes).is_none();
+        if is_new {
+            self.bytes += bytes;
+        }
+        is_new || self.bytes <= REPEAT_BYTES_MAX
+    }
 }
 
 /// How many slots one answer to a status covers.
 const RETRANSMIT_SLOTS_MAX: usize = 256;
 /// The most batches that one call of `fetch_missing` asks for.
 const FETCHES_MAX: usize = 64;
+/// Large batches are fetched only this many slots ahead of execution. Later ones would delay the oldest, or a snapshot.
+const LARGE_FETCH_SLOTS: u64 = 8;
 
 impl Peers {
     pub fn new(now: Time) -> Peers {
@@ -68,7 +106,10 @@ impl Pbft {
         self.reads.retain(|number, _| pool.is_waiting(id, *number));
         self.pending_commands.retain(|_, number| pool.is_waiting(id, *number));
         let overdue = pool.relayed_of(id, self.config.common.append_bytes_max);
-        if !overdue.is_empty() {
+        let bytes = overdue.iter().map(Request::cost_bytes).sum();
+        if overdue.first().is_some_and(|oldest| {
+            self.peers.requests.poll_repeat(&self.config.common, now.mono, oldest.number, bytes)
+        }) {
             self.send_others(Body::Requests(overdue));
         }
         // Execution may have advanced far enough to accept more of the proposals that this view's NEW-VIEW carried over.
@@ -97,7 +138,11 @@ impl Pbft {
         let missing =
             self.log.above(self.executed).filter_map(|(slot, instance)| Some((slot, instance.missing()?)));
         let is_new = |(slot, _): &(Slot, Digest)| !self.peers.fetching.contains(slot);
-        let missing: Vec<(Slot, Digest)> = missing.filter(is_new).take(FETCHES_MAX).collect();
+        let is_near = |(slot, _): &(Slot, Digest)| {
+            self.peers.fetched_bytes <= REPEAT_BYTES_MAX || slot.above(self.executed) <= LARGE_FETCH_SLOTS
+        };
+        let missing: Vec<(Slot, Digest)> =
+            missing.take_while(is_near).filter(is_new).take(FETCHES_MAX).collect();
         let others = self.config.others();
         for (slot, digest) in missing {
             self.peers.fetching.insert(slot);
@@ -114,6 +159,7 @@ impl Pbft {
         else {
             return;
         };
+        self.peers.fetched_bytes = named.batch.cost_bytes();
         instance.store_batch(named);
         self.writes.mark_dirty(slot);
         self.advance(slot);
@@ -160,10 +206,16 @@ impl Pbft {
             let soon = now.mono + self.config.common.heartbeat_interval;
             self.peers.status_at = self.peers.status_at.map(|at| at.min(soon));
         }
+        if let Some(fetched) = self.peers.fetched.get_mut(&from) {
+            fetched.forget_upto(status.executed);
+            if fetched.stall.poll_repeat(&self.config.common, now.mono, status.executed.0, fetched.bytes) {
+                fetched.forget_upto(Slot(u64::MAX));
+            }
+        }
         self.retransmit_view(from, status);
         self.retransmit_commits(from, status);
         if status.view == self.meta.view && self.meta.active && self.may_sign() {
-            self.retransmit_votes(from, status.executed);
+            self.retransmit_votes(now, from, status.executed);
         }
     }
 
@@ -209,7 +261,7 @@ impl Pbft {
 
     /// Resends this replica's votes for the slots that a peer has not executed, and its latest checkpoint reports. The primary also
     /// resends its proposals.
-    fn retransmit_votes(&mut self, to: NodeId, executed: Slot) {
+    fn retransmit_votes(&mut self, now: Now, to: NodeId, executed: Slot) {
         let (id, view) = (self.config.common.id, self.meta.view);
         self.assert_may_sign();
         assert_invariant!(
@@ -245,6 +297,10 @@ impl Pbft {
             self.execution_reports.get(&id).map(|it| (Statement::Executed { slot: it.slot }, it.signature)),
         );
         votes.extend(self.snapshots.latest_of(id));
+        let stall = self.peers.proposals.entry(to).or_default();
+        if !stall.poll_repeat(&self.config.common, now.mono, executed.0, bytes) {
+            proposals.clear();
+        }
         for (slot, proposal, signature) in proposals {
             self.send(to, Body::PrePrepare { view, slot, proposal, signature });
         }
@@ -260,7 +316,11 @@ impl Pbft {
             .and_then(|instance| instance.record.batches.iter().find(|it| it.digest == digest))
             .cloned();
         let sent = self.peers.sent_bytes.entry(from).or_default();
-        if let Some(named) = named.filter(|_| *sent < self.config.common.inflight_bytes_max) {
+        let fetched = self.peers.fetched.entry(from).or_default();
+        fetched.forget_upto(self.log.first.prev());
+        if let Some(named) = named.filter(|_| *sent < self.config.common.inflight_bytes_max)
+            && fetched.admit((slot, digest), named.batch.cost_bytes())
+        {
             *sent += named.batch.cost_bytes();
             self.send(from, Body::Fetched { slot, named });
         }

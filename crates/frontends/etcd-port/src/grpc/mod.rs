@@ -108,7 +108,7 @@ async fn admit(
     extensions: &Extensions,
 ) -> Result<Call, Status> {
     context.metrics.clients.count(method.describe().2, headers);
-    check_leader(context, headers)?;
+    check_leader(context, method, headers)?;
     if context.handle.waiting().is_some() {
         // Boxed, so that the future of every call stays small.
         Box::pin(hold_request(context, method)).await?;
@@ -300,8 +300,12 @@ pub(crate) async fn skip_message(context: &ServerContext, request: &mut http::Re
 }
 
 /// Refuses a call whose metadata demands a leader while none is known.
-fn check_leader(context: &ServerContext, headers: &HeaderMap) -> Result<(), Status> {
-    if requires_leader(headers) && !context.has_leader() {
+fn check_leader(context: &ServerContext, method: Method, headers: &HeaderMap) -> Result<(), Status> {
+    let has_leader = || match method {
+        Method::LeaseKeepAlive => context.knows_leader(),
+        _ => context.has_leader(),
+    };
+    if requires_leader(headers) && !has_leader() {
         return Err(errors::NO_LEADER.into());
     }
     Ok(())

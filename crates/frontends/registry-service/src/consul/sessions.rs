@@ -54,10 +54,19 @@ pub(super) async fn renew(call: &Call<'_>, id: &str) -> Reply {
         let session = state.sessions.get(id).filter(|_| call.rights.write_session(&state, id).is_ok())?;
         call.registry.backend.touch_session(session).await.then(|| records::session(session))
     };
+    let mut confirmed = std::pin::pin!(confirmed);
+    let mut written = std::pin::pin!(call.registry.renew(plan));
     let session = tokio::select! {
         biased;
-        session = call.registry.renew(plan) => session?,
-        Some(session) = confirmed => session,
+        session = &mut written => match session {
+            // A member whose disk hangs refuses writes at once.
+            Err(error) if error.status.is_server_error() => confirmed.await.ok_or(error)?,
+            session => session?,
+        },
+        session = &mut confirmed => match session {
+            Some(session) => session,
+            None => written.await?,
+        },
     };
     Ok(call.json(&[session]))
 }

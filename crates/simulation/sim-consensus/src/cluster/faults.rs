@@ -153,7 +153,7 @@ impl<P: Consensus> Cluster<P> {
         }
     }
 
-    fn disturb(&mut self, fault: u64, shape: &Shape, what: Disturbance) {
+    pub(crate) fn disturb(&mut self, fault: u64, shape: &Shape, what: Disturbance) {
         let links = self.links(shape);
         self.shared.net.disturb(fault, links, what);
     }
