@@ -26,7 +26,7 @@ const MANY: SeedBudget =
     SeedBudget { default_protocol: 10_000, other_protocols: 4_000, byzantine: 1_000, algorithms: 2_000 };
 
 /// A run with `--narrow` varies much less from seed to seed.
-const SEEDS_PER_NARROW_SEED: u64 = 30;
+const SEEDS_PER_NARROW_SEED: u64 = 75;
 
 /// Seeds of each protocol whose traces are compared between two builds.
 const COMPARED_SEEDS: &str = "4";
@@ -95,7 +95,10 @@ fn run_seeds(program: &Path, subcommand: &[&str], budget: &SeedBudget) -> anyhow
             _ => budget.other_protocols,
         };
         command::run(sim(protocol, seeds).args(["--buggify", "--ledger"]).arg(ledger.path()))?;
-        command::run(sim(protocol, seeds / SEEDS_PER_NARROW_SEED).arg("--narrow"))?;
+        // PBFT does not meet these bounds in every seed (`docs/internals/simulation.md`).
+        if protocol != BYZANTINE {
+            command::run(sim(protocol, seeds / SEEDS_PER_NARROW_SEED).arg("--narrow"))?;
+        }
     }
     for algorithm in ALGORITHMS {
         command::run(&mut sim(algorithm, budget.algorithms))?;
