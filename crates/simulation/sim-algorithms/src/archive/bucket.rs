@@ -8,7 +8,7 @@ use types::Time;
 
 use super::link::ENTRY_BYTES;
 use super::oracle::{BACKLOG, BYTES, NO_OLD_FILE, NO_OVERWRITE};
-use super::{Archive, PRODUCTION};
+use super::{Archive, CALM, PRODUCTION};
 use crate::simulation::Simulation;
 
 const OUTAGE: Duration = Duration::from_secs(12);
@@ -23,12 +23,28 @@ type Checked = Result<(), Violation>;
 /// All faults must have ended.
 pub(super) fn check(simulation: &mut Simulation<Archive>) -> Checked {
     simulation.system.store.hangs_one_in = 0;
-    outage_on_a_narrow_link(simulation)?;
+    undisturbed(simulation, BACKLOG, outage_on_a_narrow_link)?;
     simulation.system.clusters.values_mut().for_each(|cluster| cluster.is_idle = true);
     match simulation.env.seed % 4 {
-        0 => expiry(simulation),
-        1 => lock(simulation),
+        0 => undisturbed(simulation, NO_OLD_FILE, expiry),
+        1 => undisturbed(simulation, NO_OVERWRITE, lock),
         _ => Ok(()),
+    }
+}
+
+/// A cluster may notice a copy of itself only now. Its new timeline then sends whole logs, so `check` is judged in a second round.
+fn undisturbed(
+    simulation: &mut Simulation<Archive>,
+    check: &str,
+    round: fn(&mut Simulation<Archive>) -> Checked,
+) -> Checked {
+    let forks = simulation.env.statistics.count("forks");
+    match round(simulation) {
+        Err(violation) if violation.check == check && simulation.env.statistics.count("forks") > forks => {
+            simulation.run_for(CALM)?;
+            round(simulation)
+        }
+        outcome => outcome,
     }
 }
 

@@ -43,6 +43,7 @@ fn the_checks_catch_their_planted_bugs() {
 #[test]
 fn seeds_that_found_faults_hold() {
     for (seed, situation) in [
+        (89, "a timeline forks while the narrow link is down"),
         (1113, "a shard is repaired while earlier cuts wait for its entries"),
         (2150, "a merge is repeated while its first file is being deleted"),
     ] {
