@@ -25,6 +25,7 @@ pub fn install(simulator: &'static dyn Simulator) {
     assert!(SIMULATOR.set(simulator).is_ok(), "a process has one simulator");
 }
 
-pub(crate) fn installed() -> Option<&'static dyn Simulator> {
+/// The simulator that this process runs in, if any.
+pub fn installed() -> Option<&'static dyn Simulator> {
     SIMULATOR.get().copied()
 }

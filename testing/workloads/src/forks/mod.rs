@@ -87,6 +87,13 @@ fn drill(
     let moment = SystemTime::UNIX_EPOCH + Duration::from_millis(await_archive()?);
     orders.finish(address(production))?;
     let moment = humantime::format_rfc3339_millis(moment).to_string();
+    if cluster::simulated::installed().is_some() {
+        // `--restore-from` needs a Unix socket, which simulated machines lack.
+        let drill = drill.started()?;
+        eventually(|| drill.admin().run("upgrade finalize"))?;
+        drill.admin().run(&format!("snapshot restore {archive} --at {moment}"))?;
+        return Ok((drill, orders));
+    }
     Ok((drill.with_flags(&["--restore-from", archive, "--restore-at", &moment]).started()?, orders))
 }
 
