@@ -223,14 +223,6 @@ impl Record {
             && self.pending().any(|branch| matches!(branch.target, Target::Resource(_)))
     }
 
-    /// Whether a branch is the application's to roll back: it is enlisted, and the transaction aborted without its vote.
-    pub fn is_left_to_client(&self, branch: &BranchRecord) -> bool {
-        self.state == State::Aborted
-            && !self.is_overridden
-            && branch.is_enlisted
-            && branch.state == BranchState::Active
-    }
-
     pub fn is_finished(&self) -> bool {
         self.state.outcome().is_some() && self.pending().next().is_none()
     }
@@ -289,6 +281,11 @@ impl BranchRecord {
             is_damaged: false,
             is_enlisted: false,
         }
+    }
+
+    /// Whether it may still be open on an application's connection.
+    pub fn may_be_with_client(&self) -> bool {
+        self.is_enlisted && self.state == BranchState::Active
     }
 }
 

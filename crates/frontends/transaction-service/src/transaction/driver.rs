@@ -302,7 +302,7 @@ impl Driver {
         let record = self.live.record();
         // A client rolls its own branches back only after this answer, so they get one try.
         let has_ended = record.state.outcome().is_some()
-            && record.pending().all(|branch| record.is_left_to_client(branch) && branch.error.is_some());
+            && record.pending().all(|branch| branch.may_be_with_client() && branch.error.is_some());
         if self.is_durable() && (has_ended || due <= Instant::now()) {
             if record.state == State::Committed && record.attempt.epoch == self.term.epoch() {
                 self.term.metrics.commit_duration.record(self.started.elapsed());
@@ -342,7 +342,8 @@ impl Driver {
                 match slot.branch.take() {
                     Some(branch) => calls::finish(branch, outcome).boxed(),
                     // After a restore, the branch may have voted and committed in the lost history.
-                    None if record.is_left_to_client(&record.branches[index])
+                    None if outcome == Outcome::Abort
+                        && record.branches[index].may_be_with_client()
                         && record.attempt.origin == term.origin() =>
                     {
                         calls::roll_back_enlisted(term, target, record.in_doubt(index)).boxed()
