@@ -11,8 +11,12 @@ use transaction_service::simulated::{
 };
 
 use super::database::Request;
+use super::sessions;
 
 pub fn participant(host: &str, port: u16) -> Arc<dyn Participant> {
+    if let Some(database) = sessions::Database::at(port) {
+        return database;
+    }
     Arc::new(Driver { address: format!("{host}:{port}") })
 }
 
