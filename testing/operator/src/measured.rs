@@ -29,14 +29,13 @@ pub fn let_victim_lead(cluster: &Cluster) -> anyhow::Result<()> {
     })
 }
 
-/// The victim gives up all of its groups, and of its own accord.
+/// The victim reports that its commits are slow, and gives up all of its groups.
 pub fn leaders_leave(cluster: &Cluster) -> anyhow::Result<()> {
     poll("the slow member leads nothing", &|| {
         for series in ["etcd_server_is_leader", "althing_group_is_leader"] {
             ensure!(!cluster.samples(VICTIM, series)?.contains(&1.0), "it has {series} 1");
         }
-        let log = cluster.nodes[VICTIM].log_since_start();
-        ensure!(log.contains("commits are slow"), "it has handed nothing over for its commits");
+        ensure!(is_slow(cluster, VICTIM)?, "it does not report slow commits");
         Ok(())
     })
 }
@@ -48,8 +47,7 @@ pub fn leaders_stay(cluster: &Cluster) -> anyhow::Result<()> {
     let after = terms(cluster)?;
     ensure!(before == after, "leaders have changed: from {before:?} to {after:?}");
     for member in 0..VICTIM {
-        let conditions = cluster.samples(member, "althing_condition{name=\"commits_slow\"")?;
-        ensure!(conditions.is_empty(), "{} is said to be slower than the others", cluster.name(member));
+        ensure!(!is_slow(cluster, member)?, "{} is said to be slower than the others", cluster.name(member));
     }
     Ok(())
 }
@@ -110,6 +108,10 @@ pub fn starved_leader_is_replaced(cluster: &Cluster) -> anyhow::Result<()> {
         drop(running);
         throttle.join().expect("signalling does not panic").and(outcome)
     })
+}
+
+fn is_slow(cluster: &Cluster, member: usize) -> anyhow::Result<bool> {
+    Ok(!cluster.samples(member, "althing_condition{name=\"commits_slow\"")?.is_empty())
 }
 
 /// Numbers that rise with each new leader of a group, as the first member knows them.
