@@ -52,6 +52,7 @@ macro_rules! contract {
                 let (mut receiver, _) = listener.accept().unwrap();
                 system::set_unacknowledged_timeout(&sender, Duration::from_secs(3)).unwrap();
                 system::delay_acks(&receiver);
+                system::limit_unsent(std::os::fd::AsFd::as_fd(&sender), 1024);
                 sender.write_all(b"frame").unwrap();
                 let mut received = [0; 5];
                 receiver.read_exact(&mut received).unwrap();
