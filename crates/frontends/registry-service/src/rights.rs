@@ -11,7 +11,7 @@ use crate::state::State;
 /// A caller's rights. Any user may read the catalog and the sessions.
 pub(crate) enum Rights {
     /// A caller of a member. Each check sees its current roles.
-    Of(Identity),
+    Of(Box<Identity>),
     /// A local client of an agent, as a member judged its credentials. `None` is all that the agent's own user may do.
     AtAgent(Result<Option<Arc<Policy>>, ApiError>),
 }

@@ -117,7 +117,7 @@ impl<'r> Call<'r> {
             form_urlencoded::parse(head.uri().query().unwrap_or_default().as_bytes()).into_owned().collect();
         let body = read_body(head.headers(), body).await?;
         let rights = match (identity, &registry.backend) {
-            (Some(identity), _) => Rights::Of(identity),
+            (Some(identity), _) => Rights::Of(Box::new(identity)),
             // Reads of the catalog need no right, and so no member.
             (None, Backend::Agent { client, requires_token, local, .. }) if head.method() != Method::GET => {
                 let credentials = local_callers::credentials(&head, *requires_token)?;
