@@ -126,7 +126,7 @@ impl From<DestinationError> for Failure {
         match error {
             DestinationError::NoManifest { .. } => failure.next("althing snapshot list s3://BUCKET/PREFIX"),
             DestinationError::NoCredentials => failure.next(
-                "set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY; docs/operating/buckets.md has other ways",
+                "set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY; docs/reference/buckets.md has other ways",
             ),
             DestinationError::MalformedEndpoint => failure.next("AWS_ENDPOINT_URL=https://HOST:PORT"),
             DestinationError::Scratch { path, .. } if path.starts_with(std::env::temp_dir()) => {
