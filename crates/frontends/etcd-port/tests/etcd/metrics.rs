@@ -11,7 +11,7 @@ use tls::Tls;
 use tls::testing::{Authority, Wish};
 
 /// Series that other crates print. The tests of `althing` check these.
-const OF_SERVICES: [&str; 14] = [
+const OF_SERVICES: [&str; 15] = [
     "althing_anomaly_",
     "althing_condition",
     "althing_dtm_",
@@ -21,6 +21,7 @@ const OF_SERVICES: [&str; 14] = [
     "althing_group_",
     "althing_lock_",
     "althing_memcached_",
+    "althing_outbox_",
     "althing_redis_",
     "althing_registry_",
     "althing_trace",
