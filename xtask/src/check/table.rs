@@ -230,7 +230,7 @@ fn services() -> Vec<Vec<Row>> { vec![
         full("anomalies/quiet", 11 * MIN).runs("$e2e anomalies quiet"),
     ]),
     guarding("web/ dashboard lab", [
-        gate("browser/smoke", 2 * MIN).calls(web::smoke_test).on(Development).needs(BROWSER).sharing(AllLanes),
+        full("browser/smoke", 2 * MIN).calls(web::smoke_test).on(Development).needs(BROWSER).sharing(AllLanes),
         full("browser/all", 15 * MIN).calls(web::browser_tests).on(Development).needs(BROWSER),
     ]),
 ] }
