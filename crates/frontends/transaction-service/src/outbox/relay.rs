@@ -174,9 +174,12 @@ impl Reader<'_> {
     pub async fn await_end(&self, Entry { published, .. }: &Entry) -> Result<(), BranchError> {
         let id = &published.transaction;
         let Some(live) = self.term.find_open(id, published.sequence) else { return Ok(()) };
-        let late =
-            |_| BranchError::unavailable(format_args!("the next message waits for transaction {id} to end"));
-        tokio::time::timeout(END_WAIT_MAX, live.ended()).await.map_err(late)
+        tokio::time::timeout(END_WAIT_MAX, live.ended()).await.ok();
+        // The wait also returns when the epoch's end drops an unfinished transaction's task, so only the table can tell.
+        if self.term.find_open(id, published.sequence).is_none() {
+            return Ok(());
+        }
+        Err(BranchError::unavailable(format_args!("the next message waits for transaction {id} to end")))
     }
 
     /// Delivers some of the first messages, or waits a while for the transaction of the first.
