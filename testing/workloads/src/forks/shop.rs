@@ -1,4 +1,4 @@
-//! The world outside: services and a fenced resource that remember every call, whichever history made it.
+//! External services and a fenced resource that remember every call, whichever history made it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
