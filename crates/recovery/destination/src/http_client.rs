@@ -3,6 +3,7 @@
 //! A response counts only once its whole body has arrived. So one that breaks off is an interrupted request, which the S3 client repeats.
 //! A request fails when it has been silent for too long, and never because it is slow.
 
+use std::io;
 use std::time::Duration;
 
 use base64::Engine;
@@ -10,7 +11,7 @@ use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
 use futures_util::TryStreamExt;
 use futures_util::stream::BoxStream;
-use http::{HeaderValue, Method, Request, Response};
+use http::{HeaderValue, Method, Request, Response, StatusCode};
 use http_body_util::BodyExt;
 use md5::{Digest, Md5};
 use object_store::ClientOptions;
@@ -21,9 +22,9 @@ use service_kit::{Outbound, OutboundError, Transfer};
 use tokio::time::{Instant, timeout};
 use tonic::async_trait;
 
-use crate::Progress;
 use crate::error::Cause;
 use crate::reading::READ_BYTES;
+use crate::{Progress, redirect};
 
 /// A request may be silent for this long, and longer for each byte that may still be in a buffer on the way.
 const SILENCE_MIN: Duration = Duration::from_secs(10);
@@ -32,25 +33,51 @@ const BYTES_PER_SECOND_MIN: u64 = 128 << 10;
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(25);
 /// Far above a range of a file, and a page of a listing.
 const RESPONSE_BYTES_MAX: usize = 16 << 20;
+const REDIRECTS_MAX: usize = 10;
+const USER_AGENT: &str = concat!("althing/", env!("CARGO_PKG_VERSION"));
 
 #[derive(Clone)]
 pub(crate) struct Connector {
     pub(crate) outbound: Outbound,
     /// `AWS_TIMEOUT`: a limit for the whole request, which replaces the one for its silence.
     pub(crate) timeout: Option<Duration>,
+    /// `AWS_CONNECT_TIMEOUT`: the limit until a request's first byte is sent.
+    connect_timeout: Option<Duration>,
+    /// `AWS_READ_TIMEOUT`: the limit for a later silence.
+    read_timeout: Option<Duration>,
+    user_agent: HeaderValue,
 }
 
 type Body = BoxStream<'static, Result<Bytes, OutboundError>>;
 
 impl Connector {
     pub(crate) fn new(outbound: Outbound) -> Result<Connector, Cause> {
-        let timeout = std::env::var("AWS_TIMEOUT").ok().map(|text| humantime::parse_duration(&text));
-        let timeout = timeout.transpose().map_err(|error| format!("AWS_TIMEOUT is no duration: {error}"))?;
-        Ok(Connector { outbound, timeout })
+        let agent = std::env::var("AWS_USER_AGENT").ok().map(HeaderValue::try_from).transpose();
+        Ok(Connector {
+            outbound,
+            timeout: duration_in("AWS_TIMEOUT")?,
+            connect_timeout: duration_in("AWS_CONNECT_TIMEOUT")?,
+            read_timeout: duration_in("AWS_READ_TIMEOUT")?,
+            user_agent: agent
+                .map_err(|error| format!("AWS_USER_AGENT: {error}"))?
+                .unwrap_or(HeaderValue::from_static(USER_AGENT)),
+        })
     }
 
-    async fn exchange(&self, request: Request<Bytes>) -> Result<HttpResponse, HttpError> {
-        let silence = self.timeout.unwrap_or(silence_of(&request));
+    async fn exchange(&self, mut request: Request<Bytes>) -> Result<HttpResponse, HttpError> {
+        for _ in 0..=REDIRECTS_MAX {
+            let response = self.exchange_once(request.clone()).await?;
+            match redirect::follow(request, response.status(), response.headers()) {
+                Some(next) => request = next,
+                None => return Ok(response),
+            }
+        }
+        Err(HttpError::new_boxed(HttpErrorKind::Unknown, "the store redirects in a circle".into()))
+    }
+
+    async fn exchange_once(&self, request: Request<Bytes>) -> Result<HttpResponse, HttpError> {
+        let silence = self.read_timeout.or(self.timeout).unwrap_or(silence_of(&request));
+        let is_upload = request.method() == Method::PUT;
         let (head, mut body) = self.send(request, silence).await?.into_parts();
         let mut whole = Vec::new();
         while let Some(part) =
@@ -60,6 +87,9 @@ impl Connector {
                 return Err(HttpError::new_boxed(HttpErrorKind::Decode, "the response is too large".into()));
             }
             whole.extend_from_slice(&part);
+        }
+        if is_upload {
+            check_unlocked(head.status, &whole)?;
         }
         Ok(Response::from_parts(head, whole.into()))
     }
@@ -88,7 +118,8 @@ impl Connector {
                 moved = Instant::now();
                 progress.iter().for_each(|progress| progress.report(bytes));
             }
-            let limit = silence.max(silence_after(sent_bytes));
+            let given = if sent_bytes == 0 { self.connect_timeout } else { self.read_timeout };
+            let limit = given.unwrap_or(silence.max(silence_after(sent_bytes)));
             if moved.elapsed() >= limit {
                 return Err(late(limit));
             }
@@ -107,12 +138,29 @@ impl HttpService for Connector {
     async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
         let (head, body) = request.into_parts();
         let mut request = Request::from_parts(head, body.collect().await?.to_bytes());
+        request.headers_mut().insert(http::header::USER_AGENT, self.user_agent.clone());
         add_checksum(&mut request).await?;
         match self.timeout {
             Some(limit) => timeout(limit, self.exchange(request)).await.map_err(|_| late(limit))?,
             None => self.exchange(request).await,
         }
     }
+}
+
+fn duration_in(variable: &str) -> Result<Option<Duration>, Cause> {
+    let parsed = std::env::var(variable).ok().map(|text| humantime::parse_duration(&text)).transpose();
+    Ok(parsed.map_err(|error| format!("{variable} is no duration: {error}"))?)
+}
+
+/// Some stores refuse to overwrite a locked object with status 400 or 405, which the S3 client does not tell from a failure.
+fn check_unlocked(status: StatusCode, body: &[u8]) -> Result<(), HttpError> {
+    let body = String::from_utf8_lossy(body);
+    let is_invalid = status == StatusCode::BAD_REQUEST && body.contains("<Code>InvalidRequest</Code>");
+    if is_invalid || status == StatusCode::METHOD_NOT_ALLOWED {
+        let refusal = io::Error::new(io::ErrorKind::PermissionDenied, format!("{status}: {body}"));
+        return Err(HttpError::new(HttpErrorKind::Unknown, refusal));
+    }
+    Ok(())
 }
 
 fn late(limit: Duration) -> HttpError {

@@ -17,6 +17,7 @@ mod http_client;
 mod manifest;
 mod outbound;
 mod reading;
+mod redirect;
 mod s3;
 mod scratch;
 #[cfg(test)]

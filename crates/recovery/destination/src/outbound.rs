@@ -9,6 +9,7 @@ pub(crate) fn of_commands() -> Result<Outbound, Cause> {
     let is_on = |value: String| ["1", "true", "on", "yes", "y"].contains(&&*value.to_ascii_lowercase());
     let tls = tls::Options {
         extra_ca_pem: variable("AWS_PROXY_CA_CERTIFICATE"),
+        distrusts_system: variable("AWS_DISABLE_SYSTEM_CERTIFICATES").is_some_and(is_on),
         skips_verification: variable("AWS_ALLOW_INVALID_CERTIFICATES").is_some_and(is_on),
         ..tls::Options::default()
     };

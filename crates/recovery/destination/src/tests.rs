@@ -42,7 +42,8 @@ async fn a_timeline_that_has_vanished_is_not_created_again() {
 
 #[tokio::test]
 async fn an_upload_has_a_checksum_and_is_repeated_if_it_is_not_answered() {
-    let connector = Connector { timeout: Some(Duration::from_secs(1)), ..allowing(LOOPBACK) };
+    let mut connector = allowing(LOOPBACK);
+    connector.timeout = Some(Duration::from_secs(1));
     let (destination, requests) = s3(connector, vec![None, Some(response(200, ""))]).await;
     destination.put("log", "1", "abc".into()).await.unwrap();
     let last = requests.lock().unwrap().pop().unwrap();
@@ -89,8 +90,29 @@ async fn a_store_that_refuses_or_fails_is_not_taken_for_damage() {
     assert!(report::failure::Failure::from(not_allowed).what().contains("--allow-outbound"));
 }
 
+#[tokio::test]
+async fn each_way_to_refuse_an_overwrite_is_a_refusal() {
+    for status in [400, 403, 405, 409, 412] {
+        let answer = response(status, "<Error><Code>InvalidRequest</Code></Error>");
+        let (destination, _) = s3(allowing(LOOPBACK), vec![Some(answer)]).await;
+        let outcome = destination.put("index", "1", "abc".into()).await;
+        assert!(matches!(outcome, Err(DestinationError::Refused { .. })), "{status}: {outcome:?}");
+    }
+}
+
+#[tokio::test]
+async fn an_upload_follows_redirects_but_not_for_ever() {
+    let redirect = Some(response(307, "").replace("etag: e", "location: /moved"));
+    let (destination, requests) =
+        s3(allowing(LOOPBACK), vec![redirect.clone(), Some(response(200, "")), redirect]).await;
+    destination.put("log", "1", "abc".into()).await.unwrap();
+    let last = requests.lock().unwrap().pop().unwrap();
+    assert!(last.starts_with("PUT /moved ") && last.contains("content-length: 3"), "{last}");
+    destination.put("log", "2", "abc".into()).await.unwrap_err();
+}
+
 fn allowing(hosts: &str) -> Connector {
-    Connector { outbound: Outbound::new(hosts.parse().unwrap()), timeout: None }
+    Connector::new(Outbound::new(hosts.parse().unwrap())).unwrap()
 }
 
 fn response(status: u16, body: &str) -> String {

@@ -10,6 +10,7 @@
 //! - Where a certificate is required, a peer is refused before any of its data is read if its certificate is missing, expired, revoked,
 //!   from another authority or for another name.
 //! - A bad file at start-up is an error that names it. A bad file on reload is logged, and the previous configuration stays in use.
+//! - A valid certificate is not replaced by one that has expired, or is not valid yet.
 //! - Private keys are never printed.
 //! - Certificates are verified by the rules of Go, so those that work with etcd work here (`chain`). A refusal names its
 //!   cause ([`explain`]).
@@ -40,7 +41,8 @@ use std::path::PathBuf;
 pub use error::TlsError;
 pub use files::clean_pem;
 pub use libpq::verify_like_libpq;
-pub use made::make_self_signed;
+pub use load::check_dates;
+pub use made::{generate_key, make_self_signed};
 pub use names::{common_name, expires_at};
 pub use refusal::explain;
 pub use reload::Tls;
@@ -59,6 +61,8 @@ pub struct Options {
     pub trusted_ca_file: Option<PathBuf>,
     /// Whether the system's CAs are trusted besides those of that file.
     pub also_trusts_system: bool,
+    /// Whether the system's CAs are left out even without that file.
+    pub distrusts_system: bool,
     /// PEM text with further CAs to trust.
     pub extra_ca_pem: Option<String>,
     /// PEM or DER: certificate revocation lists.

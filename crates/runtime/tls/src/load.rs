@@ -9,13 +9,13 @@ use std::time::SystemTime;
 
 use rustls::client::Resumption;
 use rustls::crypto::CryptoProvider;
-use rustls::pki_types::CertificateDer;
+use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::server::NoServerSessionStorage;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{ClientConfig, ServerConfig};
 
 use crate::certificate::Certificate;
-use crate::chain::Trust;
+use crate::chain::{self, Trust};
 use crate::files::{self, unusable};
 use crate::names::chain_expires_at;
 use crate::verify::Verifier;
@@ -76,6 +76,16 @@ pub(crate) fn expiry(options: &Options) -> Option<SystemTime> {
     chain_expires_at(&chain, &authorities(options))
 }
 
+/// Checks that the certificate in `cert_file`, if there is one, is valid by this machine's clock.
+///
+/// # Errors
+/// It has expired, is not valid yet, or cannot be read.
+pub fn check_dates(options: &Options) -> Result<(), TlsError> {
+    let Some(path) = &options.cert_file else { return Ok(()) };
+    let leaf = parse(path, &files::certificates(path)?[0])?;
+    chain::check_dates(&leaf, UnixTime::now(), true).map_err(|cause| unusable(path, leaf.refused(cause)))
+}
+
 /// The certificates of the named file of authorities; none if there is no such file.
 pub(crate) fn authorities(options: &Options) -> Vec<CertificateDer<'static>> {
     options.trusted_ca_file.as_ref().and_then(|path| files::certificates(path).ok()).unwrap_or_default()
@@ -109,7 +119,7 @@ fn anchors(options: &Options) -> Result<Vec<Certificate>, TlsError> {
             anchors.push(parse(name, &der)?);
         }
     }
-    if options.trusted_ca_file.is_none() || options.also_trusts_system {
+    if options.trusted_ca_file.is_none() && !options.distrusts_system || options.also_trusts_system {
         let system = rustls_native_certs::load_native_certs().certs;
         anchors.extend(system.iter().filter_map(|der| Certificate::parse(der).ok()));
     }
