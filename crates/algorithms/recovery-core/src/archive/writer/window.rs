@@ -63,6 +63,7 @@ struct Upload {
 struct Attempt {
     number: u32,
     sent_bytes: u64,
+    began: Time,
     /// When it began, or last sent a byte.
     moved: Time,
 }
@@ -146,7 +147,7 @@ impl Window {
         }
         let number = upload.next_number;
         upload.next_number += 1;
-        upload.running.push(Attempt { number, sent_bytes: 0, moved: now });
+        upload.running.push(Attempt { number, sent_bytes: 0, began: now, moved: now });
         Some(AttemptId { upload: id, number })
     }
 
@@ -194,7 +195,9 @@ impl Window {
             return Some(patience);
         }
         let is_repeated = |upload: &Upload| matches!(upload.running[..], [first, _] if first.is_large());
-        (!self.uploads.values().any(is_repeated)).then(|| patience.max(2 * self.answer_delay))
+        // Buffers hide a slow link's progress for seconds, and the longer an attempt has been sending, the more a repeat would waste.
+        let silence = patience.max(2 * self.answer_delay).max(attempt.moved.since(attempt.began));
+        (!self.uploads.values().any(is_repeated)).then_some(silence)
     }
 }
 
@@ -226,6 +229,14 @@ mod tests {
         }
         window.on_sent(ms(90_000), id(0, 0), BYTES);
         assert_eq!(begun(&mut window, 90_000), [id(1, 0)]);
+    }
+
+    #[test]
+    fn a_slow_upload_may_be_silent_for_as_long_as_it_has_been_sending() {
+        let mut window = window_of(1);
+        begun(&mut window, 0);
+        window.on_sent(ms(6000), id(0, 0), BYTES);
+        assert_eq!(window.next_attempt(), Some(ms(12_000)));
     }
 
     #[test]
