@@ -120,7 +120,7 @@ impl Findings {
                     time::format(origin.wall_ms),
                     reason(origin.cause)
                 ),
-                "`althing snapshot list` shows the timelines; this notice ends after a day",
+                "`althing snapshot list` shows the timelines, and an earlier one may have the only copy of some writes; this notice ends after a day",
             ));
         }
         if !self.rivals.is_empty() {
@@ -130,8 +130,7 @@ impl Findings {
                     "another cluster has archived to the same destination ({}), so a lost cluster is restored only if its timeline is named",
                     self.rivals.join(", ")
                 ),
-                "give a drill or a copy another --backup-to, and move its timeline out of this one. After a repair it may be this cluster's \
-                 own earlier timeline, with the only copy of the lost writes: do not delete it",
+                "give a drill or a copy another --backup-to, and move its timeline out of this one",
             ));
         }
     }

@@ -54,6 +54,14 @@ pub enum Decision {
     WrongDestination,
 }
 
+impl Situation {
+    /// Whether this cluster has some of the members that wrote `head`, but no majority of them, as after a quorum repair.
+    fn has_lost_quorum_of(&self, head: &Head) -> bool {
+        let kept = head.index.disks.iter().filter(|disk| self.disks.contains(disk)).count();
+        (1..=head.index.disks.len() / 2).contains(&kept)
+    }
+}
+
 impl Opening {
     /// Begins at the wall-clock time `wall_ms`, when this member already leads.
     pub fn new(settings: Settings, wall_ms: i64, has_met_writer: bool, stop: Option<Stop>) -> Opening {
@@ -88,8 +96,16 @@ impl Opening {
         }
         let has_gone_on =
             self.watched_ms.is_some_and(|watched_ms| head.index.has_cuts_after(watched_ms, self.wall_ms));
-        if found.heads.len() > 1 || !home.writers.contains(&head.writer) || has_gone_on {
+        let is_unknown = !home.writers.contains(&head.writer);
+        if found.heads.len() > 1 || is_unknown && !situation.has_lost_quorum_of(head) || has_gone_on {
             return self.fork(home, Cause::Foreign, found);
+        }
+        // The record of this writer was among the writes that a quorum repair has lost, unless the writer still runs.
+        if is_unknown {
+            return match self.watched_ms.replace(head.index.end_ms) {
+                None => Decision::Watch(self.settings.longest_silence()),
+                Some(_) => self.fork(home, Cause::Diverged, found),
+            };
         }
         if situation.promotion.is_some() && situation.promotion != home.promotion {
             return self.fork(home, Cause::Promoted, found);
@@ -113,7 +129,7 @@ impl Opening {
         // The cluster is the same, so it supersedes no other timeline than it did before.
         let mut seen = home.origin.as_ref().map(|origin| origin.seen.clone()).unwrap_or_default();
         let own = found.heads.iter().find(|head| home.writers.contains(&head.writer));
-        if let Some(head) = own {
+        if let Some(head) = own.or(found.heads.first().filter(|_| cause == Cause::Diverged)) {
             seen.insert(
                 format!("{}@{}", home.timeline, head.writer),
                 self.watched_ms.unwrap_or(head.index.end_ms),
@@ -227,6 +243,32 @@ mod tests {
         let decision =
             opening(false, None).decide(&home(), &promoted, &found(Some("id"), vec![head(2, 900)]));
         assert_eq!(describe(decision), "Promoted until Some(900)");
+    }
+
+    #[test]
+    fn a_repaired_cluster_supersedes_a_writer_that_it_has_forgotten() {
+        let disks = |names: &str| Vec::from_iter(names.chars().map(String::from));
+        for (what, own_disks, later_ms, expected) in [
+            ("a survivor", "a", 900, (Cause::Diverged, vec![900])),
+            ("a repaired copy beside its original", "a", NOW_MS + 1, (Cause::Foreign, vec![])),
+            ("a copy of all disks", "abc", 900, (Cause::Foreign, vec![])),
+        ] {
+            let mut opening = opening(false, None);
+            let situation = Situation { disks: disks(own_disks), ..at("/share") };
+            let origin = [900, later_ms].into_iter().find_map(|end_ms| {
+                let mut head = head(3, end_ms);
+                std::sync::Arc::make_mut(&mut head.index).disks = disks("abc");
+                match opening.decide(&home(), &situation, &found(Some("id"), vec![head])) {
+                    Decision::Fork(origin) => Some(origin),
+                    _ => None,
+                }
+            });
+            assert_eq!(
+                origin.map(|it| (it.cause, it.seen.into_values().collect())),
+                Some(expected),
+                "{what}"
+            );
+        }
     }
 
     #[test]
