@@ -212,7 +212,8 @@ impl Recorder {
             return;
         };
         let has_cut = stream.restorable >= Some((base.lineage, base.slot));
-        stream.bases.push(Base { ready_ms: has_cut.then_some(self.index.end_ms), ..base });
+        let follows_damage = self.index.verification.has_failed;
+        stream.bases.push(Base { ready_ms: has_cut.then_some(self.index.end_ms), follows_damage, ..base });
         self.is_urgent = true;
         self.has_new_files = true;
     }

@@ -8,6 +8,7 @@
 mod clock;
 mod pieces;
 mod retention;
+mod thinning;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -156,6 +157,9 @@ pub struct Base {
     pub ready_ms: Option<i64>,
     /// The last digest that the cluster computed while this was the newest base.
     pub digest: Option<StateDigest>,
+    /// Whether it was stored after a verification had failed, so that no earlier base may lead to its moments.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub follows_damage: bool,
 }
 
 /// The digest of a running replica.

@@ -8,7 +8,7 @@ use types::{Time, assert_invariant};
 use super::{Stop, Writer};
 use crate::archive::index::Base;
 use crate::archive::planted::planted;
-use crate::archive::{FileName, Index, Inspection};
+use crate::archive::{FileName, Index, Inspection, millis};
 
 #[derive(Debug, Default)]
 pub(super) struct Audit {
@@ -60,6 +60,11 @@ impl Writer {
             self.recorder.last_cut = None;
         }
         self.audit.missing = missing;
+        // Only now is it known which bases lead on to the next.
+        self.recorder.has_new_files |= self
+            .recorder
+            .index
+            .thin_bases(millis(self.settings.retention), &|base| !self.audit.affects(base));
         let Some(visible) = self.uploads.oldest_visible() else { return Vec::new() };
         named.extend(visible.named());
         named.insert(FileName::Index(self.id.clone()));
