@@ -26,12 +26,22 @@ pub struct ImportArgs {
     /// Keep copying the source's changes; on Ctrl-C, drain them and finish
     #[arg(long)]
     follow: bool,
+    /// Cut over from Redis while its clients write: pause their writes, drain them, and leave Redis refusing writes
+    #[arg(long, requires = "follow")]
+    fence_source: bool,
+    /// Do not examine a running source: take over none of a Redis' users and settings, and let protected data into an open cluster
+    #[arg(long)]
+    skip_plan: bool,
     /// ZooKeeper's dataLogDir, if its transaction logs are not in SOURCE
     #[arg(long, value_name = "DIR", conflicts_with = "follow")]
     log_dir: Option<PathBuf>,
-    /// Raise revisions, fences and zxids by N, and compact there, so that clients never see them go backwards
-    #[arg(long, value_name = "N", default_value_t = 0, conflicts_with = "follow", value_parser = clap::value_parser!(i64).range(0..=1 << 48))]
-    bump_revision: i64,
+    /// Raise revisions, fences and zxids by N, and compact there, so that clients never see them go backwards.
+    /// With 0, a whole backup keeps its revisions and history [default: an estimate for a restore, 0 for a migration]
+    #[arg(long, value_name = "N", conflicts_with = "follow", value_parser = clap::value_parser!(i64).range(0..=1 << 48))]
+    bump_revision: Option<i64>,
+    /// Set by `snapshot restore`.
+    #[arg(skip)]
+    is_restore: bool,
     /// Let sagas, transactions and messages that were open go on at once, although they may have ended otherwise since
     #[arg(long)]
     resume_open_work: bool,
@@ -216,21 +226,43 @@ pub async fn run_snapshot(client: &Client, command: &SnapshotCommand) -> Outcome
     }
 }
 
-/// Warns of what a running source uses and Althing lacks, imports everything, and says what that was.
+/// Applies the plan for a running source, imports everything, and says what that was.
 ///
 /// # Errors
 /// As for [`migrate::import`], or the key file cannot be read.
 pub async fn run(client: &Client, args: &ImportArgs) -> Outcome {
-    let ImportArgs { source, follow, log_dir, bump_revision, resume_open_work, key_file, login } = args;
+    let ImportArgs {
+        skip_plan,
+        source,
+        follow,
+        fence_source,
+        log_dir,
+        bump_revision,
+        is_restore,
+        resume_open_work,
+        key_file,
+        login,
+    } = args;
+    if *fence_source && !migrate::is_redis_url(source) {
+        return Err(Failure::new("--fence-source works only with a running Redis")
+            .next("omit it, and stop the writers before you press Ctrl-C"));
+    }
     let options = migrate::ImportOptions {
         follow: *follow,
+        fences_source: *fence_source,
         log_dir: log_dir.clone(),
         keys: key_file.keys()?,
         bump_revision: *bump_revision,
+        is_restore: *is_restore,
         source_credentials: login.credentials(source)?.into(),
         resumes_open_work: *resume_open_work,
     };
-    let credentials = options.source_credentials.clone();
-    assess::warn(source, &assess::Options { credentials, ..assess::Options::default() }).await;
-    migrate::import(client, source, &options).await
+    let checks =
+        assess::Options { credentials: options.source_credentials.clone(), ..assess::Options::default() };
+    let baseline = if *skip_plan { None } else { assess::prepare(client, source, &checks).await? };
+    let exit_code = migrate::import(client, source, &options).await?;
+    if let Some(baseline) = baseline {
+        baseline.warn_of_changes().await;
+    }
+    Ok(exit_code)
 }

@@ -16,7 +16,7 @@ use serde_json::Value;
 use crate::Options;
 
 /// A member that has just started creates the keyspaces of its listeners, and may do so first. Returns whether this call has.
-pub async fn create(client: &Client, entry: &Entry, file: &Verified) -> Result<bool, Failure> {
+pub(crate) async fn create(client: &Client, entry: &Entry, file: &Verified) -> Result<bool, Failure> {
     let Err(refusal) = client.api_send::<Value>(Method::POST, PATH, &create_request(entry)).await else {
         return Ok(true);
     };
@@ -28,7 +28,7 @@ pub async fn create(client: &Client, entry: &Entry, file: &Verified) -> Result<b
 }
 
 /// A ZooKeeper keyspace that `--listen` has created lacks the backup's timeouts and logins. Its own options and quota stay.
-pub async fn add_options(client: &Client, entry: &Entry) -> Result<(), Failure> {
+pub(crate) async fn add_options(client: &Client, entry: &Entry) -> Result<(), Failure> {
     let path = format!("{PATH}/{}", entry.name);
     let found: KeyspaceInfo = client.api_get(&path).await?;
     let lacking = entry
@@ -46,7 +46,7 @@ pub async fn add_options(client: &Client, entry: &Entry) -> Result<(), Failure> 
 }
 
 /// Keeps the services away from `system`, so that they do not act on half of its records.
-pub async fn hide_system(client: &Client) -> Result<(), Failure> {
+pub(crate) async fn hide_system(client: &Client) -> Result<(), Failure> {
     let (client, path) = (
         client.in_keyspace(DEFAULT).with_timeout(CHANGE_TIMEOUT),
         format!("{RESTORE_KEYSPACE_PATH}{SYSTEM}"),
@@ -74,7 +74,7 @@ pub fn release_system<'a>(
 }
 
 /// Refuses the keyspace that was `found` unless it has the backup's model, and no data.
-pub async fn check_target(
+pub(crate) async fn check_target(
     client: &Client,
     entry: &Entry,
     file: &Verified,
@@ -99,7 +99,7 @@ pub async fn check_target(
 }
 
 /// What the members lack to host a keyspace.
-pub async fn unmet_placement(client: &Client, entry: &Entry) -> Result<Option<Unplaceable>, Failure> {
+pub(crate) async fn unmet_placement(client: &Client, entry: &Entry) -> Result<Option<Unplaceable>, Failure> {
     if entry.replicas.is_none() && entry.leader_zone.is_none() {
         return Ok(None);
     }
@@ -110,7 +110,7 @@ pub async fn unmet_placement(client: &Client, entry: &Entry) -> Result<Option<Un
 }
 
 /// Refuses a keyspace that the members cannot host.
-pub async fn check_placement(client: &Client, entry: &Entry) -> Result<(), Failure> {
+pub(crate) async fn check_placement(client: &Client, entry: &Entry) -> Result<(), Failure> {
     let Some(needs) = unmet_placement(client, entry).await? else { return Ok(()) };
     let Entry { name, model, .. } = entry;
     let advice =
@@ -119,13 +119,13 @@ pub async fn check_placement(client: &Client, entry: &Entry) -> Result<(), Failu
 }
 
 /// Fails unless the file can be written over a keyspace, as that of `system` must.
-pub fn in_place(file: &Verified) -> Result<Box<dyn InPlace + '_>, Failure> {
+pub(crate) fn in_place(file: &Verified) -> Result<Box<dyn InPlace + '_>, Failure> {
     file.in_place()
         .ok_or_else(|| Failure::new(format_args!("a backup of the model {} does not fit here", file.model())))
 }
 
 /// `system` stays hidden from the services until it is whole.
-fn create_request(entry: &Entry) -> CreateRequest {
+pub(crate) fn create_request(entry: &Entry) -> CreateRequest {
     let mut options = entry.options.clone();
     if entry.name == SYSTEM {
         options.insert(RESTORING_OPTION.to_owned(), true.to_string());
@@ -142,6 +142,6 @@ fn create_request(entry: &Entry) -> CreateRequest {
     }
 }
 
-pub async fn delete(client: &Client, name: &str) -> Result<(), Failure> {
+pub(crate) async fn delete(client: &Client, name: &str) -> Result<(), Failure> {
     Ok(client.api_send::<Value>(Method::DELETE, &format!("{PATH}/{name}"), &()).await.map(drop)?)
 }

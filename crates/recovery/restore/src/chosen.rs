@@ -41,19 +41,10 @@ pub struct Prepared<'a> {
 }
 
 impl Chosen<'_> {
-    /// A backup directory or file that was named. Its moment is that of its manifest, or else the time at which it was written.
+    /// A backup directory or file that was named.
     pub fn named(path: &str) -> Chosen<'_> {
         let directory = Path::new(path);
-        let text = report::input::read_text_file(&directory.join(Manifest::FILE), MANIFEST_BYTES_MAX).ok();
-        let recorded = text.and_then(|text| serde_json::from_str::<Manifest>(&text).ok()?.moment_ms);
-        let written = directory.metadata().and_then(|found| found.modified()).map_or(0, millis);
-        Chosen {
-            directory,
-            origin: path,
-            moment_ms: recorded.unwrap_or(written),
-            known_revisions: &[],
-            older: None,
-        }
+        Chosen { directory, origin: path, moment_ms: moment_of(directory), known_revisions: &[], older: None }
     }
 
     /// Verifies all keyspaces, or `only` one.
@@ -65,8 +56,8 @@ impl Chosen<'_> {
     pub(crate) fn bumps(&self, options: &Options) -> Bumps<'_> {
         let (known, now_ms) = (self.known_revisions, millis(SystemTime::now()));
         match options.bump_revision {
-            0 => Bumps::Estimated { known, moment_ms: self.moment_ms, now_ms },
-            given => Bumps::Given(given),
+            None | Some(0) => Bumps::Estimated { known, moment_ms: self.moment_ms, now_ms },
+            Some(given) => Bumps::Given(given),
         }
     }
 }
@@ -118,7 +109,7 @@ impl<'a> Prepared<'a> {
     }
 }
 
-/// Restores a backup directory into an empty cluster, with its own revisions unless `options` raise them.
+/// Restores a backup directory into an empty cluster.
 ///
 /// # Errors
 /// As for [`Prepared::verify`] and [`Prepared::restore`].
@@ -131,12 +122,27 @@ pub fn restore_directory<'a>(
         directory::check_all_keyspaces(client)?;
         let (manifest, files) = directory::read(options.formats, path, options.keys.as_ref(), None)?;
         let fingerprint = directory::fingerprint(path, &files, options.keys.as_ref())?;
-        restore_files(client, &files, &fingerprint, Bumps::Given(options.bump_revision), options).await?;
-        if options.bump_revision == 0 {
-            output::warning("without --bump-revision, revisions and fences go back to those of the backup");
-        }
+        restore_files(client, &files, &fingerprint, bumps_of_backup(path, options), options).await?;
         directory::report(client, &manifest, &files, PARTIAL)
     })
+}
+
+/// How the backup file or directory at `path` is raised in an empty cluster. Nothing records how far its own cluster went on.
+pub fn bumps_of_backup(path: &Path, options: &Options) -> Bumps<'static> {
+    match options.bump_revision {
+        Some(given) => Bumps::Given(given),
+        None => {
+            Bumps::Estimated { known: &[], moment_ms: moment_of(path), now_ms: millis(SystemTime::now()) }
+        }
+    }
+}
+
+/// The moment in a backup's manifest, or else the time at which the backup was written.
+fn moment_of(path: &Path) -> i64 {
+    let text = report::input::read_text_file(&path.join(Manifest::FILE), MANIFEST_BYTES_MAX).ok();
+    let recorded = text.and_then(|text| serde_json::from_str::<Manifest>(&text).ok()?.moment_ms);
+    let written = path.metadata().and_then(|found| found.modified()).map_or(0, millis);
+    recorded.unwrap_or(written)
 }
 
 /// Adds the backup to try next to the failure of reading one.

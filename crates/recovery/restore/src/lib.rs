@@ -15,6 +15,8 @@ mod one_keyspace;
 pub mod remote;
 mod session;
 pub mod source;
+#[cfg(test)]
+mod tests;
 mod unfilled;
 mod users;
 mod whole_cluster;
@@ -23,7 +25,7 @@ use backup_files::format::Formats;
 use encryption::Keyring;
 
 pub use catalog::release_system;
-pub use chosen::{Chosen, Prepared, restore_directory};
+pub use chosen::{Chosen, Prepared, bumps_of_backup, restore_directory};
 pub use one_keyspace::restore_keyspace;
 pub use session::{Session, USER_PREFIX};
 pub use users::Users;
@@ -36,8 +38,8 @@ pub struct Options {
     pub formats: Formats,
     /// Decrypts the source, and encrypts temporary files.
     pub keys: Option<Keyring>,
-    /// Added to revisions and zxids. If it is 0, those of a [`Chosen`] moment rise by an estimate.
-    pub bump_revision: i64,
+    /// Added to revisions and zxids. Without it they rise by an estimate, and so they do with 0 for a destination or one keyspace.
+    pub bump_revision: Option<i64>,
     /// Whether a restore over a keyspace in use brings back Consul sessions, and keys whose lease is alive. That revives released locks.
     pub recreates_leased_keys: bool,
     /// Whether work that was open goes on at once, and is not held in doubt.
@@ -53,7 +55,7 @@ impl Options {
         Options {
             formats,
             keys,
-            bump_revision: 0,
+            bump_revision: None,
             recreates_leased_keys: false,
             resumes_open_work: false,
             is_first_start: false,

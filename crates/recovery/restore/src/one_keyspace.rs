@@ -51,7 +51,7 @@ pub fn restore_keyspace<'a>(
         if let Place::Copy(other) = place {
             entry.name.clone_from(other);
             file.keep_forever();
-            bump = Bump::given(options.bump_revision);
+            bump = Bump::given(options.bump_revision.unwrap_or(0));
         }
         let mut driver = Driver { cluster, entry, file, present, bump, options, saved: None };
         for step in steps {
@@ -101,7 +101,7 @@ impl Driver<'_> {
     /// The keyspace itself says how far it has come, so nothing is estimated: only `--bump-revision` is added.
     async fn replace(&mut self, client: &Client, method: Method) -> Result<(), Failure> {
         let found = self.present.expect("only a keyspace that exists is replaced");
-        let bump = self.options.bump_revision;
+        let bump = self.options.bump_revision.unwrap_or(0);
         // The data goes back in time. Where it is placed does not.
         let entry =
             Entry { replicas: found.replicas, leader_zone: found.leader_zone.clone(), ..self.entry.clone() };

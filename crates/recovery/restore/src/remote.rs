@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use etcd_proto::Unary;
 use etcd_proto::etcdserverpb as pb;
+use futures_util::future::LocalBoxFuture;
 use tokio::task::JoinSet;
 use tonic::{Code, Status};
 
@@ -42,32 +43,36 @@ impl Remote {
     }
 
     /// As [`Remote::call`], with encoded messages.
-    pub async fn repeat(&self, request: &EncodedRequest) -> Result<Bytes, Status> {
-        let mut first_failure = None;
-        loop {
-            match self.attempt(request).await {
-                Err(status) if is_transient(&status) => {
-                    if first_failure.get_or_insert_with(Instant::now).elapsed() > RETRY_FOR {
-                        return Err(status);
+    pub fn repeat<'a>(&'a self, request: &'a EncodedRequest) -> LocalBoxFuture<'a, Result<Bytes, Status>> {
+        Box::pin(async move {
+            let mut first_failure = None;
+            loop {
+                match self.attempt(request).await {
+                    Err(status) if is_transient(&status) => {
+                        if first_failure.get_or_insert_with(Instant::now).elapsed() > RETRY_FOR {
+                            return Err(status);
+                        }
                     }
+                    result => return result,
                 }
-                result => return result,
-            }
-            tokio::time::sleep(RETRY_PAUSE).await;
-        }
-    }
-
-    async fn attempt(&self, request: &EncodedRequest) -> Result<Bytes, Status> {
-        self.client.attempt(request).await.inspect_err(|status| {
-            if has_old_token(status) {
-                self.client.disconnect();
+                tokio::time::sleep(RETRY_PAUSE).await;
             }
         })
     }
 
+    fn attempt<'a>(&'a self, request: &'a EncodedRequest) -> LocalBoxFuture<'a, Result<Bytes, Status>> {
+        Box::pin(async move {
+            self.client.attempt(request).await.inspect_err(|status| {
+                if has_old_token(status) {
+                    self.client.disconnect();
+                }
+            })
+        })
+    }
+
     /// A linearizable read.
-    pub async fn range(&self, request: pb::RangeRequest) -> Result<pb::RangeResponse, Status> {
-        self.call(&request).await
+    pub fn range(&self, request: pb::RangeRequest) -> LocalBoxFuture<'_, Result<pb::RangeResponse, Status>> {
+        Box::pin(async move { self.call(&request).await })
     }
 }
 

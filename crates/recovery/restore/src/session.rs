@@ -10,6 +10,7 @@ use client::{Client, refused};
 use etcd_machine::{AuthTable, ROOT};
 use etcd_proto::authpb::{Permission, Role, User};
 use etcd_proto::etcdserverpb as pb;
+use futures_util::future::LocalBoxFuture;
 use recovery_core::restore::cluster::Found;
 use report::failure::Failure;
 use tonic::Status;
@@ -33,21 +34,23 @@ pub struct Session {
 
 impl Session {
     /// Reads what an earlier attempt has recorded. It changes nothing.
-    pub async fn find(client: &Client) -> Result<Session, Failure> {
-        let roles = client.read(&pb::AuthRoleListRequest {}).await?;
-        let status = client.read(&pb::AuthStatusRequest {}).await?;
-        let records = if roles.roles.iter().any(|role| role == ROLE) {
-            client.read(&pb::AuthRoleGetRequest { role: ROLE.to_owned() }).await?.perm
-        } else {
-            Vec::new()
-        };
-        let user = format!("{USER_PREFIX}{:08x}", rand::random::<u32>());
-        let records = records.iter().map(|it| String::from_utf8_lossy(&it.key).into_owned()).collect();
-        Ok(Session { client: client.clone(), found: Found { records, is_locked: status.enabled }, user })
+    pub fn find(client: &Client) -> LocalBoxFuture<'_, Result<Session, Failure>> {
+        Box::pin(async move {
+            let roles = client.read(&pb::AuthRoleListRequest {}).await?;
+            let status = client.read(&pb::AuthStatusRequest {}).await?;
+            let records = if roles.roles.iter().any(|role| role == ROLE) {
+                client.read(&pb::AuthRoleGetRequest { role: ROLE.to_owned() }).await?.perm
+            } else {
+                Vec::new()
+            };
+            let user = format!("{USER_PREFIX}{:08x}", rand::random::<u32>());
+            let records = records.iter().map(|it| String::from_utf8_lossy(&it.key).into_owned()).collect();
+            Ok(Session { client: client.clone(), found: Found { records, is_locked: status.enabled }, user })
+        })
     }
 
     /// Stores a step of progress.
-    pub async fn record(&self, record: &str) -> Result<(), Failure> {
+    pub(crate) async fn record(&self, record: &str) -> Result<(), Failure> {
         let key_permission = vec![Permission { key: record.to_owned().into(), ..Permission::default() }];
         Users::of(&self.client)
             .add_role(&Role { name: ROLE.into(), key_permission })
@@ -56,32 +59,36 @@ impl Session {
     }
 
     /// Turns authentication on if the backup has it on.
-    pub async fn lock(&mut self, auth: &Auth) -> Result<(), Failure> {
-        if !auth.is_enabled && !self.found.is_locked {
-            return Ok(());
-        }
-        let password = format!("{:032x}", rand::random::<u128>());
-        self.add_administrators(auth, &password).await.map_err(|status| refused(&status))?;
-        Users::of(&self.client).enable().await?;
-        self.client.disconnect();
-        let own = self.client.as_user(&self.user, &password);
-        // Members that cannot sign tokens take only the operator's own certificate.
-        if let Err(failure) = own.channel().await {
-            return Session::find(&self.client).await.map(drop).map_err(|_| failure);
-        }
-        self.client = own;
-        Ok(())
+    pub fn lock<'a>(&'a mut self, auth: &'a Auth) -> LocalBoxFuture<'a, Result<(), Failure>> {
+        Box::pin(async move {
+            if !auth.is_enabled && !self.found.is_locked {
+                return Ok(());
+            }
+            let password = format!("{:032x}", rand::random::<u128>());
+            self.add_administrators(auth, &password).await.map_err(|status| refused(&status))?;
+            Users::of(&self.client).enable().await?;
+            self.client.disconnect();
+            let own = self.client.as_user(&self.user, &password);
+            // Members that cannot sign tokens take only the operator's own certificate.
+            if let Err(failure) = own.channel().await {
+                return Session::find(&self.client).await.map(drop).map_err(|_| failure);
+            }
+            self.client = own;
+            Ok(())
+        })
     }
 
     /// Lets the backup's users in, and removes all traces of the restore.
-    pub async fn finish(&self, auth: &Auth) -> Result<(), Failure> {
-        Users::of(&self.client).restore(auth).await?;
-        if !auth.is_enabled && self.found.is_locked && auth.users.iter().any(|user| user.name == ROOT) {
-            // Authentication stays on, and the backup's `root` has never needed its role.
-            let grant = pb::AuthUserGrantRoleRequest { user: ROOT.to_owned(), role: ROOT.to_owned() };
-            Remote::new(self.client.clone()).call(&grant).await.map_err(|status| refused(&status))?;
-        }
-        self.clean_up().await.map_err(|status| refused(&status))
+    pub fn finish<'a>(&'a self, auth: &'a Auth) -> LocalBoxFuture<'a, Result<(), Failure>> {
+        Box::pin(async move {
+            Users::of(&self.client).restore(auth).await?;
+            if !auth.is_enabled && self.found.is_locked && auth.users.iter().any(|user| user.name == ROOT) {
+                // Authentication stays on, and the backup's `root` has never needed its role.
+                let grant = pb::AuthUserGrantRoleRequest { user: ROOT.to_owned(), role: ROOT.to_owned() };
+                Remote::new(self.client.clone()).call(&grant).await.map_err(|status| refused(&status))?;
+            }
+            self.clean_up().await.map_err(|status| refused(&status))
+        })
     }
 
     async fn add_administrators(&self, auth: &Auth, password: &str) -> Result<(), Status> {

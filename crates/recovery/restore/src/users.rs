@@ -14,6 +14,7 @@ use client::api::ApiFailure;
 use etcd_machine::AuthTable;
 use etcd_proto::authpb::{Permission, Role, User, UserAddOptions};
 use etcd_proto::etcdserverpb as pb;
+use futures_util::future::LocalBoxFuture;
 use http::StatusCode;
 use report::failure::Failure;
 use report::output;
@@ -38,39 +39,43 @@ impl Users {
     }
 
     /// Adds all users and roles. It does not turn authentication on.
-    pub async fn restore(&self, auth: &Auth) -> Result<(), Failure> {
-        if let Some(stored) = &auth.stored {
-            if self.load(stored).await? {
-                return Ok(());
-            }
-            if !AuthTable::backup_fits_etcd(stored.clone()) && self.can_be_finalized().await? {
-                return Err(Failure::new(
+    pub fn restore<'a>(&'a self, auth: &'a Auth) -> LocalBoxFuture<'a, Result<(), Failure>> {
+        Box::pin(async move {
+            if let Some(stored) = &auth.stored {
+                if self.load(stored).await? {
+                    return Ok(());
+                }
+                if !AuthTable::backup_fits_etcd(stored.clone()) && self.can_be_finalized().await? {
+                    return Err(Failure::new(
                     "the backup has tokens or permissions that this cluster cannot store until its upgrade is finalized",
                 )
                 .next("run `althing upgrade finalize`, and restore again"));
+                }
+                output::warning(
+                    "the cluster's upgrade is not finalized, so only such users and grants as etcd has are restored",
+                );
             }
-            output::warning(
-                "the cluster's upgrade is not finalized, so only such users and grants as etcd has are restored",
-            );
-        }
-        for role in &auth.roles {
-            self.add_role(role).await.map_err(|status| failure(&named("role", &role.name), &status))?;
-        }
-        for user in &auth.users {
-            self.add_user(user).await.map_err(|status| failure(&named("user", &user.name), &status))?;
-        }
-        Ok(())
+            for role in &auth.roles {
+                self.add_role(role).await.map_err(|status| failure(&named("role", &role.name), &status))?;
+            }
+            for user in &auth.users {
+                self.add_user(user).await.map_err(|status| failure(&named("user", &user.name), &status))?;
+            }
+            Ok(())
+        })
     }
 
     /// Turns authentication on.
-    pub async fn enable(&self) -> Result<(), Failure> {
-        match self.remote.call(&pb::AuthEnableRequest {}).await {
-            // That refusal follows an attempt whose answer was lost.
-            Err(status) if !status.message().contains("user name is empty") => {
-                Err(failure("the authentication setting", &status))
+    pub fn enable(&self) -> LocalBoxFuture<'_, Result<(), Failure>> {
+        Box::pin(async move {
+            match self.remote.call(&pb::AuthEnableRequest {}).await {
+                // That refusal follows an attempt whose answer was lost.
+                Err(status) if !status.message().contains("user name is empty") => {
+                    Err(failure("the authentication setting", &status))
+                }
+                _ => Ok(()),
             }
-            _ => Ok(()),
-        }
+        })
     }
 
     /// `false` if the cluster's version is too old.
@@ -114,14 +119,16 @@ impl Users {
     }
 
     /// Adds one user, with its roles.
-    pub async fn add_user(&self, user: &User) -> Result<(), Status> {
-        let request = user_request(user);
-        unless_exists(self.remote.call(&request).await)?;
-        for role in &user.roles {
-            let request = pb::AuthUserGrantRoleRequest { user: text(&user.name), role: role.clone() };
-            self.remote.call(&request).await?;
-        }
-        Ok(())
+    pub fn add_user<'a>(&'a self, user: &'a User) -> LocalBoxFuture<'a, Result<(), Status>> {
+        Box::pin(async move {
+            let request = user_request(user);
+            unless_exists(self.remote.call(&request).await)?;
+            for role in &user.roles {
+                let request = pb::AuthUserGrantRoleRequest { user: text(&user.name), role: role.clone() };
+                self.remote.call(&request).await?;
+            }
+            Ok(())
+        })
     }
 }
 

@@ -16,12 +16,15 @@ mod zookeeper;
 pub use self::zookeeper::{ZookeeperConfig, export as export_to_zookeeper};
 pub use consul::{Consul, ConsulNode, is_url as is_consul_url, read_catalog};
 pub use endpoint::Endpoint;
-pub use rdb::{RedisConfig, endpoint as redis_endpoint, is_url as is_redis_url, promote};
+pub use rdb::{
+    RedisConfig, RedisPlan, RedisUser, endpoint as redis_endpoint, fallback, is_url as is_redis_url, promote,
+};
 pub use serving::Stream;
 pub use znode_image::download as download_znodes;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
 use backup_files::format::{Formats, Restore};
 use backup_files::{EventualFormat, GenericFormat, directory};
@@ -29,7 +32,7 @@ use client::Client;
 use destination::Destination;
 use encryption::Keyring;
 use futures_util::future::LocalBoxFuture;
-use recovery_core::restore::Bump;
+use recovery_core::restore::Bumps;
 use report::failure::{Failure, Outcome};
 use restore::restore_directory;
 
@@ -43,17 +46,25 @@ pub const FORMATS: Formats = Formats(&[
     &etcd::EtcdFormat,
 ]);
 
+/// How long no client may write to a source that is not fenced, for its writers to count as stopped. It lengthens their
+/// pause, so it is just enough for a job that writes once a second.
+const QUIET_PERIOD: Duration = Duration::from_millis(1500);
+
 /// How to import.
 #[derive(Clone, Default)]
 pub struct ImportOptions {
-    /// Keep copying the changes of a running etcd until the process is interrupted.
+    /// Keep copying the changes of a running etcd or Redis until the process is interrupted.
     pub follow: bool,
+    /// End the following of a Redis by pausing its writes, and leave it refusing them.
+    pub fences_source: bool,
     /// ZooKeeper's `dataLogDir`, if its logs are not in the source.
     pub log_dir: Option<PathBuf>,
     /// Decrypts the source, and encrypts temporary files.
     pub keys: Option<Keyring>,
     /// Added to the revisions and zxids of a backup, so that they exceed all that clients have seen since.
-    pub bump_revision: i64,
+    pub bump_revision: Option<i64>,
+    /// Whether a file is a backup, whose revisions rise even without `bump_revision`. A backup directory's always do.
+    pub is_restore: bool,
     /// As [`restore::Options::resumes_open_work`].
     pub resumes_open_work: bool,
     /// For a running source. Those of the target are never sent there.
@@ -61,6 +72,13 @@ pub struct ImportOptions {
 }
 
 impl ImportOptions {
+    fn bumps(&self, source: &Path) -> Bumps<'static> {
+        match self.is_restore && source.is_file() {
+            true => restore::bumps_of_backup(source, &self.of_restore()),
+            false => Bumps::Given(self.bump_revision.unwrap_or(0)),
+        }
+    }
+
     fn of_restore(&self) -> restore::Options {
         let ImportOptions { bump_revision, resumes_open_work, .. } = *self;
         restore::Options {
@@ -113,7 +131,7 @@ pub fn import<'a>(
         let format = FORMATS.of_file(path, keys)?;
         let is_zookeeper = options.log_dir.is_some() || zookeeper::is_source(path);
         if options.follow && rdb::is_url(source) {
-            rdb::follow(client, source, &options.source_credentials).await
+            rdb::follow(client, source, options).await
         } else if options.follow {
             if is_zookeeper || format.model() == Some(redis_store::MODEL) {
                 return Err(Failure::new("--follow works only with a running etcd or Redis")
@@ -122,7 +140,8 @@ pub fn import<'a>(
             etcd::import(client, source, options).await
         } else if is_zookeeper && matches!(format.model(), Some(keyspaces::ETCD | redis_store::MODEL)) {
             // Our own formats are known by their magic bytes, and ignore `log_dir`.
-            zookeeper::import(client, path, options.log_dir.as_deref(), options.bump_revision).await
+            zookeeper::import(client, path, options.log_dir.as_deref(), options.bump_revision.unwrap_or(0))
+                .await
         } else if rdb::is_url(source) {
             rdb::import_url(client, source, &options.source_credentials).await
         } else if format.model() == Some(keyspaces::ETCD) {
@@ -131,8 +150,8 @@ pub fn import<'a>(
             rdb::import_file(client, path, keys).await
         } else {
             let file = format.read(path, keys)?;
-            file.restore(client, Restore { resumes: false, bump: Bump::given(options.bump_revision) })
-                .await?;
+            let bump = options.bumps(path).of(client.keyspace().unwrap_or(keyspaces::DEFAULT));
+            file.restore(client, Restore { resumes: false, bump }).await?;
             file.report(client, "imported", None)
         }
     })

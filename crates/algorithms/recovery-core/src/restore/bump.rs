@@ -13,6 +13,8 @@ const CLOCK_START_MS: i64 = 1_767_225_600_000;
 const WRITES_PER_MS_MAX: i64 = 1000;
 /// How far the clock of a restore may be behind the cluster's.
 const CLOCK_ERROR_MS: i64 = 10_000;
+/// How far ahead of the clock a repair or a forced promotion sets revisions (`keyspaces::fork`).
+const FORK_MARGIN: i64 = 1 << 32;
 
 /// What a timeline or a backup says that a keyspace has reached.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -96,7 +98,8 @@ impl Bumps<'_> {
         let mut known: Vec<_> = known.iter().filter(|it| it.keyspace == keyspace).collect();
         known.cold_sort_by_key(|it| std::cmp::Reverse(it.time_ms));
         let Some(latest) = known.first() else {
-            return Bump { by: writes_since(moment_ms), floor: writes_since(CLOCK_START_MS) };
+            let passing = |time_ms| writes_since(time_ms).saturating_add(FORK_MARGIN);
+            return Bump { by: passing(moment_ms), floor: passing(CLOCK_START_MS) };
         };
         // An earlier revision counts only if no later one has passed it: an empty successor's has not.
         let (mut highest, mut floor) = (i64::MIN, 0);

@@ -79,7 +79,7 @@ pub async fn run(
         return restore_keyspace(client, &chosen, (name, &place), &options).await;
     }
     if when == When::Newest && matches!(place, Place::Own) && !is_destination(client, source).await? {
-        return super::run(client, import).await;
+        return super::run(client, &ImportArgs { is_restore: true, ..import.clone() }).await;
     }
     let scratch = destination::private_directory(&std::env::temp_dir())?;
     let source = Source { location: source, keys: keys.as_ref(), outbound: None };
@@ -103,7 +103,7 @@ pub async fn run(
     }
 }
 
-/// Whether `source` holds timelines or backups, or is a timeline. One whole backup is restored as it is, with its own revisions.
+/// Whether `source` holds timelines or backups, or is a timeline.
 async fn is_destination(client: &Client, source: &str) -> Result<bool, Failure> {
     if !is_remote(source) && !Path::new(source).is_dir() {
         return Ok(false);

@@ -45,7 +45,7 @@ pub fn is_url(source: &str) -> bool {
 
 pub async fn import(client: &Client, source: &str, options: &ImportOptions) -> Outcome {
     if options.follow
-        || options.bump_revision > 0
+        || options.bump_revision > Some(0)
         || options.log_dir.is_some()
         || client.keyspace().is_some_and(|name| name != keyspaces::SYSTEM)
     {

@@ -152,7 +152,11 @@ pub async fn import(client: &Client, source: &str, options: &ImportOptions) -> O
         false => {
             let snapshot = fetch(source, options).await?;
             let has_auth = snapshot.auth.is_enabled;
-            (import_snapshot(client, snapshot, target.takes_users(), &options.of_restore()).await?, has_auth)
+            let bumps = options.bumps(Path::new(source));
+            (
+                import_snapshot(client, snapshot, target.takes_users(), bumps, &options.of_restore()).await?,
+                has_auth,
+            )
         }
     };
     if client.keyspace() == Some(keyspaces::SYSTEM) {
@@ -199,9 +203,10 @@ async fn import_snapshot(
     client: &Client,
     snapshot: Snapshot,
     takes_users: bool,
+    bumps: Bumps<'_>,
     options: &restore::Options,
 ) -> Result<Summary, Failure> {
-    let (summary, bump) = (snapshot.summary, options.bump_revision);
+    let summary = snapshot.summary;
     if takes_users && snapshot.auth.is_enabled {
         let entry = Entry {
             name: keyspaces::DEFAULT.to_owned(),
@@ -209,22 +214,17 @@ async fn import_snapshot(
             ..Entry::default()
         };
         let fingerprint = format!("{}-{}", summary.revision, summary.changes);
-        restore::restore_files(
-            client,
-            &[(entry, Box::new(snapshot))],
-            &fingerprint,
-            Bumps::Given(bump),
-            options,
-        )
-        .await?;
+        restore::restore_files(client, &[(entry, Box::new(snapshot))], &fingerprint, bumps, options).await?;
         return Ok(summary);
     }
     let mut target = Target::empty(client).await?;
     copy::copy(&snapshot, &mut target).await.inspect_err(|_| warn_if_written(&target))?;
-    finish(&snapshot, &mut target, Bump::given(bump), &snapshot.auth)
+    // The summary describes what was restored, so it leaves an estimated rise out.
+    let revision = target.revision() + options.bump_revision.unwrap_or(0);
+    finish(&snapshot, &mut target, bumps.of(client.keyspace().unwrap_or(keyspaces::DEFAULT)), &snapshot.auth)
         .await
         .inspect_err(|_| warn_if_written(&target))?;
-    Ok(Summary { is_verified: summary.is_verified, ..target.written() })
+    Ok(Summary { is_verified: summary.is_verified, revision, ..target.written() })
 }
 
 fn warn_if_written(target: &Target) {
