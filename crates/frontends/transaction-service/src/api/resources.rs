@@ -148,9 +148,6 @@ fn configure(term: &Term, resource: &mut Resource, change: SettingsChange) -> Re
         }
         term.require_extended("a database's setting")?;
         resource.settings = Some(resource.settings().changed(change).map_err(ApiError::invalid)?);
-        if resource.settings().leave_sessions {
-            term.require_guarded("leave_sessions")?;
-        }
     }
     Ok(())
 }

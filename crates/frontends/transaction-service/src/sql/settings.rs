@@ -19,6 +19,7 @@ pub struct Settings {
     /// Whether the database may round a parameter to fit its column.
     pub allow_rounding: bool,
     /// Whether applications' sessions are left unmarked, and so keep their locks after a time-out.
+    // It needs no cluster version: earlier releases ignore it, and leave all sessions alone.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub leave_sessions: bool,
 }
