@@ -17,7 +17,26 @@ type Writer = super::Writer<<Kv as Player>::Machine>;
 pub fn all() -> Vec<Scenario> {
     let (users, copy) = users();
     let (acl_users, acl_copy) = acl_users();
-    vec![random(), users, copy, cluster(), import(), large_values(), acl_users, acl_copy]
+    vec![random(), users, copy, cluster(), import(), large_values(), acl_users, acl_copy, forks()]
+}
+
+/// A key and its lease outlive two repairs.
+fn forks() -> Scenario {
+    let mut log = Writer::new::<Kv>("forks");
+    log.run(&Command::LeaseGrant { id: 7, ttl_seconds: 60 }.into());
+    for value in ["first", "second"] {
+        let put = PutRequest {
+            key: bytes("a"),
+            value: bytes(value),
+            lease: 7,
+            prev_kv: true,
+            ..PutRequest::default()
+        };
+        log.run(&Command::Put(put).into());
+        log.fork();
+    }
+    log.run(&Command::LeaseRevoke { id: 7 }.into());
+    log.scenario
 }
 
 /// Values that are stored apart from their pairs, and the checkpoint of their lease.

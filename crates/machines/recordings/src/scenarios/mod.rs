@@ -5,6 +5,7 @@ pub mod redis;
 pub mod znodes;
 
 use bytes::Bytes;
+use state_machine::mirror::Bump;
 use state_machine::{Applier, StateMachine, Version};
 use types::{Batch, Command, SessionId, WallTime, Wire};
 
@@ -44,6 +45,11 @@ impl<M: StateMachine> Writer<M> {
     /// Appends an entry with one command.
     fn run(&mut self, command: &M::Command) -> M::Reply {
         self.append([command.to_bytes()]).pop().expect("the session is open")
+    }
+
+    /// Appends the entry by which a repair raises the counters. The first rises to its floor, and a later one by its distance.
+    fn fork(&mut self) {
+        self.append([Bump { by: 1000, at_least: 1 << 40 }.to_command()]);
     }
 
     /// Appends an entry with these commands.

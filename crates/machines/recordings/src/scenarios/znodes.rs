@@ -41,7 +41,21 @@ pub fn all() -> Vec<Scenario> {
     let claims =
         [(2, 2), (3, 1)].map(|(number, on)| Claim { session: session(number), connection: ConnectionId(on) });
     log.run(&Command::Expire(claims.into())).ok();
-    vec![log.scenario, import(&backup)]
+    vec![log.scenario, import(&backup), forks(&mut rng)]
+}
+
+/// New sessions write before, between and after two repairs.
+fn forks(rng: &mut Rng) -> Scenario {
+    let mut log = Writer::new::<Znodes>("forks");
+    for number in 1..=3 {
+        if number > 1 {
+            log.fork();
+        }
+        let mut client = connect(&mut log, number, (0, None));
+        let requests: Vec<_> = (0..20).map(|_| request(rng)).collect();
+        send(&mut log, &mut client, &requests);
+    }
+    log.scenario
 }
 
 fn backup(log: &Writer) -> Vec<u8> {

@@ -19,7 +19,10 @@ use crate::players::{Kv, Player, Redis, Znodes, apply};
 use crate::scenarios::{self, Scenario};
 
 /// The commands that no release has. Each must be behind a `Feature`. Empty this when a release is recorded.
-const UNRELEASED: &[&str] = &[];
+const UNRELEASED: &[&str] = &["Request::Fallback(_)", FORK];
+
+/// The applier's own command, which a repair gives to the machines that have counters.
+const FORK: &str = "fork";
 
 #[test]
 fn every_kv_command_is_recorded() {
@@ -51,6 +54,9 @@ fn missing<P: Commands>(scenarios: &[Scenario]) -> Vec<&'static str> {
         for payload in &scenario.entries {
             let output = apply(&mut applier, payload).unwrap();
             let batch = Batch::from_bytes(payload.clone()).unwrap_or_default();
+            if batch.commands.iter().any(|command| command.body.starts_with(b"\xfffork")) {
+                missing.remove(FORK);
+            }
             for (command, reply) in batch.commands.into_iter().zip(&output.replies) {
                 let names = Wire::from_bytes(command.body).map(|command| P::names(&command, reply));
                 missing.retain(|name| !names.as_ref().is_ok_and(|names| names.contains(name)));
@@ -121,7 +127,7 @@ variants! { kv_name, KV, etcd_machine::Command:
 
 impl Commands for Kv {
     fn all() -> Vec<&'static str> {
-        KV.to_vec()
+        [KV, &[FORK]].concat()
     }
 
     fn names(proposal: &etcd_machine::Proposal, reply: &etcd_machine::Reply) -> Vec<&'static str> {
@@ -138,6 +144,7 @@ variants! { request_name, REQUESTS, Request:
     Request::Tick,
     Request::Follow { .. },
     Request::Mark(_),
+    Request::Fallback(_),
     Request::Script(_),
     Request::Memcached(_),
     Request::Import { .. },
@@ -207,7 +214,7 @@ variants! { write_name, WRITES, Write<'_>:
 
 impl Commands for Znodes {
     fn all() -> Vec<&'static str> {
-        [ZNODES, WRITES].concat()
+        [ZNODES, WRITES, &[FORK]].concat()
     }
 
     /// The refusal of a write goes to its connection, and is not seen here.
