@@ -1,5 +1,5 @@
-//! `--forks`: history forks under open work, and services outside the cluster remember both sides. Consecutive seeds take turns at a
-//! drill, a forced promotion and a quorum repair.
+//! `--forks`: history forks under open work, and services outside the cluster remember both sides. Consecutive seeds take turns at
+//! each kind of fork.
 
 use cluster::Cluster;
 use cluster::tools::Althing;
@@ -10,7 +10,7 @@ use crate::setup::{KEY_FILE, Setup, pick};
 use crate::site::{self, PORTS, Site};
 
 /// The planted bugs that only these runs find.
-pub const BUGS: [&str; 2] = ["fork-holds-nothing", "repair-without-bump"];
+pub const BUGS: [&str; 3] = ["fork-holds-nothing", "services-are-not-paused", "repair-without-bump"];
 
 /// It takes the site's settings and network, and starts clusters of its own.
 pub fn run(site: &mut Site) -> anyhow::Result<()> {

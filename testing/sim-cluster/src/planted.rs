@@ -173,6 +173,16 @@ pub const BUGS: &[Bug] = &[
         crates: "redis-store",
         effect: "A Redis follower that resumes does not get the writes that it has missed",
     },
+    Bug {
+        name: "follower-gets-unknown-command",
+        crates: "redis-port",
+        effect: "A Redis follower is sent a command that it lacks, and drops that write",
+    },
+    Bug {
+        name: "switch-skips-fence",
+        crates: "redis-store",
+        effect: "A keyspace goes on taking writes after the switch to its fallback",
+    },
     Bug { name: "acl-user-stays-on", crates: "resp", effect: "`ACL SETUSER` accepts `off` and ignores it" },
     Bug {
         name: "restore-presumes-abort",
@@ -298,6 +308,11 @@ pub const BUGS: &[Bug] = &[
         name: "fork-holds-nothing",
         crates: "keyspaces",
         effect: "After a fork, open work goes on, and time-outs undo what the lost history has completed",
+    },
+    Bug {
+        name: "services-are-not-paused",
+        crates: "backup",
+        effect: "`--replace` of `system` does not wait for the services, which act on the restored work",
     },
     Bug {
         name: "repair-without-bump",

@@ -14,6 +14,7 @@
 mod any_model;
 mod backups;
 mod file;
+mod pause;
 mod repair;
 mod routes;
 mod schedule;
@@ -35,6 +36,7 @@ pub use stopped::StoppedMembers;
 pub fn start(context: &Context, setup: &mut Setup) -> Result<Arc<Cluster>, Failure> {
     let cluster = Cluster::start(context.host.clone(), context.keyspaces.clone());
     let backups = backups::Backups::start(cluster.clone());
+    pause::serve(&cluster);
     setup.routes.push(repair::start(&cluster));
     setup.add(routes::routes(&backups, context.config.allows_anonymous_backups), backups.clone());
     setup.routes.extend(any_model::routes(context, cluster.clone()));

@@ -178,6 +178,7 @@ async fn hide(cluster: Arc<Cluster>, caller: Identity, request: Request<Body>) -
     }
     cluster.keyspaces().begin_restore().await.map_err(refusal)?;
     caller.audit(format_args!("began to restore the keyspace {SYSTEM}"));
+    crate::pause::confirm(&cluster).await?;
     Ok(json::ok(&serde_json::json!({})))
 }
 

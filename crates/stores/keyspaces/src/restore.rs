@@ -1,7 +1,5 @@
 //! The steps by which a restore takes the place of a keyspace in a running cluster.
 
-use std::time::Duration;
-
 use api_types::fork::{Fork, ForkCause};
 use futures_util::future::BoxFuture;
 use keyspace_catalog::{SYSTEM, Update};
@@ -11,11 +9,8 @@ use crate::error::KeyspaceError;
 use crate::fork;
 use crate::model::RESTORING_OPTION;
 
-/// The services poll whether `system` is hidden. Until they notice, they would act on restored rows, which are not in doubt yet.
-const SERVICES_STOP_TIME: Duration = Duration::from_millis(500);
-
 impl Keyspaces {
-    /// Hides `system` from the services, until [`finish_restore`](Keyspaces::finish_restore).
+    /// Hides `system` from the services, until [`finish_restore`](Keyspaces::finish_restore). They notice that a little later.
     ///
     /// # Errors
     /// It does not exist, or group 0 is not available.
@@ -26,7 +21,6 @@ impl Keyspaces {
             loop {
                 let (generation, seen) = self.observe(&|_, _| false).await?;
                 if self.replace_catalog(generation, &seen.update(SYSTEM, &update)?).await? {
-                    tokio::time::sleep(SERVICES_STOP_TIME).await;
                     return Ok(());
                 }
             }

@@ -76,6 +76,8 @@ struct Parts {
     limits: StoreLimits,
     users: Users,
     shares: Arc<Shares>,
+    /// Each work of [`Host::with_system`] holds a clone while it runs.
+    system_work: Arc<()>,
     outbound: Outbound,
     shutdown: Shutdown,
     rpc: Rpc,
@@ -93,6 +95,7 @@ impl Host {
             limits,
             users,
             shares: Arc::default(),
+            system_work: Arc::default(),
             outbound,
             shutdown,
             rpc,
@@ -143,7 +146,10 @@ impl Host {
     /// Runs `work` on this member's replica of `system`. If that fails, drops the work and runs it on the restarted replica.
     pub async fn with_system<F: Future<Output = ()>>(&self, mut work: impl FnMut(Store) -> F) {
         loop {
-            let system = self.wait_for_system().await;
+            self.wait_for_system().await;
+            // Counted before the lookup, so that no work begins after `has_paused` has found none.
+            let _counted = self.0.system_work.clone();
+            let Some(system) = self.find(SYSTEM) else { continue };
             let mut working = std::pin::pin!(work(system.clone()));
             loop {
                 match tokio::time::timeout(SYSTEM_CHECK_EVERY, &mut working).await {
@@ -154,6 +160,11 @@ impl Host {
                 }
             }
         }
+    }
+
+    /// Whether `system` is hidden here, and all work of [`with_system`](Host::with_system) has been dropped.
+    pub fn has_paused(&self) -> bool {
+        self.find(SYSTEM).is_none() && Arc::strong_count(&self.0.system_work) == 1
     }
 
     /// Waits until `system` exists. Drop the store when it fails: its replica cannot restart while anything holds it.

@@ -1,4 +1,4 @@
-//! A drill beside production, a forced promotion and a quorum repair, with services that remember what the lost history told them.
+//! Each kind of fork in history, with services that remember what the lost history told them.
 
 use cluster::Cluster;
 use cluster::tools::Althing;

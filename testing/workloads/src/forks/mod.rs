@@ -33,11 +33,15 @@ pub enum Fork {
     Promotion,
     /// A member that is behind goes on alone.
     Repair,
+    /// A new cluster is restored from a backup that the operator names.
+    Restore,
+    /// `system` is replaced by its backup, while its services run.
+    Replacement,
 }
 
 impl Fork {
     /// Every kind.
-    pub const ALL: [Fork; 3] = [Fork::Drill, Fork::Promotion, Fork::Repair];
+    pub const ALL: [Fork; 5] = [Fork::Drill, Fork::Promotion, Fork::Repair, Fork::Restore, Fork::Replacement];
 
     /// Takes two clusters that are only planned, and may call this process. `production` needs three members. Returns a summary.
     ///
@@ -47,7 +51,7 @@ impl Fork {
         let archive = production.dir().join("archive").display().to_string();
         let flags: &[&str] = match self {
             Fork::Drill => &["--backup-to", &archive, "--backup-continuous", "--archive-interval=1s"],
-            Fork::Promotion => &["--allow-anonymous-backups"],
+            Fork::Promotion | Fork::Restore | Fork::Replacement => &["--allow-anonymous-backups"],
             Fork::Repair => &[],
         };
         let mut production = production.with_flags(flags).started()?;
@@ -57,10 +61,12 @@ impl Fork {
             Fork::Drill => drill(&production, second, &archive, rng)?,
             Fork::Promotion => promote(&mut production, second, rng)?,
             Fork::Repair => repair(production, rng)?,
+            Fork::Restore => restore(&mut production, second, rng)?,
+            Fork::Replacement => replace(production, rng)?,
         };
         let outcome = check_silence(&mut forked, &orders, rng).and_then(|()| match self {
             Fork::Drill => forget(&forked, &orders),
-            Fork::Promotion | Fork::Repair => resume(&forked, &orders),
+            _ => resume(&forked, &orders),
         });
         forked.explain(outcome)?;
         let count = orders.shop.memory().outcomes.len();
@@ -129,6 +135,36 @@ fn repair(mut cluster: Cluster, rng: &mut Rng) -> anyhow::Result<(Cluster, Order
     cluster.admin().run(&format!("repair-quorum --data-dir {data_dir} --i-accept-data-loss"))?;
     cluster.restart(&[survivor])?;
     Ok((cluster, orders))
+}
+
+fn restore(lost: &mut Cluster, new: Cluster, rng: &mut Rng) -> anyhow::Result<(Cluster, Orders)> {
+    let (backup, orders) = back_up_open_orders(lost, rng)?;
+    lost.kill(&lost.all())?;
+    let new = new.started()?;
+    eventually(|| new.admin().run("upgrade finalize"))?;
+    new.admin().run(&format!("snapshot restore {backup}"))?;
+    Ok((new, orders))
+}
+
+fn replace(cluster: Cluster, rng: &mut Rng) -> anyhow::Result<(Cluster, Orders)> {
+    let (backup, orders) = back_up_open_orders(&cluster, rng)?;
+    let line = format!("snapshot restore {backup} --keyspace system --replace");
+    if cluster::simulated::installed().is_some() {
+        cluster.admin().run(&line)?;
+    } else {
+        // It saves the present state in its working directory.
+        cluster::tools::run(cluster.admin().command(&line).current_dir(cluster.dir()))?;
+    }
+    Ok((cluster, orders))
+}
+
+/// The orders end after the backup.
+fn back_up_open_orders(cluster: &Cluster, rng: &mut Rng) -> anyhow::Result<(String, Orders)> {
+    let backup = cluster.dir().join("backup").display().to_string();
+    let orders = Orders::begin(address(cluster), rng)?;
+    cluster.admin().run(&format!("snapshot save --all {backup}"))?;
+    orders.finish(address(cluster))?;
+    Ok((backup, orders))
 }
 
 /// Old work calls nobody, through its time-outs and perhaps a restart, and is all listed. New work runs.
