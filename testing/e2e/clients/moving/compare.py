@@ -21,6 +21,7 @@ from servers import (
     wait_until,
     zookeeper,
 )
+from starter import free_port
 
 EXIT_CODES = {"same": 0, "different": 3, "incomplete": 4}
 
@@ -86,6 +87,32 @@ def check_restricted_redis() -> None:
         compare(ours, restricted, "incomplete", "databases")
         source.call("hpersist", "hash", "fields", 1, "a")
         assert "the expiry time of a field differs" in ours.run("compare", source.source).stdout
+
+
+def check_nothing_compared() -> None:
+    with redis() as source, member("redis") as ours:
+        copy = Redis(ours.ports["redis"])
+        ours.must("keyspace", "create", "system")
+        for itself in (copy.source, ours.etcd.source, ours.consul.source):
+            assert "the keyspace itself" in ours.run("compare", itself).stderr, itself
+        ours.must("keyspace", "create", "other", "--model=redis")
+        ours.must("compare", copy.source, "--keyspace=other")
+
+        copy.call("set", "brief", 1)
+        with subprocess.Popen([program("althing"), "compare", source.source, "--json", ours.endpoints], stdout=subprocess.PIPE) as run:
+            # Only a recheck asks the source for a key that it lacks.
+            wait_until(lambda: "cmdstat_dump" in source.call("info", "commandstats"))
+            copy.call("del", "brief")
+            result = json.loads(run.communicate()[0])
+        assert result["verdict"] != "same" and result["equal"] == 0, result
+
+        for side in (source, copy):
+            side.pipeline([it for key in "abcd" for it in (("xadd", key, "1-1", "f", "v"), ("xgroup", "create", key, "g", 0))])
+        changes = ("xgroup createconsumer a g idle", "xgroup setid b g 0 entriesread 1", "xsetid c 1-1 entriesadded 9")
+        source.pipeline([it.split() for it in changes])
+        assert "they differ in 3 streams" in ours.must("compare", source.source).stdout
+        source.call("replicaof", "127.0.0.1", free_port())
+        compare(ours, source.source, "incomplete", "primary")
 
 
 def check_etcd() -> None:

@@ -15,13 +15,13 @@ pub(crate) fn differences<const N: usize>(
 ) -> Pass {
     let mut pass = Pass::default();
     for name in source.keys().chain(ours.keys().filter(|name| !source.contains_key(*name))) {
-        pass.keys += 1;
         let pair = (source.get(name), ours.get(name));
         let what = match pair {
             (Some(theirs), Some(ours)) => (0..N).find(|at| theirs[*at] != ours[*at]).map(|at| aspects[at]),
             (Some(_), None) => Some(ONLY_IN_SOURCE),
             (None, _) => Some(ONLY_IN_ALTHING),
         };
+        pass.equal.extend(what.is_none().then(|| Item::key(name)));
         pass.suspects
             .extend(what.map(|what| (Item::key(name), Suspect::Differs { what, state: digest(pair) })));
     }
@@ -42,6 +42,9 @@ mod tests {
             Suspect::Differs { what, .. } => *what,
             Suspect::Unreadable(_) => "",
         });
-        assert_eq!((pass.keys, Vec::from_iter(found)), (4, vec![ONLY_IN_SOURCE, "flags", ONLY_IN_ALTHING]));
+        assert_eq!(
+            (pass.equal.len(), Vec::from_iter(found)),
+            (1, vec![ONLY_IN_SOURCE, "flags", ONLY_IN_ALTHING])
+        );
     }
 }

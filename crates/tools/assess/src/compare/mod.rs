@@ -6,12 +6,14 @@
 //!   suspect ──equal in a recheck──────────────────────▶ same
 //!           ──unequal, and unchanged on both sides────▶ different
 //!           ──still changing, or unreadable───────────▶ not compared
+//!           ──deleted or expired on both sides────────▶ gone
 //! ```
 
+pub(crate) mod itself;
 mod listing;
 mod result;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::time::Duration;
@@ -49,14 +51,16 @@ pub(crate) enum Item {
     Functions,
     /// The databases of a Redis that cannot be listed.
     Databases,
+    /// The primary of a Redis replica that has lost its link.
+    Primary,
 }
 
 /// The result of reading both sides once.
 #[derive(Debug, Default)]
 pub(crate) struct Pass {
-    /// How many keys are on either side.
-    pub(crate) keys: u64,
     pub(crate) suspects: BTreeMap<Item, Suspect>,
+    /// The keys that both sides have, and that are equal.
+    pub(crate) equal: BTreeSet<Item>,
     /// What a comparison of this system leaves out.
     pub(crate) left_out: Vec<String>,
 }
@@ -69,21 +73,28 @@ pub(crate) enum Suspect {
     Unreadable(String),
 }
 
-/// The items that have not been equal yet, each with the number of rechecks in a row that saw it unchanged.
-struct Rechecks(BTreeMap<Item, (Suspect, u32)>);
+/// What the passes so far have shown.
+struct Rechecks {
+    /// The items that have not been equal yet, each with the number of rechecks in a row that saw it unchanged.
+    open: BTreeMap<Item, (Suspect, u32)>,
+    /// The keys that were equal once.
+    equal: u64,
+    /// The keys that were unequal, and then on neither side.
+    gone: Vec<Item>,
+    left_out: Vec<String>,
+}
 
 pub(crate) async fn run(sides: &mut dyn Sides) -> Result<Comparison, Failure> {
-    let Pass { keys, suspects, left_out } = sides.compare(None).await?;
-    let mut rechecks = Rechecks::new(suspects);
+    let mut rechecks = Rechecks::new(sides.compare(None).await?);
     for pause_ms in PAUSES_MS {
         if rechecks.is_settled() {
             break;
         }
         tokio::time::sleep(Duration::from_millis(pause_ms)).await;
-        let items: Vec<Item> = rechecks.0.keys().cloned().collect();
-        rechecks.observe(sides.compare(Some(&items)).await?.suspects);
+        let items: Vec<Item> = rechecks.open.keys().cloned().collect();
+        rechecks.observe(sides.compare(Some(&items)).await?);
     }
-    Ok(rechecks.conclude(sides.noun(), keys, left_out))
+    Ok(rechecks.conclude(sides.noun()))
 }
 
 pub(crate) fn digest(value: impl Hash) -> u64 {
@@ -93,14 +104,24 @@ pub(crate) fn digest(value: impl Hash) -> u64 {
 }
 
 impl Rechecks {
-    fn new(suspects: BTreeMap<Item, Suspect>) -> Rechecks {
-        Rechecks(suspects.into_iter().map(|(item, suspect)| (item, (suspect, 0))).collect())
+    fn new(Pass { suspects, equal, left_out }: Pass) -> Rechecks {
+        let open = suspects.into_iter().map(|(item, suspect)| (item, (suspect, 0))).collect();
+        Rechecks { open, equal: equal.len() as u64, gone: Vec::new(), left_out }
     }
 
     /// A suspect that was not one before has been equal once, and is ignored.
-    fn observe(&mut self, mut suspects: BTreeMap<Item, Suspect>) {
-        self.0.retain(|item, (last, steady)| {
-            let Some(suspect) = suspects.remove(item) else { return false };
+    fn observe(&mut self, mut pass: Pass) {
+        self.open.retain(|item, (last, steady)| {
+            let Some(suspect) = pass.suspects.remove(item) else {
+                match item {
+                    Item::Key { .. } if pass.equal.contains(item) => self.equal += 1,
+                    // The end of a key does not undo a difference that has lasted.
+                    Item::Key { .. } if *steady >= STEADY_RECHECKS => return true,
+                    Item::Key { .. } => self.gone.push(item.clone()),
+                    Item::Functions | Item::Databases | Item::Primary => {}
+                }
+                return false;
+            };
             *steady = if suspect == *last { *steady + 1 } else { 0 };
             *last = suspect;
             true
@@ -108,14 +129,20 @@ impl Rechecks {
     }
 
     fn is_settled(&self) -> bool {
-        self.0.values().all(|(_, steady)| *steady >= STEADY_RECHECKS)
+        self.open.values().all(|(_, steady)| *steady >= STEADY_RECHECKS)
     }
 
-    fn conclude(self, noun: &'static str, keys: u64, left_out: Vec<String>) -> Comparison {
-        let unequal = self.0.keys().filter(|item| matches!(item, Item::Key { .. })).count() as u64;
-        let mut comparison =
-            Comparison { noun, equal: keys.saturating_sub(unequal), left_out, ..Comparison::default() };
-        for (item, (suspect, steady)) in self.0 {
+    fn conclude(self, noun: &'static str) -> Comparison {
+        let Rechecks { open, equal, gone, left_out } = self;
+        let mut comparison = Comparison { noun, equal, left_out, ..Comparison::default() };
+        // A busy system always loses a few keys in this way. If it is most of them, too little was compared.
+        if gone.len() as u64 > equal {
+            let why = "it was never equal, and is now on neither side";
+            comparison.undecided.extend(gone.into_iter().map(|item| (item, why.to_owned())));
+        } else {
+            comparison.gone = gone.len() as u64;
+        }
+        for (item, (suspect, steady)) in open {
             match suspect {
                 Suspect::Differs { what, .. } if steady >= STEADY_RECHECKS => {
                     comparison.different.push((item, what.to_owned()))
@@ -138,7 +165,7 @@ impl Item {
     pub(crate) fn name(&self) -> Option<&[u8]> {
         match self {
             Item::Key { name, .. } => Some(name),
-            Item::Functions | Item::Databases => None,
+            Item::Functions | Item::Databases | Item::Primary => None,
         }
     }
 }
@@ -150,6 +177,7 @@ impl fmt::Display for Item {
             Item::Key { db, name } => write!(f, "\"{}\" in database {db}", excerpt(name)),
             Item::Functions => f.write_str("the function libraries"),
             Item::Databases => f.write_str("further databases"),
+            Item::Primary => f.write_str("the source's primary"),
         }
     }
 }
@@ -158,7 +186,7 @@ impl fmt::Display for Item {
 mod tests {
     use super::*;
 
-    /// Each character is one pass over one key: `=` is equal, `?` is unreadable, and a digit is the state of an unequal pair.
+    /// Each character is one pass over one key: `=` is equal, `?` is unreadable, `-` is on neither side, and a digit is the state of an unequal pair.
     #[test]
     fn only_a_steady_difference_is_reported_and_only_an_equal_key_is_the_same() {
         for (passes, expected) in [
@@ -173,19 +201,36 @@ mod tests {
             ("123456789", "incomplete"),
             ("?????", "incomplete"),
             ("?=", "same"),
+            ("1-", "incomplete"),
+            ("111-", "incomplete"),
+            ("11111-", "different"),
         ] {
-            let mut passes = passes.chars().map(|state| match state {
-                '=' => BTreeMap::new(),
-                '?' => [(Item::key("k"), Suspect::Unreadable(String::new()))].into(),
-                state => [(Item::key("k"), Suspect::Differs { what: "", state: state.into() })].into(),
-            });
+            let mut passes = passes.chars().map(pass);
             let mut rechecks = Rechecks::new(passes.next().unwrap());
-            passes.for_each(|suspects| rechecks.observe(suspects));
-            let comparison = rechecks.conclude("key", 1, Vec::new());
+            passes.for_each(|pass| rechecks.observe(pass));
+            let comparison = rechecks.conclude("key");
             assert_eq!(
                 (comparison.verdict().word(), comparison.equal),
                 (expected, (expected == "same").into())
             );
         }
+    }
+
+    #[test]
+    fn a_key_that_is_gone_is_counted_apart() {
+        let mut rechecks = Rechecks::new(Pass { equal: [Item::key("other")].into(), ..pass('1') });
+        rechecks.observe(pass('-'));
+        let comparison = rechecks.conclude("key");
+        assert_eq!((comparison.verdict().word(), comparison.equal, comparison.gone), ("same", 1, 1));
+    }
+
+    fn pass(state: char) -> Pass {
+        let suspect = match state {
+            '=' => return Pass { equal: [Item::key("k")].into(), ..Pass::default() },
+            '-' => return Pass::default(),
+            '?' => Suspect::Unreadable(String::new()),
+            state => Suspect::Differs { what: "", state: state.into() },
+        };
+        Pass { suspects: [(Item::key("k"), suspect)].into(), ..Pass::default() }
     }
 }

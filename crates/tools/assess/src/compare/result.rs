@@ -17,6 +17,8 @@ pub(crate) struct Comparison {
     pub(super) noun: &'static str,
     /// The keys that were seen to be equal.
     pub(super) equal: u64,
+    /// The keys that were deleted or expired before they were seen to be equal.
+    pub(super) gone: u64,
     /// With what differs.
     pub(super) different: Vec<(Item, String)>,
     /// With the reason.
@@ -57,6 +59,7 @@ impl Comparison {
                 "system": system,
                 "address": address,
                 "equal": self.equal,
+                "gone": self.gone,
                 "different": self.different.iter().map(item_json).collect::<Value>(),
                 "not_compared": self.undecided.iter().map(item_json).collect::<Value>(),
                 "left_out": self.left_out,
@@ -75,6 +78,9 @@ impl Comparison {
                 text += &format!(", {} {what}", items.len());
             }
         }
+        if self.gone > 0 {
+            text += &format!(", {} gone before a recheck", self.gone);
+        }
         text += &section("Different", lines(&self.different));
         text += &section("Not compared", lines(&self.undecided));
         text + &section("Left out", self.left_out.clone())
@@ -91,6 +97,7 @@ fn item_json((item, why): &(Item, String)) -> Value {
     match item {
         Item::Key { db, name } => json!({ "key": output::json_bytes(name), "database": db, "why": why }),
         Item::Functions => json!({ "functions": true, "why": why }),
+        Item::Primary => json!({ "primary": true, "why": why }),
         Item::Databases => json!({ "databases": true, "why": why }),
     }
 }

@@ -23,6 +23,9 @@ impl<'a> Sides<'a> {
         if ours.keyspace().is_some_and(|name| name != keyspaces::SYSTEM) {
             return Err(Failure::new("Consul's keys are in the keyspace system").next("leave out --keyspace"));
         }
+        if ours.each().iter().any(|(address, _)| *address == source.endpoint.to_string()) {
+            return Err(compare::itself::refusal());
+        }
         let has_acls = super::agent(source).await?["DebugConfig"]["ACLsEnabled"] != false;
         Ok(Sides { source, ours, has_acls })
     }

@@ -21,14 +21,28 @@ const SINGLE_READS_MAX: usize = 1_000;
 const CONCURRENT_READS: usize = 16;
 
 pub(crate) struct Sides<'a> {
-    pub(crate) source: &'a Etcd,
-    pub(crate) ours: &'a Client,
+    source: &'a Etcd,
+    ours: &'a Client,
 }
 
 #[derive(Default)]
 struct Keys {
     listing: Listing<2>,
     revisions: BTreeMap<Vec<u8>, i64>,
+}
+
+impl<'a> Sides<'a> {
+    pub(crate) async fn open(source: &'a Etcd, ours: &'a Client) -> Result<Sides<'a>, Failure> {
+        // Only Althing names its consensus protocol.
+        if let Some(endpoint) = &source.http
+            && source.client.try_status().await.is_ok_and(|status| !status.consensus.is_empty())
+        {
+            let cluster_id = source.read(&pb::StatusRequest {}).await?.header.unwrap_or_default().cluster_id;
+            let keyspace = ours.keyspace().unwrap_or(keyspaces::DEFAULT);
+            compare::itself::check(ours, keyspace, cluster_id, endpoint.port).await?;
+        }
+        Ok(Sides { source, ours })
+    }
 }
 
 impl compare::Sides for Sides<'_> {

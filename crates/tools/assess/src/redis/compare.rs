@@ -21,6 +21,7 @@ use report::failure::Failure;
 use super::connection::Reply;
 use super::node::{BATCH_KEYS, Databases, Node, Primary, Scan};
 use crate::compare::{self, Item, ONLY_IN_ALTHING, ONLY_IN_SOURCE, Pass, Suspect, digest};
+use crate::print::counted;
 use crate::rehearsal::Rehearsal;
 
 /// Covers an election.
@@ -37,6 +38,7 @@ const RDB_END: [u8; 9] = [0xff, 0, 0, 0, 0, 0, 0, 0, 0];
 const RDB_STRING: u8 = 0;
 /// Valkey's, and Redis' two.
 const RDB_EXPIRING_HASHES: [u8; 3] = [22, 24, 25];
+const RDB_STREAMS: [u8; 3] = [15, 19, 21];
 /// A payload of `DUMP` ends with a version and a checksum.
 const PAYLOAD_TRAILER_BYTES: usize = 10;
 
@@ -63,13 +65,17 @@ impl Sides {
     pub(crate) async fn open(endpoint: &Endpoint, client: &Client) -> Result<Sides, Failure> {
         let alone =
             || vec![Primary { endpoint: endpoint.clone(), slots: vec![0..=SLOTS], is_moving_slots: false }];
-        let listed = Node::open(endpoint).await?.primaries().await?;
+        let mut seed = Node::open(endpoint).await?;
+        let listed = seed.primaries().await?;
         let is_cluster = listed.is_some();
         let primaries = listed.unwrap_or_else(alone);
         if primaries.iter().any(|primary| primary.is_moving_slots) {
             return Err(Failure::new("the source's slots are being moved").next("compare when that is done"));
         }
         let name = client.keyspace().unwrap_or(redis_store::MODEL);
+        if let Some((cluster_id, port)) = althing_port(&seed) {
+            compare::itself::check(client, name, cluster_id, port).await?;
+        }
         // A connection that names a keyspace speaks etcd's API to it.
         let (ours, path) =
             (client.in_keyspace(keyspaces::DEFAULT).with_timeout(TIMEOUT), format!("{PATH}{name}"));
@@ -104,6 +110,10 @@ impl Sides {
     async fn dump(&self, nodes: &mut [Node], only: Option<&[Item]>) -> Result<Dumps, Failure> {
         let mut dumps = Dumps::default();
         for (node, primary) in nodes.iter_mut().zip(&self.primaries) {
+            if node.field("master_link_status").is_some_and(|status| status != "up") {
+                let why = "the source is a replica whose link is down, so its data may be old";
+                dumps.others.insert(Item::Primary, Suspect::Unreadable(why.to_owned()));
+            }
             let Some(items) = only else {
                 self.dump_all(node, &mut dumps).await?;
                 continue;
@@ -214,6 +224,13 @@ impl compare::Sides for Sides {
     }
 }
 
+/// If the server is a member of Althing: its cluster's id, with which its `run_id` begins, and the port that it advertises.
+fn althing_port(node: &Node) -> Option<(u64, u16)> {
+    node.field("althing_version")?;
+    let cluster_id = u64::from_str_radix(node.field("run_id")?.get(..24)?, 16).ok()?;
+    Some((cluster_id, node.field("tcp_port")?.parse().ok()?))
+}
+
 async fn select(node: &mut Node, db: u32) -> Result<(), Failure> {
     match node.select(db).await? {
         Some(why) => Err(Failure::new(format_args!("cannot read database {db} of the source: {why}"))),
@@ -259,7 +276,7 @@ fn judge(dumps: Dumps, ours: &RdbFile, now_ms: i64, is_skipped: &dyn Fn(&[u8]) -
             }
         }
     }
-    let mut pass = Pass::default();
+    let (mut pass, mut unlike_streams) = (Pass::default(), Vec::new());
     for (&(db, name), &pair) in &pairs {
         let item = Item::Key { db: db.into(), name: name.to_vec() };
         let what = match (pair, found.get(&(db, name))) {
@@ -276,19 +293,30 @@ fn judge(dumps: Dumps, ours: &RdbFile, now_ms: i64, is_skipped: &dyn Fn(&[u8]) -
                 lifetimes_differ(theirs.expires_ms, ours.expires_ms).then_some("its lifetime differs")
             }
         };
-        pass.keys += 1;
         if let Some(what) = what {
             // The source's expiry time is computed anew at each reading, so only the keyspace's shows a change.
             let state = digest((pair.map(|it| it.map(payload)), pair[1].map(|(_, key)| key.expires_ms)));
             pass.suspects.insert(item, Suspect::Differs { what, state });
+        } else {
+            if let [Some(theirs), Some(ours)] = pair
+                && stream_counts_differ(theirs, ours)
+            {
+                unlike_streams.push(item.clone());
+            }
+            pass.equal.insert(item);
         }
     }
-    pass.keys += dumps.others.keys().filter_map(Item::name).count() as u64;
     pass.suspects.extend(dumps.others);
     pass.left_out.push(
         "the delivery counts and times of pending entries, idle times, scripts, settings and users"
             .to_owned(),
     );
+    let count = counted(unlike_streams.len() as u64, "stream");
+    let unlike = unlike_streams.first().map(|first| format!(": they differ in {count}, first in {first}"));
+    pass.left_out.push(format!(
+        "idle consumers, entries-read and entries-added of streams{}",
+        unlike.unwrap_or_default()
+    ));
     judge_libraries(dumps.libraries, ours, &mut pass);
     pass
 }
@@ -330,6 +358,19 @@ fn have_same_fields(theirs: &[u8], ours: &[u8]) -> bool {
         .iter()
         .any(|payload| payload.first().is_some_and(|kind| RDB_EXPIRING_HASHES.contains(kind)))
         && fields(theirs).is_some_and(|theirs| Some(theirs) == fields(ours))
+}
+
+/// Whether two streams differ in their numbers of consumers, or of entries that were read or added. Redis' own replicas can differ in these.
+fn stream_counts_differ(theirs: Stored<'_>, ours: Stored<'_>) -> bool {
+    let counts = |payload: &[u8]| {
+        let mut rehearsal = Rehearsal::new();
+        rehearsal.run(&[b"restore", b"a", b"0", payload]).ok()?;
+        let stream = String::from_utf8_lossy(&rehearsal.run(&[b"xinfo", b"stream", b"a"]).ok()?).into_owned();
+        let added = stream.lines().skip_while(|line| !line.ends_with("entries-added")).nth(1)?.to_owned();
+        Some((added, rehearsal.run(&[b"xinfo", b"groups", b"a"]).ok()?))
+    };
+    let ours = payload(ours);
+    ours.first().is_some_and(|kind| RDB_STREAMS.contains(kind)) && counts(&payload(theirs)) != counts(&ours)
 }
 
 /// Equal HyperLogLogs can have different bytes. They have the same count, which their union has too.
@@ -374,7 +415,7 @@ mod tests {
         ]);
         let pass = judge(Dumps { files: vec![theirs], ..Dumps::default() }, &ours, 1_000, &|_| false);
         let names = Vec::from_iter(pass.suspects.keys().map(Item::to_string)).join(" ");
-        assert_eq!((pass.keys, &*names), (6, r#""count" "lifetime" "ours" "theirs" "value""#));
+        assert_eq!((pass.equal.len(), &*names), (1, r#""count" "lifetime" "ours" "theirs" "value""#));
         assert_eq!(judge(Dumps::default(), &ours, 1_000, &|_| false).suspects.len(), 5);
     }
 

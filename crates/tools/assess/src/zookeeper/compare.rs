@@ -41,8 +41,7 @@ impl compare::Sides for Sides<'_> {
             let mut pass = differences(&theirs.listing, &ours, ASPECTS);
             for path in theirs.denied {
                 let why = "the source's ACL hides it and its children".to_owned();
-                pass.keys +=
-                    u64::from(pass.suspects.insert(Item::key(path), Suspect::Unreadable(why)).is_none());
+                pass.suspects.insert(Item::key(path), Suspect::Unreadable(why));
             }
             pass.left_out
                 .push("/zookeeper, sessions, versions, times, TTLs, and the hashes in ACLs".to_owned());
