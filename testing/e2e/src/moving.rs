@@ -9,8 +9,9 @@ use cluster::tools::{self, Althing};
 use crate::registry::setup::conda_program;
 
 /// Files that the checks need, and their Debian packages.
-const PACKAGES: [(&str, &str); 3] = [
+const PACKAGES: [(&str, &str); 4] = [
     ("/usr/bin/memcached", "memcached"),
+    ("/usr/bin/nc", "netcat-openbsd"),
     ("/usr/bin/openssl", "openssl"),
     ("/usr/share/zookeeper/bin/zkServer.sh", "zookeeper"),
 ];
@@ -27,6 +28,8 @@ pub struct MovingOptions {
 enum Part {
     /// What each system has and Althing lacks is named; logins, TLS and disabled commands
     Assess,
+    /// A report's flags and commands give a keyspace with the source's login, users, settings and room
+    Plan,
     /// Differences are found, also while both sides are written to
     Compare,
     /// The predicted sizes are within a third of what an import takes; needs an optimised build
@@ -44,6 +47,7 @@ pub fn run(althing: &Althing, options: &MovingOptions) -> anyhow::Result<()> {
     for part in &options.parts {
         let script = match part {
             Part::Assess => "assess.py",
+            Part::Plan => "plan.py",
             Part::Compare => "compare.py",
             Part::Memory => "memory.py",
             Part::Etcd => "etcd_round_trip.py",

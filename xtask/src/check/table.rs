@@ -85,7 +85,7 @@ fn simulations() -> Vec<Vec<Row>> { vec![
         full("cluster/hung-transactions", 4 * MIN).runs("$sim-cluster --seeds 30 --service hung-transactions"),
         full("cluster/system-quota", 2 * MIN).runs("$sim-cluster --seeds 15 --service system-quota"),
         full("cluster/forks", 5 * MIN).runs("$sim-cluster --seeds 60 --forks"),
-        full("cluster/redis-followers", 3 * MIN).runs("$sim-cluster --seeds 30 --service redis-followers"),
+        full("cluster/redis-followers", 3 * MIN).runs("$sim-cluster --seeds 30 --service redis-followers --service redis-fallback"),
         full("cluster/subscribers", 5 * MIN).runs("$sim-cluster --seeds 20 --service subscribers"),
         full("cluster/fresh-seeds", 15 * MIN).runs("$sim-cluster --minutes 15"),
     ]),
@@ -132,6 +132,8 @@ fn sources() -> Vec<Vec<Row>> { vec![
         full("manual/examples", 3 * MIN).runs("$e2e manual").scoped("", Change::examples).guards("crates/cli"),
         full("manual/runbooks", 40 * MIN).runs("$e2e runbooks").scoped("--released $latest", Change::runbooks)
             .needs(&[Root, Micromamba]).guards("crates/cli admin crates/tools"),
+        full("manual/shuffled", 30 * MIN).runs("$e2e runbooks --shuffled 1,2,3")
+            .needs(&[Root, Micromamba]).guards("init tls registry-gossip testing/e2e/runbooks"),
     ],
 ] }
 
@@ -165,6 +167,7 @@ fn redis() -> Vec<Vec<Row>> { vec![
         full("redis/reshard-seeds", MIN).runs("cargo test -p redis-machine -- --ignored"),
         full("redis/differential", 10 * MIN).runs("$e2e redis differential").needs(&[Micromamba]),
         full("redis/followers", 5 * MIN).runs("$e2e redis followers round-trip").needs(&[Micromamba, NPM]),
+        full("redis/fallback", 5 * MIN).runs("$e2e redis fallback").guards("migrate"),
         full("redis/import", 5 * MIN).runs("$e2e redis-import").runs("$e2e redis moving").needs(&[Micromamba, NPM]).guards("migrate"),
         full("redis/clients", 10 * MIN).runs("$e2e redis clients redis-py").needs(&[NPM]),
         full("redis/suite", 15 * MIN).runs("$e2e redis suite"),
@@ -309,7 +312,7 @@ fn operations() -> Vec<Vec<Row>> { vec![
         full("upgrade/first", 3 * MIN).runs("$e2e upgrade --released $first etcd"),
     ]),
     guarding("assess migrate", [
-        full("moving/tools", 5 * MIN).runs("$e2e moving assess compare etcd").needs(&[Micromamba]),
+        full("moving/tools", 5 * MIN).runs("$e2e moving assess plan compare etcd").needs(&[Micromamba]),
         full("moving/memory", 3 * MIN).runs("$e2e moving memory --althing $release").needs(&[Micromamba]),
     ]),
     guarding("ops/prometheus ops/grafana metrics", [

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use etcd_machine::{AuthStatus, Caller, ROOT};
 use redis_machine::{Error, Result, Rights, Spec, flag};
-use redis_store::rights_from;
+use redis_store::{RedisModel, rights_from};
 use service_kit::{Accounts, Granted, LoginError, Users};
 use serving::Peer;
 use serving::access_log::{AccessLog, Client};
@@ -56,7 +56,10 @@ pub(crate) struct Login {
 
 impl Login {
     /// A connection that has not logged in, unless its certificate names a user.
-    pub(crate) fn new(hub: &Hub, peer: Peer) -> Login {
+    pub(crate) fn new(hub: &Hub, mut peer: Peer) -> Login {
+        if peer.policy.auth == PortAuth::Cluster && requires_login(hub) {
+            peer.policy.auth = PortAuth::Required;
+        }
         Login::among(hub.host.users(), hub.keyspaces.default_store().reader(), &hub.name, peer)
     }
 
@@ -231,6 +234,24 @@ impl Login {
             Granted::Everything => Grant::Everything,
         })
     }
+}
+
+/// Closes every connection whenever the keyspace's option `auth` changes, since a connection reads it only when it starts. Never returns.
+pub(crate) fn follow_auth_option(hub: &Hub) -> impl Future<Output = ()> {
+    let (mut changes, mut was_required) = (hub.keyspaces.changes(), requires_login(hub));
+    async move {
+        loop {
+            changes.next().await;
+            if requires_login(hub) != was_required {
+                was_required = !was_required;
+                hub.clients().iter().for_each(|client| client.close());
+            }
+        }
+    }
+}
+
+fn requires_login(hub: &Hub) -> bool {
+    hub.has_option(RedisModel::AUTH_OPTION, "required")
 }
 
 /// Whether a command changes a whole keyspace, or acts on other clients.

@@ -103,7 +103,7 @@ pub enum Feature {
     Subscriptions,
     /// Members measure how long their commits take, and a slow one hands its leaderships over.
     CommitProbes,
-    /// A transaction can be guarded by a lock, and a database's row may say to leave its applications' sessions alone.
+    /// A transaction can be guarded by a lock.
     GuardedTransactions,
     /// The records of finished transactions are compressed together.
     PackedTransactions,
@@ -113,6 +113,10 @@ pub enum Feature {
     LeastHoldingTime,
     /// The gateway's rows may hold draining backends and a panic threshold.
     GatewayDraining,
+    /// A Redis shard knows its fallback server and where its import ended, and can be fenced.
+    RedisFallback,
+    /// A Redis keyspace can demand a login on its ports.
+    KeyspaceAuth,
 }
 
 /// Begins the command that raises a group's version. No machine's command begins with its first byte.
@@ -208,7 +212,10 @@ impl Feature {
             | Feature::PackedTransactions
             | Feature::CommitProbes
             | Feature::Subscriptions => Version(5),
-            Feature::LeastHoldingTime | Feature::GatewayDraining => Version(5),
+            Feature::KeyspaceAuth
+            | Feature::LeastHoldingTime
+            | Feature::RedisFallback
+            | Feature::GatewayDraining => Version(5),
         }
     }
 }

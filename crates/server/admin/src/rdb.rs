@@ -8,7 +8,7 @@ use keyspaces::Keyspaces;
 use redis_machine::Import;
 use redis_machine::follow::Step;
 use redis_machine::limits::COMMAND_BYTES_MAX;
-use redis_store::RdbKeyspace;
+use redis_store::{FallbackQuery, RdbKeyspace};
 use service_kit::{ApiError, Host, Route, json};
 use serving::http::Body;
 use serving::routes::{Access, handler};
@@ -44,8 +44,30 @@ impl RdbRoutes {
         });
         let advance = handler(self, async |api, _, request| {
             let keyspace = api.open(name_in(&request)).await?;
-            let body = json::read_bytes(request.into_body(), COMMAND_BYTES_MAX).await?;
-            follow(&keyspace, Step::from_bytes(body).map_err(ApiError::invalid)?).await
+            follow(&keyspace, decode(request.into_body()).await?).await
+        });
+        let change_fallback = handler(self, async |api, _, request| {
+            let keyspace = api.open(name_in(&request)).await?;
+            let step = decode(request.into_body()).await?;
+            Ok(encode(&keyspace.change_fallback(&step).await?))
+        });
+        let fallback_ports = handler(self, async |api, _, request| {
+            let query = FallbackQuery { keyspace: name_in(&request).to_owned(), is_urgent: true };
+            Ok(encode(&query.ask_all(&api.host).await))
+        });
+        let dump_keys = handler(self, async |api, _, request| {
+            let keyspace = api.open(name_in(&request)).await?;
+            Ok(encode(&keyspace.dump_keys(decode(request.into_body()).await?).await?))
+        });
+        let settings = handler(self, async |api, _, request| {
+            let keyspace = api.open(name_in(&request)).await?;
+            let wanted = json::read(request.into_body()).await?;
+            Ok(json::ok(&keyspace.adopt_settings(wanted).await?))
+        });
+        let user = handler(self, async |api, _, request| {
+            let keyspace = api.open(name_in(&request)).await?;
+            let (name, rules): (String, Vec<String>) = json::read(request.into_body()).await?;
+            Ok(json::ok(&keyspace.adopt_user(&name, &rules).await?))
         });
         let no_route = handler(self, async |api, _, request| {
             api.open(name_in(&request)).await?;
@@ -59,6 +81,13 @@ impl RdbRoutes {
             // Only for `althing import --follow`: the bodies are in the encoding of the log.
             Route::get(&at("/follow"), Access::Root, None, inspect),
             Route::post(&at("/follow"), Access::Root, None, advance),
+            // The same for `althing fallback`.
+            Route::post(&at("/fallback"), Access::Root, None, change_fallback),
+            Route::get(&at("/fallback/ports"), Access::Root, None, fallback_ports),
+            Route::post(&at("/fallback/keys"), Access::Root, None, dump_keys),
+            // Only for `althing import` and `keyspace create --from-config`.
+            Route::post(&at("/settings"), Access::Root, None, settings),
+            Route::post(&at("/user"), Access::Root, None, user),
             Route::fallback(PATH, Access::Root, no_route),
         ]
     }
@@ -98,5 +127,13 @@ async fn import(backup: &RdbKeyspace<'_>, body: Body) -> Result<Response<Body>, 
 }
 
 async fn follow(backup: &RdbKeyspace<'_>, step: Step) -> Result<Response<Body>, ApiError> {
-    Ok(Response::new(serving::http::full_body(backup.follow(&step).await?.to_bytes())))
+    Ok(encode(&backup.follow(&step).await?))
+}
+
+async fn decode<T: Wire>(body: Body) -> Result<T, ApiError> {
+    T::from_bytes(json::read_bytes(body, COMMAND_BYTES_MAX).await?).map_err(ApiError::invalid)
+}
+
+fn encode(value: &impl Wire) -> Response<Body> {
+    Response::new(serving::http::full_body(value.to_bytes()))
 }

@@ -39,6 +39,9 @@ impl RedisModel {
     /// The option that says what a follower calls itself in `INFO`: `master` or `replica`.
     pub const FOLLOWER_ROLE_OPTION: &str = "follower-role";
 
+    /// The option that says which version a Redis server that follows is taken to have: `7.0` or `7.4`.
+    pub const FOLLOWER_VERSION_OPTION: &str = "follower-version";
+
     /// The option that says which members of a Redis Cluster deliver a shard's keyspace events: `primary` or `all`.
     pub const EVENTS_FROM_OPTION: &str = "events-from";
 
@@ -60,6 +63,9 @@ impl RedisModel {
     /// The option that says what `maxmemory` limits: each `shard`, or the whole `keyspace`.
     pub const MAXMEMORY_SCOPE_OPTION: &str = "maxmemory-scope";
 
+    /// The option that says when its Redis ports demand a login: as the `cluster` does, or always (`required`).
+    pub const AUTH_OPTION: &str = "auth";
+
     /// The shards that an `auto` keyspace has at least. With one, it would not begin as a Redis Cluster.
     pub const AUTO_SHARDS_MIN: u32 = 2;
 
@@ -76,6 +82,7 @@ impl RedisModel {
         Setting { name: Self::DURABILITY_OPTION, values: Values::OneOf(&["disk", "memory", "none"]) },
         Setting { name: Self::READS_OPTION, values: Values::OneOf(&["lease", "quorum"]) },
         Setting { name: Self::FOLLOWER_ROLE_OPTION, values: Values::OneOf(&["master", "replica"]) },
+        Setting { name: Self::FOLLOWER_VERSION_OPTION, values: Values::OneOf(&["7.0", "7.4"]) },
         Setting { name: Self::EVENTS_FROM_OPTION, values: Values::OneOf(&["primary", "all"]) },
         Setting { name: Self::COMMAND_BYTES_OPTION, values: Values::Number("bytes") },
         Setting { name: Self::ITEM_BYTES_OPTION, values: Values::Number("bytes") },
@@ -83,6 +90,7 @@ impl RedisModel {
         Setting { name: Self::SHARD_BYTES_OPTION, values: Values::Number("bytes") },
         Setting { name: Self::SHARD_REQUESTS_OPTION, values: Values::Number("requests per second") },
         Setting { name: Self::MAXMEMORY_SCOPE_OPTION, values: Values::OneOf(&["shard", "keyspace"]) },
+        Setting { name: Self::AUTH_OPTION, values: Values::OneOf(&["cluster", "required"]) },
         Setting::QUOTA,
     ];
 
@@ -127,6 +135,11 @@ impl Model for RedisModel {
                 "shards=auto is for a Redis Cluster; reshard the keyspace to 2 shards first".to_owned()
             );
         }
+        if spec.name == "memcached" && spec.options.contains_key(Self::AUTH_OPTION) {
+            return Err(
+                "auth guards only Redis ports; use --listen 'memcached=ADDRESS?auth=required'".to_owned()
+            );
+        }
         for option in [Self::COMMAND_BYTES_OPTION, Self::ITEM_BYTES_OPTION] {
             if spec
                 .options
@@ -158,6 +171,9 @@ impl Model for RedisModel {
     }
 
     fn required_feature(&self, spec: &Spec) -> Option<Feature> {
+        if spec.options.contains_key(Self::AUTH_OPTION) {
+            return Some(Feature::KeyspaceAuth);
+        }
         if is_memory_only(&spec.options) {
             return Some(Feature::MemoryOnlyKeyspaces);
         }
@@ -247,6 +263,8 @@ impl ReplicaHandle for Shard {
 /// The options that a replica or its front-end reads only when it starts.
 fn start_options(keyspace: &Keyspace) -> BTreeMap<String, String> {
     let mut options = keyspace.options.clone();
+    options.remove(RedisModel::AUTH_OPTION);
+    options.remove(RedisModel::FOLLOWER_VERSION_OPTION);
     options.retain(|name, _| name != QUOTA_OPTION && !RedisModel::ELASTIC_OPTIONS.contains(&name.as_str()));
     options
 }

@@ -3,6 +3,7 @@
 use std::fmt::{self, Display};
 use std::process::ExitCode;
 
+use migrate::RedisPlan;
 use report::failure::Failure;
 use report::output;
 use serde::Serialize;
@@ -25,6 +26,10 @@ pub(crate) struct Assessment {
     /// Why so little was seen that "ready" cannot be said.
     pub(crate) errors: Vec<Failure>,
     pub(crate) needs: Option<Needs>,
+    /// What an import gives the keyspace besides the data.
+    pub(crate) plan: Option<RedisPlan>,
+    /// The part of `unseen` that the plan depends on.
+    pub(crate) plan_gaps: Vec<String>,
     /// For `althing serve`.
     pub(crate) member_flags: Vec<String>,
     pub(crate) commands: Vec<String>,
@@ -62,6 +67,8 @@ impl Assessment {
             unseen: Vec::new(),
             errors: Vec::new(),
             needs: None,
+            plan: None,
+            plan_gaps: Vec::new(),
             member_flags: Vec::new(),
             commands: Vec::new(),
         }
@@ -80,6 +87,11 @@ impl Assessment {
         if !self.unseen.contains(&what) {
             self.unseen.push(what);
         }
+    }
+
+    pub(crate) fn not_seen_for_plan(&mut self, what: impl Display) {
+        self.plan_gaps.push(what.to_string());
+        self.not_seen(what);
     }
 
     /// A blocker stands whatever else could not be read.

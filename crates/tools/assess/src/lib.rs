@@ -1,7 +1,7 @@
 //! Examines a running Redis, etcd, ZooKeeper, Consul or memcached, and compares it with a keyspace.
 //!
 //! ```text
-//!   source ──▶ one module for each system ──┬──▶ Assessment (findings, sizing) ──▶ print
+//!   source ──▶ one module for each system ──┬──▶ Assessment (findings, sizing, plan) ──▶ print, or import
 //!                                           └──▶ compare: one pass, then rechecks of what differed
 //! ```
 //!
@@ -10,6 +10,7 @@
 //! - NoValues: a report has names, counts and sizes. It has no value, password or token, and no refusal that could repeat one.
 //! - AsksTheServer: what Althing lacks comes from the server's own tables and parsers, or from running a request on a state machine in
 //!   this process (`rehearsal`). The few lists here that restate its behaviour are tested against it.
+//! - OnePlan: an import applies the plan that a report shows, read by the same code.
 //! - SilenceIsNoApproval: whatever was not examined is named, and a verdict covers only the rest.
 //!
 //! Not here: flags, and the copying of data (`migrate`).
@@ -18,6 +19,8 @@ mod assessment;
 mod compare;
 mod consul;
 mod etcd;
+mod guard;
+mod import;
 mod memcached;
 mod pace;
 mod print;
@@ -36,10 +39,8 @@ use report::failure::{Failure, Outcome};
 use report::output;
 
 use self::assessment::Assessment;
+pub use self::redis::Baseline;
 use self::source::Source;
-
-/// How long the checks may delay an import, whose writers may be waiting.
-const IMPORT_DELAY_MAX: Duration = Duration::from_secs(5);
 
 /// How to assess.
 #[derive(Clone, Default)]
@@ -70,21 +71,29 @@ pub fn assess<'a>(source: &'a str, options: &'a Options, as_json: bool) -> Local
     })
 }
 
-/// Runs the same checks before an import, and warns of their findings. A source that cannot be read is left for the import to report.
-pub fn warn<'a>(source: &'a str, options: &'a Options) -> LocalBoxFuture<'a, ()> {
+/// Readies the cluster for the import of a running source: warns of its findings, and applies the plan of a Redis. Does nothing for a file.
+/// For a Redis, it returns what to check when the import has ended.
+///
+/// # Errors
+/// The source is protected and the cluster would not be, or the plan cannot be read or applied.
+pub fn prepare<'a>(
+    client: &'a Client,
+    source: &'a str,
+    options: &'a Options,
+) -> LocalBoxFuture<'a, Result<Option<Baseline>, Failure>> {
     Box::pin(async move {
-        let Ok(source) = Source::parse(source, &options.credentials) else { return };
-        if !matches!(source, Source::Redis(_) | Source::Etcd(_) | Source::Consul(_)) {
-            return;
-        }
-        let mut assessment = Assessment::new(source.system(), source.address());
-        let ended = tokio::time::timeout(IMPORT_DELAY_MAX, examine(&source, options, &mut assessment)).await;
-        assessment.blockers.iter().chain(&assessment.warnings).for_each(output::warning);
-        if ended.is_err() && assessment.version.is_some() {
-            output::warning(
-                "the source was checked only in part, to save time; `althing assess` does the rest",
-            );
-        }
+        // An import from Redis ignores credentials that do not apply, which `Source::parse` refuses.
+        let source = match migrate::is_redis_url(source) {
+            true => Ok(Source::Redis(migrate::redis_endpoint(source, &options.credentials)?)),
+            false => Source::parse(source, &options.credentials),
+        };
+        let Ok(source) = source else { return Ok(None) };
+        // The plan or the import reports a source that cannot be read.
+        let baseline = match &source {
+            Source::Redis(endpoint) => Baseline::read(endpoint).await.ok(),
+            _ => None,
+        };
+        import::prepare(client, &source, options).await.map(|()| baseline)
     })
 }
 
@@ -102,7 +111,7 @@ pub fn compare<'a>(
         let source = Source::parse(source, credentials)?;
         let mut sides: Box<dyn compare::Sides + '_> = match &source {
             Source::Redis(endpoint) => Box::new(self::redis::Sides::open(endpoint, client).await?),
-            Source::Etcd(etcd) => Box::new(self::etcd::Sides { source: etcd, ours: client }),
+            Source::Etcd(etcd) => Box::new(self::etcd::Sides::open(etcd, client).await?),
             Source::Zookeeper(endpoint) => Box::new(zookeeper::Sides { source: endpoint, ours: client }),
             Source::Consul(consul) => Box::new(consul::Sides::open(consul, client).await?),
             Source::Memcached(_) => {
@@ -118,7 +127,9 @@ pub fn compare<'a>(
 
 async fn examine(source: &Source, options: &Options, assessment: &mut Assessment) {
     let result = match source {
-        Source::Redis(endpoint) => self::redis::examine(endpoint, options, assessment).await,
+        Source::Redis(endpoint) => {
+            self::redis::examine(endpoint, options, assessment).await.map(|plan| assessment.plan = Some(plan))
+        }
         Source::Etcd(etcd) => self::etcd::examine(etcd, options, assessment).await,
         Source::Zookeeper(endpoint) => zookeeper::examine(endpoint, options, assessment).await,
         Source::Consul(consul) => consul::examine(consul, options, assessment).await,

@@ -1,5 +1,6 @@
 //! An assessment as text and as JSON.
 
+use migrate::RedisPlan;
 use report::{escape, output};
 use serde_json::{Value, json};
 
@@ -19,6 +20,7 @@ pub(crate) fn json(assessment: &Assessment) -> Value {
         "warnings": assessment.warnings,
         "not_seen": assessment.unseen,
         "needs": assessment.needs,
+        "plan": assessment.plan,
         "member_flags": assessment.member_flags,
         "commands": assessment.commands,
     })
@@ -33,6 +35,7 @@ pub(crate) fn text(assessment: &Assessment) -> String {
     text += &section("Warnings", lines(&assessment.warnings));
     text += &section("Not seen", assessment.unseen.clone());
     text += &section("Needs", assessment.needs.iter().flat_map(needs).collect());
+    text += &section("Plan", assessment.plan.iter().flat_map(RedisPlan::lines).collect());
     text += &section("Flags of the members", Vec::from_iter(flags));
     text + &section("Commands", assessment.commands.clone())
 }

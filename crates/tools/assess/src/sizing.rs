@@ -94,16 +94,18 @@ impl Needs {
         }
     }
 
-    /// The command that creates the keyspace. `options` are for `--set`.
-    pub(crate) fn create_command(&self, keyspace: &str, model: &str, options: &[(&str, u64)]) -> String {
-        let mut command =
-            format!("althing keyspace create {keyspace} --model {model} --quota {}", self.quota());
-        if self.shards > 1 {
-            command += &format!(" --shards {}", self.shards);
-        }
-        if self.members > REPLICAS {
-            command += &format!(" --replicas {REPLICAS}");
-        }
+    /// How many members host each shard, unless all do.
+    pub(crate) fn replicas(&self) -> Option<u32> {
+        (self.members > REPLICAS).then_some(REPLICAS as u32)
+    }
+
+    /// The command that sets up a keyspace of one shard, once the members have its port. `options` are for `--set`.
+    pub(crate) fn keyspace_command(&self, keyspace: &str, model: &str, options: &[(&str, u64)]) -> String {
+        // A member creates these when it opens their ports.
+        let command = match [zookeeper_store::MODEL, memcached_port::KEYSPACE].contains(&keyspace) {
+            true => format!("althing keyspace update {keyspace} --quota {}", self.quota()),
+            false => format!("althing keyspace create {keyspace} --model {model} --quota {}", self.quota()),
+        };
         options.iter().fold(command, |command, (name, value)| format!("{command} --set {name}={value}"))
     }
 
@@ -157,20 +159,21 @@ mod tests {
     #[test]
     fn members_grow_with_the_data_until_shards_can_spread_it() {
         for (storage, gib, expected) in [
-            (Storage::Memory, 0, "3 x 1 GiB: --quota 2GiB"),
-            (Storage::Memory, 1, "3 x 4 GiB: --quota 2GiB"),
-            (Storage::Memory, 40, "3 x 140 GiB: --quota 80GiB"),
-            (Storage::Disk, 40, "3 x 1 GiB: --quota 80GiB"),
-            (Storage::Sharded(1), 1, "3 x 4 GiB: --quota 2GiB --shards 2"),
-            (Storage::Sharded(3), 40, "8 x 53 GiB: --quota 80GiB --shards 8 --replicas 3"),
+            (Storage::Memory, 0, ("3 x 1 GiB, quota 2GiB", 1, None)),
+            (Storage::Memory, 1, ("3 x 4 GiB, quota 2GiB", 1, None)),
+            (Storage::Memory, 40, ("3 x 140 GiB, quota 80GiB", 1, None)),
+            (Storage::Disk, 40, ("3 x 1 GiB, quota 80GiB", 1, None)),
+            (Storage::Sharded(1), 1, ("3 x 4 GiB, quota 2GiB", 2, None)),
+            (Storage::Sharded(3), 40, ("8 x 53 GiB, quota 80GiB", 8, Some(3))),
         ] {
             let needs = Needs::of(Data { noun: "key", items: 1, bytes: gib * GIB, limit_bytes: 0, storage });
-            let flags =
-                needs.create_command("a", "b", &[]).replace("althing keyspace create a --model b", "");
-            assert_eq!(
-                format!("{} x {} GiB:{flags}", needs.members, needs.member_memory_bytes / GIB),
-                expected
+            let sizes = format!(
+                "{} x {} GiB, quota {}",
+                needs.members,
+                needs.member_memory_bytes / GIB,
+                needs.quota()
             );
+            assert_eq!((&*sizes, needs.shards, needs.replicas()), expected);
         }
     }
 

@@ -69,7 +69,7 @@ impl Endpoint {
         credentials: &Credentials,
     ) -> Result<Endpoint, Failure> {
         let malformed = |why: &str| {
-            Failure::new(why).next(format_args!("{plain_scheme}://[[USER]:PASSWORD@]HOST[:PORT]"))
+            Failure::new(why).next(format_args!("{plain_scheme}://[[USER]:PASSWORD@]HOST[:PORT], with special characters percent-encoded, such as %2F for / and %23 for #"))
         };
         let url = Url::parse(text).map_err(|error| malformed(&format!("the URL is malformed: {error}")))?;
         if !matches!(url.path(), "" | "/" | "/0") || url.query().is_some() || url.fragment().is_some() {

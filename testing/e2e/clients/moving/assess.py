@@ -23,6 +23,7 @@ from servers import (
     etcd,
     member,
     memcached,
+    program,
     redis,
     wait_until,
     zookeeper,
@@ -74,9 +75,9 @@ def check_redis() -> None:
         server.call("acl", "setuser", "ann", "on", f">{SECRET}", "(+get ~a)")
         server.call("function", "load", "#!lua name=jobs\nredis.register_function('f', function() return table.foreach({}, f) end)")
         imported = ours.must("import", server.source, "--json")
-        assert json.loads(imported.stdout)["libraries"] == 1 and imported.stderr.count("warning: ") == 3, imported
+        assert json.loads(imported.stdout)["libraries"] == 1 and imported.stderr.count("warning: ") == 4, imported
         server.pipeline([("set", "large", bytes(31 << 20)), ("select", 20), ("set", "\x1b[2J", SECRET)])
-        assess("blocked", server.source, names="MIGRATE, selector, table.foreach, 20, value of 31.0 MiB")
+        assess("blocked", server.source, names="MIGRATE, default, selector, table.foreach, 20, value of 31.0 MiB")
         assert althing("assess", server.source).stdout.startswith("blocked: Redis ")
     with redis(name="valkey-server") as server:
         assess("ready", server.source)
@@ -104,6 +105,11 @@ def check_redis_cluster() -> None:
         with member() as ours:
             ours.must("keyspace", "create", "redis", "--model=redis", "--shards=2")
             assert len(json.loads(ours.run("compare", nodes[0].source, "--json").stdout)["different"]) == 100
+            command = [program("althing"), "import", "--follow", "--keyspace=new", nodes[0].source, ours.endpoints]
+            with subprocess.Popen(command, stderr=subprocess.PIPE, text=True) as follow:
+                assert follow.stderr and any(line.startswith("following") for line in follow.stderr)
+                follow.kill()
+            assert len(ours.etcd.call("GET", "/althing/v1/keyspaces/new")["groups"]) == 2
 
 
 def check_hosted_redis() -> None:
@@ -118,7 +124,8 @@ def check_hosted_redis() -> None:
         assert assess("ready", url.format(SECRET), "--watch=1s", says="CONFIG GET is disabled")["needs"]["data_bytes"] > 1000
     with redis() as server:
         server.pipeline([("set", "mine", 1), ("set", "theirs", bytes(5_000_000)), ("acl", "setuser", "ann", "on", ">a", "~mine", "+@all")])
-        assert assess("ready", server.source.replace("//", "//ann:a@"), says="may not read every key")["needs"]["data_bytes"] > 3_000_000
+        report = assess("ready", server.source.replace("//", "//ann:a@"), names="default", says="may not read every key")
+        assert report["needs"]["data_bytes"] > 3_000_000
     with redis(*without("INFO", "AUTH")) as server:
         assess("failed", server.source.replace("//", f"//:{SECRET}@"), says="AUTH disabled")
         assert assess("failed", server.source, says="which commands")["needs"]
@@ -138,7 +145,10 @@ def check_connections() -> None:
         with redis(*tls), member("redis") as ours:
             assess("failed", f"redis://127.0.0.1:{port}", says="rediss://")
             assess("failed", f"rediss://127.0.0.1:{port}", says="TLS failed")
-            assess("ready", f"rediss://127.0.0.1:{port}", "--source-cacert", certificate)
+            assess("ready", f"rediss://127.0.0.1:{port}", "--source-cacert", certificate, says="redis=tls://")
+            login = ["--source-cacert", certificate, "--source-cert", certificate, "--source-key", key]
+            assess("ready", f"rediss://127.0.0.1:{port}", *login, says="trusted-ca-file=")
+            assert "with a client certificate, but" in ours.run("import", f"rediss://127.0.0.1:{port}", *login).stderr
             ours.must("import", f"rediss://127.0.0.1:{port}", "--source-cacert", certificate)
 
 

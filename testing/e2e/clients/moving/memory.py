@@ -44,11 +44,11 @@ def data_bytes(ours: Member) -> int:
 
 
 def measure(source: str, ours: Member, load: Callable[[], object]) -> None:
-    """Also runs the report's command that creates the keyspace, under another name where the member has created it already."""
+    """Also runs the report's command that sets up the keyspace."""
     report = json.loads(althing("assess", source, "--json").stdout)
-    if create := [it for it in report["commands"] if it.startswith("althing keyspace create")]:
-        words = shlex.split(create[0])[1:]
-        ours.must(*words[:2], words[2] if words[2] not in ours.ports else "other", *words[3:])
+    for command in report["commands"]:
+        if command.startswith("althing keyspace"):
+            ours.must(*shlex.split(command)[1:])
     time.sleep(1)
     before = resident_bytes(ours)
     load()

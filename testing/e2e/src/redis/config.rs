@@ -14,12 +14,14 @@ user reader on >look ~* -@all +get
 user former off >gone ~* +@all";
 
 /// Commands on one connection, each with a part of its reply.
-const DIALOGUE: [(&str, &str); 18] = [
+const DIALOGUE: [(&str, &str); 20] = [
     ("get shared", "NOAUTH"),
     ("auth another", "WRONGPASS"),
     ("auth former gone", "WRONGPASS"),
     ("auth se\"cret", "OK"),
     ("config get maxmemory", "8388608"),
+    ("client list", "addr="),
+    ("config set notify-keyspace-events Egx", "OK"),
     ("set shared value", "OK"),
     ("auth app ba7816bf8f01cfea414140de5dae2223b00361a396177a9cb410ff61f20015ad", "WRONGPASS"),
     ("auth app abc", "OK"),
@@ -48,7 +50,8 @@ pub(super) fn run(althing: &Althing) -> anyhow::Result<()> {
         fs::write(&path, text)?;
         cluster.admin().run(&format!("keyspace create {keyspace} --from-config {}", path.display()))?;
     }
-    members::wait_until_serving(&cluster.ports(SECOND))?;
+    eventually(|| cluster.redis(SECOND, 0)?.call("auth app abc").map(drop))?;
+    ensure!(cluster.redis(SECOND, 0)?.call("get shared").is_err(), "the port is open without `auth enable`");
     for line in ["user add root:rootpwd", "user grant-role root root", "auth enable"] {
         cluster.admin().run(line)?;
     }

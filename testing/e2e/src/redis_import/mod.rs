@@ -97,14 +97,22 @@ pub fn run(althing: &Althing) -> anyhow::Result<()> {
     );
 
     let backup = directory.join("all");
-    cluster.redis("redis", 0)?.call("config set maxmemory 1gb")?;
+    logged_in(&cluster)?.call("config set maxmemory 1gb")?;
     cluster.admin().run(&format!("snapshot save --all {}", backup.display()))?;
     let restored = members::start(althing, 1)?;
     restored.admin().run(&format!("snapshot restore {}", backup.display()))?;
-    restored.redis("redis", 0)?.expect("config get maxmemory", "maxmemory 1073741824")?;
+    logged_in(&restored)?.expect("config get maxmemory", "maxmemory 1073741824")?;
     ensure!(fingerprint_of_backup(&restored, SECOND)? == one_database, "the data changed in a restore");
     println!("a backup of all keyspaces restores their shards, keys and settings");
     Ok(())
+}
+
+/// The keyspace demands the source's password.
+fn logged_in(cluster: &Cluster) -> anyhow::Result<Connection> {
+    let mut connection = cluster.redis("redis", 0)?;
+    ensure!(connection.call("dbsize").is_err(), "the port is open");
+    connection.call("auth p@ss")?;
+    Ok(connection)
 }
 
 fn refuses(cluster: &Cluster, line: &str, expected: &str) -> anyhow::Result<()> {

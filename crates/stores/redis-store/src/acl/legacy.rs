@@ -1,7 +1,7 @@
 //! Translates the rules of a Redis ACL user into ranges of keys and denials of commands, which every cluster version can store. What
 //! these cannot express is left out or refused, so the user never gains a key or a command.
 //!
-//! `ACL SETUSER` uses it without `Feature::AclUsers`, and the import of a `redis.conf` always does.
+//! `ACL SETUSER` uses it without `Feature::AclUsers`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -27,8 +27,6 @@ pub struct AclUser {
     keys: BTreeMap<Pattern, KeyAccess>,
     channels: Vec<Pattern>,
     commands: BTreeSet<&'static str>,
-    /// Those of its commands in Redis that are administrative only here.
-    function_commands: BTreeSet<&'static str>,
     unsupported: BTreeSet<String>,
 }
 
@@ -39,19 +37,6 @@ struct KeyAccess {
 }
 
 impl AclUser {
-    /// A new user after `rules`.
-    ///
-    /// # Errors
-    /// A rule is invalid. It is named by its position, since a mistyped one may be a password.
-    pub fn parse<'a>(
-        rules: impl IntoIterator<Item = &'a str>,
-        has_all_channels: bool,
-    ) -> Result<AclUser, String> {
-        let mut user = AclUser::default();
-        user.channels.extend(Pattern::parse("*").filter(|_| has_all_channels));
-        user.change(rules).map(|()| user)
-    }
-
     /// The user whose role has `grants`. `None` if no rules say the same.
     pub fn of_grants(keyspace: &str, grants: &[Grant], has_password: bool) -> Option<AclUser> {
         let mut user = AclUser {
@@ -214,23 +199,6 @@ impl AclUser {
         rules
     }
 
-    /// What the user had in Redis, and will not have here.
-    pub fn left_out(&self) -> Vec<&str> {
-        match self.password() {
-            None if self.is_on && self.needs_no_password => {
-                vec!["logins without a password (see the role althing:anonymous)"]
-            }
-            None => vec!["all rules, since it cannot log in"],
-            Some(_) => {
-                let mut losses = self.losses();
-                if !self.function_commands.is_empty() && !losses.contains(&FUNCTIONS) {
-                    losses.push(FUNCTIONS);
-                }
-                losses
-            }
-        }
-    }
-
     fn losses(&self) -> Vec<&str> {
         let has = |is_kind: fn(&Spec) -> bool| {
             commands().any(|spec| is_kind(spec) && self.commands.contains(spec.name))
@@ -324,14 +292,6 @@ impl AclUser {
             self.leave_out(&format!("the rule for {name}, which does not exist here"));
         }
         self.commands = if is_allowed { &self.commands | &named } else { &self.commands - &named };
-        for spec in commands().filter(|spec| spec.has(flag::ADMIN) && spec.group == "scripting") {
-            let applies = is_named(&spec) && !matches!(name, "@admin" | "@dangerous");
-            if applies && is_allowed {
-                self.function_commands.insert(spec.name);
-            } else if applies {
-                self.function_commands.remove(spec.name);
-            }
-        }
     }
 
     fn leave_out(&mut self, what: &str) {
@@ -354,17 +314,15 @@ mod tests {
 
     #[test]
     fn rules_apply_in_order_and_what_cannot_be_held_is_named() {
-        let user = AclUser::parse(
-            "on >a >b <b ~old resetkeys ~app:* ~*:x &app:* +@all -@admin -@hash -get -set +set (+get ~y)"
-                .split(' '),
-            false,
-        )
-        .unwrap();
+        let mut user = AclUser::default();
+        let rules =
+            "on >a >b <b ~old resetkeys ~app:* ~*:x &app:* +@all -@admin -@hash -get -set +set (+get ~y)";
+        user.change(rules.split(' ')).unwrap();
         assert!(user.password().unwrap().starts_with("ca978112"));
         assert_eq!(user.denied_commands(), ["hash", "admin", "command:get"]);
         assert_eq!(Vec::from_iter(user.keys.keys().map(Pattern::to_string)), ["app:*"]);
-        assert_eq!(user.left_out(), ["selectors", "~*:x", FUNCTIONS]);
-        assert_eq!(AclUser::parse(["on", "secret"], false).unwrap_err(), "rule 2 is not a valid ACL rule");
+        assert_eq!(user.losses(), ["selectors", "~*:x"]);
+        assert_eq!(user.change(["on", "secret"]).unwrap_err(), "rule 2 is not a valid ACL rule");
     }
 
     #[test]
@@ -385,7 +343,8 @@ mod tests {
             let mut user = AclUser::default();
             user.change_exactly(&Vec::from_iter(rules.split(' '))).unwrap();
             let stored = AclUser::of_grants("k", &user.grants("k"), user.password().is_some()).unwrap();
-            let listed = AclUser::parse(stored.rules().iter().map(String::as_str), false).unwrap();
+            let mut listed = AclUser::default();
+            listed.change(stored.rules().iter().map(String::as_str)).unwrap();
             assert_eq!(
                 [stored.grants("k"), listed.grants("k")],
                 [user.grants("k"), user.grants("k")],

@@ -68,6 +68,9 @@ impl AclLogin {
 }
 
 impl AclPassword {
+    /// Marks a stored hash of a password's SHA-256, which is all that `#digest` tells.
+    pub const SHA256_PREFIX: &[u8] = b"sha256:";
+
     fn has_digest(&self, wanted: &str) -> bool {
         match self {
             AclPassword::Stored { digest, .. } => digest.as_deref() == Some(wanted),

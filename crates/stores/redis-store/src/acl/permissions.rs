@@ -5,11 +5,13 @@
 
 use bytes::Bytes;
 use etcd_machine::{COMMAND_PREFIX, Grant, Permission, PermissionKind, Scope};
-use redis_machine::table;
+use redis_machine::{Spec, table};
+use service_kit::KeyspaceRights;
 
 use super::legacy::AclUser;
 use super::pattern::Pattern;
 use super::rule::{AclError, AclRule};
+use crate::rights::refusal_of;
 
 /// The rules travel with each batch of the user's commands.
 const RULES_BYTES_MAX: usize = 256 << 10;
@@ -68,7 +70,24 @@ impl AclPermissions {
                 permissions.set_commands(false, command);
             }
         }
+        // These are administrative, but a role that reads all keys may run them.
+        let rights = plain_rights(grants);
+        for command in [&["psync", "?", "-1"][..], &["sync"], &["replconf"]] {
+            let args = Vec::from_iter(command.iter().map(|word| word.as_bytes()));
+            if matches!(refusal_of(&rights, &args), Ok(None)) {
+                permissions.set_commands(true, command[0]);
+            }
+        }
         Some(permissions)
+    }
+
+    /// Whether its rules for commands allow this one, with some arguments.
+    pub fn allows(&self, spec: &Spec) -> bool {
+        let names_it = |rule: &&String| match rule[1..].strip_prefix('@') {
+            Some(category) => spec.acl_categories().any(|own| own == category),
+            None => spec.belongs_to(&rule[1..]) || (spec.name == "select" && rule.starts_with("+select|")),
+        };
+        self.commands.iter().rfind(names_it).map_or(self.starts_with_all, |rule| rule.starts_with('+'))
     }
 
     /// The permissions after `rules`.
@@ -205,6 +224,22 @@ impl KeyPattern {
     }
 }
 
+/// `grants` are ranges and denials in one keyspace.
+fn plain_rights(grants: &[Grant]) -> KeyspaceRights {
+    let (denials, ranges): (Vec<&Grant>, Vec<&Grant>) =
+        grants.iter().partition(|grant| matches!(grant.scope, Scope::DeniedCommands(_)));
+    KeyspaceRights {
+        permissions: ranges.iter().map(|grant| grant.permission.clone()).collect(),
+        denied_commands: denials
+            .iter()
+            .map(|grant| String::from_utf8_lossy(&grant.permission.key).into_owned())
+            .collect(),
+        acl_rules: Vec::new(),
+        monitors: false,
+        has_scopes: true,
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -238,6 +273,34 @@ mod tests {
         let rules = AclPermissions::of_grants("k", &user.grants("k")).unwrap().rules();
         for rule in ["~app:*", "&app:*", "+@all", "-flushall", "-function|load", "-acl|setuser"] {
             assert!(rules.iter().any(|own| own == rule), "{rule} is not among {rules:?}");
+        }
+    }
+
+    #[test]
+    fn a_plain_role_may_replicate_after_a_new_password_only_if_it_could_before() {
+        let grant = |scope, key: &'static str, range_end: &'static str| Grant {
+            scope,
+            permission: Permission {
+                kind: PermissionKind::ReadWrite,
+                key: key.into(),
+                range_end: range_end.into(),
+            },
+        };
+        let keys = |start, end| grant(Scope::Keyspace("k".to_owned()), start, end);
+        let denial = grant(Scope::DeniedCommands(Some("k".to_owned())), "dangerous", "");
+        for (grants, expected) in [
+            (vec![keys("\0", "\0")], true),
+            (vec![keys("a", "b")], false),
+            (vec![keys("\0", "\0"), denial], false),
+        ] {
+            let rotated = after(AclPermissions::of_grants("k", &grants).unwrap(), ">new");
+            for command in ["psync", "sync", "replconf"] {
+                assert_eq!(
+                    rotated.allows(table().named(command.as_bytes()).unwrap()),
+                    expected,
+                    "{grants:?}"
+                );
+            }
         }
     }
 

@@ -120,8 +120,11 @@ impl AclRule {
         }
     }
 
-    /// `number` is its position, for errors.
-    pub(super) fn parse(number: usize, text: &str) -> Result<AclRule, AclError> {
+    /// Parses one rule. `number` is its position, for errors.
+    ///
+    /// # Errors
+    /// It is invalid or not supported.
+    pub fn parse(number: usize, text: &str) -> Result<AclRule, AclError> {
         let (sign, rest) = text.split_at_checked(1).unwrap_or_default();
         Ok(match (sign, text.to_ascii_lowercase().as_str()) {
             (_, "on") => AclRule::Switch(true),

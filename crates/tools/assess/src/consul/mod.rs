@@ -16,6 +16,7 @@ use serde_json::Value;
 
 use crate::Options;
 use crate::assessment::{Assessment, Finding, excerpt};
+use crate::guard::Guard;
 use crate::pace::{lost, timed, unreachable};
 use crate::sizing::{Data, Needs, Storage};
 pub(crate) use compare::Sides;
@@ -58,7 +59,9 @@ pub(crate) async fn examine(
     if options.keyspace.as_deref().is_some_and(|name| name != keyspaces::SYSTEM) {
         return Err(Failure::new("Consul's data goes to the keyspace system").next("leave out --keyspace"));
     }
-    check_agent(&agent(consul).await?, assessment);
+    let agent = agent(consul).await?;
+    check_agent(&agent, assessment);
+    guard(consul, &agent, options).plan_client_port(assessment);
     assessment.member_flags.push("--strict-consul".to_owned());
     if let Some(duration) = options.watch {
         traffic::watch(consul, duration, assessment).await;
@@ -85,6 +88,15 @@ pub(crate) async fn examine(
         .push(format!("althing import {}", shell_word(format_args!("{scheme}://{}", consul.endpoint))));
     assessment.needs = Some(needs);
     Ok(())
+}
+
+/// `agent` is the answer to `agent/self`. Only ACLs hide its settings.
+pub(crate) fn guard(consul: &Consul, agent: &Value, options: &Options) -> Guard {
+    let settings = &agent["DebugConfig"];
+    Guard {
+        requires_login: settings["ACLsEnabled"] == true || !settings.is_object(),
+        ..Guard::of_transport(Some(&consul.endpoint), &options.credentials)
+    }
 }
 
 /// Without a valid token this is refused, where listings would just be empty.

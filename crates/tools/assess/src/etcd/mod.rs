@@ -21,6 +21,7 @@ use tokio_stream::StreamExt;
 
 use crate::Options;
 use crate::assessment::{Assessment, Finding, excerpt};
+use crate::guard::{self, Guard};
 use crate::pace::Pace;
 use crate::sizing::{Data, Needs, Storage};
 pub(crate) use compare::Sides;
@@ -78,6 +79,15 @@ impl Etcd {
             client: Client::new(&[address.to_owned()], credentials.clone(), false),
             http: http.transpose()?,
         })
+    }
+
+    /// etcd 3.4 does not say whether authentication is on.
+    pub(crate) async fn guard(&self) -> Guard {
+        let transport = Guard::of_transport(self.http.as_ref(), &self.credentials);
+        let has_user = self.credentials.user.is_some();
+        let requires_login = (has_user || transport.requires_certificate)
+            && self.read(&pb::AuthStatusRequest {}).await.map_or(has_user, |status| status.enabled);
+        Guard { requires_login, ..transport }
     }
 
     async fn read<R: Unary>(&self, request: &R) -> Result<R::Response, Failure> {
@@ -158,10 +168,22 @@ pub(crate) async fn examine(
             .push(format!("--max-request-bytes {}", request_bytes.min(etcd_port::REQUEST_BYTES_MAX)));
     }
     let keyspace = options.keyspace.as_deref().filter(|name| *name != keyspaces::DEFAULT);
+    let guard = etcd.guard().await;
+    // Into `default`, the import itself brings the users, and turns authentication on.
+    Guard { requires_login: guard.requires_login && keyspace.is_some(), ..guard }
+        .plan_client_port(assessment);
     match keyspace {
         Some(name) => {
-            assessment.member_flags.push(format!("--listen {name}=0.0.0.0:2479"));
-            assessment.commands.push(needs.create_command(name, keyspaces::ETCD, &[]));
+            assessment.member_flags.push(guard.listen_flag(name, 2479));
+            assessment.commands.push(needs.keyspace_command(name, keyspaces::ETCD, &[]));
+            if guard.requires_login {
+                assessment.warn(Finding::new(
+                    "login",
+                    "users",
+                    "they are copied only into the keyspace default",
+                ));
+                guard::plan_user(name, assessment);
+            }
         }
         None => assessment.member_flags.push(format!("--quota-backend-bytes {}", needs.quota_bytes)),
     }

@@ -10,6 +10,7 @@ use report::output;
 
 use crate::Options;
 use crate::assessment::{Assessment, Finding, excerpt};
+use crate::guard::{self, Guard};
 use crate::rehearsal::Rehearsal;
 use crate::sizing::{Data, Needs, Storage, size_option};
 use connection::{Connection, Stats};
@@ -74,19 +75,38 @@ pub(crate) async fn examine(
     let bytes = in_memory.saturating_add(number(&general, "extstore_bytes_used"));
     let needs = Needs::of(Data { noun: "item", items, bytes, limit_bytes, storage: Storage::Memory });
     let set = item_bytes.map(|bytes| (RedisModel::ITEM_BYTES_OPTION, bytes));
-    assessment.member_flags.push(format!("--listen {}=0.0.0.0:11211", memcached_port::KEYSPACE));
-    assessment.commands.push(needs.create_command(
+    let guard = Guard {
+        requires_login: !endpoint.login.is_empty(),
+        is_local: settings.get("inter").is_some_and(|addresses| guard::is_loopback(addresses)),
+        ..Guard::of_transport(Some(endpoint), &options.credentials)
+    };
+    assessment.member_flags.push(guard.listen_flag(memcached_port::KEYSPACE, 11211));
+    assessment.commands.push(needs.keyspace_command(
         memcached_port::KEYSPACE,
         redis_store::MODEL,
         set.as_slice(),
     ));
+    if guard.requires_login {
+        // Only `root` may set the limit.
+        Guard { requires_login: true, ..Guard::default() }.plan_client_port(assessment);
+        guard::plan_user(memcached_port::KEYSPACE, assessment);
+    }
     if let limit_mib @ 1.. = limit_bytes.max(bytes).div_ceil(1 << 20) {
-        assessment
-            .commands
-            .push(format!("printf 'cache_memlimit {limit_mib}\\r\\nquit\\r\\n' | nc MEMBER 11211"));
+        assessment.commands.push(limit_command(limit_mib, guard));
     }
     assessment.needs = Some(needs);
     Ok(())
+}
+
+fn limit_command(limit_mib: u64, guard: Guard) -> String {
+    let limit = format!(r"cache_memlimit {limit_mib}\r\nquit\r\n");
+    let client = if guard.uses_tls { "openssl s_client -quiet MEMBER:11211" } else { "nc MEMBER 11211" };
+    match guard.requires_login {
+        true => format!(
+            r#"login='root PASSWORD'; printf 'set login 0 0 %d\r\n%s\r\n{limit}' ${{#login}} "$login" | {client}"#
+        ),
+        false => format!("printf '{limit}' | {client}"),
+    }
 }
 
 fn number(stats: &Stats, name: &str) -> u64 {

@@ -73,6 +73,11 @@ impl Connection {
         (&mut self.stream).take(bytes_max).read_until(b'\n', &mut line).await.map(|_| line)
     }
 
+    /// Waits for the next message of a subscription.
+    pub(super) async fn read_message(&mut self) -> io::Result<Reply> {
+        self.read(0).await
+    }
+
     async fn exchange(&mut self, commands: &[Vec<&[u8]>]) -> io::Result<Vec<Reply>> {
         let mut request = Output::new(false);
         commands.iter().for_each(|command| request.bulks(command.iter().copied()));
@@ -145,6 +150,10 @@ impl Reply {
         pair.map_or(&Reply::Nil, |pair| &pair[1])
     }
 
+    pub(super) fn is_unknown_command(&self) -> bool {
+        matches!(self, Reply::Error(error) if is_unknown(error))
+    }
+
     /// If this is an error, why the server refuses `command`.
     pub(super) fn refusal(&self, command: &str) -> Option<String> {
         let Reply::Error(error) = self else { return None };
@@ -181,6 +190,6 @@ fn check_greeting(endpoint: &Endpoint, error: &str) -> Result<(), Failure> {
         _ if error.contains("without any password") || error.contains("no password is set") => {
             failure("has no password").next("leave it out of the URL")
         }
-        _ => failure("refuses the login: the user or the password is wrong").next(LOGIN_FORM),
+        _ => failure("refuses the login: the user or the password is wrong (WRONGPASS)").next(LOGIN_FORM),
     })
 }

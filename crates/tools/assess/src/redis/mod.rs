@@ -1,11 +1,13 @@
 //! Redis and Valkey, alone or as a Redis Cluster.
 
+mod baseline;
 mod commands;
 mod compare;
 mod connection;
 mod keys;
 mod node;
 mod scripts;
+mod sentinels;
 mod settings;
 mod traffic;
 mod users;
@@ -13,7 +15,7 @@ mod weigh;
 
 use std::time::Duration;
 
-use migrate::Endpoint;
+use migrate::{Endpoint, RedisPlan};
 use redis_store::RedisModel;
 use report::escape::shell_word;
 use report::failure::Failure;
@@ -21,10 +23,17 @@ use report::output;
 
 use crate::Options;
 use crate::assessment::{Assessment, Finding, excerpt};
+use crate::guard::Guard;
 use crate::sizing::{Data, Needs, Storage, size_option};
+pub use baseline::Baseline;
 use commands::Calls;
 pub(crate) use compare::Sides;
+use keys::Census;
 use node::Node;
+use sentinels::Sentinels;
+
+/// The keyspace for a Redis Cluster. A member would create `redis` with one shard.
+const CLUSTER_KEYSPACE: &str = "redis-cluster";
 
 /// Part of every Redis 8 and of newer Valkeys, so that they say nothing about the clients.
 const BUILT_IN_MODULES: [&str; 2] = ["vectorset", "lua"];
@@ -42,11 +51,12 @@ struct Largest {
     may_be_appended: bool,
 }
 
+/// Reads the plan for a move, and judges it.
 pub(crate) async fn examine(
     endpoint: &Endpoint,
     options: &Options,
     assessment: &mut Assessment,
-) -> Result<(), Failure> {
+) -> Result<RedisPlan, Failure> {
     let mut seed = Node::open(endpoint).await?;
     describe(&seed, assessment);
     let primaries = seed.primaries().await?;
@@ -60,22 +70,38 @@ pub(crate) async fn examine(
     for endpoint in &endpoints {
         match Node::open(endpoint).await {
             Ok(node) => nodes.push(node),
-            Err(failure) => assessment.errors.push(failure),
+            Err(failure) => {
+                assessment.not_seen_for_plan(format_args!("the primary {endpoint}"));
+                assessment.errors.push(failure);
+            }
         }
     }
     let calls = calls(&nodes, traffic.calls.take(), assessment);
     commands::check(&calls, storage != Storage::Memory, assessment);
-    let Some(first) = nodes.first_mut() else { return Ok(()) };
+    let first = nodes.first_mut().ok_or_else(|| Failure::new("no primary answers"))?;
     check_modules(first, assessment);
-    let settings = settings::examine(first, endpoints.len() as u64, assessment).await?;
-    users::examine(first, assessment).await?;
+    let mut plan = RedisPlan::default();
+    let mut settings = settings::examine(first, endpoints.len() as u64, assessment).await?;
+    users::read(first, &mut plan, assessment).await?;
+    users::check(&plan, &calls, assessment);
     scripts::examine(first, &calls, assessment).await?;
+    let sentinels = Sentinels::find(&mut first.connection, assessment).await?;
 
-    let census = keys::examine(&mut nodes, storage != Storage::Memory, assessment).await?;
+    let source_bytes: u64 = nodes.iter().map(Node::limited_bytes).sum();
+    let census = match keys::examine(&mut nodes, storage != Storage::Memory, assessment).await {
+        Ok(census) => census,
+        Err(failure) => {
+            assessment.not_seen_for_plan(
+                "the sizes of the keys, which are taken to be half as large again as at the source",
+            );
+            assessment.errors.push(failure);
+            Census { bytes: source_bytes / 2 * 3, ..Census::default() }
+        }
+    };
+    settings.scale_maxmemory(source_bytes, census.bytes);
     let may_be_appended =
         ["append", "setbit", "setrange", "bitfield"].iter().any(|it| calls.contains_key(*it));
     let sizes = [Largest { may_be_appended, ..census.largest }, traffic.largest];
-    let command_bytes = sizes.iter().filter_map(|largest| largest.check(assessment)).max();
     let needs = Needs::of(Data {
         noun: "key",
         items: census.keys,
@@ -83,14 +109,37 @@ pub(crate) async fn examine(
         limit_bytes: settings.maxmemory,
         storage,
     });
-    let keyspace = options.keyspace.as_deref().unwrap_or(redis_store::MODEL);
-    let set = command_bytes.map(|bytes| (RedisModel::COMMAND_BYTES_OPTION, bytes));
-    assessment.member_flags.push(format!("--listen {keyspace}=0.0.0.0:6379"));
-    assessment.commands.push(needs.create_command(keyspace, redis_store::MODEL, set.as_slice()));
-    assessment.commands.extend(settings.command());
-    assessment.commands.push(format!("althing import --keyspace {keyspace} --follow {}", url(endpoint)));
+    let plan = RedisPlan {
+        shards: needs.shards as u32,
+        replicas: needs.replicas(),
+        quota_bytes: needs.quota_bytes,
+        quota_bytes_min: needs.data_bytes.max(settings.maxmemory),
+        command_bytes: sizes.iter().filter_map(|largest| largest.check(assessment)).max(),
+        settings: settings.changed,
+        ..plan
+    };
     assessment.needs = Some(needs);
-    Ok(())
+
+    let keyspace = options.keyspace.as_deref().unwrap_or_else(|| usual_keyspace(&sentinels, storage));
+    sentinels.check(keyspace, assessment);
+    let transport = Guard::of_transport(Some(endpoint), &options.credentials);
+    let guard = Guard { requires_login: plan.requires_login, is_local: settings.is_local, ..transport };
+    if guard.requires_certificate && !guard.requires_login {
+        transport.plan_client_port(assessment);
+    }
+    assessment.member_flags.push(guard.listen_flag(keyspace, 6379));
+    assessment
+        .commands
+        .push(format!("althing import --keyspace {keyspace} --follow --fence-source {}", url(endpoint)));
+    Ok(plan)
+}
+
+fn usual_keyspace(sentinels: &Sentinels, storage: Storage) -> &str {
+    let is_free = |name: &&str| {
+        keyspaces::check_name(name).is_ok() && ![keyspaces::DEFAULT, keyspaces::SYSTEM].contains(name)
+    };
+    let usual = if storage == Storage::Memory { redis_store::MODEL } else { CLUSTER_KEYSPACE };
+    sentinels.master.as_deref().filter(is_free).unwrap_or(usual)
 }
 
 fn describe(seed: &Node, assessment: &mut Assessment) {

@@ -66,6 +66,12 @@ impl Node {
         self.field(name)?.parse().ok()
     }
 
+    /// The memory that counts towards its `maxmemory`; 0 if it does not say.
+    pub(super) fn limited_bytes(&self) -> u64 {
+        let bytes = |name| self.number(name).unwrap_or(0);
+        bytes("used_memory").saturating_sub(bytes("mem_not_counted_for_evict"))
+    }
+
     /// Whether it is known to be older than Redis 7, which brought functions and the statistics of subcommands.
     pub(super) fn is_before_7(&self) -> bool {
         let major = self.field("redis_version").and_then(|version| version.split('.').next()?.parse().ok());

@@ -16,6 +16,7 @@ use zookeeper_store::options::{
 
 use crate::Options;
 use crate::assessment::{Assessment, Finding, excerpt};
+use crate::guard::{self, Guard};
 use crate::print::counted;
 use crate::sizing::{Data, Needs, Storage};
 pub(crate) use compare::Sides;
@@ -92,11 +93,30 @@ pub(crate) async fn examine(
         set.insert(MAX_PACKET_BYTES, limit as u64);
     }
     let keyspace = options.keyspace.as_deref().unwrap_or(zookeeper_store::MODEL);
-    assessment.member_flags.push(format!("--listen {keyspace}=0.0.0.0:2181"));
-    assessment.commands.push(needs.create_command(keyspace, zookeeper_store::MODEL, &Vec::from_iter(set)));
+    let guard = Guard {
+        requires_login: requires_login(endpoint).await,
+        ..Guard::of_transport(Some(endpoint), &options.credentials)
+    };
+    assessment.member_flags.push(guard.listen_flag(keyspace, 2181));
+    assessment.commands.push(needs.keyspace_command(keyspace, zookeeper_store::MODEL, &Vec::from_iter(set)));
+    if guard.requires_login {
+        guard::plan_user(keyspace, assessment);
+    }
     assessment.commands.push(format!("althing import --keyspace {keyspace} DATA_DIR"));
     assessment.needs = Some(needs);
     Ok(())
+}
+
+/// Whether it refuses a session without a login. What only ACLs protect stays protected, since an import copies those.
+async fn requires_login(endpoint: &Endpoint) -> bool {
+    if endpoint.login.is_empty() {
+        return false;
+    }
+    let mut anonymous = endpoint.clone();
+    anonymous.login.clear();
+    let Ok(session) = Session::open(&anonymous).await else { return true };
+    session.close().await;
+    false
 }
 
 /// Of the line that starts with `name` and `separator`.

@@ -5,25 +5,24 @@ use std::path::{Path, PathBuf};
 
 use client::Client;
 use futures_util::future::LocalBoxFuture;
-use redis_machine::{Import, Setting, Settings, split_words};
-use redis_store::AclUser;
+use redis_machine::{Settings, split_words};
 use report::failure::Failure;
-use report::{input, output};
-use types::Wire;
+use report::{escape, input, output};
 
-use super::{Target, users};
+use super::plan::Keyspace;
+use super::users::RedisUser;
 
 const FILE_BYTES_MAX: u64 = 4 << 20;
 const INCLUDE_DEPTH_MAX: usize = 8;
 
 /// What a keyspace takes from the file, and what not.
-#[derive(Debug, Default, serde::Serialize)]
+#[derive(Default, serde::Serialize)]
 pub struct RedisConfig {
     taken: BTreeMap<String, String>,
     /// Only names, since values may be passwords.
     left_out: BTreeSet<String>,
     #[serde(serialize_with = "describe_users")]
-    users: BTreeMap<String, AclUser>,
+    users: BTreeMap<String, RedisUser>,
 }
 
 /// One line of a file.
@@ -73,13 +72,15 @@ impl RedisConfig {
     /// The cluster's refusal, or no answer.
     pub fn apply<'a>(&'a self, client: &'a Client) -> LocalBoxFuture<'a, Result<(), Failure>> {
         Box::pin(async move {
-            let settings = self
-                .taken
-                .clone()
-                .into_iter()
-                .map(|(name, value)| Setting { name: name.into(), value: value.into() });
-            let import = Import { settings: settings.collect(), ..Import::default() };
-            Target::open(client).await?.post("import", &[import.to_bytes()]).await?;
+            let keyspace = Keyspace::open(client).await?;
+            let is_protected = self.users.get(RedisUser::DEFAULT).is_some_and(|user| !user.is_open());
+            let is_enforced = is_protected && keyspace.require_login().await?;
+            if !is_enforced && (is_protected || self.users.values().any(RedisUser::can_log_in)) {
+                output::warning(
+                    "the users are enforced only on a port with ?auth=required, or after `althing auth enable`",
+                );
+            }
+            keyspace.adopt_settings(&self.taken).await?;
             if !self.left_out.is_empty() {
                 output::warning(format_args!(
                     "left out: {}",
@@ -89,31 +90,18 @@ impl RedisConfig {
             if self.left_out.contains("rename-command") {
                 output::warning("renamed commands keep their usual names: see `althing role deny-commands`");
             }
-            for (name, user) in self.users.iter().filter(|(_, user)| !user.left_out().is_empty()) {
-                output::warning(format_args!("left out for user {name}: {}", user.left_out().join("; ")));
+            for (name, user) in self.users.iter().filter(|(_, user)| !user.left_out.is_empty()) {
+                output::warning(format_args!("left out for user {name}: {}", left_out(user).join("; ")));
             }
-            self.create_users(client).await
+            let kept = keyspace.adopt_users(&self.users).await?;
+            if kept.is_empty() {
+                return Ok(());
+            }
+            Err(Failure::new(format_args!(
+                "these users or roles exist already: {}; remove them with `althing user delete` and `althing role delete`",
+                kept.join(", ")
+            )))
         })
-    }
-
-    async fn create_users(&self, client: &Client) -> Result<(), Failure> {
-        let keyspace = client.keyspace().unwrap_or("redis");
-        let active = self.users.iter().filter(|(_, user)| user.password().is_some());
-        let (names, active): (Vec<_>, Vec<_>) =
-            active.map(|(name, user)| (format!("{name}@{keyspace}"), user)).unzip();
-        if names.is_empty() {
-            return Ok(());
-        }
-        let client = client.in_keyspace("default");
-        users::check_unused(&client, &names).await?;
-        for (name, user) in names.iter().zip(active) {
-            users::create(&client, keyspace, name, user).await?;
-        }
-        output::warning(format_args!(
-            "created the users {}; they are enforced only with --listen '{keyspace}=ADDRESS?auth=required' or `althing auth enable`",
-            names.join(", ")
-        ));
-        Ok(())
     }
 
     /// `channels` is the rule that every user starts with, if any.
@@ -121,8 +109,8 @@ impl RedisConfig {
         match (directive.name.as_str(), &directive.values[..]) {
             ("requirepass" | "aclfile" | "acl-pubsub-default", _) => {}
             ("user", [name, rules @ ..]) => {
-                let rules = rules.iter().map(String::as_str);
-                let user = AclUser::parse(rules, channels.eq_ignore_ascii_case("allchannels"))
+                let rules = Vec::from_iter(rules.iter().map(String::as_str));
+                let user = RedisUser::parse(&rules, channels.eq_ignore_ascii_case("allchannels"))
                     .map_err(|why| directive.error(why))?;
                 if self.users.insert(name.clone(), user).is_some() {
                     return Err(directive.error(format_args!("user {name} is defined twice")));
@@ -142,12 +130,11 @@ impl RedisConfig {
 
     /// As in Redis, rules for the user `default` override `requirepass`.
     fn take_password(&mut self, password: &str) -> Result<(), Failure> {
-        if self.users.contains_key("default") {
+        if self.users.contains_key(RedisUser::DEFAULT) {
             self.left_out.insert("requirepass".to_owned());
         } else {
-            let user =
-                AclUser::parse(["on", &format!(">{password}"), "~*", "+@all"], true).map_err(Failure::new)?;
-            self.users.insert("default".to_owned(), user);
+            let user = RedisUser::with_all_rights(password).map_err(Failure::new)?;
+            self.users.insert(RedisUser::DEFAULT.to_owned(), user);
         }
         Ok(())
     }
@@ -216,11 +203,16 @@ fn read_lines(path: &Path, split: fn(&str) -> Option<Vec<String>>) -> Result<Vec
     lines.filter(|(_, text)| !text.is_empty() && !text.starts_with('#')).map(parse).collect()
 }
 
+fn left_out(user: &RedisUser) -> Vec<String> {
+    user.left_out.iter().map(|(rule, why)| escape::controls(format_args!("{rule} ({why})"))).collect()
+}
+
 fn describe_users<S: serde::Serializer>(
-    users: &BTreeMap<String, AclUser>,
+    users: &BTreeMap<String, RedisUser>,
     out: S,
 ) -> Result<S::Ok, S::Error> {
-    let describe = |user: &AclUser| serde_json::json!({ "created": user.password().is_some(), "left_out": user.left_out() });
+    let describe =
+        |user: &RedisUser| serde_json::json!({ "created": !user.is_anonymous(), "left_out": left_out(user) });
     out.collect_map(users.iter().map(|(name, user)| (name, describe(user))))
 }
 
@@ -246,7 +238,7 @@ mod tests {
             ("include redis.conf", "line 1: includes are nested"),
             ("aclfile missing.acl", "line 1: there is no file"),
         ] {
-            assert!(read(text).unwrap_err().what().contains(expected), "{text}");
+            assert!(read(text).err().unwrap().what().contains(expected), "{text}");
         }
     }
 

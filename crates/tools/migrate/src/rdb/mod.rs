@@ -6,19 +6,27 @@
 //! ```
 
 mod config;
+mod cut_over;
 mod dump;
+pub mod fallback;
+mod feed;
+mod fence;
 mod follow;
 mod lifetimes;
 mod pieces;
+mod plan;
 mod replication;
 mod source;
 mod upload;
 mod users;
 mod verify;
+mod writers;
 
 pub use config::RedisConfig;
 pub use follow::{follow, promote};
+pub use plan::RedisPlan;
 pub use source::{endpoint, is_url};
+pub use users::RedisUser;
 
 use std::path::Path;
 

@@ -8,7 +8,7 @@ use redis_machine::{Error, Result};
 use redis_store::{AclLogin, AclPassword, AclRule, NamedPassword};
 use service_kit::StoreError;
 
-use super::{SHA256_PREFIX, Stored, Users, refusal, unavailable};
+use super::{Stored, Users, refusal, unavailable};
 use crate::access::Grant;
 
 /// Each failed attempt means that another change of users has succeeded.
@@ -76,7 +76,7 @@ impl Users<'_> {
     /// The digest of the password that has this hash, if one of `rules` names it.
     async fn identify(&self, hash: &Secret, rules: &[AclRule]) -> Result<Option<String>> {
         for NamedPassword { digest, text } in rules.iter().filter_map(AclRule::password) {
-            let (hash, input) = match (hash.0.strip_prefix(SHA256_PREFIX), text) {
+            let (hash, input) = match (hash.0.strip_prefix(AclPassword::SHA256_PREFIX), text) {
                 (Some(hash), _) => (hash, digest),
                 (None, Some(text)) => (&hash.0[..], text),
                 // `althing user passwd` hashes the password itself, which a digest cannot be compared with.

@@ -10,7 +10,7 @@ use std::sync::atomic::Ordering;
 
 use etcd_machine::{Grant, Secret, User};
 use redis_machine::{Error, Output, Result, excerpt, parse_i64, table};
-use redis_store::{AclPermissions, refusal_of};
+use redis_store::{AclPassword, AclPermissions, refusal_of};
 use service_kit::{Accounts, KeyspaceRights};
 use types::ColdSort;
 
@@ -18,9 +18,6 @@ use crate::session::Session;
 
 /// What everybody is while authentication is off.
 const OPEN_USER: [&str; 5] = ["on", "nopass", "~*", "&*", "+@all"];
-
-/// Marks a stored hash of a password's SHA-256, which is all that `#digest` tells.
-const SHA256_PREFIX: &[u8] = b"sha256:";
 
 const NO_FILE: Error = Error::fixed(
     "ERR This instance is not configured to use an ACL file. Users are replicated and stored as they change.",
@@ -249,7 +246,7 @@ impl Users<'_> {
 
     async fn hash(&self, sha256: &str) -> Result<Secret> {
         let hash = self.accounts().hash(sha256.to_owned()).await.map_err(unavailable)?;
-        Ok(Secret([SHA256_PREFIX, &hash].concat().into()))
+        Ok(Secret([AclPassword::SHA256_PREFIX, &hash].concat().into()))
     }
 
     async fn delete(&self, names: &[&[u8]]) -> Result<usize> {

@@ -1,0 +1,248 @@
+//! What a keyspace needs besides the data to replace a Redis server, and how it gets that.
+//!
+//! Invariants:
+//! - ClosedFirst: the ports demand a login before any user or key arrives.
+//! - NeverOverwrites: an option, a setting or a user that the keyspace has already stays, and is named if it differs. So a plan can be
+//!   applied again after an interruption.
+//!
+//! Not here: reading a plan from a running server, and judging it (`assess`).
+
+use std::collections::BTreeMap;
+
+use api_types::keyspace::{CHANGE_TIMEOUT, CreateRequest, KeyspaceInfo, PATH, UpdateRequest};
+use client::Client;
+use client::api::ApiFailure;
+use client::proto::pb;
+use futures_util::future::LocalBoxFuture;
+use http::{Method, StatusCode};
+use keyspaces::QUOTA_OPTION;
+use redis_store::RedisModel;
+use report::failure::Failure;
+use report::{escape, output};
+use serde::de::DeserializeOwned;
+use serde::{Serialize, Serializer};
+use serde_json::{Value, json};
+
+use super::Target;
+use super::users::RedisUser;
+use crate::target::Contents;
+
+/// The keyspace for one source. Neither its JSON nor its lines hold a password.
+#[derive(Default, Serialize)]
+pub struct RedisPlan {
+    /// Of a new keyspace.
+    pub shards: u32,
+    /// Of a new keyspace; `None` puts it on every member.
+    pub replicas: Option<u32>,
+    /// The quota, with room to grow.
+    pub quota_bytes: u64,
+    /// The least quota that holds the data, and all that `maxmemory` allows.
+    pub quota_bytes_min: u64,
+    /// The limit on a command, if the default is too low.
+    pub command_bytes: Option<u64>,
+    /// Whether the source refuses anything to a client that has not logged in.
+    pub requires_login: bool,
+    /// For `CONFIG SET`.
+    pub settings: BTreeMap<String, String>,
+    /// By their names at the source.
+    #[serde(serialize_with = "serialize_users")]
+    pub users: BTreeMap<String, RedisUser>,
+}
+
+/// A Redis keyspace that exists.
+pub(super) struct Keyspace {
+    /// A client of `default`: a connection that names a keyspace speaks etcd's API to it.
+    admin: Client,
+    info: KeyspaceInfo,
+}
+
+impl RedisPlan {
+    /// Whether the client's keyspace is missing or empty. An import into any other keyspace resumes or is refused.
+    ///
+    /// # Errors
+    /// The cluster's refusal, or no answer.
+    pub fn is_needed(client: &Client) -> LocalBoxFuture<'_, Result<bool, Failure>> {
+        Box::pin(async move {
+            Ok(Target::find(client).await?.is_none_or(|target| target.contents.describe().is_none()))
+        })
+    }
+
+    /// The plan for people.
+    pub fn lines(&self) -> Vec<String> {
+        let login = if self.requires_login { "required" } else { "none at the source" };
+        let mut lines =
+            vec![format!("login    {login}"), format!("quota    {}", output::size(self.quota_bytes))];
+        lines.extend((self.shards > 1).then(|| format!("shards   {}", self.shards)));
+        lines.extend(self.replicas.map(|count| format!("replicas {count}")));
+        lines.extend(
+            self.command_bytes.map(|bytes| format!("option   {}={bytes}", RedisModel::COMMAND_BYTES_OPTION)),
+        );
+        lines.extend(self.settings.iter().map(|(name, value)| format!("setting  {name} {value}")));
+        lines.extend(
+            created(&self.users)
+                .map(|(name, user)| format!("user     {name} {}", user.public_rules().join(" "))),
+        );
+        lines
+    }
+
+    /// Shows the plan on standard error, and applies it to the client's keyspace, which it creates if necessary.
+    ///
+    /// # Errors
+    /// The cluster's refusal, or no answer.
+    pub fn apply<'a>(&'a self, client: &'a Client) -> LocalBoxFuture<'a, Result<(), Failure>> {
+        Box::pin(async move {
+            self.lines().iter().for_each(|line| eprintln!("plan: {}", escape::controls(line)));
+            if Target::find(client).await?.is_none() {
+                self.create(client).await?;
+            }
+            let keyspace = Keyspace::open(client).await?;
+            if self.requires_login && !keyspace.require_login().await? {
+                return Err(Failure::new("the source demands a login, and this keyspace cannot take the option auth=required").next("run `althing upgrade finalize` or `althing auth enable`, or import only the data with --skip-plan"));
+            }
+            self.make_room(&keyspace).await?;
+            keyspace.adopt_settings(&self.settings).await?;
+            for name in keyspace.adopt_users(&self.users).await? {
+                output::warning(format_args!(
+                    "kept the user or role {name}, although its rules or passwords are not the plan's"
+                ));
+            }
+            Ok(())
+        })
+    }
+
+    async fn create(&self, client: &Client) -> Result<(), Failure> {
+        let sizes =
+            [(QUOTA_OPTION, Some(self.quota_bytes)), (RedisModel::COMMAND_BYTES_OPTION, self.command_bytes)];
+        let request = CreateRequest {
+            name: name_of(client).to_owned(),
+            model: Some(redis_store::MODEL.to_owned()),
+            shards: Some(self.shards),
+            replicas: self.replicas,
+            options: sizes
+                .into_iter()
+                .filter_map(|(name, bytes)| Some((name.to_owned(), bytes?.to_string())))
+                .collect(),
+            ..CreateRequest::default()
+        };
+        let created: KeyspaceInfo = admin_of(client).api_send(Method::POST, PATH, &request).await?;
+        eprintln!("created keyspace {}", created.name);
+        Ok(())
+    }
+
+    async fn make_room(&self, keyspace: &Keyspace) -> Result<(), Failure> {
+        let KeyspaceInfo { options, groups, .. } = &keyspace.info;
+        if self.shards > 1 && groups.len() == 1 {
+            output::warning(
+                "kept the keyspace's one shard, although the source's clients expect a Redis Cluster",
+            );
+        }
+        let size = |option: &str| options.get(option).and_then(|bytes| bytes.parse::<u64>().ok());
+        let quota_bytes = match size(QUOTA_OPTION) {
+            Some(bytes) => bytes,
+            None => keyspace.admin.status().await?.quota_bytes,
+        };
+        // A quota of 0 is no limit.
+        if (1..self.quota_bytes_min).contains(&quota_bytes) {
+            keyspace.adopt_option(QUOTA_OPTION, &self.quota_bytes.to_string()).await?;
+        }
+        if let Some(bytes) =
+            self.command_bytes.filter(|bytes| size(RedisModel::COMMAND_BYTES_OPTION) < Some(*bytes))
+        {
+            keyspace.adopt_option(RedisModel::COMMAND_BYTES_OPTION, &bytes.to_string()).await?;
+        }
+        Ok(())
+    }
+}
+
+impl Keyspace {
+    pub(super) async fn open(client: &Client) -> Result<Keyspace, Failure> {
+        let admin = admin_of(client);
+        let info = admin.api_get(&format!("{PATH}/{}", name_of(client))).await?;
+        Ok(Keyspace { admin, info })
+    }
+
+    /// Returns false if the keyspace refuses the option, as it does before cluster version 5, and authentication is off.
+    pub(super) async fn require_login(&self) -> Result<bool, Failure> {
+        let has_auth = self.admin.read(&pb::AuthStatusRequest {}).await?.enabled;
+        match self.adopt_option(RedisModel::AUTH_OPTION, "required").await {
+            Ok(()) if has_auth => {}
+            Ok(()) => output::warning(
+                "until `althing auth enable`, whoever reaches the members' client port can download the keyspace",
+            ),
+            Err(ApiFailure::Refused { status: StatusCode::BAD_REQUEST, .. }) => return Ok(has_auth),
+            Err(failure) => return Err(failure.into()),
+        }
+        Ok(true)
+    }
+
+    pub(super) async fn adopt_settings(&self, wanted: &BTreeMap<String, String>) -> Result<(), Failure> {
+        if wanted.is_empty() {
+            return Ok(());
+        }
+        let actual: BTreeMap<String, String> = self.post("settings", &json!(wanted)).await?;
+        for (name, value) in wanted {
+            warn_if_kept(name, actual.get(name).map_or("", String::as_str), value);
+        }
+        Ok(())
+    }
+
+    /// Returns the full names of the users that exist already, and differ.
+    pub(super) async fn adopt_users(
+        &self,
+        users: &BTreeMap<String, RedisUser>,
+    ) -> Result<Vec<String>, Failure> {
+        let mut kept = Vec::new();
+        for (name, user) in created(users) {
+            let is_as_planned: bool = self.post("user", &json!([name, user.rules()])).await?;
+            kept.extend(
+                (!is_as_planned).then(|| escape::controls(format_args!("{name}@{}", self.info.name))),
+            );
+        }
+        Ok(kept)
+    }
+
+    async fn adopt_option(&self, name: &str, value: &str) -> Result<(), ApiFailure> {
+        if let Some(actual) = self.info.options.get(name) {
+            warn_if_kept(name, actual, value);
+            return Ok(());
+        }
+        let request = UpdateRequest {
+            options: [(name.to_owned(), Some(value.to_owned()))].into(),
+            ..UpdateRequest::default()
+        };
+        let path = format!("{PATH}/{}", self.info.name);
+        self.admin.api_send(Method::PATCH, &path, &request).await.map(|_: KeyspaceInfo| ())
+    }
+
+    async fn post<T: DeserializeOwned>(&self, route: &str, body: &Value) -> Result<T, Failure> {
+        let path = format!("{}{}/{route}", api_types::rdb::PATH, self.info.name);
+        self.admin.api_send(Method::POST, &path, body).await.map_err(|failure| match failure {
+            ApiFailure::Refused { status: StatusCode::NOT_FOUND, .. } => {
+                Failure::from(failure).next("upgrade the members to this command's release")
+            }
+            _ => failure.into(),
+        })
+    }
+}
+
+fn name_of(client: &Client) -> &str {
+    client.keyspace().unwrap_or(redis_store::MODEL)
+}
+
+fn admin_of(client: &Client) -> Client {
+    client.in_keyspace(keyspaces::DEFAULT).with_timeout(CHANGE_TIMEOUT)
+}
+
+fn warn_if_kept(name: &str, actual: &str, planned: &str) {
+    if actual != planned {
+        output::warning(format_args!("kept the keyspace's {name}={actual}, although the plan has {planned}"));
+    }
+}
+
+fn created(users: &BTreeMap<String, RedisUser>) -> impl Iterator<Item = (&String, &RedisUser)> {
+    users.iter().filter(|(_, user)| !user.is_anonymous())
+}
+
+fn serialize_users<S: Serializer>(users: &BTreeMap<String, RedisUser>, out: S) -> Result<S::Ok, S::Error> {
+    out.collect_map(created(users).map(|(name, user)| (name, user.public_rules())))
+}
