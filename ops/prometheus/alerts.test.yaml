@@ -742,6 +742,21 @@ tests:
             value: 1
           - labels: '{alertname="AlthingRedisRejectsConnections", keyspace="cache"}'
             value: 1
+  - name: a fallback has gone, and another is missed only by a member that is cut off
+    interval: 1m
+    input_series:
+      - series: 'althing_redis_fallback_current{job="althing", instance="a", keyspace="jobs"}'
+        values: '0x15'
+      - series: 'althing_redis_fallback_current{job="althing", instance="a", keyspace="cache"}'
+        values: '0x15'
+      - series: 'althing_redis_fallback_current{job="althing", instance="b", keyspace="cache"}'
+        values: '1x15'
+    promql_expr_test:
+      - expr: count by (alertname, keyspace) (ALERTS{alertstate="firing"})
+        eval_time: 14m
+        exp_samples:
+          - labels: '{alertname="AlthingRedisFallbackNotCurrent", keyspace="jobs"}'
+            value: 1
   - name: each event of the monitor fires under its cause, and stops ten minutes later
     interval: 1m
     input_series:

@@ -462,6 +462,17 @@ groups:
           runbook: >-
             `CLIENT LIST` on an open connection shows who holds them. Close idle ones with `CONFIG SET timeout`, or raise `maxclients`.
 
+      - alert: AlthingRedisFallbackNotCurrent
+        expr: max by (job, keyspace) (althing_redis_fallback_current{job=~".*(althing|etcd).*"}) == 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The fallback server of Redis keyspace {{ $labels.keyspace }} is not current, so going back would lose writes."
+          runbook: >-
+            `althing fallback status --keyspace NAME` says why. `althing fallback set` connects the server again, and
+            `althing fallback remove` gives it up.
+
   - name: althing-services
     rules:
       - alert: AlthingKeyspaceDamaged

@@ -67,6 +67,15 @@ impl Hub {
         self.primary(shards, 0).filter(|_| shards.count() == 1 && (link.leader().is_some() || is_electing()))
     }
 
+    /// Whether this member reaches no shard's leader, and it is not just an election. It then calls itself a replica whose link is
+    /// down, so that load balancers that look for `role:master` drop it.
+    pub(crate) fn is_cut_off(&self, shards: &Shards) -> bool {
+        shards.links.iter().all(|it| match it.link.local() {
+            Some(local) => local.node().outage().is_some(),
+            None => it.link.leader().is_none(),
+        })
+    }
+
     /// The master, if Sentinel offers this member as its replica.
     pub(crate) fn followed_master(&self, shards: &Shards) -> Option<Endpoint> {
         let is_host = shards.link(0).local().is_some();

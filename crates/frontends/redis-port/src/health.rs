@@ -95,6 +95,8 @@ pub(crate) async fn watch_waits(hub: Arc<Hub>) {
 impl Hub {
     pub(crate) fn report_health(&self, report: &mut Report) {
         report.waits.extend(lock(&self.statistics.waits).iter().cloned());
+        self.report_fallback(report);
+        self.followers.report_refusals(&self.name, report);
         for (codes, kind) in
             [(&SERVER_ERRORS[..], ErrorKind::Server), (&LOGIN_ERRORS, ErrorKind::Credentials)]
         {

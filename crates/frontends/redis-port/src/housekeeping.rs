@@ -13,6 +13,7 @@ use types::sync::lock;
 
 use crate::client::Mail;
 use crate::endpoints::Endpoint;
+use crate::followers::fallback;
 use crate::health;
 use crate::hub::Hub;
 use crate::shards::ShardLink;
@@ -38,6 +39,7 @@ pub(crate) fn start(hub: &Arc<Hub>) -> JoinSet<()> {
         serving::supervise("releasing Redis clients", hub.clone(), health::release_waiting_clients),
         serving::supervise("Redis space checks", hub.clone(), health::watch_room),
         serving::supervise("Redis waits", hub.clone(), health::watch_waits),
+        serving::supervise("Redis fallback checks", hub.clone(), fallback::watch),
     ] {
         serving::spawn_in(&mut tasks, task);
     }

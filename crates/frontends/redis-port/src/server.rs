@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use keyspaces::Keyspaces;
 use redis_machine::{Error, Output};
-use redis_store::layout_of;
+use redis_store::{FALLBACK_LINK, FallbackQuery, layout_of};
 use service_kit::Host;
 use serving::health::{ErrorKind, Report};
 use serving::prometheus::{Collector, Text, quoted};
@@ -15,6 +15,7 @@ use tokio::io::AsyncWriteExt;
 use tokio::sync::watch;
 use types::sync::lock;
 
+use crate::access::follow_auth_option;
 use crate::connection::Connection;
 use crate::housekeeping;
 use crate::hub::Hub;
@@ -48,7 +49,15 @@ pub struct Ports {
 impl Ports {
     /// No port is served yet.
     pub fn new(host: Host, keyspaces: Keyspaces, acceptor: Acceptor) -> Arc<Ports> {
-        Arc::new(Ports { host, keyspaces, acceptor, hubs: Mutex::default() })
+        let ports = Arc::new(Ports { host, keyspaces, acceptor, hubs: Mutex::default() });
+        let weak = Arc::downgrade(&ports);
+        ports.host.serve_peers(&FALLBACK_LINK, move |FallbackQuery { keyspace, is_urgent }| {
+            let hub = weak
+                .upgrade()
+                .and_then(|ports| ports.open_hubs().into_iter().find(|hub| hub.name == keyspace));
+            async move { hub?.measure_fallback(is_urgent).await }
+        });
+        ports
     }
 
     /// Serves the keyspace `name` on `listeners` until `tasks` are stopped.
@@ -70,6 +79,10 @@ impl Ports {
         });
     }
 
+    fn open_hubs(&self) -> Vec<Arc<Hub>> {
+        lock(&self.hubs).iter().filter_map(Weak::upgrade).filter(|hub| !hub.is_closed()).collect()
+    }
+
     /// Keeps a hub for as long as the keyspace exists.
     async fn follow(&self, name: &str, traffic: &Arc<Traffic>, current: &watch::Sender<Option<Arc<Hub>>>) {
         // Until then this member may not know that authentication is on.
@@ -79,6 +92,7 @@ impl Ports {
             tokio::select! {
                 () = self.open(&hub, current) => {}
                 () = housekeeping::follow_catalog(&hub) => {}
+                () = follow_auth_option(&hub) => {}
             }
             current.send_replace(None);
             hub.close();
@@ -122,13 +136,18 @@ impl Ports {
 
 impl Collector for Ports {
     fn report_health(&self, report: &mut Report) {
-        let hubs: Vec<_> = lock(&self.hubs).iter().filter_map(Weak::upgrade).collect();
-        hubs.iter().filter(|hub| !hub.is_closed()).for_each(|hub| hub.report_health(report));
+        self.open_hubs().iter().for_each(|hub| hub.report_health(report));
     }
 
     fn write_metrics(&self, text: &mut Text) {
         type Measure = fn(&Hub, &[redis_machine::Statistics]) -> u64;
-        let families: [(&str, &str, &str, Measure); 10] = [
+        let families: [(&str, &str, &str, Measure); 11] = [
+            (
+                "althing_redis_followers",
+                "gauge",
+                "Servers and tools that follow at this member.",
+                |hub, _| hub.followers.count() as u64,
+            ),
             ("althing_redis_clients", "gauge", "Open connections.", |hub, _| hub.clients().len() as u64),
             (
                 "althing_redis_commands_total",
@@ -185,8 +204,7 @@ impl Collector for Ports {
                 shards.iter().map(|shard| shard.counters.evicted).sum()
             }),
         ];
-        let hubs: Vec<_> =
-            lock(&self.hubs).iter().filter_map(Weak::upgrade).filter(|hub| !hub.is_closed()).collect();
+        let hubs = self.open_hubs();
         for (name, kind, help, measure) in families {
             text.family(name, kind, help);
             for hub in &hubs {
@@ -195,6 +213,13 @@ impl Collector for Ports {
                     &format!("keyspace={}", quoted(&hub.name)),
                     measure(hub, &lock(&hub.recent_statistics)),
                 );
+            }
+        }
+        let name = "althing_redis_fallback_current";
+        text.family(name, "gauge", "Whether the keyspace's fallback server confirms every write in time.");
+        for hub in &hubs {
+            if let Some(is_current) = hub.is_fallback_current() {
+                text.sample(name, &format!("keyspace={}", quoted(&hub.name)), u64::from(is_current));
             }
         }
     }

@@ -154,7 +154,7 @@ pub(crate) fn forget_unresponsive(cx: &mut Context<'_>) {
     }
 }
 
-fn requeue_waiters(cx: &mut Context<'_>, origin: Origin) {
+pub(crate) fn requeue_waiters(cx: &mut Context<'_>, origin: Origin) {
     let is_consuming = |waiter: &Waiter| waiter.blocked.wait != Wait::Stream;
     let waiting = cx
         .state

@@ -15,6 +15,9 @@ pub(crate) fn execute(cx: &mut Context<'_>, spec: &Spec, args: &[&[u8]], out: &m
     if let Some(rights) = cx.caller.rights.filter(|rights| rights.acl.is_none() || spec.name != "unwatch") {
         spec.authorise(rights, args)?;
     }
+    if spec.has(flag::WRITE) && cx.state.is_fenced() {
+        return Err(crate::fallback::READ_ONLY);
+    }
     // An import has no client.
     if cx.state.following.is_some() && spec.has(flag::WRITE) && cx.caller.client != crate::ClientId::default()
     {

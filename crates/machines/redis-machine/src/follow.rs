@@ -4,6 +4,8 @@
 //! It evicts nothing. Uses of keys and deliveries of entries get the real time.
 //! It keeps its position in each stream with the data, so a change applies once however often it is sent.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use state_machine::Feature;
 use types::{Reader, Wire, WireError};
@@ -111,7 +113,9 @@ pub(crate) fn apply(cx: &mut Context<'_>, step: &Step) -> Report {
         Step::CheckRoom => cx.state.check_import_fits(),
         Step::Advance(end, changes) => advance(cx, end, changes),
         Step::Finish => {
-            cx.state.following = None;
+            if let Some(positions) = cx.state.following.take().filter(|_| cx.at.has(Feature::RedisFallback)) {
+                Arc::make_mut(&mut cx.state.fallback).imported = positions;
+            }
             cx.state.advance_time(cx.at.wall.0);
             Ok(())
         }
@@ -124,6 +128,10 @@ fn begin(cx: &mut Context<'_>) -> error::Result {
     if cx.state.following.is_none() && (has_keys || !cx.state.libraries().is_empty()) {
         return Err(Error::new("the keyspace is not empty"));
     }
+    if cx.state.fallback.server.is_some() {
+        return Err(Error::new("the keyspace has a fallback; run `althing fallback remove` first"));
+    }
+    cx.state.fallback = Arc::default();
     (0..DATABASES as u8).for_each(|db| flush_database(cx, db));
     cx.state.set_libraries(Libraries::new());
     (cx.state.following, cx.state.now_ms) = (Some(Vec::new()), cx.at.wall.0 - TIME_MARGIN_MS);

@@ -29,6 +29,7 @@ mod error;
 mod eviction;
 mod execute;
 mod expiry;
+pub mod fallback;
 pub mod follow;
 mod garbage;
 mod geohash;
@@ -74,8 +75,8 @@ pub use machine::Machine;
 pub use number::parse_i64;
 pub use output::Output;
 pub use rdb::{
-    Comparison, Difference, Export, FollowerSnapshot, Import, Part, RdbDialect, RdbError, RdbFile, RdbKey,
-    RdbTrailer, Setting,
+    Comparison, Difference, DumpedKey, Export, FollowerSnapshot, Import, Part, RdbDialect, RdbError, RdbFile,
+    RdbKey, RdbTrailer, Setting,
 };
 pub use reader::cost::padded_bytes;
 pub use reader::publish::Publication;

@@ -240,12 +240,21 @@ fn run(cx: &mut Context<'_>, request: &Request, reply_bytes_max: usize) -> Outco
     match request {
         Request::Mark(_) => unreachable!("a mark must not evict, or end a hold"),
         Request::Touch(_) | Request::Tick if is_held => {}
-        Request::Memcached(_) | Request::Import { .. } | Request::Follow { .. } | Request::Reshard(_)
+        Request::Memcached(_)
+        | Request::Import { .. }
+        | Request::Follow { .. }
+        | Request::Fallback(_)
+        | Request::Reshard(_)
             if is_held =>
         {
             outcome.refusal = Some(Refusal::Held)
         }
         Request::Memcached(_) if cx.state.following.is_some() => outcome.refusal = Some(Refusal::Held),
+        // A reshard would move slots to a shard that has no fence.
+        Request::Memcached(_) | Request::Reshard(reshard::Step::Freeze { .. }) if cx.state.is_fenced() => {
+            outcome.refusal = Some(Refusal::Held)
+        }
+        Request::Fallback(step) => crate::fallback::apply(cx, step).encode(&mut outcome.replies),
         Request::Follow { step, quota_bytes } => {
             cx.state.quota_bytes = *quota_bytes;
             crate::follow::apply(cx, step).encode(&mut outcome.replies);

@@ -336,6 +336,11 @@ impl StateGuard<'_> {
         commands
     }
 
+    /// What it knows of its fallback server.
+    pub fn fallback(&self) -> &Arc<crate::fallback::Record> {
+        &self.0.fallback
+    }
+
     /// The keyspace's settings.
     pub fn settings(&self) -> &Arc<Settings> {
         &self.0.settings

@@ -82,6 +82,8 @@ pub enum Request {
     },
     /// Starts or renews the stream for this shard's followers.
     Mark(crate::replication::Mark),
+    /// Changes what the shard knows of its fallback. [`Outcome::replies`] is a [`Report`](crate::fallback::Report).
+    Fallback(crate::fallback::Step),
 }
 
 impl Request {
@@ -404,12 +406,13 @@ impl Wire for Commands {
     }
 }
 
+pub(crate) fn tagged(tag: u8, body: &impl Wire, out: &mut Vec<u8>) {
+    out.push(tag);
+    body.encode(out);
+}
+
 impl Wire for Request {
     fn encode(&self, out: &mut Vec<u8>) {
-        fn tagged(tag: u8, body: &impl Wire, out: &mut Vec<u8>) {
-            out.push(tag);
-            body.encode(out);
-        }
         match self {
             Request::Batch(batch) => tagged(0, batch, out),
             Request::Unblock(client) => tagged(1, client, out),
@@ -425,6 +428,7 @@ impl Wire for Request {
             Request::Reshard(step) => tagged(8, step, out),
             Request::Script(step) => tagged(9, step, out),
             Request::Mark(mark) => tagged(11, mark, out),
+            Request::Fallback(step) => tagged(12, step, out),
             Request::Follow { step, quota_bytes } => {
                 tagged(10, step, out);
                 quota_bytes.encode(out);
@@ -446,6 +450,7 @@ impl Wire for Request {
             9 => ScriptStep::decode(input).map(Request::Script),
             10 => Ok(Request::Follow { step: Wire::decode(input)?, quota_bytes: u64::decode(input)? }),
             11 => Wire::decode(input).map(Request::Mark),
+            12 => Wire::decode(input).map(Request::Fallback),
             tag => Err(WireError::Tag { what: "Redis request", tag }),
         }
     }

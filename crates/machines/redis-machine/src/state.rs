@@ -45,6 +45,7 @@ pub(crate) struct State {
     pub(crate) staged: Database,
     /// Set while an import follows another server.
     pub(crate) following: Option<Vec<crate::follow::Position>>,
+    pub(crate) fallback: Arc<crate::fallback::Record>,
     /// Set while a script runs outside the log.
     pub(crate) hold: Option<Hold>,
     /// The hold that `SCRIPT KILL` ended last. Not replicated: it only chooses an error's text.

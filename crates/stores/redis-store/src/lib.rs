@@ -33,6 +33,7 @@ mod shedding;
 
 pub use acl::{AclError, AclLogin, AclPassword, AclPermissions, AclRule, AclUser, NamedPassword};
 pub use admission::admit_command;
+pub use backup::fallback::{FALLBACK_LINK, FallbackQuery};
 pub use backup::{RdbKeyspace, RedisImporter, check_databases, import_batches, key_batches};
 pub use binding::Listener;
 pub use defragmentation::{DefragmentationCounts, defragmentation_counts};

@@ -195,7 +195,8 @@ fn stats(page: &mut Page<'_>) {
     );
 }
 
-/// Every member takes writes, and some clients send none to a server that calls itself a replica here. So it does only if asked to.
+/// Every member takes writes, and some clients send none to a server that calls itself a replica here. So it does only if asked to,
+/// or if it cannot take any.
 fn replication(page: &mut Page<'_>) {
     let (hub, shards) = (page.hub, page.hub.shards());
     match hub
@@ -211,6 +212,12 @@ fn replication(page: &mut Page<'_>) {
                 if hub.is_in_sync(&shards, 0, hub.member()) { "up" } else { "down" },
             );
             page.add("slave_read_only", 0);
+        }
+        None if hub.is_cut_off(&shards) => {
+            page.add("role", "slave");
+            page.add("master_host", "?");
+            page.add("master_port", 0);
+            page.add("master_link_status", "down");
         }
         None => page.add("role", "master"),
     }

@@ -37,6 +37,12 @@ pub(super) async fn role(hub: &Hub, out: &mut Output) {
     let shards = hub.shards();
     let report = Report::of(hub, &shards).await;
     let Some(master) = hub.followed_master(&shards) else {
+        if hub.is_cut_off(&shards) {
+            out.array(5);
+            out.field("slave").field("?").count(0);
+            out.field("connect").integer(-1);
+            return;
+        }
         out.array(3);
         out.field("master").count(report.end as usize);
         let online = Vec::from_iter(report.followers.iter().filter(|it| it.is_online));

@@ -5,19 +5,18 @@ use std::sync::{Arc, Mutex};
 
 use futures_util::future::try_join_all;
 use redis_machine::args::{Keyword, integer};
+use redis_machine::fallback::{NAME_PREFIX, Registration};
 use redis_machine::replication::Cursor;
 use redis_machine::{Error, FollowerSnapshot, Output, RdbDialect, Result, excerpt};
 use redis_store::Feed;
 use types::sync::lock;
 
+use super::admission::{Identity, presumed_limits};
 use super::id::ReplicationId;
 use super::interleaving::Interleaving;
 use super::scope::{self, NoScope};
 use super::{Follower, Part, Progress};
 use crate::session::Session;
-
-/// The first release of Valkey that has hash fields that expire.
-const VALKEY_WITH_EXPIRING_FIELDS: u32 = 9;
 
 /// What a connection has said in `REPLCONF`.
 #[derive(Debug, Default)]
@@ -27,13 +26,15 @@ pub(crate) struct Capabilities {
     /// It wants the stream, and an empty snapshot.
     skips_snapshot: bool,
     /// It takes a snapshot that ends with a mark, and so needs no length.
-    reads_end_mark: bool,
+    pub(super) reads_end_mark: bool,
     /// It takes a new id when it resumes.
-    takes_new_id: bool,
+    pub(super) takes_new_id: bool,
     /// Valkey names its version, and Redis does not.
-    valkey_major: Option<u32>,
+    pub(super) valkey_major: Option<u32>,
+    /// It has a capability that came with Redis 8.
+    pub(super) is_redis_8: bool,
     host: Option<String>,
-    port: u16,
+    pub(super) port: u16,
 }
 
 /// What a follower gets after the reply to its `PSYNC`.
@@ -70,6 +71,7 @@ pub(crate) fn replconf(session: &mut Session, args: &[&[u8]], out: &mut Output) 
             ("rdb-filter-only", _) if value.is_empty() => said.skips_snapshot = true,
             ("capa", "eof") => said.reads_end_mark = true,
             ("capa", "psync2") => said.takes_new_id = true,
+            ("capa", "rdb-channel-repl") => said.is_redis_8 = true,
             ("capa", _) => {} // it only says what else the follower could understand
             ("listening-port", _) => {
                 said.port = u16::try_from(integer(value)?)
@@ -100,7 +102,8 @@ fn host_name(text: &[u8]) -> Result<String> {
 
 pub(crate) async fn sync(session: &mut Session) -> Result {
     if !begins_download(session)? {
-        let start = take_snapshot(session, &choose_scope(session, None)?).await?;
+        let who = identify(session).await?;
+        let start = take_snapshot(session, &who, &choose_scope(session, &who, None)?).await?;
         follow(session, Start { acknowledges: false, ..start });
     }
     Ok(())
@@ -116,17 +119,19 @@ pub(crate) async fn psync(session: &mut Session, args: &[&[u8]], out: &mut Outpu
         return Ok(());
     }
     let known = ReplicationId::parse(args[1], &session.hub.identity(&session.shards));
-    let (scope, hub) = (choose_scope(session, known)?, session.hub.clone());
+    let who = identify(session).await?;
+    let (scope, hub) = (choose_scope(session, &who, known)?, session.hub.clone());
     // It names the first byte that it lacks, counted from 1.
     if let Some((known, offset)) = known.zip(u64::try_from(next).ok().and_then(|next| next.checked_sub(1)))
-        && let Some(start) = resume(session, &scope, known, offset).await?
+        && !hub.followers.was_refused(&who)
+        && let Some(start) = resume(session, &who, &scope, known, offset).await?
     {
         hub.followers.resumptions.add(1);
         out.status(&format!("CONTINUE {}", start.follower.id));
         follow(session, start);
         return Ok(());
     }
-    let start = take_snapshot(session, &scope).await?;
+    let start = take_snapshot(session, &who, &scope).await?;
     hub.followers.failed_resumptions.add((args[1] != b"?").into());
     out.status(&format!("FULLRESYNC {} {}", start.follower.id, lock(&start.follower.progress).sent.total()));
     follow(session, start);
@@ -147,10 +152,31 @@ fn follow(session: &mut Session, start: Start) {
     (session.follower, session.is_closing) = (Some(Box::new(start)), true);
 }
 
-fn choose_scope(session: &Session, known: Option<ReplicationId>) -> Result<Vec<usize>> {
+async fn identify(session: &Session) -> Result<Identity> {
+    let said = &session.capabilities;
+    let host = said.host.clone().unwrap_or_else(|| session.client.address.ip().to_string());
+    let registration =
+        if host.starts_with(NAME_PREFIX) { Some(registration_of(session, &host).await?) } else { None };
+    let limits =
+        registration.as_ref().map_or_else(|| presumed_limits(&session.hub, said), |it| it.limits.clone());
+    Ok(Identity { host, port: said.port, registration, limits })
+}
+
+/// A keyspace that was restored or created anew does not know the name, and so cannot replace what may be the only current copy.
+async fn registration_of(session: &Session, name: &str) -> Result<Registration> {
+    feeds(session, &[0])?[0].current_span().await.map_err(not_now)?;
+    let record = session.hub.fallback_record().await.unwrap_or_default();
+    let server = record.server.clone().filter(|server| server.name == name);
+    server.ok_or_else(|| not_now("this server is not the keyspace's fallback any more, and keeps its data"))
+}
+
+fn choose_scope(session: &Session, who: &Identity, known: Option<ReplicationId>) -> Result<Vec<usize>> {
     let Session { hub, shards, .. } = session;
-    scope::choose(&shards.layout, hub.primary_shards(shards), known)
-        .map_err(|refusal| not_now(refusal.reason()))
+    match who.registration {
+        Some(_) => scope::choose(&shards.layout, (0..shards.count()).collect(), None),
+        None => scope::choose(&shards.layout, hub.primary_shards(shards), known),
+    }
+    .map_err(|refusal| not_now(refusal.reason()))
 }
 
 fn feeds(Session { hub, shards, .. }: &Session, scope: &[usize]) -> Result<Vec<Feed>> {
@@ -166,7 +192,7 @@ fn feeds(Session { hub, shards, .. }: &Session, scope: &[usize]) -> Result<Vec<F
     scope.iter().map(feed).collect()
 }
 
-async fn take_snapshot(session: &Session, scope: &[usize]) -> Result<Start> {
+async fn take_snapshot(session: &Session, who: &Identity, scope: &[usize]) -> Result<Start> {
     let feeds = feeds(session, scope)?;
     let taken = try_join_all(feeds.iter().map(Feed::snapshot)).await.map_err(not_now)?;
     let (exports, cursors): (Vec<_>, Vec<_>) = taken.into_iter().unzip();
@@ -182,19 +208,18 @@ async fn take_snapshot(session: &Session, scope: &[usize]) -> Result<Start> {
         shards: if said.skips_snapshot { Vec::new() } else { exports },
         dialect: if said.valkey_major.is_some() { RdbDialect::Valkey } else { RdbDialect::Redis },
     };
-    if said.valkey_major.is_some_and(|major| major < VALKEY_WITH_EXPIRING_FIELDS)
-        && data.has_expiring_fields()
-    {
-        return Err(not_now(
-            "the keyspace has hash fields that expire, which Valkey holds only from version 9 on",
-        ));
-    }
+    who.limits
+        .check_snapshot(&data)
+        .inspect_err(|reason| session.hub.followers.note_refusal(who, reason))
+        .map_err(not_now)?;
+    session.hub.followers.forget_refusal(who);
     session.hub.followers.full_syncs.add(1);
-    Ok(start(session, scope, cursors, Opening::Snapshot { data, has_end_mark: said.reads_end_mark }))
+    Ok(start(session, who, scope, cursors, Opening::Snapshot { data, has_end_mark: said.reads_end_mark }))
 }
 
 async fn resume(
     session: &Session,
+    who: &Identity,
     scope: &[usize],
     known: ReplicationId,
     offset: u64,
@@ -202,7 +227,7 @@ async fn resume(
     let feeds = feeds(session, scope)?;
     if let [feed] = &feeds[..] {
         let resumed = feed.resume(|stream| known.has_stream(stream), offset).await.map_err(not_now)?;
-        return Ok(resumed.map(|it| start(session, scope, vec![it.cursor], Opening::Missed(it.missed))));
+        return Ok(resumed.map(|it| start(session, who, scope, vec![it.cursor], Opening::Missed(it.missed))));
     }
     let is_same = |earlier: &Arc<Follower>| earlier.parts.iter().map(|part| &part.shard).eq(scope);
     let earlier = session
@@ -218,11 +243,17 @@ async fn resume(
         let Some(resumed) = resumed.filter(|it| it.missed.is_empty()) else { return Ok(None) };
         cursors.push(resumed.cursor);
     }
-    let start = start(session, scope, cursors, Opening::Missed(Vec::new()));
+    let start = start(session, who, scope, cursors, Opening::Missed(Vec::new()));
     Ok(start.cursors.iter().all(|cursor| cursor.check().is_ok()).then_some(start))
 }
 
-fn start(session: &Session, scope: &[usize], mut cursors: Vec<Cursor>, opening: Opening) -> Start {
+fn start(
+    session: &Session,
+    who: &Identity,
+    scope: &[usize],
+    mut cursors: Vec<Cursor>,
+    opening: Opening,
+) -> Start {
     let parts = Vec::from_iter(
         scope.iter().zip(&cursors).map(|(shard, it)| Part { shard: *shard, stream: it.stream() }),
     );
@@ -237,8 +268,7 @@ fn start(session: &Session, scope: &[usize], mut cursors: Vec<Cursor>, opening: 
     }
     let follower = Follower {
         id: session.hub.replication_id(&session.shards, scope, stream),
-        host: session.capabilities.host.clone().unwrap_or_else(|| session.client.address.ip().to_string()),
-        port: session.capabilities.port,
+        identity: who.clone(),
         parts,
         progress: Mutex::new(Progress {
             is_online: false,

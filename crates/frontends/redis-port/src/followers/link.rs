@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use budget::memory::Buffer;
 use redis_machine::args::is;
-use redis_machine::replication::{Cursor, Lost, Read};
+use redis_machine::replication::{Cursor, Lost, Read, StreamGuard, Unsupported};
 use redis_machine::{FollowerSnapshot, parse_i64, table};
 use serving::{Stream, spawn_blocking};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
@@ -37,6 +37,10 @@ enum End {
     Broken(#[from] io::Error),
     #[error("it needs a new copy: {0}")]
     Lost(#[from] Lost),
+    #[error("{0}")]
+    Unsupported(#[from] Unsupported),
+    #[error("its registration as the fallback has changed")]
+    NewRegistration,
     #[error("it has been silent for {SILENCE_MAX:?}")]
     Silent,
     #[error("it has sent something that is no command")]
@@ -60,7 +64,9 @@ pub(crate) async fn serve(session: &mut Session, stream: &mut Box<dyn Stream>, i
     let (id, resumes) = (follower.id, matches!(opening, Opening::Missed(_)));
     tracing::info!(keyspace = hub.name, %address, user = &*session.login.user(), %id, resumes, "a follower has connected");
     let (reader, writer) = tokio::io::split(stream);
-    let sender = Sender { writer, followers: &hub.followers, follower: &follower, cursors, turn: 0 };
+    let guard = StreamGuard::new(follower.identity.limits.clone())
+        .filter(|_| !sim_hooks::is_planted("follower-gets-unknown-command"));
+    let sender = Sender { guard, writer, followers: &hub.followers, follower: &follower, cursors, turn: 0 };
     let Err(end) = tokio::select! {
         biased;
         end = supervise(session, &follower, acknowledges) => end,
@@ -89,8 +95,15 @@ async fn supervise(
         }
         session.login.refresh();
         session.login.grant.check(spec, &[]).map_err(|_| End::Denied)?;
+        let registration = &follower.identity.registration;
+        if registration.is_some()
+            && session.hub.fallback_record().await.unwrap_or_default().server != *registration
+        {
+            return Err(End::NewRegistration);
+        }
         // A tool that follows every primary then looks at the cluster again. A server resumes with the shards that it has.
-        if acknowledges && session.hub.primary_shards(&session.hub.shards()) != led {
+        if acknowledges && registration.is_none() && session.hub.primary_shards(&session.hub.shards()) != led
+        {
             return Err(End::NewSlots);
         }
         let progress = lock(&follower.progress);
@@ -131,6 +144,7 @@ async fn receive(
 }
 
 struct Sender<'a, W> {
+    guard: Option<StreamGuard>,
     writer: W,
     followers: &'a Followers,
     follower: &'a Follower,
@@ -142,10 +156,10 @@ struct Sender<'a, W> {
 impl<W: AsyncWrite + Unpin> Sender<'_, W> {
     async fn run(mut self, opening: Opening, acknowledges: bool) -> Result<Infallible, End> {
         match opening {
-            Opening::Missed(bytes) => {
+            Opening::Missed(mut bytes) => {
                 let _held = Buffer::of(bytes.len());
                 lock(&self.follower.progress).sent.push(0, bytes.len() as u64);
-                self.write(&bytes).await?;
+                self.send_commands(&mut bytes).await?;
             }
             Opening::Snapshot { data, has_end_mark: true } => {
                 self.send_with_end_mark(data, acknowledges).await?
@@ -159,9 +173,16 @@ impl<W: AsyncWrite + Unpin> Sender<'_, W> {
         let mut bytes = Vec::new();
         loop {
             poll_fn(|cx| self.poll_read(cx, &mut bytes)).await?;
-            self.write(&bytes).await?;
+            self.send_commands(&mut bytes).await?;
             bytes.clear();
         }
+    }
+
+    /// WithinLimits: the follower gets what comes before a command that it cannot run, and is then cut off.
+    async fn send_commands(&mut self, bytes: &mut Vec<u8>) -> Result<(), End> {
+        let checked = self.guard.as_mut().map_or(Ok(()), |guard| guard.check(bytes));
+        self.write(bytes).await?;
+        Ok(checked.inspect_err(|reason| self.followers.note_refusal(&self.follower.identity, reason))?)
     }
 
     /// Reads the shards in turn. It leaves one only between two entries, so that no transaction is split.

@@ -10,8 +10,12 @@
 //!
 //! Invariant `KeepsItsSlots`: a follower that shows its id gets the slots that it had, or all slots, or nothing.
 //!
+//! Invariant `WithinLimits`: a follower gets no snapshot and no command that it is known or presumed to lack support for.
+//!
 //! Not here: what the stream holds ([`redis_machine::replication`]).
 
+mod admission;
+pub(crate) mod fallback;
 mod handshake;
 mod id;
 mod interleaving;
@@ -25,6 +29,7 @@ use std::sync::{Arc, Mutex};
 use tokio::sync::watch;
 use types::sync::lock;
 
+use self::admission::{Identity, Refusal};
 pub(crate) use self::handshake::{Capabilities, Start, psync, replconf, sync};
 use self::id::ReplicationId;
 use self::interleaving::Interleaving;
@@ -41,6 +46,9 @@ pub(crate) struct Followers {
     attached: watch::Sender<Vec<Arc<Follower>>>,
     /// The latest followers of several shards, whether attached or not.
     merged: Mutex<VecDeque<Arc<Follower>>>,
+    /// The latest followers that could not hold the data.
+    refusals: Mutex<VecDeque<Refusal>>,
+    fallback: Mutex<Option<fallback::Observation>>,
     pub(crate) full_syncs: Count,
     pub(crate) resumptions: Count,
     pub(crate) failed_resumptions: Count,
@@ -50,9 +58,7 @@ pub(crate) struct Followers {
 #[derive(Debug)]
 struct Follower {
     id: ReplicationId,
-    /// Where it says that it serves.
-    host: String,
-    port: u16,
+    identity: Identity,
     parts: Vec<Part>,
     progress: Mutex<Progress>,
 }
@@ -81,6 +87,10 @@ struct Attachment<'a> {
 }
 
 impl Followers {
+    pub(crate) fn count(&self) -> usize {
+        self.attached.borrow().len()
+    }
+
     fn attach<'a>(&'a self, follower: &'a Arc<Follower>) -> Attachment<'a> {
         if follower.parts.len() > 1 {
             let mut merged = lock(&self.merged);

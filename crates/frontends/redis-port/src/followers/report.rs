@@ -47,6 +47,16 @@ pub(crate) struct FollowerReport {
     pub(crate) silence: Duration,
 }
 
+/// What to wait for: so many followers have every write that these shards have acknowledged so far.
+pub(super) struct Confirmations<'a> {
+    pub(super) scope: Vec<usize>,
+    /// Which followers count.
+    pub(super) counts: &'a (dyn Fn(&Follower) -> bool + Sync),
+    pub(super) count: usize,
+    /// Whether to ask them, which takes a log entry.
+    pub(super) is_urgent: bool,
+}
+
 /// A shard that is followed, and what this member holds of its stream.
 struct Followed {
     shard: usize,
@@ -72,8 +82,8 @@ impl Report {
             let progress = lock(&follower.progress);
             let acknowledged = progress.acknowledged.unwrap_or(0);
             FollowerReport {
-                host: follower.host.clone(),
-                port: follower.port,
+                host: follower.identity.host.clone(),
+                port: follower.identity.port,
                 is_online: progress.is_online,
                 acknowledged,
                 behind_bytes: end
@@ -121,26 +131,41 @@ pub(crate) async fn wait(session: &Session, args: &[&[u8]], out: &mut Output) ->
         0 => WAIT_MAX,
         ms => Duration::from_millis(ms).min(WAIT_MAX),
     };
-    out.count(members + confirmations(&session.hub, &session.shards, missing, Instant::now() + limit).await);
+    let wanted = Confirmations {
+        scope: session.hub.primary_shards(&session.shards),
+        counts: &|_| true,
+        count: missing,
+        is_urgent: true,
+    };
+    out.count(members + confirmations(&session.hub, &session.shards, wanted, Instant::now() + limit).await);
     Ok(())
 }
 
-/// Waits until `wanted` followers have confirmed, or all that could.
-async fn confirmations(hub: &Hub, shards: &Shards, wanted: usize, deadline: Instant) -> usize {
-    let led = hub.primary_shards(shards);
-    let targets = followed(hub, shards, &led, deadline).await;
-    if targets.is_empty() || targets.len() < led.len() || targets.iter().any(|it| !it.is_current) {
+/// Waits until enough followers have confirmed, or all that could.
+pub(super) async fn confirmations(
+    hub: &Hub,
+    shards: &Shards,
+    wanted: Confirmations<'_>,
+    deadline: Instant,
+) -> usize {
+    let targets = followed(hub, shards, &wanted.scope, deadline).await;
+    if targets.is_empty() || targets.len() < wanted.scope.len() || targets.iter().any(|it| !it.is_current) {
         return 0;
     }
-    let (mut changes, mut has_asked) = (hub.followers.attached.subscribe(), false);
+    let (mut changes, mut must_ask) = (hub.followers.attached.subscribe(), wanted.is_urgent);
     loop {
-        let verdicts =
-            Vec::from_iter(changes.borrow_and_update().iter().filter_map(|it| has_confirmed(it, &targets)));
+        let verdicts = Vec::from_iter(
+            changes
+                .borrow_and_update()
+                .iter()
+                .filter(|it| (wanted.counts)(it))
+                .filter_map(|it| has_confirmed(it, &targets)),
+        );
         let confirmed = verdicts.iter().filter(|is_confirmed| **is_confirmed).count();
-        if confirmed >= wanted.min(verdicts.len()) {
+        if confirmed >= wanted.count.min(verdicts.len()) {
             return confirmed;
         }
-        if !std::mem::replace(&mut has_asked, true) {
+        if std::mem::take(&mut must_ask) {
             // Without an answer to this, they still report every second.
             let requests =
                 join_all(Vec::from_iter(targets.iter().map(|it| it.feed.request_acknowledgements())));

@@ -50,7 +50,7 @@ const POLICIES: &str = "allkeys-lru allkeys-lfu allkeys-random volatile-lru vola
 pub fn all() -> Vec<Scenario> {
     let (source, target) = reshard();
     let mut all: Vec<_> = include_str!("redis.txt").split("\n## ").skip(1).map(scripted).collect();
-    all.extend([random(), limits(), memcached(), import(), follow(), marks(), source, target]);
+    all.extend([random(), limits(), memcached(), import(), follow(), fallback(), marks(), source, target]);
     all.extend([acl(), cache(), sizes()]);
     all
 }
@@ -93,6 +93,28 @@ fn follow() -> Scenario {
         [Step::Begin, Step::Advance(at(1), Vec::new()), advance.clone(), advance, Step::Inspect, Step::Finish]
     {
         log.run(&Request::Follow { step, quota_bytes: 0 });
+    }
+    log.scenario
+}
+
+fn fallback() -> Scenario {
+    use redis_machine::fallback::{Registration, Step};
+    let mut log = Writer::new::<Redis>("fallback");
+    let limits = redis_machine::replication::FollowerLimits::without_field_expiry();
+    let server = Registration { name: "a".into(), address: "b:1".into(), version: "c".into(), limits };
+    let fence = |id| Step::Fence { id, duration_ms: 60_000 };
+    for step in [
+        Step::Register(server),
+        fence(1),
+        Step::Release(1),
+        Step::Seal(1),
+        fence(2),
+        Step::Seal(2),
+        Step::Inspect,
+        Step::Remove,
+    ] {
+        log.run(&Request::Fallback(step));
+        log.run(&Request::Batch(batch(client(1, 1), "incr n", &[])));
     }
     log.scenario
 }

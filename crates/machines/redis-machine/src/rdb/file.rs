@@ -4,9 +4,9 @@ use std::ops::Range;
 
 use bytes::Bytes;
 
-use super::checksum::{crc64, seal_payload};
+use super::checksum::{crc64, open_payload, seal_payload};
 use super::input::{Input, RdbError, Result, kind, opcode};
-use super::parts::{Part, Setting};
+use super::parts::{DumpedKey, Part, Setting};
 use super::read::read_value;
 use super::write::Writer;
 use crate::follow::KeyTimes;
@@ -70,6 +70,23 @@ impl RdbFile {
         let (body, is_verified) = unframe(&bytes)?;
         let mut file = RdbFile { bytes: bytes.slice_ref(body), is_verified, ..RdbFile::default() };
         file.read_records(&mut 0).map(|()| file)
+    }
+
+    /// A file that holds these keys.
+    ///
+    /// # Errors
+    /// As for [`parse`](RdbFile::parse).
+    pub fn of_dumps(keys: Vec<DumpedKey>) -> Result<RdbFile> {
+        let (mut file, mut bytes) = (RdbFile::default(), Vec::new());
+        for DumpedKey { db, name, expires_ms, payload } in keys {
+            let (&kind, encoded) =
+                open_payload(&payload).and_then(<[u8]>::split_first).ok_or(RdbError::Checksum)?;
+            read_value(kind, &mut Input::new(encoded))?;
+            let value = bytes.len()..bytes.len() + encoded.len();
+            bytes.extend_from_slice(encoded);
+            file.keys.push(RdbKey { db, name, expires_ms, idle_seconds: None, frequency: None, kind, value });
+        }
+        Ok(RdbFile { bytes: bytes.into(), ..file })
     }
 
     /// Where the records are in a file of `len` bytes that begins with `start`, and whether a checksum follows them.

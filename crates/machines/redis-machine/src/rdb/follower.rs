@@ -28,8 +28,16 @@ pub struct FollowerSnapshot {
 
 impl FollowerSnapshot {
     /// Whether any field of a hash has an expiry time.
-    pub fn has_expiring_fields(&self) -> bool {
+    pub(crate) fn has_expiring_fields(&self) -> bool {
         self.shards.iter().flat_map(|shard| &shard.0.databases).any(Database::has_expiring_fields)
+    }
+
+    /// The highest database that has keys.
+    pub(crate) fn last_database(&self) -> Option<usize> {
+        self.shards
+            .iter()
+            .filter_map(|shard| shard.0.databases.iter().rposition(|it| !it.entries().is_empty()))
+            .max()
     }
 
     /// The whole file, a chunk at a time. Every call gives the same bytes.

@@ -39,7 +39,21 @@ pub struct Part {
     pub bytes: Bytes,
 }
 
+/// A key as `DUMP` and `PEXPIRETIME` give it.
+#[derive(Debug)]
+pub struct DumpedKey {
+    /// Its database.
+    pub db: u8,
+    /// Its name.
+    pub name: Bytes,
+    /// When it expires, in Unix milliseconds.
+    pub expires_ms: Option<i64>,
+    /// Its value.
+    pub payload: Bytes,
+}
+
 types::wire_fields! {
+    DumpedKey { db, name, expires_ms, payload }
     Import { libraries, parts, settings }
     Setting { name, value }
     Part { db, key, expires_ms, offset, is_last, bytes }

@@ -19,11 +19,13 @@
 
 mod backlog;
 mod effects;
+mod limits;
 mod mark;
 mod recorder;
 mod rules;
 
 pub use backlog::{Backlog, Cursor, Lost, Read, Retention, Span};
+pub use limits::{FollowerLimits, StreamGuard, Unsupported};
 pub use mark::{Anchor, Mark};
 pub(crate) use recorder::Recorder;
 pub(crate) use rules::replicate_command;

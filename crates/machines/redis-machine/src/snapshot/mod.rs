@@ -12,6 +12,7 @@
 //! | 7 | 0 | the order in which scripts are evicted, if any can be |
 //! | 8 | position | the hold of a long script, then the parts of its writes |
 //! | 9 | 0 | the positions of an import that follows another server |
+//! | 10 | 0 | the fallback server, its fence, and where the last import ended |
 
 mod assembly;
 mod load;

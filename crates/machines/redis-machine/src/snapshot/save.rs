@@ -7,7 +7,8 @@ use state_machine::{Fatal, Record, RecordIter, Space};
 use types::Wire;
 
 use super::piece::{
-    EVICTABLE_SCRIPTS, FOLLOWING, FORMAT, HOLD, KEYS, LIBRARIES, OFFERS, SCRIPTS, SERVER, SESSIONS, write_key,
+    EVICTABLE_SCRIPTS, FALLBACK, FOLLOWING, FORMAT, HOLD, KEYS, LIBRARIES, OFFERS, SCRIPTS, SERVER, SESSIONS,
+    write_key,
 };
 use crate::state::State;
 
@@ -72,9 +73,11 @@ impl Snapshot {
         let hold = self.state.hold.iter().flat_map(|hold| {
             [hold.to_bytes()].into_iter().chain(hold.staged.iter().map(|part| part.to_bytes()))
         });
+        let fallback = Some(&*self.state.fallback).filter(|record| **record != Default::default());
         numbered(EVICTABLE_SCRIPTS, order.map(|order| order.to_bytes()).into_iter())
             .chain(numbered(HOLD, hold))
             .chain(numbered(FOLLOWING, self.state.following.iter().map(Wire::to_bytes)))
+            .chain(numbered(FALLBACK, fallback.into_iter().map(Wire::to_bytes)))
     }
 
     fn server_record(&self) -> Bytes {
@@ -132,7 +135,7 @@ impl state_machine::Snapshot for Snapshot {
     fn records(&self, after: Option<(Space, Bytes)>) -> Result<RecordIter<'_>, Fatal> {
         let resumed = match &after {
             Some((KEYS, key)) => Position::from_key(key),
-            Some((EVICTABLE_SCRIPTS | HOLD | FOLLOWING, _)) => {
+            Some((EVICTABLE_SCRIPTS | HOLD | FOLLOWING | FALLBACK, _)) => {
                 Some(Position { db: usize::MAX, ..Position::default() })
             }
             _ => None,

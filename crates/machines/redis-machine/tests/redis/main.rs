@@ -5,6 +5,7 @@ mod caches;
 mod clients;
 mod collections;
 mod determinism;
+mod fallback;
 mod follow;
 mod followers;
 mod long_scripts;

@@ -1,0 +1,137 @@
+//! What `althing fallback` needs of a keyspace: its shards' records, its ports' view of the fallback, and single keys to compare.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::StreamExt;
+use futures_util::future::{BoxFuture, try_join_all};
+use futures_util::stream::FuturesUnordered;
+use redis_machine::fallback::{LinkState, PortReport, Record, Report, Step};
+use redis_machine::{Batch, DbKey, DumpedKey, Request, parse_i64, slot_of};
+use rpc::{Codec, Method};
+use service_kit::{ApiError, Host};
+use state_machine::Feature;
+use types::{NodeId, Wire};
+
+use super::RdbKeyspace;
+use crate::shard::Mode;
+
+/// Asks a member's port about the fallback. A member that cannot serve one declines.
+pub const FALLBACK_LINK: Method<FallbackQuery, PortReport> =
+    Method::new("redis.fallback_link", Codec::WIRE, Codec::WIRE);
+
+/// The request of [`FALLBACK_LINK`].
+#[derive(Debug)]
+pub struct FallbackQuery {
+    /// The keyspace's name.
+    pub keyspace: String,
+    /// Whether to ask the fallback for its offset through the log. It reports that every second by itself.
+    pub is_urgent: bool,
+}
+
+types::wire_fields! {
+    FallbackQuery { keyspace, is_urgent }
+}
+
+impl FallbackQuery {
+    /// How long a port waits for the fallback to confirm.
+    pub const WAIT: Duration = Duration::from_secs(3);
+
+    /// The reports of the members that can serve a fallback. Once one says that it is current, the others are not waited for.
+    pub fn ask_all<'a>(&'a self, host: &'a Host) -> BoxFuture<'a, Vec<PortReport>> {
+        let ask = move |member: NodeId| async move {
+            match member.0 == host.member_id() {
+                true => host.rpc().call_self(&FALLBACK_LINK, self).await,
+                false => host.rpc().call(member, &FALLBACK_LINK, self, 2 * Self::WAIT).await.ok(),
+            }
+        };
+        let mut calls = FuturesUnordered::from_iter(host.members().into_iter().map(|member| ask(member.id)));
+        Box::pin(async move {
+            let mut reports = Vec::new();
+            while LinkState::among(&reports) != LinkState::Current
+                && let Some(answer) = calls.next().await
+            {
+                reports.extend(answer);
+            }
+            reports
+        })
+    }
+}
+
+impl RdbKeyspace<'_> {
+    /// Takes a step in every shard, and returns the first shard's record.
+    ///
+    /// # Errors
+    /// A shard refuses, or does not answer.
+    pub fn change_fallback<'a>(&'a self, step: &'a Step) -> BoxFuture<'a, Result<Record, ApiError>> {
+        Box::pin(async move {
+            if !self.host.has(Feature::RedisFallback) {
+                return Err(ApiError::conflict("a fallback needs `althing upgrade finalize` first"));
+            }
+            if self.layout.reshard.is_some() && matches!(step, Step::Fence { .. } | Step::Seal(_)) {
+                return Err(ApiError::conflict("the keyspace is being resharded"));
+            }
+            let steps = (0..self.layout.shard_count()).map(|shard| self.change_fallback_in(shard, step));
+            let mut records = try_join_all(steps).await?;
+            let mut first = records.swap_remove(0);
+            // An import that was cut short may have left the shards at different positions.
+            first.imported.retain(|position| records.iter().all(|other| other.imported.contains(position)));
+            Ok(first)
+        })
+    }
+
+    /// Those of `keys` that exist, with every write that was acknowledged before this call.
+    ///
+    /// # Errors
+    /// A shard refuses, or does not answer.
+    pub fn dump_keys(&self, keys: Vec<DbKey>) -> BoxFuture<'_, Result<Vec<DumpedKey>, ApiError>> {
+        let mut groups = BTreeMap::<_, Vec<_>>::new();
+        for DbKey { db, key } in keys {
+            groups.entry((self.layout.map.shard_of(slot_of(&key)), db)).or_default().push(key);
+        }
+        Box::pin(async move {
+            let mut dumped = Vec::new();
+            for ((shard, db), names) in groups {
+                let mut batch = Batch { db, shard: self.layout.position(shard), ..Batch::default() };
+                for name in &names {
+                    batch.commands.push(&[b"DUMP", name]);
+                    batch.commands.push(&[b"PEXPIRETIME", name]);
+                }
+                let outcome = self.link(shard).run(&mut Request::Batch(batch), Mode::Read).await?;
+                let mut replies = &outcome.replies[..];
+                for name in names {
+                    let Ok(len) = usize::try_from(take_number(&mut replies)?) else {
+                        take_number(&mut replies)?;
+                        continue;
+                    };
+                    let payload = Bytes::copy_from_slice(&replies[..len]);
+                    replies = &replies[len + b"\r\n".len()..];
+                    let expires_ms = Some(take_number(&mut replies)?).filter(|ms| *ms >= 0);
+                    dumped.push(DumpedKey { db, name, expires_ms, payload });
+                }
+            }
+            Ok(dumped)
+        })
+    }
+
+    async fn change_fallback_in(&self, shard: usize, step: &Step) -> Result<Record, ApiError> {
+        let step = match step {
+            Step::Fence { .. } | Step::Seal(_) if sim_hooks::is_planted("switch-skips-fence") => {
+                Step::Inspect
+            }
+            step => step.clone(),
+        };
+        let outcome = self.link(shard).run(&mut Request::Fallback(step), Mode::Log).await?;
+        let report = Report::from_bytes(outcome.replies.into()).map_err(ApiError::unavailable)?;
+        report.error.map_or(Ok(report.record), |error| Err(ApiError::conflict(error)))
+    }
+}
+
+/// Takes an integer reply, or the length of a string.
+fn take_number(replies: &mut &[u8]) -> Result<i64, ApiError> {
+    let line = memchr::memchr(b'\n', replies).and_then(|end| replies.split_off(..=end));
+    let line =
+        line.ok_or_else(|| ApiError::unavailable("a shard has not answered for every key"))?.trim_ascii_end();
+    line.get(1..).and_then(parse_i64).ok_or_else(|| ApiError::conflict(String::from_utf8_lossy(line)))
+}
