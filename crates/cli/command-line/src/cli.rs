@@ -32,6 +32,8 @@ pub enum Command {
     Serve(serve::ServeArgs),
     /// Write the configuration, certificates and keys of a secured cluster
     Init(init::InitArgs),
+    /// Compare, check and install the members' files over ssh
+    Deploy(crate::deploy::DeployArgs),
     /// Run a local cluster for development and testing
     Dev(dev::DevArgs),
     /// Run a proxy that verifies a PBFT cluster's responses
@@ -135,6 +137,9 @@ pub enum Command {
     Compare(crate::assess::CompareArgs),
     /// Import from etcd, Redis, ZooKeeper, Consul or a backup
     Import(import::ImportArgs),
+    /// Keep the old Redis current, and go back to it
+    #[command(subcommand)]
+    Fallback(crate::fallback::FallbackCommand),
     /// Save, inspect and restore snapshots
     #[command(subcommand)]
     Snapshot(import::SnapshotCommand),
@@ -254,6 +259,7 @@ fn uses(command: &str, option: &Arg) -> bool {
     match command {
         "serve" | "init" | "dev" | "repair-quorum" | "lab" | "help" | "completions" | "man"
         | "lock-watchdog" => false,
+        "deploy" => matches!(option, "user" | "password" | "cert" | "client-key"),
         "sim" | "version" => option == "json",
         "agent" => !matches!(option, "endpoints" | "json" | "keyspace"),
         "gateway" => !matches!(option, "json" | "keyspace"),

@@ -10,11 +10,13 @@ mod automation;
 mod bench;
 mod cli;
 mod client;
+mod deploy;
 mod dev;
 mod doctor;
 mod duration;
 pub mod embedded;
 mod eventual;
+mod fallback;
 mod fork;
 #[cfg(development)]
 pub mod fuzzing;
@@ -76,6 +78,7 @@ fn run(cli: Cli) -> Outcome {
     }
     match command {
         Command::Init(args) => init::run(&args),
+        Command::Deploy(args) => deploy::run(client.credentials, &args),
         Command::Serve(args) => serve::run(&args, Host::own_process(args.stop_with_stdin)),
         Command::Dev(args) => dev::run(args),
         Command::Proxy(args) => proxy::run(&client, &args),
@@ -122,6 +125,7 @@ fn run(cli: Cli) -> Outcome {
             block_on(Box::pin(client::maintenance::alarm(&client.client()?, &command)))
         }
         Command::Assess(args) => block_on(Box::pin(assess::run(&client.client()?, &args))),
+        Command::Fallback(command) => block_on(Box::pin(fallback::run(&client.client()?, &command))),
         Command::Compare(args) => block_on(Box::pin(assess::compare(&client.client()?, &args))),
         Command::Import(args) => block_on(Box::pin(import::run(&client.client()?, &args))),
         Command::Snapshot(command) => block_on(Box::pin(import::run_snapshot(&client.client()?, &command))),

@@ -82,6 +82,15 @@ impl<C: Contents> Target<C> {
         Ok(self.client.api_stream(Method::GET, &path, Bytes::new()).await?.into_body())
     }
 
+    /// Sends one request, once, and returns its answer.
+    ///
+    /// # Errors
+    /// The cluster's refusal, or no answer.
+    pub async fn call(&self, route: &str, body: Bytes) -> Result<Body, ApiFailure> {
+        let path = format!("{}/{route}", self.path);
+        Ok(self.client.api_stream(Method::POST, &path, body).await?.into_body())
+    }
+
     /// Sends requests in order. After an outage it starts again with the first, which must do no harm.
     ///
     /// # Errors
@@ -107,7 +116,8 @@ impl<C: Contents> Target<C> {
         attempt().await
     }
 
-    fn name(client: &Client) -> &str {
+    /// The name of the keyspace that a client means.
+    pub fn name(client: &Client) -> &str {
         client.keyspace().unwrap_or(C::MODEL)
     }
 }

@@ -8,7 +8,7 @@ use crate::failure::Outcome;
 
 /// The headings of `althing --help`, with their commands.
 pub const GROUPS: &[(&str, &[&str])] = &[
-    ("Servers", &["dev", "init", "serve", "agent", "gateway", "proxy"]),
+    ("Servers", &["dev", "init", "deploy", "serve", "agent", "gateway", "proxy"]),
     ("Keys", &["put", "get", "del", "watch", "txn", "lease"]),
     ("Locks and elections", &["lock", "locks", "elect"]),
     ("Distributed transactions", &["tx", "saga", "resource", "subscription"]),
@@ -18,7 +18,10 @@ pub const GROUPS: &[(&str, &[&str])] = &[
         "Cluster",
         &["members", "keyspace", "automation", "mirror", "move-leader", "upgrade", "compact", "defrag"],
     ),
-    ("Backup and migration", &["snapshot", "assess", "import", "compare", "repair-quorum", "fork"]),
+    (
+        "Backup and migration",
+        &["snapshot", "assess", "import", "compare", "fallback", "repair-quorum", "fork"],
+    ),
     ("Access control", &["user", "role", "token", "auth"]),
     ("Simulation and benchmarks", &["sim", "lab", "bench"]),
     ("Other", &["help", "completions", "version"]),
