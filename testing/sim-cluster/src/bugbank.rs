@@ -11,7 +11,7 @@ use crate::child::{Failure, Job};
 use crate::lasting::Lasting;
 use crate::planted::{BUGS, Bug};
 use crate::schedule;
-use crate::services::{ACL_USERS, CACHE, FOLLOWERS, HUNG_BACKENDS, HUNG_HOLDERS, SUBSCRIBERS};
+use crate::services::{ACL_USERS, CACHE, FALLBACK, FOLLOWERS, HUNG_BACKENDS, HUNG_HOLDERS, SUBSCRIBERS};
 
 const DEFAULT_SEEDS: u64 = 500;
 
@@ -74,13 +74,13 @@ fn plan(args: &Args, first: &Job) -> anyhow::Result<Vec<Run>> {
     });
     let narrow = Job { options: Options { narrow: true, ..first.options.clone() }, ..first.clone() };
     let named =
-        [CACHE, ACL_USERS, FOLLOWERS, "consul-api", HUNG_BACKENDS, HUNG_HOLDERS, SUBSCRIBERS].map(|name| {
-            Job {
+        [CACHE, ACL_USERS, FALLBACK, FOLLOWERS, "consul-api", HUNG_BACKENDS, HUNG_HOLDERS, SUBSCRIBERS].map(
+            |name| Job {
                 seed: NAMED_SERVICE_SEED,
                 options: Options { service: vec![name.to_owned()], ..first.options.clone() },
                 ..first.clone()
-            }
-        });
+            },
+        );
     let bucket = Job { options: Options { bucket: true, ..first.options.clone() }, ..first.clone() };
     Ok(faults
         .chain([attrition])

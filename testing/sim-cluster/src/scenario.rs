@@ -19,7 +19,7 @@ use crate::child::Failure;
 use crate::processes::{self, Launcher};
 use crate::schedule::FAULT_PHASE;
 use crate::services::{
-    ACL_USERS, CACHE, CLIENT_TLS, FOLLOWERS, HUNG_BACKENDS, HUNG_HOLDERS, MEMORY_ONLY, SUBSCRIBERS,
+    ACL_USERS, CACHE, CLIENT_TLS, FALLBACK, FOLLOWERS, HUNG_BACKENDS, HUNG_HOLDERS, MEMORY_ONLY, SUBSCRIBERS,
 };
 use crate::setup::{KEY_FILE, Setup};
 use crate::site::Site;
@@ -108,6 +108,9 @@ fn phases(site: &mut Site, schedule: Schedule, faults_began: &OnceLock<Duration>
     let explained = [damage::findings(site), vec!["keyspace volatile lost its data".to_owned()]].concat();
     check("doctor", doctor::finds_at_most(site, &explained))?;
     check("replicas are equal", digests::compare(&site.cluster))?;
+    if site.setup.has_link_rates && site.setup.counts_bytes() {
+        check("narrow links", narrow::check_after_faults(site))?;
+    }
     if let Some(ladder) = ladder {
         check("archive", archive::check(site, ladder))?;
     }
@@ -146,6 +149,9 @@ fn check<T>(name: &str, outcome: anyhow::Result<T>) -> Result<T, Failure> {
 
 fn start(site: &mut Site) -> anyhow::Result<Vec<Running>> {
     std::fs::write(KEY_FILE, KEY)?;
+    if site.setup.has_link_rates {
+        narrow::limit_links(site);
+    }
     if site.setup.has_service(CLIENT_TLS) {
         client_tls::install(site)?;
     }
@@ -177,7 +183,9 @@ fn start(site: &mut Site) -> anyhow::Result<Vec<Running>> {
 
 fn create_keyspaces(admin: &Client, setup: &Setup) -> anyhow::Result<()> {
     await_replicas(admin)?;
-    if [MEMORY_ONLY, CACHE, ACL_USERS, FOLLOWERS, SUBSCRIBERS].into_iter().any(|name| setup.has_service(name))
+    if [MEMORY_ONLY, CACHE, ACL_USERS, FALLBACK, FOLLOWERS, SUBSCRIBERS]
+        .into_iter()
+        .any(|name| setup.has_service(name))
     {
         // If the first start was interrupted, the cluster has not enabled the feature by itself.
         admin.insist("upgrade finalize", "pbft stays at version")?;
@@ -188,8 +196,9 @@ fn create_keyspaces(admin: &Client, setup: &Setup) -> anyhow::Result<()> {
     }) {
         admin.insist("keyspace create system", "already exists")?;
     }
-    let created: BTreeMap<_, _> =
+    let mut created: BTreeMap<_, _> =
         setup.services.iter().filter_map(|it| Some((it.port, it.create?))).collect();
+    created.extend(setup.counts_bytes().then_some((narrow::KEYSPACE, "--model redis")));
     for (name, options) in created {
         admin.insist(format!("keyspace create {name} {options}").trim_end(), "already exists")?;
     }

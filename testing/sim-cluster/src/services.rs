@@ -13,7 +13,7 @@ use workloads::limited_users::LimitedUsers;
 use workloads::locks::Locks;
 use workloads::memcached::Items;
 use workloads::outbox::Outbox;
-use workloads::redis::{AclUsers, Cache, Followers, MemoryOnly, RedisKeys, Scripts, Structures};
+use workloads::redis::{AclUsers, Cache, Fallback, Followers, MemoryOnly, RedisKeys, Scripts, Structures};
 use workloads::registry::{Instances, Routes};
 use workloads::sagas::Sagas;
 use workloads::services::{ETCD_LOAD, SHARDED, start_etcd};
@@ -68,6 +68,9 @@ pub const ACL_USERS: &str = "acl-users";
 
 /// It needs cluster version 4, so it runs only when it is named.
 pub const FOLLOWERS: &str = "redis-followers";
+
+/// It needs cluster version 5, so it runs only when it is named.
+pub const FALLBACK: &str = "redis-fallback";
 
 /// It makes a run much longer, so it runs only when it is named.
 pub const HUNG_TRANSACTIONS: &str = "hung-transactions";
@@ -151,6 +154,12 @@ pub const EXTRAS: &[Service] = &[
         port: "",
         create: None,
         start: |cluster| Ok(Running::start(HUNG_HOLDERS, Locks, cluster)),
+    },
+    Service {
+        name: FALLBACK,
+        port: "moved",
+        create: Some("--model redis"),
+        start: |cluster| Ok(Running::start(FALLBACK, Fallback("moved"), cluster)),
     },
 ];
 

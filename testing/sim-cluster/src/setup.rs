@@ -12,8 +12,8 @@ use crate::args::Options;
 use crate::dialogues::DIALOGUES;
 use crate::lasting::{Lasting, SMALL_MEMORY};
 use crate::services::{
-    ACL_USERS, CACHE, EXTRAS, FOLLOWERS, HUNG_BACKENDS, HUNG_HOLDERS, HUNG_TRANSACTIONS, LIMITED_USERS,
-    MEMORY_ONLY, SERVICES, SUBSCRIBERS, SYSTEM_QUOTA, Service,
+    ACL_USERS, CACHE, EXTRAS, FALLBACK, FOLLOWERS, HUNG_BACKENDS, HUNG_HOLDERS, HUNG_TRANSACTIONS,
+    LIMITED_USERS, MEMORY_ONLY, SERVICES, SUBSCRIBERS, SYSTEM_QUOTA, Service,
 };
 use crate::{archive, attrition, narrow};
 
@@ -62,7 +62,9 @@ pub struct Setup {
     pub has_attrition: bool,
     /// The fault that does not end, in place of the others.
     pub lasting: Option<Lasting>,
-    /// Whether links have a rate, in place of the faults.
+    /// Whether links have a rate during the usual faults.
+    pub has_link_rates: bool,
+    /// Whether narrow links take the place of the faults.
     pub has_narrow_links: bool,
     /// Whether a second cluster mirrors this one.
     pub has_mirror: bool,
@@ -190,6 +192,7 @@ impl Setup {
             has_bucket: options.bucket,
             has_fork: options.forks,
             seed,
+            has_link_rates: has_schedule && !options.bucket && options.service.is_empty(),
             has_narrow_links: options.narrow,
             has_attrition: options.attrition,
             lasting,
@@ -208,6 +211,12 @@ impl Setup {
     pub fn flags_of(&self, node: usize) -> Option<String> {
         let is_small = self.has_service(CACHE) && node == 0;
         self.lasting.and_then(|fault| fault.flags(node)).or(is_small.then(|| SMALL_MEMORY.to_owned()))
+    }
+
+    /// Whether the run checks the bytes on its links. That takes a Redis keyspace, which a BFT cluster cannot have.
+    pub fn counts_bytes(&self) -> bool {
+        (self.has_narrow_links || self.has_link_rates)
+            && self.protocol.capabilities().fault == FaultModel::Crash
     }
 
     pub fn has_archive(&self) -> bool {
@@ -278,6 +287,7 @@ fn choose_extras(
             && ![
                 CACHE,
                 ACL_USERS,
+                FALLBACK,
                 FOLLOWERS,
                 HUNG_BACKENDS,
                 HUNG_HOLDERS,

@@ -308,6 +308,7 @@ def rights(cluster: Cluster) -> None:
 
 def start_followers(stack: ExitStack, cluster: Cluster) -> list[Connection]:
     flags = ("--repl-diskless-load", "swapdb")
+    cluster.run("keyspace", "update", "redis", "--set", "follower-version=7.4")
     followers = [stack.enter_context(server("redis74")), stack.enter_context(server("valkey", *flags))]
     write(cluster.ports[0], [*generate(3, 200), ["hsetex", "timed", "ex", "9000", "fields", "1", "a", "1"], ["hset", "timed", "b", "2"]])
     for follower, port in zip(followers, cluster.ports * 2, strict=False):
@@ -318,6 +319,7 @@ def start_followers(stack: ExitStack, cluster: Cluster) -> list[Connection]:
 
 def briefly(program: str) -> None:
     with new_cluster(program, 1) as cluster, server("redis74") as follower:
+        cluster.run("keyspace", "update", "redis", "--set", "follower-version=7.4")
         write(cluster.ports[0], generate(1, 150))
         follower.call(f"replicaof 127.0.0.1 {cluster.ports[0]}")
         catch_up(follower, cluster.ports[0])

@@ -33,8 +33,14 @@ pub(super) fn followers(althing: &Althing) -> anyhow::Result<()> {
     run(command.arg("--cli").arg(valkey.join("valkey-cli")))
 }
 
+/// Debian 12's Redis is 7.0, which cannot hold all that a keyspace can.
+pub(super) fn fallback(althing: &Althing) -> anyhow::Result<()> {
+    run(python("fallback.py", althing).env("OLD_SERVER", programs::server()?))
+}
+
 pub(super) fn round_trip(althing: &Althing) -> anyhow::Result<()> {
-    run(python("round_trip.py", althing).env("VALKEY_SERVER", programs::valkey()?.join("valkey-server")))
+    run(python("cut_over.py", althing).env("REDIS_SERVER", programs::server()?))?;
+    run(python("round_trip.py", althing).arg(programs::valkey()?.join("valkey-server")))
 }
 
 fn generate(althing: &Althing, command_rounds: &str, acl_seconds: &str) -> anyhow::Result<()> {

@@ -72,7 +72,9 @@ enum Part {
     Acl,
     /// Redis 7.4 and Valkey 9 as followers under generated commands, kills and changes of leader; tools, shards and rights
     Followers,
-    /// From Valkey to a keyspace and back, under a job queue and sessions
+    /// `althing fallback` with Redis 7.0 and Sentinel
+    Fallback,
+    /// Disturbed cut-overs; from Valkey with Sentinel, users and a full cache to a keyspace and back, while clients write
     RoundTrip,
     /// Memory and CPU time beside Valkey 9; needs an optimised build
     Costs,
@@ -102,6 +104,7 @@ pub fn run(althing: &Althing, options: &RedisOptions) -> anyhow::Result<()> {
         Part::Differential => compared::at_length(althing),
         Part::Moving => current::moving(althing),
         Part::Acl => current::acl(althing),
+        Part::Fallback => compared::fallback(althing),
         Part::Followers => compared::followers(althing),
         Part::RoundTrip => compared::round_trip(althing),
         Part::Costs => current::costs(althing),

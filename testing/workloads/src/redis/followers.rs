@@ -1,5 +1,6 @@
 //! A follower that keeps moving from member to member holds only committed writes, whole transactions, and in the end the same data.
 
+mod fallback;
 mod follower;
 
 use std::collections::BTreeMap;
@@ -10,6 +11,7 @@ use std::time::Duration;
 use anyhow::{Context, ensure};
 use cluster::redis::Connection;
 
+pub use self::fallback::Fallback;
 use self::follower::{Data, Follower};
 use crate::{Target, Workload, net};
 

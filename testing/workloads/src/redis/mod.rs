@@ -20,7 +20,7 @@ pub use acl::AclUsers;
 pub use cache::Cache;
 pub use channel::Channel;
 pub use expiry::Expiry;
-pub use followers::Followers;
+pub use followers::{Fallback, Followers};
 pub use keys::RedisKeys;
 pub use listings::Listings;
 pub use memory_only::{Absence, MemoryOnly, Outages, Restart};

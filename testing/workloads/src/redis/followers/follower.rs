@@ -14,6 +14,8 @@ pub(super) type Data = BTreeMap<String, Vec<String>>;
 #[derive(Default)]
 pub(super) struct Follower {
     pub(super) data: Data,
+    /// The address that it announces.
+    name: Option<&'static str>,
     position: Option<Position>,
     /// The journal that it held before each snapshot.
     pub(super) replaced_journals: Vec<Vec<String>>,
@@ -33,6 +35,10 @@ pub(super) struct Link {
 }
 
 impl Follower {
+    pub(super) fn named(name: &'static str) -> Follower {
+        Follower { name: Some(name), ..Follower::default() }
+    }
+
     pub(super) fn offset(&self) -> u64 {
         self.position.as_ref().map_or(0, |position| position.offset)
     }
@@ -42,6 +48,9 @@ impl Follower {
         let mut link = Link { input: BufReader::new(net::connect(address)?), read_bytes: 0 };
         if let Some(token) = net::token() {
             link.call(&format!("auth {token}"))?;
+        }
+        if let Some(name) = self.name {
+            link.call(&format!("replconf ip-address {name}"))?;
         }
         let request =
             self.position.as_ref().map_or("? -1".to_owned(), |it| format!("{} {}", it.id, it.offset + 1));
@@ -78,6 +87,10 @@ impl Follower {
         Ok(())
     }
 
+    pub(super) fn acknowledge(&self, link: &mut Link) -> anyhow::Result<()> {
+        Ok(link.input.get_mut().write_all(format!("replconf ack {}\r\n", self.offset()).as_bytes())?)
+    }
+
     fn check_count(&mut self) {
         let len = self.data.get("journal").map_or(0, Vec::len);
         let count = self.data.get("count").map_or("0", |count| &count[0]);
@@ -93,7 +106,7 @@ impl Follower {
 fn apply(data: &mut Data, command: &[&str]) -> anyhow::Result<()> {
     let owned = |words: &[&str]| Vec::from_iter(words.iter().map(|word| (*word).to_owned()));
     let (name, key, rest) = match command {
-        ["MULTI" | "EXEC" | "PING"] | ["SELECT", "0"] => return Ok(()),
+        ["MULTI" | "EXEC" | "PING"] | ["SELECT", "0"] | ["REPLCONF", "GETACK", "*"] => return Ok(()),
         [name, key, rest @ ..] => (name.to_ascii_uppercase(), (*key).to_owned(), rest),
         _ => bail!("no client has caused it"),
     };
