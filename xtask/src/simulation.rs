@@ -95,10 +95,7 @@ fn run_seeds(program: &Path, subcommand: &[&str], budget: &SeedBudget) -> anyhow
             _ => budget.other_protocols,
         };
         command::run(sim(protocol, seeds).args(["--buggify", "--ledger"]).arg(ledger.path()))?;
-        // PBFT does not meet these bounds in every seed (`docs/internals/simulation.md`).
-        if protocol != BYZANTINE {
-            command::run(sim(protocol, seeds / SEEDS_PER_NARROW_SEED).arg("--narrow"))?;
-        }
+        command::run(sim(protocol, seeds.div_ceil(SEEDS_PER_NARROW_SEED)).arg("--narrow"))?;
     }
     for algorithm in ALGORITHMS {
         command::run(&mut sim(algorithm, budget.algorithms))?;

@@ -145,6 +145,12 @@ impl Instance {
         self.record.batches.iter().find(|it| it.digest == digest).map(|it| &it.batch)
     }
 
+    /// The batch that was proposed in `view`, unless the slot is decided. A peer then gets the commit certificate, and fetches the batch.
+    pub fn open_proposal(&self, view: u64) -> Option<&Named> {
+        let vote = self.record.accepted.filter(|it| it.view == view && self.decided().is_none())?;
+        self.record.batches.iter().find(|it| it.digest == vote.digest && it.batch.view == view)
+    }
+
     /// The digest of the decided batch, or else of the accepted one, if that batch still has to be fetched.
     pub fn missing(&self) -> Option<Digest> {
         let wanted = self.decided().or(self.record.accepted.map(|vote| vote.digest))?;

@@ -9,6 +9,7 @@
 
 mod checkpoint;
 mod execute;
+mod fetch;
 mod invariants;
 mod normal_case;
 mod outbox;
@@ -32,6 +33,7 @@ use types::{BrokenInvariant, Epoch, Fingerprinter, NodeId, Now, Rng, SessionId, 
 
 use self::checkpoint::ExecutionReports;
 use self::execute::epoch_of;
+use self::fetch::Fetches;
 use self::normal_case::MEMBERSHIP_SLOT;
 use self::outbox::Outbox;
 use self::snapshot::Snapshots;
@@ -89,6 +91,8 @@ pub struct Pbft {
     pub(crate) state_transfer: Option<StateTransfer>,
     /// The periodic exchange of status messages, which replaces lost messages.
     pub(crate) peers: Peers,
+    /// The missing batches that are on their way from or to peers.
+    pub(crate) fetches: Fetches,
     /// The messages that the next flush sends.
     pub(crate) outbox: Outbox,
     /// The role, view and leader that the driver was last told.
@@ -363,6 +367,7 @@ impl Pbft {
             reads_queued: Vec::new(),
             pending_commands: BTreeMap::new(),
             state_transfer: None,
+            fetches: Fetches::default(),
             outbox: Outbox::default(),
             announced: None,
         }

@@ -44,6 +44,25 @@ struct Queue {
     served: Option<u64>,
     /// The request that headed the queue when the view began, until it leaves the queue.
     first_in_view: Option<u64>,
+    /// The request that was executed last in this view. Requests travel in order, so the earlier ones that still wait were lost.
+    executed_last: Option<u64>,
+}
+
+impl Queue {
+    /// Whether it is too large to be sent again merely because it is late.
+    fn is_large(&self) -> bool {
+        self.bytes > consensus::REPEAT_BYTES_MAX
+    }
+
+    fn head(&self) -> Option<&Waiting> {
+        self.waiting.values().find(|it| it.timed)
+    }
+
+    /// The highest number that is relayed when overdue. In a large queue, the requests after the head are slow unless they were overtaken.
+    fn last_to_relay(&self) -> u64 {
+        let head = self.head().filter(|_| self.is_large());
+        head.map_or(u64::MAX, |head| head.request.number.max(self.executed_last.unwrap_or(0)))
+    }
 }
 
 #[derive(Clone, Debug, Hash)]
@@ -164,8 +183,9 @@ impl Pool {
         self.executed.entry(slot).or_default().push(key);
         self.executed_set.insert(key);
         self.remove(key);
-        let served = &mut self.queues.entry(key.0).or_default().served;
-        *served = (*served).max(Some(key.1));
+        let queue = self.queues.entry(key.0).or_default();
+        queue.served = queue.served.max(Some(key.1));
+        queue.executed_last = Some(key.1);
     }
 
     /// Restarts the timer at the head of each queue from which an earlier request was just executed. Otherwise a long queue would make a
@@ -227,6 +247,7 @@ impl Pool {
     pub fn begin_view(&mut self, now: Time) {
         for queue in self.queues.values_mut() {
             queue.first_in_view = queue.waiting.iter().find(|(_, it)| it.timed).map(|(number, _)| *number);
+            queue.executed_last = None;
             queue.unproposed = queue.waiting.keys().copied().collect();
             queue.waiting.values_mut().for_each(|it| (it.since, it.relayed) = (now, false));
         }
@@ -244,10 +265,11 @@ impl Pool {
         self.queues.get(&origin).is_some_and(|queue| queue.waiting.contains_key(&number))
     }
 
-    /// The pending requests of `origin`.
-    pub fn waiting_of(&self, origin: NodeId) -> Vec<Request> {
-        let queue = self.queues.get(&origin).into_iter();
-        queue.flat_map(|queue| queue.waiting.values()).map(|it| it.request.clone()).collect()
+    /// The requests of `origin` to send to a new primary. A large queue leaves out those that the view has inherited.
+    pub fn to_resubmit(&self, origin: NodeId) -> Vec<Request> {
+        let Some(queue) = self.queues.get(&origin) else { return Vec::new() };
+        let requests = queue.waiting.values().map(|it| &it.request);
+        requests.filter(|it| !queue.is_large() || queue.unproposed.contains(&it.number)).cloned().collect()
     }
 
     /// Returns the requests that have waited for `timeout` and were not relayed yet, and marks them as relayed.
@@ -255,18 +277,12 @@ impl Pool {
     /// The timers of this replica's (`own`) requests restart, because the other backups only now learn of those requests and start their
     /// own timers.
     pub fn take_overdue(&mut self, now: Time, timeout: Duration, own: NodeId) -> Vec<Request> {
-        // A long queue whose head keeps moving is only slow, and relaying it would slow it further.
-        let is_draining = |queue: &Queue| {
-            let head = queue.waiting.values().find(|it| it.timed);
-            queue.bytes > consensus::REPEAT_BYTES_MAX && head.is_some_and(|head| now < head.since + timeout)
-        };
         let mut due = Vec::new();
-        for it in self
-            .queues
-            .values_mut()
-            .filter(|queue| !is_draining(queue))
-            .flat_map(|queue| queue.waiting.values_mut())
-        {
+        let candidates = self.queues.values_mut().flat_map(|queue| {
+            let last = queue.last_to_relay();
+            queue.waiting.range_mut(..=last)
+        });
+        for (_, it) in candidates {
             if !it.relayed && now >= it.since + timeout {
                 it.relayed = true;
                 if it.request.origin == own {
@@ -294,8 +310,14 @@ impl Pool {
     /// For the first timed request of each queue: when its timer started, and whether it was relayed. Timing the heads suffices, because
     /// every pending request eventually reaches the head of its queue.
     pub fn heads(&self) -> impl Iterator<Item = (Time, bool)> + '_ {
-        let heads = self.queues.values().filter_map(|queue| queue.waiting.values().find(|it| it.timed));
-        heads.map(|it| (it.since, it.relayed))
+        self.queues.values().filter_map(Queue::head).map(|it| (it.since, it.relayed))
+    }
+
+    /// When the oldest head began to count against the primary. The head of a large queue gets `grace` first, because its relay
+    /// has three more links to cross.
+    pub fn censored_since(&self, grace: Duration) -> Option<Time> {
+        let since = |queue: &Queue| Some(queue.head()?.since + grace * u32::from(queue.is_large()));
+        self.queues.values().filter_map(since).min()
     }
 }
 
@@ -366,6 +388,18 @@ mod tests {
         assert_eq!(since(&pool), [5, 0]);
         pool.restart_timers(Time(7));
         assert_eq!(since(&pool), [5, 0], "nobody was served meanwhile");
+    }
+
+    #[test]
+    fn a_large_queue_relays_only_its_head_and_what_was_overtaken() {
+        let mut pool = Pool::new(1 << 20, 0, Slot(0));
+        assert!((1..200).all(|number| pool.admit(Time(0), Slot(0), request(1, number, 0))));
+        let relayed = |pool: &mut Pool| {
+            Vec::from_iter(pool.take_overdue(Time(1), Duration::ZERO, NodeId(1)).iter().map(|it| it.number))
+        };
+        assert_eq!(relayed(&mut pool), [1]);
+        pool.note_executed(Slot(1), &request(1, 4, 0));
+        assert_eq!(relayed(&mut pool), [2, 3]);
     }
 
     #[test]

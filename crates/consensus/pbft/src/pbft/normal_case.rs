@@ -96,6 +96,7 @@ impl Pbft {
         if let Some(instance) = self.log.at(slot) {
             instance.note_prepare(id, vote, signature);
         }
+        self.fetches.note_size(proposal.batch.cost_bytes());
         self.send_others(Body::PrePrepare { view: vote.view, slot, proposal: proposal.clone(), signature });
         self.accept(slot, vote, Some(proposal));
     }
@@ -123,6 +124,7 @@ impl Pbft {
         if is_acceptable && let Some(instance) = self.log.at(slot) {
             let vote = Vote { view, digest: proposal.digest };
             instance.note_prepare(primary, vote, signature);
+            self.fetches.note_size(proposal.batch.cost_bytes());
             self.accept(slot, vote, Some(proposal));
         }
     }
@@ -156,6 +158,7 @@ impl Pbft {
                     self.with_instance(slot, |instance| {
                         instance.note_prepare(from, Vote { view, digest }, *signature)
                     });
+                    self.resend_overtaken(from, view, slot);
                 }
                 Statement::Commit { view, slot, digest } => {
                     self.with_instance(slot, |instance| {

@@ -20,9 +20,25 @@ const DOUBLINGS_MAX: u32 = 3;
 impl Stall {
     /// Whether `bytes` of data, which should advance `position`, are to be sent again now.
     pub fn poll_repeat(&mut self, config: &Config, now: Time, position: u64, bytes: u64) -> bool {
-        if bytes <= REPEAT_BYTES_MAX {
-            return true;
+        bytes <= REPEAT_BYTES_MAX || self.poll_stalled(config, now, position)
+    }
+
+    /// The same for data that is sent at once whenever `position` is new.
+    pub fn poll_send(&mut self, config: &Config, now: Time, position: u64, bytes: u64) -> bool {
+        if self.position == Some(position) {
+            return self.poll_repeat(config, now, position, bytes);
         }
+        *self = Stall { position: Some(position), since: now, doublings: 0 };
+        true
+    }
+
+    /// Notes that nothing is awaited. The next poll starts a new wait.
+    pub fn stop(&mut self) {
+        *self = Stall::default();
+    }
+
+    /// Whether `position` has stayed the same for the whole wait, which then starts again.
+    pub fn poll_stalled(&mut self, config: &Config, now: Time, position: u64) -> bool {
         let wait = config.election_timeout * 2u32.pow(self.doublings);
         let waited = now.since(self.since);
         if self.position.replace(position) != Some(position) {

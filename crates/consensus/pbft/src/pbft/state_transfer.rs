@@ -73,8 +73,8 @@ impl Pbft {
     pub(crate) fn on_state(&mut self, now: Now, from: NodeId, manifest: Manifest) {
         // A stalled transfer gives way to a later snapshot, because all peers may have closed the old one.
         let is_stuck = |current: &StateTransfer| {
-            let timeouts =
-                if current.chunk_bytes > Some(REPEAT_BYTES_MAX) { LARGE_CHUNK_TIMEOUTS } else { 1 };
+            let bytes = current.chunk_bytes.unwrap_or(self.fetches.batch_bytes);
+            let timeouts = if bytes > REPEAT_BYTES_MAX { LARGE_CHUNK_TIMEOUTS } else { 1 };
             !current.installing
                 && manifest.meta.at > current.manifest.meta.at
                 && now.mono >= current.progress_at + self.config.common.election_timeout * timeouts
@@ -118,8 +118,9 @@ impl Pbft {
         let others = self.config.others();
         let timeout = self.config.common.heartbeat_interval * 2;
         let Some(current) = &mut self.state_transfer else { return };
-        // If no peer has delivered the first chunk in time, it may be large.
-        let bytes = current.chunk_bytes.unwrap_or(if current.requests < others.len() { 0 } else { u64::MAX });
+        // The first chunk is likely to be large if batches are, or if no peer has delivered it in time.
+        let guess = if current.requests < others.len() { self.fetches.batch_bytes } else { u64::MAX };
+        let bytes = current.chunk_bytes.unwrap_or(guess);
         let is_late = !current.installing && !current.staging && now.mono >= current.requested_at + timeout;
         if is_late && current.stall.poll_repeat(&self.config.common, now.mono, current.staged, bytes) {
             let after = others.iter().find(|node| **node > current.from).or(others.first());

@@ -3,7 +3,6 @@
 //!
 //! ```text
 //!   Status ══▶ each peer: NewView or ViewChange; Stable; Committed or State; its own votes and proposals
-//!   a digest without its batch ─▶ Fetch ─▶ Fetched
 //! ```
 //!
 //! Consensus messages are not acknowledged, so this exchange is what replaces a lost one. A replica sends its status every heartbeat
@@ -12,15 +11,14 @@
 //! `══▶` is a broadcast. A *stable checkpoint* is a slot that a quorum has executed, and is also called the low water mark. A *commit
 //! certificate* is a quorum's signed COMMITs. Both votes and certificates name a batch of requests only by its digest.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
-use consensus::REPEAT_BYTES_MAX;
-use types::{NodeId, Now, Slot, Time, assert_invariant};
+use types::{NodeId, Now, Slot, Time, Wire, assert_invariant};
 
 use super::Pbft;
 use super::stall::Stall;
 use crate::message::{Body, Status};
-use crate::{Certificate, Digest, Named, Request, Statement};
+use crate::{Certificate, Named, Request, Statement};
 
 /// The status timer, what peers have reported, and the limits on answering them.
 #[derive(Clone, Debug, Default, Hash)]
@@ -29,60 +27,34 @@ pub(crate) struct Peers {
     pub status_at: Option<Time>,
     /// When each peer's status was last answered.
     answered_at: BTreeMap<NodeId, Time>,
-    /// Bytes of batches sent to each peer in answer to fetches, since this replica's last status.
-    sent_bytes: BTreeMap<NodeId, u64>,
-    /// Slots whose batch was asked for since the last status.
-    fetching: BTreeSet<Slot>,
-    /// Counts statuses, so that a repeated fetch goes to another peer.
-    round: u64,
     /// A slot beyond ours that a peer claims to have executed. It only makes statuses more frequent, so a false claim is harmless.
     ahead: Option<Slot>,
     /// The view of each peer that reports being *active*: in normal operation, not in a view change.
     active: BTreeMap<NodeId, u64>,
     /// What this replica had executed at its last status.
     pub executed_at_last_status: Option<Slot>,
-    /// The size of the latest batch that this replica has fetched.
-    fetched_bytes: u64,
     /// Paces the repeats of this replica's overdue requests.
     requests: Stall,
-    /// Paces the repeats of proposals to each peer.
-    proposals: BTreeMap<NodeId, Stall>,
-    /// The answers to each peer's fetches that may still be on their way.
-    fetched: BTreeMap<NodeId, Fetched>,
+    repeats: BTreeMap<NodeId, Repeats>,
 }
 
-/// The batches that a peer was sent, and has not executed.
+/// Paces the large answers to one peer's statuses.
 #[derive(Clone, Debug, Default, Hash)]
-struct Fetched {
-    sizes: BTreeMap<(Slot, Digest), u64>,
-    /// The sum of `sizes`.
-    bytes: u64,
-    stall: Stall,
-}
-
-impl Fetched {
-    fn forget_upto(&mut self, slot: Slot) {
-        while let Some(first) = self.sizes.first_entry().filter(|first| first.key().0 <= slot) {
-            self.bytes -= first.remove();
-        }
-    }
-
-    /// Notes a batch, and returns whether to send it.
-    fn admit(&mut self, batch: (Slot, Digest), bytes: u64) -> bool {
-        let is_new = self.sizes.insert(batch, bytes).is_none();
-        if is_new {
-            self.bytes += bytes;
-        }
-        is_new || self.bytes <= REPEAT_BYTES_MAX
-    }
+struct Repeats {
+    proposals: Stall,
+    /// The view and slot of its latest PREPARE, while this replica was the primary.
+    prepared: (u64, Slot),
+    view_change: Stall,
+    new_view: Stall,
+    manifest: Stall,
+    /// For the certificates and votes of the slots that this replica has executed, and the peer has not.
+    backlog: Stall,
+    /// The last slot whose commit certificate was sent.
+    certified: Slot,
 }
 
 /// How many slots one answer to a status covers.
 const RETRANSMIT_SLOTS_MAX: usize = 256;
-/// The most batches that one call of `fetch_missing` asks for.
-const FETCHES_MAX: usize = 64;
-/// Large batches are fetched only this many slots ahead of execution. Later ones would delay the oldest, or a snapshot.
-const LARGE_FETCH_SLOTS: u64 = 8;
 
 impl Peers {
     pub fn new(now: Time) -> Peers {
@@ -115,9 +87,7 @@ impl Pbft {
         // Execution may have advanced far enough to accept more of the proposals that this view's NEW-VIEW carried over.
         self.accept_inherited();
         self.retry_chunk(now);
-        self.peers.fetching.clear();
-        self.peers.sent_bytes.clear();
-        self.peers.round += 1;
+        self.retry_fetches(now);
         self.peers.executed_at_last_status = Some(self.executed);
         self.send_others(Body::Status(Status {
             view: self.meta.view,
@@ -131,38 +101,6 @@ impl Pbft {
         let config = &self.config.common;
         let pause = if is_busy { config.heartbeat_interval } else { config.election_timeout };
         self.peers.status_at = (!self.config.others().is_empty()).then(|| now.mono + pause);
-    }
-
-    /// Asks for the batches of which only the digest is known, from a NEW-VIEW or a commit certificate. Each retry asks another peer.
-    pub(crate) fn fetch_missing(&mut self) {
-        let missing =
-            self.log.above(self.executed).filter_map(|(slot, instance)| Some((slot, instance.missing()?)));
-        let is_new = |(slot, _): &(Slot, Digest)| !self.peers.fetching.contains(slot);
-        let is_near = |(slot, _): &(Slot, Digest)| {
-            self.peers.fetched_bytes <= REPEAT_BYTES_MAX || slot.above(self.executed) <= LARGE_FETCH_SLOTS
-        };
-        let missing: Vec<(Slot, Digest)> =
-            missing.take_while(is_near).filter(is_new).take(FETCHES_MAX).collect();
-        let others = self.config.others();
-        for (slot, digest) in missing {
-            self.peers.fetching.insert(slot);
-            let turn = (slot.0.wrapping_add(self.peers.round)).checked_rem(others.len() as u64).unwrap_or(0);
-            if let Some(peer) = usize::try_from(turn).ok().and_then(|turn| others.get(turn)) {
-                self.send(*peer, Body::Fetch { slot, digest });
-            }
-        }
-    }
-
-    /// Stores a fetched batch, if it is the one that the slot lacks. The replica may then be able to send its PREPARE.
-    pub(crate) fn on_fetched(&mut self, slot: Slot, named: Named) {
-        let Some(instance) = self.log.at(slot).filter(|instance| instance.missing() == Some(named.digest))
-        else {
-            return;
-        };
-        self.peers.fetched_bytes = named.batch.cost_bytes();
-        instance.store_batch(named);
-        self.writes.mark_dirty(slot);
-        self.advance(slot);
     }
 
     /// Marks slots as committed from verified commit certificates, without having seen the votes.
@@ -206,37 +144,45 @@ impl Pbft {
             let soon = now.mono + self.config.common.heartbeat_interval;
             self.peers.status_at = self.peers.status_at.map(|at| at.min(soon));
         }
-        if let Some(fetched) = self.peers.fetched.get_mut(&from) {
-            fetched.forget_upto(status.executed);
-            if fetched.stall.poll_repeat(&self.config.common, now.mono, status.executed.0, fetched.bytes) {
-                fetched.forget_upto(Slot(u64::MAX));
-            }
-        }
-        self.retransmit_view(from, status);
-        self.retransmit_commits(from, status);
+        self.expire_answers(now, from, status.executed);
+        let repeats_backlog = self.poll_backlog(now, from, status.executed);
+        self.retransmit_view(now, from, status);
+        self.retransmit_commits(now, from, status);
         if status.view == self.meta.view && self.meta.active && self.may_sign() {
-            self.retransmit_votes(now, from, status.executed);
+            self.retransmit_votes(now, from, if repeats_backlog { status.executed } else { self.executed });
         }
     }
 
+    /// Whether to repeat the certificates and votes of a peer's backlog. While it fetches a large one, they would crowd out the batches.
+    fn poll_backlog(&mut self, now: Now, peer: NodeId, executed: Slot) -> bool {
+        let backlog = self.log.above(executed).take_while(|(slot, _)| *slot <= self.executed);
+        let batches = backlog.take(RETRANSMIT_SLOTS_MAX).flat_map(|(_, instance)| &instance.record.batches);
+        let bytes = batches.map(|named| named.batch.cost_bytes()).sum();
+        let repeats = self.peers.repeats.entry(peer).or_default();
+        let is_due = repeats.backlog.poll_repeat(&self.config.common, now.mono, executed.0, bytes);
+        repeats.certified = if is_due { executed } else { repeats.certified.max(executed) };
+        is_due
+    }
+
     /// Sends the NEW-VIEW to a peer that has not entered this view, or this replica's VIEW-CHANGE if it holds no NEW-VIEW.
-    fn retransmit_view(&mut self, to: NodeId, status: Status) {
+    fn retransmit_view(&mut self, now: Now, to: NodeId, status: Status) {
         let lacks_view = status.view < self.meta.view || (status.view == self.meta.view && !status.active);
         if !lacks_view {
             return;
         }
-        let body = match &self.views.new_view {
-            Some(new_view) => Some(Body::NewView(Box::new(new_view.clone()))),
-            None => {
-                let change = self.views.change_of(self.config.common.id);
-                change.map(|change| Body::ViewChange(Box::new(change.clone())))
-            }
+        let repeats = self.peers.repeats.entry(to).or_default();
+        let (body, stall) = match (&self.views.new_view, self.views.change_of(self.config.common.id)) {
+            (Some(new_view), _) => (Body::NewView(Box::new(new_view.clone())), &mut repeats.new_view),
+            (None, Some(change)) => (Body::ViewChange(Box::new(change.clone())), &mut repeats.view_change),
+            (None, None) => return,
         };
-        body.into_iter().for_each(|body| self.send(to, body));
+        if stall.poll_send(&self.config.common, now.mono, self.meta.view, body.to_bytes().len() as u64) {
+            self.send(to, body);
+        }
     }
 
     /// Sends the stable checkpoint and commit certificates that a peer lacks. If those slots are compacted, offers a snapshot.
-    fn retransmit_commits(&mut self, to: NodeId, status: Status) {
+    fn retransmit_commits(&mut self, now: Now, to: NodeId, status: Status) {
         if let Some(stable) = self.meta.stable.clone().filter(|stable| stable.slot > status.stable) {
             self.send(to, Body::Stable(stable));
         }
@@ -245,21 +191,53 @@ impl Pbft {
         }
         let first = status.executed.next();
         if first < self.log.first {
-            match self.certified_snapshot() {
-                Some((manifest, votes)) => self.send(to, Body::State { manifest, votes }),
-                None => self.snapshot_on_demand(),
-            }
-            return;
+            return self.offer_snapshot(now, to);
         }
-        let proofs =
-            self.log.above(status.executed).map_while(|(_, instance)| instance.record.committed.clone());
-        let proofs: Vec<Certificate> = proofs.take(RETRANSMIT_SLOTS_MAX).collect();
+        let certified = &mut self.peers.repeats.entry(to).or_default().certified;
+        let proofs = self.log.above(status.executed).map_while(|(_, it)| it.record.committed.as_ref());
+        let proofs: Vec<Certificate> =
+            proofs.take(RETRANSMIT_SLOTS_MAX).filter(|proof| proof.slot > *certified).cloned().collect();
+        // The peer drops the certificates beyond its lookahead.
+        let kept = status.executed.plus(2 * self.config.window);
+        *certified = proofs.last().map_or(*certified, |proof| proof.slot.min(kept));
         if !proofs.is_empty() {
             self.send(to, Body::Committed(proofs));
         }
     }
 
-    /// Resends this replica's votes for the slots that a peer has not executed, and its latest checkpoint reports. The primary also
+    /// Resends, once, the open proposals that a backup has left out before its PREPARE for `slot`. They travel in order, so these are lost.
+    /// Large ones would otherwise wait for a stall, by when the view has changed.
+    pub(crate) fn resend_overtaken(&mut self, to: NodeId, view: u64, slot: Slot) {
+        if !self.fetches.are_large() || !self.is_primary() || view != self.meta.view {
+            return;
+        }
+        let latest = &mut self.peers.repeats.entry(to).or_default().prepared;
+        let before = *latest;
+        *latest = before.max((view, slot));
+        let earlier = self.log.above(self.executed).take_while(|(at, _)| *at < slot);
+        let lost = earlier.filter(|(at, it)| (view, *at) > before && !it.has_prepare_from(to, view));
+        let lost: Vec<Body> =
+            lost.filter_map(|(at, it)| Some(self.pre_prepare(at, it.open_proposal(view)?))).collect();
+        lost.into_iter().for_each(|body| self.send(to, body));
+    }
+
+    fn pre_prepare(&self, slot: Slot, proposal: &Named) -> Body {
+        let view = self.meta.view;
+        let signature =
+            Statement::Prepare { view, slot, digest: proposal.digest }.sign(&self.config.common.keys);
+        Body::PrePrepare { view, slot, proposal: proposal.clone(), signature }
+    }
+
+    fn offer_snapshot(&mut self, now: Now, to: NodeId) {
+        let Some((manifest, votes)) = self.certified_snapshot() else { return self.snapshot_on_demand() };
+        let bytes = size_of_val(manifest.chunks.as_slice()) as u64;
+        let stall = &mut self.peers.repeats.entry(to).or_default().manifest;
+        if stall.poll_send(&self.config.common, now.mono, manifest.meta.at.0, bytes) {
+            self.send(to, Body::State { manifest, votes });
+        }
+    }
+
+    /// Resends this replica's votes for the slots above `executed`, and its latest checkpoint reports. The primary also
     /// resends its proposals.
     fn retransmit_votes(&mut self, now: Now, to: NodeId, executed: Slot) {
         let (id, view) = (self.config.common.id, self.meta.view);
@@ -275,14 +253,9 @@ impl Pbft {
         {
             let Some(vote) = instance.record.accepted.filter(|it| it.view == view) else { continue };
             let prepare = Statement::Prepare { view, slot, digest: vote.digest };
-            // A committed slot needs no PRE-PREPARE: the peer gets its commit certificate, and fetches the batch.
-            let is_open = |it: &&Named| {
-                it.digest == vote.digest && it.batch.view == view && instance.decided().is_none()
-            };
-            let proposal = instance.record.batches.iter().find(is_open);
+            let proposal = instance.open_proposal(view);
             if self.is_primary() && bytes < self.config.common.append_bytes_max {
-                proposals
-                    .extend(proposal.map(|it| (slot, it.clone(), prepare.sign(&self.config.common.keys))));
+                proposals.extend(proposal.map(|it| self.pre_prepare(slot, it)));
                 bytes += proposal.map_or(0, |it| it.batch.cost_bytes());
             }
             if instance.has_prepare_from(id, view) {
@@ -297,32 +270,13 @@ impl Pbft {
             self.execution_reports.get(&id).map(|it| (Statement::Executed { slot: it.slot }, it.signature)),
         );
         votes.extend(self.snapshots.latest_of(id));
-        let stall = self.peers.proposals.entry(to).or_default();
+        let stall = &mut self.peers.repeats.entry(to).or_default().proposals;
         if !stall.poll_repeat(&self.config.common, now.mono, executed.0, bytes) {
             proposals.clear();
         }
-        for (slot, proposal, signature) in proposals {
-            self.send(to, Body::PrePrepare { view, slot, proposal, signature });
-        }
+        proposals.into_iter().for_each(|body| self.send(to, body));
         if !votes.is_empty() {
             self.send(to, Body::Votes(votes));
-        }
-    }
-
-    /// Sends a batch to a peer that asks for it, within that peer's quota for this status period.
-    pub(crate) fn on_fetch(&mut self, from: NodeId, slot: Slot, digest: Digest) {
-        let instance = self.log.get(slot);
-        let named = instance
-            .and_then(|instance| instance.record.batches.iter().find(|it| it.digest == digest))
-            .cloned();
-        let sent = self.peers.sent_bytes.entry(from).or_default();
-        let fetched = self.peers.fetched.entry(from).or_default();
-        fetched.forget_upto(self.log.first.prev());
-        if let Some(named) = named.filter(|_| *sent < self.config.common.inflight_bytes_max)
-            && fetched.admit((slot, digest), named.batch.cost_bytes())
-        {
-            *sent += named.batch.cost_bytes();
-            self.send(from, Body::Fetched { slot, named });
         }
     }
 }

@@ -10,7 +10,7 @@
 //! backup waits for a request to execute before it tries to replace the primary. A `Token` identifies a local request in the event that
 //! answers it.
 
-use consensus::{Event, Out, ReadLevel, Refusal, Token, WriteSeq};
+use consensus::{Event, Out, REPEAT_BYTES_MAX, ReadLevel, Refusal, Token, WriteSeq};
 use types::{Command, Now, Slot, Time};
 
 use super::Pbft;
@@ -101,17 +101,20 @@ impl Pbft {
     /// Sends requests to the primary, or to all replicas during a view change.
     fn forward(&mut self, requests: Vec<Request>) {
         let primary = self.config.primary(self.meta.view).filter(|_| self.meta.active);
-        match primary {
-            _ if requests.is_empty() => {}
-            Some(primary) if primary == self.config.common.id => {}
-            Some(primary) => self.send(primary, Body::Requests(requests)),
-            None => self.send_others(Body::Requests(requests)),
+        if primary == Some(self.config.common.id) {
+            return;
+        }
+        for body in in_messages(requests) {
+            match primary {
+                Some(primary) => self.send(primary, body),
+                None => self.send_others(body),
+            }
         }
     }
 
     /// Sends this replica's pending requests to a new primary, which may never have seen them.
     pub(crate) fn resubmit(&mut self) {
-        let own = self.pool.waiting_of(self.config.common.id);
+        let own = self.pool.to_resubmit(self.config.common.id);
         self.forward(own);
     }
 
@@ -131,8 +134,9 @@ impl Pbft {
         let timeout = self.view_timeout() / 2;
         let (own, theirs): (Vec<_>, Vec<_>) =
             self.pool.take_overdue(now.mono, timeout, id).into_iter().partition(|it| it.origin == id);
-        if !own.is_empty() {
-            self.send_others(Body::Requests(own));
+        // A primary's relay would compete with its proposal of the same requests. If they stall, its status sends them.
+        if !(self.is_primary() && self.fetches.are_large()) {
+            in_messages(own).for_each(|body| self.send_others(body));
         }
         self.forward(theirs);
     }
@@ -156,4 +160,18 @@ impl Pbft {
             }
         }
     }
+}
+
+/// Splits requests into small messages, so that the oldest can execute while the others are still on their way.
+fn in_messages(requests: Vec<Request>) -> impl Iterator<Item = Body> {
+    let mut requests = requests.into_iter().peekable();
+    std::iter::from_fn(move || {
+        let mut message = Vec::new();
+        let mut bytes = 0;
+        while let Some(request) = requests.next_if(|_| bytes < REPEAT_BYTES_MAX) {
+            bytes += request.cost_bytes();
+            message.push(request);
+        }
+        (!message.is_empty()).then_some(Body::Requests(message))
+    })
 }

@@ -107,7 +107,12 @@ impl Pbft {
         let since = match self.meta.active {
             false => self.views.quorum_since,
             // Overall progress is not enough: a primary could execute some requests and censor the others.
-            true => self.pool.heads().map(|(since, _)| since).chain(self.views.waiting_since).min(),
+            true => self
+                .pool
+                .censored_since(self.view_timeout())
+                .into_iter()
+                .chain(self.views.waiting_since)
+                .min(),
         };
         planted!(since = ignores_censorship(self));
         since.map(|since| since + self.view_timeout())
@@ -115,6 +120,9 @@ impl Pbft {
 
     /// Moves to the next view if the timer has expired.
     pub(crate) fn check_view_timer(&mut self, now: Now) {
+        if self.views.is_waiting() && self.is_catching_up() {
+            self.views.waiting_since = Some(now.mono);
+        }
         if self.view_timer_deadline().is_some_and(|at| now.mono >= at) {
             self.start_view_change(now, self.meta.view.saturating_add(1));
         }
