@@ -101,7 +101,7 @@ impl Mirror {
             // A call to this member would copy the step's data once more.
             let outcome = match host == self.cluster.me() {
                 true => self.step_here(step.clone()).await,
-                false => match self.cluster.call(host, &STEP, step, self.timeout()).await {
+                false => match self.cluster.call(host, &STEP, step, self.step_timeout(&step.action)).await {
                     Ok(StepAnswer(outcome)) => outcome,
                     Err(error) => Err(StepError::Failed(error.to_string())),
                 },

@@ -51,6 +51,13 @@ type Result<T, E = error::Error> = std::result::Result<T, E>;
 /// Before work that has failed is tried again.
 const RETRY_DELAY: Duration = Duration::from_millis(250);
 
+/// How much longer a write of this size may take within the cluster. The node repeats a lost write by itself, so an earlier timeout would
+/// only put a second copy beside the first.
+fn transit_time(bytes: usize) -> Duration {
+    const BYTES_PER_SECOND_MIN: usize = 64 << 10;
+    Duration::from_secs((bytes / BYTES_PER_SECOND_MIN) as u64)
+}
+
 /// One member's part, whatever the cluster's role.
 struct Mirror {
     cluster: Arc<Cluster>,

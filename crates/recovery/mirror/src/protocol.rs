@@ -7,6 +7,7 @@
 use std::time::Duration;
 
 use bytes::{Buf, Bytes};
+use futures_util::future::BoxFuture;
 use futures_util::stream::{self, BoxStream, StreamExt, TryStreamExt};
 use keyspaces::{GroupId, Version};
 use recovery_core::mirror::{Part, Role};
@@ -158,6 +159,26 @@ pub(crate) fn decode<T: Wire>(message: Bytes) -> Result<T> {
     Ok(T::from_bytes(message)?)
 }
 
+/// The messages of a call's answer. A caller reads only the last, so an empty one after each `interval` shows that the work goes on.
+///
+/// An error within the first interval is returned, and so reaches the caller with its cause.
+pub(crate) async fn kept_alive(
+    mut answer: BoxFuture<'static, Result<Bytes>>,
+    interval: Duration,
+) -> Result<Messages> {
+    if let Ok(message) = tokio::time::timeout(interval, &mut answer).await {
+        return Ok(stream::iter([Ok(message?)]).boxed());
+    }
+    let messages = stream::unfold(Some(answer), move |answer| async move {
+        let mut answer = answer?;
+        Some(match tokio::time::timeout(interval, &mut answer).await {
+            Ok(message) => (message, None),
+            Err(_) => (Ok(Bytes::new()), Some(answer)),
+        })
+    });
+    Ok(messages.boxed())
+}
+
 /// The bytes of a response.
 pub(crate) fn framed(messages: Messages) -> Messages {
     let frame = |message: Bytes| {
@@ -230,6 +251,16 @@ mod tests {
 
     fn collected(messages: Messages) -> Result<Vec<Bytes>> {
         messages.try_collect().now_or_never().expect("nothing waits")
+    }
+
+    #[tokio::test]
+    async fn a_slow_answer_comes_after_empty_messages() {
+        let (sender, answer) = tokio::sync::oneshot::channel();
+        let messages = kept_alive(answer.map(|it| Ok(it.unwrap())).boxed(), Duration::from_millis(1)).await;
+        let mut received = verified(framed(messages.unwrap()));
+        assert_eq!(received.try_next().await.unwrap().unwrap(), "");
+        sender.send(Bytes::from("entries")).unwrap();
+        assert_eq!(collected(received).unwrap(), ["entries"]);
     }
 
     #[test]

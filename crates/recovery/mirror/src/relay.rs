@@ -24,7 +24,7 @@ use types::{Reader, Wire, WireError};
 use crate::api::Comparison;
 use crate::error::{Refusal, RelayError};
 use crate::protocol::{Cursor, Login};
-use crate::{Mirror, Result};
+use crate::{Mirror, Result, transit_time};
 
 const HEAD: &str = "head";
 const PROGRESS: &str = "progress";
@@ -272,8 +272,10 @@ impl Relay {
         success: Vec<RequestOp>,
     ) -> Result<Revision> {
         let compare = unchanged.iter().map(|(key, revision)| ops::unchanged(*key, *revision)).collect();
+        let bytes = success.iter().map(|op| if let RequestOp::Put(put) = op { put.value.len() } else { 0 });
+        let timeout = self.timeout + transit_time(bytes.sum());
         let command = Command::Txn(TxnRequest { compare, success, failure: Vec::new() }).by(Caller::Server);
-        let applied = self.store.propose(command, self.timeout).await.map_err(RelayError::Write)?;
+        let applied = self.store.propose(command, timeout).await.map_err(RelayError::Write)?;
         match applied.result.map_err(RelayError::Refused)? {
             Response::Txn(response) if response.succeeded => Ok(applied.revision),
             _ => Err(RelayError::Overtaken.into()),

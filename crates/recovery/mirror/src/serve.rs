@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::future::join_all;
+use futures_util::future::try_join_all;
 use futures_util::stream::{self, StreamExt, TryStreamExt};
 use http::{HeaderMap, Request, Response, header};
 use http_body::Frame;
@@ -31,8 +31,10 @@ const REQUEST_BYTES_MAX: usize = 4 << 20;
 const INQUIRY_BYTES_MAX: usize = 64;
 /// The entries of one answer, which the groups that are behind share. The mirror holds an answer in memory.
 const FETCH_BYTES: usize = 8 << 20;
-/// No further read begins after this long, or the mirror would take this member for silent, and ask another for the same entries.
+/// No further read begins after this long, so that the mirror gets the oldest entries soon.
 const READING_TIME_MAX: Duration = Duration::from_secs(1);
+/// Well below the silence after which a mirror asks another member for the same entries.
+const KEEPALIVE_INTERVAL: Duration = Duration::from_millis(1500);
 /// How much is stored of a mirror's URLs.
 const URLS_MAX: usize = 16;
 const URL_BYTES_MAX: usize = 256;
@@ -85,7 +87,7 @@ async fn answer(mirror: Arc<Mirror>, caller: Identity, request: Request<Body>) -
     }
     let messages = match call.as_str() {
         protocol::HELLO => one(&mirror.hello(decode(body)?, &peer).await?),
-        protocol::FETCH => one(&mirror.fetch(decode(body)?, &peer).await?),
+        protocol::FETCH => mirror.fetch(decode(body)?, &peer).await?,
         protocol::BASE => mirror.base(decode(body)?, &peer).await?,
         protocol::PAGES => mirror.pages(decode(body)?).await?,
         protocol::BEGIN_DIGEST => {
@@ -184,10 +186,10 @@ impl Mirror {
     }
 
     async fn fetch(
-        &self,
+        self: Arc<Self>,
         Fetch { mirror, timeline, cursors, cut, lag_ms }: Fetch,
         peer: &Peer,
-    ) -> Result<Fetched> {
+    ) -> Result<Messages> {
         self.check_source_of(timeline)?;
         self.announce(&Notice { mirror, cursors: cursors.clone(), lag_ms });
         let cut = match cut {
@@ -199,15 +201,20 @@ impl Mirror {
         self.check_readable(&self.catalog()?, peer)?;
         self.remember(mirror, &peer.urls).await?;
         let behind = self.cursors_behind(&cut, &cursors)?;
+        let answer = async move { Ok(self.read_runs(cut, behind).await?.to_bytes()) };
+        protocol::kept_alive(Box::pin(answer), KEEPALIVE_INTERVAL).await
+    }
+
+    async fn read_runs(&self, cut: Cut, behind: Vec<(Cursor, Point)>) -> Result<Fetched> {
         let share_bytes = FETCH_BYTES / behind.len().max(1);
         let reads: Vec<_> =
             behind.iter().map(|(cursor, point)| self.read_run(&cut, *cursor, point, share_bytes)).collect();
-        let read = join_all(reads).await;
+        let read = try_join_all(reads).await?;
         let version = self.keyspaces().default_store().version();
         let mut fetched = Fetched { cut, version, runs: Vec::new(), lost: Vec::new() };
         let mut bytes = 0;
         for ((cursor, _), run) in behind.iter().zip(read) {
-            match run? {
+            match run {
                 None => fetched.lost.push(cursor.group),
                 // A run has at least one entry, however large. The mirror asks again for the groups that are left out.
                 Some(_) if bytes >= FETCH_BYTES => {}

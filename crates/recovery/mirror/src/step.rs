@@ -1,10 +1,12 @@
 //! One step of one group, as the member that hosts the group takes it.
 
+use std::time::Duration;
+
 use keyspaces::GroupId;
 use state_machine::mirror::{Action, MirrorCommand, Mirroring, Mode, StepNumber};
 use types::{Reader, Slot, Wire, WireError};
 
-use crate::Mirror;
+use crate::{Mirror, transit_time};
 
 #[derive(Clone)]
 pub(crate) struct Step {
@@ -37,6 +39,15 @@ const NO_ROOM: &str = "has no room for the source's data: ";
 const DECLINED: &str = "cannot apply what the source has sent: ";
 
 impl Mirror {
+    pub(crate) fn step_timeout(&self, action: &Action) -> Duration {
+        let bytes = match action {
+            Action::Load(chunk) => chunk.len(),
+            Action::Entries(_, entries) => entries.iter().map(|entry| entry.len()).sum(),
+            _ => 0,
+        };
+        self.timeout() + transit_time(bytes)
+    }
+
     /// Returns once this member's replica has taken the step, or a later one.
     pub(crate) async fn step_here(&self, Step { group, number, action }: Step) -> Result<(), StepError> {
         let absent = || StepError::Failed("its replica does not run".to_owned());
@@ -52,7 +63,7 @@ impl Mirror {
         }
         let command = MirrorCommand::Step(number, action.clone());
         let version = self.keyspaces().default_store().version();
-        let proposed = group.node.propose_mirror(&command, version, self.timeout()).await;
+        let proposed = group.node.propose_mirror(&command, version, self.step_timeout(&action)).await;
         proposed.map_err(|error| StepError::Failed(error.to_string()))?;
         let after = state();
         if after.step >= number {

@@ -1,6 +1,6 @@
 //! How many bytes of entries to ask of each member at once.
 //!
-//! An answer that misses its call's time limit is sent in vain, and would be asked for again and again. So the size follows the link.
+//! An answer is of no use until all of it has arrived, and delays the other calls to its member. So the size follows the link.
 
 use std::collections::BTreeMap;
 use std::sync::Mutex;
@@ -11,7 +11,7 @@ use types::sync::lock;
 
 const FIRST_BYTES: u64 = 1 << 20;
 const BYTES_MIN: u64 = 32 << 10;
-/// Well within the time limit of a call.
+/// Well within the time limits of those calls.
 const TARGET: Duration = Duration::from_secs(1);
 
 #[derive(Default)]

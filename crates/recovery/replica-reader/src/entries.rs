@@ -19,9 +19,10 @@ use crate::cluster::{APPLY_TIMEOUT, Cluster};
 use crate::cut::Cut;
 use crate::error::{CallError, NoAnswer, ReadError, ReplicaError};
 
-const ENTRIES: Method<Wanted, Answer> = Method::new("streams.entries", Codec::WIRE, Codec::WIRE);
+const ENTRIES: Method<Wanted, Answer> = Method::new("streams.entries", Codec::WIRE, Codec::WIRE).bulk();
 /// Release 0.4.0 has only this call, which takes no size and gives no cause.
-const LEGACY_ENTRIES: Method<LegacyWanted, Found> = Method::new("archive.entries", Codec::WIRE, Codec::WIRE);
+const LEGACY_ENTRIES: Method<LegacyWanted, Found> =
+    Method::new("archive.entries", Codec::WIRE, Codec::WIRE).bulk();
 const USER: Method<Connection, String> = Method::new("archive.user", Codec::WIRE, Codec::WIRE);
 
 /// The disk thread writes nothing during one read. But each read waits for a sync, so many small ones would be slow.
@@ -31,7 +32,7 @@ const LEGACY_ANSWER_BYTES: u64 = 256 << 10;
 const ANSWER_BYTES_MAX: u64 = 16 << 20;
 /// After this long a replica answers with what it has read.
 const READING_TIME_MAX: Duration = Duration::from_millis(500);
-/// A call gets this long, and more for each byte that it asks for.
+/// An answer must begin within this time, and more for each byte that is asked for.
 const CALL_TIMEOUT_MIN: Duration = Duration::from_secs(3);
 const BYTES_PER_SECOND_MIN: u64 = 4 << 20;
 

@@ -17,7 +17,7 @@ use crate::error::{CallError, Cause};
 use crate::keepalive::{self, SILENCE_MAX, Watchdog};
 use crate::limits::{CALLS_MAX, REQUEST_BYTES_MAX, STREAMS_MAX, limited};
 use crate::server::{error_of, url};
-use crate::stream::{self, Reader, Stream, Writer, frame};
+use crate::stream::{self, Reader, Stream, Writer, frame, read_message};
 
 /// An encoded request, and where it goes.
 pub(crate) struct Call {
@@ -26,6 +26,8 @@ pub(crate) struct Call {
     pub(crate) name: &'static str,
     pub(crate) request: Bytes,
     pub(crate) deadline: Instant,
+    /// Whether the deadline holds only for the start of the response.
+    pub(crate) is_bulk: bool,
 }
 
 pub(crate) struct Client {
@@ -65,7 +67,11 @@ impl Client {
         };
         let (_permits, sender) = within(call.deadline, admitted).await.map_err(CallError::NotSent)?;
         let (mut response, _) = send(sender, call, true).await?;
-        within(call.deadline, response.message()).await.map_err(CallError::Unknown)
+        let message = match call.is_bulk {
+            true => read_message(&mut Watchdog::new(response, SILENCE_MAX)).await,
+            false => within(call.deadline, read_message(&mut response)).await,
+        };
+        message.map_err(CallError::Unknown)
     }
 
     pub(crate) async fn open(&self, call: &Call, sending: watch::Receiver<()>) -> Result<Stream, CallError> {

@@ -89,7 +89,7 @@ impl Rpc {
     /// Sends a request to another member, once. Dropping the future cancels the call.
     ///
     /// # Errors
-    /// [`CallError`], at the latest after `timeout`.
+    /// [`CallError`], at the latest after `timeout`, unless a [bulk](Method::bulk) response is arriving.
     pub async fn call<Q, R>(
         &self,
         member: NodeId,
@@ -98,7 +98,7 @@ impl Rpc {
         timeout: Duration,
     ) -> Result<R, CallError> {
         let call = self.prepare(member, method.name, (method.request.encode)(request), timeout)?;
-        let response = self.send_call(call).await?;
+        let response = self.send_call(Call { is_bulk: method.is_bulk, ..call }).await?;
         method.decode_response(response)
     }
 
@@ -202,7 +202,14 @@ impl Rpc {
         if !self.is_connected(member) {
             return Err(CallError::NotSent(Cause::Disconnected));
         }
-        Ok(Call { member, scope: self.scope, name, request, deadline: Instant::now() + timeout })
+        Ok(Call {
+            member,
+            scope: self.scope,
+            name,
+            request,
+            deadline: Instant::now() + timeout,
+            is_bulk: false,
+        })
     }
 }
 

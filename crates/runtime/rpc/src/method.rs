@@ -22,6 +22,7 @@ pub struct Method<Q, R> {
     pub(crate) name: &'static str,
     pub(crate) request: Codec<Q>,
     pub(crate) response: Codec<R>,
+    pub(crate) is_bulk: bool,
 }
 
 /// A request of the type `Q` that opens a [`Stream`](crate::Stream).
@@ -52,13 +53,18 @@ impl Codec<()> {
 impl<Q, R> Method<Q, R> {
     /// `name` is unique among the methods, and consists of ASCII letters, `-` and `.`.
     pub const fn new(name: &'static str, request: Codec<Q>, response: Codec<R>) -> Method<Q, R> {
-        Method { name, request, response }
+        Method { name, request, response, is_bulk: false }
+    }
+
+    /// For large responses. One that has begun within the call's timeout may take as long as its bytes keep arriving.
+    pub const fn bulk(self) -> Method<Q, R> {
+        Method { is_bulk: true, ..self }
     }
 
     /// The same method with its messages left encoded, for code that is compiled once for all methods.
     pub fn encoded(&self) -> Method<Bytes, Bytes> {
         const AS_IS: Codec<Bytes> = Codec { encode: Bytes::clone, decode: Some };
-        Method::new(self.name, AS_IS, AS_IS)
+        Method { name: self.name, request: AS_IS, response: AS_IS, is_bulk: self.is_bulk }
     }
 
     /// Encodes a request.

@@ -19,7 +19,7 @@ use crate::error::{CallError, Cause};
 use crate::keepalive::{SILENCE_MAX, Watchdog};
 use crate::limits::{CALLS_MAX, STREAMS_MAX, limited};
 use crate::registry::{Handler, Registry, Route};
-use crate::stream::{self, Reader, Writer, frame};
+use crate::stream::{self, Reader, Writer, frame, read_message};
 
 /// How soon the streams of a removed member are ended. Its calls are refused at once.
 const MEMBER_CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -105,7 +105,7 @@ async fn answer(
 ) {
     let Some(route) = route else { return refuse(respond, CallError::NotSent(Cause::Declined)) };
     let mut input = Reader::new(request.into_body());
-    let request = match input.message().await {
+    let request = match read_message(&mut input).await {
         Ok(request) => request,
         Err(cause) => return refuse(respond, CallError::NotSent(cause)),
     };

@@ -51,18 +51,18 @@ impl Reader {
     pub(crate) fn new(body: RecvStream) -> Reader {
         Reader { body, chunk: Bytes::new() }
     }
+}
 
-    /// Reads what [`frame`] has written.
-    pub(crate) async fn message(&mut self) -> Result<Bytes, Cause> {
-        let len = self.read_u32_le().await? as usize;
-        if len > MESSAGE_BYTES_MAX {
-            return Err(Cause::TooLarge);
-        }
-        let mut message = Vec::new();
-        match self.take(len as u64).read_to_end(&mut message).await? == len {
-            true => Ok(message.into()),
-            false => Err(Cause::Malformed),
-        }
+/// Reads what [`frame`] has written.
+pub(crate) async fn read_message(input: &mut (impl AsyncRead + Unpin)) -> Result<Bytes, Cause> {
+    let len = input.read_u32_le().await? as usize;
+    if len > MESSAGE_BYTES_MAX {
+        return Err(Cause::TooLarge);
+    }
+    let mut message = Vec::new();
+    match input.take(len as u64).read_to_end(&mut message).await? == len {
+        true => Ok(message.into()),
+        false => Err(Cause::Malformed),
     }
 }
 
