@@ -111,6 +111,7 @@ impl Lasting {
     pub fn services(self) -> &'static [&'static str] {
         match self {
             Lasting::UnequalMembers | Lasting::Measured(_) => &["placed-etcd"],
+            Lasting::HungDisk => &["placed-etcd", "placed-redis", "zookeeper", "registry"],
             Lasting::DeathAndRestart => &["placed-etcd", MEMORY_ONLY],
             _ => &["placed-etcd", "placed-redis"],
         }
@@ -147,8 +148,8 @@ pub fn run(site: &mut Site, loads: &mut [Running], fault: Lasting) -> anyhow::Re
     begin(site, fault, victim)?;
     // Longer than the cluster waits before it acts, so that what it does is judged too.
     pass(site, 15_000, 15_000)?;
+    holder.into_iter().try_for_each(|holder| holder.renews(site))?;
     checks::clients_recover(site, &healthy)?;
-    holder.iter().try_for_each(|holder| holder.renews(site))?;
     match fault {
         Lasting::HungDisk | Lasting::Flapping | Lasting::UnequalMembers => checks::repairs_end(site, victim)?,
         Lasting::DamagedReplica | Lasting::DamagedUnplacedReplica | Lasting::TruncatedFiles => {

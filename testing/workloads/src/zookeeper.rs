@@ -15,9 +15,11 @@ const EXISTS: i32 = 3;
 const SET_DATA: i32 = 5;
 const GET_CHILDREN: i32 = 8;
 const SYNC: i32 = 9;
+const PING: i32 = 11;
 const AUTH: i32 = 100;
 const CLOSE_SESSION: i32 = -11;
 
+const PING_XID: i32 = -2;
 const AUTH_XID: i32 = -4;
 const ANY_VERSION: i32 = -1;
 const ALL_PERMISSIONS: i32 = 31;
@@ -110,6 +112,15 @@ impl Session {
             session.reply(AUTH_XID).context("the login failed")?;
         }
         Ok(session)
+    }
+
+    /// Keeps the session alive.
+    ///
+    /// # Errors
+    /// The member does not answer, or has closed the connection.
+    pub fn ping(&mut self) -> anyhow::Result<()> {
+        self.send(&[PING_XID.to_be_bytes(), PING.to_be_bytes()].concat())?;
+        self.reply(PING_XID).map(drop)
     }
 
     fn call(&mut self, opcode: i32, body: &[u8]) -> anyhow::Result<Vec<u8>> {

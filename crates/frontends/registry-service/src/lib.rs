@@ -21,6 +21,7 @@ mod consul;
 pub mod dns;
 mod feed;
 mod handle;
+mod heartbeats;
 mod http_sd;
 mod local;
 mod local_callers;

@@ -13,9 +13,9 @@ use crate::backend::Backend;
 use crate::feed::{self, MemberClient};
 use crate::handle::Registry;
 use crate::local::{DataDir, Local, ReadDefinitions, sync};
-use crate::monitor;
 use crate::names::Names;
 use crate::state::{ROWS, Update};
+use crate::{heartbeats, monitor};
 
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
 /// How often the leader compares the members with their instances in the catalog.
@@ -45,6 +45,7 @@ impl Registry {
         let backend = Backend::Member(host.clone());
         let registry =
             Arc::new(Registry::new(backend, names, host.outbound().clone(), host.shutdown().clone()));
+        heartbeats::serve(&host, registry.clone());
         let state = (registry.clone(), host.clone());
         host.spawn(serving::supervise("registry", state, |(registry, host)| run_member(registry, host)));
         registry

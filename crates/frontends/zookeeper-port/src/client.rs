@@ -70,6 +70,11 @@ pub(crate) struct Client<'a> {
     has_logged_quota: bool,
 }
 
+enum Packet {
+    Ping,
+    Other,
+}
+
 /// Why a connection ends.
 enum End {
     Closed(CloseReason),
@@ -208,8 +213,12 @@ impl<'a> Client<'a> {
     fn poll_input(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
         while self.connection.wants_input() {
             match self.receive_packet() {
-                Ok(true) => continue,
-                Ok(false) => {}
+                // The client would read old data, with a session that the leader keeps alive.
+                Ok(Some(Packet::Other)) if self.service.is_stalled() => {
+                    return Err(io::Error::other("the replica has stalled"));
+                }
+                Ok(Some(_)) => continue,
+                Ok(None) => {}
                 Err(error) => {
                     self.service.counters.malformed.add(1);
                     let (keyspace, client) = (&self.service.name, self.address);
@@ -232,10 +241,10 @@ impl<'a> Client<'a> {
         Ok(())
     }
 
-    /// Returns whether the input had a whole packet.
-    fn receive_packet(&mut self) -> Result<bool, Malformed> {
+    /// `None` unless the input had a whole packet.
+    fn receive_packet(&mut self) -> Result<Option<Packet>, Malformed> {
         let Some(packet) = split_packet_within(&mut self.input, self.settings.packet_bytes_max)? else {
-            return Ok(false);
+            return Ok(None);
         };
         if packet.len() > KEPT_BYTES_MAX {
             self.input = BytesMut::from(&self.input[..]);
@@ -246,6 +255,7 @@ impl<'a> Client<'a> {
         if let Some(path) = request.as_ref().and_then(path_of) {
             self.service.store.node().metrics().traffic.record(path.as_bytes());
         }
+        let kind = if matches!(request, Some(Request::Ping)) { Packet::Ping } else { Packet::Other };
         match request {
             Some(ref request @ Request::Write(ref write)) => {
                 self.connection.set_quota(self.service.store.quota_for(write));
@@ -260,7 +270,7 @@ impl<'a> Client<'a> {
             }
             _ => counters.others.add(1),
         }
-        Ok(true)
+        Ok(Some(kind))
     }
 
     fn start(&mut self, action: Action) -> Pending<'a> {

@@ -17,6 +17,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::watch;
 use tokio::time::timeout;
 use types::sync::lock;
+use zookeeper_machine::protocol::{ConnectRequest, split_packet_within};
 use zookeeper_store::Store;
 
 use crate::client::{Client, HANDSHAKE_TIMEOUT};
@@ -172,6 +173,13 @@ impl Server {
     async fn serve_session(mut self, stream: &mut dyn Stream, peer: Peer, input: BytesMut) {
         let started = timeout(START_WAIT, self.service.wait_for(Option::is_some)).await;
         let service = started.ok().and_then(|service| service.ok()?.clone());
+        if let Some(service) = service.as_ref().filter(|service| service.is_stalled()) {
+            // A client that knows no other member keeps its session for as long as it keeps trying.
+            if let Ok(Some(request)) = timeout(HANDSHAKE_TIMEOUT, read_handshake(stream, input)).await {
+                service.store.replica().hear_handshake(&request);
+            }
+            return tracing::debug!(client = %peer.address, "refused a ZooKeeper client: the replica has stalled");
+        }
         let Some(service) = service.filter(|service| service.is_serving()) else {
             return tracing::debug!(client = %peer.address, "refused a ZooKeeper client: the keyspace is not served");
         };
@@ -209,6 +217,17 @@ impl Handler for PortHandler {
 
     fn serve(self, stream: Box<dyn Stream>, peer: Peer) -> Pending<'static, ()> {
         Box::pin(self.serve_or_relay(stream, peer))
+    }
+}
+
+/// `None` if the client leaves, or sends something else.
+async fn read_handshake(stream: &mut dyn Stream, mut input: BytesMut) -> Option<ConnectRequest> {
+    const BYTES_MAX: usize = 1024;
+    loop {
+        if let Some(packet) = split_packet_within(&mut input, BYTES_MAX).ok()? {
+            return ConnectRequest::decode(&packet).ok();
+        }
+        stream.read_buf(&mut input).await.ok().filter(|count| *count > 0)?;
     }
 }
 

@@ -25,6 +25,7 @@ pub(crate) struct Service {
     /// A connection waits for the next renewal.
     pub(crate) renewal_wanted: Notify,
     is_closed: AtomicBool,
+    is_stalled: AtomicBool,
 }
 
 impl Service {
@@ -37,6 +38,7 @@ impl Service {
             counters: Counters::default(),
             admission: Admission::default(),
             renewal_wanted: Notify::new(),
+            is_stalled: AtomicBool::new(false),
             is_closed: AtomicBool::new(false),
         }
     }
@@ -44,6 +46,11 @@ impl Service {
     /// Whether new connections are accepted. Without a leader, or far behind it, their clients should try another member.
     pub(crate) fn is_serving(&self) -> bool {
         !self.is_closed() && self.store.node().leader().is_some() && self.store.node().outage().is_none()
+    }
+
+    /// Whether the replica is far behind its leader. It then passes renewals on, and serves nothing else.
+    pub(crate) fn is_stalled(&self) -> bool {
+        self.is_stalled.load(Ordering::Relaxed)
     }
 
     pub(crate) fn is_closed(&self) -> bool {
@@ -74,13 +81,18 @@ impl Service {
         }
     }
 
-    /// Closes all connections while the replica is cut off or stalled, and wakes idle ones when users or roles have changed.
+    /// Closes connections while the replica is cut off or stalled, and wakes idle ones when users or roles have changed.
     async fn supervise_connections(&self) {
         let mut auth_status = self.users.auth_status();
         loop {
             tokio::time::sleep(SUPERVISION_INTERVAL).await;
-            // Its clients would go on reading old data, with sessions that the leader keeps alive.
-            if self.store.node().outage().is_some() {
+            let is_out = self.store.node().outage().is_some();
+            // It stays stalled through an election. If no leader follows, the next renewal fails and closes the connections.
+            let is_stalled = is_out && (self.store.node().leader().is_some() || self.is_stalled());
+            self.is_stalled.store(is_stalled, Ordering::Relaxed);
+            if is_stalled {
+                self.store.replica().drop_waiting_connections();
+            } else if is_out {
                 self.store.replica().drop_connections();
             }
             let latest = self.users.auth_status();

@@ -12,7 +12,7 @@ use crate::clients::{Clients, CloseReason, ConnectionInfo};
 use crate::data::{
     Change, Credentials, ImageNode, ImageSession, Lifetime, NodeView, Nodes, Sessions, State, image_chunks,
 };
-use crate::protocol::{ErrorCode, SessionId, Zxid};
+use crate::protocol::{ConnectRequest, ErrorCode, SessionId, Zxid};
 use crate::renewal::{Claim, Renewal};
 
 /// A member's copy of a keyspace, with its connections. Cheap to clone.
@@ -90,6 +90,17 @@ impl Replica {
     /// Closes all connections because this member cannot reach a leader. Their sessions go on.
     pub fn drop_connections(&self) {
         self.lock().clients.abort_all(CloseReason::Unavailable);
+    }
+
+    /// Closes the connections that wait for events or for a session, because this replica has stalled. Their sessions go on.
+    pub fn drop_waiting_connections(&self) {
+        self.lock().clients.abort_waiting();
+    }
+
+    /// Adds the session of a handshake that cannot be answered to the next renewal.
+    pub fn hear_handshake(&self, request: &ConnectRequest) {
+        let shared = &mut *self.lock();
+        shared.clients.hear_handshake(&shared.state, request);
     }
 
     /// Sets what this member's clients read in `/zookeeper/config`: the servers that they may connect to. As in ZooKeeper, it is not

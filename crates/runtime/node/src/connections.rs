@@ -1,6 +1,7 @@
 //! Sets up a node's connections to its peers, and passes their events on.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use consensus::{FaultModel, Keys, Lane, Membership, Request};
 use transport::{
@@ -48,7 +49,11 @@ pub(crate) fn connect<P: Driven>(
         signature: UNSIGNED,
     };
     let introduction = introduction_frame(&config.peer_urls());
-    let events = Arc::new(LinkObserver { core: mailboxes.core.clone(), shared: shared.clone() });
+    let events = Arc::new(LinkObserver {
+        core: mailboxes.core.clone(),
+        shared: shared.clone(),
+        is_removed: false.into(),
+    });
     let clock = shared.clock;
     let peers_config = PeersConfig {
         me,
@@ -88,6 +93,7 @@ pub(crate) fn connect<P: Driven>(
 struct LinkObserver<P: Driven> {
     core: Arc<Mailbox<CoreInput<P>>>,
     shared: Arc<Shared>,
+    is_removed: AtomicBool,
 }
 
 impl<P: Driven> LinkEvents for LinkObserver<P> {
@@ -101,7 +107,12 @@ impl<P: Driven> LinkEvents for LinkObserver<P> {
 
     fn removed(&self) {
         // Under BFT, ignore a peer's claim that we were removed.
-        if P::CAPABILITIES.fault == FaultModel::Crash {
+        if P::CAPABILITIES.fault != FaultModel::Crash || self.is_removed.swap(true, Ordering::Relaxed) {
+            return;
+        }
+        // Recording it waits for the disk, and the caller may be the reader of a connection that all groups share.
+        let shared = self.shared.clone();
+        if std::thread::Builder::new().name("removal".into()).spawn(move || shared.removed()).is_err() {
             self.shared.removed();
         }
     }

@@ -1,5 +1,7 @@
 //! `/v1/agent/`: changes of the instances and checks on this process's node.
 
+use std::time::Duration;
+
 use registry_catalog::{
     Check, CheckKind, Instance, Key, NODE_MAINTENANCE, NodeKind, SERVICE_MAINTENANCE, Status,
 };
@@ -9,10 +11,13 @@ use super::call::{Call, Reply, empty};
 use super::definitions::{self, Scripts};
 use super::fields::Fields;
 use crate::local::sync;
-use crate::monitor;
 use crate::rejection::rejected;
 use crate::state::Transaction;
 use crate::state::catalog::{self, LIVENESS_CHECK, unknown_check, unknown_instance};
+use crate::{heartbeats, monitor};
+
+/// How long a heartbeat waits for this member's replica before the leader is asked to write it.
+const WRITE_WAIT_MAX: Duration = Duration::from_millis(500);
 
 pub(super) async fn register(call: &Call<'_>) -> Reply {
     register_service(call, call.flag("replace-existing-checks")?.unwrap_or(false)).await?;
@@ -179,9 +184,16 @@ async fn heartbeat(call: &Call<'_>, id: &str, status: Status, output: &str) -> R
         catalog::set_status(txn, check, status, output);
         Ok(empty())
     };
+    let passed_on = async {
+        tokio::time::sleep(WRITE_WAIT_MAX).await;
+        let state = call.registry.loaded()?;
+        let check = state.catalog.check(&key)?;
+        call.rights.write_check(&state.catalog, check).ok()?;
+        heartbeats::pass_on(call.registry, check, status, output).await.then(empty)
+    };
     match call.registry.is_agent() {
         true => call.registry.update_node(call.registry.node_name(), plan).await,
-        false => call.registry.renew(plan).await,
+        false => heartbeats::written_or_confirmed(call.registry.renew(plan), passed_on).await,
     }
 }
 

@@ -10,6 +10,7 @@ use super::call::{Call, Reply};
 use super::definitions::{self, millis};
 use super::fields::{Fields, parse_json};
 use super::records;
+use crate::heartbeats::written_or_confirmed;
 use crate::rejection::rejected;
 use crate::state::catalog::LIVENESS_CHECK;
 use crate::state::{Behavior, Session, Transaction, sessions};
@@ -54,20 +55,7 @@ pub(super) async fn renew(call: &Call<'_>, id: &str) -> Reply {
         let session = state.sessions.get(id).filter(|_| call.rights.write_session(&state, id).is_ok())?;
         call.registry.backend.touch_session(session).await.then(|| records::session(session))
     };
-    let mut confirmed = std::pin::pin!(confirmed);
-    let mut written = std::pin::pin!(call.registry.renew(plan));
-    let session = tokio::select! {
-        biased;
-        session = &mut written => match session {
-            // A member whose disk hangs refuses writes at once.
-            Err(error) if error.status.is_server_error() => confirmed.await.ok_or(error)?,
-            session => session?,
-        },
-        session = &mut confirmed => match session {
-            Some(session) => session,
-            None => written.await?,
-        },
-    };
+    let session = written_or_confirmed(call.registry.renew(plan), confirmed).await?;
     Ok(call.json(&[session]))
 }
 

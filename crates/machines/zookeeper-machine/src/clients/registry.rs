@@ -13,7 +13,8 @@ use super::watches::{Kinds, Watches};
 use crate::data::{CONFIG, Change, Credentials, State};
 use crate::planted::Bugs;
 use crate::protocol::{
-    ConnectResponse, Encode, ErrorCode, EventKind, PING_XID, Read, Request, SessionId, Write, permission,
+    ConnectRequest, ConnectResponse, Encode, ErrorCode, EventKind, PING_XID, Read, Request, SessionId, Write,
+    permission,
 };
 use crate::renewal::{Claim, ConnectionId, Renewal};
 
@@ -77,6 +78,17 @@ impl Clients {
     pub(crate) fn abort_all(&mut self, reason: CloseReason) {
         for connection in self.links.keys().copied().collect::<Vec<_>>() {
             self.abort(connection, reason);
+        }
+    }
+
+    /// Ends the connections that have a watch, or no session yet.
+    pub(crate) fn abort_waiting(&mut self) {
+        let waiting = self
+            .links
+            .iter()
+            .filter(|(id, link)| link.info.session == 0 || self.watches.size_bytes_of(**id) > 0);
+        for connection in waiting.map(|(id, _)| *id).collect::<Vec<_>>() {
+            self.abort(connection, CloseReason::Unavailable);
         }
     }
 
@@ -254,6 +266,16 @@ impl Clients {
             && !std::mem::replace(&mut link.lease.is_heard, true)
         {
             self.heard.push(Claim { session: link.info.session, connection });
+        }
+    }
+
+    /// Notes that a client without a connection is alive, if it knows its session's password.
+    pub(crate) fn hear_handshake(&mut self, state: &State, request: &ConnectRequest) {
+        if let Some((session, password)) = state.sessions.get(&request.session).zip(request.password)
+            && crate::machine::is_same(&session.password, &password)
+            && self.access == Access::ReadWrite
+        {
+            self.heard.push(Claim { session: request.session, connection: session.owner });
         }
     }
 
