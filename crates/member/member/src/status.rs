@@ -4,12 +4,13 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use api_types::groups::GroupStatus;
+use api_types::health::Condition;
 use api_types::member_status::{AdvertisedPort, MemberStatus, ModelStatus, PATH, ReplicaStatus};
+use etcd_machine::Need;
 use keyspaces::{DEFAULT, LocalReplica, RunningGroup, Usage};
 use node::Outage;
-use service_kit::{ApiError, Route, json};
+use service_kit::{ApiError, Identity, Route, json};
 use serving::routes::{Access, Operation, Schema, handler};
-use types::ColdSort;
 
 use crate::Context;
 
@@ -86,7 +87,20 @@ impl Context {
     fn advertised_ports(&self) -> Vec<AdvertisedPort> {
         let mut ports = self.config.ports.advertised(self.keyspaces.default_store().id());
         ports.retain(|port| port.listener != "gossip");
-        ports.into_iter().map(|port| AdvertisedPort { name: port.listener, address: port.address }).collect()
+        let catalog = self.keyspaces.catalog();
+        let serves = |name: &str| {
+            if self.services.iter().any(|service| service.name() == name && service.port_needs().is_some()) {
+                return name.to_owned();
+            }
+            catalog.keyspace(name).map(|keyspace| keyspace.model.clone()).unwrap_or_default()
+        };
+        let ports = ports.into_iter().map(|port| AdvertisedPort {
+            serves: serves(&port.listener),
+            name: port.listener,
+            address: port.address,
+            is_tls: port.is_tls,
+        });
+        ports.collect()
     }
 
     fn peer_port_accepts_clients(&self) -> bool {
@@ -96,14 +110,7 @@ impl Context {
 
     /// What a running member does without, and a start would fail for.
     fn restart_obstacles(&self) -> Vec<String> {
-        let accepting = self.certificates.iter().filter_map(|(_, tls)| tls.reload_failure());
-        let dialing = self.keyspaces.config().peer_tls.as_ref().and_then(|tls| tls.dialing.reload_failure());
-        let mut obstacles: Vec<_> = accepting
-            .chain(dialing)
-            .map(|why| format!("its TLS files are no longer usable: {why}"))
-            .collect();
-        obstacles.cold_sort();
-        obstacles.dedup();
+        let mut obstacles = crate::tls_files::failures(self);
         if budget::disk::space().is_some_and(|space| space.free_bytes < START_BYTES) {
             obstacles.push("its disk is full".to_owned());
         } else if crate::health::is_out_of_inodes() {
@@ -125,9 +132,14 @@ pub(crate) fn route(context: &Context) -> Route {
     let operation =
         Operation::new("member", "getMemberStatus", "Read this member's models, services and health")
             .response(200, "What the member that answers says about itself.", Schema::of::<MemberStatus>());
-    let answer = handler(&Arc::new(context.clone()), async |context: Arc<Context>, _, _| {
-        let status = serving::spawn_blocking(move || context.status()).await;
-        Ok(json::ok(&status.map_err(ApiError::internal)?))
+    let answer = handler(&Arc::new(context.clone()), async |context: Arc<Context>, caller: Identity, _| {
+        let mut status =
+            serving::spawn_blocking(move || context.status()).await.map_err(ApiError::internal)?;
+        // The status is also served while the users cannot be read.
+        if caller.allows(&[Need::Root]).unwrap_or(false) {
+            status.conditions.iter_mut().for_each(Condition::disclose);
+        }
+        Ok(json::ok(&status))
     });
     Route::get(PATH, Access::User, Some(operation), answer)
 }

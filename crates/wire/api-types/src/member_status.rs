@@ -93,6 +93,10 @@ pub struct AdvertisedPort {
     pub name: String,
     /// `HOST:PORT`.
     pub address: String,
+    /// The service behind it, or the model of its keyspace. Empty while that keyspace does not exist.
+    pub serves: String,
+    /// Whether it uses TLS.
+    pub is_tls: bool,
 }
 
 /// A data model, and this member's replicas of its keyspaces.

@@ -89,7 +89,9 @@ fn peers(facts: &Facts) -> Vec<Finding> {
         let finding =
             judge(took.as_secs_f64(), state.told.round_trip_p50_seconds, facts.heartbeat_interval, facts)?;
         let what = format!("the p99 round trip from {} to its peers is {took:.1?}", member.name);
-        Some(finding("network", what, timings(facts, took)))
+        let next =
+            format!("look for a saturated link; if members are just far apart: {}", timings(facts, took));
+        Some(finding("network", what, next))
     };
     facts.answering().filter_map(slow).collect()
 }

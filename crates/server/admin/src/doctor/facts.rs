@@ -101,6 +101,8 @@ pub struct State {
     pub url: String,
     /// Its other client URLs.
     pub other_urls: Vec<String>,
+    /// The URLs of its peer port.
+    pub peer_urls: Vec<String>,
     /// Its ports, if they were tried.
     pub ports: Option<Vec<TriedPort>>,
     /// Its test commits, or why it made none, if it was asked for them.

@@ -21,6 +21,7 @@ pub const QUORUM_TIMEOUT: Duration = Duration::from_secs(3);
 pub async fn examine(client: &Client) -> Result<Vec<Member>, CallError> {
     let examine = async |member: client::proto::pb::Member| {
         let state = ask_any(client, &member.client_urls).await;
+        let state = state.map(|state| State { peer_urls: member.peer_urls, ..state });
         let has_started = !member.name.is_empty();
         let name = if has_started { member.name } else { format!("{:x}", member.id) };
         Member { id: member.id, name, is_learner: member.is_learner, has_started, state }
