@@ -21,6 +21,9 @@ const PATIENCE: u32 = 3;
 /// Probes wait behind the log, so they may be this many times as late as reports.
 const PROBE_PATIENCE: u32 = 3;
 
+/// Probes are most of what an idle member sends, so only every third report has one.
+const PROBE_INTERVAL: Duration = Duration::from_millis(2500);
+
 /// When a replica that served fewer requests per second goes away, the rates stay good enough.
 const NEGLIGIBLE_REQUESTS: u64 = 5;
 
@@ -107,6 +110,8 @@ pub(crate) struct Census {
     unlinked_since: BTreeMap<NodeId, Instant>,
     /// For each member whose probes are expected: when the last came, or since when they are expected.
     probed_at: BTreeMap<NodeId, Instant>,
+    /// When this member last sent its own probes.
+    probes_sent_at: Option<Instant>,
     updated_at: Option<Instant>,
     /// The last event after which the request rates are misleading for a window.
     disturbed_at: Option<Instant>,
@@ -127,6 +132,7 @@ impl Census {
             silences: BTreeMap::new(),
             unlinked_since: BTreeMap::new(),
             probed_at: BTreeMap::new(),
+            probes_sent_at: None,
             updated_at: None,
             disturbed_at: None,
             commit_times: CommitTimes::new(me, election_timeout),
@@ -142,6 +148,15 @@ impl Census {
             self.disturb(now);
         }
         self.reports.insert(from, (now, vitals));
+    }
+
+    /// Whether this member is to send its probes now.
+    pub(crate) fn poll_probe(&mut self, now: Instant) -> bool {
+        let is_due = self.probes_sent_at.is_none_or(|at| now - at >= PROBE_INTERVAL);
+        if is_due {
+            self.probes_sent_at = Some(now);
+        }
+        is_due
     }
 
     pub(crate) fn record_probe(&mut self, from: NodeId, now: Instant) {

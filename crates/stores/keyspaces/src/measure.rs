@@ -120,7 +120,7 @@ impl Keyspaces {
         let mut census = self.census();
         census.update(&members, catalog.dead(), &hears, now);
         let broken_links = census.broken_links(default.id(), now) as u32;
-        let is_probing = fitness.is_some();
+        let is_probing = fitness.is_some() && census.poll_probe(now);
         let fitness = fitness.map(|it| Fitness { misses_probes_of: census.missed_probes(now), ..it });
         let vitals = Vitals { hears, broken_links, disk_room: budget::disk::room(), replicas, fitness };
         let bytes = vitals.to_bytes();
