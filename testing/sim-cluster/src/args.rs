@@ -22,7 +22,7 @@ pub struct Args {
     /// Run this many seeds [default: 10]
     #[arg(long, value_name = "N", value_parser = value_parser!(u64).range(1..))]
     pub seeds: Option<u64>,
-    /// Start seeds for this long
+    /// Start seeds for this long; without options that shape a run, about half of them take turns at the modes below
     #[arg(long, value_name = "N", value_parser = value_parser!(u64).range(1..1_000_000))]
     pub minutes: Option<u64>,
     /// Where to begin [default: 1; random with --minutes]

@@ -26,6 +26,7 @@ mod journal;
 mod lasting;
 mod mirror;
 mod mirror_loss;
+mod modes;
 mod narrow;
 mod outages;
 mod planted;

@@ -13,9 +13,9 @@ use serde_json::json;
 use sim_kernel::Violation;
 use sim_kernel::shrink::{self, Case};
 
-use crate::args::Args;
+use crate::args::{Args, Options};
 use crate::child::{Failure, Job, Report};
-use crate::{bugbank, schedule};
+use crate::{bugbank, modes, schedule};
 
 const DEFAULT_SEEDS: u64 = 10;
 const SHRINK_RUNS_MAX: u64 = 60;
@@ -51,9 +51,13 @@ fn sweep(args: &Args, first: &Job) -> anyhow::Result<Vec<Report>> {
     let (started, is_over) = (AtomicU64::new(0), AtomicBool::new(false));
     let next = || {
         let number = started.fetch_add(1, Ordering::Relaxed);
+        let seed = first.seed.wrapping_add(number);
         let has_time = deadline.is_none_or(|deadline| Instant::now() < deadline);
-        (number < count && has_time && !is_over.load(Ordering::Relaxed))
-            .then(|| Job { seed: first.seed.wrapping_add(number), ..first.clone() })
+        (number < count && has_time && !is_over.load(Ordering::Relaxed)).then(|| Job {
+            seed,
+            options: options_of(args, seed),
+            ..first.clone()
+        })
     };
     let work = |results: mpsc::Sender<_>| {
         while let Some(job) = next() {
@@ -78,6 +82,14 @@ fn sweep(args: &Args, first: &Job) -> anyhow::Result<Vec<Report>> {
         }
         results.into_iter().map(|result| result.inspect(|report| print_seed(args, report))).collect()
     })
+}
+
+fn options_of(args: &Args, seed: u64) -> Options {
+    let mut options = args.options.clone();
+    if args.minutes.is_some() && args.schedule.is_none() && options.flags().is_empty() {
+        modes::choose(seed, &mut options);
+    }
+    options
 }
 
 /// A simulation stays on the CPU on which it starts, so each worker gives its children another one.
@@ -141,7 +153,7 @@ fn replay_line(args: &Args, report: &Report, failure: &Failure) -> String {
     let schedule = file.map(|file| format!(" --schedule {}", shell_word(file))).unwrap_or_default();
     let twice =
         if failure.check == "determinism" || args.options.stop_after.is_some() { " --twice" } else { "" };
-    let (seed, options) = (report.seed, args.options.flags());
+    let (seed, options) = (report.seed, options_of(args, report.seed).flags());
     format!(
         "cargo xtask sim cluster --seed {seed}{options}{schedule}{twice} --logs --trace cluster-{seed}.labtrace"
     )

@@ -125,7 +125,7 @@ impl Site {
         let althing = Althing { binary: "althing".into(), consensus: setup.protocol };
         let mut ports: Vec<_> =
             setup.services.iter().map(|it| it.port).filter(|port| !port.is_empty()).collect();
-        ports.extend(setup.has_narrow_links.then_some(crate::narrow::KEYSPACE));
+        ports.extend(setup.counts_bytes().then_some(crate::narrow::KEYSPACE));
         ports.extend(setup.lasting.iter().flat_map(|_| crate::lasting::KEYSPACES));
         let mut cluster = Cluster::plan_at(&althing, &vec![PORTS; setup.members])?
             .with_flags(&setup.flags)

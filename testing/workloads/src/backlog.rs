@@ -1,4 +1,4 @@
-//! Large writes to a Redis keyspace of one shard on three members, whose links have a rate.
+//! Large writes to a Redis keyspace of one shard on all running members, whose links have a rate.
 //!
 //! Each value must reach each member about once, and a member's backlog must drain at the rate that the load leaves free.
 
@@ -27,6 +27,10 @@ pub trait Links {
     fn bytes_per_second(&self) -> u64;
     /// The bytes that have gone to a member.
     fn received(&self, member: usize) -> u64;
+    /// What goes to a member in this time without any write, and so is not counted.
+    fn received_idle(&self, _member: usize, _time: Duration) -> u64 {
+        0
+    }
     /// Breaks or mends the link to a member.
     fn set_down(&self, member: usize, is_down: bool);
 }
@@ -36,19 +40,23 @@ pub trait Links {
 /// # Errors
 /// Too many bytes were sent, or a write failed.
 pub fn burst(cluster: &Cluster, keyspace: &str, links: &dyn Links) -> anyhow::Result<String> {
-    let follower = (eventually(|| cluster.leader_of(keyspace))? + 1) % 3;
-    let total = || (0..3).map(|member| links.received(member)).sum::<u64>();
+    let members = cluster.running().len();
+    let follower = (eventually(|| cluster.leader_of(keyspace))? + 1) % members;
+    let total = || (0..members).map(|member| links.received(member)).sum::<u64>();
     let count = (BURST.as_secs_f64() * links.bytes_per_second() as f64) as u64 / VALUE_BYTES;
     let mut clients =
         (0..count).map(|_| cluster.redis(keyspace, follower)).collect::<anyhow::Result<Vec<_>>>()?;
     let before = total();
+    let began = Instant::now();
     // One key, so that a later checkpoint holds little besides the backlog.
     clients.iter_mut().try_for_each(|client| client.send_lines(&[set("burst")]))?;
     let answered = clients.iter_mut().try_for_each(|client| client.read_text().map(drop));
     // Copies would still be on their way.
     thread::sleep(2 * BURST);
+    let idle = (0..members).map(|member| links.received_idle(member, began.elapsed())).sum();
     // Once to the leader, and once to each follower.
-    let summary = judge("a burst", total() - before, 3 * count * VALUE_BYTES)?;
+    let summary =
+        judge("a burst", (total() - before).saturating_sub(idle), members as u64 * count * VALUE_BYTES)?;
     answered.map(|()| summary)
 }
 
@@ -63,7 +71,7 @@ pub fn outage(
     lasts: Duration,
 ) -> anyhow::Result<String> {
     let leader = eventually(|| cluster.leader_of(keyspace))?;
-    let follower = (leader + 1) % 3;
+    let follower = (leader + 1) % cluster.running().len();
     let rate = links.bytes_per_second() as f64;
     let client = cluster.redis(keyspace, leader)?;
     let load = Load::default();
@@ -83,7 +91,10 @@ pub fn outage(
         load.is_over.store(true, Ordering::Relaxed);
         writer.join().ok().context("the load panicked")?.context("the load")?;
         thread::sleep(2 * BURST);
-        let sent = judge("an outage", links.received(follower) - before, load.bytes())?;
+        // TCP also delivers what was sent during the outage.
+        let idle = links.received_idle(follower, lasts + healed.elapsed());
+        let sent =
+            judge("an outage", (links.received(follower) - before).saturating_sub(idle), load.bytes())?;
         let summary = format!("{sent}; the backlog took {took:.1?}, and needs {needs:.1?} at the spare rate");
         drained.with_context(|| summary.clone())?;
         ensure!(took <= allowed, summary);
