@@ -56,7 +56,7 @@ impl Coordinator {
         while self.lingering.len() > LINGERING_MAX
             && let Some(&(_, oldest)) = self.lingering.first()
         {
-            self.step(oldest, |operation| operation.on_due(local))?;
+            self.step(oldest, |operation| operation.finish(local))?;
         }
         Ok(())
     }
@@ -68,6 +68,7 @@ impl Coordinator {
     }
 
     pub fn on_fetched(&mut self, local: &mut Local, from: Sender, record: &Record) -> Result<(), StoreError> {
+        local.progress.heard(from.node, local.now.mono);
         self.step(from.exchange, |operation| operation.on_fetched(local, from.node, record))
     }
 
@@ -81,6 +82,7 @@ impl Coordinator {
     }
 
     pub fn on_stored(&mut self, local: &mut Local, from: Sender, counts: bool) -> Result<(), StoreError> {
+        local.progress.heard(from.node, local.now.mono);
         self.step(from.exchange, |operation| operation.on_stored(local, from.node, counts))
     }
 

@@ -40,6 +40,7 @@ mod node;
 mod operation;
 mod outbox;
 mod planted;
+mod progress;
 mod reaper;
 mod record;
 mod repair;

@@ -14,6 +14,7 @@ use crate::journal::StoreError;
 use crate::message::{Body, Row, Sender, Version};
 use crate::outbox::Outbox;
 use crate::planted::{Bugs, planted};
+use crate::progress::Progress;
 use crate::record::Record;
 use crate::ring::Ring;
 use crate::store::{Store, Stored};
@@ -45,6 +46,7 @@ pub(crate) struct Local {
     pub store: Store,
     pub joining: Joining,
     pub outbox: Outbox,
+    pub progress: Progress,
     pub signer: Signer,
     pub rng: Rng,
     /// The time of the current input.
@@ -74,6 +76,7 @@ impl Local {
             outbox: Outbox::new(id, store.journal.last()),
             store,
             joining: Joining::default(),
+            progress: Progress::default(),
             rng: Rng::new(seed),
             now,
             counters: Counters::default(),

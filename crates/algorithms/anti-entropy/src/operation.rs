@@ -61,7 +61,13 @@ struct Contact {
     /// It was silent for a whole retry interval.
     is_late: bool,
     /// When it was sent the question that it has not answered.
-    asked_at: Option<Time>,
+    asked: Option<Asked>,
+}
+
+#[derive(Clone, Copy)]
+struct Asked {
+    first_at: Time,
+    last_at: Time,
 }
 
 /// A request that has been checked.
@@ -75,15 +81,20 @@ pub(crate) struct Plan {
 
 impl Contact {
     fn new(node: NodeId, home: NodeId) -> Contact {
-        Contact {
-            node,
-            home,
-            fetched: None,
-            has_stored: false,
-            counts: false,
-            is_late: false,
-            asked_at: None,
+        Contact { node, home, fetched: None, has_stored: false, counts: false, is_late: false, asked: None }
+    }
+
+    /// The answer may be to any copy of the question, so it proves only that the link has passed the first.
+    fn note_answer(&mut self, local: &mut Local) {
+        if let Some(asked) = self.asked.take() {
+            local.progress.answered(self.node, asked.first_at);
         }
+    }
+
+    /// Whether its question waits behind earlier ones, which it is still answering.
+    fn is_queued(&self, local: &Local) -> bool {
+        let pause = local.config.retry_interval() / 2;
+        self.asked.is_some_and(|it| local.progress.is_queued(self.node, it.last_at, local.now.mono, pause))
     }
 
     fn hint_for(&self) -> Option<NodeId> {
@@ -143,6 +154,7 @@ impl Operation {
         if let Phase::Reading { .. } = self.phase
             && let Some(contact) = self.contacts.iter_mut().find(|contact| contact.node == from)
         {
+            contact.note_answer(local);
             contact.fetched = Some(record.digest(&self.key));
             self.record.merge(record, local.bugs);
         }
@@ -163,7 +175,7 @@ impl Operation {
                 self.record = record;
                 self.phase = Phase::Storing { changed };
                 self.due = self.next_due(local);
-                self.contacts.iter_mut().for_each(|contact| contact.asked_at = None);
+                self.contacts.iter_mut().for_each(|contact| contact.asked = None);
                 self.mark_stored(from, true);
                 self.ask_silent(local);
             }
@@ -177,6 +189,7 @@ impl Operation {
 
     pub fn on_stored(&mut self, local: &mut Local, from: NodeId, counts: bool) -> Result<(), StoreError> {
         if let Phase::Storing { .. } = self.phase {
+            self.contacts.iter_mut().filter(|it| it.node == from).for_each(|it| it.note_answer(local));
             self.mark_stored(from, counts);
         }
         self.advance(local)
@@ -184,6 +197,11 @@ impl Operation {
 
     pub fn on_due(&mut self, local: &mut Local) -> Result<(), StoreError> {
         // A hint for a copy that is still on its way would send the record a second time.
+        let is_storing = matches!(self.phase, Phase::Storing { .. });
+        if is_storing && self.has_replied() && self.contacts.iter().any(|it| it.is_queued(local)) {
+            self.due = local.now.mono + local.config.retry_interval();
+            return Ok(());
+        }
         let is_awaited = |contact| self.is_silent(contact) && self.is_in_transit(local, contact);
         let is_over = self.has_replied() && !self.contacts.iter().any(is_awaited);
         if is_over || local.now.mono >= self.deadline {
@@ -247,10 +265,10 @@ impl Operation {
         }
     }
 
-    /// Whether the record is so large that it may still be on its way to or from `contact`.
+    /// Whether the record may still be on its way to or from `contact`, because it is large or waits behind others.
     fn is_in_transit(&self, local: &Local, contact: &Contact) -> bool {
-        !contact.has_stored
-            && contact.asked_at.is_some_and(|at| local.now.mono < at + transit_time(self.record.size()))
+        let is_recent = |asked: Asked| local.now.mono < asked.last_at + transit_time(self.record.size());
+        !contact.has_stored && (contact.asked.is_some_and(is_recent) || contact.is_queued(local))
     }
 
     fn ask_silent(&mut self, local: &mut Local) {
@@ -265,7 +283,8 @@ impl Operation {
                 _ => Body::Store { key, record: self.record.clone(), hint_for: contact.hint_for() },
             };
             local.send_now(contact.node, self.exchange, body);
-            self.contacts[index].asked_at = Some(local.now.mono);
+            let first_at = contact.asked.map_or(local.now.mono, |asked| asked.first_at);
+            self.contacts[index].asked = Some(Asked { first_at, last_at: local.now.mono });
         }
     }
 
@@ -281,7 +300,8 @@ impl Operation {
         }
     }
 
-    fn finish(&mut self, local: &mut Local) -> Result<(), StoreError> {
+    /// Ends the operation without the answers that are still missing.
+    pub fn finish(&mut self, local: &mut Local) -> Result<(), StoreError> {
         let unknown = RequestError::Unknown { needed: self.writes_needed, confirmed: self.stored() };
         match std::mem::replace(&mut self.phase, Phase::Done) {
             Phase::Reading { .. } => {
