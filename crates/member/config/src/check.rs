@@ -29,7 +29,7 @@ pub fn text(path: &str, text: &str) -> Result<Vec<String>, Failure> {
 /// Loads the certificates and the keys of tokens, as a start would.
 ///
 /// # Errors
-/// A file is missing or unusable, or a certificate has expired.
+/// A file is missing or unusable, or a certificate has expired or is not valid yet.
 pub fn credentials(config: &Config) -> Result<(), Failure> {
     let given = |certificates: &Option<Certificates>| match certificates {
         Some(Certificates::Given(options)) => Some(options.clone()),
@@ -56,14 +56,13 @@ pub fn dialing(options: Options) -> Result<(), Failure> {
 }
 
 fn load<C>(options: Options, open: fn(Options) -> Result<Tls<C>, TlsError>) -> Result<(), Failure> {
-    let cert_file = options.cert_file.clone();
-    let loaded = open(options).map_err(|error| Failure::new(with_sources(&error)))?;
-    match cert_file.as_deref().map(Path::display).zip(loaded.expires_at()) {
+    let loaded = open(options.clone()).map_err(|error| Failure::new(with_sources(&error)))?;
+    match options.cert_file.as_deref().map(Path::display).zip(loaded.expires_at()) {
         Some((path, end)) if end <= SystemTime::now() => {
             Err(Failure::new(format_args!("the certificate in {path}, or its CA, has expired"))
                 .next("renew it"))
         }
-        _ => Ok(()),
+        _ => tls::check_dates(&options).map_err(|error| Failure::new(with_sources(&error))),
     }
 }
 

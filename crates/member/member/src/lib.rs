@@ -26,6 +26,7 @@ mod missing_replicas;
 mod node_config;
 mod service;
 mod status;
+mod tls_files;
 
 pub use context::Context;
 pub use encrypted_data::check_keys;

@@ -24,6 +24,7 @@ use crate::keyspace_port::{self, create_needed};
 use crate::listen::{self, SocketFiles};
 use crate::missing_replicas::MissingReplicas;
 use crate::node_config::node_config;
+use crate::tls_files::TlsFiles;
 use crate::{Context, ServedModel, Service, Setup, client_port, counted_routes, status};
 
 /// How long clients have to take their last answers.
@@ -226,6 +227,7 @@ fn start_parts(
     crate::disks::start(context);
     setup.collectors.push(Arc::new(MissingReplicas(context.keyspaces.clone())));
     setup.collectors.push(Arc::new(FailedReplicas(context.clone())));
+    setup.collectors.push(Arc::new(TlsFiles(context.clone())));
     setup.collectors.push(Arc::new(GroupMetrics(context.clone())));
     if let Some(keys) = context.config.encryption.clone() {
         setup.collectors.push(Arc::new(KeysInUse { data_dir: context.config.data_dir.clone(), keys }));

@@ -130,7 +130,7 @@ impl<'a> Search<'a> {
     }
 }
 
-fn check_dates(certificate: &Certificate, now: UnixTime, is_leaf: bool) -> Result<(), Cause> {
+pub(crate) fn check_dates(certificate: &Certificate, now: UnixTime, is_leaf: bool) -> Result<(), Cause> {
     let (not_before, not_after) = (certificate.validity.not_before, certificate.validity.not_after);
     let now = i64::try_from(now.as_secs()).unwrap_or(i64::MAX);
     if now < not_before.timestamp() {

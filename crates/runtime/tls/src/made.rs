@@ -10,6 +10,14 @@ use rcgen::{CertificateParams, DnType, KeyPair};
 
 use crate::{Options, TlsError};
 
+/// A new key on P-256, the one curve that all clients accept by default. Envoy refuses P-384.
+///
+/// # Errors
+/// The system has no randomness.
+pub fn generate_key() -> Result<KeyPair, rcgen::Error> {
+    KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)
+}
+
 /// Makes a certificate for `hosts` in `directory`, unless there is one, and returns options that show it.
 ///
 /// # Errors
@@ -38,7 +46,7 @@ fn make(hosts: &[String], valid_for: Duration) -> Result<(String, String), rcgen
     // Clocks differ.
     params.not_before = (SystemTime::now() - Duration::from_secs(3600)).into();
     params.not_after = (SystemTime::now() + valid_for).into();
-    let key = KeyPair::generate()?;
+    let key = generate_key()?;
     Ok((params.self_signed(&key)?.pem(), key.serialize_pem()))
 }
 

@@ -8,7 +8,7 @@ use rustls::pki_types::CertificateDer;
 use rustls::{ClientConfig, ServerConfig};
 use types::sync::lock;
 
-use crate::load::{authorities, client, expiry, files, server};
+use crate::load::{authorities, check_dates, client, expiry, files, server};
 use crate::{Options, TlsError};
 
 /// How often the files are looked at, at most.
@@ -31,6 +31,8 @@ struct State<C> {
     looked_at: Instant,
     /// Why the files as they are now cannot be used.
     failure: Option<String>,
+    /// Whether the files were refused only for the certificate's dates, so that time alone can make them usable.
+    is_deferred: bool,
     /// When each file was last written, and its length.
     stamps: Vec<Option<(SystemTime, u64)>>,
 }
@@ -70,8 +72,15 @@ impl<C> Tls<C> {
         let stamps = stamps(&options);
         let latest = Arc::new(load(&options)?);
         let (expires_at, authorities) = (expiry(&options), authorities(&options));
-        let state =
-            State { latest, expires_at, authorities, failure: None, looked_at: Instant::now(), stamps };
+        let state = State {
+            latest,
+            expires_at,
+            authorities,
+            failure: None,
+            is_deferred: false,
+            looked_at: Instant::now(),
+            stamps,
+        };
         Ok(Tls { options, load, state: Mutex::new(state) })
     }
 
@@ -100,7 +109,7 @@ impl<C> Tls<C> {
         if now.saturating_duration_since(state.looked_at) >= LOOK_EVERY {
             state.looked_at = now;
             let stamps = stamps(&self.options);
-            if state.stamps != stamps {
+            if state.stamps != stamps || state.is_deferred {
                 state.stamps = stamps;
                 self.reload(&mut state);
             }
@@ -109,12 +118,17 @@ impl<C> Tls<C> {
     }
 
     fn reload(&self, state: &mut State<C>) {
-        match (self.load)(&self.options) {
+        let is_in_date = state.expires_at.is_some_and(|end| SystemTime::now() < end);
+        let loaded = (self.load)(&self.options);
+        let dates = if is_in_date && loaded.is_ok() { check_dates(&self.options) } else { Ok(()) };
+        state.is_deferred = dates.is_err();
+        match dates.and(loaded) {
             Ok(latest) => {
                 (state.latest, state.failure) = (Arc::new(latest), None);
                 (state.expires_at, state.authorities) = (expiry(&self.options), authorities(&self.options));
                 tracing::info!(cert = ?self.options.cert_file, "certificates changed: the new ones are in use");
             }
+            Err(error) if state.failure == Some(error.to_string()) => {}
             Err(error) => {
                 state.failure = Some(error.to_string());
                 let cause = std::error::Error::source(&error).map(ToString::to_string);

@@ -174,6 +174,30 @@ fn renewed_certificates_are_used_and_broken_ones_are_not() {
 }
 
 #[test]
+fn a_valid_certificate_is_not_replaced_by_one_outside_its_dates() {
+    for (from, until, reason) in [(2000, 2001, "has expired"), (3000, 3001, "is not valid before")] {
+        let authority = Authority::new();
+        let options = authority.options("server", Wish::default());
+        let server = Tls::accepting(options.clone()).unwrap();
+        let first = server.latest();
+        let after = |seconds| server.latest_at(Instant::now() + Duration::from_secs(seconds));
+
+        let key = tls::generate_key().unwrap();
+        let mut params = rcgen::CertificateParams::default();
+        params.not_before = rcgen::date_time_ymd(from, 1, 1);
+        params.not_after = rcgen::date_time_ymd(until, 1, 1);
+        std::fs::write(options.cert_file.unwrap(), params.self_signed(&key).unwrap().pem()).unwrap();
+        std::fs::write(options.key_file.unwrap(), key.serialize_pem()).unwrap();
+        assert!(Arc::ptr_eq(&first, &after(1)));
+        assert!(server.reload_failure().unwrap().contains(reason));
+
+        authority.options("server", Wish::default());
+        assert!(!Arc::ptr_eq(&first, &after(2)));
+        assert_eq!(server.reload_failure(), None);
+    }
+}
+
+#[test]
 fn a_server_can_make_its_own() {
     let directory = tempfile::tempdir().unwrap();
     let make = || tls::make_self_signed(directory.path(), &["localhost".into()], Duration::from_secs(3600));

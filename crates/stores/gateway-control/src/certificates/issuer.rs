@@ -159,8 +159,10 @@ impl Issuer {
             let cause = challenge_error(&mut order).await.or(status.err());
             return Err(cause.unwrap_or_else(|| failure("the CA has refused the order")));
         }
-        let (key, chain, now) =
-            (order.finalize().await?, order.poll_certificate(&POLLING).await?, unix_seconds());
+        let (key, request) = signing_request(host).map_err(|error| Error::Other(Box::new(error)))?;
+        order.finalize_csr(&request).await?;
+        let chain = order.poll_certificate(&POLLING).await?;
+        let now = unix_seconds();
         let is_usable = |it: &Certificate| it.expires_at > now && it.names.iter().any(|name| name == host);
         let certificate = Certificate::from_pem(&chain, &key).filter(is_usable);
         let expires_at =
@@ -235,6 +237,14 @@ async fn challenge_error(order: &mut Order) -> Option<Error> {
     let mut authorization = authorizations.next().await?.ok()?;
     let challenges = &authorization.refresh().await.ok()?.challenges;
     challenges.iter().find_map(|challenge| challenge.error.clone()).map(Error::Api)
+}
+
+/// A new key in PEM, and the request for its certificate in DER.
+fn signing_request(host: &str) -> Result<(String, Vec<u8>), rcgen::Error> {
+    let key = tls::generate_key()?;
+    let mut params = rcgen::CertificateParams::new([host.to_owned()])?;
+    params.distinguished_name = rcgen::DistinguishedName::new();
+    Ok((key.serialize_pem(), params.serialize_request(&key)?.der().to_vec()))
 }
 
 fn failure(cause: &str) -> Error {
