@@ -1,7 +1,7 @@
 //! `althing agent`: its flags, and the addresses and name that follow from them.
 
 use std::io;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 use std::process::ExitCode;
 
@@ -197,29 +197,32 @@ impl AgentArgs {
 
     async fn ip_towards_seeds(&self) -> Result<IpAddr, Failure> {
         let mut errors = Vec::new();
+        let mut loopback = None;
         for seed in &self.join {
             match ip_towards(seed).await {
+                // The seed may be this machine's own name, while the others are remote.
+                Ok(ip) if ip.is_loopback() => loopback = loopback.or(Some(ip)),
                 Ok(ip) => return Ok(ip),
                 Err(error) => errors.push(format!("{seed}: {error}")),
             }
         }
-        Err(Failure::new(format_args!("cannot find a route to --join {}", errors.join("; "))).next(
-            format_args!("correct --join, or name this machine's address with --listen {LISTENER}=IP:{PORT}"),
-        ))
+        loopback.ok_or_else(|| {
+            Failure::new(format_args!("cannot find a route to --join {}", errors.join("; "))).next(
+                format_args!(
+                    "correct --join, or name this machine's address with --listen {LISTENER}=IP:{PORT}"
+                ),
+            )
+        })
     }
 }
 
-/// The source address of this machine's route to `seed`. Connecting a UDP socket sends nothing.
+/// The source address of this machine's route to `seed`.
 async fn ip_towards(seed: &str) -> io::Result<IpAddr> {
     let target = tokio::net::lookup_host(seed)
         .await?
         .min_by_key(SocketAddr::is_ipv6)
         .ok_or(io::ErrorKind::NotFound)?;
-    let any: IpAddr =
-        if target.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
-    let socket = std::net::UdpSocket::bind((any, 0))?;
-    socket.connect(target)?;
-    Ok(socket.local_addr()?.ip())
+    registry_gossip::source_ip(target)
 }
 
 /// Returns `HOST:PORT`.

@@ -3,20 +3,22 @@
 //! A member never announces that it leaves. Agents keep trying a dead member, and so find it again after a restart.
 
 use std::io;
-use std::net::{Ipv4Addr, SocketAddr, ToSocketAddrs};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr, ToSocketAddrs};
 use std::sync::Arc;
 use std::time::Duration;
 
 use gossip::{Gossip, Member};
 use keyspaces::Keyspaces;
+use member::Setup;
 use registry_service::Registry;
 use service_kit::Host;
 use tokio::net::{TcpListener, UdpSocket};
 use tokio::time::Instant;
 
 use config::ports::BoundPort;
+use config::url::Url;
 use registry_gossip::reconcile::Reconciler;
-use registry_gossip::{GossipRoutes, LISTENER, Metadata};
+use registry_gossip::{GossipHealth, GossipRoutes, LISTENER, Metadata};
 use report::failure::Failure;
 
 use crate::options::GossipConfig;
@@ -25,8 +27,10 @@ use crate::options::GossipConfig;
 const REFRESH_EVERY: Duration = Duration::from_millis(500);
 /// How often unchanged names are looked up again.
 const LOOK_UP_EVERY: Duration = Duration::from_secs(30);
+/// An address that only the default route leads to (RFC 5737). Nothing is sent to it.
+const ELSEWHERE: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::new(192, 0, 2, 1)), registry_gossip::PORT);
 
-/// Joins the group on `port` and the UDP port of the same number, and returns the routes that show it.
+/// Joins the group on `port` and the UDP port of the same number, and adds the routes and conditions that show it.
 ///
 /// # Errors
 /// The port cannot be bound, its advertised address is unusable, or there is no valid key.
@@ -36,10 +40,14 @@ pub fn start(
     host: &Host,
     keyspaces: &Keyspaces,
     registry: &Arc<Registry>,
-) -> Result<Arc<GossipRoutes>, Failure> {
+    setup: &mut Setup,
+) -> Result<(), Failure> {
     let unbound = |error| Failure::new(format_args!("cannot listen for {LISTENER} on UDP: {error}"));
     let listening = listening_address(port).map_err(unbound)?;
-    let advertised = advertised_address(settings, listening)?;
+    let mut advertised = advertised_address(settings, listening)?;
+    if advertised.ip().is_loopback() && listening.ip().is_unspecified() {
+        advertised.set_ip(external_ip(settings, host, listening).unwrap_or(advertised.ip()));
+    }
     let local = in_family_of(advertised, listening);
     let socket = bind(local).map_err(unbound)?;
     let keyring = registry_gossip::keyring(settings.key_file.as_deref(), local.ip())?;
@@ -66,7 +74,26 @@ pub fn start(
         deregister_after: settings.deregister_after,
     };
     host.spawn(serving::supervise("health of agents", reconciler, Reconciler::run));
-    Ok(GossipRoutes::new(gossip))
+    setup.collectors.push(Arc::new(GossipHealth::new(gossip.clone(), host.clone(), keyspaces.clone())));
+    let routes = GossipRoutes::new(gossip);
+    setup.add(routes.routes(), routes);
+    Ok(())
+}
+
+/// The address from which this machine reaches the other members. Debian resolves a machine's own name to 127.0.1.1.
+///
+/// Without remote members, a member that advertises its machine's name may still have remote agents, and takes the default route.
+fn external_ip(settings: &GossipConfig, host: &Host, listening: SocketAddr) -> Option<IpAddr> {
+    let resolve = |url: Url| url.address.to_string().to_socket_addrs().ok()?.min_by_key(SocketAddr::is_ipv6);
+    let stored = host.members().into_iter().flat_map(|member| member.peer_urls);
+    let peers = stored.filter_map(|url| Url::parse(&url, "").ok()).chain(settings.initial_peers.clone());
+    let names_loopback =
+        settings.advertised.starts_with("localhost:") || settings.advertised.parse::<SocketAddr>().is_ok();
+    peers
+        .filter_map(resolve)
+        .chain((!names_loopback).then_some(ELSEWHERE))
+        .filter(|target| !target.ip().is_loopback() && (target.is_ipv4() || listening.is_ipv6()))
+        .find_map(|target| registry_gossip::source_ip(target).ok())
 }
 
 fn advertised_address(settings: &GossipConfig, local: SocketAddr) -> Result<SocketAddr, Failure> {
@@ -79,7 +106,7 @@ fn advertised_address(settings: &GossipConfig, local: SocketAddr) -> Result<Sock
     let is_served = |address: &SocketAddr| in_family_of(*address, local).is_ipv4() == address.is_ipv4();
     let usable = found.filter(|address| is_served(address) && !address.ip().is_unspecified());
     usable
-        .min_by_key(SocketAddr::is_ipv6)
+        .min_by_key(|address| (address.is_ipv6(), address.ip().is_loopback()))
         .ok_or_else(|| unusable(&format_args!("it has no specific address of the same family as {local}")))
 }
 
@@ -140,6 +167,7 @@ mod tests {
         let config = GossipConfig {
             key_file: None,
             advertised: advertised.to_owned(),
+            initial_peers: Vec::new(),
             deregister_after: Duration::ZERO,
         };
         let listening = listening.parse().unwrap();

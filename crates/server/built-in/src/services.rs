@@ -133,10 +133,14 @@ const SERVICES: [(&str, OnFork, Start); 13] = [
         NO_OPEN_WORK,
         Start::OnPort(IN_SYSTEM, |shared, context, setup, port| {
             let Context { host, keyspaces, .. } = context;
-            let gossip =
-                gossip_port::start(&shared.options.gossip, &port, host, keyspaces, shared.registry(context))?;
-            setup.add(gossip.routes(), gossip);
-            Ok(())
+            gossip_port::start(
+                &shared.options.gossip,
+                &port,
+                host,
+                keyspaces,
+                shared.registry(context),
+                setup,
+            )
         }),
     ),
     (

@@ -1,5 +1,7 @@
 //! The gossip group of members and agents: what both kinds of process share, and how the group drives the registry.
 
+mod address;
+mod health;
 mod key_file;
 mod metadata;
 pub mod reconcile;
@@ -8,8 +10,10 @@ mod routes;
 use std::net::SocketAddr;
 use std::time::Duration;
 
+pub use address::source_ip;
 use futures_util::future::BoxFuture;
 use gossip::Gossip;
+pub use health::GossipHealth;
 pub use key_file::{KEY_FLAG, keyring};
 pub use metadata::{Metadata, member_name};
 use registry_catalog::NodeKind;

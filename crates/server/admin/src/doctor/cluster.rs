@@ -231,7 +231,7 @@ fn no_space(facts: &Facts, reporter: &Member, error: &str) -> Finding {
 }
 
 fn of_condition(facts: &Facts, member: &Member, condition: &Condition) -> Finding {
-    let Condition { name, severity, keyspace, subject, route, cause, advice } = condition;
+    let Condition { name, severity, keyspace, subject, route, cause, advice, .. } = condition;
     let finding = Finding::wrong(CONDITION, format_args!("{}: {cause}", member.name), advice);
     let (finding, thing) = match (subject, keyspace) {
         (Some(subject), _) => (finding.concerning(&subject.kind, &subject.id), subject.id.as_str()),
@@ -254,6 +254,7 @@ fn of_condition(facts: &Facts, member: &Member, condition: &Condition) -> Findin
         }
         "route_without_instance" | "service_without_instance" => Origin::Shared(format!("service {thing}")),
         "replica_cut_off" | "replicas_missing" => Origin::Unreachable,
+        "gossip_member_unseen" if loses_packets => Origin::EffectOf(LINKS_BROKEN),
         "requests_failing" | "requests_waiting" => Origin::AnyOutage,
         _ => Origin::Shared(format!("{name} {thing}")),
     };

@@ -3,8 +3,9 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use config::ports::Ports;
+use config::Config;
 use config::settings::Settings;
+use config::url::Url;
 use registry_gossip::{KEY_FLAG, LISTENER};
 use report::failure::Failure;
 
@@ -15,6 +16,8 @@ pub struct GossipConfig {
     pub key_file: Option<PathBuf>,
     /// `HOST:PORT`; empty without the port.
     pub advertised: String,
+    /// The peer URLs of `--initial-cluster`. A member that joins knows no others when gossip starts.
+    pub initial_peers: Vec<Url>,
     /// How long a dead agent stays in the registry.
     pub deregister_after: Duration,
 }
@@ -24,8 +27,8 @@ impl GossipConfig {
     ///
     /// # Errors
     /// One is malformed, or the port is to use TLS.
-    pub fn from_settings(settings: &Settings, ports: &Ports) -> Result<GossipConfig, Failure> {
-        let advertised = ports.advertised_url(LISTENER);
+    pub fn from_settings(settings: &Settings, config: &Config) -> Result<GossipConfig, Failure> {
+        let advertised = config.ports.advertised_url(LISTENER);
         if advertised.is_some_and(|url| url.is_secure) {
             return Err(Failure::new("gossip uses UDP, so it cannot use tls://")
                 .next(format_args!("--listen {LISTENER}=HOST:PORT --{KEY_FLAG} FILE encrypts it")));
@@ -33,6 +36,7 @@ impl GossipConfig {
         Ok(GossipConfig {
             key_file: Some(settings.text(KEY_FLAG)).filter(|path| !path.is_empty()).map(PathBuf::from),
             advertised: advertised.map(|url| url.address.to_string()).unwrap_or_default(),
+            initial_peers: config.members.all.values().flatten().cloned().collect(),
             deregister_after: settings.duration("agent-deregister-after")?,
         })
     }

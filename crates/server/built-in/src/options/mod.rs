@@ -46,7 +46,7 @@ impl Options {
         let snapshot_file = snapshot_file(&config.data_dir, config.encryption.clone());
         Ok(Options {
             registry_names: registry_names::from_settings(settings)?,
-            gossip: GossipConfig::from_settings(settings, &config.ports)?,
+            gossip: GossipConfig::from_settings(settings, config)?,
             gateway: GatewaySettings::from_settings(settings, &config.ports, snapshot_file)?,
             transaction_retention: Duration::from_secs(settings.seconds(
                 "transaction-retention",
