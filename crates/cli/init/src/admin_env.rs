@@ -35,7 +35,7 @@ pub fn text(top: &Path, template: &Template, roster: &Roster) -> Result<String, 
             "redis() {{ REDISCLI_AUTH=$ALTHING_PASSWORD redis-cli -h {address} -p {port} --tls --cacert \"$ETCDCTL_CACERT\" --user root \"$@\"; }}\n"
         );
     }
-    Ok(text)
+    Ok(text + include_str!("etcdctl.sh").trim_start_matches("# shellcheck shell=sh\n"))
 }
 
 fn redis_port(listener: &str) -> Option<u16> {

@@ -15,13 +15,13 @@ pub struct InitArgs {
     /// The directory for the files; keys, CAs and a root.password that are there are used
     #[arg(long, value_name = "DIR", default_value = ".")]
     pub(crate) dir: PathBuf,
-    /// The services that get their usual ports, besides the client port, comma-separated
+    /// The services that get their usual ports, besides the client port, comma-separated; replaces all ports in member.yaml
     #[arg(long, value_name = "NAMES", value_delimiter = ',')]
     pub(crate) services: Vec<Service>,
     /// Put a setting of `althing serve` into member.yaml, or remove it with an empty value; repeatable
     #[arg(long, value_name = "KEY=VALUE")]
     pub(crate) set: Vec<Setting>,
-    /// A member that joins the running cluster, or replaces the one of that name
+    /// A member that joins the running cluster, or replaces the one of that name, whose zone is the default
     #[arg(long, value_name = "NAME=ADDRESS[@ZONE]", conflicts_with = "members")]
     pub(crate) add: Option<Member>,
     /// Issue new certificates for the members' keys

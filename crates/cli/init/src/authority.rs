@@ -136,7 +136,7 @@ impl Authority {
             top.rename(key_file, &retired)?;
         }
         // In this order, every state in between can be opened, and the command can be repeated.
-        let key = KeyPair::generate().map_err(Failure::new)?;
+        let key = tls::generate_key().map_err(Failure::new)?;
         top.update(file, &(self.trusted() + &self_signed(self.purpose, &key)?), Access::Public)?;
         top.create_if_missing(key_file, Access::Private, || Ok(key.serialize_pem()))?;
         Authority::open(top, self.purpose, false)
@@ -166,6 +166,11 @@ impl Authority {
     /// When the signing certificate or one above it expires. `None` without the CA's key.
     pub fn expires_at(&self) -> Option<SystemTime> {
         self.lineage(self.signer.as_ref()?).map(|it| it.expires_at).min()
+    }
+
+    /// In PEM. `None` without the CA's key.
+    pub fn signing_certificate(&self) -> Option<&str> {
+        self.signer.as_ref().map(|signer| signer.certificate.pem.as_str())
     }
 
     /// The trusted certificates, without whatever else their file holds.
@@ -215,7 +220,7 @@ pub fn serial_number() -> Option<SerialNumber> {
 
 /// Reads a key, which is created if it is missing.
 pub fn create_key(directory: &mut Directory, name: &str) -> Result<KeyPair, Failure> {
-    let generate = || KeyPair::generate().map(|key| key.serialize_pem()).map_err(Failure::new);
+    let generate = || tls::generate_key().map(|key| key.serialize_pem()).map_err(Failure::new);
     directory.create_if_missing(name, Access::Private, generate)?;
     read_key(directory, name)?.ok_or_else(|| lost(&directory.file(name)))
 }

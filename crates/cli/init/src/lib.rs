@@ -1,4 +1,4 @@
-//! `althing init`: the configuration, certificates and keys of a secured cluster.
+//! `althing init` and `althing deploy`: the files of a secured cluster, and their installation on its machines.
 //!
 //! ```text
 //!   cluster.yaml (the members) ─┐      ┌─▶ NAME/althing.yaml   a member's /etc/althing.yaml
@@ -6,24 +6,28 @@
 //!   the CAs, keys and password ─┘      └─▶ admin.env, deploy   for the administrator
 //! ```
 //!
-//! Every run brings the right side up to date with the left, and creates what a new cluster lacks. So an interrupted run can be repeated.
+//! Every run of `init` brings the right side up to date with the left, and creates what a new cluster lacks. So an interrupted run can be repeated.
 //!
 //! Invariants:
 //! - `KeysStay`: no key is overwritten or deleted, and one that a cluster has lost is not replaced by a new one.
 //! - `CheckedFirst`: nothing is written for members or settings that are refused.
 //! - `Verified`: a certificate is written only after a TLS handshake with it has succeeded.
 //!
-//! Not here: it contacts no member. The script `deploy` copies the files.
+//! `init` contacts no member; [`deploy`] does.
 
 mod admin_env;
 mod args;
 mod authority;
+mod bundle;
 mod certificate;
+pub mod deploy;
 mod files;
 mod roster;
 mod secrets;
+mod settings;
 mod template;
 
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::process::ExitCode;
 
@@ -33,12 +37,18 @@ use report::output;
 
 pub use args::InitArgs;
 use authority::{Authority, Purpose};
+use bundle::Versions;
 use certificate::{Identity, Issued};
 use files::{Access, Directory};
 use roster::{Member, Roster};
+use settings::Settings;
 use template::Template;
 
 const DEPLOY: &str = "deploy";
+/// The line by which the script of release 0.5 copies the files.
+const UNCHECKED_COPY: &str = r#"scp -q -r "$member/althing.yaml""#;
+/// The new CA for clients alone, because Java's `keytool` imports only the first certificate of a file.
+const NEW_CA: &str = "new-ca.pem";
 /// In a member's directory, which becomes its `/etc`.
 const CONFIGURATION: &str = "althing.yaml";
 const CREDENTIALS: &str = "althing";
@@ -52,7 +62,10 @@ pub fn run(args: &InitArgs) -> Outcome {
     let stored = Roster::read(&top)?;
     let is_new = stored.is_none();
     let roster = Roster::next(stored, &args.members, args.add.as_ref())?;
-    let template = Template::read(&top)?.with_services(&args.services).with_settings(&args.set);
+    let mut template = Template::read(&top, is_new)?.with_services(&args.services).with_settings(&args.set);
+    if let Some(added) = &args.add {
+        template = template.admitting(added, &roster)?;
+    }
     let configurations = template.configurations(&roster)?;
     let environment = admin_env::text(top.path(), &template, &roster)?;
 
@@ -63,14 +76,20 @@ pub fn run(args: &InitArgs) -> Outcome {
         return Err(Failure::new(
             "peer-ca.pem has a CA that also vouches for others, who could then pose as members",
         )
-        .next("keep only a CA that signs for nothing but the members there, without those above it")
-        .next("or name the members with --set peer-cert-allowed-cn=NAMES"));
+        .next("keep only a CA that signs for nothing but the members there, without those above it; or name the members with --set peer-cert-allowed-cn=NAMES"));
     }
     let authorities = [clients, peers];
+    name_removals(&top, &roster, &configurations)?;
     template.write(&mut top)?;
     roster.write(&mut top)?;
     top.update(admin_env::FILE, &environment, Access::Private)?;
-    top.create_if_missing(DEPLOY, Access::Executable, || Ok(include_str!("deploy.sh").to_owned()))?;
+    let script =
+        top.create_if_missing(DEPLOY, Access::Executable, || Ok(include_str!("deploy.sh").to_owned()))?;
+    if script.contains(UNCHECKED_COPY) {
+        output::warning(
+            "./deploy overwrites the machines' files unread: use `althing deploy`, or delete the script to get a new one",
+        );
+    }
     if has_created_key {
         let key = top.file(secrets::DATA_KEY);
         output::line(format_args!(
@@ -93,6 +112,22 @@ pub fn run(args: &InitArgs) -> Outcome {
     Ok(ExitCode::SUCCESS)
 }
 
+/// Warns of each setting and port that the members' present files have, and their new `configurations` lack.
+fn name_removals(top: &Directory, roster: &Roster, configurations: &[String]) -> Result<(), Failure> {
+    let mut removals: BTreeMap<String, Vec<&str>> = BTreeMap::new();
+    for (member, configuration) in roster.members().iter().zip(configurations) {
+        let present = top.below(&member.name).read(CONFIGURATION)?.unwrap_or_default();
+        let [present, next] = [&present, configuration].map(|text| Settings::parse(text).unwrap_or_default());
+        for setting in present.removed_by(&next) {
+            removals.entry(setting).or_default().push(&member.name);
+        }
+    }
+    for (setting, names) in removals {
+        output::warning(format_args!("removed from {}: {setting}", names.join(", ")));
+    }
+    Ok(())
+}
+
 fn prepare_authority(
     top: &mut Directory,
     purpose: Purpose,
@@ -107,6 +142,12 @@ fn prepare_authority(
     } else if args.new_ca.contains(&purpose) {
         authority = authority.add_successor(top)?;
         output::line(format_args!("{}: added a new CA", purpose.certificate_file()))?;
+    }
+    if purpose == Purpose::Clients
+        && args.new_ca.contains(&purpose)
+        && let Some(pem) = authority.signing_certificate()
+    {
+        top.update(NEW_CA, pem, Access::Public)?;
     }
     if args.drop_old_ca.contains(&purpose) {
         authority = authority.without_predecessors()?;
@@ -136,6 +177,8 @@ fn write_member(
     let mut etc = top.below(&member.name);
     let mut credentials = etc.below(CREDENTIALS);
     let is_new = !etc.path().exists();
+    // The files may be from an earlier release, or edited, and have been copied to the machine.
+    Versions::record(&etc)?;
     secrets::copy(top, &mut credentials)?;
     let mut requests = Vec::new();
     for authority in authorities {
@@ -151,6 +194,7 @@ fn write_member(
         }
     }
     etc.update(CONFIGURATION, configuration, Access::Public)?;
+    Versions::record(&etc)?;
     let changed = [etc.written(), credentials.written()].concat();
     let state = match (is_new, changed.is_empty()) {
         (true, _) => "created".to_owned(),

@@ -74,7 +74,9 @@ impl Roster {
         if let Some(added) = added {
             roster.state = State::Existing;
             match roster.members.iter_mut().find(|member| member.name == added.name) {
-                Some(replaced) => *replaced = added.clone(),
+                Some(replaced) => {
+                    *replaced = Member { zone: added.zone.clone().or(replaced.zone.take()), ..added.clone() }
+                }
                 None => roster.members.push(added.clone()),
             }
         }
@@ -230,6 +232,8 @@ mod tests {
             ("a=x b=y", "c=z", "", "cluster.yaml lists other members"),
             ("a=x b=y", "", "c=z", "existing a=x b=y c=z"),
             ("a=x b=y", "", "a=z", "existing a=z b=y"),
+            ("a=x@p b=y", "", "a=z", "existing a=z@p b=y"),
+            ("a=x@p b=y", "", "a=z@q", "existing a=z@q b=y"),
             ("a=x b=y", "", "c=y", "b=y and c=y have the same"),
         ] {
             let list =

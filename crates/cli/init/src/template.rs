@@ -12,6 +12,8 @@ use report::output;
 use crate::authority::Purpose;
 use crate::files::{Access, Directory};
 use crate::roster::{Member, Roster};
+use crate::settings::items;
+use crate::shown;
 
 const FILE: &str = "member.yaml";
 pub const CLIENT_URLS: &str = "advertise-client-urls";
@@ -41,8 +43,15 @@ pub enum Service {
 }
 
 impl Template {
-    pub fn read(top: &Directory) -> Result<Template, Failure> {
-        Ok(Template(top.read(FILE)?.unwrap_or_else(|| include_str!("member.yaml").to_owned())))
+    /// Only a new cluster starts from the defaults. Any other would lose its ports and backups.
+    pub fn read(top: &Directory, is_new: bool) -> Result<Template, Failure> {
+        let text = top.read(FILE)?.or_else(|| is_new.then(|| include_str!("member.yaml").to_owned()));
+        text.map(Template).ok_or_else(|| {
+            Failure::new(format_args!("{} is missing, and holds the cluster's settings", shown(&top.file(FILE)))).next(format_args!(
+                "put it back; or copy a member's althing.yaml without {}, and write $address or $listen for its address",
+                OWN_KEYS.join(", ")
+            ))
+        })
     }
 
     pub fn write(&self, top: &mut Directory) -> Result<(), Failure> {
@@ -60,41 +69,59 @@ impl Template {
         })
     }
 
+    /// Adds a member to each list of allowed peers that names members one by one.
+    pub fn admitting(mut self, added: &Member, roster: &Roster) -> Result<Template, Failure> {
+        for key in ["peer-cert-allowed-cn", "peer-cert-allowed-hostname"] {
+            let allowed = self.values(added, key)?;
+            let is_listed =
+                |member: &Member| allowed.contains(&member.name) || allowed.contains(&member.address);
+            if !is_listed(added) && roster.members().iter().any(is_listed) {
+                let name = &added.name;
+                self = self.with_entry(key, &entry(key, &format!("{},{name}", allowed.join(","))));
+                output::warning(format_args!(
+                    "{key} gains {name}: deploy and restart the other members before it starts"
+                ));
+            }
+        }
+        Ok(self)
+    }
+
     /// The checked configuration of each member. It prints their warnings.
     pub fn configurations(&self, roster: &Roster) -> Result<Vec<String>, Failure> {
-        let mut initial_cluster = Vec::new();
-        for member in roster.members() {
-            let urls = self.required(member, PEER_URLS)?;
-            initial_cluster.extend(urls.iter().map(|url| format!("{}={url}", member.name)));
-        }
         let (mut configurations, mut warnings) = (Vec::new(), BTreeSet::new());
         for member in roster.members() {
-            let values = [
-                &member.name,
-                member.zone.as_deref().unwrap_or_default(),
-                &initial_cluster.join(","),
-                roster.state(),
-            ]
-            .map(str::to_owned);
-            let mut text =
-                format!("# `althing init` writes this file from {FILE}, so make your changes there.\n\n");
-            for (key, value) in OWN_KEYS.into_iter().zip(values) {
-                if !self.values(member, key)?.is_empty() {
-                    return Err(Failure::new(format_args!(
-                        "{FILE} sets {key}, which follows from the list of members"
-                    ))
-                    .next("leave it out"));
-                }
-                text.extend((!value.is_empty()).then(|| entry(key, &value)));
-            }
-            let shared = self.text_of(member);
-            let is_heading = |line: &&str| line.starts_with('#') || line.trim() == "---";
-            text.extend(shared.lines().skip_while(is_heading).flat_map(|line| [line, "\n"]));
+            let text = self.configuration(roster, member)?;
             warnings.extend(config::check::text("the members' configuration", &text)?);
             configurations.push(text);
         }
         warnings.iter().for_each(output::warning);
         Ok(configurations)
+    }
+
+    /// The text of one member's `althing.yaml`.
+    pub fn configuration(&self, roster: &Roster, member: &Member) -> Result<String, Failure> {
+        let mut peers = Vec::new();
+        for peer in roster.members() {
+            peers.extend(self.required(peer, PEER_URLS)?.iter().map(|url| format!("{}={url}", peer.name)));
+        }
+        let peers = peers.join(",");
+        let values =
+            [member.name.as_str(), member.zone.as_deref().unwrap_or_default(), &peers, roster.state()];
+        let mut text =
+            format!("# `althing init` writes this file from {FILE}, so make your changes there.\n\n");
+        for (key, value) in OWN_KEYS.into_iter().zip(values) {
+            if !self.values(member, key)?.is_empty() {
+                return Err(Failure::new(format_args!(
+                    "{FILE} sets {key}, which follows from the list of members"
+                ))
+                .next("leave it out"));
+            }
+            text.extend((!value.is_empty()).then(|| entry(key, value)));
+        }
+        let shared = self.text_of(member);
+        let is_heading = |line: &&str| line.starts_with('#') || line.trim() == "---";
+        text.extend(shared.lines().skip_while(is_heading).flat_map(|line| [line, "\n"]));
+        Ok(text)
     }
 
     /// The items of a setting, as they are for `member`.
@@ -147,14 +174,6 @@ impl Template {
         }
         text.extend(entry);
         Template(text)
-    }
-}
-
-fn items(node: &Node) -> Vec<String> {
-    match node {
-        Node::Scalar(scalar) => config::values::list(&scalar.text).map(str::to_owned).collect(),
-        Node::List(nodes) => nodes.iter().flat_map(items).collect(),
-        Node::Null | Node::Map(_) => Vec::new(),
     }
 }
 

@@ -140,6 +140,30 @@ fn refusals_write_nothing_and_a_lost_key_is_not_replaced() {
     refuses("", "has a key that");
     fs::remove_file(admin.file("data.key")).unwrap();
     refuses("--renew", "data.key is missing");
+    fs::remove_file(admin.file("member.yaml")).unwrap();
+    refuses("--renew", "member.yaml is missing");
+}
+
+#[test]
+fn a_removed_port_is_named() {
+    let admin = Admin::new();
+    admin.init("n1=10.0.0.1 --services redis");
+    let output = althing(&["init", "--dir", &admin.file(""), "--services", "memcached"]).output().unwrap();
+    assert_eq!(
+        String::from_utf8_lossy(&output.stderr),
+        "warning: removed from n1: listen: redis=tls://10.0.0.1:6379\n"
+    );
+}
+
+#[test]
+fn an_added_member_is_an_allowed_peer_and_has_keys_on_p256() {
+    let admin = Admin::new();
+    admin.init("n1=10.0.0.1 --set peer-cert-allowed-cn=n1");
+    admin.init("--add n2=10.0.0.2");
+    assert!(admin.read("n1/althing.yaml").contains("peer-cert-allowed-cn: n1,n2\n"));
+    for file in ["ca.key", "peer-ca.key", "n2/althing/member.key", "n2/althing/peer.key"] {
+        assert_eq!(KeyPair::from_pem(&admin.read(file)).unwrap().algorithm(), &rcgen::PKCS_ECDSA_P256_SHA256);
+    }
 }
 
 #[test]

@@ -19,10 +19,10 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 #[derive(Clone, Debug, Args)]
 pub struct CanStopArgs {
     /// The member's name or id [default: the member at the only endpoint]
-    member: Option<String>,
+    pub member: Option<String>,
     /// Wait up to this long for the member to be safe to stop, such as 5m
     #[arg(long, value_name = "DURATION", value_parser = crate::duration::parse)]
-    wait: Option<Duration>,
+    pub wait: Option<Duration>,
 }
 
 /// Succeeds only if the member can stop.

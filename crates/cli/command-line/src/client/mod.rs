@@ -1,7 +1,7 @@
 //! The client commands: each speaks etcd's API to any endpoint, ours or etcd's.
 
 pub mod auth;
-mod can_stop;
+pub mod can_stop;
 pub mod del;
 mod drain;
 pub mod elect;
