@@ -9,6 +9,7 @@ import time
 from pathlib import Path
 
 import page
+from play import NAMESPACES
 
 HERE = Path(__file__).resolve().parent
 DOCS = HERE.parents[2] / "docs"
@@ -25,10 +26,9 @@ def all_pages() -> list[str]:
 
 def play(text: str, index: int, programs: dict[str, str]) -> list[dict[str, str | int]]:
     """Plays one scene of a page in new namespaces, and returns a report for each step that ran."""
-    namespaces = ["unshare", "--net", "--mount", "--pid", "--kill-child", "--mount-proc"]
     with tempfile.TemporaryDirectory(dir="/tmp") as root:
         task = json.dumps({"root": root, "page": text, "scene": index, "programs": programs})
-        command = [*namespaces, sys.executable, "-B", str(HERE / "play.py")]
+        command = [*NAMESPACES, sys.executable, "-B", str(HERE / "play.py")]
         played = subprocess.run(command, input=task, stdout=subprocess.PIPE, text=True, check=True)
     return [json.loads(line) for line in played.stdout.splitlines()]
 

@@ -16,6 +16,7 @@ from terminal import TIMED_OUT, Outcome, Terminal
 HERE = Path(__file__).resolve().parent
 REPOSITORY = HERE.parents[2]
 REPEAT_SECONDS = 40
+NAMESPACES = ["unshare", "--net", "--mount", "--pid", "--kill-child", "--mount-proc"]
 
 
 def prepare(root: Path, programs: dict[str, str]) -> None:
@@ -86,6 +87,12 @@ def has_status(step: page.Step, outcome: Outcome) -> bool:
     return str(outcome.status) in step.block.options.get("exit", "0").split(",")
 
 
+def last_logs(root: Path) -> str:
+    """Returns the end of each service's log."""
+    logs = sorted(root.glob("machines/*/*.log"))
+    return "".join(f"--- {log.parent.name}: {log.stem}\n{log.read_text(errors='replace')[-600:]}" for log in logs)
+
+
 def main() -> None:
     """Reads its task from standard input, and prints a line of JSON for each step. A failed comment or a timeout ends the scene."""
     task = json.load(sys.stdin)
@@ -96,8 +103,7 @@ def main() -> None:
         outcome = player.take(step)
         report = {"printed": outcome.printed, "status": outcome.status, "is_shown": player.is_shown(step, outcome)}
         if not has_status(step, outcome):
-            logs = sorted(root.glob("machines/*/*.log"))
-            report["logs"] = "".join(f"--- {log.parent.name}: {log.stem}\n{log.read_text(errors='replace')[-600:]}" for log in logs)
+            report["logs"] = last_logs(root)
         print(json.dumps(report), flush=True)
         if not has_status(step, outcome) and (step.block.language != "sh" or outcome.status == TIMED_OUT):
             break

@@ -25,6 +25,14 @@ const PACKAGES: [(&str, &str); 11] = [
     ("/usr/share/zookeeper/bin/zkServer.sh", "zookeeper"),
 ];
 
+/// What `--shuffled` needs besides.
+const SHUFFLED_PACKAGES: [(&str, &str); 4] = [
+    ("/usr/bin/faketime", "faketime"),
+    ("/usr/lib/python3/dist-packages/kazoo/client.py", "python3-kazoo"),
+    ("/usr/lib/python3/dist-packages/pymemcache/__init__.py", "python3-pymemcache"),
+    ("/usr/sbin/sshd", "openssh-server"),
+];
+
 /// Options of the suite.
 #[derive(clap::Args)]
 pub struct RunbooksOptions {
@@ -36,6 +44,9 @@ pub struct RunbooksOptions {
     /// Write each output that differs into its page
     #[arg(long)]
     update: bool,
+    /// Instead, take one cluster through the runbooks in the order that a seed chooses; comma-separated
+    #[arg(long, value_name = "SEEDS", value_delimiter = ',', conflicts_with_all = ["pages", "released", "update"])]
+    shuffled: Vec<u64>,
 }
 
 /// Runs the pages. One that fails does not stop the others.
@@ -43,9 +54,10 @@ pub struct RunbooksOptions {
 /// # Errors
 /// A command fails, or prints something other than its page shows.
 pub fn run(althing: &Althing, options: &RunbooksOptions) -> anyhow::Result<()> {
+    let is_shuffled = !options.shuffled.is_empty();
     let upgrades = options.pages.is_empty() || options.pages.iter().any(|page| page.starts_with(UPGRADING));
-    ensure!(!upgrades || options.released.is_some(), "{UPGRADING} needs --released");
-    for (file, package) in PACKAGES {
+    ensure!(is_shuffled || !upgrades || options.released.is_some(), "{UPGRADING} needs --released");
+    for (file, package) in PACKAGES.into_iter().chain(SHUFFLED_PACKAGES.into_iter().filter(|_| is_shuffled)) {
         if !Path::new(file).is_file() {
             tools::install(&[package])?;
         }
@@ -60,11 +72,12 @@ pub fn run(althing: &Althing, options: &RunbooksOptions) -> anyhow::Result<()> {
     ];
     let status = Command::new("/usr/bin/python3")
         .arg("-B")
-        .arg(tools::scripts_dir().join("runbooks/main.py"))
+        .arg(tools::scripts_dir().join(if is_shuffled { "runbooks/shuffled.py" } else { "runbooks/main.py" }))
         .args(programs.map(|(name, file)| format!("--program={name}={}", file.display())))
         .args(options.released.iter().map(|file| format!("--program=released={}", file.display())))
         .args(options.update.then_some("--update"))
         .args(&options.pages)
+        .args(options.shuffled.iter().map(u64::to_string))
         .status()
         .context("cannot start python3")?;
     ensure!(status.success(), "the runbooks ended with {status}");
