@@ -29,6 +29,7 @@ OTHERS = [
     "restart_with_taken_port",
     "lose_settings",
     "skip_a_step",
+    "revoke_certificate_in_use",
     "meet_odd_machine",
 ]
 REPEATED = 3

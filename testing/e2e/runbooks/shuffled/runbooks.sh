@@ -203,6 +203,17 @@ skip_a_step() {
     refused 'give ca.pem to every client' ./deploy "${MEMBERS[@]}"
 }
 
+revoke_certificate_in_use() {
+    local ca=(openssl ca -config ca.cnf -cert peer-ca.pem -keyfile peer-ca.key)
+    enter_copy_of .
+    touch index
+    printf '%s\n' '[ca]' default_ca=own '[own]' database=index default_md=sha256 default_crl_days=9 >ca.cnf
+    "${ca[@]}" -revoke n1/althing/peer.pem
+    "${ca[@]}" -gencrl -out n2/althing/crl.pem
+    althing init --set peer-crl-file=/etc/althing/crl.pem
+    refused 'n2 would refuse the certificate of n1: its peer-crl-file' ./deploy n2
+}
+
 meet_odd_machine() {
     choose_member
     deploy "$m"

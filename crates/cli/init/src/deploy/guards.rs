@@ -50,7 +50,10 @@ pub fn check(
         others.iter().flat_map(|plan| foreign(plan, &[CLIENT_CA, PEER_CA, DATA_KEY, GOSSIP_KEY])).collect(),
         "the cluster has other CAs or keys now: deploy from the newest copy of this directory",
     )?;
-    refuse(broken_trust(plans, &others, is_gradual), "deploy all members in one command, without --restart")?;
+    refuse(
+        broken_trust(plans, &others, is_gradual),
+        "deploy all members in one command, without --restart; to lock a member out on purpose, add --force",
+    )?;
     refuse(
         plans
             .iter()
@@ -100,7 +103,7 @@ fn invalid_certificates(source: &Source, plans: &[Plan]) -> Vec<String> {
 /// Reads the members that are not deployed, if trust changes. A new machine alone cannot show that this directory is outdated.
 fn read_others(source: &Source, plans: &[Plan]) -> Vec<Plan> {
     let mut others = Vec::new();
-    if !plans.iter().any(|plan| plan.changes(PEER_CA) || plan.changes(PEER_CERTIFICATE)) {
+    if !plans.iter().any(|plan| trust::differs(&plan.installed, &plan.wanted)) {
         return others;
     }
     for member in source.roster.members().iter().filter(|it| plans.iter().all(|plan| plan.name != it.name)) {

@@ -1,7 +1,5 @@
-//! A member's machine, reached by the user's own `ssh`. Files travel on standard input, so no list of processes shows a secret.
+//! A member's machine: the calls to the functions of `remote.sh`, and their answers.
 
-use std::io::Write;
-use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use base64::Engine;
@@ -10,6 +8,7 @@ use report::escape::shell_word;
 use report::failure::Failure;
 
 use super::plan::Plan;
+use super::ssh;
 use crate::CONFIGURATION;
 use crate::bundle::{Bundle, digest};
 
@@ -21,8 +20,8 @@ const ANSWER: &str = "althing-answer:";
 const MISSING: &str = "-";
 /// The last answer of every script.
 const DONE: &str = "done";
-/// The exit code if the login has a terminal, which would alter the script and never signal its end.
-const ON_TERMINAL: i32 = 64;
+/// For a login and a script, which may have to wait a minute for another deployment.
+const TIME_LIMIT: Duration = Duration::from_secs(120);
 
 /// Its name is a host name, so `ssh` cannot take it for an option.
 #[derive(Clone, Copy)]
@@ -66,33 +65,23 @@ impl Machine<'_> {
 
     /// Returns when systemd calls the member ready.
     pub fn restart(self, wait: Duration) -> Result<(), Failure> {
-        self.run("the restart failed", &format!("restart {}\n", wait.as_secs().max(1))).map(drop)
+        self.run_within(
+            wait.saturating_add(TIME_LIMIT),
+            "the restart failed",
+            &format!("restart {}\n", wait.as_secs().max(1)),
+        )
+        .map(drop)
     }
 
     fn run(self, on_failure: &str, calls: &str) -> Result<Reply, Failure> {
+        self.run_within(TIME_LIMIT, on_failure, calls)
+    }
+
+    fn run_within(self, limit: Duration, on_failure: &str, calls: &str) -> Result<Reply, Failure> {
         let failure = |why: &str| Failure::new(format_args!("{}: {on_failure}: {why}", self.0));
         // A shell runs nothing of a group that has arrived in part.
         let script = format!("{{\n{FUNCTIONS}{calls}answer {DONE}\n}} </dev/null\n");
-        let mut ssh = Command::new("ssh")
-            .arg(self.0)
-            .arg(format!("test -t 0 && exit {ON_TERMINAL}; sh -s"))
-            .stdin(Stdio::piped())
-            .stdout(Stdio::piped())
-            .stderr(Stdio::piped())
-            .spawn()
-            .map_err(|error| failure(&format!("cannot run ssh: {error}")))?;
-        let input = ssh.stdin.take();
-        let output = std::thread::scope(|scope| {
-            // If the write fails, the last answer is missing, and ssh says why.
-            scope.spawn(move || input.map(|mut input| input.write_all(script.as_bytes())));
-            ssh.wait_with_output()
-        });
-        let output = output.map_err(|error| failure(&error.to_string()))?;
-        if output.status.code() == Some(ON_TERMINAL) {
-            return Err(
-                failure("ssh forces a terminal").next("set `RequestTTY auto` for this host in ~/.ssh/config")
-            );
-        }
+        let output = ssh::run(self.0, script, limit).map_err(|error| failure(&format!("ssh: {error}")))?;
         let errors = String::from_utf8_lossy(&output.stderr)
             .replace(STAGED, "/etc/")
             .replace(STAGED_CONFIGURATION, &format!("/etc/{CONFIGURATION}"));

@@ -15,6 +15,7 @@ mod guards;
 mod machine;
 mod plan;
 mod source;
+mod ssh;
 mod trust;
 
 use std::path::Path;
