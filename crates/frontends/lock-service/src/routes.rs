@@ -129,20 +129,15 @@ impl Collector for Locks {
         for Stall { keyspace, name, fence, waiters, duration } in
             lock_index::stalls().into_iter().take(STALLS_REPORTED_MAX)
         {
-            // Every user may read a condition, but not every lock's name.
-            let lock = if self.host.users().is_enabled() {
-                "a lock".to_owned()
-            } else {
-                format!("the lock {name:?}")
-            };
             let cause = format!(
-                "{lock} in keyspace {keyspace} has stopped changing hands: fence {fence} has held it for {} s, and {waiters} wait",
+                "a lock in keyspace {keyspace} has stopped changing hands: fence {fence} has held it for {} s, and {waiters} wait",
                 duration.as_secs()
             );
             let advice = format!(
                 "`althing locks --keyspace {keyspace}` shows the holder: restart it, or use `althing locks break`"
             );
-            report.add(Condition::warning("lock_stalled", cause, advice).in_keyspace(&keyspace));
+            let condition = Condition::warning("lock_stalled", cause, advice).in_keyspace(&keyspace);
+            report.add(condition.naming(format!("the lock {name:?}"), self.host.users().is_enabled()));
         }
     }
 

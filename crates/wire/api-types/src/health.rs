@@ -23,6 +23,9 @@ pub struct Condition {
     pub cause: String,
     /// What to do about it.
     pub advice: String,
+    /// Names that only `root` may read. They leave the member only through [`Condition::disclose`].
+    #[serde(skip)]
+    pub private_names: Option<String>,
 }
 
 /// The thing that a condition concerns.
@@ -84,6 +87,7 @@ impl Condition {
             route: None,
             cause,
             advice,
+            private_names: None,
         }
     }
 
@@ -104,6 +108,23 @@ impl Condition {
         Condition { subject: Some(ConditionSubject { kind: kind.to_owned(), id: id.to_owned() }), ..self }
     }
 
+    /// Names the users' locks, topics or keys that it concerns. While authentication is on, they stay out of the cause.
+    #[must_use]
+    pub fn naming(mut self, names: String, is_authentication_on: bool) -> Condition {
+        self.private_names = Some(names);
+        if !is_authentication_on {
+            self.disclose();
+        }
+        self
+    }
+
+    /// Adds the private names to the cause.
+    pub fn disclose(&mut self) {
+        if let Some(names) = self.private_names.take() {
+            self.cause = format!("{} ({names})", self.cause);
+        }
+    }
+
     /// Says which route of the gateway fails because of it, so that the dashboard shows the route's errors as its effect.
     #[must_use]
     pub fn failing_route(self, route: &str) -> Condition {
@@ -118,5 +139,20 @@ impl Severity {
             Severity::Warning => "warning",
             Severity::Critical => "critical",
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn with_authentication_on_names_are_sent_only_once_they_are_disclosed() {
+        let stuck = |is_on| Condition::warning("stuck", "it hangs", "").naming("mailer".to_owned(), is_on);
+        let mut private = stuck(true);
+        assert!(!serde_json::to_string(&private).unwrap().contains("mailer"));
+        private.disclose();
+        assert_eq!(private.cause, "it hangs (mailer)");
+        assert_eq!(private, stuck(false));
     }
 }

@@ -37,14 +37,11 @@ pub fn write_metrics(outbox: Option<&Outbox>, text: &mut Text) {
 }
 
 pub fn report_health(outbox: &Outbox, report: &mut Report) {
-    // Every user may read a condition, so it names topics and keys only while authentication is off.
     let mut warn = |name: &'static str, cause: String, receivers: BTreeSet<String>, advice: &'static str| {
-        let cause = if outbox.host.users().is_enabled() {
-            cause
-        } else {
-            format!("{cause} ({})", listed(&receivers))
-        };
-        report.add(Condition::warning(name, cause, advice));
+        report.add(
+            Condition::warning(name, cause, advice)
+                .naming(listed(&receivers), outbox.host.users().is_enabled()),
+        );
     };
     let backlogs = outbox.backlogs();
     let all = || backlogs.iter().flat_map(|(destination, backlog)| receivers(destination, backlog));
