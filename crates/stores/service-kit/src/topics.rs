@@ -78,6 +78,9 @@ pub struct Subscriber {
     /// A message is set aside after this many failed calls.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub set_aside_after: Option<u32>,
+    /// In seconds. See [`Subscriber::retry_after_max()`].
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub retry_after_max: Option<u32>,
     /// Whether a message that is not JSON is sent as `text/plain`. dtm labels everything as JSON.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub detects_text: bool,
@@ -169,6 +172,11 @@ impl Topic {
 }
 
 impl Subscriber {
+    /// The longest pause that its `Retry-After` can ask for. A subscription made with dtm's API ignores the header until this is set.
+    pub fn retry_after_max(&self) -> Duration {
+        Duration::from_secs(self.retry_after_max.unwrap_or(0).into())
+    }
+
     /// Its name within the topic. A subscription of dtm's API gets a derived name, which does not depend on its password.
     pub fn name(&self) -> String {
         self.name.clone().unwrap_or_else(|| format!("dtm-{}", &self.digest(&self.shown_url())[..8]))

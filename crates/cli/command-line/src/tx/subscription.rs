@@ -34,7 +34,7 @@ pub enum SubscriptionCommand {
     },
     /// Change a subscription's URL, login or settings; it keeps its backlog
     #[command(group = ArgGroup::new("change").required(true).multiple(true)
-        .args(["url", "accept", "timeout_seconds", "parallel", "set_aside_after"]))]
+        .args(["url", "accept", "timeout_seconds", "parallel", "set_aside_after", "retry_after_max_seconds"]))]
     Update {
         #[command(flatten)]
         subscription: Subscription,
@@ -91,6 +91,9 @@ pub struct Settings {
     /// Set a message aside after N failed calls; a new subscription has 0, which retries for ever
     #[arg(long, value_name = "N")]
     set_aside_after: Option<u32>,
+    /// The longest pause that Retry-After can ask for; 0s ignores the header, and a new subscription has 1h
+    #[arg(long = "retry-after-max", value_name = "DURATION", value_parser = parse_seconds)]
+    retry_after_max_seconds: Option<u64>,
 }
 
 #[derive(Debug, Args)]
@@ -165,9 +168,10 @@ async fn show(client: &Client, subscription: &Subscription) -> Outcome {
     }
     let mut parts = vec![table_of(std::slice::from_ref(&answer)).to_string()];
     if answer["url"].is_string() {
-        let [accept, seconds, parallel, calls] =
-            ["accept", "timeout_seconds", "parallel", "set_aside_after"].map(|field| text(&answer[field]));
-        parts.push(format!("settings: --accept {accept} --call-timeout {seconds}s --parallel {parallel} --set-aside-after {calls}"));
+        let [accept, seconds, parallel, calls, pause] =
+            ["accept", "timeout_seconds", "parallel", "set_aside_after", "retry_after_max_seconds"]
+                .map(|field| text(&answer[field]));
+        parts.push(format!("settings: --accept {accept} --call-timeout {seconds}s --parallel {parallel} --set-aside-after {calls} --retry-after-max {pause}s"));
     }
     if let messages @ [_, ..] = items(&set_aside["messages"]) {
         let mut table = Table::new(&["set aside", "key", "error", "message"]);

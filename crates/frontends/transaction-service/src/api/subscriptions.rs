@@ -22,6 +22,7 @@ use crate::xid::check_name;
 
 const PARALLEL_DEFAULT: u32 = 16;
 const PARALLEL_MAX: u32 = 128;
+const RETRY_AFTER_SECONDS_MAX: u32 = 3600;
 
 /// What is left out keeps its value, or gets its default in a new subscription.
 #[derive(Deserialize, JsonSchema)]
@@ -39,6 +40,8 @@ pub struct Settings {
     parallel: Option<u32>,
     /// Set a message aside after this many failed calls. The default, 0, retries it for ever.
     set_aside_after: Option<u32>,
+    /// The longest pause that `Retry-After` can ask for, up to the default of 3600. With 0, the header is ignored.
+    retry_after_max_seconds: Option<u32>,
 }
 
 #[derive(Serialize, JsonSchema)]
@@ -65,6 +68,8 @@ pub struct View {
     parallel: Option<u32>,
     #[serde(skip_serializing_if = "Option::is_none")]
     set_aside_after: Option<u32>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    retry_after_max_seconds: Option<u64>,
     /// How many messages wait for delivery.
     messages: u64,
     /// The age of the oldest waiting message.
@@ -171,6 +176,7 @@ async fn add(term: &Term, name: &SubscriptionName, call: &Call) -> Result<Reply,
         id: Some(rand::random()),
         accept: Some(Accept::AnySuccess),
         parallel: Some(PARALLEL_DEFAULT),
+        retry_after_max: Some(RETRY_AFTER_SECONDS_MAX),
         detects_text: true,
         ..Subscriber::default()
     });
@@ -249,6 +255,7 @@ fn view(term: &Term, name: &SubscriptionName, subscriber: Option<&Subscriber>) -
         timeout_seconds: subscriber.map(|it| it.timeout().as_secs()),
         parallel: subscriber.map(Subscriber::parallel),
         set_aside_after: subscriber.map(|it| it.set_aside_after.unwrap_or(0)),
+        retry_after_max_seconds: subscriber.map(|it| it.retry_after_max().as_secs()),
         messages: backlog.messages,
         oldest_age_ms: backlog.age_ms(),
         failing_for_ms: backlog.failing_for_ms(),
@@ -262,6 +269,11 @@ impl Settings {
         let settings: Settings = call.json().await?;
         check_range("timeout_seconds", settings.timeout_seconds, 1..=TIMEOUT_SECONDS_MAX)?;
         check_range("parallel", settings.parallel, 1..=PARALLEL_MAX)?;
+        check_range(
+            "retry_after_max_seconds",
+            settings.retry_after_max_seconds,
+            0..=RETRY_AFTER_SECONDS_MAX,
+        )?;
         if let Some(url) = &settings.url {
             check_form(url)?;
             // A refusal may quote the URL.
@@ -276,6 +288,7 @@ impl Settings {
             timeout: self.timeout_seconds.or(old.timeout),
             parallel: self.parallel.or(old.parallel),
             set_aside_after: self.set_aside_after.or(old.set_aside_after).filter(|calls| *calls > 0),
+            retry_after_max: self.retry_after_max_seconds.or(old.retry_after_max),
             ..old.clone()
         };
         if let Some(url) = &self.url {

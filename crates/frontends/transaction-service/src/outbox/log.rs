@@ -15,6 +15,7 @@ use std::ops::Range;
 use serde::{Deserialize, Serialize};
 use service_kit::outbox::Destination;
 
+use super::frontier::Frontier;
 use super::runs::Runs;
 
 /// The only reader of a stream or a list. In a topic that has lost all subscribers, it keeps the messages for the next one.
@@ -23,8 +24,10 @@ pub const SOLE_READER: &str = "";
 /// Messages that one reader can have discarded ahead of its cursor.
 pub const SKIPPED_MAX: usize = 256;
 
-/// Runs that are stored for one log. A new leader repeats the messages of the others.
+/// Runs that are stored for one log. A new leader finds the others by the frontiers.
 const STORED_RUNS_MAX: usize = 1024;
+/// The keys of all frontiers that are stored for one log.
+const STORED_KEYS_MAX: usize = 4096;
 
 /// A place between two messages.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -66,6 +69,18 @@ struct Cursor {
     /// The delivered messages after `next`. They have a row of their own, since every append rewrites the log's row.
     #[serde(skip)]
     taken: Runs,
+    /// Stored with `taken`.
+    #[serde(skip)]
+    frontier: Frontier,
+}
+
+/// What a reader has taken ahead of its cursor. It is stored as it stands here.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Taken {
+    runs: Runs,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    frontier: Option<Frontier>,
 }
 
 /// A reader has [`SKIPPED_MAX`] discarded messages ahead of it.
@@ -92,10 +107,11 @@ impl Log {
     /// A new reader gets what was stored since the last look. If none of the former ones remains, it gets their backlog too.
     pub fn set_readers(&mut self, readers: &[&str], stored: Offset) -> bool {
         let readers = if readers.is_empty() { &[SOLE_READER] } else { readers };
-        let (before, slowest) = (self.cursors.len(), self.slowest().1.clone());
+        let before = self.cursors.len();
+        let has_survivor = self.readers().any(|reader| readers.contains(&reader));
+        let start = if has_survivor { Cursor::at(self.seen) } else { self.slowest().1.clone() };
         self.cursors.retain(|reader, _| readers.contains(&reader.as_str()));
         let kept = self.cursors.len();
-        let start = if kept == 0 { slowest } else { Cursor::at(self.seen) };
         for reader in readers {
             if !self.cursors.contains_key(*reader) {
                 let last = self.cursors.values().map(|cursor| cursor.number).max().unwrap_or(0);
@@ -126,21 +142,47 @@ impl Log {
         }
     }
 
+    pub fn frontier(&self, reader: &str) -> Option<&Frontier> {
+        self.cursors.get(reader).map(|cursor| &cursor.frontier)
+    }
+
+    /// Keeps a reader's frontier, unless the known one reaches further. Returns whether it has to be saved.
+    pub fn set_frontier(&mut self, reader: &str, frontier: Frontier) -> bool {
+        let Some(cursor) = self.cursors.get_mut(reader) else { return false };
+        let is_news = !cursor.taken.is_empty()
+            && cursor.frontier.indexes.end <= frontier.indexes.end
+            && cursor.frontier != frontier;
+        if is_news {
+            cursor.frontier = frontier;
+        }
+        is_news
+    }
+
     /// What readers have taken ahead of their cursors, as it is to be stored.
-    pub fn taken(&self) -> BTreeMap<String, Runs> {
-        let ahead = || self.cursors.iter().filter(|(_, cursor)| !cursor.taken.is_empty());
-        let runs_max = STORED_RUNS_MAX / ahead().count().max(1);
-        ahead().map(|(reader, cursor)| (reader.clone(), cursor.taken.first(runs_max))).collect()
+    pub fn taken(&self) -> BTreeMap<String, Taken> {
+        let ahead = || self.cursors.iter().filter(|(_, cursor)| cursor.has_taken_ahead());
+        let readers = ahead().count();
+        let stored = |Cursor { next, taken, frontier, .. }: &Cursor| {
+            let fits = frontier.waiting.len() <= STORED_KEYS_MAX / readers;
+            Taken {
+                runs: taken.first(STORED_RUNS_MAX / readers),
+                frontier: (fits && next.index < frontier.indexes.end).then(|| frontier.clone()),
+            }
+        };
+        ahead().map(|(reader, cursor)| (reader.clone(), stored(cursor))).collect()
     }
 
     /// Adds a stored result of [`taken`](Log::taken), which may be older than the cursors.
-    pub fn restore_taken(&mut self, taken: BTreeMap<String, Runs>) {
-        for (reader, mut runs) in taken {
-            let Some(Cursor { next, skipped, taken, .. }) = self.cursors.get_mut(&reader) else { continue };
+    pub fn restore_taken(&mut self, taken: BTreeMap<String, Taken>) {
+        for (reader, Taken { mut runs, frontier: stored }) in taken {
+            let Some(Cursor { next, skipped, taken, frontier, .. }) = self.cursors.get_mut(&reader) else {
+                continue;
+            };
             runs.retain(|start, end| {
                 next.index < start && end <= self.seen.index && skipped.range(start..end).next().is_none()
             });
             *taken = runs;
+            *frontier = stored.unwrap_or_default();
         }
     }
 
@@ -175,7 +217,7 @@ impl Log {
     }
 
     pub fn has_taken_ahead(&self) -> bool {
-        self.cursors.values().any(|cursor| !cursor.taken.is_empty())
+        self.cursors.values().any(Cursor::has_taken_ahead)
     }
 
     pub fn has_garbage(&self) -> bool {
@@ -252,7 +294,17 @@ impl Log {
 
 impl Cursor {
     fn at(next: Offset) -> Cursor {
-        Cursor { next, number: 0, skipped: BTreeMap::new(), taken: Runs::default() }
+        Cursor {
+            next,
+            number: 0,
+            skipped: BTreeMap::new(),
+            taken: Runs::default(),
+            frontier: Frontier::default(),
+        }
+    }
+
+    fn has_taken_ahead(&self) -> bool {
+        !self.taken.is_empty() || self.next.index < self.frontier.indexes.end
     }
 
     /// Moves on to the first message that it has not passed.
@@ -353,7 +405,7 @@ mod tests {
         assert_eq!([0, 11].map(|from| log.waiting_from("a", from)), [Some(10..11), Some(12..13)]);
         log.take("a", 12, 5);
         let taken = crate::rows::encode(&log.taken());
-        assert_eq!(taken, r#"{"a":{"11":{"messages":3,"bytes":15}}}"#);
+        assert_eq!(taken, r#"{"a":{"runs":{"11":{"messages":3,"bytes":15}}}}"#);
         assert_eq!(log.waiting_for("a"), Amount { messages: 1, bytes: 5 });
 
         let restored = |log: &Log| {

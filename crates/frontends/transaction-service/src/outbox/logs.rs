@@ -13,6 +13,7 @@ use tokio::sync::watch;
 
 use super::backlog::Failure;
 use super::entry::{self, Entry};
+use super::frontier::Frontier;
 use super::log::{Log, Offset};
 use super::refusal;
 use super::set_aside::{DeadLetter, SetAside};
@@ -174,6 +175,12 @@ impl Logs {
             has_changed
         });
         if has_changed == Some(true) {
+            self.mark_unsaved(destination);
+        }
+    }
+
+    pub fn set_frontier(&mut self, destination: &Destination, reader: &str, frontier: Frontier) {
+        if self.change(destination, |open| open.log.set_frontier(reader, frontier)) == Some(true) {
             self.mark_unsaved(destination);
         }
     }

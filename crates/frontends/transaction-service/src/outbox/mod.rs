@@ -10,6 +10,7 @@
 
 mod backlog;
 mod entry;
+mod frontier;
 mod health;
 mod legacy;
 mod log;

@@ -217,6 +217,11 @@ impl Reader<'_> {
 
     pub fn taken(&self, entries: &[Entry]) {
         self.term.metrics.delivered.add(entries.len() as u64);
+        self.pass(entries);
+    }
+
+    /// Moves the cursor without counting a delivery.
+    pub fn pass(&self, entries: &[Entry]) {
         self.term.outbox.logs().move_cursors(self.destination, |open| {
             entries.iter().for_each(|entry| open.log.take(&self.name, entry.index, entry.bytes()));
         });

@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::future::{AbortHandle, Abortable, BoxFuture, abortable};
@@ -17,6 +18,7 @@ use tokio::time::Instant;
 use super::BATCH_MESSAGES_MAX;
 use super::backlog::Failure;
 use super::entry::{self, Entry};
+use super::frontier::{self, Frontier};
 use super::logs::Progress;
 use super::relay::{PAGE_BYTES, Reader};
 use super::window::{Verdict, Window};
@@ -25,6 +27,8 @@ use crate::term::Term;
 
 /// The calls of all subscribers together, beyond the first of each.
 pub const EXTRA_CALLS_MAX: usize = 512;
+/// A frontier costs an entry for each waiting key, so it is not made for each message.
+const FRONTIER_EVERY: Duration = Duration::from_millis(500);
 
 pub struct Sender<'a> {
     reader: &'a Reader<'a>,
@@ -33,6 +37,9 @@ pub struct Sender<'a> {
     /// The index after the last message that was read.
     read_to: u64,
     read_failure: Option<Failure>,
+    /// How far the subscriber had come before this sender began.
+    inherited: Frontier,
+    frontier_due: Instant,
     /// The log's count of discards, when the window was last compared with the cursor.
     discards: u64,
     in_flight: BTreeMap<u64, InFlight<'a>>,
@@ -54,12 +61,20 @@ enum Outcome {
 impl<'a> Sender<'a> {
     pub fn new(reader: &'a Reader<'a>, subscriber: &'a Arc<Subscriber>) -> Sender<'a> {
         let parallel = if sim_hooks::is_planted("outbox-ignores-keys") { 1 } else { subscriber.parallel() };
+        let inherited = reader
+            .term
+            .outbox
+            .logs()
+            .get(reader.destination)
+            .and_then(|open| open.log.frontier(&reader.name).cloned());
         Sender {
             reader,
             subscriber,
             window: Window::new(parallel, subscriber.set_aside_after),
             read_to: 0,
             read_failure: None,
+            inherited: inherited.unwrap_or_default(),
+            frontier_due: Instant::now(),
             discards: 0,
             in_flight: BTreeMap::new(),
             calls: FuturesUnordered::new(),
@@ -72,6 +87,7 @@ impl<'a> Sender<'a> {
             let now = Instant::now();
             let has_read = self.read(now, unread);
             self.start_calls(now);
+            self.record_frontier(now);
             self.reader.report(Progress {
                 oldest_ms: self.window.oldest_ms(),
                 failure: self.window.failure(now).or_else(|| self.read_failure.clone()),
@@ -99,13 +115,14 @@ impl<'a> Sender<'a> {
         let open =
             logs.get(destination).filter(|open| open.subscribers.get(name) == Some(self.subscriber))?;
         if std::mem::replace(&mut self.discards, open.discards) != open.discards {
-            let discarded: Vec<u64> = self.window.indexes().filter(|it| !open.log.waits(name, *it)).collect();
-            for index in discarded {
-                self.window.remove(index);
-                if let Some(call) = self.in_flight.remove(&index) {
+            self.window.retain(&|index| open.log.waits(name, index));
+            self.in_flight.retain(|index, call| {
+                let waits = open.log.waits(name, *index);
+                if !waits {
                     call.abort.abort();
                 }
-            }
+                waits
+            });
         }
         open.log.waiting_from(name, self.read_to)
     }
@@ -132,8 +149,24 @@ impl<'a> Sender<'a> {
         } else {
             message.key.as_ref()
         };
-        self.window.push(entry.index, key.map(String::as_str), entry.committed_ms);
+        let key = frontier::hash(key.map(String::as_str));
+        if self.inherited.has_passed(entry.index, key) {
+            self.reader.pass(std::slice::from_ref(entry));
+        } else {
+            self.window.push(entry.index, key, entry.committed_ms);
+        }
         self.read_to = entry.index + 1;
+    }
+
+    fn record_frontier(&mut self, now: Instant) {
+        let Reader { term, destination, name } = self.reader;
+        if self.frontier_due <= now
+            && let Some(frontier) = self.window.frontier(self.read_to)
+        {
+            self.frontier_due = now + FRONTIER_EVERY;
+            term.outbox.logs().set_frontier(destination, name, frontier);
+            term.outbox.cursors_moved.notify_one();
+        }
     }
 
     /// A subscriber holds no more extra calls than are still free, so those that hang leave some for the others.
@@ -165,6 +198,7 @@ impl<'a> Sender<'a> {
                 self.reader.taken(&[*entry]);
             }
             Outcome::Called(entry, Err(CallError { reason, retry_after })) => {
+                let retry_after = retry_after.map(|asked| asked.min(self.subscriber.retry_after_max()));
                 let verdict = self.window.handle_failed(Instant::now(), index, reason.clone(), retry_after);
                 if verdict == Verdict::SetAside && self.set_aside(*entry, reason) {
                     self.window.remove(index);

@@ -11,29 +11,29 @@
 //! - CallLimit     No more calls are in flight than the subscription allows.
 //! - RetriesYield  Retries take at most half of those calls, so keys that keep hanging leave room for the others.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use tokio::time::Instant;
 
 use super::backlog::Failure;
+use super::frontier::{Frontier, KeyHash};
 use super::{RETRY_MAX, RETRY_MIN};
 
-/// How many waiting messages a subscriber looks past to find another key.
-const MESSAGES_MAX: usize = 1024;
+/// How many stuck keys a subscriber looks past to find another. The log's quota bounds the messages behind them.
+const KEYS_MAX: usize = 1024;
 /// A call that takes longer is reported as failing. A time-out of the default length comes first.
 const SILENCE_MAX: Duration = Duration::from_secs(4);
-/// A longer `Retry-After` is cut to this.
-const PAUSE_MAX: Duration = Duration::from_secs(3600);
 
 /// The oldest messages that wait for one subscriber, by their index in the log.
 #[derive(Default)]
 pub struct Window {
     calls_max: usize,
     set_aside_after: Option<u32>,
-    messages: BTreeMap<u64, Slot>,
-    by_key: BTreeSet<(KeyHash, u64)>,
+    /// Oldest first. No queue is empty.
+    queues: BTreeMap<KeyHash, VecDeque<Slot>>,
+    /// The first message of each queue.
+    heads: BTreeMap<u64, KeyHash>,
     /// The oldest message of each key is in exactly one of these three. The times are when it is due, and when its call began.
     ready: BTreeSet<u64>,
     backing_off: BTreeSet<(Instant, u64)>,
@@ -45,11 +45,8 @@ pub struct Window {
     next_retry_at: Option<Instant>,
 }
 
-/// Keys that collide merely wait for each other.
-type KeyHash = u64;
-
 struct Slot {
-    key: KeyHash,
+    index: u64,
     committed_ms: u64,
 }
 
@@ -75,21 +72,21 @@ impl Window {
     /// How many more messages to read; 0 unless that could let another call start.
     pub fn wanted(&self) -> usize {
         let has_idle_call = match self.calls_max {
-            1 => self.messages.is_empty(),
+            1 => self.queues.is_empty(),
             calls_max => self.in_flight.len() + self.ready.len() < calls_max,
         };
-        if has_idle_call { MESSAGES_MAX.saturating_sub(self.messages.len()) } else { 0 }
+        if has_idle_call { KEYS_MAX.saturating_sub(self.queues.len()) } else { 0 }
     }
 
-    /// Adds the next message of the log. The messages without a key count as one key.
-    pub fn push(&mut self, index: u64, key: Option<&str>, committed_ms: u64) {
-        assert!(self.messages.last_key_value().is_none_or(|(last, _)| *last < index), "KeyOrder is broken");
-        let key = BuildHasherDefault::<DefaultHasher>::new().hash_one(key.filter(|_| self.calls_max > 1));
-        if self.oldest_of(key).is_none() {
-            self.ready.insert(index);
+    /// Adds the next message of the log.
+    pub fn push(&mut self, index: u64, key: KeyHash, committed_ms: u64) {
+        let key = if self.calls_max > 1 { key } else { 0 };
+        let queue = self.queues.entry(key).or_default();
+        assert!(queue.back().is_none_or(|last| last.index < index), "KeyOrder is broken");
+        queue.push_back(Slot { index, committed_ms });
+        if queue.len() == 1 {
+            self.promote(key);
         }
-        self.by_key.insert((key, index));
-        self.messages.insert(index, Slot { key, committed_ms });
     }
 
     /// The next message to send, which is then in flight.
@@ -103,7 +100,7 @@ impl Window {
         } else {
             self.ready.pop_first()?
         };
-        assert_eq!(self.oldest_of(self.messages[&index].key), Some(index), "KeyOrder is broken");
+        assert!(self.heads.contains_key(&index), "KeyOrder is broken");
         self.in_flight.insert(index, now);
         Some(index)
     }
@@ -122,7 +119,7 @@ impl Window {
         error: String,
         retry_after: Option<Duration>,
     ) -> Verdict {
-        self.paused_until = self.paused_until.max(retry_after.map(|pause| now + pause.min(PAUSE_MAX)));
+        self.paused_until = self.paused_until.max(retry_after.map(|pause| now + pause));
         let failed_calls = self.failed_calls(index).saturating_add(1);
         self.back_off(now, index, error, failed_calls);
         match self.set_aside_after {
@@ -136,16 +133,26 @@ impl Window {
         self.back_off(now, index, reason, self.failed_calls(index));
     }
 
-    /// Forgets a message in any state, and lets the next one of its key follow.
+    /// Forgets the messages that no longer wait, wherever they are in their queues.
+    pub fn retain(&mut self, waits: &dyn Fn(u64) -> bool) {
+        for (head, key) in self.heads.clone() {
+            self.queue(key).retain(|slot| slot.index == head || waits(slot.index));
+            if !waits(head) {
+                self.remove(head);
+            }
+        }
+    }
+
+    /// Forgets the oldest message of a key in any state, and lets the next one follow.
     pub fn remove(&mut self, index: u64) {
-        let Some(Slot { key, .. }) = self.messages.remove(&index) else { return };
-        self.by_key.remove(&(key, index));
+        let Some(key) = self.heads.remove(&index) else { return };
+        self.queue(key).pop_front();
         self.ready.remove(&index);
         self.in_flight.remove(&index);
         if let Some(retry) = self.retries.remove(&index) {
             self.backing_off.remove(&(retry.due, index));
         }
-        self.ready.extend(self.oldest_of(key).filter(|next| *next > index));
+        self.promote(key);
     }
 
     /// The next time after `now` at which [`start`](Window::start) may return a message without any other input.
@@ -153,13 +160,16 @@ impl Window {
         [self.paused_until, self.retry_due()].into_iter().flatten().find(|time| *time > now)
     }
 
-    pub fn indexes(&self) -> impl Iterator<Item = u64> {
-        self.messages.keys().copied()
+    /// What has overtaken the waiting messages, if every waiting message below `read_to` was pushed. With one call, nothing can.
+    pub fn frontier(&self, read_to: u64) -> Option<Frontier> {
+        let oldest = *self.heads.keys().next().filter(|_| self.calls_max > 1)?;
+        let waiting = self.heads.iter().map(|(index, key)| (*key, *index)).collect();
+        Some(Frontier { indexes: oldest..read_to, waiting })
     }
 
     /// When the oldest message was committed.
     pub fn oldest_ms(&self) -> Option<u64> {
-        self.messages.values().next().map(|slot| slot.committed_ms)
+        self.heads.values().next().map(|key| self.queues[key][0].committed_ms)
     }
 
     /// Why the oldest failing message has not arrived, or else that a call is overdue.
@@ -190,8 +200,18 @@ impl Window {
         self.retries.get(&index).map_or(0, |retry| retry.failed_calls)
     }
 
-    fn oldest_of(&self, key: KeyHash) -> Option<u64> {
-        self.by_key.range((key, 0)..=(key, u64::MAX)).next().map(|(_, index)| *index)
+    /// Makes the first message of a queue ready, or drops the queue if it is empty.
+    fn promote(&mut self, key: KeyHash) {
+        if let Some(&Slot { index, .. }) = self.queues[&key].front() {
+            self.heads.insert(index, key);
+            self.ready.insert(index);
+        } else {
+            self.queues.remove(&key);
+        }
+    }
+
+    fn queue(&mut self, key: KeyHash) -> &mut VecDeque<Slot> {
+        self.queues.get_mut(&key).expect("a head has a queue")
     }
 }
 
@@ -252,16 +272,15 @@ mod tests {
     }
 
     #[test]
-    fn retry_after_pauses_every_key_for_a_bounded_time() {
-        for (asked, pause) in [(30 * SECOND, 30 * SECOND), (Duration::MAX, PAUSE_MAX)] {
-            let (mut window, now) = window_of(2, "abc");
-            start_all(&mut window, now);
-            window.handle_failed(now, 0, String::new(), Some(asked));
-            window.handle_taken(1);
-            assert_eq!(window.next_timeout(now), Some(now + pause));
-            assert_eq!(window.start(now + pause - SECOND), None);
-            assert_eq!(start_all(&mut window, now + pause), [0, 2]);
-        }
+    fn retry_after_pauses_every_key() {
+        let pause = 30 * SECOND;
+        let (mut window, now) = window_of(2, "abc");
+        start_all(&mut window, now);
+        window.handle_failed(now, 0, String::new(), Some(pause));
+        window.handle_taken(1);
+        assert_eq!(window.next_timeout(now), Some(now + pause));
+        assert_eq!(window.start(now + pause - SECOND), None);
+        assert_eq!(start_all(&mut window, now + pause), [0, 2]);
     }
 
     #[test]
@@ -285,23 +304,45 @@ mod tests {
         window.start(now);
         assert!(window.failure(now + SECOND).is_none());
         assert_eq!(window.failure(now + 5 * SECOND).unwrap().since, now);
-        window.remove(1);
+        window.retain(&|index| index != 1);
         assert_eq!(window.start(now), None);
-        window.remove(0);
+        window.retain(&|index| index != 0);
         assert_eq!(start_all(&mut window, now), [2]);
     }
 
     #[test]
-    fn the_search_for_another_key_is_bounded() {
-        assert_eq!(window_of(2, &"a".repeat(MESSAGES_MAX - 1)).0.wanted(), 1);
+    fn the_search_for_another_key_is_bounded_by_the_stuck_keys_and_not_by_their_messages() {
+        assert_eq!(window_of(2, &"a".repeat(3 * KEYS_MAX)).0.wanted(), KEYS_MAX - 1);
         assert_eq!(window_of(2, "ab").0.wanted(), 0);
+        let (mut window, now) = window_of(2, "");
+        for index in 0..KEYS_MAX as u64 {
+            assert!(window.wanted() > 0);
+            window.push(index, index, 0);
+            window.start(now);
+            fail(&mut window, now, index);
+        }
+        assert_eq!(window.wanted(), 0);
     }
 
-    /// Each letter is a message's key, and `-` is a message without one.
+    #[test]
+    fn the_frontier_has_passed_exactly_what_overtook_a_waiting_message() {
+        let keys = "abcabc";
+        let (mut window, _) = window_of(3, keys);
+        for index in [1, 2, 4] {
+            window.handle_taken(index);
+        }
+        let frontier = window.frontier(6).unwrap();
+        let passed =
+            (0..).zip(keys.chars()).filter(|(index, key)| frontier.has_passed(*index, (*key).into()));
+        assert_eq!(Vec::from_iter(passed), [(1, 'b'), (2, 'c'), (4, 'b')]);
+        assert_eq!(window_of(1, keys).0.frontier(6), None);
+    }
+
+    /// Each character is a message's key.
     fn window_of(calls_max: u32, keys: &str) -> (Window, Instant) {
         let mut window = Window::new(calls_max, None);
         for (index, key) in (0..).zip(keys.chars()) {
-            window.push(index, (key != '-').then(|| key.to_string()).as_deref(), index);
+            window.push(index, key.into(), index);
         }
         (window, Instant::now())
     }

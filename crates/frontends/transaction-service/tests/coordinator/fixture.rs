@@ -223,8 +223,9 @@ impl Topics for Services {
             if self.status(&format!("message/{}", message.body)) == HANG {
                 std::future::pending::<()>().await;
             }
-            self.take(&format!("topic/{}", subscriber.url), message, "")
-                .map_err(|error| CallError { reason: error.message, retry_after: None })
+            let step = format!("topic/{}", subscriber.url);
+            let retry_after = (self.status(&step) == StatusCode::TOO_MANY_REQUESTS).then_some(Duration::MAX);
+            self.take(&step, message, "").map_err(|error| CallError { reason: error.message, retry_after })
         })
     }
 }

@@ -25,6 +25,25 @@ async fn a_key_that_hangs_holds_up_no_other_and_a_new_leader_knows_what_overtook
     assert_eq!(delivered(&fixture, URL), ["b1", "b2", "a1", "a2"]);
 }
 
+/// The stuck key splits the others' messages into more runs than are stored.
+#[tokio::test]
+async fn a_long_backlog_of_one_key_stops_no_other_and_a_new_leader_repeats_nothing() {
+    const PAIRS: usize = 1100;
+    let mut fixture = start(json!({ "url": URL })).await;
+    fixture.services.set("message/a0", HANG);
+    for pairs in Vec::from_iter((0..PAIRS).map(|it| format!("a{it} b{it}"))).chunks(100) {
+        publish(&fixture, &pairs.join(" ")).await;
+    }
+    until(async || delivered(&fixture, URL).len() == PAIRS).await;
+    until(async || stored_frontier(&fixture).await == Some((2 * PAIRS, 1))).await;
+
+    fixture.services.set("message/a0", StatusCode::OK);
+    fixture.fail_over().await;
+    until_empty(&fixture).await;
+    let expected = ["b", "a"].map(|key| Vec::from_iter((0..PAIRS).map(|it| format!("{key}{it}"))));
+    assert_eq!(delivered(&fixture, URL), expected.concat());
+}
+
 #[tokio::test]
 async fn a_subscription_of_dtm_keeps_its_total_order_and_its_backlog_with_a_new_url() {
     let fixture = Fixture::start(HOUR).await;
@@ -40,6 +59,21 @@ async fn a_subscription_of_dtm_keeps_its_total_order_and_its_backlog_with_a_new_
     assert_eq!(changed["name"], listed["name"]);
     until_empty(&fixture).await;
     assert_eq!(delivered(&fixture, NEW_URL), ["a1", "a2", "b1"]);
+}
+
+#[tokio::test]
+async fn retry_after_is_ignored_for_a_subscription_of_dtm_and_on_request() {
+    let fixture = Fixture::start(HOUR).await;
+    fixture.subscribe(&[NEW_URL]).await;
+    fixture.client.ok(PATH, json!({ "url": URL, "retry_after_max_seconds": 0 })).await;
+    for url in [URL, NEW_URL] {
+        fixture.services.set(&format!("topic/{url}"), StatusCode::TOO_MANY_REQUESTS);
+        publish(&fixture, "a1").await;
+        until_failing(&fixture, "as told").await;
+        fixture.services.set(&format!("topic/{url}"), StatusCode::OK);
+        until_empty(&fixture).await;
+    }
+    assert_eq!([URL, NEW_URL].map(|url| delivered(&fixture, url).len()), [2, 2]);
 }
 
 #[tokio::test]
@@ -122,4 +156,13 @@ fn stored_backlog(fixture: &Fixture) -> u64 {
     let system = fixture.cluster.host.system().unwrap();
     let topic = Topic::read_local(&system, "t").unwrap();
     transaction_service::stored_backlog(&system, &topic, &topic.subscribers[0], system.revision()).unwrap()
+}
+
+/// How many messages it describes, and how many keys wait.
+async fn stored_frontier(fixture: &Fixture) -> Option<(usize, usize)> {
+    let (_, rows) = fixture.cluster.host.system().unwrap().list("coordinator/v1/taken/").await.unwrap();
+    let readers: Value = serde_json::from_slice(&rows.first()?.value).unwrap();
+    let frontier = &readers.as_object()?.values().next()?["frontier"];
+    let [start, end] = ["start", "end"].map(|bound| frontier["indexes"][bound].as_u64());
+    Some(((end? - start?) as usize, frontier["waiting"].as_object()?.len()))
 }
