@@ -166,3 +166,107 @@ fn fence_at(queue: &Queue, place: usize) -> Revision {
     let count = (queue.holders().len() + place).min(queue.entries().len());
     count.checked_sub(1).map_or(0, |last| queue.entries()[last].fence)
 }
+
+#[cfg(test)]
+mod tests {
+    use std::pin::pin;
+
+    use etcd_machine::KeyValue;
+
+    use super::*;
+
+    const LOADED_AT: Revision = 1000;
+
+    #[test]
+    fn a_hand_over_wakes_the_same_few_waiters_in_a_queue_of_any_length() {
+        for length in [20, 200] {
+            let mut followed = followed(length);
+            leave(&mut followed, 1);
+            assert_eq!(woken(&followed, Interest::Grant), [2]);
+            assert_eq!(woken(&followed, Interest::Place), Vec::from_iter(2..=12));
+        }
+    }
+
+    #[test]
+    fn a_waiter_that_leaves_wakes_itself_and_the_announced_places_behind_it() {
+        for (fence, moved) in [(9, vec![9, 10, 11, 12]), (15, vec![15])] {
+            let mut followed = followed(20);
+            leave(&mut followed, fence);
+            assert_eq!(woken(&followed, Interest::Grant), [fence]);
+            assert_eq!(woken(&followed, Interest::Place), moved);
+        }
+    }
+
+    #[test]
+    fn only_events_after_the_load_change_the_queue_and_no_key_is_read_again() {
+        let mut followed = followed(3);
+        for (revision, length) in [(LOADED_AT, 3), (LOADED_AT + 1, 4)] {
+            followed.apply(revision, &event(EventKind::Put, revision));
+            assert_eq!(followed.queue(&|| Err(QueueError::Stopped)).unwrap().key_count(), length);
+        }
+    }
+
+    #[test]
+    fn missed_events_wake_every_waiter_to_read_the_keys_again() {
+        let mut followed = followed(4);
+        followed.unload();
+        assert_eq!(woken(&followed, Interest::Grant), [2, 3, 4]);
+        assert!(followed.queue(&|| Err(QueueError::Stopped)).is_err());
+        assert_eq!(followed.queue(&|| Ok(loaded(2))).unwrap().key_count(), 2);
+    }
+
+    #[test]
+    fn a_queue_that_stands_still_is_a_stall_only_if_it_moved_quickly_and_somebody_waits() {
+        for (moves, stall) in [(9, None), (10, Some((11, 1))), (11, None)] {
+            let mut followed = followed(12);
+            (1..=moves).for_each(|fence| leave(&mut followed, fence));
+            assert!(followed.stall("default").is_none());
+            followed.moved_at -= STALL_AFTER;
+            assert_eq!(followed.stall("default").map(|it| (it.fence, it.waiters)), stall);
+        }
+    }
+
+    #[test]
+    fn a_lock_is_idle_only_without_waiters_and_recent_reads() {
+        let mut followed = followed(1);
+        assert!(!followed.is_idle());
+        let (id, _) = followed.add_waiter(2, Interest::Grant);
+        followed.read_at -= IDLE_AFTER;
+        assert!(!followed.is_idle());
+        followed.remove_waiter(id);
+        assert!(followed.is_idle());
+    }
+
+    /// The fences count from 1. Each entry behind the holder has a waiter of each interest.
+    fn followed(length: Revision) -> Followed {
+        let mut followed = Followed::new();
+        followed.queue(&|| Ok(loaded(length))).unwrap();
+        for fence in 2..=length {
+            followed.add_waiter(fence, Interest::Grant);
+            followed.add_waiter(fence, Interest::Place);
+        }
+        followed
+    }
+
+    fn loaded(length: Revision) -> Loaded {
+        (LOADED_AT, Queue::new("a", (1..=length).map(|fence| event(EventKind::Put, fence).kv)))
+    }
+
+    fn event(kind: EventKind, fence: Revision) -> Event {
+        let kv =
+            KeyValue { key: format!("a/{fence:x}").into(), create_revision: fence, ..KeyValue::default() };
+        Event { kind, kv, prev_kv: None }
+    }
+
+    fn leave(followed: &mut Followed, fence: Revision) {
+        followed.apply(LOADED_AT + fence, &event(EventKind::Delete, fence));
+    }
+
+    fn woken(followed: &Followed, interest: Interest) -> Vec<Revision> {
+        let waiters = followed.waiters.iter().filter(|((own, ..), _)| *own == interest);
+        waiters
+            .filter(|(_, notify)| pin!(notify.notified()).enable())
+            .map(|((_, fence, _), _)| *fence)
+            .collect()
+    }
+}

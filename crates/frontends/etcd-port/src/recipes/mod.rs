@@ -100,7 +100,7 @@ async fn wait_turn(context: &Arc<ServerContext>, call: &Call, candidate: &Candid
     let mut waited = false;
     while let Some(before) = predecessor(context, call, candidate)? {
         // Keeps the queue in the index. It wakes nobody here: a candidate whose own key is gone still waits for those before it.
-        let _indexed = lock_of(context, call, candidate).waiter(candidate.revision, Interest::Grant);
+        let _indexed = lock_of(context, call, &candidate.prefix).waiter(candidate.revision, Interest::Grant);
         let mut key_waiter = KeyWaiter::new(context, before.clone(), Change::Delete);
         // It may have gone before the notice stood.
         if predecessor(context, call, candidate)? == Some(before) {
@@ -118,14 +118,10 @@ async fn wait_turn(context: &Arc<ServerContext>, call: &Call, candidate: &Candid
 /// The key just before `candidate` in its line. The local state is fresh enough: it holds `candidate` itself, so all
 /// that came before it.
 fn predecessor(context: &ServerContext, call: &Call, candidate: &Candidate) -> Result<Option<Bytes>, Status> {
-    let indexed = lock_of(context, call, candidate)
+    let indexed = lock_of(context, call, &candidate.prefix)
         .read(|queue| Some(queue.predecessor(candidate.revision)?.key.clone()));
-    match indexed {
-        Ok(key) => return Ok(key),
-        Err(QueueError::Read(error)) => return Err(errors::of_read(error)),
-        Err(QueueError::Stopped) => return Err(errors::STOPPED.into()),
-        // etcd has no such limit.
-        Err(QueueError::TooManyKeys) => {}
+    if let Some(key) = unless_too_long(indexed)? {
+        return Ok(key);
     }
     let request = etcd_machine::RangeRequest {
         limit: 1,
@@ -138,12 +134,22 @@ fn predecessor(context: &ServerContext, call: &Call, candidate: &Candidate) -> R
     Ok(first(context, call, &request)?.map(|pair| pair.key))
 }
 
-fn lock_of<'a>(context: &'a ServerContext, call: &Call, candidate: &'a Candidate) -> LockReader<'a> {
+/// `None` if the queue is too long for the index. etcd has no such limit, so the caller scans the keys.
+fn unless_too_long<T>(indexed: Result<T, QueueError>) -> Result<Option<T>, Status> {
+    match indexed {
+        Ok(found) => Ok(Some(found)),
+        Err(QueueError::Read(error)) => Err(errors::of_read(error)),
+        Err(QueueError::Stopped) => Err(errors::STOPPED.into()),
+        Err(QueueError::TooManyKeys) => Ok(None),
+    }
+}
+
+fn lock_of<'a>(context: &'a ServerContext, call: &Call, prefix: &'a [u8]) -> LockReader<'a> {
     LockReader {
         handle: &context.handle,
         keyspace: context.other.as_ref().map_or(service_kit::DEFAULT, |other| other.group.keyspace.as_str()),
         reader: context.reader_by(&call.caller),
-        name: &candidate.prefix[..candidate.prefix.len() - 1],
+        name: &prefix[..prefix.len() - 1],
     }
 }
 
@@ -153,6 +159,14 @@ fn leader(
     call: &Call,
     prefix: &Bytes,
 ) -> Result<Option<etcd_machine::KeyValue>, Status> {
+    let indexed = lock_of(context, call, prefix)
+        .read(|queue| queue.entries().front().map(|it| (it.key.clone(), it.fence)));
+    // The index has no values. If the leader resigns between the two reads, the scan decides.
+    if let Some((key, fence)) = unless_too_long(indexed)?.flatten()
+        && let Some(pair) = first(context, call, &single(&key))?.filter(|pair| pair.create_revision == fence)
+    {
+        return Ok(Some(pair));
+    }
     let request = etcd_machine::RangeRequest {
         limit: 1,
         sort_order: etcd_machine::SortOrder::Ascend,
