@@ -166,7 +166,7 @@ class Branch:
 
     def _roll_back(self, connection: Connection) -> None:
         """Runs before the driver's own ROLLBACK, which MySQL refuses in an XA transaction. That one reports what fails here."""
-        if self._is_postgres or connection.invalidated:
+        if connection.invalidated:
             return
         for statement in self._script["rollback"]:
             with suppress(Exception), closing(connection.connection.cursor()) as cursor:

@@ -199,7 +199,7 @@ class _Branch(_LocalBranch):
         self._hooks = self._connection.run_on_commit
 
     def close(self) -> None:
-        if self._hooks is None and not self._is_postgres:
+        if self._hooks is None:
             # MySQL refuses a plain ROLLBACK in an XA transaction, and Django refuses statements after an error.
             for statement in self._script["rollback"]:
                 with suppress(Exception), closing(self._connection.connection.cursor()) as cursor:

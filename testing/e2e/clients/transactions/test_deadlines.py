@@ -1,5 +1,6 @@
 """Applications that hang in a transaction. These tests wait for time-outs, so they run only with `--deadlines`."""
 
+import re
 import threading
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
@@ -92,7 +93,7 @@ def test_a_deadlock_across_databases_ends_with_the_first_time_out(order: int) ->
 
 def test_connections_that_have_gone_on_to_other_work_are_kept(db: Database) -> None:
     others = []
-    for ending in (lambda it: it["rollback"], lambda it: it["rollback"][:2], lambda it: it["prepare"]):
+    for ending in (lambda it: it["rollback"], lambda it: ["ROLLBACK"] if db is PG else it["rollback"][:2], lambda it: it["prepare"]):
         row, (path, script), connection = Row(db), begin(db.name), connect(db.engine.url)
         run(connection, *script["begin"], *ending(script), "BEGIN", row.update)
         others.append((row, connection))
@@ -116,6 +117,55 @@ def test_a_session_that_a_pooler_has_handed_on_is_kept(pgbouncer: int, add_other
         run(first, "COMMIT")
         await_the_end_of_a_late_branch(PG, "other", url)
         run(second, "COMMIT")
+
+
+@pytest.mark.parametrize("ending", ["rollback", "prepare"])
+def test_a_pooler_cannot_hand_on_a_session_that_is_being_ended(pgbouncer: int, add_other: Add, ending: str) -> None:
+    """The test stands in for a coordinator that has taken the gate, and has not sent its signal yet."""
+    url = pooled(pgbouncer, add_other)
+    path, script = begin("other", 60_000)
+    [gate] = re.findall(r"hashtextextended\(.*?\)", " ".join(script[ending]))
+    with connect(url) as application, ThreadPoolExecutor() as threads:
+        with connect(PG.engine.url) as coordinator:
+            run(application, *script["begin"])
+            pid = application.exec_driver_sql("SELECT pg_backend_pid()").scalar()
+            run(coordinator, f"SELECT pg_advisory_lock({gate})")
+            leaving = threads.submit(run, application, *script[ending])
+            until(lambda: PG.query("SELECT pid FROM pg_locks WHERE NOT granted") == [(pid,)])
+        leaving.result()
+    api(f"{path}/abort", {})
+    until(lambda: api(path)["finished"])
+
+
+def test_long_statements_that_fill_a_pooler_free_their_rows(pgbouncer: int, add_other: Add) -> None:
+    url = pooled(pgbouncer, add_other)
+    branches = [(Row(PG), *begin("other"), connect(url)) for _ in range(3)]
+    with ThreadPoolExecutor() as threads:
+        calls = [threads.submit(run, it, *script["begin"], row.update, "SELECT pg_sleep(60)") for row, _, script, it in branches]
+        assert all(call.exception() for call in calls)
+    for row, _, _, connection in branches:
+        until(row.is_free)
+        connection.invalidate()
+    until(lambda: all(api(path)["finished"] for _, path, _, _ in branches))
+
+
+def test_a_session_that_is_about_to_prepare_is_kept() -> None:
+    (path, script), connection = begin("pg", 300_000), connect(PG.engine.url)
+    run(connection, *script["begin"], *script["prepare"][:-1])
+    api(f"{path}/abort", {})
+    for _ in range(2):
+        await_the_end_of_a_late_branch(PG, "pg", PG.engine.url)
+    run(connection, script["prepare"][-1])
+    connection.close()
+    until(lambda: api(path)["finished"])
+
+
+def test_a_branch_that_renames_its_session_is_not_taken_for_rolled_back() -> None:
+    row, (path, script), connection = Row(PG), begin("pg", 5000), connect(PG.engine.url)
+    run(connection, *script["begin"], "SET TRANSACTION ISOLATION LEVEL SERIALIZABLE", "SET application_name = 'shop'", row.update)
+    assert api(f"{path}/abort", {})["branches"][0]["state"] == "unknown"
+    until(row.is_free)
+    connection.invalidate()
 
 
 def test_postgresql_ends_a_branch_that_the_coordinator_cannot() -> None:

@@ -430,9 +430,10 @@ impl Driver {
             Ending::Committed => (Outcome::Commit, "committed"),
             Ending::RolledBack => (Outcome::Abort, "rolled back"),
             Ending::Mixed => (opposite(decision), "rolled back, but kept writes to non-transactional tables"),
-            Ending::Unknown if branch.state == BranchState::Active => {
-                (decision, "no longer has the branch, which never voted yes, and cannot tell how it ended")
-            }
+            Ending::Unknown if branch.state == BranchState::Active => (
+                decision,
+                "does not show the branch, which never voted yes, and cannot tell whether it has ended",
+            ),
             Ending::Unknown => (opposite(decision), "no longer has the branch, and cannot tell how it ended"),
         };
         // It may have been finished on another server, which its receipt's position, taken after the prepare, says nothing about.

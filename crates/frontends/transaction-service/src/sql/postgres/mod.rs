@@ -47,6 +47,7 @@ pub struct Postgres {
     sweeper: Mutex<Sweeper>,
     /// An SQL condition; see [`Postgres::can_finish`].
     guard: OnceCell<String>,
+    session_setup: OnceCell<sessions::Setup>,
     listing: SharedRead<BTreeMap<Xid, Listed>>,
     /// The timeline and the end of recovery at the last audit. It starts as those of a server that has never recovered.
     audited: Mutex<(u32, u64)>,
@@ -59,6 +60,7 @@ impl Postgres {
             has_markers,
             sweeper: Mutex::default(),
             guard: OnceCell::new(),
+            session_setup: OnceCell::new(),
             listing: SharedRead::default(),
             audited: Mutex::new((1, 0)),
         }
@@ -132,6 +134,23 @@ impl Postgres {
         };
         pooled.release();
         Ok(format!("current_database() = {database} AND {can_finish}"))
+    }
+
+    async fn session_setup(&self) -> Result<sessions::Setup, BranchError> {
+        let ask = || async {
+            let mut pooled = self.pools.recovery.get().await?;
+            sessions::read_setup(&mut pooled.connection).await.inspect(|_| pooled.release())
+        };
+        self.session_setup.get_or_try_init(ask).await.copied()
+    }
+
+    /// Whether a branch may be running although no session has its name.
+    async fn may_miss_a_branch(&self) -> Result<bool, BranchError> {
+        if self.pools.endpoint.settings.leave_sessions || !self.session_setup().await?.has_witness {
+            return Ok(true);
+        }
+        let mut pooled = self.pools.recovery.get().await?;
+        sessions::has_renamed_branch(&mut pooled.connection.wire).await.inspect(|_| pooled.release())
     }
 
     /// After each recovery of the server, checks that it still has what was committed: by transaction ids, and by markers.
@@ -232,8 +251,16 @@ impl Enlistable for Postgres {
     fn script<'a>(&'a self, start: &'a BranchStart) -> Answer<'a, Script> {
         Box::pin(async move {
             let xid = &start.xid;
-            let can_finish = self.guard.get_or_try_init(|| self.can_finish()).await?;
-            let can_finish = if_unbroken(&may_be_branch(xid), can_finish);
+            let mut can_finish = self.guard.get_or_try_init(|| self.can_finish()).await?.clone();
+            let mut begin = vec!["BEGIN".to_owned(), format!("SET LOCAL {BRANCH_SETTING} = '{xid}'")];
+            let mut rollback = Vec::new();
+            if !self.pools.endpoint.settings.leave_sessions {
+                begin.extend(sessions::mark_statements(start, self.session_setup().await?));
+                can_finish = format!("{} AND {can_finish}", sessions::take_gate(xid));
+                rollback.extend(sessions::leave_statements(xid));
+            }
+            rollback.push("ROLLBACK".to_owned());
+            let can_finish = if_unbroken(&may_be_branch(xid), &can_finish);
             let guard = match self.has_markers {
                 true => markers::mark_statement(xid, &can_finish),
                 false => format!(
@@ -241,10 +268,6 @@ impl Enlistable for Postgres {
                     markers::CANNOT_FINISH
                 ),
             };
-            let mut begin = vec!["BEGIN".to_owned(), format!("SET LOCAL {BRANCH_SETTING} = '{xid}'")];
-            if !self.pools.endpoint.settings.leave_sessions {
-                begin.extend(sessions::mark_statements(start));
-            }
             Ok(Script {
                 kind: Kind::Postgresql,
                 begin,
@@ -255,7 +278,7 @@ impl Enlistable for Postgres {
                     guard,
                     format!("PREPARE TRANSACTION '{xid}'"),
                 ],
-                rollback: vec!["ROLLBACK".to_owned()],
+                rollback,
             })
         })
     }
@@ -284,6 +307,7 @@ impl Enlistable for Postgres {
             if self.running().await?.contains(xid) {
                 return Ok(Standing::Running);
             }
+            let may_run = self.may_miss_a_branch().await?;
             if self.confirm(xid).await?.is_some() {
                 return Ok(Standing::Prepared);
             }
@@ -293,7 +317,7 @@ impl Enlistable for Postgres {
             pooled.release();
             Ok(Standing::Ended(match has_committed {
                 true => Ending::Committed,
-                false if self.pools.endpoint.settings.leave_sessions => Ending::Unknown,
+                false if may_run => Ending::Unknown,
                 false => Ending::RolledBack,
             }))
         })

@@ -2,31 +2,113 @@
 //!
 //! A branch puts its name into `application_name`, which every user can see. `SET LOCAL` lasts as long as the transaction, so a session
 //! that a pooler has handed on no longer has the name. An advisory lock would too, but taking one rules out `SET TRANSACTION`.
+//! The application can overwrite the name. So a branch also locks [`WITNESS`], which shows that it runs but not which branch it is.
+//!
+//! An advisory lock, the gate, keeps a session that the coordinator has found from going on to other work before it is ended:
+//!
+//! ```text
+//!   to prepare:    take the gate ─▶ prepare
+//!   to roll back:  roll back, but keep the pooler's connection ─▶ take the gate ─▶ let both go
+//!   coordinator:   take the gate ─▶ find the session ─▶ end it ─▶ release the gate
+//! ```
 
+use super::connection::Connection;
 use super::wire::Wire;
 use crate::participant::{BranchError, BranchStart};
 use crate::sql::pool::idle_seconds_max;
 use crate::xid::Xid;
 
-/// The time-out works without the coordinator, which may be down, or waiting behind a pooler whose connections all hang.
-pub fn mark_statements(start: &BranchStart) -> [String; 2] {
-    [
+/// A table that every database has, that every user may read by default, and that applications do not use.
+const WITNESS: &str = "information_schema.sql_sizing";
+
+const NAMES: &str = "SELECT pid, application_name FROM pg_stat_activity \
+                     WHERE datname = current_database() AND application_name LIKE 'althing-%'";
+
+/// What decides how a database's sessions are marked.
+#[derive(Clone, Copy)]
+pub struct Setup {
+    /// Whether every user may lock [`WITNESS`]. An administrator may have revoked that.
+    pub has_witness: bool,
+    /// The `statement_timeout` of a pooler's sessions, which a branch must not raise; 0 for none. Without a pooler, each application may
+    /// have its own.
+    pooled_statement_timeout_ms: Option<u64>,
+}
+
+pub async fn read_setup(connection: &mut Connection) -> Result<Setup, BranchError> {
+    let sql = format!(
+        "SELECT 1 FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace WHERE nspname || '.' || relname = '{WITNESS}' \
+         AND has_schema_privilege('public', n.oid, 'USAGE') AND has_table_privilege('public', c.oid, 'SELECT')"
+    );
+    let has_witness = !connection.wire.rows::<1>(&sql).await?.is_empty();
+    let [timeout] =
+        connection.wire.row("SELECT setting FROM pg_settings WHERE name = 'statement_timeout'").await?;
+    Ok(Setup {
+        has_witness,
+        pooled_statement_timeout_ms: timeout.parse().ok().filter(|_| connection.is_behind_pooler),
+    })
+}
+
+/// The time-outs work without the coordinator, which may be down, or waiting behind a pooler whose connections all hang.
+pub fn mark_statements(start: &BranchStart, setup: Setup) -> Vec<String> {
+    let seconds = idle_seconds_max(start);
+    let mut statements = vec![
         format!("SET LOCAL application_name = '{}'", start.xid.qualifier()),
-        format!("SET LOCAL idle_in_transaction_session_timeout = '{}s'", idle_seconds_max(start)),
-    ]
+        format!("SET LOCAL idle_in_transaction_session_timeout = '{seconds}s'"),
+    ];
+    if setup.pooled_statement_timeout_ms.is_some_and(|own_ms| own_ms == 0 || own_ms > seconds * 1000) {
+        statements.push(format!("SET LOCAL statement_timeout = '{seconds}s'"));
+    }
+    statements.extend(setup.has_witness.then(|| format!("LOCK TABLE {WITNESS} IN ACCESS SHARE MODE")));
+    statements
+}
+
+/// An SQL condition that waits for the gate, and is true.
+pub fn take_gate(xid: &Xid) -> String {
+    format!("pg_advisory_xact_lock({})::text = ''", gate(xid))
+}
+
+/// They precede the last `ROLLBACK`.
+pub fn leave_statements(xid: &Xid) -> [String; 2] {
+    ["ROLLBACK AND CHAIN".to_owned(), format!("SELECT {}", take_gate(xid))]
+}
+
+/// Whether some branch runs under a name that is not a branch's.
+///
+/// The locks are read before and after the names, so that a branch that begins or ends meanwhile is not taken for one.
+pub async fn has_renamed_branch(wire: &mut Wire) -> Result<bool, BranchError> {
+    let holders = format!(
+        "SELECT pid, virtualtransaction FROM pg_locks WHERE relation = '{WITNESS}'::regclass AND mode = 'AccessShareLock' \
+         AND pid IS NOT NULL AND database = (SELECT oid FROM pg_database WHERE datname = current_database())"
+    );
+    let mut suspects = wire.rows::<2>(&holders).await?;
+    if suspects.is_empty() {
+        return Ok(false);
+    }
+    let names = wire.rows::<2>(NAMES).await?;
+    suspects.retain(|[pid, _]| {
+        !names.iter().any(|[other, name]| other == pid && Xid::of_enlisted(name).is_some())
+    });
+    Ok(!suspects.is_empty() && wire.rows::<2>(&holders).await?.iter().any(|holder| suspects.contains(holder)))
 }
 
 pub async fn running(wire: &mut Wire) -> Result<Vec<Xid>, BranchError> {
-    let sql = "SELECT DISTINCT application_name FROM pg_stat_activity \
-               WHERE datname = current_database() AND application_name LIKE 'althing-%'";
-    Ok(wire.rows(sql).await?.iter().filter_map(|[name]| Xid::of_enlisted(name)).collect())
+    Ok(wire.rows(NAMES).await?.iter().filter_map(|[_, name]| Xid::of_enlisted(name)).collect())
 }
 
 /// One statement finds and ends the session. A process id from an earlier query could be doing other work by now.
 pub async fn end(wire: &mut Wire, xid: &Xid) -> Result<(), BranchError> {
-    let name = xid.qualifier();
-    wire.execute(&format!(
-        "SELECT pg_terminate_backend(pid) FROM pg_stat_get_activity(NULL) WHERE application_name = '{name}'"
-    ))
-    .await
+    let sql = format!(
+        "SELECT CASE WHEN pg_try_advisory_xact_lock({}) THEN (SELECT count(pg_terminate_backend(pid))::text \
+         FROM pg_stat_get_activity(NULL) WHERE application_name = '{}') ELSE 'leaving' END",
+        gate(xid),
+        xid.qualifier()
+    );
+    if wire.row::<1>(&sql).await? == ["leaving"] {
+        return Err(BranchError::unavailable("the session has begun to leave its branch"));
+    }
+    Ok(())
+}
+
+fn gate(xid: &Xid) -> String {
+    format!("hashtextextended('{}', 0)", xid.qualifier())
 }
