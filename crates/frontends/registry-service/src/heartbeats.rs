@@ -18,6 +18,7 @@ use crate::state::{Transaction, catalog};
 /// Answers whether the heartbeat is committed. Releases up to 0.5.0 decline the call.
 const HEARTBEAT: Method<Heartbeat, bool> = Method::new("registry.heartbeat", Codec::JSON, Codec::JSON);
 const CALL_TIMEOUT: Duration = Duration::from_secs(3);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// A result for the check whose rights the member has checked on its own copy.
 #[derive(Serialize, Deserialize)]
@@ -44,8 +45,13 @@ pub(crate) async fn pass_on(
     output: &str,
 ) -> bool {
     let Backend::Member(host) = &registry.backend else { return false };
-    let leader = host.system().ok().and_then(|system| system.leader());
-    let Some(leader) = leader.filter(|leader| *leader != host.member_id()) else { return false };
+    let Ok(system) = host.system() else { return false };
+    let other_leader = || system.leader().filter(|leader| *leader != host.member_id());
+    if system.leader() == Some(host.member_id()) {
+        // A leader whose disk hangs is about to hand over.
+        timing::wait_until(CALL_TIMEOUT, POLL_INTERVAL, || other_leader().is_some()).await;
+    }
+    let Some(leader) = other_leader() else { return false };
     let heartbeat = Heartbeat {
         key: check.key(),
         created: check.create_revision,
