@@ -1,4 +1,4 @@
-//! `althing import --follow redis://…`: copies a server or a cluster, applies its writes, and on a signal drains and compares.
+//! `althing import --follow redis://…`: copies a server or a cluster, applies its writes, and on a signal cuts over.
 //!
 //! The keyspace keeps the positions, so this process has no state of its own to lose.
 
@@ -6,7 +6,7 @@ use std::io;
 use std::time::{Duration, Instant};
 
 use backup_files::retry::RETRY_DELAY;
-use client::{Client, Credentials};
+use client::Client;
 use futures_util::future::LocalBoxFuture;
 use futures_util::future::try_join_all;
 use http_body_util::BodyExt;
@@ -14,21 +14,18 @@ use redis_machine::follow::{Position, Step};
 use report::failure::{Failure, Outcome};
 use report::output;
 use tokio::signal::unix::{SignalKind, signal};
-use tokio::sync::{mpsc, watch};
-use tokio::task::JoinSet;
+use tokio::sync::watch;
 use types::Wire;
 
-use super::Target;
+use super::cut_over::CutOver;
 use super::dump::Dump;
-use super::replication::{Primary, Replication, Stretch, clock_offset_ms, local_ms, primaries};
+use super::feed::{Feed, Stop, check_room, send};
+use super::replication::{Primary, Replication, clock_offset_ms, local_ms, primaries};
 use super::source::{Server, endpoint};
-use super::upload::{upload, with_hint};
-use super::verify::{Changed, Reference, verify};
+use super::upload::upload;
+use super::{Target, fence};
+use crate::ImportOptions;
 
-/// How many reads of a stream may wait here. Later ones wait in the source's buffer for its replica.
-const QUEUED_MAX: usize = 4096;
-const BATCH_BYTES: usize = 512 << 10;
-const IDLE_PAUSE: Duration = Duration::from_millis(10);
 const LAG_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Expiry times are copied as they are, so lifetimes change by the difference of the clocks.
@@ -36,29 +33,13 @@ const CLOCK_DIFFERENCE_MS_MAX: u64 = 1_000;
 
 const PROMOTE_HINT: &str = "if the source is gone, `althing keyspace promote NAME` opens the copy for writes";
 
-/// Why following stopped.
-enum Stop {
-    Source(io::Error),
-    Fatal(Failure),
-}
-
-impl From<io::Error> for Stop {
-    fn from(error: io::Error) -> Stop {
-        Stop::Source(error)
-    }
-}
-
-impl From<Failure> for Stop {
-    fn from(failure: Failure) -> Stop {
-        Stop::Fatal(failure)
-    }
-}
-
 struct Follower {
     target: Target,
     /// The server that was named, then the primaries that were last seen.
     seeds: Vec<Server>,
     is_draining: watch::Receiver<bool>,
+    /// Whether the user lets the cut-over pause and fence the source.
+    may_fence: bool,
     /// From then on, a source that fails is tried again.
     has_followed: bool,
     /// The stream has a command that cannot be applied, so the next attempt takes new snapshots.
@@ -67,18 +48,13 @@ struct Follower {
     clock_offset_ms: i64,
 }
 
-/// One primary's stream, on its way into the keyspace.
-struct Feed {
-    stretches: mpsc::Receiver<Stretch>,
-    applied: Position,
-}
-
-/// Follows until SIGINT, applies what the source had by then, compares both sides, and opens the keyspace for writes.
+/// Follows until SIGINT, compares both sides, applies the source's last writes, and opens the keyspace.
 ///
 /// # Errors
-/// The keyspace is not empty, the source cannot be read, it has something that the keyspace cannot hold, or the copy differs.
-pub async fn follow(client: &Client, url: &str, credentials: &Credentials) -> Outcome {
-    let seed = Server(endpoint(url, credentials)?);
+/// The keyspace is not empty, the source cannot be read, it has something that the keyspace cannot hold, the copy differs, or
+/// clients still write to the source.
+pub async fn follow(client: &Client, url: &str, options: &ImportOptions) -> Outcome {
+    let seed = Server(endpoint(url, &options.source_credentials)?);
     let (asked_ms, target) = (local_ms(), Target::open(client).await?);
     let clock_offset_ms = target.contents.time_ms.map_or(0, |time_ms| clock_offset_ms(time_ms, asked_ms));
     if target.contents.time_ms.is_none() {
@@ -94,14 +70,17 @@ pub async fn follow(client: &Client, url: &str, credentials: &Credentials) -> Ou
         target,
         seeds: vec![seed],
         is_draining,
+        may_fence: options.fences_source,
         has_followed: false,
         must_copy: false,
         clock_offset_ms,
     };
-    tokio::select! {
+    let cut_over = tokio::select! {
         result = follower.run() => result?,
-        result = await_signals(&drain) => result?,
-    }
+        failure = await_signals(&drain) => return Err(failure),
+    };
+    // No signal may come between opening the keyspace and fencing the source.
+    cut_over.open(&follower.target).await?;
     report_finished(client).await
 }
 
@@ -139,14 +118,17 @@ async fn report_finished(client: &Client) -> Outcome {
 }
 
 /// The first signal starts the drain, and the second fails.
-async fn await_signals(drain: &watch::Sender<bool>) -> Result<(), Failure> {
-    let mut interrupts = signal(SignalKind::interrupt()).map_err(Failure::new)?;
+async fn await_signals(drain: &watch::Sender<bool>) -> Failure {
+    let mut interrupts = match signal(SignalKind::interrupt()) {
+        Ok(interrupts) => interrupts,
+        Err(error) => return Failure::new(format_args!("cannot listen for Ctrl-C: {error}")),
+    };
     interrupts.recv().await;
     eprintln!("draining; press Ctrl-C again to stop at once");
     drain.send_replace(true);
     interrupts.recv().await;
-    Err(Failure::new("the import was stopped before it had drained")
-        .next(format_args!("run it again to resume; {PROMOTE_HINT}")))
+    Failure::new("the import was stopped before it had drained")
+        .next(format_args!("run it again to resume; {PROMOTE_HINT}"))
 }
 
 async fn positions(target: &Target) -> Result<Option<Vec<Position>>, Failure> {
@@ -155,10 +137,10 @@ async fn positions(target: &Target) -> Result<Option<Vec<Position>>, Failure> {
 }
 
 impl Follower {
-    async fn run(&mut self) -> Result<(), Failure> {
+    async fn run(&mut self) -> Result<CutOver, Failure> {
         loop {
             match self.attempt().await {
-                Ok(()) => return self.send(Step::Finish).await,
+                Ok(cut_over) => return Ok(cut_over),
                 Err(Stop::Fatal(failure)) => return Err(failure),
                 Err(Stop::Source(error)) if error.kind() == io::ErrorKind::FileTooLarge => {
                     output::warning(format_args!("{error}, so everything is copied again"));
@@ -181,41 +163,60 @@ impl Follower {
     }
 
     /// Follows on one set of connections, and returns once it has drained.
-    async fn attempt(&mut self) -> Result<(), Stop> {
-        let (primaries, mut readers) = (self.discover().await?, JoinSet::new());
+    async fn attempt(&mut self) -> Result<CutOver, Stop> {
+        let mut primaries = self.discover().await?;
         self.check_clocks(&primaries)?;
+        for primary in &mut primaries {
+            primary.replicas = primary.status().await?.replicas;
+            if self.may_fence {
+                rehearse_fence(&primary.server).await?;
+            }
+        }
         let resumed = if self.must_copy { None } else { self.resume(&primaries).await? };
         let mut feeds = match resumed {
-            Some(streams) => streams.into_iter().map(|stream| Feed::start(stream, &mut readers)).collect(),
-            None => self.copy(&primaries, &mut readers).await?,
+            Some(streams) => streams.into_iter().map(Feed::start).collect(),
+            None => self.copy(&primaries).await?,
         };
         (self.has_followed, self.must_copy) = (true, false);
-        eprintln!("following; stop the writers, then press Ctrl-C to finish");
-        let (mut ends, mut next_report, mut shown) = (None, Instant::now(), None);
-        let offsets = || try_join_all(primaries.iter().map(Primary::offset));
-        loop {
-            if ends.is_none() && *self.is_draining.borrow() {
-                ends = Some(offsets().await?);
-            }
-            let moved = try_join_all(feeds.iter_mut().map(|feed| self.advance(feed))).await?;
-            if ends.as_ref().is_some_and(|ends| lag(&feeds, ends) == 0) {
-                break;
-            }
-            wait_for_more(&feeds, &moved, &mut readers).await?;
-            if next_report <= Instant::now() {
-                next_report = Instant::now() + LAG_INTERVAL;
-                let bytes = lag(&feeds, &offsets().await?);
-                if shown.replace(bytes) != Some(bytes) {
-                    eprintln!("lag {bytes} bytes");
+        match self.may_fence {
+            true => eprintln!("following; press Ctrl-C to cut over"),
+            false => eprintln!("following; stop the writers, then press Ctrl-C to finish"),
+        }
+        self.follow_until_signal(&mut primaries, &mut feeds).await?;
+        CutOver::prepare(&self.target, primaries, feeds, self.may_fence, self.clock_offset_ms).await
+    }
+
+    /// Applies the streams, and reports each change of the lag, and of whether the copy fits.
+    async fn follow_until_signal(&self, primaries: &mut [Primary], feeds: &mut [Feed]) -> Result<(), Stop> {
+        let (mut shown_lag, mut had_room) = (None, true);
+        while !*self.is_draining.borrow() {
+            let room = check_room(&self.target).await;
+            match &room {
+                Err(failure) if had_room => {
+                    output::warning(format_args!("a cut-over would fail now: {failure}"))
                 }
+                Ok(()) if !had_room => eprintln!("the copy fits into the keyspace now"),
+                _ => {}
             }
+            had_room = room.is_ok();
+            let mut lag = 0;
+            for (primary, feed) in primaries.iter_mut().zip(feeds.iter()) {
+                let status = primary.status().await?;
+                lag += status.offset.saturating_sub(feed.offset);
+                primary.replicas.extend(status.replicas);
+            }
+            if shown_lag.replace(lag) != Some(lag) {
+                eprintln!("lag {lag} bytes");
+            }
+            try_join_all(feeds.iter_mut().map(|feed| self.apply_until_next_report(feed))).await?;
         }
-        if self.target.contents.time_ms.is_some() {
-            self.compare(&primaries, &mut feeds, &mut readers).await?;
-        }
-        // A primary that got slots meanwhile has not been followed.
-        if !self.discover().await?.iter().map(|it| &it.slots).eq(primaries.iter().map(|it| &it.slots)) {
-            return Err(io::Error::other("its slots have moved").into());
+        Ok(())
+    }
+
+    async fn apply_until_next_report(&self, feed: &mut Feed) -> Result<(), Stop> {
+        let started = Instant::now();
+        while started.elapsed() < LAG_INTERVAL && !*self.is_draining.borrow() {
+            feed.advance(&self.target, u64::MAX).await?;
         }
         Ok(())
     }
@@ -227,29 +228,6 @@ impl Follower {
             return Ok(());
         }
         Err(Failure::new(format_args!("the clocks of the source and the cluster differ by {difference_ms} ms, and every lifetime would change by that")).next("set the clocks, and run the import again"))
-    }
-
-    /// Takes new snapshots, brings the copy up to them, and fails unless both are the same.
-    async fn compare(
-        &self,
-        primaries: &[Primary],
-        feeds: &mut [Feed],
-        readers: &mut JoinSet<io::Result<()>>,
-    ) -> Result<(), Stop> {
-        eprintln!("comparing the copy with the source");
-        let references = try_join_all(primaries.iter().map(Reference::fetch)).await?;
-        let ends: Vec<_> = references.iter().map(Reference::offset).collect();
-        while lag(feeds, &ends) > 0 {
-            let moved = try_join_all(feeds.iter_mut().map(|feed| self.advance(feed))).await?;
-            wait_for_more(feeds, &moved, readers).await?;
-        }
-        let (mut dumps, mut changed) = (Vec::new(), Changed::default());
-        for (reference, feed) in references.into_iter().zip(feeds) {
-            dumps.push(reference.read_until(feed.applied.offset, &mut changed).await?);
-        }
-        let compared = verify(&self.target, &dumps, &changed, local_ms() + self.clock_offset_ms).await?;
-        eprintln!("compared {compared} keys: none differs");
-        Ok(())
     }
 
     async fn discover(&mut self) -> io::Result<Vec<Primary>> {
@@ -286,77 +264,31 @@ impl Follower {
     }
 
     /// Replaces the keyspace's data by snapshots, once all of them are verified.
-    async fn copy(
-        &self,
-        primaries: &[Primary],
-        readers: &mut JoinSet<io::Result<()>>,
-    ) -> Result<Vec<Feed>, Stop> {
+    async fn copy(&self, primaries: &[Primary]) -> Result<Vec<Feed>, Stop> {
         let (mut feeds, mut dumps) = (Vec::new(), Vec::new());
         for primary in primaries {
             let mut stream = primary.replicate(None).await?;
             let dump = Dump::parse(stream.snapshot().await?, &format!("the data of {}", primary.server.0))?;
             redis_store::check_databases(&dump.0, self.target.contents.cluster).map_err(Failure::new)?;
             stream.position.db = dump.0.stream_db;
-            feeds.push(Feed::start(stream, readers));
+            feeds.push(Feed::start(stream));
             dumps.push(dump);
         }
-        self.send(Step::Begin).await?;
+        send(&self.target, Step::Begin).await?;
         // The first primary's functions are the ones that are followed, so they come last.
         for (dump, feed) in dumps.into_iter().zip(&feeds).rev() {
             upload(&self.target, &dump).await?;
-            self.send(Step::Advance(feed.applied.clone(), Vec::new())).await?;
+            send(&self.target, Step::Advance(feed.position.clone(), Vec::new())).await?;
         }
         Ok(feeds)
     }
-
-    /// Applies a batch of what has arrived, and returns whether there was anything.
-    async fn advance(&self, feed: &mut Feed) -> Result<bool, Failure> {
-        let (mut end, mut changes) = (feed.applied.clone(), Vec::new());
-        while end.offset - feed.applied.offset < BATCH_BYTES as u64
-            && let Ok((position, more)) = feed.stretches.try_recv()
-        {
-            end = position;
-            changes.extend(more);
-        }
-        if end == feed.applied {
-            return Ok(false);
-        }
-        self.send(Step::Advance(end.clone(), changes)).await?;
-        feed.applied = end;
-        Ok(true)
-    }
-
-    async fn send(&self, step: Step) -> Result<(), Failure> {
-        self.target.post("follow", &[step.to_bytes()]).await.map_err(|failure| with_hint(failure.into()))
-    }
 }
 
-impl Feed {
-    fn start(stream: Replication, readers: &mut JoinSet<io::Result<()>>) -> Feed {
-        let ((sender, stretches), applied) = (mpsc::channel(QUEUED_MAX), stream.position.clone());
-        readers.spawn(stream.forward(sender));
-        Feed { stretches, applied }
-    }
-}
-
-/// The bytes of the streams up to `ends` that have not been applied.
-fn lag(feeds: &[Feed], ends: &[u64]) -> u64 {
-    feeds.iter().zip(ends).map(|(feed, end)| end.saturating_sub(feed.applied.offset)).sum()
-}
-
-/// Pauses if no feed has `moved`, and fails if a stream has.
-async fn wait_for_more(
-    feeds: &[Feed],
-    moved: &[bool],
-    readers: &mut JoinSet<io::Result<()>>,
-) -> io::Result<()> {
-    if !moved.contains(&true) {
-        tokio::time::sleep(IDLE_PAUSE).await;
-    }
-    if feeds.iter().any(|feed| feed.stretches.is_closed() && feed.stretches.is_empty())
-        && let Some(ended) = readers.join_next().await
-    {
-        ended.map_err(io::Error::other)??;
-    }
-    Ok(())
+/// Fails before anything is copied, rather than at the cut-over.
+async fn rehearse_fence(server: &Server) -> Result<(), Stop> {
+    fence::rehearse(&mut server.connect().await?).await.map_err(|error| {
+        Failure::new(format_args!("cannot fence {}: {error}", server.0))
+            .next("name a primary and a user who may run CLIENT PAUSE and CONFIG; or omit --fence-source, and stop the writers yourself")
+            .into()
+    })
 }

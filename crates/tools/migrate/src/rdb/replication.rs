@@ -1,5 +1,6 @@
 //! A replica's side of Redis' replication: finds the primaries, and turns their streams into changes.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::time::{Duration, Instant};
 
@@ -19,6 +20,9 @@ const READ_BYTES: usize = 64 << 10;
 /// Redis' own `repl-timeout`. A primary pings every ten seconds.
 const SILENCE_MAX: Duration = Duration::from_secs(60);
 
+/// A former replica that takes longer to answer counts as down.
+const PROBE_TIMEOUT: Duration = Duration::from_millis(300);
+
 /// A longer command does not fit into a request together with a batch of others.
 const COMMAND_BYTES_MAX: usize = redis_machine::limits::COMMAND_BYTES_MAX - (2 << 20);
 
@@ -30,6 +34,25 @@ pub(super) struct Primary {
     pub(super) slots: String,
     /// How far its clock is ahead of this machine's.
     pub(super) clock_offset_ms: i64,
+    /// The replicas that it has been seen to have, any of which a failover may promote.
+    pub(super) replicas: BTreeSet<(String, u16)>,
+}
+
+/// What a server's `INFO` says at one instant.
+#[derive(Default)]
+pub(super) struct Status {
+    pub(super) version: Vec<u64>,
+    /// The id of its stream.
+    pub(super) stream: Option<String>,
+    /// The end of its stream.
+    pub(super) offset: u64,
+    /// The most commands that it can have replicated for expiry and eviction.
+    pub(super) own_deletions: u64,
+    pub(super) is_replica: bool,
+    /// Whether it is a replica without a link to its primary.
+    pub(super) is_cut_off: bool,
+    /// The hosts and ports of its replicas.
+    pub(super) replicas: BTreeSet<(String, u16)>,
 }
 
 /// A stretch of a stream: its changes, and where it ends.
@@ -69,6 +92,7 @@ pub(super) async fn primaries(seed: &Server) -> io::Result<Vec<Primary>> {
             server: seed.clone(),
             slots: String::new(),
             clock_offset_ms: connection.clock_offset_ms().await?,
+            replicas: BTreeSet::new(),
         }]);
     }
     let mut found = Vec::new();
@@ -88,7 +112,7 @@ pub(super) async fn primaries(seed: &Server) -> io::Result<Vec<Primary>> {
             (server.0.host, server.0.port) = (host.to_owned(), port.parse().map_err(|_| unexpected())?);
         }
         let clock_offset_ms = server.connect().await?.clock_offset_ms().await?;
-        found.push(Primary { server, slots: slots.join(" "), clock_offset_ms });
+        found.push(Primary { server, slots: slots.join(" "), clock_offset_ms, replicas: BTreeSet::new() });
     }
     if found.is_empty() {
         return Err(unsupported("no node of its cluster has slots"));
@@ -107,7 +131,40 @@ pub(super) fn clock_offset_ms(time_ms: i64, asked_ms: i64) -> i64 {
     time_ms - time_ms.max(asked_ms).min(local_ms())
 }
 
+impl Status {
+    fn parse(info: &str) -> Option<Status> {
+        let field = |name: &str| info.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'));
+        let count = |name: &str| field(name).and_then(|text| text.parse::<u64>().ok()).unwrap_or(0);
+        let replica = |line: &str| {
+            let (host, rest) = line.strip_prefix("slave")?.split_once(":ip=")?.1.split_once(",port=")?;
+            // Tools such as this one have no port.
+            let port = rest.split(',').next()?.parse::<u16>().ok().filter(|port| *port > 0)?;
+            Some((host.to_owned(), port))
+        };
+        // Redis and Valkey name the counter differently. A hash's last field may take a second command, for the key.
+        let of_fields = 2 * (count("expired_subkeys") + count("expired_fields"));
+        Some(Status {
+            version: field("redis_version")
+                .unwrap_or_default()
+                .split('.')
+                .map_while(|it| it.parse().ok())
+                .collect(),
+            // A keyspace with several shards has an id for each follower, and shows zeros.
+            stream: field("master_replid").filter(|id| id.contains(|digit| digit != '0')).map(str::to_owned),
+            offset: field("master_repl_offset")?.parse().ok()?,
+            own_deletions: count("expired_keys") + count("evicted_keys") + of_fields,
+            is_replica: field("role") == Some("slave"),
+            is_cut_off: field("master_link_status") == Some("down"),
+            replicas: info.lines().filter_map(replica).collect(),
+        })
+    }
+}
+
 impl Connection {
+    pub(super) async fn status(&mut self) -> io::Result<Status> {
+        Status::parse(&self.text(&[b"INFO"]).await?).ok_or_else(unexpected)
+    }
+
     async fn clock_offset_ms(&mut self) -> io::Result<i64> {
         let (asked_ms, info) = (local_ms(), self.text(&[b"INFO", b"server"]).await?);
         let micros =
@@ -117,12 +174,26 @@ impl Connection {
 }
 
 impl Primary {
-    /// The end of its stream.
-    pub(super) async fn offset(&self) -> io::Result<u64> {
-        let info = self.server.connect().await?.text(&[b"INFO", b"replication"]).await?;
-        info.lines()
-            .find_map(|line| line.strip_prefix("master_repl_offset:")?.parse().ok())
-            .ok_or_else(unexpected)
+    pub(super) async fn status(&self) -> io::Result<Status> {
+        self.server.connect().await?.status().await
+    }
+
+    /// Fails if clients may be writing to another server. Sentinel tells the old primary of a failover only seconds later, so
+    /// this asks the replicas that have left.
+    pub(super) async fn check_not_replaced(&self, now: &Status) -> io::Result<()> {
+        if now.is_cut_off {
+            return Err(unsupported("it is a replica that has lost its primary"));
+        }
+        for address in self.replicas.difference(&now.replicas) {
+            let mut replica = self.clone();
+            (replica.server.0.host, replica.server.0.port) = address.clone();
+            if let Ok(Ok(Status { is_replica: false, .. })) =
+                tokio::time::timeout(PROBE_TIMEOUT, replica.status()).await
+            {
+                return Err(unsupported(&format!("its replica {} has become a primary", replica.server.0)));
+            }
+        }
+        Ok(())
     }
 
     pub(super) async fn replicate(&self, after: Option<&Position>) -> io::Result<Replication> {

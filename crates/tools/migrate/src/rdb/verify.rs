@@ -1,20 +1,21 @@
-//! The last step of `import --follow`: compares the keyspace with new snapshots of the source, and sets what replication leaves out.
+//! Compares a keyspace that follows with new snapshots of its source, at the same offsets, and sets what replication leaves out.
 
 use std::collections::BTreeSet;
 use std::io;
 
+use futures_util::future::try_join_all;
 use http_body_util::BodyExt;
 use redis_machine::follow::{KeyTimes, Step};
 use redis_machine::{Comparison, Difference, RdbFile, table};
 use report::failure::Failure;
-use report::output;
 use tokio::sync::mpsc;
 use types::Wire;
 
 use super::Target;
 use super::dump::Dump;
-use super::replication::{Primary, Replication};
-use super::upload::{upload_keys, with_hint};
+use super::feed::{Feed, Stop, drain};
+use super::replication::{Primary, Replication, local_ms};
+use super::upload::upload_keys;
 
 const DIFFERENCES_SHOWN: usize = 20;
 const BATCH_BYTES: usize = 256 << 10;
@@ -23,35 +24,59 @@ const BATCH_BYTES: usize = 256 << 10;
 const TIMES_BYTES: usize = 64;
 
 /// A primary's data at one offset, and its writes after that.
-pub(super) struct Reference {
+struct Reference {
     dump: Dump,
     stream: Replication,
 }
 
-/// The names that the source has changed since its snapshots.
+/// The names in which the copy is ahead of the snapshots. That happens if a primary hands out a snapshot that it had begun for another replica.
 #[derive(Default)]
-pub(super) struct Changed {
+struct Changed {
     names: BTreeSet<Vec<u8>>,
-    /// Whether anything but expiry or eviction may have changed them.
-    has_writes: bool,
     /// Whether a command concerned all keys.
     is_total: bool,
 }
 
+/// Takes new snapshots, brings the copy exactly up to them, and fails unless both are the same. Later writes wait in the feeds.
+pub(super) async fn compare(
+    target: &Target,
+    primaries: &[Primary],
+    feeds: &mut [Feed],
+    clock_offset_ms: i64,
+) -> Result<(), Stop> {
+    eprintln!("comparing the copy with the source");
+    let references = try_join_all(primaries.iter().map(Reference::fetch)).await?;
+    if references.iter().zip(feeds.iter()).any(|(it, feed)| it.stream.position.stream != feed.position.stream)
+    {
+        return Err(io::Error::other("it has restarted or failed over").into());
+    }
+    drain(target, feeds, &Vec::from_iter(references.iter().map(Reference::offset))).await?;
+    let (mut dumps, mut changed) = (Vec::new(), Changed::default());
+    for (reference, feed) in references.into_iter().zip(feeds) {
+        dumps.push(reference.read_until(feed.offset, &mut changed).await?);
+    }
+    let compared = verify(target, &dumps, &changed, local_ms() + clock_offset_ms).await?;
+    eprintln!("compared {compared} keys: none differs");
+    if !changed.names.is_empty() {
+        eprintln!("not compared: {} keys that are newer than the source's snapshot", changed.names.len());
+    }
+    Ok(())
+}
+
 impl Reference {
-    pub(super) async fn fetch(primary: &Primary) -> io::Result<Reference> {
+    async fn fetch(primary: &Primary) -> io::Result<Reference> {
         let mut stream = primary.replicate(None).await?;
         let dump = Dump::parse(stream.snapshot().await?, "the source's data")
             .map_err(|failure| io::Error::other(failure.what().to_owned()))?;
         Ok(Reference { dump, stream })
     }
 
-    pub(super) fn offset(&self) -> u64 {
+    fn offset(&self) -> u64 {
         self.stream.position.offset
     }
 
     /// Notes what the primary changed up to `offset`, where the copy stands.
-    pub(super) async fn read_until(self, offset: u64, changed: &mut Changed) -> io::Result<Dump> {
+    async fn read_until(self, offset: u64, changed: &mut Changed) -> io::Result<Dump> {
         let (mut reached, (sender, mut stretches)) = (self.offset(), mpsc::channel(1));
         let mut forwarding = std::pin::pin!(self.stream.forward(sender));
         while reached < offset {
@@ -66,7 +91,6 @@ impl Reference {
                     && let Ok(spec) = table().resolve(&args)
                 {
                     changed.is_total |= spec.keys_of(&args).next().is_none();
-                    changed.has_writes |= !matches!(spec.name, "del" | "unlink" | "hdel");
                     changed.names.extend(spec.keys_of(&args).map(<[u8]>::to_vec));
                 }
             }
@@ -76,12 +100,7 @@ impl Reference {
 }
 
 /// Fails unless the keyspace holds what `sources` do. Returns how many keys it compared.
-pub(super) async fn verify(
-    target: &Target,
-    sources: &[Dump],
-    changed: &Changed,
-    now_ms: i64,
-) -> Result<usize, Failure> {
+async fn verify(target: &Target, sources: &[Dump], changed: &Changed, now_ms: i64) -> Result<usize, Failure> {
     if changed.is_total {
         return Err(Failure::new(
             "the source was flushed, or its functions were changed, during the comparison",
@@ -97,20 +116,10 @@ pub(super) async fn verify(
     if !differences.is_empty() || !has_same_functions {
         return Err(report_differences(&differences, has_same_functions));
     }
-    if changed.has_writes {
-        output::warning(format_args!(
-            "the source still takes writes: {} keys were not compared, and later writes are not copied",
-            changed.names.len()
-        ));
-    }
     for (file, Comparison { stale, times, .. }) in files.into_iter().zip(&results) {
         upload_keys(target, file, stale).await?;
         adjust(target, times).await?;
     }
-    target
-        .post("follow", &[Step::CheckRoom.to_bytes()])
-        .await
-        .map_err(|failure| with_hint(failure.into()))?;
     Ok(results.iter().map(|result| result.compared).sum())
 }
 

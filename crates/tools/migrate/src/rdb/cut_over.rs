@@ -1,0 +1,242 @@
+//! The end of `import --follow`: opens the keyspace, and proves that it has every write that the source acknowledged.
+//!
+//! ```text
+//!   fenced     compare ──▶ catch up ──▶ pause ──▶ mark ──▶ drain ──▶ open ──▶ fence ──▶ unpause ──▶ check
+//!   unfenced   mark ──▶ compare ──▶ wait ──▶ drain ──▶ check ──▶ open ──▶ check
+//! ```
+//!
+//! A *mark* notes the end of each stream, and a *check* fails if a client has written beyond it. The last check does not rely on the
+//! pause, which may have run out. The fence comes after the opening, so one side takes writes wherever this process dies.
+
+use std::io;
+use std::time::{Duration, Instant};
+
+use futures_util::future::{join_all, try_join_all};
+use redis_machine::follow::Step;
+use report::failure::Failure;
+use report::output;
+
+use super::feed::{self, Feed, Stop};
+use super::replication::{self, Primary, Status};
+use super::source::Connection;
+use super::writers::LateWrites;
+use super::{Target, fence, verify};
+use crate::QUIET_PERIOD;
+
+/// A drain that is this quick leaves little for the pause.
+const CAUGHT_UP: Duration = Duration::from_millis(50);
+const PAUSES_MAX: usize = 3;
+
+/// A copy that is ready to be opened.
+pub(super) struct CutOver {
+    primaries: Vec<Primary>,
+    feeds: Vec<Feed>,
+    /// For commands, to each primary.
+    connections: Vec<Connection>,
+    writers: Writers,
+}
+
+/// Why no client writes to the source.
+#[derive(Clone, Copy)]
+enum Writers {
+    Stopped { since: Instant },
+    Paused { since: Instant },
+}
+
+impl CutOver {
+    /// Compares the copy, and brings it to the source's last write. It stays read-only, so the import can go on after a failure.
+    pub(super) async fn prepare(
+        target: &Target,
+        primaries: Vec<Primary>,
+        mut feeds: Vec<Feed>,
+        may_fence: bool,
+        clock_offset_ms: i64,
+    ) -> Result<CutOver, Stop> {
+        if !may_fence {
+            mark(&mut feeds, try_join_all(primaries.iter().map(Primary::status)).await?);
+        }
+        let since = Instant::now();
+        if target.contents.time_ms.is_some() {
+            verify::compare(target, &primaries, &mut feeds, clock_offset_ms).await?;
+        }
+        if !may_fence {
+            tokio::time::sleep(QUIET_PERIOD.saturating_sub(since.elapsed())).await;
+        }
+        let connections = try_join_all(primaries.iter().map(|primary| primary.server.connect())).await?;
+        let mut cut_over = CutOver { primaries, feeds, connections, writers: Writers::Stopped { since } };
+        match may_fence {
+            true => cut_over.pause_writers(target).await?,
+            false => cut_over.confirm_writers_stopped(target).await?,
+        }
+        Ok(cut_over)
+    }
+
+    /// Opens the keyspace for writes. After a failure the source has all data, and is not left fenced.
+    pub(super) async fn open(mut self, target: &Target) -> Result<(), Failure> {
+        let failure = match feed::send(target, Step::Finish).await {
+            Err(failure) => format!("the keyspace may not have been opened: {}", failure.what()),
+            Ok(()) => match self.leave_source().await {
+                Ok(()) => return Ok(()),
+                Err(error) => format!("the keyspace is open, but may lack writes of the source: {error}"),
+            },
+        };
+        if let Writers::Paused { .. } = self.writers {
+            self.release_source().await;
+        }
+        Err(Failure::new(failure).next(
+            "keep the application on the source; empty the keyspace with FLUSHALL and FUNCTION FLUSH, and import again",
+        ))
+    }
+
+    async fn confirm_writers_stopped(&mut self, target: &Target) -> Result<(), Stop> {
+        let ends = self.drain(target).await?;
+        if let Some(writes) = self.late_writes(&ends).await {
+            return Err(Failure::new(format_args!(
+                "clients still write to the source, so the copy stays read-only: {writes}"
+            ))
+            .next("stop them or add --fence-source, and run the import again; it resumes")
+            .into());
+        }
+        self.check_copy(target).await
+    }
+
+    async fn pause_writers(&mut self, target: &Target) -> Result<(), Stop> {
+        for _ in 0..PAUSES_MAX {
+            self.catch_up(target).await?;
+            let since = Instant::now();
+            let drained = self.drain_paused(target).await;
+            // The other half is for opening the keyspace.
+            if drained.is_ok() && since.elapsed() < fence::PAUSE / 2 {
+                self.writers = Writers::Paused { since };
+                return Ok(());
+            }
+            self.unpause().await;
+            drained?;
+            eprintln!("draining took {} ms, so the source takes writes again", since.elapsed().as_millis());
+        }
+        Err(Failure::new("the keyspace does not catch up within a pause of the source, and stays read-only")
+            .next("run the import again when the source is less busy; it resumes")
+            .into())
+    }
+
+    /// Drains for as long as that shortens the next drain.
+    async fn catch_up(&mut self, target: &Target) -> Result<(), Stop> {
+        let mut previous = Duration::MAX;
+        loop {
+            let started = Instant::now();
+            self.drain(target).await?;
+            let taken = started.elapsed();
+            if taken < CAUGHT_UP || taken >= previous {
+                return Ok(());
+            }
+            previous = taken;
+        }
+    }
+
+    async fn drain_paused(&mut self, target: &Target) -> Result<(), Stop> {
+        try_join_all(self.connections.iter_mut().map(|it| fence::pause(it, fence::PAUSE))).await?;
+        let ends = self.drain(target).await?;
+        if ends.iter().any(|end| end.is_replica) {
+            return Err(io::Error::other("it has become a replica").into());
+        }
+        mark(&mut self.feeds, ends);
+        self.check_copy(target).await
+    }
+
+    /// Applies all that the source has acknowledged by now, and returns where that ends.
+    async fn drain(&mut self, target: &Target) -> Result<Vec<Status>, Stop> {
+        let ends = self.statuses().await?;
+        feed::drain(target, &mut self.feeds, &Vec::from_iter(ends.iter().map(|end| end.offset))).await?;
+        Ok(ends)
+    }
+
+    async fn check_copy(&self, target: &Target) -> Result<(), Stop> {
+        // A primary that got slots meanwhile has not been followed.
+        let current = replication::primaries(&self.primaries[0].server).await?;
+        if !current.iter().map(|it| &it.slots).eq(self.primaries.iter().map(|it| &it.slots)) {
+            return Err(io::Error::other("its slots have moved").into());
+        }
+        Ok(feed::check_room(target).await?)
+    }
+
+    /// Fences a paused source, makes the last check, and says how the source is left.
+    async fn leave_source(&mut self) -> io::Result<()> {
+        let state = match self.writers {
+            Writers::Stopped { since } => {
+                format!(
+                    "no client wrote to the source for {} ms; it is not fenced",
+                    since.elapsed().as_millis()
+                )
+            }
+            Writers::Paused { since } => {
+                let raised = join_all(self.connections.iter_mut().map(fence::raise)).await;
+                let lifts: Vec<_> = raised.into_iter().collect::<io::Result<_>>()?;
+                self.unpause().await;
+                let paused_ms = since.elapsed().as_millis();
+                format!(
+                    "writers paused for {paused_ms} ms; the source now refuses writes (undo: {})",
+                    lifts[0]
+                )
+            }
+        };
+        let ends = self.statuses().await?;
+        try_join_all(self.feeds.iter_mut().zip(&ends).map(|(feed, end)| feed.skip_to(end.offset))).await?;
+        if let Some(writes) = self.late_writes(&ends).await {
+            return Err(io::Error::other(writes));
+        }
+        eprintln!("{state}");
+        Ok(())
+    }
+
+    /// Uses new connections, since the failure may have broken the others.
+    async fn release_source(&self) {
+        for Primary { server, .. } in &self.primaries {
+            let released = async {
+                let mut connection = server.connect().await?;
+                let lifted = fence::lift(&mut connection).await;
+                fence::unpause(&mut connection).await;
+                lifted
+            };
+            if let Err(error) = released.await {
+                output::warning(format_args!("cannot reset min-replicas-to-write at {}: {error}", server.0));
+            }
+        }
+    }
+
+    async fn unpause(&mut self) {
+        join_all(self.connections.iter_mut().map(fence::unpause)).await;
+    }
+
+    /// Fails if a stream's end may not be the source's last write, because another server may have taken over.
+    async fn statuses(&mut self) -> io::Result<Vec<Status>> {
+        let statuses = try_join_all(self.connections.iter_mut().map(Connection::status)).await?;
+        for ((status, feed), primary) in statuses.iter().zip(&self.feeds).zip(&self.primaries) {
+            if status.stream.as_ref().is_some_and(|stream| *stream != feed.position.stream) {
+                return Err(io::Error::other("it has restarted or failed over"));
+            }
+            primary.check_not_replaced(status).await?;
+        }
+        Ok(statuses)
+    }
+
+    /// What clients wrote between the mark and `ends`, where the feeds must stand, and who they are.
+    async fn late_writes(&mut self, ends: &[Status]) -> Option<String> {
+        for (index, (feed, end)) in self.feeds.iter().zip(ends).enumerate() {
+            let late = feed.late_writes.as_ref().expect("a mark precedes every check");
+            if let Some(writes) = late.describe(end) {
+                let suspects = match self.connections[index].text(&[b"CLIENT", b"LIST"]).await {
+                    Ok(clients) => late.suspects(&clients),
+                    Err(error) => format!("the writers are unknown, because {error}"),
+                };
+                return Some(format!("{} took {writes}; {suspects}", self.primaries[index].server.0));
+            }
+        }
+        None
+    }
+}
+
+fn mark(feeds: &mut [Feed], ends: Vec<Status>) {
+    for (feed, end) in feeds.iter_mut().zip(ends) {
+        feed.late_writes = Some(LateWrites::after(end));
+    }
+}

@@ -1,0 +1,163 @@
+//! The replication streams of a source's primaries, on their way into the keyspace.
+
+use std::io;
+use std::time::Duration;
+
+use futures_util::future::try_join_all;
+use redis_machine::follow::{Position, Step};
+use report::failure::Failure;
+use tokio::sync::mpsc;
+use tokio::task::JoinSet;
+use types::Wire;
+
+use super::Target;
+use super::replication::{Replication, Stretch};
+use super::upload::with_hint;
+use super::writers::LateWrites;
+
+/// How many reads of a stream may wait here. Later ones wait in the source's buffer for its replica.
+const QUEUED_MAX: usize = 4096;
+const BATCH_BYTES: u64 = 512 << 10;
+const IDLE_PAUSE: Duration = Duration::from_millis(10);
+
+/// Why following stopped.
+pub(super) enum Stop {
+    Source(io::Error),
+    Fatal(Failure),
+}
+
+impl From<io::Error> for Stop {
+    fn from(error: io::Error) -> Stop {
+        Stop::Source(error)
+    }
+}
+
+impl From<Failure> for Stop {
+    fn from(failure: Failure) -> Stop {
+        Stop::Fatal(failure)
+    }
+}
+
+/// One primary's stream.
+pub(super) struct Feed {
+    /// Holds the one task that reads the connection, and ends it on drop.
+    reader: JoinSet<io::Result<()>>,
+    stretches: mpsc::Receiver<Stretch>,
+    /// The part of a stretch that lay beyond the offset that was asked for.
+    rest: Option<Stretch>,
+    /// Where the stream can be resumed after the changes that were taken.
+    pub(super) position: Position,
+    /// Every change up to this offset has been taken, and no later one.
+    pub(super) offset: u64,
+    /// Set once no client is expected to write any more.
+    pub(super) late_writes: Option<LateWrites>,
+}
+
+impl Feed {
+    pub(super) fn start(stream: Replication) -> Feed {
+        let (sender, stretches) = mpsc::channel(QUEUED_MAX);
+        let mut feed = Feed::new(stream.position.clone(), stretches);
+        feed.reader.spawn(stream.forward(sender));
+        feed
+    }
+
+    fn new(position: Position, stretches: mpsc::Receiver<Stretch>) -> Feed {
+        let offset = position.offset;
+        Feed { reader: JoinSet::new(), stretches, rest: None, position, offset, late_writes: None }
+    }
+
+    /// Applies one batch of the changes up to the offset `end`, or waits a moment for them.
+    pub(super) async fn advance(&mut self, target: &Target, end: u64) -> Result<(), Stop> {
+        match self.take(end) {
+            Some((position, changes)) => Ok(send(target, Step::Advance(position, changes)).await?),
+            None => Ok(self.wait().await?),
+        }
+    }
+
+    /// Reads the stream up to the offset `end` without applying it.
+    pub(super) async fn skip_to(&mut self, end: u64) -> io::Result<()> {
+        while self.offset < end {
+            if self.take(end).is_none() {
+                self.wait().await?;
+            }
+        }
+        Ok(())
+    }
+
+    fn take(&mut self, end: u64) -> Option<Stretch> {
+        let (start, mut batch) = (self.offset, Vec::new());
+        while self.offset < end.min(start + BATCH_BYTES)
+            && let Some((position, mut changes)) = self.rest.take().or_else(|| self.stretches.try_recv().ok())
+        {
+            self.offset = position.offset.min(end);
+            if position.offset <= end {
+                self.position = position;
+            } else {
+                let later = changes.split_off(changes.partition_point(|change| change.offset <= end));
+                self.rest = Some((position, later));
+                if let Some(last) = changes.last() {
+                    (self.position.offset, self.position.db) = (last.offset, last.db);
+                }
+            }
+            batch.extend(changes);
+        }
+        if let Some(late_writes) = &mut self.late_writes {
+            batch.iter().for_each(|change| late_writes.record(change));
+        }
+        (self.offset > start).then(|| (self.position.clone(), batch))
+    }
+
+    /// Pauses, and fails if the stream has ended.
+    async fn wait(&mut self) -> io::Result<()> {
+        if self.stretches.is_closed()
+            && self.stretches.is_empty()
+            && let Some(ended) = self.reader.join_next().await
+        {
+            ended.map_err(io::Error::other)??;
+        }
+        tokio::time::sleep(IDLE_PAUSE).await;
+        Ok(())
+    }
+}
+
+/// Applies each stream up to its offset in `ends`, and no further.
+pub(super) async fn drain(target: &Target, feeds: &mut [Feed], ends: &[u64]) -> Result<(), Stop> {
+    let drains = feeds.iter_mut().zip(ends).map(|(feed, &end)| async move {
+        while feed.offset < end {
+            feed.advance(target, end).await?;
+        }
+        Ok::<(), Stop>(())
+    });
+    try_join_all(drains).await.map(drop)
+}
+
+/// Takes a step in every shard of the keyspace.
+pub(super) async fn send(target: &Target, step: Step) -> Result<(), Failure> {
+    target.post("follow", &[step.to_bytes()]).await.map_err(|failure| with_hint(failure.into()))
+}
+
+/// Fails if the keyspace would evict keys or refuse writes once it is opened. A cluster before 0.4.0 cannot tell.
+pub(super) async fn check_room(target: &Target) -> Result<(), Failure> {
+    if target.contents.time_ms.is_some() { send(target, Step::CheckRoom).await } else { Ok(()) }
+}
+
+#[cfg(test)]
+mod tests {
+    use redis_machine::Commands;
+    use redis_machine::follow::Change;
+
+    use super::*;
+
+    #[test]
+    fn a_feed_stops_within_a_stretch_and_loses_nothing() {
+        let at = |offset, db| Position { offset, db, ..Position::default() };
+        let change = |offset, db| Change { offset, db, command: Commands::default() };
+        let (sender, stretches) = mpsc::channel(1);
+        sender.try_send((at(50, 2), vec![change(10, 1), change(40, 2)])).unwrap();
+        let mut feed = Feed::new(at(0, 0), stretches);
+
+        assert_eq!(feed.take(20), Some((at(10, 1), vec![change(10, 1)])));
+        assert_eq!((feed.take(20), feed.offset), (None, 20));
+        assert_eq!(feed.take(u64::MAX), Some((at(50, 2), vec![change(40, 2)])));
+    }
+}

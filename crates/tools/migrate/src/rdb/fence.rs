@@ -1,0 +1,82 @@
+//! Keeps a Redis primary from acknowledging writes.
+//!
+//! A *pause* delays writes and ends by itself, so it is safe if this process dies. But the delayed writes run when it ends. A *fence*
+//! refuses them, by demanding more replicas than any server has. `REPLICAOF` would not do: Sentinel undoes it, and a cluster's nodes
+//! refuse it.
+
+use std::io;
+use std::time::Duration;
+
+use super::source::Connection;
+
+/// Sentinel gets no answers during a pause, so this stays below the 5 s after which many are set to fail over.
+pub(super) const PAUSE: Duration = Duration::from_secs(4);
+
+/// A fence adds this to `min-replicas-to-write`, so that the server itself keeps the value to go back to.
+const FENCE_REPLICAS: u64 = 1_000_000;
+const MIN_REPLICAS: &str = "min-replicas-to-write";
+
+/// In earlier versions, scripts ignore `min-replicas-to-write`.
+const VERSION_MIN: [u64; 3] = [6, 2, 7];
+
+/// Tries the commands of a pause and a fence, with arguments that change nothing.
+pub(super) async fn rehearse(connection: &mut Connection) -> io::Result<()> {
+    let status = connection.status().await?;
+    if status.is_replica {
+        return Err(io::Error::other("it is a replica, and its primary would go on taking writes"));
+    }
+    if status.version[..] < VERSION_MIN[..] {
+        return Err(io::Error::other("before Redis 6.2.7, scripts would go on writing"));
+    }
+    if setting(connection, "min-replicas-max-lag").await? == 0 {
+        return Err(io::Error::other("its min-replicas-max-lag is 0, which turns min-replicas-to-write off"));
+    }
+    let count = setting(connection, MIN_REPLICAS).await?;
+    set_min_replicas(connection, count).await?;
+    pause(connection, Duration::ZERO).await
+}
+
+/// Delays writes, expiry and eviction. Reads go on.
+pub(super) async fn pause(connection: &mut Connection, duration: Duration) -> io::Result<()> {
+    let duration_ms = duration.as_millis().to_string();
+    connection.call(&[b"CLIENT", b"PAUSE", duration_ms.as_bytes(), b"WRITE"]).await.map(drop)
+}
+
+/// Ends a pause early. If that fails, the pause ends by itself.
+pub(super) async fn unpause(connection: &mut Connection) {
+    connection.call(&[b"CLIENT", b"UNPAUSE"]).await.ok();
+}
+
+/// Makes the server refuse writes until it restarts. Returns the command that lifts the fence.
+pub(super) async fn raise(connection: &mut Connection) -> io::Result<String> {
+    let own = setting(connection, MIN_REPLICAS).await? % FENCE_REPLICAS;
+    set_min_replicas(connection, FENCE_REPLICAS + own).await?;
+    Ok(format!("CONFIG SET {MIN_REPLICAS} {own}"))
+}
+
+pub(super) async fn is_raised(connection: &mut Connection) -> io::Result<bool> {
+    Ok(setting(connection, MIN_REPLICAS).await? >= FENCE_REPLICAS)
+}
+
+/// Removes the server's fence, if it has one.
+pub(super) async fn lift(connection: &mut Connection) -> io::Result<()> {
+    let own = setting(connection, MIN_REPLICAS).await? % FENCE_REPLICAS;
+    set_min_replicas(connection, own).await
+}
+
+async fn set_min_replicas(connection: &mut Connection, count: u64) -> io::Result<()> {
+    let count = count.to_string();
+    connection.call(&[b"CONFIG", b"SET", MIN_REPLICAS.as_bytes(), count.as_bytes()]).await.map(drop)
+}
+
+async fn setting(connection: &mut Connection, name: &str) -> io::Result<u64> {
+    let unknown = || io::Error::other(format!("it does not show its {name}"));
+    if connection.call(&[b"CONFIG", b"GET", name.as_bytes()]).await? != "*2" {
+        return Err(unknown());
+    }
+    // The name and the value each take a line for their length and one for their text.
+    for _ in 0..3 {
+        connection.read_line(b"CONFIG").await?;
+    }
+    connection.read_line(b"CONFIG").await?.parse().map_err(|_| unknown())
+}

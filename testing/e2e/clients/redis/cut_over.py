@@ -1,0 +1,167 @@
+# mypy: disallow-untyped-defs
+"""Disturbs the cut-over of `import --follow` at chosen steps. It may succeed only if the keyspace has every acknowledged write."""
+
+import argparse
+import signal
+import socket
+import subprocess
+import threading
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
+
+from following import Cluster, new_cluster
+from peers import Connection, server
+from starter import wait_until
+
+# Parts of the commands that the import sends to its source.
+SNAPSHOT, PAUSE, STATUS, FENCE = b"PSYNC", b"\nPAUSE", b"INFO", b"\n1000000"
+FAST_SYNC = ("--repl-diskless-sync-delay", "0")
+
+
+class Import:
+    """An import that reaches its source through a proxy, which can act before it passes a command on."""
+
+    def __init__(self, cluster: Cluster, source: Connection, flags: tuple[str, ...]) -> None:
+        self.source_port, self.said = source.port, ""
+        self.hooks: list[tuple[bytes, Callable[[], object]]] = []
+        self.listener = socket.create_server(("127.0.0.1", 0))
+        threading.Thread(target=self.accept, daemon=True).start()
+        command = cluster.command("import", "--follow", "--skip-plan", *flags, f"redis://127.0.0.1:{self.listener.getsockname()[1]}")
+        self.process = subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
+
+    def accept(self) -> None:
+        with suppress(OSError):
+            while True:
+                near, far = self.listener.accept()[0], socket.create_connection(("127.0.0.1", self.source_port))
+                threading.Thread(target=self.relay, args=(near, far, self.hooks), daemon=True).start()
+                threading.Thread(target=self.relay, args=(far, near, []), daemon=True).start()
+
+    @staticmethod
+    def relay(sender: socket.socket, receiver: socket.socket, hooks: list[tuple[bytes, Callable[[], object]]]) -> None:
+        with suppress(OSError):
+            while data := sender.recv(65536):
+                if hooks and hooks[0][0] in data:
+                    hooks.pop(0)[1]()
+                receiver.sendall(data)
+        with suppress(OSError):
+            receiver.shutdown(socket.SHUT_RDWR)
+
+    def await_words(self, words: str) -> None:
+        while words not in self.said:
+            assert self.process.stdout and (line := self.process.stdout.readline()), self.said
+            self.said += line
+
+    def cut_over(self, status: int, words: str, *hooks: tuple[bytes, Callable[[], object]]) -> None:
+        self.await_words("\nlag ")
+        self.hooks += hooks
+        self.process.send_signal(signal.SIGINT)
+        self.await_words(words)
+        assert self.process.wait(120) == status and not self.hooks, self.said
+
+
+class Checks:
+    """Each check gets a new source and an empty keyspace."""
+
+    def __init__(self, cluster: Cluster, source: Connection) -> None:
+        self.cluster, self.source, self.target = cluster, source, Connection(cluster.ports[0])
+        self.target.call("flushall")
+        source.call("client setname billing")
+        self.order()
+
+    @contextmanager
+    def importing(self, *flags: str) -> Iterator[Import]:
+        running = Import(self.cluster, self.source, flags)
+        with running.process, running.listener:
+            try:
+                yield running
+            finally:
+                running.process.kill()
+
+    def order(self) -> None:
+        self.source.call("rpush orders a")
+
+    def assert_copy_is_closed(self) -> None:
+        assert self.target.pipeline(["set k v"])[0].startswith("READONLY")
+
+    def assert_moved(self, orders: int) -> None:
+        assert self.source.pipeline(["rpush orders a"])[0].startswith("NOREPLICAS")
+        assert "NOREPLICAS" in self.source.exchange([["eval", "redis.call('del', 'orders')", "0"]])[0]
+        assert self.target.call("rpush orders a") == orders + 1
+
+    def check_a_late_writer_is_named(self) -> None:
+        with self.importing() as it:
+            it.cut_over(1, 'RPUSH on "orders"', (SNAPSHOT, self.order))
+            assert "name=billing user=default cmd=rpush" in it.said, it.said
+        self.assert_copy_is_closed()
+        with self.importing("--fence-source") as it:
+            it.cut_over(0, "resuming", (SNAPSHOT, self.order), (PAUSE, self.order))
+        self.assert_moved(4)
+
+    def check_a_deletion_is_a_write(self) -> None:
+        with self.importing() as it:
+            it.cut_over(1, 'DEL on "orders"', (SNAPSHOT, lambda: self.source.call("del orders")))
+
+    def check_an_expiry_is_no_write(self) -> None:
+        self.source.call("debug set-active-expire 0")
+        with self.importing() as it:
+            it.await_words("\nlag ")
+            self.source.call("set session a px 1")
+            it.cut_over(0, "it is not fenced", (SNAPSHOT, lambda: wait_until(lambda: self.source.call("get session") is None)))
+        assert self.source.info("expired_keys") == "1"
+        self.order()
+
+    def check_the_source_recovers_from_a_killed_import(self) -> None:
+        with self.importing("--fence-source") as it:
+            it.cut_over(-signal.SIGKILL, "none differs", (PAUSE, it.process.kill))
+        self.order()
+        self.assert_copy_is_closed()
+
+    def check_a_pause_that_runs_out_is_repeated(self) -> None:
+        with self.importing("--fence-source") as it:
+            it.cut_over(0, "takes writes again", (PAUSE, self.order), (STATUS, lambda: None), (STATUS, self.order))
+        self.assert_moved(3)
+
+    def check_a_write_before_the_fence_is_a_failure(self) -> None:
+        with self.importing("--fence-source") as it:
+            it.cut_over(1, 'RPUSH on "orders"', (FENCE, self.order))
+        self.order()
+
+    def check_a_failover_is_a_failure(self) -> None:
+        with server("redis", "--replicaof", "127.0.0.1", str(self.source.port)) as replica:
+            wait_until(lambda: replica.info("master_link_status") == "up")
+            with self.importing("--fence-source") as it:
+                it.cut_over(1, "has become a primary", (SNAPSHOT, lambda: replica.call("replicaof no one")))
+        self.assert_copy_is_closed()
+
+    def check_a_missing_right_is_found_before_the_copy(self) -> None:
+        self.source.call("acl setuser default -client|pause")
+        with self.importing("--fence-source") as it:
+            it.await_words("cannot fence")
+            assert it.process.wait(120) == 1
+        assert self.target.call("dbsize") == 0
+
+    def check_a_lack_of_room_is_reported_while_following(self) -> None:
+        self.target.call("config set maxmemory 100000")
+        with self.importing("--fence-source") as it:
+            it.await_words("\nlag ")
+            self.source.call("setrange large 200000 a")
+            it.await_words("a cut-over would fail now")
+            self.target.call("config set maxmemory 0")
+            it.await_words("the copy fits")
+            it.cut_over(0, "writers paused")
+        self.assert_moved(1)
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("althing", help="the program; REDIS_SERVER names the other")
+    with new_cluster(parser.parse_args().althing, 1) as cluster:
+        for name, check in vars(Checks).items():
+            if name.startswith("check_"):
+                with server("redis", *FAST_SYNC, "--enable-debug-command", "yes") as source:
+                    check(Checks(cluster, source))
+                print("ok  ", name.removeprefix("check_").replace("_", " "), flush=True)
+
+
+if __name__ == "__main__":
+    main()
