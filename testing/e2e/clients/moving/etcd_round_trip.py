@@ -104,7 +104,21 @@ class Watcher:
         self.revision, self.events = int(pair["mod_revision"]), self.events + 1
 
 
-def main() -> None:
+def slow_writer_fails_the_import() -> None:
+    with etcd() as old, member() as new:
+        command = [program("althing"), "import", old.source, "--follow", new.endpoints]
+        with subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.PIPE, text=True) as follow:
+            assert follow.stderr and any("following" in line for line in follow.stderr)
+            follow.send_signal(signal.SIGINT)
+            while follow.poll() is None:
+                time.sleep(1)
+                old.put("/orders/last", "a")
+            said = follow.stderr.read()
+    assert follow.returncode == 1 and "error: clients still write to the source: a put of the key /orders/last" in said, said
+    print("ok   one write a second fails the import, which names the key")
+
+
+def round_trip() -> None:
     with etcd() as old, member() as new, contextlib.ExitStack() as stack:
 
         def background(*command: str) -> subprocess.Popen[str]:
@@ -155,4 +169,5 @@ def main() -> None:
 
 
 if __name__ == "__main__":
-    main()
+    round_trip()
+    slow_writer_fails_the_import()

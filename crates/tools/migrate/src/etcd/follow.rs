@@ -23,15 +23,14 @@ use super::snapshot::{EMPTY_REVISION, Snapshot};
 use super::source::{Source, WATCH_TIMEOUT};
 use super::spool::{Revisions, Spool};
 use super::target::Target;
+use crate::QUIET_PERIOD;
 use report::failure::Failure;
 
 /// Between two reads of the source's revision.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Before the spool is looked at again when it was empty.
 const IDLE_PAUSE: Duration = Duration::from_millis(20);
-/// How long no client may write to the source for its writers to count as stopped.
-const QUIET_PERIOD: Duration = Duration::from_millis(500);
-/// How long after the first drain the writers have to stop.
+/// How long after the first drain the writers have to stop. Once a late write was seen, the source must also stay quiet for this long.
 const QUIET_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Imports the source and follows it until Ctrl-C. Returns the users and roles that were imported.
@@ -171,17 +170,16 @@ impl Follower<'_> {
 
     async fn finish(mut self) -> Result<Auth, Failure> {
         self.feed.leases = self.wait_until_quiet().await?;
+        let quiet_at = self.target.revision();
         // Only a snapshot has the password hashes.
         if !self.source.has_auth(&self.feed.auth).await? {
             self.resync().await?;
         }
         self.mirror_compaction().await?;
         self.target.finish(&self.feed.leases, &self.feed.auth).await?;
-        let (imported, latest) = (self.target.revision(), self.source.revision().await?);
-        if !self.source.only_expired(imported, latest).await {
-            return Err(Failure::new(format_args!(
-                "clients still write to the source: it is at revision {latest}, and the import ended at {imported}"
-            )));
+        let latest = self.source.revision().await?;
+        if let Some(write) = self.source.client_write(quiet_at, latest).await? {
+            return Err(still_written(&write));
         }
         Ok(self.feed.auth)
     }
@@ -193,30 +191,27 @@ impl Follower<'_> {
     async fn wait_until_quiet(&mut self) -> Result<Vec<Lease>, Failure> {
         self.drain().await?;
         let started = Instant::now();
-        for round in 0.. {
+        let mut last_write_at: Option<Instant> = None;
+        loop {
             let before = self.target.revision();
+            let round_started = Instant::now();
             tokio::time::sleep(QUIET_PERIOD).await;
             let leases = self.source.leases().await?;
             self.drain().await?;
-            if self.source.only_expired(before, self.target.revision()).await {
-                self.compare_counts().await?;
-                return Ok(leases);
-            }
-            if started.elapsed() > QUIET_TIMEOUT {
-                break;
-            }
-            if round == 0 {
-                let seconds = QUIET_TIMEOUT.as_secs();
-                self.display.note(&format!(
-                    "clients still write to the source; waiting up to {seconds} s for them to stop"
-                ));
+            match self.source.client_write(before, self.target.revision()).await? {
+                Some(write) if round_started > started + QUIET_TIMEOUT => return Err(still_written(&write)),
+                Some(write) => {
+                    if last_write_at.replace(Instant::now()).is_none() {
+                        let seconds = QUIET_TIMEOUT.as_secs();
+                        self.display.note(&format!(
+                            "clients still write to the source: {write}; waiting up to {seconds} s for them to stop"
+                        ));
+                    }
+                }
+                None if last_write_at.is_some_and(|at| at.elapsed() < QUIET_TIMEOUT) => {}
+                None => return self.compare_counts().await.map(|()| leases),
             }
         }
-        Err(Failure::new(format_args!(
-            "clients still write to the source, at revision {}",
-            self.target.revision()
-        ))
-        .next("stop them before you press Ctrl-C"))
     }
 
     /// Catches a source whose watch has dropped part of a revision, and a foreign write to the target.
@@ -229,4 +224,10 @@ impl Follower<'_> {
             _ => Ok(()),
         }
     }
+}
+
+/// etcd does not record who wrote a key, so the key has to name the writer.
+fn still_written(write: &str) -> Failure {
+    Failure::new(format_args!("clients still write to the source: {write}"))
+        .next("stop them before you press Ctrl-C")
 }

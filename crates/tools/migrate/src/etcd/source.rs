@@ -1,5 +1,6 @@
 //! Reading from the running cluster that is imported.
 
+use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -174,26 +175,45 @@ impl Source {
             && self.remote.call(&pb::AuthRoleListRequest {}).await?.roles.is_empty())
     }
 
-    /// Whether the revisions above `after` up to `upto` certainly did nothing but delete keys that had a lease. That goes on
-    /// after all clients have stopped, and the target does the same by itself.
-    pub(super) async fn only_expired(&self, mut after: i64, upto: i64) -> bool {
+    /// Describes a client's write in the revisions above `after` up to `upto`. `None` if they certainly did nothing but delete the keys
+    /// of leases that have ended. That goes on after all clients have stopped, and the target does the same by itself.
+    pub(super) async fn client_write(&self, after: i64, upto: i64) -> Result<Option<String>, Failure> {
         if after >= upto {
-            return true;
+            return Ok(None);
         }
-        let is_expiry = |event: &Event| {
-            event.r#type() == EventType::Delete && event.prev_kv.as_ref().is_some_and(|kv| kv.lease != 0)
+        let Ok(Some(events)) =
+            tokio::time::timeout(WATCH_TIMEOUT, self.events_until_write(after, upto)).await
+        else {
+            return Ok(Some(format!("changes up to revision {upto}, which cannot be read")));
         };
-        let check = async {
-            let mut watch = watch(&self.endpoint, after + 1, true).await?;
-            while after < upto {
-                let events = watch.message().await.ok()?.filter(|response| !response.canceled)?.events;
-                events.iter().all(is_expiry).then_some(())?;
-                after = events.last().map_or(after, revision_of);
-            }
-            Some(())
-        };
-        tokio::time::timeout(WATCH_TIMEOUT, check).await.is_ok_and(|checked| checked.is_some())
+        let leases = self.remote.call(&pb::LeaseLeasesRequest {}).await.map_err(failure)?.leases;
+        let live: HashSet<i64> = leases.iter().map(|lease| lease.id).collect();
+        let is_write = |event: &&Event| lease_of_deleted(event).is_none_or(|lease| live.contains(&lease));
+        Ok(events.iter().find(is_write).map(|event| {
+            let verb = if event.r#type() == EventType::Delete { "delete" } else { "put" };
+            let key = event.kv.as_ref().map(|kv| report::output::readable(&kv.key)).unwrap_or_default();
+            format!("a {verb} of the key {key} at revision {}", revision_of(event))
+        }))
     }
+
+    /// Stops early at an event that cannot be an expiry.
+    async fn events_until_write(&self, mut after: i64, upto: i64) -> Option<Vec<Event>> {
+        let mut watch = watch(&self.endpoint, after + 1, true).await?;
+        let (mut events, mut has_write) = (Vec::new(), false);
+        while after < upto && !has_write {
+            let more = watch.message().await.ok()?.filter(|response| !response.canceled)?.events;
+            after = more.last().map_or(after, revision_of);
+            has_write = more.iter().any(|event| lease_of_deleted(event).is_none());
+            events.extend(more);
+        }
+        Some(events)
+    }
+}
+
+/// The lease of the key that the event deletes.
+fn lease_of_deleted(event: &Event) -> Option<i64> {
+    let lease = event.prev_kv.as_ref()?.lease;
+    (event.r#type() == EventType::Delete && lease != 0).then_some(lease)
 }
 
 /// Watches all keys on a connection of its own; `None` if the source does not answer.
