@@ -66,17 +66,24 @@ pub(crate) fn follow_members(
     let absent = wanted.iter().filter(|member| find(current, member.id).is_none());
     changes.extend(absent.cloned().map(GroupChange::AddLearner));
     changes.extend(describe(wanted, current));
-    changes.extend(follow_voters(wanted, current, live));
+    changes.extend(follow_voters(wanted, current, live, group.source().map(Replica::id)));
     changes
 }
 
-fn follow_voters(wanted: &[Member], current: &[Member], live: &BTreeSet<NodeId>) -> Vec<GroupChange> {
+/// The replica that is `rebuilt` goes last, because the removal of a dead voter may need its vote.
+fn follow_voters(
+    wanted: &[Member],
+    current: &[Member],
+    live: &BTreeSet<NodeId>,
+    rebuilt: Option<NodeId>,
+) -> Vec<GroupChange> {
     let voters_only_in = |these: &[Member], those: &[Member]| -> Vec<NodeId> {
         let voters = these.iter().filter(|member| member.is_voter).map(|member| member.id);
         voters.filter(|voter| !votes(those, *voter)).collect()
     };
     let (missing, surplus) = (voters_only_in(wanted, current), voters_only_in(current, wanted));
-    let removed = surplus.iter().copied().find(|voter| find(wanted, *voter).is_none());
+    let unwanted = surplus.iter().copied().filter(|voter| find(wanted, *voter).is_none());
+    let removed = unwanted.min_by_key(|voter| Some(*voter) == rebuilt);
     let successor = missing.iter().copied().find(|member| live.contains(member));
     match (successor, removed, surplus.first()) {
         (Some(promote), Some(remove), _) => vec![GroupChange::Replace { promote, remove }],

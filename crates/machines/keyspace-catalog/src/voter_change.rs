@@ -97,10 +97,12 @@ impl Observation {
             Some(other) => return Err(VoterChangeError::Removing(other)),
             None => {}
         }
+        // A rebuild cannot drop its replica while another voter is down, so that voter's removal must not wait for it.
+        let seen = if is_reachable(member) { self } else { &self.without_rebuilds_of_working_replicas() };
         let mut configurations = vec![self.members.clone()];
-        configurations.extend(self.ready_configurations()?.into_iter().map(|(_, current)| current));
+        configurations.extend(seen.ready_configurations()?.into_iter().map(|(_, current)| current));
         if configurations.iter().all(|current| votes(current, member)) {
-            self.check_new_voter()?;
+            seen.check_new_voter()?;
         }
         for current in configurations.iter().filter(|current| votes(current, member)) {
             check_quorum_without(current, member, &is_reachable)?;
@@ -123,6 +125,16 @@ impl Observation {
         next.check_evacuation(member)?;
         next.check_room_without(member, &self.live, &self.signals)?;
         Ok(next.catalog)
+    }
+
+    fn without_rebuilds_of_working_replicas(&self) -> Observation {
+        let mut seen = self.clone();
+        for group in seen.catalog.groups_mut() {
+            if group.source().is_some_and(|source| self.signals.fault(group, source.member).is_none()) {
+                group.moving = None;
+            }
+        }
+        seen
     }
 
     /// The members of each ready group that runs on every member, with the name of its keyspace.

@@ -65,6 +65,21 @@ fn a_broken_replica_of_a_keyspace_on_every_member_is_dropped_before_its_files_go
 }
 
 #[test]
+fn a_member_that_dies_during_a_rebuild_is_removed_before_the_old_replica() {
+    let topology = automatic("abc", &[Spec::new("k", "redis", 1)]);
+    let mut seen = Observation { signals: faulty(&[1], Fault::Failed, true), ..observed(topology) };
+    update_catalog(&mut seen);
+    let dead = NodeId(3);
+    seen.live.remove(&dead);
+    assert!(seen.begin_removal(dead, |member| member != dead).is_err(), "only one replica works");
+
+    seen.signals = Signals::default();
+    assert!(seen.begin_removal(dead, |_| true).is_err(), "a member that is up waits for the rebuild");
+    seen.catalog = seen.begin_removal(dead, |member| member != dead).unwrap();
+    assert_eq!(seen.steps(|_| true), [Step::Change(SHARD, GroupChange::Remove(dead))]);
+}
+
+#[test]
 fn a_replica_leaves_a_slow_disk_only_if_the_quorum_needs_one_and_a_quick_member_can_take_it() {
     let topology = automatic("aaaaa", &[placed("k", 1, 3)]);
     for (slow, moved) in [(&[1][..], 0), (&[1, 2], 1), (&[1, 2, 4, 5], 0)] {
