@@ -228,6 +228,7 @@ def outlives_members(program: str) -> None:
 
 
 def takes_all_shards(program: str) -> None:
+    """One server takes over from several shards, but not while it would fail as a master."""
     with ThreadPoolExecutor() as pool, new_cluster(program, 1) as cluster, old_server() as old:
         cluster.run("keyspace", "create", "second", "--model", "redis", "--shards", "3")
         wait_until(lambda: serves(cluster.second_ports[0]))
@@ -235,6 +236,13 @@ def takes_all_shards(program: str) -> None:
         ours.pipeline(writes)
         orders = pool.submit(write_until_refused, Connection(ours.port))
         expect(cluster, 0, "is current", "set", url(old), "--keyspace=second")
+        for settings, problem in [
+            ("maxmemory 100kb maxmemory-policy allkeys-lru", "would evict keys"),
+            ("maxmemory 0 min-replicas-to-write 1", "it has 0 replicas"),
+        ]:
+            old.call(f"config set {settings}")
+            expect(cluster, 1, problem, "switch", url(old), "--keyspace=second")
+        old.call("config set min-replicas-to-write 0")
         expect(cluster, 0, "is read-only", "switch", url(old), "--keyspace=second")
         assert (len(old.call("keys job:*")), old.call("llen {a}orders")) == (100, orders.result(60))
         assert all(reply.startswith("READONLY") for reply in ours.pipeline(writes))

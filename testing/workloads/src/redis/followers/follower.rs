@@ -161,7 +161,7 @@ impl Link {
             let bytes = link.bulk()?;
             link.input.read_exact(&mut [0; 2])?;
             link.read_bytes += 2;
-            Ok(String::from_utf8(bytes)?)
+            anyhow::Ok(String::from_utf8_lossy(&bytes).into_owned())
         };
         (0..self.length('*')?).map(|_| argument(self)).collect()
     }

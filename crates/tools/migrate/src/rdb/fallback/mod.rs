@@ -10,6 +10,7 @@
 mod comparison;
 mod keyspace;
 mod own_writes;
+mod readiness;
 mod remote;
 mod sentinels;
 mod set;

@@ -12,9 +12,10 @@ use tokio::time::timeout;
 
 use super::comparison::Comparison;
 use super::keyspace::Keyspace;
+use super::readiness;
 use super::remote::{ANNOUNCED, Access, Remote, own_address};
 use super::sentinels::Sentinels;
-use crate::rdb::{endpoint, fence};
+use crate::rdb::endpoint;
 
 /// If this process dies before the seal, the keyspace takes writes again after this time.
 const FENCE_MS: u32 = 15_000;
@@ -25,7 +26,7 @@ const FORCED_WAIT: Duration = Duration::from_secs(10);
 /// Makes the keyspace read-only, and lets its fallback take writes. With `is_forced` it compares nothing, and does without the cluster.
 ///
 /// # Errors
-/// The server is not the fallback, is not current, or differs; the keyspace then goes on taking writes. Or a Sentinel cannot be reached.
+/// The server is not the fallback, is not current or ready, or differs; the keyspace then goes on taking writes. Or a Sentinel cannot be reached.
 pub fn switch<'a>(client: &'a Client, access: &'a Access, is_forced: bool) -> LocalBoxFuture<'a, Outcome> {
     Box::pin(async move {
         let mut server = Remote::connect(endpoint(&access.url, &access.credentials)?).await?;
@@ -39,11 +40,9 @@ pub fn switch<'a>(client: &'a Client, access: &'a Access, is_forced: bool) -> Lo
             .await
             .map_err(|it| it.next("neither side may take writes now; run this again"))?;
         let address = server.endpoint.to_string();
-        sentinels
-            .resume()
-            .await
-            .and_then(|()| sentinels.check_complete())
-            .inspect_err(|_| eprintln!("{address} takes writes"))?;
+        let resumed = sentinels.resume().await.and_then(|()| sentinels.check_complete());
+        readiness::await_writable(&mut server).await?;
+        resumed.inspect_err(|_| eprintln!("{address} takes writes"))?;
         match sealed {
             _ if client.json => output::json(&json!({ "server": address, "fenced": sealed.is_some() })),
             Some(keyspace) => output::line(format_args!(
@@ -80,6 +79,12 @@ async fn seal_when_equal(client: &Client, server: &mut Remote, announced: &str) 
         return Ok(keyspace);
     }
     keyspace.drain().await?;
+    if let excess @ 1.. = readiness::check(server).await? {
+        output::warning(format_args!(
+            "the server is a full cache, and will evict about {}",
+            output::size(excess)
+        ));
+    }
     eprintln!("comparing the fallback with the keyspace");
     let mut comparison = Comparison::begin(&keyspace, server).await?;
     let (id, started): (u64, _) = (rand::random(), Instant::now());
@@ -87,6 +92,7 @@ async fn seal_when_equal(client: &Client, server: &mut Remote, announced: &str) 
         keyspace.change(Step::Fence { id, duration_ms: FENCE_MS }).await?;
         keyspace.drain().await?;
         comparison.finish(&keyspace, server).await?;
+        readiness::check(server).await?;
         if server.info().await?.get("master_link_status") != "up" {
             return Err(Failure::new("the fallback has just lost its connection").next("run this again"));
         }
@@ -116,6 +122,9 @@ async fn seal_if_possible(
         return Err(Failure::new(format_args!("{address} is not the fallback of any keyspace")));
     }
     output::warning("nothing is compared, and the server may lack acknowledged writes");
+    if !is_master && let Err(failure) = readiness::check(server).await {
+        output::warning(failure.what());
+    }
     let seal = async {
         let keyspace = open_keyspace(client, &address, announced, is_master).await?;
         let id = rand::random();
@@ -146,7 +155,6 @@ async fn promote(server: &mut Remote, announced: &str) -> Result<(), Failure> {
     if !announced.starts_with(NAME_PREFIX) {
         return Ok(());
     }
-    fence::lift(&mut server.connection).await.map_err(|error| server.failure(error))?;
     server.call(&["REPLICAOF", "NO", "ONE"]).await?;
     // After a later failover it follows one of its own replicas, which does not know the keyspace's login.
     let login = server.endpoint.login.clone();
