@@ -15,6 +15,9 @@ use serde_json::Value;
 
 use crate::Options;
 
+/// The option by which a Redis keyspace demands a login on its ports.
+pub(crate) const AUTH_OPTION: &str = "auth";
+
 /// A member that has just started creates the keyspaces of its listeners, and may do so first. Returns whether this call has.
 pub(crate) async fn create(client: &Client, entry: &Entry, file: &Verified) -> Result<bool, Failure> {
     let Err(refusal) = client.api_send::<Value>(Method::POST, PATH, &create_request(entry)).await else {
@@ -43,6 +46,13 @@ pub(crate) async fn add_options(client: &Client, entry: &Entry) -> Result<(), Fa
         client.api_send::<Value>(Method::PATCH, &path, &request).await?;
     }
     Ok(())
+}
+
+/// A keyspace that existed before the restore must demand a login if the backup's did, before it gets the data.
+pub(crate) async fn add_auth_option(client: &Client, entry: &Entry) -> Result<(), Failure> {
+    let Some(value) = entry.options.get(AUTH_OPTION) else { return Ok(()) };
+    add_options(client, &Entry { options: [(AUTH_OPTION.to_owned(), value.clone())].into(), ..entry.clone() })
+        .await
 }
 
 /// Keeps the services away from `system`, so that they do not act on half of its records.

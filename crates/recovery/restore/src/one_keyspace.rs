@@ -103,8 +103,12 @@ impl Driver<'_> {
         let found = self.present.expect("only a keyspace that exists is replaced");
         let bump = self.options.bump_revision.unwrap_or(0);
         // The data goes back in time. Where it is placed does not.
-        let entry =
+        let mut entry =
             Entry { replicas: found.replicas, leader_zone: found.leader_zone.clone(), ..self.entry.clone() };
+        // An older backup must not open the ports again.
+        if let Some(value) = found.options.get(catalog::AUTH_OPTION) {
+            entry.options.insert(catalog::AUTH_OPTION.to_owned(), value.clone());
+        }
         match method {
             Method::Overwrite => {
                 if bump > 0 {
@@ -148,6 +152,7 @@ impl Driver<'_> {
     }
 
     async fn fill(&self, entry: &Entry, bump: Bump) -> Result<(), Failure> {
+        catalog::add_auth_option(&self.cluster, entry).await?;
         let (client, how) = (self.cluster.in_keyspace(&entry.name), Restore { resumes: false, bump });
         self.file.restore(&client, how).await?;
         self.file.finish(&client, how).await

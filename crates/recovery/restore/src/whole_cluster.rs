@@ -79,7 +79,10 @@ impl Driver<'_> {
             }
             Step::HideSystem => catalog::hide_system(&cluster).await,
             Step::AddOptions(at) => catalog::add_options(&cluster, entry(at)).await,
-            Step::Fill(at) => file(at).restore(&client_of(at), self.how(at)).await,
+            Step::Fill(at) => {
+                catalog::add_auth_option(&cluster, entry(at)).await?;
+                file(at).restore(&client_of(at), self.how(at)).await
+            }
             Step::Adopt(at) => catalog::in_place(file(at))?.adopt(&client_of(at), self.core.bump(at)).await,
             Step::Finish(at) => file(at).finish(&client_of(at), self.how(at)).await,
             Step::ReleaseSystem => catalog::release_system(&cluster, self.options).await,

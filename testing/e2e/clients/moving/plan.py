@@ -15,7 +15,22 @@ from pathlib import Path
 from typing import Any
 
 import starter
-from servers import Member, Memcached, Redis, althing, consul, etcd, member, memcached, program, redis, running, wait_until, zookeeper
+from compare import under_writes
+from servers import (
+    Member,
+    Memcached,
+    Redis,
+    althing,
+    consul,
+    etcd,
+    member,
+    memcached,
+    program,
+    redis,
+    running,
+    wait_until,
+    zookeeper,
+)
 from starter import free_port
 
 SECRET = "s3cret"
@@ -111,6 +126,33 @@ def check_hidden_users() -> None:
         source.call("acl", "setuser", "copy", "on", f">{SECRET}", "+info", "+sync", "+psync", "+replconf")
         source.call("config", "set", "requirepass", "other")
         assert "no user with a password" in ours.must("import", with_login(source.source, "copy")).stderr
+        assert Redis(ours.ports["redis"]).call("dbsize").startswith("-NOAUTH")
+
+
+def check_concurrent_roles() -> None:
+    with redis() as source, member("redis") as ours:
+        source.pipeline([("acl", "setuser", f"user{number}") for number in range(100)])
+        under_writes(
+            lambda number: ours.etcd.call("POST", "/v3/auth/role/add", {"name": f"role{number}"}),
+            0.01,
+            lambda: ours.must("import", source.source),
+        )
+        assert ours.must("user", "list").stdout.count("@redis") >= 100
+
+
+def check_restores() -> None:
+    """Neither a backup from before the import, nor a restore into a keyspace that a member has created, opens the port."""
+    with redis("--requirepass", SECRET) as source, member("redis") as ours, tempfile.TemporaryDirectory() as directory:
+        source.pipeline([("auth", SECRET), ("set", "private", 1)])
+        ours.must("snapshot", "save", "--all", f"{directory}/before")
+        ours.must("import", with_login(source.source))
+        ours.must("snapshot", "save", "--all", f"{directory}/after")
+        for flags in ((), ("--keyspace=redis",)):
+            with member("redis") as other:
+                other.must("snapshot", "restore", f"{directory}/after", *flags)
+                assert Redis(other.ports["redis"]).call("get", "private").startswith("-NOAUTH")
+        replace = [program("althing"), "snapshot", "restore", "before", "--keyspace=redis", "--replace", ours.endpoints]
+        subprocess.run(replace, cwd=directory, check=True)
         assert Redis(ours.ports["redis"]).call("dbsize").startswith("-NOAUTH")
 
 

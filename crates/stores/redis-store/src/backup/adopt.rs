@@ -2,14 +2,17 @@
 
 use std::collections::BTreeMap;
 
-use etcd_machine::{AclAccount, AclChange, AuthChange, Caller, Command, Secret, User};
+use etcd_machine::{AclAccount, AclChange, AuthChange, AuthError, Caller, Command, KvError, Secret, User};
 use futures_util::future::BoxFuture;
 use redis_machine::{Import, Setting, Settings};
-use service_kit::ApiError;
+use service_kit::{ApiError, StoreError};
 use state_machine::Feature;
 
 use super::RdbKeyspace;
 use crate::acl::{AclLogin, AclPassword, AclPermissions, AclRule};
+
+/// Each failed attempt means that another change of users has succeeded.
+const ATTEMPTS_MAX: usize = 100;
 
 impl RdbKeyspace<'_> {
     /// Sets each of the `wanted` settings that was never set. Returns the values that all of them have afterwards.
@@ -40,7 +43,7 @@ impl RdbKeyspace<'_> {
     /// exactly these rules.
     ///
     /// # Errors
-    /// A rule is refused, other users were changed meanwhile, or group 0 does not answer.
+    /// A rule is refused, other users change too often, or group 0 does not answer.
     pub fn adopt_user<'a>(
         &'a self,
         name: &'a str,
@@ -57,27 +60,45 @@ impl RdbKeyspace<'_> {
             let permissions = AclPermissions::default().after(&rules).map_err(ApiError::invalid)?;
             let grants = permissions.grants(&self.keyspace.name);
             let passwords = self.hash(&login).await?;
+            let account = AclAccount { is_disabled: !login.is_on, passwords, grants };
 
-            let store = self.host.keyspace(service_kit::DEFAULT)?;
+            let store = self.host.keyspace(service_kit::DEFAULT)?.by(&Caller::Server);
             store.barrier().await?;
-            let table = self.keyspaces.default_store().reader();
-            let revision = table.auth_status().revision;
-            let user = table.user(&name).map_err(ApiError::unavailable)?;
-            let role = table.role(&name).map_err(ApiError::unavailable)?;
-            match (user, role) {
-                (None, None) => {}
-                (Some(user), Some(unscoped)) if unscoped.is_empty() && user.roles == [name.as_str()] => {
-                    let stored = table.grants().map_err(ApiError::unavailable)?;
-                    let has_grants = stored.into_iter().any(|(role, own)| role == name && own == grants);
-                    return Ok(has_grants && self.has_login(&user, &login).await?);
+            for _ in 0..ATTEMPTS_MAX {
+                let revision = self.keyspaces.default_store().reader().auth_status().revision;
+                if let Some(is_same) = self.compare_stored(&name, &account, &login).await? {
+                    return Ok(is_same);
                 }
-                _ => return Ok(false),
+                let change = AclChange { name: name.clone(), revision, account: Some(account.clone()) };
+                match store.propose(Command::Auth(AuthChange::Acl(change))).await {
+                    Err(StoreError::Refused(KvError::Auth(AuthError::OldRevision))) => continue,
+                    proposed => proposed?,
+                };
+                tokio::join!(self.keyspaces.publish_users(), self.host.announce_users());
+                return Ok(true);
             }
-            let account = Some(AclAccount { is_disabled: !login.is_on, passwords, grants });
-            let change = AuthChange::Acl(AclChange { name, revision, account });
-            store.by(&Caller::Server).propose(Command::Auth(change)).await?;
-            tokio::join!(self.keyspaces.publish_users(), self.host.announce_users());
-            Ok(true)
+            Err(ApiError::conflict("other clients change users too often; try again"))
+        })
+    }
+
+    /// Whether the stored user is the wanted one. `None` if there is neither a user nor a role of this name.
+    async fn compare_stored(
+        &self,
+        name: &str,
+        account: &AclAccount,
+        login: &AclLogin,
+    ) -> Result<Option<bool>, ApiError> {
+        let table = self.keyspaces.default_store().reader();
+        let user = table.user(name).map_err(ApiError::unavailable)?;
+        let role = table.role(name).map_err(ApiError::unavailable)?;
+        Ok(match (user, role) {
+            (None, None) => None,
+            (Some(user), Some(unscoped)) if unscoped.is_empty() && user.roles == [name] => {
+                let stored = table.grants().map_err(ApiError::unavailable)?;
+                let has_grants = stored.into_iter().any(|(role, own)| role == name && own == account.grants);
+                Some(has_grants && self.has_login(&user, login).await?)
+            }
+            _ => Some(false),
         })
     }
 
