@@ -152,7 +152,7 @@ def round_trip() -> None:
         mirror.terminate()
         mirror.wait()
         wait_until(lambda: (watcher.events, watcher.listings) == (writer.count, 0), 10)
-        assert old.revision() > new.etcd.revision()
+        assert old.revision() > Etcd(new.etcd.port).revision()
         old.call("POST", "/v3/kv/compaction", {"revision": old.revision()})
         watcher.point_at(old.port)
         writer.start(old.port)

@@ -118,7 +118,7 @@ class Checks:
 
     def check_a_pause_that_runs_out_is_repeated(self) -> None:
         with self.importing("--fence-source") as it:
-            it.cut_over(0, "takes writes again", (PAUSE, self.order), (STATUS, lambda: None), (STATUS, self.order))
+            it.cut_over(0, "takes writes again", (PAUSE, self.order), (STATUS, self.order))
         self.assert_moved(3)
 
     def check_a_write_before_the_fence_is_a_failure(self) -> None:
@@ -132,6 +132,22 @@ class Checks:
             with self.importing("--fence-source") as it:
                 it.cut_over(1, "has become a primary", (SNAPSHOT, lambda: replica.call("replicaof no one")))
         self.assert_copy_is_closed()
+
+    def check_a_waiting_worker_is_released(self) -> None:
+        worker = Connection(self.source.port)
+        worker.socket.sendall(b"blpop jobs 0\r\n")
+        with self.importing("--fence-source") as it:
+            it.cut_over(0, "writers paused")
+        assert worker.read().startswith("UNBLOCKED")
+
+    def check_an_emptied_source_does_not_replace_the_copy(self) -> None:
+        with self.importing() as it, server("redis", *FAST_SYNC) as restarted:
+            it.await_words("\nlag ")
+            it.source_port = restarted.port
+            self.source.call("client kill type replica")
+            it.await_words("has only 0 keys")
+            assert it.process.wait(120) == 1
+        assert self.target.call("llen orders") == 1
 
     def check_a_missing_right_is_found_before_the_copy(self) -> None:
         self.source.call("acl setuser default -client|pause")

@@ -1,126 +1,260 @@
 # mypy: disallow-untyped-defs
-"""Moves a job queue and sessions from Valkey to a keyspace and back, as the manual does. No job may be lost or run twice."""
+"""From a server with Sentinel, ACL users and a full cache to a keyspace and back, by the commands of docs/migrating/redis.md.
+
+No client is ever stopped. No acknowledged write may be lost, no job may run twice, and each user keeps its rights.
+"""
 
 import argparse
+import itertools
+import os
 import signal
 import subprocess
+import tempfile
 import threading
 import time
 from collections import Counter
 from collections.abc import Iterator
-from contextlib import contextmanager
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, closing, contextmanager, suppress
+from pathlib import Path
+from typing import Any
 
-from following import Cluster, catch_up, info, new_cluster
-from peers import Connection, server
-from starter import wait_until
+from following import Cluster, new_cluster
+from peers import Connection, Refusal
+from starter import free_port, wait_until
 
+KEYSPACE = "second"
+PASSWORD = "secret"
 SESSIONS = 200
 # Takes over only what a worker has held for far longer than the test lasts.
 STALE_JOB_MS = 600_000
+# The backlog and the clients take about this much of `maxmemory` later.
+BUFFER_BYTES = 3 << 20
+CLOSED = ("NOREPLICAS", "READONLY")
+USERS = {
+    "app": "on ~jobs ~session:* ~cache:* &events.* +@all -@dangerous",
+    "cron": "on ~orders:* resetchannels -@all +rpush",
+    "report": "on %R~* ~report:* resetchannels -@all +@read +client|list +set",
+    "former": "off ~* +@all",
+}
+PROBES = (
+    *("get cache:0", "get other", "set report:1 a", "set other a", "rpush orders:probe a", "xlen jobs"),
+    *("publish events.a b", "publish other b", "client list", "config get maxmemory", "eval return(1) 0"),
+)
+
+
+def log_in(port: int, user: str = "default") -> Connection:
+    connection = Connection(port)
+    connection.call(f"auth {user} {PASSWORD}")
+    return connection
+
+
+def rights(port: int) -> dict[tuple[str, str], str]:
+    """The code of the error that each user gets for each probe. One that cannot log in shows what strangers get."""
+    found = {}
+    for user in ("default", *USERS):
+        lines = [f"auth {user} {PASSWORD}", *PROBES]
+        with closing(Connection(port)) as connection:
+            for line, reply in zip(lines, connection.pipeline(lines), strict=True):
+                found[user, line] = reply.split()[0] if isinstance(reply, Refusal) else "OK"
+    return found
 
 
 class Application:
-    """A producer, and a worker that acknowledges each job one round later. So every move has jobs that wait and jobs that run."""
+    """A producer, and a worker that acknowledges each job one round later. When one side refuses a write, it tries the other."""
 
-    def __init__(self, port: int) -> None:
-        self.connection = Connection(port)
+    def __init__(self, *ports: int) -> None:
+        self.ports = itertools.cycle(ports)
+        self.connection = log_in(next(self.ports), "app")
         self.connection.call("xgroup create jobs workers 0 mkstream")
-        self.may_write = threading.Lock()
-        self.is_stopped = False
         self.queued = 0
         self.runs: Counter[int] = Counter()
         self.running: list[str] = []
         self.visits: Counter[int] = Counter()
+        # The seconds that each write took which ended on the other side.
+        self.pauses: list[float] = []
 
-    def run(self) -> None:
-        while not self.is_stopped:
-            with self.may_write:
-                self.produce()
-                self.work(2)
+    def call(self, line: str) -> Any:
+        started, port = time.monotonic(), self.connection.port
+        while isinstance(reply := self.connection.pipeline([line])[0], Refusal):
+            assert reply.startswith(CLOSED) and time.monotonic() < started + 60, (line, reply)
+            self.connection.close()
             time.sleep(0.005)
+            self.connection = log_in(next(self.ports), "app")
+        if self.connection.port != port:
+            self.pauses.append(time.monotonic() - started)
+        return reply
+
+    def run(self, stop: threading.Event) -> None:
+        while not stop.wait(0.02):
+            self.produce()
+            self.work(2)
 
     def produce(self) -> None:
         session = self.queued % SESSIONS
-        adds = [f"xadd jobs * number {self.queued + it}" for it in range(3)]
-        visits = self.connection.pipeline([*adds, f"hincrby session:{session} visits 1", f"expire session:{session} 1800"])[3]
-        self.queued += len(adds)
+        for _ in range(3):
+            self.call(f"xadd jobs * number {self.queued}")
+            self.call(f"set cache:new:{self.queued} {'x' * 100} ex 9000")
+            self.queued += 1
         self.visits[session] += 1
-        assert visits == self.visits[session], f"session {session} has {visits} of {self.visits[session]} visits"
+        assert self.call(f"hincrby session:{session} visits 1") == self.visits[session], f"session {session} has lost visits"
+        self.call(f"expire session:{session} 1800")
 
     def work(self, count: int) -> None:
         if self.running:
-            assert self.connection.call(f"xack jobs workers {' '.join(self.running)}") == len(self.running)
-        found = self.connection.call(f"xreadgroup group workers worker count {count} streams jobs >")
-        jobs = (found[0][1] if found else []) + self.connection.call(f"xautoclaim jobs workers rescuer {STALE_JOB_MS} 0")[1]
+            assert self.call(f"xack jobs workers {' '.join(self.running)}") == len(self.running)
+        found = self.call(f"xreadgroup group workers worker count {count} streams jobs >")
+        jobs = (found[0][1] if found else []) + self.call(f"xautoclaim jobs workers rescuer {STALE_JOB_MS} 0")[1]
         self.running = [job for job, _ in jobs]
         self.runs.update(int(fields[1]) for _, fields in jobs)
 
-    @contextmanager
-    def moving_to(self, port: int, name: str) -> Iterator[None]:
-        assert not self.is_stopped and self.running and len(self.runs) < self.queued
-        with self.may_write:
-            started = time.monotonic()
-            yield
-            self.connection = Connection(port)
-            self.produce()
-            print(f"{name}: writers paused for {(time.monotonic() - started) * 1000:.0f} ms, after {self.queued} jobs")
-
-    def await_jobs(self, count: int) -> None:
-        end = self.queued + count
-        wait_until(lambda: self.queued >= end, 60)
+    def await_jobs(self) -> None:
+        end = self.queued + 150
+        wait_until(lambda: self.queued >= end, 60, what="the application makes progress")
 
     def finish(self) -> None:
         while self.running:
             self.work(1000)
         assert self.runs == Counter(range(self.queued)), "jobs were lost or ran twice"
-        assert self.connection.call("xpending jobs workers")[0] == 0
-        assert all(0 < self.connection.call(f"ttl session:{it}") <= 1800 for it in self.visits)
+        assert self.call("xpending jobs workers")[0] == 0
+        assert all(0 < self.call(f"ttl session:{it}") <= 1800 for it in self.visits)
         print(f"{self.queued} jobs ran once each, and {len(self.visits)} sessions kept their counts and lifetimes")
 
 
-def move_in(cluster: Cluster, valkey: Connection, application: Application) -> None:
-    url = f"redis://127.0.0.1:{valkey.port}"
-    cluster.run("assess", url)
-    with subprocess.Popen(cluster.command("import", "--follow", url), stderr=subprocess.PIPE, stdout=subprocess.DEVNULL, text=True) as process:
+def write_orders(port: int, stop: threading.Event) -> list[str]:
+    """A writer that nobody tells of the move. Returns the orders that were acknowledged."""
+    acknowledged, numbers = [], map(str, itertools.count())
+    with closing(log_in(port, "cron")) as connection:
+        while not stop.wait(0.05):
+            number = next(numbers)
+            reply = connection.pipeline([f"rpush orders:{port} {number}"])[0]
+            if isinstance(reply, Refusal):
+                assert reply.startswith((*CLOSED, "LOADING")), reply
+            else:
+                acknowledged.append(number)
+    return acknowledged
+
+
+@contextmanager
+def configured(program: str, lines: list[str], *flags: str) -> Iterator[int]:
+    """Runs a server from a file that it can rewrite, and yields its port."""
+    port = free_port()
+    with tempfile.TemporaryDirectory() as directory:
+        config = Path(directory, "server.conf")
+        config.write_text("\n".join(["bind 127.0.0.1", f"port {port}", "logfile log", *lines, ""]))
+        with subprocess.Popen([program, config, *flags], cwd=directory) as process:
+            try:
+                wait_until(lambda: Connection(port), despite=(OSError,))
+                yield port
+            finally:
+                process.kill()
+
+
+class OldSystem:
+    """A primary whose cache is full, a replica and a Sentinel."""
+
+    def __init__(self, stack: ExitStack, program: str, keys: int) -> None:
+        lines = ['save ""', "repl-backlog-size 1mb", "repl-diskless-sync-delay 0", f"requirepass {PASSWORD}", f"masterauth {PASSWORD}"]
+        lines += ["maxmemory-policy volatile-lru", *(f"user {name} >{PASSWORD} {rules}" for name, rules in USERS.items())]
+        self.port = stack.enter_context(configured(program, lines))
+        self.url = f"redis://:{PASSWORD}@127.0.0.1:{self.port}"
+        self.primary = log_in(self.port)
+        self.cached = 0
+        while self.cached < keys:
+            self.fill()
+        self.replica_port = stack.enter_context(configured(program, [*lines, f"replicaof 127.0.0.1 {self.port}"]))
+        watch = [f"monitor {KEYSPACE} 127.0.0.1 {self.port} 1", f"auth-pass {KEYSPACE} {PASSWORD}"]
+        watch += [f"down-after-milliseconds {KEYSPACE} 5000"]
+        wait_until(lambda: "state=online" in self.primary.call("info replication"))
+        self.sentinel = Connection(stack.enter_context(configured(program, [f"sentinel {it}" for it in watch], "--sentinel")))
+        wait_until(lambda: self.sentinel.call(f"sentinel replicas {KEYSPACE}"))
+        self.primary.call(f"config set maxmemory {int(self.primary.info('used_memory')) + BUFFER_BYTES}")
+        while self.primary.info("evicted_keys") == "0":
+            self.fill()
+
+    def fill(self) -> None:
+        self.primary.pipeline([f"set cache:{it} {it:0100} ex 9000" for it in range(self.cached, self.cached + 1000)])
+        self.cached += 1000
+
+    def as_sentinel_sees_it(self, field: str) -> str:
+        fields = self.sentinel.call(f"sentinel master {KEYSPACE}")
+        return str(fields[fields.index(field) + 1])
+
+    def fail_over(self) -> Connection:
+        """Stops the primary once the replica has everything, and returns the replica when Sentinel has promoted it."""
+        self.primary.call("set last 1")
+        with closing(log_in(self.replica_port)) as replica:
+            wait_until(lambda: replica.pipeline(["get last"]) == ["1"], what="the replica has caught up")
+        with suppress(ConnectionError):
+            self.primary.call("shutdown nosave now")
+        wait_until(lambda: self.as_sentinel_sees_it("port") == str(self.replica_port), what="Sentinel fails over")
+        return log_in(self.replica_port)
+
+
+def move_in(cluster: Cluster, old: OldSystem, application: Application) -> None:
+    assert "Sentinel" in cluster.run("assess", old.url)
+    command = cluster.command("import", "--keyspace", KEYSPACE, "--follow", "--fence-source", old.url)
+    with subprocess.Popen(command, stderr=subprocess.PIPE, stdout=subprocess.DEVNULL, text=True) as process:
         try:
-            assert process.stderr and any("following" in line for line in process.stderr)
-            application.await_jobs(300)
-            with application.moving_to(cluster.ports[0], "from Valkey"):
-                process.send_signal(signal.SIGINT)
-                said = process.communicate(timeout=120)[1]
-                assert process.returncode == 0, said
+            said = ""
+            while "\nlag " not in said:
+                assert process.stderr and (line := process.stderr.readline()), said
+                said += line
+            application.await_jobs()
+            process.send_signal(signal.SIGINT)
+            said += process.communicate(timeout=1800)[1]
+            assert process.returncode == 0 and "none differs" in said and "not compared" not in said, said
+            print(said[said.index("compared ") :], end="", flush=True)
         finally:
             process.kill()
 
 
-def move_back(cluster: Cluster, valkey: Connection, application: Application) -> None:
-    port = cluster.ports[1]
-    valkey.call(f"replicaof 127.0.0.1 {port}")
-    catch_up(valkey, port)
-    cluster.run("compare", f"redis://127.0.0.1:{valkey.port}", "--keyspace", "redis")
-    application.await_jobs(300)
-    with application.moving_to(valkey.port, "back to Valkey"):
-        wait_until(lambda: info(port)["slave0"].endswith(",behind=0"))
-        valkey.call("replicaof no one")
-    wait_until(lambda: info(port)["connected_slaves"] == "0")
+def keep_current(cluster: Cluster, old: OldSystem) -> None:
+    cluster.run("fallback", "set", old.url, "--keyspace", KEYSPACE)
+    # This is when a Sentinel would promote the replica.
+    wait_until(lambda: "s_down" in old.as_sentinel_sees_it("flags"), what="Sentinel gives up on the primary")
+    cluster.run("fallback", "status", "--keyspace", KEYSPACE)
+
+
+def round_trip(cluster: Cluster, old: OldSystem) -> None:
+    new_port, stop, expected = cluster.second_ports[0], threading.Event(), rights(old.port)
+    assert set(expected.values()) == {"OK", "NOPERM", "NOAUTH", "WRONGPASS"}
+    application = Application(old.port, new_port)
+    with ThreadPoolExecutor() as pool:
+        working = pool.submit(application.run, stop)
+        orders = {old.port: pool.submit(write_orders, old.port, stop)}
+        try:
+            application.await_jobs()
+            move_in(cluster, old, application)
+            orders[new_port] = pool.submit(write_orders, new_port, stop)
+            assert not (changed := rights(new_port).items() - expected.items()), changed
+            keep_current(cluster, old)
+            application.await_jobs()
+            subprocess.run(cluster.command("fallback", "switch", old.url, "--keyspace", KEYSPACE), check=True)
+            application.await_jobs()
+        finally:
+            stop.set()
+            working.result()
+    application.finish()
+    assert rights(old.port) == expected
+    assert old.as_sentinel_sees_it("port") == str(old.port)
+    promoted = old.fail_over()
+    for port, acknowledged in orders.items():
+        assert acknowledged.result() and promoted.call(f"lrange orders:{port} 0 -1") == acknowledged.result(), "orders were lost"
+    print(f"{sum(len(it.result()) for it in orders.values())} orders of two forgotten writers and {len(expected)} rights were kept")
+    there, back = (f"{seconds * 1000:.0f} ms" for seconds in application.pauses)
+    print(f"with {promoted.call('dbsize')} keys, writers paused for {there} on the way there, and {back} on the way back")
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("althing", help="the program; VALKEY_SERVER names the other")
-    with new_cluster(parser.parse_args().althing, 3) as cluster, server("valkey", "--repl-diskless-sync-delay", "0") as valkey:
-        application = Application(valkey.port)
-        writers = threading.Thread(target=application.run)
-        writers.start()
-        try:
-            application.await_jobs(900)
-            move_in(cluster, valkey, application)
-            move_back(cluster, valkey, application)
-            application.await_jobs(300)
-        finally:
-            application.is_stopped = True
-            writers.join()
-        application.finish()
+    parser.add_argument("althing", help="the program")
+    parser.add_argument("server", help="the path of redis-server or valkey-server")
+    parser.add_argument("--keys", type=int, default=100_000, help="of the cache")
+    parser.add_argument("--members", type=int, default=3)
+    options = parser.parse_args()
+    with new_cluster(options.althing, options.members) as cluster, ExitStack() as stack:
+        round_trip(cluster, OldSystem(stack, os.path.abspath(options.server), options.keys))
 
 
 if __name__ == "__main__":

@@ -152,9 +152,11 @@ impl CutOver {
 
     async fn check_copy(&self, target: &Target) -> Result<(), Stop> {
         // A primary that got slots meanwhile has not been followed.
-        let current = replication::primaries(&self.primaries[0].server).await?;
-        if !current.iter().map(|it| &it.slots).eq(self.primaries.iter().map(|it| &it.slots)) {
-            return Err(io::Error::other("its slots have moved").into());
+        if !self.primaries[0].slots.is_empty() {
+            let current = replication::primaries(&self.primaries[0].server).await?;
+            if !current.iter().map(|it| &it.slots).eq(self.primaries.iter().map(|it| &it.slots)) {
+                return Err(io::Error::other("its slots have moved").into());
+            }
         }
         Ok(feed::check_room(target).await?)
     }
@@ -173,6 +175,13 @@ impl CutOver {
                 let lifts: Vec<_> = raised.into_iter().collect::<io::Result<_>>()?;
                 self.unpause().await;
                 let paused_ms = since.elapsed().as_millis();
+                for connection in &mut self.connections {
+                    if let Err(error) = fence::unblock_clients(connection).await {
+                        output::warning(format_args!(
+                            "workers may go on waiting for jobs at the source: {error}"
+                        ));
+                    }
+                }
                 format!(
                     "writers paused for {paused_ms} ms; the source now refuses writes (undo: {})",
                     lifts[0]

@@ -58,6 +58,17 @@ pub(super) async fn is_raised(connection: &mut Connection) -> io::Result<bool> {
     Ok(setting(connection, MIN_REPLICAS).await? >= FENCE_REPLICAS)
 }
 
+/// Gives an error to the clients that wait in commands such as `BLPOP`. Behind a fence, they would wait for ever.
+pub(super) async fn unblock_clients(connection: &mut Connection) -> io::Result<()> {
+    for line in connection.text(&[b"CLIENT", b"LIST"]).await?.lines() {
+        let field = |name: &str| line.split(' ').find_map(|word| word.strip_prefix(name)).unwrap_or_default();
+        if field("flags=").contains('b') {
+            connection.call(&[b"CLIENT", b"UNBLOCK", field("id=").as_bytes(), b"ERROR"]).await?;
+        }
+    }
+    Ok(())
+}
+
 /// Removes the server's fence, if it has one.
 pub(super) async fn lift(connection: &mut Connection) -> io::Result<()> {
     let own = setting(connection, MIN_REPLICAS).await? % FENCE_REPLICAS;

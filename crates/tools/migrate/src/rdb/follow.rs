@@ -5,6 +5,7 @@
 use std::io;
 use std::time::{Duration, Instant};
 
+use api_types::rdb::Contents;
 use backup_files::retry::RETRY_DELAY;
 use client::Client;
 use futures_util::future::LocalBoxFuture;
@@ -30,6 +31,9 @@ const LAG_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Expiry times are copied as they are, so lifetimes change by the difference of the clocks.
 const CLOCK_DIFFERENCE_MS_MAX: u64 = 1_000;
+
+/// A source with a new stream and fewer of the copy's keys than this has probably lost data.
+const KEPT_PERCENT_MIN: usize = 90;
 
 const PROMOTE_HINT: &str = "if the source is gone, `althing keyspace promote NAME` opens the copy for writes";
 
@@ -167,7 +171,11 @@ impl Follower {
         let mut primaries = self.discover().await?;
         self.check_clocks(&primaries)?;
         for primary in &mut primaries {
-            primary.replicas = primary.status().await?.replicas;
+            let status = primary.status().await?;
+            if *self.is_draining.borrow() {
+                primary.check_not_replaced(&status).await?;
+            }
+            primary.replicas = status.replicas;
             if self.may_fence {
                 rehearse_fence(&primary.server).await?;
             }
@@ -253,7 +261,7 @@ impl Follower {
             let stream = primary.replicate(Some(position)).await?;
             if stream.needs_snapshot {
                 output::warning(
-                    "the source's backlog (repl-backlog-size) lacks the keyspace's position, so everything is copied again",
+                    "the source has restarted, or its backlog (repl-backlog-size) lacks the keyspace's position, so everything is copied again",
                 );
                 return Ok(None);
             }
@@ -274,6 +282,7 @@ impl Follower {
             feeds.push(Feed::start(stream));
             dumps.push(dump);
         }
+        self.check_source_kept_its_data(&feeds, &dumps).await?;
         send(&self.target, Step::Begin).await?;
         // The first primary's functions are the ones that are followed, so they come last.
         for (dump, feed) in dumps.into_iter().zip(&feeds).rev() {
@@ -281,6 +290,22 @@ impl Follower {
             send(&self.target, Step::Advance(feed.position.clone(), Vec::new())).await?;
         }
         Ok(feeds)
+    }
+
+    /// After a restart of a source without persistence, the keyspace has the only copy.
+    async fn check_source_kept_its_data(&self, feeds: &[Feed], dumps: &[Dump]) -> Result<(), Failure> {
+        let known = positions(&self.target).await?.unwrap_or_default();
+        if known.iter().all(|old| feeds.iter().any(|feed| feed.position.stream == old.stream)) {
+            return Ok(());
+        }
+        let body = self.target.get("").await?.collect().await.map_err(Failure::new)?.to_bytes();
+        let ours = serde_json::from_slice::<Contents>(&body).map_err(Failure::new)?.keys;
+        let theirs: usize = dumps.iter().map(|Dump(file)| file.keys.len()).sum();
+        if theirs * 100 >= ours * KEPT_PERCENT_MIN {
+            return Ok(());
+        }
+        Err(Failure::new(format_args!("the source has restarted or was replaced, and has only {theirs} keys; the copy keeps its {ours}"))
+            .next("`althing keyspace promote NAME` opens the copy; to replace it, run FLUSHALL on the keyspace and import again"))
     }
 }
 

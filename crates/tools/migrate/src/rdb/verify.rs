@@ -46,9 +46,10 @@ pub(super) async fn compare(
 ) -> Result<(), Stop> {
     eprintln!("comparing the copy with the source");
     let references = try_join_all(primaries.iter().map(Reference::fetch)).await?;
-    if references.iter().zip(feeds.iter()).any(|(it, feed)| it.stream.position.stream != feed.position.stream)
-    {
-        return Err(io::Error::other("it has restarted or failed over").into());
+    for (primary, feed) in primaries.iter().zip(feeds.iter()) {
+        if primary.status().await?.stream.is_some_and(|stream| stream != feed.position.stream) {
+            return Err(io::Error::other("it has restarted or failed over").into());
+        }
     }
     drain(target, feeds, &Vec::from_iter(references.iter().map(Reference::offset))).await?;
     let (mut dumps, mut changed) = (Vec::new(), Changed::default());
