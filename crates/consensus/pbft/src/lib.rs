@@ -51,6 +51,7 @@
 //! | `view_change` | replacing a primary |
 //! | `checkpoint` | stable checkpoints, the water marks and log compaction |
 //! | `snapshot`, `state_transfer` | digesting and serving the state, and fetching it from peers |
+//! | `retention` | keeping a snapshot and the log for a peer that catches up |
 //! | `status`, `fetch`, `stall` | retransmission |
 //! | `recovery` | restart, also with a damaged disk |
 //! | `writes`, `outbox` | batching writes and messages, and holding messages until writes are durable |

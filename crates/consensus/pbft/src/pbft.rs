@@ -14,6 +14,7 @@ mod invariants;
 mod normal_case;
 mod outbox;
 pub(crate) mod recovery;
+mod retention;
 mod snapshot;
 mod stall;
 mod state_transfer;
@@ -36,6 +37,7 @@ use self::execute::epoch_of;
 use self::fetch::Fetches;
 use self::normal_case::MEMBERSHIP_SLOT;
 use self::outbox::Outbox;
+use self::retention::Holds;
 use self::snapshot::Snapshots;
 use self::state_transfer::StateTransfer;
 use self::status::Peers;
@@ -87,6 +89,8 @@ pub struct Pbft {
     pub(crate) execution_reports: ExecutionReports,
     /// The snapshots of the state machine that lagging peers can fetch.
     pub(crate) snapshots: Snapshots,
+    /// The older snapshots and slots that are kept for lagging peers.
+    pub(crate) holds: Holds,
     /// The snapshot that this replica is fetching, if any.
     pub(crate) state_transfer: Option<StateTransfer>,
     /// The periodic exchange of status messages, which replaces lost messages.
@@ -253,7 +257,7 @@ impl Pbft {
             Body::Fetch { slot, digest } => self.on_fetch(from, slot, digest),
             Body::Fetched { slot, named } => self.on_fetched(slot, named),
             Body::State { manifest, votes: _ } => self.on_state(now, from, manifest),
-            Body::FetchChunk { slot, index } => self.on_fetch_chunk(from, slot, index, out),
+            Body::FetchChunk { slot, index } => self.on_fetch_chunk(now, from, slot, index, out),
             Body::Chunk { slot, index, chunk } => self.on_chunk(slot, index, chunk, out),
         }
     }
@@ -366,6 +370,7 @@ impl Pbft {
             reads: BTreeMap::new(),
             reads_queued: Vec::new(),
             pending_commands: BTreeMap::new(),
+            holds: Holds::default(),
             state_transfer: None,
             fetches: Fetches::default(),
             outbox: Outbox::default(),

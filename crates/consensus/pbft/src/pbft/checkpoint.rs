@@ -80,8 +80,10 @@ impl Pbft {
 
     /// Discards the slots that are covered by all of: the oldest snapshot that peers can fetch, the stable checkpoint, and the state
     /// machine's durable state. Lagging peers need the log after the first, view changes after the second, and a restart after the third.
+    /// The slots that are held for a peer stay too.
     pub(crate) fn compact(&mut self, out: &mut Out<Pbft>) {
         let Some(oldest) = self.close_old_snapshots(out) else { return };
+        let oldest = self.holds.oldest().map_or(oldest, |held| held.min(oldest));
         self.compact_to(oldest.min(self.low_water_mark()).min(self.durable));
     }
 

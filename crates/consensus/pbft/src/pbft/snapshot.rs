@@ -16,7 +16,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use consensus::{CheckpointMeta, Event, Out, TransferId, WriteSeq};
-use types::{BrokenInvariant, NodeId, Slot, assert_invariant, ensure_invariant};
+use types::{BrokenInvariant, NodeId, Now, Slot, assert_invariant, ensure_invariant};
 
 use super::Pbft;
 use crate::message::Body;
@@ -46,7 +46,7 @@ struct Snapshot {
     requested: BTreeMap<NodeId, u64>,
 }
 
-/// The limit on open snapshots, and on the digests kept for each replica.
+/// The limit on open snapshots, and on the digests kept for each replica. Each peer can hold one more.
 const SNAPSHOTS_MAX: usize = 4;
 
 impl Snapshots {
@@ -87,13 +87,14 @@ impl Snapshots {
         self.opening = None;
     }
 
-    /// The latest open snapshot whose digest at least `threshold` replicas have signed.
-    fn certified(&self, threshold: usize) -> Option<(Slot, &Snapshot)> {
-        let is_certified =
-            |slot, snapshot: &Snapshot| Some(self.voters(slot, snapshot.digest?).count() >= threshold);
-        let found =
-            self.open.iter().rev().find(|(slot, snapshot)| is_certified(**slot, snapshot) == Some(true));
-        found.map(|(slot, snapshot)| (*slot, snapshot))
+    /// Whether the snapshot of `slot` is open, and at least `threshold` replicas have signed its digest.
+    fn is_certified(&self, slot: Slot, threshold: usize) -> bool {
+        let digest = self.open.get(&slot).and_then(|snapshot| snapshot.digest);
+        digest.is_some_and(|digest| self.voters(slot, digest).count() >= threshold)
+    }
+
+    fn latest_certified(&self, threshold: usize) -> Option<Slot> {
+        self.open.keys().copied().rfind(|slot| self.is_certified(*slot, threshold))
     }
 
     /// The signatures for this digest at `slot`.
@@ -133,12 +134,11 @@ impl Pbft {
     pub(crate) fn open_due_snapshot(&mut self, out: &mut Out<Pbft>) {
         let Some(slot) = self.snapshots.opening.filter(|slot| *slot == self.applied) else { return };
         if !self.snapshots.open.contains_key(&slot) {
-            if self.snapshots.open.len() >= SNAPSHOTS_MAX {
-                self.close_oldest(out);
-            }
+            self.release_oversized_holds();
+            self.close_before(slot, SNAPSHOTS_MAX - 1, out);
             let count = self.snapshots.open.len();
             assert_invariant!(
-                count < SNAPSHOTS_MAX,
+                count < SNAPSHOTS_MAX + self.config.others().len(),
                 BoundedSnapshots,
                 "opening {slot:?} while {count} snapshots are open"
             );
@@ -205,44 +205,62 @@ impl Pbft {
         }
     }
 
-    /// Records a replica's signed digest. Only that replica's first digest for a slot counts, and only its latest few slots are kept.
+    /// Records a replica's signed digest. Only that replica's first digest for a slot counts, and only its latest few slots and the
+    /// held ones are kept.
     pub(crate) fn on_state_vote(&mut self, by: NodeId, slot: Slot, digest: Digest, signature: Signature) {
         let digests = self.snapshots.digests.entry(by).or_default();
         digests.entry(slot).or_insert((digest, signature));
-        if digests.len() > SNAPSHOTS_MAX {
-            digests.pop_first();
+        if let Some(oldest) = digests.keys().copied().nth_back(SNAPSHOTS_MAX - 1) {
+            digests.retain(|slot, _| *slot >= oldest || self.holds.contains(*slot));
         }
     }
 
-    /// The manifest and signatures of the latest certified snapshot.
-    pub(crate) fn certified_snapshot(&self) -> Option<(Manifest, Vec<Signed>)> {
-        let (slot, snapshot) = self.snapshots.certified(self.config.weak_quorum())?;
+    /// The manifest and signatures of the certified snapshot to offer to a peer: the one that it holds, or else the latest.
+    pub(crate) fn snapshot_for(&self, peer: NodeId) -> Option<(Manifest, Vec<Signed>)> {
+        let threshold = self.config.weak_quorum();
+        // This replica's own state transfer discards the log after a held snapshot.
+        let is_usable =
+            |slot: &Slot| slot.next() >= self.log.first && self.snapshots.is_certified(*slot, threshold);
+        let held = self.holds.slot_of(peer).filter(is_usable);
+        let slot = held.or_else(|| self.snapshots.latest_certified(threshold))?;
+        let snapshot = self.snapshots.open.get(&slot)?;
         Some((snapshot.manifest.clone()?, self.snapshots.voters(slot, snapshot.digest?).collect()))
     }
 
     /// Closes old snapshots, and returns the slot of the oldest that stays open. `None` if no snapshot is certified.
     ///
-    /// One snapshot before the latest certified one stays open, so that a peer that is fetching it can finish.
+    /// One snapshot before the latest certified one stays open, because another replica may just have offered it.
     pub(crate) fn close_old_snapshots(&mut self, out: &mut Out<Pbft>) -> Option<Slot> {
-        let (latest, _) = self.snapshots.certified(self.config.weak_quorum())?;
-        while self.snapshots.open.range(..latest).count() > 1 {
-            self.close_oldest(out);
-        }
+        let latest = self.snapshots.latest_certified(self.config.weak_quorum())?;
+        self.close_before(latest, 1, out);
         self.snapshots.open.keys().next().copied()
     }
 
-    fn close_oldest(&mut self, out: &mut Out<Pbft>) {
-        if let Some((_, snapshot)) = self.snapshots.open.pop_first() {
+    /// Closes the snapshots before `slot`, except for the last `kept` and those that peers hold.
+    fn close_before(&mut self, slot: Slot, kept: usize, out: &mut Out<Pbft>) {
+        while let Some((&old, _)) =
+            self.snapshots.open.range(..slot).rev().skip(kept).find(|(at, _)| !self.holds.contains(**at))
+            && let Some(snapshot) = self.snapshots.open.remove(&old)
+        {
             self.emit(Event::CloseTransfer { transfer: snapshot.transfer }, WriteSeq::NONE, out);
         }
     }
 
     /// Asks the driver for the chunk that a peer wants, unless the peer is already waiting for that chunk.
-    pub(crate) fn on_fetch_chunk(&mut self, from: NodeId, slot: Slot, index: u64, out: &mut Out<Pbft>) {
+    pub(crate) fn on_fetch_chunk(
+        &mut self,
+        now: Now,
+        from: NodeId,
+        slot: Slot,
+        index: u64,
+        out: &mut Out<Pbft>,
+    ) {
         let Some(snapshot) = self.snapshots.open.get_mut(&slot).filter(|snapshot| snapshot.digest.is_some())
         else {
-            return;
+            // The peer gives up its transfer only for a later snapshot, so it would ignore the offer of an earlier one.
+            return self.holds.release_before(from, slot);
         };
+        self.holds.insert(now.mono, from, slot);
         let chunks = snapshot.manifest.as_ref().map_or(0, |manifest| manifest.chunks.len() as u64);
         let transfer = snapshot.transfer;
         if index < chunks && snapshot.requested.insert(from, index) != Some(index) {

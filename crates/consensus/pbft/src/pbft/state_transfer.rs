@@ -42,6 +42,8 @@ pub(crate) struct StateTransfer {
     /// How many requests were sent.
     requests: usize,
     stall: Stall,
+    /// Election timeouts that a small chunk may take. It doubles with each transfer that is given up, in case the link is only slow.
+    timeouts: u32,
 }
 
 /// Election timeouts that a large chunk may take before its transfer counts as stalled.
@@ -74,7 +76,7 @@ impl Pbft {
         // A stalled transfer gives way to a later snapshot, because all peers may have closed the old one.
         let is_stuck = |current: &StateTransfer| {
             let bytes = current.chunk_bytes.unwrap_or(self.fetches.batch_bytes);
-            let timeouts = if bytes > REPEAT_BYTES_MAX { LARGE_CHUNK_TIMEOUTS } else { 1 };
+            let timeouts = if bytes > REPEAT_BYTES_MAX { LARGE_CHUNK_TIMEOUTS } else { current.timeouts };
             !current.installing
                 && manifest.meta.at > current.manifest.meta.at
                 && now.mono >= current.progress_at + self.config.common.election_timeout * timeouts
@@ -87,6 +89,8 @@ impl Pbft {
         if !is_free || !is_useful || manifest.chunks.is_empty() {
             return;
         }
+        let timeouts =
+            self.state_transfer.as_ref().map_or(1, |stuck| LARGE_CHUNK_TIMEOUTS.min(2 * stuck.timeouts));
         let transfer = self.snapshots.transfer();
         self.state_transfer = Some(StateTransfer {
             manifest,
@@ -100,6 +104,7 @@ impl Pbft {
             chunk_bytes: None,
             requests: 0,
             stall: Stall::default(),
+            timeouts,
         });
         self.request_chunk(now);
     }
@@ -115,6 +120,8 @@ impl Pbft {
 
     /// Asks the next peer if a chunk is overdue, so that a Byzantine peer cannot stall the transfer.
     pub(crate) fn retry_chunk(&mut self, now: Now) {
+        // Execution can pass the snapshot, if another peer still had the log.
+        self.state_transfer.take_if(|current| current.manifest.meta.at <= self.executed);
         let others = self.config.others();
         let timeout = self.config.common.heartbeat_interval * 2;
         let Some(current) = &mut self.state_transfer else { return };

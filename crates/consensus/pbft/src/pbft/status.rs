@@ -86,6 +86,7 @@ impl Pbft {
         }
         // Execution may have advanced far enough to accept more of the proposals that this view's NEW-VIEW carried over.
         self.accept_inherited();
+        self.release_silent_holds(now);
         self.retry_chunk(now);
         self.retry_fetches(now);
         self.peers.executed_at_last_status = Some(self.executed);
@@ -104,10 +105,12 @@ impl Pbft {
     }
 
     /// Marks slots as committed from verified commit certificates, without having seen the votes.
+    ///
+    /// A whole answer is kept even beyond the lookahead. With a small window, a busy group would otherwise outrun this replica.
     pub(crate) fn on_committed(&mut self, proofs: Vec<Certificate>) {
         for proof in proofs.into_iter().filter(|proof| proof.slot > self.executed) {
             let slot = proof.slot;
-            if self.is_within_lookahead(slot)
+            if slot.above(self.executed) <= RETRANSMIT_SLOTS_MAX as u64
                 && let Some(instance) = self.log.at(slot).filter(|instance| instance.decided().is_none())
             {
                 instance.decide(proof);
@@ -144,6 +147,7 @@ impl Pbft {
             let soon = now.mono + self.config.common.heartbeat_interval;
             self.peers.status_at = self.peers.status_at.map(|at| at.min(soon));
         }
+        self.renew_hold(now, from, status.executed);
         self.expire_answers(now, from, status.executed);
         let repeats_backlog = self.poll_backlog(now, from, status.executed);
         self.retransmit_view(now, from, status);
@@ -197,9 +201,7 @@ impl Pbft {
         let proofs = self.log.above(status.executed).map_while(|(_, it)| it.record.committed.as_ref());
         let proofs: Vec<Certificate> =
             proofs.take(RETRANSMIT_SLOTS_MAX).filter(|proof| proof.slot > *certified).cloned().collect();
-        // The peer drops the certificates beyond its lookahead.
-        let kept = status.executed.plus(2 * self.config.window);
-        *certified = proofs.last().map_or(*certified, |proof| proof.slot.min(kept));
+        *certified = proofs.last().map_or(*certified, |proof| proof.slot);
         if !proofs.is_empty() {
             self.send(to, Body::Committed(proofs));
         }
@@ -229,7 +231,8 @@ impl Pbft {
     }
 
     fn offer_snapshot(&mut self, now: Now, to: NodeId) {
-        let Some((manifest, votes)) = self.certified_snapshot() else { return self.snapshot_on_demand() };
+        let Some((manifest, votes)) = self.snapshot_for(to) else { return self.snapshot_on_demand() };
+        self.holds.insert(now.mono, to, manifest.meta.at);
         let bytes = size_of_val(manifest.chunks.as_slice()) as u64;
         let stall = &mut self.peers.repeats.entry(to).or_default().manifest;
         if stall.poll_send(&self.config.common, now.mono, manifest.meta.at.0, bytes) {

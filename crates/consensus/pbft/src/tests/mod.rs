@@ -5,6 +5,7 @@ use crate::byzantine;
 
 mod bad_messages;
 mod bank;
+mod catching_up;
 mod checkpoints;
 mod cluster;
 mod conformance;
