@@ -21,7 +21,7 @@ use types::{BrokenInvariant, NodeId, Slot, Time, ensure_invariant};
 use super::lease::PeerClock;
 use super::transfer::Transfer;
 use crate::Stamp;
-use consensus::Config;
+use consensus::{Config, REPEAT_BYTES_MAX};
 
 /// A leader's record of one peer.
 #[derive(Clone, Debug, Hash)]
@@ -56,6 +56,8 @@ pub struct Progress {
     /// The last slot and the size of each append in flight.
     inflight: VecDeque<(Slot, u64)>,
     inflight_bytes: u64,
+    /// Whether the window is closed until the appends in flight are acknowledged, or known to be lost.
+    is_paused: bool,
     /// `matched` at the previous heartbeat reply. If it has not moved while appends are in flight, one of them may be lost.
     matched_before: Slot,
 }
@@ -93,6 +95,7 @@ impl Progress {
             backlog_bytes_max: None,
             inflight: VecDeque::new(),
             inflight_bytes: 0,
+            is_paused: false,
             matched_before: Slot::ZERO,
         }
     }
@@ -104,6 +107,7 @@ impl Progress {
             Flow::Probe { sent } => !sent,
             Flow::Replicate => {
                 self.next <= last
+                    && !self.is_paused
                     && (self.inflight.len() as u64) < config.inflight_messages_max
                     && self.inflight_bytes < config.inflight_bytes_max
             }
@@ -140,7 +144,18 @@ impl Progress {
             self.inflight_bytes -= bytes;
             self.inflight.pop_front();
         }
+        self.is_paused &= !self.inflight.is_empty();
         advanced
+    }
+
+    /// Stops pipelining, because the appends in flight may be lost. Small ones are sent again. Large ones may still arrive over a
+    /// connection that was only silent, so they are sent again only if the peer rejects an empty append behind them.
+    pub(crate) fn suspect_loss(&mut self) {
+        if self.inflight_bytes > REPEAT_BYTES_MAX {
+            self.is_paused = true;
+        } else if self.is_replicating() {
+            self.probe(self.matched.next());
+        }
     }
 
     /// Starts pipelining after `matched`.
@@ -227,6 +242,7 @@ impl Progress {
     fn forget_inflight(&mut self) {
         self.inflight.clear();
         self.inflight_bytes = 0;
+        self.is_paused = false;
         self.reading = false;
     }
 }

@@ -371,13 +371,14 @@ impl Replica {
         if !self.note_stamp(now, from, by, Time(0), out) || matched > self.log.last() {
             return;
         }
+        let base = self.log.base();
         let Some(progress) = self.progress(from) else { return };
         let advanced = progress.acknowledged(matched);
         match progress.flow {
             // The logs match, so pipelining can start. An acknowledgement below `progress.matched` is a delayed one, and proves nothing.
             Flow::Probe { .. } if advanced || matched == progress.matched => progress.replicate(),
-            // The peer has installed the checkpoint, or no longer needs it.
-            Flow::Checkpoint(_) if advanced => self.finish_transfer(from, out),
+            // The peer has installed the checkpoint, or no longer needs it. A delayed append can also advance a peer that still does.
+            Flow::Checkpoint(_) if advanced && matched >= base => self.finish_transfer(from, out),
             _ => {}
         }
         if advanced {
@@ -431,7 +432,7 @@ impl Replica {
             self.send_empty_append(from, out);
         }
         if buggify!(self.config.buggify, "replica.append.probes_again") {
-            self.probe_again(from);
+            self.suspect_loss(from);
         }
     }
 
@@ -450,22 +451,18 @@ impl Replica {
         self.send_now(to, message, Lane::Bulk, out);
     }
 
-    /// Handles a broken connection. A follower that lost its leader shortens its election timer; a leader assumes that its appends
+    /// Handles a broken connection. A follower that lost its leader shortens its election timer; a leader suspects that its appends
     /// were lost.
     pub(crate) fn on_unreachable(&mut self, now: Now, peer: NodeId) {
         if self.leader == Some(peer) {
             self.on_leader_unreachable(now);
         }
-        self.probe_again(peer);
+        self.suspect_loss(peer);
     }
 
-    /// Stops pipelining to `peer`, and resumes after its last acknowledged slot.
-    fn probe_again(&mut self, peer: NodeId) {
-        if let Some(progress) = self.progress(peer)
-            && matches!(progress.flow, Flow::Replicate)
-        {
-            let next = progress.matched.next();
-            self.probe(peer, next);
+    fn suspect_loss(&mut self, peer: NodeId) {
+        if let Some(progress) = self.progress(peer) {
+            progress.suspect_loss();
         }
     }
 

@@ -306,8 +306,8 @@ impl Replica {
         }
     }
 
-    /// Ends a transfer and starts to send the peer's backlog. Called when the peer acknowledges new log slots, which means that it has
-    /// installed the checkpoint or no longer needs it.
+    /// Ends a transfer and starts to send the peer's backlog. Called when the peer has acknowledged all compacted slots, which means that
+    /// it has installed the checkpoint or no longer needs it.
     pub(crate) fn finish_transfer(&mut self, peer: NodeId, out: &mut Out<impl Core>) {
         self.close_transfer(peer, out);
         if let Some(progress) =

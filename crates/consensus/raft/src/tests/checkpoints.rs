@@ -199,6 +199,60 @@ fn slow_reads_at_the_leader_do_not_restart_a_transfer() {
     cluster.assert_safe();
 }
 
+/// Found by seed 1382647587 of the cluster simulation, where each acknowledgement cost a window of chunks.
+#[test]
+fn delayed_appends_do_not_restart_a_transfer() {
+    let mut cluster = silent_with_appends_in_flight("x");
+    let delayed = cluster.take(|it| it.to == n(3));
+    cluster.isolate(3);
+    propose_many(&mut cluster, 25);
+    cluster.heal();
+    cluster.time_out(1);
+    cluster.deliver_only(|it| !matches!(it.message, Message::Common(Common::Chunk { .. })));
+    assert!(!cluster.in_flight.is_empty(), "the transfer has begun");
+
+    delayed.into_iter().for_each(|it| cluster.deliver(it));
+    cluster.run_for(Duration::from_secs(1));
+    assert_eq!(cluster.applied(3), cluster.applied(1));
+    assert_eq!((installations(&cluster), snapshots_closed(&cluster)), (1, 1));
+    cluster.assert_safe();
+}
+
+#[test]
+fn large_appends_reach_a_silent_peer_once_whether_they_were_delayed_or_lost() {
+    for is_lost in [false, true] {
+        let mut cluster = silent_with_appends_in_flight(&"x".repeat(20_000));
+        cluster.take(|_| is_lost);
+        cluster.propose(1, "later");
+        let mut received = 0;
+        for _ in 0..4 {
+            while let Some(next) = cluster.in_flight.pop_front() {
+                if let Message::Common(Common::Append { entries, .. }) = &next.message
+                    && next.to == n(3)
+                {
+                    received += entries.len();
+                }
+                cluster.deliver(next);
+            }
+            cluster.time_out(1);
+        }
+        assert_eq!(received, 4, "lost: {is_lost}");
+        assert_eq!(cluster.applied(3), cluster.applied(1));
+    }
+}
+
+/// Node 1 is told that node 3 is unreachable, while three entries with this text are on their way to it.
+fn silent_with_appends_in_flight(text: &str) -> Cluster {
+    let mut cluster = lagging(0);
+    cluster.heal();
+    for _ in 0..3 {
+        cluster.propose(1, text);
+        cluster.deliver_only(|it| it.to != n(3));
+    }
+    cluster.step(1, Input::Unreachable { peer: n(3) });
+    cluster
+}
+
 /// How many times node 1 has released a snapshot that it was reading chunks from.
 fn snapshots_closed(cluster: &Cluster) -> usize {
     let events = cluster.nodes[&n(1)].events.iter();
