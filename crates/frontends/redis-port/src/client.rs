@@ -38,6 +38,10 @@ pub(crate) enum Mail {
 }
 
 impl Mail {
+    pub(crate) fn is_invalidation(&self) -> bool {
+        matches!(self, Mail::Invalidate(_))
+    }
+
     fn size(&self) -> usize {
         size_of::<Mail>()
             + match self {

@@ -2,14 +2,14 @@
 
 use std::time::{Duration, Instant};
 
-use redis_machine::{Commands, Error, Outcome, Output, Request, slot_of};
+use redis_machine::{Commands, Error, Outcome, Output, Request, ScriptReads, slot_of};
 use redis_store::{Answer, Mode, Replies};
 
 use crate::batches::{Failure, execute, propose};
 use crate::client::Mail;
 use crate::pipeline::Step;
 use crate::session::{Blocked, Session, WaitPlace, Watches};
-use crate::{commands, moves};
+use crate::{commands, invalidations, moves};
 
 /// Longer timeouts are the same as none.
 const TIMEOUT_MS_MAX: u64 = 100 * 365 * 24 * 3_600_000;
@@ -61,6 +61,10 @@ pub(crate) async fn flush(session: &mut Session) {
 /// Writes the replies to a pipeline that was merged with others. Returns `false` if it needs [`finish_merged`] instead.
 pub(crate) fn deliver_merged(session: &mut Session, answer: Answer<'_>) -> bool {
     let Some(replies) = answer.replies() else { return false };
+    if session.tracking.is_on {
+        // Scripts are never merged.
+        invalidations::place_among_replies(session, &ScriptReads::default());
+    }
     write_replies(session, replies, false);
     count_batch(session, replies, answer.elapsed());
     session.pipeline.clear();
@@ -112,6 +116,7 @@ async fn finish_last_step(session: &mut Session, shard: usize, outcome: &mut Out
             spec,
             deadline,
             is_muted,
+            is_tracked: session.pipeline.tracked.as_ref().is_some_and(|tracked| tracked.ends_with_wait),
         });
     }
     match spec.name {
@@ -171,6 +176,9 @@ fn deliver(session: &mut Session, shard: usize, outcome: Outcome, elapsed: Durat
         // Messages that were published before this batch come before its replies: after UNSUBSCRIBE they would be unexpected.
         deliver_messages(session, |from, sequence| from != shard || sequence < outcome.sequence);
     }
+    if session.tracking.is_on {
+        invalidations::place_among_replies(session, &outcome.script_reads);
+    }
     let pipeline = &session.pipeline;
     let is_moved = outcome.replies.len() > COPIED_BYTES_MAX
         && session.out.bytes.is_empty()
@@ -180,9 +188,6 @@ fn deliver(session: &mut Session, shard: usize, outcome: Outcome, elapsed: Durat
     count_batch(session, Replies::of(&outcome), elapsed);
     if is_moved {
         session.out.bytes = outcome.replies;
-    }
-    if session.pipeline.has_tracked_script {
-        session.hub.invalidate(|tracker| tracker.end_scripts(session.client.id, &outcome.script_reads));
     }
     if !session.skips_touch {
         session.shards.links[shard].note_used(outcome.used);
@@ -195,6 +200,17 @@ pub(crate) fn deliver_messages(session: &mut Session, is_due: impl Fn(usize, u64
     let is_due =
         |mail: &Mail| matches!(mail, Mail::Message { shard, sequence, .. } if is_due(*shard, *sequence));
     session.client.take_mail(is_due).into_iter().for_each(|mail| write_push(session, mail));
+}
+
+/// Writes the invalidations that must leave with the reply to a command that ran outside the pipeline.
+pub(crate) fn deliver_invalidations(session: &mut Session) {
+    if session.tracking.is_on {
+        session
+            .client
+            .take_mail(Mail::is_invalidation)
+            .into_iter()
+            .for_each(|mail| write_push(session, mail));
+    }
 }
 
 /// Counts the errors among the replies, and copies the replies to the output unless their buffer `is_moved` there.
@@ -268,14 +284,7 @@ fn write_push(session: &mut Session, mail: Mail) {
             parts.iter().for_each(|part| out.bulk(part));
         }
         Mail::Invalidate(keys) if is_subscriber || out.is_resp3 => {
-            let header: &[&str] =
-                if out.is_resp3 { &["invalidate"] } else { &["message", "__redis__:invalidate"] };
-            out.push(header.len() + 1);
-            header.iter().for_each(|part| out.text(part));
-            match keys {
-                Some(keys) => out.bulks(keys.iter().map(|key| &**key)),
-                None => out.null(),
-            }
+            invalidations::encode(out, keys.as_deref())
         }
         Mail::RedirectBroken(id) if out.is_resp3 => {
             out.push(2);
@@ -292,6 +301,10 @@ fn finish_wait(session: &mut Session, reply: &[u8]) {
     if !blocked.is_muted {
         session.out.bytes.extend_from_slice(reply);
     }
+    if blocked.is_tracked {
+        invalidations::repeat_after_wait(session, &blocked);
+    }
+    deliver_invalidations(session);
     session.client.profile().is_blocked = false;
 }
 

@@ -4,16 +4,15 @@ use std::sync::atomic::Ordering;
 use std::time::Instant;
 
 use redis_machine::args::is;
-use redis_machine::{Error, Keys, Output, Request, Result, Route, Spec, flag, table};
-use types::sync::lock;
+use redis_machine::{Error, Output, Request, Result, Route, Spec, flag, table};
 
 use crate::batches::propose;
-use crate::commands;
-use crate::delivery::{deliver_messages, fail, flush};
+use crate::delivery::{deliver_invalidations, deliver_messages, fail, flush};
 use crate::pipeline::{Step, Transaction, is_subscription};
 use crate::session::{Blocked, ReadTracking, ReplyMode, Session, Watches};
 use crate::sharded::{self, CROSS_SLOT};
 use crate::statistics::redacted;
+use crate::{commands, invalidations};
 
 /// A command that has passed all checks.
 #[derive(Clone, Copy)]
@@ -77,7 +76,9 @@ pub(crate) fn begin(session: &mut Session, args: &[&[u8]], size: usize) -> Optio
         queue(session, command, args).unwrap_or_else(|error| session.refuse(Some(spec), error));
         return None;
     }
-    if needs_attention(session, command) {
+    if needs_attention(session, command)
+        || (session.tracking.is_on && invalidations::must_run_before(session, spec, args))
+    {
         return Some(command);
     }
     enqueue(session, command, args);
@@ -89,7 +90,7 @@ pub(crate) fn begin(session: &mut Session, args: &[&[u8]], size: usize) -> Optio
 /// mostly repeat one command.
 fn is_repeatable(session: &Session, spec: &Spec) -> bool {
     let has_subcommands = spec.name == "command" || spec.name.bytes().any(|byte| byte == b'|');
-    !(has_subcommands || session.is_muted || session.tracking.by_default || session.shards.is_cluster())
+    !(has_subcommands || session.is_muted || session.tracking.is_on || session.shards.is_cluster())
         && session.reply_mode == ReplyMode::On
         && !session.pipeline.has_subscriptions
         && session.login.is_unobserved(spec)
@@ -150,29 +151,15 @@ fn needs_attention(session: &Session, Admitted { spec, slot }: Admitted) -> bool
 }
 
 fn enqueue(session: &mut Session, Admitted { spec, slot }: Admitted, args: &[&[u8]]) {
-    track_reads(session, spec, args);
+    if session.tracking.is_on {
+        invalidations::note_keys(session, spec, args);
+    }
     session.tracking.next = None;
     session.hub.feed_monitors(&session.client, session.db, args);
     session.pipeline.shard = Some(shard_of(session, slot).unwrap_or(0));
     session.pipeline.commands.push(args);
     // A subscription's confirmation is a push, which `CLIENT REPLY` does not withhold.
     session.pipeline.add_step(Step { spec, is_muted: session.is_muted && !is_subscription(spec) });
-}
-
-/// Registers the keys before they are read, so that no change after the read can be missed. A script's keys are known only
-/// afterwards, so the tracker remembers the changes until then.
-fn track_reads(session: &mut Session, spec: &Spec, args: &[&[u8]]) {
-    if session.tracking.next.unwrap_or(session.tracking.by_default)
-        && (spec.has(flag::READ) || spec.group == "scripting")
-    {
-        let mut tracker = lock(&session.hub.tracker);
-        if spec.group != "scripting" {
-            spec.keys_of(args).for_each(|key| tracker.note_read(session.client.id, key));
-        } else if spec.keys != Keys::None {
-            tracker.begin_scripts(session.client.id);
-            session.pipeline.has_tracked_script = true;
-        }
-    }
 }
 
 fn queue(session: &mut Session, Admitted { spec, slot }: Admitted, args: &[&[u8]]) -> Result {
@@ -224,7 +211,8 @@ pub(crate) async fn finish(session: &mut Session, command: Admitted, args: &[&[u
     let spec = command.spec;
     let joins_pipeline = spec.group == "transactions"
         && !session.shards.is_cluster()
-        && !session.hub.is_paused.load(Ordering::Relaxed);
+        && !session.hub.is_paused.load(Ordering::Relaxed)
+        && !(session.tracking.is_on && invalidations::must_run_before_exec(session));
     if !joins_pipeline {
         flush(session).await;
         wait_while_paused(session, spec).await;
@@ -245,9 +233,14 @@ pub(crate) async fn finish(session: &mut Session, command: Admitted, args: &[&[u
             run_in_front_end(session, spec, args).await
         }
         _ if session.shards.is_cluster() && sharded::spans_shards(spec) && !is_subscription(spec) => {
-            sharded::run(session, spec, args).await
+            sharded::run(session, spec, args).await;
+            deliver_invalidations(session);
         }
         _ => enqueue(session, command, args),
+    }
+    // As in Redis, `CLIENT CACHING` outlasts only `MULTI` and other `CLIENT` commands.
+    if session.tracking.next.is_some() && session.transaction.is_none() && !spec.name.starts_with("client|") {
+        session.tracking.next = None;
     }
 }
 
@@ -331,7 +324,9 @@ fn exec(session: &mut Session, spec: &'static Spec, args: &[&[u8]]) {
     let (mut cursor, mut queued) = (transaction.commands.cursor(), Vec::new());
     for spec in &transaction.specs {
         cursor.read(&mut queued);
-        track_reads(session, spec, &queued);
+        if session.tracking.is_on {
+            invalidations::note_keys(session, spec, &queued);
+        }
         session.hub.feed_monitors(&session.client, session.db, &queued);
         session.hub.statistics.count_call(spec, 0, b"");
     }

@@ -263,6 +263,14 @@ impl Hub {
         }
     }
 
+    /// Tells the clients of `changes`, and empties the list.
+    fn invalidate_changed(&self, changes: &mut Vec<(&bytes::Bytes, Option<u64>)>) {
+        if !changes.is_empty() {
+            self.invalidate(|tracker| tracker.changed(changes));
+            changes.clear();
+        }
+    }
+
     pub(crate) fn set_monitor(&self, client: &Arc<Client>, is_monitor: bool) {
         let mut monitors = lock(&self.monitors);
         monitors.retain(|other| other.id != client.id);
@@ -334,6 +342,8 @@ impl Listener for Hub {
                     });
                 }
                 EventKind::Served(to, reply) if to.origin == self.origin => {
+                    // The reply must not leave without the invalidations that it has caused.
+                    self.invalidate_changed(&mut changes);
                     send(to, Mail::Served(reply.clone()))
                 }
                 EventKind::Requeue(to) => send(to, Mail::Requeue(None)),
@@ -347,13 +357,14 @@ impl Listener for Hub {
                 EventKind::Changed(key, by) => {
                     changes.push((key, by.filter(|by| by.origin == self.origin).map(|by| by.number)))
                 }
-                EventKind::Flushed => self.invalidate(Tracker::flushed),
+                EventKind::Flushed => {
+                    self.invalidate_changed(&mut changes);
+                    self.invalidate(Tracker::flushed)
+                }
                 EventKind::Served(..) | EventKind::Moved(..) | EventKind::Offered(_) => {}
             }
         }
-        if !changes.is_empty() {
-            self.invalidate(|tracker| tracker.changed(&changes));
-        }
+        self.invalidate_changed(&mut changes);
     }
 
     /// Those who may have missed a message or a reply must learn of it, as they would from a Redis that restarted.

@@ -25,6 +25,7 @@ mod greeting;
 mod health;
 mod housekeeping;
 mod hub;
+mod invalidations;
 mod latency;
 mod moves;
 mod oversized;

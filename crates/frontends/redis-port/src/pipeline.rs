@@ -1,6 +1,9 @@
 //! The commands that a connection has received and not yet run, and an open transaction.
 
-use redis_machine::{Commands, Route, Spec, flag};
+use std::collections::HashMap;
+
+use bytes::Bytes;
+use redis_machine::{Commands, Route, ScriptReads, Spec, flag};
 use redis_store::Mode;
 
 /// A batch is sent off when it reaches this size or number of steps, even if more commands have arrived.
@@ -19,15 +22,15 @@ pub(crate) struct Step {
 pub(crate) struct Pipeline {
     pub(crate) commands: Commands,
     pub(crate) steps: Vec<Step>,
-    /// Replies that the front-end gave meanwhile, each with the number of steps before it.
+    /// Replies that the front-end gave meanwhile, and invalidations, each with the number of steps before it.
     pub(crate) interjections: Vec<(usize, Vec<u8>)>,
     /// The commands of a transaction that the front-end must run. Such a transaction is the last step.
     pub(crate) deferred: Commands,
     /// `None` while no command has a key.
     pub(crate) shard: Option<usize>,
     pub(crate) watches: u32,
-    /// The client tracks the keys that a script of this batch reads.
-    pub(crate) has_tracked_script: bool,
+    /// Only for a client with `CLIENT TRACKING`.
+    pub(crate) tracked: Option<Box<TrackedKeys>>,
     /// The last step is a subscription.
     pub(crate) has_subscriptions: bool,
     has_read_only_script: bool,
@@ -38,6 +41,19 @@ pub(crate) struct Pipeline {
     pub(crate) is_sealed: bool,
     /// The command of the last step, if the checks that it has passed hold for the same command with any other arguments.
     pub(crate) repeatable: Option<&'static Spec>,
+}
+
+/// How a tracking client's pipeline uses keys. Steps are counted from 1.
+#[derive(Debug, Default)]
+pub(crate) struct TrackedKeys {
+    /// The last step that may write each key.
+    pub(crate) written: HashMap<Bytes, usize>,
+    /// The last step with reads that are registered only after the batch: those of a script, and `read_after_write`.
+    pub(crate) last_late_read: Option<usize>,
+    /// The keys that a transaction writes and then reads. The write would end an earlier registration.
+    pub(crate) read_after_write: ScriptReads,
+    /// The last step is a tracked read that may block.
+    pub(crate) ends_with_wait: bool,
 }
 
 impl Pipeline {

@@ -7,7 +7,6 @@ use redis_machine::{Batch, ClientId, Commands, Error, Output, Result, Spec};
 use redis_store::RedisModel;
 use serving::Peer;
 use tokio::sync::watch;
-use types::sync::lock;
 
 use crate::access::Login;
 use crate::client::Client;
@@ -58,6 +57,8 @@ pub(crate) struct Blocked {
     pub(crate) spec: &'static Spec,
     pub(crate) deadline: Option<tokio::time::Instant>,
     pub(crate) is_muted: bool,
+    /// It is a read whose keys the client tracks.
+    pub(crate) is_tracked: bool,
 }
 
 impl Blocked {
@@ -96,6 +97,10 @@ impl Watches {
 /// Which reads are tracked for the client's cache.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct ReadTracking {
+    /// `CLIENT TRACKING ON`, in any mode.
+    pub(crate) is_on: bool,
+    /// `BCAST`: it tracks prefixes instead of the keys that it reads.
+    pub(crate) is_broadcast: bool,
     pub(crate) by_default: bool,
     /// `CLIENT CACHING`, for the next command or transaction.
     pub(crate) next: Option<bool>,
@@ -187,8 +192,10 @@ impl Session {
 
     /// Whether the client gets data without sending another command.
     pub(crate) fn has_standing_request(&self) -> bool {
-        let is_tracking = lock(&self.hub.tracker).clients.contains_key(&self.client.id);
-        is_tracking || self.is_subscriber() || self.blocked.is_some() || self.client.profile().is_monitor
+        self.tracking.is_on
+            || self.is_subscriber()
+            || self.blocked.is_some()
+            || self.client.profile().is_monitor
     }
 
     /// A batch of `commands` on this client's behalf. The replica that takes it fills in the quota.
@@ -222,6 +229,8 @@ impl Session {
         self.hub.statistics.count_error(error.0.as_bytes());
         if let Some(transaction) = &mut self.transaction {
             transaction.has_failed = true;
+        } else {
+            self.tracking.next = None;
         }
         self.reply(|_| Err(error));
     }

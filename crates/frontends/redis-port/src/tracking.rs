@@ -67,6 +67,11 @@ impl Tracker {
         }
     }
 
+    /// Whether `client` has read `key` since it last changed.
+    pub(crate) fn has_read(&self, client: u64, key: &[u8]) -> bool {
+        self.readers.get(key).is_some_and(|readers| readers.contains(&client))
+    }
+
     /// Remembers which keys change from now on, until [`end_scripts`](Self::end_scripts).
     pub(crate) fn begin_scripts(&mut self, client: u64) {
         self.during_scripts.entry(client).or_default();

@@ -41,9 +41,21 @@ class Connection:
 
     def exchange(self, commands: list[list[str]]) -> list[Any]:
         """As `pipeline`, for arguments of any content."""
+        self.send(commands)
+        return [self.read() for _ in commands]
+
+    def send(self, commands: list[list[str]]) -> None:
         frames = (f"*{len(it)}\r\n" + "".join(f"${len(word)}\r\n{word}\r\n" for word in it) for it in commands)
         self.socket.sendall("".join(frames).encode("latin-1"))
-        return [self.read() for _ in commands]
+
+    def has_input(self) -> bool:
+        """Whether anything unread has arrived. It does not wait."""
+        timeout = self.socket.gettimeout()
+        self.socket.setblocking(False)
+        try:
+            return bool(self.input.peek(1))
+        finally:
+            self.socket.settimeout(timeout)
 
     def close(self) -> None:
         self.input.close()
@@ -64,7 +76,7 @@ class Connection:
             return Typed(kind, self.input.read(int(text) + 2)[:-2].decode("latin-1"))
         if kind == "%":
             return Typed(kind, [[self.read(), self.read()] for _ in range(int(text))])
-        if kind == "~":
+        if kind in "~>":
             return Typed(kind, [self.read() for _ in range(int(text))])
         if kind == "$":
             return self.input.read(int(text) + 2)[:-2].decode("latin-1")

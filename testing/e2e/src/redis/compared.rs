@@ -16,6 +16,9 @@ pub(super) fn briefly(althing: &Althing) -> anyhow::Result<()> {
 
 pub(super) fn at_length(althing: &Althing) -> anyhow::Result<()> {
     generate(althing, "300", "60")?;
+    run(python("pushes.py", althing)
+        .env("REDIS74_SERVER", programs::redis_7_4()?)
+        .args(["--rounds", "200"]))?;
     ["redis", "valkey"].into_iter().try_for_each(|peer| {
         run(with_member(&mut current::python("differential.py")?, althing).args([peer, "--rounds", "125"]))
     })

@@ -138,6 +138,8 @@ fn tracking(session: &mut Session, current: Option<TrackingOptions>, args: &[&[u
     }
     check_overlaps(&new.prefixes)?;
     session.tracking = ReadTracking {
+        is_on: true,
+        is_broadcast: !new.prefixes.is_empty(),
         by_default: new.prefixes.is_empty() && !new.is_opt_in,
         next: None,
         ignores_own_writes: new.ignores_own_writes,

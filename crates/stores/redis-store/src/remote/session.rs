@@ -120,13 +120,17 @@ impl Session {
 impl Listener for Session {
     fn on_events(&self, _: usize, events: &[Event]) {
         let Some(origin) = self.opened.origin else { return };
+        // Under one lock, so that a poll takes all changes of a batch together.
+        let mut locked = None;
         for event in events.iter().filter(|event| self.concerns(origin, &event.kind)) {
-            let mut backlog = lock(&self.backlog);
+            let backlog = locked.get_or_insert_with(|| lock(&self.backlog));
             backlog.has_gap |= backlog.events.len() > BACKLOG_BYTES_MAX;
             if !backlog.has_gap {
                 event.encode(&mut backlog.events);
                 backlog.count += 1;
             }
+        }
+        if locked.take().is_some() {
             self.has_news.notify_one();
         }
     }
