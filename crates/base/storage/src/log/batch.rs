@@ -33,7 +33,8 @@ pub(super) fn encode(
 
 /// A description whose padding ends with the file's length, if there is room for that. Readers that do not know of it ignore it.
 fn with_file_length(description: &[u8], sectors: u64) -> Vec<u8> {
-    let mut padded = description.to_vec();
+    let mut padded = Vec::with_capacity(description.len().next_multiple_of(CONTENT_LEN));
+    padded.extend_from_slice(description);
     if let Some(at) = file_length_at(description.len()) {
         padded.resize(at, 0);
         u32::try_from(sectors).unwrap_or(0).encode(&mut padded);

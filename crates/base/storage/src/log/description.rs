@@ -118,7 +118,7 @@ impl Wire for Description {
         self.tail_damaged.encode(out);
         self.first.encode(out);
         self.last.encode(out);
-        self.lows.iter().for_each(|low| low.encode(out));
+        out.extend_from_slice(self.lows.map(u64::to_le_bytes).as_flattened());
         encode_meta(&self.meta, out);
         u32::try_from(self.ops.len()).expect("a batch is limited in bytes").encode(out);
         self.ops.iter().for_each(|op| op.encode(out));

@@ -10,8 +10,6 @@
 //! - A valid sector names its batch and the attempt that wrote it (`batch`, `stamp`), so a stale one is detected. It also names the
 //!   lowest slot that its batch touches, which bounds the damage if no other sector of the batch survives.
 
-use types::Wire;
-
 /// The unit that a disk writes whole or not at all.
 pub(super) const SECTOR_LEN: usize = 512;
 
@@ -23,6 +21,9 @@ const BATCH_END: u64 = 1 << 62;
 
 const CONTENT_AT: usize = 28;
 const CRC_AT: usize = 508;
+
+/// The numbers of a segment and of a sector. A checksum covers them, but they are not stored.
+const PLACE_LEN: usize = 16;
 
 /// What a sector is part of.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -76,17 +77,20 @@ impl<Content> Sector<Content> {
 
 /// Appends a sector to `out`: `content`, at most `CONTENT_LEN` bytes, is padded with zeros.
 pub(super) fn seal(segment: u64, number: u64, label: Label, content: &[u8], out: &mut Vec<u8>) {
-    let start = out.len();
-    out.reserve(SECTOR_LEN);
-    (label.part as u8).encode(out);
-    out.extend_from_slice(&[0; 3]);
-    label.index.encode(out);
-    label.batch.encode(out);
-    label.low.encode(out);
-    label.stamp.encode(out);
-    out.extend_from_slice(&content[..content.len().min(CONTENT_LEN)]);
-    out.resize(start + CRC_AT, 0);
-    checksum(segment, number, &out[start..]).encode(out);
+    // The place stands before the sector, so that one pass checksums both.
+    let mut placed = [0; PLACE_LEN + SECTOR_LEN];
+    placed[..PLACE_LEN].copy_from_slice(&place(segment, number));
+    let sector = &mut placed[PLACE_LEN..];
+    sector[0] = label.part as u8;
+    sector[4..8].copy_from_slice(&label.index.to_le_bytes());
+    sector[8..16].copy_from_slice(&label.batch.to_le_bytes());
+    sector[16..24].copy_from_slice(&label.low.to_le_bytes());
+    sector[24..CONTENT_AT].copy_from_slice(&label.stamp.to_le_bytes());
+    let len = content.len().min(CONTENT_LEN);
+    sector[CONTENT_AT..][..len].copy_from_slice(&content[..len]);
+    let (covered, crc) = placed.split_at_mut(PLACE_LEN + CRC_AT);
+    crc.copy_from_slice(&crc32c::crc32c(covered).to_le_bytes());
+    out.extend_from_slice(&placed[PLACE_LEN..]);
 }
 
 /// Reads the sector `number` of a segment from its `SECTOR_LEN` bytes.
@@ -117,10 +121,14 @@ pub(super) fn renew_checksum(segment: u64, number: u64, sector: &mut [u8]) {
 }
 
 fn checksum(segment: u64, number: u64, payload: &[u8]) -> u32 {
-    let mut place = [0; 16];
+    crc32c::crc32c_append(crc32c::crc32c(&place(segment, number)), payload)
+}
+
+fn place(segment: u64, number: u64) -> [u8; PLACE_LEN] {
+    let mut place = [0; PLACE_LEN];
     place[..8].copy_from_slice(&segment.to_le_bytes());
     place[8..].copy_from_slice(&number.to_le_bytes());
-    crc32c::crc32c_append(crc32c::crc32c(&place), payload)
+    place
 }
 
 fn label(payload: &[u8]) -> Option<Label> {

@@ -1,5 +1,7 @@
 //! Appending batches and making them durable.
 
+use std::borrow::Cow;
+
 use bytes::Bytes;
 use types::{Buggify, Slot, SlotState, Wire, assert_invariant, buggify};
 
@@ -9,7 +11,7 @@ use super::description::{BatchOp, Description};
 #[cfg(development)]
 use super::planted::Planted;
 use super::planted::plants;
-use super::sector::SECTOR_LEN;
+use super::sector::{CONTENT_LEN, SECTOR_LEN};
 use super::segment::{self, GROWTH_BYTES, HEADER_SECTORS};
 use super::state::{Location, after};
 use super::{Entry, Log, batch};
@@ -20,6 +22,9 @@ pub(super) const BATCH_BYTES_MAX: u64 = 1 << 30;
 
 /// The first size of a log that [starts small](super::LogOptions::starts_small).
 const SMALL_BYTES: u64 = 64 << 10;
+
+/// The next batch reuses the lists of a batch that had at most this many operations.
+const KEPT_OPS_MAX: usize = 16;
 
 /// What was appended since the last sync: the next batch on disk.
 #[derive(Debug, Default)]
@@ -193,9 +198,12 @@ impl<D: Disk> Log<D> {
     }
 
     fn write_batch(&mut self) -> Result<(), WriteLogError> {
-        let pending = std::mem::take(&mut self.pending);
-        let description = self.describe(&pending);
-        let (head, low) = (description.to_bytes(), description.low());
+        let mut pending = std::mem::take(&mut self.pending);
+        let description = self.describe(&mut pending);
+        let low = description.low();
+        let mut head = Vec::with_capacity(CONTENT_LEN);
+        description.encode(&mut head);
+        pending.ops = description.ops;
         let total = batch::layout(&head, pending.records_len).total();
         let compacts = pending.ops.iter().any(|op| matches!(op, BatchOp::CompactTo(_)));
         self.make_segment(total, compacts && self.state.records.is_empty())?;
@@ -203,8 +211,8 @@ impl<D: Disk> Log<D> {
         let synced_sectors = self.segments[&self.current].bytes / SECTOR_LEN as u64;
         self.grow_for(total)?;
         let records = match &pending.records[..] {
-            [only] => only.clone(),
-            several => several.concat().into(),
+            [only] => Cow::Borrowed(&only[..]),
+            several => Cow::Owned(several.concat()),
         };
         let (stamp, data, bytes) = batch::encode(
             self.current,
@@ -229,6 +237,12 @@ impl<D: Disk> Log<D> {
         self.next_sector += total;
         self.chain.push(low, stamp);
         self.settle(&pending, data);
+        if pending.ops.len() <= KEPT_OPS_MAX {
+            pending.ops.clear();
+            pending.records.clear();
+            self.pending.ops = pending.ops;
+            self.pending.records = pending.records;
+        }
         let tidies = buggify!(self.options.buggify, "storage.remove.unasked");
         if tidies || (removes && !buggify!(self.options.buggify, "storage.remove.later")) {
             self.remove_unused_segments()?;
@@ -236,7 +250,8 @@ impl<D: Disk> Log<D> {
         Ok(())
     }
 
-    fn describe(&mut self, pending: &Pending) -> Description {
+    /// Moves the operations of `pending` into its description.
+    fn describe(&mut self, pending: &mut Pending) -> Description {
         let (first, last, tail_damaged) = match &pending.before {
             Some(before) => (before.first, before.last, before.tail_damaged),
             None => (self.state.first, self.state.last, self.state.tail_damaged),
@@ -249,7 +264,7 @@ impl<D: Disk> Log<D> {
             last,
             lows: self.chain.lows,
             meta: self.meta_to_write(),
-            ops: pending.ops.clone(),
+            ops: std::mem::take(&mut pending.ops),
         }
     }
 
