@@ -445,6 +445,19 @@ impl Link {
 impl Flush for Link {
     fn flush(self: Arc<Self>) {
         let mut state = self.lock();
+        if let State { stream: Some(stream), seal: None, queue, staged, .. } = &mut *state
+            && queue.is_empty()
+        {
+            staged.write_in_place(|bytes| {
+                // After an error all bytes are left for `transmit`, which queues them or gives the connection up.
+                let written = (&**stream).write(bytes).unwrap_or(0);
+                self.counters.sent_bytes.add(written as u64);
+                written
+            });
+        }
+        if state.staged.len() == 0 {
+            return;
+        }
         let mut frames = state.staged.take();
         // They were admitted when they were staged. To drop a header now would give its frames to another group.
         self.transmit(state, &mut frames, usize::MAX);

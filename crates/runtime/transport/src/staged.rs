@@ -36,6 +36,15 @@ impl Staged {
         }
     }
 
+    /// If there are only short frames, offers them to `write` without a copy. It returns how many bytes it took, and the rest stays.
+    pub(crate) fn write_in_place(&mut self, write: impl FnOnce(&[u8]) -> usize) {
+        if self.frames.is_empty() && !self.tail.is_empty() {
+            let written = write(&self.tail);
+            self.tail.drain(..written);
+            self.tail.shrink_to(KEPT_BYTES_MAX);
+        }
+    }
+
     pub(crate) fn take(&mut self) -> VecDeque<Bytes> {
         self.end_tail();
         self.frame_bytes = 0;
@@ -56,6 +65,17 @@ impl Staged {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_write_in_place_leaves_its_rest_and_never_overtakes_a_long_frame() {
+        let mut staged = Staged::default();
+        staged.push(|out| out.extend(b"abc"), &[]);
+        staged.write_in_place(|_| 1);
+        let long = Bytes::from(vec![7; COPIED_BYTES_MAX + 1]);
+        staged.push(|_| (), &[long.clone(), Bytes::from_static(b"d")]);
+        staged.write_in_place(<[u8]>::len);
+        assert_eq!(staged.take(), [Bytes::from_static(b"bc"), long, Bytes::from_static(b"d")]);
+    }
 
     #[test]
     fn short_frames_are_joined_and_all_keep_their_order() {

@@ -48,7 +48,7 @@ impl Sending {
     /// Queues frames. Returns how many were dropped.
     pub(super) fn hold(&mut self, frames: &mut VecDeque<Bytes>) -> usize {
         let mut dropped = 0;
-        for frame in frames.drain(..) {
+        while let Some(frame) = frames.pop_front() {
             if self.held.is_empty() || self.held_bytes + frame.len() <= HELD_BYTES_MAX {
                 self.held_bytes += frame.len();
                 self.held.push_back(frame);
@@ -71,7 +71,9 @@ impl Sending {
             if send(total, &self.held.make_contiguous()[..count]) {
                 self.sent = total;
             }
-            self.held.drain(..count);
+            for _ in 0..count {
+                self.held.pop_front();
+            }
         }
     }
 

@@ -93,7 +93,10 @@ impl Route {
                 frames.clear();
             }
             Lane::Bulk => {
-                self.counters.sent_failures.add(state.sending.hold(frames) as u64);
+                let dropped = state.sending.hold(frames);
+                if dropped > 0 {
+                    self.counters.sent_failures.add(dropped as u64);
+                }
                 self.release(&mut state);
             }
         }
