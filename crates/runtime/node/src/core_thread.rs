@@ -96,6 +96,8 @@ pub(crate) struct CoreThread<P: Driven> {
     forwarded: Vec<Input<P>>,
     waiters: Waiters,
     outcomes: Vec<Outcome>,
+    /// The last write that was passed to the disk thread.
+    written: WriteSeq,
     /// Events that wait for a write.
     gated: GateQueue<Event>,
     outbox: Outbox,
@@ -195,6 +197,7 @@ impl<P: Driven> CoreThread<P> {
             forwarded: Vec::new(),
             waiters: Waiters::default(),
             outcomes: Vec::new(),
+            written: WriteSeq::NONE,
             gated: GateQueue::default(),
             outbox: start.outbox,
             peers: start.peers,

@@ -249,7 +249,9 @@ impl<P: Driven, D: Disk> DiskThread<P, D> {
         }
         self.gates.open(upto).for_each(|frame| push(&mut self.outbox, &frame));
         self.outbox.flush();
-        self.report(upto, budget);
+        if !self.shared.deferred_sync.defer(upto) {
+            self.report(upto, budget);
+        }
     }
 
     /// Reports a sync to the core. A pool's thread may block on fsync, so it may also apply small commands inline. A caller with a long

@@ -32,6 +32,7 @@ mod commit_notices;
 mod config;
 mod connections;
 mod core_thread;
+mod deferred_sync;
 mod digests;
 mod disk_thread;
 mod dispatcher;

@@ -20,6 +20,7 @@ use types::sync::lock;
 use types::{NodeId, Now, Time};
 
 use crate::cluster_time;
+use crate::deferred_sync::DeferredSync;
 use crate::digests::Digests;
 use crate::errors::NodeError;
 use crate::handle::Health;
@@ -116,6 +117,7 @@ pub(crate) struct Shared {
     pub(crate) digests: Digests,
     pub(crate) tap: Tap,
     pub(crate) read_lease: ReadLease,
+    pub(crate) deferred_sync: DeferredSync,
     /// Set by the apply thread when it starts.
     pub(crate) timers: OnceLock<Arc<dyn Answers>>,
     /// Whether this member is a learner in the configuration in force.
@@ -169,6 +171,7 @@ impl Shared {
             digests: Digests::default(),
             tap: Tap::default(),
             read_lease: ReadLease::default(),
+            deferred_sync: DeferredSync::default(),
             is_learner: AtomicBool::new(false),
             is_full_member: AtomicBool::new(false),
             waiting: watch::channel(Some(Waiting::Leader)).0,

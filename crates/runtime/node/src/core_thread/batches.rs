@@ -61,11 +61,24 @@ impl<P: Driven> CoreThread<P> {
         inputs.clear();
     }
 
+    /// Whether the report of the running sync would only be noted (`AwaitedSyncIsReported`). A leader times its group commit by it.
+    fn may_defer_sync(&self) -> bool {
+        !self.was_leading
+            && self.written > self.gated.durable()
+            && self.gated.is_empty()
+            && self.apply_gated.is_empty()
+            && self.is_serving()
+            && !self.core.needs_flush_after(&Input::Durable { upto: self.written })
+    }
+
+    fn is_serving(&self) -> bool {
+        self.waiting_log.is_none() && !self.draining
+    }
+
     /// Ends a batch without the timers and the flush, if neither has anything to do. Returns whether it did.
     fn finish_without_flush(&mut self, now: Now) -> bool {
-        let is_serving = self.waiting_log.is_none() && !self.draining;
         let has_outputs = !self.out.actions.is_empty() || !self.outcomes.is_empty();
-        if self.needs_flush || has_outputs || !is_serving || !self.forwarded.is_empty() {
+        if self.needs_flush || has_outputs || !self.is_serving() || !self.forwarded.is_empty() {
             return false;
         }
         let waiting = self.write_batcher.len();
@@ -133,8 +146,14 @@ impl<P: Driven> Worker for CoreThread<P> {
             self.budget = budget;
             let now = self.shared.clock.now();
             self.instants.renew(self.shared.clock, now.mono);
+            if let Some(upto) = self.shared.deferred_sync.take() {
+                self.on_durable(now, upto);
+            }
             self.run_batch(now, &mut inputs);
             self.take_inline_reports(now, &mut inputs);
+            if self.may_defer_sync() {
+                self.shared.deferred_sync.allow(self.written);
+            }
             if !self.applying_paused {
                 self.peers.grant_credit();
             }

@@ -75,7 +75,10 @@ impl<P: Driven> CoreThread<P> {
         match action {
             Action::Persist { seq, ops } => match &mut self.memory_log {
                 Some(log) => log.write(seq, ops),
-                None => self.disk.push(DiskInput::Write { seq, ops }),
+                None => {
+                    self.written = seq;
+                    self.disk.push(DiskInput::Write { seq, ops });
+                }
             },
             Action::ReadLog { first, last, bytes_max } => match &mut self.memory_log {
                 Some(log) => log.read(first, last, bytes_max),

@@ -337,6 +337,29 @@ fn progress_skips_the_flush_only_if_nothing_waits_for_it() {
     }));
 }
 
+/// `AwaitedSyncIsReported`.
+#[test]
+fn the_report_of_a_sync_is_deferred_only_while_nothing_waits_for_it() {
+    let is_deferred = |seq, change: fn(&mut CoreThread<Scripted>)| {
+        let mut thread = thread();
+        thread.waiting_log = None;
+        thread.out.actions.push(Action::Persist { seq, ops: Vec::new() });
+        thread.work(BlockingBudget::Short);
+        change(&mut thread);
+        thread.work(BlockingBudget::Short);
+        let is_deferred = thread.shared.deferred_sync.defer(seq);
+        assert_eq!(thread.shared.deferred_sync.is_pending(), is_deferred);
+        thread.work(BlockingBudget::Short);
+        assert_eq!(thread.gated.durable() == seq, is_deferred, "the next batch takes the report");
+        is_deferred
+    };
+    assert!(is_deferred(ROUTINE_WRITE, |_| ()));
+    assert!(!is_deferred(ROUTINE_WRITE.next(), |_| ()), "the core asks for it");
+    assert!(!is_deferred(ROUTINE_WRITE, |it| it.queue_for_apply(committed(1, put(1)), ROUTINE_WRITE)));
+    assert!(!is_deferred(ROUTINE_WRITE, |it| it.mailboxes.core.post(new_epoch(1))), "it leads");
+    assert!(!is_deferred(ROUTINE_WRITE, |it| it.draining = true));
+}
+
 /// The messages wait for a write here, so that they show in the disk's inbox.
 #[test]
 fn a_held_notice_is_dropped_only_if_its_receiver_is_sent_an_entry() {
