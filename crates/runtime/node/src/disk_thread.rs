@@ -338,6 +338,7 @@ impl<P: Driven, D: Disk> Worker for DiskThread<P, D> {
         }
         let done = if inputs.is_empty() { Ok(()) } else { self.batch(&mut inputs, budget) };
         self.inputs = inputs;
+        self.shared.uses_journal.store(self.is_pinned(), Ordering::Relaxed);
         let done = done.and_then(|()| self.scrub());
         done.map_err(|error| self.shared.fail(error)).is_ok()
     }

@@ -118,6 +118,8 @@ pub(crate) struct Shared {
     pub(crate) tap: Tap,
     pub(crate) read_lease: ReadLease,
     pub(crate) deferred_sync: DeferredSync,
+    /// Whether the log's last batch could use the journal. It is a hint as to which thread should run the next one.
+    pub(crate) uses_journal: AtomicBool,
     /// Set by the apply thread when it starts.
     pub(crate) timers: OnceLock<Arc<dyn Answers>>,
     /// Whether this member is a learner in the configuration in force.
@@ -172,6 +174,7 @@ impl Shared {
             tap: Tap::default(),
             read_lease: ReadLease::default(),
             deferred_sync: DeferredSync::default(),
+            uses_journal: AtomicBool::new(false),
             is_learner: AtomicBool::new(false),
             is_full_member: AtomicBool::new(false),
             waiting: watch::channel(Some(Waiting::Leader)).0,

@@ -1,5 +1,7 @@
 //! Sends a batch's outputs to the apply thread, the peers and the disk.
 
+use std::sync::atomic::Ordering;
+
 use consensus::{Action, CommittedEntry, Event, WriteSeq};
 use transport::protocol_frame;
 use types::Now;
@@ -36,9 +38,16 @@ impl<P: Driven> CoreThread<P> {
         match self.budget {
             _ if self.disk.is_empty() => {}
             BlockingBudget::Long => self.mailboxes.disk.pass(self.disk.drain(..), self.budget),
+            _ if self.needs_own_sync() => self.mailboxes.disk.post_all(self.disk.drain(..)),
             // Writes for the journal are handed over by this thread.
             _ => self.mailboxes.disk.bring_all(self.disk.drain(..), 0, BlockingBudget::Short),
         }
+    }
+
+    /// Whether the disk's work is sure to block, so that this thread need not try it.
+    fn needs_own_sync(&self) -> bool {
+        !self.shared.uses_journal.load(Ordering::Relaxed)
+            && self.disk.iter().any(|input| matches!(input, DiskInput::Write { .. }))
     }
 
     /// Whether this thread is about to apply entries inline and answer local clients, so that bulk frames should wait
