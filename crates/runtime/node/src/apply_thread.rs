@@ -38,6 +38,7 @@ use crate::inline_apply::can_apply_inline;
 use crate::inputs::{
     AppliedReport, ApplyInput, CommandOutcome, NOT_LEADER, OwnOutcome, Question, StatePort, WriteReply,
 };
+use crate::instants::Instants;
 use crate::mailbox::{BlockingBudget, Mailbox};
 use crate::member::{self, AppliedMembers};
 use crate::metrics::SLOW_APPLY;
@@ -67,6 +68,9 @@ pub(crate) struct ApplyThread<B: Binding> {
     inputs: Vec<ApplyInput>,
     /// The budget of the thread that runs the current batch.
     budget: BlockingBudget,
+    /// When the current batch last applied entries.
+    applied_at: Option<Time>,
+    instants: Instants,
 }
 
 /// What an apply thread gets from its node.
@@ -134,6 +138,8 @@ impl<B: Binding> ApplyThread<B> {
             timers_run_in: None,
             builds_all_replies: fault_model == Some(FaultModel::Byzantine),
             pending: ApplyBatch::default(),
+            applied_at: None,
+            instants: Instants::read(node.shared.clock),
             node,
             inputs: Vec::new(),
             budget: BlockingBudget::Owner,
@@ -145,7 +151,11 @@ impl<B: Binding> ApplyThread<B> {
             self.input(input)?;
         }
         self.apply_pending()?;
-        let now = self.node.shared.clock.mono();
+        let clock = self.node.shared.clock;
+        // An inline batch has done nothing slow since it read the clock.
+        let is_inline = matches!(self.budget, BlockingBudget::Short | BlockingBudget::Medium);
+        let now = self.applied_at.take().filter(|_| is_inline).unwrap_or_else(|| clock.mono());
+        self.instants.renew(clock, now);
         self.fire_timers(now);
         self.binding.maintain(self.applier.machine_mut(), now).map_err(|error| self.failed(&error))
     }
@@ -250,7 +260,7 @@ impl<B: Binding> ApplyThread<B> {
     }
 
     fn apply(&mut self, pending: &ApplyBatch) -> Result<(), NodeError> {
-        let started = Instant::now();
+        let started = self.node.shared.clock.mono();
         self.binding.before_apply(self.applier.machine_mut());
         if let Some(replies) = self.applier.machine_mut().reply_budget().filter(|_| !self.builds_all_replies)
         {
@@ -272,9 +282,12 @@ impl<B: Binding> ApplyThread<B> {
             tracing::info!(keyspace = self.node.shared.keyspace, %version, "a new version is active");
             self.node.checkpoints.version_raised(&self.applier).map_err(|error| self.failed(&error))?;
         }
-        let (took, metrics) = (started.elapsed(), &self.node.shared.metrics);
+        let took = self.applied_at.insert(self.node.shared.clock.mono()).since(started);
+        let metrics = &self.node.shared.metrics;
         metrics.state_write.record(took);
-        metrics.applies_slow.add(u64::from(took > SLOW_APPLY));
+        if took > SLOW_APPLY {
+            metrics.applies_slow.add(1);
+        }
         for undecodable in &output.undecodable {
             tracing::error!(slot = %undecodable, "a committed entry cannot be decoded and changed nothing");
         }
@@ -410,7 +423,7 @@ impl<B: Binding> Worker for ApplyThread<B> {
     fn wakes_at(&self) -> Option<Instant> {
         let due =
             self.timers_due().into_iter().chain(self.binding.maintenance_due(self.applier.machine())).min();
-        due.and_then(|time| self.node.shared.clock.instant(time))
+        due.and_then(|time| self.instants.of(time))
     }
 
     fn end(mut self) {

@@ -29,7 +29,6 @@
 
 mod batches;
 mod commit_times;
-mod instants;
 mod log_cache;
 mod memory_log;
 mod notices;
@@ -55,7 +54,6 @@ use transport::{Outbox, Peers};
 use types::{Epoch, Now, Slot, Time};
 
 use self::commit_times::CommitTimes;
-use self::instants::Instants;
 use self::log_cache::LogCache;
 pub(crate) use self::memory_log::MemoryLog;
 use self::requests::Write;
@@ -68,6 +66,7 @@ use crate::inline_apply::InlineCheck;
 use crate::inputs::{
     AppliedReport, ApplyInput, CommandOutcome, CoreInput, DiskInput, Mailboxes, OwnOutcome, WriteReply,
 };
+use crate::instants::Instants;
 use crate::mailbox::BlockingBudget;
 use crate::replies::ProposeError;
 use crate::shared::Shared;

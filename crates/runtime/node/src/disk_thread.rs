@@ -31,6 +31,7 @@ use consensus::{GateQueue, StoreOp, WriteSeq};
 use disk::KeyedLog;
 use storage::{Disk, LogOp, ReadLogError, WriteLogError};
 use tokio::sync::oneshot;
+use trace_spans::Tick;
 use transport::Outbox;
 use types::with_sources;
 use types::{Slot, Wire, assert_invariant};
@@ -147,7 +148,7 @@ impl<P: Driven, D: Disk> DiskThread<P, D> {
                 self.count_for_backlogs(&batch.ops);
                 self.submit(&batch.ops)?;
             }
-            self.release(batch.journaled, BlockingBudget::Short);
+            self.release(batch.journaled, None, BlockingBudget::Short);
             Ok(())
         });
         done.map_err(|error| self.shared.fail(error)).is_ok()
@@ -168,11 +169,11 @@ impl<P: Driven, D: Disk> DiskThread<P, D> {
         if is_journaled {
             self.submit(&ops)?;
         }
-        self.release(journaled, budget);
+        self.release(journaled, None, budget);
         // The backlog may have added a compaction where the core has written nothing.
         if !is_journaled && (has_writes || must_flush || !ops.is_empty()) {
-            self.write(&ops)?;
-            self.release(self.written, budget);
+            let synced_at = self.write(&ops)?;
+            self.release(self.written, Some(synced_at), budget);
         }
         for (first, last, bytes_max, reply) in archive_reads {
             reply.send(self.stored_records(first, last, bytes_max)?).ok(); // the archive may have given up
@@ -239,13 +240,13 @@ impl<P: Driven, D: Disk> DiskThread<P, D> {
         }
     }
 
-    /// Everything up to write `upto` is durable: releases what waited for that.
-    fn release(&mut self, upto: WriteSeq, budget: BlockingBudget) {
+    /// Everything up to write `upto` is durable: releases what waited for that. `now` saves a reading of the clock.
+    fn release(&mut self, upto: WriteSeq, now: Option<Tick>, budget: BlockingBudget) {
         if upto <= self.gates.durable() {
             return;
         }
         if let Some(syncs) = &mut self.syncs {
-            syncs.end(upto);
+            syncs.end(now.unwrap_or_else(Tick::now), upto);
         }
         self.gates.open(upto).for_each(|frame| push(&mut self.outbox, &frame));
         self.outbox.flush();
@@ -264,9 +265,9 @@ impl<P: Driven, D: Disk> DiskThread<P, D> {
         }
     }
 
-    /// Appends `ops`, and syncs the log itself, with all that it has journaled.
-    fn write(&mut self, ops: &[LogOp]) -> Result<(), NodeError> {
-        let started = Instant::now();
+    /// Appends `ops`, and syncs the log itself, with all that it has journaled. Returns when the sync ended.
+    fn write(&mut self, ops: &[LogOp]) -> Result<Tick, NodeError> {
+        let started = Tick::now();
         if let SyncMode::Skipped(unsynced) = &mut self.mode {
             let failed =
                 |error: std::io::Error| NodeError::Log { path: self.path.clone(), reason: error.to_string() };
@@ -274,20 +275,21 @@ impl<P: Driven, D: Disk> DiskThread<P, D> {
         }
         // A log that has been idle since its mark leaves the journal.
         let is_active = !ops.is_empty() || self.log.stored().pending_bytes() > 0;
-        self.append(ops)?;
+        self.append(started, ops)?;
         let synced = match &mut self.mode {
             SyncMode::Shared(stream) => stream.sync(is_active, |mark| self.log.sync_with(mark)),
             SyncMode::Own | SyncMode::Skipped(_) => self.log.sync(),
         };
         synced.map_err(|error| self.failed(&error))?;
         self.pending.set(0);
-        self.shared.metrics.log_sync.record(started.elapsed());
-        Ok(())
+        let ended = Tick::now();
+        self.shared.metrics.log_sync.record(ended.since(started));
+        Ok(ended)
     }
 
-    fn append(&mut self, ops: &[LogOp]) -> Result<(), NodeError> {
+    fn append(&mut self, now: Tick, ops: &[LogOp]) -> Result<(), NodeError> {
         if let Some(syncs) = self.syncs.as_mut().filter(|_| self.written > self.gates.durable()) {
-            syncs.begin(self.written, ops);
+            syncs.begin(now, self.written, ops);
         }
         self.shared.metrics.log_bytes.add(ops.iter().map(op_bytes).sum());
         self.log.append(ops).map_err(|error| self.failed(&error))

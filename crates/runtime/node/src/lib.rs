@@ -45,6 +45,7 @@ mod handle;
 mod identify;
 mod inline_apply;
 mod inputs;
+mod instants;
 mod invariant_record;
 mod join;
 mod mailbox;

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU8, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::Bytes;
 use consensus::{Status, Waiting};
@@ -46,22 +46,21 @@ impl Clock {
     }
 
     pub(crate) fn now(self) -> Now {
-        let mono = self.mono();
-        Now { mono, wall: cluster_time::at(self.started + Duration::from_nanos(mono.0)) }
+        let since_boot = since_boot();
+        Now { mono: self.mono_at(since_boot), wall: cluster_time::at(since_boot) }
     }
 
     pub(crate) fn mono(self) -> Time {
-        Time(u64::try_from(since_boot().saturating_sub(self.started).as_nanos()).unwrap_or(u64::MAX))
+        self.mono_at(since_boot())
+    }
+
+    fn mono_at(self, since_boot: Duration) -> Time {
+        Time(u64::try_from(since_boot.saturating_sub(self.started).as_nanos()).unwrap_or(u64::MAX))
     }
 
     /// Converts a time of this clock to a timestamp for tracing.
     pub(crate) fn tick(self, time: Time) -> Tick {
         Tick(u64::try_from(self.started.as_nanos()).unwrap_or(u64::MAX).saturating_add(time.0))
-    }
-
-    /// Converts a deadline to an `Instant`, assuming that the machine is not suspended meanwhile. Returns `None` if it overflows.
-    pub(crate) fn instant(self, time: Time) -> Option<Instant> {
-        Instant::now().checked_add(time.since(self.mono()))
     }
 }
 

@@ -26,7 +26,8 @@ impl Tick {
         BOOT_UNIX_NS.load(Ordering::Relaxed).saturating_add(self.0)
     }
 
-    pub(crate) fn since(self, earlier: Tick) -> Duration {
+    /// The time since `earlier`, or zero.
+    pub fn since(self, earlier: Tick) -> Duration {
         Duration::from_nanos(self.0.saturating_sub(earlier.0))
     }
 }

@@ -50,15 +50,15 @@ impl SyncLog {
     }
 
     /// A sync begins.
-    pub fn begin(&self) {
-        self.running_since.store(Tick::now().0, Ordering::Relaxed);
+    pub fn begin(&self, now: Tick) {
+        self.running_since.store(now.0, Ordering::Relaxed);
     }
 
     /// The sync has ended. It made the entries in `slots` durable, if any.
-    pub fn end(&self, slots: Option<RangeInclusive<u64>>) {
+    pub fn end(&self, now: Tick, slots: Option<RangeInclusive<u64>>) {
         let start = Tick(self.running_since.swap(0, Ordering::Relaxed));
         if let Some(slots) = slots {
-            self.push(LogSync { slots, start, end: Tick::now() });
+            self.push(LogSync { slots, start, end: now });
         }
     }
 

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use consensus::StoreOp;
 use state_machine::Feature;
 use storage::{Disk, LogOp};
+use trace_spans::Tick;
 use types::{Slot, Wire};
 
 use super::{DiskThread, op_bytes};
@@ -72,7 +73,7 @@ impl<P: Driven, D: Disk> DiskThread<P, D> {
 
     /// Hands `ops`, and with them every write so far, to the journal.
     pub(super) fn submit(&mut self, ops: &[LogOp]) -> Result<(), NodeError> {
-        self.append(ops)?;
+        self.append(Tick::now(), ops)?;
         if let SyncMode::Shared(stream) = &self.mode {
             stream.submit(self.log.journal_entry(), self.written.0);
             self.pending.set(self.log.stored().pending_bytes() as usize);

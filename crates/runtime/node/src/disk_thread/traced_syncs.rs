@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use consensus::WriteSeq;
 use storage::LogOp;
-use trace_spans::SyncLog;
+use trace_spans::{SyncLog, Tick};
 
 pub(super) struct TracedSyncs {
     log: Arc<SyncLog>,
@@ -18,23 +18,23 @@ impl TracedSyncs {
         TracedSyncs { log: SyncLog::register(cluster, keyspace), waiting: VecDeque::new() }
     }
 
-    pub(super) fn begin(&mut self, write: WriteSeq, ops: &[LogOp]) {
+    pub(super) fn begin(&mut self, now: Tick, write: WriteSeq, ops: &[LogOp]) {
         if self.waiting.is_empty() {
-            self.log.begin();
+            self.log.begin(now);
         }
         let slots =
             ops.iter().filter_map(|op| if let LogOp::Put(slot, _) = op { Some(slot.0) } else { None });
         self.waiting.push_back((write, slots.clone().min().zip(slots.max())));
     }
 
-    pub(super) fn end(&mut self, upto: WriteSeq) {
+    pub(super) fn end(&mut self, now: Tick, upto: WriteSeq) {
         let durable = self.waiting.partition_point(|(write, _)| *write <= upto);
         let slots = self.waiting.drain(..durable).filter_map(|(_, slots)| slots);
         let slots =
             slots.reduce(|(low, high), (other_low, other_high)| (low.min(other_low), high.max(other_high)));
-        self.log.end(slots.map(|(low, high)| low..=high));
+        self.log.end(now, slots.map(|(low, high)| low..=high));
         if !self.waiting.is_empty() {
-            self.log.begin();
+            self.log.begin(now);
         }
     }
 }
