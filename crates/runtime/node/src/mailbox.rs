@@ -174,7 +174,11 @@ impl<T> Mailbox<T> {
 
     /// As `post`, but if the worker is idle and `budget` suffices, the caller runs the batch.
     pub(crate) fn bring(&self, item: T, budget: BlockingBudget) {
-        self.bring_all(std::iter::once(item), 0, budget);
+        let mut inner = self.lock();
+        if !inner.closed {
+            inner.items.push(item);
+            self.combine(inner, budget);
+        }
     }
 
     /// As `bring`, for items that take `weight` bytes. It never waits for room: far beyond the limit, they are dropped.

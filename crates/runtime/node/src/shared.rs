@@ -204,7 +204,8 @@ impl Shared {
 
     /// Publishes the group's active version. Returns whether it has changed.
     pub(crate) fn set_version(&self, version: Version) -> bool {
-        let has_changed = self.version.swap(version.0, Ordering::AcqRel) != version.0;
+        let has_changed = self.version.load(Ordering::Acquire) != version.0
+            && self.version.swap(version.0, Ordering::AcqRel) != version.0;
         // The member is bound already, unless its identity file was replaced.
         if has_changed && let Err(error) = self.member_version.raise(version) {
             tracing::warn!("cannot bind this member to version {version}: {error}");

@@ -34,7 +34,7 @@ pub(crate) fn log_writers_max() -> usize {
 }
 
 fn affordable_shares() -> u64 {
-    budget::memory::usage().map_or(FULL_SHARES, |usage| full_shares_within(usage.limit_bytes))
+    budget::memory::limit_bytes().map_or(FULL_SHARES, full_shares_within)
 }
 
 fn full_shares_within(limit_bytes: u64) -> u64 {

@@ -81,6 +81,11 @@ fn return_freed_memory() {
     drop(std::hint::black_box(Vec::<u8>::with_capacity(1 << 20)));
 }
 
+/// The limit of this process, if it has one.
+pub fn limit_bytes() -> Option<u64> {
+    Some(LIMIT.load(Relaxed)).filter(|limit| *limit != UNLIMITED)
+}
+
 /// The last measurement; `None` without a limit.
 pub fn usage() -> Option<Usage> {
     let limit_bytes = LIMIT.load(Relaxed);

@@ -16,18 +16,7 @@ use crate::shares::replication_share_of;
 impl<P: Driven> CoreThread<P> {
     /// Sends the core's outputs: first to the apply thread, then to peers, then to the disk (`DispatchOrder`).
     pub(super) fn dispatch(&mut self, now: Now) {
-        let mut actions = std::mem::take(&mut self.out.actions);
-        let are_notices_held = self.holds_notices(now, &actions);
-        if !are_notices_held {
-            self.release_notices(&actions);
-        }
-        for action in actions.drain(..) {
-            match action {
-                Action::Send { .. } if are_notices_held => self.held_notices.push(action),
-                _ => self.action(action),
-            }
-        }
-        self.out.actions = actions; // reuses the allocation
+        let are_notices_held = self.route_actions(now);
         let must_bulk_wait = are_notices_held || self.is_about_to_answer();
         self.send_to_apply(now);
         if must_bulk_wait {
@@ -42,6 +31,30 @@ impl<P: Driven> CoreThread<P> {
             // Writes for the journal are handed over by this thread.
             _ => self.mailboxes.disk.bring_all(self.disk.drain(..), 0, BlockingBudget::Short),
         }
+    }
+
+    /// Queues each of the core's outputs for its receiver. Returns whether commit notices wait for the next entry.
+    fn route_actions(&mut self, now: Now) -> bool {
+        if self.out.actions.is_empty() {
+            let are_notices_held = self.commit_notices.holds(now.mono, false);
+            if !are_notices_held {
+                self.release_notices(&[]);
+            }
+            return are_notices_held;
+        }
+        let mut actions = std::mem::take(&mut self.out.actions);
+        let are_notices_held = self.holds_notices(now, &actions);
+        if !are_notices_held {
+            self.release_notices(&actions);
+        }
+        for action in actions.drain(..) {
+            match action {
+                Action::Send { .. } if are_notices_held => self.held_notices.push(action),
+                _ => self.action(action),
+            }
+        }
+        self.out.actions = actions; // reuses the allocation
+        are_notices_held
     }
 
     /// Whether the disk's work is sure to block, so that this thread need not try it.

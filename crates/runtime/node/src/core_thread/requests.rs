@@ -99,9 +99,11 @@ impl<P: Driven> CoreThread<P> {
             }
         }
         let is_entry_due = !self.forwarded.is_empty();
-        self.needs_flush |= is_entry_due;
-        for input in self.forwarded.drain(..) {
-            self.core.step(now, input, &mut self.out);
+        if is_entry_due {
+            self.needs_flush = true;
+            for input in self.forwarded.drain(..) {
+                self.core.step(now, input, &mut self.out);
+            }
         }
         if self.write_batcher.is_at_rest() {
             return true;

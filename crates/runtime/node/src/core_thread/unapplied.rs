@@ -36,7 +36,9 @@ impl Unapplied {
         while self.unread.front().is_some_and(|(slot, _)| *slot <= applied) {
             self.unread.pop_front();
         }
-        self.undone.retain(|_, slot| *slot > applied);
+        if !self.undone.is_empty() {
+            self.undone.retain(|_, slot| *slot > applied);
+        }
         self.undone_ranges.retain(|(_, slot)| *slot > applied);
     }
 
