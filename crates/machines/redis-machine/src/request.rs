@@ -87,6 +87,15 @@ pub enum Request {
 }
 
 impl Request {
+    /// The commands of an encoded [`Request::Batch`] that names neither rights nor a shard, read in place. `None` for any other request.
+    pub fn peek_commands(encoded: &[u8]) -> Option<Cursor<'_>> {
+        const CLIENT_DB_AND_PROTOCOL: usize = 3 * size_of::<u64>() + 2;
+        let rights = encoded.strip_prefix(&[0])?.get(CLIENT_DB_AND_PROTOCOL..)?;
+        let watches = rights.strip_prefix(&[0])?;
+        let quota = watches.get(size_of::<u32>()..)?.strip_prefix(&[0])?;
+        Cursor(quota.get(size_of::<u64>()..)?).argument().map(Cursor)
+    }
+
     /// Fills in the shard's quota, if this kind of request carries it. An import with the quota `u64::MAX` is exempt.
     pub fn set_quota(&mut self, bytes: u64) {
         match self {

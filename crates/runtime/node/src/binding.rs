@@ -104,6 +104,11 @@ pub trait Binding: Send + 'static {
         None
     }
 
+    /// The [`cost`](Binding::cost) of an encoded command. A binding may know it without decoding all of it.
+    fn encoded_cost(body: Bytes) -> Option<usize> {
+        Self::cost(CommandOf::<Self>::from_bytes(body).as_ref().ok()?)
+    }
+
     /// The command that stores a member's name and URLs, if the machine keeps them. The member serves only after it is applied.
     fn publish(_member: Publication) -> Option<CommandOf<Self>> {
         None

@@ -8,7 +8,7 @@ use std::cell::OnceCell;
 use consensus::{Entry, EntryKind};
 use types::{Command, Reader, WallTime, Wire};
 
-use crate::binding::{Binding, CommandOf};
+use crate::binding::Binding;
 use crate::inputs::ApplyInput;
 
 /// [`can_apply_inline`] with its machine's type erased.
@@ -52,7 +52,7 @@ fn lookups_of<B: Binding>(Entry { kind, payload }: &Entry) -> Option<usize> {
     let count = input.count(1).ok().filter(|count| *count <= lookups_max::<B>())?;
     sum::<B>((0..count).map(|_| {
         let Command { body, .. } = Command::decode(&mut input).ok()?;
-        B::cost(CommandOf::<B>::from_bytes(body).as_ref().ok()?)
+        B::encoded_cost(body)
     }))
 }
 

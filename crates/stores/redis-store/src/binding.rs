@@ -3,12 +3,13 @@
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::time::{Duration, Instant};
 
+use bytes::Bytes;
 use node::{Binding, Source};
 use redis_machine::memcached::{Action, Operation};
-use redis_machine::{Event, Machine, Request, Spec, Timers, flag, table};
+use redis_machine::{Cursor, Event, Machine, Request, Spec, Timers, flag, table};
 use state_machine::{Content, Fatal, LeaderTimers, Output};
 use types::sync::lock;
-use types::{Epoch, Time};
+use types::{Epoch, Time, Wire};
 
 use crate::freeing::free_in_background;
 
@@ -110,17 +111,7 @@ impl Binding for RedisBinding {
 
     fn cost(request: &Request) -> Option<usize> {
         match request {
-            Request::Batch(batch) => {
-                let (mut cursor, mut lookups) = (batch.commands.cursor(), 0);
-                while let Some((name, count)) = cursor.skip_counted() {
-                    // `SET` is always quick, and common enough to be spared the lookup.
-                    if !name.eq_ignore_ascii_case(b"set") {
-                        table().named(name).filter(|spec| is_quick(spec, count))?;
-                    }
-                    lookups += count.div_ceil(4);
-                }
-                Some(lookups)
-            }
+            Request::Batch(batch) => cost_of(batch.commands.cursor()),
             Request::Memcached(batch) => {
                 let has_one_key =
                     |it: &Operation| !matches!(it.action, Action::Flush(_) | Action::LimitMemory(_));
@@ -129,6 +120,25 @@ impl Binding for RedisBinding {
             _ => None,
         }
     }
+
+    fn encoded_cost(body: Bytes) -> Option<usize> {
+        if let Some(commands) = Request::peek_commands(&body) {
+            return cost_of(commands);
+        }
+        Self::cost(Request::from_bytes(body).as_ref().ok()?)
+    }
+}
+
+fn cost_of(mut commands: Cursor<'_>) -> Option<usize> {
+    let mut lookups = 0;
+    while let Some((name, count)) = commands.skip_counted() {
+        // `SET` is always quick, and common enough to be spared the lookup.
+        if !name.eq_ignore_ascii_case(b"set") {
+            table().named(name).filter(|spec| is_quick(spec, count))?;
+        }
+        lookups += count.div_ceil(4);
+    }
+    Some(lookups)
 }
 
 /// Whether the work of a command other than `SET` is bounded by its number of arguments, which includes its name.
@@ -152,7 +162,18 @@ mod tests {
         for command in commands {
             batch.commands.push(&command.split(' ').map(str::as_bytes).collect::<Vec<_>>());
         }
-        RedisBinding::cost(&Request::Batch(batch))
+        let request = Request::Batch(Batch {
+            db: 1,
+            is_resp3: true,
+            watches: u32::MAX,
+            quota_bytes: u64::MAX,
+            ..batch
+        });
+        let body = request.to_bytes();
+        assert_eq!(Request::peek_commands(&body).map(Cursor::count), Some(commands.len()));
+        let cost = RedisBinding::encoded_cost(body);
+        assert_eq!(cost, RedisBinding::cost(&request));
+        cost
     }
 
     #[test]
