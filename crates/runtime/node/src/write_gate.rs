@@ -69,6 +69,11 @@ impl WriteGate {
         }
     }
 
+    /// Whether no write counts as in flight, whatever the time is.
+    pub fn is_idle(&self) -> bool {
+        self.in_flight == [0; 2]
+    }
+
     /// How many of the writes that were released lately have no answer.
     pub fn in_flight(&mut self, now: Time) -> usize {
         let period = now.0 / PERIOD.as_nanos() as u64;

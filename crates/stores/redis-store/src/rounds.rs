@@ -130,6 +130,8 @@ impl Rounds {
         let mut state = lock(&self.state);
         let seat = if let Some(round) = &mut state.open {
             round.seat(link, plain)?
+        } else if !state.was_shared && state.gate.is_idle() {
+            return None; // known without a reading of the clock
         } else {
             let mut round = Round::new(Instant::now());
             if state.is_alone(self.time(round.opened)) {

@@ -269,11 +269,12 @@ impl Shard {
     }
 
     async fn propose(&self, request: &Request) -> Result<Outcome, RunError> {
-        let outcome = self.propose_once(request).await?;
-        if long_script::is_unfinished(&outcome) {
-            return long_script::finish(self, request, outcome).await;
+        match self.propose_once(request).await {
+            Ok(outcome) if long_script::is_unfinished(&outcome) => {
+                long_script::finish(self, request, outcome).await
+            }
+            ended => ended,
         }
-        Ok(outcome)
     }
 
     async fn propose_once(&self, request: &Request) -> Result<Outcome, RunError> {
