@@ -71,7 +71,8 @@ impl FromStr for Protocol {
     type Err = String;
 
     fn from_str(name: &str) -> Result<Protocol, String> {
-        let named = Protocol::all().find(|protocol| protocol.name() == name);
+        let consensus = name.parse().ok().map(Protocol::Consensus);
+        let named = consensus.or_else(|| Protocol::all().find(|protocol| protocol.name() == name));
         named.ok_or_else(|| format!("no protocol is called `{name}`; there is: {}", Protocol::names()))
     }
 }
@@ -85,6 +86,7 @@ mod tests {
         for protocol in Protocol::all() {
             assert_eq!(protocol.name().parse(), Ok(protocol));
         }
+        assert_eq!("paxos".parse(), Ok(Protocol::Consensus(ProtocolName::MultiPaxos)));
         assert!("4pc".parse::<Protocol>().unwrap_err().contains("3pc-classic"));
     }
 }

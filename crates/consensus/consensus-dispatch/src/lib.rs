@@ -101,6 +101,14 @@ impl ProtocolName {
         dispatch!(self, P => <P as Consensus>::NAME)
     }
 
+    /// Other names that users may give it. They are never printed or stored.
+    pub const fn aliases(self) -> &'static [&'static str] {
+        match self {
+            ProtocolName::MultiPaxos => &["paxos"],
+            _ => &[],
+        }
+    }
+
     /// The size of the smallest group that survives one fault under its fault model.
     pub const fn nodes(self) -> u8 {
         match self.capabilities().fault {
@@ -137,7 +145,9 @@ impl FromStr for ProtocolName {
     type Err = UnknownProtocol;
 
     fn from_str(name: &str) -> Result<ProtocolName, UnknownProtocol> {
-        let named = ProtocolName::ALL.iter().copied().find(|protocol| protocol.name() == name);
+        let is_named =
+            |protocol: &ProtocolName| protocol.name() == name || protocol.aliases().contains(&name);
+        let named = ProtocolName::ALL.iter().copied().find(is_named);
         named.ok_or_else(|| UnknownProtocol { name: name.to_owned() })
     }
 }
@@ -153,6 +163,11 @@ mod tests {
             assert_eq!(protocol.to_string().parse(), Ok(*protocol));
         }
         assert_eq!(ProtocolName::default(), ProtocolName::Raft);
+    }
+
+    #[test]
+    fn paxos_is_another_name_for_multipaxos() {
+        assert_eq!("paxos".parse().map(ProtocolName::name), Ok("multipaxos"));
     }
 
     #[test]
