@@ -1,5 +1,5 @@
-//! What documents say about the code is so: the tests that they name exist, every class of faults has its row, and the evidence is
-//! up to date.
+//! What documents say about the code is so: the tests that they name exist, the README links the source of every topic, every class
+//! of faults has its row, and the evidence is up to date.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, ensure};
 
 use crate::command::root;
+use crate::links::Page;
 use crate::{evidence, ledger};
 
 /// Classes of faults in `reliability/faults.md`.
@@ -19,8 +20,22 @@ const CLASSES: usize = 58;
 pub fn check() -> anyhow::Result<()> {
     ledger::check()?;
     evidence::pages::check()?;
+    let read = |name| fs::read_to_string(root().join(name)).with_context(|| format!("cannot read {name}"));
+    sources_are_linked(&read("docs/topics.md")?, &read("README.md")?)?;
     let documents = [files(&root().join("docs"), "md")?, files(&root().join("reliability"), "md")?].concat();
     documents.iter().try_for_each(|path| named_tests_exist(path))
+}
+
+/// A page of the manual cannot link outside it, so the README links each folder that the topics name.
+fn sources_are_linked(topics: &str, readme: &str) -> anyhow::Result<()> {
+    let links = Page::parse(readme).links;
+    for folder in topics.split('`').filter(|code| code.starts_with("crates/")) {
+        ensure!(
+            links.iter().any(|link| link == folder),
+            "README.md does not link {folder}, a topic's source"
+        );
+    }
+    Ok(())
 }
 
 /// The sentence that counts the rows of the table of faults in `text`.
@@ -127,6 +142,14 @@ mod tests {
     fn table(rows: usize) -> String {
         let row = |number| format!("| {number} | what | `cut n1\\|n2` | | – why not |\n");
         (1..=rows).map(row).collect()
+    }
+
+    #[test]
+    fn the_readme_must_link_the_source_of_every_topic() {
+        let topics = "Source: `crates/a`, `crates/b`.";
+        sources_are_linked(topics, "[a](crates/a) [b](crates/b)").unwrap();
+        let error = sources_are_linked(topics, "[a](crates/a) `crates/b`").unwrap_err();
+        assert!(error.to_string().contains("crates/b"), "{error}");
     }
 
     #[test]

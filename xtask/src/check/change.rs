@@ -125,7 +125,7 @@ impl Change {
         let summary = fs::read_to_string(root().join("docs/SUMMARY.md")).ok()?;
         self.pages(|page, _| {
             let is_chapter = |line: &str| line.starts_with("- [") && line.ends_with(&format!("({page})"));
-            [README, "start.md"].contains(&page)
+            [README, "start.md", "topics.md"].contains(&page)
                 || (page.starts_with("services/") && summary.lines().any(is_chapter))
         })
     }

@@ -129,7 +129,7 @@ fn sources() -> Vec<Vec<Row>> { vec![
         gate("docs/links", 2 * S).calls(book::check).guards("*.md docs/"),
         gate("docs/runbook-syntax", 2 * S).runs("python3 -B testing/e2e/runbooks/test_runbooks.py").guards("docs/ testing/e2e/runbooks"),
         full("manual/book", 10 * S).calls(book::build).needs(&[MDBOOK]).guards("docs/"),
-        full("manual/examples", 3 * MIN).runs("$e2e manual").scoped("", Change::examples).guards("crates/cli"),
+        full("manual/examples", 6 * MIN).runs("$e2e manual").scoped("", Change::examples).guards("crates/cli"),
         full("manual/runbooks", 40 * MIN).runs("$e2e runbooks").scoped("--released $latest", Change::runbooks)
             .needs(&[Root, Micromamba]).guards("crates/cli admin crates/tools"),
         full("manual/shuffled", 30 * MIN).runs("$e2e runbooks --shuffled 1,2,3")

@@ -4,7 +4,7 @@ use anyhow::ensure;
 use regex::Regex;
 
 /// A `sh` block.
-#[derive(Debug, PartialEq)]
+#[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Example {
     pub commands: String,
     /// The `text` block directly after it, or nothing.

@@ -1,4 +1,4 @@
-//! Runs the README, the manual's tutorial, and the first example of each service's page, exactly as the Markdown has them.
+//! Runs the README, the manual's tutorial and topics, and the first example of each service's page, exactly as the Markdown has them.
 //!
 //! The examples use the standard ports, so they run in a network namespace of their own.
 
@@ -6,6 +6,7 @@ pub(crate) mod examples;
 mod readme;
 pub mod runbooks;
 pub(crate) mod shell;
+mod topics;
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -17,6 +18,7 @@ use self::examples::Example;
 use self::shell::Shell;
 
 const TUTORIAL: &str = "start.md";
+const TOPICS: &str = "topics.md";
 const README: &str = "../README.md";
 
 /// Programs in `/usr/bin`, and their Debian packages.
@@ -32,7 +34,7 @@ const PROGRAMS: [(&str, &str); 6] = [
 /// Options of the suite.
 #[derive(clap::Args)]
 pub struct ManualOptions {
-    /// Pages such as start.md, services/redis.md or ../README.md [default: the README, the tutorial and every service]
+    /// Pages such as start.md, services/redis.md or ../README.md [default: the README, the tutorial, the topics and every service]
     pages: Vec<String>,
     /// The manual, such as share/doc/althing/docs of a package [default: the checkout's]
     #[arg(long, value_name = "DIR")]
@@ -65,6 +67,7 @@ pub fn run(althing: &Althing, options: &ManualOptions) -> anyhow::Result<()> {
         let outcome = match page.as_str() {
             README => readme::run(&shell, &althing.binary, &examples),
             TUTORIAL => run_with_cluster(&shell, dev, steps),
+            TOPICS => topics::run(&shell, dev, &examples),
             _ => run_with_cluster(&shell, dev, examples.get(..1).unwrap_or_default()),
         };
         match outcome {
@@ -87,13 +90,13 @@ fn run_with_cluster(shell: &Shell, dev: &Example, examples: &[Example]) -> anyho
     outcome.and(shell::interrupt(cluster))
 }
 
-/// The README, the tutorial, and the services in the table of contents. Indented entries are further pages about the same service.
+/// The README, the tutorial, the topics, and the services in the table of contents. Indented entries are further pages about the same service.
 fn all_pages(summary: &str) -> anyhow::Result<Vec<String>> {
     let entries =
         summary.lines().filter_map(|line| line.strip_prefix("- [")?.split_once("](")?.1.strip_suffix(')'));
     let services: Vec<&str> = entries.filter(|page| page.starts_with("services/")).collect();
     ensure!(!services.is_empty(), "SUMMARY.md lists no service");
-    Ok([README, TUTORIAL].into_iter().chain(services).map(str::to_owned).collect())
+    Ok([README, TUTORIAL, TOPICS].into_iter().chain(services).map(str::to_owned).collect())
 }
 
 fn shell(althing: &Althing) -> anyhow::Result<Shell> {
