@@ -306,6 +306,7 @@ impl<P: Driven> CoreThread<P> {
         for outcome in report.own {
             self.own_outcome(now, outcome);
         }
+        self.write_batcher.answered(now.mono, self.waiters.writes());
         self.commit_times.forget(report.upto);
         self.unapplied.forget(report.upto);
         // A log in memory holds the same entries as the cache, and has a budget of its own.

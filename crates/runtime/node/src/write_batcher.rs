@@ -4,16 +4,18 @@
 //! batches that queue behind each other. The rules resemble Nagle's algorithm (RFC 896):
 //!
 //! - While this node has writes in flight, further ones wait until they number half the recent concurrency.
-//! - If recent concurrency is low, they wait for all clients instead, provided that those return quickly ([`anticipation`]).
+//! - If recent concurrency is low, they wait for all clients instead ([`anticipation`]), if those are known to return at once ([`returns`]).
 //! - No write waits longer than a limit, by default [`WAIT_MAX`]: with a long round trip, waiting would cost more than it saves.
 
 mod anticipation;
+mod returns;
 
 use std::time::Duration;
 
 use types::Time;
 
 use self::anticipation::Anticipation;
+use self::returns::Returns;
 
 /// From this concurrency on, two batches in flight keep the server busier than one for all clients would.
 const CONCURRENCY_MIN: usize = 32;
@@ -35,6 +37,7 @@ pub(crate) struct WriteBatcher<W> {
     /// The recent peak of waiting and in-flight writes. It decays slowly, because clients that were just answered will soon write again.
     concurrency: usize,
     anticipation: Anticipation,
+    returns: Returns,
     is_at_rest: bool,
 }
 
@@ -54,6 +57,7 @@ impl<W> WriteBatcher<W> {
             deadline: None,
             concurrency: 0,
             anticipation: Anticipation::default(),
+            returns: Returns::default(),
             is_at_rest: true,
         }
     }
@@ -64,6 +68,12 @@ impl<W> WriteBatcher<W> {
         self.is_at_rest = false;
         self.requests += requests;
         self.writes.push(write);
+        self.returns.arrived(now, requests);
+    }
+
+    /// Writes have been answered, and `in_flight` are left. Call it before their clients can write again.
+    pub(crate) fn answered(&mut self, now: Time, in_flight: usize) {
+        self.returns.answered(now, in_flight);
     }
 
     pub(crate) fn len(&self) -> usize {
@@ -89,13 +99,15 @@ impl<W> WriteBatcher<W> {
         self.concurrency = self.concurrency.max(in_flight + waiting);
         let may_release = is_entry_due
             || if self.concurrency < CONCURRENCY_MIN {
-                !self.anticipation.holds(now, in_flight, waiting)
+                !self.returns.are_prompt() || !self.anticipation.holds(now, in_flight, waiting)
             } else {
                 in_flight == 0 || 2 * waiting >= self.concurrency
             };
         let are_due = self.deadline.take_if(|deadline| may_release || *deadline <= now).is_some();
         if are_due {
             self.anticipation.released(now, in_flight, waiting);
+            self.returns.answered(now, in_flight); // forgets the writes that have failed
+            self.returns.released(now, waiting);
             self.concurrency -= self.concurrency.div_ceil(DECAY);
             self.requests = 0;
         }
@@ -105,6 +117,9 @@ impl<W> WriteBatcher<W> {
 
 #[cfg(test)]
 mod tests {
+    use std::cmp::Reverse;
+    use std::collections::BinaryHeap;
+
     use super::*;
 
     const START: Time = Time(0);
@@ -145,8 +160,61 @@ mod tests {
             write_batcher.due(START, 0, false).for_each(drop);
             has_waited
         };
-        // Fifteen wait until the recent concurrency is low, and one more waits for a client that does not return.
-        assert_eq!((0..100).take_while(waits).count(), 16);
+        // Fifteen wait until the recent concurrency is low.
+        assert_eq!((0..100).take_while(waits).count(), 15);
+    }
+
+    /// Runs 20,000 writes through a log that commits one batch at a time. A client writes again after `pause_us`, give or take half.
+    /// Returns the writes per commit, and the share of writes that were held.
+    fn simulate(clients: u64, pause_us: u64) -> (f64, f64) {
+        const COMMIT_US: u64 = 400;
+        const STEP_US: u64 = 20;
+        let mut batcher = WriteBatcher::default();
+        let mut rng = types::Rng::new(1);
+        let mut arrivals: BinaryHeap<_> = (0..clients).map(|_| Reverse(rng.below(pause_us))).collect();
+        let (mut queued, mut committing, mut committed_us) = (0, 0, 0);
+        let (mut writes, mut held, mut commits, mut now_us) = (0, 0, 0, 0);
+        while writes < 20_000 {
+            now_us += STEP_US;
+            let now = START + Duration::from_micros(now_us);
+            if committing > 0 && committed_us <= now_us {
+                arrivals
+                    .extend((0..committing).map(|_| Reverse(now_us + pause_us / 2 + rng.below(pause_us))));
+                committing = 0;
+                batcher.answered(now, queued);
+            }
+            while arrivals.peek().is_some_and(|at| at.0 <= now_us) {
+                arrivals.pop();
+                batcher.add(now, now);
+            }
+            for arrived in batcher.due(now, queued + committing, false) {
+                queued += 1;
+                writes += 1;
+                held += u32::from(arrived < now);
+            }
+            if committing == 0 && queued > 0 {
+                committing = std::mem::take(&mut queued);
+                committed_us = now_us + COMMIT_US;
+                commits += 1;
+            }
+        }
+        (f64::from(writes) / f64::from(commits), f64::from(held) / f64::from(writes))
+    }
+
+    #[test]
+    fn looping_clients_come_to_share_each_commit() {
+        for clients in [2, 8, 24] {
+            let (per_commit, _) = simulate(clients, 150);
+            assert!(per_commit > 0.95 * clients as f64, "{per_commit} of {clients}");
+        }
+    }
+
+    #[test]
+    fn writes_that_arrive_at_random_do_not_wait() {
+        for per_second in [1_000, 2_000, 5_000] {
+            let (_, held) = simulate(per_second, 1_000_000);
+            assert!(held < 0.01, "{held} at {per_second} a second");
+        }
     }
 
     #[test]

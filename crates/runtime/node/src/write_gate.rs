@@ -62,9 +62,10 @@ impl WriteGate {
         if let Some(in_flight) = self.in_flight.get_mut((self.period - pass.period) as usize) {
             *in_flight = in_flight.saturating_sub(count);
         }
+        let in_flight = self.in_flight(now);
+        self.waiting.answered(now, in_flight);
         if self.waiting.len() == 0 {
             // Their clients are expected back from now on, and not from whenever the next write comes.
-            let in_flight = self.in_flight(now);
             self.waiting.due(now, in_flight, false).for_each(drop);
         }
     }
@@ -99,6 +100,15 @@ mod tests {
         gate.release(now, true)
     }
 
+    fn after_a_looping_client() -> WriteGate {
+        let mut gate = WriteGate::default();
+        for _ in 0..1000 {
+            let pass = write(&mut gate, START, 1).unwrap();
+            gate.answered(START, pass, 1);
+        }
+        gate
+    }
+
     #[test]
     fn a_lone_client_passes_at_once() {
         let mut gate = WriteGate::default();
@@ -111,7 +121,7 @@ mod tests {
 
     #[test]
     fn clients_that_write_in_a_loop_come_to_pass_together() {
-        let mut gate = WriteGate::default();
+        let mut gate = after_a_looping_client();
         let first = write(&mut gate, START, 1).unwrap();
         assert!(write(&mut gate, START, 15).is_none());
         gate.answered(START + COMMIT, first, 1);
@@ -127,7 +137,7 @@ mod tests {
 
     #[test]
     fn a_write_after_a_pause_does_not_wait_for_the_clients_of_the_last_round() {
-        let mut gate = WriteGate::default();
+        let mut gate = after_a_looping_client();
         let pass = write(&mut gate, START, 16).unwrap();
         gate.answered(START + COMMIT, pass, 16);
         assert!(write(&mut gate, START + COMMIT * 10, 1).is_some());
