@@ -221,6 +221,20 @@ fn services() -> Vec<Vec<Row>> { vec![
         full("speed/outbox", 12 * MIN).runs("$e2e transactions outbox-load --althing $release"),
         full("speed/outbox-keys", 2 * MIN).runs("$e2e transactions outbox-keys --althing $release"),
     ]),
+    guarding("clients/rust examples/shop examples/coordination testing/e2e/clients/rust_crate.py", [
+        gate("lint/rust-library", MIN).runs("python3 -B testing/e2e/clients/rust_crate.py lint").sharing(Background)
+            .guards("testing/e2e/clients/transactions/conformance/rust"),
+        full("libraries/rust", 3 * MIN).runs("python3 -B testing/e2e/clients/rust_crate.py test"),
+        full("libraries/new-project", 2 * MIN).runs("python3 -B testing/e2e/clients/rust_crate.py outside $althing"),
+    ]),
+    guarding("clients/rust examples/shop examples/coordination testing/e2e/clients/shop", [
+        gate("shop/short", 2 * MIN).runs("python3 -B testing/e2e/clients/shop/run.py $althing").sharing(AllLanes),
+        full("shop/databases", 9 * MIN).runs("python3 -B testing/e2e/clients/shop/run.py $althing --databases --minutes 5").needs(OF_SUITES),
+    ]),
+    guarding("clients/ lock-service transaction-service", [
+        full("libraries/conformance", 8 * MIN).runs("$e2e transactions clients -- --conformance -k conformance")
+            .needs(&[GO, Package("golang-github-lib-pq-dev"), Package("golang-github-go-sql-driver-mysql-dev")]),
+    ]),
     vec![
         gate("locks", 15 * S).runs("$e2e locks").guards("lock-queue lock-index lock-service lock-job"),
         full("lock-queues", 10 * MIN).runs("$e2e lock-queues").guards("lock-queue lock-index lock-service testing/e2e/clients/lock_queues.py"),
