@@ -1,0 +1,200 @@
+//! Sends requests to whichever member answers.
+
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use http_body_util::{BodyExt, Full};
+use hyper::Method;
+use hyper::body::Bytes;
+use hyper::header::{AUTHORIZATION, CONTENT_TYPE, HeaderValue};
+use hyper::http::uri::PathAndQuery;
+use hyper_rustls::HttpsConnector;
+use hyper_util::client::legacy::{self, connect::HttpConnector};
+use hyper_util::rt::{TokioExecutor, TokioTimer};
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+use tokio::time::{Instant, sleep_until, timeout};
+
+use crate::endpoints::Endpoints;
+use crate::error::{Cause, Error, Result};
+use crate::request::{Failure, Refusal, Request};
+use crate::tls;
+
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+pub(crate) const RETRY_DELAY: Duration = Duration::from_millis(100);
+
+/// A handle to a cluster. Clones are cheap, and share their connections.
+///
+/// It asks one member at a time, and moves to the next when that member fails or stays silent.
+/// Its futures must run on a Tokio runtime with I/O and time enabled.
+#[derive(Clone)]
+pub struct Client {
+    shared: Arc<Shared>,
+    traceparent: Option<HeaderValue>,
+}
+
+struct Shared {
+    http: legacy::Client<HttpsConnector<HttpConnector>, Full<Bytes>>,
+    endpoints: Endpoints,
+    authorization: Option<HeaderValue>,
+    keyspace: String,
+    retry_for: Duration,
+}
+
+impl Client {
+    /// Returns a clone whose requests continue a W3C trace, so that `althing trace` shows them below the caller's span.
+    ///
+    /// A malformed value is ignored, so it is safe to pass on the `traceparent` header of an incoming request.
+    #[must_use]
+    pub fn with_traceparent(&self, traceparent: &str) -> Client {
+        Client { shared: self.shared.clone(), traceparent: HeaderValue::from_str(traceparent).ok() }
+    }
+
+    /// Calls a JSON route that this crate has no method for. `/althing/v1/openapi.json` lists the routes. An empty answer is `Null`.
+    ///
+    /// ```no_run
+    /// # async fn example(client: althing_client::Client) -> althing_client::Result<()> {
+    /// let held = client.request("GET", "/althing/v1/locks?prefix=jobs", None).await?;
+    /// println!("{}", held["locks"]);
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    /// [`Error::Refused`], or [`Error::Unavailable`] if no member served it. A member gets seven seconds.
+    /// Only a `GET` is repeated once it may have arrived. **An unanswered or cancelled request may still take effect.**
+    pub async fn request(&self, method: &str, path: &str, body: Option<&Value>) -> Result<Value> {
+        let method: Method = method.parse().map_err(|it| Error::invalid("method", it))?;
+        if !path.starts_with('/') {
+            return Err(Error::invalid("path", "it must start with a slash"));
+        }
+        path.parse::<PathAndQuery>().map_err(|it| Error::invalid("path", it))?;
+        let is_repeatable = method == Method::GET;
+        Ok(self.call(&Request { is_repeatable, ..Request::new(method, path.to_owned(), body) }).await?)
+    }
+
+    pub(crate) fn new(
+        endpoints: Endpoints,
+        tls: rustls::ClientConfig,
+        authorization: Option<HeaderValue>,
+        keyspace: String,
+        retry_for: Duration,
+    ) -> Client {
+        let mut tcp = HttpConnector::new();
+        tcp.enforce_http(false);
+        tcp.set_nodelay(true);
+        tcp.set_connect_timeout(Some(CONNECT_TIMEOUT));
+        let http = legacy::Client::builder(TokioExecutor::new())
+            .pool_timer(TokioTimer::new())
+            .build(HttpsConnector::from((tcp, tls)));
+        Client {
+            shared: Arc::new(Shared { http, endpoints, authorization, keyspace, retry_for }),
+            traceparent: None,
+        }
+    }
+
+    /// For renewals, which would extend the caller's trace without end.
+    pub(crate) fn untraced(&self) -> Client {
+        Client { shared: self.shared.clone(), traceparent: None }
+    }
+
+    pub(crate) fn keyspace(&self) -> &str {
+        &self.shared.keyspace
+    }
+
+    pub(crate) fn retry_for(&self) -> Duration {
+        self.shared.retry_for
+    }
+
+    pub(crate) async fn call<T: DeserializeOwned>(&self, request: &Request) -> Result<T, Failure> {
+        self.call_timed(request).await.map(|(answer, _)| answer)
+    }
+
+    /// Also returns when the successful try was sent. A renewed TTL counts from then.
+    pub(crate) async fn call_timed<T: DeserializeOwned>(
+        &self,
+        request: &Request,
+    ) -> Result<(T, Instant), Failure> {
+        let endpoints = &self.shared.endpoints;
+        let can_switch = request.is_repeatable && endpoints.urls.len() > 1;
+        let started = Instant::now();
+        let mut may_have_arrived = false;
+        let mut tries = 0;
+        loop {
+            let limit = match tries {
+                _ if !can_switch => request.timeouts.sole,
+                0 => request.timeouts.first,
+                _ => request.timeouts.later,
+            };
+            let member = endpoints.current();
+            let endpoint = &endpoints.urls[member];
+            let sent = Instant::now();
+            let source: Cause = match timeout(limit, self.exchange(endpoint, request)).await {
+                Ok(Ok((200..300, body))) => {
+                    match serde_json::from_slice(if body.is_empty() { b"null" } else { &body }) {
+                        Ok(answer) => return Ok((answer, sent)),
+                        Err(malformed) => malformed.into(),
+                    }
+                }
+                Ok(Ok((status @ (500 | 502..=504), body))) => {
+                    Error::from(Failure::Refused(Refusal::parse(status, &body))).into()
+                }
+                Ok(Ok((status, body))) => {
+                    return Err(Failure::Refused(Refusal {
+                        is_of_repeat: may_have_arrived,
+                        ..Refusal::parse(status, &body)
+                    }));
+                }
+                Ok(Err(error)) => error,
+                Err(_) => format!("no answer within {limit:.1?}").into(),
+            };
+            tracing::debug!(endpoint, path = request.path, error = ?source, "a member did not serve a request");
+            endpoints.leave(member);
+            tries += 1;
+            may_have_arrived |= !had_no_effect(&source);
+            if (may_have_arrived && !request.is_repeatable)
+                || (tries >= endpoints.urls.len() && tls::is_refusal(&*source))
+                || started.elapsed() >= request.retry_for.unwrap_or(self.retry_for())
+            {
+                return Err(Failure::Unanswered(Error::Unavailable { endpoint: endpoint.clone(), source }));
+            }
+            sleep_until(sent + RETRY_DELAY).await;
+        }
+    }
+
+    /// Returns the status and the body of one member's answer.
+    async fn exchange(&self, endpoint: &str, request: &Request) -> Result<(u16, Bytes), Cause> {
+        let mut head = hyper::Request::builder()
+            .method(&request.method)
+            .uri(format!("{endpoint}{}", request.path))
+            .header(CONTENT_TYPE, "application/json");
+        if let Some(authorization) = &self.shared.authorization {
+            head = head.header(AUTHORIZATION, authorization);
+        }
+        if let Some(traceparent) = &self.traceparent {
+            head = head.header("traceparent", traceparent);
+        }
+        let response = self.shared.http.request(head.body(Full::new(request.body.clone()))?).await?;
+        if response.status().is_success()
+            && let Some(Ok(urls)) = response.headers().get("althing-leader").map(HeaderValue::to_str)
+        {
+            self.shared.endpoints.follow(urls);
+        }
+        Ok((response.status().as_u16(), response.into_body().collect().await?.to_bytes()))
+    }
+}
+
+impl fmt::Debug for Client {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Client")
+            .field("endpoints", &self.shared.endpoints.urls)
+            .field("keyspace", &self.keyspace())
+            .finish_non_exhaustive()
+    }
+}
+
+/// A member answers 503 only to a request that it has not acted on.
+fn had_no_effect(failure: &Cause) -> bool {
+    failure.downcast_ref().is_some_and(legacy::Error::is_connect)
+        || matches!(failure.downcast_ref(), Some(Error::Refused { status: 503, .. }))
+}

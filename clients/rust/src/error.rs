@@ -1,0 +1,134 @@
+//! The crate's errors.
+
+use serde::Deserialize;
+
+/// A result with this crate's [`Error`].
+pub type Result<T, E = Error> = std::result::Result<T, E>;
+
+pub(crate) type Cause = Box<dyn std::error::Error + Send + Sync>;
+
+/// Why a call failed.
+///
+/// A transaction that fails has no effect, unless the error is [`OutcomeUnknown`](Self::OutcomeUnknown) or
+/// [`HeuristicDamage`](Self::HeuristicDamage).
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum Error {
+    /// A setting or an argument cannot be used.
+    #[error("invalid {what}")]
+    #[non_exhaustive]
+    Invalid {
+        /// The setting or argument.
+        what: String,
+        /// What is wrong with it.
+        source: Cause,
+    },
+    /// No member served the request in time.
+    #[error("no member served the request; the last one tried was {endpoint}")]
+    #[non_exhaustive]
+    Unavailable {
+        /// The member that was tried last.
+        endpoint: String,
+        /// How that try failed.
+        source: Cause,
+    },
+    /// The cluster refused the request.
+    #[error("{message} (status {status})")]
+    #[non_exhaustive]
+    Refused {
+        /// The HTTP status.
+        status: u16,
+        /// The API's name for the error, such as `permission_denied`. It is empty for the registry's errors.
+        code: String,
+        /// The cluster's explanation.
+        message: String,
+    },
+    /// The wait timed out, a token is taken, or the request was removed from the queue.
+    #[error("the lock {name} was not granted")]
+    #[non_exhaustive]
+    LockNotGranted {
+        /// The lock.
+        name: String,
+        /// The reason.
+        source: Cause,
+    },
+    /// Another process may hold the lock now.
+    #[error("the lock {name} was broken, or could not be renewed")]
+    #[non_exhaustive]
+    LockLost {
+        /// The lock.
+        name: String,
+    },
+    /// Nothing of the transaction takes effect.
+    #[error("transaction {id} aborted")]
+    #[non_exhaustive]
+    Aborted {
+        /// The transaction.
+        id: String,
+        /// The class of the reason.
+        kind: AbortKind,
+        /// The cluster's or the database driver's error.
+        source: Cause,
+    },
+    /// The commit got no answer. Do not repeat the work before [`Client::resolve`](crate::Client::resolve) has told how it ended.
+    #[error("transaction {id} may or may not have committed")]
+    #[non_exhaustive]
+    OutcomeUnknown {
+        /// The transaction.
+        id: String,
+        /// Why there is no answer.
+        source: Cause,
+    },
+    /// A database did not follow the decision. An operator has to repair the data; see `althing tx show`.
+    #[error("a participant of transaction {id} did not follow the decision")]
+    #[non_exhaustive]
+    HeuristicDamage {
+        /// The transaction.
+        id: String,
+    },
+}
+
+impl Error {
+    /// Whether a lock request or a transaction failed for a temporary reason, so that starting it again is safe and may succeed.
+    pub fn is_retryable(&self) -> bool {
+        use AbortKind::{Conflict, Timeout, Unavailable};
+        matches!(
+            self,
+            Error::Unavailable { .. }
+                | Error::Refused { status: 429, .. }
+                | Error::Aborted { kind: Conflict | Timeout | Unavailable, .. }
+        )
+    }
+
+    pub(crate) fn invalid(what: impl Into<String>, source: impl Into<Cause>) -> Error {
+        Error::Invalid { what: what.into(), source: source.into() }
+    }
+
+    pub(crate) fn aborted(id: &str, kind: AbortKind, source: impl Into<Cause>) -> Error {
+        Error::Aborted { id: id.to_owned(), kind, source: source.into() }
+    }
+
+    pub(crate) fn unknown(id: &str, source: impl Into<Cause>) -> Error {
+        Error::OutcomeUnknown { id: id.to_owned(), source: source.into() }
+    }
+}
+
+/// Why a transaction aborted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "lowercase")]
+#[non_exhaustive]
+pub enum AbortKind {
+    /// It lost against another writer, or its guard's lock was lost before the commit.
+    Conflict,
+    /// Its time ran out.
+    Timeout,
+    /// A participant or the coordinator failed.
+    Unavailable,
+    /// The user lacks a permission.
+    Forbidden,
+    /// One of its operations can never work.
+    Invalid,
+    /// A statement failed, a step was cancelled, or somebody asked for the abort.
+    #[serde(other)]
+    Rejected,
+}

@@ -1,0 +1,8 @@
+//! Locks with fences: `acquire` waits for the grant, and `held` keeps it.
+
+mod acquire;
+mod entry;
+mod held;
+
+pub use acquire::{Acquire, LockKind};
+pub use held::Lock;

@@ -1,0 +1,72 @@
+//! A holder or a waiter in a lock's queue.
+
+use std::time::Duration;
+
+use serde::Deserialize;
+use serde_json::{Value, json};
+use tokio::time::Instant;
+
+use crate::client::Client;
+use crate::request::{Failure, Request, Timeouts, escape};
+
+/// The status for an entry that was released or broken, or has expired.
+pub(super) const GONE: u16 = 410;
+/// A member blocks a `wait` for a third of the TTL, and at most for this long.
+const POLL_MAX: Duration = Duration::from_secs(5);
+
+#[derive(Clone, Debug)]
+pub(super) struct Entry {
+    pub client: Client,
+    pub name: String,
+    pub standing: Standing,
+    /// When the request for `standing` was sent. The cluster's TTL started later, so this process gives the lock up first.
+    pub asked_at: Instant,
+}
+
+#[derive(Clone, Debug, Deserialize)]
+pub(super) struct Standing {
+    pub fence: u64,
+    state: String,
+    lease: String,
+    ttl_seconds: u32,
+}
+
+impl Entry {
+    pub fn is_granted(&self) -> bool {
+        self.standing.state == "held"
+    }
+
+    pub fn ttl(&self) -> Duration {
+        Duration::from_secs(self.standing.ttl_seconds.into())
+    }
+
+    pub fn expiry(&self) -> Instant {
+        self.asked_at + self.ttl()
+    }
+
+    pub fn renewal_due(&self) -> Instant {
+        self.asked_at + self.ttl() / 3
+    }
+
+    pub async fn renew(&mut self) -> Result<(), Failure> {
+        self.ask("renew", Timeouts::of_renewal(self.ttl()), self.ttl()).await
+    }
+
+    /// Renews, and waits a while for the grant.
+    pub async fn wait(&mut self) -> Result<(), Failure> {
+        let poll = POLL_MAX.min(self.ttl() / 3);
+        let timeouts = Timeouts { first: poll * 3 / 2, later: poll * 2, sole: poll * 3 };
+        self.ask("wait", timeouts, self.client.retry_for().max(timeouts.later)).await
+    }
+
+    async fn ask(&mut self, step: &str, timeouts: Timeouts, retry_for: Duration) -> Result<(), Failure> {
+        let body = json!({"name": self.name, "lease": self.standing.lease, "fence": self.standing.fence});
+        let request = Request { timeouts, retry_for: Some(retry_for), ..request(&self.client, step, &body) };
+        (self.standing, self.asked_at) = self.client.call_timed(&request).await?;
+        Ok(())
+    }
+}
+
+pub(super) fn request(client: &Client, step: &str, body: &Value) -> Request {
+    Request::post(&format!("locks/{step}?keyspace={}", escape(client.keyspace())), body)
+}

@@ -1,0 +1,178 @@
+//! Registers a service instance through Consul's API, and sends its heartbeats.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use hyper::Method;
+use serde::de::IgnoredAny;
+use serde_json::{Value, json};
+use tokio::sync::oneshot;
+use tokio::task::JoinHandle;
+use tokio::time::{Instant, timeout};
+
+use crate::background::{BoxFuture, join, shielded};
+use crate::client::Client;
+use crate::error::{Error, Result};
+use crate::request::{Failure, Refusal, Request, Timeouts, escape, random_id, whole_seconds};
+
+impl Client {
+    /// Registers this process as a healthy instance of a service. Call it once `port` accepts connections.
+    ///
+    /// ```no_run
+    /// # async fn serve_until_shutdown() {}
+    /// # async fn example(client: althing_client::Client) -> althing_client::Result<()> {
+    /// let registration = client.register("orders", 8000).tag("v2").await?;
+    /// serve_until_shutdown().await;
+    /// registration.deregister().await?;
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    /// [`Error::Invalid`] for a TTL of zero, [`Error::Refused`] or [`Error::Unavailable`].
+    pub fn register(&self, service: impl Into<String>, port: u16) -> Register {
+        let service = service.into();
+        Register {
+            client: self.untraced(),
+            id: format!("{service}-{}", random_id()),
+            service,
+            port,
+            address: String::new(),
+            tags: Vec::new(),
+            meta: BTreeMap::new(),
+            ttl: Duration::from_secs(10),
+        }
+    }
+}
+
+/// A request for a [`Registration`], from [`Client::register`]. Set its options, and await it.
+#[derive(Debug)]
+#[must_use = "nothing is registered until this is awaited"]
+pub struct Register {
+    client: Client,
+    id: String,
+    service: String,
+    port: u16,
+    address: String,
+    tags: Vec<String>,
+    meta: BTreeMap<String, String>,
+    ttl: Duration,
+}
+
+impl Register {
+    /// The instance's id, which replaces any instance with the same id. By default it is random.
+    pub fn id(self, id: impl Into<String>) -> Register {
+        Register { id: id.into(), ..self }
+    }
+
+    /// The instance's host name or IP address. By default it is the address that the cluster sees this client at.
+    pub fn address(self, address: impl Into<String>) -> Register {
+        Register { address: address.into(), ..self }
+    }
+
+    /// Adds a tag.
+    pub fn tag(mut self, tag: impl Into<String>) -> Register {
+        self.tags.push(tag.into());
+        self
+    }
+
+    /// Adds a pair of metadata.
+    pub fn meta(mut self, key: impl Into<String>, value: impl Into<String>) -> Register {
+        self.meta.insert(key.into(), value.into());
+        self
+    }
+
+    /// How long a silent instance counts as healthy; by default, 10 seconds. It is rounded up to seconds.
+    pub fn ttl(self, ttl: Duration) -> Register {
+        Register { ttl: Duration::from_secs(whole_seconds(ttl)), ..self }
+    }
+
+    async fn start(self) -> Result<Registration> {
+        if self.ttl.is_zero() || self.id.is_empty() {
+            return Err(Error::invalid("registration", "it needs an id, and a TTL above zero"));
+        }
+        self.send(self.definition()).await?;
+        let (stop, stopped) = oneshot::channel();
+        Ok(Registration { id: self.id.clone(), stop, task: tokio::spawn(self.keep(stopped)) })
+    }
+
+    /// One task sends all requests, so that registering again cannot overtake the deregistration.
+    async fn keep(self, mut stopped: oneshot::Receiver<()>) -> Result<()> {
+        let mut sent = Instant::now();
+        while timeout((self.ttl / 3).saturating_sub(sent.elapsed()), &mut stopped).await.is_err() {
+            sent = Instant::now();
+            if let Err(error) = self.heartbeat().await {
+                tracing::warn!(instance = self.id, ?error, "cannot send a heartbeat");
+            }
+        }
+        match self.send(put(&format!("service/deregister/{}", escape(&self.id)), None)).await {
+            Ok(()) | Err(Failure::Refused(Refusal { status: 404, .. })) => Ok(()),
+            Err(failure) => Err(failure.into()),
+        }
+    }
+
+    async fn heartbeat(&self) -> Result<(), Failure> {
+        let pass = put(&format!("check/pass/service:{}", escape(&self.id)), None);
+        match self
+            .send(Request { timeouts: Timeouts::of_renewal(self.ttl), retry_for: Some(self.ttl), ..pass })
+            .await
+        {
+            Err(Failure::Refused(Refusal { status: 404, .. })) => self.send(self.definition()).await,
+            other => other,
+        }
+    }
+
+    fn definition(&self) -> Request {
+        let ttl = format!("{}s", self.ttl.as_secs());
+        let body = json!({
+            "ID": self.id, "Name": self.service, "Address": self.address, "Port": self.port, "Tags": self.tags, "Meta": self.meta,
+            "Check": {"TTL": ttl, "Status": "passing", "DeregisterCriticalServiceAfter": "1m"},
+        });
+        put("service/register?replace-existing-checks=true", Some(&body))
+    }
+
+    async fn send(&self, request: Request) -> Result<(), Failure> {
+        self.client.call::<IgnoredAny>(&request).await.map(drop)
+    }
+}
+
+impl IntoFuture for Register {
+    type Output = Result<Registration>;
+    type IntoFuture = BoxFuture<'static, Result<Registration>>;
+
+    fn into_future(self) -> Self::IntoFuture {
+        Box::pin(shielded(self.start()))
+    }
+}
+
+/// A registered instance. A task sends its heartbeats, and dropping it deregisters the instance.
+///
+/// Without heartbeats, the instance turns critical after its TTL, and is removed a minute later. If the task finds that the
+/// instance has been removed, it registers it again.
+#[derive(Debug)]
+#[must_use = "dropping a registration deregisters the instance"]
+pub struct Registration {
+    id: String,
+    /// Dropping it ends the heartbeats.
+    stop: oneshot::Sender<()>,
+    task: JoinHandle<Result<()>>,
+}
+
+impl Registration {
+    /// The instance's id in the registry.
+    pub fn id(&self) -> &str {
+        &self.id
+    }
+
+    /// Removes the instance, and waits for the cluster to confirm that.
+    ///
+    /// # Errors
+    /// [`Error::Refused`] or [`Error::Unavailable`]. The instance then turns critical after its TTL.
+    pub async fn deregister(self) -> Result<()> {
+        drop(self.stop);
+        join(self.task).await
+    }
+}
+
+fn put(path: &str, body: Option<&Value>) -> Request {
+    Request::new(Method::PUT, format!("/v1/agent/{path}"), body)
+}

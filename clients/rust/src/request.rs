@@ -1,0 +1,130 @@
+//! A request to the cluster, and the ways in which it fails.
+
+use std::time::Duration;
+
+use hyper::Method;
+use hyper::body::Bytes;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, PercentEncode, utf8_percent_encode};
+use ring::rand::SystemRandom;
+use serde::Deserialize;
+use serde_json::Value;
+
+use crate::error::{AbortKind, Error};
+
+/// Longer than a member waits for a leader, or for the branches of a commit.
+pub(crate) const ANSWER_TIMEOUT: Duration = Duration::from_secs(7);
+const FIRST_ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
+
+#[derive(Clone, Debug)]
+pub(crate) struct Request {
+    pub method: Method,
+    pub path: String,
+    pub body: Bytes,
+    /// Whether it may be sent again after it may have arrived.
+    pub is_repeatable: bool,
+    pub timeouts: Timeouts,
+    /// Replaces the client's setting.
+    pub retry_for: Option<Duration>,
+}
+
+/// How long one try may take.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Timeouts {
+    /// Short, so that a frozen member leaves time for the others.
+    pub first: Duration,
+    /// Longer, in case all members are slow.
+    pub later: Duration,
+    /// If no other member can be asked.
+    pub sole: Duration,
+}
+
+impl Timeouts {
+    /// For a renewal that starts when a third of the TTL has passed.
+    pub fn of_renewal(ttl: Duration) -> Timeouts {
+        Timeouts { first: ttl / 6, later: ttl / 3, sole: ttl }
+    }
+}
+
+impl Request {
+    pub fn new(method: Method, path: String, body: Option<&Value>) -> Request {
+        Request {
+            method,
+            path,
+            body: body.map(Value::to_string).unwrap_or_default().into(),
+            is_repeatable: true,
+            timeouts: Timeouts { first: FIRST_ANSWER_TIMEOUT, later: ANSWER_TIMEOUT, sole: ANSWER_TIMEOUT },
+            retry_for: None,
+        }
+    }
+
+    /// A POST to Althing's own API.
+    pub fn post(path: &str, body: &Value) -> Request {
+        Request::new(Method::POST, format!("/althing/v1/{path}"), Some(body))
+    }
+
+    /// A GET from Althing's own API.
+    pub fn get(path: &str) -> Request {
+        Request::new(Method::GET, format!("/althing/v1/{path}"), None)
+    }
+}
+
+#[derive(Debug)]
+pub(crate) enum Failure {
+    Refused(Refusal),
+    Unanswered(Error),
+}
+
+#[derive(Debug, Default, Deserialize)]
+pub(crate) struct Refusal {
+    #[serde(skip)]
+    pub status: u16,
+    /// Whether an earlier try may have arrived, so that this refusal may be its effect.
+    #[serde(skip)]
+    pub is_of_repeat: bool,
+    #[serde(rename = "error")]
+    pub code: String,
+    pub message: String,
+    pub reason: Option<AbortReason>,
+}
+
+#[derive(Debug, Deserialize)]
+pub(crate) struct AbortReason {
+    pub kind: AbortKind,
+    pub lost_lock: Option<String>,
+}
+
+impl Refusal {
+    /// The registry and proxies answer in plain text.
+    pub fn parse(status: u16, body: &[u8]) -> Refusal {
+        let plain =
+            |_| Refusal { message: String::from_utf8_lossy(body).trim().to_owned(), ..Refusal::default() };
+        Refusal { status, ..serde_json::from_slice(body).unwrap_or_else(plain) }
+    }
+}
+
+impl From<Failure> for Error {
+    fn from(failure: Failure) -> Error {
+        match failure {
+            Failure::Refused(Refusal { status, code, message, .. }) => {
+                Error::Refused { status, code, message }
+            }
+            Failure::Unanswered(error) => error,
+        }
+    }
+}
+
+/// Escapes a path segment or a query value.
+pub(crate) fn escape(text: &str) -> PercentEncode<'_> {
+    const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_');
+    utf8_percent_encode(text, RESERVED)
+}
+
+pub(crate) fn random_id() -> String {
+    let bytes = ring::rand::generate(&SystemRandom::new()).expect("the system has a source of randomness");
+    format!("{:032x}", u128::from_le_bytes(bytes.expose()))
+}
+
+/// Rounds up.
+pub(crate) fn whole_seconds(duration: Duration) -> u64 {
+    duration.as_secs().saturating_add(u64::from(duration.subsec_nanos() > 0))
+}
