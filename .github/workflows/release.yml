@@ -12,7 +12,7 @@ jobs:
     runs-on: ubuntu-24.04
     # The packages need this system's glibc or a newer one, and the image takes its libraries from here.
     container: docker.io/library/rust:1.95-bookworm
-    timeout-minutes: 180
+    timeout-minutes: 300
     permissions:
       contents: read
     steps:
@@ -26,9 +26,11 @@ jobs:
           grep -Fx "appVersion: $version" ops/helm/althing/Chart.yaml
       - name: Update the libraries and certificates that go into the image
         run: apt-get update && apt-get install --yes libc6 libgcc-s1 ca-certificates
-      - run: cargo xtask package
+      - run: rustup component add llvm-tools
+      - name: Build, train, build again and package
+        run: cargo xtask package
       - name: Install the Debian package
-        run: dpkg --install target/package/*.deb && althing version
+        run: dpkg --install target/package/*.deb && althing version | grep -F 'profile-guided build'
       - uses: actions/upload-artifact@v6
         with:
           name: package

@@ -3,9 +3,9 @@
 use std::path::PathBuf;
 
 use crate::command::{self, Profile};
-use crate::released;
+use crate::{dist, released};
 
-/// One call of Cargo.
+/// What makes one program or several.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Build {
     /// The development build of the server, and `e2e`.
@@ -18,8 +18,10 @@ pub enum Build {
     Simulator,
     /// Another program, optimised.
     Tuned(&'static str),
-    /// The server as it ships.
+    /// The server of `cargo build --release`.
     Release,
+    /// The server as it is packaged: the release build, guided by a profile.
+    Dist,
     /// The server at the commit of a release.
     Released(&'static str),
 }
@@ -44,6 +46,8 @@ const EXPLOREBANK: Program = Program { build: Build::Simulator, file: "exploreba
 pub const SIM_CLUSTER: Program = Program::tuned("sim-cluster");
 pub const TUNED_BENCH: Program = Program::tuned("bench");
 pub const RELEASE: Program = Program { build: Build::Release, file: "althing" };
+pub const DIST: Program = Program { build: Build::Dist, file: "althing" };
+const TRAINING: Program = Program::harness(dist::TRAINER);
 
 impl Build {
     pub fn name(self) -> &'static str {
@@ -52,6 +56,7 @@ impl Build {
             Build::Tests => "tests",
             Build::Simulator => "simulator",
             Build::Release => "release",
+            Build::Dist => "dist",
             Build::Harness(name) | Build::Tuned(name) | Build::Released(name) => name,
         }
     }
@@ -73,6 +78,7 @@ impl Build {
             }
             Build::Tuned(file) => Profile::Tuning.build(&[file]),
             Build::Release => Profile::Release.build(&[]),
+            Build::Dist => dist::build(),
             Build::Released(commit) => released::build(commit),
         }
     }
@@ -95,9 +101,11 @@ impl Program {
             "first" => released(released::FIRST),
             "previous" => released(released::PREVIOUS),
             "latest" => released(released::LATEST),
-            file => [ALTHING, E2E, BENCH, NEMESIS, SIM, BUGBANK, KNOWN_SEEDS, EXPLOREBANK, SIM_CLUSTER]
-                .into_iter()
-                .find(|program| program.file == file),
+            file => {
+                [ALTHING, E2E, BENCH, NEMESIS, SIM, BUGBANK, KNOWN_SEEDS, EXPLOREBANK, SIM_CLUSTER, TRAINING]
+                    .into_iter()
+                    .find(|program| program.file == file)
+            }
         }
     }
 
@@ -107,6 +115,7 @@ impl Program {
             Build::Development | Build::Tests | Build::Harness(_) => Profile::Development,
             Build::Simulator | Build::Tuned(_) => Profile::Tuning,
             Build::Release => Profile::Release,
+            Build::Dist => return dist::path(),
             Build::Released(commit) => return released::path(commit),
         };
         profile.dir().join(self.file)

@@ -1,6 +1,7 @@
 //! Running other programs in the workspace's root, so that what they print is what a person would see.
 
 use std::ffi::OsString;
+use std::fs::File;
 use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitStatus, Stdio};
@@ -22,7 +23,7 @@ pub fn target_dir() -> PathBuf {
 pub enum Profile {
     /// What `cargo run` and `cargo test` build, and every harness.
     Development,
-    /// What users install, what is packaged and what benchmarks measure.
+    /// What `cargo install` builds. Packages add a profile to it.
     Release,
     /// Optimised and incremental: for campaigns, and for programs that generate measured load.
     Tuning,
@@ -114,6 +115,15 @@ pub fn output(command: &mut Command) -> anyhow::Result<String> {
     let output = output.with_context(|| format!("cannot start {}", command.get_program().display()))?;
     succeeded(command, output.status)?;
     Ok(String::from_utf8(output.stdout)?)
+}
+
+/// The SHA-256 of a file, in hexadecimal.
+///
+/// # Errors
+/// It cannot be read.
+pub fn sha256(file: &Path) -> anyhow::Result<String> {
+    let printed = output(Command::new("sha256sum").stdin(File::open(file)?))?;
+    Ok(printed.split(' ').next().context("sha256sum printed nothing")?.to_owned())
 }
 
 /// How a command ended, and what it printed to both of its streams.

@@ -3,14 +3,15 @@
 //! Only those crates and their dependents are compiled again. Tests are not compiled, so their lines do not count.
 
 use std::collections::BTreeMap;
+use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::{env, fs};
 
 use anyhow::{Context, ensure};
 
 use crate::command::{Profile, output, root, run, target_dir};
 use crate::layers::SERVER;
+use crate::llvm;
 
 const PERCENT_MIN: f64 = 50.0;
 
@@ -28,7 +29,8 @@ struct Lines {
 /// # Errors
 /// LLVM's tools are missing, a seed fails, or the total is below the floor.
 pub fn measure(arguments: &[String]) -> anyhow::Result<()> {
-    let (mut merge, mut export) = (llvm_tool("llvm-profdata")?, llvm_tool("llvm-cov")?);
+    let (mut merge, mut export) =
+        (Command::new(llvm::tool("llvm-profdata")?), Command::new(llvm::tool("llvm-cov")?));
     let dir = target_dir().join("coverage");
     let (program, counters) = (build(&dir)?, tempfile::tempdir()?);
     let seeds = run(Command::new(&program)
@@ -64,20 +66,6 @@ impl Lines {
     fn print(self, name: &str) {
         println!("{name:<24} {:>6} of {:>6} lines {:>6.1} %", self.run, self.all, self.percent());
     }
-}
-
-/// From `$LLVM_BIN`, or else from rustup's component.
-fn llvm_tool(name: &str) -> anyhow::Result<Command> {
-    let libraries = output(Command::new("rustc").args(["--print", "target-libdir"]))?;
-    let tool = env::var_os("LLVM_BIN")
-        .map_or(Path::new(libraries.trim()).with_file_name("bin"), PathBuf::from)
-        .join(name);
-    ensure!(
-        tool.is_file(),
-        "{} is missing: run `rustup component add llvm-tools`, or set LLVM_BIN to the tools of the LLVM that `rustc -vV` names",
-        tool.display()
-    );
-    Ok(Command::new(tool))
 }
 
 fn build(dir: &Path) -> anyhow::Result<PathBuf> {

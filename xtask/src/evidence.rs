@@ -32,7 +32,7 @@ use crate::builds::{Build, SIM_CLUSTER};
 use crate::check::results::{Entry, Verdict, summarize};
 use crate::check::row::{Row, Step};
 use crate::check::table::TABLE;
-use crate::{command, package, tasks};
+use crate::{command, tasks};
 
 const CAMPAIGN_MINUTES_MAX: u32 = 15;
 
@@ -42,7 +42,7 @@ pub struct EvidenceArgs {
     /// Only these parts [default: all that have not passed at this commit]
     #[arg(value_parser = PossibleValuesParser::new(Part::all().map(Part::name)))]
     parts: Vec<String>,
-    /// Test this optimised build, instead of making the release build
+    /// Test this optimised build, instead of making the package's binary
     #[arg(long, value_name = "FILE")]
     althing: Option<PathBuf>,
     /// Build nothing, and take althing, e2e, sim-cluster, nemesis, bench and stock-client from here, as far as they are needed
@@ -115,7 +115,7 @@ pub fn run(args: &EvidenceArgs) -> anyhow::Result<()> {
     summarize(entries, begun.elapsed().as_secs(), "cargo xtask evidence")
 }
 
-/// Runs one part on the release build, for `cargo xtask check`.
+/// Runs one part on the package's binary, for `cargo xtask check`.
 ///
 /// # Errors
 /// As [`run`].
@@ -126,7 +126,7 @@ pub fn run_row(row: &'static Row) -> anyhow::Result<()> {
 
 fn run_and_save(part: Part, commit: String, programs: &Programs, minutes: u32) -> anyhow::Result<()> {
     let version = (part.server() == Program::Althing).then(|| programs.version()).transpose()?;
-    let sha256 = Some(package::sha256(programs.path(part.server()))?);
+    let sha256 = Some(command::sha256(programs.path(part.server()))?);
     let outcome = part.run(programs, &commit, minutes).unwrap_or_else(|error| {
         eprintln!("error: {error:#}");
         Outcome::default()
@@ -145,7 +145,7 @@ impl Method {
     pub fn build(self) -> Build {
         match self {
             Method::Campaign(campaigns::Runner::Cluster) => SIM_CLUSTER.build,
-            _ => Build::Release,
+            _ => Build::Dist,
         }
     }
 }
@@ -176,7 +176,7 @@ impl Part {
 
     /// The program that has the code under test.
     fn server(self) -> Program {
-        if self.method.build() == Build::Release { Program::Althing } else { Program::SimCluster }
+        if self.method.build() == Build::Dist { Program::Althing } else { Program::SimCluster }
     }
 
     fn programs(self) -> Vec<Program> {

@@ -16,6 +16,7 @@ mod layers;
 mod ledger;
 mod links;
 mod lints;
+mod llvm;
 mod needs;
 mod nginx_guards;
 mod one_build;
@@ -42,17 +43,17 @@ enum Task {
     /// One row or build of `check`, which starts a process for each
     #[command(hide = true)]
     Job { name: String, scope: Vec<String> },
-    /// Run other projects' suites, the campaigns and the benchmarks on the release build, and write the results into the manual
+    /// Run other projects' suites, the campaigns and the benchmarks on the package's binary, and write the results into the manual
     Evidence(evidence::EvidenceArgs),
-    /// Write a tarball, a .deb, a container image and their checksums to target/package
+    /// Make the profile-guided build, and write a tarball, a .deb, a container image and their checksums to target/package
     Package {
-        /// Package this build, such as target/dist/althing, instead of compiling one
+        /// Package this build, such as target/release/althing, instead of the profile-guided one
         #[arg(long, value_name = "FILE")]
         binary: Option<PathBuf>,
     },
     /// Rebuild the committed bundles of the dashboard and the lab
     Web,
-    /// Build target/dist/althing with profile-guided optimisation
+    /// Make only the profile-guided build, target/dist/althing: build, train, and build again
     Dist,
     /// Search for broken promises: `althing sim` with these arguments; `sim cluster` simulates whole servers
     Sim {
@@ -123,7 +124,7 @@ fn run(task: Task) -> anyhow::Result<ExitCode> {
         Task::Evidence(args) => evidence::run(&args),
         Task::Package { binary } => package::run(binary).map(drop),
         Task::Web => web::update(),
-        Task::Dist => dist::dist(),
+        Task::Dist => dist::build(),
         Task::Sim { arguments } => tasks::sim(&arguments),
         Task::Coverage { arguments } => coverage::measure(&arguments),
         Task::Replay { line } => tasks::replay(&line),

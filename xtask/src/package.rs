@@ -14,7 +14,8 @@ use std::process::Command;
 
 use anyhow::{Context, ensure};
 
-use crate::command::{self, Profile, output, root, target_dir};
+use crate::builds::DIST;
+use crate::command::{self, output, root, sha256, target_dir};
 
 /// The scripts that dpkg runs.
 const MAINTAINER_SCRIPTS: [&str; 3] = ["ops/debian/postinst", "ops/debian/prerm", "ops/debian/postrm"];
@@ -55,17 +56,14 @@ pub struct Packages {
     pub image: PathBuf,
 }
 
-/// Packages `binary`, or else the release build.
+/// Packages `binary`, or else the profile-guided build.
 ///
 /// # Errors
 /// The build fails, the binary is of another version, or `objcopy`, `objdump`, `tar` or `dpkg-deb` is missing.
 pub fn run(binary: Option<PathBuf>) -> anyhow::Result<Packages> {
     let binary = match binary {
         Some(path) => path.canonicalize().with_context(|| format!("cannot find {}", path.display()))?,
-        None => {
-            command::cargo(&["build", "--release", "--locked"])?;
-            Profile::Release.dir().join("althing")
-        }
+        None => DIST.built()?,
     };
     check_version(&output(Command::new(&binary).arg("version"))?)?;
     let (out, staging) = (target_dir().join("package"), tempfile::tempdir()?);
@@ -115,16 +113,6 @@ fn checksums(files: &[&Path]) -> anyhow::Result<String> {
         Ok(format!("{}  {}\n", sha256(file)?, name.display()))
     };
     files.iter().map(line).collect()
-}
-
-/// A file's checksum, in hexadecimal.
-/// The SHA-256 of a file, in hexadecimal.
-///
-/// # Errors
-/// It cannot be read.
-pub fn sha256(file: &Path) -> anyhow::Result<String> {
-    let printed = output(Command::new("sha256sum").stdin(fs::File::open(file)?))?;
-    Ok(printed.split(' ').next().context("sha256sum printed nothing")?.to_owned())
 }
 
 /// Lays out the installed tree below `prefix`, and moves the binary's symbols into `debug`.

@@ -6,7 +6,7 @@ use std::process::{Command, Stdio};
 use anyhow::Context;
 
 use crate::builds::{
-    BENCH, BUGBANK, E2E, NEMESIS, RELEASE, SIM, SIM_CLUSTER, TUNED_BENCH, TUNED_KNOWN_SEEDS,
+    BENCH, BUGBANK, DIST, E2E, NEMESIS, Program, RELEASE, SIM, SIM_CLUSTER, TUNED_BENCH, TUNED_KNOWN_SEEDS,
 };
 use crate::command::{Profile, cargo, root, run, target_dir};
 use crate::needs::{self, Need};
@@ -63,7 +63,7 @@ pub fn e2e(arguments: &[String]) -> anyhow::Result<()> {
 /// # Errors
 /// A promise was broken, the run could not take place, or the build fails.
 pub fn nemesis(arguments: &[String]) -> anyhow::Result<()> {
-    let server = shipped_server(arguments, &["--list", "--plan", "--check"])?;
+    let server = server_flag(RELEASE, arguments, &["--list", "--plan", "--check"])?;
     run(Command::new(NEMESIS.built()?).args(arguments).args(server))
 }
 
@@ -78,16 +78,18 @@ pub fn bench(arguments: &[String]) -> anyhow::Result<()> {
         needs::provide(needs::OF_PEERS)?;
         stock_client()?;
     }
-    run(bench_command(&bench)?.args(arguments).args(shipped_server(arguments, &["page"])?))
+    // Budgets of instructions need a build that is the same each time, and no two trainings are.
+    let server = if is_one_of(&["instructions"]) { RELEASE } else { DIST };
+    run(bench_command(&bench)?.args(arguments).args(server_flag(server, arguments, &["page"])?))
 }
 
-/// Makes the release build, and returns the flag that names it. There is none if the arguments name another binary, or have one of
+/// Builds the server, and returns the flag that names it. There is none if the arguments name another binary, or have one of
 /// the words with which a harness starts no server.
-fn shipped_server(arguments: &[String], serverless: &[&str]) -> anyhow::Result<Option<String>> {
+fn server_flag(server: Program, arguments: &[String], serverless: &[&str]) -> anyhow::Result<Option<String>> {
     if has_any(arguments, &[&["--althing"], &HELP[..], serverless].concat()) {
         return Ok(None);
     }
-    let path = RELEASE.built()?;
+    let path = server.built()?;
     // Relative, because the ledger keeps the arguments of a failed run.
     Ok(Some(format!("--althing={}", path.strip_prefix(root()).unwrap_or(&path).display())))
 }

@@ -12,6 +12,7 @@ use crate::net;
 
 const CREATE: i32 = 1;
 const EXISTS: i32 = 3;
+const GET_DATA: i32 = 4;
 const SET_DATA: i32 = 5;
 const GET_CHILDREN: i32 = 8;
 const SYNC: i32 = 9;
@@ -51,7 +52,7 @@ impl Set for Znodes {
     fn insert(&self, session: &mut Session, number: u64) -> anyhow::Result<()> {
         let acl =
             [&1_i32.to_be_bytes()[..], &ALL_PERMISSIONS.to_be_bytes(), &buffer(b"world"), &buffer(b"anyone")];
-        let (path, data, flags) = (buffer(format!("/n{number}").as_bytes()), buffer(b"data"), vec![0; 4]);
+        let (path, data, flags) = (path_of(number), buffer(b"data"), vec![0; 4]);
         session.call(CREATE, &[path, data, acl.concat(), flags].concat()).map(drop)
     }
 
@@ -123,6 +124,30 @@ impl Session {
         self.reply(PING_XID).map(drop)
     }
 
+    /// Sets the data of these numbers' nodes. All requests are sent before a reply is read.
+    ///
+    /// # Errors
+    /// The member does not answer, or a node does not exist.
+    pub fn set_data(&mut self, numbers: &[u64], data: &[u8]) -> anyhow::Result<()> {
+        let first = self.xid + 1;
+        for &number in numbers {
+            self.request(
+                SET_DATA,
+                &[path_of(number), buffer(data), ANY_VERSION.to_be_bytes().into()].concat(),
+            )?;
+        }
+        (first..=self.xid).try_for_each(|xid| self.reply(xid).map(drop))
+    }
+
+    /// The data of a number's node.
+    ///
+    /// # Errors
+    /// As for [`Session::set_data`].
+    pub fn data(&mut self, number: u64) -> anyhow::Result<Vec<u8>> {
+        let reply = self.call(GET_DATA, &[path_of(number), vec![0]].concat())?;
+        Ok(reply.get(4..4 + usize::try_from(int(&reply)?)?).context("a short reply")?.to_vec())
+    }
+
     fn call(&mut self, opcode: i32, body: &[u8]) -> anyhow::Result<Vec<u8>> {
         self.request(opcode, body)?;
         self.reply(self.xid)
@@ -158,6 +183,10 @@ impl Drop for Session {
     fn drop(&mut self) {
         self.request(CLOSE_SESSION, &[]).ok(); // or it expires
     }
+}
+
+fn path_of(number: u64) -> Vec<u8> {
+    buffer(format!("/n{number}").as_bytes())
 }
 
 fn buffer(bytes: &[u8]) -> Vec<u8> {

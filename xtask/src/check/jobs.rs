@@ -37,7 +37,8 @@ pub fn plan(mut selection: Vec<Selected>) -> Vec<Job> {
                 jobs.push(Job {
                     name,
                     scope,
-                    sharing: Sharing::Background,
+                    // Its training runs clusters, which need the cores and the ports.
+                    sharing: if build == Build::Dist { Sharing::Alone } else { Sharing::Background },
                     after: Vec::new(),
                     is_shown: false,
                 });

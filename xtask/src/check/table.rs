@@ -4,7 +4,7 @@
 //!
 //! | then | says |
 //! |---|---|
-//! | `runs`, `calls` | Its steps. A word with `$` is a program, which is built first: `$althing` is the development build, `$release` the shipped one, and `$latest`, `$previous` and `$first` are releases |
+//! | `runs`, `calls` | Its steps. A word with `$` is a program, which is built first: `$althing` is the development build, `$release` the optimised one, and `$latest`, `$previous` and `$first` are releases |
 //! | `on` | A build that it needs without naming it in a command |
 //! | `needs` | What the machine must have. Every suite of `e2e` also gets [`OF_SUITES`] |
 //! | `guards`, `guarding` | The crates, paths and file endings whose change calls for it. A suite also guards its own sources |
@@ -16,7 +16,7 @@ use super::audit;
 use super::change::Change;
 use super::row::Sharing::{AllLanes, Background, FixedPorts};
 use super::row::{Row, evidence, full, gate, guarding};
-use crate::builds::Build::{Development, Release, Simulator, Tests};
+use crate::builds::Build::{Development, Dist, Release, Simulator, Tests};
 use crate::builds::PLANTED_SERVER;
 use crate::evidence::Method::{Benchmarks, Campaign, Comparison, Suite};
 use crate::evidence::campaigns::Runner;
@@ -347,11 +347,14 @@ fn shipped() -> Vec<Vec<Row>> { vec![
     guarding(".github/", [
         full("package/workflow", 5 * S).calls(package::checks::workflow).needs(&[SHELLCHECK, Conda("actionlint", "actionlint")]),
     ]),
-    guarding("xtask/src/package xtask/src/package.rs testing/e2e/packages", [
-        full("package/tarball", 5 * MIN).calls(package::checks::tarball).on(Development).on(Release).needs(OF_SUITES),
-        full("systemd", 5 * MIN).calls(package::checks::systemd).on(Release)
+    guarding("training", [
+        full("package/training", 3 * MIN).runs("$training --percent 1 --althing $release"),
+    ]),
+    guarding("xtask/src/dist xtask/src/dist.rs xtask/src/package xtask/src/package.rs testing/e2e/packages", [
+        full("package/tarball", 5 * MIN).calls(package::checks::tarball).on(Development).on(Dist).needs(OF_SUITES),
+        full("systemd", 5 * MIN).calls(package::checks::systemd).on(Dist)
             .needs(&[Root, IP, OPENSSL, Package("python3"), Package("systemd")]).guards("ops/systemd ops/debian ops/althing.yaml"),
-        full("kubelet", 20 * MIN).calls(package::checks::kubelet).on(Release)
+        full("kubelet", 20 * MIN).calls(package::checks::kubelet).on(Dist)
             .needs(&[Root, Micromamba, IP, OPENSSL, Package("python3"), Package("nftables")]).guards("ops/helm"),
     ]),
     guarding("ops/helm *Containerfile .dockerignore", [

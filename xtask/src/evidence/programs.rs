@@ -119,7 +119,7 @@ impl Program {
 
     fn build(self) -> anyhow::Result<PathBuf> {
         match self {
-            Program::Althing => builds::RELEASE.built(),
+            Program::Althing => builds::DIST.built(),
             Program::E2e => builds::E2E.built(),
             Program::SimCluster => builds::SIM_CLUSTER.built(),
             Program::Nemesis => builds::NEMESIS.built(),

@@ -2,7 +2,7 @@
 
 use std::process::Command;
 
-use crate::builds::{E2E, RELEASE};
+use crate::builds::{DIST, E2E};
 use crate::command::run;
 use crate::{needs, released};
 
@@ -19,7 +19,7 @@ pub fn workflow() -> anyhow::Result<()> {
 /// # Errors
 /// A check fails.
 pub fn tarball() -> anyhow::Result<()> {
-    let tarball = super::run(Some(RELEASE.path()))?.tarball;
+    let tarball = super::run(Some(DIST.path()))?.tarball;
     let dir = tempfile::tempdir()?;
     run(Command::new("tar").arg("-xf").arg(tarball).args(["--strip-components=1", "-C"]).arg(dir.path()))?;
     let althing = dir.path().join("bin/althing");
@@ -37,7 +37,7 @@ pub fn tarball() -> anyhow::Result<()> {
 /// # Errors
 /// A check fails.
 pub fn systemd() -> anyhow::Result<()> {
-    run(script("unit.py").arg(super::run(Some(RELEASE.path()))?.deb))
+    run(script("unit.py").arg(super::run(Some(DIST.path()))?.deb))
 }
 
 /// Runs the Helm chart and the image on a real kubelet.
@@ -45,7 +45,7 @@ pub fn systemd() -> anyhow::Result<()> {
 /// # Errors
 /// A check fails.
 pub fn kubelet() -> anyhow::Result<()> {
-    let packages = super::run(Some(RELEASE.path()))?;
+    let packages = super::run(Some(DIST.path()))?;
     run(script("chart.py").args([packages.deb, packages.image]).args(["--released", released::PREVIOUS]))
 }
 

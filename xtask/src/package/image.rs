@@ -11,8 +11,8 @@ use std::process::Command;
 use anyhow::{Context, bail, ensure};
 use serde_json::{Map, Value, json};
 
-use super::{VERSION, install, sha256};
-use crate::command::{output, root, run};
+use super::{VERSION, install};
+use crate::command::{output, root, run, sha256};
 
 /// The name under which `docker load` and `ctr images import` store the image.
 const REPOSITORY: &str = "docker.io/library/althing";

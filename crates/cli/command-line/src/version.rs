@@ -9,15 +9,20 @@ use report::output;
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 
+/// `instrumented` or `profile-guided`, in the two builds of `cargo xtask dist`.
+const BUILD_KIND: Option<&str> = option_env!("ALTHING_BUILD_KIND");
+
 /// What `althing --version` prints after the program's name.
 pub static FLAG_TEXT: LazyLock<String> = LazyLock::new(|| with_notice(VERSION));
 
-/// `althing version`.
+/// `althing version`. The kind of build ends the line, so that the other words keep their places.
 pub fn print(json: bool) -> Outcome {
     if !json {
-        return output::line(with_notice(&format!("althing {VERSION} (speaks the etcd v3 API)")));
+        let kind = BUILD_KIND.map(|kind| format!(" ({kind} build)")).unwrap_or_default();
+        return output::line(with_notice(&format!("althing {VERSION} (speaks the etcd v3 API){kind}")));
     }
-    let mut fields = serde_json::json!({ "althing": VERSION, "api": "etcd v3" });
+    let build = BUILD_KIND.unwrap_or(if DEVELOPMENT_NOTICE.is_some() { "development" } else { "release" });
+    let mut fields = serde_json::json!({ "althing": VERSION, "api": "etcd v3", "build": build });
     if let Some(notice) = DEVELOPMENT_NOTICE {
         fields["notice"] = notice.into();
     }

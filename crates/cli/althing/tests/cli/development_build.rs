@@ -17,6 +17,7 @@ fn the_notice_follows_the_version() {
     }
     let json: serde_json::Value = serde_json::from_str(&stdout_of(&["version", "--json"])).unwrap();
     assert_eq!(json["althing"], VERSION);
+    assert_eq!(json["build"], "development");
     assert!(has_notice(json["notice"].as_str().unwrap()));
 }
 
