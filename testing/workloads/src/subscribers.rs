@@ -154,11 +154,7 @@ impl Subscribers {
         }
         for (name, fault, _) in SUBSCRIPTIONS {
             let is_named = report.contains(&format!("{name} of the topic"));
-            // With authentication, a condition names no topic.
-            ensure!(
-                is_named == (fault != Fault::None && net::token().is_none()),
-                "doctor is wrong about {name}"
-            );
+            ensure!(is_named == (fault != Fault::None), "doctor is wrong about {name}");
         }
         Ok(())
     }
