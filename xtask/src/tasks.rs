@@ -14,7 +14,7 @@ use crate::needs::{self, Need};
 const HELP: [&str; 2] = ["--help", "-h"];
 
 /// The benchmarks that generate load in their own process, which must be optimised. The others start clients.
-const LOADING_IN_PROCESS: [&str; 2] = ["complaints", "transactions"];
+const LOADING_IN_PROCESS: [&str; 3] = ["complaints", "peers", "transactions"];
 
 /// `althing sim`, or after `cluster` the simulation of the whole server.
 ///
@@ -98,16 +98,14 @@ fn has_any(arguments: &[String], words: &[&str]) -> bool {
     arguments.iter().filter_map(|argument| argument.split('=').next()).any(|word| words.contains(&word))
 }
 
-/// Builds the etcd client of `bench peers` with optimisation, puts it beside `bench`, and returns where it is.
+/// Builds the etcd client of `bench peers` with optimisation, and returns where it is: beside the optimised `bench`.
 ///
 /// # Errors
 /// The build fails.
 pub fn stock_client() -> anyhow::Result<PathBuf> {
     needs::provide(&[Need::Protoc])?;
     cargo(&["build", "--profile", "tuning", "--package", "stock-client", "--features", "etcd-client"])?;
-    let path = BENCH.path().with_file_name("stock-client");
-    std::fs::copy(Profile::Tuning.dir().join("stock-client"), &path)?;
-    Ok(path)
+    Ok(Profile::Tuning.dir().join("stock-client"))
 }
 
 /// A command for this `bench`, with its data on disk: where temporary files often are, in memory, a durable write costs nothing.

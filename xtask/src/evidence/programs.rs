@@ -123,7 +123,7 @@ impl Program {
             Program::E2e => builds::E2E.built(),
             Program::SimCluster => builds::SIM_CLUSTER.built(),
             Program::Nemesis => builds::NEMESIS.built(),
-            Program::Bench => builds::BENCH.built(),
+            Program::Bench => builds::TUNED_BENCH.built(),
             Program::StockClient => tasks::stock_client(),
         }
     }
