@@ -98,7 +98,7 @@ pub fn start(context: &Context, setup: &mut Setup) -> Result<Arc<Cluster>, Failu
 impl Archive {
     async fn run(self: Arc<Self>) {
         let Ok(default) = self.cluster.host().keyspace(DEFAULT) else { return };
-        default.while_leading(|epoch| self.clone().lead(epoch)).await;
+        tokio::join!(self.create_destination(), default.while_leading(|epoch| self.clone().lead(epoch)));
     }
 
     async fn lead(self: Arc<Self>, epoch: u64) {

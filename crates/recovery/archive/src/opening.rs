@@ -34,6 +34,18 @@ struct Claim {
 }
 
 impl Archive {
+    /// Clients are served shortly before the first timeline begins. A listing must then find an empty destination, and not a wrong path.
+    /// Once the cluster has a timeline, a missing directory may be a volume that is not mounted, so it is left alone.
+    pub(crate) async fn create_destination(&self) {
+        let keyspaces = self.cluster.keyspaces();
+        keyspaces.default_store().wait_ready().await;
+        if Record::read(keyspaces).is_ok_and(|record| !matches!(record.ancestry, Ancestry::Archiving(_)))
+            && let Err(error) = self.destination.create_directory("").await
+        {
+            tracing::warn!("cannot create the directory of the continuous archive: {}", with_sources(&error));
+        }
+    }
+
     /// `stop` is why this leader's last writer has stopped.
     pub(crate) async fn open(&self, epoch: u64, stop: Option<Stop>) -> Result<Opened, Error> {
         let (keyspaces, settings) = (self.cluster.keyspaces(), self.settings());

@@ -30,6 +30,16 @@ async fn a_directory_tells_a_missing_file_from_a_short_one() {
 }
 
 #[tokio::test]
+async fn a_destination_can_be_created_before_its_first_file() {
+    let root = tempfile::tempdir().unwrap();
+    let path = root.path().join("new/backups");
+    let destination = Destination::open(path.to_str().unwrap()).unwrap();
+    assert!(!path.exists());
+    destination.create_directory("").await.unwrap();
+    assert_eq!(path.read_dir().unwrap().count(), 0);
+}
+
+#[tokio::test]
 async fn a_timeline_that_has_vanished_is_not_created_again() {
     let root = tempfile::tempdir().unwrap();
     let destination = Destination::open(root.path().to_str().unwrap()).unwrap();

@@ -68,12 +68,19 @@ impl Destination {
         contents: Bytes,
         options: PutOptions,
     ) -> Result<()> {
-        self.in_directory(directory, |path| DirBuilder::new().recursive(true).mode(0o700).create(path))
-            .await?;
+        self.create_directory(directory).await?;
         let (store, path) = (self.store.clone(), self.path(directory).join(file));
         let written =
             self.in_time(async move { store.put_opts(&path, contents.into(), options).await }).await;
         written.map(drop).map_err(|error| self.failure(error))
+    }
+
+    /// Creates the directory `name` unless it exists. The empty name is the destination itself. S3 gets no request.
+    pub fn create_directory<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<()>> {
+        Box::pin(async move {
+            let create = |path: PathBuf| DirBuilder::new().recursive(true).mode(0o700).create(path);
+            self.in_directory(name, create).await.map(drop)
+        })
     }
 
     /// Fails with `Missing` if `name` does not exist, as when a volume is not mounted. S3 has no directories, so it passes there.
