@@ -220,9 +220,11 @@ impl Session {
     }
 
     async fn receive_cuts(&self, source: &Source, failures: &Failures) {
+        // The first cut after an outage can take minutes, and the outage's error must not be reported for that long.
+        let clear_failure = || _ = failures.record(Task::Receive, Ok(()));
         loop {
             let next_cut = Instant::now() + source.cut_period();
-            let outcome = match (self.receive_cut(source).await, source) {
+            let outcome = match (self.receive_cut(source, &clear_failure).await, source) {
                 (Ok(()), Source::Archived(archived)) => archived.check_goes_on().await,
                 (outcome, _) => outcome,
             };

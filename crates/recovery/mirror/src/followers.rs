@@ -53,7 +53,10 @@ pub(crate) struct Contacts {
 
 struct LastCall {
     at: Instant,
+    /// The mirror has stored the entries up to these slots.
     slots: BTreeMap<GroupId, Slot>,
+    /// The cursors of its last fetch from this member.
+    fetch_slots: BTreeMap<GroupId, Slot>,
     lag_ms: Option<u64>,
     /// [`Mirror::logged_bytes`] then.
     logged_bytes: u64,
@@ -72,6 +75,23 @@ impl Contacts {
     /// The mirrors that have called at all.
     pub(crate) fn ids(&self) -> Vec<u64> {
         self.ids_within(Duration::MAX)
+    }
+
+    /// Returns the cursors up to which the mirror has stored its entries. A fetch that continues a cut is sent while the last answer
+    /// is being stored, so the logs must keep that answer's entries for one more call.
+    pub(crate) fn record_fetch(&self, id: u64, cursors: &[Cursor], continues_cut: bool) -> Vec<Cursor> {
+        let mut stored = cursors.to_vec();
+        let mut calls = lock(&self.calls);
+        let Some(call) = calls.get_mut(&id) else { return stored };
+        let previous = std::mem::replace(&mut call.fetch_slots, slots_of(cursors));
+        if continues_cut {
+            for cursor in &mut stored {
+                if let Some(slot) = previous.get(&cursor.group).max(call.slots.get(&cursor.group)) {
+                    cursor.slot = cursor.slot.min(*slot);
+                }
+            }
+        }
+        stored
     }
 
     fn ids_within(&self, age: Duration) -> Vec<u64> {
@@ -112,11 +132,12 @@ impl Mirror {
     }
 
     fn on_notice(&self, Notice { mirror, cursors, lag_ms }: Notice) {
-        let slots = cursors.iter().map(|cursor| (cursor.group, cursor.slot)).collect();
+        let slots = slots_of(&cursors);
         let mut calls = lock(&self.contacts.calls);
+        let fetch_slots = calls.remove(&mirror).map(|call| call.fetch_slots).unwrap_or_default();
         calls.insert(
             mirror,
-            LastCall { at: Instant::now(), slots, lag_ms, logged_bytes: self.logged_bytes() },
+            LastCall { at: Instant::now(), slots, fetch_slots, lag_ms, logged_bytes: self.logged_bytes() },
         );
         if calls.len() > Followers::COUNT_MAX {
             let oldest = calls.values().map(|call| call.at).min();
@@ -212,9 +233,37 @@ impl Mirror {
     }
 }
 
+fn slots_of(cursors: &[Cursor]) -> BTreeMap<GroupId, Slot> {
+    cursors.iter().map(|cursor| (cursor.group, cursor.slot)).collect()
+}
+
 fn decode(record: &[u8]) -> Result<Followers> {
     match record {
         [] => Ok(Followers::default()),
         _ => serde_json::from_slice(record).map_err(Error::UndecodableFollowers),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn logs_keep_the_answer_that_a_mirror_may_still_be_storing() {
+        let at = |slot| [Cursor { group: GroupId(0), slot: Slot(slot), fingerprint: None }];
+        let contacts = Contacts::new();
+        let call = LastCall {
+            at: Instant::now(),
+            slots: slots_of(&at(10)),
+            fetch_slots: BTreeMap::new(),
+            lag_ms: None,
+            logged_bytes: 0,
+        };
+        lock(&contacts.calls).insert(1, call);
+        for (asked, continues_cut, stored) in
+            [(20, true, 10), (30, true, 20), (25, false, 25), (35, true, 25), (40, false, 40)]
+        {
+            assert_eq!(contacts.record_fetch(1, &at(asked), continues_cut)[0].slot, Slot(stored), "{asked}");
+        }
     }
 }

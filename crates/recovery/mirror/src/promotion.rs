@@ -27,7 +27,7 @@ impl Mirror {
     pub(crate) async fn force(self: &Arc<Self>, role: &Role) -> Result<()> {
         let session = self.session(role).await?;
         if !role.has_live_peer() && role.until_ms.is_none() {
-            let read_end = async { session.receive_cut(&self.source(role).await?).await };
+            let read_end = async { session.receive_cut(&self.source(role).await?, &|| ()).await };
             let read = timeout(LAST_READ_TIMEOUT, read_end).await;
             if let Err(error) = read.unwrap_or(Err(AnswerError::TimedOut.into())) {
                 tracing::warn!("the promotion goes on without the end of the archive: {}", error.describe());

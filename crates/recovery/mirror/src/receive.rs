@@ -3,7 +3,8 @@
 use std::hash::Hasher;
 
 use bytes::Bytes;
-use futures_util::TryStreamExt;
+use futures_util::future::try_join;
+use futures_util::{FutureExt, TryStreamExt};
 use keyspaces::GroupId;
 use recovery_core::mirror::{Moment, Part};
 use replica_reader::Cut;
@@ -16,7 +17,7 @@ use crate::conform::{self, Keyspaces};
 use crate::driver::Session;
 use crate::error::{Error, Refusal};
 use crate::parts::{default_shard, rings_of, shards_of};
-use crate::protocol::{Fetch, Fetched, Run};
+use crate::protocol::{Cursor, Fetch, Fetched, Run};
 use crate::relay::{Appender, Head, Item, Kind, PIECE_BYTES, Position, Ring};
 use crate::source::{Base, Source};
 use crate::{RETRY_DELAY, Result};
@@ -27,6 +28,8 @@ const STEP_BYTES: usize = 512 << 10;
 const FLUSH_BYTES: usize = 2 << 20;
 /// The first copy is applied as it comes, so the relay log need not hold more than this of it.
 const FIRST_COPY_BYTES_AHEAD: u64 = 32 << 20;
+/// A larger answer is stored before the next one is fetched, so that two very large entries are never in memory together.
+const OVERLAPPED_BYTES_MAX: usize = 16 << 20;
 
 /// The session's turn to append. If it is dropped with rows that are not stored, the next turn starts from what is.
 pub(crate) struct Turn<'a> {
@@ -41,17 +44,20 @@ impl Session {
         Ok(Turn { session: self, _guard: guard, appender: self.relay.appender(self.role.relay).await? })
     }
 
-    /// Returns once the relay log ends with a cut that was taken after this call.
-    pub(crate) async fn receive_cut(&self, source: &Source) -> Result<()> {
+    /// Returns once the relay log ends with a cut that was taken after this call. If the entries up to that cut take several answers,
+    /// `on_progress` is called after each but the last is stored.
+    pub(crate) async fn receive_cut(&self, source: &Source, on_progress: &(dyn Fn() + Sync)) -> Result<()> {
         let mut turn = self.turn().await?;
-        let mut unfinished = None;
+        let mut next_answer = None;
         let mut own_ms = 0;
         loop {
-            if unfinished.is_none() {
-                own_ms = now_ms();
-            }
-            let Fetched { cut, version, runs, lost } =
-                source.fetch(&Fetch { cut: unfinished.take(), ..turn.request() }).await?;
+            let Fetched { cut, version, mut runs, lost } = match next_answer.take() {
+                Some(answer) => answer,
+                None => {
+                    own_ms = now_ms();
+                    source.fetch(&turn.request()).await?
+                }
+            };
             if version > self.mirror.keyspaces().default_store().version() {
                 return Err(Refusal::NewerSource(version).into());
             }
@@ -64,25 +70,37 @@ impl Session {
             // Group 0 is copied first, so that no other data is ever served under this cluster's own users.
             if turn.position(GroupId(0)).is_some() {
                 turn.push_keyspaces(&cut);
-                for run in runs {
-                    turn.push_run(run).await?;
-                }
+            } else {
+                runs.clear();
             }
-            if let Some(part) = shards.iter().find(|part| turn.position(GroupId(part.id)).is_none()) {
+            let uncopied_shard = shards.iter().find(|part| turn.position(GroupId(part.id)).is_none());
+            let uncopied_ring = turn.appender.head.rings.iter().position(|ring| !ring.is_copied);
+            if uncopied_shard.is_none()
+                && uncopied_ring.is_none()
+                && let Some(request) = request_for_rest(turn.request(), &runs, &cut)
+            {
+                let size_bytes = runs.iter().map(Run::size_bytes).sum();
+                let store = async {
+                    turn.push_runs(runs).await?;
+                    turn.flush().await.inspect(|()| on_progress())
+                };
+                next_answer = Some(store_and_fetch(size_bytes, store, source.fetch(&request)).await?);
+                continue;
+            }
+            turn.push_runs(runs).await?;
+            if let Some(part) = uncopied_shard {
                 if lost.contains(&GroupId(part.id)) {
                     tracing::warn!(shard = %part.shard, "the source no longer has the next entries, so the mirror copies the shard again");
                 }
                 turn.copy_shard(source, &cut, part).await?;
-            } else if let Some(ring) = turn.appender.head.rings.iter().position(|ring| !ring.is_copied) {
+            } else if let Some(ring) = uncopied_ring {
                 turn.copy_ring(source, ring).await?;
-            } else if turn.has_reached(&cut) {
+            } else {
                 let own_ms = if matches!(source, Source::Live(_)) { own_ms } else { cut.time_ms };
                 if turn.appender.head.moment.is_none_or(|last| last.own_ms != own_ms) {
                     turn.appender.push_cut(Moment { source_ms: cut.time_ms, own_ms });
                 }
                 return turn.flush().await;
-            } else {
-                unfinished = Some(cut);
             }
             turn.flush().await?;
         }
@@ -92,12 +110,6 @@ impl Session {
 impl Turn<'_> {
     pub(crate) fn position(&self, group: GroupId) -> Option<&Position> {
         self.appender.head.positions.iter().find(|position| position.cursor.group == group)
-    }
-
-    fn has_reached(&self, cut: &Cut) -> bool {
-        cut.points
-            .iter()
-            .all(|point| self.position(point.group).is_none_or(|position| position.cursor.slot == point.slot))
     }
 
     fn request(&self) -> Fetch {
@@ -155,6 +167,13 @@ impl Turn<'_> {
             &default_shard(),
             &Keyspaces { catalog: cut.catalog.clone(), emptied },
         ));
+    }
+
+    async fn push_runs(&mut self, runs: Vec<Run>) -> Result<()> {
+        for run in runs {
+            self.push_run(run).await?;
+        }
+        Ok(())
     }
 
     /// A step ends where digests are to be compared.
@@ -230,8 +249,86 @@ impl Turn<'_> {
     }
 }
 
+/// Moves the cursors of `request` past `runs`, and aims it at `cut`. `None` if the runs reach that cut.
+fn request_for_rest(mut request: Fetch, runs: &[Run], cut: &Cut) -> Option<Fetch> {
+    for run in runs.iter().filter(|run| !run.payloads.is_empty()) {
+        if let Some(cursor) = request.cursors.iter_mut().find(|cursor| cursor.group == run.group) {
+            cursor.slot = cursor.slot.plus(run.payloads.len() as u64);
+            cursor.fingerprint = run.fingerprint;
+        }
+    }
+    let misses_cut =
+        |cursor: &Cursor| cut.points.iter().any(|it| it.group == cursor.group && it.slot != cursor.slot);
+    let is_unfinished = request.cursors.iter().any(misses_cut);
+    is_unfinished.then(|| Fetch { cut: Some(cut.clone()), ..request })
+}
+
+/// Stores an answer of `size_bytes`, and keeps the link busy with the next one meanwhile. A failed fetch does not interrupt the store.
+async fn store_and_fetch<T>(
+    size_bytes: usize,
+    store: impl Future<Output = Result<()>>,
+    fetch: impl Future<Output = Result<T>>,
+) -> Result<T> {
+    if size_bytes > OVERLAPPED_BYTES_MAX {
+        store.await?;
+        return fetch.await;
+    }
+    let (fetched, ()) = try_join(fetch.map(Ok), store).await?;
+    fetched
+}
+
 pub(crate) fn hash_of(bytes: &Bytes) -> u64 {
     let mut hasher = Fingerprinter::default();
     hasher.write(bytes);
     hasher.finish()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+    use std::future::{pending, ready};
+
+    use keyspaces::Catalog;
+    use replica_reader::Point;
+    use types::NodeId;
+
+    use super::*;
+
+    #[test]
+    fn the_next_request_begins_after_the_entries_that_have_arrived() {
+        let groups = [GroupId(0), GroupId(1)];
+        let points = groups.map(|group| Point { group, slot: Slot(9), leader: NodeId(1) }).into();
+        let cut = Cut { time_ms: 0, catalog: Catalog::default(), points };
+        let cursors_after = |counts: [usize; 2]| {
+            let cursors = groups.map(|group| Cursor { group, slot: Slot(5), fingerprint: Some(1) }).into();
+            let request = Fetch { mirror: 1, timeline: 1, cursors, cut: None, lag_ms: None };
+            let runs = [0, 1].map(|index: usize| Run {
+                group: groups[index],
+                payloads: vec![Bytes::new(); counts[index]],
+                fingerprint: Some(2),
+            });
+            let rest = request_for_rest(request, &runs, &cut)?;
+            Some(Vec::from_iter(rest.cursors.iter().map(|it| (it.slot.0, it.fingerprint))))
+        };
+        assert_eq!(cursors_after([3, 0]), Some(vec![(8, Some(2)), (5, Some(1))]));
+        assert_eq!(cursors_after([4, 3]), Some(vec![(9, Some(2)), (8, Some(2))]));
+        assert_eq!(cursors_after([4, 4]), None);
+    }
+
+    #[test]
+    fn the_next_answer_is_fetched_during_a_store_unless_the_stored_one_is_very_large() {
+        for (size_bytes, overlaps) in [(OVERLAPPED_BYTES_MAX, true), (OVERLAPPED_BYTES_MAX + 1, false)] {
+            let has_fetched = Cell::new(false);
+            let fetch = async { Ok(has_fetched.replace(true)) };
+            assert!(store_and_fetch(size_bytes, pending(), fetch).now_or_never().is_none());
+            assert_eq!(has_fetched.get(), overlaps);
+        }
+    }
+
+    #[test]
+    fn a_failed_store_ends_the_fetch_but_a_failed_fetch_waits_for_the_store() {
+        let failed = || ready(Err(Error::RoleChanged));
+        assert!(matches!(store_and_fetch::<()>(0, failed(), pending()).now_or_never(), Some(Err(_))));
+        assert!(store_and_fetch(0, pending(), failed()).now_or_never().is_none());
+    }
 }

@@ -29,7 +29,7 @@ use crate::{Mirror, Result};
 
 const REQUEST_BYTES_MAX: usize = 4 << 20;
 const INQUIRY_BYTES_MAX: usize = 64;
-/// The entries of one answer, which the groups that are behind share. The mirror holds an answer in memory.
+/// The entries of one answer, which the groups that are behind share. The mirror holds two answers in memory.
 const FETCH_BYTES: usize = 8 << 20;
 /// No further read begins after this long, so that the mirror gets the oldest entries soon.
 const READING_TIME_MAX: Duration = Duration::from_secs(1);
@@ -191,7 +191,8 @@ impl Mirror {
         peer: &Peer,
     ) -> Result<Messages> {
         self.check_source_of(timeline)?;
-        self.announce(&Notice { mirror, cursors: cursors.clone(), lag_ms });
+        let stored = self.contacts.record_fetch(mirror, &cursors, cut.is_some());
+        self.announce(&Notice { mirror, cursors: stored, lag_ms });
         let cut = match cut {
             Some(cut) => cut,
             None => self.whole_cut().await?,

@@ -199,7 +199,7 @@ impl Session {
     }
 
     async fn catch_up(&self, source: &Source) -> Result<()> {
-        self.receive_cut(source).await?;
+        self.receive_cut(source, &|| ()).await?;
         self.apply_due(0).await
     }
 }
