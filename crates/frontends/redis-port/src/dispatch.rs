@@ -209,10 +209,11 @@ fn queue(session: &mut Session, Admitted { spec, slot }: Admitted, args: &[&[u8]
 /// Handles a command that [`begin`] returned.
 pub(crate) async fn finish(session: &mut Session, command: Admitted, args: &[&[u8]]) {
     let spec = command.spec;
+    let uses_written_key = session.tracking.is_on && invalidations::must_run_before_exec(session);
     let joins_pipeline = spec.group == "transactions"
         && !session.shards.is_cluster()
         && !session.hub.is_paused.load(Ordering::Relaxed)
-        && !(session.tracking.is_on && invalidations::must_run_before_exec(session));
+        && !uses_written_key;
     if !joins_pipeline {
         flush(session).await;
         wait_while_paused(session, spec).await;
