@@ -7,6 +7,7 @@ mod complaints;
 mod etcd;
 mod instructions;
 mod machine;
+mod open_loop;
 mod peers;
 mod protocols;
 mod transactions;
@@ -22,7 +23,7 @@ use clap::Parser;
     disable_help_subcommand = true
 )]
 enum Bench {
-    /// Every service beside its peer: throughput, CPU time, memory and failover
+    /// Every service beside its peer: throughput, latency, CPU time, memory and failover
     Peers(peers::Flags),
     /// Measure nothing, and write the saved results of `peers` into the manual and the README again
     Page,

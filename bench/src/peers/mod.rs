@@ -1,5 +1,6 @@
-//! Every service beside the system whose protocol it speaks, for one build and under stock clients.
+//! Every service beside the system whose protocol it speaks, for one build.
 
+mod arrivals;
 mod etcd;
 mod failover;
 mod hung_sync;
@@ -9,6 +10,7 @@ mod memory;
 mod neighbours;
 mod nginx;
 pub mod page;
+mod ratio;
 mod results;
 mod run;
 mod valkey;
@@ -31,7 +33,8 @@ use crate::turns::Extent;
 
 /// `cargo xtask bench peers`.
 #[derive(Debug, clap::Args)]
-#[command(mut_arg("seconds", |seconds| seconds.default_value("2")))]
+#[command(mut_arg("seconds", |seconds| seconds.default_value("1")))]
+#[command(mut_arg("rounds", |rounds| rounds.default_value("9")))]
 pub struct Flags {
     /// What to measure [default: everything]
     parts: Vec<Part>,
@@ -42,7 +45,7 @@ pub struct Flags {
     /// The commit that the measured binary was built from, which the page then names beside its version
     #[arg(long, value_name = "HASH")]
     commit: Option<String>,
-    /// Another althing binary to measure too, such as the last release
+    /// Another althing binary to compare with in every round, such as the last release or a plain build
     #[arg(long, value_name = "FILE")]
     baseline: Option<PathBuf>,
     /// Print JSON instead of tables
@@ -61,6 +64,8 @@ enum Part {
     Valkey,
     /// Throughput of three members
     Replicated,
+    /// The latency of writes that arrive at random
+    Arrivals,
     /// Throughput of 15 shards beside that of one
     Shards,
     /// Throughput of one member, with and without a disk
@@ -139,6 +144,7 @@ impl Part {
         match self {
             Part::Valkey => valkey::measure_one_member(run),
             Part::Replicated => valkey::measure_three_members(run),
+            Part::Arrivals => arrivals::measure(run),
             Part::Shards => valkey::measure_shards(run),
             Part::Memcached => memcached::measure(run),
             Part::Etcd => etcd::measure(run),

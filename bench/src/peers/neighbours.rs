@@ -8,6 +8,7 @@ use cluster::redis::Connection;
 use cluster::wait::until;
 use e2e::redis::members::{self, SECOND};
 
+use super::ratio::quotients;
 use super::{Kind, Run, valkey};
 use crate::turns::Extent;
 
@@ -51,14 +52,17 @@ pub fn measure(run: &mut Run) -> anyhow::Result<()> {
     // Before any flood, whose checkpoints and rewrites would disturb them.
     let mut usual = Vec::new();
     for Request { command, .. } in REQUESTS {
-        usual.push(run.medians(command, subjects.clone(), |it| p99_us(it.neighbour, command, &extent))?);
+        usual
+            .push(run.rounds(command, subjects.clone(), |it| Ok([p99_us(it.neighbour, command, &extent)?]))?);
     }
-    for (request, usual) in REQUESTS.iter().zip(usual) {
-        let flooded = run
-            .medians(request.flooded, subjects.clone(), |it| flooded_p99_us(*it, request.command, &extent))?;
-        let factors: Vec<_> = flooded.iter().zip(usual).map(|(flooded, usual)| flooded / usual).collect();
-        run.add((Kind::Latency, "Valkey", request.flooded), Some(flooded[0]), &flooded[1..]);
-        run.add((Kind::Slowdown, "Valkey", request.slowdown), Some(factors[0]), &factors[1..]);
+    for (request, [usual]) in REQUESTS.iter().zip(usual) {
+        let [flooded] = run.rounds(request.flooded, subjects.clone(), |it| {
+            Ok([flooded_p99_us(*it, request.command, &extent)?])
+        })?;
+        let factors: Vec<_> =
+            flooded.iter().zip(&usual).map(|(flooded, usual)| quotients(flooded, usual)).collect();
+        run.add_rounds((Kind::Latency, "Valkey", request.flooded), &flooded);
+        run.add_rounds((Kind::Slowdown, "Valkey", request.slowdown), &factors);
     }
     Ok(())
 }

@@ -8,10 +8,13 @@ use clap::ValueEnum;
 use report::plot::Bars;
 
 use super::Part;
+use super::ratio::Ratio;
 use super::results::{Kind, Results, Row};
 
 /// Stands before and after the generated part of a document.
 const MARKER: &str = "<!-- cargo xtask bench peers --save -->\n";
+
+const BOLD: &str = "**";
 
 /// A table that compares Althing with its peers.
 struct Comparison {
@@ -22,12 +25,24 @@ struct Comparison {
     introduction: &'static str,
 }
 
-const COMPARISONS: [Comparison; 6] = [
+const COMPARISONS: [Comparison; 8] = [
     Comparison {
         kind: Kind::Throughput,
         title: "Throughput",
         noun: "throughput",
         introduction: "The figures are operations a second, so a higher ratio is better.",
+    },
+    Comparison {
+        kind: Kind::MedianLatency,
+        title: "Median latency",
+        noun: "median latency",
+        introduction: "Requests arrive at random. The figures are the microseconds from when one was due to its answer, so a lower ratio is better.",
+    },
+    Comparison {
+        kind: Kind::TailLatency,
+        title: "Tail latency",
+        noun: "tail latency",
+        introduction: "The figures are the 99th percentile of the same requests, in microseconds, so a lower ratio is better.",
     },
     Comparison {
         kind: Kind::Cpu,
@@ -114,8 +129,10 @@ pub fn tables(results: &Results) -> String {
 /// One line about a row that has just been measured.
 pub fn progress(row: &Row) -> String {
     let peer =
-        row.theirs.map(|theirs| format!("{} {}, ratio {}", row.peer, figure(theirs), ratio(row.ratio())));
-    let baseline = row.baseline.map(|baseline| format!("baseline {}", figure(baseline)));
+        row.theirs.map(|theirs| format!("{} {}, ratio {}", row.peer, figure(theirs), ratio(row.ratio(), "")));
+    let baseline = row.baseline.map(|baseline| {
+        format!("baseline {}, ratio {}", figure(baseline), ratio(row.ratio_to_baseline(), ""))
+    });
     let figures: Vec<_> = [Some(figure(row.ours)), peer, baseline].into_iter().flatten().collect();
     format!("{}: {}", row.workload, figures.join("; "))
 }
@@ -147,12 +164,17 @@ fn setup(results: &Results) -> String {
     let mut text = format!("All figures are of **Althing {}**{commit}.", build.version);
     if let Some(baseline) = baseline {
         text +=
-            &format!(" The last column of each table shows Althing {} in the same run.", baseline.version);
+            &format!(" The baseline is another binary, of Althing {}, in the same run.", baseline.version);
     }
     text += &format!(
         "\nServers and clients shared {machine}.\nUnless the method says otherwise, a figure is the median of {} rounds of {} s.\n",
         extent.rounds, extent.seconds
     );
+    text += if rows.iter().any(|row| row.paired.is_some()) {
+        "A ratio is the median of the rounds' ratios. From six rounds on, its 95 % confidence interval follows in brackets.\n"
+    } else {
+        "In this run, each ratio is that of the two figures, and has no confidence interval.\n"
+    };
     let missing = Part::value_variants().iter().filter(|part| rows.iter().all(|row| row.part != **part));
     let missing: Vec<_> = missing.map(|part| format!("`{}`", part.name())).collect();
     if !missing.is_empty() {
@@ -162,27 +184,33 @@ fn setup(results: &Results) -> String {
 }
 
 fn sections(results: &Results) -> String {
-    let baseline = results.baseline.as_ref().map(|it| it.version.as_str());
+    let baseline: &[&str] =
+        if results.baseline.is_some() { &["Baseline", "Althing ÷ baseline"] } else { &[] };
     let mut text = String::new();
     for Comparison { kind, title, introduction, .. } in COMPARISONS {
-        let titles = ["Workload", "Peer", "Its figure", "Althing", "Althing ÷ peer"].map(str::to_owned);
-        let titles = titles.into_iter().chain(baseline.map(|version| format!("{version} ÷ peer")));
+        let titles = [&["Workload", "Peer", "Its figure", "Althing", "Althing ÷ peer"], baseline].concat();
         let rows = of_kind(results, kind).map(|row| {
             vec![
                 row.workload.clone(),
                 row.peer.clone(),
                 row.theirs.map(figure).unwrap_or_default(),
                 figure(row.ours),
-                format!("**{}**", ratio(row.ratio())),
-                ratio(row.baseline.zip(row.theirs).map(|(baseline, theirs)| baseline / theirs)),
+                ratio(row.ratio(), BOLD),
+                row.baseline.map(figure).unwrap_or_default(),
+                ratio(row.ratio_to_baseline(), ""),
             ]
         });
-        text += &section(title, introduction, &titles.collect::<Vec<_>>(), rows);
+        text += &section(title, introduction, &titles, rows);
     }
-    let titles: Vec<_> = ["Figure", "Althing"].into_iter().chain(baseline).map(str::to_owned).collect();
+    let titles = [&["Figure", "Althing"], baseline].concat();
     for Solo { kind, title, introduction } in SOLOS {
         let rows = of_kind(results, kind).map(|row| {
-            vec![row.workload.clone(), figure(row.ours), row.baseline.map(figure).unwrap_or_default()]
+            vec![
+                row.workload.clone(),
+                if row.paired.is_some() { ratio(row.paired, "") } else { figure(row.ours) },
+                row.baseline.map(figure).unwrap_or_default(),
+                ratio(row.ratio_to_baseline(), ""),
+            ]
         });
         text += &section(title, introduction, &titles, rows);
     }
@@ -193,15 +221,18 @@ fn sections(results: &Results) -> String {
 fn section(
     title: &str,
     introduction: &str,
-    titles: &[String],
+    titles: &[&str],
     rows: impl Iterator<Item = Vec<String>>,
 ) -> String {
-    let line = |cells: &[String]| format!("| {} |\n", cells[..titles.len()].join(" | "));
-    let rows: String = rows.map(|cells| line(&cells)).collect();
+    let rows: String = rows.map(|cells| format!("| {} |\n", cells[..titles.len()].join(" | "))).collect();
     if rows.is_empty() {
         return rows;
     }
-    format!("\n## {title}\n\n{introduction}\n\n{}{}|\n{rows}", line(titles), "|---".repeat(titles.len()))
+    format!(
+        "\n## {title}\n\n{introduction}\n\n| {} |\n{}|\n{rows}",
+        titles.join(" | "),
+        "|---".repeat(titles.len())
+    )
 }
 
 /// The headlines, and then the worst rows of throughput, CPU time and memory.
@@ -216,10 +247,10 @@ fn summary(results: &Results) -> String {
         let noun = COMPARISONS.iter().find(|it| it.kind == row.kind).map(|it| it.noun).unwrap_or_default();
         let better = if row.kind == Kind::Throughput { "higher" } else { "lower" };
         format!(
-            "| {setup} | {noun}: {} | {} | **{}** | {better} |\n",
+            "| {setup} | {noun}: {} | {} | {} | {better} |\n",
             row.workload,
             row.peer,
-            ratio(row.ratio())
+            ratio(row.ratio(), BOLD)
         )
     };
     for Headline { setup, kind, workload } in HEADLINES {
@@ -249,8 +280,11 @@ fn of_kind(results: &Results, kind: Kind) -> impl Iterator<Item = &Row> {
     results.rows.iter().filter(move |row| row.kind == kind)
 }
 
-fn ratio(ratio: Option<f64>) -> String {
-    ratio.map(|ratio| format!("{ratio:.2}")).unwrap_or_default()
+/// The median between two marks of `emphasis`, and then the interval.
+fn ratio(ratio: Option<Ratio>, emphasis: &str) -> String {
+    let Some(Ratio { median, interval }) = ratio else { return String::new() };
+    let interval = interval.map(|[low, high]| format!(" ({low:.2}–{high:.2})")).unwrap_or_default();
+    format!("{emphasis}{median:.2}{emphasis}{interval}")
 }
 
 /// Three significant digits or two decimals, since the rest is noise.
@@ -289,6 +323,27 @@ mod tests {
         let worst = "| The worst row | throughput: less | Valkey | **0.50** | higher |\n\
                      | The worst row | CPU time: more | Valkey | **2.00** | lower |\n";
         assert!(text.ends_with(worst), "{text}");
+    }
+
+    #[test]
+    fn a_table_shows_the_paired_ratios_with_their_intervals() {
+        let around = |median: f64| Some(Ratio { median, interval: Some([median - 0.1, median + 0.1]) });
+        let paired = Row {
+            baseline: Some(40.0),
+            paired: around(1.9),
+            paired_with_baseline: around(0.6),
+            ..row(Kind::MedianLatency, "SET", 20.0)
+        };
+        let text = sections(&Results {
+            baseline: Some(results("b", Vec::new()).build),
+            ..results("a", vec![paired])
+        });
+        assert!(
+            text.ends_with(
+                "| SET | Valkey | 10.0 | 20.0 | **1.90** (1.80–2.00) | 40.0 | 0.60 (0.50–0.70) |\n"
+            ),
+            "{text}"
+        );
     }
 
     #[test]

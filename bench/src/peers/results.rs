@@ -9,6 +9,7 @@ use cluster::tools::Althing;
 use serde::{Deserialize, Serialize};
 
 use super::Part;
+use super::ratio::Ratio;
 use crate::machine::Machine;
 use crate::turns::Extent;
 
@@ -40,6 +41,10 @@ pub struct Row {
     pub theirs: Option<f64>,
     pub ours: f64,
     pub baseline: Option<f64>,
+    /// Althing ÷ peer, if the rounds were paired. In a row without a peer, the figure itself if that is a ratio.
+    pub paired: Option<Ratio>,
+    /// Althing ÷ baseline, if the rounds were paired.
+    pub paired_with_baseline: Option<Ratio>,
 }
 
 /// What a row measures, and so the table that it stands in.
@@ -48,6 +53,10 @@ pub struct Row {
 pub enum Kind {
     /// Operations a second.
     Throughput,
+    /// At random arrivals, in microseconds.
+    MedianLatency,
+    /// The 99th percentile at random arrivals, in microseconds.
+    TailLatency,
     /// Microseconds of all servers together, for one operation.
     Cpu,
     /// Bytes.
@@ -74,13 +83,20 @@ impl Build {
 
 impl Row {
     /// Althing's figure divided by the peer's.
-    pub fn ratio(&self) -> Option<f64> {
-        Some(self.ours / self.theirs?)
+    pub fn ratio(&self) -> Option<Ratio> {
+        self.theirs.map(|theirs| self.paired.unwrap_or_else(|| Ratio::of(&[self.ours], &[theirs])))
+    }
+
+    /// Althing's figure divided by the baseline's.
+    pub fn ratio_to_baseline(&self) -> Option<Ratio> {
+        self.baseline
+            .map(|baseline| self.paired_with_baseline.unwrap_or_else(|| Ratio::of(&[self.ours], &[baseline])))
     }
 
     /// Above 1 if Althing is better than the peer, whatever the unit.
     pub fn advantage(&self) -> Option<f64> {
-        self.ratio().map(|ratio| if self.kind == Kind::Throughput { ratio } else { ratio.recip() })
+        self.ratio()
+            .map(|ratio| if self.kind == Kind::Throughput { ratio.median } else { ratio.median.recip() })
     }
 }
 
@@ -148,7 +164,17 @@ pub mod tests {
 
     pub fn row(kind: Kind, workload: &str, ours: f64) -> Row {
         let (peer, workload) = ("Valkey".to_owned(), workload.to_owned());
-        Row { part: Part::Valkey, kind, peer, workload, theirs: Some(10.0), ours, baseline: None }
+        Row {
+            part: Part::Valkey,
+            kind,
+            peer,
+            workload,
+            theirs: Some(10.0),
+            ours,
+            baseline: None,
+            paired: None,
+            paired_with_baseline: None,
+        }
     }
 
     pub fn results(digest: &str, rows: Vec<Row>) -> Results {

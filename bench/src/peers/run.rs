@@ -7,14 +7,18 @@ use anyhow::Context;
 use cluster::tools::Althing;
 
 use super::Part;
+use super::ratio::Ratio;
 use super::results::{Kind, Row};
 use crate::turns::{Extent, median};
 
 /// What a client may take beyond its round, in seconds.
 const CLIENT_PATIENCE: u32 = 60;
 
-/// Rounds of one subject that differ by a larger factor get a warning.
+/// An interval whose ends differ by a larger factor gets a warning.
 const SPREAD_MAX: f64 = 2.0;
+
+/// One subject's figure in each round.
+pub type Rounds = Vec<f64>;
 
 /// A row's table, its peer, and its workload.
 pub type Label = (Kind, &'static str, &'static str);
@@ -62,19 +66,45 @@ impl Run {
         self.failures.push(format!("{}: {first_line}", self.part.name()));
     }
 
-    /// Adds a row. `ours` has a figure for each build.
-    pub fn add(&mut self, (kind, peer, workload): Label, theirs: Option<f64>, ours: &[f64]) {
-        let (peer, workload) = (peer.to_owned(), workload.to_owned());
+    /// Adds a row that was measured once. `ours` has a figure for each build.
+    pub fn add(&mut self, label: Label, theirs: Option<f64>, ours: &[f64]) {
+        let ours: Vec<_> = ours.iter().map(|figure| vec![*figure]).collect();
+        self.push(label, theirs, &ours, None);
+    }
+
+    /// Adds a row from the rounds of the peer, and then those of each build.
+    pub fn add_rounds(&mut self, label: Label, sides: &[Rounds]) {
+        let theirs = median(sides[0].iter().copied());
+        self.push(label, Some(theirs), &sides[1..], Some(Ratio::of(&sides[1], &sides[0])));
+    }
+
+    /// Adds a row without a peer from the rounds of each build. `ratio` is the figure, if that is itself a ratio.
+    pub fn add_solo(&mut self, label: Label, ours: &[Rounds], ratio: Option<Ratio>) {
+        self.push(label, None, ours, ratio);
+    }
+
+    fn push(
+        &mut self,
+        (kind, peer, workload): Label,
+        theirs: Option<f64>,
+        ours: &[Rounds],
+        paired: Option<Ratio>,
+    ) {
         let row = Row {
             part: self.part,
             kind,
-            peer,
-            workload,
+            peer: peer.to_owned(),
+            workload: workload.to_owned(),
             theirs,
-            ours: ours[0],
-            baseline: ours.get(1).copied(),
+            ours: median(ours[0].iter().copied()),
+            baseline: ours.get(1).map(|baseline| median(baseline.iter().copied())),
+            paired,
+            paired_with_baseline: ours.get(1).map(|baseline| Ratio::of(&ours[0], baseline)),
         };
-        eprintln!("  {}", super::page::progress(&row));
+        let is_unsteady =
+            paired.and_then(|it| it.interval).is_some_and(|[low, high]| high > SPREAD_MAX * low);
+        let warning = if is_unsteady { " UNSTEADY: is the machine idle?" } else { "" };
+        eprintln!("  {}{warning}", super::page::progress(&row));
         self.rows.push(row);
     }
 
@@ -84,28 +114,31 @@ impl Run {
         label @ (_, _, workload): Label,
         theirs: S,
         ours: impl IntoIterator<Item = S>,
-        measure: impl FnMut(&mut S) -> anyhow::Result<f64>,
+        mut measure: impl FnMut(&mut S) -> anyhow::Result<f64>,
     ) {
-        match self.medians(workload, std::iter::once(theirs).chain(ours).collect(), measure) {
-            Ok(medians) => self.add(label, Some(medians[0]), &medians[1..]),
+        let subjects = std::iter::once(theirs).chain(ours).collect();
+        match self.rounds(workload, subjects, |subject| Ok([measure(subject)?])) {
+            Ok([sides]) => self.add_rounds(label, &sides),
             Err(error) => self.fail(&error),
         }
     }
 
     /// Measures the subjects by turns; each round starts with another of them. Those after the first two are the baseline's,
-    /// and are all left out if one of them fails.
-    pub fn medians<S>(
+    /// and are all left out if one of them fails. A turn yields `N` figures, and each is returned with every subject's rounds.
+    pub fn rounds<S, const N: usize>(
         &mut self,
         workload: &str,
         mut subjects: Vec<S>,
-        mut measure: impl FnMut(&mut S) -> anyhow::Result<f64>,
-    ) -> anyhow::Result<Vec<f64>> {
+        mut measure: impl FnMut(&mut S) -> anyhow::Result<[f64; N]>,
+    ) -> anyhow::Result<[Vec<Rounds>; N]> {
         let count = subjects.len();
-        let mut samples = vec![Vec::new(); count];
+        let all_positive =
+            |figures: [f64; N]| figures.iter().try_for_each(|it| positive(*it).map(drop)).map(|()| figures);
+        let mut samples: Vec<Vec<[f64; N]>> = vec![Vec::new(); count];
         for round in 0..self.extent.rounds as usize {
             for index in (round..round + count).map(|turn| turn % count) {
                 let Some(own) = samples.get_mut(index) else { continue };
-                match measure(&mut subjects[index]).and_then(positive) {
+                match measure(&mut subjects[index]).and_then(all_positive) {
                     Ok(sample) => own.push(sample),
                     Err(error) if index < 2 => {
                         let whose = ["its peer", "Althing"][index];
@@ -118,13 +151,11 @@ impl Run {
                 }
             }
         }
-        let is_unsteady =
-            samples.iter().any(|rounds| rounds.iter().any(|a| rounds.iter().any(|b| *a > SPREAD_MAX * b)));
-        eprintln!(
-            "  rounds: {samples:.1?}{}",
-            if is_unsteady { " UNSTEADY: is the machine idle?" } else { "" }
-        );
-        Ok(samples.into_iter().map(|rounds| median(rounds.into_iter())).collect())
+        let figures: [Vec<Rounds>; N] = std::array::from_fn(|figure| {
+            samples.iter().map(|turns| turns.iter().map(|turn| turn[figure]).collect()).collect()
+        });
+        figures.iter().for_each(|sides| eprintln!("  rounds: {sides:.1?}"));
+        Ok(figures)
     }
 }
 
@@ -154,9 +185,28 @@ mod tests {
 
     /// The subjects are their own figures, and zero fails.
     fn compare(theirs: f64, ours: [f64; 2]) -> (Vec<Row>, Vec<String>) {
-        let mut run = Run::new(Part::Valkey, Vec::new(), Extent { rounds: 3, ..Extent::default() });
+        let mut run = Run::new(Part::Valkey, Vec::new(), Extent { rounds: 6, ..Extent::default() });
         run.compare((Kind::Throughput, "Valkey", "SET"), theirs, ours, |figure| Ok(*figure));
         run.finish()
+    }
+
+    #[test]
+    fn a_build_is_paired_with_its_peer_and_with_the_baseline() {
+        let (rows, _) = compare(1.0, [2.0, 8.0]);
+        let exactly = |median| Some(Ratio { median, interval: Some([median; 2]) });
+        assert_eq!((rows[0].ratio(), rows[0].ratio_to_baseline()), (exactly(2.0), exactly(0.25)));
+    }
+
+    #[test]
+    fn each_round_starts_with_another_subject() {
+        let mut run = Run::new(Part::Valkey, Vec::new(), Extent { rounds: 3, ..Extent::default() });
+        let mut turn = 0.0;
+        let measure = |_: &mut char| {
+            turn += 1.0;
+            Ok([turn])
+        };
+        let [sides] = run.rounds("SET", vec!['a', 'b', 'c'], measure).unwrap();
+        assert_eq!(sides, [[1.0, 6.0, 8.0], [2.0, 4.0, 9.0], [3.0, 5.0, 7.0]]);
     }
 
     #[test]

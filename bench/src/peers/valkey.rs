@@ -12,6 +12,7 @@ use e2e::redis::members::SECOND;
 use e2e::redis::programs::{self, Redis};
 use e2e::redis::{bullmq, members};
 
+use super::ratio::{Ratio, quotients};
 use super::run::{client, without_disk};
 use super::{Kind, Run};
 use crate::turns::Extent;
@@ -118,12 +119,18 @@ pub fn measure_shards(run: &mut Run) -> anyhow::Result<()> {
             ),
         ]
     });
-    let rates = run.medians("`SET` over shards", subjects.collect(), |(target, arguments)| {
-        target.requests_per_second(48, arguments, &extent)
+    let [rates] = run.rounds("`SET` over shards", subjects.collect(), |(target, arguments)| {
+        target.requests_per_second(48, arguments, &extent).map(|rate| [rate])
     })?;
-    let (many, ratios): (Vec<_>, Vec<_>) = rates.chunks(2).map(|pair| (pair[1], pair[1] / pair[0])).unzip();
-    run.add((Kind::Shards, "", "`SET`s a second over 15 shards"), None, &many);
-    run.add((Kind::Shards, "", "The rate over 15 shards ÷ that over one"), None, &ratios);
+    let (one, many): (Vec<_>, Vec<_>) =
+        rates.chunks(2).map(|pair| (pair[0].clone(), pair[1].clone())).unzip();
+    run.add_solo((Kind::Shards, "", "`SET`s a second over 15 shards"), &many, None);
+    let ratios: Vec<_> = many.iter().zip(&one).map(|(many, one)| quotients(many, one)).collect();
+    run.add_solo(
+        (Kind::Shards, "", "The rate over 15 shards ÷ that over one"),
+        &ratios,
+        Some(Ratio::of(&many[0], &one[0])),
+    );
     Ok(())
 }
 
@@ -141,18 +148,18 @@ pub fn write_each(port: u16, keys: u32, command: &str, extent: &Extent) -> anyho
 }
 
 /// Writes every key, so that no server gains from misses.
-fn fill(port: u16, extent: &Extent) -> anyhow::Result<()> {
+pub fn fill(port: u16, extent: &Extent) -> anyhow::Result<()> {
     write_each(port, extent.keys, SET, extent)
 }
 
-fn start_filled(build: &Althing, count: usize, extent: &Extent) -> anyhow::Result<Cluster> {
+pub fn start_filled(build: &Althing, count: usize, extent: &Extent) -> anyhow::Result<Cluster> {
     let cluster = members::start(build, count)?;
     fill(cluster.port("redis", 0), extent)?;
     Ok(cluster)
 }
 
 /// Under load the balancer would move a leader away from its clients. A baseline may have no balancer.
-fn pause_balancing(cluster: &Cluster) -> anyhow::Result<()> {
+pub fn pause_balancing(cluster: &Cluster) -> anyhow::Result<()> {
     match cluster.admin().run("automation pause") {
         Err(error) if !format!("{error:#}").contains("unrecognized subcommand") => Err(error),
         _ => Ok(()),
@@ -160,7 +167,7 @@ fn pause_balancing(cluster: &Cluster) -> anyhow::Result<()> {
 }
 
 /// An asynchronous replica that syncs its own log too, once it has caught up.
-fn replica_of(primary: &Redis) -> anyhow::Result<Redis> {
+pub fn replica_of(primary: &Redis) -> anyhow::Result<Redis> {
     Connection::open(primary.port)?.call("config set repl-diskless-sync-delay 0")?;
     let replica = start(&DURABLE)?;
     Connection::open(replica.port)?.call(&format!("replicaof 127.0.0.1 {}", primary.port))?;

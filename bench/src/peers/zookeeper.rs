@@ -15,7 +15,7 @@ const SERVER_JVM_FLAGS: [&str; 1] = ["-Xmx1000m"];
 const CLIENT_JVM_FLAGS: [&str; 2] = ["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC"];
 const WRITES_IN_FLIGHT: u32 = 48;
 /// ZooKeeper's JVMs compile their code for as long as this many rounds take.
-const WARM_UP_ROUNDS: u32 = 8;
+const WARM_UP_ROUNDS: u32 = 16;
 
 /// Running servers and their client.
 struct Subject {
@@ -29,7 +29,7 @@ pub fn measure(run: &mut Run) -> anyhow::Result<()> {
     let mut ours = run.start(|build| {
         let cluster = Cluster::plan(build, 3)?.with_ports(&["zookeeper"])?.started()?;
         members::wait_until_serving(&cluster, &cluster.all())?;
-        Ok((Subject::warm(pids(&cluster), &cluster.ports("zookeeper"), nodes, millis / 2)?, cluster))
+        Ok((Subject::warm(pids(&cluster), &cluster.ports("zookeeper"), nodes, millis)?, cluster))
     })?;
     let mut theirs = Subject::warm(ensemble.pids(), &ensemble.ports, nodes, WARM_UP_ROUNDS * millis)?;
     let subjects = ours.iter_mut().map(|(subject, _)| subject);
