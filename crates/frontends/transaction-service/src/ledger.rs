@@ -14,7 +14,8 @@ use crate::{archive, rows, transaction};
 
 /// How many of the newest finished transactions an audit reads.
 const AUDITED_MAX: usize = 50_000;
-const END_POLL: Duration = Duration::from_millis(20);
+/// How often to look whether a transaction's end has been written.
+pub const END_POLL: Duration = Duration::from_millis(20);
 
 #[derive(Clone)]
 pub struct Records {

@@ -1,6 +1,7 @@
 //! `/althing/v1/resources`: registering databases and services, and the right to use them.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
 use etcd_machine::{Need, RequestOp, Revision, TxnRequest};
@@ -11,6 +12,8 @@ use service_kit::{ApiError, Feature, Identity, ops};
 
 use super::message::{Call, Reply};
 use crate::address::{Kind, SslMode};
+use crate::ledger::END_POLL;
+use crate::live::Live;
 use crate::operation::Target;
 use crate::participant::{BranchError, ErrorKind, Participant, within_timeout};
 use crate::participants::name_of;
@@ -226,11 +229,14 @@ pub async fn set_role(
 
 /// Recovery looks only at registered resources, so a branch in a removed one would stay prepared.
 async fn check_unused(term: &Term, target: &Target) -> Result<(), String> {
-    let open = term.open_transactions();
-    if let Some(user) =
-        open.iter().find(|live| live.record().pending().any(|branch| branch.target == *target))
-    {
-        return Err(format!("transaction {} has a branch in it", user.record().id));
+    let uses_it = |live: &Arc<Live>| live.record().branches.iter().any(|branch| branch.target == *target);
+    let users = || term.open_transactions().into_iter().filter(uses_it).collect::<Vec<_>>();
+    let settled = users();
+    for live in &settled {
+        make_endings_durable(term, live, target).await?;
+    }
+    if let Some(newcomer) = users().iter().find(|live| !settled.iter().any(|it| Arc::ptr_eq(it, live))) {
+        return Err(in_use_by(&newcomer.record()));
     }
     let listed = within_timeout(async { term.participants.find(target)?.prepared().await }).await;
     let listed = listed.map_err(|error| format!("its prepared branches cannot be listed: {error}"))?;
@@ -238,6 +244,34 @@ async fn check_unused(term: &Term, target: &Target) -> Result<(), String> {
         Some(branch) => Err(format!("the branch {} is still prepared", branch.xid)),
         None => Ok(()),
     }
+}
+
+/// A branch's ending is normally written only with its transaction's. Until then, a new leader would call the resource again.
+async fn make_endings_durable(term: &Term, live: &Arc<Live>, target: &Target) -> Result<(), String> {
+    let saved = {
+        let record = live.record();
+        if record.state.outcome().is_none() || record.pending().any(|branch| branch.target == *target) {
+            return Err(in_use_by(&record));
+        }
+        // Otherwise its end is being written, and no write may follow that.
+        let stays_open = !record.is_finished() || record.needs_operator();
+        stays_open.then(|| term.journal.save(&record, Vec::new()))
+    };
+    if let Some(saved) = saved {
+        saved.await;
+        return Ok(());
+    }
+    while term.open_transactions().iter().any(|open| Arc::ptr_eq(open, live)) {
+        if live.record().needs_operator() {
+            return Err(in_use_by(&live.record()));
+        }
+        tokio::time::sleep(END_POLL).await;
+    }
+    Ok(())
+}
+
+fn in_use_by(record: &Record) -> String {
+    format!("transaction {} has a branch in it", record.id)
 }
 
 async fn write(term: &Term, name: &str, seen: Revision, operation: RequestOp) -> Result<(), ApiError> {

@@ -32,6 +32,23 @@ async fn a_new_leader_finishes_according_to_the_last_durable_record() {
 }
 
 #[tokio::test]
+async fn a_new_leader_needs_no_resource_that_was_removed() {
+    // The transaction is just ending, or the other branch keeps it open.
+    for other_answer in [StatusCode::OK, StatusCode::BAD_GATEWAY] {
+        let mut fixture = Fixture::start(HOUR).await;
+        fixture.services.set("b/commit", other_answer);
+        fixture.client.run_in_background(transaction("2pc", &["a", "b"]));
+        fixture.services.called("a/commit").await;
+        let client = &fixture.client;
+        until(async || client.send(Method::DELETE, "resources/a", String::new()).await.0.is_success()).await;
+
+        fixture.fail_over().await;
+        fixture.services.set("b/commit", StatusCode::OK);
+        assert_eq!(fixture.client.when("finished", true).await["branches"][0]["state"], "committed");
+    }
+}
+
+#[tokio::test]
 async fn an_active_transaction_does_not_survive_its_leader() {
     let mut fixture = Fixture::start(HOUR).await;
     let path = fixture.client.begin(json!({})).await;
