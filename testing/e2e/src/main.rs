@@ -123,6 +123,9 @@ enum Suite {
     Released(e2e::released::ReleasedOptions),
     /// Replace released members one at a time under load, go back, and finalize; nothing acknowledged may be lost.
     Upgrade(e2e::upgrade::UpgradeOptions),
+    /// Runs PostgreSQL and MariaDB for a script, which crashes and starts them through standard input.
+    #[command(hide = true)]
+    Databases,
     /// Runs nothing, and fails unless these command lines together run every part of every suite.
     #[command(hide = true)]
     CoveredBy { lines: Vec<String> },
@@ -180,6 +183,7 @@ fn main() -> anyhow::Result<()> {
         Suite::HungSync => e2e::hung_sync::run(&althing),
         Suite::RequestCosts(options) => e2e::request_costs::run(&althing, &options),
         Suite::BadInput => e2e::bad_input::run(&althing),
+        Suite::Databases => e2e::transactions::for_scripts::run(),
         Suite::CoveredBy { lines } => covered_by::check(&Flags::command(), &lines),
     }
 }

@@ -259,6 +259,11 @@ impl Database {
         Ok(path)
     }
 
+    /// Its main process, unless it has been crashed.
+    pub fn pid(&self) -> Option<u32> {
+        self.process.as_ref().map(Child::id)
+    }
+
     /// The URL of `app`, by way of `port`.
     pub fn url(&self, port: u16) -> String {
         let scheme = if self.engine == Engine::Postgres { "postgres" } else { "mariadb" };

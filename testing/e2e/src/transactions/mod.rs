@@ -5,6 +5,7 @@ mod bank;
 pub mod databases;
 mod durability;
 mod failover;
+pub mod for_scripts;
 mod go;
 mod logins;
 mod lost_commits;

@@ -1,0 +1,70 @@
+//! Prepares the cluster, as an operator would with `althing route add` and the like. Every step can be repeated.
+
+use std::time::Duration;
+
+use althing_client::{Client, Error};
+use serde_json::json;
+
+use crate::instance::SERVICE;
+use crate::orders::{TIMEOUT, TOPIC};
+use crate::store::Store;
+
+const INITIAL_STOCK: [(&str, u32); 3] = [("lamp", 10_000), ("desk", 10_000), ("piano", 3)];
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+
+/// Tries until the cluster is available. Any other error ends it.
+pub async fn run(client: &Client, store: &dyn Store) -> anyhow::Result<()> {
+    loop {
+        match try_once(client, store).await {
+            Err(error) if error.downcast_ref().is_some_and(Error::is_retryable) => {
+                eprintln!("waiting for the cluster: {error:#}");
+                tokio::time::sleep(POLL_INTERVAL).await;
+            }
+            result => return result,
+        }
+    }
+}
+
+async fn try_once(client: &Client, store: &dyn Store) -> anyhow::Result<()> {
+    store.create(client).await?;
+    add_initial_stock(client, store).await?;
+
+    // `service://` sends each message to an instance that is healthy at that moment.
+    let subscription = json!({"url": format!("service://{SERVICE}/shipments")});
+    client
+        .request("POST", &format!("/althing/v1/subscriptions/{TOPIC}/shipping"), Some(&subscription))
+        .await?;
+
+    let route = json!({
+        "name": "shop",
+        "path": "/shop",
+        "service": SERVICE,
+        "policy": "round-robin",
+        "cache": true,
+        // An instance that overruns its own time limit is frozen, so the gateway tries the other.
+        "attempt_timeout": format!("{}s", TIMEOUT.as_secs() + 1),
+    });
+    client.request("PUT", "/althing/v1/routes/shop", Some(&route)).await?;
+    Ok(())
+}
+
+async fn add_initial_stock(client: &Client, store: &dyn Store) -> anyhow::Result<()> {
+    let mut tx = client.begin().await?;
+    for (item, count) in INITIAL_STOCK {
+        if store.stock(&mut tx, item).await?.is_none() {
+            store.set_stock(&mut tx, item, count).await?;
+        }
+    }
+    tx.commit().await?;
+    Ok(())
+}
+
+/// Waits until the registry lists a healthy instance.
+pub async fn announce_when_open(client: &Client) -> anyhow::Result<()> {
+    let healthy = format!("/v1/health/service/{SERVICE}?passing");
+    while client.request("GET", &healthy, None).await? == json!([]) {
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+    println!("The shop is open. With `althing dev`, try: curl -X PUT 127.0.0.1:8080/shop/orders/1 -d lamp");
+    Ok(())
+}
