@@ -214,8 +214,10 @@ impl Setup {
     }
 
     /// Whether the run checks the bytes on its links. That takes a Redis keyspace, which a BFT cluster cannot have.
+    /// With an archive the bytes needed are unknown, because its writer reads the bases of all keyspaces over the same links.
     pub fn counts_bytes(&self) -> bool {
         (self.has_narrow_links || self.has_link_rates)
+            && !self.has_archive()
             && self.protocol.capabilities().fault == FaultModel::Crash
     }
 
