@@ -34,7 +34,9 @@ impl Tls {
             None => Ok(RootCertStore::empty()),
         };
         // Naming the provider keeps this working in a program that also links another.
-        let builder = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
+        #[allow(deprecated, reason = "ring has no post-quantum key exchange, but aws-lc is slow to compile")]
+        let provider = rustls::crypto::ring::default_provider();
+        let builder = ClientConfig::builder_with_provider(Arc::new(provider))
             .with_safe_default_protocol_versions()
             .expect("ring supports the default versions")
             .with_root_certificates(roots.map_err(|it| Error::invalid("CA certificates", it))?);
