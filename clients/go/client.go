@@ -121,6 +121,20 @@ func (c *Client) call(ctx context.Context, r request, answer any) error {
 	}
 }
 
+// cleanUp sends a release or an abort, even though the caller's context may have ended. It gives up soon, since a time-out has the
+// same effect, but first asks every member.
+func (c *Client) cleanUp(path string, body, answer any) error {
+	for range c.members[1:] {
+		err := c.call(context.Background(), request{path: path, body: body, answerWithin: cleanupTimeout, once: true}, answer)
+		if !errors.Is(err, ErrUnavailable) {
+			return err
+		}
+	}
+	ctx, cancel := cleanupContext()
+	defer cancel()
+	return c.call(ctx, request{path: path, body: body, repeatable: true}, answer)
+}
+
 func (c *Client) exchange(ctx context.Context, member string, r request, body []byte, answer any) (mayHaveArrived bool, err error) {
 	if r.answerWithin == 0 {
 		r.answerWithin = answerTimeout

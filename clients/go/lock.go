@@ -118,7 +118,7 @@ func (l *Lock) Err() error {
 }
 
 // Release gives the lock up. Its error wraps ErrLockLost if the lock was not held until now. After any other error, the lock expires
-// with its TTL. A second call does nothing.
+// with its TTL at the latest. If ctx ends, Release still tries each member for two seconds. A second call does nothing.
 func (l *Lock) Release(ctx context.Context) error {
 	l.mutex.Lock()
 	wasReleased := l.isReleased
@@ -139,6 +139,9 @@ func (l *Lock) Release(ctx context.Context) error {
 		if err = l.client.call(ctx, release, &struct{}{}); statusOf(err) == http.StatusGone {
 			err = nil
 		}
+	}
+	if err != nil && errors.Is(err, ctx.Err()) {
+		l.client.leaveQueue(l.entry)
 	}
 	if lost != nil {
 		return lost
@@ -212,9 +215,7 @@ func (l *Lock) left() time.Duration {
 
 // leaveQueue spares the next waiter the TTL. If it fails, the entry expires.
 func (c *Client) leaveQueue(entry any) {
-	ctx, cancel := cleanupContext()
-	defer cancel()
-	_ = c.call(ctx, request{path: c.lockPath("release"), body: entry, repeatable: true}, &struct{}{})
+	_ = c.cleanUp(c.lockPath("release"), entry, &struct{}{})
 }
 
 func (c *Client) lockPath(step string) string {

@@ -189,10 +189,8 @@ func (tx *Tx) rollBackAfter(cause error) error {
 		return cause
 	}
 	tx.end()
-	ctx, cancel := cleanupContext()
-	defer cancel()
 	var answer struct{ Reason struct{ Kind string } }
-	err := tx.client.call(ctx, request{path: tx.path("abort"), body: struct{}{}, repeatable: true}, &answer)
+	err := tx.client.cleanUp(tx.path("abort"), struct{}{}, &answer)
 	reason := &AbortedError{ID: tx.id, Kind: answer.Reason.Kind, Cause: cause}
 	if isNotFound(err, tx.id) {
 		reason.Kind = "unavailable"

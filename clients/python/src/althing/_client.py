@@ -10,6 +10,7 @@ import ssl
 import time
 import weakref
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from typing import Any
 from urllib.parse import SplitResult, urlsplit
 
@@ -20,6 +21,8 @@ CONNECT_SECONDS = 2.0
 # Longer than a member waits for a leader, or for the branches of a commit.
 ANSWER_SECONDS = 7.0
 RETRY_SECONDS = 0.1
+# How long a cleanup waits for a silent member while there are others to ask.
+CLEANUP_SECONDS = 2.0
 # For so long after a member has failed, the client does not go to it just because it leads.
 AVOID_SECONDS = 60.0
 
@@ -77,6 +80,13 @@ class Client:
     def get(self, path: str) -> Answer:
         """Reads below /althing/v1/."""
         return self._request(path, None, True, ANSWER_SECONDS, None)
+
+    def _clean_up(self, path: str, body: Mapping[str, object]) -> Answer:
+        """Posts a release or an abort. It gives up soon, since a time-out has the same effect, but first asks every member."""
+        for _ in self._members[1:]:
+            with suppress(Unavailable):
+                return self.post(path, body, repeatable=True, answer_within=CLEANUP_SECONDS, retry_for=0)
+        return self.post(path, body, repeatable=True, retry_for=1)
 
     def _request(self, path: str, data: bytes | None, repeatable: bool, answer_within: float, retry_for: float | None) -> Answer:
         give_up = time.monotonic() + (self.retry_for if retry_for is None else retry_for)

@@ -105,7 +105,7 @@ class Lock:
         except Unavailable:
             # From here on, "gone" may be the effect of the first request.
             with suppress(Error):
-                self._client.post(path, self._entry, repeatable=True, retry_for=1)
+                self._client._clean_up(path, self._entry)
 
 
 @contextmanager
@@ -141,8 +141,14 @@ def join_queue(client: Client, name: str, kind: Kind, permits: int | None, ttl: 
     if min_hold:
         request["min_hold_seconds"] = math.ceil(min_hold)
     sent = time.monotonic()
-    with _while_acquiring():
-        return Lock(client, name, client.post(_path(client, "acquire"), request, repeatable=True), sent)
+    try:
+        with _while_acquiring():
+            return Lock(client, name, client.post(_path(client, "acquire"), request, repeatable=True), sent)
+    except (Unavailable, KeyboardInterrupt):
+        # The request may have arrived.
+        with suppress(Error):
+            client._clean_up(_path(client, "release"), {"name": name, "request_id": request["request_id"]})
+        raise
 
 
 @contextmanager

@@ -299,7 +299,7 @@ class Transaction:
     def _abort(self) -> Error | None:
         """Returns why it had aborted before, if that was not the application's doing. If this fails, the transaction times out."""
         try:
-            reason = self._client.post(f"transactions/{self.id}/abort", {}, repeatable=True, retry_for=1).get("reason", {})
+            reason = self._client._clean_up(f"transactions/{self.id}/abort", {}).get("reason", {})
         except Refused as refusal:
             return self._ending(refusal)
         except Error:
