@@ -11,10 +11,12 @@ from support import MARIA, PG, Database, Subscriber, cli, until
 
 def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption("--deadlines", action="store_true", help="also collect the tests that wait for time-outs")
+    parser.addoption("--conformance", action="store_true", help="also collect the scenarios for the Rust, Python and Go libraries")
 
 
 def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
-    return True if collection_path.name == "test_deadlines.py" and not config.getoption("deadlines") else None
+    option = {"test_deadlines.py": "deadlines", "conformance": "conformance"}.get(collection_path.name)
+    return True if option and not config.getoption(option) else None
 
 
 @pytest.fixture(params=[PG, MARIA], ids=repr)

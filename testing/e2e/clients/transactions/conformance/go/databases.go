@@ -1,0 +1,1 @@
+../../go/databases.go

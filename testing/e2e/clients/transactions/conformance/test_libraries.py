@@ -1,0 +1,338 @@
+"""The scenarios that the Rust, Python and Go libraries must all pass, and a planted bug in each that one of them must catch."""
+
+import json
+import os
+import signal
+import subprocess
+import time
+from collections.abc import Callable, Iterator
+from pathlib import Path
+from urllib.request import urlopen
+
+import pytest
+from libraries import LIBRARIES, Bug
+from lossy_proxy import Fault
+from programs import (
+    AWAIT_LOSS,
+    FAIL,
+    GUARD,
+    PAUSE,
+    catch,
+    join,
+    lock,
+    savepoint,
+    step,
+    transaction,
+)
+from scenario import Scenario, administer, final_state
+from starter import Member, free_port, wait_until
+from support import ENDPOINT, PG, Database, api, commit, until
+
+
+@pytest.fixture(params=LIBRARIES)
+def s(request: pytest.FixtureRequest) -> Iterator[Scenario]:
+    with Scenario(request.param) as scenario:
+        yield scenario
+
+
+# Locks
+
+
+@pytest.mark.parametrize(
+    "kinds", ["consensus consensus", "ticket ticket", "write read", "read read write", "semaphore semaphore semaphore"]
+)
+def test_the_last_request_waits_and_gets_a_higher_fence(s: Scenario, kinds: str) -> None:
+    *first, last = kinds.split()
+    holders = [s.driver().pause_in(lock(s.name, PAUSE, kind=kind)) for kind in first]
+    waiter = s.driver().start(lock(s.name, kind=last))
+    s.await_queue(len(first) + 1)
+    assert [(it["kind"], it["state"]) for it in s.queue()] == [*((kind, "held") for kind in first), (last, "waiting")]
+    assert {holder.finish() for holder in holders} == {"ok"}
+    assert waiter.expect("end") == "ok"
+    assert int(waiter.seen["fence"]) > int(holders[-1].seen["fence"])
+    assert not s.queue()
+
+
+def test_a_taken_token_is_refused(s: Scenario) -> None:
+    assert s.driver().run(lock(s.name, lock(s.name, kind="token"), kind="token")) == "not_granted"
+    s.await_queue(0)
+
+
+@pytest.mark.parametrize("route", ["acquire", "release"])
+def test_a_lock_survives_a_lost_answer(s: Scenario, route: str) -> None:
+    s.proxy.inject("lose answer", route, times=1)
+    assert s.driver(s.proxy.endpoint).run(lock(s.name)) == "ok"
+    assert s.proxy.struck.is_set() and not s.queue()
+
+
+def test_a_grant_that_is_never_answered_is_released(s: Scenario) -> None:
+    s.proxy.inject("lose answer", "acquire")
+    assert s.driver(s.proxy.endpoint, RETRY_SECONDS="1").run(lock(s.name)) == "unavailable"
+    s.await_queue(0)
+
+
+# A lost lock
+
+
+def test_a_holder_learns_that_its_lock_was_broken(s: Scenario) -> None:
+    holder = s.driver().pause_in(lock(s.name, PAUSE, AWAIT_LOSS, ttl=3))
+    api("locks/break", {"name": s.name})
+    assert holder.finish() == "lock_lost"
+
+
+def test_a_release_reports_a_loss_that_no_renewal_has_seen(s: Scenario) -> None:
+    holder = s.driver().pause_in(lock(s.name, PAUSE))
+    api("locks/break", {"name": s.name})
+    assert holder.finish() == "lock_lost"
+
+
+def test_a_holder_that_is_cut_off_gives_its_lock_up(s: Scenario) -> None:
+    s.proxy.inject("hold request", "renew")
+    assert s.driver(s.proxy.endpoint).run(lock(s.name, AWAIT_LOSS, ttl=3)) == "lock_lost"
+
+
+def test_a_guard_refuses_a_lost_lock_even_if_its_error_is_ignored(s: Scenario) -> None:
+    holder = s.driver().pause_in(lock(s.name, PAUSE, transaction(*s.order(1), catch(GUARD))))
+    api("locks/break", {"name": s.name})
+    assert holder.finish() in ("lock_lost", "aborted")
+    s.assert_orders()
+
+
+def test_a_frozen_holder_cannot_commit_after_its_successor(s: Scenario) -> None:
+    holder = s.driver().pause_in(lock(s.name, transaction(GUARD, *s.order(1, ()), PAUSE), ttl=3))
+    holder.process.send_signal(signal.SIGSTOP)
+    assert s.driver().run(lock(s.name, transaction(GUARD, *s.order(2, ())))) == "ok"
+    holder.process.send_signal(signal.SIGCONT)
+    result = holder.finish()
+    s.assert_orders(2)
+    assert result == "retryable"
+
+
+# A frozen member
+
+
+def test_a_holder_and_a_waiter_outlast_a_frozen_member(s: Scenario) -> None:
+    ttl = 10
+    members = s.enter_context(Member.cluster(os.environ["ALTHING"], 3))
+    wait_until(lambda: any(map(leads, members)), despite=(OSError,))
+    administer(members[0], "keyspace", "create", "system")
+    members.sort(key=leads, reverse=True)
+    urls = [it.url for it in members]
+    holder = s.driver(*urls).pause_in(lock(s.name, PAUSE, transaction(GUARD, step("put", "key", "written")), ttl=ttl))
+    waiter = s.driver(*urls).start(lock(s.name, transaction(GUARD, step("get", "key")), ttl=ttl))
+    s.await_queue(2, urls[0])
+    members[0].process.send_signal(signal.SIGSTOP)
+    newcomer = s.driver(*urls).start(lock("other"))
+    time.sleep(1.5 * ttl)
+    assert (holder.finish(), waiter.expect("end"), newcomer.expect("end")) == ("ok", "ok", "ok")
+    assert waiter.seen["value"] == "written"
+
+
+def leads(member: Member) -> bool:
+    with urlopen(f"{member.url}/v3/maintenance/status", b"{}") as response:
+        status = json.load(response)
+    return bool(status.get("leader") == status["header"]["member_id"])
+
+
+def test_a_commit_passes_a_silent_member(s: Scenario) -> None:
+    s.proxy.inject("hold request", "commit")
+    assert s.driver(s.proxy.endpoint, ENDPOINT).run(transaction(*s.order(1, ()))) == "ok"
+    assert s.proxy.struck.is_set()
+    s.assert_orders(1)
+
+
+def test_an_abort_passes_a_silent_member(s: Scenario) -> None:
+    s.proxy.inject("hold request", "abort")
+    driver = s.driver(s.proxy.endpoint, ENDPOINT)
+    assert driver.run(transaction(step("get", s.key(1)), FAIL)) == "failed"
+    assert final_state(driver) == "aborted"
+
+
+# Commits and lost answers
+
+
+def test_a_conflict_is_retryable(s: Scenario) -> None:
+    driver = s.driver().pause_in(transaction(step("get", s.name), *s.order(1), PAUSE))
+    commit({"put": s.name, "value": "changed"})
+    assert driver.finish() == "retryable"
+    assert driver.run(transaction(*s.order(2), step("delete", s.name), step("get", s.name))) == "ok"
+    assert driver.seen["value"] == "" and commit({"get": s.name})[0].get("value") is None
+    s.assert_orders(2)
+
+
+def test_a_commit_whose_answer_is_lost_takes_effect_once(s: Scenario) -> None:
+    s.proxy.inject("lose answer", "commit", times=1)
+    assert s.driver(s.proxy.endpoint).run(transaction(*s.order(1))) == "ok"
+    assert s.proxy.struck.is_set()
+    s.assert_orders(1)
+
+
+@pytest.mark.parametrize(("fault", "state"), [("lose answer", "committed"), ("lose request", "aborted")])
+def test_an_unanswered_commit_is_unknown_until_it_is_resolved(s: Scenario, fault: Fault, state: str) -> None:
+    s.proxy.inject(fault, "commit")
+    driver = s.driver(s.proxy.endpoint, RETRY_SECONDS="1")
+    assert driver.run(transaction(*s.order(1, ()), timeout=8)) == "unknown", "wrong result"
+    assert final_state(driver) == state
+    assert driver.start(step("outcome", driver.seen["began"])).expect("outcome") == state
+    s.assert_orders(*([1] if state == "committed" else []))
+
+
+def test_a_message_whose_answer_is_lost_is_not_sent_again(s: Scenario) -> None:
+    s.proxy.inject("lose answer", "operations", times=1)
+    assert s.driver(s.proxy.endpoint).run(transaction(catch(step("publish", s.subscriber.topic, "1")))) == "retryable"
+    s.assert_orders()
+
+
+# Cancellation
+
+
+def test_a_cancelled_waiter_leaves_the_queue_past_a_silent_member(s: Scenario) -> None:
+    s.driver().pause_in(lock(s.name, PAUSE))
+    s.proxy.inject("hold request", "release")
+    waiter = s.driver(s.proxy.endpoint, ENDPOINT).start(lock(s.name))
+    s.await_queue(2)
+    assert waiter.cancel() == "cancelled"
+    s.await_queue(1)
+
+
+def test_a_grant_that_is_on_its_way_is_released_after_a_cancellation(s: Scenario) -> None:
+    s.proxy.inject("hold answer", "acquire", times=1)
+    driver = s.driver(s.proxy.endpoint).start(lock(s.name, PAUSE))
+    until(s.proxy.struck.is_set)
+    assert driver.cancel() == "cancelled"
+    s.await_queue(0)
+
+
+def test_cancelled_work_frees_its_lock_rows_and_connections(s: Scenario) -> None:
+    driver = s.driver().pause_in(lock(s.name, transaction(GUARD, *s.order(1), *s.order(2), PAUSE)))
+    assert driver.cancel() == "cancelled"
+    assert final_state(driver) == "aborted"
+    s.await_queue(0)
+    assert driver.run(transaction(*s.order(1))) == "ok"
+    s.assert_orders(1)
+
+
+def test_a_cancelled_statement_leaves_no_open_branch_in_the_pool(s: Scenario, db: Database) -> None:
+    sleep = f"SELECT {'pg_sleep' if db is PG else 'sleep'}(100), '{s.name}'"
+    running = "pg_stat_activity WHERE query" if db is PG else "information_schema.processlist WHERE info"
+    driver = s.driver().start(transaction(*s.order(1, (db,)), *s.order(2, (db,)), step("sql", db.name, sleep)))
+    until(lambda: db.query(f"SELECT 1 FROM {running} = %s", sleep))
+    # lib/pq reports the cancellation as an error of the database.
+    assert driver.cancel() in ("cancelled", "failed")
+    assert final_state(driver) == "aborted"
+    assert driver.run(transaction(*s.order(1, (db,)))) == "ok"
+    s.assert_orders(1)
+
+
+def test_a_cancellation_after_the_decision_is_not_called_an_abort(s: Scenario) -> None:
+    s.proxy.inject("hold answer", "commit")
+    driver = s.driver(s.proxy.endpoint).start(transaction(*s.order(1)))
+    until(s.proxy.struck.is_set)
+    assert driver.cancel() in ("cancelled", "unknown")
+    assert driver.start(step("outcome", driver.seen["began"])).expect("outcome") == "committed"
+    s.assert_orders(1)
+
+
+# Nesting and savepoints
+
+
+def test_joined_work_ends_with_the_outer_transaction_and_separate_work_alone(s: Scenario) -> None:
+    one, two, three, four = (s.order(number, ()) for number in range(1, 5))
+    driver = s.driver()
+    assert driver.run(transaction(join(*one), transaction(*two), FAIL)) == "failed"
+    assert driver.run(transaction(join(*three), catch(transaction(*four, FAIL)))) == "ok"
+    s.assert_orders(2, 3)
+
+
+def test_joined_work_that_fails_never_commits(s: Scenario) -> None:
+    """Rust undoes the inner work alone. The others cannot, and abort the whole."""
+    result = s.driver().run(transaction(*s.order(1), catch(join(*s.order(2), FAIL))))
+    s.assert_orders(*{"ok": [1], "aborted": []}[result])
+
+
+def test_a_savepoint_undoes_rows_keys_and_messages(s: Scenario, db: Database) -> None:
+    one, two, three, four, five, six = (s.order(number, (db,)) for number in range(1, 7))
+    undone = catch(savepoint(db.name, *one, savepoint(db.name, *two), FAIL))
+    duplicate = catch(savepoint(db.name, *five, s.insert(db, 3)))
+    kept = savepoint(db.name, *four, duplicate, step("get", s.key(4)))
+    driver = s.driver()
+    assert driver.run(transaction(undone, *three, kept, *six)) == "ok"
+    assert driver.seen["value"] == "4"
+    s.assert_orders(3, 4, 6)
+
+
+def test_a_raw_savepoint_never_leaves_a_message_without_its_row(s: Scenario, db: Database) -> None:
+    """Rust does not see the statements, and aborts. The others undo the key and the message."""
+    raw = [step("sql", db.name, "SAVEPOINT raw"), *s.order(2, (db,)), step("sql", db.name, "ROLLBACK TO SAVEPOINT raw")]
+    result = s.driver().run(transaction(*raw, *s.order(3, (db,))))
+    s.assert_orders(*{"ok": [3], "aborted": []}[result])
+
+
+def test_an_ignored_error_of_postgresql_aborts_everything(s: Scenario) -> None:
+    assert s.driver().run(transaction(*s.order(1), catch(s.insert(PG, 1)))) in ("aborted", "failed")
+    s.assert_orders()
+
+
+# TLS and logins
+
+
+def test_tls_is_verified_and_each_login_works(s: Scenario, tmp_path: Path) -> None:
+    def issue(name: str, *extra: str) -> tuple[str, str]:
+        cert, key = str(tmp_path / f"{name}.pem"), str(tmp_path / f"{name}.key")
+        request = ["openssl", "req", "-x509", "-nodes", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256"]
+        subprocess.run([*request, "-subj", f"/CN={name}", "-out", cert, "-keyout", key, *extra], check=True)
+        return cert, key
+
+    ca, ca_key = issue("ca", "-addext", "keyUsage=keyCertSign")
+    leaf = ["-addext", "basicConstraints=CA:FALSE", "-addext", "subjectAltName=IP:127.0.0.1"]
+    cert, key = issue("root", "-CA", ca, "-CAkey", ca_key, *leaf)
+    secure = f"127.0.0.1:{free_port()}"
+    member = Member(os.environ["ALTHING"], tmp_path, "n1", [])
+    member.serve = [f"{it},https://{secure}" if it.startswith("--listen-client") else it for it in member.serve]
+    member.serve += [f"--initial-cluster=n1={member.peer_url}", f"--cert-file={cert}", f"--key-file={key}"]
+    member.serve += [f"--trusted-ca-file={ca}", "--client-cert-auth"]
+    member.start()
+    s.callback(member.stop)
+    wait_until(lambda: leads(member), despite=(OSError,))
+    for command in ["keyspace create system", "user add root:secret", "user grant-role root root", "auth enable"]:
+        administer(member, *command.split())
+    token = administer(member, "token", "create", "root", "test", "--user=root:secret").strip()
+
+    def result(endpoint: str, **variables: str) -> str:
+        return s.driver(endpoint, **{f"ALTHING_{name}": value for name, value in variables.items()}).run(lock(s.name))
+
+    assert result(member.url, USER="root:secret") == "ok"
+    assert result(member.url, TOKEN=token) == "ok"
+    assert result(member.url, USER="root", PASSWORD="wrong") == "refused"
+    assert result(secure, CACERT=ca, CERT=cert, KEY=key) == "ok"
+    # Repeating cannot cure this, so the result must come long before the retries would end.
+    stranger = s.driver(secure, ALTHING_CACERT=issue("other")[0], ALTHING_CERT=cert, ALTHING_KEY=key, RETRY_SECONDS="600")
+    assert stranger.run(lock(s.name)) == "unavailable"
+
+
+# Planted bugs
+
+PLANTED: dict[str, tuple[Bug, Callable[[Scenario], None], str]] = {
+    "rust": (
+        Bug("src/transaction/savepoint.rs", "self.tx.writes.truncate(self.earlier_writes);", ""),
+        lambda s: test_a_savepoint_undoes_rows_keys_and_messages(s, PG),
+        "wrong messages",
+    ),
+    "python": (
+        Bug("src/althing/_transaction.py", "raise ending or OutcomeUnknown(", "raise ending or Aborted("),
+        lambda s: test_an_unanswered_commit_is_unknown_until_it_is_resolved(s, "lose answer", "committed"),
+        "wrong result",
+    ),
+    "go": (
+        Bug("operations.go", "Guard: &lock.entry.Name, Fence: lock.entry.Fence", "Get: &lock.key"),
+        test_a_guard_refuses_a_lost_lock_even_if_its_error_is_ignored,
+        "wrong messages",
+    ),
+}
+
+
+@pytest.mark.parametrize("library", LIBRARIES)
+def test_a_planted_bug_is_caught(library: str) -> None:
+    bug, run, symptom = PLANTED[library]
+    with Scenario(library, bug) as s, pytest.raises(AssertionError, match=symptom):
+        run(s)
