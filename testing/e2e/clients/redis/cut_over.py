@@ -48,7 +48,8 @@ class Import:
 
     def await_words(self, words: str) -> None:
         while words not in self.said:
-            assert self.process.stdout and (line := self.process.stdout.readline()), self.said
+            line = self.process.stdout.readline() if self.process.stdout else ""
+            assert line, self.said
             self.said += line
 
     def cut_over(self, status: int, words: str, *hooks: tuple[bytes, Callable[[], object]]) -> None:

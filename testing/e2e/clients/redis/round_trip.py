@@ -198,7 +198,8 @@ def move_in(cluster: Cluster, old: OldSystem, application: Application) -> None:
         try:
             said = ""
             while "\nlag " not in said:
-                assert process.stderr and (line := process.stderr.readline()), said
+                line = process.stderr.readline() if process.stderr else ""
+                assert line, said
                 said += line
             application.await_jobs()
             process.send_signal(signal.SIGINT)
