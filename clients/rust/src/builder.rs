@@ -10,6 +10,7 @@ use hyper::header::HeaderValue;
 use crate::client::Client;
 use crate::endpoints::Endpoints;
 use crate::error::{Error, Result};
+use crate::etcd::{EtcdSession, Login};
 use crate::tls::{Identity, Tls};
 
 impl Client {
@@ -26,6 +27,7 @@ impl Client {
         Builder {
             endpoints: vec!["127.0.0.1".to_owned()],
             authorization: None,
+            login: None,
             tls: Tls::default(),
             keyspace: "default".to_owned(),
             retry_for: Duration::from_secs(30),
@@ -48,6 +50,7 @@ impl Client {
 pub struct Builder {
     endpoints: Vec<String>,
     authorization: Option<String>,
+    login: Option<Login>,
     tls: Tls,
     keyspace: String,
     retry_for: Duration,
@@ -99,15 +102,16 @@ impl Builder {
     /// Logs in with a password.
     pub fn login(self, user: impl AsRef<str>, password: impl AsRef<str>) -> Builder {
         let encoded = BASE64_STANDARD.encode(format!("{}:{}", user.as_ref(), password.as_ref()));
-        Builder { authorization: Some(format!("Basic {encoded}")), ..self }
+        let login = Some(Login { name: user.as_ref().to_owned(), password: password.as_ref().to_owned() });
+        Builder { authorization: Some(format!("Basic {encoded}")), login, ..self }
     }
 
     /// Logs in with a token from `althing token create`.
     pub fn token(self, token: impl AsRef<str>) -> Builder {
-        Builder { authorization: Some(format!("Bearer {}", token.as_ref().trim())), ..self }
+        Builder { authorization: Some(format!("Bearer {}", token.as_ref().trim())), login: None, ..self }
     }
 
-    /// Trusts these CA certificates instead of the system's.
+    /// Trusts these CA certificates instead of the system's. One may be the members' own self-signed certificate.
     pub fn ca_pem(mut self, certificates: impl Into<Vec<u8>>) -> Builder {
         self.tls.ca = Some(certificates.into());
         self
@@ -132,13 +136,14 @@ impl Builder {
     /// Makes the client. It opens no connection yet.
     ///
     /// # Errors
-    /// [`Error::Invalid`] if an endpoint, the token, a certificate or the key is malformed.
+    /// [`Error::Invalid`] if an endpoint, the keyspace, the token, a certificate or the key is malformed.
     pub fn build(self) -> Result<Client> {
         let endpoints = Endpoints::parse(&self.endpoints, self.tls.default_scheme())?;
         let tls = self.tls.config(endpoints.urls.iter().any(|url| url.starts_with("https:")))?;
         let authorization = self.authorization.map(HeaderValue::try_from).transpose();
         let authorization = authorization.map_err(|it| Error::invalid("token", it))?;
-        Ok(Client::new(endpoints, tls, authorization, self.keyspace, self.retry_for))
+        let etcd = EtcdSession::new(&self.keyspace, self.login)?;
+        Ok(Client::new(endpoints, tls, authorization, etcd, self.keyspace, self.retry_for))
     }
 }
 

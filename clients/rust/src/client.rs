@@ -18,6 +18,7 @@ use tokio::time::{Instant, sleep_until, timeout};
 
 use crate::endpoints::Endpoints;
 use crate::error::{Cause, Error, Result};
+use crate::etcd::EtcdSession;
 use crate::request::{Failure, Refusal, Request};
 use crate::tls;
 
@@ -38,6 +39,7 @@ struct Shared {
     http: legacy::Client<HttpsConnector<HttpConnector>, Full<Bytes>>,
     endpoints: Endpoints,
     authorization: Option<HeaderValue>,
+    etcd: EtcdSession,
     keyspace: String,
     retry_for: Duration,
 }
@@ -61,7 +63,7 @@ impl Client {
     /// ```
     ///
     /// # Errors
-    /// [`Error::Refused`], or [`Error::Unavailable`] if no member served it. A member gets seven seconds.
+    /// [`Error::Refused`], or [`Error::Unavailable`] if no member served it. A member may be silent for seven seconds.
     /// Only a `GET` is repeated once it may have arrived. **An unanswered or cancelled request may still take effect.**
     pub async fn request(&self, method: &str, path: &str, body: Option<&Value>) -> Result<Value> {
         let method: Method = method.parse().map_err(|it| Error::invalid("method", it))?;
@@ -77,6 +79,7 @@ impl Client {
         endpoints: Endpoints,
         tls: rustls::ClientConfig,
         authorization: Option<HeaderValue>,
+        etcd: EtcdSession,
         keyspace: String,
         retry_for: Duration,
     ) -> Client {
@@ -88,7 +91,7 @@ impl Client {
             .pool_timer(TokioTimer::new())
             .build(HttpsConnector::from((tcp, tls)));
         Client {
-            shared: Arc::new(Shared { http, endpoints, authorization, keyspace, retry_for }),
+            shared: Arc::new(Shared { http, endpoints, authorization, etcd, keyspace, retry_for }),
             traceparent: None,
         }
     }
@@ -106,6 +109,29 @@ impl Client {
         self.shared.retry_for
     }
 
+    pub(crate) fn etcd(&self) -> &EtcdSession {
+        &self.shared.etcd
+    }
+
+    /// Calls one of etcd's JSON routes, and logs in if it has to.
+    pub(crate) async fn call_etcd<T: DeserializeOwned>(
+        &self,
+        path: &str,
+        body: &Value,
+        retry_for: Duration,
+    ) -> Result<T, Failure> {
+        let limited = |request| Request { retry_for: Some(retry_for), ..request };
+        let request = || limited(self.etcd().request(path, body));
+        let mut result = self.call(&request()).await;
+        if let Err(Failure::Refused(refusal)) = &result
+            && let Some(login) = self.etcd().login_after(refusal)
+        {
+            self.etcd().keep_token(self.call(&limited(login)).await?).map_err(Failure::Unanswered)?;
+            result = self.call(&request()).await;
+        }
+        result
+    }
+
     pub(crate) async fn call<T: DeserializeOwned>(&self, request: &Request) -> Result<T, Failure> {
         self.call_timed(request).await.map(|(answer, _)| answer)
     }
@@ -115,10 +141,12 @@ impl Client {
         &self,
         request: &Request,
     ) -> Result<(T, Instant), Failure> {
+        request.check_size().map_err(Failure::Unanswered)?;
         let endpoints = &self.shared.endpoints;
         let can_switch = request.is_repeatable && endpoints.urls.len() > 1;
         let started = Instant::now();
         let mut may_have_arrived = false;
+        let mut has_reached_member = false;
         let mut tries = 0;
         loop {
             let limit = match tries {
@@ -129,41 +157,52 @@ impl Client {
             let member = endpoints.current();
             let endpoint = &endpoints.urls[member];
             let sent = Instant::now();
-            let source: Cause = match timeout(limit, self.exchange(endpoint, request)).await {
-                Ok(Ok((200..300, body))) => {
+            let source: Cause = match self.exchange(endpoint, request, limit).await {
+                Ok((200..300, body)) => {
                     match serde_json::from_slice(if body.is_empty() { b"null" } else { &body }) {
                         Ok(answer) => return Ok((answer, sent)),
                         Err(malformed) => malformed.into(),
                     }
                 }
-                Ok(Ok((status @ (500 | 502..=504), body))) => {
+                Ok((status @ (500 | 502..=504), body)) => {
+                    has_reached_member = true;
                     Error::from(Failure::Refused(Refusal::parse(status, &body))).into()
                 }
-                Ok(Ok((status, body))) => {
+                Ok((status, body)) => {
                     return Err(Failure::Refused(Refusal {
                         is_of_repeat: may_have_arrived,
                         ..Refusal::parse(status, &body)
                     }));
                 }
-                Ok(Err(error)) => error,
-                Err(_) => format!("no answer within {limit:.1?}").into(),
+                Err(error) => error,
             };
             tracing::debug!(endpoint, path = request.path, error = ?source, "a member did not serve a request");
             endpoints.leave(member);
             tries += 1;
             may_have_arrived |= !had_no_effect(&source);
-            if (may_have_arrived && !request.is_repeatable)
-                || (tries >= endpoints.urls.len() && tls::is_refusal(&*source))
-                || started.elapsed() >= request.retry_for.unwrap_or(self.retry_for())
+            let is_last = (may_have_arrived && !request.is_repeatable)
+                || started.elapsed() >= request.retry_for.unwrap_or(self.retry_for());
+            // One member's bad certificate does not end the wait for the others to elect a leader.
+            if !has_reached_member
+                && (is_last || tries >= endpoints.urls.len())
+                && let Some(reason) = tls::refusal(endpoint, &*source)
             {
+                return Err(Failure::Unanswered(Error::Tls { endpoint: endpoint.clone(), reason }));
+            }
+            if is_last {
                 return Err(Failure::Unanswered(Error::Unavailable { endpoint: endpoint.clone(), source }));
             }
             sleep_until(sent + RETRY_DELAY).await;
         }
     }
 
-    /// Returns the status and the body of one member's answer.
-    async fn exchange(&self, endpoint: &str, request: &Request) -> Result<(u16, Bytes), Cause> {
+    /// Returns the status and the body of one member's answer, which may take any time while it keeps arriving.
+    async fn exchange(
+        &self,
+        endpoint: &str,
+        request: &Request,
+        silence_max: Duration,
+    ) -> Result<(u16, Vec<u8>), Cause> {
         let mut head = hyper::Request::builder()
             .method(&request.method)
             .uri(format!("{endpoint}{}", request.path))
@@ -174,13 +213,20 @@ impl Client {
         if let Some(traceparent) = &self.traceparent {
             head = head.header("traceparent", traceparent);
         }
-        let response = self.shared.http.request(head.body(Full::new(request.body.clone()))?).await?;
+        let mut message = head.body(Full::new(request.body.clone()))?;
+        message.headers_mut().extend(request.headers.clone());
+        let mut response =
+            within(silence_max + request.upload_time(), self.shared.http.request(message)).await??;
         if response.status().is_success()
             && let Some(Ok(urls)) = response.headers().get("althing-leader").map(HeaderValue::to_str)
         {
             self.shared.endpoints.follow(urls);
         }
-        Ok((response.status().as_u16(), response.into_body().collect().await?.to_bytes()))
+        let mut body = Vec::new();
+        while let Some(frame) = within(silence_max, response.frame()).await? {
+            body.extend_from_slice(&frame?.into_data().unwrap_or_default());
+        }
+        Ok((response.status().as_u16(), body))
     }
 }
 
@@ -191,6 +237,10 @@ impl fmt::Debug for Client {
             .field("keyspace", &self.keyspace())
             .finish_non_exhaustive()
     }
+}
+
+async fn within<T>(limit: Duration, answer: impl Future<Output = T>) -> Result<T, Cause> {
+    timeout(limit, answer).await.map_err(|_| format!("no answer within {limit:.1?}").into())
 }
 
 /// A member answers 503 only to a request that it has not acted on.

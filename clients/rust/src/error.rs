@@ -9,6 +9,7 @@ pub(crate) type Cause = Box<dyn std::error::Error + Send + Sync>;
 
 /// Why a call failed.
 ///
+/// Any call can fail with [`Tls`](Self::Tls), or with [`Invalid`](Self::Invalid) if its input exceeds 1 MiB.
 /// A transaction that fails has no effect, unless the error is [`OutcomeUnknown`](Self::OutcomeUnknown) or
 /// [`HeuristicDamage`](Self::HeuristicDamage).
 #[derive(Debug, thiserror::Error)]
@@ -32,13 +33,22 @@ pub enum Error {
         /// How that try failed.
         source: Cause,
     },
+    /// The client and a member do not accept each other's certificates, or only one of them uses TLS.
+    #[error("TLS with {endpoint} failed: {reason}")]
+    #[non_exhaustive]
+    Tls {
+        /// The member that was tried last.
+        endpoint: String,
+        /// What was not accepted.
+        reason: Cause,
+    },
     /// The cluster refused the request.
     #[error("{message} (status {status})")]
     #[non_exhaustive]
     Refused {
         /// The HTTP status.
         status: u16,
-        /// The API's name for the error, such as `permission_denied`. It is empty for the registry's errors.
+        /// The API's name for the error, such as `permission_denied`. The registry's errors have none, and an election's may repeat the message.
         code: String,
         /// The cluster's explanation.
         message: String,

@@ -37,6 +37,7 @@ mod client;
 mod election;
 mod endpoints;
 mod error;
+mod etcd;
 mod lock;
 mod registry;
 mod request;
@@ -45,7 +46,7 @@ mod transaction;
 
 pub use builder::Builder;
 pub use client::Client;
-pub use election::Leader;
+pub use election::{Campaign, Leader};
 pub use error::{AbortKind, Error, Result};
 pub use lock::{Acquire, Lock, LockKind};
 pub use registry::{Register, Registration};

@@ -1,6 +1,7 @@
 //! Locks with fences: `acquire` waits for the grant, and `held` keeps it.
 
 mod acquire;
+mod candidate;
 mod entry;
 mod held;
 

@@ -6,12 +6,12 @@ use std::time::Duration;
 use hyper::Method;
 use serde::de::IgnoredAny;
 use serde_json::{Value, json};
-use tokio::sync::oneshot;
+use tokio::sync::{oneshot, watch};
 use tokio::task::JoinHandle;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::background::{BoxFuture, join, shielded};
-use crate::client::Client;
+use crate::client::{Client, RETRY_DELAY};
 use crate::error::{Error, Result};
 use crate::request::{Failure, Refusal, Request, Timeouts, escape, random_id, whole_seconds};
 
@@ -34,6 +34,7 @@ impl Client {
         Register {
             client: self.untraced(),
             id: format!("{service}-{}", random_id()),
+            check_id: format!("heartbeat:{}", random_id()),
             service,
             port,
             address: String::new(),
@@ -50,6 +51,8 @@ impl Client {
 pub struct Register {
     client: Client,
     id: String,
+    /// Unique to this registration. A replacement removes this check, which is how this process learns of it.
+    check_id: String,
     service: String,
     port: u16,
     address: String,
@@ -90,48 +93,79 @@ impl Register {
         if self.ttl.is_zero() || self.id.is_empty() {
             return Err(Error::invalid("registration", "it needs an id, and a TTL above zero"));
         }
-        self.send(self.definition()).await?;
+        let (confirm, confirmed) = watch::channel(Some(self.send(self.definition()).await?));
         let (stop, stopped) = oneshot::channel();
-        Ok(Registration { id: self.id.clone(), stop, task: tokio::spawn(self.keep(stopped)) })
+        Ok(Registration {
+            id: self.id.clone(),
+            ttl: self.ttl,
+            confirmed,
+            stop,
+            task: tokio::spawn(self.keep(confirm, stopped)),
+        })
     }
 
     /// One task sends all requests, so that registering again cannot overtake the deregistration.
-    async fn keep(self, mut stopped: oneshot::Receiver<()>) -> Result<()> {
+    async fn keep(
+        self,
+        confirm: watch::Sender<Option<Instant>>,
+        mut stopped: oneshot::Receiver<()>,
+    ) -> Result<()> {
         let mut sent = Instant::now();
         while timeout((self.ttl / 3).saturating_sub(sent.elapsed()), &mut stopped).await.is_err() {
             sent = Instant::now();
-            if let Err(error) = self.heartbeat().await {
-                tracing::warn!(instance = self.id, ?error, "cannot send a heartbeat");
+            match self.heartbeat().await {
+                Ok(at) => confirm.send_modify(|confirmed| *confirmed = at),
+                Err(error) => tracing::warn!(instance = self.id, ?error, "cannot send a heartbeat"),
             }
         }
-        match self.send(put(&format!("service/deregister/{}", escape(&self.id)), None)).await {
-            Ok(()) | Err(Failure::Refused(Refusal { status: 404, .. })) => Ok(()),
-            Err(failure) => Err(failure.into()),
+        Ok(self.deregister().await?)
+    }
+
+    /// Returns when the new TTL started, or `None` while a replacement has the id.
+    async fn heartbeat(&self) -> Result<Option<Instant>, Failure> {
+        let pass =
+            Request { timeouts: Timeouts::of_renewal(self.ttl), retry_for: Some(self.ttl), ..self.pass() };
+        if let Some(sent) = found(self.send(pass).await)? {
+            return Ok(Some(sent));
+        }
+        let lookup = Request::new(Method::GET, format!("/v1/agent/service/{}", escape(&self.id)), None);
+        match found(self.send(lookup).await)? {
+            Some(_) => Ok(None),
+            None => self.send(self.definition()).await.map(Some),
         }
     }
 
-    async fn heartbeat(&self) -> Result<(), Failure> {
-        let pass = put(&format!("check/pass/service:{}", escape(&self.id)), None);
-        match self
-            .send(Request { timeouts: Timeouts::of_renewal(self.ttl), retry_for: Some(self.ttl), ..pass })
-            .await
-        {
-            Err(Failure::Refused(Refusal { status: 404, .. })) => self.send(self.definition()).await,
-            other => other,
+    /// The API has no conditional removal, so each try first checks that the instance has not been replaced.
+    async fn deregister(&self) -> Result<(), Failure> {
+        let started = Instant::now();
+        while found(self.send(self.pass()).await)?.is_some() {
+            let remove = put(&format!("service/deregister/{}", escape(&self.id)), None);
+            match found(self.send(Request { retry_for: Some(Duration::ZERO), ..remove }).await) {
+                Err(Failure::Unanswered(_)) if started.elapsed() < self.client.retry_for() => {
+                    sleep(RETRY_DELAY).await
+                }
+                result => return result.map(drop),
+            }
         }
+        Ok(())
+    }
+
+    fn pass(&self) -> Request {
+        put(&format!("check/pass/{}", self.check_id), None)
     }
 
     fn definition(&self) -> Request {
         let ttl = format!("{}s", self.ttl.as_secs());
         let body = json!({
             "ID": self.id, "Name": self.service, "Address": self.address, "Port": self.port, "Tags": self.tags, "Meta": self.meta,
-            "Check": {"TTL": ttl, "Status": "passing", "DeregisterCriticalServiceAfter": "1m"},
+            "Check": {"CheckID": self.check_id, "TTL": ttl, "Status": "passing", "DeregisterCriticalServiceAfter": "1m"},
         });
         put("service/register?replace-existing-checks=true", Some(&body))
     }
 
-    async fn send(&self, request: Request) -> Result<(), Failure> {
-        self.client.call::<IgnoredAny>(&request).await.map(drop)
+    /// Returns when the successful try was sent.
+    async fn send(&self, request: Request) -> Result<Instant, Failure> {
+        self.client.call_timed::<IgnoredAny>(&request).await.map(|(_, sent)| sent)
     }
 }
 
@@ -147,11 +181,14 @@ impl IntoFuture for Register {
 /// A registered instance. A task sends its heartbeats, and dropping it deregisters the instance.
 ///
 /// Without heartbeats, the instance turns critical after its TTL, and is removed a minute later. If the task finds that the
-/// instance has been removed, it registers it again.
+/// instance has been removed, it registers it again. It leaves a replacement with the same id alone.
 #[derive(Debug)]
 #[must_use = "dropping a registration deregisters the instance"]
 pub struct Registration {
     id: String,
+    ttl: Duration,
+    /// When the last confirmed TTL started, unless the instance is replaced.
+    confirmed: watch::Receiver<Option<Instant>>,
     /// Dropping it ends the heartbeats.
     stop: oneshot::Sender<()>,
     task: JoinHandle<Result<()>>,
@@ -163,13 +200,27 @@ impl Registration {
         &self.id
     }
 
-    /// Removes the instance, and waits for the cluster to confirm that.
+    /// False if no heartbeat has been accepted for a TTL, or if the last one found the instance replaced.
+    pub fn is_alive(&self) -> bool {
+        self.confirmed.borrow().is_some_and(|at| at.elapsed() < self.ttl)
+    }
+
+    /// Removes the instance unless it has been replaced, and waits for the cluster to confirm that.
+    ///
+    /// The check and the removal are two requests. A replacement that registers between them is absent until its next heartbeat.
     ///
     /// # Errors
     /// [`Error::Refused`] or [`Error::Unavailable`]. The instance then turns critical after its TTL.
     pub async fn deregister(self) -> Result<()> {
         drop(self.stop);
         join(self.task).await
+    }
+}
+
+fn found<T>(result: Result<T, Failure>) -> Result<Option<T>, Failure> {
+    match result {
+        Err(Failure::Refused(Refusal { status: 404, .. })) => Ok(None),
+        other => other.map(Some),
     }
 }
 

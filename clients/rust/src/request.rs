@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use hyper::Method;
 use hyper::body::Bytes;
+use hyper::{HeaderMap, Method};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, PercentEncode, utf8_percent_encode};
 use ring::rand::SystemRandom;
 use serde::Deserialize;
@@ -14,11 +14,20 @@ use crate::error::{AbortKind, Error};
 /// Longer than a member waits for a leader, or for the branches of a commit.
 pub(crate) const ANSWER_TIMEOUT: Duration = Duration::from_secs(7);
 const FIRST_ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
+/// A member refuses a body that is larger, or that takes longer to arrive.
+const BODY_BYTES_MAX: usize = 1 << 20;
+const UPLOAD_TIME_MAX: Duration = Duration::from_secs(30);
+/// The slowest link that an upload is given time for.
+const UPLOAD_BYTES_PER_SECOND: u64 = 2048;
+/// Leaves room for the endpoint in the longest URL that `hyper` takes.
+const PATH_BYTES_MAX: usize = 60 << 10;
 
 #[derive(Clone, Debug)]
 pub(crate) struct Request {
     pub method: Method,
     pub path: String,
+    /// They replace the client's headers of the same names.
+    pub headers: HeaderMap,
     pub body: Bytes,
     /// Whether it may be sent again after it may have arrived.
     pub is_repeatable: bool,
@@ -27,7 +36,7 @@ pub(crate) struct Request {
     pub retry_for: Option<Duration>,
 }
 
-/// How long one try may take.
+/// How long a member may be silent in one try.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Timeouts {
     /// Short, so that a frozen member leaves time for the others.
@@ -50,6 +59,7 @@ impl Request {
         Request {
             method,
             path,
+            headers: HeaderMap::new(),
             body: body.map(Value::to_string).unwrap_or_default().into(),
             is_repeatable: true,
             timeouts: Timeouts { first: FIRST_ANSWER_TIMEOUT, later: ANSWER_TIMEOUT, sole: ANSWER_TIMEOUT },
@@ -65,6 +75,26 @@ impl Request {
     /// A GET from Althing's own API.
     pub fn get(path: &str) -> Request {
         Request::new(Method::GET, format!("/althing/v1/{path}"), None)
+    }
+
+    /// A member closes the connection during an oversized request, which would look like an outage.
+    pub fn check_size(&self) -> Result<(), Error> {
+        for (part, size, limit) in
+            [("body", self.body.len(), BODY_BYTES_MAX), ("path", self.path.len(), PATH_BYTES_MAX)]
+        {
+            if size > limit {
+                return Err(Error::invalid(
+                    "request size",
+                    format!("its {part} has {size} bytes, and the limit is {limit}"),
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    /// Buffers in the kernel and in proxies hide an upload's progress, so it gets time by its size.
+    pub fn upload_time(&self) -> Duration {
+        Duration::from_secs(self.body.len() as u64 / UPLOAD_BYTES_PER_SECOND).min(UPLOAD_TIME_MAX)
     }
 }
 

@@ -1,12 +1,16 @@
 //! TLS settings from PEM.
 
+mod verifier;
+
 use std::io;
 use std::sync::Arc;
 
+use rustls::crypto::CryptoProvider;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
-use rustls::{ClientConfig, RootCertStore};
+use rustls::{AlertDescription, ClientConfig, InvalidMessage, RootCertStore};
 
+use self::verifier::Verifier;
 use crate::error::{Cause, Error, Result};
 
 #[derive(Clone, Default)]
@@ -28,18 +32,17 @@ impl Tls {
 
     /// Reads the system's CAs only if there is an HTTPS endpoint, since a small container has none.
     pub fn config(&self, has_https: bool) -> Result<ClientConfig> {
-        let roots = match &self.ca {
-            Some(pem) => given_roots(pem),
-            None if has_https => system_roots(),
-            None => Ok(RootCertStore::empty()),
-        };
-        // Naming the provider keeps this working in a program that also links another.
-        #[allow(deprecated, reason = "ring has no post-quantum key exchange, but aws-lc is slow to compile")]
-        let provider = rustls::crypto::ring::default_provider();
-        let builder = ClientConfig::builder_with_provider(Arc::new(provider))
+        let builder = ClientConfig::builder_with_provider(provider())
             .with_safe_default_protocol_versions()
-            .expect("ring supports the default versions")
-            .with_root_certificates(roots.map_err(|it| Error::invalid("CA certificates", it))?);
+            .expect("ring supports the default versions");
+        let builder = match &self.ca {
+            Some(pem) => certificates(pem)
+                .and_then(|trusted| Verifier::new(trusted, provider()))
+                .map(|verifier| builder.dangerous().with_custom_certificate_verifier(Arc::new(verifier))),
+            None if has_https => system_roots().map(|roots| builder.with_root_certificates(roots)),
+            None => Ok(builder.with_root_certificates(RootCertStore::empty())),
+        };
+        let builder = builder.map_err(|it| Error::invalid("CA certificates", it))?;
         let Some(Identity { certificate, key }) = &self.identity else {
             return Ok(builder.with_no_client_auth());
         };
@@ -50,19 +53,34 @@ impl Tls {
     }
 }
 
-/// Whether either side refused the other's TLS, which waiting does not cure.
-pub(crate) fn is_refusal(error: &(dyn std::error::Error + 'static)) -> bool {
+/// The reason, if either side refused the other's TLS. Waiting does not cure that.
+pub(crate) fn refusal(endpoint: &str, error: &(dyn std::error::Error + 'static)) -> Option<Cause> {
+    if let Some(error) = error.downcast_ref::<rustls::Error>() {
+        return match error {
+            // A record was damaged on its way.
+            rustls::Error::DecryptError | rustls::Error::AlertReceived(AlertDescription::BadRecordMac) => {
+                None
+            }
+            rustls::Error::InvalidMessage(InvalidMessage::InvalidContentType) => {
+                Some("the answer is not TLS; the port may need http://".into())
+            }
+            _ => Some(error.clone().into()),
+        };
+    }
+    if endpoint.starts_with("http:") && error.downcast_ref().is_some_and(hyper::Error::is_parse) {
+        return Some("the answer is not plain HTTP; the port may need https://".into());
+    }
     // The `source` of an I/O error skips the error that it wraps.
     match error.downcast_ref().and_then(io::Error::get_ref) {
-        Some(wrapped) => is_refusal(wrapped),
-        None => error.is::<rustls::Error>() || error.source().is_some_and(is_refusal),
+        Some(wrapped) => refusal(endpoint, wrapped),
+        None => refusal(endpoint, error.source()?),
     }
 }
 
-fn given_roots(pem: &[u8]) -> Result<RootCertStore, Cause> {
-    let mut roots = RootCertStore::empty();
-    certificates(pem)?.into_iter().try_for_each(|it| roots.add(it))?;
-    Ok(roots)
+/// Naming the provider keeps this working in a program that also links another.
+#[allow(deprecated, reason = "ring has no post-quantum key exchange, but aws-lc is slow to compile")]
+fn provider() -> Arc<CryptoProvider> {
+    Arc::new(rustls::crypto::ring::default_provider())
 }
 
 fn system_roots() -> Result<RootCertStore, Cause> {

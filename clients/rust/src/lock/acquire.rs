@@ -5,12 +5,16 @@ use std::time::Duration;
 use serde_json::json;
 use tokio::time::{Instant, timeout};
 
+use super::candidate;
 use super::entry::{self, Entry, GONE};
 use super::held::Lock;
 use crate::background::{BoxFuture, Cleanup, shielded};
 use crate::client::Client;
 use crate::error::{Error, Result};
 use crate::request::{ANSWER_TIMEOUT, Failure, Refusal, random_id, whole_seconds};
+
+/// The cluster's limit for a TTL and for a least holding time.
+const DURATION_MAX: Duration = Duration::from_secs(86_400);
 
 impl Client {
     /// Waits for a lock. It is not re-entrant: a second request waits for the first, even in the same task.
@@ -31,7 +35,7 @@ impl Client {
     /// ```
     ///
     /// # Errors
-    /// [`Error::LockNotGranted`], [`Error::Refused`] or [`Error::Unavailable`].
+    /// [`Error::Invalid`] for a duration out of range, [`Error::LockNotGranted`], [`Error::Refused`] or [`Error::Unavailable`].
     pub fn lock(&self, name: impl Into<String>) -> Acquire {
         Acquire {
             client: self.clone(),
@@ -67,7 +71,7 @@ pub enum LockKind {
     },
 }
 
-/// A request for a [`Lock`], from [`Client::lock`] or [`Client::campaign`]. Set its options, and await it.
+/// A request for a [`Lock`], from [`Client::lock`]. Set its options, and await it.
 #[derive(Clone, Debug)]
 #[must_use = "nothing is requested until this is awaited"]
 pub struct Acquire {
@@ -108,9 +112,17 @@ impl Acquire {
         Acquire { label: Some(label.into()), ..self }
     }
 
-    async fn acquire(self) -> Result<Lock> {
+    /// With a candidate, only the name, the TTL and the time-out apply.
+    pub(crate) async fn acquire(self, candidate: Option<String>) -> Result<Lock> {
+        if self.ttl.is_zero() || self.ttl > DURATION_MAX {
+            return Err(Error::invalid("ttl", "it must be above zero, and at most a day"));
+        }
+        if self.min_hold > Some(DURATION_MAX) {
+            return Err(Error::invalid("min_hold", "it must be at most a day"));
+        }
         let started = Instant::now();
-        let (mut entry, release) = shielded(self.clone().join_queue()).await.map_err(|it| self.error(it))?;
+        let (mut entry, release) =
+            shielded(self.clone().join_queue(candidate)).await.map_err(|it| self.error(it))?;
         while !entry.is_granted() {
             let Ok(answer) = timeout(self.timeout.saturating_sub(started.elapsed()), entry.wait()).await
             else {
@@ -126,8 +138,12 @@ impl Acquire {
         Ok(Lock::keep(entry, release))
     }
 
-    async fn join_queue(self) -> Result<(Entry, Cleanup), Failure> {
+    async fn join_queue(self, candidate: Option<String>) -> Result<(Entry, Cleanup), Failure> {
         let Acquire { client, name, .. } = self;
+        let retry_for = client.retry_for().min(self.timeout.max(ANSWER_TIMEOUT));
+        if let Some(candidate) = candidate {
+            return candidate::join_queue(client, name, &candidate, self.ttl, retry_for).await;
+        }
         let (kind, permits) = match self.kind {
             LockKind::Consensus => ("consensus", None),
             LockKind::Token => ("token", None),
@@ -145,7 +161,7 @@ impl Acquire {
             body["min_hold_seconds"] = whole_seconds(min_hold).into();
         }
         let mut acquire = entry::request(&client, "acquire", &body);
-        acquire.retry_for = Some(client.retry_for().min(self.timeout.max(ANSWER_TIMEOUT)));
+        acquire.retry_for = Some(retry_for);
         // The request id also releases an entry whose answer never came.
         let release = Cleanup::new(
             &client,
@@ -176,6 +192,25 @@ impl IntoFuture for Acquire {
     type IntoFuture = BoxFuture<'static, Result<Lock>>;
 
     fn into_future(self) -> Self::IntoFuture {
-        Box::pin(self.acquire())
+        Box::pin(self.acquire(None))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn an_error_names_the_duration_that_is_out_of_range() {
+        let port = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let lock = Client::builder()
+            .endpoints([port.local_addr().unwrap().to_string()])
+            .build()
+            .unwrap()
+            .lock("jobs");
+        for ttl in [Duration::ZERO, Duration::MAX] {
+            assert_eq!(lock.clone().ttl(ttl).await.unwrap_err().to_string(), "invalid ttl");
+        }
+        assert_eq!(lock.min_hold(Duration::MAX).await.unwrap_err().to_string(), "invalid min_hold");
     }
 }

@@ -37,11 +37,16 @@ impl Client {
     /// ```
     ///
     /// # Errors
-    /// [`Error::OutcomeUnknown`] if the cluster still does not tell, so ask again later; or [`Error::HeuristicDamage`].
+    /// [`Error::OutcomeUnknown`] if the cluster still does not tell, so ask again later.
+    /// [`Error::Invalid`] for a malformed id, or [`Error::HeuristicDamage`].
     pub async fn resolve(&self, id: &str) -> Result<Outcome> {
         match shielded(settle(self.clone(), id.to_owned())).await {
             Ok(summary) => summary.outcome(),
             Err(Failure::Refused(refusal)) if is_not_found(id, &refusal) => Ok(Outcome::NotFound),
+            Err(Failure::Refused(refusal)) if refusal.code == "invalid" => {
+                Err(Error::invalid("transaction id", refusal.message))
+            }
+            Err(Failure::Unanswered(error @ Error::Invalid { .. })) => Err(error),
             Err(failure) => Err(Error::unknown(id, Error::from(failure))),
         }
     }

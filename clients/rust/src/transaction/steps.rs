@@ -34,8 +34,10 @@ impl Steps {
         let client = self.client.clone();
         let explain = |id: &str, failure: Failure| match failure {
             // A transaction that is never asked to commit aborts.
-            Failure::Unanswered(error) => Error::aborted(id, AbortKind::Unavailable, error),
-            refused => ending(id, &refused).unwrap_or_else(|| refused.into()),
+            Failure::Unanswered(error) if error.is_retryable() => {
+                Error::aborted(id, AbortKind::Unavailable, error)
+            }
+            other => ending(id, &other).unwrap_or_else(|| other.into()),
         };
         self.run(client.call(&request), explain).await
     }

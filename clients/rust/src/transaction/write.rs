@@ -3,9 +3,10 @@
 use serde::Serialize;
 use serde_json::{Value, json};
 
-/// The limits of one request. The cluster takes 1 MiB.
+/// The cluster's limit for one request.
 const OPERATIONS_MAX: usize = 256;
-const BYTES_MAX: usize = 1_000_000;
+/// Crosses a slow link in the time that a member allows for a body. A larger operation is sent alone.
+const BYTES_MAX: usize = 60_000;
 
 /// A key in an etcd keyspace. A string converts to a key in the client's keyspace.
 ///
@@ -144,6 +145,6 @@ mod tests {
             batches(writes.collect()).iter().map(Vec::len).collect()
         };
         assert_eq!(counts(257, ""), [256, 1]);
-        assert_eq!(counts(5, &"\0".repeat(80_000)), [2, 2, 1]);
+        assert_eq!(counts(5, &"\0".repeat(4_000)), [2, 2, 1]);
     }
 }

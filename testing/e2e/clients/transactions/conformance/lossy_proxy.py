@@ -1,16 +1,20 @@
-"""Stands between a library and a member, and loses or holds back chosen requests and answers."""
+"""Stands between a library and a member, and loses, holds back or slows chosen requests and answers."""
 
 # mypy: disallow-untyped-defs
 
 import math
 import threading
+import time
+from collections.abc import Iterator
 from contextlib import closing, suppress
 from http.client import HTTPConnection
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from typing import Literal
 from urllib.parse import urlsplit
 
-Fault = Literal["lose request", "lose answer", "hold request", "hold answer"]
+Fault = Literal["lose request", "lose answer", "hold request", "hold answer", "narrow link"]
+
+NARROW_BYTES_PER_SECOND = 32_000
 
 
 class Proxy(ThreadingHTTPServer):
@@ -45,6 +49,14 @@ class Proxy(ThreadingHTTPServer):
         return self._fault
 
 
+def paced(data: bytes, fault: Fault | None) -> Iterator[bytes]:
+    size = 4096
+    for start in range(0, len(data), size):
+        if fault == "narrow link":
+            time.sleep(size / NARROW_BYTES_PER_SECOND)
+        yield data[start : start + size]
+
+
 class Handler(BaseHTTPRequestHandler):
     server: Proxy
 
@@ -54,7 +66,7 @@ class Handler(BaseHTTPRequestHandler):
         if self.is_lost(fault, "request"):
             return
         with closing(HTTPConnection(self.server.member)) as member:
-            member.request(self.command, self.path, body)
+            member.request(self.command, self.path, b"".join(paced(body, fault)))
             response = member.getresponse()
             answer = response.read()
         if self.is_lost(fault, "answer"):
@@ -63,7 +75,7 @@ class Handler(BaseHTTPRequestHandler):
             self.send_response(response.status)
             self.send_header("Content-Length", str(len(answer)))
             self.end_headers()
-            self.wfile.write(answer)
+            self.wfile.writelines(paced(answer, fault))
 
     def is_lost(self, fault: Fault | None, leg: str) -> bool:
         if fault and fault.endswith(leg):

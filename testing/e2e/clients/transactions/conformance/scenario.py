@@ -6,13 +6,14 @@ import subprocess
 import uuid
 from contextlib import ExitStack, closing
 from functools import cached_property
+from pathlib import Path
 from typing import Any
 from urllib.request import urlopen
 
 from libraries import Bug, driver_command
 from lossy_proxy import Proxy
 from programs import Driver, Step, step
-from starter import Member, wait_until
+from starter import Member, free_port, wait_until
 from support import ENDPOINT, MARIA, PG, Database, Subscriber, api
 
 CLEANUP_SECONDS = 30
@@ -38,6 +39,19 @@ class Scenario(ExitStack):
         subscriber = Subscriber()
         self.callback(self.enter_context(subscriber.server).shutdown)
         return subscriber
+
+    def secure_member(self, directory: Path, cert: str, key: str, *flags: str) -> tuple[Member, str]:
+        """Starts a cluster of one with the login `root:secret`. Also returns its second client address, which has TLS."""
+        secure = f"127.0.0.1:{free_port()}"
+        member = Member(os.environ["ALTHING"], directory, "n1", [])
+        member.serve = [f"{it},https://{secure}" if it.startswith("--listen-client") else it for it in member.serve]
+        member.serve += [f"--initial-cluster=n1={member.peer_url}", f"--cert-file={cert}", f"--key-file={key}", *flags]
+        member.start()
+        self.callback(member.stop)
+        wait_until(lambda: leads(member), despite=(OSError,))
+        for command in ["keyspace create system", "user add root:secret", "user grant-role root root", "auth enable"]:
+            administer(member, *command.split())
+        return member, secure
 
     def key(self, number: int) -> str:
         return f"{self.name}-{number}"
@@ -75,6 +89,20 @@ def final_state(driver: Driver) -> str:
     path = f"transactions/{driver.seen['began']}"
     wait_until(lambda: api(path)["finished"], CLEANUP_SECONDS, what="the transaction has finished")
     return str(api(path)["state"])
+
+
+def leads(member: Member) -> bool:
+    with urlopen(f"{member.url}/v3/maintenance/status", b"{}") as response:
+        status = json.load(response)
+    return bool(status.get("leader") == status["header"]["member_id"])
+
+
+def issue(directory: Path, name: str, *extra: str) -> tuple[str, str]:
+    """Returns the paths of a new certificate and its key."""
+    cert, key = str(directory / f"{name}.pem"), str(directory / f"{name}.key")
+    request = ["openssl", "req", "-x509", "-nodes", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256"]
+    subprocess.run([*request, "-subj", f"/CN={name}", "-out", cert, "-keyout", key, *extra], check=True)
+    return cert, key
 
 
 def administer(member: Member, *arguments: str) -> str:

@@ -1,13 +1,10 @@
 """The scenarios that the Rust, Python and Go libraries must all pass, and a planted bug in each that one of them must catch."""
 
-import json
 import os
 import signal
-import subprocess
 import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
-from urllib.request import urlopen
 
 import pytest
 from libraries import LIBRARIES, Bug
@@ -24,8 +21,8 @@ from programs import (
     step,
     transaction,
 )
-from scenario import Scenario, administer, final_state
-from starter import Member, free_port, wait_until
+from scenario import Scenario, administer, final_state, issue, leads
+from starter import Member, wait_until
 from support import ENDPOINT, PG, Database, api, commit, until
 
 
@@ -126,12 +123,6 @@ def test_a_holder_and_a_waiter_outlast_a_frozen_member(s: Scenario) -> None:
     time.sleep(1.5 * ttl)
     assert (holder.finish(), waiter.expect("end"), newcomer.expect("end")) == ("ok", "ok", "ok")
     assert waiter.seen["value"] == "written"
-
-
-def leads(member: Member) -> bool:
-    with urlopen(f"{member.url}/v3/maintenance/status", b"{}") as response:
-        status = json.load(response)
-    return bool(status.get("leader") == status["header"]["member_id"])
 
 
 def test_a_commit_passes_a_silent_member(s: Scenario) -> None:
@@ -277,25 +268,10 @@ def test_an_ignored_error_of_postgresql_aborts_everything(s: Scenario) -> None:
 
 
 def test_tls_is_verified_and_each_login_works(s: Scenario, tmp_path: Path) -> None:
-    def issue(name: str, *extra: str) -> tuple[str, str]:
-        cert, key = str(tmp_path / f"{name}.pem"), str(tmp_path / f"{name}.key")
-        request = ["openssl", "req", "-x509", "-nodes", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256"]
-        subprocess.run([*request, "-subj", f"/CN={name}", "-out", cert, "-keyout", key, *extra], check=True)
-        return cert, key
-
-    ca, ca_key = issue("ca", "-addext", "keyUsage=keyCertSign")
+    ca, ca_key = issue(tmp_path, "ca", "-addext", "keyUsage=keyCertSign")
     leaf = ["-addext", "basicConstraints=CA:FALSE", "-addext", "subjectAltName=IP:127.0.0.1"]
-    cert, key = issue("root", "-CA", ca, "-CAkey", ca_key, *leaf)
-    secure = f"127.0.0.1:{free_port()}"
-    member = Member(os.environ["ALTHING"], tmp_path, "n1", [])
-    member.serve = [f"{it},https://{secure}" if it.startswith("--listen-client") else it for it in member.serve]
-    member.serve += [f"--initial-cluster=n1={member.peer_url}", f"--cert-file={cert}", f"--key-file={key}"]
-    member.serve += [f"--trusted-ca-file={ca}", "--client-cert-auth"]
-    member.start()
-    s.callback(member.stop)
-    wait_until(lambda: leads(member), despite=(OSError,))
-    for command in ["keyspace create system", "user add root:secret", "user grant-role root root", "auth enable"]:
-        administer(member, *command.split())
+    cert, key = issue(tmp_path, "root", "-CA", ca, "-CAkey", ca_key, *leaf)
+    member, secure = s.secure_member(tmp_path, cert, key, f"--trusted-ca-file={ca}", "--client-cert-auth")
     token = administer(member, "token", "create", "root", "test", "--user=root:secret").strip()
 
     def result(endpoint: str, **variables: str) -> str:
@@ -306,7 +282,7 @@ def test_tls_is_verified_and_each_login_works(s: Scenario, tmp_path: Path) -> No
     assert result(member.url, USER="root", PASSWORD="wrong") == "refused"
     assert result(secure, CACERT=ca, CERT=cert, KEY=key) == "ok"
     # Repeating cannot cure this, so the result must come long before the retries would end.
-    stranger = s.driver(secure, ALTHING_CACERT=issue("other")[0], ALTHING_CERT=cert, ALTHING_KEY=key, RETRY_SECONDS="600")
+    stranger = s.driver(secure, ALTHING_CACERT=issue(tmp_path, "other")[0], ALTHING_CERT=cert, ALTHING_KEY=key, RETRY_SECONDS="600")
     assert stranger.run(lock(s.name)) == "unavailable"
 
 

@@ -78,12 +78,11 @@ impl Driver {
         let duration = Duration::from_secs(step.seconds);
         match op.as_str() {
             "lock" | "campaign" | "lock_within" => {
-                let acquire = match op.as_str() {
-                    "lock" => self.client.lock(name).kind(kind(value)?).ttl(duration),
-                    "campaign" => self.client.campaign(name, value),
-                    _ => self.client.lock(name).timeout(duration),
+                let lock = match op.as_str() {
+                    "lock" => self.client.lock(name).kind(kind(value)?).ttl(duration).await?,
+                    "campaign" => self.client.campaign(name, value).ttl(duration).await?,
+                    _ => self.client.lock(name).timeout(duration).await?,
                 };
-                let lock = acquire.await?;
                 println!("fence {}", lock.fence());
                 self.run(body, Some(&lock), tx).await?;
                 lock.release().await?;
@@ -94,9 +93,10 @@ impl Driver {
                 self.client.leader(name).await?.map(|it| it.candidate).unwrap_or_default()
             ),
             "register" => {
-                let registration = self.client.register(name, 8000).tag(value).ttl(duration).await?;
+                let registration = self.client.register(name, 8000).id(name).tag(value).ttl(duration).await?;
                 println!("registered {}", registration.id());
                 self.run(body, lock, tx).await?;
+                println!("alive {}", registration.is_alive());
                 registration.deregister().await?;
             }
             "transaction" => {
@@ -171,13 +171,15 @@ fn kind(name: &str) -> Result<LockKind> {
 
 fn classify(error: anyhow::Error) -> &'static str {
     eprintln!("{error:#}");
+    println!("error {error}");
+    println!("retryable {}", error.downcast_ref().is_some_and(Error::is_retryable));
     match error.downcast_ref() {
         Some(Error::OutcomeUnknown { .. }) => "unknown",
         Some(error @ Error::Aborted { .. }) if error.is_retryable() => "retryable",
         Some(Error::Aborted { .. }) => "aborted",
         Some(Error::LockLost { .. }) => "lock_lost",
         Some(Error::LockNotGranted { .. }) => "not_granted",
-        Some(Error::Unavailable { .. }) => "unavailable",
+        Some(Error::Unavailable { .. } | Error::Tls { .. }) => "unavailable",
         Some(Error::Refused { .. }) => "refused",
         _ => "failed",
     }
