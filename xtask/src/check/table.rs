@@ -233,7 +233,7 @@ fn services() -> Vec<Vec<Row>> { vec![
     ]),
     guarding("clients/ lock-service transaction-service", [
         full("libraries/conformance", 8 * MIN).runs("$e2e transactions clients -- --conformance -k conformance")
-            .needs(&[GO, Package("golang-github-lib-pq-dev"), Package("golang-github-go-sql-driver-mysql-dev")]),
+            .needs(&[GO, Package("golang-github-lib-pq-dev"), Package("golang-github-go-sql-driver-mysql-dev"), Package("etcd-client")]),
     ]),
     vec![
         gate("locks", 15 * S).runs("$e2e locks").guards("lock-queue lock-index lock-service lock-job"),
