@@ -104,11 +104,12 @@ struct Headline {
 }
 
 /// The default set-up, three members, comes first.
-const HEADLINES: [Headline; 6] = [
+const HEADLINES: [Headline; 7] = [
     Headline { setup: "Three members", kind: Kind::Throughput, workload: "`SET`, leader of 3 members" },
     Headline { setup: "Three members", kind: Kind::Throughput, workload: "`GET`, leader of 3 members" },
     Headline { setup: "Three members", kind: Kind::Cpu, workload: "put" },
     Headline { setup: "Three members", kind: Kind::Failover, workload: "put" },
+    Headline { setup: "Three members", kind: Kind::Failover, workload: "`SET`, with Sentinel" },
     Headline { setup: "One member", kind: Kind::Throughput, workload: "`SET`" },
     Headline { setup: "One member", kind: Kind::Memory, workload: "key with a string of 10 bytes" },
 ];

@@ -140,7 +140,7 @@ fn sources() -> Vec<Vec<Row>> { vec![
 #[rustfmt::skip]
 fn etcd() -> Vec<Vec<Row>> { vec![
     guarding("etcd-machine etcd-store etcd-port etcd-proto rpc", [
-        gate("etcdctl/secure", 2 * MIN).runs("$e2e etcdctl --secure").sharing(FixedPorts).guards("tls docs/services/etcd.md"),
+        gate("etcdctl/secure", 2 * MIN).runs("$e2e etcdctl --secure").sharing(FixedPorts).guards("tls docs/reference/etcd-compatibility.md"),
         full("etcdctl/pbft", 2 * MIN).runs("$e2e etcdctl --consensus pbft --proxied").guards("pbft bft-proxy"),
         full("differential", 3 * MIN).runs("$e2e differential"),
         full("import", 3 * MIN).runs("$e2e import").guards("migrate bbolt"),

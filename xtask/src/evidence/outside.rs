@@ -30,12 +30,12 @@ const CHECK_PERF_SUMMARY: &str = "{writes} writes a second; {failed} of its limi
 
 pub const REDIS: Suite = Suite {
     title: "Redis' own suite",
-    summary: "{passed} tests pass, {listed} fail for a listed reason, and {unexplained} fail for none",
+    summary: "{passed} tests pass, {listed} fail for a listed reason, and {unexplained} failures are unexplained",
     driver: Driver::E2e { arguments: "redis suite" },
     read: |output| {
         scan(
             output,
-            "{passed} tests pass, {listed} fail for a listed reason, and {unexplained} fail for none",
+            "{passed} tests pass, {listed} fail for a listed reason, and {unexplained} failures are unexplained",
         )
     },
 };
@@ -182,7 +182,8 @@ mod tests {
 
     #[test]
     fn each_suites_figures_are_read_from_its_output() {
-        let redis = "dump: 3 of 4\n1866 tests pass, 58 fail for a listed reason, and 0 fail for none\n";
+        let redis =
+            "dump: 3 of 4\n1866 tests pass, 58 fail for a listed reason, and 0 failures are unexplained\n";
         let redis_py = "redis-py 8.2.1 on Redis: 674 tests pass\nredis-py 8.2.1 on Althing: 660 tests pass\n";
         let consul = "     Consul passes  Althing fails   test_a\n     Consul passes 45 of 54\n     Althing passes 40 of 54\n";
         let pymemcache =
@@ -190,7 +191,7 @@ mod tests {
         let kazoo = "SKIPPED [2] test_client.py:9\n200 passed, 2 skipped, 9 deselected, 1 warning in 95.10s (0:01:35)\n";
         let perf = " 60 / 60 100.00% 1m0s\nPASS: Throughput is 997 writes/s\nPASS: Slowest request took 0.01s\nPASS\n";
         for (suite, output, summary) in [
-            (REDIS, redis, "1,866 tests pass, 58 fail for a listed reason, and 0 fail for none"),
+            (REDIS, redis, "1,866 tests pass, 58 fail for a listed reason, and 0 failures are unexplained"),
             (REDIS_PY, redis_py, "660 tests pass, and 674 on Debian's Redis"),
             (MEMCCAPABLE, "memccapable passes 54 of 54\n", "54 of 54 tests pass"),
             (PYMEMCACHE, pymemcache, "91 tests pass, 0 fail, and the suite skips 0"),

@@ -9,7 +9,7 @@
 //! A program starts an [`Api`] and gives it to a [`ClientPort`](serving::client_port::ClientPort). `etcd-proto` has the messages.
 //!
 //! Invariants:
-//! - `SameErrorsAsEtcd`: refusals have etcd's codes and texts (`errors.rs`); `docs/services/etcd.md` lists the differences.
+//! - `SameErrorsAsEtcd`: refusals have etcd's codes and texts (`errors.rs`); `docs/reference/etcd-compatibility.md` lists the differences.
 //! - `NoRetryAfterUnknownOutcome`: a write that may have taken effect never gets an error that clients retry by themselves.
 //! - `BadRequestGetsStatus`: whatever bytes a client sends, the answer is a status and never a panic.
 //! - `NoAnswerBeforeCatchUp`: no client is answered from the state before the member has caught up after its start (`catch_up`).

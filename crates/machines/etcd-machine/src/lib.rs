@@ -7,7 +7,7 @@
 //!   Reader (clonable, any thread) ──▶ Range, history of events, at a consistent revision
 //! ```
 //!
-//! Semantics are etcd's to the letter; where etcd is known to be wrong, `docs/services/etcd.md` says what is done
+//! Semantics are etcd's to the letter; where etcd is known to be wrong, `docs/reference/etcd-compatibility.md` says what is done
 //! instead. **Invariant:** applying a command never panics and never depends on anything but the state and
 //! the entry: same log, same bytes.
 

@@ -98,7 +98,7 @@ def main() -> int:
     passed = sum(it.passed for it in tallies)
     listed = sum(it.listed for it in tallies)
     unexplained = sum(it.unexplained for it in tallies)
-    print(f"{passed} tests pass, {listed} fail for a listed reason, and {unexplained} fail for none")
+    print(f"{passed} tests pass, {listed} fail for a listed reason, and {unexplained} failures are unexplained")
     return int(unexplained > 0)
 
 

@@ -1,4 +1,4 @@
-//! Which row of `docs/services/etcd.md` explains a difference.
+//! Which row of `docs/reference/etcd-compatibility.md` explains a difference.
 
 use super::answer::Answer;
 use super::generate::Request;

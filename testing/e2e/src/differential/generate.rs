@@ -1,7 +1,7 @@
 //! Random requests over few keys, leases, users and roles.
 //!
 //! What only one of the two carries out is not generated, because they would hold different keys afterwards. Of
-//! `docs/services/etcd.md` these are D2 (no open end is deleted in a transaction), D31 (only `root` compacts, only users have leases), D35 (no leases and no `prev_kv` in
+//! `docs/reference/etcd-compatibility.md` these are D2 (no open end is deleted in a transaction), D31 (only `root` compacts, only users have leases), D35 (no leases and no `prev_kv` in
 //! transactions while users are told apart) D38 (permissions are for ranges that hold something) and D42
 //! (no two of them begin with the same key).
 
@@ -280,7 +280,7 @@ impl Generator {
         delete.into()
     }
 
-    /// Avoids difference D35 of `docs/services/etcd.md`: leases and `prev_kv` in transactions while authentication is on.
+    /// Avoids difference D35 of `docs/reference/etcd-compatibility.md`: leases and `prev_kv` in transactions while authentication is on.
     fn put_in_txn(&mut self) -> Value {
         let mut put = self.put();
         if let Some(put) = put.as_object_mut().filter(|_| self.is_guarded) {
@@ -289,7 +289,7 @@ impl Generator {
         put
     }
 
-    /// Avoids difference D2 of `docs/services/etcd.md`: open-ended deletes in a transaction.
+    /// Avoids difference D2 of `docs/reference/etcd-compatibility.md`: open-ended deletes in a transaction.
     fn delete_upto(&mut self) -> Value {
         let mut delete = self.delete();
         if let Some(delete) =

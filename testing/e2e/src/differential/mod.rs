@@ -1,5 +1,5 @@
 //! Thousands of generated requests, each sent to real etcd and to Althing, as JSON and as gRPC: bodies, codes and texts must
-//! be equal once ids are masked, or the difference is explained in `docs/services/etcd.md`.
+//! be equal once ids are masked, or the difference is explained in `docs/reference/etcd-compatibility.md`.
 //!
 //! ```text
 //!   seed ──▶ request ─┬─ JSON ──▶ etcd ──▶ answer ─┐
@@ -136,7 +136,7 @@ impl Server {
 struct Tally {
     equal: u64,
     refused: u64,
-    /// By row of `docs/services/etcd.md`.
+    /// By row of `docs/reference/etcd-compatibility.md`.
     explained: BTreeMap<&'static str, u64>,
     unexplained: usize,
     shapes: BTreeMap<&'static str, u64>,
@@ -164,7 +164,7 @@ impl Tally {
         let explained: u64 = self.explained.values().sum();
         println!(
             "{} requests to {} paths, as JSON and as gRPC ({} refused by etcd): {} answers equal, {explained} explained in \
-             docs/services/etcd.md {:?}, {} different",
+             docs/reference/etcd-compatibility.md {:?}, {} different",
             options.requests,
             self.shapes.len(),
             self.refused,

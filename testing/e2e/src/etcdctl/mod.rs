@@ -1,5 +1,5 @@
 //! The same etcdctl script against real etcd and against Althing: outputs must be equal once ids, times and
-//! sizes are masked, or the difference is explained in `docs/services/etcd.md`.
+//! sizes are masked, or the difference is explained in `docs/reference/etcd-compatibility.md`.
 
 mod mask;
 mod run;
@@ -79,7 +79,7 @@ pub fn compare(
 }
 
 fn report(steps: &[Step], theirs: &Transcript, ours: &Transcript) -> anyhow::Result<()> {
-    let compat = fs::read_to_string(tools::scripts_dir().join("../../docs/services/etcd.md"))?;
+    let compat = fs::read_to_string(tools::scripts_dir().join("../../docs/reference/etcd-compatibility.md"))?;
     let (mut equal, mut explained, mut unexplained) = (0, 0, 0);
     for (step, (theirs, ours)) in steps.iter().zip(theirs.outputs.iter().zip(&ours.outputs)) {
         match &step.differs {
@@ -93,7 +93,7 @@ fn report(steps: &[Step], theirs: &Transcript, ours: &Transcript) -> anyhow::Res
         }
     }
     println!(
-        "{} etcdctl invocations: {equal} equal, {explained} explained in docs/services/etcd.md, {unexplained} different",
+        "{} etcdctl invocations: {equal} equal, {explained} explained in docs/reference/etcd-compatibility.md, {unexplained} different",
         steps.len()
     );
     ensure!(unexplained == 0, "{unexplained} steps differ from etcd");

@@ -11,7 +11,7 @@ use crate::registry::setup::conda_program;
 const UPGRADING: &str = "operating/upgrading.md";
 
 /// Files that the pages need, and their Debian packages.
-const PACKAGES: [(&str, &str); 11] = [
+const PACKAGES: [(&str, &str); 13] = [
     ("/usr/bin/curl", "curl"),
     ("/usr/bin/dig", "bind9-dnsutils"),
     ("/usr/bin/ip", "iproute2"),
@@ -21,17 +21,15 @@ const PACKAGES: [(&str, &str); 11] = [
     ("/usr/bin/openssl", "openssl"),
     ("/usr/bin/python3", "python3"),
     ("/usr/bin/redis-server", "redis-server"),
+    ("/usr/lib/python3/dist-packages/kazoo/client.py", "python3-kazoo"),
+    ("/usr/lib/python3/dist-packages/pymemcache/__init__.py", "python3-pymemcache"),
     ("/usr/sbin/nginx", "nginx-light"),
     ("/usr/share/zookeeper/bin/zkServer.sh", "zookeeper"),
 ];
 
 /// What `--shuffled` needs besides.
-const SHUFFLED_PACKAGES: [(&str, &str); 4] = [
-    ("/usr/bin/faketime", "faketime"),
-    ("/usr/lib/python3/dist-packages/kazoo/client.py", "python3-kazoo"),
-    ("/usr/lib/python3/dist-packages/pymemcache/__init__.py", "python3-pymemcache"),
-    ("/usr/sbin/sshd", "openssh-server"),
-];
+const SHUFFLED_PACKAGES: [(&str, &str); 2] =
+    [("/usr/bin/faketime", "faketime"), ("/usr/sbin/sshd", "openssh-server")];
 
 /// Options of the suite.
 #[derive(clap::Args)]

@@ -18,7 +18,7 @@ const FILES: [&str; 8] =
 const MARKERS: &str = "not (onlycluster or redismod or ssl or replica or fixed_client)";
 const KEYWORDS: &str = "not (RedisDown or test_sync or test_psync or shutdown)";
 
-/// The tests that Redis passes and a member does not. `docs/services/redis-compatibility.md` says why.
+/// The tests that Redis passes and a member does not. `docs/reference/redis-compatibility.md` says why.
 const KNOWN_FAILURES: [&str; 14] = [
     "test_acl_deluser",
     "test_acl_dryrun",

@@ -5,7 +5,7 @@ use checker::{Answer, Call, Compare, Found, Item, Outcome, Step};
 use etcd_proto::etcdserverpb as pb;
 use pb::KvClient;
 
-/// What the server says when a request certainly had no effect (docs/services/etcd.md, D5).
+/// What the server says when a request certainly had no effect (docs/reference/etcd-compatibility.md, D5).
 const REFUSALS: [&str; 3] =
     ["etcdserver: no leader", "etcdserver: too many requests", "etcdserver: mvcc: database space exceeded"];
 

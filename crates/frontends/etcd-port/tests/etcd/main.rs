@@ -1,5 +1,5 @@
 //! The client port as its clients see it: a real node in memory, and real connections. One module a subject; statements of
-//! etcd's behaviour are quoted by the section of etcd's API that they belong to (`docs/services/etcd.md` explains the differences).
+//! etcd's behaviour are quoted by the section of etcd's API that they belong to (`docs/reference/etcd-compatibility.md` explains the differences).
 #![allow(clippy::unwrap_used, reason = "helpers of tests are tests")]
 
 mod admission;

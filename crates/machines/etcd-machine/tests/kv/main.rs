@@ -1,6 +1,6 @@
 //! The store as its users see it: entries in, answers, events and reads out. One module a subject; statements
 //! of etcd's behaviour are quoted by the section of etcd's API that they belong to: 4.3 headers and revisions,
-//! 4.4 KV, 4.5 Watch, 4.6 Lease (`docs/services/etcd.md` explains the differences).
+//! 4.4 KV, 4.5 Watch, 4.6 Lease (`docs/reference/etcd-compatibility.md` explains the differences).
 #![allow(clippy::unwrap_used)]
 
 mod acl;

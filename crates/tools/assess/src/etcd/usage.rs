@@ -17,7 +17,7 @@ use crate::pace::timed;
 
 const PAGE_BYTES_MAX: usize = 64 << 20;
 
-/// Methods that are served, but not as etcd does. `docs/services/etcd.md` has them as D45 and D49.
+/// Methods that are served, but not as etcd does. `docs/reference/etcd-compatibility.md` has them as D45 and D49.
 const DIFFERENT: [(&str, &str); 3] = [
     ("Downgrade", "it is refused; a binary is replaced instead"),
     ("Hash", "its result compares only between Althing's members"),

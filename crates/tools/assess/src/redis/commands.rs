@@ -38,7 +38,7 @@ const OPTIONAL: &str = "command|docs";
 /// These are in the table only to explain their refusal. `e2e moving lists` checks that they are refused.
 const REFUSED: [&str; 3] = ["acl|load", "acl|log", "acl|save"];
 
-/// The differences of `docs/services/redis-compatibility.md` that a program could depend on.
+/// The differences of `docs/reference/redis-compatibility.md` that a program could depend on.
 const DIFFERENT: [(&[&str], &str); 4] = [
     (
         &["save", "bgsave", "bgrewriteaof", "config|rewrite"],
