@@ -117,6 +117,8 @@ pub enum Feature {
     RedisFallback,
     /// A Redis keyspace can demand a login on its ports.
     KeyspaceAuth,
+    /// `^` and `math.pow` in scripts are one function of our own. Before, `^` came from the C library.
+    PortablePowers,
 }
 
 /// Begins the command that raises a group's version. No machine's command begins with its first byte.
@@ -215,6 +217,7 @@ impl Feature {
             Feature::KeyspaceAuth
             | Feature::LeastHoldingTime
             | Feature::RedisFallback
+            | Feature::PortablePowers
             | Feature::GatewayDraining => Version(5),
         }
     }
