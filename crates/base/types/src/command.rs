@@ -55,21 +55,25 @@ impl Command {
 }
 
 impl Wire for SessionId {
+    #[inline]
     fn encode(&self, out: &mut Vec<u8>) {
         self.0.encode(out);
     }
+    #[inline]
     fn decode(input: &mut Reader) -> Result<Self, WireError> {
         Ok(SessionId(u128::decode(input)?))
     }
 }
 
 impl Wire for Command {
+    #[inline]
     fn encode(&self, out: &mut Vec<u8>) {
         self.session.encode(out);
         self.number.encode(out);
         self.acked_below.encode(out);
         self.body.encode(out);
     }
+    #[inline]
     fn decode(input: &mut Reader) -> Result<Self, WireError> {
         Ok(Command {
             session: SessionId::decode(input)?,

@@ -95,28 +95,34 @@ impl fmt::Debug for Epoch {
 }
 
 impl Wire for NodeId {
+    #[inline]
     fn encode(&self, out: &mut Vec<u8>) {
         self.0.encode(out);
     }
+    #[inline]
     fn decode(input: &mut Reader) -> Result<Self, WireError> {
         Ok(NodeId(u64::decode(input)?))
     }
 }
 
 impl Wire for Slot {
+    #[inline]
     fn encode(&self, out: &mut Vec<u8>) {
         self.0.encode(out);
     }
+    #[inline]
     fn decode(input: &mut Reader) -> Result<Self, WireError> {
         Ok(Slot(u64::decode(input)?))
     }
 }
 
 impl Wire for Epoch {
+    #[inline]
     fn encode(&self, out: &mut Vec<u8>) {
         self.number.encode(out);
         self.proposer.encode(out);
     }
+    #[inline]
     fn decode(input: &mut Reader) -> Result<Self, WireError> {
         Ok(Epoch { number: u64::decode(input)?, proposer: NodeId::decode(input)? })
     }

@@ -60,18 +60,22 @@ impl fmt::Debug for Time {
 }
 
 impl Wire for Time {
+    #[inline]
     fn encode(&self, out: &mut Vec<u8>) {
         self.0.encode(out);
     }
+    #[inline]
     fn decode(input: &mut Reader) -> Result<Self, WireError> {
         Ok(Time(u64::decode(input)?))
     }
 }
 
 impl Wire for WallTime {
+    #[inline]
     fn encode(&self, out: &mut Vec<u8>) {
         self.0.encode(out);
     }
+    #[inline]
     fn decode(input: &mut Reader) -> Result<Self, WireError> {
         Ok(WallTime(i64::decode(input)?))
     }

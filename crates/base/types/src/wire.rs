@@ -93,6 +93,7 @@ impl Reader {
     ///
     /// # Errors
     /// [`WireError::Truncated`] if fewer are left.
+    #[inline]
     pub fn take(&mut self, len: usize) -> Result<Bytes, WireError> {
         if self.rest.len() < len {
             return Err(WireError::Truncated { needed: len as u64, left: self.rest.len() as u64 });
@@ -104,6 +105,7 @@ impl Reader {
     ///
     /// # Errors
     /// [`WireError::Truncated`] if fewer are left.
+    #[inline]
     pub fn array<const N: usize>(&mut self) -> Result<[u8; N], WireError> {
         let Some((head, _)) = self.rest.split_first_chunk::<N>() else {
             return Err(WireError::Truncated { needed: N as u64, left: self.rest.len() as u64 });
@@ -118,6 +120,7 @@ impl Reader {
     /// # Errors
     /// [`WireError::Truncated`] if the rest of the input cannot hold that many, so that a hostile count
     /// never makes a caller allocate.
+    #[inline]
     pub fn count(&mut self, item_len_min: usize) -> Result<usize, WireError> {
         let count = u32::decode(self)? as usize;
         let needed = count.saturating_mul(item_len_min.max(1));
@@ -131,6 +134,7 @@ impl Reader {
     ///
     /// # Errors
     /// [`WireError::Trailing`] if something is left.
+    #[inline]
     pub fn finish(self) -> Result<(), WireError> {
         if self.rest.is_empty() { Ok(()) } else { Err(WireError::Trailing { left: self.rest.len() as u64 }) }
     }
@@ -154,9 +158,11 @@ macro_rules! wire_fields {
 macro_rules! wire_integer {
     ($($int:ty),*) => {$(
         impl Wire for $int {
+            #[inline]
             fn encode(&self, out: &mut Vec<u8>) {
                 out.extend_from_slice(&self.to_le_bytes());
             }
+            #[inline]
             fn decode(input: &mut Reader) -> Result<Self, WireError> {
                 Ok(<$int>::from_le_bytes(input.array()?))
             }
@@ -166,9 +172,11 @@ macro_rules! wire_integer {
 wire_integer!(u8, u16, u32, u64, u128, i64);
 
 impl Wire for bool {
+    #[inline]
     fn encode(&self, out: &mut Vec<u8>) {
         out.push(u8::from(*self));
     }
+    #[inline]
     fn decode(input: &mut Reader) -> Result<Self, WireError> {
         match u8::decode(input)? {
             0 => Ok(false),
@@ -179,10 +187,12 @@ impl Wire for bool {
 }
 
 impl Wire for Bytes {
+    #[inline]
     fn encode(&self, out: &mut Vec<u8>) {
         encode_len(self.len(), out);
         out.extend_from_slice(self);
     }
+    #[inline]
     fn decode(input: &mut Reader) -> Result<Self, WireError> {
         let len = u32::decode(input)? as usize;
         input.take(len)
