@@ -90,10 +90,10 @@ pub fn delay_acks(stream: &TcpStream) {
     SockRef::from(stream).set_tcp_quickack(false).ok();
 }
 
-/// The counts of TCP segments, if the kernel tells them.
-pub fn tcp_segments() -> Option<TcpSegments> {
+/// The counts of TCP segments, if the kernel tells them. `before` is the last reading.
+pub fn tcp_segments(before: Option<TcpSegments>) -> Option<TcpSegments> {
     let read = |path| fs::read_to_string(path).unwrap_or_default();
-    TcpSegments::parse(&read("/proc/net/snmp"), &read("/proc/net/netstat"))
+    TcpSegments::parse(&read("/proc/net/snmp"), || read("/proc/net/netstat"), before)
 }
 
 /// The address of a Unix socket in the abstract namespace.

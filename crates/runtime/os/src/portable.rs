@@ -65,7 +65,7 @@ pub fn delay_acks(_stream: &TcpStream) {}
 pub fn limit_unsent(_socket: BorrowedFd<'_>, _bytes: u32) {}
 
 /// Not known.
-pub fn tcp_segments() -> Option<TcpSegments> {
+pub fn tcp_segments(_before: Option<TcpSegments>) -> Option<TcpSegments> {
     None
 }
 

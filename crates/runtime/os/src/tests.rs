@@ -48,7 +48,7 @@ macro_rules! contract {
             fn a_tuned_connection_carries_bytes() {
                 let listener = TcpListener::bind("127.0.0.1:0").unwrap();
                 let mut sender = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
-                assert!(system::tcp_segments().is_none_or(|segments| segments.sent > 0));
+                assert!(system::tcp_segments(None).is_none_or(|segments| segments.sent > 0));
                 let (mut receiver, _) = listener.accept().unwrap();
                 system::set_unacknowledged_timeout(&sender, Duration::from_secs(3)).unwrap();
                 system::delay_acks(&receiver);

@@ -90,8 +90,9 @@ fn sample(health: &Weak<Health>) {
         let wait = due.elapsed();
         let Some(health) = health.upgrade() else { return };
         health.state().machine.cpu_waits.push(wait.as_secs_f64());
+        let before = health.state().machine.segments;
         if pause == 0
-            && let Some(segments) = os::tcp_segments()
+            && let Some(segments) = os::tcp_segments(before)
         {
             health.state().machine.record_segments(segments);
         }
@@ -126,6 +127,7 @@ mod tests {
             let mut machine = Machine::default();
             for reading in 0..12 {
                 machine.record_segments(TcpSegments {
+                    repeated_connects: 0,
                     sent: sent * reading,
                     retransmitted: retransmitted(reading),
                 });
