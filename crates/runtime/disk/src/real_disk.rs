@@ -23,6 +23,7 @@ pub(crate) const LOCK_NAME: &str = "lock";
 
 /// Zeros written at a time when a file grows. They stay in the processor's cache.
 const ZEROS_BYTES: usize = 64 << 10;
+static ZEROS: [u8; ZEROS_BYTES] = [0; ZEROS_BYTES];
 
 /// The system forgets whole pages only; a larger page is forgotten with its neighbours.
 const PAGE_BYTES: u64 = 4096;
@@ -315,11 +316,10 @@ impl DiskFile for RealFile {
     /// would change metadata, which makes its sync about twice as slow.
     fn allocate(&mut self, len: u64) -> Result<(), DiskError> {
         self.begin_writing()?;
-        let zeros = vec![0; ZEROS_BYTES];
         let mut at = self.size()?;
         while at < len {
             let step = (len - at).min(ZEROS_BYTES as u64);
-            let zeros = &zeros[..usize::try_from(step).unwrap_or(ZEROS_BYTES)];
+            let zeros = &ZEROS[..usize::try_from(step).unwrap_or(ZEROS_BYTES)];
             retrying(&self.path, || self.file.write_all_at(zeros, at)).map_err(self.failed("write"))?;
             at += step;
         }

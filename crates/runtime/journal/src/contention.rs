@@ -22,7 +22,12 @@ pub(crate) struct Contention {
 
 impl Contention {
     /// Counts a write of `stream`, and returns whether syncs should be shared.
-    pub(crate) fn note(&mut self, stream: u64, now: Instant) -> bool {
+    pub(crate) fn note(&mut self, stream: u64, clock: impl FnOnce() -> Instant) -> bool {
+        if self.score == 0 && self.last.is_some_and(|(last, _)| last == stream) {
+            // The time of the last write grows old, so the next change of writer may go uncounted.
+            return false;
+        }
+        let now = clock();
         self.score = match self.last.replace((stream, now)) {
             Some((_, at)) if now - at > PAUSE => 0,
             Some((other, at)) if other != stream && now - at <= GAP_MAX => (self.score + 2).min(SCORE_MAX),
@@ -40,8 +45,16 @@ mod tests {
     fn is_contended(gap: Duration, stream_of: impl Fn(u32) -> u64) -> bool {
         let (mut contention, start) = (Contention::default(), Instant::now());
         (0..1000)
-            .map(|write| contention.note(stream_of(write), start + gap * write))
+            .map(|write| contention.note(stream_of(write), || start + gap * write))
             .fold(false, |_, last| last)
+    }
+
+    #[test]
+    fn a_lone_group_reads_no_clock_and_still_notices_company() {
+        let mut contention = Contention::default();
+        contention.note(1, Instant::now);
+        assert!(!contention.note(1, || panic!("it is alone")));
+        assert!(is_contended(Duration::from_millis(2), |write| u64::from(write > 900 && write % 3 == 0)));
     }
 
     #[test]

@@ -100,7 +100,7 @@ impl Stream {
     /// The log is about to be written. This decides whether it shares its syncs.
     pub fn note_write(&mut self) {
         self.is_contended = !self.journal.limits.needs_contention
-            || lock(&self.journal.contention).note(self.id, Instant::now());
+            || lock(&self.journal.contention).note(self.id, Instant::now);
     }
 
     /// Whether appends should be [submitted](Stream::submit), if the log allows it.

@@ -8,38 +8,64 @@ use super::sector::{self, CONTENT_LEN, Label, Part, SECTOR_LEN, Sector};
 use super::segment::{HEADER_SECTORS, Image};
 use super::state::Location;
 
-/// Lays out a batch as the sectors from `start` on: its encoded description with the lowest slot that it touches, and its
-/// records. `synced_sectors` is the length that the file has durably. Returns its stamp, the first sector of its data, and bytes.
-pub(super) fn encode(
-    segment: u64,
-    start: u64,
-    number: u64,
-    (head, low): (&[u8], u64),
-    records: &[u8],
-    synced_sectors: u64,
-) -> (u32, u64, Vec<u8>) {
-    let stamp = crc32c::crc32c(head);
-    let layout = layout(head, records.len());
-    let mut label = Label { part: Part::Head, index: 0, batch: number, low, stamp };
-    let mut out = Vec::with_capacity(usize::try_from(layout.total()).unwrap_or(0) * SECTOR_LEN);
-    let head = &with_file_length(head, synced_sectors)[..];
-    for (part, bytes) in [(Part::Head, head), (Part::Data, records), (Part::Tail, head)] {
-        let at = start + (out.len() / SECTOR_LEN) as u64;
-        label.part = part;
-        seal_part(segment, at, label, bytes, &mut out);
-    }
-    (stamp, start + layout.head, out)
+/// A log does not keep a larger buffer between batches.
+const KEPT_BYTES_MAX: usize = 8 * SECTOR_LEN;
+
+/// Turns batches into sectors. It keeps its buffers, so a small batch allocates nothing.
+#[derive(Debug, Default)]
+pub(super) struct Encoder {
+    description: Vec<u8>,
+    low: u64,
+    sectors: Vec<u8>,
 }
 
-/// A description whose padding ends with the file's length, if there is room for that. Readers that do not know of it ignore it.
-fn with_file_length(description: &[u8], sectors: u64) -> Vec<u8> {
-    let mut padded = Vec::with_capacity(description.len().next_multiple_of(CONTENT_LEN));
-    padded.extend_from_slice(description);
-    if let Some(at) = file_length_at(description.len()) {
-        padded.resize(at, 0);
-        u32::try_from(sectors).unwrap_or(0).encode(&mut padded);
+impl Encoder {
+    /// Begins a batch, and returns how many sectors it takes.
+    pub fn begin(&mut self, description: &Description) -> Layout {
+        self.description.clear();
+        self.description.reserve(CONTENT_LEN);
+        description.encode(&mut self.description);
+        self.low = description.low();
+        let len = u32::try_from(self.description.len()).expect("a batch is limited in bytes");
+        Layout::new(len, description.data_len)
     }
-    padded
+
+    /// Lays the batch out as the sectors from `start` on, and returns its stamp and bytes. `synced_sectors` is the length that the
+    /// file has durably.
+    pub fn finish(
+        &mut self,
+        segment: u64,
+        start: u64,
+        number: u64,
+        records: &[u8],
+        synced_sectors: u64,
+    ) -> (u32, &[u8]) {
+        let stamp = crc32c::crc32c(&self.description);
+        append_file_length(&mut self.description, synced_sectors);
+        let (head, out) = (&self.description[..], &mut self.sectors);
+        out.clear();
+        out.reserve(
+            (2 * head.len().div_ceil(CONTENT_LEN) + records.len().div_ceil(CONTENT_LEN)) * SECTOR_LEN,
+        );
+        for (part, bytes) in [(Part::Head, head), (Part::Data, records), (Part::Tail, head)] {
+            let at = start + (out.len() / SECTOR_LEN) as u64;
+            seal_part(segment, at, Label { part, index: 0, batch: number, low: self.low, stamp }, bytes, out);
+        }
+        (stamp, &self.sectors)
+    }
+
+    /// Whether its buffers are small enough to keep.
+    pub fn is_small(&self) -> bool {
+        self.sectors.capacity() <= KEPT_BYTES_MAX
+    }
+}
+
+/// Pads a description, and ends the padding with the file's length if there is room. Readers that do not know of it ignore it.
+fn append_file_length(description: &mut Vec<u8>, sectors: u64) {
+    if let Some(at) = file_length_at(description.len()) {
+        description.resize(at, 0);
+        u32::try_from(sectors).unwrap_or(0).encode(description);
+    }
 }
 
 /// Where the file's length stands, counted from the start of a description of `len` bytes.
@@ -52,13 +78,6 @@ fn seal_part(segment: u64, at: u64, label: Label, bytes: &[u8], out: &mut Vec<u8
     for ((index, at), content) in (0u32..).zip(at..).zip(bytes.chunks(CONTENT_LEN)) {
         sector::seal(segment, at, Label { index, ..label }, content, out);
     }
-}
-
-/// How many sectors a batch takes.
-pub(super) fn layout(head: &[u8], data_len: usize) -> Layout {
-    let [head_len, data_len] =
-        [head.len(), data_len].map(|len| u32::try_from(len).expect("a batch is limited in bytes"));
-    Layout::new(head_len, data_len)
 }
 
 /// A batch found in a segment: its description is intact, its records may not be.

@@ -76,6 +76,7 @@ pub struct Log<D: Disk> {
     chain: Chain,
     state: State<Entry>,
     pending: Pending,
+    encoder: batch::Encoder,
     /// `None` unless the last batch has a mark.
     continuation: Option<Continuation>,
     /// Sectors whose damage was reported when the log was opened, by segment and number.
@@ -120,6 +121,7 @@ impl<D: Disk> Log<D> {
             chain: Chain::START,
             state: State::default(),
             pending: Pending::default(),
+            encoder: batch::Encoder::default(),
             continuation: None,
             faulty: BTreeSet::new(),
             failed: false,

@@ -50,7 +50,7 @@ impl Chain {
     pub fn push(&mut self, low: u64, stamp: u32) {
         self.next = self.next.saturating_add(1);
         self.stamp = stamp;
-        self.lows.rotate_right(1);
+        self.lows.copy_within(..LOWS - 1, 1);
         self.lows[0] = low;
     }
 
@@ -79,6 +79,14 @@ impl<V> State<V> {
             self.records.insert(slot, record);
             self.last = self.last.max(slot);
         }
+    }
+
+    /// The record of a slot. It finds the newest one without a search.
+    pub fn record_mut(&mut self, slot: Slot) -> Option<&mut V> {
+        if slot == self.last {
+            return self.records.last_entry().filter(|last| *last.key() == slot).map(|last| last.into_mut());
+        }
+        self.records.get_mut(&slot)
     }
 
     pub fn truncate_from(&mut self, slot: Slot) {
@@ -178,6 +186,7 @@ mod tests {
         state.lose_from(4);
         assert_eq!((held(&state), state.damaged()), ((1, 5, vec![1, 2, 3]), 2));
         state.put(Slot(4), ());
+        assert!(state.record_mut(Slot(4)).is_some() && state.record_mut(Slot(5)).is_none());
         assert_eq!(state.damaged(), 1);
         state.truncate_from(Slot(5));
         assert_eq!(state.damaged(), 0);

@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 
 use bytes::Bytes;
-use types::{Buggify, Slot, SlotState, Wire, assert_invariant, buggify};
+use types::{Buggify, Slot, SlotState, assert_invariant, buggify};
 
 use super::api::{LogOp, WriteLogError};
 use super::continuation::{Continuation, JournalMark};
@@ -11,10 +11,10 @@ use super::description::{BatchOp, Description};
 #[cfg(development)]
 use super::planted::Planted;
 use super::planted::plants;
-use super::sector::{CONTENT_LEN, SECTOR_LEN};
+use super::sector::SECTOR_LEN;
 use super::segment::{self, GROWTH_BYTES, HEADER_SECTORS};
 use super::state::{Location, after};
-use super::{Entry, Log, batch};
+use super::{Entry, Log};
 use crate::{Disk, DiskError, DiskFile};
 
 /// Bytes of records that are written as one batch at most.
@@ -201,10 +201,10 @@ impl<D: Disk> Log<D> {
         let mut pending = std::mem::take(&mut self.pending);
         let description = self.describe(&mut pending);
         let low = description.low();
-        let mut head = Vec::with_capacity(CONTENT_LEN);
-        description.encode(&mut head);
+        let mut encoder = std::mem::take(&mut self.encoder);
+        let layout = encoder.begin(&description);
         pending.ops = description.ops;
-        let total = batch::layout(&head, pending.records_len).total();
+        let total = layout.total();
         let compacts = pending.ops.iter().any(|op| matches!(op, BatchOp::CompactTo(_)));
         self.make_segment(total, compacts && self.state.records.is_empty())?;
         // A file grows only for a batch, whose sync makes that durable.
@@ -214,14 +214,8 @@ impl<D: Disk> Log<D> {
             [only] => Cow::Borrowed(&only[..]),
             several => Cow::Owned(several.concat()),
         };
-        let (stamp, data, bytes) = batch::encode(
-            self.current,
-            self.next_sector,
-            self.chain.next,
-            (&head, low),
-            &records,
-            synced_sectors,
-        );
+        let (stamp, bytes) =
+            encoder.finish(self.current, self.next_sector, self.chain.next, &records, synced_sectors);
         assert_invariant!(
             bytes.len() as u64 == total * SECTOR_LEN as u64,
             SyncStoresAll,
@@ -233,10 +227,14 @@ impl<D: Disk> Log<D> {
             self.remove_unused_segments()?;
         }
         let offset = self.next_sector * SECTOR_LEN as u64;
-        self.write_current(offset, &bytes)?;
+        self.write_current(offset, bytes)?;
+        let data = self.next_sector + layout.head;
         self.next_sector += total;
         self.chain.push(low, stamp);
         self.settle(&pending, data);
+        if encoder.is_small() {
+            self.encoder = encoder;
+        }
         if pending.ops.len() <= KEPT_OPS_MAX {
             pending.ops.clear();
             pending.records.clear();
@@ -378,7 +376,7 @@ impl<D: Disk> Log<D> {
             let place = Location { segment: self.current, data, offset, len, crc };
             offset += len;
             // A later operation of the same batch may have replaced or removed this record.
-            if let Some(entry) = self.state.records.get_mut(&slot)
+            if let Some(entry) = self.state.record_mut(slot)
                 && matches!(entry, Entry::Pending { index, .. } if *index == at)
             {
                 *entry = Entry::Stored(place);

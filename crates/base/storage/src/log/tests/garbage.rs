@@ -98,17 +98,9 @@ fn absurd_numbers_under_valid_checksums_never_panic() {
                 ops,
             };
             let start = (bytes.len() / SECTOR_LEN) as u64;
-            bytes.extend(
-                batch::encode(
-                    1,
-                    start,
-                    number(&mut rng).max(at),
-                    (&description.to_bytes(), description.low()),
-                    b"abc",
-                    start * 2,
-                )
-                .2,
-            );
+            let mut encoder = batch::Encoder::default();
+            encoder.begin(&description);
+            bytes.extend(encoder.finish(1, start, number(&mut rng).max(at), b"abc", start * 2).1);
         }
         file(&disk, 1, &bytes);
         if let Ok((_, recovery)) = open_with(&disk, 8 << 10) {
