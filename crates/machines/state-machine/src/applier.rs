@@ -244,7 +244,7 @@ impl<M: StateMachine> Applier<M> {
         let is_writable = self.header.is_writable();
         let mut admitted = Vec::with_capacity(batch.commands.len());
         let first = output.executed.len();
-        output.executed.reserve(batch.commands.len());
+        reserve(&mut output.executed, batch.commands.len());
         for types::Command { session, number, acked_below, body } in batch.commands {
             let sessions = &mut self.header.sessions;
             let outcome = if number == 0 {
@@ -294,7 +294,7 @@ impl<M: StateMachine> Applier<M> {
         }
         let at = self.header.entry_context();
         let replies_due = output.replies.len() + admitted.len();
-        output.replies.reserve(admitted.len());
+        reserve(&mut output.replies, admitted.len());
         if let Some(budget) = self.machine.reply_budget() {
             let done = output.executed[first..].iter().filter(|it| it.outcome == Outcome::Done);
             budget.begin_entry(done.map(|it| it.session));
@@ -391,4 +391,9 @@ impl<M: StateMachine> Applier<M> {
         );
         Ok(())
     }
+}
+
+/// Most batches have one command, for which [`Vec::reserve`] would make room for four.
+fn reserve<T>(items: &mut Vec<T>, more: usize) {
+    if items.capacity() == 0 { *items = Vec::with_capacity(more) } else { items.reserve(more) }
 }

@@ -19,10 +19,10 @@ const IDLE_MAX_MS: i64 = 24 * 60 * 60 * 1000;
 #[derive(Clone, Debug, Default)]
 pub struct Sessions {
     open: BTreeMap<SessionId, Session>,
-    /// Open sessions by when they were last heard, longest silent first.
+    /// Lists each open session at a time no later than it was last heard. Only expiry corrects the time, so commands leave this alone.
     by_silence: BTreeSet<(WallTime, SessionId)>,
-    /// Opened, changed or expired since the last commit.
-    changed: BTreeSet<SessionId>,
+    /// Opened, changed or expired since the last commit, ascending.
+    changed: Vec<SessionId>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -79,22 +79,27 @@ impl Sessions {
 
     /// Forgets sessions that have been silent too long at `wall`, the group's time.
     pub(crate) fn expire(&mut self, wall: WallTime) {
-        while let Some((heard_at, id)) = self.by_silence.first().copied() {
-            if wall.0.saturating_sub(heard_at.0) <= IDLE_MAX_MS {
-                break;
-            }
+        let is_too_old = |time: WallTime| wall.0.saturating_sub(time.0) > IDLE_MAX_MS;
+        while let Some((listed_at, id)) = self.by_silence.first().copied()
+            && is_too_old(listed_at)
+        {
             self.by_silence.pop_first();
-            self.open.remove(&id);
-            self.changed.insert(id);
+            let Some(session) = self.open.get(&id) else { continue };
+            if is_too_old(session.heard_at) {
+                self.open.remove(&id);
+                insert_sorted(&mut self.changed, id);
+            } else {
+                self.by_silence.insert((session.heard_at, id));
+            }
         }
     }
 
     /// Opens a session; an open one stays as it is.
     pub(crate) fn open(&mut self, id: SessionId, wall: WallTime) {
-        if !self.heard(id, wall) {
+        if self.heard(id, wall).is_none() {
             self.open.insert(id, Session { heard_at: wall, done_below: 1, done: BTreeMap::new() });
             self.by_silence.insert((wall, id));
-            self.changed.insert(id);
+            insert_sorted(&mut self.changed, id);
         }
     }
 
@@ -106,23 +111,25 @@ impl Sessions {
         acked_below: u64,
         wall: WallTime,
     ) -> Admission {
-        if !self.heard(id, wall) {
-            return Admission::SessionMissing;
-        }
-        let fresh = self.open.get_mut(&id).is_some_and(|session| session.admit(number, acked_below));
-        if fresh { Admission::Execute } else { Admission::Duplicate }
+        let Some(session) = self.heard(id, wall) else { return Admission::SessionMissing };
+        if session.admit(number, acked_below) { Admission::Execute } else { Admission::Duplicate }
     }
 
-    /// Notes that an open session was heard; `false` if it is not open.
-    fn heard(&mut self, id: SessionId, wall: WallTime) -> bool {
-        let Some(session) = self.open.get_mut(&id) else { return false };
-        if session.heard_at != wall {
-            self.by_silence.remove(&(session.heard_at, id));
-            session.heard_at = wall;
-            self.by_silence.insert((wall, id));
+    /// Notes that a session was heard, and returns it if it is open.
+    fn heard(&mut self, id: SessionId, wall: WallTime) -> Option<&mut Session> {
+        let session = self.open.get_mut(&id)?;
+        if wall < session.heard_at {
+            self.by_silence.insert((wall, id)); // the group's time was reset
         }
-        self.changed.insert(id);
-        true
+        session.heard_at = wall;
+        insert_sorted(&mut self.changed, id);
+        Some(session)
+    }
+}
+
+fn insert_sorted(ids: &mut Vec<SessionId>, id: SessionId) {
+    if let Err(at) = ids.binary_search(&id) {
+        ids.insert(at, id);
     }
 }
 
@@ -288,6 +295,20 @@ mod tests {
         assert_eq!(sessions.admit(ID, 1, 1, WallTime(48 * HOUR)), Admission::Duplicate);
         sessions.expire(WallTime(72 * HOUR + 1));
         assert_eq!(sessions.admit(ID, 2, 1, WallTime(72 * HOUR + 1)), Admission::SessionMissing);
+    }
+
+    #[test]
+    fn silence_counts_from_the_last_command_after_the_time_was_reset() {
+        let mut sessions = Sessions::default();
+        sessions.open(ID, WallTime(100 * HOUR));
+        sessions.admit(ID, 1, 1, WallTime(0));
+        sessions.expire(WallTime(24 * HOUR + 1));
+        assert_eq!(sessions.row(ID), None);
+
+        sessions.open(ID, WallTime(120 * HOUR));
+        sessions.forget_changes();
+        sessions.expire(WallTime(125 * HOUR));
+        assert!(sessions.row(ID).is_some() && sessions.changed().next().is_none());
     }
 
     #[test]
