@@ -71,7 +71,9 @@ impl Keyword {
 /// Whether `word` is `keyword`, in any case.
 #[inline]
 pub fn is(word: &[u8], keyword: &str) -> bool {
-    word.eq_ignore_ascii_case(keyword.as_bytes())
+    // The slice's own method is made for long texts, and is not inlined.
+    word.len() == keyword.len()
+        && word.iter().zip(keyword.as_bytes()).all(|(byte, other)| byte.eq_ignore_ascii_case(other))
 }
 
 /// Reads an integer argument.

@@ -19,13 +19,58 @@ use crate::store::PREFETCH_MAX;
 
 const TRANSACTION_TOO_LARGE: Error = Error::fixed("OOM the transaction has added more data than one may");
 
-pub(crate) fn run_batch(cx: &mut Context<'_>, batch: &Batch, reply_bytes_max: usize) -> Outcome {
-    let (mut outcome, mut out) =
-        (Outcome::with_room_for(&batch.commands), Output::within(batch.is_resp3, reply_bytes_max));
-    let (mut cursor, mut args, mut watches) = (batch.commands.cursor(), Vec::new(), batch.watches);
-    out.bytes.reserve(8 * outcome.ends.capacity());
-    while outcome.blocked_ms.is_none() {
-        if outcome.ends.len().is_multiple_of(PREFETCH_MAX) {
+/// How much room for unread replies is kept between requests.
+const UNREAD_BYTES_MAX: usize = 1 << 10;
+
+/// Few commands have more arguments.
+const USUAL_ARGUMENTS: usize = 8;
+
+/// Fills in an empty `outcome`. Without `reply_bytes_max` nobody waits for it, and it stays incomplete.
+pub(crate) fn run_batch(
+    cx: &mut Context<'_>,
+    batch: &Batch,
+    reply_bytes_max: Option<usize>,
+    outcome: &mut Outcome,
+) {
+    let mut out = Output::within(batch.is_resp3, reply_bytes_max.unwrap_or(0));
+    if reply_bytes_max.is_none() {
+        out.bytes = std::mem::take(&mut cx.effects.unread_replies);
+        run_steps(cx, batch, &mut out, outcome, None);
+        out.bytes.clear();
+        out.bytes.shrink_to(UNREAD_BYTES_MAX);
+        cx.effects.unread_replies = out.bytes;
+        return;
+    }
+    let mut ends = Vec::with_capacity(batch.commands.likely_steps());
+    out.bytes = Vec::with_capacity(8 * ends.capacity());
+    run_steps(cx, batch, &mut out, outcome, Some(&mut ends));
+    // An error in place of a reply would claim that the command had no effect.
+    outcome.is_discarded = out.is_cut;
+    outcome.replies = out.bytes;
+    outcome.ends = ends;
+    outcome.db = cx.caller.db;
+    outcome.subscriptions = cx.state.clients.subscription_counts(batch.client);
+    outcome.hits = cx.caller.hits.get();
+    outcome.misses = cx.caller.misses.get();
+    outcome.script_reads = cx.caller.script_reads.take();
+}
+
+/// Runs steps until one blocks or is refused, and notes in `ends` where each reply ends.
+fn run_steps(
+    cx: &mut Context<'_>,
+    batch: &Batch,
+    out: &mut Output,
+    outcome: &mut Outcome,
+    mut ends: Option<&mut Vec<usize>>,
+) {
+    let mut end_reply = |out: &Output| ends.iter_mut().for_each(|ends| ends.push(out.bytes.len()));
+    let (mut cursor, mut watches) = (batch.commands.cursor(), batch.watches);
+    let mut args = Vec::with_capacity(USUAL_ARGUMENTS);
+    for position in 0_usize.. {
+        if outcome.blocked_ms.is_some() {
+            break;
+        }
+        if position.is_multiple_of(PREFETCH_MAX) {
             cx.database().prefetch(cursor.likely_keys());
         }
         let step = cursor.take_step();
@@ -35,11 +80,11 @@ pub(crate) fn run_batch(cx: &mut Context<'_>, batch: &Batch, reply_bytes_max: us
         }
         let expected_watches = if is(args[0], "multi") { std::mem::take(&mut watches) } else { 0 };
         if cx.state.hold.is_some() {
-            if !answer_while_held(cx, &args, &mut out) {
+            if !answer_while_held(cx, &args, out) {
                 outcome.refusal = Some(Refusal::Held);
                 break;
             }
-            outcome.ends.push(out.bytes.len());
+            end_reply(out);
             continue;
         }
         if let Err(refusal) = check_step(cx, &args, queued) {
@@ -50,7 +95,7 @@ pub(crate) fn run_batch(cx: &mut Context<'_>, batch: &Batch, reply_bytes_max: us
         cx.end_replicated_step();
         let (reply_start, gap_count) = (out.bytes.len(), outcome.gaps.len());
         let mut run =
-            |cx: &mut Context<'_>| run_step(cx, &args, queued, expected_watches, &mut out, &mut outcome.gaps);
+            |cx: &mut Context<'_>| run_step(cx, &args, queued, expected_watches, out, &mut outcome.gaps);
         if !(is_script_call(args[0]) || queued.has_script()) || !cx.at.has(Feature::LongScripts) {
             run(cx);
         } else if !run_or_undo(cx, run) {
@@ -63,20 +108,9 @@ pub(crate) fn run_batch(cx: &mut Context<'_>, batch: &Batch, reply_bytes_max: us
             outcome.blocked_ms = Some(blocked.timeout_ms);
             cx.state.clients.block(batch.client, batch.is_resp3, blocked);
         }
-        outcome.ends.push(out.bytes.len());
+        end_reply(out);
         cx.end_replicated_step();
         serve_ready_keys(cx, Some(batch.client.origin));
-    }
-    Outcome {
-        // An error in place of a reply would claim that the command had no effect.
-        is_discarded: out.is_cut,
-        replies: out.bytes,
-        db: cx.caller.db,
-        subscriptions: cx.state.clients.subscription_counts(batch.client),
-        hits: cx.caller.hits.get(),
-        misses: cx.caller.misses.get(),
-        script_reads: cx.caller.script_reads.take(),
-        ..outcome
     }
 }
 

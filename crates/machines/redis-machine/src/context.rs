@@ -51,6 +51,8 @@ pub(crate) struct Effects {
     pub(crate) ready: VecDeque<DbKey>,
     /// Whether a front-end tracks keys for its clients' caches.
     pub(crate) reports_changes: bool,
+    /// Room for replies that nobody waits for. It is empty between requests.
+    pub(crate) unread_replies: Vec<u8>,
     /// Keys whose values were lent out for editing, and their sizes before.
     edited: Vec<(Name, Measure)>,
 }

@@ -117,7 +117,7 @@ fn choose_victim(cx: &Context<'_>) -> Option<(u8, Blob)> {
         Policy::Random | Policy::Ttl => 1,
         Policy::Lru | Policy::Lfu => settings.number("maxmemory-samples"),
     };
-    let candidates = (0..).zip(&cx.state.databases).flat_map(|(db, database): (u8, _)| {
+    let candidates = (0..).zip(cx.state.databases.iter()).flat_map(|(db, database): (u8, _)| {
         (0..samples).map_while(move |_| sample(cx, database)).map(move |(score, key)| (score, db, key))
     });
     candidates.max_by_key(|(score, ..)| *score).map(|(_, db, key)| (db, Blob::new(key)))

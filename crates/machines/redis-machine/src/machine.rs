@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use state_machine::mirror::MirrorChange;
 use state_machine::{
-    EntryContext, Fatal, Feature, Header, InstallError, Record, Records, ReplyBudget, StateMachine,
+    EntryContext, Fatal, Feature, Header, InstallError, Record, Records, ReplyBudget, StateMachine, Version,
 };
 use types::{Rng, Wire};
 
@@ -23,7 +23,7 @@ use crate::replication::{Backlog, Mark};
 use crate::request::{ClientId, Event, Outcome, Refusal, Request};
 use crate::snapshot::{Loader, Snapshot};
 use crate::state::State;
-use crate::store::{Database, PREFETCH_MAX};
+use crate::store::PREFETCH_MAX;
 use crate::unsharing::Unsharing;
 use crate::view::Caller;
 use crate::{memcached, rdb, reshard};
@@ -43,6 +43,8 @@ pub struct Machine {
     replies: ReplyBudget,
     has_stale_indexes: bool,
     unsharing: Unsharing,
+    /// The state's version, if this batch has set it.
+    batch_version: Option<Version>,
 }
 
 impl Machine {
@@ -60,10 +62,10 @@ impl Machine {
     /// `has_room` says whether there is memory for a second copy of the keys.
     pub fn clean_up(&mut self, has_room: bool) {
         let mut state = self.shared.write();
-        if let Some(database) = state.databases.iter_mut().find(|database| database.has_stale_indexes()) {
-            database.prune_indexes(PRUNED_ROWS_PER_STEP);
+        if let Some(db) = state.databases.first_with_stale_indexes() {
+            state.databases[db].prune_indexes(PRUNED_ROWS_PER_STEP);
         }
-        self.has_stale_indexes = state.databases.iter().any(Database::has_stale_indexes);
+        self.has_stale_indexes = state.databases.first_with_stale_indexes().is_some();
         self.unsharing.step(&mut state, has_room, &mut self.effects.garbage);
     }
 }
@@ -91,6 +93,7 @@ impl StateMachine for Machine {
         self.effects.reports_changes = self.shared.reports_changes();
         state.advance_time(at.wall.0);
         state.set_version(at.version);
+        self.batch_version = Some(at.version);
         self.engine.set_mode(if at.has(Feature::LongScripts) { Mode::Inline } else { Mode::Legacy });
         self.engine.set_version(at.version);
         self.effects.evictions = EvictionBudget::for_entry(&state);
@@ -115,20 +118,26 @@ impl StateMachine for Machine {
                 table: table_of(at.version),
             };
             let bytes_max = self.replies.bytes_max(position as usize);
-            let outcome = request.as_ref().map(|request| match request {
-                Request::Mark(mark) => apply_mark(&mut cx, mark, backlog),
-                _ => run(&mut cx, request, bytes_max.unwrap_or(0)),
-            });
+            // An outcome is large, so it is built in its place.
+            replies.push(Outcome::default());
+            let outcome = replies.last_mut().expect("one was just added");
+            match request {
+                Some(Request::Mark(mark)) => apply_mark(&mut cx, mark, backlog),
+                Some(request) => run(&mut cx, request, bytes_max, outcome),
+                None => {}
+            }
             cx.end_replicated_step();
-            let outcome = outcome.filter(|_| bytes_max.is_some()).unwrap_or_default();
+            if bytes_max.is_none() {
+                *outcome = Outcome::default();
+            }
             self.replies.spend(outcome.replies.len());
-            replies.push(self.effects.outbox.finish_request(outcome));
+            self.effects.outbox.finish_request(outcome);
         }
         finish_recording(backlog, &mut self.effects);
         self.shared.publish_sequence(self.effects.outbox.sequence());
         self.shared.publish_used_memory(&state);
         self.unsharing.after_writes(&state);
-        self.has_stale_indexes = state.databases.iter().any(Database::has_stale_indexes);
+        self.has_stale_indexes = state.databases.first_with_stale_indexes().is_some();
         Ok(())
     }
 
@@ -144,7 +153,8 @@ impl StateMachine for Machine {
 
     fn commit(&mut self, header: &Header) -> Result<Vec<Event>, Fatal> {
         // Reads must see a raise that no command has followed yet.
-        if self.shared.lock().0.version() != header.data_version() {
+        let version = self.batch_version.take().unwrap_or_else(|| self.shared.lock().0.version());
+        if version != header.data_version() {
             self.shared.write().set_version(header.data_version());
         }
         Ok(self.effects.outbox.take())
@@ -185,6 +195,7 @@ impl StateMachine for Machine {
     /// No counter needs a bump: stream ids and memcached's CAS values follow the clock.
     fn mirror(&mut self, change: MirrorChange<'_>) -> Result<bool, Fatal> {
         let mut state = self.shared.write();
+        self.batch_version = None;
         let is_taken = match change {
             MirrorChange::Clear => {
                 self.shared.backlog().interrupt();
@@ -224,16 +235,14 @@ fn finish_recording(backlog: &Backlog, effects: &mut Effects) {
 }
 
 /// A mark changes no replicated state. Every replica that records adds the same bytes for it, whether or not it takes note of it.
-fn apply_mark(cx: &mut Context<'_>, mark: &Mark, backlog: &Backlog) -> Outcome {
+fn apply_mark(cx: &mut Context<'_>, mark: &Mark, backlog: &Backlog) {
     finish_recording(backlog, cx.effects);
     backlog.note(mark);
     start_recording(backlog, cx.effects, cx.state);
     cx.effects.recorder.global_command(mark.command());
-    Outcome::default()
 }
 
-fn run(cx: &mut Context<'_>, request: &Request, reply_bytes_max: usize) -> Outcome {
-    let mut outcome = Outcome::default();
+fn run(cx: &mut Context<'_>, request: &Request, reply_bytes_max: Option<usize>, outcome: &mut Outcome) {
     let mut live = None;
     end_if_abandoned(cx, request);
     let is_held = cx.state.hold.is_some();
@@ -259,12 +268,12 @@ fn run(cx: &mut Context<'_>, request: &Request, reply_bytes_max: usize) -> Outco
             cx.state.quota_bytes = *quota_bytes;
             crate::follow::apply(cx, step).encode(&mut outcome.replies);
         }
-        Request::Script(step) => outcome = apply_step(cx, step),
+        Request::Script(step) => *outcome = apply_step(cx, step),
         Request::Batch(batch) if usize::from(batch.db) >= DATABASES => {}
         Request::Batch(batch) => {
             cx.state.quota_bytes = batch.quota_bytes;
             note_alive(cx, batch.client.origin);
-            outcome = run_batch(cx, batch, reply_bytes_max);
+            run_batch(cx, batch, reply_bytes_max, outcome);
         }
         Request::Unblock(client) => {
             outcome.blocked_ms = cx.state.clients.unblock(*client).map(|waiter| waiter.blocked.timeout_ms)
@@ -301,5 +310,4 @@ fn run(cx: &mut Context<'_>, request: &Request, reply_bytes_max: usize) -> Outco
         make_room(cx).ok(); // the next command that needs memory is refused
     }
     serve_ready_keys(cx, live);
-    outcome
 }

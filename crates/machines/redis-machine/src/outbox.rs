@@ -41,12 +41,12 @@ impl Outbox {
         self.sequence
     }
 
-    pub(crate) fn finish_request(&mut self, outcome: Outcome) -> Outcome {
+    pub(crate) fn finish_request(&mut self, outcome: &mut Outcome) {
         let memcached_bytes: usize = outcome.memcached.iter().map(|reply| reply.item.value.len()).sum();
         if self.admit_reply(outcome.replies.len() + memcached_bytes) {
-            Outcome { sequence: self.sequence, ..outcome }
+            outcome.sequence = self.sequence;
         } else {
-            Outcome { is_discarded: true, ..Outcome::default() }
+            *outcome = Outcome { is_discarded: true, ..Outcome::default() };
         }
     }
 
@@ -83,14 +83,14 @@ impl Outbox {
     /// Takes the events, and renews the budgets.
     pub(crate) fn take(&mut self) -> Vec<Event> {
         let sequence = self.sequence;
-        let Outbox { mut events, dropped, has_discarded_changes, .. } =
-            std::mem::replace(self, Outbox { sequence, ..Outbox::default() });
-        let losses = dropped
-            .into_iter()
-            .map(EventKind::Dropped)
-            .chain(has_discarded_changes.then_some(EventKind::Flushed));
-        events.extend(losses.map(|kind| Event { sequence, kind }));
-        events
+        while let Some(client) = self.dropped.pop_first() {
+            self.events.push(Event { sequence, kind: EventKind::Dropped(client) });
+        }
+        if std::mem::take(&mut self.has_discarded_changes) {
+            self.events.push(Event { sequence, kind: EventKind::Flushed });
+        }
+        (self.push_bytes, self.reply_bytes) = (0, 0);
+        std::mem::take(&mut self.events)
     }
 
     /// Once one push is discarded all later ones are, so no subscriber gets a message after a gap.
@@ -139,7 +139,11 @@ mod tests {
         let (mut outbox, reply) =
             (Outbox::default(), |len| Outcome { replies: vec![0; len], ..Outcome::default() });
         let discarded = [REPLY_BYTES_MAX / 2, REPLY_BYTES_MAX / 2, SMALL_REPLY_BYTES + 1, SMALL_REPLY_BYTES]
-            .map(|len| outbox.finish_request(reply(len)).is_discarded);
+            .map(|len| {
+                let mut outcome = reply(len);
+                outbox.finish_request(&mut outcome);
+                outcome.is_discarded
+            });
         assert_eq!(discarded, [false, false, true, false]);
         outbox.push(EventKind::Served(client(1), vec![0; SMALL_REPLY_BYTES + 1]));
         assert_eq!(outbox.take()[0].kind, EventKind::Dropped(client(1)));

@@ -234,8 +234,10 @@ impl StateGuard<'_> {
         }
         let caller = Caller::of_batch(batch, Rng::new(seed));
         let view = View { state, caller: &caller, now_ms: now_ms.max(state.now_ms) };
-        let (mut outcome, mut out) =
-            (Outcome::with_room_for(&batch.commands), Output::within(batch.is_resp3, limit.reply_bytes));
+        let (mut outcome, mut out) = (
+            Outcome { ends: Vec::with_capacity(batch.commands.likely_steps()), ..Outcome::default() },
+            Output::within(batch.is_resp3, limit.reply_bytes),
+        );
         out.notation = Notation::of(state.version());
         out.bytes.reserve(batch.commands.size());
         let (mut cursor, mut args) = (batch.commands.cursor(), Vec::new());

@@ -30,7 +30,8 @@ impl Reader {
             return Relocation::Shared;
         }
         let mut walk = Walk::new(mover);
-        while let Some(database) = state.databases.get_mut(cursor.db) {
+        while cursor.db < state.databases.touched().len() {
+            let database = &mut state.databases[cursor.db];
             if let Some(resume) = database.relocate(cursor.resume, &mut walk) {
                 cursor.resume = resume;
                 return Relocation::Unfinished;

@@ -180,6 +180,12 @@ impl Commands {
         self.0.len()
     }
 
+    /// How many replies to make room for, without counting the commands.
+    pub(crate) fn likely_steps(&self) -> usize {
+        const SHORT_COMMAND_BYTES: usize = 24;
+        (self.size() / SHORT_COMMAND_BYTES).min(32)
+    }
+
     /// A cursor at the first command.
     #[inline]
     pub fn cursor(&self) -> Cursor<'_> {
@@ -324,15 +330,6 @@ pub struct Outcome {
 }
 
 impl Outcome {
-    /// An empty one, with room for the steps of a usual pipeline.
-    pub(crate) fn with_room_for(commands: &Commands) -> Outcome {
-        const SHORT_COMMAND_BYTES: usize = 24;
-        Outcome {
-            ends: Vec::with_capacity((commands.size() / SHORT_COMMAND_BYTES).min(32)),
-            ..Outcome::default()
-        }
-    }
-
     /// Adds the outcome of the steps that follow.
     pub fn append(&mut self, mut next: Outcome) {
         let offset = self.replies.len();

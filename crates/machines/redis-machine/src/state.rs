@@ -8,7 +8,7 @@ use state_machine::{Feature, Version};
 
 use crate::clients::Clients;
 use crate::error::{self, Error};
-use crate::limits::{CLIENT_BYTES_MAX, DATABASES, QUOTA_MARGIN_MIN};
+use crate::limits::{CLIENT_BYTES_MAX, QUOTA_MARGIN_MIN};
 use crate::long_script::Hold;
 use crate::request::{ClientId, Refusal};
 use crate::reshard::{MemoryShare, Ownership};
@@ -16,7 +16,7 @@ use crate::script_cache::Scripts;
 use crate::settings::{Policy, Settings};
 use crate::slot::{ShardPosition, slot_of};
 use crate::spec::{Route, Spec, flag};
-use crate::store::{Database, Size};
+use crate::store::{Database, Databases};
 
 /// What an empty keyspace is counted as taking.
 const BASE_SIZE: u64 = 1024;
@@ -29,7 +29,7 @@ const FLAG_SIZE: usize = 32;
 pub(crate) struct State {
     /// The time of the last entry with a command.
     pub(crate) now_ms: i64,
-    pub(crate) databases: [Database; DATABASES],
+    pub(crate) databases: Databases,
     pub(crate) settings: Arc<Settings>,
     /// The quota that came with the last request, or what the members' memory allowed if that was less; 0 is none.
     pub(crate) quota_bytes: u64,
@@ -90,11 +90,7 @@ impl State {
 
     /// The estimate that `maxmemory` and the quota limit.
     pub(crate) fn used_memory(&self) -> u64 {
-        let keys = self
-            .databases
-            .iter()
-            .fold(Size::default(), |sum, it| sum + it.sizes())
-            .in_version(self.version());
+        let keys = self.databases.sizes().in_version(self.version());
         BASE_SIZE + keys + self.scripts.size() + self.libraries_size + self.clients.size()
     }
 

@@ -29,7 +29,7 @@ pub struct FollowerSnapshot {
 impl FollowerSnapshot {
     /// Whether any field of a hash has an expiry time.
     pub(crate) fn has_expiring_fields(&self) -> bool {
-        self.shards.iter().flat_map(|shard| &shard.0.databases).any(Database::has_expiring_fields)
+        self.shards.iter().flat_map(|shard| shard.0.databases.iter()).any(Database::has_expiring_fields)
     }
 
     /// The highest database that has keys.

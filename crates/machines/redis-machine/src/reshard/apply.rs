@@ -83,7 +83,7 @@ fn seed(cx: &mut Context<'_>, commands: &Commands) -> bool {
 }
 
 fn assign(state: &mut State, epoch: u32, slots: &SlotSet) -> bool {
-    let is_possible = state.databases[1..].iter().all(|database| database.entries().is_empty());
+    let is_possible = state.databases.iter().skip(1).all(|database| database.entries().is_empty());
     if is_possible {
         state.ownership = Some(Ownership { epoch, owned: slots.clone(), ..Ownership::default() });
     }

@@ -185,17 +185,15 @@ impl Database {
     pub(crate) fn insert(&mut self, key: &[u8], entry: Entry) -> Option<Entry> {
         let (hash, expires_ms, measure) = (hash_of_key(key), entry.expires_ms(), entry.measure(key));
         let old = self.entries.insert(hash, key, entry);
-        if let Some(old) = &old {
-            self.forget(key, old);
-        }
-        self.resized(key, Measure::default(), measure);
-        self.move_deadline(hash, None, expires_ms);
+        self.resized(key, old.as_ref().map(|old| old.measure(key)).unwrap_or_default(), measure);
+        self.move_deadline(hash, old.as_ref().and_then(Entry::expires_ms), expires_ms);
         old
     }
 
     pub(crate) fn remove(&mut self, key: &[u8]) -> Option<Entry> {
         let entry = self.entries.remove(hash_of_key(key), key)?;
-        self.forget(key, &entry);
+        self.resized(key, entry.measure(key), Measure::default());
+        self.move_deadline(entry.key_hash, entry.expires_ms(), None);
         Some(entry)
     }
 
@@ -248,11 +246,6 @@ impl Database {
 
     pub(crate) fn count_expired(&self, now_ms: i64) -> usize {
         self.deadlines.partition_point(|deadline| deadline.ms() < now_ms)
-    }
-
-    fn forget(&mut self, key: &[u8], entry: &Entry) {
-        self.resized(key, entry.measure(key), Measure::default());
-        self.move_deadline(entry.key_hash, entry.expires_ms(), None);
     }
 
     fn move_deadline(&mut self, key_hash: u32, old_ms: Option<i64>, new_ms: Option<i64>) {
