@@ -3,7 +3,7 @@
 use std::sync::LazyLock;
 
 use redis_machine::{Commands, Error, Outcome, Reader, Request};
-use redis_store::{Company, Mode, RunError, Seat, unix_ms};
+use redis_store::{Company, Mode, RunError, unix_ms};
 
 use crate::session::Session;
 
@@ -38,22 +38,7 @@ pub(crate) async fn propose(
     Ok(session.shards.link(shard).run(&mut request, Mode::Log).await?)
 }
 
-/// Merges the pipeline with other connections' writes, if it can be. It is left as it was.
-pub(crate) fn take_seat(session: &mut Session) -> Option<Seat> {
-    if session.pipeline.is_sealed {
-        return None;
-    }
-    let (shard, commands) =
-        (session.pipeline.shard.unwrap_or(0), std::mem::take(&mut session.pipeline.commands));
-    let mut request = Request::Batch(session.batch(shard, commands));
-    let seat = session.hub.rounds.seat(session.shards.link(shard), &request, company_of(session));
-    if let Request::Batch(batch) = &mut request {
-        session.pipeline.commands = std::mem::take(&mut batch.commands);
-    }
-    seat
-}
-
-fn company_of(session: &Session) -> Company {
+pub(crate) fn company_of(session: &Session) -> Company {
     let is_anonymous = !session.is_subscriber() && !session.tracking.ignores_own_writes;
     Company { is_anonymous, is_gated: session.shards.count() > 1 }
 }

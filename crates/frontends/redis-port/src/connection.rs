@@ -7,13 +7,13 @@ use std::time::{Duration, Instant};
 
 use budget::memory::{Buffer, refuse_buffer};
 use redis_machine::Request;
-use redis_store::{Answer, Mode};
+use redis_store::{Answer, Mode, Receipt};
 use serving::{HangupCheck, Stream};
 use tokio::io::{AsyncReadExt, AsyncWrite};
 use tokio::time::{sleep, timeout, timeout_at};
 
 use crate::access::Grant;
-use crate::batches::take_seat;
+use crate::batches::company_of;
 use crate::client::PUSH_BACKLOG_MAX;
 use crate::commands::download::Download;
 use crate::delivery::{deliver_merged, finish_merged, flush, read_mail, wake_blocked};
@@ -217,15 +217,10 @@ impl Connection {
             return Ok(());
         }
         let shard = self.session.pipeline.shard.unwrap_or(0);
-        let Some(seat) = take_seat(&mut self.session) else {
+        let Some(receipt) = self.run_plain(shard).await? else {
             return self.unless_abandoned(shard, None).await;
         };
-        let is_leaderless = || self.session.shards.link(shard).leader().is_none();
-        let answer = tokio::select! {
-            biased;
-            answer = seat.answer() => answer,
-            () = self.hangup.abandoned(&mut self.stream, &mut self.read_ahead, is_leaderless) => return Err(Gone),
-        };
+        let answer = receipt.answer();
         if deliver_merged(&mut self.session, answer) {
             self.answered_at = Some(answer.at());
             return Ok(());
@@ -233,20 +228,46 @@ impl Connection {
         self.unless_abandoned(shard, Some(answer)).await
     }
 
-    /// Runs a pipeline of writes by itself, or what is left of it after the `answer` to a merged proposal.
+    /// Proposes the pipeline once if its writes are plain, together with those of other connections if there are any.
+    async fn run_plain(&mut self, shard: usize) -> Result<Option<Receipt>, Gone> {
+        let session = &mut self.session;
+        if session.pipeline.is_sealed {
+            return Ok(None);
+        }
+        let commands = std::mem::take(&mut session.pipeline.commands);
+        let mut request = Request::Batch(session.batch(shard, commands));
+        let receipt = {
+            let link = session.shards.link(shard);
+            // `select!` would copy the future.
+            let run = pin!(session.hub.rounds.run_plain(link, &mut request, company_of(session)));
+            tokio::select! {
+                biased;
+                receipt = run => receipt,
+                () = self.hangup.abandoned(&mut self.stream, &mut self.read_ahead, || link.leader().is_none()) => return Err(Gone),
+            }
+        };
+        if let Request::Batch(batch) = &mut request {
+            session.pipeline.commands = std::mem::take(&mut batch.commands);
+        }
+        Ok(receipt)
+    }
+
+    /// Runs a pipeline of writes by itself, or what is left of it after the `answer` to a plain proposal.
     async fn unless_abandoned(&mut self, shard: usize, answer: Option<Answer<'_>>) -> Result<(), Gone> {
         let (shards, session) = (self.session.shards.clone(), &mut self.session);
         let is_leaderless = || shards.link(shard).leader().is_none();
-        let run = async {
-            match answer {
-                Some(answer) => Box::pin(finish_merged(session, answer)).await,
-                None => flush(session).await,
+        {
+            let run = pin!(async {
+                match answer {
+                    Some(answer) => Box::pin(finish_merged(session, answer)).await,
+                    None => flush(session).await,
+                }
+            });
+            tokio::select! {
+                biased;
+                () = run => return Ok(()),
+                () = self.hangup.abandoned(&mut self.stream, &mut self.read_ahead, is_leaderless) => {}
             }
-        };
-        tokio::select! {
-            biased;
-            () = run => return Ok(()),
-            () = self.hangup.abandoned(&mut self.stream, &mut self.read_ahead, is_leaderless) => {}
         }
         self.session.is_in_doubt = true;
         Err(Gone)

@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use node::{Binding, Source};
+use redis_machine::args::is;
 use redis_machine::memcached::{Action, Operation};
 use redis_machine::{Cursor, Event, Machine, Request, Spec, Timers, flag, table};
 use state_machine::{Content, Fatal, LeaderTimers, Output};
@@ -133,7 +134,7 @@ fn cost_of(mut commands: Cursor<'_>) -> Option<usize> {
     let mut lookups = 0;
     while let Some((name, count)) = commands.skip_counted() {
         // `SET` is always quick, and common enough to be spared the lookup.
-        if !name.eq_ignore_ascii_case(b"set") {
+        if !is(name, "set") {
             table().named(name).filter(|spec| is_quick(spec, count))?;
         }
         lookups += count.div_ceil(4);

@@ -46,6 +46,6 @@ pub use model::{MODEL, RedisModel};
 pub use remote::Leadership;
 pub use reshard::{ReshardError, begin_reshard, cancel_reshard, current_layout};
 pub use rights::{allows_key, is_deniable, refusal_of, rights_from};
-pub use rounds::{Answer, Company, Replies, Rounds, Seat};
+pub use rounds::{Answer, Company, Receipt, Replies, Rounds};
 pub use service::start;
 pub use shard::{Mode, RunError, Shard, Summary, unix_ms};

@@ -7,7 +7,7 @@
 //! ```
 //!
 //! With one shard, a round is released once the tasks that were ready have joined it, and the node batches further. With several, it
-//! waits at the [`WriteGate`], and so do the writes that cannot be merged. A write without company skips all this.
+//! waits at the [`WriteGate`], and so do the writes that cannot be merged. A write without company is proposed at once.
 //!
 //! Whatever is unusual is left to each connection: if the shard has not run its request, for whatever reason, it proposes that itself.
 //!
@@ -34,8 +34,8 @@ use types::sync::lock;
 
 pub use self::merge::Replies;
 use self::merge::{MergedRequest, Plain};
-use self::seat::Proposed;
-pub use self::seat::{Answer, Seat};
+pub use self::seat::{Answer, Receipt};
+use self::seat::{Proposed, Seat};
 use crate::link::{Link, LocalReplica};
 use crate::shard::{Mode, RunError};
 
@@ -68,6 +68,22 @@ struct State {
     open: Option<Round>,
     /// Whether the last round had several writes.
     was_shared: bool,
+    /// Whether a [`LoneWrite`] exists.
+    has_lone_write: bool,
+}
+
+/// How a plain write travels.
+enum Place<'a> {
+    Merged(Seat),
+    Alone(LoneWrite<'a>),
+}
+
+/// A plain write without company, in a keyspace of one shard. The gate has nothing to decide for it. Until it is dropped, later writes
+/// open rounds.
+struct LoneWrite<'a> {
+    rounds: &'a Rounds,
+    replica: LocalReplica,
+    steps: usize,
 }
 
 /// The writes that have not been released.
@@ -112,8 +128,8 @@ impl Rounds {
         request: &mut Request,
         company: Company,
     ) -> Result<Outcome, RunError> {
-        let pass = match self.seat(link, request, company) {
-            Some(seat) => match seat.answer().await.outcome()? {
+        let pass = match self.run_plain(link, request, company).await {
+            Some(receipt) => match receipt.answer().outcome()? {
                 Some(outcome) => return Ok(outcome),
                 None => None,
             },
@@ -123,15 +139,36 @@ impl Rounds {
         link.run(request, Mode::Log).await
     }
 
-    /// Merges a request with those of the open round. `None` if it cannot be merged, or has no company: it must then be
+    /// Proposes a plain request once, merged with those of the open round if there is one. `None` if it was not proposed: it must then be
     /// [`run`](Rounds::run).
-    pub fn seat(self: &Arc<Self>, link: &Link, request: &Request, company: Company) -> Option<Seat> {
+    pub async fn run_plain(
+        self: &Arc<Self>,
+        link: &Link,
+        request: &mut Request,
+        company: Company,
+    ) -> Option<Receipt> {
+        Some(match self.place(link, request, company)? {
+            Place::Merged(seat) => seat.receipt().await,
+            Place::Alone(write) => {
+                let started = Instant::now();
+                let result = write.replica.run_plain(request, None).await;
+                Receipt::alone(result, write.steps, started..Instant::now())
+            }
+        })
+    }
+
+    fn place<'a>(self: &'a Arc<Self>, link: &Link, request: &Request, company: Company) -> Option<Place<'a>> {
         let plain = Plain::of(request).filter(|_| company.is_anonymous)?;
         let mut state = lock(&self.state);
         let seat = if let Some(round) = &mut state.open {
             round.seat(link, plain)?
-        } else if !state.was_shared && state.gate.is_idle() {
-            return None; // known without a reading of the clock
+        } else if !state.expects_company() && state.gate.is_idle() {
+            if company.is_gated {
+                return None;
+            }
+            let replica = link.local_with_leader()?;
+            state.has_lone_write = true;
+            return Some(Place::Alone(LoneWrite { rounds: self, replica, steps: plain.steps() }));
         } else {
             let mut round = Round::new(Instant::now());
             if state.is_alone(self.time(round.opened)) {
@@ -142,7 +179,7 @@ impl Rounds {
             seat
         };
         self.count_in(state, company);
-        Some(seat)
+        Some(Place::Merged(seat))
     }
 
     /// Waits until a write that is not merged may be proposed. `None` if the gate does not count it.
@@ -217,7 +254,7 @@ impl Rounds {
 
     async fn propose(&self, mut proposal: Proposal, pass: GatePass, opened: Instant) {
         let merged = Merged { requests: proposal.merged.clients, withdrawal: proposal.shared.withdrawal() };
-        let result = proposal.replica.run_merged(&mut proposal.merged.request, merged).await;
+        let result = proposal.replica.run_plain(&mut proposal.merged.request, Some(merged)).await;
         let now = Instant::now();
         self.answered(now, pass, proposal.merged.clients);
         proposal.shared.end(result, opened..now);
@@ -241,7 +278,11 @@ impl Rounds {
 impl State {
     /// Whether the next write is unlikely to find company in a round.
     fn is_alone(&mut self, now: Time) -> bool {
-        !self.was_shared && self.gate.in_flight(now) == 0
+        !self.expects_company() && self.gate.in_flight(now) == 0
+    }
+
+    fn expects_company(&self) -> bool {
+        self.was_shared || self.has_lone_write
     }
 }
 
@@ -268,6 +309,12 @@ impl Round {
         let seat = shared.seat(steps);
         self.proposals.push(Proposal { group, replica, merged, shared });
         Some(seat)
+    }
+}
+
+impl Drop for LoneWrite<'_> {
+    fn drop(&mut self) {
+        lock(&self.rounds.state).has_lone_write = false;
     }
 }
 

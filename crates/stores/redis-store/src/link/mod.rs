@@ -200,14 +200,14 @@ impl Link {
 }
 
 impl LocalReplica {
-    /// [`Shard::run_merged`].
-    pub(crate) async fn run_merged(
+    /// [`Shard::run_plain`].
+    pub(crate) async fn run_plain(
         &self,
         request: &mut Request,
-        merged: Merged,
-    ) -> Result<Outcome, RunError> {
+        merged: Option<Merged>,
+    ) -> Result<Box<Outcome>, RunError> {
         let _use = Use(&self.route);
-        self.shard.run_merged(request, merged).await
+        self.shard.run_plain(request, merged).await
     }
 }
 

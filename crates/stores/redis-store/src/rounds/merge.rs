@@ -92,6 +92,10 @@ impl<'a> Plain<'a> {
         };
         (size.steps > 0 && size.is_within(PART_MAX)).then_some(Plain { request, size })
     }
+
+    pub(super) fn steps(self) -> usize {
+        self.size.steps
+    }
 }
 
 impl MergedRequest {
@@ -171,11 +175,8 @@ fn size_if_plain(commands: &Commands) -> Option<Size> {
     loop {
         let command = cursor;
         let Some((name, count)) = cursor.skip_counted() else { break };
-        let is_plain = if name.eq_ignore_ascii_case(b"set") {
-            count <= 3 || !has_get_option(command)
-        } else {
-            is_always_plain(name)
-        };
+        let is_plain =
+            if is(name, "set") { count <= 3 || !has_get_option(command) } else { is_always_plain(name) };
         if !is_plain {
             return None;
         }

@@ -16,9 +16,18 @@ use crate::shard::RunError;
 pub(super) struct Proposed(Arc<Shared>);
 
 /// A client's part in a proposal. Dropping it before the answer withdraws the proposal (`LeavingWithdraws`).
-pub struct Seat {
+pub(super) struct Seat {
     shared: Arc<Shared>,
     steps: Range<usize>,
+}
+
+/// Holds a client's [`Answer`].
+pub struct Receipt(Source);
+
+enum Source {
+    /// Its proposal has ended.
+    Merged(Seat),
+    Alone(Ending, Range<usize>),
 }
 
 /// How a proposal has ended for one of its clients.
@@ -36,9 +45,15 @@ struct Shared {
 
 struct Ending {
     /// An empty outcome if nothing has run.
-    result: Result<Outcome, RunError>,
+    result: Result<Box<Outcome>, RunError>,
     at: Instant,
     elapsed: Duration,
+}
+
+impl Ending {
+    fn new(result: Result<Box<Outcome>, RunError>, during: Range<Instant>) -> Ending {
+        Ending { result, at: during.end, elapsed: during.end - during.start }
+    }
 }
 
 impl Proposed {
@@ -51,8 +66,8 @@ impl Proposed {
     }
 
     /// Wakes the clients. `during` is from the opening of their round until now.
-    pub(super) fn end(&self, result: Result<Outcome, RunError>, during: Range<Instant>) {
-        self.0.ending.set(Ending { result, at: during.end, elapsed: during.end - during.start }).ok();
+    pub(super) fn end(&self, result: Result<Box<Outcome>, RunError>, during: Range<Instant>) {
+        self.0.ending.set(Ending::new(result, during)).ok();
     }
 }
 
@@ -66,9 +81,32 @@ impl Drop for Proposed {
 }
 
 impl Seat {
-    /// Waits until the proposal has ended. Cancel safe.
-    pub async fn answer(&self) -> Answer<'_> {
-        Answer { ending: self.shared.ending.wait().await, steps: &self.steps }
+    /// Waits until the proposal has ended.
+    pub(super) async fn receipt(self) -> Receipt {
+        self.shared.ending.wait().await;
+        Receipt(Source::Merged(self))
+    }
+}
+
+impl Receipt {
+    /// For a request that was proposed without company.
+    pub(super) fn alone(
+        result: Result<Box<Outcome>, RunError>,
+        steps: usize,
+        during: Range<Instant>,
+    ) -> Receipt {
+        Receipt(Source::Alone(Ending::new(result, during), 0..steps))
+    }
+
+    /// How the client's request has ended.
+    #[inline]
+    pub fn answer(&self) -> Answer<'_> {
+        match &self.0 {
+            Source::Merged(Seat { shared, steps }) => {
+                Answer { ending: shared.ending.get().expect("a seat has waited for its receipt"), steps }
+            }
+            Source::Alone(ending, steps) => Answer { ending, steps },
+        }
     }
 }
 
@@ -115,11 +153,25 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_lone_request_has_replies_only_if_all_its_steps_ran() {
+        let now = Instant::now();
+        let receipt = |steps_run: usize| {
+            let ends = (1..=steps_run).map(|step| 5 * step).collect();
+            let outcome = Outcome { replies: b"+OK\r\n".repeat(steps_run), ends, ..Outcome::default() };
+            Receipt::alone(Ok(Box::new(outcome)), 2, now..now)
+        };
+        assert_eq!(receipt(2).answer().replies().unwrap().ends, [5, 10]);
+        assert!(receipt(1).answer().replies().is_none());
+        assert_eq!(receipt(1).answer().outcome().unwrap().unwrap().ends, [5]);
+        assert_eq!(receipt(0).answer().outcome(), Ok(None));
+    }
+
+    #[test]
     fn the_clients_of_a_proposer_that_is_gone_are_told_that_the_outcome_is_unknown() {
         let proposed = Proposed::default();
-        let seat = proposed.seat(0..1);
-        assert!(seat.answer().now_or_never().is_none());
+        let mut receipt = std::pin::pin!(proposed.seat(0..1).receipt());
+        assert!(receipt.as_mut().now_or_never().is_none());
         drop(proposed);
-        assert_eq!(seat.answer().now_or_never().unwrap().outcome(), Err(RunError::Unknown));
+        assert_eq!(receipt.now_or_never().unwrap().answer().outcome(), Err(RunError::Unknown));
     }
 }
