@@ -2,7 +2,7 @@
 
 #![allow(clippy::disallowed_types, clippy::disallowed_methods, reason = "this program measures time")]
 
-#[path = "../tests/common/mod.rs"]
+#[path = "../tests/histories/common/mod.rs"]
 mod common;
 
 use std::time::Instant;

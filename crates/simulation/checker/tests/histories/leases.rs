@@ -1,24 +1,23 @@
 //! The lease, fencing and replica checkers: no good history is rejected, no mutant passes, and the diverged replica is named.
 //!
-//! `cargo test -p checker --test leases -- --nocapture` prints the tables.
-
-mod common;
+//! `cargo test -p checker --test histories leases:: -- --nocapture` prints the tables.
 
 use checker::leases::{FenceHistory, LeaseHistory};
 use checker::{Point, Replicas, check_fences, check_leases, check_replicas};
-use common::table::judge_all;
 use types::{NodeId, Rng, Slot};
+
+use crate::common::table::judge_all;
 
 #[test]
 fn every_mutant_of_leases_is_rejected() {
-    let good: Vec<LeaseHistory> = (0..1_500).map(common::leasing::leases).collect();
-    judge_all(&good, common::lease_mutate::LEASE_SPOILERS, 20, check_leases);
+    let good: Vec<LeaseHistory> = (0..1_500).map(crate::common::leasing::leases).collect();
+    judge_all(&good, crate::common::lease_mutate::LEASE_SPOILERS, 20, check_leases);
 }
 
 #[test]
 fn every_mutant_of_locks_is_rejected() {
-    let good: Vec<FenceHistory> = (0..1_500).map(common::leasing::fences).collect();
-    judge_all(&good, common::lease_mutate::FENCE_SPOILERS, 20, check_fences);
+    let good: Vec<FenceHistory> = (0..1_500).map(crate::common::leasing::fences).collect();
+    judge_all(&good, crate::common::lease_mutate::FENCE_SPOILERS, 20, check_fences);
 }
 
 /// Three to seven replicas, of which some report here and some there; a minority turns away, each at a slot of its own.

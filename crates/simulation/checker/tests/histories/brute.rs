@@ -3,16 +3,15 @@
 //! Half of these histories are spoiled at random, without knowing whether that makes them wrong. So this finds
 //! what the mutants cannot: a checker that rejects what some order explains.
 
-mod common;
-
 use checker::{
     Answer, Found, History, Level, Operation, Outcome, STEPS_DEFAULT, check_history_cycles,
     check_linearizable, check_revisions,
 };
-use common::blind::{forget, without_revisions};
-use common::store::Store;
-use common::{Recipe, World};
 use types::Rng;
+
+use crate::common::blind::{forget, without_revisions};
+use crate::common::store::Store;
+use crate::common::{Recipe, World};
 
 const HISTORIES: u64 = 6_000;
 

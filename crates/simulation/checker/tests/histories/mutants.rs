@@ -1,13 +1,12 @@
 //! The checkers are checked: every change that no correct store could have caused is rejected.
 //!
-//! `cargo test -p checker --test mutants -- --nocapture` prints the table.
-
-mod common;
+//! `cargo test -p checker --test histories mutants:: -- --nocapture` prints the table.
 
 use checker::{History, STEPS_DEFAULT, Verdict, check_history_cycles, check_linearizable, check_revisions};
-use common::mutate::{OPERATORS, Operator};
-use common::{Recipe, World};
 use types::Rng;
+
+use crate::common::mutate::{OPERATORS, Operator};
+use crate::common::{Recipe, World};
 
 const HISTORIES: u64 = 1_000;
 

@@ -1,18 +1,17 @@
 //! No good history is rejected; stores with real bugs are; and the two checkers, which share no search, agree.
 //!
-//! `cargo test -p checker --test agree -- --nocapture` prints the table of bugs.
-
-mod common;
+//! `cargo test -p checker --test histories agree:: -- --nocapture` prints the table of bugs.
 
 use checker::{
     FinalState, History, STEPS_DEFAULT, Verdict, check_history_cycles, check_ledger, check_linearizable,
     check_revisions,
 };
-use common::blind::without_revisions;
-use common::mutate::OPERATORS;
-use common::store::{Bug, Store};
-use common::{Recipe, World};
 use types::Rng;
+
+use crate::common::blind::without_revisions;
+use crate::common::mutate::OPERATORS;
+use crate::common::store::{Bug, Store};
+use crate::common::{Recipe, World};
 
 fn run(seed: u64, store: Store) -> (History, FinalState) {
     let (history, store) = World::run(seed, Recipe::drawn(seed), store);

@@ -1,19 +1,18 @@
 //! The cycle checker on transactions: it agrees with the definition on lists, and no mutant of good transactions passes.
 //!
-//! `cargo test -p checker --test cycles -- --nocapture` prints the tables.
-
-mod common;
+//! `cargo test -p checker --test histories cycles:: -- --nocapture` prints the tables.
 
 use checker::check_cycles;
 use checker::cycles::{Action, Ended, Transactions};
-use common::lists::{Recipe, some_order, transactions};
-use common::table::{index, judge_all};
 use types::{Rng, Time};
+
+use crate::common::lists::{Recipe, some_order, transactions};
+use crate::common::table::{index, judge_all};
 
 #[test]
 fn every_mutant_is_rejected() {
     let good: Vec<Transactions> = (0..1_000).map(|seed| transactions(seed, &Recipe::drawn(seed))).collect();
-    judge_all(&good, common::list_mutate::SPOILERS, 20, check_cycles);
+    judge_all(&good, crate::common::list_mutate::SPOILERS, 20, check_cycles);
 }
 
 /// Small, crowded, and full of lost answers.

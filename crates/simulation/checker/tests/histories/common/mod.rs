@@ -6,7 +6,7 @@
 //!                                                     or: nobody returns (unknown), or: never executed (refused)
 //! ```
 
-#![allow(dead_code, reason = "each test program uses its own part of this")]
+#![allow(dead_code, reason = "each example uses only a part of this")]
 #![allow(clippy::unwrap_used, reason = "a panic here fails the test that made the world")]
 
 pub mod blind;
