@@ -15,7 +15,7 @@ pub fn description(data: &[u8]) {
     if let Some(description) = one_form::<Description>(data) {
         let (len, layout) = peeked.expect("a description begins with its lengths");
         assert_eq!(len as usize, description.to_bytes().len());
-        assert_eq!(layout, super::batch::layout(data, description.data_len as usize));
+        assert_eq!(layout, super::batch::Encoder::default().begin(&description));
     }
 }
 

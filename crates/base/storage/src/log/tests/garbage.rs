@@ -1,7 +1,7 @@
 //! `open` ends, with an answer or an error, whatever the files hold (`OpenIsTotal`).
 
 use bytes::Bytes;
-use types::{Rng, Slot, SlotState, Wire};
+use types::{Rng, Slot, SlotState};
 
 use super::{IDENTITY, Model, open_with, random_ops};
 use crate::log::description::{BatchOp, Description};
