@@ -7,7 +7,7 @@ use redis_machine::args::is;
 use redis_machine::{Error, Output, Request, Result, Route, Spec, flag, table};
 
 use crate::batches::propose;
-use crate::delivery::{deliver_invalidations, deliver_messages, fail, flush};
+use crate::delivery::{deliver_messages, fail, flush};
 use crate::pipeline::{Step, Transaction, is_subscription};
 use crate::session::{Blocked, ReadTracking, ReplyMode, Session, Watches};
 use crate::sharded::{self, CROSS_SLOT};
@@ -235,7 +235,6 @@ pub(crate) async fn finish(session: &mut Session, command: Admitted, args: &[&[u
         }
         _ if session.shards.is_cluster() && sharded::spans_shards(spec) && !is_subscription(spec) => {
             sharded::run(session, spec, args).await;
-            deliver_invalidations(session);
         }
         _ => enqueue(session, command, args),
     }

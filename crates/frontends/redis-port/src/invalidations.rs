@@ -2,6 +2,7 @@
 //!
 //! As in Redis, an invalidation directly follows the reply to the write that caused it. A shard reports which keys a batch has changed,
 //! but not which step changed them. So the pipeline notes the keys that its writes name, and ends before a tracked key is used again.
+//! Where scripts leave the step in doubt, the invalidation is sent more than once.
 //!
 //! Invariant:
 //!   AfterTheRead  an invalidation follows every tracked read of its key. Otherwise the client would cache a value
@@ -10,12 +11,16 @@
 use std::collections::HashSet;
 
 use bytes::Bytes;
+use redis_machine::args::is;
 use redis_machine::{Keys, Output, ScriptReads, Spec, flag};
 use types::sync::lock;
 
 use crate::client::Mail;
 use crate::pipeline::TrackedKeys;
 use crate::session::{Blocked, Session};
+
+/// Bounds how often one invalidation is repeated. A pipeline ends when it has this many [`TrackedKeys::writing_scripts`].
+const WRITING_SCRIPTS_MAX: usize = 4;
 
 /// Notes the keys of a command that belongs to the pipeline's next step.
 ///
@@ -27,6 +32,7 @@ pub(crate) fn note_keys(session: &mut Session, spec: &Spec, args: &[&[u8]]) {
     if is_read {
         let mut tracker = lock(&session.hub.tracker);
         let mut is_late = is_script(spec);
+        tracked.is_after_script &= is_script(spec);
         for key in spec.keys_of(args).filter(|_| !is_script(spec)) {
             if tracked.written.contains_key(key) {
                 tracked.read_after_write.extend(std::iter::once(key));
@@ -42,9 +48,14 @@ pub(crate) fn note_keys(session: &mut Session, spec: &Spec, args: &[&[u8]]) {
     }
     if may_write(spec) && !session.tracking.is_broadcast {
         tracked.written.extend(spec.keys_of(args).map(|key| (Bytes::copy_from_slice(key), step)));
+        if is_script(spec) && !std::mem::replace(&mut tracked.is_after_script, true) {
+            tracked.writing_scripts.push(step);
+        }
     }
     tracked.ends_with_wait = is_read && spec.has(flag::BLOCKING);
-    session.pipeline.is_sealed |= may_write_all(spec);
+    tracked.ends_with_flush =
+        matches!(spec.name, "flushall" | "flushdb") && !args.iter().any(|arg| is(arg, "async"));
+    session.pipeline.is_sealed |= may_write_all(spec) || tracked.writing_scripts.len() >= WRITING_SCRIPTS_MAX;
 }
 
 /// Whether the pipeline must run before this command, because both use a tracked key that one of them writes.
@@ -70,12 +81,12 @@ pub(crate) fn must_run_before_exec(session: &Session) -> bool {
 }
 
 /// Adds the invalidations to the interjections of a pipeline that has run. A shard reports its changes before it answers, so all that
-/// the pipeline caused are in the mail. One that no step accounts for follows the last step.
+/// the pipeline caused are in the mail.
 pub(crate) fn place_among_replies(session: &mut Session, script_reads: &ScriptReads) {
     let Session { hub, client, pipeline, out, .. } = session;
-    let TrackedKeys { written, last_late_read, read_after_write: mut late_reads, .. } =
-        *pipeline.tracked.take().unwrap_or_default();
-    if last_late_read.is_some() {
+    let mut tracked = pipeline.tracked.take().unwrap_or_default();
+    let mut late_reads = std::mem::take(&mut tracked.read_after_write);
+    if tracked.last_late_read.is_some() {
         match script_reads.keys() {
             Some(keys) => late_reads.extend(keys),
             None => late_reads = ScriptReads::UNKNOWN,
@@ -86,29 +97,45 @@ pub(crate) fn place_among_replies(session: &mut Session, script_reads: &ScriptRe
         return;
     }
     let late_keys: HashSet<&[u8]> = late_reads.keys().into_iter().flatten().collect();
-    let step_of = |key: &Bytes| {
-        // AfterTheRead: a script can read keys that it does not name.
-        let read = last_late_read.filter(|_| late_keys.contains(&key[..])).unwrap_or(0);
-        written.get(key).map(|write| read.max(*write))
-    };
+    let last = pipeline.steps.len();
+    let is_flushing =
+        tracked.ends_with_flush && pipeline.steps.last().is_some_and(|step| step.spec.name != "exec");
     let mut placed = HashSet::new();
     let mut interjections = Vec::new();
     for mail in client.take_mail(Mail::is_invalidation) {
         let Mail::Invalidate(keys) = mail else { continue };
-        let step = match keys.as_deref() {
-            // A tracked key that a script reads and changes is reported twice.
-            Some([key]) if !placed.insert(key.clone()) => continue,
-            Some([key]) => step_of(key),
-            _ => None,
-        };
         let mut push = Output::new(true);
         encode(&mut push, keys.as_deref());
-        interjections.push((step.unwrap_or(pipeline.steps.len()), push.bytes));
+        let steps = match keys.as_deref() {
+            // A tracked key that a script reads and changes is reported twice.
+            Some([key]) if !placed.insert(key.clone()) => continue,
+            Some([key]) => steps_of(&tracked, key, late_keys.contains(&key[..]), last),
+            None if is_flushing => {
+                match last - 1 {
+                    0 => out.bytes.append(&mut push.bytes),
+                    before => pipeline.interjections.push((before, push.bytes)),
+                }
+                continue;
+            }
+            _ => vec![last],
+        };
+        interjections.extend(steps.into_iter().map(|step| (step, push.bytes.clone())));
     }
     // The sort is stable, so a step's invalidations precede the front-end's replies to later commands.
     interjections.append(&mut pipeline.interjections);
     interjections.sort_by_key(|(step, _)| *step);
     pipeline.interjections = interjections;
+}
+
+/// The steps whose replies an invalidation of `key` follows, in a pipeline of `last` steps.
+fn steps_of(tracked: &TrackedKeys, key: &[u8], is_read_late: bool, last: usize) -> Vec<usize> {
+    let mut steps = match tracked.written.get(key) {
+        // AfterTheRead: a script can read keys that it does not name.
+        Some(&write) => vec![write, write.max(tracked.last_late_read.filter(|_| is_read_late).unwrap_or(0))],
+        None => [&tracked.writing_scripts[..], &[last]].concat(),
+    };
+    steps.dedup();
+    steps
 }
 
 /// AfterTheRead: the change that ends a blocked read is reported before its reply, so the key is invalidated again after it.
@@ -147,4 +174,25 @@ fn may_write_all(spec: &Spec) -> bool {
 
 fn is_script(spec: &Spec) -> bool {
     spec.group == "scripting" && spec.keys != Keys::None
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_invalidation_follows_its_write_and_any_script_that_may_have_read_the_key_since() {
+        let written = [(Bytes::from("early"), 2), (Bytes::from("late"), 6)].into();
+        let tracked = TrackedKeys { written, last_late_read: Some(4), ..TrackedKeys::default() };
+        assert_eq!(steps_of(&tracked, b"early", false, 7), [2]);
+        assert_eq!(steps_of(&tracked, b"early", true, 7), [2, 4]);
+        assert_eq!(steps_of(&tracked, b"late", true, 7), [6]);
+    }
+
+    #[test]
+    fn a_key_that_no_step_names_is_invalidated_after_scripts_and_at_the_end() {
+        let tracked = TrackedKeys { writing_scripts: vec![1, 3], ..TrackedKeys::default() };
+        assert_eq!(steps_of(&tracked, b"key", false, 5), [1, 3, 5]);
+        assert_eq!(steps_of(&tracked, b"key", false, 3), [1, 3]);
+    }
 }

@@ -8,7 +8,7 @@ use redis_store::Mode;
 use types::sync::lock;
 
 use crate::batches::{Failure, execute};
-use crate::delivery::fail;
+use crate::delivery::{deliver_invalidations, fail};
 use crate::moves::{PAUSE_MAX, WAIT_MAX, follow_layout};
 use crate::pipeline::is_subscription;
 use crate::session::Session;
@@ -92,6 +92,7 @@ pub(crate) async fn run(session: &mut Session, spec: &Spec, args: &[&[u8]]) {
     if spec.has(flag::ADMIN) {
         session.hub.refresh_settings().await;
     }
+    deliver_invalidations(session);
     if !session.is_muted {
         session.out.bytes.append(&mut out.bytes);
     }

@@ -69,7 +69,7 @@ class Generator:
             return [["multi"], *self.some(READS, 0, 2), *self.some(WRITES, 0, 3), *late_reads, ["exec"]]
         # These end a batch, and a broadcast follows each batch.
         if chance < 0.25 and "bcast" not in self.mode:
-            return self.some(["flushall async", "client getname", "select 0"], 1, 1)
+            return self.some(["flushall", "flushall async", "client getname", "select 0"], 1, 1)
         return self.some(READS + WRITES, 1, 1)
 
     def caching(self) -> list[Command]:
