@@ -35,7 +35,7 @@ pub fn server_runtime() -> Result<Runtime, Failure> {
 /// Every client takes a file descriptor, and a process begins with few of those that it may have.
 pub fn raise_file_limit() {
     let limit = getrlimit(Resource::Nofile);
-    if let Err(error) = setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit }) {
+    if let Err(error) = setrlimit(Resource::Nofile, Rlimit { current: os::open_files_max(), ..limit }) {
         tracing::debug!("cannot raise the file descriptor limit: {error}");
     }
 }

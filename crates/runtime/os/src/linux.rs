@@ -128,6 +128,11 @@ pub fn open_files() -> io::Result<OpenFiles> {
     }
 }
 
+/// How far this process may raise its limit on file descriptors; `None` if there is no bound.
+pub fn open_files_max() -> Option<u64> {
+    getrlimit(Resource::Nofile).maximum
+}
+
 /// The most memory that this process can have: the least of the machine's, its control groups' limits and `ulimit -d`.
 pub fn memory_limit() -> Option<u64> {
     let read = |path| fs::read_to_string(path).unwrap_or_default();

@@ -9,6 +9,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use nix::time::{ClockId, clock_gettime};
+use rustix::process::{Resource, getrlimit};
 
 use crate::{OpenFiles, TcpSegments, Usage};
 
@@ -40,9 +41,9 @@ pub fn since_boot() -> Duration {
     clock_gettime(ClockId::CLOCK_MONOTONIC).map_or(Duration::ZERO, Duration::from)
 }
 
-/// Not known.
+/// Known only on macOS.
 pub fn boot_id() -> Option<String> {
-    None
+    macos_sysctl("kern.bootsessionuuid")
 }
 
 /// Always `None`.
@@ -93,12 +94,29 @@ pub fn open_files() -> io::Result<OpenFiles> {
     OpenFiles::listed_in("/dev/fd")
 }
 
-/// Only `ulimit -d` is known.
+/// The hard limit. macOS reports it as unlimited, and enforces `kern.maxfilesperproc`.
+pub fn open_files_max() -> Option<u64> {
+    [macos_sysctl("kern.maxfilesperproc"), getrlimit(Resource::Nofile).maximum].into_iter().flatten().min()
+}
+
+/// The lesser of `ulimit -d` and, on macOS, the machine's memory.
 pub fn memory_limit() -> Option<u64> {
-    rustix::process::getrlimit(rustix::process::Resource::Data).current
+    [macos_sysctl("hw.memsize"), getrlimit(Resource::Data).current].into_iter().flatten().min()
 }
 
 /// Not known.
 pub fn anonymous_memory() -> Option<u64> {
+    None
+}
+
+#[cfg(target_os = "macos")]
+fn macos_sysctl<T: std::str::FromStr>(name: &str) -> Option<T> {
+    use sysctl::{Ctl, Sysctl};
+
+    Ctl::new(name).and_then(|it| it.value_string()).ok().filter(|text| !text.is_empty())?.parse().ok()
+}
+
+#[cfg(not(target_os = "macos"))]
+fn macos_sysctl<T>(_name: &str) -> Option<T> {
     None
 }

@@ -80,6 +80,7 @@ macro_rules! contract {
                 assert!(system::usage(Some(u32::MAX)).is_err());
                 let files = system::open_files().unwrap();
                 assert!((1..=files.limit.unwrap_or(u64::MAX)).contains(&files.count));
+                assert!(system::open_files_max().is_none_or(|most| most >= files.count));
             }
         }
     };
@@ -88,3 +89,11 @@ macro_rules! contract {
 #[cfg(target_os = "linux")]
 contract!(linux);
 contract!(portable);
+
+#[cfg(any(target_os = "macos", all(target_os = "linux", not(feature = "portable"))))]
+#[test]
+fn linux_and_macos_report_their_limits_and_name_their_boot() {
+    assert!(crate::memory_limit().unwrap() >= 1 << 20);
+    assert!(crate::open_files_max().unwrap() >= 256);
+    assert_eq!(crate::boot_id().unwrap().trim().len(), 36, "a UUID");
+}

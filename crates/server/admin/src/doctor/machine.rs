@@ -6,7 +6,6 @@ use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use rustix::process::{Resource, getrlimit};
 use types::ColdSort;
 
 use super::facts::{Disk, Machine};
@@ -32,7 +31,7 @@ pub fn examine(data_dir: Option<&Path>) -> Result<Machine, Failure> {
     };
     Ok(Machine {
         clock_source: os::clock_source(),
-        files_max: getrlimit(Resource::Nofile).maximum,
+        files_max: os::open_files_max(),
         disk: data_dir.map(measure).transpose()?,
     })
 }
