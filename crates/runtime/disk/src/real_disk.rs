@@ -25,9 +25,6 @@ pub(crate) const LOCK_NAME: &str = "lock";
 const ZEROS_BYTES: usize = 64 << 10;
 static ZEROS: [u8; ZEROS_BYTES] = [0; ZEROS_BYTES];
 
-/// The system forgets whole pages only; a larger page is forgotten with its neighbours.
-const PAGE_BYTES: u64 = 4096;
-
 /// What the device wants the places of direct writes to be multiples of, in the file and in memory. If it wants more, it says so.
 const SECTOR_BYTES: usize = 512;
 const ALIGNED_BYTES: usize = 4096;
@@ -286,8 +283,10 @@ impl DiskFile for RealFile {
 
     /// Asks the system to forget its clean pages first. It need not; then this reads what it remembers.
     fn read_medium_at(&self, offset: u64, buf: &mut [u8]) -> Result<(), DiskError> {
-        let start = offset / PAGE_BYTES * PAGE_BYTES;
-        let len = (offset + buf.len() as u64).next_multiple_of(PAGE_BYTES) - start;
+        // The kernel keeps a page that the range covers only in part, and ARM's pages may have 64 KiB.
+        let page_bytes = rustix::param::page_size() as u64;
+        let start = offset / page_bytes * page_bytes;
+        let len = (offset + buf.len() as u64).next_multiple_of(page_bytes) - start;
         os::evict(&self.file, start, len);
         self.read_at(offset, buf)
     }
