@@ -11,7 +11,7 @@ use crate::Context;
 /// A family's name, type and help text, and a group's sample.
 type Family = (&'static str, &'static str, &'static str, fn(&RunningGroup) -> Option<u64>);
 
-const FAMILIES: [Family; 13] = [
+const FAMILIES: [Family; 14] = [
     ("has_leader", "gauge", "Whether a leader is known.", |group| Some(group.node.leader().is_some().into())),
     ("is_leader", "gauge", "Whether this member leads.", |group| Some(group.is_leader().into())),
     ("catching_up", "gauge", "Whether this replica has started and does not serve yet.", |group| {
@@ -42,6 +42,12 @@ const FAMILIES: [Family; 13] = [
         let metrics = group.node.metrics();
         Some(metrics.damaged_at_start.get() + metrics.scrub_damage.get())
     }),
+    (
+        "state_audits_total",
+        "counter",
+        "State digests computed for comparison with other replicas.",
+        |group| Some(group.node.metrics().state_audits.get()),
+    ),
     ("state_mismatches_total", "counter", "Times that another replica had a different state.", |group| {
         Some(group.node.metrics().state_mismatches.get())
     }),
