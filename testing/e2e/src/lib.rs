@@ -10,6 +10,7 @@ pub mod bad_input;
 pub mod budgets;
 pub mod certificates;
 pub mod clients;
+pub mod cpus;
 pub mod differential;
 pub mod encryption;
 pub mod engines;

@@ -119,6 +119,14 @@ enum Suite {
     NarrowPeers(e2e::narrow_peers::NarrowPeersOptions),
     /// The allocations and system calls of a SET, a GET and a put are within their budgets.
     RequestCosts(e2e::request_costs::RequestCostsOptions),
+    /// Recorded and generated logs give the same digests on x86-64 with and without FMA, and on aarch64.
+    CpuReplay(e2e::cpus::ReplayOptions),
+    /// A cluster with a member on each of those CPUs runs generated scripts, and passes its audit.
+    CpuAudit {
+        /// A program that runs the build for aarch64.
+        #[arg(long, value_name = "FILE")]
+        aarch64: PathBuf,
+    },
     /// Data directories that the released version wrote open whole.
     Released(e2e::released::ReleasedOptions),
     /// Replace released members one at a time under load, go back, and finalize; nothing acknowledged may be lost.
@@ -154,6 +162,8 @@ fn main() -> anyhow::Result<()> {
         Suite::Members(options) => e2e::members::run(&althing, &options),
         Suite::Alerts(options) => e2e::alerts::run(&althing, &options),
         Suite::Anomalies(options) => e2e::anomalies::run(&althing, &options),
+        Suite::CpuReplay(options) => e2e::cpus::replay(&options),
+        Suite::CpuAudit { aarch64 } => e2e::cpus::audit(&althing, &aarch64),
         Suite::Released(options) => e2e::released::run(&althing, &options),
         Suite::Upgrade(options) => e2e::upgrade::run(&althing, &options),
         Suite::Rights(options) => e2e::rights::run(&althing, &options),
