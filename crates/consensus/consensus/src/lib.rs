@@ -17,6 +17,7 @@ mod fault_model;
 mod keys;
 mod membership;
 mod memory_disk;
+mod node_map;
 mod pacing;
 mod replication;
 mod restart_gate;
@@ -28,6 +29,7 @@ pub use fault_model::FaultModel;
 pub use keys::{KeyError, Keys, Signature};
 pub use membership::{Change, ChangeRefusal, Member, Membership, Standing};
 pub use memory_disk::MemoryDisk;
+pub use node_map::NodeMap;
 pub use protocol::{Action, Dest, GateQueue, Input, Lane, Out, Protocol, Recovered, StoreOp, WriteSeq};
 pub use replication::{
     Capabilities, CheckpointMeta, CommittedEntry, Consensus, Entry, EntryKind, Event, Extra, ReadLevel,

@@ -14,18 +14,18 @@
 //! # Source
 //! Raft (Ongaro & Ousterhout 2014) §6; learners: Ongaro's dissertation §4.2.1.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use types::{NodeId, Reader, Wire, WireError, assert_invariant};
 
-use crate::FaultModel;
+use crate::{FaultModel, NodeMap};
 
 /// The members of a group at one position in its log.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Membership {
     /// All members, by id.
-    pub members: BTreeMap<NodeId, Member>,
+    pub members: NodeMap<Member>,
     /// In a joint configuration, the voters of the old configuration; a quorum needs a majority of them too. Otherwise empty.
     pub outgoing: BTreeSet<NodeId>,
 }
@@ -160,7 +160,11 @@ impl Membership {
 
     /// The members of one standing.
     pub fn with(&self, standing: Standing) -> impl Iterator<Item = NodeId> + Clone + '_ {
-        self.members.iter().filter(move |(_, member)| member.standing == standing).map(|(node, _)| *node)
+        self.members
+            .as_slice()
+            .iter()
+            .filter(move |(_, member)| member.standing == standing)
+            .map(|(node, _)| *node)
     }
 
     /// Whether this node votes in either configuration.

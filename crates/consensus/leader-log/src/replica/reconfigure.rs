@@ -248,7 +248,9 @@ impl Replica {
         let Some(leading) = &mut self.leading else { return };
         let membership = self.configurations.current();
         for node in membership.members.keys().filter(|node| **node != me) {
-            leading.progress.entry(*node).or_insert_with(|| Progress::new(last, now.mono));
+            if !leading.progress.contains_key(node) {
+                leading.progress.insert(*node, Progress::new(last, now.mono));
+            }
         }
         if is_settled {
             leading.progress.retain(|node, _| membership.members.contains_key(node));

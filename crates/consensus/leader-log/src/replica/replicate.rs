@@ -18,9 +18,7 @@
 //! A *stamp* identifies a replica's disk (its *incarnation*) and the current run of its process. Replies carry one, so that the leader
 //! can discard what a peer acknowledged before a restart.
 
-use std::collections::BTreeMap;
-
-use consensus::{Action, Change, Config, Entry, Lane, Out, REPEAT_BYTES_MAX};
+use consensus::{Action, Change, Config, Entry, Lane, NodeMap, Out, REPEAT_BYTES_MAX};
 use types::{Epoch, NodeId, Now, Slot, Time, assert_invariant, buggify};
 
 use super::handover::Handover;
@@ -47,7 +45,7 @@ pub(crate) struct HeartbeatAck {
 #[derive(Clone, Debug, Hash)]
 pub struct Leading {
     /// The peers that get the log: all other members, and removed ones until their removal is committed.
-    pub progress: BTreeMap<NodeId, Progress>,
+    pub progress: NodeMap<Progress>,
     /// The slot that a quorum must hold before the leader commits anything by counting copies. All entries from earlier epochs are at
     /// or below it. In Raft it is the leader's first own entry; in the other protocols, the last inherited one.
     pub start: Slot,
@@ -81,7 +79,7 @@ impl Leading {
     /// The state of a newly elected leader.
     pub(crate) fn new(config: &Config, commit: Slot, start: Slot, now: Time) -> Leading {
         Leading {
-            progress: BTreeMap::new(),
+            progress: NodeMap::default(),
             start,
             commit_inherited: commit,
             rounds: Rounds::default(),
