@@ -160,7 +160,7 @@ impl Submitter {
         self.poll_writes(now, &mut requests);
         self.poll_probe(now, &mut requests);
         self.poll_reads(now, &mut requests);
-        if buggify!(self.config.buggify, "submitter.errand.later") {
+        if buggify!(self.config.buggify, "submitter.errand.later") || !self.admin_requests.has_due() {
             return requests;
         }
         let token_next = &mut self.token_next;
@@ -296,8 +296,10 @@ impl Submitter {
 
     /// When [`timer`](Submitter::timer) must be called next.
     pub fn deadline(&self) -> Option<Time> {
-        let held_until = if self.held { self.pacing.deadline() } else { None };
-        [self.check_at, held_until].into_iter().flatten().min()
+        if !self.held {
+            return self.check_at;
+        }
+        self.check_at.into_iter().chain(self.pacing.deadline()).min()
     }
 
     /// Whether the next poll has something to send.
@@ -305,6 +307,11 @@ impl Submitter {
         (!self.writes_due.is_empty() && !self.held)
             || !self.reads_due.is_empty()
             || self.admin_requests.has_due()
+    }
+
+    /// Whether a request is due or held back. If not, the caller may leave out the [`poll`](Submitter::poll).
+    pub fn needs_poll(&self) -> bool {
+        self.held || self.loss.is_probe_due || self.has_due()
     }
 
     /// How many commands are outstanding.

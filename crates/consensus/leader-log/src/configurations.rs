@@ -11,7 +11,6 @@
 //! As Raft §6 requires, a configuration takes effect when it is appended, and a truncation reverts it. If it took effect only when
 //! applied, a slow state machine could let two leaders be elected in one epoch (etcd #7280, #11284).
 
-use std::collections::VecDeque;
 use std::sync::Arc;
 
 use consensus::Membership;
@@ -21,7 +20,7 @@ use types::{NodeId, Slot};
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Configurations {
     /// In slot order, and never empty. The first is committed; the others are above the commit index.
-    known: VecDeque<(Slot, Arc<Membership>)>,
+    known: Vec<(Slot, Arc<Membership>)>,
     /// Grows whenever the configuration in force changes.
     version: u64,
 }
@@ -46,7 +45,7 @@ impl Configurations {
 
     /// The latest committed configuration.
     pub fn settled(&self) -> &Arc<Membership> {
-        &self.known.front().expect("a configuration is always in force").1
+        &self.known.first().expect("a configuration is always in force").1
     }
 
     /// A number that grows whenever the configuration in force changes.
@@ -62,7 +61,7 @@ impl Configurations {
     /// Whether the latest committed configuration records the disk id of every voter, by which a voter whose disk was wiped can be
     /// recognised. That completes the group's bootstrap.
     pub fn is_pinned(&self) -> bool {
-        self.known.front().is_some_and(|(_, membership)| membership.is_pinned())
+        self.known.first().is_some_and(|(_, membership)| membership.is_pinned())
     }
 
     /// Whether `node` votes in the latest committed configuration or in a later one.
@@ -74,14 +73,14 @@ impl Configurations {
     }
 
     fn latest(&self) -> &(Slot, Arc<Membership>) {
-        self.known.back().expect("a configuration is always in force")
+        self.known.last().expect("a configuration is always in force")
     }
 
     /// Records that the log holds `membership` at `slot`, replacing those from `slot` on. Does nothing if that is already known.
     pub fn append(&mut self, slot: Slot, membership: Membership) {
         if !self.known.iter().any(|(at, known)| *at == slot && **known == membership) {
             self.truncate_from(slot);
-            self.known.push_back((slot, Arc::new(membership)));
+            self.known.push((slot, Arc::new(membership)));
             self.version += 1;
         }
     }
@@ -97,7 +96,7 @@ impl Configurations {
     /// Drops the uncommitted configurations from `slot` on.
     pub fn truncate_from(&mut self, slot: Slot) {
         while self.known.len() > 1 && self.slot() >= slot {
-            self.known.pop_back();
+            self.known.pop();
             self.version += 1;
         }
     }
@@ -105,7 +104,7 @@ impl Configurations {
     /// Drops the configurations before the latest one at or below `commit`.
     pub fn commit(&mut self, commit: Slot) {
         while self.known.get(1).is_some_and(|(slot, _)| *slot <= commit) {
-            self.known.pop_front();
+            self.known.remove(0);
         }
     }
 }

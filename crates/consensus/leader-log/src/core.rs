@@ -237,7 +237,10 @@ pub trait Core:
         }
         let meta = self.writes.takes_meta().then(|| StoreOp::SetMeta(self.meta()));
         if let Some((seq, ops)) = self.writes.take(now.mono) {
-            let ops = meta.into_iter().chain(ops.into_iter().map(store_op)).collect();
+            let ops = match meta {
+                Some(meta) => std::iter::once(meta).chain(ops.map(store_op)).collect(),
+                None => ops.map(store_op).collect(),
+            };
             out.actions.push(Action::Persist { seq, ops });
         }
     }

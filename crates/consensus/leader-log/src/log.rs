@@ -98,6 +98,9 @@ impl Log {
         if slot < self.base || slot > self.last {
             return None;
         }
+        if let Some(latest) = self.runs.back().filter(|run| run.first <= slot) {
+            return Some(latest.epoch);
+        }
         let run = self.runs.partition_point(|run| run.first <= slot);
         Some(self.runs[run - 1].epoch)
     }
@@ -186,9 +189,9 @@ impl Log {
         let skip = first.above(self.cache_first) as usize;
         let count = last.min(self.last).above(first.prev()) as usize;
         let start = if skip == 0 { self.cache_start } else { self.cache[skip - 1].end };
-        let fits = |(at, cached): &(usize, &Cached)| *at == 0 || cached.end - start <= bytes_max;
-        let range = self.cache.range(skip..skip + count).enumerate().take_while(fits);
-        Some(range.map(|(_, cached)| cached.record.clone()).collect())
+        let fits = |at: &usize| *at == skip || self.cache[*at].end - start <= bytes_max;
+        let count = (skip..skip + count).take_while(fits).count();
+        Some((skip..skip + count).map(|at| self.cache[at].record.clone()).collect())
     }
 
     /// Drops the oldest records from the cache until it holds at most `bytes_max`, but drops none above `upto`.

@@ -64,7 +64,9 @@ impl Record {
     pub fn wall(&self) -> Option<WallTime> {
         match self.entry.kind {
             EntryKind::Noop | EntryKind::Membership => None,
-            EntryKind::Commands => WallTime::decode(&mut Reader::new(self.entry.payload.clone())).ok(),
+            EntryKind::Commands => {
+                self.entry.payload.first_chunk().map(|stamp| WallTime(i64::from_le_bytes(*stamp)))
+            }
         }
     }
 }

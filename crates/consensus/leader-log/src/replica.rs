@@ -240,23 +240,27 @@ impl Replica {
 
     /// Reports a change of role, epoch, leader or membership to the driver.
     pub(crate) fn announce(&mut self, campaign: Role, out: &mut Out<impl Core>) {
-        self.announce_membership(out);
-        let current = (self.role(campaign), self.epoch, self.leader);
-        if self.announced == Some(current) {
-            return;
+        if self.announced_membership != self.configurations.version() {
+            self.announce_membership(out);
         }
-        self.announced = Some(current);
-        let (role, epoch, leader) = current;
+        let role = self.role(campaign);
+        if self.announced != Some((role, self.epoch, self.leader)) {
+            self.announce_leadership(role, out);
+        }
+    }
+
+    #[cold]
+    fn announce_leadership(&mut self, role: Role, out: &mut Out<impl Core>) {
+        let Replica { epoch, leader, .. } = *self;
+        self.announced = Some((role, epoch, leader));
         self.emit(Event::Leadership { role, epoch, leader }, WriteSeq::NONE, out);
     }
 
+    #[cold]
     fn announce_membership(&mut self, out: &mut Out<impl Core>) {
-        let version = self.configurations.version();
-        if self.announced_membership != version {
-            self.announced_membership = version;
-            let (at, membership) = (self.configurations.slot(), self.membership().clone());
-            self.emit(Event::MembershipChanged { at, membership }, WriteSeq::NONE, out);
-        }
+        self.announced_membership = self.configurations.version();
+        let (at, membership) = (self.configurations.slot(), self.membership().clone());
+        self.emit(Event::MembershipChanged { at, membership }, WriteSeq::NONE, out);
     }
 
     /// The configuration in force: the latest one in the log, committed or not.

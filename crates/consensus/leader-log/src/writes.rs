@@ -17,11 +17,15 @@ use std::collections::VecDeque;
 use std::hash::{Hash, Hasher};
 
 use std::time::Duration;
+use std::vec::Drain;
 
 use consensus::WriteSeq;
 use types::{Slot, Time, assert_invariant};
 
 use crate::Record;
+
+/// The next write reuses the room of this many operations.
+const KEPT_OPS_MAX: usize = 16;
 
 /// One change to the log on disk: a [`consensus::StoreOp`] without the protocol's type parameter.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -169,6 +173,7 @@ impl Writes {
         self.durable = self.durable.max(upto.min(self.issued));
         if self.durable == self.issued {
             self.busy_since = None;
+            self.ops.shrink_to(KEPT_OPS_MAX);
         } else if self.durable > before {
             self.busy_since = Some(now);
         }
@@ -182,14 +187,14 @@ impl Writes {
 
     /// Issues the collected write, unless it is empty. The caller adds the meta record if [`takes_meta`](Writes::takes_meta) was true
     /// before.
-    pub fn take(&mut self, now: Time) -> Option<(WriteSeq, Vec<LogOp>)> {
+    pub fn take(&mut self, now: Time) -> Option<(WriteSeq, Drain<'_, LogOp>)> {
         if self.ops.is_empty() && !self.meta_due {
             return None;
         }
         self.meta_due = false;
         self.busy_since.get_or_insert(now);
         self.issued = self.issued.next();
-        Some((self.issued, std::mem::take(&mut self.ops)))
+        Some((self.issued, self.ops.drain(..)))
     }
 
     /// How long the disk has been busy without completing a write.
@@ -286,6 +291,7 @@ mod tests {
         put(&mut writes, 1..=1);
         assert!(writes.takes_meta());
         let Some((_, ops)) = writes.take(Time(0)) else { panic!("nothing to write") };
+        let ops = Vec::from_iter(ops);
         assert!(matches!(&ops[..], [LogOp::Put(Slot(1), _)]) && !writes.takes_meta());
         writes.durable(Time(0), WriteSeq(1));
         assert_eq!(writes.gate_meta(), WriteSeq::NONE);

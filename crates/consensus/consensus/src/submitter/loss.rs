@@ -35,7 +35,7 @@ pub(super) struct LossDetector {
     /// The highest command number that has executed.
     executed_max: u64,
     probed_at: Time,
-    is_probe_due: bool,
+    pub is_probe_due: bool,
 }
 
 /// Lower than a core's limit, because a command that is sent again crosses every link, and is stored again.

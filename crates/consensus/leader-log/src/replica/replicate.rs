@@ -342,7 +342,6 @@ impl Replica {
     /// Sends a heartbeat to all peers if one is due. If the group is idle, it is the last one before quiescence.
     pub(crate) fn send_heartbeats(&mut self, now: Now, out: &mut Out<impl Core>) {
         let (epoch, incarnation, commit) = (self.epoch, self.stamp.incarnation, self.commit);
-        let rest = self.may_quiesce(now);
         let Some(leading) = &mut self.leading else { return };
         let is_due = std::mem::take(&mut leading.heartbeat_due);
         if !is_due || buggify!(self.config.buggify, "replica.heartbeat.left_out") {
@@ -350,6 +349,7 @@ impl Replica {
         }
         let round = leading.rounds.latest;
         if let Some(to) = dest(leading.progress.keys().copied().collect()) {
+            let rest = self.may_quiesce(now);
             let message = Common::Heartbeat { epoch, incarnation, commit, round, sent: now.mono, rest };
             self.send_now(to, message, Lane::Control, out);
             self.quiescent = rest;
