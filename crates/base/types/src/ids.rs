@@ -31,23 +31,27 @@ impl Slot {
 
     /// The slot after this one.
     #[must_use]
+    #[inline]
     pub fn next(self) -> Slot {
         Slot(self.0 + 1)
     }
 
     /// The slot before this one; `ZERO` stays `ZERO`.
     #[must_use]
+    #[inline]
     pub fn prev(self) -> Slot {
         Slot(self.0.saturating_sub(1))
     }
 
     /// How many slots `self` is above `lower`; 0 if it is not above.
+    #[inline]
     pub fn above(self, lower: Slot) -> u64 {
         self.0.saturating_sub(lower.0)
     }
 
     /// The slot `count` places further on.
     #[must_use]
+    #[inline]
     pub fn plus(self, count: u64) -> Slot {
         Slot(self.0 + count)
     }

@@ -80,11 +80,13 @@ pub struct Reader {
 
 impl Reader {
     /// Starts at the front of `bytes`.
+    #[inline]
     pub fn new(bytes: Bytes) -> Reader {
         Reader { rest: bytes }
     }
 
     /// Bytes not yet read.
+    #[inline]
     pub fn remaining(&self) -> usize {
         self.rest.len()
     }

@@ -43,6 +43,7 @@ impl AdminRequests {
         self.due.is_empty() && self.sent.is_empty()
     }
 
+    #[inline]
     pub fn has_due(&self) -> bool {
         !self.due.is_empty()
     }

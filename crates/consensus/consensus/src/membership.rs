@@ -148,6 +148,7 @@ impl Membership {
     }
 
     /// The voters. In a joint configuration, these are the voters of the new half.
+    #[inline]
     pub fn voters(&self) -> impl Iterator<Item = NodeId> + Clone + '_ {
         self.with(Standing::Voter)
     }
@@ -159,6 +160,7 @@ impl Membership {
     }
 
     /// The members of one standing.
+    #[inline]
     pub fn with(&self, standing: Standing) -> impl Iterator<Item = NodeId> + Clone + '_ {
         self.members
             .as_slice()
@@ -168,16 +170,19 @@ impl Membership {
     }
 
     /// Whether this node votes in either configuration.
+    #[inline]
     pub fn votes(&self, node: NodeId) -> bool {
         self.standing(node) == Some(Standing::Voter) || self.outgoing.contains(&node)
     }
 
     /// A node's standing, or `None` if it is not a member.
+    #[inline]
     pub fn standing(&self, node: NodeId) -> Option<Standing> {
         self.members.get(&node).map(|member| member.standing)
     }
 
     /// Whether this is a joint configuration.
+    #[inline]
     pub fn is_joint(&self) -> bool {
         !self.outgoing.is_empty()
     }

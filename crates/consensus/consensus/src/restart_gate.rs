@@ -132,6 +132,7 @@ impl RestartGate {
     }
 
     /// When [`poll`](RestartGate::poll) must be called even if nothing else happens.
+    #[inline]
     pub fn deadline(&self) -> Option<Time> {
         match self.state {
             State::Refused { retry_at } => Some(retry_at),
@@ -149,6 +150,7 @@ impl RestartGate {
     }
 
     /// Whether clients may be served.
+    #[inline]
     pub fn is_open(&self) -> bool {
         self.state == State::Open
     }

@@ -295,6 +295,7 @@ impl Submitter {
     }
 
     /// When [`timer`](Submitter::timer) must be called next.
+    #[inline]
     pub fn deadline(&self) -> Option<Time> {
         if !self.held {
             return self.check_at;
@@ -303,6 +304,7 @@ impl Submitter {
     }
 
     /// Whether the next poll has something to send.
+    #[inline]
     pub fn has_due(&self) -> bool {
         (!self.writes_due.is_empty() && !self.held)
             || !self.reads_due.is_empty()
@@ -310,6 +312,7 @@ impl Submitter {
     }
 
     /// Whether a request is due or held back. If not, the caller may leave out the [`poll`](Submitter::poll).
+    #[inline]
     pub fn needs_poll(&self) -> bool {
         self.held || self.loss.is_probe_due || self.has_due()
     }

@@ -39,21 +39,25 @@ impl Configurations {
     }
 
     /// The configuration in force.
+    #[inline]
     pub fn current(&self) -> &Arc<Membership> {
         &self.latest().1
     }
 
     /// The latest committed configuration.
+    #[inline]
     pub fn settled(&self) -> &Arc<Membership> {
         &self.known.first().expect("a configuration is always in force").1
     }
 
     /// A number that grows whenever the configuration in force changes.
+    #[inline]
     pub fn version(&self) -> u64 {
         self.version
     }
 
     /// The slot of the configuration in force, or of the checkpoint that it came from. `ZERO` if it is in no log yet.
+    #[inline]
     pub fn slot(&self) -> Slot {
         self.latest().0
     }
@@ -72,6 +76,7 @@ impl Configurations {
         self.known.iter().any(|(_, membership)| membership.votes(node))
     }
 
+    #[inline]
     fn latest(&self) -> &(Slot, Arc<Membership>) {
         self.known.last().expect("a configuration is always in force")
     }

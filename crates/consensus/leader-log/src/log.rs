@@ -71,21 +71,25 @@ impl Log {
     }
 
     /// The slot before the first one of the log.
+    #[inline]
     pub fn base(&self) -> Slot {
         self.base
     }
 
     /// The first slot of the log, or the next to be appended if it is empty.
+    #[inline]
     pub fn first(&self) -> Slot {
         self.base.next()
     }
 
     /// The last slot; `base` if the log is empty.
+    #[inline]
     pub fn last(&self) -> Slot {
         self.last
     }
 
     /// The epoch of the last slot.
+    #[inline]
     pub fn last_epoch(&self) -> Epoch {
         self.runs.back().map_or(self.base_epoch, |run| run.epoch)
     }

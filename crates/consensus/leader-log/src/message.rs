@@ -211,6 +211,7 @@ pub const NUMBER_MAX: u64 = 1 << 62;
 
 impl Common {
     /// The epoch that the message was sent in, or `None` if it is valid in any epoch.
+    #[inline]
     pub fn epoch(&self) -> Option<Epoch> {
         use Common::*;
         match self {
@@ -224,6 +225,7 @@ impl Common {
     }
 
     /// Whether only the leader of its epoch sends this message.
+    #[inline]
     pub(crate) fn is_from_leader(&self) -> bool {
         use Common::*;
         matches!(
@@ -238,6 +240,7 @@ impl Common {
     }
 
     /// The leader's [`Leading::start`](crate::Leading::start), if the message carries it.
+    #[inline]
     pub(crate) fn start(&self) -> Option<Slot> {
         match self {
             Common::Append { start, .. } | Common::Chunk { start, .. } => Some(*start),
@@ -246,6 +249,7 @@ impl Common {
     }
 
     /// The incarnation of the leader's disk, if the message carries it.
+    #[inline]
     pub(crate) fn leader_disk(&self) -> Option<u64> {
         use Common::*;
         match self {

@@ -56,6 +56,7 @@ const RECORD_OVERHEAD_BYTES: u64 = 64;
 
 impl Record {
     /// The size of this record as counted by flow control, the cache and the other size limits.
+    #[inline]
     pub fn cost_bytes(&self) -> u64 {
         self.entry.payload.len() as u64 + RECORD_OVERHEAD_BYTES
     }

@@ -112,11 +112,13 @@ pub struct Replica {
 
 impl Replica {
     /// Whether it leads its epoch.
+    #[inline]
     pub fn leads(&self) -> bool {
         self.leading.is_some()
     }
 
     /// Its role. `campaign` is the state of its own election attempt, which only the protocol knows ([`Core::campaign`]).
+    #[inline]
     pub(crate) fn role(&self, campaign: Role) -> Role {
         match campaign {
             _ if self.leads() => Role::Leader,
@@ -239,6 +241,7 @@ impl Replica {
     }
 
     /// Reports a change of role, epoch, leader or membership to the driver.
+    #[inline]
     pub(crate) fn announce(&mut self, campaign: Role, out: &mut Out<impl Core>) {
         if self.announced_membership != self.configurations.version() {
             self.announce_membership(out);
@@ -264,10 +267,12 @@ impl Replica {
     }
 
     /// The configuration in force: the latest one in the log, committed or not.
+    #[inline]
     pub fn membership(&self) -> &Membership {
         self.in_force()
     }
 
+    #[inline]
     fn in_force(&self) -> &Arc<Membership> {
         let latest = self.configurations.current();
         plant!(latest = self.bug_reconfigures_on_commit(latest));
@@ -345,6 +350,7 @@ impl Replica {
 }
 
 /// The destination for a list of nodes, or `None` if it is empty.
+#[inline]
 pub(crate) fn dest(mut nodes: Vec<NodeId>) -> Option<Dest> {
     match nodes.len() {
         0 => None,

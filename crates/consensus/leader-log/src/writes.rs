@@ -138,6 +138,7 @@ impl Writes {
     }
 
     /// Whether the next write holds the meta record.
+    #[inline]
     pub fn takes_meta(&self) -> bool {
         self.meta_due
     }
@@ -158,11 +159,13 @@ impl Writes {
     }
 
     /// The write after which the current epoch and vote are durable.
+    #[inline]
     pub fn gate_meta(&self) -> WriteSeq {
         if self.meta <= self.durable { WriteSeq::NONE } else { self.meta }
     }
 
     /// The last slot up to which the log is durable.
+    #[inline]
     pub fn durable_slot(&self) -> Slot {
         self.durable_slot
     }
@@ -187,6 +190,7 @@ impl Writes {
 
     /// Issues the collected write, unless it is empty. The caller adds the meta record if [`takes_meta`](Writes::takes_meta) was true
     /// before.
+    #[inline]
     pub fn take(&mut self, now: Time) -> Option<(WriteSeq, Drain<'_, LogOp>)> {
         if self.ops.is_empty() && !self.meta_due {
             return None;

@@ -31,6 +31,7 @@ use crate::{Core, Stamp};
 impl Replica {
     /// Whether the configuration in force pins another disk than `incarnation` for `node`. Always false during bootstrap, when pins
     /// can still change.
+    #[inline]
     pub fn is_other_disk(&self, node: NodeId, incarnation: u64) -> bool {
         let accepts_any_disk = !self.founded;
         plant!(self, CountsWipedDisk assumes accepts_any_disk);
@@ -38,11 +39,13 @@ impl Replica {
     }
 
     /// Whether the configuration pins another disk than this replica's for its id.
+    #[inline]
     pub(crate) fn has_other_disk(&self) -> bool {
         self.is_other_disk(self.config.id, self.stamp.incarnation)
     }
 
     /// Whether a peer's replies count in quorums: it has not lost its durable term and vote, and no other disk is pinned for it.
+    #[inline]
     pub fn counts(&self, peer: NodeId, progress: &Progress) -> bool {
         let is_other = progress.stamp.is_some_and(|stamp| self.is_other_disk(peer, stamp.incarnation));
         progress.remembers && !is_other
@@ -55,6 +58,7 @@ impl Replica {
     }
 
     /// Ends bootstrap once a committed configuration pins the disks of all voters.
+    #[inline]
     pub(crate) fn try_finish_bootstrap(&mut self) {
         if !self.founded && self.configurations.is_pinned() {
             self.founded = true;
@@ -64,6 +68,7 @@ impl Replica {
 
     /// During bootstrap, appends a configuration that pins all disks once every voter has replied. Appends another if a disk is
     /// replaced before that is committed.
+    #[inline]
     pub(crate) fn advance_bootstrap(&mut self, now: Now) {
         if self.founded {
             return;
@@ -76,6 +81,7 @@ impl Replica {
 
     /// The entry with the initial configuration, which the first leader of a group appends. `None` if the log already has a
     /// configuration.
+    #[inline]
     pub fn opening(&self) -> Option<Entry> {
         let payload = || self.with_known_disks().to_bytes();
         let needs_initial_entry = self.configurations.slot() == Slot::ZERO;

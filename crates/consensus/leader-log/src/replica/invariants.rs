@@ -44,6 +44,7 @@ pub(crate) struct Watermarks {
 
 /// Assertions for the handlers.
 impl Replica {
+    #[inline]
     pub(crate) fn watermarks(&self) -> Watermarks {
         let Replica { epoch, commit, emitted, .. } = *self;
         let leader_last = self.leads().then(|| self.log.last());

@@ -65,6 +65,7 @@ impl Replica {
         if planted!(self, CountsUnsynced, EmitsEarly) { WriteSeq::NONE } else { gate }
     }
 
+    #[inline]
     pub(super) fn bug_reconfigures_on_commit<'a>(
         &'a self,
         latest: &'a Arc<Membership>,

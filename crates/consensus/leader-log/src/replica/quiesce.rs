@@ -25,6 +25,7 @@ use crate::{Common, Core};
 
 impl Replica {
     /// Restarts the leader's idle time and ends quiescence, unless the input is routine traffic (`is_activity` is false).
+    #[inline]
     pub(crate) fn wake(&mut self, now: Now, is_activity: bool) {
         if self.config.quiesce_after.is_none() || !is_activity {
             return;
@@ -115,6 +116,7 @@ impl Replica {
 }
 
 /// Whether a request comes from a client and needs the group, unlike a local read or a report of the state machine.
+#[inline]
 pub(crate) fn is_client_request(request: &Request) -> bool {
     match request {
         Request::Read { level, .. } => *level != ReadLevel::Local,

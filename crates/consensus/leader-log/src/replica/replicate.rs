@@ -97,6 +97,7 @@ impl Leading {
     }
 
     /// When the leader's next timer is due. A leader without peers needs none.
+    #[inline]
     pub fn deadline(&self) -> Option<Time> {
         let until = self.handover.as_ref().map(|handover| handover.until);
         (!self.progress.is_empty())
@@ -160,6 +161,7 @@ impl Replica {
     }
 
     /// The leader's record of `peer`. `None` if this replica does not lead or does not know the peer, so handlers ignore such replies.
+    #[inline]
     pub(crate) fn progress(&mut self, peer: NodeId) -> Option<&mut Progress> {
         self.leading.as_deref_mut()?.progress.get_mut(&peer)
     }
@@ -283,6 +285,7 @@ impl Replica {
     }
 
     /// This leader's [`Leading::start`].
+    #[inline]
     pub(crate) fn start(&self) -> Slot {
         self.leading.as_ref().map_or(Slot::ZERO, |leading| leading.start)
     }
