@@ -121,8 +121,8 @@ impl Pool {
         if state.queue.is_empty() || state.threads.iter().any(|thread| thread.activity == Activity::Waking) {
             return;
         }
-        let now = Instant::now();
-        if state.has_capacity(now, &self.limits) {
+        let is_all_idle = state.threads.iter().all(|thread| thread.activity == Activity::Idle);
+        if is_all_idle || state.has_capacity(Instant::now(), &self.limits) {
             // The oldest, so that the others reach the end of their time.
             if let Some(thread) = state.threads.iter_mut().find(|thread| thread.activity == Activity::Idle) {
                 thread.activity = Activity::Waking;
@@ -135,12 +135,12 @@ impl Pool {
             }
         }
         state.has_waited = true;
-        self.set_check(&mut state, now);
+        self.set_check(&mut state);
     }
 
-    fn set_check(&self, state: &mut State, now: Instant) {
+    fn set_check(&self, state: &mut State) {
         if !std::mem::replace(&mut state.is_check_set, true) {
-            self.check.set(now + self.limits.stall);
+            self.check.set(Instant::now() + self.limits.stall);
         }
     }
 
@@ -234,7 +234,7 @@ impl Alarm for Pool {
         let mut state = lock(&self.state);
         state.is_check_set = false;
         if std::mem::take(&mut state.has_waited) {
-            self.set_check(&mut state, Instant::now());
+            self.set_check(&mut state);
         }
         self.staff(state);
     }

@@ -42,6 +42,9 @@ impl Drop for End {
     fn drop(&mut self) {
         IS_OPEN.set(false);
         crate::crowding::end_round();
+        if DEFERRED.with_borrow(Vec::is_empty) {
+            return;
+        }
         let mut deferred = DEFERRED.take();
         deferred.drain(..).for_each(Flush::flush);
         DEFERRED.set(deferred); // reuses the allocation

@@ -38,33 +38,43 @@ impl Outbox {
     }
 
     /// Sends everything, control frames first. Frames for nodes that are not peers, or no longer, go nowhere.
+    #[inline]
     pub fn flush(&mut self) {
         if !std::mem::replace(&mut self.is_empty, true) {
-            self.send(&[Lane::Control, Lane::Bulk]);
+            self.send(Lane::Bulk);
         }
     }
 
     /// Sends the control frames, and keeps the others for the next flush.
+    #[inline]
     pub fn flush_control(&mut self) {
         if !self.is_empty {
-            self.send(&[Lane::Control]);
+            self.send(Lane::Control);
         }
     }
 
-    fn send(&mut self, lanes: &[Lane]) {
+    /// Sends the lanes up to `last`.
+    fn send(&mut self, last: Lane) {
         let links = self.peers.current();
-        let of = |peer: NodeId| links.iter().find(|links| links.peer == peer);
-        self.frames.retain(|(peer, _)| of(*peer).is_some());
-        for lane in lanes {
-            for (peer, [control, bulk]) in &mut self.frames {
-                match (lane, of(*peer)) {
-                    (Lane::Control, Some(links)) if !control.is_empty() => {
-                        control.extend(rtt::due(&links.counters, self.peers.now()));
-                        links.send(Lane::Control, control);
-                    }
-                    (Lane::Bulk, Some(links)) if !bulk.is_empty() => links.send(Lane::Bulk, bulk),
-                    _ => {}
+        // Nodes that are not peers, or no longer, are forgotten with their frames.
+        self.frames.retain_mut(|(peer, [control, _])| {
+            let Some(links) = links.iter().find(|links| links.peer == *peer) else { return false };
+            if !control.is_empty() {
+                if let Some(probe) = rtt::due(&links.counters, self.peers.now()) {
+                    control.push_back(probe);
                 }
+                links.send(Lane::Control, control);
+            }
+            true
+        });
+        if last == Lane::Control {
+            return;
+        }
+        for (peer, [_, bulk]) in &mut self.frames {
+            if !bulk.is_empty()
+                && let Some(links) = links.iter().find(|links| links.peer == *peer)
+            {
+                links.send(Lane::Bulk, bulk);
             }
         }
     }

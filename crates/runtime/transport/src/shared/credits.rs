@@ -45,6 +45,20 @@ impl Sending {
         self.credited
     }
 
+    /// Passes `frames` to `send` as [`release`](Sending::release) would, if none waits and all have credit. Returns whether it did.
+    pub(super) fn pass(&mut self, frames: &[Bytes], send: impl FnOnce(u64, &[Bytes]) -> bool) -> bool {
+        let total = self.sent + frames.iter().map(|frame| frame.len() as u64).sum::<u64>();
+        let may_pass = self.held.is_empty() && total - self.credited <= self.window;
+        if may_pass && send(total, frames) {
+            self.sent = total;
+        }
+        may_pass
+    }
+
+    pub(super) fn is_holding(&self) -> bool {
+        !self.held.is_empty()
+    }
+
     /// Queues frames. Returns how many were dropped.
     pub(super) fn hold(&mut self, frames: &mut VecDeque<Bytes>) -> usize {
         let mut dropped = 0;
@@ -148,5 +162,14 @@ mod tests {
         let mut sending = holding(10);
         sending.release(|_, _| false);
         assert_eq!((sending.sent, sending.held.len(), sending.held_bytes), (0, 0, 0));
+    }
+
+    #[test]
+    fn a_frame_passes_the_queue_only_with_credit_and_overtakes_no_other() {
+        let frame = [Bytes::from(vec![0; FRAME])];
+        assert!(!holding(1).pass(&frame, |_, _| true));
+        let mut sending = holding(0);
+        assert!(sending.pass(&frame, |_, _| false), "it is dropped, and uses no credit");
+        assert_eq!((0..9).filter(|_| sending.pass(&frame, |_, _| true)).count(), 4);
     }
 }

@@ -54,7 +54,9 @@ impl<'a> Demux<'a> {
             while let Some(body) = first_body(&buffer[taken..])? {
                 taken += HEADER_LEN + body.len();
                 if let Some((signal, channel)) = Signal::decode(body)? {
-                    self.end_channel();
+                    if !self.frames.is_empty() {
+                        self.end_channel();
+                    }
                     self.replica = self.on_signal(signal, channel);
                     self.channel = self.replica.is_some().then_some(channel);
                     continue;

@@ -93,6 +93,11 @@ impl Route {
                 frames.clear();
             }
             Lane::Bulk => {
+                let host = self.host(&state);
+                let send = |sent, frames: &[Bytes]| self.transmit(host, Signal::Bulk { sent }, frames);
+                if state.sending.pass(frames.make_contiguous(), send) {
+                    return frames.clear();
+                }
                 let dropped = state.sending.hold(frames);
                 if dropped > 0 {
                     self.counters.sent_failures.add(dropped as u64);
@@ -119,7 +124,9 @@ impl Route {
             Signal::Bulk { sent } => state.receiving.received = sent,
             Signal::Opened | Signal::Ping => {}
         }
-        self.release(&mut state);
+        if state.sending.is_holding() {
+            self.release(&mut state);
+        }
         (is_news && self.update_presence(&mut state), state.receiving.is_due())
     }
 
