@@ -32,6 +32,7 @@ use types::{Epoch, SessionId, Slot, Time, assert_invariant};
 
 use crate::binding::{Binding, encode_checked};
 use crate::checkpoints::Checkpoints;
+use crate::cluster_time::WallClock;
 use crate::combining_lock::Worker;
 use crate::errors::NodeError;
 use crate::inline_apply::can_apply_inline;
@@ -71,6 +72,7 @@ pub(crate) struct ApplyThread<B: Binding> {
     /// When the current batch last applied entries.
     applied_at: Option<Time>,
     instants: Instants,
+    wall: WallClock,
 }
 
 /// What an apply thread gets from its node.
@@ -139,6 +141,7 @@ impl<B: Binding> ApplyThread<B> {
             builds_all_replies: fault_model == Some(FaultModel::Byzantine),
             pending: ApplyBatch::default(),
             applied_at: None,
+            wall: WallClock::default(),
             instants: Instants::read(node.shared.clock),
             node,
             inputs: Vec::new(),
@@ -293,7 +296,11 @@ impl<B: Binding> ApplyThread<B> {
         }
         let has_new_mode = self.applier.mirror().is_some() && self.publish_mirroring();
         if self.timers_run_in.is_some() {
-            self.timers.lock().observe(self.node.shared.clock.now(), self.applier.machine(), &output.changes);
+            self.timers.lock().observe(
+                self.node.shared.clock.now_with(&mut self.wall),
+                self.applier.machine(),
+                &output.changes,
+            );
         }
         let members_changed = output.membership_changed || B::has_published(&output.changes);
         let is_removed = members_changed && self.publish_members()?;

@@ -31,7 +31,7 @@ impl Offset {
 
 /// The time now.
 pub fn now() -> WallTime {
-    at(since_boot())
+    WallClock::default().at(since_boot())
 }
 
 /// The time now, since 1970.
@@ -51,12 +51,48 @@ pub fn agree(offset: Offset) {
     }
 }
 
-pub(crate) fn at(since_boot: Duration) -> WallTime {
-    let (system, offset) = (system(), AGREED.load(Ordering::Relaxed));
-    let agreed = offset.saturating_add(millis(since_boot));
-    if offset == NOT_AGREED || system.0.abs_diff(agreed) <= TOLERANCE_MS { system } else { WallTime(agreed) }
+/// Keeps a reading until the clock's next millisecond, so that the batches of one entry mostly read only the monotonic clock.
+#[derive(Debug, Default)]
+pub(crate) struct WallClock {
+    wall: WallTime,
+    /// By the monotonic clock.
+    expires_at: Duration,
+}
+
+impl WallClock {
+    /// The time now. The caller has just read `since_boot`.
+    pub(crate) fn at(&mut self, since_boot: Duration) -> WallTime {
+        if since_boot >= self.expires_at {
+            *self = WallClock::of(since_boot, timing::unix_now(), AGREED.load(Ordering::Relaxed));
+        }
+        self.wall
+    }
+
+    fn of(since_boot: Duration, system: Duration, offset: i64) -> WallClock {
+        const MILLISECOND_NS: u32 = 1_000_000;
+        let agreed = offset.saturating_add(millis(since_boot));
+        let is_system_near = offset == NOT_AGREED || millis(system).abs_diff(agreed) <= TOLERANCE_MS;
+        let (wall, source) = if is_system_near { (millis(system), system) } else { (agreed, since_boot) };
+        let left = Duration::new(0, MILLISECOND_NS - source.subsec_nanos() % MILLISECOND_NS);
+        WallClock { wall: WallTime(wall), expires_at: since_boot + left }
+    }
 }
 
 fn millis(duration: Duration) -> i64 {
     i64::try_from(duration.as_millis()).unwrap_or(i64::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_reading_is_kept_until_its_clock_shows_the_next_millisecond() {
+        let micros = Duration::from_micros;
+        for (offset, wall, expires_us) in [(NOT_AGREED, 9, 2_400), (100, 9, 2_400), (1_000, 1_002, 3_000)] {
+            let mut clock = WallClock::of(micros(2_100), micros(9_700), offset);
+            assert_eq!(clock.at(micros(expires_us - 1)), WallTime(wall));
+            assert_ne!(clock.at(micros(expires_us)), WallTime(wall));
+        }
+    }
 }

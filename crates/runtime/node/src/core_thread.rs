@@ -59,6 +59,7 @@ pub(crate) use self::memory_log::MemoryLog;
 use self::requests::Write;
 use self::unapplied::Unapplied;
 use self::waiting_log::WaitingLog;
+use crate::cluster_time::WallClock;
 use crate::commit_notices::CommitNotices;
 use crate::driven::Driven;
 use crate::group_commit::GroupCommit;
@@ -82,6 +83,7 @@ pub(crate) struct CoreThread<P: Driven> {
     needs_flush: bool,
     heartbeat_interval: Duration,
     instants: Instants,
+    wall: WallClock,
     submitter: Submitter,
     /// Client writes that have not been passed to the submitter yet.
     write_batcher: WriteBatcher<Write>,
@@ -187,6 +189,7 @@ impl<P: Driven> CoreThread<P> {
             needs_flush: true,
             heartbeat_interval: start.heartbeat_interval,
             instants: Instants::read(start.shared.clock),
+            wall: WallClock::default(),
             submitter: start.submitter,
             write_batcher: WriteBatcher::default(),
             group_commit: GroupCommit::default(),

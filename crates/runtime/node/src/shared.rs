@@ -19,7 +19,7 @@ use transport::MemberVersion;
 use types::sync::lock;
 use types::{NodeId, Now, Time};
 
-use crate::cluster_time;
+use crate::cluster_time::WallClock;
 use crate::deferred_sync::DeferredSync;
 use crate::digests::Digests;
 use crate::errors::NodeError;
@@ -46,15 +46,20 @@ impl Clock {
     }
 
     pub(crate) fn now(self) -> Now {
+        self.now_with(&mut WallClock::default())
+    }
+
+    /// As [`now`](Clock::now), for a worker that asks often.
+    pub(crate) fn now_with(self, wall: &mut WallClock) -> Now {
         let since_boot = since_boot();
-        Now { mono: self.mono_at(since_boot), wall: cluster_time::at(since_boot) }
+        Now { mono: self.mono_at(since_boot), wall: wall.at(since_boot) }
     }
 
     pub(crate) fn mono(self) -> Time {
         self.mono_at(since_boot())
     }
 
-    fn mono_at(self, since_boot: Duration) -> Time {
+    pub(crate) fn mono_at(self, since_boot: Duration) -> Time {
         Time(u64::try_from(since_boot.saturating_sub(self.started).as_nanos()).unwrap_or(u64::MAX))
     }
 

@@ -55,7 +55,7 @@ impl<P: Driven> CoreThread<P> {
         self.mailboxes.core.take_if(inputs, |inputs| inputs.iter().all(CoreInput::is_apply_report));
         if !inputs.is_empty() && !self.shared.is_halted() {
             // Only a write's trace and its batching would notice how long the applying took.
-            let now = if self.writes() > 0 { self.shared.clock.now() } else { now };
+            let now = if self.writes() > 0 { self.shared.clock.now_with(&mut self.wall) } else { now };
             self.run_batch(now, inputs);
         }
         inputs.clear();
@@ -144,7 +144,7 @@ impl<P: Driven> Worker for CoreThread<P> {
         let is_open = self.mailboxes.core.take_now(&mut inputs);
         if is_open {
             self.budget = budget;
-            let now = self.shared.clock.now();
+            let now = self.shared.clock.now_with(&mut self.wall);
             self.instants.renew(self.shared.clock, now.mono);
             if let Some(upto) = self.shared.deferred_sync.take() {
                 self.on_durable(now, upto);
