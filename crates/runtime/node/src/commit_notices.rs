@@ -34,6 +34,8 @@ pub(crate) struct CommitNotices {
     patient_entries: u32,
     /// `None` while no notice waits.
     deadline: Option<Time>,
+    /// Keeps the timer set while a notice is expected. Setting it anew would wake the timers' thread once more.
+    expected_until: Option<Time>,
 }
 
 impl CommitNotices {
@@ -56,6 +58,7 @@ impl CommitNotices {
             }
         }
         self.deadline.take_if(|deadline| *deadline <= now || self.streak < STREAK_MIN);
+        self.expected_until.take_if(|until| *until <= now);
         self.deadline.is_some()
     }
 
@@ -71,12 +74,13 @@ impl CommitNotices {
             self.streak = if was_soon { (self.streak + 1).min(STREAK_MAX) } else { self.streak / 2 };
         }
         self.entry_at = now;
+        self.expected_until = (self.streak >= STREAK_MIN).then(|| now + WAIT_MAX);
         self.patient_entries = self.patient_entries.saturating_sub(1);
     }
 
-    /// When the waiting notices leave at the latest.
+    /// When [`holds`](CommitNotices::holds) must be asked again.
     pub(crate) fn deadline(&self) -> Option<Time> {
-        self.deadline
+        self.deadline.or(self.expected_until)
     }
 }
 
@@ -135,5 +139,14 @@ mod tests {
         notices.forwarded();
         assert!(!notices.holds(now, false));
         assert_eq!(commit(&mut notices, &mut now, 1, COMMIT / 2), 0);
+    }
+
+    #[test]
+    fn the_timer_stays_set_between_notices_but_not_for_an_entry_that_is_never_committed() {
+        let (mut notices, now) = busy();
+        notices.release(now, true);
+        assert_eq!(notices.deadline(), Some(now + WAIT_MAX));
+        assert!(!notices.holds(now + WAIT_MAX, false));
+        assert_eq!(notices.deadline(), None);
     }
 }

@@ -7,6 +7,9 @@
 //! - [`SYNCS_MAX`] times the leader's own sync of it has passed. Then the network is the slower part, and entries should overlap.
 //! - [`WAIT_MAX`] has passed since it was appended, or [`BYTES_MAX`] have gathered.
 //!
+//! Only a network that has proved slower gets a timer for the second rule. Elsewhere the commit comes first, and the timers' thread would
+//! wake for each entry in vain.
+//!
 //! To the core this is a slower network, so it cannot affect safety.
 
 use std::time::Duration;
@@ -29,13 +32,15 @@ pub(crate) struct GroupCommit {
     deadline: Option<Time>,
     /// The size of the writes that have arrived since the newest entry was appended.
     bytes: usize,
+    /// Whether the last wait that was not cut short by its size has lasted until its deadline.
+    is_network_slow: bool,
 }
 
 impl GroupCommit {
     /// The leader's log ends at `last`.
     pub(crate) fn appended(&mut self, now: Time, last: Slot) {
         if last != self.last {
-            *self = GroupCommit { last, appended_at: now, deadline: Some(now + WAIT_MAX), bytes: 0 };
+            *self = GroupCommit { last, appended_at: now, deadline: Some(now + WAIT_MAX), bytes: 0, ..*self };
         }
     }
 
@@ -44,21 +49,34 @@ impl GroupCommit {
         self.bytes = self.bytes.saturating_add(bytes);
     }
 
+    /// The leader's own sync of the newest entry had ended by `at`.
+    pub(crate) fn synced(&mut self, at: Time) {
+        if let Some(deadline) = &mut self.deadline {
+            *deadline = (*deadline).min(self.appended_at + at.since(self.appended_at) * SYNCS_MAX);
+        }
+    }
+
+    /// Whether the leader's own sync sets a timer, so that it must be reported at once.
+    pub(crate) fn awaits_sync(&self) -> bool {
+        self.is_network_slow && self.deadline.is_some()
+    }
+
     /// Whether writes must still wait, given the leader's last durable slot and its last committed one.
     pub(crate) fn holds(&mut self, now: Time, durable: Slot, committed: Slot) -> bool {
-        if durable >= self.last
-            && let Some(deadline) = &mut self.deadline
-        {
-            *deadline = (*deadline).min(self.appended_at + now.since(self.appended_at) * SYNCS_MAX);
+        if durable >= self.last {
+            self.synced(now);
         }
-        self.deadline
-            .take_if(|deadline| committed >= self.last || *deadline <= now || self.bytes >= BYTES_MAX);
+        if let Some(deadline) = self.deadline.take_if(|deadline| committed >= self.last || *deadline <= now) {
+            self.is_network_slow = deadline <= now;
+        }
+        self.deadline.take_if(|_| self.bytes >= BYTES_MAX);
         self.deadline.is_some()
     }
 
     /// When the waiting writes are released at the latest; `None` if writes do not wait.
     pub(crate) fn deadline(&self) -> Option<Time> {
         self.deadline
+            .map(|deadline| if self.is_network_slow { deadline } else { self.appended_at + WAIT_MAX })
     }
 }
 
@@ -85,6 +103,7 @@ mod tests {
     #[test]
     fn a_slow_network_is_waited_for_only_a_few_syncs_long() {
         let (mut group, sync) = (committing(), Duration::from_micros(100));
+        group.is_network_slow = true;
         assert!(group.holds(START + sync, NEW, OLD));
         assert!(group.holds(START + sync * 2, NEW, OLD));
         assert_eq!(group.deadline(), Some(START + sync * SYNCS_MAX));
@@ -106,5 +125,20 @@ mod tests {
         assert!(group.holds(START, OLD, OLD));
         group.add(1);
         assert!(!group.holds(START, OLD, OLD));
+    }
+
+    #[test]
+    fn the_short_timer_is_set_only_after_a_commit_that_took_longer() {
+        let sync = Duration::from_micros(100);
+        let mut group = GroupCommit::default();
+        for (slot, commit_syncs, is_short) in
+            [(1, 2, false), (2, 9, false), (3, 9, true), (4, 2, true), (5, 2, false)]
+        {
+            group.appended(START, Slot(slot));
+            assert_eq!(group.awaits_sync(), is_short);
+            group.synced(START + sync);
+            assert_eq!(group.deadline(), Some(START + if is_short { sync * SYNCS_MAX } else { WAIT_MAX }));
+            assert!(!group.holds(START + sync * commit_syncs, Slot(slot), Slot(slot)));
+        }
     }
 }

@@ -61,9 +61,9 @@ impl<P: Driven> CoreThread<P> {
         inputs.clear();
     }
 
-    /// Whether the report of the running sync would only be noted (`AwaitedSyncIsReported`). A leader times its group commit by it.
+    /// Whether the report of the running sync would only be noted (`AwaitedSyncIsReported`).
     fn may_defer_sync(&self) -> bool {
-        !self.was_leading
+        !self.group_commit.awaits_sync()
             && self.written > self.gated.durable()
             && self.gated.is_empty()
             && self.apply_gated.is_empty()
@@ -146,7 +146,8 @@ impl<P: Driven> Worker for CoreThread<P> {
             self.budget = budget;
             let now = self.shared.clock.now_with(&mut self.wall);
             self.instants.renew(self.shared.clock, now.mono);
-            if let Some(upto) = self.shared.deferred_sync.take() {
+            if let Some((upto, at)) = self.shared.deferred_sync.take() {
+                self.group_commit.synced(at);
                 self.on_durable(now, upto);
             }
             self.run_batch(now, &mut inputs);

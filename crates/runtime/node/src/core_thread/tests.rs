@@ -347,7 +347,7 @@ fn the_report_of_a_sync_is_deferred_only_while_nothing_waits_for_it() {
         thread.work(BlockingBudget::Short);
         change(&mut thread);
         thread.work(BlockingBudget::Short);
-        let is_deferred = thread.shared.deferred_sync.defer(seq);
+        let is_deferred = thread.shared.deferred_sync.defer(seq, Time(0));
         assert_eq!(thread.shared.deferred_sync.is_pending(), is_deferred);
         thread.work(BlockingBudget::Short);
         assert_eq!(thread.gated.durable() == seq, is_deferred, "the next batch takes the report");
@@ -356,7 +356,14 @@ fn the_report_of_a_sync_is_deferred_only_while_nothing_waits_for_it() {
     assert!(is_deferred(ROUTINE_WRITE, |_| ()));
     assert!(!is_deferred(ROUTINE_WRITE.next(), |_| ()), "the core asks for it");
     assert!(!is_deferred(ROUTINE_WRITE, |it| it.queue_for_apply(committed(1, put(1)), ROUTINE_WRITE)));
-    assert!(!is_deferred(ROUTINE_WRITE, |it| it.mailboxes.core.post(new_epoch(1))), "it leads");
+    assert!(is_deferred(ROUTINE_WRITE, |it| it.mailboxes.core.post(new_epoch(1))), "a leader defers too");
+    let after_a_slow_commit = |it: &mut CoreThread<Scripted>| {
+        let much_later = at(3_600_000).mono;
+        it.group_commit.appended(Time(0), Slot(1));
+        it.group_commit.holds(much_later, Slot(1), Slot(1));
+        it.group_commit.appended(much_later, Slot(2));
+    };
+    assert!(!is_deferred(ROUTINE_WRITE, after_a_slow_commit), "the sync sets a timer");
     assert!(!is_deferred(ROUTINE_WRITE, |it| it.draining = true));
 }
 
