@@ -306,10 +306,12 @@ impl<P: Driven> CoreThread<P> {
         self.applied = self.applied.max(report.upto);
         self.restart_gate.handle_applied(self.applied);
         self.step(now, Input::Request(Request::Applied { upto: report.upto }));
-        for outcome in report.own {
-            self.own_outcome(now, outcome);
+        if !report.own.is_empty() {
+            for outcome in report.own {
+                self.own_outcome(now, outcome);
+            }
+            self.write_batcher.answered(now.mono, self.waiters.writes());
         }
-        self.write_batcher.answered(now.mono, self.waiters.writes());
         self.commit_times.forget(report.upto);
         self.unapplied.forget(report.upto);
         // A log in memory holds the same entries as the cache, and has a budget of its own.
@@ -321,8 +323,10 @@ impl<P: Driven> CoreThread<P> {
         if report.skipped {
             self.submitter.skipped_entries(&mut self.outcomes);
         }
-        for reply in self.waiters.reached(self.applied) {
-            self.serve_read(reply);
+        if self.waiters.has_awaiting_apply() {
+            for reply in self.waiters.reached(self.applied) {
+                self.serve_read(reply);
+            }
         }
     }
 
@@ -457,7 +461,6 @@ impl<P: Driven> CoreThread<P> {
             self.ended(now, ended);
         }
         self.outcomes = outcomes;
-        self.send_to_apply(now);
     }
 
     /// Publishes what the member waits for before it serves: the restart gate, and its publication, so that no member list lacks its

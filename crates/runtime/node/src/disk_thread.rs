@@ -72,7 +72,12 @@ pub(crate) struct DiskThread<P: Driven, D: Disk> {
     path: String,
     /// Empty between batches; kept to reuse its allocation.
     inputs: Vec<DiskInput<P>>,
+    /// Likewise.
+    ops: Vec<LogOp>,
 }
+
+/// The next batch reuses the room of this many operations.
+const KEPT_OPS_MAX: usize = 16;
 
 /// Room for what a record holds besides its payload, so that encoding it copies the payload once.
 const RECORD_HEADER_BYTES: usize = 32;
@@ -126,6 +131,7 @@ impl<P: Driven, D: Disk> DiskThread<P, D> {
             syncs,
             path,
             inputs,
+            ops: Vec::new(),
         }
     }
 
@@ -149,6 +155,7 @@ impl<P: Driven, D: Disk> DiskThread<P, D> {
                 self.submit(&batch.ops)?;
             }
             self.release(batch.journaled, None, BlockingBudget::Short);
+            self.reuse(batch.ops);
             Ok(())
         });
         done.map_err(|error| self.shared.fail(error)).is_ok()
@@ -175,15 +182,22 @@ impl<P: Driven, D: Disk> DiskThread<P, D> {
             let synced_at = self.write(&ops)?;
             self.release(self.written, Some(synced_at), budget);
         }
+        self.reuse(ops);
         for (first, last, bytes_max, reply) in archive_reads {
             reply.send(self.stored_records(first, last, bytes_max)?).ok(); // the archive may have given up
         }
         reads.into_iter().try_for_each(|(first, last, bytes_max)| self.read(first, last, bytes_max))
     }
 
+    fn reuse(&mut self, mut ops: Vec<LogOp>) {
+        ops.clear();
+        ops.shrink_to(KEPT_OPS_MAX);
+        self.ops = ops;
+    }
+
     /// Merges the inputs, and sends the frames that need not wait.
     fn collect(&mut self, inputs: &mut Vec<DiskInput<P>>) -> Result<Batch, NodeError> {
-        let mut batch = Batch::default();
+        let mut batch = Batch { ops: std::mem::take(&mut self.ops), ..Batch::default() };
         for input in inputs.drain(..) {
             match input {
                 DiskInput::Write { seq, mut ops } => {

@@ -38,7 +38,7 @@ impl<P: Driven> CoreThread<P> {
             self.input(now, input);
         }
         // An answered write may let the submitter send one that it has held back.
-        let may_resume_writes = has_reports && self.writes() > 0;
+        let may_resume_writes = has_reports && self.submitter.needs_poll();
         let is_finished = (has_only_writes && !self.release_writes(now))
             || (has_only_progress && !may_resume_writes && self.finish_without_flush(now));
         if !is_finished {
@@ -99,8 +99,7 @@ impl<P: Driven> CoreThread<P> {
             if !self.restart_gate.is_open() {
                 self.restart_gate.poll(now.mono, self.core.status().leader.is_some(), &mut self.submitter);
             }
-            // Without a deadline it has no request at all, which is usual on a follower.
-            if self.submitter.deadline().is_some() || self.submitter.has_due() {
+            if self.submitter.needs_poll() {
                 for request in self.submitter.poll(now.mono) {
                     self.step(now, Input::Request(request));
                 }
@@ -118,7 +117,10 @@ impl<P: Driven> CoreThread<P> {
                 self.shared.read_lease.publish(self.core.lease_until(now), status.committed);
             }
             self.dispatch(now);
-            self.finish_outcomes(now);
+            if !self.outcomes.is_empty() {
+                self.finish_outcomes(now);
+                self.send_to_apply(now);
+            }
             if !self.complete_memory_log(now) && !self.submitter.has_due() {
                 break status;
             }

@@ -16,7 +16,8 @@ use crate::shares::replication_share_of;
 impl<P: Driven> CoreThread<P> {
     /// Sends the core's outputs: first to the apply thread, then to peers, then to the disk (`DispatchOrder`).
     pub(super) fn dispatch(&mut self, now: Now) {
-        let are_notices_held = self.route_actions(now);
+        let are_notices_held =
+            if self.out.actions.is_empty() { self.review_notices(now) } else { self.route_actions(now) };
         let must_bulk_wait = are_notices_held || self.is_about_to_answer();
         self.send_to_apply(now);
         if must_bulk_wait {
@@ -35,16 +36,9 @@ impl<P: Driven> CoreThread<P> {
 
     /// Queues each of the core's outputs for its receiver. Returns whether commit notices wait for the next entry.
     fn route_actions(&mut self, now: Now) -> bool {
-        if self.out.actions.is_empty() {
-            let are_notices_held = self.commit_notices.holds(now.mono, false);
-            if !are_notices_held {
-                self.release_notices(&[]);
-            }
-            return are_notices_held;
-        }
         let mut actions = std::mem::take(&mut self.out.actions);
         let are_notices_held = self.holds_notices(now, &actions);
-        if !are_notices_held {
+        if !are_notices_held && !self.held_notices.is_empty() {
             self.release_notices(&actions);
         }
         for action in actions.drain(..) {
@@ -80,7 +74,9 @@ impl<P: Driven> CoreThread<P> {
         if self.apply.is_empty() {
             return;
         }
-        self.commit_times.note(now.mono, &self.apply);
+        if self.waiters.writes() > 0 {
+            self.commit_times.note(now.mono, &self.apply);
+        }
         match self.budget {
             // A machine that never blocks applies a few commands here and now. Its report becomes this core's next batch.
             BlockingBudget::Owner | BlockingBudget::Short => {
