@@ -22,7 +22,7 @@ use tokio::sync::oneshot;
 use transport::{PeerRpc, Peers, question_frame};
 use types::NodeId;
 
-use crate::dispatcher::dispatch_soon;
+use crate::dispatcher;
 use crate::inputs::{ClientInput, ClientPort, NOT_LEADER, Question, QuestionReply, WriteReply};
 use crate::mailbox::Rejected;
 use crate::merged::Merged;
@@ -58,10 +58,7 @@ impl Handle {
 
     /// Queues a client request for the consensus core. Other ready tasks may add their requests to the same batch.
     fn offer(&self, input: ClientInput) -> Result<(), Rejected> {
-        if self.port.offer(input)? {
-            dispatch_soon(&self.port);
-        }
-        Ok(())
+        dispatcher::offer(&self.port, input)
     }
 
     /// This member's id.
