@@ -6,7 +6,7 @@ use crate::frame::{
     Frame, HEADER_LEN, Hello, Verdict, answer_frame, frame_header, introduction_frame, next_body, next_frame,
     question_frame, renew_seal,
 };
-use crate::shared::Signal;
+use crate::signal::Signal;
 
 /// Frames come out the same however the stream is cut, and those with an id are written as they were read.
 /// The first byte of `data` says how long the pieces are, its lowest bit whether checksums are made true first.

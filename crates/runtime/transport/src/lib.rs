@@ -26,6 +26,7 @@ mod rpc;
 mod rpc_port;
 pub mod rtt;
 mod shared;
+mod signal;
 mod staged;
 mod stream;
 mod version;

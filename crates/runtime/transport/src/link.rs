@@ -29,6 +29,7 @@ use types::sync::lock;
 use crate::address::Address;
 use crate::frame::{FrameError, Hello, Purpose, VERDICT_LEN, Verdict};
 use crate::peer_metrics::PeerMetrics;
+use crate::signal::{Channel, Signal};
 use crate::staged::Staged;
 use crate::stream::{PeerStream, PeerTls};
 use crate::version::{MemberVersion, with_version};
@@ -152,16 +153,21 @@ impl Link {
         self.transmit(self.lock(), frames, QUEUE_BYTES_MAX);
     }
 
-    /// Takes a header and its frames, all or none, and sends them at the end of this thread's round. Returns whether it has taken them.
-    pub(crate) fn stage(self: &Arc<Self>, header: impl FnOnce(&mut Vec<u8>), frames: &[Bytes]) -> bool {
+    /// Takes a signal and its frames, all or none, and sends them at the end of this thread's round. Returns whether it has taken them.
+    pub(crate) fn stage(self: &Arc<Self>, signal: Signal, channel: Channel, frames: &[Bytes]) -> bool {
         let mut state = self.lock();
         if state.stream.is_none() || state.queue_bytes + state.staged.len() >= QUEUE_BYTES_MAX {
             return false;
         }
-        state.staged.push(header, frames);
+        state.staged.add(signal, channel, frames);
         drop(state);
         flush_after_round(self);
         true
+    }
+
+    /// The next frames that are staged get their signal, even if it is the same as the last.
+    pub(crate) fn repeat_signal(&self) {
+        self.lock().staged.forget_signal();
     }
 
     fn transmit(

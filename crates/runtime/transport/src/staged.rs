@@ -4,6 +4,8 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 
+use crate::signal::{Channel, Signal};
+
 /// Shorter frames are copied together. Each would otherwise take a slice of the call, and under TLS a record.
 const COPIED_BYTES_MAX: usize = 4 << 10;
 
@@ -16,6 +18,8 @@ pub(crate) struct Staged {
     frame_bytes: usize,
     /// Follows `frames`.
     tail: Vec<u8>,
+    /// The last signal of this connection. It holds for all frames until the next.
+    signal: Option<(Signal, Channel)>,
 }
 
 impl Staged {
@@ -23,7 +27,21 @@ impl Staged {
         self.frame_bytes + self.tail.len()
     }
 
-    pub(crate) fn push(&mut self, header: impl FnOnce(&mut Vec<u8>), frames: &[Bytes]) {
+    /// Adds a signal and its frames. Frames need no signal of their own if the last one was the same.
+    pub(crate) fn add(&mut self, signal: Signal, channel: Channel, frames: &[Bytes]) {
+        let last = self.signal.replace((signal, channel));
+        if last == self.signal && !frames.is_empty() {
+            self.push(|_| (), frames);
+        } else {
+            self.push(|out| signal.encode(channel, out), frames);
+        }
+    }
+
+    pub(crate) fn forget_signal(&mut self) {
+        self.signal = None;
+    }
+
+    fn push(&mut self, header: impl FnOnce(&mut Vec<u8>), frames: &[Bytes]) {
         header(&mut self.tail);
         for frame in frames {
             if frame.len() <= COPIED_BYTES_MAX {
@@ -86,5 +104,22 @@ mod tests {
         assert_eq!(staged.len(), 4 + long.len());
         assert_eq!(staged.take(), [Bytes::from_static(b"1s2"), long, Bytes::from_static(b"s")]);
         assert_eq!(staged.len(), 0);
+    }
+
+    #[test]
+    fn only_frames_that_continue_the_last_signal_go_without_one() {
+        let is_signalled = |staged: &mut Staged, signal, cluster, count: usize| {
+            staged.add(signal, Channel { cluster, ..Channel::NONE }, &vec![Bytes::from_static(b"f"); count]);
+            staged.take().iter().map(Bytes::len).sum::<usize>() > count
+        };
+        let staged = &mut Staged::default();
+        let bulk = |sent| Signal::Bulk { sent };
+        assert!(is_signalled(staged, bulk(0), 1, 1));
+        assert!(!is_signalled(staged, bulk(0), 1, 2));
+        assert!(is_signalled(staged, bulk(0), 2, 1), "another group");
+        assert!(is_signalled(staged, bulk(9), 2, 1), "another total");
+        staged.forget_signal();
+        assert!(is_signalled(staged, bulk(9), 2, 1));
+        assert!((0..2).all(|_| is_signalled(staged, Signal::Open, 2, 0)));
     }
 }

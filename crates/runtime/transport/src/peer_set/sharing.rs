@@ -12,7 +12,8 @@ use crate::link::LinkEvents;
 use crate::peer_metrics::PeerMetrics;
 use crate::port::PeerPort;
 use crate::roster::Roster;
-use crate::shared::{Channel, HostOf, LinkChange, Route, SharedLinks, Signal};
+use crate::shared::{HostOf, LinkChange, Route, SharedLinks};
+use crate::signal::{Channel, Signal};
 use crate::version::MemberVersion;
 
 pub(super) struct Sharing {

@@ -24,6 +24,8 @@ const HELD_BYTES_MAX: usize = 64 << 20;
 pub(super) struct Sending {
     window: u64,
     sent: u64,
+    /// The total that the receiver was last told.
+    announced: u64,
     credited: u64,
     held: VecDeque<Bytes>,
     held_bytes: usize,
@@ -38,7 +40,7 @@ pub(super) struct Receiving {
 impl Sending {
     pub(super) fn new(window: u64) -> Sending {
         let window = window.clamp(WINDOW_MIN, WINDOW_MAX);
-        Sending { window, sent: 0, credited: 0, held: VecDeque::new(), held_bytes: 0 }
+        Sending { window, sent: 0, announced: 0, credited: 0, held: VecDeque::new(), held_bytes: 0 }
     }
 
     pub(super) fn credited(&self) -> u64 {
@@ -49,7 +51,10 @@ impl Sending {
     pub(super) fn pass(&mut self, frames: &[Bytes], send: impl FnOnce(u64, &[Bytes]) -> bool) -> bool {
         let total = self.sent + frames.iter().map(|frame| frame.len() as u64).sum::<u64>();
         let may_pass = self.held.is_empty() && total - self.credited <= self.window;
-        if may_pass && send(total, frames) {
+        // The receiver needs the total only once it owes credit. Until then the signal stays the same, and can be left out.
+        let announced = if total - self.credited < WINDOW_MIN { self.announced } else { total };
+        if may_pass && send(announced, frames) {
+            self.announced = announced;
             self.sent = total;
         }
         may_pass
@@ -83,6 +88,7 @@ impl Sending {
             }
             self.held_bytes -= (total - self.sent) as usize;
             if send(total, &self.held.make_contiguous()[..count]) {
+                self.announced = total;
                 self.sent = total;
             }
             for _ in 0..count {
@@ -171,5 +177,18 @@ mod tests {
         let mut sending = holding(0);
         assert!(sending.pass(&frame, |_, _| false), "it is dropped, and uses no credit");
         assert_eq!((0..9).filter(|_| sending.pass(&frame, |_, _| true)).count(), 4);
+    }
+
+    #[test]
+    fn a_total_is_announced_once_it_is_worth_a_credit() {
+        let mut sending = Sending::new(0);
+        let frame = [Bytes::from(vec![0; WINDOW_MIN as usize / 2])];
+        for expected in [0, WINDOW_MIN, WINDOW_MIN, 2 * WINDOW_MIN] {
+            assert!(sending.pass(&frame, |total, _| {
+                assert_eq!(total, expected);
+                true
+            }));
+            sending.credit(expected);
+        }
     }
 }

@@ -159,6 +159,7 @@ impl Liveness {
     fn tick(&mut self) {
         for (member, watched) in &mut self.watched {
             self.shared.send(*member, Signal::Ping, Channel::NONE, &[]);
+            self.shared.repeat_signals(*member); // a refusal may have been lost
             let is_heard = watched.link.is_heard.swap(false, Ordering::Relaxed);
             watched.silent_ticks = if is_heard { 0 } else { watched.silent_ticks.saturating_add(1) };
         }

@@ -15,7 +15,6 @@ mod credits;
 mod demux;
 mod liveness;
 mod route;
-mod signal;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -29,11 +28,11 @@ use types::sync::{IgnorePoison, lock};
 
 pub(crate) use self::demux::Demux;
 pub(crate) use self::route::{LinkChange, Route};
-pub(crate) use self::signal::{Channel, Signal};
 use crate::address::Address;
 use crate::link::Link;
 use crate::peer_set::Peers;
 use crate::port::GroupAcceptor;
+use crate::signal::{Channel, Signal};
 
 /// Names the member that runs a replica, as far as the catalog here knows.
 pub type HostOf = Arc<dyn Fn(NodeId) -> NodeId + Send + Sync>;
@@ -117,7 +116,15 @@ impl SharedLinks {
     /// Sends a signal and the frames that belong to it, all or none. Returns whether they were taken.
     fn send(&self, member: NodeId, signal: Signal, channel: Channel, frames: &[Bytes]) -> bool {
         let lane = if matches!(signal, Signal::Bulk { .. }) { Lane::Bulk } else { Lane::Control };
-        self.link(member).is_some_and(|link| link.lane(lane).stage(|out| signal.encode(channel, out), frames))
+        self.link(member).is_some_and(|link| link.lane(lane).stage(signal, channel, frames))
+    }
+
+    /// Has the next frames to `member` start with their signal, because its readers drop the frames that follow a refused one.
+    fn repeat_signals(&self, member: NodeId) {
+        if let Some(link) = self.link(member) {
+            link.control.repeat_signal();
+            link.bulk.repeat_signal();
+        }
     }
 
     fn is_up(&self, member: NodeId) -> bool {

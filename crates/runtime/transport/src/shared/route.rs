@@ -11,9 +11,9 @@ use types::NodeId;
 use types::sync::lock;
 
 use super::credits::{Receiving, Sending};
-use super::signal::{Channel, Signal};
 use super::{HostOf, SharedLinks};
 use crate::peer_metrics::PeerMetrics;
+use crate::signal::{Channel, Signal};
 
 /// What [`PeerMetrics::lanes_connected`] counts for a peer that is present.
 const LANES: u64 = 2;
@@ -123,6 +123,9 @@ impl Route {
             Signal::Control { credited } => state.receiving.granted = credited,
             Signal::Bulk { sent } => state.receiving.received = sent,
             Signal::Opened | Signal::Ping => {}
+        }
+        if is_news || !is_heard || signal == Signal::Open {
+            self.links.repeat_signals(member);
         }
         if state.sending.is_holding() {
             self.release(&mut state);

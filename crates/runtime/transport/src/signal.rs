@@ -38,7 +38,7 @@ pub(crate) enum Signal {
     Removed,
     /// Control frames follow. The sender has had credit up to here, so a lost `Credit` is sent again.
     Control { credited: u64 },
-    /// Bulk frames follow. With them, the sender has sent this many bytes on the channel.
+    /// Bulk frames follow. With them, the sender has sent at least this many bytes on the channel.
     Bulk { sent: u64 },
     /// The sender has taken in the receiver's bulk frames up to this count.
     Credit { upto: u64 },
