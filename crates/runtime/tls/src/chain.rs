@@ -6,11 +6,13 @@
 //! ```
 //!
 //! The verifier of rustls follows the stricter rules of the public web: it refuses version 1 certificates and leaves that are marked
-//! as CAs, both of which OpenSSL makes by default. Parsing and cryptography are still the libraries'.
+//! as CAs, both of which OpenSSL makes by default. So it judges only the paths to public CAs (`public`).
+//! Parsing and cryptography are still the libraries'.
 
-use rustls::pki_types::{CertificateDer, SignatureVerificationAlgorithm, UnixTime};
+use rustls::pki_types::{CertificateDer, ServerName, SignatureVerificationAlgorithm, UnixTime};
 
 use crate::certificate::Certificate;
+use crate::public::PublicCas;
 use crate::refusal::{Cause, Refusal};
 use crate::revocation::Revocations;
 
@@ -19,8 +21,11 @@ const SIGNATURE_CHECKS_MAX: usize = 100;
 
 /// The role in which a certificate is presented.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Purpose {
-    Server,
+pub(crate) enum Purpose<'a> {
+    /// `host` is the dialed name, for rustls. Below a private CA, only the caller checks it.
+    Server {
+        host: Option<&'a ServerName<'a>>,
+    },
     Client,
 }
 
@@ -28,6 +33,7 @@ pub(crate) enum Purpose {
 #[derive(Debug)]
 pub(crate) struct Trust {
     pub(crate) anchors: Vec<Certificate>,
+    pub(crate) public_cas: PublicCas,
     pub(crate) revocations: Revocations,
     pub(crate) algorithms: &'static [&'static dyn SignatureVerificationAlgorithm],
 }
@@ -38,7 +44,7 @@ impl Trust {
         &self,
         leaf: &Certificate,
         presented: &[CertificateDer<'_>],
-        purpose: Purpose,
+        purpose: Purpose<'_>,
         now: UnixTime,
     ) -> Result<(), Refusal> {
         // One that cannot be parsed is on no path.
@@ -67,7 +73,7 @@ impl Trust {
 struct Search<'a> {
     trust: &'a Trust,
     intermediates: &'a [Certificate],
-    purpose: Purpose,
+    purpose: Purpose<'a>,
     now: UnixTime,
     checks_left: usize,
     /// Why the first path that reached a trusted certificate failed: the most telling cause.
@@ -106,7 +112,7 @@ impl<'a> Search<'a> {
         false
     }
 
-    /// Checks all but the signatures of a path from the leaf to a trusted certificate.
+    /// Checks a path from the leaf to a trusted certificate, whose signatures are known to be good.
     fn check_path(&self, path: &[&Certificate]) -> Result<(), Refusal> {
         for (depth, certificate) in path.iter().enumerate() {
             let refused = |cause| certificate.refused(cause);
@@ -126,7 +132,12 @@ impl<'a> Search<'a> {
                 }
             }
         }
-        Ok(())
+        match self.purpose {
+            Purpose::Server { host } => {
+                self.trust.public_cas.check(path, host, self.now, self.trust.algorithms)
+            }
+            Purpose::Client => Ok(()),
+        }
     }
 }
 
@@ -143,13 +154,15 @@ pub(crate) fn check_dates(certificate: &Certificate, now: UnixTime, is_leaf: boo
 }
 
 /// The extended key usage of a CA limits everything below it.
-fn check_extensions(certificate: &Certificate, purpose: Purpose) -> Result<(), Cause> {
+fn check_extensions(certificate: &Certificate, purpose: Purpose<'_>) -> Result<(), Cause> {
     let extensions = &certificate.extensions;
     if let Some(oid) = &extensions.unsupported_critical {
         return Err(Cause::CriticalExtension { oid: oid.clone() });
     }
     match purpose {
-        Purpose::Server if extensions.forbids_server_auth => Err(Cause::Purpose { needed: "serverAuth" }),
+        Purpose::Server { .. } if extensions.forbids_server_auth => {
+            Err(Cause::Purpose { needed: "serverAuth" })
+        }
         Purpose::Client if extensions.forbids_client_auth => Err(Cause::Purpose { needed: "clientAuth" }),
         _ => Ok(()),
     }

@@ -12,8 +12,8 @@
 //! - A bad file at start-up is an error that names it. A bad file on reload is logged, and the previous configuration stays in use.
 //! - A valid certificate is not replaced by one that has expired, or is not valid yet.
 //! - Private keys are never printed.
-//! - Certificates are verified by the rules of Go, so those that work with etcd work here (`chain`). A refusal names its
-//!   cause ([`explain`]).
+//! - Certificates are verified by the rules of Go, so those that work with etcd work here (`chain`). A server's certificate from
+//!   a public CA must also pass the verifier of rustls (`public`). A refusal names its cause ([`explain`]).
 //!
 //! Not here: sockets (`etcd-port`, `node`), and what a name may do (`etcd-machine`).
 
@@ -27,6 +27,7 @@ mod libpq;
 mod load;
 mod made;
 mod names;
+mod public;
 mod refusal;
 mod reload;
 mod revocation;

@@ -2,12 +2,13 @@
 
 use std::net::{IpAddr, Ipv6Addr};
 
-use rustls::pki_types::{CertificateDer, UnixTime};
+use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 
 use crate::certificate::Certificate;
 use crate::chain::{Purpose, Trust};
 use crate::constraints::Name;
 use crate::names::{check_host, common_name, is_for};
+use crate::public::PublicCas;
 use crate::refusal::{Cause, Refusal};
 
 /// Checks a presented chain against `roots`, and the leaf against `host` if one is given. Unlike Go's rules, these let the common name
@@ -23,11 +24,13 @@ pub fn verify_like_libpq(
     let (presented, intermediates) = chain.split_first().ok_or("the server presented no certificate")?;
     let trust = Trust {
         anchors: roots.iter().filter_map(|root| Certificate::parse(root).ok()).collect(),
+        public_cas: PublicCas::MOZILLA,
         revocations: Default::default(),
         algorithms: rustls::crypto::aws_lc_rs::default_provider().signature_verification_algorithms.all,
     };
+    let name = host.and_then(|host| ServerName::try_from(host).ok());
     let verified = Certificate::parse(presented).and_then(|leaf| {
-        trust.verify(&leaf, intermediates, Purpose::Server, UnixTime::now())?;
+        trust.verify(&leaf, intermediates, Purpose::Server { host: name.as_ref() }, UnixTime::now())?;
         match host {
             Some(host) if !is_named_by_subject(presented, &leaf, host) => {
                 check_host(&leaf, &[host.to_owned()]).and_then(|()| check_address_family(&leaf, host))

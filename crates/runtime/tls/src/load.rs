@@ -18,6 +18,7 @@ use crate::certificate::Certificate;
 use crate::chain::{self, Trust};
 use crate::files::{self, unusable};
 use crate::names::chain_expires_at;
+use crate::public::PublicCas;
 use crate::verify::Verifier;
 use crate::{Options, TlsError, ciphers, versions};
 
@@ -102,7 +103,12 @@ fn verifier(options: &Arc<Options>, provider: &CryptoProvider) -> Result<Arc<Ver
     } else {
         let revocations =
             options.crl_file.as_deref().map(files::revocations).transpose()?.unwrap_or_default();
-        Some(Trust { anchors: anchors(options)?, revocations, algorithms: algorithms.all })
+        Some(Trust {
+            anchors: anchors(options)?,
+            public_cas: PublicCas::MOZILLA,
+            revocations,
+            algorithms: algorithms.all,
+        })
     };
     Ok(Arc::new(Verifier::new(trust, algorithms, options.clone())))
 }

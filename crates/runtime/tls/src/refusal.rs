@@ -60,6 +60,8 @@ pub(crate) enum Cause {
     NoHost { wanted: String },
     #[error("has a common name that is not allowed here")]
     CommonName,
+    #[error("is from a public CA, and fails the checks for such certificates: {0}")]
+    PublicRules(Box<rustls::Error>),
 }
 
 impl fmt::Display for Refusal {

@@ -45,7 +45,7 @@ impl Verifier {
     ) -> Result<(), Error> {
         let Some(trust) = &self.trust else { return Ok(()) };
         let leaf = Certificate::parse(leaf)?;
-        let purpose = if host.is_some() { Purpose::Server } else { Purpose::Client };
+        let purpose = if host.is_some() { Purpose::Server { host } } else { Purpose::Client };
         trust.verify(&leaf, intermediates, purpose, now)?;
         leaf.check_key_size()?;
         if let Some(host) = host {
