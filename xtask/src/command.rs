@@ -122,7 +122,8 @@ pub fn output(command: &mut Command) -> anyhow::Result<String> {
 /// # Errors
 /// It cannot be read.
 pub fn sha256(file: &Path) -> anyhow::Result<String> {
-    let printed = output(Command::new("sha256sum").stdin(File::open(file)?))?;
+    let words: &[&str] = if cfg!(target_os = "macos") { &["shasum", "-a", "256"] } else { &["sha256sum"] };
+    let printed = output(Command::new(words[0]).args(&words[1..]).stdin(File::open(file)?))?;
     Ok(printed.split(' ').next().context("sha256sum printed nothing")?.to_owned())
 }
 

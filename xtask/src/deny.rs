@@ -1,4 +1,4 @@
-//! `cargo deny`, on what we depend on.
+//! `cargo deny`, on what the server and the Rust client library depend on.
 
 use std::process::Command;
 
@@ -17,5 +17,13 @@ pub fn advisories() -> anyhow::Result<()> {
 }
 
 fn check(topics: &[&str]) -> anyhow::Result<()> {
-    command::run(Command::new(needs::program("cargo-deny")).arg("check").args(topics))
+    let deny = || Command::new(needs::program("cargo-deny"));
+    command::run(deny().arg("check").args(topics))?;
+    // This workspace finds the same `deny.toml` above it, and uses only some of the licences there.
+    command::run(
+        deny()
+            .args(["--manifest-path=clients/rust/Cargo.toml", "--workspace", "--all-features", "check"])
+            .args(["--allow=license-not-encountered", "--allow=license-exception-not-encountered"])
+            .args(topics),
+    )
 }

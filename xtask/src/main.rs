@@ -51,6 +51,11 @@ enum Task {
         #[arg(long, value_name = "FILE")]
         binary: Option<PathBuf>,
     },
+    /// Write the licence notices of the binary's libraries, as the packages have them
+    Notices {
+        /// The directory for them
+        dir: PathBuf,
+    },
     /// Rebuild the committed bundles of the dashboard and the lab
     Web,
     /// Make only the profile-guided build, target/dist/althing: build, train, and build again
@@ -122,6 +127,7 @@ fn run(task: Task) -> anyhow::Result<ExitCode> {
         Task::Check(args) => check::run(&args),
         Task::Job { name, scope } => return check::execute(&name, scope),
         Task::Evidence(args) => evidence::run(&args),
+        Task::Notices { dir } => package::notices::write(&dir),
         Task::Package { binary } => package::run(binary).map(drop),
         Task::Web => web::update(),
         Task::Dist => dist::build(),

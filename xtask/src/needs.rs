@@ -128,10 +128,17 @@ impl Need {
                     "sqlalchemy",
                 ]))
             }
-            Need::CargoDeny => install_from_conda("cargo-deny", "cargo-deny").or_else(|_| {
+            Need::CargoDeny => install_from_conda("cargo-deny", "cargo-deny=0.19").or_else(|_| {
                 // It runs for seconds; optimised, it would be built for minutes.
                 let prefix = tools_dir().join("cargo-deny");
-                cargo(&["install", "cargo-deny", "--locked", "--debug", "--root", &prefix.to_string_lossy()])
+                cargo(&[
+                    "install",
+                    "cargo-deny@^0.19",
+                    "--locked",
+                    "--debug",
+                    "--root",
+                    &prefix.to_string_lossy(),
+                ])
             }),
             _ => Ok(()),
         }

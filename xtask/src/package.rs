@@ -2,9 +2,11 @@
 //!
 //! They are a tarball, a Debian package, a container image, the binary's debug information, and their checksums. The first two
 //! hold the same tree: the tarball is unpacked into `/usr/local`, and the Debian package installs it in `/usr`.
+//! macOS gets no Debian package and no image.
 
 pub mod checks;
 mod image;
+pub mod notices;
 
 use std::env::consts::{ARCH, OS};
 use std::fs;
@@ -22,12 +24,22 @@ const MAINTAINER_SCRIPTS: [&str; 3] = ["ops/debian/postinst", "ops/debian/prerm"
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 
+const IS_MACOS: bool = cfg!(target_os = "macos");
+
+/// Keeps the builder's user and file attributes out of the tarball. macOS has BSD's tar.
+const TAR_FLAGS: &[&str] = if IS_MACOS {
+    &["--uid=0", "--gid=0", "--numeric-owner", "--no-xattrs", "--no-mac-metadata"]
+} else {
+    &["--owner=0", "--group=0", "--sort=name"]
+};
+
 /// Lists the files of the last run. The release workflow publishes those.
 const CHECKSUMS: &str = "SHA256SUMS";
 
 /// Files of the repository, and their places below the prefix.
-const COPIED: [(&str, &str); 5] = [
+const COPIED: [(&str, &str); 6] = [
     ("ops/systemd/althing.service", "lib/systemd/system/althing.service"),
+    ("ops/systemd/althing.env", "share/althing/althing.env"),
     ("ops/althing.yaml", "share/althing/althing.yaml"),
     ("ops/prometheus/alerts.yaml", "share/althing/alerts.yaml"),
     ("ops/grafana/althing.json", "share/althing/grafana.json"),
@@ -50,6 +62,12 @@ const GENERATED: [(&[&str], &str); 4] = [
 pub struct Packages {
     /// For `/usr/local`.
     pub tarball: PathBuf,
+    /// `None` on macOS.
+    pub linux: Option<LinuxPackages>,
+}
+
+/// The files that only Linux gets.
+pub struct LinuxPackages {
     /// For Debian and Ubuntu.
     pub deb: PathBuf,
     /// An OCI archive.
@@ -59,44 +77,54 @@ pub struct Packages {
 /// Packages `binary`, or else the profile-guided build.
 ///
 /// # Errors
-/// The build fails, the binary is of another version, or `objcopy`, `objdump`, `tar` or `dpkg-deb` is missing.
+/// The build fails, the binary is of another version, a library has no licence notice, or a tool such as `objcopy` is missing.
 pub fn run(binary: Option<PathBuf>) -> anyhow::Result<Packages> {
+    let (out, staging) = (target_dir().join("package"), tempfile::tempdir()?);
+    let name = format!("althing-{VERSION}-{ARCH}-{OS}");
+    let (prefix, debug) = (staging.path().join(&name), out.join(format!("{name}.debug")));
+    // Before the build, which takes far longer to fail.
+    notices::write(&prefix.join(notices::PLACE))?;
     let binary = match binary {
         Some(path) => path.canonicalize().with_context(|| format!("cannot find {}", path.display()))?,
         None => DIST.built()?,
     };
     check_version(&output(Command::new(&binary).arg("version"))?)?;
-    let (out, staging) = (target_dir().join("package"), tempfile::tempdir()?);
     // A run that fails must not leave the checksums of earlier files.
     install(&out.join(CHECKSUMS), "", 0o644)?;
-    let name = format!("althing-{VERSION}-{ARCH}-{OS}");
-    let (prefix, debug) = (staging.path().join(&name), out.join(format!("{name}.debug")));
     stage(&binary, &prefix, &debug)?;
     report("stripped binary", &prefix.join("bin/althing"))?;
 
     let tarball = out.join(format!("{name}.tar.gz"));
     command::run(
         Command::new("tar")
-            .args(["--owner=0", "--group=0", "--sort=name", "-czf"])
+            .arg("-czf")
             .arg(&tarball)
+            .args(TAR_FLAGS)
             .arg("-C")
             .arg(staging.path())
             .arg(&name),
     )?;
     report(tarball.display(), &tarball)?;
     report(debug.display(), &debug)?;
-    let symbols = output(Command::new("objdump").arg("-T").arg(&binary))?;
+    let linux = if IS_MACOS { None } else { Some(build_for_linux(&prefix, &name, &out)?) };
+    let mut files = vec![tarball.as_path(), debug.as_path()];
+    files.extend(linux.iter().flat_map(|it| [it.deb.as_path(), it.image.as_path()]));
+    install(&out.join(CHECKSUMS), checksums(&files)?, 0o644)?;
+    println!("{:>9}  {}", "", out.join(CHECKSUMS).display());
+    Ok(Packages { tarball, linux })
+}
+
+fn build_for_linux(prefix: &Path, name: &str, out: &Path) -> anyhow::Result<LinuxPackages> {
+    let symbols = output(Command::new("objdump").arg("-T").arg(prefix.join("bin/althing")))?;
     let glibc = newest_glibc(&symbols).context("the binary is not linked against glibc")?;
-    let tree = staging.path().join("deb");
-    let deb = build_deb(&prefix, glibc, &tree, &out)?;
+    let tree = prefix.with_file_name("deb");
+    let deb = build_deb(prefix, glibc, &tree, out)?;
     report(deb.display(), &deb)?;
     let image = out.join(format!("{name}.oci.tar"));
-    image::build(&tree.join("usr/bin/althing"), glibc, &image)
+    image::build(&tree.join("usr"), glibc, &image)
         .context("the tarball and the .deb are written, but not the image")?;
     report(image.display(), &image)?;
-    install(&out.join(CHECKSUMS), checksums(&[&tarball, &deb, &image, &debug])?, 0o644)?;
-    println!("{:>9}  {}", "", out.join(CHECKSUMS).display());
-    Ok(Packages { tarball, deb, image })
+    Ok(LinuxPackages { deb, image })
 }
 
 /// The files are named for the workspace's version, so `althing version` must have printed that one.
@@ -119,14 +147,11 @@ fn checksums(files: &[&Path]) -> anyhow::Result<String> {
 fn stage(binary: &Path, prefix: &Path, debug: &Path) -> anyhow::Result<()> {
     let stripped = prefix.join("bin/althing");
     fs::create_dir_all(prefix.join("bin"))?;
-    command::run(
-        Command::new("objcopy")
-            .args(["--only-keep-debug", "--compress-debug-sections"])
-            .args([binary, debug]),
-    )?;
-    let link = format!("--add-gnu-debuglink={}", debug.display());
-    command::run(Command::new("objcopy").args(["--strip-all", &link]).args([binary, &stripped]))?;
+    split_symbols(binary, &stripped, debug)?;
     for (source, place) in COPIED {
+        if IS_MACOS && source.starts_with("ops/systemd") {
+            continue;
+        }
         install(&prefix.join(place), fs::read(root().join(source))?, 0o644)?;
     }
     command::run(Command::new("cp").arg("-R").args(DOCUMENTS).arg(prefix.join("share/doc/althing")))?;
@@ -135,6 +160,22 @@ fn stage(binary: &Path, prefix: &Path, debug: &Path) -> anyhow::Result<()> {
     }
     // The builder's umask must not reach the installed directories.
     command::run(Command::new("chmod").args(["-R", "u=rwX,go=rX"]).arg(prefix))
+}
+
+/// macOS has no `objcopy`, so there `debug` is the whole binary. Apple's `strip` renews the linker's signature.
+fn split_symbols(binary: &Path, stripped: &Path, debug: &Path) -> anyhow::Result<()> {
+    if IS_MACOS {
+        fs::copy(binary, debug)?;
+        fs::copy(binary, stripped)?;
+        return command::run(Command::new("/usr/bin/strip").arg(stripped));
+    }
+    command::run(
+        Command::new("objcopy")
+            .args(["--only-keep-debug", "--compress-debug-sections"])
+            .args([binary, debug]),
+    )?;
+    let link = format!("--add-gnu-debuglink={}", debug.display());
+    command::run(Command::new("objcopy").args(["--strip-all", &link]).args([binary, stripped]))
 }
 
 /// Moves `prefix` into the package tree `tree`, and builds the package from it.
@@ -160,7 +201,7 @@ fn build_deb(prefix: &Path, glibc: (u32, u32), tree: &Path, out: &Path) -> anyho
          Architecture: {architecture}\n\
          Maintainer: The Althing authors\n\
          Installed-Size: {size_kib}\n\
-         Depends: libc6 (>= {major}.{minor}), libgcc-s1, passwd\n\
+         Depends: libc6 (>= {major}.{minor}), libgcc-s1, ca-certificates, passwd\n\
          Section: database\n\
          Priority: optional\n\
          Description: replicated store for etcd, Redis, ZooKeeper and Consul clients\n \
@@ -210,6 +251,19 @@ mod tests {
         assert!(check_version(&format!("althing {VERSION} (speaks the etcd v3 API)\n")).is_ok());
         assert!(check_version(&format!("althing {VERSION}1 (speaks the etcd v3 API)\n")).is_err());
         assert!(check_version("").is_err());
+    }
+
+    #[test]
+    fn what_is_released_with_the_server_has_its_version() {
+        for (file, text) in [
+            ("ops/helm/althing/Chart.yaml", format!("\nversion: {VERSION}\nappVersion: {VERSION}\n")),
+            ("clients/python/pyproject.toml", format!("\nversion = \"{VERSION}\"\n")),
+            ("clients/rust/Cargo.toml", format!("\nversion = \"{VERSION}\"\n")),
+            ("docs/operating/install.md", format!("althing_{VERSION}_amd64.deb")),
+            ("docs/operating/kubernetes.md", format!("althing:{VERSION}")),
+        ] {
+            assert!(fs::read_to_string(root().join(file)).unwrap().contains(&text), "{file} lacks {text:?}");
+        }
     }
 
     /// The checksum is the first example of FIPS 180-2.

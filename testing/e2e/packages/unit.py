@@ -25,6 +25,7 @@ from machine import check, eventually, run
 
 UNIT = Path("/usr/lib/systemd/system/althing.service")
 DROP_INS = Path("/etc/systemd/system/althing.service.d")
+ENVIRONMENT = Path("/etc/default/althing")
 LOG = Path("/run/althing.log")
 EXPOSURE_MAX = 3
 CAP_NET_BIND_SERVICE = 1 << 10
@@ -71,6 +72,7 @@ def main() -> int:
         eventually(lambda: run("systemctl", "is-active", "basic.target"))
         install(deb)
         check_packaged_configuration()
+        check_environment_file(deb)
         check_stricter_sandbox()
         configure()
         check_configured_paths()
@@ -102,6 +104,22 @@ def check_packaged_configuration() -> None:
     check((status["Seccomp"], status["NoNewPrivs"]) == ("2", "1"), f"the sandbox is not in force: {status}")
     check(int(status["CapEff"], 16) == CAP_NET_BIND_SERVICE, f"the member has the capabilities {status['CapEff']}")
     print("the packaged configuration serves, under the filter and with one capability")
+
+
+def check_environment_file(deb: Path) -> None:
+    status = ENVIRONMENT.stat()
+    check((status.st_uid, status.st_mode & 0o777) == (0, 0o600), f"others than root can read {ENVIRONMENT}")
+    example = ENVIRONMENT.read_text()
+    ENVIRONMENT.unlink()
+    restart()
+    ENVIRONMENT.touch(0o600)
+    ENVIRONMENT.write_text(example.replace("#AWS_SECRET_ACCESS_KEY=", "AWS_SECRET_ACCESS_KEY=a/b+c="))
+    run("dpkg", "--install", deb)
+    restart()
+    variables = Path(f"/proc/{state('MainPID')}/environ").read_text().split("\0")
+    of_aws = [variable for variable in variables if variable.startswith("AWS_")]
+    check(of_aws == ["AWS_SECRET_ACCESS_KEY=a/b+c="], f"the member has the variables {of_aws}")
+    print("the environment file is root's alone, may be missing, outlives an upgrade, and reaches the member")
 
 
 def check_stricter_sandbox() -> None:
@@ -229,8 +247,11 @@ def check_removal() -> None:
     run("systemctl", "start", "althing")
     run("dpkg", "--remove", "althing")
     check(state("ActiveState") == "inactive", "the service outlives its package")
+    check(ENVIRONMENT.exists(), "removing has deleted the environment file")
+    run("dpkg", "--purge", "althing")
+    check(not ENVIRONMENT.exists(), "purging has left the keys in the environment file")
     check(any(Path("/var/lib/althing/data").iterdir()), "the data is gone")
-    print("removing the package stops the service, and keeps the data")
+    print("removing the package stops the service, and purging it keeps the data")
 
 
 def drop_in(name: str, settings: str) -> Path:

@@ -108,8 +108,8 @@ fn sources() -> Vec<Vec<Row>> { vec![
     ]),
     guarding("*Cargo.toml Cargo.lock", [
         gate("one-build", MIN).calls(one_build::check).on(Development).sharing(Background).guards(".cargo/ xtask/src/one_build.rs"),
-        gate("dependencies", 15 * S).calls(deny::policy).needs(&[CargoDeny]).guards("deny.toml"),
-        full("advisories", 10 * S).calls(deny::advisories).needs(&[CargoDeny, Advisories]).guards("deny.toml"),
+        gate("dependencies", 15 * S).calls(deny::policy).needs(&[CargoDeny]).guards("deny.toml clients/rust"),
+        full("advisories", 10 * S).calls(deny::advisories).needs(&[CargoDeny, Advisories]).guards("deny.toml clients/rust"),
     ]),
     vec![
         full("lint/shipped-cores", 2 * MIN).calls(lints::shipped_cores).sharing(Background)
@@ -351,6 +351,7 @@ fn shipped() -> Vec<Vec<Row>> { vec![
         full("package/training", 3 * MIN).runs("$training --percent 1 --althing $release"),
     ]),
     guarding("xtask/src/dist xtask/src/dist.rs xtask/src/package xtask/src/package.rs testing/e2e/packages", [
+        full("package/notices", 10 * S).calls(package::checks::licence_notices).needs(&[CargoDeny]).guards("Cargo.lock web/"),
         full("package/tarball", 5 * MIN).calls(package::checks::tarball).on(Development).on(Dist).needs(OF_SUITES),
         full("systemd", 5 * MIN).calls(package::checks::systemd).on(Dist)
             .needs(&[Root, IP, OPENSSL, Package("python3"), Package("systemd")]).guards("ops/systemd ops/debian ops/althing.yaml"),
@@ -380,11 +381,11 @@ fn published() -> Vec<Vec<Row>> { vec![
         evidence("evidence/comparison", 2 * MIN, Comparison),
     ]),
     guarding("docs/internals/reliability.md", [
-        evidence("evidence/sim", 15 * MIN, Campaign(Runner::Protocols)),
+        evidence("evidence/sim", 36 * MIN, Campaign(Runner::Protocols)),
         evidence("evidence/cluster", 15 * MIN, Campaign(Runner::Cluster)),
         evidence("evidence/nemesis", 17 * MIN, Campaign(Runner::Nemesis)).needs(&[Root]),
     ]),
     guarding("docs/reference/benchmarks.md", [
-        evidence("evidence/benchmarks", 30 * MIN, Benchmarks).needs(OF_PEERS).needs(&[Micromamba]),
+        evidence("evidence/benchmarks", 45 * MIN, Benchmarks).needs(OF_PEERS).needs(&[Micromamba]),
     ]),
 ] }

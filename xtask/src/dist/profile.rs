@@ -99,8 +99,10 @@ fn of_crate(name: &str) -> impl Fn(&str) -> bool {
 }
 
 /// A profile puts the codegen unit before a private function's symbol, and link-time optimisation may append a number.
+/// On macOS, `nm` prints one more underscore before every symbol.
 fn bare_symbol(name: &str) -> &str {
     let name = name.split_once(';').map_or(name, |(_, symbol)| symbol);
+    let name = name.strip_prefix('_').filter(|rest| rest.starts_with('_')).unwrap_or(name);
     name.split_once(".llvm.").map_or(name, |(symbol, _)| symbol)
 }
 
@@ -149,6 +151,12 @@ Total functions: 4";
                 .is_err()
         );
         assert!(profile().check_names(&["raft"], "").is_err());
+    }
+
+    #[test]
+    fn the_symbols_of_macos_are_recognised() {
+        let listed = "0010 t __ZN4raft6append17h01E\n0020 T __RNvCs1a_4pbft6commit\n";
+        assert!(profile().check_names(&["raft", "pbft"], listed).is_ok());
     }
 
     fn profile() -> Profile {

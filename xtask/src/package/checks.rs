@@ -2,11 +2,14 @@
 
 use std::process::Command;
 
+use anyhow::Context;
+
+use super::{LinuxPackages, Packages, image, notices};
 use crate::builds::{DIST, E2E};
 use crate::command::run;
 use crate::{needs, released};
 
-/// Checks the workflow that publishes the files.
+/// Checks the workflows that test the code and publish the files.
 ///
 /// # Errors
 /// actionlint finds a fault.
@@ -14,14 +17,25 @@ pub fn workflow() -> anyhow::Result<()> {
     run(&mut Command::new(needs::program("actionlint")))
 }
 
-/// Unpacks the tarball outside the checkout, and runs Patroni and its own copy of the tutorial on it.
+/// Generates the licence notices, which needs no build.
+///
+/// # Errors
+/// A library has no notice.
+pub fn licence_notices() -> anyhow::Result<()> {
+    notices::write(tempfile::tempdir()?.path())
+}
+
+/// Unpacks the packages outside the checkout, and checks their licence notices. Then runs Patroni and the tarball's own copy of the
+/// tutorial on the tarball's binary.
 ///
 /// # Errors
 /// A check fails.
 pub fn tarball() -> anyhow::Result<()> {
-    let tarball = super::run(Some(DIST.path()))?.tarball;
+    let Packages { tarball, linux } = super::run(Some(DIST.path()))?;
     let dir = tempfile::tempdir()?;
     run(Command::new("tar").arg("-xf").arg(tarball).args(["--strip-components=1", "-C"]).arg(dir.path()))?;
+    notices::check(&dir.path().join(notices::PLACE)).context("in the tarball")?;
+    linux.iter().try_for_each(check_notices)?;
     let althing = dir.path().join("bin/althing");
     run(Command::new(E2E.path()).args(["patroni", "--althing"]).arg(&althing))?;
     let docs = dir.path().join("share/doc/althing/docs");
@@ -37,7 +51,7 @@ pub fn tarball() -> anyhow::Result<()> {
 /// # Errors
 /// A check fails.
 pub fn systemd() -> anyhow::Result<()> {
-    run(script("unit.py").arg(super::run(Some(DIST.path()))?.deb))
+    run(script("unit.py").arg(linux_packages()?.deb))
 }
 
 /// Runs the Helm chart and the image on a real kubelet.
@@ -45,8 +59,21 @@ pub fn systemd() -> anyhow::Result<()> {
 /// # Errors
 /// A check fails.
 pub fn kubelet() -> anyhow::Result<()> {
-    let packages = super::run(Some(DIST.path()))?;
+    let packages = linux_packages()?;
     run(script("chart.py").args([packages.deb, packages.image]).args(["--released", released::PREVIOUS]))
+}
+
+fn linux_packages() -> anyhow::Result<LinuxPackages> {
+    super::run(Some(DIST.path()))?.linux.context("this check needs Linux")
+}
+
+fn check_notices(packages: &LinuxPackages) -> anyhow::Result<()> {
+    let of_deb = tempfile::tempdir()?;
+    run(Command::new("dpkg-deb").arg("--extract").arg(&packages.deb).arg(of_deb.path()))?;
+    notices::check(&of_deb.path().join("usr").join(notices::PLACE)).context("in the .deb")?;
+    let of_image = tempfile::tempdir()?;
+    image::unpack(&packages.image, of_image.path())?;
+    notices::check(&of_image.path().join("usr").join(notices::PLACE)).context("in the image")
 }
 
 fn script(name: &str) -> Command {

@@ -1,7 +1,7 @@
 //! The container image, as an OCI archive. It needs no container engine and no base image.
 //!
-//! Its one layer holds the binary, the shared libraries that it was linked against, and Mozilla's CA certificates. The user, the
-//! command and the other settings are those of the Containerfile, so both images run alike. The same files give the same digest.
+//! Its one layer holds the binary, its licence notices, the shared libraries that it was linked against, and Mozilla's CA certificates.
+//! The user, the command and the other settings are those of the Containerfile, so both images run alike. The same files give the same digest.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -11,7 +11,7 @@ use std::process::Command;
 use anyhow::{Context, bail, ensure};
 use serde_json::{Map, Value, json};
 
-use super::{VERSION, install};
+use super::{VERSION, install, notices};
 use crate::command::{output, root, run, sha256};
 
 /// The name under which `docker load` and `ctr images import` store the image.
@@ -33,16 +33,16 @@ const GLIBC_MIN: (u32, u32) = (2, 34);
 /// Keeps the build's time, user and order of files out of an archive.
 const REPRODUCIBLE: [&str; 4] = ["--sort=name", "--mtime=@0", "--numeric-owner", "--format=gnu"];
 
-/// Writes the image of `binary`, which needs `glibc`, to `archive`.
+/// Writes the image of the tree installed below `prefix`, whose binary needs `glibc`, to `archive`.
 ///
 /// # Errors
 /// The build machine is not Debian 12, Ubuntu 22.04 or a later one, or the binary needs an unknown library.
-pub fn build(binary: &Path, glibc: (u32, u32), archive: &Path) -> anyhow::Result<()> {
+pub fn build(prefix: &Path, glibc: (u32, u32), archive: &Path) -> anyhow::Result<()> {
     ensure!(glibc >= GLIBC_MIN, "the image needs a binary that was linked against glibc 2.34 or later");
     let settings = Settings::parse(&fs::read_to_string(root().join("Containerfile"))?)?;
     let scratch = tempfile::tempdir()?;
     let (files, layer) = (scratch.path().join("files"), scratch.path().join("layer.tar"));
-    stage(binary, &settings, &files)?;
+    stage(prefix, &settings, &files)?;
     pack_layer(&files, &settings, &layer)?;
     let layout = scratch.path().join("layout");
     write_layout(&layer, &settings, &layout)?;
@@ -52,6 +52,18 @@ pub fn build(binary: &Path, glibc: (u32, u32), archive: &Path) -> anyhow::Result
         "manifest.json",
         "oci-layout",
     ]))
+}
+
+/// Unpacks the files of the image `archive` into `dir`.
+///
+/// # Errors
+/// It is not an image that [`build`] wrote.
+pub fn unpack(archive: &Path, dir: &Path) -> anyhow::Result<()> {
+    let layout = tempfile::tempdir()?;
+    run(Command::new("tar").arg("-xf").arg(archive).arg("-C").arg(layout.path()))?;
+    let manifest: Value = serde_json::from_slice(&fs::read(layout.path().join("manifest.json"))?)?;
+    let layer = manifest[0]["Layers"][0].as_str().context("the image has no layer")?;
+    run(Command::new("tar").arg("-xf").arg(layout.path().join(layer)).arg("-C").arg(dir))
 }
 
 /// What the last stage of the Containerfile says about running the image.
@@ -105,7 +117,8 @@ impl Settings {
 }
 
 /// Lays out the image's files below `files`.
-fn stage(binary: &Path, settings: &Settings, files: &Path) -> anyhow::Result<()> {
+fn stage(prefix: &Path, settings: &Settings, files: &Path) -> anyhow::Result<()> {
+    let binary = &prefix.join("bin/althing");
     let put = |path: &str, contents: &[u8], mode| install(&files.join(relative(path)), contents, mode);
     let read = |path: &str| fs::read(path).with_context(|| format!("the image needs {path}"));
     put(settings.entrypoint.first().context("ENTRYPOINT is empty")?, &fs::read(binary)?, 0o755)?;
@@ -119,6 +132,9 @@ fn stage(binary: &Path, settings: &Settings, files: &Path) -> anyhow::Result<()>
     put("/etc/group", format!("root:x:0:\nalthing:x:{gid}:\n").as_bytes(), 0o644)?;
     put("/etc/nsswitch.conf", b"hosts: files dns\n", 0o644)?;
     put("/usr/share/doc/althing/copyright", &fs::read(root().join("LICENSE"))?, 0o644)?;
+    run(Command::new("cp")
+        .arg("-R")
+        .args([prefix.join(notices::PLACE), files.join("usr").join(notices::PLACE)]))?;
     // Scanners for vulnerabilities look for the distribution and its packages in these places.
     put("/etc/os-release", &read("/etc/os-release")?, 0o644)?;
     for (package, _) in PACKAGES {
