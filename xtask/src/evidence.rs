@@ -37,7 +37,7 @@ use crate::{command, tasks};
 const CAMPAIGN_MINUTES_MAX: u32 = 15;
 
 #[derive(Args)]
-#[command(group = ArgGroup::new("built").args(["althing", "programs"]).multiple(true).requires("commit"))]
+#[command(group = ArgGroup::new("built").args(["althing", "plain", "programs"]).multiple(true).requires("commit"))]
 pub struct EvidenceArgs {
     /// Only these parts [default: all that have not passed at this commit]
     #[arg(value_parser = PossibleValuesParser::new(Part::all().map(Part::name)))]
@@ -45,13 +45,16 @@ pub struct EvidenceArgs {
     /// Test this optimised build, instead of making the package's binary
     #[arg(long, value_name = "FILE")]
     althing: Option<PathBuf>,
-    /// Build nothing, and take althing, e2e, sim-cluster, nemesis, bench and stock-client from here, as far as they are needed
+    /// Compare the benchmarks with this plain build of the same commit, instead of running `cargo build --release`
+    #[arg(long, value_name = "FILE")]
+    plain: Option<PathBuf>,
+    /// Build nothing, and take althing, althing-plain, e2e, sim-cluster, nemesis, bench and stock-client from here, as far as they are needed
     #[arg(long, value_name = "DIR")]
     programs: Option<PathBuf>,
     /// The commit that the given althing was built from; for the part `cluster`, the given sim-cluster
     #[arg(long, requires = "built")]
     commit: Option<String>,
-    /// How long each campaign runs
+    /// The longest that a campaign runs. In `sim`, each protocol is a campaign of five minutes or less
     #[arg(long, default_value_t = CAMPAIGN_MINUTES_MAX, value_parser = value_parser!(u32).range(1..=i64::from(CAMPAIGN_MINUTES_MAX)))]
     minutes: u32,
 }
@@ -121,7 +124,14 @@ pub fn run(args: &EvidenceArgs) -> anyhow::Result<()> {
 /// As [`run`].
 pub fn run_row(row: &'static Row) -> anyhow::Result<()> {
     let parts = vec![Part::of(row).expect("it is a row of the evidence").name().to_owned()];
-    run(&EvidenceArgs { parts, althing: None, programs: None, commit: None, minutes: CAMPAIGN_MINUTES_MAX })
+    run(&EvidenceArgs {
+        parts,
+        althing: None,
+        plain: None,
+        programs: None,
+        commit: None,
+        minutes: CAMPAIGN_MINUTES_MAX,
+    })
 }
 
 fn run_and_save(part: Part, commit: String, programs: &Programs, minutes: u32) -> anyhow::Result<()> {
@@ -183,7 +193,7 @@ impl Part {
         let drivers: &[Program] = match self.method {
             Method::Suite(suite) => suite.programs(),
             Method::Campaign(campaigns::Runner::Nemesis) => &[Program::Nemesis],
-            Method::Benchmarks => &[Program::Bench, Program::StockClient],
+            Method::Benchmarks => &[Program::Plain, Program::Bench, Program::StockClient],
             Method::Campaign(_) | Method::Comparison => &[],
         };
         [&[self.server()], drivers].concat()
@@ -203,7 +213,9 @@ fn benchmarks(programs: &Programs, commit: &str) -> anyhow::Result<Outcome> {
     command::run(
         tasks::bench_command(programs.path(Program::Bench))?
             .args(["peers", "--save", "--commit", abbreviated(commit), "--althing"])
-            .arg(programs.path(Program::Althing)),
+            .arg(programs.path(Program::Althing))
+            .arg("--baseline")
+            .arg(programs.path(Program::Plain)),
     )?;
     Ok(Outcome { has_passed: true, ..Outcome::default() })
 }
@@ -228,6 +240,8 @@ mod tests {
             ("cluster --programs p --commit c", true),
             ("--programs p --althing a --commit c", true),
             ("--althing a", false),
+            ("benchmarks --althing a --plain b --commit c", true),
+            ("--plain b", false),
             ("--programs p", false),
             ("--commit c", false),
             ("--minutes 16", false),

@@ -98,7 +98,10 @@ pub fn extent(kind: Kind, campaigns: &[&Campaign]) -> String {
         .filter(|(count, _)| *count > 0)
         .map(|(count, unit)| format!("{} {unit}", grouped(*count)));
     let hours = (sum.cluster_hours > 0.0).then(|| format!("{} of cluster time", time(sum.cluster_hours)));
-    format!("{}, run in {:.0} min", counts.chain(hours).collect::<Vec<_>>().join(", "), sum.real_minutes)
+    let seconds = (sum.real_minutes * 60.0).round();
+    let elapsed =
+        if seconds < 60.0 { format!("{seconds} s") } else { format!("{:.0} min", sum.real_minutes) };
+    format!("{}, run in {elapsed}", counts.chain(hours).collect::<Vec<_>>().join(", "))
 }
 
 fn current_totals() -> anyhow::Result<Totals> {

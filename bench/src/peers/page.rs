@@ -163,9 +163,13 @@ fn setup(results: &Results) -> String {
     let Results { build, baseline, machine, extent, rows } = results;
     let commit = build.commit.as_ref().map(|it| format!(", at commit `{it}`")).unwrap_or_default();
     let mut text = format!("All figures are of **Althing {}**{commit}.", build.version);
+    if build.is_profile_guided {
+        text += " It is the profile-guided build that the packages have.";
+    }
     if let Some(baseline) = baseline {
-        text +=
-            &format!(" The baseline is another binary, of Althing {}, in the same run.", baseline.version);
+        let kind =
+            if baseline.is_profile_guided { "profile-guided build" } else { "plain build (`cargo install`)" };
+        text += &format!(" The baseline is a {kind} of Althing {}, in the same run.", baseline.version);
     }
     text += &format!(
         "\nServers and clients shared {machine}.\nUnless the method says otherwise, a figure is the median of {} rounds of {} s.\n",
@@ -343,6 +347,17 @@ mod tests {
             text.ends_with(
                 "| SET | Valkey | 10.0 | 20.0 | **1.90** (1.80–2.00) | 40.0 | 0.60 (0.50–0.70) |\n"
             ),
+            "{text}"
+        );
+    }
+
+    #[test]
+    fn two_builds_of_one_version_are_told_apart() {
+        let mut both = Results { baseline: Some(results("b", Vec::new()).build), ..results("a", Vec::new()) };
+        both.build.is_profile_guided = true;
+        let text = setup(&both);
+        assert!(
+            text.contains("It is the profile-guided") && text.contains("baseline is a plain build"),
             "{text}"
         );
     }

@@ -2,10 +2,11 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 use anyhow::{Context, ensure};
 use cluster::Identity;
-use cluster::tools::Althing;
+use cluster::tools::{self, Althing};
 use serde::{Deserialize, Serialize};
 
 use super::Part;
@@ -27,6 +28,8 @@ pub struct Results {
 pub struct Build {
     pub version: String,
     pub commit: Option<String>,
+    #[serde(default)]
+    pub is_profile_guided: bool,
     /// Of the file, to tell whether a later run measures the same one.
     sha256: Option<String>,
 }
@@ -77,7 +80,9 @@ impl Build {
     pub fn of(althing: &Althing, commit: Option<String>) -> anyhow::Result<Build> {
         let identity = Identity::of(&althing.binary)?;
         eprintln!("measuring {identity}");
-        Ok(Build { version: identity.version, commit, sha256: Some(identity.sha256) })
+        let is_profile_guided =
+            tools::run(Command::new(&althing.binary).arg("version"))?.contains("profile-guided");
+        Ok(Build { version: identity.version, commit, is_profile_guided, sha256: Some(identity.sha256) })
     }
 }
 
@@ -178,7 +183,12 @@ pub mod tests {
     }
 
     pub fn results(digest: &str, rows: Vec<Row>) -> Results {
-        let build = Build { version: "1.0.0".to_owned(), commit: None, sha256: Some(digest.to_owned()) };
+        let build = Build {
+            version: "1.0.0".to_owned(),
+            commit: None,
+            is_profile_guided: false,
+            sha256: Some(digest.to_owned()),
+        };
         Results { build, baseline: None, machine: Machine::default(), extent: Extent::default(), rows }
     }
 

@@ -16,6 +16,12 @@ use crate::{ledger, simulation};
 /// More than `althing sim` runs in a campaign, which the clock ends.
 const SEEDS_MAX: &str = "1000000000";
 
+/// How long each consensus protocol runs.
+const CONSENSUS_MINUTES: u32 = 5;
+
+/// How long each of the simulator's other protocols runs.
+const ALGORITHM_MINUTES: u32 = 1;
+
 /// The exit code of `althing sim` when it has found nothing until it was interrupted.
 const INTERRUPTED: i32 = 130;
 
@@ -70,17 +76,14 @@ impl Runner {
     }
 }
 
-/// Every protocol gets the same share of the time.
-fn protocols(althing: &Path, commit: &str, minutes: u32) -> anyhow::Result<bool> {
-    let consensus = simulation::PROTOCOLS.into_iter().map(|protocol| vec![protocol, "--buggify"]);
-    let runs: Vec<_> = consensus.chain(simulation::ALGORITHMS.iter().map(|name| vec![*name])).collect();
-    let seconds = format!("{:.1}", f64::from(minutes) * 60.0 / runs.len() as f64);
+/// Each protocol is a campaign of its own.
+fn protocols(althing: &Path, commit: &str, minutes_max: u32) -> anyhow::Result<bool> {
     let mut has_passed = true;
-    for run in runs {
+    for (run, minutes) in protocol_runs(minutes_max) {
         println!("{}:", run[0]);
         let line = tempfile::NamedTempFile::new()?;
         let status = Command::new("timeout")
-            .args(["--foreground", "--preserve-status", "--signal=INT", &seconds])
+            .args(["--foreground", "--preserve-status", "--signal=INT", &format!("{minutes}m")])
             .arg(althing)
             .args(["sim", "--seeds", SEEDS_MAX, "--from", &fresh_seed()?, "--protocol"])
             .args(run)
@@ -93,6 +96,14 @@ fn protocols(althing: &Path, commit: &str, minutes: u32) -> anyhow::Result<bool>
         has_passed &= is_clean && status.code() == Some(INTERRUPTED);
     }
     Ok(has_passed)
+}
+
+/// The arguments of each run from the protocol's name on, and its minutes.
+fn protocol_runs(minutes_max: u32) -> impl Iterator<Item = (Vec<&'static str>, u32)> {
+    let consensus =
+        simulation::PROTOCOLS.into_iter().map(|name| (vec![name, "--buggify"], CONSENSUS_MINUTES));
+    let others = simulation::ALGORITHMS.iter().map(|name| (vec![*name], ALGORITHM_MINUTES));
+    consensus.chain(others).map(move |(run, minutes)| (run, minutes.min(minutes_max)))
 }
 
 fn cluster(sim_cluster: &Path, commit: &str, minutes: u32) -> anyhow::Result<bool> {
@@ -178,6 +189,15 @@ mod tests {
 warning: seed 7 is still running
 {"seed":7,"simulated_seconds":900.0,"failure":{"check":"liveness","detail":"…"},"replay":"again"}
 "#;
+
+    #[test]
+    fn each_consensus_protocol_gets_five_minutes_unless_the_limit_is_lower() {
+        let minutes = |name, limit| protocol_runs(limit).find(|(run, _)| run[0] == name).unwrap().1;
+        for name in simulation::PROTOCOLS {
+            assert_eq!([minutes(name, 15), minutes(name, 2)], [5, 2]);
+        }
+        assert_eq!(minutes("swim", 15), 1);
+    }
 
     #[test]
     fn the_seeds_of_whole_servers_make_one_line_of_the_ledger() {

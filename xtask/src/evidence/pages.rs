@@ -3,12 +3,12 @@
 use std::fs;
 
 use anyhow::{Context, ensure};
-use report::campaign::Campaign;
+use report::campaign::{Campaign, Kind};
 
 use super::results::{Record, Results, abbreviated};
 use super::{Method, Part, comparison, figures};
 use crate::command::root;
-use crate::{ledger, parts};
+use crate::{ledger, parts, simulation};
 
 /// Computes the text between a page's markers.
 type Section = fn(&Results, &[Campaign]) -> String;
@@ -92,7 +92,10 @@ fn campaigns(results: &Results, ledger: &[Campaign]) -> String {
             let is_own = |line: &&Campaign| line.kind == runner.kind() && results.is_current(line);
             let lines: Vec<&Campaign> = ledger.iter().filter(is_own).collect();
             let failures: usize = lines.iter().map(|line| line.failures.len()).sum();
-            let extent = ledger::extent(runner.kind(), &lines);
+            let extent = match runner.kind() {
+                Kind::Sim => "the campaigns of the next table".to_owned(),
+                kind => ledger::extent(kind, &lines),
+            };
             match failures {
                 _ if lines.is_empty() => FAILED.to_owned(),
                 0 if record.outcome.has_passed => format!("No failure in {extent}"),
@@ -102,7 +105,30 @@ fn campaigns(results: &Results, ledger: &[Campaign]) -> String {
         });
     }
     let open: usize = ledger.iter().map(|line| line.open().count()).sum();
-    format!("{table}\n\nOpen failures in the whole ledger, of any commit: {open}.")
+    let protocols = protocols(results, ledger);
+    format!("{table}\n\n{protocols}\n\nOpen failures in the whole ledger, of any commit: {open}.")
+}
+
+/// The simulator's counts have no total: the protocols with cheap seeds would hide how few the others ran.
+fn protocols(results: &Results, ledger: &[Campaign]) -> String {
+    let mut table = "| simulated protocol | what ran | failures |\n|---|---|---|".to_owned();
+    let current = ledger.iter().filter(|line| line.kind == Kind::Sim && results.is_current(line));
+    let mut names = [&simulation::PROTOCOLS[..], simulation::ALGORITHMS].concat();
+    for line in current.clone() {
+        if !names.contains(&line.protocol.as_str()) {
+            names.push(&line.protocol);
+        }
+    }
+    for name in names {
+        let lines: Vec<&Campaign> = current.clone().filter(|line| line.protocol == name).collect();
+        let failures: usize = lines.iter().map(|line| line.failures.len()).sum();
+        table += &if lines.is_empty() {
+            format!("\n| `{name}` | Not run | |")
+        } else {
+            format!("\n| `{name}` | {} | {failures} |", ledger::extent(Kind::Sim, &lines))
+        };
+    }
+    table
 }
 
 fn compared(results: &Results) -> String {
@@ -126,7 +152,7 @@ fn row(title: &str, part: Part, results: &Results, result: impl Fn(&Record) -> S
 
 #[cfg(test)]
 mod tests {
-    use report::campaign::{Begun, Cases, Failed, Kind};
+    use report::campaign::{Begun, Cases, Failed};
     use serde_json::json;
 
     use super::*;
@@ -171,6 +197,22 @@ mod tests {
         );
         assert!(page(false, &[clean]).contains("| **Failed**: the last run broke off"));
         assert!(page(true, &[]).contains("| **Failed** |"));
+    }
+
+    #[test]
+    fn no_total_hides_how_few_seeds_a_protocol_ran() {
+        let line = |protocol: &str, count, real_minutes| Campaign {
+            commit: "0123456789".to_owned(),
+            protocol: protocol.to_owned(),
+            cases: Cases { from: 0, count },
+            real_minutes,
+            ..Campaign::ended(Kind::Sim, &Begun::now())
+        };
+        let lines = [line("raft", 25, 5.0), line("2pc", 5000, 0.1)];
+        let text = campaigns(&results("sim", true, &json!({})), &lines);
+        assert!(text.contains("| `raft` | 25 seeds, run in 5 min | 0 |\n| `zab` | Not run | |"), "{text}");
+        assert!(text.contains("| `2pc` | 5,000 seeds, run in 6 s | 0 |"), "{text}");
+        assert!(!text.contains("5,025"), "{text}");
     }
 
     #[test]
