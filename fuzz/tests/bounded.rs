@@ -12,8 +12,9 @@ use fuzz::{TARGETS, Target};
 use mutate::mutation;
 use types::Rng;
 
-/// Mutations of a target's corpus; debug builds of all targets together take well under a minute.
-const MUTATIONS: u64 = 2000;
+/// Mutations of a target's corpus, in its own test and in the long test of all targets.
+const MUTATIONS_SHORT: u64 = 250;
+const MUTATIONS_LONG: u64 = 2000;
 
 /// Longer ones find the same, slower.
 const LEN_MAX: usize = 2048;
@@ -23,7 +24,7 @@ macro_rules! targets {
         $(
             #[test]
             fn $name() {
-                check(stringify!($name));
+                check(stringify!($name), MUTATIONS_SHORT);
             }
         )*
         const TESTED: &[&str] = &[$(stringify!($name)),*];
@@ -39,6 +40,14 @@ targets! {
     log_description log_sector log_files log_mutations log_batches kv_command kv_keys kv_values
     kv_apply kv_queries kv_checkpoint grpc_body grpc_request proc_files config_file serve_flags initial_cluster
     urls txn_syntax option_values
+}
+
+#[test]
+#[ignore = "slow; `cargo xtask check fuzz` runs it"]
+fn every_target_survives_many_mutations() {
+    for name in TESTED {
+        check(name, MUTATIONS_LONG);
+    }
 }
 
 #[test]
@@ -65,7 +74,7 @@ fn the_memory_of_a_target_is_counted() {
     assert_eq!(excess(&greedy, &[0; 101]), Some((101_000, 100 + 101 * 999)));
 }
 
-fn check(name: &str) {
+fn check(name: &str, mutations: u64) {
     let target = TARGETS.iter().find(|target| target.name == name).expect("it is in the table");
     let corpus: Vec<_> =
         corpus(name).iter().map(|file| fs::read(file).expect("a file of the corpus")).collect();
@@ -73,7 +82,7 @@ fn check(name: &str) {
     for input in &corpus {
         attempt(target, input);
     }
-    for seed in 0..MUTATIONS {
+    for seed in 0..mutations {
         attempt(target, &mutation(&mut Rng::keyed(seed, &[1]), &corpus, LEN_MAX));
     }
 }

@@ -22,11 +22,11 @@ const TEST_WORDS: [&str; 6] = ["test", "tests", "testing", "mock", "fuzzing", "a
 /// A package with its version, and the features that a selection gives it.
 type Resolved = BTreeSet<(String, String)>;
 
-/// Checks the manifests, and then what Cargo really compiles.
+/// Checks the manifests.
 ///
 /// # Errors
 /// Names each library that some command would compile again, and each feature for tests that the release would have.
-pub fn check() -> anyhow::Result<()> {
+pub fn check_features() -> anyhow::Result<()> {
     let server = resolve(&["--package", "althing", "--edges", "normal,build"])?;
     let least = resolve(&["--package", HACK, "--edges", "normal,build"])?;
     let most = resolve(&["--workspace", "--edges", "normal,build,dev"])?;
@@ -35,7 +35,14 @@ pub fn check() -> anyhow::Result<()> {
         packages_without_hack()?.iter().map(|name| format!("{name} needs {HACK} as a dev-dependency")),
     );
     ensure!(faults.is_empty(), "{}", faults.join("\n"));
+    Ok(())
+}
 
+/// Checks what Cargo really compiles, for which it builds every program.
+///
+/// # Errors
+/// Names each file of the server's build that the tests or the harnesses do not reuse.
+pub fn check_reuse() -> anyhow::Result<()> {
     let first = artifacts(&["build"])?;
     for command in [&["test", "--workspace", "--no-run"][..], &["build", "--workspace", "--bins"]] {
         let unused: Vec<String> = first.difference(&artifacts(command)?).cloned().collect();

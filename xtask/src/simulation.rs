@@ -14,9 +14,9 @@ use crate::command;
 pub const PROTOCOLS: [&str; 5] = ["raft", "zab", "vsr", "multipaxos", BYZANTINE];
 const BYZANTINE: &str = "pbft";
 
-/// For the development build, where a seed takes about ten times as long.
+/// For the development build, where a seed takes over ten times as long. [`SOME`] starts with the same seeds.
 const FEW: SeedBudget =
-    SeedBudget { default_protocol: 150, other_protocols: 75, byzantine: 30, algorithms: 100 };
+    SeedBudget { default_protocol: 30, other_protocols: 15, byzantine: 4, algorithms: 10 };
 
 const SOME: SeedBudget =
     SeedBudget { default_protocol: 500, other_protocols: 300, byzantine: 200, algorithms: 100 };

@@ -1,4 +1,4 @@
-//! Replays every planted bug with a seed that is known to catch it: the bug bank's share of the gate.
+//! Replays every planted bug with a seed that is known to catch it.
 //!
 //! A change to the simulator or a core can change what a seed does. `--update` then searches for new seeds, and rewrites
 //! `known_seeds.txt`. Bugs that a regression test plants have no seed.

@@ -15,6 +15,7 @@ use event_schema::{Kind, Reader};
 use watchdog::Watchdog;
 
 #[test]
+#[ignore = "slow; `cargo xtask check cluster/replay` runs it"]
 fn a_seed_with_logins_and_tls_holds_with_one_hash_in_two_processes() {
     let dir = tempfile::tempdir().unwrap();
     let (code, output) = run(dir.path(), "--seed 11 --service etcd --service memcached --twice");

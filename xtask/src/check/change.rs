@@ -66,18 +66,20 @@ impl Change {
         Ok(Change { files, crates, workspace })
     }
 
-    /// The gate's rows that guard it, and the rows of any tier that can be limited to it.
+    /// The quick rows that guard it, and the rows of any tier that can be limited to it.
     pub fn selection(&self) -> Vec<Selected> {
         let select = |row: &'static Row| match row.narrow {
             Some(narrow) => narrow(self).map(|scope| Selected { row, scope }),
-            None => (row.tier == Tier::Gate && self.is_guarded_by(row)).then(|| row.whole()),
+            None => (row.is_quick && self.is_guarded_by(row)).then(|| row.whole()),
         };
         TABLE.iter().filter_map(select).collect()
     }
 
     pub fn print_left_out(&self) {
-        let rows: Vec<&Row> =
-            TABLE.iter().filter(|row| row.tier == Tier::Full && self.is_guarded_by(row)).collect();
+        let rows: Vec<&Row> = TABLE
+            .iter()
+            .filter(|row| row.tier == Tier::Full && !row.is_quick && self.is_guarded_by(row))
+            .collect();
         if !rows.is_empty() {
             let names: Vec<&str> = rows.iter().map(|row| row.name).collect();
             let time = duration(rows.iter().map(|row| row.seconds).sum());

@@ -124,7 +124,6 @@ pub fn execute(name: &str, scope: Vec<String>) -> anyhow::Result<ExitCode> {
 mod tests {
     use super::*;
     use crate::check::named;
-    use crate::check::row::Tier;
 
     /// The jobs that run together on two lanes, if all take the same time.
     fn rounds(names: &[&str]) -> Vec<String> {
@@ -169,8 +168,8 @@ mod tests {
     }
 
     #[test]
-    fn the_gate_builds_one_server() {
-        for row in TABLE.iter().filter(|row| row.tier == Tier::Gate) {
+    fn the_gate_and_the_quick_rows_build_one_server() {
+        for row in TABLE.iter().filter(|row| row.is_quick) {
             let is_cheap =
                 |build: &Build| matches!(build, Build::Development | Build::Tests | Build::Harness(_));
             assert!(row.whole().builds().iter().all(is_cheap), "{}", row.name);

@@ -22,6 +22,8 @@ pub struct Row {
     pub steps: Vec<Step>,
     /// Crates by name, files and folders (with a `/` or a `.`), and endings (`*.py`).
     pub guards: Vec<&'static str>,
+    /// Whether `--changed` runs it when it guards the change.
+    pub is_quick: bool,
     pub narrow: Option<Narrow>,
     /// Whether its output also goes to the terminal.
     pub is_shown: bool,
@@ -79,6 +81,7 @@ pub fn gate(name: &'static str, seconds: u64) -> Row {
         sharing: Sharing::Lane,
         steps: Vec::new(),
         guards: Vec::new(),
+        is_quick: true,
         narrow: None,
         is_shown: false,
         needs: Vec::new(),
@@ -87,8 +90,13 @@ pub fn gate(name: &'static str, seconds: u64) -> Row {
     }
 }
 
+/// A row of the full tier that is short enough for `--changed`, but for which the gate has no time.
+pub fn quick(name: &'static str, seconds: u64) -> Row {
+    Row { tier: Tier::Full, ..gate(name, seconds) }
+}
+
 pub fn full(name: &'static str, seconds: u64) -> Row {
-    Row { tier: Tier::Full, sharing: Sharing::Alone, ..gate(name, seconds) }
+    Row { is_quick: false, sharing: Sharing::Alone, ..quick(name, seconds) }
 }
 
 pub fn evidence(name: &'static str, seconds: u64, method: Method) -> Row {

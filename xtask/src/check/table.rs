@@ -1,6 +1,7 @@
 //! The table of all checks. The gate, the full run, the evidence and the checks of a change are selections from it.
 //!
 //! A row starts with its tier, its name, and about how long it takes on two cores once it is built.
+//! A `quick` row is in the full tier, and `--changed` runs it too.
 //!
 //! | then | says |
 //! |---|---|
@@ -8,14 +9,14 @@
 //! | `on` | A build that it needs without naming it in a command |
 //! | `needs` | What the machine must have. Every suite of `e2e` also gets [`OF_SUITES`] |
 //! | `guards`, `guarding` | The crates, paths and file endings whose change calls for it. A suite also guards its own sources |
-//! | `sharing` | What may run beside it. By default a row of the gate takes one lane, and any other runs alone |
+//! | `sharing` | What may run beside it. By default a `gate` or `quick` row takes one lane, and any other runs alone |
 
 use std::sync::LazyLock;
 
 use super::audit;
 use super::change::Change;
 use super::row::Sharing::{AllLanes, Background, FixedPorts};
-use super::row::{Row, evidence, full, gate, guarding};
+use super::row::{Row, evidence, full, gate, guarding, quick};
 use crate::builds::Build::{Development, Dist, Release, Simulator, Tests};
 use crate::builds::PLANTED_SERVER;
 use crate::evidence::Method::{Benchmarks, Campaign, Comparison, Suite};
@@ -58,23 +59,28 @@ pub static TABLE: LazyLock<Vec<Row>> = LazyLock::new(|| {
 #[rustfmt::skip]
 fn simulations() -> Vec<Vec<Row>> { vec![
     guarding("crates/base crates/consensus crates/simulation etcd-machine state-machine sim-campaigns", [
-        gate("bugbank/known-seeds", 30 * S).runs("$known-seeds").sharing(Background),
+        quick("bugbank/known-seeds", 2 * MIN).runs("$known-seeds").sharing(Background),
         full("bugbank/search", 30 * MIN).runs("$bugbank 3000 5"),
         full("bugbank/exploration", 5 * MIN).runs("$explorebank"),
+        full("simulator/long-tests", MIN).runs("cargo test -p sim-consensus -- --ignored"),
+    ]),
+    guarding("checker", [
+        quick("simulator/checkers", 25 * S).runs("cargo test -p checker -- --ignored").sharing(Background),
     ]),
     guarding("crates/base crates/consensus crates/algorithms crates/machines crates/simulation sim-cli", [
-        gate("seeds/short", 4 * MIN).calls(simulation::check_few_seeds).on(Development).sharing(Background),
+        gate("seeds/short", MIN).calls(simulation::check_few_seeds).on(Development).sharing(Background),
         full("seeds/medium", 80 * S).calls(simulation::check_some_seeds).on(Simulator),
         full("seeds/long", 30 * MIN).calls(simulation::check_many_seeds).on(Simulator),
     ]),
     guarding("sim-algorithms", [
-        full("bugbank/algorithms", MIN).runs("cargo test -p sim-algorithms -- --ignored --nocapture"),
+        full("bugbank/algorithms", MIN).runs("cargo test -p sim-algorithms -- --ignored --nocapture").guards("crates/algorithms"),
         full("seeds/attacks", 5 * MIN).calls(simulation::check_attacks).on(Simulator).guards("proof-of-work"),
         full("seeds/eventual", 5 * MIN).runs("$sim --protocol eventual --seeds 5000")
             .runs("cargo test -p anti-entropy -- --ignored --nocapture").guards("anti-entropy"),
     ]),
     guarding("crates/runtime crates/stores crates/frontends crates/recovery crates/server sim-cluster sim-env workloads", [
         full("cluster/services", 20 * MIN).runs("$sim-cluster --seeds 100 --all-services --twice"),
+        full("cluster/replay", 80 * S).runs("cargo test -p sim-cluster -- --ignored"),
         full("cluster/bucket", 2 * MIN).runs("$sim-cluster --seeds 6 --bucket"),
         full("cluster/attrition", 5 * MIN).runs("$sim-cluster --seeds 5 --all-services --attrition"),
         full("cluster/lasting", 10 * MIN).runs("$sim-cluster --seeds 45 --lasting"),
@@ -97,7 +103,7 @@ fn simulations() -> Vec<Vec<Row>> { vec![
 #[rustfmt::skip]
 fn sources() -> Vec<Vec<Row>> { vec![
     guarding("*.rs *.toml Cargo.lock", [
-        gate("tests", 14 * MIN).runs("cargo test --no-fail-fast").scoped("--workspace", Change::packages)
+        gate("tests", 12 * MIN).runs("cargo test --no-fail-fast").scoped("--workspace", Change::packages)
             .on(Development).on(Tests).sharing(AllLanes).shown(),
         gate("lint/format", 30 * S).runs("cargo fmt --all --check"),
         // The features add the programs that `cargo test` leaves out.
@@ -107,7 +113,8 @@ fn sources() -> Vec<Vec<Row>> { vec![
         gate("table/rows", 2 * S).calls(audit::rows),
     ]),
     guarding("*Cargo.toml Cargo.lock", [
-        gate("one-build", MIN).calls(one_build::check).on(Development).sharing(Background).guards(".cargo/ xtask/src/one_build.rs"),
+        gate("one-build/features", 5 * S).calls(one_build::check_features).sharing(Background).guards(".cargo/ xtask/src/one_build.rs"),
+        quick("one-build/reuse", MIN).calls(one_build::check_reuse).on(Development).sharing(Background).guards(".cargo/ xtask/src/one_build.rs"),
         gate("dependencies", 15 * S).calls(deny::policy).needs(&[CargoDeny]).guards("deny.toml clients/rust"),
         full("advisories", 10 * S).calls(deny::advisories).needs(&[CargoDeny, Advisories]).guards("deny.toml clients/rust"),
     ]),
@@ -122,7 +129,8 @@ fn sources() -> Vec<Vec<Row>> { vec![
         full("proto-codegen", MIN).runs("cargo test -p proto-codegen --features generate").sharing(Background)
             .guards("etcd-proto proto-codegen"),
         full("portable", 10 * MIN).runs("cargo test -p node --features os/portable --test failures --test rebuild").guards("os disk"),
-        full("fuzz", 10 * MIN).calls(fuzz::briefly).needs(&[CXX]).guards("fuzz crates/base crates/consensus crates/wire"),
+        full("fuzz", 11 * MIN).runs("cargo test -p fuzz -- --ignored").calls(fuzz::briefly).needs(&[CXX])
+            .guards("fuzz crates/base crates/consensus crates/wire"),
     ],
     vec![
         gate("docs/claims", 5 * S).calls(docs::check).guards("*.rs docs/ reliability/"),
@@ -140,7 +148,7 @@ fn sources() -> Vec<Vec<Row>> { vec![
 #[rustfmt::skip]
 fn etcd() -> Vec<Vec<Row>> { vec![
     guarding("etcd-machine etcd-store etcd-port etcd-proto rpc", [
-        gate("etcdctl/secure", 2 * MIN).runs("$e2e etcdctl --secure").sharing(FixedPorts).guards("tls docs/reference/etcd-compatibility.md"),
+        quick("etcdctl/secure", 2 * MIN).runs("$e2e etcdctl --secure").sharing(FixedPorts).guards("tls docs/reference/etcd-compatibility.md"),
         full("etcdctl/pbft", 2 * MIN).runs("$e2e etcdctl --consensus pbft --proxied").guards("pbft bft-proxy"),
         full("differential", 3 * MIN).runs("$e2e differential"),
         full("import", 3 * MIN).runs("$e2e import").guards("migrate bbolt"),
@@ -176,7 +184,7 @@ fn redis() -> Vec<Vec<Row>> { vec![
         full("speed/bullmq", 3 * MIN).runs("$e2e redis bullmq --althing $release --baseline $latest").needs(&[NPM]),
     ]),
     guarding("memcached-port redis-machine redis-store testing/e2e/clients/python_pymemcache.py", [
-        gate("memcached/smoke", 30 * S).runs("$e2e memcached").needs(&[MEMCCAPABLE]),
+        quick("memcached/smoke", 30 * S).runs("$e2e memcached").needs(&[MEMCCAPABLE]),
         full("memcached/all", MIN).runs("$e2e memcached --all").needs(&[MEMCCAPABLE]),
     ]),
     guarding("anti-entropy eventual-store eventual-service", [
@@ -199,7 +207,7 @@ fn services() -> Vec<Vec<Row>> { vec![
         full("gossip", 5 * MIN).runs("$e2e gossip --all").guards("swim gossip"),
     ]),
     guarding("gateway-proxy gateway-control gateway-routes gateway-process nginx-import", [
-        gate("gateway/smoke", 45 * S).runs("$e2e gateway").needs(&[NGINX]),
+        quick("gateway/smoke", 45 * S).runs("$e2e gateway").needs(&[NGINX]),
         full("gateway/all", 15 * MIN).runs("$e2e gateway --all").needs(&[NGINX, NPM, Tool("wrk", "wrk")]),
         full("gateway/frozen", 3 * MIN).runs("$e2e gateway --frozen").guards("balancing"),
         full("gateway/planted-bugs", 15 * MIN).calls(nginx_guards::check).on(PLANTED_SERVER.build).needs(&[NGINX, OPENSSL])
@@ -207,7 +215,7 @@ fn services() -> Vec<Vec<Row>> { vec![
     ]),
     guarding("atomic-commit transaction-service", [
         gate("transactions/failover", 20 * S).runs("$e2e transactions"),
-        gate("transactions/clients", 2 * MIN).runs("$e2e transactions clients").guards("clients/python"),
+        quick("transactions/clients", 2 * MIN).runs("$e2e transactions clients").guards("clients/python"),
         full("transactions/traps", 5 * MIN).runs("$e2e transactions traps").guards("examples/bank"),
         full("transactions/mysql", 10 * MIN).runs("$e2e transactions traps --mysql lost_commits")
             .runs("$e2e transactions clients --mysql").runs("$e2e transactions orm-bank --mysql")
@@ -282,6 +290,7 @@ fn clusters() -> Vec<Vec<Row>> { vec![
     guarding("keyspace-catalog keyspaces balancing forwarding", [
         gate("placement/smoke", 10 * S).runs("$e2e placement"),
         gate("placement/repair", 25 * S).runs("$e2e placement repair"),
+        full("placement/large", 15 * S).runs("cargo test -p keyspace-catalog -- --ignored"),
         full("placement/forwarding", 5 * MIN).runs("$e2e placement forwarding scan stopping transactions"),
         full("placement/moves", 10 * MIN).runs("$e2e placement growth moves survivors"),
         full("placement/healing", 15 * MIN).runs("$e2e placement healing lasting"),

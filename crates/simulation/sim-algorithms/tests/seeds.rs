@@ -70,6 +70,7 @@ const BUGS: &[(Planted, Algorithm, &str, u64)] = &[
 ];
 
 #[test]
+#[ignore = "slow; `cargo xtask check bugbank/algorithms` runs it"]
 fn every_planted_bug_is_caught_by_its_seed() {
     for &(bug, algorithm, check, seed) in BUGS {
         let correct = Options::new(algorithm);

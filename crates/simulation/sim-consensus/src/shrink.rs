@@ -65,6 +65,7 @@ mod tests {
     /// what is left fails again when it is read back from its text.
     #[cfg(development)]
     #[test]
+    #[ignore = "slow; `cargo xtask check simulator` runs it"]
     fn only_the_faults_that_the_bug_needs_are_left() {
         use crate::bugbank::Bug;
         let bug = Bug::Log(storage::Planted::FailedSyncIsRetried);

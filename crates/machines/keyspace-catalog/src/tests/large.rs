@@ -11,6 +11,7 @@ use crate::*;
 const ZONE_SIZE: usize = 16;
 
 #[test]
+#[ignore = "slow; `cargo xtask check placement/large` runs it"]
 fn a_large_cluster_converges_with_hardly_more_moves_than_it_must_make() {
     let mut before = cluster(&"abcd".repeat(ZONE_SIZE));
     before.catalog = before.catalog.with_mode(Mode::On).with_groups_max(1000);

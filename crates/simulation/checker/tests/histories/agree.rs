@@ -76,6 +76,7 @@ fn stores_with_bugs_are_caught() {
 /// - The revision checker rejects whatever the other two do, as it demands that the store's own order explain everything.
 /// - The linearizability checker rejects whatever the cycle checker does without revisions, as a cycle rules out every order.
 #[test]
+#[ignore = "slow; `cargo xtask check simulator` runs it"]
 fn three_checkers_agree() {
     const HISTORIES: u64 = 10_000;
     let mut seen = [0; 8];

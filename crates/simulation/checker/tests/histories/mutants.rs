@@ -1,6 +1,6 @@
 //! The checkers are checked: every change that no correct store could have caused is rejected.
 //!
-//! `cargo test -p checker --test histories mutants:: -- --nocapture` prints the table.
+//! `cargo test -p checker --test histories mutants:: -- --ignored --nocapture` prints the table.
 
 use checker::{History, STEPS_DEFAULT, Verdict, check_history_cycles, check_linearizable, check_revisions};
 use types::Rng;
@@ -19,6 +19,7 @@ struct Row {
 }
 
 #[test]
+#[ignore = "slow; `cargo xtask check simulator` runs it"]
 fn every_mutant_is_rejected() {
     let histories: Vec<History> =
         (0..HISTORIES).map(|seed| World::history(seed, Recipe::drawn(seed))).collect();

@@ -299,6 +299,7 @@ mod tests {
 
     /// Seed 302089478: a joiner needed three hundred chunks, each overtaken in turn.
     #[test]
+    #[ignore = "slow; `cargo xtask check simulator` runs it"]
     fn a_healed_core_is_given_time_for_each_chunk_of_a_checkpoint() {
         let mut chunks_max = 0;
         for seed in 0..60 {

@@ -78,6 +78,7 @@ mod planted {
     /// The simulator needs thousands of seeds for these two: two candidates of one term, and a voter that dies and is
     /// back between hearing them.
     #[test]
+    #[ignore = "slow; `cargo xtask check simulator` runs it"]
     fn two_votes_in_a_term_are_caught() {
         let bounds = Bounds { timers: 2, crashes: 1, ..election() };
         assert_eq!(caught("Replica(AnswersBeforeMeta)", &bounds), "DurableBeforeReply");
@@ -85,6 +86,7 @@ mod planted {
     }
 
     #[test]
+    #[ignore = "slow; `cargo xtask check simulator` runs it"]
     fn a_leader_that_counts_copies_of_earlier_terms_is_caught() {
         let bounds = Bounds { terms: 2, timers: 2, ..election() };
         assert_eq!(caught("Replica(CommitsOldTerms)", &bounds), "CommitByQuorum");
