@@ -215,10 +215,11 @@ impl Store {
     }
 
     /// All changes as one atomic write, where to go on with history, and what the changes lie over.
-    pub(crate) fn into_parts(self) -> (WriteBatch, Arena, AnyView) {
+    pub(crate) fn into_parts(mut self) -> (WriteBatch, Arena, AnyView) {
         let mut batch = self.history;
-        for (space, changes) in (0..=VALUES.0).map(Space).zip(self.changes) {
-            batch.changes.extend(changes.into_iter().map(|(key, value)| (space, key, value)));
+        let spaces = (0..=VALUES.0).map(Space).zip(&mut self.changes);
+        for (space, changes) in spaces.filter(|(_, changes)| !changes.is_empty()) {
+            batch.changes.extend(std::mem::take(changes).into_iter().map(|(key, value)| (space, key, value)));
         }
         (batch, self.arena, self.view)
     }
