@@ -3,7 +3,8 @@
 use std::path::PathBuf;
 
 use crate::command::{self, Profile};
-use crate::{dist, released};
+use crate::needs::Need;
+use crate::{dist, platforms, released};
 
 /// What makes one program or several.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -24,6 +25,8 @@ pub enum Build {
     Dist,
     /// The server at the commit of a release.
     Released(&'static str),
+    /// The development build of the server and of `recordings` for aarch64 Linux. Its programs start in an emulator.
+    Aarch64,
 }
 
 /// A file that a build makes.
@@ -47,6 +50,7 @@ pub const SIM_CLUSTER: Program = Program::tuned("sim-cluster");
 pub const TUNED_BENCH: Program = Program::tuned("bench");
 pub const RELEASE: Program = Program { build: Build::Release, file: "althing" };
 pub const DIST: Program = Program { build: Build::Dist, file: "althing" };
+const RECORDINGS: Program = Program::harness("recordings");
 const TRAINING: Program = Program::harness(dist::TRAINER);
 
 impl Build {
@@ -57,8 +61,14 @@ impl Build {
             Build::Simulator => "simulator",
             Build::Release => "release",
             Build::Dist => "dist",
+            Build::Aarch64 => "aarch64",
             Build::Harness(name) | Build::Tuned(name) | Build::Released(name) => name,
         }
+    }
+
+    /// What the machine must have before [`Build::make`].
+    pub fn needs(self) -> &'static [Need] {
+        if self == Build::Aarch64 { platforms::AARCH64_NEEDS } else { &[] }
     }
 
     /// Builds it. Only [`Build::Tests`] takes `packages`, which are Cargo's flags that select some.
@@ -80,6 +90,7 @@ impl Build {
             Build::Release => Profile::Release.build(&[]),
             Build::Dist => dist::build(),
             Build::Released(commit) => released::build(commit),
+            Build::Aarch64 => platforms::build_aarch64(&[ALTHING.file, RECORDINGS.file]),
         }
     }
 }
@@ -98,6 +109,9 @@ impl Program {
         let released = |commit| Some(Program { build: Build::Released(commit), file: "althing" });
         match word.strip_prefix('$')? {
             "release" => Some(RELEASE),
+            "recordings" => Some(RECORDINGS),
+            "recordings-aarch64" => Some(Program { build: Build::Aarch64, ..RECORDINGS }),
+            "althing-aarch64" => Some(Program { build: Build::Aarch64, ..ALTHING }),
             "first" => released(released::FIRST),
             "previous" => released(released::PREVIOUS),
             "latest" => released(released::LATEST),
@@ -117,6 +131,7 @@ impl Program {
             Build::Release => Profile::Release,
             Build::Dist => return dist::path(),
             Build::Released(commit) => return released::path(commit),
+            Build::Aarch64 => return platforms::launcher(self.file),
         };
         profile.dir().join(self.file)
     }

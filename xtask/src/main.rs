@@ -22,6 +22,7 @@ mod nginx_guards;
 mod one_build;
 mod package;
 mod parts;
+mod platforms;
 #[cfg(test)]
 mod protocols;
 mod released;

@@ -8,6 +8,7 @@ use anyhow::Context;
 use super::row::{Selected, Sharing};
 use super::table::TABLE;
 use crate::builds::Build;
+use crate::needs;
 
 /// The exit code of a job whose needs are not met. The last line of its output says why.
 pub const NOT_RUN: u8 = 77;
@@ -106,18 +107,25 @@ impl Job {
 pub fn execute(name: &str, scope: Vec<String>) -> anyhow::Result<ExitCode> {
     if let Some(row) = TABLE.iter().find(|row| row.name == name) {
         if let Err(error) = row.provide_needs() {
-            eprintln!("\n{error:#}");
-            return Ok(NOT_RUN.into());
+            return Ok(not_run(&error));
         }
         Selected { row, scope }.run()?;
     } else {
         let mut builds = TABLE.iter().flat_map(|row| row.whole().builds());
-        builds
+        let build = builds
             .find(|build| name_of(*build) == name)
-            .with_context(|| format!("no job is called {name}"))?
-            .make(&scope)?;
+            .with_context(|| format!("no job is called {name}"))?;
+        if let Err(error) = needs::provide(build.needs()) {
+            return Ok(not_run(&error));
+        }
+        build.make(&scope)?;
     }
     Ok(ExitCode::SUCCESS)
+}
+
+fn not_run(reason: &anyhow::Error) -> ExitCode {
+    eprintln!("\n{reason:#}");
+    NOT_RUN.into()
 }
 
 #[cfg(test)]

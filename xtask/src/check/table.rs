@@ -5,7 +5,7 @@
 //!
 //! | then | says |
 //! |---|---|
-//! | `runs`, `calls` | Its steps. A word with `$` is a program, which is built first: `$althing` is the development build, `$release` the optimised one, and `$latest`, `$previous` and `$first` are releases |
+//! | `runs`, `calls` | Its steps. A word with `$` is a program, which is built first: `$althing` is the development build, `$release` the optimised one, `$althing-aarch64` an emulated one, and `$latest`, `$previous` and `$first` are releases |
 //! | `on` | A build that it needs without naming it in a command |
 //! | `needs` | What the machine must have. Every suite of `e2e` also gets [`OF_SUITES`] |
 //! | `guards`, `guarding` | The crates, paths and file endings whose change calls for it. A suite also guards its own sources |
@@ -17,19 +17,21 @@ use super::audit;
 use super::change::Change;
 use super::row::Sharing::{AllLanes, Background, FixedPorts};
 use super::row::{Row, evidence, full, gate, guarding, quick};
-use crate::builds::Build::{Development, Dist, Release, Simulator, Tests};
+use crate::builds::Build::{Aarch64, Development, Dist, Release, Simulator, Tests};
 use crate::builds::PLANTED_SERVER;
 use crate::evidence::Method::{Benchmarks, Campaign, Comparison, Suite};
 use crate::evidence::campaigns::Runner;
 use crate::evidence::outside;
 use crate::needs::Need::{
-    self, Advisories, CargoDeny, Conda, Micromamba, Package, Protoc, PythonLinters, Root, Tool, X86_64,
+    self, Advisories, CargoDeny, Conda, Micromamba, OldestRust, Package, Protoc, PythonLinters, Root, Tool,
+    X86_64,
 };
 use crate::needs::{
     CURL, CXX, GO, IP, MDBOOK, MEMCCAPABLE, NGINX, NPM, OF_PEERS, OF_SUITES, OPENSSL, SHELLCHECK,
 };
 use crate::{
-    book, code_size, deny, docs, fuzz, layers, lints, nginx_guards, one_build, package, simulation, web,
+    book, code_size, deny, docs, fuzz, layers, lints, nginx_guards, one_build, package, platforms,
+    simulation, web,
 };
 
 const S: u64 = 1;
@@ -347,6 +349,8 @@ fn operations() -> Vec<Vec<Row>> { vec![
 #[rustfmt::skip]
 fn shipped() -> Vec<Vec<Row>> { vec![
     guarding("crates/ Cargo.toml Cargo.lock", [
+        full("platforms/aarch64", 5 * MIN).calls(platforms::test_aarch64).on(Aarch64).guards("xtask/src/platforms.rs"),
+        full("platforms/macos", 8 * MIN).calls(platforms::check_macos).needs(&[OldestRust]).sharing(Background).guards("*.rs xtask/src/platforms"),
         full("shipped/clippy", 8 * MIN).runs("cargo clippy --release -- -D warnings"),
         full("shipped/code-size", MIN).calls(code_size::check).on(Release).needs(&[Tool("readelf", "binutils")]),
     ]),
