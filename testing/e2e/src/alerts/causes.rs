@@ -9,7 +9,7 @@ use anyhow::{Context, ensure};
 use cluster::tools::LIBFAKETIME;
 use cluster::tracer::Tracer;
 use cluster::wait::eventually_within;
-use rustix::process::{Pid, Resource, Rlimit, Signal, getrlimit, prlimit};
+use rustix::process::Signal;
 use storage::{Engine, Scan, Space, View, WriteBatch};
 
 use super::prometheus::ops;
@@ -107,7 +107,15 @@ fn wrong_clock(stage: &mut Stage) -> anyhow::Result<()> {
     stage.restart(victim)
 }
 
+#[cfg(not(target_os = "linux"))]
+fn few_files(_: &mut Stage) -> anyhow::Result<()> {
+    anyhow::bail!("changing the limits of another process needs Linux")
+}
+
+#[cfg(target_os = "linux")]
 fn few_files(stage: &mut Stage) -> anyhow::Result<()> {
+    use rustix::process::{Pid, Resource, Rlimit, getrlimit, prlimit};
+
     let alerts = [("AlthingFewFileDescriptors", "warning")];
     stage.calm(&alerts)?;
     let pid = stage.pid(0)?;

@@ -9,9 +9,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::UNIX_EPOCH;
 
-use anyhow::Context;
 use cluster::tools;
-use rustix::thread::{CpuSet, sched_getaffinity};
 
 /// A C library that is preloaded into members, and the file of eight bytes that it shares with this process.
 pub struct Preload {
@@ -69,12 +67,24 @@ impl SlowClock {
 /// # Errors
 /// This process cannot find out its own CPUs.
 pub fn launcher(cpus: usize, preloads: &[&Preload]) -> anyhow::Result<Vec<String>> {
-    let allowed = sched_getaffinity(None).context("cannot list the CPUs")?;
-    let chosen = (0..CpuSet::MAX_CPU).filter(|cpu| allowed.is_set(*cpu)).take(cpus);
-    let chosen: Vec<_> = chosen.map(|cpu| cpu.to_string()).collect();
+    let chosen: Vec<_> = allowed_cpus()?.iter().take(cpus).map(usize::to_string).collect();
     let libraries: Vec<_> = preloads.iter().map(|it| it.library.display().to_string()).collect();
     let mut words = Vec::from(["taskset", "--cpu-list", &chosen.join(","), "env"].map(str::to_owned));
     words.push(format!("LD_PRELOAD={}", libraries.join(":")));
     words.extend(preloads.iter().map(|it| it.assignment.clone()));
     Ok(words)
+}
+
+#[cfg(target_os = "linux")]
+fn allowed_cpus() -> anyhow::Result<Vec<usize>> {
+    use anyhow::Context;
+    use rustix::thread::{CpuSet, sched_getaffinity};
+
+    let allowed = sched_getaffinity(None).context("cannot list the CPUs")?;
+    Ok((0..CpuSet::MAX_CPU).filter(|cpu| allowed.is_set(*cpu)).collect())
+}
+
+#[cfg(not(target_os = "linux"))]
+fn allowed_cpus() -> anyhow::Result<Vec<usize>> {
+    anyhow::bail!("pinning a process to CPUs needs Linux")
 }

@@ -77,6 +77,7 @@ impl Weather {
 }
 
 /// As in the peers' own connections: a dead one is noticed within seconds.
+#[cfg(target_os = "linux")]
 const UNACKNOWLEDGED_TIMEOUT: Duration = Duration::from_secs(3);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -179,6 +180,7 @@ async fn dial(addresses: &Addresses, from: usize, to: usize) -> io::Result<TcpSt
     let dialing = socket.connect(SocketAddr::from(((addresses.node)(to), addresses.port)));
     let stream = tokio::time::timeout(CONNECT_TIMEOUT, dialing).await??;
     stream.set_nodelay(true)?;
+    #[cfg(target_os = "linux")]
     socket2::SockRef::from(&stream).set_tcp_user_timeout(Some(UNACKNOWLEDGED_TIMEOUT))?;
     Ok(stream)
 }
