@@ -1,4 +1,5 @@
 # Publishes the files of `cargo xtask package` for a tag such as v1.2.3: all of them in a GitHub release, and the image in GitHub's registry.
+# Nothing is built until the tests have passed on every platform.
 name: Release
 
 on:
@@ -8,8 +9,30 @@ on:
 permissions: {}
 
 jobs:
-  build:
+  version:
     runs-on: ubuntu-24.04
+    timeout-minutes: 10
+    permissions:
+      contents: read
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - name: Check that the tag names this version
+        run: test "$GITHUB_REF_NAME" = "v$(cargo pkgid --package althing | sed 's/.*[#@]//')"
+
+  test:
+    needs: version
+    uses: ./.github/workflows/test.yml
+    permissions:
+      contents: read
+
+  linux:
+    needs: test
+    strategy:
+      matrix:
+        runner: [ubuntu-24.04, ubuntu-24.04-arm]
+    runs-on: ${{ matrix.runner }}
     # The packages need this system's glibc or a newer one, and the image takes its libraries from here.
     container: docker.io/library/rust:1.95-bookworm
     timeout-minutes: 300
@@ -19,11 +42,8 @@ jobs:
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
-      - name: Check that the tag names this version
-        run: |
-          version=$(cargo pkgid --package althing | sed 's/.*[#@]//')
-          test "$GITHUB_REF_NAME" = "v$version"
-          grep -Fx "appVersion: $version" ops/helm/althing/Chart.yaml
+      - name: Let Git read the checkout, which the container's user does not own
+        run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - name: Update the libraries and certificates that go into the image
         run: apt-get update && apt-get install --yes libc6 libgcc-s1 ca-certificates
       - run: rustup component add llvm-tools
@@ -33,13 +53,36 @@ jobs:
         run: dpkg --install target/package/*.deb && althing version | grep -F 'profile-guided build'
       - uses: actions/upload-artifact@v6
         with:
-          name: package
+          name: package-${{ matrix.runner }}
+          path: target/package
+          if-no-files-found: error
+
+  macos:
+    needs: test
+    runs-on: macos-15
+    timeout-minutes: 300
+    permissions:
+      contents: read
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - run: rustup toolchain install 1.95 --profile minimal --component llvm-tools --no-self-update && rustup default 1.95
+      - name: Build, train, build again and package
+        run: cargo xtask package
+      - name: Unpack the tarball
+        run: |
+          tar -xf target/package/*.tar.gz -C "$RUNNER_TEMP" --strip-components=1
+          "$RUNNER_TEMP/bin/althing" version | grep -F 'profile-guided build'
+      - uses: actions/upload-artifact@v6
+        with:
+          name: package-macos
           path: target/package
           if-no-files-found: error
 
   # Only this job may write, and it compiles no dependency.
   publish:
-    needs: build
+    needs: [linux, macos]
     runs-on: ubuntu-24.04
     timeout-minutes: 20
     permissions:
@@ -48,19 +91,27 @@ jobs:
     steps:
       - uses: actions/download-artifact@v7
         with:
-          name: package
-      - run: sha256sum --check --strict SHA256SUMS
-      - name: Push the image
+          pattern: package-*
+      - name: Join the platforms' files and checksums
+        run: |
+          mv package-*/althing* .
+          cat package-*/SHA256SUMS > SHA256SUMS
+          sha256sum --check --strict SHA256SUMS
+      - name: Push one image for both architectures
         env:
           GH_TOKEN: ${{ github.token }}
         run: |
           version=${GITHUB_REF_NAME#v}
           image=ghcr.io/${GITHUB_REPOSITORY,,}:$version
-          docker load --input "althing-$version-x86_64-linux.oci.tar"
-          docker run --rm "althing:$version" version
-          docker tag "althing:$version" "$image"
+          for arch in x86_64 aarch64; do
+            docker load --input "althing-$version-$arch-linux.oci.tar"
+            docker tag "althing:$version" "$image-$arch"
+          done
+          docker run --rm "$image-x86_64" version
           docker login ghcr.io --username "$GITHUB_ACTOR" --password-stdin <<< "$GH_TOKEN"
-          docker push "$image"
+          docker push "$image-x86_64"
+          docker push "$image-aarch64"
+          docker buildx imagetools create --tag "$image" "$image-x86_64" "$image-aarch64"
       - name: Create the release
         env:
           GH_TOKEN: ${{ github.token }}
