@@ -96,6 +96,16 @@ serviceAccountName: ""
 flags:
   auto-compaction-retention: 1h
 
+# Further variables of the container, as Kubernetes writes them:
+#   - { name: AWS_REGION, value: eu-central-1 }
+env: []
+
+# Further volumes of the pod, and their mounts in the container, for files that `flags` names:
+#   extraVolumes: [{ name: store-ca, configMap: { name: store-ca } }]
+#   extraVolumeMounts: [{ name: store-ca, mountPath: /etc/althing/store-ca, readOnly: true }]
+extraVolumes: []
+extraVolumeMounts: []
+
 # How long a member may take to open its data before it is restarted.
 startupTimeoutSeconds: 600
 
@@ -129,5 +139,7 @@ podSecurityContext:
 podAnnotations: {}
 podLabels: {}
 nodeSelector: {}
+# The rule of oneMemberPerNode is added to these.
+affinity: {}
 tolerations: []
 priorityClassName: ""

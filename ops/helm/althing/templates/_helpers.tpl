@@ -77,3 +77,17 @@ gossip: {{ quote . }}
 {{- end }}
 {{- end }}
 {{- end }}
+
+{{/* The value `affinity`, with the rule of `oneMemberPerNode` added to it. */}}
+{{- define "althing.affinity" -}}
+{{- $affinity := .Values.affinity | default dict | deepCopy }}
+{{- if .Values.oneMemberPerNode }}
+  {{- $members := dict "matchLabels" (include "althing.selector" . | fromYaml) }}
+  {{- $rule := dict "topologyKey" "kubernetes.io/hostname" "labelSelector" $members }}
+  {{- $anti := $affinity.podAntiAffinity | default dict }}
+  {{- $required := "requiredDuringSchedulingIgnoredDuringExecution" }}
+  {{- $_ := set $anti $required (append (get $anti $required | default list) $rule) }}
+  {{- $_ := set $affinity "podAntiAffinity" $anti }}
+{{- end }}
+{{- toYaml $affinity }}
+{{- end }}

@@ -58,6 +58,44 @@
   {{- end }}
 {{- end }}
 
+{{- /* Of two variables with one name, Kubernetes would take the last. */}}
+{{- $variables := list "POD_NAME" "TMPDIR" "ALTHING_ENDPOINTS" }}
+{{- if (.Values.login).secretName }}{{ $variables = append $variables "ALTHING_USER" }}{{ end }}
+{{- if .Values.tls.client.secretName }}{{ $variables = append $variables "ETCDCTL_CACERT" }}{{ end }}
+{{- if .Values.tls.client.requireCertificates }}{{ $variables = concat $variables (list "ETCDCTL_CERT" "ETCDCTL_KEY") }}{{ end }}
+{{- range concat $managed (keys (default dict .Values.flags)) }}
+  {{- $variables = append $variables (printf "ETCD_%s" . | upper | replace "-" "_") }}
+{{- end }}
+{{- range .Values.env }}
+  {{- if has .name $variables }}
+    {{- fail (printf "env cannot set %s: the chart, `flags` or an earlier entry already sets it" .name) }}
+  {{- end }}
+  {{- $variables = append $variables .name }}
+{{- end }}
+
+{{- $ownPaths := dict "data" "/var/lib/althing" "members" "/etc/althing/members" }}
+{{- range $volume, $_ := include "althing.secrets" . | fromYaml }}
+  {{- $_ := set $ownPaths $volume (printf "/etc/althing/%s" $volume) }}
+{{- end }}
+{{- $extraVolumes := list }}
+{{- range .Values.extraVolumes }}
+  {{- if or (hasKey $ownPaths .name) (has .name $extraVolumes) }}
+    {{- fail (printf "extraVolumes: the pod already has a volume named %s" .name) }}
+  {{- end }}
+  {{- $extraVolumes = append $extraVolumes .name }}
+{{- end }}
+{{- range $mount := .Values.extraVolumeMounts }}
+  {{- if not (has $mount.name $extraVolumes) }}
+    {{- fail (printf "extraVolumeMounts: %s is not in extraVolumes" $mount.name) }}
+  {{- end }}
+  {{- $path := clean $mount.mountPath | trimSuffix "/" | printf "%s/" }}
+  {{- range $own := $ownPaths }}
+    {{- if or (hasPrefix $path (printf "%s/" $own)) (hasPrefix (printf "%s/" $own) $path) }}
+      {{- fail (printf "extraVolumeMounts: %s overlaps the chart's own mount %s" $mount.mountPath $own) }}
+    {{- end }}
+  {{- end }}
+{{- end }}
+
 {{- /* Kubernetes would refuse the StatefulSet only after Helm has changed the other objects. */}}
 {{- with include "althing.installedStorageSize" . }}
   {{- $wanted := include "althing.storageSize" $ }}

@@ -53,13 +53,8 @@ spec:
       {{- with .Values.tolerations }}
       tolerations: {{- toYaml . | nindent 8 }}
       {{- end }}
-      {{- if .Values.oneMemberPerNode }}
-      affinity:
-        podAntiAffinity:
-          requiredDuringSchedulingIgnoredDuringExecution:
-            - topologyKey: kubernetes.io/hostname
-              labelSelector:
-                matchLabels: {{- include "althing.selector" . | nindent 18 }}
+      {{- with include "althing.affinity" . | fromYaml }}
+      affinity: {{- toYaml . | nindent 8 }}
       {{- end }}
       topologySpreadConstraints:
         - topologyKey: topology.kubernetes.io/zone
@@ -133,7 +128,7 @@ spec:
               valueFrom:
                 fieldRef:
                   fieldPath: metadata.labels['topology.kubernetes.io/zone']
-            # The rest are for `kubectl exec POD -- althing COMMAND`.
+            # The chart's other variables are for `kubectl exec POD -- althing COMMAND`.
             - name: TMPDIR
               value: /var/lib/althing
             - name: ALTHING_ENDPOINTS
@@ -152,6 +147,9 @@ spec:
               value: /etc/althing/client-tls/tls.crt
             - name: ETCDCTL_KEY
               value: /etc/althing/client-tls/tls.key
+            {{- end }}
+            {{- with .Values.env }}
+            {{- toYaml . | nindent 12 }}
             {{- end }}
           ports:
             - { name: client, containerPort: 2379 }
@@ -195,6 +193,9 @@ spec:
             {{- range $volume, $_ := $secrets }}
             - { name: {{ $volume }}, mountPath: /etc/althing/{{ $volume }}, readOnly: true }
             {{- end }}
+            {{- with .Values.extraVolumeMounts }}
+            {{- toYaml . | nindent 12 }}
+            {{- end }}
       volumes:
         - name: members
           configMap: { name: {{ $name }} }
@@ -202,6 +203,9 @@ spec:
         - name: {{ $volume }}
           # 288 is 0440.
           secret: { secretName: {{ quote $secret }}, defaultMode: 288 }
+        {{- end }}
+        {{- with .Values.extraVolumes }}
+        {{- toYaml . | nindent 8 }}
         {{- end }}
   volumeClaimTemplates:
     - metadata:

@@ -9,10 +9,22 @@ use cluster::tools;
 use super::control_plane::Kubernetes;
 
 /// Files of values in `testing/e2e/helm`.
-const VARIANTS: [&str; 3] = ["secure.yaml", "five.yaml", "scheduling.yaml"];
+const VARIANTS: [&str; 4] = ["secure.yaml", "five.yaml", "scheduling.yaml", "extras.yaml"];
+
+/// A JSONPath in the pods of `extras.yaml`, and what it selects: the chart's own entries, and those of the values.
+const EXTRAS: [(&str, &str); 5] = [
+    (
+        "containers[0].env[*].name",
+        "POD_NAME ETCD_ZONE TMPDIR ALTHING_ENDPOINTS AWS_REGION AWS_SECRET_ACCESS_KEY",
+    ),
+    ("containers[0].volumeMounts[*].name", "data members store-ca"),
+    ("volumes[*].name", "members store-ca"),
+    ("affinity.nodeAffinity..key", "disk"),
+    ("affinity.podAntiAffinity..topologyKey", "example.test/rack kubernetes.io/hostname"),
+];
 
 /// An argument of `--set`, and a part of the refusal.
-const REFUSALS: [(&str, &str); 21] = [
+const REFUSALS: [(&str, &str); 28] = [
     ("image.repository=", "image.repository is required"),
     ("replica=3", "replica"),
     ("replicas=0", "replicas"),
@@ -34,6 +46,17 @@ const REFUSALS: [(&str, &str); 21] = [
     ("backup.continuous=true", "backup.continuous needs backup.to"),
     ("flags.data-dir=/tmp", "flags.data-dir: the chart sets this flag itself"),
     (r"podLabels.app\.kubernetes\.io/name=x", "podLabels cannot set"),
+    ("env[0].name=POD_NAME", "env cannot set POD_NAME"),
+    ("env[0].name=ETCD_DATA_DIR", "env cannot set ETCD_DATA_DIR"),
+    ("env[0].name=A,env[0].value=1", "string"),
+    ("extraVolumes[0].name=data,extraVolumes[0].secret.secretName=a", "already has a volume named data"),
+    ("extraVolumeMounts[0].name=a,extraVolumeMounts[0].mountPath=/a", "a is not in extraVolumes"),
+    (
+        "extraVolumes[0].name=a,extraVolumes[0].secret.secretName=a,\
+         extraVolumeMounts[0].name=a,extraVolumeMounts[0].mountPath=/var/lib/althing/data",
+        "overlaps the chart's own mount /var/lib/althing",
+    ),
+    ("affinity.nodeaffinity.a=b", "nodeaffinity"),
 ];
 
 /// Helm, for one Kubernetes.
@@ -68,6 +91,18 @@ impl<'a> Helm<'a> {
             "the defaults and {} variants pass lint and the API server's strict validation",
             VARIANTS.len()
         );
+        self.check_extras()
+    }
+
+    fn check_extras(&self) -> anyhow::Result<()> {
+        let flags = ["--values=extras.yaml", "--show-only=templates/statefulset.yaml"];
+        let manifest = self.run(&["template", "--namespace=render", "store"], &flags)?;
+        for (path, expected) in EXTRAS {
+            let output = format!("--output=jsonpath={{.spec.template.spec.{path}}}");
+            let found = self.kubernetes.kubectl_with(&["create", "--dry-run=server", &output], &manifest)?;
+            ensure!(found.trim() == expected, "{path} is {found:?}, and not {expected:?}");
+        }
+        println!("variables, volumes, mounts and affinity are added to the chart's own");
         Ok(())
     }
 
