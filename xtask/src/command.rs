@@ -169,7 +169,7 @@ mod tests {
 
     #[test]
     fn a_failure_names_the_command_as_it_is_typed() {
-        let error = run(Command::new("/bin/false").arg("--now")).unwrap_err().to_string();
+        let error = run(Command::new("/usr/bin/false").arg("--now")).unwrap_err().to_string();
         assert!(error.starts_with("false --now ended with exit status: 1"), "{error}");
     }
 

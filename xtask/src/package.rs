@@ -268,6 +268,7 @@ mod tests {
 
     /// The checksum is the first example of FIPS 180-2.
     #[test]
+    #[cfg_attr(not(target_os = "linux"), ignore = "needs sha256sum")]
     fn checksums_name_files_without_their_directory() {
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("a.deb");

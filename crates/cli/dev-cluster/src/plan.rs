@@ -407,6 +407,7 @@ mod tests {
     }
 
     #[test]
+    #[cfg_attr(not(target_os = "linux"), ignore = "only Linux reserves ports and lists their listeners")]
     fn held_ports_are_replaced_and_the_new_ones_stay_reserved_while_a_node_is_down() {
         let held = [hold(0).unwrap(), hold(0).unwrap()];
         let mut plan = Plan::new(&options(1, 1), "d".into()).unwrap();
@@ -422,6 +423,7 @@ mod tests {
     }
 
     #[test]
+    #[cfg_attr(not(target_os = "linux"), ignore = "only Linux reserves ports and lists their listeners")]
     fn a_stored_cluster_moves_only_one_peer_port() {
         let held = [hold(0).unwrap(), hold(0).unwrap()];
         let ports = held.each_ref().map(|socket| socket.local_addr().unwrap().port());

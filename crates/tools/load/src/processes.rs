@@ -49,6 +49,7 @@ mod tests {
     use super::*;
 
     #[test]
+    #[cfg_attr(not(target_os = "linux"), ignore = "only Linux measures processes")]
     fn this_process_uses_something() {
         let usage = Usage::of(&[std::process::id()]).unwrap();
         assert!(usage.rss_bytes > 0 && usage.rss_peak_bytes >= usage.rss_bytes);

@@ -105,6 +105,7 @@ fn a_port_in_use_is_named() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "only Linux reserves ports and lists their listeners")]
 fn outgoing_connections_on_its_ports_stop_neither_a_new_cluster_nor_a_stored_one() {
     let _turn = ONE_CLUSTER.lock();
     let dir = tempfile::tempdir().unwrap();

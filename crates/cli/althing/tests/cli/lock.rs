@@ -109,6 +109,7 @@ fn a_command_reaches_the_locks_keyspace_and_fails_if_the_lock_was_broken_meanwhi
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs util-linux's script and GNU's timeout")]
 fn a_command_can_read_the_terminal_and_its_caller_gets_it_back() {
     use std::io::Write;
     use std::process::{Command, Stdio};

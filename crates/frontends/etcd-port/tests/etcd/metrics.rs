@@ -47,6 +47,7 @@ async fn page() -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(not(target_os = "linux"), ignore = "only Linux measures processes")]
 async fn dashboard_and_alerts_read_metrics_that_are_there() {
     let page = page().await;
     let printed: BTreeMap<&str, &str> =

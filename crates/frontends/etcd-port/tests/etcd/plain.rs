@@ -308,6 +308,7 @@ async fn metrics_have_etcds_names_and_count_what_happened() {
         "etcd_mvcc_db_total_size_in_use_in_bytes",
         "etcd_network_client_grpc_sent_bytes_total",
         "etcd_network_client_grpc_received_bytes_total",
+        #[cfg(target_os = "linux")]
         "process_resident_memory_bytes",
     ] {
         assert!(page.contains(&format!("\n{family} ")), "{family} is missing");

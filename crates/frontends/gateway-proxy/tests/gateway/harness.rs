@@ -306,12 +306,13 @@ pub async fn listen<F: Future<Output = ()> + Send + 'static>(
     port
 }
 
-/// A port that refuses connections for as long as the socket lives: it is bound, and not listening.
-pub fn dead_port() -> (tokio::net::TcpSocket, u16) {
-    let socket = tokio::net::TcpSocket::new_v4().unwrap();
-    socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();
-    let port = socket.local_addr().unwrap().port();
-    (socket, port)
+/// A port that refuses connections for as long as the sockets live: a connection occupies it, and its listener is gone.
+/// If the port were only bound, macOS would ignore a handshake instead of refusing it.
+pub fn dead_port() -> ([std::net::TcpStream; 2], u16) {
+    let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = listener.local_addr().unwrap();
+    let client = std::net::TcpStream::connect(address).unwrap();
+    ([client, listener.accept().unwrap().0], address.port())
 }
 
 pub async fn serve_http<F, B>(

@@ -211,8 +211,11 @@ async fn no_unreadable_row_stops_other_transactions() {
 #[tokio::test]
 async fn a_service_that_was_never_reached_is_owed_no_abort() {
     let Fixture { client, .. } = &Fixture::start(HOUR).await;
-    let closed = tokio::net::TcpSocket::new_v4().unwrap();
-    closed.bind(([127, 0, 0, 1], 0).into()).unwrap();
+    // The port of an outgoing connection refuses handshakes. If it were only bound, macOS would ignore them.
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let socket = tokio::net::TcpSocket::new_v4().unwrap();
+    socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
+    let closed = socket.connect(listener.local_addr().unwrap()).await.unwrap();
     client
         .ok("resources", json!({ "name": "dead", "url": format!("http://{}", closed.local_addr().unwrap()) }))
         .await;

@@ -11,6 +11,7 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 const LOGIN: &str = "proxy-authorization: basic yw5uonnly3jlda==";
 
 #[tokio::test]
+#[cfg_attr(not(target_os = "linux"), ignore = "other systems may reset a handshake when the backlog is full")]
 async fn a_silent_address_does_not_hide_the_next() {
     // A listener whose backlog is full drops further handshakes.
     let silent = bound().listen(1).unwrap();

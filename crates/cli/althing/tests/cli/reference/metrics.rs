@@ -43,6 +43,7 @@ struct Family {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "only Linux measures processes")]
 fn the_page_is_current() {
     let backups = tempfile::tempdir().unwrap();
     let mut key = tempfile::NamedTempFile::new().unwrap();
