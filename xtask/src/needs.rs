@@ -1,7 +1,7 @@
 //! What a check needs of the machine, and how it is installed.
 
 use std::fs::{self, File};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::{env, fmt};
 
@@ -26,9 +26,15 @@ pub enum Need {
     /// ruff and mypy, which [`python_linter`] finds.
     PythonLinters,
     CargoDeny,
+    /// The workspace's `rust-version` in [`oldest_rust_dir`], with the standard libraries of the other platforms.
+    OldestRust,
     /// The database of known vulnerabilities, a Git repository that not every machine can reach.
     Advisories,
 }
+
+pub const AARCH64_LINUX: &str = "aarch64-unknown-linux-gnu";
+pub const AARCH64_MACOS: &str = "aarch64-apple-darwin";
+const OLDEST_RUST: &str = env!("CARGO_PKG_RUST_VERSION");
 
 pub const CURL: Need = Need::Tool("curl", "curl");
 pub const CXX: Need = Need::Tool("c++", "g++");
@@ -76,6 +82,10 @@ pub fn python_linter(name: &str) -> PathBuf {
     linters_dir().join("bin").join(name)
 }
 
+pub fn oldest_rust_dir() -> PathBuf {
+    tools_dir().join(format!("rust-{OLDEST_RUST}"))
+}
+
 /// The suites install their programs here too.
 pub fn tools_dir() -> PathBuf {
     root().join("target/tools")
@@ -99,6 +109,12 @@ impl Need {
                 .iter()
                 .all(|name| succeeds(Command::new(python_linter(name)).arg("--version"))),
             Need::CargoDeny => program("cargo-deny").is_file(),
+            Need::OldestRust => {
+                let has_library = |target: &str| oldest_rust_dir().join("lib/rustlib").join(target).is_dir();
+                oldest_rust_dir().join("bin/rustc").is_file()
+                    && has_library(AARCH64_LINUX)
+                    && has_library(AARCH64_MACOS)
+            }
             Need::Advisories => succeeds(Command::new(program("cargo-deny")).args(["fetch", "db"])),
         }
     }
@@ -114,7 +130,15 @@ impl Need {
     /// Installs what does not come from Debian.
     fn install(self) -> anyhow::Result<()> {
         match self {
-            Need::Conda(name, specification) => install_from_conda(name, specification),
+            Need::Conda(name, specification) => install_from_conda(&tools_dir().join(name), &[specification]),
+            Need::OldestRust => install_from_conda(
+                &oldest_rust_dir(),
+                &[
+                    &format!("rust={OLDEST_RUST}"),
+                    &format!("rust-std-{AARCH64_LINUX}={OLDEST_RUST}"),
+                    &format!("rust-std-{AARCH64_MACOS}={OLDEST_RUST}"),
+                ],
+            ),
             Need::PythonLinters => {
                 let create =
                     || run(Command::new("python3").args(["-m", "venv", "--clear"]).arg(linters_dir()));
@@ -128,7 +152,7 @@ impl Need {
                     "sqlalchemy",
                 ]))
             }
-            Need::CargoDeny => install_from_conda("cargo-deny", "cargo-deny=0.19").or_else(|_| {
+            Need::CargoDeny => Need::Conda("cargo-deny", "cargo-deny=0.19").install().or_else(|_| {
                 // It runs for seconds; optimised, it would be built for minutes.
                 let prefix = tools_dir().join("cargo-deny");
                 cargo(&[
@@ -155,6 +179,7 @@ impl fmt::Display for Need {
             Need::Protoc => "protoc",
             Need::PythonLinters => "ruff and mypy",
             Need::CargoDeny => "cargo-deny",
+            Need::OldestRust => concat!("Rust ", env!("CARGO_PKG_RUST_VERSION"), " from conda-forge"),
             Need::Advisories => "access to RustSec's database",
         })
     }
@@ -181,9 +206,9 @@ fn install_packages(needs: &[Need]) -> anyhow::Result<()> {
     install().with_context(|| format!("needs Debian's {}", packages.join(" ")))
 }
 
-fn install_from_conda(name: &str, specification: &str) -> anyhow::Result<()> {
-    let create = ["create", "--yes", "--quiet", "--channel", "conda-forge", specification, "--prefix"];
-    run(Command::new("micromamba").args(create).arg(tools_dir().join(name)))
+fn install_from_conda(prefix: &Path, specifications: &[&str]) -> anyhow::Result<()> {
+    let create = ["create", "--yes", "--quiet", "--channel", "conda-forge", "--prefix"];
+    run(Command::new("micromamba").args(create).arg(prefix).args(specifications))
 }
 
 fn is_installed(package: &str) -> bool {
