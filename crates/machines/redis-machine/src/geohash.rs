@@ -105,6 +105,7 @@ impl Point {
     }
 
     /// The haversine distance in metres.
+    #[expect(clippy::disallowed_methods, reason = "the bound of `min` is not zero")]
     pub(crate) fn distance(self, other: Point) -> f64 {
         let (from, to) = (self.latitude.to_radians(), other.latitude.to_radians());
         let north = sin((to - from) / 2.0);
@@ -114,6 +115,7 @@ impl Point {
 }
 
 impl Shape {
+    #[expect(clippy::disallowed_methods, reason = "no bound of `min` is zero")]
     pub(crate) fn around(self, centre: Point) -> Area {
         let (east_m, north_m) = match self {
             Shape::Circle { radius } => (radius, radius),
@@ -130,6 +132,7 @@ impl Shape {
 
 impl Area {
     /// A point's distance from the centre in metres, if it lies in the area.
+    #[expect(clippy::disallowed_methods, reason = "the result of `min` is only compared")]
     pub(crate) fn distance_inside(self, point: Point) -> Option<f64> {
         let Area { shape, centre, north, east } = self;
         // Most candidates are ruled out without trigonometry. The margin is far above any rounding error.

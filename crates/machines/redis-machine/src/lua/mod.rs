@@ -6,6 +6,7 @@ mod convert;
 mod engine;
 mod json;
 mod keys;
+mod math;
 mod meter;
 mod msgpack;
 mod natives;

@@ -3,13 +3,14 @@
 use mlua::chunk::ChunkMode;
 use mlua::{Error as LuaError, Function, Lua, LuaString, Result, Table, Value};
 use sha1::{Digest, Sha1};
-use types::Rng;
+use state_machine::{Feature, Version};
 
 use super::meter::{
     Abort, BYTES_PER_FUEL, FirstAttempt, MEMORY_MAX, abort, charge, check_buffer, failure, is_legacy,
     with_run,
 };
-use super::{json, keys, msgpack, pack, strings};
+use super::{json, keys, math, msgpack, pack, strings};
+use crate::limits::redis_version;
 
 /// Lua 5.1's parser does not keep its chunk's name alive, so the interpreter holds on to every name that is used.
 pub(super) const CHUNK_NAMES: [&str; 3] = ["@user_script", "@user_function", "=loadstring"];
@@ -106,7 +107,8 @@ fn sha1hex(lua: &Lua, text: LuaString) -> Result<String> {
     Ok(sha1_hex(&text.as_bytes()))
 }
 
-pub(super) fn create(lua: &Lua, redis_version: &str) -> Result<Table> {
+pub(super) fn create(lua: &Lua, version: Version) -> Result<Table> {
+    let redis_version = redis_version(version.has(Feature::Redis74));
     let native = lua.create_table()?;
     native.set("chunk_names", CHUNK_NAMES)?;
     native.set("version", redis_version)?;
@@ -118,7 +120,7 @@ pub(super) fn create(lua: &Lua, redis_version: &str) -> Result<Table> {
     native.set("screen", lua.create_function(screen)?)?;
     native.set("loadstring", lua.create_function(loadstring)?)?;
     native.set("sha1hex", lua.create_function(sha1hex)?)?;
-    native.set("math", math(lua)?)?;
+    native.set("math", math::library(lua, version)?)?;
     native.set("bit", bit(lua)?)?;
     native.set("cjson", json::library(lua)?)?;
     msgpack::register(lua, &native)?;
@@ -145,51 +147,6 @@ fn repeat(lua: &Lua, (text, count): (LuaString, f64)) -> Result<LuaString> {
     charge(lua, len / 8)?;
     check_buffer(lua, len)?;
     lua.create_string(text.repeat(count))
-}
-
-/// What the C library would compute differently on different platforms.
-fn math(lua: &Lua) -> Result<Table> {
-    type Unary = fn(f64) -> f64;
-    let unary: [(&str, Unary); 12] = [
-        ("acos", libm::acos),
-        ("asin", libm::asin),
-        ("atan", libm::atan),
-        ("cos", libm::cos),
-        ("cosh", libm::cosh),
-        ("exp", libm::exp),
-        ("log", libm::log),
-        ("log10", libm::log10),
-        ("sin", libm::sin),
-        ("sinh", libm::sinh),
-        ("tan", libm::tan),
-        ("tanh", libm::tanh),
-    ];
-    let math = lua.create_table()?;
-    for (name, function) in unary {
-        math.set(name, lua.create_function(move |_, x: f64| Ok(function(x)))?)?;
-    }
-    math.set("atan2", lua.create_function(|_, (y, x): (f64, f64)| Ok(libm::atan2(y, x)))?)?;
-    math.set("pow", lua.create_function(|_, (x, y): (f64, f64)| Ok(libm::pow(x, y)))?)?;
-    math.set("random", lua.create_function(random)?)?;
-    math.set(
-        "randomseed",
-        lua.create_function(|lua, seed: f64| with_run(lua, |run| run.rng = Rng::new(seed as i64 as u64)))?,
-    )?;
-    Ok(math)
-}
-
-fn random(lua: &Lua, bounds: (Option<f64>, Option<f64>)) -> Result<f64> {
-    let fraction = with_run(lua, |run| run.rng.next_u64() >> 11)? as f64 / (1_u64 << 53) as f64;
-    let (low, high) = match bounds {
-        (None, _) => return Ok(fraction),
-        (Some(high), None) => (1.0, high.trunc()),
-        (Some(low), Some(high)) => (low.trunc(), high.trunc()),
-    };
-    if low <= high {
-        Ok((fraction * (high - low + 1.0)).floor() + low)
-    } else {
-        Err(failure("bad argument to 'random' (interval is empty)"))
-    }
 }
 
 fn to_bits(number: f64) -> i32 {

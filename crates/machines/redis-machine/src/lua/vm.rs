@@ -14,13 +14,16 @@ use super::meter::{
 };
 use super::natives::{self, CHUNK_NAMES, OUT_OF_MEMORY, compile, message_of};
 use crate::error::{Error, Result};
-use crate::limits::{COMMAND_BYTES_MAX, FUNCTION_METADATA_BYTES_MAX, redis_version};
+use crate::limits::{COMMAND_BYTES_MAX, FUNCTION_METADATA_BYTES_MAX};
 use crate::number::Notation;
 use crate::output::Output;
 use crate::state;
 
 /// The price of a command, besides its bytes.
 const CALL_FUEL: usize = 50;
+
+/// Any pause of the collector but Lua's default turns on the powers of `c/power.c`. The collector is stopped, so it has no other effect.
+const PORTABLE_POWERS_PAUSE: i32 = 201;
 
 /// What a command gave.
 #[derive(Clone)]
@@ -104,10 +107,13 @@ impl Vm {
         let lua = Lua::new_with(StdLib::TABLE | StdLib::STRING | StdLib::MATH, LuaOptions::default())?;
         lua.gc_stop();
         if !matches!(mode, Mode::Legacy) {
-            // Turns on the patches of `build.rs`. No string exists yet that is long enough for its hash to change.
+            // Turns on the hashing and metering of `build.rs`. No string exists yet that is long enough for its hash to change.
             lua.gc_set_mode(GcMode::Incremental(GcIncParams::default().step_multiplier(0)));
         }
-        let native = natives::create(&lua, redis_version(version.has(Feature::Redis74)))?;
+        if version.has(Feature::PortablePowers) {
+            lua.gc_set_mode(GcMode::Incremental(GcIncParams::default().pause(PORTABLE_POWERS_PAUSE)));
+        }
+        let native = natives::create(&lua, version)?;
         if matches!(mode, Mode::Detached(_)) {
             native.set("is_detached", true)?;
         }

@@ -9,6 +9,7 @@ mod fallback;
 mod follow;
 mod followers;
 mod long_scripts;
+mod portability;
 mod quota;
 mod relocation;
 mod replica;
