@@ -336,6 +336,11 @@ fn operations() -> Vec<Vec<Row>> { vec![
         full("upgrade/previous", 10 * MIN).runs("$e2e upgrade --released $previous services etcd"),
         full("upgrade/first", 3 * MIN).runs("$e2e upgrade --released $first etcd"),
     ]),
+    guarding("crates/machines", [
+        full("cpus/replay", 15 * MIN).runs("$e2e cpu-replay --recordings $recordings --aarch64 $recordings-aarch64").needs(&[X86_64]),
+        full("cpus/audit", 15 * MIN).runs("$e2e cpu-audit --aarch64 $althing-aarch64").needs(&[X86_64]),
+        full("cpus/released", 5 * MIN).runs("$e2e released --althing $althing-aarch64").guards("storage disk"),
+    ]),
     guarding("assess migrate", [
         full("moving/tools", 5 * MIN).runs("$e2e moving assess plan compare etcd").needs(&[Micromamba]),
         full("moving/memory", 3 * MIN).runs("$e2e moving memory --althing $release").needs(&[Micromamba]),

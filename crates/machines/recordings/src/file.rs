@@ -7,6 +7,7 @@
 
 use std::io::{self, Write};
 
+use anyhow::{Context, bail};
 use bytes::Bytes;
 use flate2::Compression;
 use flate2::write::GzEncoder;
@@ -40,21 +41,26 @@ pub fn encode(recordings: &[Recording]) -> io::Result<Vec<u8>> {
     file.finish()
 }
 
-#[cfg(test)]
-pub fn decode(file: &[u8]) -> Vec<Recording> {
+pub fn decode(file: &[u8]) -> anyhow::Result<Vec<Recording>> {
     let mut recordings = Vec::new();
-    for line in io::read_to_string(flate2::read::GzDecoder::new(file)).unwrap().lines() {
+    for (number, line) in (1..).zip(io::read_to_string(flate2::read::GzDecoder::new(file))?.lines()) {
         if let Some(name) = line.strip_prefix("# ") {
             recordings.push(Recording { name: name.to_owned(), entries: Vec::new() });
             continue;
         }
-        let [payload, digest, replies] = line.splitn(3, '\t').collect::<Vec<_>>().try_into().unwrap();
-        let byte = |at| u8::from_str_radix(&payload[at..at + 2], 16).unwrap();
-        recordings.last_mut().unwrap().entries.push(Recorded {
-            payload: (0..payload.len()).step_by(2).map(byte).collect(),
-            digest: u32::from_str_radix(digest, 16).unwrap(),
-            replies: replies.to_owned(),
-        });
+        let Some(recording) = recordings.last_mut() else { bail!("the first line names no log") };
+        recording.entries.push(decode_entry(line).with_context(|| format!("line {number} is no entry"))?);
     }
-    recordings
+    Ok(recordings)
+}
+
+fn decode_entry(line: &str) -> Option<Recorded> {
+    let (payload, rest) = line.split_once('\t')?;
+    let (digest, replies) = rest.split_once('\t')?;
+    let byte = |at: usize| u8::from_str_radix(payload.get(at..at + 2)?, 16).ok();
+    Some(Recorded {
+        payload: (0..payload.len()).step_by(2).map(byte).collect::<Option<_>>()?,
+        digest: u32::from_str_radix(digest, 16).ok()?,
+        replies: replies.to_owned(),
+    })
 }

@@ -17,7 +17,7 @@ type Writer = super::Writer<<Kv as Player>::Machine>;
 pub fn all() -> Vec<Scenario> {
     let (users, copy) = users();
     let (acl_users, acl_copy) = acl_users();
-    vec![random(), users, copy, cluster(), import(), large_values(), acl_users, acl_copy, forks()]
+    vec![random(1), users, copy, cluster(), import(), large_values(), acl_users, acl_copy, forks()]
 }
 
 /// A key and its lease outlive two repairs.
@@ -61,8 +61,8 @@ fn large_values() -> Scenario {
 }
 
 /// Keys, leases and branches on few names, so that they meet.
-fn random() -> Scenario {
-    let (mut log, mut rng) = (Writer::new::<Kv>("random"), Rng::new(1));
+pub fn random(seed: u64) -> Scenario {
+    let (mut log, mut rng) = (Writer::new::<Kv>("random"), Rng::new(seed));
     for _ in 0..600 {
         log.now_ms += rng.below(50) as i64;
         let revision = log.applier.machine().revision();

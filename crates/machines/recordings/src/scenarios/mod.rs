@@ -30,6 +30,10 @@ const SESSION: SessionId = SessionId(1);
 
 impl<M: StateMachine> Writer<M> {
     fn new<P: Player<Machine = M>>(name: &str) -> Writer<M> {
+        Writer::at::<P>(name, Version::SUPPORTED)
+    }
+
+    fn at<P: Player<Machine = M>>(name: &str, version: Version) -> Writer<M> {
         let scenario = Scenario { name: name.to_owned(), entries: Vec::new() };
         let mut writer = Writer { scenario, applier: P::empty(), now_ms: 1_800_000_000_000, number: 0 };
         writer.append([Bytes::new()]);
@@ -38,7 +42,7 @@ impl<M: StateMachine> Writer<M> {
         let skipped = |session| Command { session, number: 1, acked_below: 0, body: Bytes::new() };
         writer.append_batch(vec![skipped(SESSION), skipped(SessionId(2))]);
         writer.append_payload(Bytes::from_static(b"?"));
-        writer.append([Version::SUPPORTED.to_command()]);
+        writer.append([version.to_command()]);
         writer
     }
 

@@ -9,7 +9,7 @@ use redis_machine::{
     Access, Acl, Batch, ClientId, DbKey, Import, KeyRange, Machine, Origin, Part, Request, Rights, Route,
     Setting, ShardPosition, table,
 };
-use state_machine::StateMachine;
+use state_machine::{Feature, StateMachine, Version};
 use types::{Rng, Wire};
 
 use super::{Scenario, bytes};
@@ -50,9 +50,31 @@ const POLICIES: &str = "allkeys-lru allkeys-lfu allkeys-random volatile-lru vola
 pub fn all() -> Vec<Scenario> {
     let (source, target) = reshard();
     let mut all: Vec<_> = include_str!("redis.txt").split("\n## ").skip(1).map(scripted).collect();
-    all.extend([random(), limits(), memcached(), import(), follow(), fallback(), marks(), source, target]);
-    all.extend([acl(), cache(), sizes()]);
+    all.extend([random(1), limits(), memcached(2), import(), follow(), fallback(), marks(), source, target]);
+    all.extend([acl(), cache(), sizes(), numbers(1, Version::SUPPORTED)]);
     all
+}
+
+/// Random commands, and random scripts in every cluster version.
+pub fn generated(seed: u64) -> Vec<Scenario> {
+    let versions = (Version::BASE.0..=Version::SUPPORTED.0).map(Version);
+    versions.map(|version| numbers(seed, version)).chain([random(seed), memcached(seed)]).collect()
+}
+
+/// Arithmetic, casts and formatting, in scripts and in the commands that they call.
+fn numbers(seed: u64, version: Version) -> Scenario {
+    let mut log = Writer::at::<Redis>(&format!("numbers in version {version}"), version);
+    let mut rng = Rng::new(seed << 8 | u64::from(version.0));
+    let has_powers = version.has(Feature::PortablePowers).to_string();
+    for _ in 0..20 {
+        let script_seed = rng.below(1 << 53).to_string();
+        let command = ["eval", include_str!("numbers.lua"), "1", "results", &script_seed, &has_powers];
+        let mut batch = Batch { client: client(1, 1), ..Batch::default() };
+        batch.commands.push(&command.map(str::as_bytes));
+        let replies = log.run(&Request::Batch(batch)).replies;
+        assert!(bulk(&replies).is_some(), "the script fails, or leaves the log: {}", replies.escape_ascii());
+    }
+    log.scenario
 }
 
 /// One section of `redis.txt`.
@@ -130,8 +152,8 @@ fn marks() -> Scenario {
 }
 
 /// Any command with any arguments, on keys of every type.
-fn random() -> Scenario {
-    let (mut log, mut rng) = (Writer::new::<Redis>("random"), Rng::new(1));
+fn random(seed: u64) -> Scenario {
+    let (mut log, mut rng) = (Writer::new::<Redis>("random"), Rng::new(seed));
     let specs: Vec<_> = table().specs().iter().filter(|spec| spec.route() != Route::FrontEnd).collect();
     let [keys, arguments] = [KEYS, ARGUMENTS].map(|words| words.split(' ').collect::<Vec<_>>());
     for step in 0..1_000 {
@@ -269,8 +291,8 @@ fn sizes() -> Scenario {
     log.scenario
 }
 
-fn memcached() -> Scenario {
-    let (mut log, mut rng) = (Writer::new::<Redis>("memcached"), Rng::new(2));
+fn memcached(seed: u64) -> Scenario {
+    let (mut log, mut rng) = (Writer::new::<Redis>("memcached"), Rng::new(seed));
     let mut last_cas = 0;
     for _ in 0..300 {
         log.now_ms += rng.below(400) as i64;

@@ -17,7 +17,11 @@ const PATHS: [&str; 9] = ["/a", "/a", "/b", "/b", "/c", "/a/x", "/a/y", "/b/x", 
 const QUOTA_BYTES: u64 = 6_000;
 
 pub fn all() -> Vec<Scenario> {
-    let (mut log, mut rng) = (Writer::new::<Znodes>("random"), Rng::new(1));
+    generated(1)
+}
+
+pub fn generated(seed: u64) -> Vec<Scenario> {
+    let (mut log, mut rng) = (Writer::new::<Znodes>("random"), Rng::new(seed));
     let mut clients: Vec<_> = (1..=3).map(|number| connect(&mut log, number, (0, None))).collect();
     let digest = Request::Auth { scheme: "digest".into(), secret: Some(b"ann:secret") };
     send(&mut log, &mut clients[0], &[digest]);

@@ -6,24 +6,16 @@ use std::fs;
 
 use crate::file::{self, Recording};
 use crate::players::Player;
-use crate::scenarios::Scenario;
 
 /// All of a machine's recordings, each with its release in its name.
 fn recordings<P: Player>() -> Vec<Recording> {
     let mut all = Vec::new();
     for release in fs::read_dir(crate::releases()).unwrap().map(Result::unwrap) {
-        for recording in file::decode(&fs::read(release.path().join(P::FILE)).unwrap()) {
+        for recording in file::decode(&fs::read(release.path().join(P::FILE)).unwrap()).unwrap() {
             let name = format!("{}/{}, {}", release.file_name().display(), P::FILE, recording.name);
             all.push(Recording { name, ..recording });
         }
     }
     assert!(!all.is_empty(), "nothing is recorded");
     all
-}
-
-impl Recording {
-    fn scenario(&self) -> Scenario {
-        let entries = self.entries.iter().map(|entry| entry.payload.clone()).collect();
-        Scenario { name: self.name.clone(), entries }
-    }
 }
