@@ -57,7 +57,7 @@ impl Roster {
         if membership.members.is_empty() {
             return;
         }
-        let is_gone = |node: &&NodeId| !membership.members.contains_key(*node);
+        let is_gone = |node: &&NodeId| !membership.members.contains_key(node);
         self.removed.extend(self.applied.members.keys().chain(&started).filter(is_gone));
         self.applied = membership.clone();
         self.started = started;

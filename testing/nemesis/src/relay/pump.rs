@@ -30,7 +30,7 @@ const QUEUE_FRAMES: usize = 1024;
 const OVERTAKE_TIMEOUT: Duration = Duration::from_millis(50);
 
 /// The kind of a frame that names a group on a shared connection, and the tags of those signals that the group's frames follow. See
-/// `crates/runtime/transport/src/shared/signal.rs`.
+/// `crates/runtime/transport/src/signal.rs`.
 const SIGNAL: u8 = 4;
 const TAGS_BEFORE_FRAMES: [u8; 2] = [5, 6];
 

@@ -324,7 +324,7 @@ impl Replica {
         if waits || leading.progress.len() < membership.members.len() {
             return;
         }
-        let is_gone = |node: &&NodeId| !membership.members.contains_key(*node);
+        let is_gone = |node: &&NodeId| !membership.members.contains_key(node);
         let gone: Vec<NodeId> = leading.progress.keys().filter(is_gone).copied().collect();
         for node in &gone {
             self.close_transfer(*node, out);
