@@ -151,9 +151,14 @@ fn every_workload_runs_without_an_error() {
     let server = Server::start();
     let pid = server.process.id().to_string();
     for workload in ["put", "range", "txn", "mixed", "watch-fanout"] {
-        let arguments = ["--json", "bench", workload, "--total", "200", "--clients", "8", "--pids", &pid];
+        let mut arguments = vec!["--json", "bench", workload, "--total", "200", "--clients", "8"];
+        let can_measure = cfg!(target_os = "linux");
+        if can_measure {
+            arguments.extend(["--pids", &pid]);
+        }
         let report = server.client(&arguments);
-        assert!(report.contains(r#""errors":0"#) && report.contains("cpu_us_per_operation"), "{report}");
+        assert!(report.contains(r#""errors":0"#), "{report}");
+        assert!(!can_measure || report.contains("cpu_us_per_operation"), "{report}");
     }
     let large = ["bench", "put", "--total", "20", "--clients", "4", "--value-size", "300000"];
     server.client(&large);
