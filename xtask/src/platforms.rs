@@ -23,6 +23,9 @@ const EMULATOR: &str = "qemu-aarch64 -cpu neoverse-n1 -L /usr/aarch64-linux-gnu"
 const EMULATED_CRATES: &str =
     "types storage state-machine etcd-machine redis-machine zookeeper-machine os disk journal encryption";
 
+/// The tests of these crates that take over half a second of CPU time even without an emulator. They are skipped.
+const SLOW_TESTS: &str = include_str!("platforms/slow-tests.txt");
+
 pub const AARCH64_NEEDS: &[Need] = &[
     Need::X86_64,
     Need::OldestRust,
@@ -58,7 +61,8 @@ pub fn build_aarch64(programs: &[&str]) -> anyhow::Result<()> {
 /// A test fails.
 pub fn test_aarch64() -> anyhow::Result<()> {
     let packages = EMULATED_CRATES.split_whitespace().flat_map(|name| ["--package", name]);
-    run(cargo_for_aarch64("test").args(["--no-fail-fast", "--tests"]).args(packages))
+    let skips = SLOW_TESTS.lines().flat_map(|name| ["--skip", name]);
+    run(cargo_for_aarch64("test").args(["--no-fail-fast", "--tests"]).args(packages).arg("--").args(skips))
 }
 
 /// Type-checks the workspace and the Rust library for macOS, with their tests. No C is compiled, and nothing is linked or run.
