@@ -336,7 +336,7 @@ fn operations() -> Vec<Vec<Row>> { vec![
         full("upgrade/previous", 10 * MIN).runs("$e2e upgrade --released $previous services etcd"),
         full("upgrade/first", 3 * MIN).runs("$e2e upgrade --released $first etcd"),
     ]),
-    guarding("crates/machines", [
+    guarding("crates/machines testing/e2e/src/cpus.rs", [
         full("cpus/replay", 15 * MIN).runs("$e2e cpu-replay --recordings $recordings --aarch64 $recordings-aarch64").needs(&[X86_64]),
         full("cpus/audit", 15 * MIN).runs("$e2e cpu-audit --aarch64 $althing-aarch64").needs(&[X86_64]),
         full("cpus/released", 5 * MIN).runs("$e2e released --althing $althing-aarch64").guards("storage disk"),
