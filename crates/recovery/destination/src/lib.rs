@@ -14,6 +14,7 @@ mod credentials;
 mod error;
 mod housekeeping;
 mod http_client;
+mod local_file;
 mod manifest;
 mod outbound;
 mod reading;

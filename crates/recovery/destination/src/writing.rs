@@ -11,7 +11,7 @@ use futures_util::future::BoxFuture;
 use object_store::buffered::BufWriter;
 use object_store::{ObjectStoreExt, PutOptions};
 
-use crate::{Destination, DestinationError, Result};
+use crate::{Destination, DestinationError, Result, local_file};
 
 /// Of an upload. S3 takes 10,000 parts for one file.
 const PART_BYTES: usize = 8 << 20;
@@ -41,7 +41,7 @@ impl Destination {
         Box::pin(self.put_with(directory, file, contents, PutOptions::default()))
     }
 
-    /// The same, after [`require_directory`](Destination::require_directory) of the first component of `directory`.
+    /// The same, but fails with `Missing` if the parent of `directory` does not exist. S3 has no directories, so it passes there.
     pub fn put_existing<'a>(
         &'a self,
         directory: &'a str,
@@ -50,14 +50,26 @@ impl Destination {
         progress: Option<Progress>,
     ) -> BoxFuture<'a, Result<()>> {
         Box::pin(async move {
-            self.require_directory(directory.split('/').next().unwrap_or_default()).await?;
-            let mut options = PutOptions::default();
-            match progress {
-                Some(progress) if self.directory.is_some() => progress.report(contents.len() as u64),
-                Some(progress) => _ = options.extensions.insert(progress),
-                None => {}
+            if self.directory.is_none() {
+                let mut options = PutOptions::default();
+                if let Some(progress) = progress {
+                    options.extensions.insert(progress);
+                }
+                return self.put_with(directory, file, contents, options).await;
             }
-            self.put_with(directory, file, contents, options).await
+            if let Some(progress) = progress {
+                progress.report(contents.len() as u64);
+            }
+            let file = file.to_owned();
+            let write = move |path: PathBuf| match local_file::replace(&path, &file, &contents) {
+                Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
+                written => written.map(|()| true),
+            };
+            if self.in_directory(directory, write).await? == Some(false) {
+                let parent = directory.rsplit_once('/').map_or("", |(parent, _)| parent);
+                return Err(DestinationError::Missing { place: self.location_of(parent) });
+            }
+            Ok(())
         })
     }
 
@@ -114,7 +126,7 @@ impl Destination {
     pub(crate) async fn in_directory<T: Send + 'static>(
         &self,
         name: &str,
-        work: fn(PathBuf) -> io::Result<T>,
+        work: impl FnOnce(PathBuf) -> io::Result<T> + Send + 'static,
     ) -> Result<Option<T>> {
         let Some(path) = self.directory.as_ref().map(|directory| directory.join(name)) else {
             return Ok(None);
