@@ -38,7 +38,7 @@ impl Participants {
     pub fn find(&self, target: &Target) -> Result<Arc<dyn Participant>, BranchError> {
         let found = match target {
             Target::Resource(name) => self.open_resource(name).map(|opened| opened.participant),
-            Target::Keyspace(name) => self.keyspaces.participant(name),
+            Target::Keyspace(name) => Ok(self.keyspaces.named(name)),
             Target::Outbox => Err(no_participant()),
         };
         found.map_err(|error| BranchError::new(ErrorKind::Unavailable, error))

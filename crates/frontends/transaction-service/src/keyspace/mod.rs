@@ -25,7 +25,8 @@ use std::time::Duration;
 
 use atomic_commit::{Outcome, Protocol};
 use etcd_machine::BranchId;
-use service_kit::{ApiError, Host};
+use http::StatusCode;
+use service_kit::{ApiError, DEFAULT, Host};
 
 use self::branch::KeyspaceBranch;
 use self::client::Client;
@@ -63,7 +64,12 @@ impl Keyspaces {
     /// There is none of that name, or it is starting.
     pub fn participant(&self, name: &str) -> Result<Arc<dyn Participant>, ApiError> {
         Client::open(&self.host, name.into())?;
-        Ok(Arc::new(Keyspace { all: self.clone(), name: name.into() }))
+        Ok(self.named(name))
+    }
+
+    /// The same, whether or not the keyspace exists. A branch has to end even if its keyspace was deleted.
+    pub fn named(&self, name: &str) -> Arc<dyn Participant> {
+        Arc::new(Keyspace { all: self.clone(), name: name.into() })
     }
 }
 
@@ -75,6 +81,20 @@ struct Keyspace {
 impl Keyspace {
     fn client(&self) -> Result<Client, BranchError> {
         Client::open(&self.all.host, self.name.clone()).map_err(of_api)
+    }
+
+    async fn is_deleted(&self) -> Result<bool, BranchError> {
+        let host = &self.all.host;
+        let is_missing = || {
+            host.keyspace(&self.name).is_err_and(|error| error.status == StatusCode::NOT_FOUND)
+                && self.all.names().iter().all(|name| **name != *self.name)
+        };
+        if !is_missing() {
+            return Ok(false);
+        }
+        // This member may not have heard of a new keyspace yet.
+        host.keyspace(DEFAULT).map_err(of_api)?.barrier().await.map_err(of_store)?;
+        Ok(is_missing())
     }
 }
 
@@ -102,9 +122,13 @@ impl Participant for Keyspace {
     }
 
     fn finish<'a>(&'a self, branch: &'a InDoubt, decision: Outcome) -> Answer<'a, Ending> {
-        Box::pin(
-            async move { branch::finish(&self.client()?, &branch.xid, decision, branch.was_prepared).await },
-        )
+        Box::pin(async move {
+            if self.is_deleted().await? {
+                // A commit may have come too late, and then a restore of the keyspace would lack its writes.
+                return Ok(if decision == Outcome::Commit { Ending::Unknown } else { Ending::RolledBack });
+            }
+            branch::finish(&self.client()?, &branch.xid, decision, branch.was_prepared).await
+        })
     }
 
     fn prepared(&self) -> Answer<'_, Vec<Prepared>> {

@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use etcd_machine::Caller;
 use futures_util::future::join_all;
+use service_kit::ops;
 use service_kit::testing::{OTHER, TestCluster};
-use service_kit::{DEFAULT, ops};
 use tokio::time::{Instant, timeout};
 
 use super::*;
@@ -174,6 +174,16 @@ async fn a_new_leader_finds_an_orphan_and_learns_how_it_ended() {
     assert!(participant.prepared().await.unwrap().is_empty());
     participant.clean_up(&AllSettled).await.unwrap();
     assert_eq!(participant.finish(&in_doubt, Outcome::Commit).await, Ok(Ending::Unknown));
+}
+
+#[tokio::test]
+async fn a_branch_in_a_deleted_keyspace_ends_and_is_never_reported_as_committed() {
+    let (_cluster, keyspaces) = start().await;
+    let xid = Driven::begin(&keyspaces, Concurrency::Optimistic).start.xid;
+    let in_doubt = InDoubt { xid, receipt: None, was_prepared: true };
+    let deleted = keyspaces.named("deleted");
+    assert_eq!(deleted.finish(&in_doubt, Outcome::Abort).await, Ok(Ending::RolledBack));
+    assert_eq!(deleted.finish(&in_doubt, Outcome::Commit).await, Ok(Ending::Unknown));
 }
 
 #[tokio::test]
