@@ -27,8 +27,9 @@ pub(crate) async fn campaign(
     if candidate.found_value.as_ref().is_some_and(|found| *found != value) {
         put_if(context, &call, &candidate.key, candidate.revision, candidate.lease, value).await?;
     }
-    wait_turn(context, &call, candidate).await?;
+    let turn = wait_turn(context, &call, candidate).await?;
     let candidate = line.stay();
+    turn.ok_or(errors::ELECTION_NOT_LEADER)?;
     let key = pb::LeaderKey {
         name: request.name,
         key: candidate.key,

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use etcd_proto::v3lockpb as pb;
 use tonic::Status;
 
-use super::{enter, single, wait_turn};
+use super::{enter, wait_turn};
 use crate::call::Call;
 use crate::context::ServerContext;
 use crate::errors;
@@ -18,17 +18,9 @@ pub(crate) async fn lock(
     request: pb::LockRequest,
 ) -> Result<pb::LockResponse, Status> {
     let line = enter(context, &call, &request.name, request.lease, Bytes::new()).await?;
-    let waited = wait_turn(context, &call, &line.candidate).await?;
-    if waited {
-        // While it waited its lease may have run out, and its key gone.
-        context.barrier(&call).await?;
-    }
-    let (now, found) =
-        context.reader_by(&call.caller).range(&single(&line.candidate.key)).map_err(errors::of_read)?;
+    let turn = wait_turn(context, &call, &line.candidate).await?;
     let candidate = line.stay();
-    if found.kvs.first().is_none_or(|pair| pair.create_revision != candidate.revision) {
-        return Err(errors::SESSION_EXPIRED.into());
-    }
+    let now = turn.ok_or(errors::SESSION_EXPIRED)?;
     // Who was before it may have gone only after it entered: it holds from now on, not from then.
     Ok(pb::LockResponse { header: Some(context.header(now)), key: candidate.key })
 }

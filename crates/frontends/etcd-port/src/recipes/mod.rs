@@ -95,24 +95,48 @@ async fn grant_session(context: &ServerContext, call: &Call) -> Result<i64, Stat
     Ok(crate::lease::grant(context, call.clone(), request).await?.id)
 }
 
-/// Waits until nobody is before `candidate`. Returns whether it had to wait.
-async fn wait_turn(context: &Arc<ServerContext>, call: &Call, candidate: &Candidate) -> Result<bool, Status> {
+/// Waits until nobody is before `candidate`, and returns the store's revision then. Returns `None` as soon as its own key is gone.
+async fn wait_turn(
+    context: &Arc<ServerContext>,
+    call: &Call,
+    candidate: &Candidate,
+) -> Result<Option<etcd_machine::Revision>, Status> {
     let mut waited = false;
     while let Some(before) = predecessor(context, call, candidate)? {
-        // Keeps the queue in the index. It wakes nobody here: a candidate whose own key is gone still waits for those before it.
+        // Only keeps the queue in the index, which cannot wake the waiters of a queue that is too long for it.
         let _indexed = lock_of(context, call, &candidate.prefix).waiter(candidate.revision, Interest::Grant);
-        let mut key_waiter = KeyWaiter::new(context, before.clone(), Change::Delete);
-        // It may have gone before the notice stood.
+        let mut key_before = KeyWaiter::new(context, before.clone(), Change::Delete);
+        let mut own_key = KeyWaiter::new(context, candidate.key.clone(), Change::Delete);
+        // Either key may have gone before it was watched.
+        if revision_if_queued(context, call, candidate)?.is_none() {
+            return Ok(None);
+        }
         if predecessor(context, call, candidate)? == Some(before) {
             tokio::select! {
-                () = key_waiter.changed() => {}
+                () = key_before.changed() => {}
+                () = own_key.changed() => {}
                 status = context.interrupted(false) => return Err(status),
                 () = call.expired() => return Err(errors::DEADLINE_EXCEEDED.into()),
             }
         }
         waited = true;
     }
-    Ok(waited)
+    if waited {
+        // This member may not have applied the end of the candidate's lease yet.
+        context.barrier(call).await?;
+    }
+    revision_if_queued(context, call, candidate)
+}
+
+/// The local store's revision, if it still has the key of `candidate`.
+fn revision_if_queued(
+    context: &ServerContext,
+    call: &Call,
+    candidate: &Candidate,
+) -> Result<Option<etcd_machine::Revision>, Status> {
+    let (now, found) =
+        context.reader_by(&call.caller).range(&single(&candidate.key)).map_err(errors::of_read)?;
+    Ok(found.kvs.first().is_some_and(|pair| pair.create_revision == candidate.revision).then_some(now))
 }
 
 /// The key just before `candidate` in its line. The local state is fresh enough: it holds `candidate` itself, so all

@@ -109,20 +109,23 @@ async fn a_client_that_gives_up_while_it_enters_leaves_the_line() {
 }
 
 #[tokio::test]
-async fn a_waiter_whose_lease_is_gone_is_told_so() {
+async fn a_waiter_whose_lease_is_gone_is_told_so_while_the_holder_stays() {
     let mut server = TestServer::start().await;
     grant(&server, 1).await;
     grant(&server, 2).await;
     let mut lock = LockClient::new(server.channel.clone());
-    let held = lock.lock(lock_of(1)).await.unwrap().into_inner();
-    let mut other = lock.clone();
-    let waiting = tokio::spawn(async move { other.lock(lock_of(2)).await });
-    in_line(&mut server, 2).await;
+    let mut election = ElectionClient::new(server.channel.clone());
+    lock.lock(lock_of(1)).await.unwrap();
+    election.campaign(campaign(1, "one")).await.unwrap();
+    let locking = tokio::spawn(async move { lock.lock(lock_of(2)).await });
+    let campaigning = tokio::spawn(async move { election.campaign(campaign(2, "two")).await });
+    in_line(&mut server, 4).await;
     let mut lease = LeaseClient::new(server.channel.clone());
     lease.lease_revoke(pb::LeaseRevokeRequest { id: 2 }).await.unwrap();
-    lock.unlock(UnlockRequest { key: held.key }).await.unwrap();
     let expired = (Code::Unknown, "mutex: session is expired".to_owned());
-    assert_eq!(refusal(within(waiting).await.unwrap()), expired);
+    assert_eq!(refusal(within(locking).await.unwrap()), expired);
+    let not_leader = (Code::Unknown, "election: not leader".to_owned());
+    assert_eq!(refusal(within(campaigning).await.unwrap()), not_leader);
 }
 
 #[tokio::test]
