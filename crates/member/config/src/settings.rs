@@ -54,7 +54,7 @@ pub struct Settings {
     warnings: RefCell<Vec<String>>,
 }
 
-/// The process's `ETCD_*` variables.
+/// The process's environment variables.
 ///
 /// # Errors
 /// One that sets a flag is not UTF-8.
@@ -80,8 +80,7 @@ impl Settings {
         config_file: Option<&str>,
         variables: impl IntoIterator<Item = (String, String)>,
     ) -> Result<Settings, Failure> {
-        let variables: BTreeMap<String, String> =
-            variables.into_iter().filter(|(name, _)| name.starts_with("ETCD_")).collect();
+        let variables: BTreeMap<String, String> = variables.into_iter().collect();
         let paths =
             [config_file, variables.get(CONFIG_FILE_VARIABLE).map(|path| path.trim_end_matches('\r'))];
         let file = paths.into_iter().flatten().find(|path| !path.is_empty()).map(file::read).transpose()?;
@@ -315,11 +314,18 @@ impl Settings {
     }
 
     fn warn_about_unknown(&self, variables: &BTreeMap<String, String>) {
-        for (name, _) in
-            variables.iter().filter(|(name, value)| !value.is_empty() && !is_known_variable(name))
-        {
-            let hint =
-                flags::misspelled(name).map(|flag| format!("; did you mean {}?", flags::variable(flag.name)));
+        for (name, _) in variables.iter().filter(|(_, value)| !value.is_empty()) {
+            let meant = match name.split_once('_') {
+                Some(("ETCD", _)) if !is_known_variable(name) => {
+                    flags::misspelled(name).map(|flag| flags::variable(flag.name))
+                }
+                // Other variables with this prefix belong to the client commands, or to Kubernetes.
+                Some(("ALTHING", rest)) if is_known_variable(&format!("ETCD_{rest}")) => {
+                    Some(format!("ETCD_{rest}"))
+                }
+                _ => continue,
+            };
+            let hint = meant.map(|meant| format!("; did you mean {meant}?"));
             self.warn(format!("the environment variable {name} matches no flag{}", hint.unwrap_or_default()));
         }
     }
@@ -439,6 +445,16 @@ mod tests {
             assert!(warnings[0].starts_with(&format!("--{} has no effect: ", flag.name)), "{warnings:?}");
             assert!(!warnings[0].contains("secret"));
         }
+    }
+
+    #[test]
+    fn a_flags_variable_with_the_prefix_of_the_client_commands_is_named() {
+        let names = ["ALTHING_CONSENSUS", "ALTHING_ENDPOINTS", "ALTHING_PORT", "OTHER_NAME"];
+        let variables = names.map(|name| (name.to_owned(), "vsr".to_owned()));
+        assert_eq!(
+            Settings::gather(&BTreeMap::new(), None, variables).unwrap().warnings(),
+            ["the environment variable ALTHING_CONSENSUS matches no flag; did you mean ETCD_CONSENSUS?"]
+        );
     }
 
     #[test]
