@@ -2,6 +2,7 @@
 //!
 //! A paused or black-holed member closes no connection, and a write that was sent to it cannot be sent elsewhere. So while there is a
 //! choice, an endpoint that has not answered lately is probed first. One that fails the probe is tried last, since it may only be slow.
+//! A member that has no leader would hold a call for seconds, so it is tried after the members that serve.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -10,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use http::{Request, header};
-use http_body_util::Full;
+use http_body_util::{BodyExt, Full};
 use tonic::body::Body;
 use tonic::client::GrpcService;
 use types::sync::lock;
@@ -27,12 +28,23 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 const PROBE_PATH: &str = "/grpc.health.v1.Health/Check";
 /// A gRPC frame that holds an empty message.
 const PROBE_BODY: &[u8] = &[0; 5];
+/// A gRPC frame that holds the status `NOT_SERVING`.
+const NOT_SERVING: &[u8] = &[0, 0, 0, 0, 2, 8, 2];
+
+/// What a probe finds.
+enum Health {
+    Serving,
+    /// It has no leader, or is catching up.
+    NotServing,
+    Silent,
+}
 
 /// One call's way over the endpoints. It yields each at most once.
 pub(crate) struct Round<'a> {
     peers: &'a [Peer],
     preferred: &'a AtomicUsize,
     untried: VecDeque<usize>,
+    not_serving: VecDeque<usize>,
     silent: VecDeque<usize>,
     errors: BTreeMap<usize, CallError>,
 }
@@ -50,20 +62,34 @@ impl<'a> Round<'a> {
     pub(crate) fn new(peers: &'a [Peer], preferred: &'a AtomicUsize) -> Round<'a> {
         let first = preferred.load(Ordering::Relaxed);
         let untried = (first..peers.len()).chain(0..first).collect();
-        Round { peers, preferred, untried, silent: VecDeque::new(), errors: BTreeMap::new() }
+        Round {
+            peers,
+            preferred,
+            untried,
+            not_serving: VecDeque::new(),
+            silent: VecDeque::new(),
+            errors: BTreeMap::new(),
+        }
     }
 
     pub(crate) async fn next(&mut self) -> Option<Attempt<'a>> {
         while let Some(index) = self.untried.pop_front() {
             let attempt = self.attempt(index);
-            let is_only_choice = self.untried.is_empty() && self.silent.is_empty();
-            if is_only_choice || attempt.is_responsive().await {
+            let is_only_choice =
+                self.untried.is_empty() && self.not_serving.is_empty() && self.silent.is_empty();
+            if is_only_choice {
                 return Some(attempt);
             }
-            attempt.disconnect();
-            self.silent.push_back(index);
+            match attempt.health().await {
+                Health::Serving => return Some(attempt),
+                Health::NotServing => self.not_serving.push_back(index),
+                Health::Silent => {
+                    attempt.disconnect();
+                    self.silent.push_back(index);
+                }
+            }
         }
-        self.silent.pop_front().map(|index| self.attempt(index))
+        self.not_serving.pop_front().or_else(|| self.silent.pop_front()).map(|index| self.attempt(index))
     }
 
     pub(crate) fn failed(&mut self, attempt: Attempt<'_>, error: CallError) {
@@ -106,20 +132,27 @@ impl Attempt<'_> {
         }
     }
 
-    async fn is_responsive(&self) -> bool {
+    async fn health(&self) -> Health {
         let answered_at = *lock(&self.connection.answered_at);
-        answered_at.is_some_and(|at| at.elapsed() < ANSWER_AGE_MAX)
-            || matches!(tokio::time::timeout(PROBE_TIMEOUT, self.probe()).await, Ok(Some(())))
+        if answered_at.is_some_and(|at| at.elapsed() < ANSWER_AGE_MAX) {
+            return Health::Serving;
+        }
+        tokio::time::timeout(PROBE_TIMEOUT, self.probe()).await.ok().flatten().unwrap_or(Health::Silent)
     }
 
-    async fn probe(&self) -> Option<()> {
+    async fn probe(&self) -> Option<Health> {
         let mut channel = self.peer.dial(&self.connection).await.ok()?;
         let request = Request::post(PROBE_PATH)
             .header(header::CONTENT_TYPE, "application/grpc")
             .header(header::TE, "trailers");
         let request = request.body(Body::new(Full::new(Bytes::from_static(PROBE_BODY)))).ok()?;
         std::future::poll_fn(|cx| channel.poll_ready(cx)).await.ok()?;
-        channel.call(request).await.ok().map(drop)
+        let body = channel.call(request).await.ok()?.into_body().collect().await;
+        Some(if body.is_ok_and(|body| body.to_bytes() == NOT_SERVING) {
+            Health::NotServing
+        } else {
+            Health::Serving
+        })
     }
 
     /// Leaves alone a connection that a concurrent call has put in its place.
@@ -164,6 +197,8 @@ mod tests {
     #[derive(Default)]
     struct Server {
         is_paused: AtomicBool,
+        /// It tells the probes so.
+        has_no_leader: AtomicBool,
         /// Without the probes.
         requests: AtomicUsize,
     }
@@ -186,7 +221,10 @@ mod tests {
         while let Some(Ok((request, mut respond))) = connection.accept().await {
             server.requests.fetch_add((request.uri().path() != PROBE_PATH).into(), Ordering::Relaxed);
             server.is_paused.fetch_or(request.uri().path() == PutRequest::PATH, Ordering::Relaxed);
-            if !server.is_paused.load(Ordering::Relaxed) {
+            if request.uri().path() == PROBE_PATH && server.has_no_leader.load(Ordering::Relaxed) {
+                let mut body = respond.send_response(Response::new(()), false).unwrap();
+                body.send_data(Bytes::from_static(NOT_SERVING), true).unwrap();
+            } else if !server.is_paused.load(Ordering::Relaxed) {
                 respond.send_response(Response::new(()), true).unwrap();
             }
             held.push((request, respond));
@@ -212,6 +250,17 @@ mod tests {
         assert_eq!(live.requests.load(Ordering::Relaxed), 2);
         let again = tokio::time::timeout(Duration::ZERO, silent.accept()).await;
         assert!(again.is_err(), "the endpoint that answered is remembered");
+    }
+
+    #[tokio::test]
+    async fn a_member_without_a_leader_is_called_only_if_no_other_serves() {
+        let ((first_address, first), (second_address, second)) = (server().await, server().await);
+        let addresses = [first_address, second_address];
+        for (cut_off, expected) in [(&first, [0, 1]), (&second, [1, 1])] {
+            cut_off.has_no_leader.store(true, Ordering::Relaxed);
+            post(&Client::to(&addresses)).await.unwrap();
+            assert_eq!(requests([&first, &second]), expected);
+        }
     }
 
     #[tokio::test]
