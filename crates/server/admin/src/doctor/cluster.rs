@@ -35,7 +35,7 @@ pub fn findings(facts: &Facts) -> Vec<Finding> {
     let mut findings = vec![quorum(facts, members)];
     let is_any_answering = facts.answering().next().is_some();
     findings.extend((is_any_answering || !facts.has_quorum).then(|| leader(facts)));
-    findings.extend(members.iter().filter_map(silent));
+    findings.extend(members.iter().filter_map(|member| silent(facts, member)));
     if is_any_answering {
         findings.extend(progress(facts));
         findings.extend(complaints(facts));
@@ -82,13 +82,13 @@ fn quorum(facts: &Facts, members: &[Member]) -> Finding {
     let (all, needed) = (voters.len(), needed(voters.len(), consensus));
     let what = format!("{up} of {all} voters are up, {needed} are needed");
     let start = "restart the members that are down, with their existing data";
+    let is_any_hidden = facts.unreached_are_up && voters.iter().any(|member| member.state.is_err());
+    if facts.has_quorum && (up < needed || is_any_hidden) {
+        let what =
+            format!("the cluster has a quorum, but only {up} of {all} voters could be confirmed from here");
+        return Finding::unknown("quorum", what, "see the findings about each member");
+    }
     match up.checked_sub(needed) {
-        None if facts.has_quorum => {
-            let what = format!(
-                "the cluster has a quorum, but only {up} of {all} voters could be confirmed from here"
-            );
-            Finding::unknown("quorum", what, "see the findings about each member")
-        }
         None => Finding::wrong("quorum", format_args!("{what}: nothing can be written"), start)
             .critical()
             .follows_unreachable(),
@@ -128,7 +128,7 @@ fn leader(facts: &Facts) -> Finding {
     }
 }
 
-fn silent(member: &Member) -> Option<Finding> {
+fn silent(facts: &Facts, member: &Member) -> Option<Finding> {
     let CallError { cause, detail, advice, .. } = member.state.as_ref().err()?;
     let name = &member.name;
     let finding = match cause {
@@ -138,6 +138,11 @@ fn silent(member: &Member) -> Option<Finding> {
                 shell_word(name)
             );
             Finding::wrong("member", format_args!("{name} was added and has never started"), next)
+        }
+        Cause::Unreachable if facts.unreached_are_up => {
+            let what = format!("{name} does not answer on its client port, but its peers reach it: {detail}");
+            Finding::wrong("member", what, "check firewalls, and its client URL (althing members)")
+                .merged_as(MEMBERS_DOWN)
         }
         Cause::Unreachable => {
             let next =
@@ -331,6 +336,17 @@ mod tests {
         facts.has_quorum = false;
         says(&facts, "1 of 3 voters are up, 2 are needed: nothing can be written");
         says(&facts, "leader: no leader");
+    }
+
+    #[test]
+    fn a_member_behind_a_firewall_is_not_counted_as_down() {
+        let mut facts = Facts { unreached_are_up: true, ..healthy() };
+        silence(&mut facts, 3, "timed out");
+        assert_eq!(findings(&facts)[0].verdict.word(), "unknown");
+        says(
+            &facts,
+            "n3 does not answer on its client port, but its peers reach it: timed out => check firewalls",
+        );
     }
 
     #[test]

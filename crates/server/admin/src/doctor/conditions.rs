@@ -9,6 +9,11 @@ use types::ColdSort;
 /// What a sync may take on a disk that is good for this.
 const SYNC_GOOD: Duration = Duration::from_millis(10);
 
+/// No distance explains a longer round trip: over a geostationary satellite it takes about 600 ms.
+const DISTANT_ROUND_TRIP_MAX: Duration = Duration::from_secs(1);
+
+const FIND_QUEUE: &str = "look for a saturated link or an overloaded member";
+
 /// Clocks of one cluster should be closer than this.
 const CLOCKS_APART_MAX_SECONDS: f64 = 1.0;
 
@@ -53,11 +58,17 @@ pub fn findings(facts: &Facts) -> Vec<Finding> {
     findings
 }
 
-/// The flags for a network whose round trips take `round_trip`. They never shorten the election timeout.
-fn timings(facts: &Facts, round_trip: Duration) -> String {
+/// Advice for a median round trip. Longer timeouts delay every failover, so they are offered only if distance could be the cause.
+fn latency_advice(facts: &Facts, round_trip: Duration) -> String {
+    if round_trip <= facts.heartbeat_interval || round_trip > DISTANT_ROUND_TRIP_MAX {
+        return FIND_QUEUE.to_owned();
+    }
     let heartbeat = round_trip.as_millis().max(1);
     let election = facts.election_timeout.as_millis().max(heartbeat * 10);
-    format!("at least --heartbeat-interval {heartbeat} --election-timeout {election}, on all members")
+    format!(
+        "{FIND_QUEUE}; if the members are this far apart: \
+         at least --heartbeat-interval {heartbeat} --election-timeout {election}, on all members"
+    )
 }
 
 fn network(facts: &Facts) -> Finding {
@@ -70,7 +81,7 @@ fn network(facts: &Facts) -> Finding {
     if *round_trip <= heartbeat {
         return Finding::fine("network", format_args!("{what}; the heartbeat interval is {heartbeat:?}"));
     }
-    let next = format!("if the latency between members is similar: {}", timings(facts, *round_trip));
+    let next = latency_advice(facts, *round_trip);
     Finding::wrong(
         "network",
         format_args!("{what}: longer than the heartbeat interval ({heartbeat:?})"),
@@ -89,9 +100,8 @@ fn peers(facts: &Facts) -> Vec<Finding> {
         let finding =
             judge(took.as_secs_f64(), state.told.round_trip_p50_seconds, facts.heartbeat_interval, facts)?;
         let what = format!("the p99 round trip from {} to its peers is {took:.1?}", member.name);
-        let next =
-            format!("look for a saturated link; if members are just far apart: {}", timings(facts, took));
-        Some(finding("network", what, next))
+        let median = state.told.round_trip_p50_seconds.and_then(|it| Duration::try_from_secs_f64(it).ok());
+        Some(finding("network", what, latency_advice(facts, median.unwrap_or(took))))
     };
     facts.answering().filter_map(slow).collect()
 }
@@ -274,6 +284,21 @@ mod tests {
         says(&facts, "network: the p99 round trip from n3 to its peers is 204.8ms");
         silence(&mut facts, 2, "timed out");
         assert_eq!(peers(&facts), []);
+    }
+
+    #[test]
+    fn a_queue_on_a_link_asks_for_no_longer_timeout() {
+        for (median, end) in
+            [(0.001, FIND_QUEUE), (0.25, "--election-timeout 2500, on all members"), (1.6, FIND_QUEUE)]
+        {
+            let mut facts = healthy();
+            change(&mut facts, 3, |state| {
+                state.told.round_trip_p50_seconds = Some(median);
+                state.told.round_trip_p99_seconds = Some(3.3);
+            });
+            let advice = peers(&facts).remove(0).remedy.unwrap();
+            assert!(advice.ends_with(end), "{advice}");
+        }
     }
 
     #[test]

@@ -23,6 +23,8 @@ pub struct Facts {
     pub members: Result<Vec<Member>, CallError>,
     /// Whether a linearizable read succeeded, which takes a quorum.
     pub has_quorum: bool,
+    /// Whether the members that cannot be reached from here have all just answered another member, and so are not down.
+    pub unreached_are_up: bool,
     /// Zones and hosts; `None` if no member tells them.
     pub placement: Option<Placement>,
     /// The versions; `None` if no member tells them.
@@ -279,6 +281,7 @@ pub mod testing {
             },
             members: Ok((1..=3).map(member).collect()),
             has_quorum: true,
+            unreached_are_up: false,
             placement: None,
             upgrade: None,
             own_certificate: None,

@@ -54,6 +54,11 @@ pub fn findings(facts: &Facts) -> Vec<Finding> {
     findings
 }
 
+fn unseen_replicas(name: &str) -> Finding {
+    let what = format!("{name}: it has replicas that cannot be asked from here");
+    Finding::unknown(ABOUT, what, "see the findings about its members")
+}
+
 fn unfinished_replacement(name: &str) -> Finding {
     let what = format!("{name}: a `snapshot restore --replace` has not finished, and has replaced nothing");
     Finding::wrong(
@@ -86,6 +91,9 @@ fn of_group(facts: &Facts, name: &str, replicas: &[(&Member, &GroupStatus)]) -> 
         Finding::wrong(ABOUT, format!("{name}: {what}"), remedy).concerning("keyspace", keyspace)
     };
     let leader = replicas.iter().filter(|(_, group)| group.is_leader).max_by_key(|(_, group)| group.term);
+    if facts.unreached_are_up && replicas.is_empty() {
+        return vec![unseen_replicas(name)];
+    }
     if replicas.iter().all(|(_, group)| !group.has_leader) {
         findings.push(
             wrong(
@@ -96,7 +104,7 @@ fn of_group(facts: &Facts, name: &str, replicas: &[(&Member, &GroupStatus)]) -> 
             .follows_unreachable(),
         );
     } else if let Some(votes) = Votes::of(facts, replicas, None) {
-        if votes.up < votes.needed && leader.is_none() {
+        if votes.up < votes.needed && leader.is_none() && !facts.unreached_are_up {
             findings.push(
                 wrong(format!("{votes}: nothing can be written"), "see the findings about its members")
                     .critical()
@@ -115,7 +123,10 @@ fn of_group(facts: &Facts, name: &str, replicas: &[(&Member, &GroupStatus)]) -> 
             findings.push(wrong(format!("{} does not run it", member.name), "see that member's log"));
         }
     }
-    if let Some(hosts) = hosts.filter(|hosts| replicas.len() < hosts.len()) {
+    let incomplete = hosts.filter(|hosts| replicas.len() < hosts.len());
+    if incomplete.is_some() && facts.unreached_are_up {
+        findings.push(unseen_replicas(name));
+    } else if let Some(hosts) = incomplete {
         let what = format!("{} of {} replicas are up", replicas.len(), hosts.len());
         findings.push(
             wrong(

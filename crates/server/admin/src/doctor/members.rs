@@ -3,9 +3,11 @@
 use std::time::{Duration, Instant, SystemTime};
 
 use super::facts::{Member, State};
+use super::routes;
 use api_types::member_status::MemberStatus;
 use client::{CallError, Client, ServerStatus, members};
 use futures_util::future::join_all;
+use serde_json::Value;
 use types::ColdSort;
 
 /// Answers that a round trip is the median of.
@@ -32,6 +34,19 @@ pub async fn examine(client: &Client) -> Result<Vec<Member>, CallError> {
 /// Whether the cluster answers a linearizable read.
 pub async fn has_quorum(client: &Client) -> bool {
     members::members(&client.with_timeout(QUORUM_TIMEOUT)).await.is_ok()
+}
+
+/// Tells a blocked client port from a member that is down. The doctor in a member asks all others over the peer port.
+pub async fn unreached_are_up(client: &Client, members: &[Member]) -> bool {
+    let is_any_silent =
+        members.iter().flat_map(|member| &member.state).any(|state| !state.told.silent_members.is_empty());
+    if is_any_silent || members.iter().all(|member| member.state.is_ok()) {
+        return false;
+    }
+    let report = client.with_timeout(QUORUM_TIMEOUT).api_get::<Value>(routes::PATH).await.unwrap_or_default();
+    report["findings"]
+        .as_array()
+        .is_some_and(|findings| findings.iter().all(|finding| finding["about"] != "member"))
 }
 
 /// Asks a member at the first of its URLs that works from here.

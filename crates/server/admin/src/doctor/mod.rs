@@ -97,6 +97,8 @@ pub fn examine<'a>(
             election_timeout: timing.election_timeout.unwrap_or(ELECTION_TIMEOUT),
             machine,
             has_quorum,
+            unreached_are_up: has_quorum
+                && members::unreached_are_up(client, members.as_deref().unwrap_or_default()).await,
             upgrade: if has_quorum { client.api_get(api_types::upgrade::PATH).await.ok() } else { None },
             placement: if members.is_ok() { client.known_placement().await } else { None },
             members,
@@ -119,6 +121,7 @@ pub fn obstacles_to_stopping(client: &Client, id: u64) -> BoxFuture<'_, Result<V
             election_timeout: Duration::ZERO,
             machine: facts::Machine::default(),
             has_quorum: false,
+            unreached_are_up: false,
             upgrade: None,
             own_certificate: None,
         };

@@ -22,7 +22,7 @@ use api_types::member_status::MemberStatus;
 use client::CallError;
 use futures_util::future::join_all;
 
-const PATH: &str = "/althing/v1/doctor";
+pub(super) const PATH: &str = "/althing/v1/doctor";
 const DESCRIBE: rpc::Method<(), Description> = rpc::Method::new(
     "doctor.status",
     Codec::EMPTY,
@@ -90,6 +90,7 @@ impl DoctorRoutes {
             machine: machine::examine(None).map_err(ApiError::internal)?,
             members: Ok(members),
             has_quorum,
+            unreached_are_up: false,
             own_certificate: None,
         };
         let findings = super::findings(&facts);
