@@ -304,6 +304,9 @@ fn finish_wait(session: &mut Session, reply: &[u8]) {
     if blocked.is_tracked {
         invalidations::repeat_after_wait(session, &blocked);
     }
+    if session.tracking.is_on {
+        session.hub.await_invalidations();
+    }
     deliver_invalidations(session);
     session.client.profile().is_blocked = false;
 }

@@ -263,6 +263,11 @@ impl Hub {
         }
     }
 
+    /// Returns once the invalidations that are being sent are in their mailboxes.
+    pub(crate) fn await_invalidations(&self) {
+        drop(lock(&self.tracker));
+    }
+
     /// Tells the clients of `changes`, and empties the list.
     fn invalidate_changed(&self, changes: &mut Vec<(&bytes::Bytes, Option<u64>)>) {
         if !changes.is_empty() {
@@ -319,7 +324,7 @@ fn is_keyspace_event(parts: &[bytes::Bytes]) -> bool {
 
 impl Listener for Hub {
     fn on_events(&self, shard: usize, events: &[Event]) {
-        let mut changes = Vec::new();
+        let mut changes: Vec<(&bytes::Bytes, Option<u64>)> = Vec::new();
         let send = |to: &ClientId, mail: Mail| {
             if let Some(client) = self.local(*to) {
                 client.send(mail);
@@ -342,9 +347,14 @@ impl Listener for Hub {
                     });
                 }
                 EventKind::Served(to, reply) if to.origin == self.origin => {
-                    // The reply must not leave without the invalidations that it has caused.
+                    let last_of_others = changes.iter().rposition(|(_, by)| *by != Some(to.number));
+                    let own = changes.split_off(last_of_others.map_or(0, |last| last + 1));
                     self.invalidate_changed(&mut changes);
-                    send(to, Mail::Served(reply.clone()))
+                    // The command's own invalidations follow its reply. The tracker's lock makes both leave together.
+                    self.invalidate(|tracker| {
+                        send(to, Mail::Served(reply.clone()));
+                        tracker.changed(&own)
+                    });
                 }
                 EventKind::Requeue(to) => send(to, Mail::Requeue(None)),
                 EventKind::Moved(to, command) if to.origin == self.origin => {

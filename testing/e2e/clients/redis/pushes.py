@@ -135,6 +135,17 @@ def is_round_same(ports: tuple[int, int], seed: int) -> bool:
     return False
 
 
+def unblocked(port: int) -> list[Any]:
+    """What a client that tracks two lists receives when another client ends its blocked move between them."""
+    with closing(Connection(port)) as cache, closing(Connection(port)) as other:
+        for line in ("flushall", "hello 3", "client tracking on", "llen source", "llen target"):
+            cache.call(line)
+        cache.send([["blmove", "source", "target", "left", "left", "0"]])
+        wait_until(lambda: other.info("blocked_clients") == "1")
+        other.call("rpush source x")
+        return receive(cache, 1)
+
+
 class CacheMember(Member):
     @property
     def port(self) -> int:
@@ -152,6 +163,8 @@ def main() -> int:
         wait_until(lambda: subprocess.run(create, capture_output=True, check=False).returncode == 0, what="the keyspace is created")
         for member in members:
             wait_until(member.serves)
+            ours, theirs = unblocked(member.port), unblocked(peer.port)
+            assert ours == theirs, f"a blocked command ends with {ours}, and in Redis with {theirs}"
         seeds = range(options.seed, options.seed + options.rounds)
         if not all(is_round_same((members[seed % MEMBERS].port, peer.port), seed) for seed in seeds):
             return 1
