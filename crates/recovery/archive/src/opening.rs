@@ -58,7 +58,7 @@ impl Archive {
         };
         if settings.has_ancestry {
             home.location = self.destination.location().to_owned();
-            home.destination = Some(self.destination_id(home.destination).await?);
+            home.destination = Some(self.destination_id(&home.timeline, home.destination).await?);
             record.replace(keyspaces, &Ancestry::Archiving(home.clone())).await?;
         }
         let timeline = self.timeline(&home.timeline);
@@ -132,10 +132,10 @@ impl Archive {
     }
 
     /// The id in the destination's marker. If there is none, it gets the `known` one, or a new one.
-    async fn destination_id(&self, known: Option<String>) -> Result<String, Error> {
+    async fn destination_id(&self, timeline: &str, known: Option<String>) -> Result<String, Error> {
         match marker::read(&self.destination).await? {
             Some(id) => Ok(id),
-            None => Ok(marker::write(&self.destination, known).await?),
+            None => Ok(marker::write(&self.destination, timeline, known).await?),
         }
     }
 

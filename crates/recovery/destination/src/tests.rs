@@ -51,6 +51,27 @@ async fn a_timeline_that_has_vanished_is_not_created_again() {
 }
 
 #[tokio::test]
+async fn a_timeline_that_vanishes_during_a_large_write_gets_no_file_and_no_marker() {
+    let (root, elsewhere) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let destination = Destination::open(root.path().to_str().unwrap()).unwrap();
+    destination.create_directory("t").await.unwrap();
+    let parts = futures_util::stream::iter(["a", "b"].map(|part| Ok(Bytes::from(part))));
+    destination.put_parts("t/base", "1", Box::pin(parts)).await.unwrap();
+    assert_eq!(std::fs::read(root.path().join("t/base/1")).unwrap(), b"ab");
+    destination.put_beside("t", "marker", Bytes::new()).await.unwrap();
+    std::fs::remove_file(root.path().join("marker")).unwrap();
+
+    let unmount = futures_util::stream::once(async {
+        std::fs::rename(root.path().join("t"), elsewhere.path().join("t")).unwrap();
+        Ok(Bytes::from("a"))
+    });
+    destination.put_parts("t/base", "2", Box::pin(unmount)).await.unwrap_err();
+    let refusal = destination.put_beside("t", "marker", Bytes::new()).await;
+    assert!(matches!(refusal, Err(DestinationError::Missing { .. })));
+    assert_eq!(root.path().read_dir().unwrap().count(), 0);
+}
+
+#[tokio::test]
 async fn an_upload_has_a_checksum_and_is_repeated_if_it_is_not_answered() {
     let mut connector = allowing(LOOPBACK);
     connector.timeout = Some(Duration::from_secs(1));

@@ -8,14 +8,19 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
+use futures_util::stream::{BoxStream, StreamExt};
 use object_store::buffered::BufWriter;
 use object_store::{ObjectStoreExt, PutOptions};
+use tokio::io::AsyncWriteExt;
+use tokio::sync::mpsc;
 
 use crate::{Destination, DestinationError, Result, local_file};
 
 /// Of an upload. S3 takes 10,000 parts for one file.
 const PART_BYTES: usize = 8 << 20;
 const PARTS_IN_FLIGHT: usize = 2;
+
+type Parts<'a> = BoxStream<'a, io::Result<Bytes>>;
 
 /// Hears how many bytes of an upload have been sent. The count starts again if the request is repeated. A directory takes all at once.
 #[derive(Clone)]
@@ -61,16 +66,41 @@ impl Destination {
                 progress.report(contents.len() as u64);
             }
             let file = file.to_owned();
-            let write = move |path: PathBuf| match local_file::replace(&path, &file, &contents) {
-                Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
-                written => written.map(|()| true),
-            };
-            if self.in_directory(directory, write).await? == Some(false) {
-                let parent = directory.rsplit_once('/').map_or("", |(parent, _)| parent);
-                return Err(DestinationError::Missing { place: self.location_of(parent) });
-            }
-            Ok(())
+            let write =
+                move |path: PathBuf| unless_missing(local_file::replace(&path, &file, [Ok(contents)]));
+            let parent = directory.rsplit_once('/').map_or("", |(parent, _)| parent);
+            self.check_found(parent, self.in_directory(directory, write).await?)
         })
+    }
+
+    /// Writes a small file at the top of the destination, but fails with `Missing` unless the directory `sibling` is there.
+    pub fn put_beside<'a>(
+        &'a self,
+        sibling: &'a str,
+        file: &'a str,
+        contents: Bytes,
+    ) -> BoxFuture<'a, Result<()>> {
+        Box::pin(async move {
+            let Some(top) = self.directory.clone() else { return self.put("", file, contents).await };
+            let file = file.to_owned();
+            let write = move |path: PathBuf| {
+                unless_missing(local_file::replace_through(&path, &top, &file, [Ok(contents)]))
+            };
+            self.check_found(sibling, self.in_directory(sibling, write).await?)
+        })
+    }
+
+    /// Writes a large file, which appears only if `parts` ends without an error. Never creates the parent of `directory`.
+    pub fn put_parts<'a>(
+        &'a self,
+        directory: &'a str,
+        file: &'a str,
+        parts: Parts<'a>,
+    ) -> BoxFuture<'a, io::Result<()>> {
+        match &self.directory {
+            Some(top) => Box::pin(write_parts(top.join(directory), file.to_owned(), parts)),
+            None => Box::pin(upload_parts(self.writer(directory, file), parts)),
+        }
     }
 
     async fn put_with(
@@ -97,12 +127,16 @@ impl Destination {
 
     /// Fails with `Missing` if `name` does not exist, as when a volume is not mounted. S3 has no directories, so it passes there.
     pub fn require_directory<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<()>> {
-        Box::pin(async move {
-            match self.in_directory(name, |path| path.try_exists()).await? {
-                Some(false) => Err(DestinationError::Missing { place: self.location_of(name) }),
-                Some(true) | None => Ok(()),
-            }
-        })
+        Box::pin(
+            async move { self.check_found(name, self.in_directory(name, |path| path.try_exists()).await?) },
+        )
+    }
+
+    fn check_found(&self, name: &str, is_found: Option<bool>) -> Result<()> {
+        match is_found {
+            Some(false) => Err(DestinationError::Missing { place: self.location_of(name) }),
+            Some(true) | None => Ok(()),
+        }
     }
 
     /// Writes a large file, which appears when the writer is shut down.
@@ -136,5 +170,49 @@ impl Destination {
             done.map_err(|error| object_store::Error::Generic { store: "directory", source: error.into() })
         };
         self.in_time(done).await.map(Some).map_err(|error| self.failure(error))
+    }
+}
+
+/// Returns whether the write has found its directory.
+fn unless_missing(written: io::Result<()>) -> io::Result<bool> {
+    match written {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
+        written => written.map(|()| true),
+    }
+}
+
+async fn write_parts(directory: PathBuf, file: String, mut parts: Parts<'_>) -> io::Result<()> {
+    // The end is sent too, so that the thread can tell it from a caller that has given up.
+    let (sender, mut receiver) = mpsc::channel::<Option<io::Result<Bytes>>>(1);
+    let writing = supervisor::spawn_blocking(move || {
+        let abandoned = || Some(Err(io::Error::other("the write was abandoned")));
+        local_file::replace(
+            &directory,
+            &file,
+            std::iter::from_fn(|| receiver.blocking_recv().unwrap_or_else(abandoned)),
+        )
+    });
+    loop {
+        let part = parts.next().await;
+        let is_last = !matches!(part, Some(Ok(_)));
+        if sender.send(part).await.is_err() || is_last {
+            return writing.await?;
+        }
+    }
+}
+
+async fn upload_parts(mut object: BufWriter, mut parts: Parts<'_>) -> io::Result<()> {
+    let sent = async {
+        while let Some(part) = parts.next().await {
+            object.put(part?).await?;
+        }
+        io::Result::Ok(())
+    };
+    match sent.await {
+        Ok(()) => object.shutdown().await,
+        Err(error) => {
+            object.abort().await.ok(); // the first error says more
+            Err(error)
+        }
     }
 }

@@ -13,7 +13,6 @@ use keyspaces::export::Chunks;
 use recovery_core::archive::index::StoredFile;
 use recovery_core::archive::writer::Contents;
 use recovery_core::archive::{Bugs, FileName, Head, Index, Inspection, Listing, read_heads};
-use tokio::io::AsyncWriteExt;
 
 use crate::frame::Frames;
 use crate::threads::{blocking, wait_for};
@@ -200,8 +199,7 @@ impl Timeline {
     /// Writes the destination's marker again, if the timeline's directory is there. A marker that is locked needs no renewal.
     pub fn renew_marker(&self, id: Option<String>) -> BoxFuture<'_, Result<(), Error>> {
         Box::pin(async move {
-            self.destination.require_directory(&self.name).await?;
-            match marker::write(&self.destination, id).await {
+            match marker::write(&self.destination, &self.name, id).await {
                 Err(DestinationError::Refused { .. }) if marker::read(&self.destination).await?.is_some() => {
                     Ok(())
                 }
@@ -215,28 +213,12 @@ impl Timeline {
         Box::pin(async move {
             self.destination.require_directory(&self.name).await?;
             let file = FileName::Base(name.clone());
-            let (frames, mut object) =
-                (self.frames(&file), self.destination.writer(&self.directory(&file), &name));
-            let written = async {
-                let filled = chunks.try_filter(|chunk| std::future::ready(!chunk.is_empty()));
-                let (mut payloads, mut bytes) = (filled.chain(stream::iter([Ok(Bytes::new())])), 0);
-                for number in 0.. {
-                    let Some(payload) = payloads.try_next().await? else { break };
-                    let frames = frames.clone();
-                    let frame = supervisor::spawn_blocking(move || frames.seal(number, &payload)).await?;
-                    bytes += frame.len() as u64;
-                    object.put(frame.into()).await?;
-                }
-                io::Result::Ok(bytes)
-            };
-            let written = match written.await {
-                Ok(bytes) => object.shutdown().await.map(|()| bytes),
-                Err(error) => {
-                    object.abort().await.ok(); // the first error says more
-                    Err(error)
-                }
-            };
-            let bytes = written.map_err(|source| Error::Upload { place: frames.location, source })?;
+            let frames = self.frames(&file);
+            let place = frames.location.clone();
+            let mut bytes = 0;
+            let parts = sealed(frames, chunks).inspect_ok(|frame| bytes += frame.len() as u64).boxed();
+            let written = self.destination.put_parts(&self.directory(&file), &name, parts).await;
+            written.map_err(|source| Error::Upload { place, source })?;
             Ok(StoredFile { name, bytes, key: self.current_key() })
         })
     }
@@ -293,6 +275,21 @@ impl Timeline {
     fn directory(&self, file: &FileName) -> String {
         format!("{}/{}", self.name, file.directory())
     }
+}
+
+/// A frame for each chunk that is not empty, and then an empty frame.
+fn sealed(frames: Frames, chunks: Chunks) -> BoxStream<'static, io::Result<Bytes>> {
+    let filled = chunks.try_filter(|chunk| std::future::ready(!chunk.is_empty()));
+    let payloads = filled.chain(stream::iter([Ok(Bytes::new())]));
+    let seal = move |(number, payload): (usize, io::Result<Bytes>)| {
+        let frames = frames.clone();
+        async move {
+            let payload = payload?;
+            let frame = supervisor::spawn_blocking(move || frames.seal(number as u64, &payload)).await?;
+            io::Result::Ok(Bytes::from(frame))
+        }
+    };
+    payloads.enumerate().then(seal).boxed()
 }
 
 /// `None` in the place of an error that says that a file is missing or damaged.

@@ -19,10 +19,14 @@ pub async fn read(destination: &Destination) -> Result<Option<String>, Destinati
     }
 }
 
-/// Gives the destination this id, or a new one. Returns the id.
-pub async fn write(destination: &Destination, id: Option<String>) -> Result<String, DestinationError> {
+/// Gives the destination this id, or a new one, unless the directory of `timeline` is missing. Returns the id.
+pub async fn write(
+    destination: &Destination,
+    timeline: &str,
+    id: Option<String>,
+) -> Result<String, DestinationError> {
     let id = id.unwrap_or_else(|| format!("{:016x}", encryption::random_id()));
-    destination.put("", FILE, format!("{id}\n").into()).await.map(|()| id)
+    destination.put_beside(timeline, FILE, format!("{id}\n").into()).await.map(|()| id)
 }
 
 /// Operators may write the file by hand. Dropping all but the digits drops any line end and byte order mark, and reads UTF-16 too.
