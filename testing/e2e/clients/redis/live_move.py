@@ -26,9 +26,13 @@ class Application:
         self.numbers = itertools.count()
         self.started: Counter[str] = Counter()
 
-    def work(self, redis: Connection) -> None:
+    def fill_cache(self, redis: Connection) -> None:
         number = next(self.numbers)
         redis.pipeline([f"set cache:{number}:{item} {'x' * 900}" for item in range(40)])
+
+    def work(self, redis: Connection) -> None:
+        self.fill_cache(redis)
+        number = next(self.numbers)
         redis.pipeline([f"set session:{number} a ex 1800", f"setex lock:{number} 600 a", f"hset cart:{number} a 1"])
         redis.pipeline([f"expire cart:{number} 900", f"pfadd visitors {number}", *["xadd jobs * task a"] * 3])
         redis.call("script load return(1)")
@@ -41,7 +45,12 @@ def follow(source: Connection, meanwhile: Callable[[], object]) -> tuple[int, st
     command = [PROGRAM, "--endpoints", ENDPOINT, "import", "--follow", f"redis://127.0.0.1:{source.port}"]
     with subprocess.Popen(command, stderr=subprocess.PIPE, stdout=subprocess.DEVNULL, text=True) as process:
         try:
-            assert process.stderr and any("following" in line for line in process.stderr)
+            assert process.stderr
+            said = ""
+            while "following" not in said:
+                line = process.stderr.readline()
+                assert line, f"the import has ended: {said}"
+                said += line
             meanwhile()
             process.send_signal(signal.SIGINT)
             said = process.communicate(timeout=120)[1]
@@ -57,17 +66,30 @@ def assert_same_clock(source: Connection, target: Connection, line: str, read: C
         assert low - 2 <= figure <= high + 2, (line, before, ours, after)
 
 
+def idle_times(redis: Connection) -> dict[str, int]:
+    times = {key: redis.call(f"object idletime {key}") for key in redis.call("keys *")}
+    return {key: idle for key, idle in times.items() if idle is not None}
+
+
 def move(name: str, target: Connection) -> None:
     application = Application()
     with server(name, "--repl-backlog-size", "64kb") as source:
-        source.call("xgroup create jobs workers 0 mkstream")
         for setting in ("maxmemory-policy allkeys-lru", f"maxmemory {int(source.info('used_memory')) + 1_500_000}"):
             source.call(f"config set {setting}")
         while source.info("evicted_keys") == "0":
+            application.fill_cache(source)
+        # Redis measures idleness in seconds. Among keys of the same age it might evict the queue.
+        time.sleep(4)
+        source.call("xgroup create jobs workers 0 mkstream")
+        for _ in range(3):
             application.work(source)
         target.call("config set " + CACHE.format(100_000))
 
+        idle_before = idle_times(source)
+
         def work() -> None:
+            touched = [key for key, idle in idle_times(source).items() if idle < idle_before[key]]
+            assert len(touched) < len(idle_before) / 5, f"the import has used {len(touched)} of the source's {len(idle_before)} keys"
             for _ in range(15):
                 application.work(source)
                 time.sleep(0.05)
@@ -94,6 +116,7 @@ def move(name: str, target: Connection) -> None:
     application.work(target)
     assert set(application.started.values()) == {1}
     print(f"{name}: {len(keys)} keys with their lifetimes are equal after {evicted} evictions; {len(application.started)} jobs ran once")
+    target.call("config set maxmemory 0")
     target.call("flushall")
 
 

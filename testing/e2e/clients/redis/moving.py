@@ -131,3 +131,4 @@ if __name__ == "__main__":
         move_every_type(peer, Connection(int(PLAIN_PORT)))
     move_cluster()
     move_jobs()
+    Connection(int(PLAIN_PORT)).call("flushall")

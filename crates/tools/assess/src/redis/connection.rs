@@ -30,6 +30,8 @@ pub(super) enum Reply {
 
 pub(super) struct Connection {
     pub(super) endpoint: Endpoint,
+    /// Whether the server counts our reads as uses of the keys.
+    pub(super) touches_keys: bool,
     stream: BufReader<Box<dyn Stream>>,
     pace: Pace,
 }
@@ -39,14 +41,15 @@ impl Connection {
     pub(super) async fn open(endpoint: &Endpoint) -> Result<Connection, Failure> {
         let failed = |error| unreachable(endpoint, "redis", &error);
         let stream = BufReader::new(timed(endpoint.connect()).await.map_err(failed)?);
-        let mut connection = Connection { endpoint: endpoint.clone(), stream, pace: Pace::default() };
+        let mut connection =
+            Connection { endpoint: endpoint.clone(), touches_keys: true, stream, pace: Pace::default() };
         let mut greeting: Vec<&[u8]> = vec![if endpoint.login.is_empty() { b"PING" } else { b"AUTH" }];
         greeting.extend(endpoint.login.iter().map(Vec::as_slice));
         if let [Reply::Error(error)] = &connection.exchange(&[greeting]).await.map_err(failed)?[..] {
             check_greeting(endpoint, error)?;
         }
         // Where the server has it, this keeps our reads from deciding what it evicts.
-        connection.call("CLIENT NO-TOUCH ON").await?;
+        connection.touches_keys = matches!(connection.call("CLIENT NO-TOUCH ON").await?, Reply::Error(_));
         Ok(connection)
     }
 

@@ -14,6 +14,8 @@ use crate::assessment::{Assessment, Finding};
 const LISTED_KEYS_MAX: u64 = 100_000;
 /// So many of the listed keys are weighed, evenly spread.
 const SAMPLE_KEYS: u64 = 5_000;
+/// The least distance between sampled keys where a read counts as a use. A full cache whose keys all look fresh evicts at random.
+const CACHE_STRIDE_MIN: u64 = 20;
 /// Besides, the first keys of each group are weighed, so that a rare kind is not missed.
 const FIRST_SMALL_KEYS: u64 = 20;
 const FIRST_LARGE_KEYS: u64 = 500;
@@ -62,7 +64,8 @@ pub(super) async fn examine(
         databases.push(sizes);
     }
     let total = databases.iter().flat_map(BTreeMap::values).sum::<u64>();
-    let stride = total.min(LISTED_KEYS_MAX).div_ceil(SAMPLE_KEYS).max(1);
+    let stride_min = if nodes.iter().any(Node::reads_affect_eviction) { CACHE_STRIDE_MIN } else { 1 };
+    let stride = total.min(LISTED_KEYS_MAX).div_ceil(SAMPLE_KEYS).max(stride_min);
     let (mut census, mut scale, mut listed_keys) = (Census::default(), Scale::new(), 0);
     for (node, databases) in nodes.iter_mut().zip(databases) {
         let (mut bytes, mut source_bytes, mut is_complete) = (0.0, 0.0, true);

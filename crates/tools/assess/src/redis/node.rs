@@ -72,6 +72,12 @@ impl Node {
         bytes("used_memory").saturating_sub(bytes("mem_not_counted_for_evict"))
     }
 
+    /// Whether reading a key makes it evict others sooner.
+    pub(super) fn reads_affect_eviction(&self) -> bool {
+        let evicts_by_use = |policy: &str| policy.ends_with("lru") || policy.ends_with("lfu");
+        self.connection.touches_keys && self.field("maxmemory_policy").is_some_and(evicts_by_use)
+    }
+
     /// Whether it is known to be older than Redis 7, which brought functions and the statistics of subcommands.
     pub(super) fn is_before_7(&self) -> bool {
         let major = self.field("redis_version").and_then(|version| version.split('.').next()?.parse().ok());
