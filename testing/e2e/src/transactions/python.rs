@@ -49,11 +49,14 @@ pub fn clients(rig: &Rig, arguments: &[String]) -> anyhow::Result<()> {
 
 /// Generates Go, Java and TypeScript clients from a member's OpenAPI document, and runs a program with each.
 pub fn generated(rig: &Rig) -> anyhow::Result<()> {
-    let is_missing = |program: &&str| Command::new(program).arg("-help").output().is_err();
-    if ["go", "javac", "npm"].iter().any(is_missing)
-        || !std::fs::exists("/usr/share/java/jakarta-annotation-api.jar")?
-    {
-        tools::install(&["golang-go", "default-jdk-headless", "libjakarta-annotation-api-java", "npm"])?;
+    // Only what is missing: Debian's npm conflicts with other builds of Node.js.
+    for (program, package) in [("go", "golang-go"), ("javac", "default-jdk-headless"), ("npm", "npm")] {
+        if Command::new(program).arg("-help").output().is_err() {
+            tools::install(&[package])?;
+        }
+    }
+    if !std::fs::exists("/usr/share/java/jakarta-annotation-api.jar")? {
+        tools::install(&["libjakarta-annotation-api-java"])?;
     }
     let (python, dir) =
         (tools::python_with("openapi-generator", &["openapi-generator-cli==7.26.0"])?, tempfile::tempdir()?);
