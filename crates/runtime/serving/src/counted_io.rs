@@ -2,12 +2,13 @@
 
 use std::io;
 use std::pin::{Pin, pin};
-use std::sync::Arc;
-use std::task::{Context, Poll, ready};
+use std::sync::{Arc, Mutex};
+use std::task::{Context, Poll, Wake, Waker, ready};
 
 use budget::descriptors::Permit;
 use metrics::Counter;
 use tokio::io::{AsyncRead, ReadBuf};
+use types::sync::lock;
 
 use crate::hooked_io::Hooks;
 
@@ -27,13 +28,42 @@ pub(crate) struct Counting {
     traffic: Arc<Traffic>,
     /// Sent since it last yielded.
     turn_bytes: usize,
+    yielding: Option<Arc<Yield>>,
     /// Here, because an upgraded connection outlives its handler.
     _permit: Permit,
 }
 
+/// Holds the writer's waker until the runtime has looked at the other sockets.
+struct Yield(Mutex<Option<Waker>>);
+
+impl Wake for Yield {
+    fn wake(self: Arc<Self>) {
+        let writer = lock(&self.0).take();
+        writer.into_iter().for_each(Waker::wake);
+    }
+}
+
 impl Counting {
     pub(crate) fn new(traffic: Arc<Traffic>, permit: Permit) -> Counting {
-        Counting { traffic, turn_bytes: 0, _permit: permit }
+        Counting { traffic, turn_bytes: 0, yielding: None, _permit: permit }
+    }
+
+    /// Stays pending until the task has really yielded. A writer may poll again at once, such as after it has set a timer.
+    #[cold]
+    fn poll_next_turn(&mut self, cx: &Context<'_>) -> Poll<()> {
+        let Some(yielding) = &self.yielding else {
+            let yielding = self.yielding.insert(Arc::new(Yield(Mutex::new(Some(cx.waker().clone())))));
+            let waker = Waker::from(Arc::clone(yielding));
+            // Unlike a plain wake-up, this has the runtime look at the other sockets first.
+            return pin!(tokio::task::yield_now()).poll(&mut Context::from_waker(&waker));
+        };
+        if let Some(writer) = &mut *lock(&yielding.0) {
+            writer.clone_from(cx.waker());
+            return Poll::Pending;
+        }
+        self.yielding = None;
+        self.turn_bytes = 0;
+        Poll::Ready(())
     }
 }
 
@@ -54,9 +84,7 @@ impl Hooks for Counting {
         if self.turn_bytes < TURN_BYTES {
             return Poll::Ready(());
         }
-        self.turn_bytes = 0;
-        // Unlike a plain wake-up, this has the runtime look at the other sockets first.
-        pin!(tokio::task::yield_now()).poll(cx)
+        self.poll_next_turn(cx)
     }
 
     fn on_written(&mut self, bytes: &[u8]) {
@@ -74,6 +102,18 @@ mod tests {
 
     use super::*;
     use crate::hooked_io::HookedIo;
+
+    #[tokio::test]
+    async fn polling_again_does_not_begin_the_next_turn() {
+        let permit = Port::new("test").admit(Ipv4Addr::LOCALHOST.into()).unwrap();
+        let mut counting = Counting::new(Arc::default(), permit);
+        counting.on_written(&vec![0; TURN_BYTES]);
+        for _ in 0..3 {
+            assert!(counting.poll_before_write(&mut Context::from_waker(Waker::noop())).is_pending());
+        }
+        std::future::poll_fn(|cx| counting.poll_before_write(cx)).await;
+        assert_eq!(counting.turn_bytes, 0);
+    }
 
     #[tokio::test]
     async fn another_task_runs_between_the_parts_of_a_long_reply() {
