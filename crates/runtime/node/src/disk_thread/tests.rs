@@ -65,7 +65,13 @@ async fn a_sole_replica_that_has_lost_the_journal_reports_damage_and_serves_afte
 async fn there_is_no_journal_before_the_upgrade_or_for_a_lone_busy_group() {
     for (version, busy) in [(Version(2), GROUPS as usize), (Version::SUPPORTED, 1)] {
         let directory = tempfile::tempdir().unwrap();
-        let nodes = start(directory.path(), ProtocolName::Raft, None, version);
+        let mut nodes = Vec::new();
+        // One at a time, because groups that start together are busy together.
+        for config in configs(directory.path(), ProtocolName::Raft, None, version) {
+            let node = toy::start(&config).unwrap();
+            assert_eq!(count(&node).await, 0);
+            nodes.push(node);
+        }
         for _ in 0..100 {
             write_to_all(&nodes[..busy]).await;
         }
@@ -96,8 +102,12 @@ async fn killed_member(protocol: ProtocolName, keys: Option<Keyring>) -> (TempDi
     (killed, written)
 }
 
-/// Groups of one replica each.
 fn start(data_dir: &Path, protocol: ProtocolName, keys: Option<Keyring>, version: Version) -> Vec<ToyNode> {
+    configs(data_dir, protocol, keys, version).iter().map(|config| toy::start(config).unwrap()).collect()
+}
+
+/// Groups of one replica each.
+fn configs(data_dir: &Path, protocol: ProtocolName, keys: Option<Keyring>, version: Version) -> Vec<Config> {
     let member =
         Config::new("a", Cluster::parse("a=http://127.0.0.1:1", "test").unwrap(), Storage::Ephemeral);
     member.port.version.raise(version).unwrap();
@@ -115,7 +125,7 @@ fn start(data_dir: &Path, protocol: ProtocolName, keys: Option<Keyring>, version
         }),
         ..member.clone()
     };
-    (1..=GROUPS).map(|cluster| toy::start(&config(cluster)).unwrap()).collect()
+    (1..=GROUPS).map(config).collect()
 }
 
 async fn write_to_all(nodes: &[ToyNode]) {
