@@ -55,8 +55,9 @@ impl Fleet {
         let key_file = cluster.dir().join("gossip.key");
         std::fs::write(&key_file, KEY)?;
         let key_flag = format!("--gossip-key-file={}", key_file.display());
-        let cluster =
-            cluster.with_flags(&[&key_flag, "--allow-outbound=127.0.0.1", "--bcrypt-cost=4"]).started()?;
+        let cluster = cluster
+            .with_flags(&[key_flag.as_str(), "--allow-outbound=127.0.0.1", "--bcrypt-cost=4"])
+            .started()?;
         let mut fleet = Fleet { agents, cluster, key_file };
         (0..AGENTS).try_for_each(|index| fleet.spawn_agent(index, &[]))?;
         for Agent { http, backend, .. } in &fleet.agents {
