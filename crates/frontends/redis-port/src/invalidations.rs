@@ -34,7 +34,7 @@ pub(crate) fn note_keys(session: &mut Session, spec: &Spec, args: &[&[u8]]) {
         let mut is_late = is_script(spec);
         tracked.is_after_script &= is_script(spec);
         for key in spec.keys_of(args).filter(|_| !is_script(spec)) {
-            if tracked.written.contains_key(key) {
+            if must_register_late(tracked, key, session.tracking.ignores_own_writes) {
                 tracked.read_after_write.extend(std::iter::once(key));
                 is_late = true;
             } else {
@@ -55,10 +55,18 @@ pub(crate) fn note_keys(session: &mut Session, spec: &Spec, args: &[&[u8]]) {
     tracked.ends_with_wait = is_read && spec.has(flag::BLOCKING);
     tracked.ends_with_flush =
         matches!(spec.name, "flushall" | "flushdb") && !args.iter().any(|arg| is(arg, "async"));
-    session.pipeline.is_sealed |= may_write_all(spec) || tracked.writing_scripts.len() >= WRITING_SCRIPTS_MAX;
+    tracked.writes_all |= may_write_all(spec);
+    session.pipeline.is_sealed |= tracked.writes_all || tracked.writing_scripts.len() >= WRITING_SCRIPTS_MAX;
 }
 
-/// Whether the pipeline must run before this command, because both use a tracked key that one of them writes.
+/// Whether a read of `key` can be registered only after the pipeline's writes have run, since a write ends a registration.
+///
+/// A script may write any key. The repeated invalidation covers that case, but with `NOLOOP` no invalidation is sent.
+fn must_register_late(tracked: &TrackedKeys, key: &[u8], ignores_own_writes: bool) -> bool {
+    tracked.written.contains_key(key) || (ignores_own_writes && !tracked.writing_scripts.is_empty())
+}
+
+/// Whether the pipeline must run before this command, because both use a tracked key that one of them may write.
 pub(crate) fn must_run_before(session: &Session, spec: &Spec, args: &[&[u8]]) -> bool {
     let Some(tracked) = &session.pipeline.tracked else { return false };
     let has_late_reads = tracked.last_late_read.is_some();
@@ -67,9 +75,13 @@ pub(crate) fn must_run_before(session: &Session, spec: &Spec, args: &[&[u8]]) ->
     }
     let may_be_tracked =
         |key: &[u8]| has_late_reads || lock(&session.hub.tracker).has_read(session.client.id, key);
+    let is_read = is_tracked_read(session, spec);
     spec.keys_of(args).any(|key| {
-        tracked.written.contains_key(key)
-            && (is_tracked_read(session, spec) || (may_write(spec) && may_be_tracked(key)))
+        if is_read && !is_script(spec) {
+            must_register_late(tracked, key, session.tracking.ignores_own_writes)
+        } else {
+            tracked.written.contains_key(key) && (is_read || (may_write(spec) && may_be_tracked(key)))
+        }
     })
 }
 
@@ -117,6 +129,7 @@ pub(crate) fn place_among_replies(session: &mut Session, script_reads: &ScriptRe
                 }
                 continue;
             }
+            None if !tracked.writes_all => steps_of_unnamed(&tracked, last),
             _ => vec![last],
         };
         interjections.extend(steps.into_iter().map(|step| (step, push.bytes.clone())));
@@ -129,11 +142,17 @@ pub(crate) fn place_among_replies(session: &mut Session, script_reads: &ScriptRe
 
 /// The steps whose replies an invalidation of `key` follows, in a pipeline of `last` steps.
 fn steps_of(tracked: &TrackedKeys, key: &[u8], is_read_late: bool, last: usize) -> Vec<usize> {
-    let mut steps = match tracked.written.get(key) {
+    let Some(&write) = tracked.written.get(key) else { return steps_of_unnamed(tracked, last) };
+    match tracked.last_late_read {
         // AfterTheRead: a script can read keys that it does not name.
-        Some(&write) => vec![write, write.max(tracked.last_late_read.filter(|_| is_read_late).unwrap_or(0))],
-        None => [&tracked.writing_scripts[..], &[last]].concat(),
-    };
+        Some(read) if is_read_late && read > write => vec![write, read],
+        _ => vec![write],
+    }
+}
+
+/// As [`steps_of`], for a change that no step names. A script or another client has made it.
+fn steps_of_unnamed(tracked: &TrackedKeys, last: usize) -> Vec<usize> {
+    let mut steps = [&tracked.writing_scripts[..], &[last]].concat();
     steps.dedup();
     steps
 }
@@ -194,5 +213,13 @@ mod tests {
         let tracked = TrackedKeys { writing_scripts: vec![1, 3], ..TrackedKeys::default() };
         assert_eq!(steps_of(&tracked, b"key", false, 5), [1, 3, 5]);
         assert_eq!(steps_of(&tracked, b"key", false, 3), [1, 3]);
+    }
+
+    #[test]
+    fn with_noloop_any_read_after_a_writing_script_is_registered_late() {
+        let tracked = TrackedKeys { writing_scripts: vec![1], ..TrackedKeys::default() };
+        assert!(must_register_late(&tracked, b"key", true));
+        assert!(!must_register_late(&tracked, b"key", false));
+        assert!(!must_register_late(&TrackedKeys::default(), b"key", true));
     }
 }

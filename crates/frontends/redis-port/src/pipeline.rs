@@ -50,12 +50,14 @@ pub(crate) struct TrackedKeys {
     pub(crate) written: HashMap<Bytes, usize>,
     /// The last step with reads that are registered only after the batch: those of a script, and `read_after_write`.
     pub(crate) last_late_read: Option<usize>,
-    /// The keys that a transaction writes and then reads. The write would end an earlier registration.
+    /// The keys that a transaction may write and then reads. The write would end an earlier registration.
     pub(crate) read_after_write: ScriptReads,
     /// The first script that may write, and the first after each later tracked read. A script can write keys that it does not name.
     pub(crate) writing_scripts: Vec<usize>,
     /// No command has made a tracked read since the last of `writing_scripts`.
     pub(crate) is_after_script: bool,
+    /// The last step has a write without keys, such as `FLUSHALL`.
+    pub(crate) writes_all: bool,
     /// The last step is a `FLUSHALL` or `FLUSHDB` that Redis answers only after its invalidation.
     pub(crate) ends_with_flush: bool,
     /// The last step is a tracked read that may block.

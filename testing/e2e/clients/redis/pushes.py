@@ -146,6 +146,27 @@ def unblocked(port: int) -> list[Any]:
         return receive(cache, 1)
 
 
+def check_undeclared_writes(ports: tuple[int, int]) -> None:
+    """With NOLOOP, a read is tracked although a script has just written its key without declaring it."""
+    write, read = ["eval", "redis.call('incr', 'key')", "0"], ["get", "key"]
+    for commands in (
+        [write, read],
+        [read, write, read, write, read],
+        [["multi"], write, read, ["exec"]],
+        [["multi"], write, ["exec"], read],
+        [write, ["multi"], read, ["exec"]],
+    ):
+        found = difference(ports, "noloop", [Pipeline(commands), Pipeline([["incr", "key"]], is_own=False)])
+        assert found is None, f"another client writes after {commands}:\n{found}"
+
+
+def check_flushing_script(ports: tuple[int, int]) -> None:
+    """The invalidation directly follows the script's reply. It may be repeated later."""
+    pipeline = Pipeline([["eval", "redis.call('flushdb')", "0"], ["get", "key"]])
+    ours, theirs = (transcript(port, "", [pipeline])[0] for port in ports)
+    assert ours[: len(theirs)] == theirs, f"a script that flushes gets {ours}, and in Redis {theirs}"
+
+
 class CacheMember(Member):
     @property
     def port(self) -> int:
@@ -165,6 +186,8 @@ def main() -> int:
             wait_until(member.serves)
             ours, theirs = unblocked(member.port), unblocked(peer.port)
             assert ours == theirs, f"a blocked command ends with {ours}, and in Redis with {theirs}"
+            check_undeclared_writes((member.port, peer.port))
+            check_flushing_script((member.port, peer.port))
         seeds = range(options.seed, options.seed + options.rounds)
         if not all(is_round_same((members[seed % MEMBERS].port, peer.port), seed) for seed in seeds):
             return 1
