@@ -16,7 +16,7 @@
 //! Invariants:
 //! - `CheckBeforeOutput`: the core's invariants are checked after each flush, before that flush's outputs or its read lease leave.
 //! - `DispatchOrder`: a batch's ungated outputs leave first: to the apply thread, because clients wait for that, and then to peers.
-//!   The disk gets its work last.
+//!   The disk gets its work last. Only a follower at which no request waits starts its sync before it applies entries inline.
 //! - `ApplyQueueOrder`: the apply thread gets items in the order in which the core emitted them, so an item also waits for the gates of
 //!   all earlier ones.
 //! - `OneAnswerPerRequest`: every client request gets exactly one answer, even when the node stops.

@@ -334,7 +334,8 @@ impl<T> Mailbox<T> {
         self.take_now(&mut Vec::new());
     }
 
-    fn admits(&self, budget: BlockingBudget) -> bool {
+    /// Whether a sender with this budget may run the worker.
+    pub(crate) fn admits(&self, budget: BlockingBudget) -> bool {
         self.worker.get().and_then(|worker| worker.needs).is_some_and(|needs| budget >= needs)
     }
 

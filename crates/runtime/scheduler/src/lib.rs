@@ -21,7 +21,7 @@ use std::time::Duration;
 
 pub use pool::Task;
 use pool::{Limits, Pool};
-pub use round::{Flush, flush_after_round, round};
+pub use round::{Flush, flush_after_round, outside_round, round};
 use timers::Timers;
 pub use timers::{Alarm, Timer};
 

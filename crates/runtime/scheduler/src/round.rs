@@ -36,6 +36,13 @@ pub fn flush_after_round<F: Flush + 'static>(target: &Arc<F>) {
     });
 }
 
+/// Runs `work` with immediate flushes. What this thread's round has deferred so far still waits for its end.
+pub fn outside_round(work: impl FnOnce()) {
+    let was_open = IS_OPEN.replace(false);
+    work(); // after a panic, the rest of the round merely defers nothing
+    IS_OPEN.set(was_open);
+}
+
 struct End;
 
 impl Drop for End {

@@ -149,3 +149,17 @@ fn a_round_flushes_each_target_once_at_its_end() {
     flush_after_round(&flushes);
     assert_eq!(flushes.load(Ordering::Relaxed), 2);
 }
+
+#[test]
+fn a_flush_outside_the_round_is_immediate_and_leaves_the_round_as_it_was() {
+    let flushes = Arc::new(AtomicUsize::new(0));
+    let flush_three_times = || {
+        flush_after_round(&flushes);
+        outside_round(|| flush_after_round(&flushes));
+        flush_after_round(&flushes);
+        flushes.swap(0, Ordering::Relaxed)
+    };
+    assert_eq!(flush_three_times(), 3);
+    assert_eq!(round(flush_three_times), 1);
+    assert_eq!(flushes.load(Ordering::Relaxed), 1);
+}

@@ -14,10 +14,15 @@ use crate::mailbox::BlockingBudget;
 use crate::shares::replication_share_of;
 
 impl<P: Driven> CoreThread<P> {
-    /// Sends the core's outputs: first to the apply thread, then to peers, then to the disk (`DispatchOrder`).
+    /// Sends the core's outputs to the apply thread, the peers and the disk (`DispatchOrder`).
     pub(super) fn dispatch(&mut self, now: Now) {
         let are_notices_held =
             if self.out.actions.is_empty() { self.review_notices(now) } else { self.route_actions(now) };
+        if self.syncs_before_applying() {
+            self.outbox.flush();
+            scheduler::outside_round(|| self.mailboxes.disk.post_all(self.disk.drain(..)));
+            return self.send_to_apply(now);
+        }
         let must_bulk_wait = are_notices_held || self.is_about_to_answer();
         self.send_to_apply(now);
         if must_bulk_wait {
@@ -55,6 +60,19 @@ impl<P: Driven> CoreThread<P> {
     fn needs_own_sync(&self) -> bool {
         !self.shared.uses_journal.load(Ordering::Relaxed)
             && self.disk.iter().any(|input| matches!(input, DiskInput::Write { .. }))
+    }
+
+    /// Whether this follower starts the sync of new entries before it applies earlier ones inline. The leader waits for that sync, and
+    /// the applying then overlaps it.
+    fn syncs_before_applying(&self) -> bool {
+        !self.was_leading
+            && self.budget == BlockingBudget::Short
+            && !self.apply.is_empty()
+            && self.waiters.writes() == 0
+            && !self.waiters.has_awaiting_apply()
+            && self.needs_own_sync()
+            && self.mailboxes.apply.admits(self.budget)
+            && (self.can_apply_inline)(&self.apply)
     }
 
     /// Whether this thread is about to apply entries inline and answer local clients, so that bulk frames should wait

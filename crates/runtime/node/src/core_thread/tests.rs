@@ -1,5 +1,6 @@
 //! Tests the core thread against a scripted core.
 
+use std::sync::mpsc;
 use std::time::Instant;
 
 use consensus::{
@@ -16,7 +17,7 @@ use crate::errors::NodeError;
 use crate::inline_apply::tests::{committed, put};
 use crate::inline_apply::{Lookups, can_apply_inline};
 use crate::inputs::ClientInput;
-use crate::mailbox::Mailbox;
+use crate::mailbox::{Mailbox, Next, Owner};
 use crate::member_file::MemberIdentity;
 use crate::merged::{Merged, Withdrawal};
 use crate::shared::Clock;
@@ -575,4 +576,63 @@ fn peers_wait_only_for_an_answer_that_is_about_to_be_given() {
         !do_peers_wait(|it| it.disk.push(DiskInput::Write { seq: WriteSeq(1), ops: Vec::new() })),
         "there are new entries"
     );
+}
+
+/// `DispatchOrder`.
+#[test]
+fn a_follower_wakes_its_disk_before_it_applies_unless_a_client_waits() {
+    let first_worker = |change: fn(&mut CoreThread<Scripted>)| {
+        let (mut thread, (report, reports)) = (thread(), mpsc::channel());
+        Reporter { name: "disk", report: report.clone() }.attach(&thread.mailboxes.disk);
+        Reporter { name: "apply", report }.attach(&thread.mailboxes.apply);
+        reports.try_iter().for_each(drop);
+        thread.apply.push(committed(1, put(1)));
+        thread.disk.push(DiskInput::Write { seq: WriteSeq(2), ops: Vec::new() });
+        change(&mut thread);
+        scheduler::round(|| thread.dispatch(at(0)));
+        let workers = Vec::from_iter(reports.try_iter());
+        assert!(workers.contains(&"disk") && workers.contains(&"apply"), "{workers:?}");
+        workers[0]
+    };
+    let with_a_client = |it: &mut CoreThread<Scripted>| {
+        it.waiters.add_write(1, WriteReply::Client(oneshot::channel().0, None), trace_spans::Tick(0));
+    };
+    assert_eq!(first_worker(|_| ()), "disk");
+    assert_eq!(first_worker(with_a_client), "apply");
+    assert_eq!(first_worker(|it| it.was_leading = true), "apply");
+    assert_eq!(first_worker(|it| it.apply.push(committed(2, put(1 << 20)))), "apply");
+    assert_eq!(first_worker(|it| it.shared.uses_journal.store(true, Ordering::Relaxed)), "apply");
+}
+
+/// A worker that reports its name when it is run, or when its pool would wake a thread.
+#[derive(Clone)]
+struct Reporter {
+    name: &'static str,
+    report: mpsc::Sender<&'static str>,
+}
+
+impl Reporter {
+    fn attach<T>(self, inbox: &Mailbox<T>) {
+        let owner = Box::new(self.clone());
+        let run = move |_| {
+            self.report.send(self.name).unwrap();
+            Next::Wait(None)
+        };
+        inbox.start(Box::new(run), Some(BlockingBudget::Short), owner);
+        inbox.run_queued();
+    }
+}
+
+impl Owner for Reporter {
+    fn queue(&self) {
+        scheduler::flush_after_round(&Arc::new(self.clone()));
+    }
+
+    fn set_alarm(&self, _: Instant) {}
+}
+
+impl scheduler::Flush for Reporter {
+    fn flush(self: Arc<Self>) {
+        self.report.send(self.name).unwrap();
+    }
 }
