@@ -63,6 +63,9 @@
 {{- if (.Values.login).secretName }}{{ $variables = append $variables "ALTHING_USER" }}{{ end }}
 {{- if .Values.tls.client.secretName }}{{ $variables = append $variables "ETCDCTL_CACERT" }}{{ end }}
 {{- if .Values.tls.client.requireCertificates }}{{ $variables = concat $variables (list "ETCDCTL_CERT" "ETCDCTL_KEY") }}{{ end }}
+{{- if (.Values.backup).to }}{{ $variables = append $variables "ETCD_BACKUP_TO" }}{{ end }}
+{{- if (.Values.backup).continuous }}{{ $variables = append $variables "ETCD_BACKUP_CONTINUOUS" }}{{ end }}
+{{- if (.Values.backup).restoreFrom }}{{ $variables = append $variables "ETCD_RESTORE_FROM" }}{{ end }}
 {{- range concat $managed (keys (default dict .Values.flags)) }}
   {{- $variables = append $variables (printf "ETCD_%s" . | upper | replace "-" "_") }}
 {{- end }}
@@ -84,11 +87,16 @@
   {{- end }}
   {{- $extraVolumes = append $extraVolumes .name }}
 {{- end }}
+{{- $extraPaths := list }}
 {{- range $mount := .Values.extraVolumeMounts }}
   {{- if not (has $mount.name $extraVolumes) }}
     {{- fail (printf "extraVolumeMounts: %s is not in extraVolumes" $mount.name) }}
   {{- end }}
   {{- $path := clean $mount.mountPath | trimSuffix "/" | printf "%s/" }}
+  {{- if has $path $extraPaths }}
+    {{- fail (printf "extraVolumeMounts: two mounts have the path %s" $mount.mountPath) }}
+  {{- end }}
+  {{- $extraPaths = append $extraPaths $path }}
   {{- range $own := $ownPaths }}
     {{- if or (hasPrefix $path (printf "%s/" $own)) (hasPrefix (printf "%s/" $own) $path) }}
       {{- fail (printf "extraVolumeMounts: %s overlaps the chart's own mount %s" $mount.mountPath $own) }}

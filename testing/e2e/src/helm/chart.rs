@@ -24,7 +24,7 @@ const EXTRAS: [(&str, &str); 5] = [
 ];
 
 /// An argument of `--set`, and a part of the refusal.
-const REFUSALS: [(&str, &str); 28] = [
+const REFUSALS: [(&str, &str); 30] = [
     ("image.repository=", "image.repository is required"),
     ("replica=3", "replica"),
     ("replicas=0", "replicas"),
@@ -48,6 +48,7 @@ const REFUSALS: [(&str, &str); 28] = [
     (r"podLabels.app\.kubernetes\.io/name=x", "podLabels cannot set"),
     ("env[0].name=POD_NAME", "env cannot set POD_NAME"),
     ("env[0].name=ETCD_DATA_DIR", "env cannot set ETCD_DATA_DIR"),
+    ("backup.to=s3://a/b,env[0].name=ETCD_BACKUP_TO", "env cannot set ETCD_BACKUP_TO"),
     ("env[0].name=A,env[0].value=1", "string"),
     ("extraVolumes[0].name=data,extraVolumes[0].secret.secretName=a", "already has a volume named data"),
     ("extraVolumeMounts[0].name=a,extraVolumeMounts[0].mountPath=/a", "a is not in extraVolumes"),
@@ -55,6 +56,12 @@ const REFUSALS: [(&str, &str); 28] = [
         "extraVolumes[0].name=a,extraVolumes[0].secret.secretName=a,\
          extraVolumeMounts[0].name=a,extraVolumeMounts[0].mountPath=/var/lib/althing/data",
         "overlaps the chart's own mount /var/lib/althing",
+    ),
+    (
+        "extraVolumes[0].name=a,extraVolumes[0].secret.secretName=a,\
+         extraVolumeMounts[0].name=a,extraVolumeMounts[0].mountPath=/a,\
+         extraVolumeMounts[1].name=a,extraVolumeMounts[1].mountPath=/a",
+        "two mounts have the path /a",
     ),
     ("affinity.nodeaffinity.a=b", "nodeaffinity"),
 ];
