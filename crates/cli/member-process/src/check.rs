@@ -41,10 +41,8 @@ fn check_config(settings: &Settings, config: &Config) -> Result<(), Failure> {
     if config.ports.advertised_url(built_in::options::gateway::NAME).is_some() {
         config::check::dialing(options.gateway.backend_tls)?;
     }
-    // A bucket's credentials are in the service's environment, which this process may lack.
-    if let Some(backup) = config.backup.as_ref().filter(|backup| !destination::is_remote(&backup.destination))
-    {
-        Destination::open(&backup.destination).map_err(|error| Failure::new(with_sources(&error)))?;
+    if let Some(backup) = &config.backup {
+        Destination::check(&backup.destination).map_err(|error| Failure::new(with_sources(&error)))?;
     }
     Ok(())
 }

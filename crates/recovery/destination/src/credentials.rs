@@ -9,6 +9,7 @@ use object_store::aws::AwsCredential;
 use tonic::async_trait;
 
 use crate::error::Cause;
+use crate::variables::variable;
 use crate::{DestinationError, Result};
 
 #[derive(Clone, Debug)]
@@ -28,7 +29,7 @@ enum ProfileError {
 impl CredentialsFile {
     pub(crate) fn from_env() -> Option<CredentialsFile> {
         let path = std::env::var_os("AWS_SHARED_CREDENTIALS_FILE").filter(|path| !path.is_empty())?.into();
-        let profile = std::env::var("AWS_PROFILE").ok().filter(|name| !name.is_empty());
+        let profile = variable("AWS_PROFILE");
         Some(CredentialsFile { path, profile: profile.unwrap_or_else(|| "default".to_owned()) })
     }
 

@@ -74,6 +74,12 @@ pub enum DestinationError {
         /// What is wrong. It never quotes the file.
         source: Cause,
     },
+    /// A variable's value cannot be sent in a header.
+    #[error("{name} contains a control character")]
+    MalformedVariable {
+        /// The variable. Its value may be secret.
+        name: String,
+    },
     /// The settings give no URL.
     #[error("the bucket, AWS_REGION or AWS_ENDPOINT_URL is malformed")]
     MalformedEndpoint,

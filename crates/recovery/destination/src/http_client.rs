@@ -24,6 +24,7 @@ use tonic::async_trait;
 
 use crate::error::Cause;
 use crate::reading::READ_BYTES;
+use crate::variables::variable;
 use crate::{Progress, redirect};
 
 /// A request may be silent for this long, and longer for each byte that may still be in a buffer on the way.
@@ -52,7 +53,7 @@ type Body = BoxStream<'static, Result<Bytes, OutboundError>>;
 
 impl Connector {
     pub(crate) fn new(outbound: Outbound) -> Result<Connector, Cause> {
-        let agent = std::env::var("AWS_USER_AGENT").ok().map(HeaderValue::try_from).transpose();
+        let agent = variable("AWS_USER_AGENT").map(HeaderValue::try_from).transpose();
         Ok(Connector {
             outbound,
             timeout: duration_in("AWS_TIMEOUT")?,
@@ -147,9 +148,9 @@ impl HttpService for Connector {
     }
 }
 
-fn duration_in(variable: &str) -> Result<Option<Duration>, Cause> {
-    let parsed = std::env::var(variable).ok().map(|text| humantime::parse_duration(&text)).transpose();
-    Ok(parsed.map_err(|error| format!("{variable} is no duration: {error}"))?)
+fn duration_in(name: &str) -> Result<Option<Duration>, Cause> {
+    let parsed = variable(name).map(|text| humantime::parse_duration(&text)).transpose();
+    Ok(parsed.map_err(|error| format!("{name} is no duration: {error}"))?)
 }
 
 /// Some stores refuse to overwrite a locked object with status 400 or 405, which the S3 client does not tell from a failure.

@@ -24,6 +24,7 @@ mod scratch;
 #[cfg(test)]
 mod tests;
 mod time_limit;
+mod variables;
 mod writing;
 
 use std::path::PathBuf;
@@ -33,7 +34,7 @@ use std::time::Duration;
 use object_store::ObjectStore;
 use object_store::local::LocalFileSystem;
 use object_store::path::Path;
-use service_kit::Outbound;
+use service_kit::{AllowList, Outbound};
 
 pub use backups::{Stored, new_name, time_of};
 pub use error::DestinationError;
@@ -81,6 +82,17 @@ impl Destination {
     /// As for [`open`](Destination::open).
     pub fn open_through(location: &str, outbound: &Outbound) -> Result<Destination> {
         Destination::open_by(location, || Ok(outbound.also_trusting_system()))
+    }
+
+    /// Checks that a member with this process's variables could open `location`. It makes no request.
+    ///
+    /// # Errors
+    /// As for [`open`](Destination::open), but credentials may be missing: they are often only in the service's environment.
+    pub fn check(location: &str) -> Result<()> {
+        match Destination::open_through(location, &Outbound::new(AllowList::everything())) {
+            Ok(_) | Err(DestinationError::NoCredentials) => Ok(()),
+            Err(error) => Err(error),
+        }
     }
 
     fn open_by(

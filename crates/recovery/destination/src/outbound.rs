@@ -3,9 +3,9 @@
 use service_kit::{AllowList, Outbound, Proxies};
 
 use crate::error::Cause;
+use crate::variables::variable;
 
 pub(crate) fn of_commands() -> Result<Outbound, Cause> {
-    let variable = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
     let is_on = |value: String| ["1", "true", "on", "yes", "y"].contains(&&*value.to_ascii_lowercase());
     let tls = tls::Options {
         extra_ca_pem: variable("AWS_PROXY_CA_CERTIFICATE"),

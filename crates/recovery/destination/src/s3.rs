@@ -1,4 +1,4 @@
-//! Reads and checks the `AWS_` variables.
+//! Makes the S3 client's settings from the `AWS_` variables, and checks them.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -7,6 +7,7 @@ use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey};
 use object_store::{ClientConfigKey, RetryConfig};
 
 use crate::credentials::CredentialsFile;
+use crate::variables::variables;
 use crate::{DestinationError, Result};
 
 /// No further attempt at a request begins after this long.
@@ -14,8 +15,23 @@ const RETRY_TIMEOUT: Duration = Duration::from_secs(30);
 
 pub(crate) fn settings(bucket: &str) -> Result<AmazonS3Builder> {
     // Files are deleted one at a time, and not every store has `DeleteObjects`.
-    let settings = AmazonS3Builder::from_env().with_bucket_name(bucket).with_disable_bulk_delete(true);
+    let settings = from_variables()?.with_bucket_name(bucket).with_disable_bulk_delete(true);
     checked(settings, CredentialsFile::from_env())
+}
+
+fn from_variables() -> Result<AmazonS3Builder> {
+    use AmazonS3ConfigKey as Key;
+    let mut settings = AmazonS3Builder::new();
+    for (name, value) in variables() {
+        let Ok(key) = name.to_ascii_lowercase().parse::<Key>() else { continue };
+        // The library panics on a value that cannot be in a header.
+        let is_in_header = matches!(key, Key::AccessKeyId | Key::Token | Key::Region | Key::DefaultRegion);
+        if is_in_header && http::HeaderValue::from_str(&value).is_err() {
+            return Err(DestinationError::MalformedVariable { name });
+        }
+        settings = settings.with_config(key, value);
+    }
+    Ok(settings)
 }
 
 /// Without credentials, the library would ask the cloud's metadata address for some. That must be the operator's choice.

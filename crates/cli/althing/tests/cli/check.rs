@@ -41,6 +41,36 @@ fn it_names_what_a_start_would_refuse_and_neither_creates_nor_binds_anything() {
 }
 
 #[test]
+fn it_reads_the_variables_of_a_bucket_as_a_start_does() {
+    const VALID: &str = "the configuration is valid";
+    let directory = tempfile::tempdir().unwrap();
+    let usual = [
+        ("AWS_ENDPOINT_URL", "http://127.0.0.1:1"),
+        ("AWS_ACCESS_KEY_ID", "id"),
+        ("AWS_SECRET_ACCESS_KEY", "secret"),
+    ];
+    for (name, value, expected) in [
+        ("AWS_ACCESS_KEY_ID", "", VALID),
+        ("AWS_ACCESS_KEY_ID", "id\n", VALID),
+        ("AWS_ENDPOINT_URL", "http://127.0.0.1:1\r\n", VALID),
+        ("AWS_TIMEOUT", "", VALID),
+        ("AWS_TIMEOUT", "soon", "AWS_TIMEOUT is no duration"),
+        ("AWS_ENDPOINT_URL", "http://127.0.0.1:1 # the store", "AWS_ENDPOINT_URL is malformed"),
+        ("AWS_ACCESS_KEY_ID", "a\nb", "AWS_ACCESS_KEY_ID contains a control character"),
+        ("AWS_SESSION_TOKEN", "a\nb", "AWS_SESSION_TOKEN contains a control character"),
+        ("AWS_REGION", "a\nb", "AWS_REGION contains a control character"),
+    ] {
+        let mut command =
+            althing(&["serve", "--check", "--backup-to=s3://b/p", "--allow-outbound=127.0.0.1"]);
+        command.env_clear().envs(usual).env(name, value).current_dir(&directory);
+        let output = command.output().unwrap();
+        let printed = text(&[output.stdout, output.stderr].concat());
+        assert!(printed.contains(expected), "{name}={value:?}: {printed}");
+        assert_eq!(output.status.success(), expected == VALID, "{name}={value:?}");
+    }
+}
+
+#[test]
 fn no_file_can_ask_for_it() {
     let file = tempfile::NamedTempFile::new().unwrap();
     fs::write(&file, "check: true\nheartbeat-interval: 20\nelection-timeout: 200").unwrap();
