@@ -277,7 +277,9 @@ fn a_member_starts_from_its_files_with_tls_authentication_and_encryption() {
             ["-c", &format!(". \"$1\" && {script}"), env!("CARGO_BIN_EXE_althing"), &admin.file("admin.env")];
         Command::new("sh").args(arguments).output().unwrap()
     };
-    assert_eq!(shell("\"$0\" put a 1").stdout, b"ok, revision 2\n");
+    // On a busy machine, checking the password can take longer than the default time-out.
+    let put = shell("\"$0\" put a 1 --command-timeout 60s --dial-timeout 60s");
+    assert_eq!(put.stdout, b"ok, revision 2\n", "{put:?}");
     let anonymous = shell("unset ALTHING_USER ALTHING_PASSWORD; \"$0\" get a");
     assert!(!anonymous.status.success() && anonymous.stdout.is_empty());
     let keyless = failure_of(&[

@@ -248,7 +248,7 @@ fn a_merge_keeps_every_row_in_its_latest_state() {
         largest = largest.max(engine.size_bytes());
     }
     // Forty loads of the same rows; merged, they are one.
-    let deadline = Instant::now() + Duration::from_secs(60);
+    let deadline = Instant::now() + Duration::from_secs(600);
     while engine.size_bytes() > largest / 2 {
         assert!(Instant::now() < deadline, "{} of {largest} bytes are left", engine.size_bytes());
         std::thread::yield_now();

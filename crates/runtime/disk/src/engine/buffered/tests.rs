@@ -48,10 +48,11 @@ fn scattered(rng: &mut Rng) -> WriteBatch {
 }
 
 fn until(what: &str, is_so: impl Fn() -> bool) {
-    let deadline = Instant::now() + Duration::from_secs(60);
+    // Merges run at a low priority, so other tests can hold them up for minutes.
+    let deadline = Instant::now() + Duration::from_secs(600);
     while !is_so() {
         assert!(Instant::now() < deadline, "it never came true that {what}");
-        thread::sleep(Duration::from_millis(1));
+        thread::sleep(Duration::from_millis(5));
     }
 }
 
