@@ -160,6 +160,27 @@ def respects_limits(program: str) -> None:
         assert old.call("get order") == "forged"
 
 
+def evicts_unused_keys(program: str) -> None:
+    """A full cache keeps the keys that are in use, although it knows them only from its snapshot."""
+    used = [f"session:{it}" for it in range(500)]
+    for policy in ("allkeys-lru", "allkeys-lfu"):
+        flags = ["--maxmemory-policy", policy, "--maxmemory-samples", "10"]
+        with new_cluster(program, 1) as cluster, old_server(*flags) as old:
+            ours = Connection(cluster.ports[0])
+            ours.call(f"config set maxmemory-policy {policy} lfu-log-factor 0")
+            for batch in range(10):
+                ours.pipeline([f"set cache:{batch}:{it} {it:0500}" for it in range(1000)])
+            # Redis counts idle times in seconds.
+            time.sleep(3)
+            ours.pipeline([f"incr {key}" for key in used] * 5)
+            expect(cluster, 0, "is current", "set", url(old))
+            old.call(f"config set maxmemory {int(old.info('used_memory')) * 95 // 100}")
+            expect(cluster, 0, "is a full cache", "switch", url(old))
+            wait_until(lambda: int(old.info("evicted_keys")) > 300)
+            kept = old.call(f"exists {' '.join(used)}")
+            assert kept == len(used), f"{policy} has evicted {len(used) - kept} keys that were in use"
+
+
 def goes_back_with_sentinels(program: str) -> None:
     """Sentinel neither undoes the way back nor stays suspended, and a writer that nobody stops loses nothing."""
     with ExitStack() as stack:
@@ -252,7 +273,7 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("althing")
     program = parser.parse_args().althing
-    for check in (keeps_own_writes, respects_limits, takes_all_shards, outlives_members, goes_back_with_sentinels):
+    for check in (keeps_own_writes, respects_limits, evicts_unused_keys, takes_all_shards, outlives_members, goes_back_with_sentinels):
         check(program)
         print(f"ok {check.__name__}", flush=True)
 

@@ -97,8 +97,12 @@ class Application:
             self.call(f"set cache:new:{self.queued} {'x' * 100} ex 9000")
             self.queued += 1
         self.visits[session] += 1
-        assert self.call(f"hincrby session:{session} visits 1") == self.visits[session], f"session {session} has lost visits"
+        self.check_visits(session, self.call(f"hincrby session:{session} visits 1"))
         self.call(f"expire session:{session} 1800")
+
+    def check_visits(self, session: int, found: int) -> None:
+        expected, moves = self.visits[session], len(self.pauses)
+        assert found == expected, f"session {session} has {found} of its {expected} visits after {moves} moves"
 
     def work(self, count: int) -> None:
         if self.running:
@@ -117,6 +121,8 @@ class Application:
             self.work(1000)
         assert self.runs == Counter(range(self.queued)), "jobs were lost or ran twice"
         assert self.call("xpending jobs workers")[0] == 0
+        for session in self.visits:
+            self.check_visits(session, int(self.call(f"hget session:{session} visits") or 0))
         assert all(0 < self.call(f"ttl session:{it}") <= 1800 for it in self.visits)
         print(f"{self.queued} jobs ran once each, and {len(self.visits)} sessions kept their counts and lifetimes")
 

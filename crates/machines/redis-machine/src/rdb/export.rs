@@ -111,7 +111,7 @@ impl RdbTrailer {
     }
 }
 
-fn write_metadata(writer: &mut Writer, name: &str, value: &str) {
+pub(super) fn write_metadata(writer: &mut Writer, name: &str, value: &str) {
     writer.0.push(opcode::METADATA);
     writer.string(name.as_bytes());
     writer.string(value.as_bytes());

@@ -188,6 +188,23 @@ fn both_dialects_of_a_snapshot_hold_the_same_data() {
     assert_eq!((result.compared, result.differences), (7, Vec::new()));
 }
 
+#[test]
+fn a_snapshot_holds_the_uses_that_the_policy_evicts_by() {
+    let uses = |policy: &str| {
+        let mut replica = Replica::new();
+        replica.run(&format!("config set maxmemory-policy {policy}; set key v ex 99"));
+        let written_ms = replica.now_ms;
+        replica.now_ms += 9_000;
+        replica.run("set other v; del other");
+        let file = RdbFile::parse(file_of(&replica, RdbDialect::Redis).into()).unwrap();
+        let times = file.times(&file.keys[0]);
+        (times.used_ms.map(|ms| ms - written_ms), times.frequency)
+    };
+    assert_eq!(uses("volatile-lru"), (Some(0), None));
+    assert_eq!(uses("allkeys-lfu"), (None, Some(5)));
+    assert_eq!(uses("noeviction"), (None, None));
+}
+
 struct Pair {
     primary: Replica,
     cursor: Cursor,
@@ -266,7 +283,11 @@ impl Pair {
             RdbFile::parse(file_of(replica, RdbDialect::Redis).into()).expect("a snapshot is valid")
         });
         let result = theirs.compare(&[&ours], now_ms, &|_| false).remove(0);
-        assert_eq!((result.differences, result.times), (Vec::new(), Vec::new()), "after {after}");
+        assert_eq!(result.differences, [], "after {after}");
+        let expiries = |file: &RdbFile| {
+            BTreeSet::from_iter(file.keys.iter().map(|key| (key.db, key.name.clone(), key.expires_ms)))
+        };
+        assert_eq!(expiries(&ours), expiries(&theirs), "after {after}");
         assert_eq!(
             (ours.keys.len(), &ours.libraries),
             (theirs.keys.len(), &theirs.libraries),
