@@ -98,12 +98,17 @@ pub(super) fn run(althing: &Althing) -> anyhow::Result<()> {
 fn affected_for(cluster: &Cluster, healthy: &[usize]) -> anyhow::Result<Duration> {
     let (began, mut affected) = (Instant::now(), Duration::ZERO);
     while began.elapsed() < affected + CALM {
-        ensure!(affected < PATIENCE, "clients are still affected after {affected:.0?}");
         for (node, name) in healthy.iter().flat_map(|node| CANARIES.map(|name| (*node, name))) {
             let sent = Instant::now();
             let written = cluster.redis(name, node).and_then(|mut redis| redis.expect("set canary 1", "OK"));
             if written.is_err() || sent.elapsed() > QUICK {
                 affected = began.elapsed();
+                ensure!(
+                    affected < PATIENCE,
+                    "clients are still affected after {affected:.0?}: a write to {name} through {} took {:.0?}, with the result {written:?}",
+                    cluster.name(node),
+                    sent.elapsed()
+                );
             }
         }
     }
