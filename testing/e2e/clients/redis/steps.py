@@ -11,6 +11,8 @@ from grammar import COMMON, SPECIFIC, WAITING, WORDS, expand, templates
 UNORDERED = {"hkeys", "hvals", "hgetall", "hscan", "zscan", "smembers", "sinter", "sunion", "sdiff"}
 
 JUNK = ["x", "1.5", "-1", "99999999999999999999"]
+# A number that overflows an integer is a valid float, which Redis rounds differently on each CPU. This one overflows a float.
+FLOAT_JUNK = [*JUNK[:-1], "1e99999"]
 
 # Lua expressions. Each $name picks a word.
 EXPRESSIONS = """
@@ -108,7 +110,8 @@ class Generator:
         """A command with one word less, more or replaced. The arguments of scans stay, since cursors differ."""
         words = self.command([it for it in self.plain if "scan" not in it]).split()
         at = self.rng.randint(min(2, len(words)), len(words))
-        words[at : at + self.rng.randint(0, 1)] = self.rng.choice([[], [self.rng.choice(JUNK)]])
+        junk = FLOAT_JUNK if words[0].endswith("incrbyfloat") else JUNK
+        words[at : at + self.rng.randint(0, 1)] = self.rng.choice([[], [self.rng.choice(junk)]])
         return " ".join(words)
 
     def statement(self) -> str:
