@@ -8,6 +8,7 @@
 
 mod audit;
 mod change;
+mod failure;
 mod jobs;
 pub mod results;
 pub mod row;

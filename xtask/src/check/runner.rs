@@ -8,6 +8,7 @@ use std::{env, io, thread};
 
 use anyhow::Context;
 
+use super::failure::{self, Failure};
 use super::jobs::{self, Job};
 use super::results::{self, Entry, Results, Verdict, duration};
 use super::row::Sharing;
@@ -32,6 +33,7 @@ struct Runner {
     waiting: Vec<Job>,
     running: Vec<Running>,
     finished: Vec<Entry>,
+    failures: Vec<Failure>,
     saved: Results,
     started: Instant,
     last_line: Instant,
@@ -63,7 +65,12 @@ pub fn run(jobs: Vec<Job>) -> anyhow::Result<()> {
         thread::sleep(POLL_INTERVAL);
         runner.poll()?;
     }
-    results::summarize(runner.finished, runner.started.elapsed().as_secs(), "cargo xtask check --again")
+    let seconds = runner.started.elapsed().as_secs();
+    let outcome = results::summarize(runner.finished, seconds, "cargo xtask check --again");
+    if !runner.failures.is_empty() {
+        println!("\n── failures\n{}", failure::explain(&runner.failures).join("\n"));
+    }
+    outcome
 }
 
 impl Runner {
@@ -84,6 +91,7 @@ impl Runner {
             waiting: jobs,
             running: Vec::new(),
             finished: Vec::new(),
+            failures: Vec::new(),
             saved,
             started: Instant::now(),
             last_line: Instant::now(),
@@ -125,7 +133,7 @@ impl Runner {
                 self.last_line = Instant::now();
             }
             match status {
-                Some(status) => self.finish(running.judge(status)?)?,
+                Some(status) => self.judge(&running, status)?,
                 None => self.running.push(running),
             }
         }
@@ -158,12 +166,10 @@ impl Runner {
         );
         self.last_line = Instant::now();
     }
-}
 
-impl Running {
     /// Also shows the end of a failure's log.
-    fn judge(&self, status: ExitStatus) -> anyhow::Result<Entry> {
-        let path = log_path(&self.job);
+    fn judge(&mut self, running: &Running, status: ExitStatus) -> anyhow::Result<()> {
+        let path = log_path(&running.job);
         let bytes = fs::read(&path)?;
         let log = String::from_utf8_lossy(&bytes);
         let verdict = match status.code() {
@@ -173,7 +179,7 @@ impl Running {
             }
             _ => Verdict::Failed,
         };
-        if verdict == Verdict::Failed && !self.job.is_shown {
+        if verdict == Verdict::Failed && !running.job.is_shown {
             let lines: Vec<&str> = log.lines().collect();
             println!(
                 "\n── the end of {}\n{}\n",
@@ -181,7 +187,10 @@ impl Running {
                 lines[lines.len().saturating_sub(TAIL_LINES)..].join("\n")
             );
         }
-        Ok(entry(&self.job, verdict, self.started.elapsed().as_secs()))
+        if verdict == Verdict::Failed {
+            self.failures.push(Failure { job: running.job.name.clone(), log: log.into_owned() });
+        }
+        self.finish(entry(&running.job, verdict, running.started.elapsed().as_secs()))
     }
 }
 
