@@ -15,6 +15,8 @@ pub enum Build {
     Tests,
     /// Another program of the development build.
     Harness(&'static str),
+    /// The example shop without databases, in the workspace of `clients/rust`.
+    Shop,
     /// The programs of `testing/sim-campaigns`, optimised.
     Simulator,
     /// Another program, optimised.
@@ -53,11 +55,15 @@ pub const DIST: Program = Program { build: Build::Dist, file: "althing" };
 const RECORDINGS: Program = Program::harness("recordings");
 const TRAINING: Program = Program::harness(dist::TRAINER);
 
+/// Where the scripts in `testing/e2e/clients` build the workspace of `clients/rust`.
+const CLIENTS_TARGET_DIR: &str = "target/clients";
+
 impl Build {
     pub fn name(self) -> &'static str {
         match self {
             Build::Development => "development",
             Build::Tests => "tests",
+            Build::Shop => "shop",
             Build::Simulator => "simulator",
             Build::Release => "release",
             Build::Dist => "dist",
@@ -83,6 +89,15 @@ impl Build {
                 command::cargo(&[&["test", "--no-run"], &packages[..]].concat())
             }
             Build::Harness(file) => Profile::Development.build(&[file]),
+            Build::Shop => command::cargo(&[
+                "build",
+                "--locked",
+                "--manifest-path=clients/rust/Cargo.toml",
+                "--target-dir",
+                CLIENTS_TARGET_DIR,
+                "--package=shop",
+                "--package=coordination",
+            ]),
             Build::Simulator => {
                 Profile::Tuning.build(&[SIM, BUGBANK, TUNED_KNOWN_SEEDS, EXPLOREBANK].map(|it| it.file))
             }
@@ -129,6 +144,7 @@ impl Program {
             Build::Development | Build::Tests | Build::Harness(_) => Profile::Development,
             Build::Simulator | Build::Tuned(_) => Profile::Tuning,
             Build::Release => Profile::Release,
+            Build::Shop => return command::root().join(CLIENTS_TARGET_DIR).join("debug").join(self.file),
             Build::Dist => return dist::path(),
             Build::Released(commit) => return released::path(commit),
             Build::Aarch64 => return platforms::launcher(self.file),

@@ -1,5 +1,7 @@
 //! The linters that need a list of files or crates. A new script is found by its extension or its first line.
 
+pub mod clippy;
+
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{BufRead, BufReader};

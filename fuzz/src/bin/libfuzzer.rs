@@ -1,6 +1,7 @@
 //! Runs libFuzzer on the target that `FUZZ_TARGET` names. `cargo xtask fuzz` builds it with instrumentation.
 
-#![no_main]
+// libFuzzer has the `main`. The gate lints this file as a test program, which links without libFuzzer.
+#![cfg_attr(not(test), no_main)]
 
 use std::sync::LazyLock;
 

@@ -152,15 +152,20 @@ mod tests {
     #[test]
     fn compilers_run_beside_tests_and_long_checks_run_alone() {
         assert_eq!(
-            rounds(&["lint/format", "lint/clippy", "tests", "locks", "settings", "plug/short", "members"]),
+            rounds(&["lint/shell", "lint/clippy", "tests", "locks", "settings", "plug/short", "members"]),
             [
-                "build/development lint/format",
+                "build/development lint/shell",
                 "settings locks build/tests",
                 "tests lint/clippy",
                 "plug/short",
                 "members"
             ]
         );
+    }
+
+    #[test]
+    fn the_shop_is_built_while_the_tests_run() {
+        assert_eq!(rounds(&["shop/short", "tests"])[2..], ["tests build/shop", "shop/short"]);
     }
 
     #[test]
@@ -178,8 +183,9 @@ mod tests {
     #[test]
     fn the_gate_and_the_quick_rows_build_one_server() {
         for row in TABLE.iter().filter(|row| row.is_quick) {
-            let is_cheap =
-                |build: &Build| matches!(build, Build::Development | Build::Tests | Build::Harness(_));
+            let is_cheap = |build: &Build| {
+                matches!(build, Build::Development | Build::Tests | Build::Shop | Build::Harness(_))
+            };
             assert!(row.whole().builds().iter().all(is_cheap), "{}", row.name);
         }
     }

@@ -17,7 +17,7 @@ use super::audit;
 use super::change::Change;
 use super::row::Sharing::{AllLanes, Background, FixedPorts};
 use super::row::{Row, evidence, full, gate, guarding, quick};
-use crate::builds::Build::{Aarch64, Development, Dist, Release, Simulator, Tests};
+use crate::builds::Build::{Aarch64, Development, Dist, Release, Shop, Simulator, Tests};
 use crate::builds::PLANTED_SERVER;
 use crate::evidence::Method::{Benchmarks, Campaign, Comparison, Suite};
 use crate::evidence::campaigns::Runner;
@@ -107,10 +107,8 @@ fn sources() -> Vec<Vec<Row>> { vec![
     guarding("*.rs *.toml Cargo.lock", [
         gate("tests", 12 * MIN).runs("cargo test --no-fail-fast").scoped("--workspace", Change::packages)
             .on(Development).on(Tests).sharing(AllLanes).shown(),
-        gate("lint/format", 30 * S).runs("cargo fmt --all --check"),
-        // The features add the programs that `cargo test` leaves out.
-        gate("lint/clippy", 8 * MIN).needs(&[Protoc]).sharing(Background)
-            .runs("cargo clippy --workspace --all-targets --features stock-client/etcd-client,proto-codegen/generate,fuzz/libfuzzer -- -D warnings"),
+        gate("lint/format", 30 * S).runs("cargo fmt --all --check").sharing(Background),
+        gate("lint/clippy", 8 * MIN).calls(lints::clippy::check).needs(&[Protoc]).sharing(Background),
         gate("layers", 2 * S).calls(layers::check),
         gate("table/rows", 2 * S).calls(audit::rows),
     ]),
@@ -123,10 +121,10 @@ fn sources() -> Vec<Vec<Row>> { vec![
     vec![
         full("lint/shipped-cores", 2 * MIN).calls(lints::shipped_cores).sharing(Background)
             .guards(lints::CORES).guards("sim-hooks"),
-        gate("lint/python", 85 * S).calls(lints::python).needs(&[PythonLinters]).guards("*.py clients/python testing/e2e/runbooks"),
+        gate("lint/python", 85 * S).calls(lints::python).needs(&[PythonLinters]).sharing(Background).guards("*.py clients/python testing/e2e/runbooks"),
         gate("lint/shell", 5 * S).calls(lints::shell).needs(&[SHELLCHECK]).guards("*.sh .ci/ ops/debian testing/e2e/runbooks"),
         gate("lint/go", 30 * S).calls(lints::go).needs(&[GO]).guards("*.go *go.mod"),
-        gate("lint/web", 55 * S).calls(web::check).needs(&[NPM]).guards("web/ dashboard lab"),
+        gate("lint/web", 55 * S).calls(web::check).needs(&[NPM]).sharing(Background).guards("web/ dashboard lab"),
         gate("table/suites", S).calls(audit::suites).on(Development).guards("e2e xtask"),
         full("proto-codegen", MIN).runs("cargo test -p proto-codegen --features generate").sharing(Background)
             .guards("etcd-proto proto-codegen"),
@@ -238,7 +236,7 @@ fn services() -> Vec<Vec<Row>> { vec![
         full("libraries/new-project", 2 * MIN).runs("python3 -B testing/e2e/clients/rust_crate.py outside $althing"),
     ]),
     guarding("clients/rust examples/shop examples/coordination testing/e2e/clients/shop", [
-        gate("shop/short", 2 * MIN).runs("python3 -B testing/e2e/clients/shop/run.py $althing").sharing(AllLanes),
+        gate("shop/short", 2 * MIN).runs("python3 -B testing/e2e/clients/shop/run.py $althing").on(Shop).sharing(AllLanes),
         full("shop/databases", 9 * MIN).runs("python3 -B testing/e2e/clients/shop/run.py $althing --databases --minutes 5").needs(OF_SUITES),
     ]),
     guarding("clients/ lock-service transaction-service", [
