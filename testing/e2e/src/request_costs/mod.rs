@@ -27,7 +27,8 @@ const ALLOCATIONS_TOLERANCE: f64 = 0.10;
 /// Whether a thread must be woken is up to the kernel's scheduler.
 const SYSTEM_CALLS_TOLERANCE: f64 = 0.20;
 
-const WINDOWS: usize = 11;
+/// Warm-up and periodic work raise the counts of about a third of the windows. With fewer windows, one of those could be the median.
+const WINDOWS: usize = 31;
 /// The requests in a window of a lone client.
 const IN_TURN: usize = 8;
 /// The connections in a window of many clients. Each sends one request.
