@@ -104,6 +104,11 @@ fn simulations() -> Vec<Vec<Row>> { vec![
 
 #[rustfmt::skip]
 fn sources() -> Vec<Vec<Row>> { vec![
+    // These use one core each, so they run beside the tests. The compilers come later, when both cores are free.
+    vec![
+        gate("lint/python", 85 * S).calls(lints::python).needs(&[PythonLinters]).sharing(Background).guards("*.py clients/python testing/e2e/runbooks"),
+        gate("lint/web", 55 * S).calls(web::check).needs(&[NPM]).sharing(Background).guards("web/ dashboard lab"),
+    ],
     guarding("*.rs *.toml Cargo.lock", [
         gate("tests", 12 * MIN).runs("cargo test --no-fail-fast").scoped("--workspace", Change::packages)
             .on(Development).on(Tests).sharing(AllLanes).shown(),
@@ -121,10 +126,8 @@ fn sources() -> Vec<Vec<Row>> { vec![
     vec![
         full("lint/shipped-cores", 2 * MIN).calls(lints::shipped_cores).sharing(Background)
             .guards(lints::CORES).guards("sim-hooks"),
-        gate("lint/python", 85 * S).calls(lints::python).needs(&[PythonLinters]).sharing(Background).guards("*.py clients/python testing/e2e/runbooks"),
         gate("lint/shell", 5 * S).calls(lints::shell).needs(&[SHELLCHECK]).guards("*.sh .ci/ ops/debian testing/e2e/runbooks"),
         gate("lint/go", 30 * S).calls(lints::go).needs(&[GO]).guards("*.go *go.mod"),
-        gate("lint/web", 55 * S).calls(web::check).needs(&[NPM]).sharing(Background).guards("web/ dashboard lab"),
         gate("table/suites", S).calls(audit::suites).on(Development).guards("e2e xtask"),
         full("proto-codegen", MIN).runs("cargo test -p proto-codegen --features generate").sharing(Background)
             .guards("etcd-proto proto-codegen"),
