@@ -84,7 +84,10 @@ test("a transaction has a lane for each branch", async () => {
 
 test("a saga is compensated when its payment is declined", async () => {
   await goTo(page, "Sagas");
-  await page.getByRole("row", { name: "demo-rental" }).getByText("failed").first().waitFor({ timeout: OUTAGE_DEADLINE_MS });
+  await page.getByRole("list", { name: "Sagas" }).getByRole("link", { name: /^demo-rental.*Failed$/ }).first().click({ timeout: OUTAGE_DEADLINE_MS });
+  const calls = page.getByRole("table", { name: "Calls" });
+  await see(calls.getByRole("row", { name: "/charge" }), "Failed");
+  await see(calls.getByRole("row", { name: "/release" }), "Succeeded");
   await checkLooks("sagas");
 });
 

@@ -50,7 +50,7 @@ after(() => {
 test("the front page names the failing service and its route", async () => {
   const list = page.getByRole("list", { name: "Problems" });
   await see(list, "the database refuses connections");
-  await see(list, "checkout: 100% of requests fail");
+  await see(list.getByRole("listitem").filter({ hasText: "payments is down" }), "↳ checkout: 100% of requests fail");
   await list.getByText("payments is down: 0 of 20 instances healthy").click();
   await see(page, "0 of 20 passing");
   await page.getByRole("link", { name: "All services" }).click();
@@ -130,7 +130,7 @@ test("every page loads, and fits a phone", async () => {
     await eventually(async () => (await page.locator("main :is(.card, .empty)").count()) > 0 && (await page.getByRole("progressbar").count()) === 0);
     assert.equal(await page.getByText("Cannot load this").count(), 0, view);
     if (view === "cluster") {
-      await see(page, "checkout: 100% of requests fail");
+      await see(page, "↳ checkout: 100% of requests fail");
     }
     await screenshot(page, `scale-${view.replace(/\W/g, "-")}`, { fullPage: view.startsWith("cluster") });
     await page.setViewportSize(NARROW);

@@ -21,6 +21,8 @@ before(async () => {
   browser = await launchBrowser();
   cluster = await startCluster({ listen: ["redis", "gateway"], flags: ["--cors", `*,${siteUrl(NAMED)}`] });
   await eventually(() => cluster.redis("SET app:color blue", "SET secret:password hunter2"));
+  const body = JSON.stringify({ Node: "host", Address: NAMED, Service: { Service: "web", Port: site.address().port } });
+  await eventually(async () => (await fetch(`${cluster.url}/v1/catalog/register`, { method: "PUT", body })).ok);
   await eventually(() => cluster.althing("route", "add", "public", "--service", "web"));
   await cluster.althing("route", "add", "hidden", "--host", "hidden.test", "--service", "web");
   await cluster.althing("put", "app/color", "blue");
