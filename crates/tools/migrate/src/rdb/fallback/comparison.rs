@@ -4,6 +4,7 @@
 //! the ones that still differ are left for the time when the keyspace is fenced.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Instant;
 
 use redis_machine::{DbKey, Difference, RdbFile};
 use report::failure::Failure;
@@ -44,9 +45,19 @@ impl Comparison {
         Ok(comparison)
     }
 
-    /// Fails if anything differs. The keyspace must be fenced and drained.
-    pub(super) async fn finish(&mut self, keyspace: &Keyspace, server: &mut Remote) -> Result<(), Failure> {
+    /// Fails if anything differs. The keyspace must be drained, and fenced at least until `fence_ends`.
+    pub(super) async fn finish(
+        &mut self,
+        keyspace: &Keyspace,
+        server: &mut Remote,
+        fence_ends: Instant,
+    ) -> Result<(), Failure> {
         self.recheck(keyspace, server).await?;
+        // Clients may be writing again, so a difference would prove nothing.
+        if Instant::now() >= fence_ends {
+            return Err(Failure::new("the fence has ended before the comparison was complete")
+                .next("stop the writers of the largest keys, and run this again"));
+        }
         for difference in self.suspects.iter().take(DIFFERENCES_SHOWN) {
             eprintln!("differs: {difference}");
         }

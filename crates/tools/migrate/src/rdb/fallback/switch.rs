@@ -91,7 +91,7 @@ async fn seal_when_equal(client: &Client, server: &mut Remote, announced: &str) 
     let fenced = async {
         keyspace.change(Step::Fence { id, duration_ms: FENCE_MS }).await?;
         keyspace.drain().await?;
-        comparison.finish(&keyspace, server).await?;
+        comparison.finish(&keyspace, server, started + Duration::from_millis(FENCE_MS.into())).await?;
         readiness::check(server).await?;
         if server.info().await?.get("master_link_status") != "up" {
             return Err(Failure::new("the fallback has just lost its connection").next("run this again"));
