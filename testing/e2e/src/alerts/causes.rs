@@ -14,7 +14,9 @@ use storage::{Engine, Scan, Space, View, WriteBatch};
 
 use super::prometheus::ops;
 use super::rules::{self, FACTOR};
-use super::service_causes::{failing_gateway, failing_service, stranger, stuck_branch, unreadable_gossip};
+use super::service_causes::{
+    dead_subscriber, failing_gateway, failing_service, stranger, stuck_branch, unreadable_gossip,
+};
 use super::stage::{LIMIT, Stage, is_among};
 use super::traffic::Traffic;
 use crate::bad_input::disks::{flip_a_bit_in_use, newest_segment};
@@ -42,7 +44,7 @@ const NOT_CAUSED: [&str; 12] = [
 type Cause = fn(&mut Stage) -> anyhow::Result<()>;
 
 /// In the order in which they run.
-const CAUSES: [(&str, Cause); 20] = [
+const CAUSES: [(&str, Cause); 21] = [
     ("certificates", certificates),
     ("wrong_clock", wrong_clock),
     ("few_files", few_files),
@@ -59,6 +61,7 @@ const CAUSES: [(&str, Cause); 20] = [
     ("long_transactions", long_transactions),
     ("stranger", stranger),
     ("stuck_branch", stuck_branch),
+    ("dead_subscriber", dead_subscriber),
     ("unreadable_gossip", unreadable_gossip),
     ("failing_service", failing_service),
     ("failing_gateway", failing_gateway),

@@ -6,7 +6,7 @@ use std::net::TcpStream;
 use cluster::{free_ports, http};
 use rustix::process::Signal;
 
-use super::stage::Stage;
+use super::stage::{LIMIT, Stage};
 use crate::transactions::stuck_service::StuckService;
 
 pub fn stranger(stage: &mut Stage) -> anyhow::Result<()> {
@@ -37,6 +37,20 @@ pub fn stuck_branch(stage: &mut Stage) -> anyhow::Result<()> {
     stage.until_fired("a service votes yes, and fails to commit", &alerts[..1], |_| Ok(()))?;
     service.roll_back();
     stage.until_fired("then it rolls back", &alerts[1..], |_| Ok(()))
+}
+
+pub fn dead_subscriber(stage: &mut Stage) -> anyhow::Result<()> {
+    let alerts = [("AlthingMessagesSetAside", "warning"), ("AlthingOutboxBehind", "warning")];
+    stage.calm(&alerts)?;
+    stage.ensure_system()?;
+    let url = format!("http://127.0.0.1:{}/", free_ports(1)?[0].0);
+    stage.althing(&["subscription", "add", "orders", "retried", &url])?;
+    stage.althing(&["subscription", "add", "orders", "skipped", &url, "--set-aside-after=1"])?;
+    stage.althing(&["tx", "run", "--publish", "orders={}"])?;
+    // The message has to wait for a real minute.
+    stage.until_fired_within(2 * LIMIT, "two subscribers refuse connections", &alerts, |_| Ok(()))?;
+    stage.althing(&["subscription", "remove", "orders", "retried", "--discard"])?;
+    stage.althing(&["subscription", "remove", "orders", "skipped", "--discard"])
 }
 
 pub fn unreadable_gossip(stage: &mut Stage) -> anyhow::Result<()> {
