@@ -45,7 +45,8 @@ pub fn dead_subscriber(stage: &mut Stage) -> anyhow::Result<()> {
     stage.ensure_system()?;
     let url = format!("http://127.0.0.1:{}/", free_ports(1)?[0].0);
     stage.althing(&["subscription", "add", "orders", "retried", &url])?;
-    stage.althing(&["subscription", "add", "orders", "skipped", &url, "--set-aside-after=1"])?;
+    let other_url = format!("{url}other");
+    stage.althing(&["subscription", "add", "orders", "skipped", &other_url, "--set-aside-after=1"])?;
     stage.althing(&["tx", "run", "--publish", "orders={}"])?;
     // The message has to wait for a real minute.
     stage.until_fired_within(2 * LIMIT, "two subscribers refuse connections", &alerts, |_| Ok(()))?;
