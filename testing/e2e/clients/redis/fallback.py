@@ -269,11 +269,44 @@ def takes_all_shards(program: str) -> None:
         assert all(reply.startswith("READONLY") for reply in ours.pipeline(writes))
 
 
+def outlasts_its_fence(program: str) -> None:
+    """A switch that hangs until writes have resumed blames the fence, and not the fallback."""
+    with new_cluster(program, 1) as cluster, old_server() as old:
+        ours = Connection(cluster.ports[0])
+        ours.pipeline(["rpush orders " + "abc " * 5000] * 10)
+        expect(cluster, 0, "is current", "set", url(old))
+
+        def is_fenced() -> bool:
+            return isinstance(ours.pipeline(["rpush orders new"])[0], Refusal)
+
+        with subprocess.Popen(cluster.command("fallback", "switch", url(old)), stderr=subprocess.PIPE, text=True) as process:
+            while not is_fenced():
+                assert process.poll() is None
+            process.send_signal(signal.SIGSTOP)
+            try:
+                wait_until(lambda: not is_fenced(), 60, what="the fence ends")
+            finally:
+                process.send_signal(signal.SIGCONT)
+            said = process.communicate()[1]
+        assert process.returncode == 1 and "the fence has ended before the comparison" in said, said
+        assert old.info("role") == "slave"
+        expect(cluster, 0, "is read-only", "switch", url(old))
+        assert old.call("lrange orders 0 -1") == ours.call("lrange orders 0 -1")
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("althing")
     program = parser.parse_args().althing
-    for check in (keeps_own_writes, respects_limits, evicts_unused_keys, takes_all_shards, outlives_members, goes_back_with_sentinels):
+    for check in (
+        keeps_own_writes,
+        respects_limits,
+        evicts_unused_keys,
+        takes_all_shards,
+        outlasts_its_fence,
+        outlives_members,
+        goes_back_with_sentinels,
+    ):
         check(program)
         print(f"ok {check.__name__}", flush=True)
 
