@@ -82,7 +82,10 @@ pub fn zookeeper(mut stream: &TcpStream, request: &str) -> anyhow::Result<Answer
         return Ok(Answer::new(false, &format!("timeout {}", number(4)?)));
     }
     let error = number(12)?;
-    Ok(Answer::new(error == 0, &format!("{error} {}", printable(&reply[16..]))))
+    // A multi reports a full disk as the result of one operation: type -1, not the last, and `QuotaExceeded`. Its header has no error.
+    let no_room = Vec::from_iter(["-1", "false", "-125"].into_iter().flat_map(field));
+    let is_refused = request.starts_with("14 ") && reply[16..].windows(no_room.len()).any(|it| it == no_room);
+    Ok(Answer::new(error == 0 && !is_refused, &format!("{error} {}", printable(&reply[16..]))))
 }
 
 /// A name and a numeric record type, over UDP. The answer is the response code, the number of answers, and the records.
