@@ -22,10 +22,11 @@ mod medium;
 pub use disk_model::Faults;
 use medium::Medium;
 
-/// A mounted disk; dropping it unmounts it.
+/// A mounted disk; dropping it unmounts it. The arena's sweep removes a mount that was busy.
 pub struct FaultyDisk {
     medium: Arc<Mutex<Medium>>,
-    session: Option<BackgroundSession>,
+    /// Its thread is never joined: that would wait for every mount namespace with a copy of the mount, such as a new container's.
+    _session: BackgroundSession,
 }
 
 impl FaultyDisk {
@@ -42,7 +43,7 @@ impl FaultyDisk {
         let requests = fs_requests::Requests::new(medium.clone());
         let session = fuser::spawn_mount(requests, mount, &config)
             .with_context(|| format!("cannot mount a FUSE file system at {}", mount.display()))?;
-        Ok(FaultyDisk { medium, session: Some(session) })
+        Ok(FaultyDisk { medium, _session: session })
     }
 
     /// Misbehaves like this from now on.
@@ -68,14 +69,5 @@ impl FaultyDisk {
 
     fn medium(&self) -> MutexGuard<'_, Medium> {
         lock(&self.medium)
-    }
-}
-
-impl Drop for FaultyDisk {
-    fn drop(&mut self) {
-        if let Some(session) = self.session.take() {
-            // A mount that is busy is removed by the arena's sweep.
-            drop(session.umount_and_join());
-        }
     }
 }
