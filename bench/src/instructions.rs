@@ -23,10 +23,12 @@ const TOLERANCE: f64 = 0.03;
 const CPUS: usize = 2;
 const SHARDS: usize = 15;
 const REQUESTS: u32 = 3_000;
-const WARM_UP_REQUESTS: u32 = 600;
+/// Each is a log entry of its own, so fewer give a steady count.
+const LONE_REQUESTS: u32 = 300;
 
 const FILL: &str = "-n 5000 -P 16 -r 5000 --sequential -d 64 set key:__rand_int__ __data__";
 const SET: &str = "-c 48 -r 5000 --sequential -d 64 set key:__rand_int__ __data__";
+const LONE_SET: &str = "-c 1 -r 5000 --sequential -d 64 set key:__rand_int__ __data__";
 const GET: &str = "-c 48 -r 5000 --sequential get key:__rand_int__";
 /// A cluster client puts a random hash tag into each key, so these keys are new.
 const SET_OVER_SHARDS: &str = "-c 48 --cluster -r 100000000 set key:{tag}:__rand_int__ xxx";
@@ -53,6 +55,8 @@ enum Part {
     One,
     /// SET at the leader of three members
     Three,
+    /// The same from one client, which waits for each reply
+    Lone,
     /// SET over 15 shards on three members
     Shards,
     /// etcd's put at all of three members
@@ -98,22 +102,26 @@ impl Part {
                 let mut counted = Counted::start(althing, 1, &["redis"])?;
                 let port = filled_leader(&counted.cluster)?;
                 counted.begin()?;
-                let set = counted.count("SET on one member", |requests| redis(port, requests, SET))?;
-                let get = counted.count("GET on one member", |requests| redis(port, requests, GET))?;
+                let set = counted.count("SET on one member", REQUESTS, |it| redis(port, it, SET))?;
+                let get = counted.count("GET on one member", REQUESTS, |it| redis(port, it, GET))?;
                 Ok(vec![set, get])
             }
-            Part::Three => {
+            Part::Three | Part::Lone => {
+                let (name, requests, load) = match self {
+                    Part::Lone => ("lone SET on three members", LONE_REQUESTS, LONE_SET),
+                    _ => ("SET on three members", REQUESTS, SET),
+                };
                 let mut counted = Counted::start(althing, 3, &["redis"])?;
                 let port = filled_leader(&counted.cluster)?;
                 counted.begin()?;
-                Ok(vec![counted.count("SET on three members", |requests| redis(port, requests, SET))?])
+                Ok(vec![counted.count(name, requests, |it| redis(port, it, load))?])
             }
             Part::Shards => {
                 let mut counted = Counted::start(althing, 3, &[SECOND])?;
                 let port = evenly_led_shards(&counted.cluster)?;
                 counted.begin()?;
                 Ok(vec![
-                    counted.count("SET over 15 shards", |requests| redis(port, requests, SET_OVER_SHARDS))?,
+                    counted.count("SET over 15 shards", REQUESTS, |it| redis(port, it, SET_OVER_SHARDS))?,
                 ])
             }
             Part::Put => {
@@ -124,7 +132,7 @@ impl Part {
                     (first..first + 3).map(|it| counted.cluster.url("default", it % 3)).collect();
                 let client = cluster::Client::new(althing.binary.clone(), urls.join(","));
                 counted.begin()?;
-                Ok(vec![counted.count("put on three members", |requests| put(&client, requests))?])
+                Ok(vec![counted.count("put on three members", REQUESTS, |it| put(&client, it))?])
             }
         }
     }
@@ -156,11 +164,16 @@ impl Counted {
         self.tell(&["instrumentation", "on"])
     }
 
-    /// `send` completes a number of requests.
-    fn count(&mut self, name: &str, send: impl Fn(u32) -> anyhow::Result<()>) -> anyhow::Result<Count> {
-        self.cluster.explain(send(WARM_UP_REQUESTS))?;
+    /// `send` completes a number of requests. It first sends a fifth as many, as a warm-up.
+    fn count(
+        &mut self,
+        name: &str,
+        requests: u32,
+        send: impl Fn(u32) -> anyhow::Result<()>,
+    ) -> anyhow::Result<Count> {
+        self.cluster.explain(send(requests / 5))?;
         self.tell(&["zero"])?;
-        self.cluster.explain(send(REQUESTS))?;
+        self.cluster.explain(send(requests))?;
         self.tell(&["dump"])?;
         self.dumps += 1;
         let mut each = Vec::new();
@@ -170,7 +183,7 @@ impl Counted {
             fs::copy(self.cluster.dir().join(format!("profile.{pid}.{}", self.dumps)), &kept)?;
             let total = total(&fs::read_to_string(&kept)?);
             each.push(
-                total.with_context(|| format!("{} has no total", kept.display()))? / f64::from(REQUESTS),
+                total.with_context(|| format!("{} has no total", kept.display()))? / f64::from(requests),
             );
         }
         eprintln!("  {name}, by member: {each:.0?}");
