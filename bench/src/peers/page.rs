@@ -242,8 +242,9 @@ fn section(
 
 /// The headlines, and then the worst rows of throughput, CPU time and memory.
 fn summary(results: &Results) -> String {
+    let kind = if results.build.is_profile_guided { ", as it is packaged," } else { "" };
     let mut text = format!(
-        "These ratios of Althing {} come from the [benchmarks](docs/reference/benchmarks.md), where servers and stock clients shared {} cores.\n\
+        "These ratios of Althing {}{kind} come from the [benchmarks](docs/reference/benchmarks.md), where servers and stock clients shared {} cores.\n\
          Althing syncs every write. Valkey syncs too, but does not wait for its replicas. Failover follows a killed process.\n\n\
          | Set-up | Figure | Peer | Althing ÷ peer | Better is |\n|---|---|---|---|---|\n",
         results.build.version, results.machine.cores
