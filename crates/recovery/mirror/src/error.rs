@@ -67,6 +67,8 @@ pub(crate) enum Error {
     UndecodableEntry,
     #[error("a backup is being restored into the source")]
     Restoring,
+    #[error("the source is still creating keyspace {keyspace}; wait until it is ready, or delete it")]
+    BeingCreated { keyspace: String },
     #[error("the list of mirrors cannot be decoded")]
     UndecodableFollowers(#[source] serde_json::Error),
     #[error("the cluster at the mirror's address is another one")]

@@ -14,7 +14,7 @@ use tokio::time::Instant;
 use types::{NodeId, Slot, Wire};
 
 use crate::error::Error;
-use crate::parts::{default_shard, group_of, rings_of, shards_of};
+use crate::parts::{check_all_ready, default_shard, group_of, rings_of, shards_of};
 use crate::step::{Step, StepAnswer, StepError};
 use crate::{Mirror, Result};
 
@@ -156,6 +156,7 @@ impl Mirror {
         self.step_default(role, Action::Freeze).await?;
         // Storing the catalog again keeps out a new keyspace that was admitted before the freeze.
         let catalog = self.keyspaces().update_catalog_for_mirror(&|catalog, _| Ok(catalog.clone())).await?;
+        check_all_ready(&catalog)?;
         self.step_others(role, |_| Action::Freeze).await?;
         if rings_of(&catalog).is_empty() {
             return Ok(());

@@ -18,7 +18,7 @@ use crate::driver::Session;
 use crate::error::{Error, Refusal};
 use crate::live::Live;
 use crate::pages::KnownPages;
-use crate::parts::{rings_of, shards_of};
+use crate::parts::{check_all_ready, rings_of, shards_of};
 use crate::protocol::{self, Attachment, Cursor, Handover};
 use crate::relay::{Appender, Item, Kind, Position, Ring};
 use crate::role::random_id;
@@ -62,6 +62,8 @@ impl Mirror {
     /// Refuses a switchover after which this cluster could not follow the new primary.
     pub(crate) async fn prepare_to_yield(&self, mirror: Handover) -> Result<()> {
         self.current_role().await?.check_may_yield(&mirror.role, self.versions(&mirror))?;
+        // The freeze checks this again. Here, a creation that is stuck ends the switchover before any write is paused.
+        check_all_ready(&self.catalog()?)?;
         let answer = Live::new(self, &mirror.urls, mirror.login.clone()).hello(true).await;
         let answer = answer.map_err(|error| Refusal::CannotFollowBack(Box::new(error)))?;
         if answer.role.cluster != mirror.role.cluster {
