@@ -15,6 +15,8 @@ KINDS = {
 OPTIONAL_KINDS = {"members": r"\bn\d\b(?: \(\w\))?", "numbers": r"(?<![\w.:])\d+(?:[.,]\d+)?(?!\.?\d)"}
 # A reader copies values of these kinds into later commands.
 COPIED_KINDS = ("time", "id")
+# What `can-stop --wait` prints before its answer, if it has to wait.
+WAITING = re.compile(r"^(?:waiting for .*\n)+(?=\S+ can stop:)", re.MULTILINE)
 
 
 def lines(text: str) -> list[str]:
@@ -30,7 +32,7 @@ def match(shown: str, printed: str, varies: list[str], unordered: bool = False) 
     """
     kinds = KINDS | {name: OPTIONAL_KINDS[name] for name in varies}
     variable = re.compile("|".join(f"(?P<{name}>{pattern})" for name, pattern in kinds.items()))
-    shown_lines, printed_lines = lines(shown), lines(printed)
+    shown_lines, printed_lines = lines(shown), lines(WAITING.sub("", printed))
     if unordered:
         for group in (shown_lines, printed_lines):
             group[:] = (re.sub(r"\S+,\S+", lambda items: ",".join(sorted(items[0].split(","))), line) for line in group)

@@ -65,6 +65,10 @@ class Outputs(unittest.TestCase):
         self.assertIsNone(output.match("a\nx,y", "y,x\na", []))
         self.assertIsNotNone(output.match("a\nx,y", "y,x\na", [], unordered=True))
 
+    def test_can_stop_may_wait_before_it_agrees(self) -> None:
+        self.assertIsNotNone(output.match("n1 can stop: …", "waiting for redis\nwaiting for system\nn1 can stop: yes", []))
+        self.assertIsNone(output.match("a", "waiting for redis\na", []))
+
     def test_later_commands_get_the_ids_that_were_printed(self) -> None:
         values = output.match("2-9 FLUSHALL", "3-17 FLUSHALL", []) or {}
         self.assertEqual(output.substitute("restore --before 2-9 --other 12-9", values), "restore --before 3-17 --other 12-9")
