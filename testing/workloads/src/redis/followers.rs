@@ -114,6 +114,9 @@ fn catch_up(follower: &mut Follower, address: SocketAddr) -> anyhow::Result<[Dat
         follower.step(&mut link)?;
     }
     ensure!(read_data(&mut connection)? == before, "the data still changes");
+    // Reads hide an expired key a moment before its deletion is logged.
+    let awaits_deletion = follower.data.contains_key("brief") && !before.contains_key("brief");
+    ensure!(!awaits_deletion || !follower.faults.is_empty(), "the follower still has an expired key");
     Ok([before, follower.data.clone()])
 }
 
