@@ -8,7 +8,7 @@ use anyhow::Context;
 use operator::Machines;
 use sim_kernel::random::millis_between;
 use workloads::Running;
-use workloads::healing::{check_healed, hosts, is_dead};
+use workloads::healing::{check_healed, check_placement, hosts, is_dead};
 use workloads::services::await_progress;
 
 use crate::journal;
@@ -40,7 +40,7 @@ pub fn run(site: &mut Site, loads: &mut [Running]) -> anyhow::Result<()> {
         site.release(victim);
         pass(site, 500, 9_000)?;
         site.lose_power(victim, FOR_GOOD)?;
-        until(site, "the others take over", |site| check_healed(&site.admin(), &site.cluster))?;
+        await_healing(site, loads, "the others take over")?;
         journal::note(None, "healed", format!("without {name}"));
         // No standby is left for the last one's vote, and a keyspace on every member is only created while all voters are up.
         for loads in loads.split_mut(|load| death == DEATHS && load.name() == "keyspaces") {
@@ -49,7 +49,20 @@ pub fn run(site: &mut Site, loads: &mut [Running]) -> anyhow::Result<()> {
     }
     (0..MEMBERS).for_each(|node| site.release(node));
     site.step()?;
-    until(site, "the dead return", |site| check_healed(&site.admin(), &site.cluster))
+    await_healing(site, loads, "the dead return")
+}
+
+/// `can-stop` refuses if a keyspace is created or deleted while it asks. So that workload rests once the replicas have moved.
+fn await_healing(site: &mut Site, loads: &[Running], what: &str) -> anyhow::Result<()> {
+    let lifecycle = loads.iter().find(|load| load.name() == "keyspaces");
+    let set_suspended = |is_suspended| lifecycle.iter().for_each(|load| load.set_suspended(is_suspended));
+    let outcome = until(site, what, |site| {
+        check_placement(&site.admin(), &site.cluster)?;
+        set_suspended(true);
+        check_healed(&site.admin(), &site.cluster)
+    });
+    set_suspended(false);
+    outcome
 }
 
 /// One with a placed replica, if there is any: the death of another moves at most a vote.

@@ -24,12 +24,22 @@ pub fn hosts(admin: &Client) -> anyhow::Result<Vec<String>> {
     Ok(hosts.filter_map(|host| host["name"].as_str()).map(str::to_owned).collect())
 }
 
-/// Checks that exactly the members that do not run count as dead, that every shard has its replicas on the others, and that one more
-/// member could be lost.
+/// Checks the [placement](check_placement), and that one more member could be lost.
 ///
 /// # Errors
 /// What is not so yet.
 pub fn check_healed(admin: &Client, cluster: &Cluster) -> anyhow::Result<()> {
+    check_placement(admin, cluster)?;
+    // The catalog is not taken at its word: `can-stop` counts the votes that the replicas really have.
+    let can_stop = |node| admin.run(&format!("members can-stop {}", cluster.name(node))).map(drop);
+    cluster.running().into_iter().try_for_each(can_stop)
+}
+
+/// Checks that exactly the members that do not run count as dead, and that every shard has its replicas on the others.
+///
+/// # Errors
+/// What is not so yet.
+pub fn check_placement(admin: &Client, cluster: &Cluster) -> anyhow::Result<()> {
     let running: Vec<_> = cluster.running().into_iter().map(|node| cluster.name(node)).collect();
     let runs = |member: &Value| running.iter().any(|name| member["name"] == *name);
     let placement = admin.json("keyspace plan --json")?;
@@ -44,8 +54,7 @@ pub fn check_healed(admin: &Client, cluster: &Cluster) -> anyhow::Result<()> {
     }
     let moving = items(&placement["moves"]).find(|step| step["what"] != "leader");
     ensure!(moving.is_none(), "a move is left: {moving:?}");
-    // The catalog is not taken at its word: `can-stop` counts the votes that the replicas really have.
-    running.iter().try_for_each(|name| admin.run(&format!("members can-stop {name}")).map(drop))
+    Ok(())
 }
 
 fn items(list: &Value) -> impl Iterator<Item = &Value> {

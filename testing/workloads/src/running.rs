@@ -65,6 +65,11 @@ impl Running {
         progressed.context(self.name)
     }
 
+    /// While the workload is suspended, no [`Target::client`] begins an operation.
+    pub fn set_suspended(&self, is_suspended: bool) {
+        self.target.set_suspended(is_suspended);
+    }
+
     /// Tells the clients to stop, without waiting for them.
     pub fn stop(&self) {
         self.target.finish();

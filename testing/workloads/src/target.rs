@@ -20,6 +20,7 @@ const OPERATIONS_PER_CONNECTION: usize = 2;
 pub struct Target {
     addresses: BTreeMap<String, Vec<SocketAddr>>,
     is_finishing: AtomicBool,
+    is_suspended: AtomicBool,
     /// By client, then by member.
     progress: Mutex<Vec<Vec<Progress>>>,
 }
@@ -36,7 +37,12 @@ impl Target {
         let of_port =
             |name: &str| (name.to_owned(), cluster.addresses(name)[..cluster.initial_count()].to_vec());
         let addresses = cluster.port_names().map(of_port).collect();
-        Target { addresses, is_finishing: AtomicBool::new(false), progress: Mutex::default() }
+        Target {
+            addresses,
+            is_finishing: AtomicBool::new(false),
+            is_suspended: AtomicBool::new(false),
+            progress: Mutex::default(),
+        }
     }
 
     /// Where each member serves a keyspace or service.
@@ -68,6 +74,9 @@ impl Target {
                 std::thread::sleep(pause);
                 if self.is_finishing() {
                     return;
+                }
+                if self.is_suspended.load(Ordering::Relaxed) {
+                    continue;
                 }
                 let outcome = connection.take().map_or_else(|| connect(*address), Ok);
                 let outcome = outcome.and_then(|opened| operate(connection.insert(opened)));
@@ -115,6 +124,10 @@ impl Target {
             eventually(|| read(*address)).with_context(|| format!("no final read at {address}"))
         };
         self.addresses(port).iter().map(at).collect()
+    }
+
+    pub(crate) fn set_suspended(&self, is_suspended: bool) {
+        self.is_suspended.store(is_suspended, Ordering::Relaxed);
     }
 
     pub(crate) fn new_client(&self) -> usize {
