@@ -72,11 +72,14 @@ pub fn build() -> anyhow::Result<()> {
     let instrumented = compile(INSTRUMENTED, &format!("-Cprofile-generate={}", counters.display()))?;
 
     let (stamp, inputs) = (dir().join("trained-with"), training_inputs(&instrumented.binary)?);
-    if !merged.exists() || fs::read_to_string(&stamp).ok().as_ref() != Some(&inputs) {
+    // The compiler gets only the functions that ran. It would optimise one with counts of zero for size, and not vectorise its loops.
+    let sparse = dir().join("sparse.profdata");
+    if !merged.exists() || !sparse.exists() || fs::read_to_string(&stamp).ok().as_ref() != Some(&inputs) {
         println!("── the training");
         [&stamp, &counters, &dir().join(OPTIMISED)].into_iter().try_for_each(|it| remove(it))?;
         train(&instrumented.binary, &counters).context("the training failed; the next run starts with it")?;
         run(Command::new(&profdata).args(["merge", "--output"]).args([&merged, &counters]))?;
+        run(Command::new(&profdata).args(["merge", "--sparse", "--output"]).args([&sparse, &merged]))?;
     }
     let profile = Profile::read(&profdata, &merged)
         .and_then(|profile| profile.check_covers(&TRAINED).map(|()| profile))
@@ -84,7 +87,7 @@ pub fn build() -> anyhow::Result<()> {
     fs::write(&stamp, inputs)?;
 
     println!("── the optimised build");
-    let optimised = compile(OPTIMISED, &format!("-Cprofile-use={}", merged.display()))?;
+    let optimised = compile(OPTIMISED, &format!("-Cprofile-use={}", sparse.display()))?;
     profile.check_accepted(&optimised.messages)?;
     profile
         .check_names(&TRAINED, &output(Command::new("nm").arg("--defined-only").arg(&optimised.binary))?)?;
