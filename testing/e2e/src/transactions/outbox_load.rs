@@ -61,7 +61,8 @@ async fn keep_flowing(members: &mut Members, duration: Duration, rate: u32) -> a
     let (total, seconds): (u64, f64) = (sent.iter().sum(), started.elapsed().as_secs_f64());
     until_ok_async("the living subscribers have every message", async || {
         let is_settled = |progress: MutexGuard<'_, Progress>| progress.next == sent || progress.gap.is_some();
-        ensure!(living.iter().map(Subscriber::progress).all(is_settled), "some are on their way");
+        let taken = living.each_ref().map(|it| it.progress().next.iter().sum::<u64>());
+        ensure!(living.iter().map(Subscriber::progress).all(is_settled), "they have {taken:?} of {total}");
         Ok(())
     })
     .await?;
