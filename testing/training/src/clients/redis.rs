@@ -44,6 +44,8 @@ const STRUCTURES: &Mix = &[
     (1, "SET mutex:# @ NX EX 2; UNLINK mutex:#"),
     (1, "MSET page:# @ title:# @; APPEND title:# @; SETEX session:# 4 @"),
     (1, "PFADD visitors #; SETBIT seen # 1"),
+    (1, "SETBIT year 500000 1; BITCOUNT year; SETBIT day 9000 1; BITOP NOT away day"),
+    (1, "BITOP AND both day away; BITOP OR any day away; BITOP XOR one day away"),
     (1, "PUBLISH news @"),
     (1, "SCAN 0 MATCH user:* COUNT 20"),
 ];
