@@ -29,7 +29,7 @@ use self::leader::Leader;
 use self::link::Link;
 use self::operator::Operator;
 pub(crate) use self::oracle::INVARIANTS;
-use self::oracle::{Oracle, Restore};
+use self::oracle::{INTERVAL, Oracle, Restore};
 use self::store::{Reply, Request, Store};
 use crate::Options;
 use crate::environment::{Step, Traced};
@@ -38,6 +38,7 @@ use crate::report::{Figure, Statistics};
 use crate::simulation::{self, Simulation, System};
 
 type Env = simulation::Env<Archive>;
+type Checked = Result<(), Violation>;
 
 const STORE: NodeId = NodeId(1);
 const PRODUCTION: NodeId = NodeId(2);
@@ -199,15 +200,7 @@ impl System for Archive {
         for _ in 0..2 {
             simulation.settle(CALM, SETTLE_LIMIT, Archive::check_interval)?;
         }
-        let timeline = simulation.system.clusters[&PRODUCTION].own().map(|own| own.timeline);
-        for _ in 0..CALM.as_millis() / CHECK_PERIOD.as_millis() {
-            simulation.run_for(CHECK_PERIOD)?;
-            // A new timeline has no moment until its bases are stored.
-            if simulation.system.clusters[&PRODUCTION].own().map(|own| own.timeline) != timeline {
-                return Ok(());
-            }
-            simulation.system.check_interval(&simulation.env)?;
-        }
+        undisturbed(simulation, INTERVAL, keeps_the_interval)?;
         simulation.system.check_files()?;
         bucket::check(simulation)
     }
@@ -222,6 +215,35 @@ impl Archive {
     /// What the operator of a running cluster would restore with.
     fn preference(&self, node: NodeId) -> Option<Preference> {
         self.clusters.get(&node)?.own().map(Preference::Own)
+    }
+}
+
+fn keeps_the_interval(simulation: &mut Simulation<Archive>) -> Checked {
+    for _ in 0..CALM.as_millis() / CHECK_PERIOD.as_millis() {
+        simulation.run_for(CHECK_PERIOD)?;
+        simulation.system.check_interval(&simulation.env)?;
+    }
+    Ok(())
+}
+
+/// A cluster may notice a copy of itself only now. It then stops writing, forks, and sends whole logs, so `check` gets a second round.
+fn undisturbed(
+    simulation: &mut Simulation<Archive>,
+    check: &str,
+    round: fn(&mut Simulation<Archive>) -> Checked,
+) -> Checked {
+    let timelines = |system: &Archive| {
+        Vec::from_iter(system.clusters.values().map(|it| it.own().map(|own| own.timeline)))
+    };
+    let before = timelines(&simulation.system);
+    let forks =
+        |system: &Archive| timelines(system) != before || system.leaders.values().any(Leader::has_met_rival);
+    match round(simulation) {
+        Err(violation) if violation.check == check && forks(&simulation.system) => {
+            simulation.run_for(CALM)?;
+            round(simulation)
+        }
+        outcome => outcome,
     }
 }
 

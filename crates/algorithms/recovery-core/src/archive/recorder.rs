@@ -129,11 +129,14 @@ impl Recorder {
             stream.keyspace.clone_from(keyspace);
             stream.model.clone_from(model);
             stream.ended_ms = None;
+            // Until the first cut is added, the timeline's time goes back with the clock. A base from the future would not age.
+            stream.bases.iter_mut().for_each(|base| base.taken_ms = base.taken_ms.min(stamp.time_ms));
         }
         for (id, keyspace) in &cut.layout.copied {
             let copied = index.copied.entry(*id).or_default();
             copied.keyspace.clone_from(keyspace);
             copied.ended_ms = None;
+            copied.checked_ms = copied.checked_ms.min(Some(stamp.time_ms));
         }
         for (keyspace, keys) in gone {
             let user = cut.deleters.get(&keyspace).cloned();

@@ -8,7 +8,7 @@ use types::Time;
 
 use super::link::ENTRY_BYTES;
 use super::oracle::{BACKLOG, BYTES, NO_OLD_FILE, NO_OVERWRITE};
-use super::{Archive, CALM, PRODUCTION};
+use super::{Archive, Checked, PRODUCTION, undisturbed};
 use crate::simulation::Simulation;
 
 const OUTAGE: Duration = Duration::from_secs(12);
@@ -17,8 +17,6 @@ const LOAD_PERCENT: u32 = 40;
 const SENT_PERCENT_MAX: u64 = 120;
 /// Long enough for a new writer to try its index file twice.
 const LOCKED_FOR: Duration = Duration::from_secs(24);
-
-type Checked = Result<(), Violation>;
 
 /// All faults must have ended.
 pub(super) fn check(simulation: &mut Simulation<Archive>) -> Checked {
@@ -29,22 +27,6 @@ pub(super) fn check(simulation: &mut Simulation<Archive>) -> Checked {
         0 => undisturbed(simulation, NO_OLD_FILE, expiry),
         1 => undisturbed(simulation, NO_OVERWRITE, lock),
         _ => Ok(()),
-    }
-}
-
-/// A cluster may notice a copy of itself only now. Its new timeline then sends whole logs, so `check` is judged in a second round.
-fn undisturbed(
-    simulation: &mut Simulation<Archive>,
-    check: &str,
-    round: fn(&mut Simulation<Archive>) -> Checked,
-) -> Checked {
-    let forks = simulation.env.statistics.count("forks");
-    match round(simulation) {
-        Err(violation) if violation.check == check && simulation.env.statistics.count("forks") > forks => {
-            simulation.run_for(CALM)?;
-            round(simulation)
-        }
-        outcome => outcome,
     }
 }
 

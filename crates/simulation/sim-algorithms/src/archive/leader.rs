@@ -64,6 +64,13 @@ enum Purpose {
     Job(JobKind),
 }
 
+impl Leader {
+    /// Whether its last writer has stopped for another cluster's, and no new one has begun.
+    pub fn has_met_rival(&self) -> bool {
+        self.stop == Some(Stop::Rival)
+    }
+}
+
 impl Archive {
     /// Gives a cluster a new leader. The requests of the last one may still arrive.
     pub(super) fn elect(&mut self, env: &mut Env, node: NodeId) {

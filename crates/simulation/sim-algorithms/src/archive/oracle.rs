@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use recovery_core::archive::{
-    Ancestry, Cause, Choice, ChoiceError, FileName, Holdings, Index, Label, Moment, Origin, Preference,
-    Reader, Refusal, Route, When, WriterId,
+    Ancestry, Cause, Choice, ChoiceError, FileName, Holdings, Index, Label, Moment, Origin, Piece,
+    Preference, Reader, Refusal, Route, When, WriterId,
 };
 use sim_kernel::Violation;
 use sim_kernel::random::millis_between;
@@ -19,7 +19,7 @@ use super::{Archive, Env, PRODUCTION, STORE, Timer};
 
 const OWN_HISTORY: &str = "RestoreIsOwnHistory";
 const CAUSE: &str = "RefusalHasACause";
-const INTERVAL: &str = "IntervalIsKept";
+pub(super) const INTERVAL: &str = "IntervalIsKept";
 const KNOWN_DESTINATION: &str = "DestinationIsKnown";
 const NO_NEEDLESS_FORK: &str = "NoNeedlessFork";
 const FEW_FILES: &str = "RequestsFollowData";
@@ -160,9 +160,17 @@ impl Oracle {
         else {
             return true;
         };
+        // The segments of a copy of the cluster, and a deposed writer's late ones, are no part of this history.
+        let cluster = index.handovers.last().and_then(|it| self.writers.get(&it.writer));
+        let is_own = |piece: &Piece| {
+            index.runs.iter().rfind(|run| run.first <= piece.first).is_none_or(|run| {
+                piece.writer == run.writer
+                    || piece.writer > run.writer && self.writers.get(&piece.writer) == cluster
+            })
+        };
         let with_cut = |is_wanted: &dyn Fn(i64) -> bool| -> Vec<_> {
             let pieces = timeline.files.iter().filter_map(|entry| match entry {
-                (FileName::Log(piece), Object::Log(segment, _)) => Some((piece, segment)),
+                (FileName::Log(piece), Object::Log(segment, _)) if is_own(piece) => Some((piece, segment)),
                 _ => None,
             });
             pieces
@@ -176,7 +184,11 @@ impl Oracle {
             .streams
             .values()
             .filter_map(|it| it.restorable.and_then(|(lineage, slot)| it.base_for(lineage, slot)));
-        let first_needed = bases.map(|base| base.segment).fold(last_cut.unwrap_or(0), u64::min);
+        // If the index file is late or lost, the index's copy needs all segments that were on their way (`NamedMeansStored`).
+        let first_needed = bases
+            .map(|base| base.segment)
+            .chain([index.stored_segments])
+            .fold(last_cut.unwrap_or(0), u64::min);
         self.lost.iter().filter(|(timeline, _)| timeline == name).any(|(_, file)| match file {
             FileName::Log(piece) => {
                 piece.last >= first_needed && last_needed.is_none_or(|last| piece.first <= last)

@@ -65,8 +65,8 @@ impl Writer {
             .recorder
             .index
             .thin_bases(millis(self.settings.retention), &|base| !self.audit.affects(base));
-        let Some(visible) = self.uploads.oldest_visible() else { return Vec::new() };
-        named.extend(visible.named());
+        let Some(visible) = self.uploads.visible() else { return Vec::new() };
+        visible.into_iter().for_each(|index| named.extend(index.named()));
         named.insert(FileName::Index(self.id.clone()));
         // A merge that seemed to fail may have stored its file, and the next attempt has the same name.
         let merges = self.jobs.merging.clone().into_iter().chain(self.recorder.index.next_merge(&self.id));

@@ -227,7 +227,8 @@ impl Writer {
             }
             _ if !has_succeeded => self.settings.interval,
             JobKind::Count | JobKind::Digest => self.settings.cut_period().max(proportional),
-            JobKind::Audit => self.settings.interval.max(proportional),
+            // Only an audit renews the marker (`NeedsNoOldFile`).
+            JobKind::Audit => self.settings.interval.max(proportional.min(self.settings.retention / 2)),
             _ => Duration::ZERO,
         }
     }

@@ -231,6 +231,31 @@ fn a_file_that_nothing_names_is_deleted_after_the_delay() {
 }
 
 #[test]
+fn a_merged_segment_stays_while_the_newest_stored_index_names_it() {
+    let mut script = Script::started();
+    // The index file's upload, number 3, hangs. So that file names only segment 0.
+    for slot in 1..=16 {
+        script.cut(2000 * slot, slot);
+        script.entries(1, 1);
+        script.uploaded(if slot == 1 { 2 } else { slot + 2 });
+    }
+    script.done(JobKind::Merge, Done::Merge(true));
+    let files = Vec::from_iter((0..=16).map(|number| segment(number, 2)));
+    assert_eq!(script.audited(&files, &[2], true), NOTHING);
+    assert_eq!([script.at(400_000), script.audited(&files, &[2], true)].concat(), ["Audit"]);
+}
+
+#[test]
+fn a_slow_audit_delays_the_next_by_at_most_half_the_retention() {
+    let mut script = Script::started();
+    script.writer.settings.retention = Duration::from_secs(60);
+    script.at(10_000);
+    script.audited(&[segment(0, 2)], &[2], true);
+    assert_eq!(script.at(39_000), NOTHING);
+    assert_eq!(script.at(40_000), ["Audit"]);
+}
+
+#[test]
 fn deletions_that_fail_are_reported_until_one_succeeds() {
     let files = [segment(0, 2), segment(0, 1)];
     let mut script = Script::started();

@@ -73,13 +73,21 @@ impl Uploads {
         }
     }
 
-    /// The oldest index of this writer that a reader may take now. Readers of 0.4.0 know only the index file.
-    pub(super) fn oldest_visible(&self) -> Option<&Arc<Index>> {
-        match &self.index_file {
-            IndexFile::Unwritten => None,
-            IndexFile::Holds(index) => Some(index),
-            IndexFile::Refused { .. } => self.stored.as_ref(),
+    /// The indexes that a reader may take now, or when an upload arrives. Readers of 0.4.0 know only the index file.
+    ///
+    /// `None` while a reader may still take an earlier writer's index.
+    pub(super) fn visible(&self) -> Option<Vec<&Index>> {
+        let mut indexes: Vec<&Index> = match &self.index_file {
+            IndexFile::Unwritten => return None,
+            IndexFile::Holds(index) => vec![index, self.stored.as_ref()?],
+            IndexFile::Refused { .. } => vec![self.stored.as_ref()?],
+        };
+        for flush in self.writing.iter().chain(&self.unwritten).chain(&self.flushes) {
+            indexes.push(&flush.index);
         }
+        // An index names other files only if it comes with a new segment.
+        indexes.dedup_by_key(|index| index.next_segment);
+        Some(indexes)
     }
 
     fn has_room(&self) -> bool {
