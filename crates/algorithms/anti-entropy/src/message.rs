@@ -71,7 +71,7 @@ pub(crate) enum Body {
     },
     Transferred {},
 
-    /// Asks for the children of these ranges.
+    /// Asks for the children of these ranges. Without ranges it is a probe of `rollback`.
     ListHashes {
         ranges: Vec<Range>,
     },

@@ -256,8 +256,19 @@ impl Node {
             Body::HintsStored {} => self.hints.on_stored(local, from),
             Body::Transfer { ring, rows } => replica::on_transfer(local, from, ring, &rows),
             Body::Transferred {} => self.transfer.on_transferred(local, from),
-            Body::ListHashes { ranges } => repair::on_list_hashes(local, from, &ranges),
-            Body::Hashes { hashes } => self.repair.on_hashes(local, from, &hashes),
+            Body::ListHashes { ranges } => match &self.rollback {
+                Some(check) if ranges.is_empty() => {
+                    check.on_probe(local, from);
+                    Ok(())
+                }
+                _ => repair::on_list_hashes(local, from, &ranges),
+            },
+            Body::Hashes { hashes } => {
+                if let Some(check) = &mut self.rollback {
+                    check.on_hashes(local, from, &hashes)?;
+                }
+                self.repair.on_hashes(local, from, &hashes)
+            }
             Body::ListKeys { leaves, after } => repair::on_list_keys(local, from, &leaves, after.as_ref()),
             Body::Keys { keys, is_complete } => self.repair.on_keys(local, from, keys, is_complete),
             Body::Pull { keys } => repair::on_pull(local, from, &keys),

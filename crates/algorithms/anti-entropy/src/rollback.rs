@@ -2,6 +2,10 @@
 //!
 //! Heartbeats tell the others how far a node's journal has durably come, and they store that. A process whose journal began
 //! below it is told so. Until a member has checked this process, it is sent nothing else.
+//!
+//! A journal that a wipe has replaced is an old copy too. A heartbeat with another journal does not prove a wipe, because it may be a
+//! late one from an earlier disk. So its sender is *probed* for the journal that it has now. A probe is a `ListHashes` without ranges,
+//! which every release answers.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +14,8 @@ use types::{NodeId, wire_fields};
 use crate::joining;
 use crate::journal::{META, StoreError};
 use crate::local::Local;
-use crate::message::{Body, Heartbeat, Sender};
+use crate::message::{Body, Heartbeat, RangeHash, Sender};
+use crate::tree::Range;
 
 const JOURNAL_ID: &[u8] = b"journal-id";
 const PEERS: &[u8] = b"peer-journals";
@@ -35,7 +40,7 @@ struct PeerJournal {
     journal: u64,
     process: u64,
     written: u64,
-    /// Its journals from before it was wiped.
+    /// Its journals from before it was wiped. They include `journal` from the answer to a probe until the next heartbeat.
     former: Vec<u64>,
 }
 
@@ -97,11 +102,51 @@ impl RollbackCheck {
             return Ok(());
         }
         joining::on_heartbeat(local, from.node, heartbeat);
+        if let Some(known) = known
+            && known.journal != heartbeat.journal
+            && !known.is_replaced()
+        {
+            local.send_now(
+                from.node,
+                known.probe_exchange(self.process),
+                Body::ListHashes { ranges: Vec::new() },
+            );
+            return Ok(());
+        }
         let next = PeerJournal::after(known, from, heartbeat);
         if known == Some(&next) {
             return Ok(());
         }
         self.peers.insert(from.node, next);
+        self.store_peers(local)
+    }
+
+    pub fn on_probe(&self, local: &mut Local, from: Sender) {
+        local.answer(
+            from,
+            Body::Hashes { hashes: vec![RangeHash { range: Range::ROOT, hash: self.journal }] },
+        );
+    }
+
+    /// Takes the answer to a probe, and ignores other hashes. An older release names no journal, which counts as a wipe.
+    pub fn on_hashes(
+        &mut self,
+        local: &mut Local,
+        from: Sender,
+        hashes: &[RangeHash],
+    ) -> Result<(), StoreError> {
+        if let Some(known) = self.peers.get_mut(&from.node)
+            && from.exchange == known.probe_exchange(self.process)
+            && hashes.first().is_none_or(|current| current.hash != known.journal)
+            && !known.is_replaced()
+        {
+            known.former.push(known.journal);
+            return self.store_peers(local);
+        }
+        Ok(())
+    }
+
+    fn store_peers(&mut self, local: &mut Local) -> Result<(), StoreError> {
         self.peers.retain(|member, _| local.ring.contains(*member));
         local.store.journal.write_meta(PEERS, &self.peers.values().cloned().collect::<Vec<_>>())
     }
@@ -126,6 +171,15 @@ impl RollbackCheck {
 }
 
 impl PeerJournal {
+    /// It depends on the journal, so a matching answer was sent after that journal had been heard of.
+    fn probe_exchange(&self, own_process: u64) -> u64 {
+        own_process ^ self.journal
+    }
+
+    fn is_replaced(&self) -> bool {
+        self.former.contains(&self.journal)
+    }
+
     fn is_ahead_of(&self, from: Sender, heartbeat: &Heartbeat) -> bool {
         let has_restarted = self.journal == heartbeat.journal && self.process != from.exchange;
         (has_restarted && heartbeat.opened_at < self.written) || self.former.contains(&heartbeat.journal)
@@ -133,11 +187,9 @@ impl PeerJournal {
 
     fn after(known: Option<&PeerJournal>, from: Sender, heartbeat: &Heartbeat) -> PeerJournal {
         let &Heartbeat { journal, mut written, .. } = heartbeat;
-        let mut former = known.map(|known| known.former.clone()).unwrap_or_default();
-        match known {
-            Some(known) if known.journal == journal => written = written.max(known.written),
-            Some(known) => former.push(known.journal),
-            None => {}
+        let former = known.map(|known| known.former.clone()).unwrap_or_default();
+        if let Some(known) = known.filter(|known| known.journal == journal) {
+            written = written.max(known.written);
         }
         PeerJournal { member: from.node, journal, process: from.exchange, written, former }
     }

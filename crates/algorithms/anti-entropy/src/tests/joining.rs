@@ -4,6 +4,7 @@ use storage::{Engine, MemEngine};
 use types::NodeId;
 
 use super::cluster::{Cluster, bare_config, config, members, put};
+use crate::message::Body;
 use crate::{RequestError, Update};
 
 const A: NodeId = NodeId(1);
@@ -97,6 +98,55 @@ fn an_old_copy_is_detected_and_brings_no_deleted_key_back() {
         cluster.start(A, copy);
         assert!(cluster.hosts[&A].node.status().is_rolled_back);
     }
+}
+
+#[test]
+fn a_late_heartbeat_of_a_wiped_disk_does_not_stop_its_successor() {
+    for restarted in [None, Some(A), Some(B)] {
+        let mut cluster = Cluster::new(3, config(3, 2, 2));
+        cluster.holds = Some("Heartbeat");
+        cluster = cluster.with_joining();
+        cluster.holds = None;
+        let late: Vec<_> = cluster.held.drain(..).filter(|envelope| envelope.from == A).collect();
+        cluster.start(A, MemEngine::default());
+        cluster.run(1);
+        cluster.deliver(late);
+        if let Some(id) = restarted {
+            cluster.start(id, cluster.hosts[&id].engine.clone());
+        }
+        cluster.run(2);
+        assert!(!cluster.hosts[&A].node.status().is_rolled_back, "{restarted:?}");
+    }
+}
+
+#[test]
+fn a_late_answer_of_a_wiped_disk_does_not_stop_its_successor() {
+    let mut cluster = Cluster::new(3, config(3, 2, 2)).with_joining();
+    cluster.holds = Some("Hashes");
+    cluster.start(A, MemEngine::default());
+    cluster.flush();
+    cluster.holds = None;
+    let late: Vec<_> = cluster.held.drain(..).filter(|envelope| envelope.from == A).collect();
+    cluster.start(A, MemEngine::default());
+    cluster.run(1);
+    cluster.deliver(late);
+    cluster.run(2);
+    assert!(!cluster.hosts[&A].node.status().is_rolled_back);
+}
+
+#[test]
+fn a_replaced_disk_is_detected_on_a_release_whose_answer_names_no_journal() {
+    let mut cluster = Cluster::new(3, config(3, 2, 2)).with_joining();
+    let replaced = cluster.hosts[&A].engine.clone();
+    cluster.holds = Some("Hashes");
+    cluster.start(A, MemEngine::default());
+    cluster.flush();
+    let mut answers = std::mem::take(&mut cluster.held);
+    answers.iter_mut().for_each(|answer| answer.message.body = Body::Hashes { hashes: Vec::new() });
+    cluster.deliver(answers);
+    cluster.start(A, replaced);
+    cluster.flush();
+    assert!(cluster.hosts[&A].node.status().is_rolled_back);
 }
 
 #[test]

@@ -376,6 +376,10 @@ impl Eventual {
         for (node, host) in (1..).map(NodeId).zip(&self.hosts) {
             let Some(process) = &host.process else { continue };
             let status = process.core.status();
+            // No fault puts back an old copy.
+            if status.is_rolled_back {
+                return violation(format!("{node:?} was mistaken for an old copy"));
+            }
             let is_busy = process.pending.is_some() || process.core.ring().digest() != ring.digest();
             if is_busy || (all_run && status.rows_to_hand_over + status.hints + status.tombstones > 0) {
                 return violation(format!("{node:?} has not come to rest: {status:?}"));

@@ -38,6 +38,20 @@ fn a_member_that_stays_down_keeps_no_other_from_converging() {
     assert!(run_seeds(&options, 2).answered > 0);
 }
 
+/// In these seeds a member first hears of a wiped disk after it has heard of the new one.
+#[test]
+fn a_late_heartbeat_does_not_stop_a_wiped_member() {
+    let seeds = [
+        1798804119342181,
+        1798804119378837,
+        1798804119400788,
+        1798804119405180,
+        1798804119411435,
+        1798804119427100,
+    ];
+    assert_eq!(seeds.map(|seed| failed_check(&Options::new(Eventual), seed)), [None; 6]);
+}
+
 #[test]
 fn a_failing_seed_shrinks() {
     let planted = Some(Planted::Eventual(anti_entropy::Planted::VectorsWithoutDots));
