@@ -57,6 +57,15 @@ pub struct EvidenceArgs {
     /// The longest that a campaign runs. In `sim`, each protocol is a campaign of five minutes or less
     #[arg(long, default_value_t = CAMPAIGN_MINUTES_MAX, value_parser = value_parser!(u32).range(1..=i64::from(CAMPAIGN_MINUTES_MAX)))]
     minutes: u32,
+    /// In `sim`, run only this protocol, and keep the results of the others; repeatable
+    #[arg(long = "protocol", value_name = "NAME", value_parser = PossibleValuesParser::new(campaigns::protocol_names()))]
+    protocols: Vec<String>,
+}
+
+impl EvidenceArgs {
+    fn selects(&self, protocol: &str) -> bool {
+        self.protocols.is_empty() || self.protocols.iter().any(|name| name == protocol)
+    }
 }
 
 /// One row of the evidence.
@@ -102,7 +111,7 @@ pub fn run(args: &EvidenceArgs) -> anyhow::Result<()> {
         let started = Instant::now();
         let verdict = if let Err(error) = part.row.provide_needs() {
             Verdict::NotRun(format!("{error:#}"))
-        } else if let Err(error) = run_and_save(part, commit, &programs, args.minutes) {
+        } else if let Err(error) = run_and_save(part, commit, &programs, args) {
             eprintln!("error: {error:#}");
             Verdict::Failed
         } else {
@@ -131,20 +140,24 @@ pub fn run_row(row: &'static Row) -> anyhow::Result<()> {
         programs: None,
         commit: None,
         minutes: CAMPAIGN_MINUTES_MAX,
+        protocols: Vec::new(),
     })
 }
 
-fn run_and_save(part: Part, commit: String, programs: &Programs, minutes: u32) -> anyhow::Result<()> {
+fn run_and_save(part: Part, commit: String, programs: &Programs, args: &EvidenceArgs) -> anyhow::Result<()> {
     let version = (part.server() == Program::Althing).then(|| programs.version()).transpose()?;
     let sha256 = Some(command::sha256(programs.path(part.server()))?);
-    let outcome = part.run(programs, &commit, minutes).unwrap_or_else(|error| {
+    let outcome = part.run(programs, &commit, args).unwrap_or_else(|error| {
         eprintln!("error: {error:#}");
         Outcome::default()
     });
     let has_passed = outcome.has_passed;
     let date = command::output(Command::new("date").args(["-u", "+%Y-%m-%d"]))?.trim_end().to_owned();
     let cores = std::thread::available_parallelism()?.get();
-    Results::save(part.name(), Record { commit, version, sha256, date, cores, outcome })?;
+    let skipped =
+        campaigns::protocol_names().filter(|name| part.kind() == Some(Kind::Sim) && !args.selects(name));
+    let earlier = Results::load()?.earlier_commits(part.name(), &commit, skipped);
+    Results::save(part.name(), Record { commit, earlier, version, sha256, date, cores, outcome })?;
     pages::write()?;
     ensure!(has_passed, "{} is recorded as failed", part.name());
     Ok(())
@@ -199,11 +212,11 @@ impl Part {
         [&[self.server()], drivers].concat()
     }
 
-    fn run(self, programs: &Programs, commit: &str, minutes: u32) -> anyhow::Result<Outcome> {
+    fn run(self, programs: &Programs, commit: &str, args: &EvidenceArgs) -> anyhow::Result<Outcome> {
         match self.method {
             Method::Suite(suite) => suite.run(programs),
             Method::Comparison => comparison::run(programs.path(Program::Althing)),
-            Method::Campaign(runner) => runner.run(programs, commit, minutes),
+            Method::Campaign(runner) => runner.run(programs, commit, args),
             Method::Benchmarks => benchmarks(programs, commit),
         }
     }
@@ -246,6 +259,8 @@ mod tests {
             ("--commit c", false),
             ("--minutes 16", false),
             ("--minutes 0", false),
+            ("sim --protocol raft --protocol archive", true),
+            ("sim --protocol none", false),
         ] {
             let words = ["evidence"].into_iter().chain(line.split_whitespace());
             assert_eq!(Line::try_parse_from(words).is_ok(), is_accepted, "{line}");

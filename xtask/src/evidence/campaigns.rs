@@ -8,6 +8,7 @@ use anyhow::{Context, ensure};
 use report::campaign::{self, Begun, Campaign, Cases, Failed, Kind};
 use serde::Deserialize;
 
+use super::EvidenceArgs;
 use super::programs::{Program, Programs};
 use super::results::Outcome;
 use crate::command::{self, root};
@@ -66,20 +67,29 @@ impl Runner {
 
     /// # Errors
     /// It cannot be started, or does not say what it ran.
-    pub(super) fn run(self, programs: &Programs, commit: &str, minutes: u32) -> anyhow::Result<Outcome> {
+    pub(super) fn run(
+        self,
+        programs: &Programs,
+        commit: &str,
+        args: &EvidenceArgs,
+    ) -> anyhow::Result<Outcome> {
         let has_passed = match self {
-            Runner::Protocols => protocols(programs.path(Program::Althing), commit, minutes),
-            Runner::Cluster => cluster(programs.path(Program::SimCluster), commit, minutes),
-            Runner::Nemesis => nemesis(programs, commit, minutes),
+            Runner::Protocols => protocols(programs.path(Program::Althing), commit, args),
+            Runner::Cluster => cluster(programs.path(Program::SimCluster), commit, args.minutes),
+            Runner::Nemesis => nemesis(programs, commit, args.minutes),
         }?;
         Ok(Outcome { has_passed, ..Outcome::default() })
     }
 }
 
+pub(super) fn protocol_names() -> impl Iterator<Item = &'static str> {
+    simulation::PROTOCOLS.into_iter().chain(simulation::ALGORITHMS.iter().copied())
+}
+
 /// Each protocol is a campaign of its own.
-fn protocols(althing: &Path, commit: &str, minutes_max: u32) -> anyhow::Result<bool> {
+fn protocols(althing: &Path, commit: &str, args: &EvidenceArgs) -> anyhow::Result<bool> {
     let mut has_passed = true;
-    for (run, minutes) in protocol_runs(minutes_max) {
+    for (run, minutes) in protocol_runs(args.minutes).filter(|(run, _)| args.selects(run[0])) {
         println!("{}:", run[0]);
         let line = tempfile::NamedTempFile::new()?;
         let status = Command::new("timeout")

@@ -93,7 +93,7 @@ fn campaigns(results: &Results, ledger: &[Campaign]) -> String {
             let lines: Vec<&Campaign> = ledger.iter().filter(is_own).collect();
             let failures: usize = lines.iter().map(|line| line.failures.len()).sum();
             let extent = match runner.kind() {
-                Kind::Sim => "the campaigns of the next table".to_owned(),
+                Kind::Sim => "the next table's campaigns, each at its own commit".to_owned(),
                 kind => ledger::extent(kind, &lines),
             };
             match failures {
@@ -111,7 +111,7 @@ fn campaigns(results: &Results, ledger: &[Campaign]) -> String {
 
 /// The simulator's counts have no total: the protocols with cheap seeds would hide how few the others ran.
 fn protocols(results: &Results, ledger: &[Campaign]) -> String {
-    let mut table = "| simulated protocol | what ran | failures |\n|---|---|---|".to_owned();
+    let mut table = "| simulated protocol | what ran | failures | commit |\n|---|---|---|---|".to_owned();
     let current = ledger.iter().filter(|line| line.kind == Kind::Sim && results.is_current(line));
     let mut names = [&simulation::PROTOCOLS[..], simulation::ALGORITHMS].concat();
     for line in current.clone() {
@@ -123,9 +123,13 @@ fn protocols(results: &Results, ledger: &[Campaign]) -> String {
         let lines: Vec<&Campaign> = current.clone().filter(|line| line.protocol == name).collect();
         let failures: usize = lines.iter().map(|line| line.failures.len()).sum();
         table += &if lines.is_empty() {
-            format!("\n| `{name}` | Not run | |")
+            format!("\n| `{name}` | Not run | | |")
         } else {
-            format!("\n| `{name}` | {} | {failures} |", ledger::extent(Kind::Sim, &lines))
+            format!(
+                "\n| `{name}` | {} | {failures} | `{}` |",
+                ledger::extent(Kind::Sim, &lines),
+                abbreviated(&lines[0].commit)
+            )
         };
     }
     table
@@ -210,7 +214,10 @@ mod tests {
         };
         let lines = [line("raft", 25, 5.0), line("2pc", 5000, 0.1)];
         let text = campaigns(&results("sim", true, &json!({})), &lines);
-        assert!(text.contains("| `raft` | 25 seeds, run in 5 min | 0 |\n| `zab` | Not run | |"), "{text}");
+        assert!(
+            text.contains("| `raft` | 25 seeds, run in 5 min | 0 | `01234567` |\n| `zab` | Not run | |"),
+            "{text}"
+        );
         assert!(text.contains("| `2pc` | 5,000 seeds, run in 6 s | 0 |"), "{text}");
         assert!(!text.contains("5,025"), "{text}");
     }

@@ -24,6 +24,9 @@ pub struct Results(pub(super) BTreeMap<String, Record>);
 #[derive(Serialize, Deserialize)]
 pub(super) struct Record {
     pub commit: String,
+    /// The simulated protocols that have not run at `commit`, each with the commit at which it last ran.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub earlier: BTreeMap<String, String>,
     /// What `althing --version` printed. Pages name the commit instead, because a build between releases has the number of one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub version: Option<String>,
@@ -43,6 +46,12 @@ pub(super) struct Outcome {
     pub has_passed: bool,
     #[serde(default, skip_serializing_if = "Figures::is_empty")]
     pub figures: Figures,
+}
+
+impl Record {
+    fn commit_of(&self, protocol: &str) -> &str {
+        self.earlier.get(protocol).unwrap_or(&self.commit)
+    }
 }
 
 impl Results {
@@ -65,13 +74,31 @@ impl Results {
     }
 
     pub(super) fn has_passed(&self, part: &str, commit: &str) -> bool {
-        self.0.get(part).is_some_and(|record| record.commit == commit && record.outcome.has_passed)
+        self.0.get(part).is_some_and(|record| {
+            record.commit == commit && record.earlier.is_empty() && record.outcome.has_passed
+        })
+    }
+
+    /// [`Record::earlier`] of a run at `commit` that has skipped these protocols.
+    pub(super) fn earlier_commits(
+        &self,
+        part: &str,
+        commit: &str,
+        skipped: impl Iterator<Item = &'static str>,
+    ) -> BTreeMap<String, String> {
+        let last = |name| self.0.get(part).map_or("", |record| record.commit_of(name));
+        skipped
+            .filter(|name| last(name) != commit)
+            .map(|name| (name.to_owned(), last(name).to_owned()))
+            .collect()
     }
 
     /// Whether a line of the ledger is of the commit at which its kind of campaign last ran.
     pub fn is_current(&self, campaign: &Campaign) -> bool {
         let parts = Part::all().filter(|part| part.kind() == Some(campaign.kind));
-        parts.filter_map(|part| self.0.get(part.name())).any(|record| record.commit == campaign.commit)
+        parts
+            .filter_map(|part| self.0.get(part.name()))
+            .any(|record| record.commit_of(&campaign.protocol) == campaign.commit)
     }
 }
 
@@ -94,5 +121,18 @@ mod tests {
         assert!(!results.has_passed("kazoo", "b"));
         assert!(!results.has_passed("redis", "a"));
         assert!(!results.has_passed("sim", "a"));
+    }
+
+    #[test]
+    fn a_skipped_protocol_keeps_its_commit() {
+        let text =
+            r#"{"sim": {"commit": "b", "earlier": {"raft": "a"}, "date": "", "cores": 2, "passed": true}}"#;
+        let results: Results = serde_json::from_str(text).unwrap();
+        let earlier = |commit| {
+            Vec::from_iter(results.earlier_commits("sim", commit, ["raft", "zab"].into_iter()).into_values())
+        };
+        assert_eq!(earlier("b"), ["a"]);
+        assert_eq!(earlier("c"), ["a", "b"]);
+        assert!(!results.has_passed("sim", "b"));
     }
 }
