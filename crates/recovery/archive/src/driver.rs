@@ -233,7 +233,11 @@ impl Driver {
             let fingerprint = entries.records.last().map_or(0, replica_reader::fingerprint);
             if is_comparison {
                 let same = Read::Entries { records: Vec::new(), fingerprint, changes: Vec::new() };
-                let read = if wanted.fingerprint == Some(fingerprint) { same } else { Read::Replaced };
+                let read = if wanted.fingerprint.is_none_or(|known| known == fingerprint) {
+                    same
+                } else {
+                    Read::Replaced
+                };
                 return Event::Read(wanted, read, Some(member));
             }
             let mut changes = Vec::new();

@@ -195,6 +195,11 @@ impl Recorder {
         stream.bases.retain(|base| base.ready_ms.is_some());
         stream.lineage += 1;
         stream.broken = Some(reason.to_owned());
+        self.has_new_files = true;
+    }
+
+    pub(super) fn drop_bases_ahead(&mut self, group: u64) {
+        self.has_new_files |= self.index.streams.get_mut(&group).is_some_and(Stream::drop_bases_ahead);
     }
 
     /// A checkpoint at `slot` is about to be stored. A broken stream goes on from there. Returns the base, without its file.
@@ -430,6 +435,21 @@ mod tests {
         let mut recording = Recording::with_retention(16_000);
         (1..=41).for_each(|second| _ = recording.cut(second * 1000, 0));
         assert_eq!((recording.index().start_ms, recording.index().first_segment), (Some(25_000), 12));
+    }
+
+    #[test]
+    fn only_a_base_beyond_the_streams_last_slot_is_dropped() {
+        for (is_broken, slot, expected) in [(false, 1, Some(1)), (false, 60, Some(0)), (true, 60, Some(60))] {
+            let mut recording = Recording::new();
+            recording.write_at(1000);
+            if is_broken {
+                recording.recorder.break_stream(0, "lost");
+            }
+            let base = recording.recorder.begin_base(0, slot);
+            recording.recorder.add_base(0, base);
+            recording.recorder.drop_bases_ahead(0);
+            assert_eq!(recording.index().streams[&0].base().map(|base| base.slot), expected);
+        }
     }
 
     #[test]

@@ -106,6 +106,10 @@ impl Cluster {
                     entries.iter().map(|(entry, _)| Bytes::copy_from_slice(&entry.to_le_bytes())).collect();
                 Read::Entries { records, fingerprint: *fingerprint, changes: Vec::new() }
             }
+            None if after > log.compacted => {
+                let fingerprint = log.entries[after as usize - 1].0;
+                Read::Entries { records: Vec::new(), fingerprint, changes: Vec::new() }
+            }
             _ => Read::Compacted,
         }
     }

@@ -291,7 +291,8 @@ impl Archive {
         let Ok(Choice { holding, .. }) =
             holdings.choose(&When::Newest, &Preference::Unique, self.settings.bugs)
         else {
-            let is_alone = self.oracle.opened.len() == 1 && !self.may_be_ambiguous();
+            let is_alone =
+                self.oracle.opened.len() == 1 && !self.may_be_ambiguous() && !has_revived_timeline(holdings);
             if is_alone && !self.oracle.is_damaged(promise, &self.store) {
                 self.oracle.fail(CAUSE, "the only cluster's newest moment is refused".to_owned());
             }
@@ -395,6 +396,14 @@ impl Archive {
     fn may_be_ambiguous(&self) -> bool {
         self.has_copies() || self.has_stepped() || self.operator.done.contains(&Action::Repair)
     }
+}
+
+/// Whether late uploads have brought back a timeline that was given up as lost. A copy of the cluster could have stored them.
+fn has_revived_timeline(holdings: &Holdings) -> bool {
+    let origins = holdings.all().iter().filter_map(|holding| holding.index()?.origin.as_ref());
+    let mut lost =
+        origins.filter(|origin| origin.cause == Cause::Lost).filter_map(|origin| origin.parent.as_ref());
+    lost.any(|parent| holdings.all().iter().any(|holding| holding.name == parent.name))
 }
 
 /// The wall clock at the promised cut, as its user has seen it.

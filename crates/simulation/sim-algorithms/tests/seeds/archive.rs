@@ -47,12 +47,16 @@ fn seeds_that_found_faults_hold() {
         (475, "a segment is lost while a copy of the cluster writes to the same timeline"),
         (1113, "a shard is repaired while earlier cuts wait for its entries"),
         (2150, "a merge is repeated while its first file is being deleted"),
+        (107_435, "a copy takes over, and has compacted the last archived entry"),
+        (125_772, "a shard is repaired and compacted while no writer runs"),
         (1_798_804_359_389_140, "a timeline forks while the interval is checked"),
         (1_798_804_359_391_151, "a deposed writer has left a segment with the number of a lost one"),
         (1_798_804_359_391_329, "uploads stall right after a merge"),
         (1_798_804_359_392_184, "an audit is slow, and the retention short"),
         (1_798_804_359_396_025, "a segment is lost before the index file names it"),
         (1_798_804_359_398_920, "the clock is set back before the first cut"),
+        (1_798_814_525_045_881, "a shard is repaired while the archive has no entry after its base"),
+        (1_798_814_525_052_038, "late uploads bring back a timeline that was given up as lost"),
     ] {
         assert_eq!(failed_check(&Options::new(Archive), seed), None, "{situation}");
     }

@@ -109,7 +109,7 @@ pub struct Stream {
     pub lineage: u32,
     /// The last slot that is archived.
     pub slot: u64,
-    /// Of the entry in that slot, unless a base ends there.
+    /// Of the entry in that slot, if it has been read.
     pub fingerprint: Option<u64>,
     /// Why no entries can be added until a new base is begun.
     pub broken: Option<String>,
@@ -352,6 +352,13 @@ impl Stream {
     /// The newest base of the current lineage.
     pub fn base(&self) -> Option<&Base> {
         self.bases.last().filter(|base| base.lineage == self.lineage)
+    }
+
+    /// Gives up the bases beyond the last archived entry, since comparing that entry says nothing about them. Returns whether there was one.
+    pub(in crate::archive) fn drop_bases_ahead(&mut self) -> bool {
+        let count = self.bases.len();
+        self.bases.retain(|base| base.lineage != self.lineage || base.slot <= self.slot);
+        self.bases.len() < count
     }
 
     /// The newest base from which `slot` of `lineage` can be reached.

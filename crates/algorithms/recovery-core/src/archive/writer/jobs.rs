@@ -165,6 +165,13 @@ impl Jobs {
         }
     }
 
+    /// The base that is being uploaded will not be added, if it is of `group` and goes beyond `slot`.
+    pub(super) fn drop_base_after(&mut self, group: u64, slot: u64) {
+        self.base.take_if(
+            |job| matches!(job, BaseJob::Uploading { group: own, base } if *own == group && base.slot > slot),
+        );
+    }
+
     fn is_free(&self, now: Time, kind: JobKind) -> bool {
         self.lanes.get(&kind).is_none_or(|lane| matches!(lane, Lane::Resting { until } if *until <= now))
     }
@@ -294,7 +301,12 @@ impl Writer {
         let (group, stream) = due.min_by_key(|(group, stream)| {
             (stream.base().is_some_and(|base| !self.audit.affects(base)), self.jobs.tried.get(group))
         })?;
-        let slot = if stream.broken.is_some() { self.shipping.target(group) } else { stream.slot };
+        let slot = if stream.broken.is_some() {
+            self.shipping.restart(group);
+            self.shipping.target(group)
+        } else {
+            stream.slot
+        };
         self.jobs.base =
             Some(BaseJob::Opening { group, lineage: stream.lineage, segment: index.next_segment });
         Some(Job::Base { group, slot, name: self.next_name(now, group) })

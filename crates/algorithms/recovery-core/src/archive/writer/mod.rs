@@ -117,7 +117,7 @@ pub struct Wanted {
     pub after: u64,
     /// Of the entry that the timeline has at `after`.
     pub fingerprint: Option<u64>,
-    /// The slot of the last. If it equals `after`, only the fingerprint is to be compared.
+    /// The slot of the last. If it equals `after`, that entry's fingerprint is to be compared and returned, without a record.
     pub last: u64,
 }
 
@@ -183,6 +183,7 @@ impl Writer {
         for base in index.streams.values_mut().flat_map(|stream| &mut stream.bases) {
             base.segment = base.segment.max(index.first_segment);
         }
+        index.streams.values_mut().for_each(|stream| _ = stream.drop_bases_ahead());
         Writer {
             id,
             settings,

@@ -1,4 +1,7 @@
 //! Reads each group's entries up to the newest cut that waits, and records the cuts as soon as their entries are there.
+//!
+//! A log may have been replaced before this writer began, or while its group was absent from the cuts. Its stream then goes on only if the log
+//! has the last archived entry. If that entry cannot be compared, the stream needs a new base.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -18,6 +21,7 @@ const RETRY_DELAY: Duration = Duration::from_millis(200);
 const CUTS_MAX: usize = 512;
 
 const COMPACTED: &str = "the log was compacted before it was archived";
+const UNCOMPARABLE: &str = "the last archived entry could not be compared with the log";
 const REPLACED: &str = "a repair has replaced entries that were archived";
 
 #[derive(Debug)]
@@ -52,6 +56,8 @@ struct Feed {
     inherited: u64,
     /// Whether the timeline's last entry must be compared with the log, which a repair may have changed.
     is_suspect: bool,
+    /// Whether the stream ends with a new base, whose last entry is still to be read for its fingerprint.
+    wants_fingerprint: bool,
     /// Whether the newest cut lacks the group.
     is_absent: bool,
     is_reading: bool,
@@ -101,6 +107,12 @@ impl Shipping {
         self.feeds.get(&group).is_some_and(|feed| !feed.is_absent)
     }
 
+    /// The broken stream of `group` will go on from a checkpoint of the log as it is now.
+    pub(super) fn restart(&mut self, group: u64) {
+        let feed = self.feeds.entry(group).or_default();
+        (feed.is_suspect, feed.wants_fingerprint) = (false, true);
+    }
+
     pub(super) fn target(&self, group: u64) -> u64 {
         self.feeds.get(&group).map_or(0, |feed| feed.target)
     }
@@ -129,6 +141,8 @@ impl Writer {
                 for earlier in waiting.iter_mut().filter(|earlier| earlier.slots.get(group) > Some(&read)) {
                     earlier.slots.remove(group);
                 }
+                self.jobs.drop_base_after(*group, read);
+                self.recorder.drop_bases_ahead(*group);
             }
         }
         for (group, slot) in &cut.slots {
@@ -148,10 +162,8 @@ impl Writer {
         let Wanted { group, after, last, .. } = wanted;
         let Some(feed) = self.shipping.feeds.get_mut(&group) else { return };
         feed.is_reading = false;
-        let stream = self.recorder.index.streams.get(&group);
-        if stream
-            .is_none_or(|it| it.broken.is_some() || (it.slot, it.fingerprint) != (after, wanted.fingerprint))
-        {
+        let Some(stream) = self.recorder.index.streams.get_mut(&group) else { return };
+        if stream.broken.is_some() || (stream.slot, stream.fingerprint) != (after, wanted.fingerprint) {
             return;
         }
         if matches!(read, Read::Unavailable) {
@@ -160,8 +172,13 @@ impl Writer {
             return;
         }
         feed.failure = None;
-        feed.is_suspect = feed.is_absent;
+        feed.wants_fingerprint = false;
+        let was_suspect = std::mem::replace(&mut feed.is_suspect, feed.is_absent) && after > 0;
         match read {
+            Read::Entries { .. } if was_suspect && wanted.fingerprint.is_none() => {
+                self.recorder.break_stream(group, UNCOMPARABLE)
+            }
+            Read::Entries { fingerprint, .. } if last == after => stream.fingerprint = Some(fingerprint),
             Read::Entries { records, fingerprint, changes } => {
                 assert_invariant!(
                     after + records.len() as u64 <= last,
@@ -171,7 +188,7 @@ impl Writer {
                 self.recorder.append(group, records, fingerprint);
                 changes.into_iter().for_each(|change| self.recorder.add_change(group, change));
             }
-            Read::Compacted if last > after => self.recorder.break_stream(group, COMPACTED),
+            Read::Compacted if last > after || was_suspect => self.recorder.break_stream(group, COMPACTED),
             Read::Replaced => self.diverge(group),
             Read::Compacted | Read::Unavailable => {}
         }
@@ -255,17 +272,18 @@ impl Writer {
             .streams
             .get(&group)
             .filter(|it| it.broken.is_none() && it.ended_ms.is_none())?;
-        let last = if self.shipping.is_confirmed() { feed.target.max(stream.slot) } else { stream.slot };
+        let is_trusted = self.shipping.is_confirmed() && (!feed.is_suspect || stream.slot == 0);
+        let last = if is_trusted { feed.target.max(stream.slot) } else { stream.slot };
         let wanted = Wanted { group, after: stream.slot, fingerprint: stream.fingerprint, last };
-        (last > stream.slot || self.must_compare(group, feed)).then_some(wanted)
+        let lacks_fingerprint = is_trusted && feed.wants_fingerprint && stream.slot > 0;
+        (last > stream.slot || lacks_fingerprint || self.must_compare(group, feed)).then_some(wanted)
     }
 
     fn must_compare(&self, group: u64, feed: &Feed) -> bool {
         let stream = self.recorder.index.streams.get(&group);
         feed.is_suspect
             && !feed.is_absent
-            && stream
-                .is_some_and(|it| it.broken.is_none() && it.ended_ms.is_none() && it.fingerprint.is_some())
+            && stream.is_some_and(|it| it.broken.is_none() && it.ended_ms.is_none() && it.slot > 0)
     }
 
     /// Whether a cut with this slot should wait for a read. It does not wait long for a group that no replica answers for.

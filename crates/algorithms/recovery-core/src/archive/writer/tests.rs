@@ -179,7 +179,20 @@ fn a_timeline_is_continued_only_by_logs_that_have_its_last_entry() {
     assert_eq!(take_over(7, None), ["read 5..5"]);
     assert_eq!(take_over(7, Some(Read::Replaced)), ["Stop(Diverged)"]);
     assert_eq!(take_over(7, Some(Read::Unavailable)), NOTHING);
-    assert_eq!(take_over(7, Some(Read::Compacted)), ["read 5..7"]);
+    let same = Read::Entries { records: Vec::new(), fingerprint: 0, changes: Vec::new() };
+    assert_eq!(take_over(7, Some(same)), ["read 5..7"]);
+    assert_eq!(take_over(7, Some(Read::Compacted)), ["upload 0: segment 5 with 1 cuts", "Base"]);
+}
+
+#[test]
+fn the_last_entry_of_a_base_after_a_gap_is_read_for_later_comparisons() {
+    let mut script = Script::started();
+    script.cut(500, 9);
+    assert_eq!(script.answer(Read::Compacted), ["Base"]);
+    script.writer.handle_checkpoint(9);
+    assert_eq!(script.at(600), ["read 9..9"]);
+    assert_eq!(script.entries(0, 0), NOTHING);
+    assert_eq!(script.writer.recorder.index.streams[&0].fingerprint, Some(600));
 }
 
 #[test]
