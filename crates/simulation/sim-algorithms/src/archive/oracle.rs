@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use recovery_core::archive::{
-    Ancestry, Cause, Choice, ChoiceError, FileName, Holdings, Index, Label, Moment, Origin, Piece,
+    Ancestry, Cause, Choice, ChoiceError, FileName, Holding, Holdings, Index, Label, Moment, Origin, Piece,
     Preference, Reader, Refusal, Route, When, WriterId,
 };
 use sim_kernel::Violation;
@@ -209,6 +209,16 @@ impl Archive {
         let (Some(promise), Some(preference)) = (self.pick_promise(env, node), self.preference(node)) else {
             return;
         };
+        // If damage has left its first timeline without any moment, a cluster looks like a new one that is to be restored into.
+        let looks_new = |holding: &Holding| {
+            let origin = holding.index().and_then(|index| index.origin.as_ref());
+            holding.name == promise.timeline
+                && holding.start_ms().is_none()
+                && origin.is_some_and(|it| it.parent.is_none())
+        };
+        if holdings.all().iter().any(looks_new) && self.oracle.is_damaged(&promise, &self.store) {
+            return env.statistics.increase("damaged", 1);
+        }
         let label = label_of(&promise);
         match holdings.choose(&When::At(label), &preference, self.settings.bugs) {
             Ok(Choice { holding, until_ms }) => {
