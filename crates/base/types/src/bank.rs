@@ -50,3 +50,37 @@ macro_rules! bank {
         }
     };
 }
+
+/// Does something wrong while a bug is planted. It is a statement that can be deleted alone, and a release compiles it to nothing.
+///
+/// | statement | while the bug is planted |
+/// |---|---|
+/// | `planted!(SkipsSync => return Ok(()));` | evaluates the expression |
+/// | `planted!(SmallQuorum => let quorum = quorum - 1);` | shadows a variable |
+/// | `planted!(SkipsSync in self.config => return);` | the same, for a bug that is planted in one instance and not in the whole process |
+///
+/// The crate's module `planted` has the enum `Planted` and the function `is_planted`, which also takes a reference to the instance
+/// if one is named. So a misspelt name does not compile. A wrong branch of more than a line or two belongs in that module too.
+#[cfg(development)]
+#[macro_export]
+#[expect(clippy::crate_in_macro_def, reason = "each crate declares its own bugs")]
+macro_rules! planted {
+    ($bug:ident $(in $instance:expr)? => let $name:ident = $wrong:expr) => {
+        let $name = match crate::planted::is_planted($(&$instance,)? crate::planted::Planted::$bug) {
+            true => $wrong,
+            false => $name,
+        };
+    };
+    ($bug:ident $(in $instance:expr)? => $wrong:expr) => {
+        if crate::planted::is_planted($(&$instance,)? crate::planted::Planted::$bug) {
+            $wrong;
+        }
+    };
+}
+
+/// A release has no planted bugs.
+#[cfg(not(development))]
+#[macro_export]
+macro_rules! planted {
+    ($($statement:tt)+) => {};
+}

@@ -1,33 +1,32 @@
-//! What the server's code needs to run under simulation: statics for each simulated process, and planted bugs.
+//! What the server's code needs to run under simulation: knobs, marks, planted bugs, and statics for each simulated process.
 //!
-//! Clocks, randomness, files, sockets and threads need nothing here: `sim-env` replaces them when a simulator is linked. In a
-//! release build, this crate compiles to nothing.
+//! | hook | in a simulation | in a release |
+//! |---|---|---|
+//! | [`knob!`] | a limit or an interval that a seed may make tiny | a constant |
+//! | [`reached!`] | marks a rare state, so that a campaign can list the states that it missed | nothing |
+//! | [`bugs!`], [`planted!`] | a known bug, which a checker must catch | nothing |
+//! | [`buggify`] | the buggify points that the seed enables | none |
+//! | [`is_failing`] | a peer call or a route that a fault makes fail | `false` |
+//! | [`process_local!`] | a static for each simulated process | a static |
+//!
+//! Clocks, randomness, files, sockets and threads need nothing here: `sim-env` replaces them when a simulator is linked.
 
+#[cfg(not(development))]
+mod release;
 #[cfg(development)]
 pub mod simulated;
 
+#[cfg(not(development))]
+pub use release::{Knob, buggify, is_failing, is_planted, is_simulated};
 #[cfg(development)]
-pub use simulated::{is_planted, is_simulated};
+pub use simulated::{Knob, buggify, is_failing, is_planted, is_simulated};
+pub use types::planted;
 
-/// Whether the simulator has planted the bug with this name.
-#[cfg(not(development))]
-#[inline(always)]
-pub fn is_planted(_bug: &str) -> bool {
-    false
-}
-
-/// Whether the calling thread belongs to a simulated process, where rare but legal behaviour may be made common.
-#[cfg(not(development))]
-#[inline(always)]
-pub fn is_simulated() -> bool {
-    false
-}
-
-/// Declares statics that belong to one process. Simulated members share an address space, and each gets its own copy.
-#[cfg(not(development))]
-#[macro_export]
-macro_rules! process_local {
-    ($($(#[$attribute:meta])* static $name:ident: $type:ty = $value:expr;)+) => {
-        $($(#[$attribute])* static $name: $type = $value;)+
-    };
+/// A kind of request that a fault can make fail.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Request {
+    /// A method of the RPC between members.
+    PeerCall,
+    /// An HTTP route for operators.
+    AdminRoute,
 }

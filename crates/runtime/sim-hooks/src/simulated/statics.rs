@@ -1,41 +1,12 @@
-//! The side that the simulator controls.
+//! Statics for each simulated process.
 
-use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::ops::Deref;
-use std::sync::{Mutex, OnceLock};
+use std::sync::Mutex;
 
 use types::sync::lock;
 
-thread_local! {
-    static PROCESS: Cell<usize> = const { Cell::new(0) };
-}
-
-static PLANTED: OnceLock<String> = OnceLock::new();
-
-/// Makes the calling thread part of a simulated process.
-pub fn enter_process(process: usize) {
-    PROCESS.set(process);
-}
-
-/// Whether the calling thread belongs to a simulated process, where rare but legal behaviour may be made common.
-pub fn is_simulated() -> bool {
-    PROCESS.get() != 0
-}
-
-/// Plants a bug in all simulated processes.
-///
-/// # Panics
-/// One is planted already.
-pub fn plant(bug: &str) {
-    PLANTED.set(bug.to_owned()).expect("only one bug is planted");
-}
-
-/// Whether the simulator has planted the bug with this name.
-#[inline]
-pub fn is_planted(bug: &str) -> bool {
-    PLANTED.get().is_some_and(|planted| planted == bug)
-}
+use super::PROCESS;
 
 /// Declares statics that belong to one process. Simulated members share an address space, and each gets its own copy.
 #[macro_export]
@@ -48,7 +19,7 @@ macro_rules! process_local {
     };
 }
 
-/// A static of [`process_local!`].
+/// A static of [`process_local!`](crate::process_local).
 pub struct ProcessLocal<T: 'static> {
     real: T,
     create: fn() -> T,

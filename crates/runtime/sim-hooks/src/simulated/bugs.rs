@@ -1,0 +1,87 @@
+//! Bugs that are planted in a whole process.
+
+use std::sync::OnceLock;
+
+/// The planted bug's name, and the same as a variant of an enum.
+static PLANTED: OnceLock<(String, String)> = OnceLock::new();
+
+/// Declares a crate's bugs for [`planted!`](crate::planted), in its module `planted`. A bug's comment says what it does to users.
+///
+/// Two crates that share a bug both declare it.
+#[macro_export]
+macro_rules! bugs {
+    ($($(#[doc = $effect:literal])+ $bug:ident,)+) => {
+        /// The bugs that the simulator can plant in this crate.
+        #[derive(Clone, Copy)]
+        pub(crate) enum Planted {
+            $($(#[doc = $effect])+ $bug,)+
+        }
+
+        pub(crate) fn is_planted(bug: Planted) -> bool {
+            $crate::simulated::Bug::is_planted(match bug {
+                $(Planted::$bug => stringify!($bug),)+
+            })
+        }
+
+        $($crate::simulated::submit! {
+            $crate::simulated::Bug { variant: stringify!($bug), module: module_path!(), effect: concat!($($effect),+) }
+        })+
+    };
+}
+
+/// A bug of [`bugs!`](crate::bugs).
+pub struct Bug {
+    /// Its name in the code.
+    pub variant: &'static str,
+    /// Where it is declared.
+    pub module: &'static str,
+    /// What it does.
+    pub effect: &'static str,
+}
+
+inventory::collect!(Bug);
+
+impl Bug {
+    /// Its name on the command line: `SkipsSync` is `skips-sync`.
+    pub fn name(&self) -> String {
+        let mut name = String::new();
+        for letter in self.variant.chars() {
+            if letter.is_ascii_uppercase() && !name.is_empty() {
+                name.push('-');
+            }
+            name.push(letter.to_ascii_lowercase());
+        }
+        name
+    }
+
+    /// The crate in which it is planted.
+    pub fn crate_name(&self) -> String {
+        super::crate_of(self.module)
+    }
+
+    /// Whether the planted bug has this name in the code.
+    #[inline]
+    pub fn is_planted(variant: &str) -> bool {
+        PLANTED.get().is_some_and(|(_, planted)| planted == variant)
+    }
+}
+
+/// The bugs of all crates in this program, in no order.
+pub fn bugs() -> impl Iterator<Item = &'static Bug> {
+    inventory::iter::<Bug>.into_iter()
+}
+
+/// Plants a bug in all simulated processes, by its name on the command line.
+///
+/// # Panics
+/// One is planted already.
+pub fn plant(name: &str) {
+    let variant = bugs().find(|bug| bug.name() == name).map_or("", |bug| bug.variant);
+    PLANTED.set((name.to_owned(), variant.to_owned())).expect("only one bug is planted");
+}
+
+/// Whether the simulator has planted the bug with this name.
+#[inline]
+pub fn is_planted(bug: &str) -> bool {
+    PLANTED.get().is_some_and(|(planted, _)| planted == bug)
+}
