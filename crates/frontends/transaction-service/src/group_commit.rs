@@ -1,4 +1,4 @@
-//! Decides whether a journal write waits for the decisions of other transactions.
+//! Decides whether a batch of records waits for the decisions of other transactions.
 //!
 //! A log write costs every member far more than one more record in it does. So under load a record waits for others, but only for a
 //! part of the time that its transaction has taken so far. Waiting is useless if the others are idle, or wait for this transaction's

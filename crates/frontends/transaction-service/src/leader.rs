@@ -6,13 +6,13 @@ use std::time::Duration;
 use service_kit::{ApiError, Host, Store};
 use tokio::sync::watch;
 
-use crate::journal::{Fence, Journal, Publisher};
 use crate::metrics::Metrics;
 use crate::outbox::{self, Appender, Outlets};
 use crate::record::Record;
+use crate::record_writer::{Fence, Publisher, RecordWriter};
 use crate::term::Term;
 use crate::xid::TransactionId;
-use crate::{archive, recovery, rows, transaction};
+use crate::{finished, recovery, rows, transaction};
 
 const RETRY_DELAY: Duration = Duration::from_millis(250);
 
@@ -59,13 +59,13 @@ impl Leader {
         let (_, open) = store.list(rows::OPEN).await?;
         tracing::info!(epoch = fence.epoch, open = open.len(), "took over as transaction coordinator");
 
-        let (journal, writer) = Journal::new(store.clone(), fence.clone());
+        let (writer, write_loop) = RecordWriter::new(store.clone(), fence.clone());
         let (_alive, lifetime) = watch::channel(());
         let term = Term::new(
             self.host.clone(),
             store.clone(),
             fence.clone(),
-            journal,
+            writer,
             self.outlets.clone(),
             self.metrics.clone(),
             lifetime,
@@ -92,12 +92,12 @@ impl Leader {
         self.term.send_replace(Some(term.clone()));
         let _withdraw = Withdraw(self);
         tokio::select! {
-            () = writer.run(appender) => {}
+            () = write_loop.run(appender) => {}
             () = outbox::save_cursors(&term) => {}
             () = outbox::release_drained(&term) => {}
             () = term.panicked.notified() => {}
             () = recovery::scan_repeatedly(&term) => {}
-            () = archive::expire(store, self.retention) => {}
+            () = finished::expire(store, self.retention) => {}
         }
         Ok(())
     }

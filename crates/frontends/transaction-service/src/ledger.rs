@@ -10,7 +10,7 @@ use crate::participant::{Answer, BranchError, InDoubt, Ledger};
 use crate::record::{BranchState, Record};
 use crate::term::{Known, Term};
 use crate::xid::{TransactionId, Xid};
-use crate::{archive, rows, transaction};
+use crate::{finished, rows, transaction};
 
 /// How many of the newest finished transactions an audit reads.
 const AUDITED_MAX: usize = 50_000;
@@ -39,7 +39,7 @@ impl Records {
             }
         };
         self.term.open_transactions().iter().for_each(|live| take(&live.record()));
-        archive::visit_newest(
+        finished::visit_newest(
             &self.term.store,
             rows::INDEX,
             Duration::from_millis(since_ms),
@@ -68,7 +68,7 @@ impl Records {
                 "heuristic damage: {} lost its commit in a failover or a restore",
                 self.target
             ));
-            Some(self.term.journal.save(record, Vec::new()))
+            Some(self.term.writer.save(record, Vec::new()))
         };
         loop {
             match self.term.find(&xid.transaction)? {

@@ -4,7 +4,7 @@
 //!   any member: routes ──▶ leader of `system`: api ──▶ a task per transaction ──▶ participants: sql, keyspace, service
 //!                                                        │  runs atomic-commit's core        ▲
 //!                                                        ▼                                   │
-//!                                                      journal ──▶ `system`               recovery's scan
+//!                                                record writer ──▶ `system`               recovery's scan
 //!                                                        └───────▶ outbox ──▶ topics, Redis
 //! ```
 //!
@@ -24,13 +24,12 @@
 mod address;
 mod admission;
 mod api;
-mod archive;
 mod decimal;
 mod decisions;
+mod finished;
 mod gauges;
 mod group_commit;
 mod in_doubt;
-mod journal;
 mod keyspace;
 mod leader;
 mod ledger;
@@ -45,6 +44,7 @@ mod participant;
 mod participants;
 mod raw_json;
 mod record;
+mod record_writer;
 mod recovery;
 mod resource;
 mod routes;

@@ -16,8 +16,8 @@ use types::Wire;
 use crate::record::Record;
 use crate::xid::TransactionId;
 
-/// Sequence numbers count microseconds, so a slot is about a quarter of a second. This is part of the stored format.
-const SLOT_BITS: u32 = 18;
+/// Sequence numbers count microseconds, so a time bucket is about a quarter of a second. This is part of the stored format.
+const TIME_BUCKET_BITS: u32 = 18;
 
 /// Stored in its wire form, compressed with zlib.
 #[derive(Default)]
@@ -33,9 +33,9 @@ types::wire_fields! {
     Entry { id, record }
 }
 
-/// The slot of time in which the attempt with this sequence number began.
-pub fn slot_of(sequence: u64) -> u64 {
-    sequence >> SLOT_BITS
+/// The time bucket in which the attempt with this sequence number began.
+pub fn time_bucket_of(sequence: u64) -> u64 {
+    sequence >> TIME_BUCKET_BITS
 }
 
 impl Pack {

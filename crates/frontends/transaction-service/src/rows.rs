@@ -1,19 +1,19 @@
 //! The coordinator's rows in `system`. Values are JSON except in packs, and the prefix carries the format's version.
 //!
 //! ```text
-//!   epoch              the fence, rewritten by every journal write
-//!   resources/NAME     a resource's URL and roles
-//!   open/ID            a transaction that a new leader must take over
-//!   ended/ID           a finished one, kept for retries and operators; from cluster version 5, only the slot of its pack
-//!   packs/SLOT/TIME-N  the compressed records that one journal write ended, of transactions that began in one slot of time
-//!   index/TIME-N       the ids that one journal write ended, for listing and expiry
-//!   owners/USER/TIME-N those of them that belong to one user, who is named by a digest
-//!   logs/LOG           the cursors of a destination for which messages wait, which is named by a digest
-//!   messages/LOG/N     one of those messages
-//!   resumed/LOG        empty; written when an operator resumes a topic after a fork
-//!   taken/LOG          the messages that subscribers have taken ahead of those cursors
-//!   set-aside/NAME/N   a message that a subscription, which is named by a digest, has set aside
-//!   outbox/POSITION    an undelivered message of cluster version 3
+//!   epoch                the fence, rewritten by every batch of records
+//!   resources/NAME       a resource's URL and roles
+//!   open/ID              a transaction that a new leader must take over
+//!   ended/ID             a finished one, kept for retries and operators; from cluster version 5, only the time bucket of its pack
+//!   packs/BUCKET/TIME-N  the compressed records that one batch ended, of transactions that began in one time bucket
+//!   index/TIME-N         the ids that one batch ended, for listing and expiry
+//!   owners/USER/TIME-N   those of them that belong to one user, who is named by a digest
+//!   logs/LOG             the cursors of a destination for which messages wait, which is named by a digest
+//!   messages/LOG/N       one of those messages
+//!   resumed/LOG          empty; written when an operator resumes a topic after a fork
+//!   taken/LOG            the messages that subscribers have taken ahead of those cursors
+//!   set-aside/NAME/N     a message that a subscription, which is named by a digest, has set aside
+//!   outbox/POSITION      an undelivered message of cluster version 3
 //! ```
 
 use std::time::Duration;
@@ -53,9 +53,9 @@ pub fn ended(id: &TransactionId) -> String {
     format!("{ENDED}{id}")
 }
 
-/// The prefix of one slot's packs.
-pub fn packs_of(slot: u64) -> String {
-    format!("{PACKS}{slot:x}/")
+/// The prefix of one time bucket's packs.
+pub fn packs_of(time_bucket: u64) -> String {
+    format!("{PACKS}{time_bucket:x}/")
 }
 
 /// The prefix of one user's index.

@@ -11,7 +11,6 @@ use tokio::time::Instant;
 use types::sync::lock;
 
 use crate::admission::{Census, UNCONTENDED_MAX};
-use crate::journal::{End, Fence, Journal};
 use crate::live::{Inbox, Live};
 use crate::metrics::Metrics;
 use crate::operation::Target;
@@ -19,14 +18,15 @@ use crate::outbox::{Outbox, Outlets};
 use crate::overdue::Overdue;
 use crate::participants::Participants;
 use crate::record::{Record, State};
+use crate::record_writer::{End, Fence, RecordWriter};
 use crate::xid::{Attempt, TransactionId, Xid, digest};
-use crate::{archive, rows};
+use crate::{finished, rows};
 
 pub struct Term {
     pub host: Host,
     /// `system`. Local reads see every write of this and earlier epochs.
     pub store: Store,
-    pub journal: Journal,
+    pub writer: RecordWriter,
     pub participants: Participants,
     pub outbox: Outbox,
     pub metrics: Arc<Metrics>,
@@ -85,7 +85,7 @@ impl Term {
         host: Host,
         store: Store,
         fence: Fence,
-        journal: Journal,
+        writer: RecordWriter,
         outlets: Outlets,
         metrics: Arc<Metrics>,
         lifetime: watch::Receiver<()>,
@@ -95,7 +95,7 @@ impl Term {
             outbox: Outbox::new(host.clone(), outlets, fence.epoch),
             host,
             store,
-            journal,
+            writer,
             metrics,
             panicked: Arc::default(),
             fence,
@@ -183,7 +183,7 @@ impl Term {
         messages.retain(|_| record.state == State::Committed);
         let owner = self.owner(record.user.as_deref()).map(digest);
         let is_packed = self.host.has(Feature::PackedTransactions);
-        self.journal.end(record, messages, End { owner, is_packed })
+        self.writer.end(record, messages, End { owner, is_packed })
     }
 
     /// Enters a client's transaction, unless that client has used its id.
@@ -340,7 +340,7 @@ impl Term {
             None if self.unreadable().contains(id) => Err(ApiError::internal(format_args!(
                 "the record of transaction {id} is unreadable; finish its branches by hand, then run `althing tx resolve {id} --forget --force`"
             ))),
-            None => Ok(archive::find(&self.store, id)?.map(Box::new).map(Known::Ended)),
+            None => Ok(finished::find(&self.store, id)?.map(Box::new).map(Known::Ended)),
         }
     }
 

@@ -15,7 +15,7 @@ use crate::live::Resolution;
 use crate::record::{Record, State};
 use crate::term::{Known, Term};
 use crate::xid::{TransactionId, digest};
-use crate::{archive, rows};
+use crate::{finished, rows};
 
 const LIMIT_DEFAULT: usize = 100;
 const LIMIT_MAX: usize = 1000;
@@ -44,17 +44,17 @@ pub fn list(term: &Term, identity: &Identity, call: &Call) -> Result<Reply, ApiE
         .ok_or_else(|| ApiError::invalid(format_args!("the limit must be between 1 and {LIMIT_MAX}")))?;
     let mut live: Vec<Record> = term.open_transactions().iter().map(|live| live.record().clone()).collect();
     live.cold_sort_by_key(|record| record.attempt.sequence);
-    let (finished, mut records): (Vec<_>, Vec<_>) =
+    let (ending, mut records): (Vec<_>, Vec<_>) =
         live.into_iter().partition(|record| record.is_finished() && !record.needs_operator());
     if !call.flag("open")? {
-        records.extend(finished.into_iter().rev());
+        records.extend(ending.into_iter().rev());
         // The common index also has those of a user's transactions that ended before cluster version 3.
         let is_root = identity.allows(&[Need::Root])?;
         let owner = term.owner(identity.name()).filter(|_| !is_root);
         for index in
             owner.map(|owner| rows::index_of(&digest(owner))).into_iter().chain([rows::INDEX.to_owned()])
         {
-            archive::visit_newest(&term.store, &index, Duration::ZERO, 0, limit, |record| {
+            finished::visit_newest(&term.store, &index, Duration::ZERO, 0, limit, |record| {
                 records.push(record)
             })?;
         }

@@ -255,7 +255,7 @@ async fn make_endings_durable(term: &Term, live: &Arc<Live>, target: &Target) ->
         }
         // Otherwise its end is being written, and no write may follow that.
         let stays_open = !record.is_finished() || record.needs_operator();
-        stays_open.then(|| term.journal.save(&record, Vec::new()))
+        stays_open.then(|| term.writer.save(&record, Vec::new()))
     };
     if let Some(saved) = saved {
         saved.await;

@@ -188,7 +188,7 @@ pub async fn discard(
         },
     };
     if count > 0 {
-        term.journal.save_logs(vec![destination.clone()]).await;
+        term.writer.save_logs(vec![destination.clone()]).await;
     }
     Ok(older as u64 + count)
 }

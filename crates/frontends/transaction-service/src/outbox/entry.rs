@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use service_kit::outbox::{Destination, Message, Queued};
 use service_kit::{ApiError, Store, ops};
 
-use crate::journal::Published;
+use crate::record_writer::Published;
 use crate::rows;
 use crate::xid::TransactionId;
 

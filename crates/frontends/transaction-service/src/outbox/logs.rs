@@ -1,6 +1,6 @@
-//! The leader's copy of all logs: what the journal is to write of them, and how much more they may take.
+//! The leader's copy of all logs: what the record writer is to write of them, and how much more they may take.
 //!
-//! The copy runs ahead of `system`. Only the journal writes logs, so they are fenced, and a new leader goes on from the stored cursors.
+//! The copy runs ahead of `system`. Only the record writer writes logs, so they are fenced, and a new leader goes on from the stored cursors.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -18,7 +18,7 @@ use super::log::{Log, Offset};
 use super::refusal;
 use super::set_aside::{DeadLetter, SetAside};
 use super::subscriptions::SubscriptionName;
-use crate::journal::Published;
+use crate::record_writer::Published;
 use crate::rows;
 
 /// About what a message takes in `system` besides its body, and a log in the leader's memory.

@@ -45,10 +45,10 @@ pub use self::relay::{release_drained, save_cursors};
 use self::set_aside::SetAside;
 use self::subscriptions::SubscriptionName;
 pub use self::subscriptions::stored_backlog;
-use crate::journal::{Published, Publisher};
 use crate::operation::Publication;
 use crate::participant::{BranchError, ErrorKind};
 use crate::record::{Record, now_ms};
+use crate::record_writer::{Published, Publisher};
 use crate::rows;
 use crate::term::Term;
 use crate::xid::Attempt;
@@ -200,7 +200,7 @@ impl Outbox {
     }
 }
 
-/// The outbox's side of the journal. It starts the deliveries.
+/// The outbox's side of the record writer. It starts the deliveries.
 pub struct Appender {
     term: Arc<Term>,
     /// Logs that wait for their relay.

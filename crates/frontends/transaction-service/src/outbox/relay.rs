@@ -229,14 +229,14 @@ impl Reader<'_> {
     }
 }
 
-/// Has the journal save the cursors that have moved, and delete what all have passed. Never returns.
+/// Has the record writer save the cursors that have moved, and delete what all have passed. Never returns.
 pub async fn save_cursors(term: &Term) {
     let mut last = None;
     loop {
         let unsaved = term.outbox.logs().unsaved_after(last.as_ref());
         last = unsaved.last().cloned();
         match last {
-            Some(_) => term.journal.save_logs(unsaved).await,
+            Some(_) => term.writer.save_logs(unsaved).await,
             None => term.outbox.cursors_moved.notified().await,
         }
     }

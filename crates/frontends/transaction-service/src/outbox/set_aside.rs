@@ -2,7 +2,7 @@
 //!
 //! Each is a row of its own, so it holds back no part of its log. They belong to a subscription's name, and outlast an `unsubscribe`.
 //!
-//! **Invariant** (CopiedFirst): the journal writes a message's copy no later than the cursor that has passed the message.
+//! **Invariant** (CopiedFirst): the record writer writes a message's copy no later than the cursor that has passed the message.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -28,7 +28,7 @@ const BYTES_MAX: u64 = 8 << 20;
 /// All subscriptions together get this many times less room than the logs.
 const ROOM_DIVISOR: u64 = 8;
 
-/// What one write of the journal stores, and deletes.
+/// What one write of the record writer stores, and deletes.
 const WRITE_ROWS_MAX: usize = 128;
 const WRITE_BYTES_MAX: usize = 256 << 10;
 const PAGE_BYTES: usize = 256 << 10;
@@ -55,7 +55,7 @@ pub struct SetAside {
     /// The size of each row, by its message's index. No inner map is empty.
     sizes: BTreeMap<SubscriptionName, BTreeMap<u64, u64>>,
     bytes: u64,
-    /// The rows that the journal is to write, and to delete. No key is in both.
+    /// The rows that the record writer is to write, and to delete. No key is in both.
     puts: BTreeMap<String, Bytes>,
     deletes: BTreeSet<String>,
 }
@@ -96,7 +96,7 @@ impl SetAside {
         fits
     }
 
-    /// The operations for the journal's next write, which include every new row (CopiedFirst).
+    /// The operations for the record writer's next write, which include every new row (CopiedFirst).
     pub fn plan(&mut self) -> Vec<RequestOp> {
         let puts = std::mem::take(&mut self.puts).into_iter().map(|(key, row)| ops::put(key, row));
         let deletes = std::iter::from_fn(|| self.deletes.pop_first()).take(WRITE_ROWS_MAX);
@@ -201,7 +201,7 @@ pub async fn retry(term: &Term, subscriber: &Subscriber, letters: &[DeadLetter])
 async fn save(term: &Term) {
     loop {
         let is_last = term.outbox.logs().set_aside.deletes.is_empty();
-        term.journal.save_logs(Vec::new()).await;
+        term.writer.save_logs(Vec::new()).await;
         if is_last {
             return;
         }

@@ -86,7 +86,7 @@ pub async fn remove(term: &Term, name: &SubscriptionName, discard: bool) -> Resu
     // A topic without subscribers would keep the backlog for the next one.
     term.outbox.logs().move_cursors(&name.destination(), |open| open.log.pass_all(SOLE_READER));
     term.outbox.cursors_moved.notify_one();
-    term.journal.save_logs(vec![name.destination()]).await;
+    term.writer.save_logs(vec![name.destination()]).await;
     let letters = set_aside::list(term, name, None).await?;
     set_aside::discard(term, &letters).await;
     Ok(waiting + letters.len() as u64)

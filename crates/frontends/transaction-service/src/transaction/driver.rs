@@ -1,4 +1,4 @@
-//! Runs the commit protocol's pure core against the journal and the participants.
+//! Runs the commit protocol's pure core against the record writer and the participants.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -95,7 +95,7 @@ impl Driver {
         if !needs_record {
             driver.in_flight.push(tokio::time::sleep(SLOW_VOTES).map(|()| Event::SlowVotes).boxed());
         }
-        let expected = Some(driver.term.journal.expect_decision());
+        let expected = Some(driver.term.writer.expect_decision());
         Driver { started, vote_deadline: deadline, expected, ..driver }
     }
 
@@ -466,7 +466,7 @@ pub(super) fn save_traced(
     name: &str,
 ) -> impl Future<Output = ()> + Send + use<> {
     let span = live.span(record, name);
-    term.journal.save(record, messages).map(move |()| drop(span))
+    term.writer.save(record, messages).map(move |()| drop(span))
 }
 
 /// Names a request in a span.

@@ -62,9 +62,9 @@ pub fn start(
     });
 }
 
-/// Has the journal expect a decision until this is dropped, or until a chained transaction has turned out to be unused.
+/// Has the record writer expect a decision until this is dropped, or until a chained transaction has turned out to be unused.
 async fn expect_decision(term: &Term, live: &Live) -> Infallible {
-    let mut expected = Some(term.journal.expect_decision());
+    let mut expected = Some(term.writer.expect_decision());
     if live.is_unused() {
         tokio::time::sleep(CHAIN_WAIT_MAX).await;
         expected.take_if(|_| live.is_unused());

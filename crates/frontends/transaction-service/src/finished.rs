@@ -1,6 +1,7 @@
 //! Finished transactions: listed newest first, and removed after the retention time.
 //!
-//! From cluster version 5, their records are in packs. An assigned id tells the slot of its pack, and any other id has a row that does.
+//! From cluster version 5, their records are in packs. An assigned id contains the time bucket of its pack. For a client's own
+//! id, a row points to the pack.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -11,9 +12,9 @@ use serde::{Deserialize, Serialize};
 use service_kit::{ApiError, Store, ops};
 use types::ColdSort;
 
-use crate::journal::End;
-use crate::pack::{Pack, slot_of};
+use crate::pack::{Pack, time_bucket_of};
 use crate::record::Record;
+use crate::record_writer::End;
 use crate::rows;
 use crate::xid::TransactionId;
 
@@ -29,21 +30,21 @@ enum IndexRow {
     Full(Listing),
 }
 
-/// What one journal write has ended.
+/// What one batch has ended.
 #[derive(Default, Serialize, Deserialize)]
 struct Listing {
     ids: Vec<TransactionId>,
     /// The users whose own index has an entry for the same write.
     owners: Vec<String>,
-    /// The slots that have a pack of that write.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    slots: Vec<u64>,
+    /// The time buckets that have a pack of that write.
+    #[serde(rename = "slots", default, skip_serializing_if = "Vec::is_empty")]
+    time_buckets: Vec<u64>,
 }
 
-/// A transaction that a journal write ends.
+/// A transaction that a batch of records ends.
 pub struct Ended<'w> {
     pub id: &'w TransactionId,
-    /// That of its attempt.
+    /// The attempt's sequence number, which selects its pack.
     pub sequence: u64,
     pub record: Bytes,
     pub end: &'w End,
@@ -52,7 +53,7 @@ pub struct Ended<'w> {
 /// The record of a finished transaction, as this member has applied it.
 pub fn find(store: &Store, id: &TransactionId) -> Result<Option<Record>, ApiError> {
     if let Some(sequence) = id.sequence()
-        && let Some(record) = find_packed(store, slot_of(sequence), id)?
+        && let Some(record) = find_packed(store, time_bucket_of(sequence), id)?
     {
         return Ok(Some(record));
     }
@@ -64,13 +65,13 @@ pub fn find(store: &Store, id: &TransactionId) -> Result<Option<Record>, ApiErro
 }
 
 /// A transaction ends a second time if an audit opens it again, so the newest pack counts.
-fn find_packed(store: &Store, slot: u64, id: &TransactionId) -> Result<Option<Record>, ApiError> {
-    let mut packs = store.range_local(&ops::prefix_range(rows::packs_of(slot)))?.1.kvs;
+fn find_packed(store: &Store, time_bucket: u64, id: &TransactionId) -> Result<Option<Record>, ApiError> {
+    let mut packs = store.range_local(&ops::prefix_range(rows::packs_of(time_bucket)))?.1.kvs;
     packs.cold_sort_by_key(|row| row.mod_revision);
     packs.iter().rev().find_map(|row| Pack::read(row).and_then(|pack| pack.find(id)).transpose()).transpose()
 }
 
-/// The rows for the transactions that one journal write ends.
+/// The rows for the transactions that one batch ends.
 pub fn add(ended: &[Ended<'_>], write: u64) -> Vec<RequestOp> {
     let entry = rows::index_entry(rows::since_1970(), write);
     let mut puts = Vec::new();
@@ -84,13 +85,17 @@ pub fn add(ended: &[Ended<'_>], write: u64) -> Vec<RequestOp> {
             puts.push(ops::put(rows::ended(id), record.clone()));
             continue;
         }
-        let slot = slot_of(*sequence);
-        packs.entry(slot).or_default().add(id, record.clone());
+        let time_bucket = time_bucket_of(*sequence);
+        packs.entry(time_bucket).or_default().add(id, record.clone());
         if id.sequence() != Some(*sequence) {
-            puts.push(ops::put(rows::ended(id), rows::encode(&slot)));
+            puts.push(ops::put(rows::ended(id), rows::encode(&time_bucket)));
         }
     }
-    puts.extend(packs.iter().map(|(slot, pack)| ops::put(rows::packs_of(*slot) + &entry, pack.compress())));
+    puts.extend(
+        packs
+            .iter()
+            .map(|(time_bucket, pack)| ops::put(rows::packs_of(*time_bucket) + &entry, pack.compress())),
+    );
     puts.extend(
         by_owner.iter().map(|(owner, ids)| ops::put(rows::index_of(owner) + &entry, rows::encode(ids))),
     );
@@ -100,7 +105,7 @@ pub fn add(ended: &[Ended<'_>], write: u64) -> Vec<RequestOp> {
         false => IndexRow::Full(Listing {
             ids,
             owners: by_owner.into_keys().map(str::to_owned).collect(),
-            slots: packs.into_keys().collect(),
+            time_buckets: packs.into_keys().collect(),
         }),
     };
     puts.push(ops::put(format!("{}{entry}", rows::INDEX), rows::encode(&all)));
@@ -145,8 +150,10 @@ pub fn visit_newest(
 fn packs_of_write(store: &Store, entry: &str) -> Result<Vec<Pack>, ApiError> {
     let listing = store.get_local(format!("{}{entry}", rows::INDEX))?.as_ref().map(read).unwrap_or_default();
     let mut packs = Vec::new();
-    for slot in listing.slots {
-        packs.extend(store.get_local(rows::packs_of(slot) + entry)?.and_then(|row| Pack::read(&row).ok()));
+    for time_bucket in listing.time_buckets {
+        packs.extend(
+            store.get_local(rows::packs_of(time_bucket) + entry)?.and_then(|row| Pack::read(&row).ok()),
+        );
     }
     Ok(packs)
 }
@@ -169,16 +176,16 @@ pub async fn expire(store: &Store, retention: Duration) {
     }
 }
 
-/// These writes bypass the journal: they only delete, so they also work in a keyspace that is over its quota.
+/// These writes bypass the record writer: they only delete, so they also work in a keyspace that is over its quota.
 async fn remove_before(store: &Store, cutoff: Duration) -> Result<(), ApiError> {
     let range_end = format!("{}{}", rows::INDEX, rows::index_entry(cutoff, 0)).into();
     let request = RangeRequest { range_end, limit: INDEX_ROWS_PER_READ, ..ops::key_range(rows::INDEX) };
     loop {
         let (_, expired) = store.range_local(&request)?;
         for row in expired.kvs {
-            let Listing { ids, owners, slots } = read(&row);
+            let Listing { ids, owners, time_buckets } = read(&row);
             let entry = String::from_utf8_lossy(&row.key[rows::INDEX.len()..]).into_owned();
-            let packs = slots.iter().map(|slot| rows::packs_of(*slot) + &entry);
+            let packs = time_buckets.iter().map(|time_bucket| rows::packs_of(*time_bucket) + &entry);
             let own_rows = owners.iter().map(|owner| rows::index_of(owner) + &entry);
             let deletes = ids.iter().map(rows::ended).chain(own_rows).chain(packs).map(ops::delete);
             // The comparison keeps a late copy of this write from deleting a new transaction with the same id.

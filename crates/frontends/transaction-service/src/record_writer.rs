@@ -18,7 +18,7 @@ use tokio::time::Instant;
 use crate::group_commit::{self, ExpectedDecision, GroupCommit, Undecided};
 use crate::record::Record;
 use crate::xid::TransactionId;
-use crate::{archive, rows};
+use crate::{finished, rows};
 
 /// No client waits for the end of a transaction or a cursor to be recorded, so those wait this long for company.
 const END_DELAY: Duration = Duration::from_millis(100);
@@ -85,8 +85,8 @@ impl Fence {
     }
 }
 
-/// Queues writes for a [`Writer`].
-pub struct Journal {
+/// Queues writes for a [`WriteLoop`].
+pub struct RecordWriter {
     writes: mpsc::UnboundedSender<Write>,
     undecided: Undecided,
 }
@@ -107,7 +107,7 @@ pub struct Published {
     pub sequence: u64,
 }
 
-/// Adds the outbox's rows to the journal's writes.
+/// Adds the outbox's rows to the record writer's writes.
 pub trait Publisher {
     /// The operations that store these messages, which are in the order of their positions, and the cursors of these logs.
     fn plan(&mut self, messages: Vec<Published>, saves: BTreeSet<Destination>) -> Vec<RequestOp>;
@@ -138,13 +138,13 @@ struct RecordWrite {
     end: Option<End>,
 }
 
-impl Journal {
-    pub fn new(store: Store, fence: Fence) -> (Journal, Writer) {
+impl RecordWriter {
+    pub fn new(store: Store, fence: Fence) -> (RecordWriter, WriteLoop) {
         let ((writes, queue), undecided) = (mpsc::unbounded_channel(), Undecided::default());
         let group = GroupCommit::new(undecided.clone());
         (
-            Journal { writes, undecided },
-            Writer { store, fence, queue, group, ready: Vec::new(), lazy: Vec::new(), lazy_due: None },
+            RecordWriter { writes, undecided },
+            WriteLoop { store, fence, queue, group, ready: Vec::new(), lazy: Vec::new(), lazy_due: None },
         )
     }
 
@@ -202,8 +202,8 @@ impl Content {
     }
 }
 
-/// Replicates what a [`Journal`] queues.
-pub struct Writer {
+/// Replicates what a [`RecordWriter`] queues.
+pub struct WriteLoop {
     store: Store,
     fence: Fence,
     queue: mpsc::UnboundedReceiver<Write>,
@@ -214,7 +214,7 @@ pub struct Writer {
     lazy_due: Option<Instant>,
 }
 
-impl Writer {
+impl WriteLoop {
     /// Returns when a later epoch has begun.
     pub async fn run(mut self, mut publisher: impl Publisher) {
         loop {
@@ -346,13 +346,13 @@ fn operations(batch: &[RecordWrite], number: u64) -> Vec<RequestOp> {
             _ if latest[id] != index => {}
             Some(end) => {
                 operations.push(ops::delete(rows::open(id)));
-                ended.push(archive::Ended { id, sequence: *sequence, record: value.clone(), end });
+                ended.push(finished::Ended { id, sequence: *sequence, record: value.clone(), end });
             }
             None => operations.push(ops::put(rows::open(id), value.clone())),
         }
     }
     if !ended.is_empty() {
-        operations.extend(archive::add(&ended, number));
+        operations.extend(finished::add(&ended, number));
     }
     operations
 }
@@ -382,12 +382,12 @@ mod tests {
         let new = Fence::raise(&store, 1).await.unwrap();
         assert_eq!((new.origin, new.epoch), (old.origin, old.epoch + 1));
 
-        let (journal, writer) = Journal::new(store.clone(), old.clone());
+        let (writer, write_loop) = RecordWriter::new(store.clone(), old.clone());
         let attempt = Attempt { origin: old.origin, epoch: old.epoch, sequence: 1 };
         let record = Record::new(TransactionId::assigned(attempt), attempt);
         tokio::select! {
-            () = journal.save(&record, Vec::new()) => panic!("the write was acknowledged"),
-            () = writer.run(NoOutbox) => assert_eq!(store.get(rows::open(&record.id)).await.unwrap(), None),
+            () = writer.save(&record, Vec::new()) => panic!("the write was acknowledged"),
+            () = write_loop.run(NoOutbox) => assert_eq!(store.get(rows::open(&record.id)).await.unwrap(), None),
         }
     }
 
@@ -397,13 +397,13 @@ mod tests {
         let store = cluster.host.system().unwrap();
         let fence = Fence::raise(&store, 1).await.unwrap();
         let copy = async |value| {
-            Journal::new(store.clone(), fence.clone()).1.replicate(vec![ops::put("k", value)]).await
+            RecordWriter::new(store.clone(), fence.clone()).1.replicate(vec![ops::put("k", value)]).await
         };
-        let (_, mut writer) = Journal::new(store.clone(), fence.clone());
+        let (_, mut write_loop) = RecordWriter::new(store.clone(), fence.clone());
 
         assert!(copy("preparing").await);
-        assert!(writer.replicate(vec![ops::put("k", "preparing")]).await);
-        assert!(writer.replicate(vec![ops::put("k", "committed")]).await);
+        assert!(write_loop.replicate(vec![ops::put("k", "preparing")]).await);
+        assert!(write_loop.replicate(vec![ops::put("k", "committed")]).await);
         assert!(!copy("preparing").await);
         let row = store.get("k").await.unwrap().unwrap();
         assert_eq!((&row.value[..], row.version), (&b"committed"[..], 2));
