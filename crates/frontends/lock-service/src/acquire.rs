@@ -7,6 +7,7 @@ use etcd_machine::{Compare, LeaseId, Need, RequestOp};
 use lock_queue::Queue;
 use lock_queue::entry::{self, Claim, Entry, Hold};
 use service_kit::{Feature, ops};
+use sim_hooks::reached;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 use trace_spans::Span;
@@ -191,6 +192,7 @@ impl Attempt {
 
     /// A re-entry or a retry: the key, and with it the place and the fence, stay.
     fn enter_again(&mut self, entry: &Entry) -> (Vec<Compare>, Vec<RequestOp>) {
+        reached!("an acquire finds the entry of an earlier attempt");
         let mut claim = entry.claim.clone();
         self.hold = Some(claim.add_hold(&self.request_id));
         let put = ops::put_leased(entry.key.clone(), claim.encode(), self.lease);
@@ -232,6 +234,7 @@ impl Attempt {
 
     async fn withdraw(&self) -> Result<(), LockError> {
         let Some(hold) = &self.hold else { return Ok(()) };
+        reached!("a waiter withdraws from its queue");
         let result = release::withdraw(self.table(), self.lease, hold).await;
         result.inspect_err(|error| tracing::warn!(%error, "cannot leave a lock's queue; the entry stays until its lease expires"))
     }

@@ -6,6 +6,7 @@ use etcd_machine::{LeaseId, Revision};
 use lock_index::Interest;
 use lock_queue::entry::Entry;
 use service_kit::Host;
+use sim_hooks::knob;
 use tokio::time::Instant;
 
 use crate::api::{Member, Renew, Standing};
@@ -13,11 +14,13 @@ use crate::error::LockError;
 use crate::min_hold;
 use crate::table::Table;
 
-/// The longest that `wait` blocks, which is below the time-outs of most HTTP clients and proxies.
-const POLL_MAX: Duration = Duration::from_secs(5);
-
 /// How long a renewal waits for a linearizable read before it asks the leader too.
 const READ_WAIT_MAX: Duration = Duration::from_millis(100);
+
+knob! {
+    /// The longest that `wait` blocks, which is below the time-outs of most HTTP clients and proxies.
+    const POLL_MAX: Duration = Duration::from_secs(5), simulated: Duration::from_millis(200)..=Duration::from_millis(1000);
+}
 
 /// What a request needs to wait.
 #[derive(Clone)]
@@ -95,7 +98,7 @@ pub(crate) async fn wait(context: &Context, request: &Renew) -> Result<Standing,
     if has_moved(&standing.member, request.place) {
         return Ok(standing);
     }
-    let deadline = started + renewal_interval(standing.ttl_seconds).min(POLL_MAX);
+    let deadline = started + renewal_interval(standing.ttl_seconds).min(POLL_MAX.get());
     match until_moved(context, id, request.place, deadline).await? {
         Member { place: 0, .. } => id.standing(&context.table, standing.ttl_seconds).await,
         member => Ok(Standing { member, ..standing }),

@@ -8,6 +8,7 @@ use std::time::Duration;
 use etcd_machine::EventKind;
 use saga_core::{Answer, Millis, Step, Target, Transaction};
 use service_kit::Host;
+use sim_hooks::{knob, reached};
 use tokio::sync::Notify;
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::sleep;
@@ -22,7 +23,11 @@ use crate::stats::{Counted, Stats};
 
 /// After the store has failed.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
-const REMOVE_EVERY: Duration = Duration::from_secs(60);
+
+knob! {
+    /// How often finished transactions are removed.
+    const REMOVE_EVERY: Duration = Duration::from_secs(60), simulated: Duration::from_millis(1000)..=Duration::from_millis(5000);
+}
 
 struct Driver {
     records: Records,
@@ -83,6 +88,7 @@ impl Driver {
     async fn follow_open(self: &Arc<Self>) -> Result<Infallible, DtmError> {
         self.records.0.barrier().await?;
         let (revision, gids) = self.records.gids_local(OPEN, "", 0)?;
+        reached!("a new leader takes over open sagas", if !gids.is_empty());
         let mut watch = self.records.0.watch(OPEN, revision + 1);
         let mut running = JoinSet::new();
         let mut tasks: HashMap<String, Task> =
@@ -118,6 +124,7 @@ impl Driver {
                 Ok(transaction) => transaction,
                 Err(DtmError::UnknownGid) => return,
                 Err(DtmError::InDoubt) => {
+                    reached!("a saga is in doubt after a fork");
                     changed.notified().await;
                     continue;
                 }
@@ -187,7 +194,7 @@ impl Driver {
                 tracing::warn!(%error, "cannot remove finished dtm transactions");
             }
             self.lanes.forget_idle();
-            sleep(REMOVE_EVERY.min(self.retention)).await;
+            sleep(REMOVE_EVERY.get().min(self.retention)).await;
         }
     }
 }

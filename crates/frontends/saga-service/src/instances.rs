@@ -11,6 +11,7 @@ use registry_catalog::{EndpointChange, Service};
 use service_kit::OutboundError;
 use serving::health::{Condition, Report};
 use serving::prometheus::{Collector, Text};
+use sim_hooks::planted;
 use tokio::time::Instant;
 use types::sync::lock;
 use types::{Rng, Time};
@@ -85,8 +86,8 @@ impl Instances {
 
 impl ServicePool {
     fn new(now: Time) -> ServicePool {
-        let policy =
-            if sim_hooks::is_planted("callbacks-pick-at-random") { Policy::Random } else { Policy::P2c };
+        let policy = Policy::P2c;
+        planted!(CallbacksPickAtRandom => let policy = Policy::Random);
         let pool = Pool::new(PoolConfig { policy, ..PoolConfig::default() }, now, Rng::new(rand::random()));
         ServicePool { pool, known: Service::default(), calls: 0, called_at: now }
     }

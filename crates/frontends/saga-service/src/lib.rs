@@ -20,6 +20,7 @@ mod instances;
 mod lanes;
 mod outlet;
 mod parents;
+mod planted;
 mod queries;
 mod records;
 mod request;

@@ -10,6 +10,7 @@ use bytes::Bytes;
 use etcd_machine::{KeyValue, RangeRequest, Revision, TxnRequest};
 use saga_core::{Millis, RECORD_BYTES_MAX, Status, Transaction, VERSION};
 use service_kit::{ApiError, Store, ops};
+use sim_hooks::knob;
 
 use crate::error::DtmError;
 
@@ -19,7 +20,10 @@ const FINISHED: &str = "dtm/finished/";
 /// Of TIME and its slash.
 const TIME_LEN: usize = 17;
 
-const REMOVAL_BATCH: i64 = 500;
+knob! {
+    /// Finished transactions that one write removes.
+    const REMOVAL_BATCH: i64 = 500, simulated: 1..=4;
+}
 
 /// Changes a transaction. It runs again after a conflict.
 pub(crate) type Change<'a> = &'a (dyn Fn(&mut Transaction) -> Result<(), DtmError> + Sync);
@@ -130,9 +134,9 @@ impl Records {
     /// Removes the transactions that finished before `time`.
     pub(crate) async fn remove_finished(&self, time: Millis) -> Result<(), DtmError> {
         let range_end = format!("{FINISHED}{time:016x}").into();
-        let range = RangeRequest { range_end, limit: REMOVAL_BATCH, ..ops::key_range(FINISHED) };
+        let range = RangeRequest { range_end, limit: REMOVAL_BATCH.get(), ..ops::key_range(FINISHED) };
         loop {
-            let (_, found) = self.0.range(&range).await?;
+            let (_, found) = self.0.range_local(&range)?;
             if found.kvs.is_empty() {
                 return Ok(());
             }

@@ -10,6 +10,7 @@ use bytes::Bytes;
 use etcd_machine::{KeyValue, RangeRequest, RequestOp, Revision, SortOrder, TxnRequest};
 use serde::{Deserialize, Serialize};
 use service_kit::{ApiError, Store, ops};
+use sim_hooks::knob;
 use types::ColdSort;
 
 use crate::pack::{Pack, time_bucket_of};
@@ -18,8 +19,12 @@ use crate::record_writer::End;
 use crate::rows;
 use crate::xid::TransactionId;
 
-const EXPIRE_EVERY: Duration = Duration::from_secs(5);
-const INDEX_ROWS_PER_READ: i64 = 64;
+knob! {
+    /// How often expired records are removed.
+    const EXPIRE_EVERY: Duration = Duration::from_secs(5), simulated: Duration::from_millis(200)..=Duration::from_millis(1000);
+    /// Index rows that the expiry reads at a time.
+    const INDEX_ROWS_PER_READ: i64 = 64, simulated: 1..=4;
+}
 
 /// The value of an index row.
 #[derive(Serialize, Deserialize)]
@@ -169,7 +174,7 @@ fn read(index_row: &KeyValue) -> Listing {
 /// Never returns.
 pub async fn expire(store: &Store, retention: Duration) {
     loop {
-        tokio::time::sleep(EXPIRE_EVERY.min(retention)).await;
+        tokio::time::sleep(EXPIRE_EVERY.get().min(retention)).await;
         if let Err(error) = remove_before(store, rows::since_1970().saturating_sub(retention)).await {
             tracing::warn!("cannot remove expired transaction records: {error}");
         }
@@ -179,7 +184,7 @@ pub async fn expire(store: &Store, retention: Duration) {
 /// These writes bypass the record writer: they only delete, so they also work in a keyspace that is over its quota.
 async fn remove_before(store: &Store, cutoff: Duration) -> Result<(), ApiError> {
     let range_end = format!("{}{}", rows::INDEX, rows::index_entry(cutoff, 0)).into();
-    let request = RangeRequest { range_end, limit: INDEX_ROWS_PER_READ, ..ops::key_range(rows::INDEX) };
+    let request = RangeRequest { range_end, limit: INDEX_ROWS_PER_READ.get(), ..ops::key_range(rows::INDEX) };
     loop {
         let (_, expired) = store.range_local(&request)?;
         for row in expired.kvs {
@@ -233,7 +238,7 @@ mod tests {
         store.write(vec![ops::put(pack.key, pack.value.slice(..40))]).await.unwrap();
         assert!(find(&store, &records[1].id).is_err(), "a missing record would mean abort");
 
-        remove_before(&store, rows::since_1970() + EXPIRE_EVERY).await.unwrap();
+        remove_before(&store, rows::since_1970() + EXPIRE_EVERY.get()).await.unwrap();
         assert_eq!(store.list("coordinator/").await.unwrap().1, []);
     }
 

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use service_kit::{ApiError, Host, Store};
+use sim_hooks::reached;
 use tokio::sync::watch;
 
 use crate::metrics::Metrics;
@@ -80,6 +81,8 @@ impl Leader {
                 term.unreadable().extend(TransactionId::try_from(id));
                 continue;
             };
+            reached!("a new leader takes over an undecided transaction", if record.state.outcome().is_none());
+            reached!("a new leader takes over a decided transaction", if record.state.outcome().is_some());
             if !record.is_finished() {
                 record.note(format!("taken over in epoch {}", fence.epoch));
             }

@@ -42,6 +42,7 @@ mod overdue;
 mod pack;
 mod participant;
 mod participants;
+mod planted;
 mod raw_json;
 mod record;
 mod record_writer;

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use serving::health::{Condition, Report};
+use sim_hooks::{planted, reached};
 use tokio::time::Instant;
 
 use crate::operation::Target;
@@ -44,7 +45,10 @@ pub async fn end_sessions(
             continue;
         }
         let since = earlier.get(&xid).copied().unwrap_or_else(Instant::now);
-        if since.elapsed() >= GRACE && !sim_hooks::is_planted("hung-client-keeps-its-rows") {
+        let is_due = since.elapsed() >= GRACE;
+        planted!(HungClientKeepsItsRows => let is_due = false);
+        if is_due {
+            reached!("a session outlasts its transaction");
             match database.end_session(&xid).await {
                 Ok(()) => tracing::warn!(%xid, "ending a session of {target} that outlasts its transaction"),
                 Err(error) => overdue.obstacle = Some(error),

@@ -12,6 +12,7 @@ use etcd_machine::{Command, CompareResult, CompareTarget, RequestOp, Response, R
 use serde::{Deserialize, Serialize};
 use service_kit::outbox::{Destination, Message, Queued};
 use service_kit::{ApiError, Store, ops};
+use sim_hooks::{knob, planted, reached};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 
@@ -20,13 +21,18 @@ use crate::record::Record;
 use crate::xid::TransactionId;
 use crate::{finished, rows};
 
-/// No client waits for the end of a transaction or a cursor to be recorded, so those wait this long for company.
-const END_DELAY: Duration = Duration::from_millis(100);
-const BATCH_RECORDS_MAX: usize = 512;
-const BATCH_BYTES_MAX: usize = 256 << 10;
 /// What a message adds to a batch besides its body. It also bounds the operations of one write.
 const MESSAGE_OVERHEAD_BYTES: usize = 256;
 const RETRY_DELAY: Duration = Duration::from_millis(200);
+
+knob! {
+    /// No client waits for the end of a transaction or a cursor to be recorded, so those wait this long for company.
+    const END_DELAY: Duration = Duration::from_millis(100), simulated: Duration::from_millis(10)..=Duration::from_millis(300);
+    /// Records in one write.
+    const BATCH_RECORDS_MAX: usize = 512, simulated: 2..=8;
+    /// Bytes in one write, unless a single record is larger.
+    const BATCH_BYTES_MAX: usize = 256 << 10, simulated: 2048..=8192;
+}
 
 /// The epoch row.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -58,11 +64,12 @@ impl Fence {
             Fence { origin, epoch: 1, cluster, holder, writes: 0, former_origins: Vec::new(), restored };
         match row.as_ref().map(rows::decode::<Fence>) {
             Some(Ok(last)) => {
-                (fence.epoch, fence.former_origins) = (last.epoch + 1, last.former_origins);
+                fence.epoch = last.epoch + 1;
+                fence.former_origins = last.former_origins;
+                let was_restored = last.restored != fence.restored;
+                planted!(RestorePresumesAbort => let was_restored = false);
                 // A switchover changes the cluster's id, and loses nothing. A forced promotion is marked like a restore.
-                if (last.cluster == cluster || store.was_mirrored())
-                    && (last.restored == fence.restored || sim_hooks::is_planted("restore-presumes-abort"))
-                {
+                if (last.cluster == cluster || store.was_mirrored()) && !was_restored {
                     fence.origin = last.origin;
                 } else {
                     fence.former_origins.push(last.origin);
@@ -161,12 +168,12 @@ impl RecordWriter {
         messages: Vec<Message>,
         end: End,
     ) -> impl Future<Output = ()> + Send + use<> {
-        self.queue(Content::of(record, messages, Some(end)), END_DELAY + group_commit::DELAY_MAX)
+        self.queue(Content::of(record, messages, Some(end)), END_DELAY.get() + group_commit::DELAY_MAX)
     }
 
     /// The same for the cursors of some logs.
     pub fn save_logs(&self, logs: Vec<Destination>) -> impl Future<Output = ()> + Send + use<> {
-        self.queue(Content::Logs(logs), END_DELAY + group_commit::DELAY_MAX)
+        self.queue(Content::Logs(logs), END_DELAY.get() + group_commit::DELAY_MAX)
     }
 
     /// Announces a decision that is still to be queued.
@@ -279,9 +286,10 @@ impl WriteLoop {
                 let mut bytes = 0;
                 let fits = |write: &&Write| {
                     bytes += write.content.bytes();
-                    bytes <= BATCH_BYTES_MAX
+                    bytes <= BATCH_BYTES_MAX.get()
                 };
-                let count = self.ready.iter().take(BATCH_RECORDS_MAX).take_while(fits).count();
+                let count = self.ready.iter().take(BATCH_RECORDS_MAX.get()).take_while(fits).count();
+                reached!("queued records do not fit into one write", if count < self.ready.len());
                 return self.ready.drain(..count.max(1)).collect();
             }
             let due = self.lazy_due;
@@ -295,7 +303,7 @@ impl WriteLoop {
 
     fn accept(&mut self, write: Write) {
         if matches!(write.content, Content::Record(RecordWrite { end: Some(_), .. }) | Content::Logs(_)) {
-            self.lazy_due.get_or_insert_with(|| Instant::now() + END_DELAY);
+            self.lazy_due.get_or_insert_with(|| Instant::now() + END_DELAY.get());
             self.lazy.push(write);
         } else {
             self.ready.push(write);
@@ -317,7 +325,9 @@ impl WriteLoop {
         loop {
             match self.store.propose(command.clone()).await {
                 Ok((_, Response::Txn(response))) => {
-                    return response.succeeded || shows(&response.responses, &after);
+                    let is_durable = response.succeeded || shows(&response.responses, &after);
+                    reached!("a repeated write of records finds its first copy", if is_durable && !response.succeeded);
+                    return is_durable;
                 }
                 Ok((_, other)) => unreachable!("a transaction was answered with {other:?}"),
                 Err(error) if !has_warned => {

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use atomic_commit::{Outcome, presumed_outcome};
+use sim_hooks::{knob, reached};
 use tokio::time::Instant;
 
 use crate::ledger::Records;
@@ -18,7 +19,13 @@ use crate::term::Term;
 use crate::transaction;
 use crate::xid::{TransactionId, Xid};
 
-const SCAN_EVERY: Duration = Duration::from_secs(2);
+/// How long a branch from before a restore must stay prepared to count as an orphan.
+const RESTORED_ORPHAN_WAIT: Duration = Duration::from_secs(2);
+
+knob! {
+    /// The pause between two scans of a participant.
+    const SCAN_EVERY: Duration = Duration::from_secs(2), simulated: Duration::from_millis(400)..=Duration::from_millis(1500);
+}
 
 /// Scans each participant in a task of its own, so that one that hangs delays no other. Never returns.
 pub async fn scan_repeatedly(term: &Arc<Term>) {
@@ -27,7 +34,7 @@ pub async fn scan_repeatedly(term: &Arc<Term>) {
             Ok(targets) => start_scans(term, targets),
             Err(error) => tracing::warn!("cannot list the participants of transactions: {error}"),
         }
-        tokio::time::sleep(SCAN_EVERY).await;
+        tokio::time::sleep(SCAN_EVERY.get()).await;
     }
 }
 
@@ -59,6 +66,7 @@ async fn scan(term: &Arc<Term>, target: &Target) -> Result<(), BranchError> {
     for orphan in orphans(term, &*participant, listed).await? {
         if orphan_record(term, target, &orphan).is_some_and(|record| transaction::resume(term, record)) {
             tracing::warn!(xid = %orphan, "{target} holds an orphaned branch");
+            reached!("the scan finds an orphaned branch");
             term.metrics.orphans.add(1);
         }
     }
@@ -88,7 +96,7 @@ async fn orphans(
     suspects.retain(|xid| term.is_unattended(xid));
     if suspects.iter().any(|xid| term.is_from_before_restore(xid)) {
         // The cluster that the backup was taken from may still run, and finish them.
-        tokio::time::sleep(SCAN_EVERY).await;
+        tokio::time::sleep(RESTORED_ORPHAN_WAIT).await;
     }
     if !suspects.is_empty() {
         let again = participant.prepared().await?;

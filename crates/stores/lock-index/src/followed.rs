@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use etcd_machine::{Event, EventKind, Revision};
 use lock_queue::Queue;
+use sim_hooks::planted;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
@@ -143,7 +144,8 @@ impl Followed {
         let waiters = queue.waiters().len();
         let duration = self.moved_at.elapsed();
         let is_stalled = duration >= STALL_AFTER && waiters > 0 && self.quick_moves >= STALL_QUICK_MOVES_MIN;
-        (is_stalled && !sim_hooks::is_planted("hung-holder-is-not-reported")).then(|| Stall {
+        planted!(HungHolderIsNotReported => return None);
+        is_stalled.then(|| Stall {
             keyspace: keyspace.to_owned(),
             name: queue.name().to_owned(),
             fence: holder.fence,

@@ -13,6 +13,7 @@
 //!   AsFreshAsTheStore  a read shows every change up to [`Handle::revision`]; if events were missed, the keys are read again
 
 mod followed;
+mod planted;
 mod replica;
 
 use std::sync::Arc;
@@ -22,6 +23,7 @@ use etcd_machine::{RangeRequest, ReadError, Reader, Revision};
 use etcd_store::Handle;
 use lock_queue::Queue;
 use lock_queue::entry::Entry;
+use sim_hooks::knob;
 use tokio::sync::Notify;
 
 use crate::followed::WaiterId;
@@ -31,10 +33,13 @@ pub use crate::replica::stalls;
 
 /// The most keys below a lock's prefix.
 pub const KEYS_MAX: usize = 16_384;
-/// A lock with this many keys is followed even if nobody waits for it here.
-const FOLLOW_FROM_KEYS: usize = 8;
-/// The prefix may hold data, whose values are dropped page by page.
-const PAGE_BYTES: usize = 1 << 20;
+
+knob! {
+    /// A lock with this many keys is followed even if nobody waits for it here.
+    const FOLLOW_FROM_KEYS: usize = 8, simulated: 1..=3;
+    /// The prefix may hold data, whose values are dropped page by page.
+    const PAGE_BYTES: usize = 1 << 20, simulated: 1..=512;
+}
 
 /// Reads one lock of one replica.
 pub struct LockReader<'a> {
@@ -87,7 +92,7 @@ impl LockReader<'_> {
             return Ok(look(followed.queue(&|| self.load(0))?));
         }
         let (_, queue) = self.load(0)?;
-        if queue.key_count() >= FOLLOW_FROM_KEYS {
+        if queue.key_count() >= FOLLOW_FROM_KEYS.get() {
             Replica::open(self.handle, self.keyspace).current().follow(Bytes::copy_from_slice(self.name));
         }
         Ok(look(&queue))
@@ -102,7 +107,7 @@ impl LockReader<'_> {
         let mut listing = self.reader.list(self.range(revision))?;
         let mut entries = Vec::new();
         loop {
-            let page = listing.page(PAGE_BYTES)?;
+            let page = listing.page(PAGE_BYTES.get())?;
             entries.extend(page.part.kvs.iter().map(|pair| parse(&name, pair)));
             if entries.len() > KEYS_MAX {
                 return Err(QueueError::TooManyKeys);

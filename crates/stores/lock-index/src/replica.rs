@@ -7,6 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use etcd_machine::{Revision, RevisionEvents};
 use etcd_store::{Handle, Next, Subscription};
+use sim_hooks::reached;
 use tokio::time::{Instant, timeout_at};
 use types::sync::lock;
 
@@ -129,6 +130,7 @@ impl State {
     }
 
     fn start_over(&mut self, revision: Revision) {
+        reached!("a followed lock misses events", if !self.locks.is_empty());
         self.revision = revision;
         self.locks.values_mut().for_each(Followed::unload);
     }

@@ -25,6 +25,7 @@ pub mod ops;
 mod outbound;
 pub mod outbox;
 mod peers;
+mod planted;
 mod shares;
 mod store;
 #[cfg(development)]

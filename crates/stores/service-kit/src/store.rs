@@ -11,6 +11,7 @@ use etcd_machine::{
 use etcd_store::{Handle, Holder, LeaseTimes, Renewal};
 use futures_util::future::BoxFuture;
 use node::Feature;
+use sim_hooks::planted;
 
 use crate::error::StoreError;
 use crate::host::Directory;
@@ -64,10 +65,7 @@ impl Store {
 
     pub(crate) fn listed_in(mut self, directory: &Arc<dyn Directory>, name: &str) -> Store {
         self.entry = Some(DirectoryEntry { directory: Arc::downgrade(directory), name: name.into() });
-        if sim_hooks::is_planted("quota-is-read-once") {
-            self.limits.quota_bytes = self.quota_bytes();
-            self.entry = None;
-        }
+        planted!(QuotaIsReadOnce => (self.limits.quota_bytes, self.entry) = (self.quota_bytes(), None));
         self
     }
 

@@ -5,15 +5,19 @@ use std::time::Duration;
 use etcd_machine::{EventsError, KeyRange, KvError, RangeRequest, ReadLimit, Revision, RevisionEvents};
 use etcd_store::{Handle, Next, Subscription};
 use futures_util::future::BoxFuture;
+use sim_hooks::{knob, reached};
 
 use crate::error::StoreError;
 
-/// Events that are read from history at a time.
-const PAGE_EVENTS: usize = 1024;
 /// What the events of one revision may take in history. A batch that deletes more is not delivered by the subscription either.
 const REVISION_LIMIT: ReadLimit = ReadLimit { bytes: 16 << 20, ..ReadLimit::NONE };
 /// A watch's own handle keeps its subscription open, so it has to check whether the replica has failed.
 const FAILURE_CHECK_EVERY: Duration = Duration::from_secs(1);
+
+knob! {
+    /// Events that are read from history at a time.
+    const PAGE_EVENTS: usize = 1024, simulated: 1..=4;
+}
 
 /// See [`Store::watch`](crate::Store::watch).
 #[derive(Debug)]
@@ -69,9 +73,10 @@ impl Watch {
     }
 
     fn read_history(&mut self) -> Result<Vec<RevisionEvents>, StoreError> {
+        reached!("a service's watch catches up from history");
         let RangeRequest { key, range_end, .. } = &self.range;
         let reader = self.handle.reader().within(REVISION_LIMIT);
-        match reader.events(key, range_end, self.next, self.history_upto, PAGE_EVENTS) {
+        match reader.events(key, range_end, self.next, self.history_upto, PAGE_EVENTS.get()) {
             Ok(page) if page.too_large_at.is_some() && page.events.is_empty() => {
                 Err(KvError::ResponseTooLarge.into())
             }

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use atomic_commit::Outcome;
 use bytes::Bytes;
 use etcd_machine::{BranchRead, BranchState, BranchWrite, Prepare, Verb};
+use sim_hooks::{planted, reached};
 
 use super::client::Client;
 use super::lock_table::Mode;
@@ -92,9 +93,8 @@ impl KeyspaceBranch {
     async fn guard(&mut self, lock: &str, fence: i64) -> Result<(), BranchError> {
         let grant = Grant { lock: lock.to_owned(), fence };
         let Some(Holder { key, found }) = self.client.find_holder(&self.start.caller, grant).await? else {
-            if sim_hooks::is_planted("guard-only-reads") {
-                return Ok(());
-            }
+            reached!("a guard finds its lock lost");
+            planted!(GuardOnlyReads => return Ok(()));
             let error = BranchError::new(
                 ErrorKind::Rejected,
                 format_args!("fence {fence} does not hold the lock {lock:?}"),

@@ -6,6 +6,7 @@ use std::time::Duration;
 use service_kit::outbox::Destination;
 use serving::health::{Condition, Report};
 use serving::prometheus::Text;
+use sim_hooks::planted;
 
 use super::{Backlog, Outbox};
 
@@ -57,9 +58,9 @@ pub fn report_health(outbox: &Outbox, report: &mut Report) {
         warn("outbox_stalled", cause, names, "althing tx outbox list");
     }
     let behind = || all().filter(|(_, it)| it.age > Some(AGE_MAX) && !is_stalled(it));
-    if let Some(age) = behind().filter_map(|(_, it)| it.age).max()
-        && !sim_hooks::is_planted("outbox-hides-lag")
-    {
+    let longest_wait = behind().filter_map(|(_, it)| it.age).max();
+    planted!(OutboxHidesLag => let longest_wait = None);
+    if let Some(age) = longest_wait {
         let cause = format!("the outbox is behind: a message has waited for {} s", age.as_secs());
         warn("outbox_behind", cause, behind().map(|(name, _)| name).collect(), "althing tx outbox list");
     }

@@ -14,6 +14,7 @@ use std::ops::Range;
 
 use serde::{Deserialize, Serialize};
 use service_kit::outbox::Destination;
+use sim_hooks::knob;
 
 use super::frontier::Frontier;
 use super::runs::Runs;
@@ -24,10 +25,13 @@ pub const SOLE_READER: &str = "";
 /// Messages that one reader can have discarded ahead of its cursor.
 pub const SKIPPED_MAX: usize = 256;
 
-/// Runs that are stored for one log. A new leader finds the others by the frontiers.
-const STORED_RUNS_MAX: usize = 1024;
 /// The keys of all frontiers that are stored for one log.
 const STORED_KEYS_MAX: usize = 4096;
+
+knob! {
+    /// Runs that are stored for one log. A new leader finds the others by the frontiers.
+    const STORED_RUNS_MAX: usize = 1024, simulated: 1..=4;
+}
 
 /// A place between two messages.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -165,7 +169,7 @@ impl Log {
         let stored = |Cursor { next, taken, frontier, .. }: &Cursor| {
             let fits = frontier.waiting.len() <= STORED_KEYS_MAX / readers;
             Taken {
-                runs: taken.first(STORED_RUNS_MAX / readers),
+                runs: taken.first(STORED_RUNS_MAX.get() / readers),
                 frontier: (fits && next.index < frontier.indexes.end).then(|| frontier.clone()),
             }
         };

@@ -9,6 +9,7 @@ use etcd_machine::RequestOp;
 use service_kit::outbox::Destination;
 use service_kit::topics::Subscriber;
 use service_kit::{ApiError, ops};
+use sim_hooks::{knob, planted};
 use tokio::sync::watch;
 
 use super::backlog::Failure;
@@ -28,12 +29,15 @@ const LOG_OVERHEAD_BYTES: u64 = 16 << 10;
 /// Stands in for the quota of a `system` that has none.
 const QUOTA_BYTES_DEFAULT: u64 = 2 << 30;
 
-/// Rows of one log that one write deletes, and logs whose cursors one write saves.
-const DELETES_MAX: u64 = 1024;
-const SAVES_MAX: usize = 64;
-
 /// Each epoch numbers its new logs within a range of its own, so that no index is used twice.
 const EPOCH_INDEX_BITS: u32 = 40;
+
+knob! {
+    /// Rows of one log that one write deletes.
+    const DELETES_MAX: u64 = 1024, simulated: 16..=64;
+    /// Logs whose cursors one write saves.
+    const SAVES_MAX: usize = 64, simulated: 1..=2;
+}
 
 pub struct Logs {
     /// Under the same lock as the cursors, so that one write has a message's copy and the cursor that passed it.
@@ -127,7 +131,7 @@ impl Logs {
             operations.push(entry::put(index.expect("the log is open"), published, committed_ms));
         }
         for destination in &saves {
-            let garbage = self.change(destination, |open| open.log.take_garbage(DELETES_MAX));
+            let garbage = self.change(destination, |open| open.log.take_garbage(DELETES_MAX.get()));
             operations.extend(garbage.filter(|it| !it.is_empty()).map(|it| entry::delete(destination, it)));
             operations.extend(self.open.get_mut(destination).and_then(OpenLog::save_taken));
         }
@@ -225,7 +229,7 @@ impl Logs {
     /// Some of the logs that are to be saved: the first ones after `last`, or else the first of all.
     pub fn unsaved_after(&self, last: Option<&Destination>) -> Vec<Destination> {
         let (later, earlier) = (self.unsaved.iter().filter(|it| Some(*it) > last), self.unsaved.iter());
-        later.chain(earlier.take_while(|it| Some(*it) <= last)).take(SAVES_MAX).cloned().collect()
+        later.chain(earlier.take_while(|it| Some(*it) <= last)).take(SAVES_MAX.get()).cloned().collect()
     }
 
     /// Refuses a message for a log that has reached its bound.
@@ -290,7 +294,8 @@ pub fn set_readers(log: &mut Log, subscribers: &[Subscriber], stored: Offset) ->
     let mut has_changed = false;
     for (subscriber, heir) in subscribers.iter().zip(&readers) {
         for former in &subscriber.inherits {
-            has_changed |= !sim_hooks::is_planted("unsubscribe-drops-backlog") && log.hand_over(former, heir);
+            planted!(UnsubscribeDropsBacklog => continue);
+            has_changed |= log.hand_over(former, heir);
         }
     }
     log.set_readers(&Vec::from_iter(readers.iter().map(String::as_str)), stored) || has_changed

@@ -33,6 +33,7 @@ use etcd_machine::RequestOp;
 use http::StatusCode;
 use service_kit::outbox::{Destination, Message, Outlet, Queued, Topics};
 use service_kit::{ApiError, Feature, Host, Identity, ops};
+use sim_hooks::{knob, reached};
 use tokio::sync::{Notify, Semaphore};
 use types::sync::lock;
 
@@ -59,10 +60,13 @@ const BYTES_MAX: usize = 256 << 10;
 /// So many of them are named on its timeline.
 const NOTED_MAX: usize = 8;
 
-/// Of one delivery to Redis, or one read for a subscriber.
-const BATCH_MESSAGES_MAX: usize = 64;
 const RETRY_MIN: Duration = Duration::from_millis(100);
 const RETRY_MAX: Duration = Duration::from_secs(2);
+
+knob! {
+    /// Of one delivery to Redis, or one read for a subscriber.
+    const BATCH_MESSAGES_MAX: usize = 64, simulated: 1..=4;
+}
 
 /// Where the outbox delivers.
 #[derive(Clone)]
@@ -222,6 +226,7 @@ impl Appender {
         term.outbox.logs().set_aside = set_aside;
         let mut opened = Vec::new();
         for mut log in logs.iter().filter_map(|row| decode_log(row).inspect_err(report).ok()) {
+            reached!("a new leader inherits undelivered messages");
             let taken = term.store.get_local(rows::taken(&log.destination))?;
             if let Some(row) = &taken {
                 log.restore_taken(rows::decode(row).inspect_err(report).unwrap_or_default());

@@ -17,6 +17,7 @@ use futures_util::stream::FuturesUnordered;
 use service_kit::ApiError;
 use service_kit::outbox::Destination;
 use service_kit::topics::Topic;
+use sim_hooks::{knob, reached};
 use tokio::sync::watch;
 
 use super::backlog::Failure;
@@ -28,7 +29,6 @@ use super::{BATCH_MESSAGES_MAX, RETRY_MAX, RETRY_MIN};
 use crate::participant::{BranchError, within_timeout};
 use crate::term::Term;
 
-pub const PAGE_BYTES: usize = 64 << 10;
 const READ_SUBSCRIBERS_EVERY: Duration = Duration::from_secs(1);
 
 /// A message that waits longer for its transaction to end is reported as failing.
@@ -36,6 +36,11 @@ const END_WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// How long drained destinations gather before they are released, so that a busy one pays for that seldom.
 const RELEASE_DELAY: Duration = Duration::from_secs(5);
+
+knob! {
+    /// What a reader reads of its log at a time. A page has at least one message.
+    pub const PAGE_BYTES: usize = 64 << 10, simulated: 1..=1024;
+}
 
 /// Runs until the log has no rows left.
 pub async fn run(term: Arc<Term>, (destination, stored): Opened) {
@@ -125,7 +130,7 @@ impl Reader<'_> {
 
     /// After a failure it goes on with single messages, since Redis may have little room.
     async fn run_for_redis(&self, looked: &mut watch::Receiver<()>) {
-        let (mut delay, mut count_max) = (RETRY_MIN, BATCH_MESSAGES_MAX);
+        let (mut delay, mut count_max) = (RETRY_MIN, BATCH_MESSAGES_MAX.get());
         let mut progress = Progress::default();
         while let Some(indexes) = self.readable() {
             progress.oldest_ms = self.oldest_ms(indexes.clone());
@@ -138,7 +143,7 @@ impl Reader<'_> {
             match self.deliver_page(indexes, count_max).await {
                 Ok(()) => {
                     progress.failure = None;
-                    (delay, count_max) = (RETRY_MIN, BATCH_MESSAGES_MAX.min(count_max * 2));
+                    (delay, count_max) = (RETRY_MIN, BATCH_MESSAGES_MAX.get().min(count_max * 2));
                     tokio::task::yield_now().await;
                 }
                 Err(error) => {
@@ -179,13 +184,14 @@ impl Reader<'_> {
         if self.term.find_open(id, published.sequence).is_none() {
             return Ok(());
         }
+        reached!("a message is held up by its unfinished transaction");
         Err(BranchError::unavailable(format_args!("the next message waits for transaction {id} to end")))
     }
 
     /// Delivers some of the first messages, or waits a while for the transaction of the first.
     async fn deliver_page(&self, indexes: Range<u64>, count_max: usize) -> Result<(), BranchError> {
         let indexes = indexes.start..indexes.end.min(indexes.start + count_max as u64);
-        let mut page = entry::read(&self.term.store, self.destination, indexes, PAGE_BYTES)
+        let mut page = entry::read(&self.term.store, self.destination, indexes, PAGE_BYTES.get())
             .map_err(BranchError::unavailable)?;
         let is_open = |Entry { published, .. }: &Entry| {
             self.term.find_open(&published.transaction, published.sequence).is_some()
@@ -258,6 +264,6 @@ pub async fn release_drained(term: &Term) {
                 tracing::debug!("cannot release {destination}: {error}");
             }
         };
-        futures_util::stream::iter(drained).for_each_concurrent(BATCH_MESSAGES_MAX, release).await;
+        futures_util::stream::iter(drained).for_each_concurrent(BATCH_MESSAGES_MAX.get(), release).await;
     }
 }

@@ -12,6 +12,7 @@ use futures_util::future::{AbortHandle, Abortable, BoxFuture, abortable};
 use futures_util::stream::FuturesUnordered;
 use service_kit::outbox::{Call, CallError};
 use service_kit::topics::Subscriber;
+use sim_hooks::{knob, planted, reached};
 use tokio::sync::{SemaphorePermit, watch};
 use tokio::time::Instant;
 
@@ -27,8 +28,11 @@ use crate::term::Term;
 
 /// The calls of all subscribers together, beyond the first of each.
 pub const EXTRA_CALLS_MAX: usize = 512;
-/// A frontier costs an entry for each waiting key, so it is not made for each message.
-const FRONTIER_EVERY: Duration = Duration::from_millis(500);
+
+knob! {
+    /// A frontier costs an entry for each waiting key, so it is not made for each message.
+    const FRONTIER_EVERY: Duration = Duration::from_millis(500), simulated: Duration::from_millis(200)..=Duration::from_millis(400);
+}
 
 pub struct Sender<'a> {
     reader: &'a Reader<'a>,
@@ -60,7 +64,8 @@ enum Outcome {
 
 impl<'a> Sender<'a> {
     pub fn new(reader: &'a Reader<'a>, subscriber: &'a Arc<Subscriber>) -> Sender<'a> {
-        let parallel = if sim_hooks::is_planted("outbox-ignores-keys") { 1 } else { subscriber.parallel() };
+        let parallel = subscriber.parallel();
+        planted!(OutboxIgnoresKeys => let parallel = 1);
         let inherited = reader
             .term
             .outbox
@@ -130,12 +135,12 @@ impl<'a> Sender<'a> {
     /// Adds a page to the window, if that wants one. Returns whether it did.
     fn read(&mut self, now: Instant, unread: Range<u64>) -> bool {
         let since = self.read_failure.take().map_or(now, |failure| failure.since);
-        let count = self.window.wanted().min(BATCH_MESSAGES_MAX) as u64;
+        let count = self.window.wanted().min(BATCH_MESSAGES_MAX.get()) as u64;
         let indexes = unread.start..unread.end.min(unread.start + count);
         if indexes.is_empty() {
             return false;
         }
-        match entry::read(&self.reader.term.store, self.reader.destination, indexes, PAGE_BYTES) {
+        match entry::read(&self.reader.term.store, self.reader.destination, indexes, PAGE_BYTES.get()) {
             Ok(page) => page.iter().for_each(|entry| self.push(entry)),
             Err(error) => self.read_failure = Some(Failure { since, error: error.to_string() }),
         }
@@ -143,14 +148,10 @@ impl<'a> Sender<'a> {
     }
 
     fn push(&mut self, entry: &Entry) {
-        let message = entry.message();
-        let key = if sim_hooks::is_planted("outbox-reorders-key") {
-            Some(&message.id)
-        } else {
-            message.key.as_ref()
-        };
-        let key = frontier::hash(key.map(String::as_str));
+        let key = frontier::hash(entry.message().key.as_deref());
+        planted!(OutboxReordersKey => let key = frontier::hash(Some(&entry.message().id)));
         if self.inherited.has_passed(entry.index, key) {
+            reached!("an inherited frontier spares a subscriber a repeated message");
             self.reader.pass(std::slice::from_ref(entry));
         } else {
             self.window.push(entry.index, key, entry.committed_ms);
@@ -163,7 +164,7 @@ impl<'a> Sender<'a> {
         if self.frontier_due <= now
             && let Some(frontier) = self.window.frontier(self.read_to)
         {
-            self.frontier_due = now + FRONTIER_EVERY;
+            self.frontier_due = now + FRONTIER_EVERY.get();
             term.outbox.logs().set_frontier(destination, name, frontier);
             term.outbox.cursors_moved.notify_one();
         }

@@ -8,6 +8,7 @@ use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
 use service_kit::outbox::Message;
+use sim_hooks::{knob, planted, reached};
 use tokio::time::Instant;
 use types::Time;
 
@@ -26,8 +27,10 @@ const RETRY_MAX: Duration = Duration::from_secs(2);
 /// How long after the decision the client's answer waits for the branches, so that the client can read its writes.
 const ANSWER_DELAY_MAX: Duration = Duration::from_secs(5);
 
-/// A transaction that needs no record before its decision gets one if its votes take this long, so that it shows after a failover.
-const SLOW_VOTES: Duration = Duration::from_millis(100);
+knob! {
+    /// A transaction that needs no record before its decision gets one if its votes take this long, so that it shows after a failover.
+    const SLOW_VOTES: Duration = Duration::from_millis(100), simulated: Duration::from_millis(1)..=Duration::from_millis(20);
+}
 
 pub struct Driver {
     term: Arc<Term>,
@@ -93,7 +96,7 @@ impl Driver {
         let config = config(&live.record(), deadline.saturating_duration_since(started));
         let driver = Driver::new(term, live, branches, Coordinator::start(config, Time(0)));
         if !needs_record {
-            driver.in_flight.push(tokio::time::sleep(SLOW_VOTES).map(|()| Event::SlowVotes).boxed());
+            driver.in_flight.push(tokio::time::sleep(SLOW_VOTES.get()).map(|()| Event::SlowVotes).boxed());
         }
         let expected = Some(driver.term.writer.expect_decision());
         Driver { started, vote_deadline: deadline, expected, ..driver }
@@ -258,17 +261,15 @@ impl Driver {
         self.expected = None;
         let mut record = self.live.record();
         let visible_state = std::mem::replace(&mut record.state, self.written_state);
-        let unwritten =
-            sim_hooks::is_planted("decision-omits-messages").then(|| std::mem::take(&mut record.messages));
-        let name = if for_core.is_some() { "record decision" } else { "record change" };
+        let stored = &mut *record;
+        planted!(DecisionOmitsMessages => let stored = &mut Record { messages: Vec::new(), ..stored.clone() });
         // PublishedOnce and CommitOrder. A record that an earlier version has decided keeps its messages until its next write.
-        let publishes = self.written_state == State::Committed
-            && self.term.outbox.has_logs()
-            && !sim_hooks::is_planted("outbox-orders-by-end");
-        let messages = if publishes { std::mem::take(&mut record.messages) } else { Vec::new() };
-        let durable = save_traced(&self.term, &self.live, &record, messages, name);
+        let publishes = self.written_state == State::Committed && self.term.outbox.has_logs();
+        planted!(OutboxOrdersByEnd => let publishes = false);
+        let messages = if publishes { std::mem::take(&mut stored.messages) } else { Vec::new() };
+        let name = if for_core.is_some() { "record decision" } else { "record change" };
+        let durable = save_traced(&self.term, &self.live, stored, messages, name);
         record.state = visible_state;
-        record.messages.extend(unwritten.into_iter().flatten());
         self.saves_in_flight += 1;
         self.in_flight.push(durable.map(move |()| Event::Saved(for_core)).boxed());
     }
@@ -321,6 +322,7 @@ impl Driver {
             return self.core.handle_reply(now, index, Reply::Done(decision));
         }
         if request == Request::Finish(Outcome::Commit) && record.must_wait(index) {
+            reached!("a branch with reads waits for a database to commit");
             slot.queued = Some(request);
             return;
         }
@@ -370,6 +372,7 @@ impl Driver {
             Response::PreCommitted(ended) => self.on_pre_committed(index, ended),
             Response::Ended(ending) => Some(Reply::Done(self.on_ending(index, ending))),
             Response::Failed(error) => {
+                reached!("a participant fails to finish its branch");
                 self.live.record().note_failure(index, error);
                 None
             }

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use atomic_commit::Outcome;
+use sim_hooks::planted;
 
 use crate::operation::{Action, Output};
 use crate::participant::{
@@ -71,8 +72,8 @@ async fn ending_unless_prepared(
     xid: &Xid,
 ) -> Result<Option<Ending>, BranchError> {
     match database.enlistable()?.standing(xid).await? {
-        Standing::Running if sim_hooks::is_planted("rollback-is-presumed") => Ok(Some(Ending::RolledBack)),
         Standing::Running => {
+            planted!(RollbackIsPresumed => return Ok(Some(Ending::RolledBack)));
             Err(BranchError::unavailable("the branch is still open on the application's connection"))
         }
         Standing::Prepared => Ok(None),

@@ -1,5 +1,6 @@
 //! Keeps a transaction that was open at a fork from calling its databases and services. The undecided ones wait in `undecided`.
 
+use sim_hooks::reached;
 use tokio::sync::mpsc;
 
 use super::driver::save_traced;
@@ -15,6 +16,7 @@ pub fn hold(record: &mut Record) {
     }
     match record.state {
         State::Committed | State::Aborted => {
+            reached!("a decided transaction is held after a fork");
             record.is_held = true;
             record.note("in doubt: it was open when the cluster went back in time");
         }

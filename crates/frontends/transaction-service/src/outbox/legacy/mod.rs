@@ -99,12 +99,12 @@ pub async fn discard(term: &Term, destination: &Destination, id: Option<&str>) -
 
 /// After a failure it goes on with single messages, since the destination may refuse only one of them, or have little room.
 async fn drain(term: Arc<Term>, destination: Destination) {
-    let (mut delay, mut count_max) = (RETRY_MIN, BATCH_MESSAGES_MAX);
+    let (mut delay, mut count_max) = (RETRY_MIN, BATCH_MESSAGES_MAX.get());
     while let Some(batch) = next_batch(&term, &destination, count_max) {
         let result = within_timeout(deliver(&term, &destination, &batch)).await;
         settle(&term, &destination, &batch, &result);
         if result.is_ok() {
-            (delay, count_max) = (RETRY_MIN, BATCH_MESSAGES_MAX.min(count_max * 2));
+            (delay, count_max) = (RETRY_MIN, BATCH_MESSAGES_MAX.get().min(count_max * 2));
         } else {
             tokio::time::sleep(delay).await;
             (delay, count_max) = (RETRY_MAX.min(delay * 2), 1);

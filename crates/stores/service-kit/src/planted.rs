@@ -1,0 +1,6 @@
+//! The bugs that the simulator can plant in this crate.
+
+sim_hooks::bugs! {
+    /// A running service keeps the quota of `system` that it started with
+    QuotaIsReadOnce,
+}
