@@ -23,6 +23,7 @@ mod cache;
 mod files;
 mod memory;
 mod message;
+mod planted;
 mod proxy;
 mod proxy_protocol;
 mod read_limit;

@@ -15,14 +15,17 @@ use schemars::JsonSchema;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use service_kit::{ApiError, Store};
+use sim_hooks::{knob, reached};
 
 use crate::names::Names;
 use crate::state::{CATALOG_ROWS, CATALOG_VERSION, Update, WriteSet};
 
 /// The start of the paths of the registry's own API.
 pub(crate) const BASE_PATH: &str = "/althing/v1/registry/";
-/// How long a member holds a request for changes.
-const POLL_WAIT: Duration = Duration::from_secs(20);
+knob! {
+    /// How long a member holds a request for changes.
+    const POLL_WAIT: Duration = Duration::from_secs(20), simulated: Duration::from_millis(500)..=Duration::from_secs(3);
+}
 /// How long a member may take to answer, apart from that.
 const CALL_TIMEOUT: Duration = Duration::from_secs(15);
 
@@ -70,7 +73,7 @@ pub(crate) async fn page(
     if let Some(after) = after.filter(|after| (1..=current).contains(after)) {
         // Skip history without changes, which may have been compacted.
         let after = if last_change <= after { current } else { after };
-        match tokio::time::timeout(POLL_WAIT, store.watch(CATALOG_ROWS, after + 1).next()).await {
+        match tokio::time::timeout(POLL_WAIT.get(), store.watch(CATALOG_ROWS, after + 1).next()).await {
             Err(_) => return Ok(Page { revision: after, is_snapshot: false, rows: Vec::new(), names }),
             Ok(Ok(changes)) => {
                 let revision = changes.last().map_or(after, |last| last.revision);
@@ -78,7 +81,10 @@ pub(crate) async fn page(
                 let rows = events.map(|event| PageRow::new(&event.kv, event.kind, runs_checks)).collect();
                 return Ok(Page { revision, is_snapshot: false, rows, names });
             }
-            Ok(Err(error)) => tracing::debug!(%error, "sending an agent the whole catalog"),
+            Ok(Err(error)) => {
+                reached!("an agent gets the whole catalog, because its changes cannot be watched");
+                tracing::debug!(%error, "sending an agent the whole catalog");
+            }
         }
     }
     let (revision, pairs) = store.list(CATALOG_ROWS).await?;
@@ -92,7 +98,7 @@ pub(crate) async fn fetch(
     after: Option<Revision>,
 ) -> Result<(Update, Names), ApiError> {
     let path = after.map_or("rows".to_owned(), |after| format!("rows?after={after}"));
-    let page: Page = call(client, Method::GET, &path, Bytes::new(), POLL_WAIT + CALL_TIMEOUT).await?;
+    let page: Page = call(client, Method::GET, &path, Bytes::new(), POLL_WAIT.get() + CALL_TIMEOUT).await?;
     let events = page.rows.into_iter().map(PageRow::into_event);
     let update = if page.is_snapshot {
         Update::Snapshot(page.revision, events.map(|event| event.kv).collect())

@@ -8,6 +8,7 @@ use futures_util::future::BoxFuture;
 use registry_catalog::{Catalog, Key, Node, Status};
 use service_kit::{ApiError, Outbound};
 use serving::Shutdown;
+use sim_hooks::reached;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -278,6 +279,7 @@ impl Registry {
                 self.reach(revision).await.ok();
                 return Ok(revision);
             }
+            reached!("a write of the registry conflicts, and is planned again");
             self.stats.write_conflicts.add(1);
             tokio::time::sleep(Duration::from_millis(rand::random_range(0..=backoff_ms))).await;
             backoff_ms = BACKOFF_MS_MAX.min(2 * backoff_ms + 1);
@@ -311,7 +313,10 @@ impl Registry {
         ttl: Duration,
     ) -> Result<(), ApiError> {
         let end = |txn: &mut Transaction<'_>| match txn.session(id) {
-            Some(session) if session.mod_revision > written => Ok(true),
+            Some(session) if session.mod_revision > written => {
+                reached!("a renewal overtakes the expiry of its session");
+                Ok(true)
+            }
             Some(session) if !self.backend.begin_expiry(session, ttl) => {
                 Err(ApiError::unavailable("the session was renewed, or this member does not lead"))
             }

@@ -9,6 +9,7 @@ use registry_catalog::{Check, CheckKind, Key, Status, Stored};
 use rpc::{Codec, Method};
 use serde::{Deserialize, Serialize};
 use service_kit::{ApiError, Host};
+use sim_hooks::reached;
 use types::NodeId;
 
 use crate::backend::Backend;
@@ -33,7 +34,8 @@ struct Heartbeat {
 pub(crate) fn serve(host: &Host, registry: Arc<Registry>) {
     host.keep_serving(host.rpc().serve(&HEARTBEAT, move |heartbeat: Heartbeat| {
         let registry = registry.clone();
-        async move { Some(registry.renew(|txn| heartbeat.plan(txn)).await.is_ok()) }
+        // A failed write may yet commit, so it is answered and not declined.
+        async move { Ok(registry.renew(|txn| heartbeat.plan(txn)).await.is_ok()) }
     }));
 }
 
@@ -76,7 +78,10 @@ pub(crate) async fn written_or_confirmed<T>(
             outcome => outcome,
         },
         answer = &mut confirmed => match answer {
-            Some(answer) => Ok(answer),
+            Some(answer) => {
+                reached!("the leader confirms a renewal before this member's write ends");
+                Ok(answer)
+            }
             None => written.await,
         },
     }

@@ -28,6 +28,7 @@ mod local_callers;
 mod monitor;
 mod names;
 mod openapi;
+mod planted;
 mod rejection;
 mod rights;
 mod routes;

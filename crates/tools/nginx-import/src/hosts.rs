@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use gateway_routes::{HOSTS_MAX, NO_HOST, check_host};
+use sim_hooks::planted;
 
 use crate::draft::Draft;
 use crate::listen::{Listeners, Socket};
@@ -56,13 +57,11 @@ pub(crate) fn assign<'a>(http: &Http<'a>, listeners: &mut Listeners) -> Vec<Assi
         })
         .collect();
     let lost_on = |socket: Socket, except: Option<&Directive>| -> Vec<LostName> {
+        planted!(RefusedNameIsInherited => return Vec::new());
         let others =
             blocks.iter().filter(|(server, ..)| except.is_none_or(|own| !std::ptr::eq(own, *server)));
         let beside = others.filter(|(_, sockets, _)| sockets.contains_key(&socket));
-        beside
-            .flat_map(|(.., names)| names.lost.clone())
-            .filter(|_| !sim_hooks::is_planted("refused-name-is-inherited"))
-            .collect()
+        beside.flat_map(|(.., names)| names.lost.clone()).collect()
     };
     let (mut taken, mut assignments) = (BTreeSet::new(), Vec::new());
     for (server, sockets, names) in &blocks {

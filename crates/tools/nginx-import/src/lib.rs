@@ -19,6 +19,7 @@ mod listen;
 mod location;
 mod map;
 mod pattern;
+mod planted;
 mod proxy;
 mod rules;
 mod scope;

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 
 use gateway_routes::FAMILIES;
+use sim_hooks::planted;
 
 use crate::scope::{Scope, named};
 use crate::syntax::Directive;
@@ -260,12 +261,12 @@ fn parse(listen: &Directive) -> Result<(Vec<Socket>, String), String> {
     let port = port.parse().ok().filter(|port| *port > 0).ok_or("the gateway listens only on TCP ports")?;
     let is_everywhere = ["*", EVERYWHERE, "[::]"].contains(&address);
     let families: &[bool] = match address {
-        _ if is_everywhere && sim_hooks::is_planted("ipv4-site-takes-ipv6") => &[false, true],
         "[::]" if listen.args.iter().any(|arg| arg == DUAL_STACK) => &[false, true],
         _ if address.starts_with('[') => &[true],
         _ if is_everywhere || address.parse::<Ipv4Addr>().is_ok() => &[false],
         _ => &[false, true],
     };
+    planted!(Ipv4SiteTakesIpv6 => let families = if is_everywhere { &[false, true][..] } else { families });
     let sockets = families.iter().map(|is_ipv6| Socket { port, is_ipv6: *is_ipv6 }).collect();
     Ok((sockets, if is_everywhere { EVERYWHERE } else { address }.to_owned()))
 }

@@ -8,6 +8,7 @@ use std::sync::{Arc, Mutex};
 
 use http::HeaderMap;
 use quick_cache::Weighter;
+use sim_hooks::knob;
 use types::sync::lock;
 
 pub(crate) use self::directives::Directives;
@@ -25,8 +26,10 @@ const SPARE_BYTES: usize = 32 << 20;
 const ESTIMATED_URIS: usize = 10_000;
 /// Few, so that each has room for the largest entries.
 const SHARDS: usize = 8;
-/// The most responses for one URI that differ by `Vary`.
-const VARIANTS_MAX: usize = 8;
+knob! {
+    /// The most responses for one URI that differ by `Vary`.
+    const VARIANTS_MAX: usize = 8, simulated: 1..=2;
+}
 const STRIPES: usize = 256;
 /// A fill that more invalidations of its stripe have overtaken is dropped, since one of them may have been its own.
 const RECENT: usize = 16;
@@ -105,7 +108,7 @@ impl Cache {
             let old = self.entries.peek(&key).unwrap_or_default();
             let others: Vec<_> = old.iter().filter(|other| !other.is_same_variant(&entry)).cloned().collect();
             self.entries
-                .insert(key, [Arc::new(entry)].into_iter().chain(others).take(VARIANTS_MAX).collect());
+                .insert(key, [Arc::new(entry)].into_iter().chain(others).take(VARIANTS_MAX.get()).collect());
         }
     }
 

@@ -2,6 +2,7 @@
 
 use http::request::Parts;
 use http::{HeaderValue, Method, Uri, Version, header};
+use sim_hooks::planted;
 
 use super::refusal::Refusal;
 
@@ -80,9 +81,10 @@ fn host_of(authority: &[u8]) -> Option<&[u8]> {
 /// An empty label is refused, because a file name with `$host` in it would lead to another directory.
 fn is_name(host: &[u8]) -> bool {
     let mut previous = b'.';
-    let is_valid = |byte: u8| match std::mem::replace(&mut previous, byte) {
-        b'.' if byte == b'.' => sim_hooks::is_planted("host-may-be-empty"),
-        _ => byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'.' | b'_' | b'~'),
+    let is_valid = |byte: u8| {
+        let ends_empty_label = std::mem::replace(&mut previous, byte) == b'.' && byte == b'.';
+        planted!(HostMayBeEmpty => let ends_empty_label = false);
+        !ends_empty_label && (byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'.' | b'_' | b'~'))
     };
     !host.is_empty() && host.iter().copied().all(is_valid)
 }

@@ -6,6 +6,7 @@ use std::time::{Duration, SystemTime};
 use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, Method, Response, StatusCode, Uri, header};
 use hyper::body::Body;
+use sim_hooks::{knob, planted, reached};
 
 use super::content::Content;
 use super::context::{Client, Outgoing, Trail};
@@ -16,8 +17,10 @@ use crate::routing::ActiveRoute;
 use crate::upstream::Recorder;
 use crate::util::now;
 
-/// How long a miss waits for another request's fetch, as nginx's `proxy_cache_lock_timeout`.
-const COLLAPSE_WAIT: Duration = Duration::from_secs(5);
+knob! {
+    /// How long a miss waits for another request's fetch, as nginx's `proxy_cache_lock_timeout`.
+    const COLLAPSE_WAIT: Duration = Duration::from_secs(5), simulated: Duration::from_millis(1)..=Duration::from_millis(200);
+}
 /// A fetch may be cancelled, or bring another variant. Waiting more often would put the requests in a queue.
 const COLLAPSE_ROUNDS: u32 = 2;
 /// In a key. No header value holds it.
@@ -93,7 +96,10 @@ pub(super) async fn serve(
             // The cache is read once more, because another worker's fetch may just have ended.
             Turn::Fetch(own) => (rounds, flight) = (0, own),
             Turn::Wait(mut ended) => {
-                rounds = tokio::time::timeout(COLLAPSE_WAIT, ended.changed()).await.map_or(0, |_| rounds - 1);
+                reached!("a cache miss waits for another request's fetch");
+                rounds = tokio::time::timeout(COLLAPSE_WAIT.get(), ended.changed())
+                    .await
+                    .map_or(0, |_| rounds - 1);
             }
         }
     }
@@ -169,7 +175,8 @@ fn look_up(client: &Client, key: &Key, request: &Outgoing) -> Option<Arc<Entry>>
 fn suits_caller(entry: &Entry, request: &Outgoing) -> bool {
     let headers = &request.head.headers;
     let is_identified = request.is_personal || headers.contains_key(header::AUTHORIZATION);
-    let has_cookie = headers.contains_key(header::COOKIE) && !sim_hooks::is_planted("cache-ignores-cookies");
+    let has_cookie = headers.contains_key(header::COOKIE);
+    planted!(CacheIgnoresCookies => let has_cookie = false);
     (!is_identified || entry.is_for_everybody())
         && (!request.has_moved_credentials || entry.is_public())
         && (!has_cookie || entry.is_public() || entry.varies_by(&header::COOKIE))

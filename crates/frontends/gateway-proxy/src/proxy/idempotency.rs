@@ -22,6 +22,7 @@ use gateway_control::{Link, digest};
 use gateway_routes::Idempotency;
 use http::{HeaderValue, Method, Request, Response, header};
 use http_body_util::BodyExt;
+use sim_hooks::{planted, reached};
 use trace_spans::{Kind, Span};
 
 use super::caller::{self, Credentials};
@@ -68,14 +69,12 @@ pub(super) fn key(route: &ActiveRoute, request: &Outgoing) -> Result<Option<Key>
     let authorization =
         request.head.headers.get_all(header::AUTHORIZATION).into_iter().map(HeaderValue::as_bytes);
     let mut credentials = caller::identity(&route.settings, request);
-    let mut caller = digest(credentials.iter().map(Vec::as_slice));
+    let caller = digest(credentials.iter().map(Vec::as_slice));
     credentials.extend(caller::hints(&route.settings, &request.head.headers));
     // Otherwise an anonymous request would match what an earlier release has stored for any caller.
     credentials.extend(caller::is_expected(&route.settings).then(Vec::new));
-    if sim_hooks::is_planted("callers-share-responses") {
-        credentials.clear();
-        caller = digest(credentials.iter().map(Vec::as_slice));
-    }
+    planted!(CallersShareResponses => credentials.clear());
+    planted!(CallersShareResponses => let caller = digest([]));
     Ok(Some(Key {
         caller,
         credentials,
@@ -155,6 +154,7 @@ async fn run_once(
             return replay(response).ok_or(Refusal::NotReplayable);
         }
         Err(error) => {
+            reached!("the claim of an idempotency key has an unknown outcome");
             // The claim may have been committed all the same.
             tokio::spawn(keep_finishing(link.clone(), finish));
             trail.cause = Some(error);

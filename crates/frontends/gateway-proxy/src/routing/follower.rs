@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use gateway_control::wire::FeedRequest;
 use gateway_control::{Certificates, Link, Snapshot, SnapshotFile};
 use serving::supervise;
+use sim_hooks::{knob, reached};
 use tokio::sync::watch;
 
 use super::table::{Placement, SharedTable};
@@ -17,7 +18,10 @@ const RETRY_DELAY: Duration = Duration::from_millis(250);
 const SAVE_PAUSE: Duration = Duration::from_millis(500);
 /// A large snapshot is written less often, so that writing takes at most this share of the time.
 const SAVE_TIME_DIVISOR: u32 = 10;
-const SWEEP_EVERY: Duration = Duration::from_secs(2);
+knob! {
+    /// How often idle connections to backends are checked against their limits.
+    const SWEEP_EVERY: Duration = Duration::from_secs(2), simulated: Duration::from_millis(200)..=Duration::from_secs(1);
+}
 
 pub(crate) struct Follower {
     view: View,
@@ -42,6 +46,7 @@ impl Follower {
         match file.load() {
             Ok(Some(feed)) => {
                 tracing::info!(revision = feed.revision, "the gateway starts from its snapshot");
+                reached!("a gateway starts from its snapshot");
                 stats.revision.set(feed.revision.unsigned_abs());
                 view.apply(feed);
             }
@@ -68,7 +73,7 @@ impl Follower {
     }
 
     async fn follow(&mut self, link: &Link) {
-        let (mut after, mut last_error, mut sweeps) = (None, None, tokio::time::interval(SWEEP_EVERY));
+        let (mut after, mut last_error, mut sweeps) = (None, None, tokio::time::interval(SWEEP_EVERY.get()));
         loop {
             let mut call = std::pin::pin!(link.feed(FeedRequest {
                 after,

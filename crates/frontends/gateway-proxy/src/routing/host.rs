@@ -11,6 +11,7 @@ use std::sync::Arc;
 
 use gateway_routes::path::{DecodedPath, normalize_path};
 use gateway_routes::{PathMatch, Route};
+use sim_hooks::planted;
 
 use super::active::ActiveRoute;
 use crate::message::Refusal;
@@ -88,9 +89,9 @@ impl HostRoutes {
         if sent.is_some_and(|sent| sent.len() == path.len()) && !path.iter().any(is_odd) {
             return Ok(found);
         }
-        if !sim_hooks::is_planted("line-feed-passes-dollar") {
-            check_rival(found, self.choose(path, Reading::BeforeLineFeed), |_| true)?;
-        }
+        let before_line_feed = self.choose(path, Reading::BeforeLineFeed);
+        planted!(LineFeedPassesDollar => let before_line_feed = None);
+        check_rival(found, before_line_feed, |_| true)?;
         if let Some(normal) = sent.and_then(normalize_path) {
             check_rival(found, self.choose(normal.as_bytes(), Reading::Undecoded), Route::is_guarded)?;
         }

@@ -8,6 +8,7 @@ use balancing::{
 };
 use gateway_routes::{Backends, Place};
 use registry_catalog::{Endpoint, EndpointChange, Service};
+use sim_hooks::{planted, reached};
 use types::sync::lock;
 use types::{Rng, Time};
 
@@ -154,9 +155,7 @@ impl Upstream {
             Refusal::BreakerOpen(wait)
         })?;
         budget.deposit(now);
-        if sim_hooks::is_planted("silence-is-speed") {
-            pool.report(now, ticket, Outcome::Abandoned);
-        }
+        planted!(SilenceIsSpeed => pool.report(now, ticket, Outcome::Abandoned));
         Ok(self.lease(now, backend, ticket, permit))
     }
 
@@ -177,6 +176,7 @@ impl Upstream {
         if !state.budget.withdraw(now) {
             state.pool.report(now, ticket, Outcome::Abandoned);
             state.pool.release(ticket);
+            reached!("the retry budget refuses a retry");
             self.stats.budget_exhausted.add(1);
             return None;
         }

@@ -8,6 +8,7 @@ use etcd_machine::Revision;
 use http::StatusCode;
 use serde_json::Value;
 use service_kit::ApiError;
+use sim_hooks::knob;
 
 use super::call::{Call, Reply, text, with_body};
 use super::records;
@@ -19,8 +20,10 @@ use crate::watchers::Topic;
 
 const KEY_BYTES_MAX: usize = 2048;
 
-/// A longer listing is made away from the threads that serve sockets.
-const QUICK_BYTES_MAX: usize = 128 << 10;
+knob! {
+    /// A longer listing is made away from the threads that serve sockets.
+    const QUICK_BYTES_MAX: usize = 128 << 10, simulated: 0..=512;
+}
 
 pub(super) async fn get(call: &Call<'_>, key: &str) -> Reply {
     let scope = if call.has("recurse") || call.has("keys") { Scope::Prefix } else { Scope::Key };
@@ -151,7 +154,7 @@ async fn listing(call: &Call<'_>, state: Arc<State>, prefix: &str) -> Result<Opt
         // Consul answers an empty list only for the keys of an empty store.
         json.ok().filter(|_| !listed.is_empty() || (prefix.is_empty() && separator.is_some()))
     };
-    Ok(if bytes > QUICK_BYTES_MAX { call.registry.long_reads.run(write).await } else { write() })
+    Ok(if bytes > QUICK_BYTES_MAX.get() { call.registry.long_reads.run(write).await } else { write() })
 }
 
 /// With a `separator`, even an empty one, only the keys.

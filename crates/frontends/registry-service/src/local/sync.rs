@@ -13,6 +13,7 @@ use futures_util::future::join_all;
 use http::StatusCode;
 use registry_catalog::{Catalog, Check, Instance, Key, Row, RowKey};
 use service_kit::ApiError;
+use sim_hooks::knob;
 
 use super::Local;
 use super::rows::is_defined_alike;
@@ -25,7 +26,10 @@ const RETRY_PAUSE: Duration = Duration::from_millis(500);
 const REPAIR_PAUSE: Duration = Duration::from_millis(250);
 /// How long a request waits for the catalog while the members are thought to be reachable.
 const WAIT_MAX: Duration = Duration::from_secs(5);
-const COMMITS_IN_FLIGHT: usize = 16;
+knob! {
+    /// How many instances are copied at once.
+    const COMMITS_IN_FLIGHT: usize = 16, simulated: 1..=2;
+}
 
 /// The outcome of the latest round.
 #[derive(Clone, Default)]
@@ -163,7 +167,7 @@ async fn round(registry: &Registry, local: &Local, copied_tags: &mut Tags) -> Re
     let mut refused = BTreeSet::new();
     // A failing check of the node comes first, because it applies to the instances.
     let (of_node, of_instances) = pending.split_at(pending.partition_point(|key| key.id.is_empty()));
-    for batch in std::iter::once(of_node).chain(of_instances.chunks(COMMITS_IN_FLIGHT)) {
+    for batch in std::iter::once(of_node).chain(of_instances.chunks(COMMITS_IN_FLIGHT.get())) {
         let mut commits = Vec::new();
         for key in batch {
             commits.push(copy(registry, &own, key, is_strict || pinned.contains(&key.id)));

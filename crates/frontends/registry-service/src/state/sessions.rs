@@ -2,13 +2,16 @@
 
 use registry_catalog::{Catalog, Key, Status};
 use service_kit::ApiError;
+use sim_hooks::{knob, reached};
 
 use super::rows::{Behavior, Entry, Session};
 use super::transaction::Transaction;
 use crate::rejection::rejected;
 
-/// Keep the end of a session with many locks below the store's limits on one transaction.
-const BATCH_KEYS_MAX: usize = 256;
+knob! {
+    /// With [`BATCH_BYTES_MAX`], keeps the end of a session with many locks below the store's limits on one transaction.
+    const BATCH_KEYS_MAX: usize = 256, simulated: 1..=3;
+}
 const BATCH_BYTES_MAX: usize = 256 << 10;
 
 pub(crate) fn create(txn: &mut Transaction<'_>, session: &Session) -> Result<(), ApiError> {
@@ -44,7 +47,8 @@ pub(crate) fn end(txn: &mut Transaction<'_>, id: &str) -> bool {
     for (count, key) in txn.state().keys_locked_by(id).enumerate() {
         let Some(entry) = txn.entry(key) else { continue };
         bytes += 2 * key.len() + entry.value.value.len();
-        if count == BATCH_KEYS_MAX || (count > 0 && bytes > BATCH_BYTES_MAX) {
+        if count == BATCH_KEYS_MAX.get() || (count > 0 && bytes > BATCH_BYTES_MAX) {
+            reached!("a session ends in several transactions");
             return false;
         }
         let released = Entry { session: None, ..Entry::clone(&entry) };

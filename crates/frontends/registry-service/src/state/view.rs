@@ -6,6 +6,7 @@ use etcd_machine::{Event, EventKind, KeyValue, Revision};
 use imbl::{OrdMap, OrdSet};
 use registry_catalog::{Catalog, Schedule, Stored};
 use serde::de::DeserializeOwned;
+use sim_hooks::planted;
 
 use super::rows::{ENTRIES, Entry, KV_VERSION, LOCK_DELAYS, LockDelay, SESSIONS, Session};
 use super::tombstones::Tombstones;
@@ -89,10 +90,9 @@ impl State {
 
     /// A revision at or after the last change of any key with a prefix.
     pub fn prefix_index(&self, prefix: &str) -> Revision {
-        let deleted_below = if sim_hooks::is_planted("delete-moves-every-index") { "" } else { prefix };
-        self.entries_with_prefix(prefix)
-            .map(|(_, entry)| entry.mod_revision)
-            .fold(self.tombstones.of_prefix(deleted_below), Ord::max)
+        let last_deletion = self.tombstones.of_prefix(prefix);
+        planted!(DeleteMovesEveryIndex => let last_deletion = self.tombstones.of_prefix(""));
+        self.entries_with_prefix(prefix).map(|(_, entry)| entry.mod_revision).fold(last_deletion, Ord::max)
     }
 
     /// About the size of a listing of the entries with a prefix.

@@ -3,6 +3,7 @@
 use gateway_routes::path::has_dot_segment;
 use gateway_routes::{Files, Part, Route, Site};
 use http::{HeaderValue, Method, StatusCode, header};
+use sim_hooks::planted;
 
 use super::uri::merge_first_slashes;
 use super::variables::Escaping;
@@ -120,9 +121,9 @@ impl Walk<'_> {
         let is_missing =
             |part: &Part| matches!(part, Part::Host | Part::Authority) && self.value(part).is_empty();
         let variable_part = name.get(files.boundary.as_os_str().len()..).unwrap_or_default();
-        if (files.base.parts.iter().any(is_missing) || has_dot_segment(variable_part))
-            && !sim_hooks::is_planted("host-may-be-empty")
-        {
+        let leaves_its_site = files.base.parts.iter().any(is_missing) || has_dot_segment(variable_part);
+        planted!(HostMayBeEmpty => let leaves_its_site = false);
+        if leaves_its_site {
             return Ok(Found::Missing);
         }
         let links =

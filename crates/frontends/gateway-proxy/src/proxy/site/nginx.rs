@@ -3,6 +3,7 @@
 use gateway_routes::path::has_valid_escapes;
 use http::request::Parts;
 use http::{HeaderMap, HeaderName, Method, StatusCode, Version, header};
+use sim_hooks::planted;
 
 use super::backend::remove_where;
 use crate::message::{BAD_HOST, Refusal, Target};
@@ -44,9 +45,10 @@ pub(super) fn check(head: &Parts) -> Result<(), Refusal> {
 
 /// Some backends read `X.User` as `X-User`.
 pub(super) fn drop_invalid_headers(headers: &mut HeaderMap) {
+    planted!(OddHeaderNamesPass => return);
     let is_invalid =
         |name: &str| !name.bytes().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_'));
-    remove_where(headers, |name| is_invalid(name) && !sim_hooks::is_planted("odd-header-names-pass"));
+    remove_where(headers, is_invalid);
 }
 
 /// The lines of a header in each of its spellings, as `underscores_in_headers on` reads them.

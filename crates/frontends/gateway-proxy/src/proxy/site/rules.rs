@@ -2,6 +2,7 @@
 
 use gateway_routes::{Action, AfterRewrite, Condition, Part, Pattern, Site, Template, Test};
 use http::{Response, StatusCode, header};
+use sim_hooks::planted;
 
 use super::uri::Purpose;
 use super::variables::Escaping;
@@ -119,7 +120,8 @@ impl Walk<'_> {
 
     /// A final line feed must not take a text past a pattern that ends in `$`.
     fn matches(&mut self, pattern: &Pattern, text: &[u8]) -> Result<bool, Refusal> {
-        if pattern.matches_before_line_feed(text) && !sim_hooks::is_planted("line-feed-passes-dollar") {
+        planted!(LineFeedPassesDollar => return Ok(self.capture(pattern, text)));
+        if pattern.matches_before_line_feed(text) {
             return Err(AMBIGUOUS);
         }
         Ok(self.capture(pattern, text))

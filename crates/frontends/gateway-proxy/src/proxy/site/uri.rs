@@ -7,6 +7,7 @@ use gateway_routes::path::{DecodedPath, InvalidPath};
 use gateway_routes::{Part, Template};
 use http::StatusCode;
 use percent_encoding::percent_decode;
+use sim_hooks::planted;
 
 use super::variables::Escaping;
 use super::{MISCONFIGURED, Walk, nginx};
@@ -71,13 +72,14 @@ impl Walk<'_> {
                 (Part::Rest, _) => Form::Encoded,
                 (_, Purpose::InternalRedirect) if self.has_nginx_defaults() => Form::Verbatim,
                 (Part::Text(_) | Part::RequestUri | Part::QueryMark, _) => Form::Encoded,
-                (Part::Named(_) | Part::Argument(_), _) if sim_hooks::is_planted("rewrite-decodes-twice") => {
-                    Form::Encoded
-                }
                 // It may hold a whole URI.
                 (Part::Named(_) | Part::Auth(_), Purpose::InternalRedirect) if index == 0 => Form::Verbatim,
                 _ => Form::Opaque,
             };
+            planted!(RewriteDecodesTwice => let form = match part {
+                Part::Named(_) | Part::Argument(_) if form == Form::Opaque => Form::Encoded,
+                _ => form,
+            });
             let value = self.value(part);
             let is_after_slash = *part == Part::Rest && uri.path.ends_with(b"/");
             let slashes = value.iter().take_while(|byte| is_after_slash && **byte == b'/').count();

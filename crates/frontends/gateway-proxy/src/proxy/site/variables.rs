@@ -6,6 +6,7 @@ use gateway_routes::path::after_prefix;
 use gateway_routes::{Part, PathMatch, Pattern, Template};
 use http::{HeaderMap, HeaderName, header};
 use percent_encoding::{AsciiSet, CONTROLS, NON_ALPHANUMERIC, percent_encode};
+use sim_hooks::planted;
 
 use super::{Walk, nginx};
 use crate::message::{cookies, credentials};
@@ -119,8 +120,9 @@ impl Walk<'_> {
 
     /// The request's host, or if it has none the route's.
     pub(super) fn host(&self) -> &str {
+        planted!(HostMayBeEmpty => return self.request.target.host());
         match (self.request.target.host(), self.route.as_ref()) {
-            ("", Some(route)) if !sim_hooks::is_planted("host-may-be-empty") => &route.settings.default_host,
+            ("", Some(route)) => &route.settings.default_host,
             (host, _) => host,
         }
     }
@@ -129,7 +131,8 @@ impl Walk<'_> {
     pub(super) fn header_lines(&self, name: &HeaderName) -> Vec<&[u8]> {
         let site = self.route.as_ref().and_then(|route| route.settings.site.as_ref());
         let takes_underscores = self.has_nginx_defaults() && site.is_some_and(|site| !site.drop_underscores);
-        match takes_underscores && !sim_hooks::is_planted("underscore-header-is-missed") {
+        planted!(UnderscoreHeaderIsMissed => let takes_underscores = false);
+        match takes_underscores {
             true => nginx::lines_in_any_spelling(self.headers(), name),
             false => lines(self.headers(), name),
         }
