@@ -80,6 +80,12 @@ impl Outbound {
         Outbound::of(dialer)
     }
 
+    /// The same, with a pool of its own, for requests that may log in their connection.
+    #[must_use]
+    pub fn with_own_connections(&self) -> Outbound {
+        Outbound::of(self.dialer.clone())
+    }
+
     /// Its proxies.
     pub fn proxies(&self) -> Option<Proxies> {
         self.dialer.proxies.clone()
@@ -102,8 +108,8 @@ impl Outbound {
         self.dialer.tls_config(Some(protocol), skips_verification)
     }
 
-    fn of(dialer: Dialer) -> Outbound {
-        let dialer = Arc::new(dialer);
+    fn of(dialer: impl Into<Arc<Dialer>>) -> Outbound {
+        let dialer = dialer.into();
         let client = Client::builder(TokioExecutor::new())
             .pool_timer(TokioTimer::new())
             .pool_idle_timeout(IDLE_TIMEOUT)
