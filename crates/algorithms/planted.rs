@@ -1,13 +1,13 @@
-// Included by the `planted` module of each crate in this folder. They may import only `base`, and not each other.
+// Included by the `planted` module of the crates in this folder. They may import only `base`, and not each other.
 
-/// Whether a core has this bug: the constant `false` in a release build.
-macro_rules! planted {
-    ($core:expr, $bug:ident) => {{
-        #[cfg(development)]
-        let planted = $core.planted == Some(crate::planted::Planted::$bug);
-        #[cfg(not(development))]
-        let planted = false;
-        planted
-    }};
+/// The bug that a core has. Empty in a release build.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Bugs {
+    #[cfg(development)]
+    pub planted: Option<Planted>,
 }
-pub(crate) use planted;
+
+#[cfg(development)]
+pub(crate) fn is_planted(bugs: &Bugs, bug: Planted) -> bool {
+    bugs.planted == Some(bug)
+}

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use protocol::WriteSeq;
-use types::{NodeId, Now, Rng, Time};
+use types::{NodeId, Now, Rng, Time, planted};
 
 use crate::config::{Config, PAGE_BYTES, SENT_RECORD_BYTES_MAX};
 use crate::context::Signer;
@@ -13,7 +13,7 @@ use crate::joining::Joining;
 use crate::journal::StoreError;
 use crate::message::{Body, Row, Sender, Version};
 use crate::outbox::Outbox;
-use crate::planted::{Bugs, planted};
+use crate::planted::Bugs;
 use crate::progress::Progress;
 use crate::record::Record;
 use crate::ring::Ring;
@@ -130,9 +130,8 @@ impl Local {
 
     /// Sends once all writes so far are durable.
     pub fn send(&mut self, to: NodeId, exchange: u64, body: Body) {
-        let after =
-            if planted!(self.bugs, AcksBeforeDurable) { WriteSeq::NONE } else { self.store.journal.last() };
-        self.outbox.send(after, to, exchange, body);
+        planted!(AcksBeforeDurable in self.bugs => return self.send_now(to, exchange, body));
+        self.outbox.send(self.store.journal.last(), to, exchange, body);
     }
 
     /// Sends what shows nothing of this node's rows, without waiting for its disk.

@@ -8,14 +8,13 @@
 //! `Apply` is sent once, to a replica that has just answered, so an update never takes effect twice.
 
 use bytes::Bytes;
-use types::{NodeId, Time};
+use types::{NodeId, Time, planted};
 
 use crate::config::transit_time;
 use crate::joining;
 use crate::journal::StoreError;
 use crate::local::Local;
 use crate::message::Body;
-use crate::planted::planted;
 use crate::record::Record;
 use crate::request::{RequestError, RequestId, Response};
 use crate::ring::partition_of;
@@ -107,8 +106,8 @@ impl Operation {
     pub fn start(local: &mut Local, exchange: u64, plan: Plan) -> Result<Operation, RequestError> {
         let Plan { client, key, update, r, w } = plan;
         let partition = partition_of(&key);
-        let is_sloppy = local.config.sloppy || planted!(local.bugs, CountsStandIns);
-        let stand_ins = if is_sloppy { local.ring.stand_ins(partition) } else { &[] };
+        let stand_ins = if local.config.sloppy { local.ring.stand_ins(partition) } else { &[] };
+        planted!(CountsStandIns in local.bugs => let stand_ins = local.ring.stand_ins(partition));
         let reads_first = update.as_ref().is_none_or(Update::reads_first);
         let mut operation = Operation {
             exchange,

@@ -26,24 +26,4 @@ pub enum Planted {
     NoFence,
 }
 
-/// The bug that a node has. Empty unless the feature is on.
-#[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Bugs {
-    #[cfg(development)]
-    pub planted: Option<Planted>,
-}
-
-/// Whether `Bugs` has this bug: the constant `false` unless the feature is on.
-macro_rules! planted {
-    ($bugs:expr, $bug:ident) => {{
-        #[cfg(development)]
-        let planted = $bugs.planted == Some(crate::planted::Planted::$bug);
-        #[cfg(not(development))]
-        let planted = {
-            let _ = &$bugs;
-            false
-        };
-        planted
-    }};
-}
-pub(crate) use planted;
+include!("../../planted.rs");

@@ -13,13 +13,12 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use types::{NodeId, Time};
+use types::{NodeId, Time, planted};
 
 use crate::config::PAGE_ROWS;
 use crate::journal::StoreError;
 use crate::local::Local;
 use crate::message::{Body, Floor, Sender, Version};
-use crate::planted::planted;
 use crate::replica;
 use crate::ring::partition_of;
 use crate::tree::Range;
@@ -43,10 +42,8 @@ struct Round {
 
 impl Reaper {
     pub fn tick(&mut self, local: &mut Local) -> Result<(), StoreError> {
-        if planted!(local.bugs, DropsTombstonesByAge) {
-            let tombstones = local.store.tombstones(Range::ROOT, None, PAGE_ROWS)?;
-            return replica::on_reap(local, &tombstones);
-        }
+        planted!(DropsTombstonesByAge in local.bugs =>
+            return replica::on_reap(local, &local.store.tombstones(Range::ROOT, None, PAGE_ROWS)?));
         self.round.take_if(|round| round.deadline <= local.now.mono);
         if self.round.is_none() { self.start(local) } else { Ok(()) }
     }

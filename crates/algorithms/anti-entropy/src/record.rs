@@ -6,9 +6,9 @@
 use std::hash::{Hash, Hasher};
 
 use bytes::Bytes;
-use types::{Fingerprinter, Reader, WallTime, Wire, WireError, wire_fields};
+use types::{Fingerprinter, Reader, WallTime, Wire, WireError, planted, wire_fields};
 
-use crate::planted::{Bugs, planted};
+use crate::planted::Bugs;
 use crate::version::{Dot, VersionVector};
 use crate::wire::wire_enum;
 
@@ -79,9 +79,8 @@ impl Record {
         let mut unseen: Vec<Entry> =
             other.entries.iter().filter(|entry| !self.clock.covers(entry.dot)).cloned().collect();
         self.entries.retain(|entry| !other.clock.covers(entry.dot) || other.has(entry.dot));
-        if planted!(bugs, TiesByArrival) {
-            unseen.retain(|new| self.entries.iter().all(|old| old.timestamp != new.timestamp));
-        }
+        planted!(TiesByArrival in bugs =>
+            unseen.retain(|new| self.entries.iter().all(|old| old.timestamp != new.timestamp)));
         self.entries.append(&mut unseen);
         self.entries.sort_by_key(|entry| entry.dot);
         self.clock.merge(&other.clock);

@@ -10,14 +10,13 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
-use types::{NodeId, Time};
+use types::{NodeId, Time, planted};
 
 use crate::config::{KEY_BYTES_MAX, PAGE_ROWS, transit_time};
 use crate::joining::{self, Source};
 use crate::journal::StoreError;
 use crate::local::Local;
 use crate::message::{Body, RangeHash, Row, Sender, Version};
-use crate::planted::planted;
 use crate::tree::Range;
 
 /// How many ranges one question expands.
@@ -53,7 +52,8 @@ impl Repair {
     pub fn tick(&mut self, local: &mut Local) -> Result<(), StoreError> {
         self.round.take_if(|round| round.deadline <= local.now.mono || !local.is_alive(round.peer));
         self.copy_next_source(local)?;
-        if self.round.is_some() || planted!(local.bugs, NoAntiEntropy) {
+        planted!(NoAntiEntropy in local.bugs => return Ok(()));
+        if self.round.is_some() {
             return Ok(());
         }
         let Some(peer) = next_peer(local, self.last_peer.unwrap_or(local.id)) else { return Ok(()) };
@@ -83,7 +83,8 @@ impl Repair {
                 Some(_) => local.joining.missing.contains(&range.partition()),
                 None => homes.contains(&local.id) && homes.contains(&round.peer),
             };
-            let differs = local.store.tree.summary(range).hash != hash || planted!(local.bugs, FullExchange);
+            let differs = local.store.tree.summary(range).hash != hash;
+            planted!(FullExchange in local.bugs => let differs = true);
             if is_wanted && differs && round.expanding.iter().any(|parent| range.is_child_of(*parent)) {
                 if range.is_leaf() { &mut round.leaves } else { &mut round.ranges }.push(range);
             }
@@ -106,7 +107,8 @@ impl Repair {
         }
         for Version { key, digest } in keys {
             let differs = local.store.get(&key)?.is_none_or(|stored| stored.digest != digest);
-            if key.len() <= KEY_BYTES_MAX && (differs || planted!(local.bugs, FullExchange)) {
+            planted!(FullExchange in local.bugs => let differs = true);
+            if key.len() <= KEY_BYTES_MAX && differs {
                 round.wanted.push_back(key);
             }
         }

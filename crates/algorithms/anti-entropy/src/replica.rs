@@ -1,13 +1,12 @@
 //! A replica's answers. It keeps no state but its rows, and every answer waits until what it shows is durable.
 
 use bytes::Bytes;
-use types::NodeId;
+use types::{NodeId, planted};
 
 use crate::joining;
 use crate::journal::StoreError;
 use crate::local::Local;
 use crate::message::{Body, Row, Sender, Version};
-use crate::planted::planted;
 use crate::record::Record;
 use crate::ring::partition_of;
 use crate::store::Stored;
@@ -116,8 +115,6 @@ fn merge_all(local: &mut Local, rows: &[Row]) -> Result<(), StoreError> {
 }
 
 fn replica_id(local: &mut Local, own: Option<Dot>) -> ReplicaId {
-    if planted!(local.bugs, ReusesDotsAfterWipe) {
-        return local.id.0;
-    }
+    planted!(ReusesDotsAfterWipe in local.bugs => return local.id.0);
     own.map_or_else(|| local.rng.next_u64(), |own| own.replica)
 }

@@ -3,10 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use types::{WallTime, wire_fields};
+use types::{WallTime, planted, wire_fields};
 
 use crate::config::{RECORD_BYTES_MAX, SENT_RECORD_BYTES_MAX, SIBLINGS_MAX, VALUE_BYTES_MAX};
-use crate::planted::{Bugs, planted};
+use crate::planted::Bugs;
 use crate::record::{ENTRY_OVERHEAD_BYTES, Entry, Item, Kind, Record};
 use crate::value::{parse_integer, resolve};
 use crate::version::{Dot, ReplicaId, VersionVector};
@@ -265,9 +265,10 @@ impl Editor {
     }
 
     fn remove_seen(&mut self, context: &VersionVector) {
-        if !planted!(self.bugs, VectorsWithoutDots) || context.covers_all(&self.record.clock) {
-            self.record.entries.retain(|entry| !context.covers(entry.dot));
-        }
+        planted!(VectorsWithoutDots in self.bugs => if !context.covers_all(&self.record.clock) {
+            return self.record.clock.merge(context);
+        });
+        self.record.entries.retain(|entry| !context.covers(entry.dot));
         self.record.clock.merge(context);
     }
 

@@ -3,12 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
-use types::NodeId;
+use types::{NodeId, planted};
 
 use crate::journal::{META, StoreError};
 use crate::local::Local;
 use crate::message::{Body, Floor, Message, Sender, Version};
-use crate::planted::planted;
 
 const GENERATION: &[u8] = b"generation";
 const FLOORS: &[u8] = b"floors";
@@ -61,7 +60,8 @@ impl Witness {
         let floor = self.floors.get(&from.node).copied().unwrap_or(0);
         for (key, _) in message.body.records().filter(|(_, record)| !record.is_empty()) {
             let is_fenced = message.generation < floor && self.is_fenced(from.node, message.generation, key);
-            if is_fenced && !planted!(local.bugs, NoFence) {
+            planted!(NoFence in local.bugs => let is_fenced = false);
+            if is_fenced {
                 local.send_now(from.node, from.exchange, Body::Outdated { floor });
                 return false;
             }
@@ -166,6 +166,7 @@ fn holds_no_value(local: &Local, tombstone: &Version) -> Result<bool, StoreError
     if local.ring.replicas_of(&tombstone.key).contains(&local.id) {
         Ok(digest == Some(tombstone.digest))
     } else {
-        Ok(digest.is_none() || planted!(local.bugs, ReapsDespiteHints))
+        planted!(ReapsDespiteHints in local.bugs => return Ok(true));
+        Ok(digest.is_none())
     }
 }

@@ -12,9 +12,9 @@
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 
-use types::Time;
+use types::{Time, planted};
 
-use crate::planted::planted;
+use crate::planted::Bugs;
 use crate::{Branch, Outcome, Protocol, Reply, Request, Vote};
 
 /// The shape and the time-outs of one transaction.
@@ -106,8 +106,7 @@ pub struct Coordinator {
     deadline: Option<Time>,
     retry_wait: Duration,
     outputs: VecDeque<Output>,
-    #[cfg(development)]
-    planted: Option<crate::Planted>,
+    bugs: Bugs,
 }
 
 impl Coordinator {
@@ -141,7 +140,7 @@ impl Coordinator {
     /// Plants a bug.
     #[cfg(development)]
     pub fn plant(&mut self, bug: crate::Planted) {
-        self.planted = Some(bug);
+        self.bugs.planted = Some(bug);
     }
 
     /// Takes a participant's answer. Late and repeated answers are ignored.
@@ -184,10 +183,11 @@ impl Coordinator {
             return;
         }
         match self.phase {
-            Phase::Voting if planted!(self, MissingVoteIsYes) => {
-                self.persist(Record::Decided(Outcome::Commit))
+            Phase::Voting => {
+                planted!(MissingVoteIsYes in self.bugs =>
+                    return self.persist(Record::Decided(Outcome::Commit)));
+                self.decide_abort(now);
             }
-            Phase::Voting => self.decide_abort(now),
             Phase::PreCommitting { .. } => {
                 self.phase = Phase::PreCommitting { overdue: true };
                 self.repeat(now, Request::PreCommit);
@@ -243,8 +243,7 @@ impl Coordinator {
             deadline: None,
             retry_wait: config.retry_min,
             outputs: VecDeque::new(),
-            #[cfg(development)]
-            planted: None,
+            bugs: Bugs::default(),
         }
     }
 
@@ -314,9 +313,9 @@ impl Coordinator {
         self.phase = Phase::Persisting(record);
         self.deadline = None;
         self.outputs.push_back(Output::Persist(record));
-        if planted!(self, CommitBeforeDurable) && record == Record::Decided(Outcome::Commit) {
+        planted!(CommitBeforeDurable in self.bugs => if record == Record::Decided(Outcome::Commit) {
             self.outputs.push_back(Output::Decided(Outcome::Commit));
-        }
+        });
     }
 
     fn repeat(&mut self, now: Time, request: Request) {

@@ -10,9 +10,9 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use types::Time;
+use types::{Time, planted};
 
-use crate::planted::planted;
+use crate::planted::Bugs;
 use crate::termination::{Attempt, PeerMessage, Proposal, Round};
 use crate::{Branch, Outcome, Reply, Request, Vote};
 
@@ -86,8 +86,7 @@ pub struct Participant {
     round: Option<Round>,
     deadline: Option<Time>,
     outputs: VecDeque<ParticipantOutput>,
-    #[cfg(development)]
-    planted: Option<crate::Planted>,
+    bugs: Bugs,
 }
 
 impl Participant {
@@ -100,8 +99,7 @@ impl Participant {
             round: None,
             deadline: None,
             outputs: VecDeque::new(),
-            #[cfg(development)]
-            planted: None,
+            bugs: Bugs::default(),
         };
         participant.restart_timer(now);
         participant
@@ -110,7 +108,7 @@ impl Participant {
     /// Plants a bug.
     #[cfg(development)]
     pub fn plant(&mut self, bug: crate::Planted) {
-        self.planted = Some(bug);
+        self.bugs.planted = Some(bug);
     }
 
     /// Takes a request of the coordinator.
@@ -156,12 +154,10 @@ impl Participant {
         if self.deadline.is_none_or(|deadline| now < deadline) {
             return;
         }
-        if planted!(self, PreparedAbortsAlone) {
-            return self.persist(now, BranchRecord::Done(Outcome::Abort));
-        }
-        if !planted!(self, NeverInquires) {
-            self.outputs.push_back(ParticipantOutput::Inquire);
-        }
+        planted!(PreparedAbortsAlone in self.bugs =>
+            return self.persist(now, BranchRecord::Done(Outcome::Abort)));
+        self.outputs.push_back(ParticipantOutput::Inquire);
+        planted!(NeverInquires in self.bugs => self.outputs.pop_back());
         match (self.config.termination, &self.round) {
             (Termination::Wait, _) => self.restart_timer(now),
             (Termination::Timeout, Some(round)) if !self.restarted => self.decide(now, round.choice()),
@@ -233,8 +229,8 @@ impl Participant {
 
     /// Takes the next step of its own attempt, if a majority has answered.
     fn advance(&mut self, now: Time) {
-        let majority = self.config.branches / 2 + 1;
-        let quorum = if planted!(self, MinorityTerminates) { majority - 1 } else { majority };
+        let quorum = self.config.branches / 2 + 1;
+        planted!(MinorityTerminates in self.bugs => let quorum = quorum - 1);
         let Some(round) = &mut self.round else { return };
         if self.config.termination != Termination::Quorum || round.answers() < quorum {
             return;
@@ -254,8 +250,8 @@ impl Participant {
     /// Pre-commits or pre-aborts, unless a later attempt has its promise. Returns whether it did.
     fn accept(&mut self, now: Time, proposal: Proposal) -> bool {
         let Some(BranchRecord::Prepared { promised, .. }) = self.record else { return false };
-        let keeps_promises =
-            self.config.termination == Termination::Quorum && !planted!(self, IgnoresPromise);
+        let keeps_promises = self.config.termination == Termination::Quorum;
+        planted!(IgnoresPromise in self.bugs => let keeps_promises = false);
         let is_current = proposal.attempt >= promised || !keeps_promises;
         if is_current {
             self.persist(

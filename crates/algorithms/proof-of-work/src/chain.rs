@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use types::{NodeId, WallTime};
+use types::{NodeId, WallTime, planted};
 
-use crate::planted::planted;
+use crate::planted::Bugs;
 use crate::{Block, BlockError, Hash, Header, Ledger, Rules, Template, Transaction};
 
 /// All blocks that a node knows, and the ledger of its best chain.
@@ -17,8 +17,7 @@ pub struct Chain {
     /// The best chain, indexed by height.
     best: Vec<Block>,
     ledger: Ledger,
-    #[cfg(development)]
-    pub(crate) planted: Option<crate::Planted>,
+    pub(crate) bugs: Bugs,
 }
 
 #[derive(Clone, Debug)]
@@ -53,8 +52,7 @@ impl Chain {
             entries: BTreeMap::from([(genesis.hash(), Entry { block: genesis.clone(), work: 0 })]),
             best: vec![genesis],
             ledger: Ledger::new(&rules),
-            #[cfg(development)]
-            planted: None,
+            bugs: Bugs::default(),
         }
     }
 
@@ -151,14 +149,17 @@ impl Chain {
 
     fn check_header(&self, now: WallTime, block: &Block, parent: &Block) -> Result<(), BlockError> {
         let Header { height, time, difficulty, .. } = *block.header();
-        if !block.hash().meets(difficulty) && !planted!(self, SkipsProofCheck) {
+        let has_proof = block.hash().meets(difficulty);
+        planted!(SkipsProofCheck in self.bugs => let has_proof = true);
+        if !has_proof {
             return Err(BlockError::InsufficientWork);
         }
         if height != parent.height() + 1 {
             return Err(BlockError::WrongHeight { found: height, expected: parent.height() + 1 });
         }
         let expected = self.difficulty_after(parent);
-        if difficulty != expected && !planted!(self, TrustsClaimedDifficulty) {
+        planted!(TrustsClaimedDifficulty in self.bugs => let expected = difficulty);
+        if difficulty != expected {
             return Err(BlockError::WrongDifficulty { found: difficulty, expected });
         }
         if time <= self.median_time(parent) {
@@ -177,7 +178,8 @@ impl Chain {
     fn difficulty_after(&self, parent: &Block) -> u64 {
         let Header { height, time, difficulty, .. } = *parent.header();
         let period = self.rules.retarget_period;
-        if !height.is_multiple_of(period) || planted!(self, NeverRetargets) {
+        planted!(NeverRetargets in self.bugs => return difficulty);
+        if !height.is_multiple_of(period) {
             return difficulty;
         }
         let start = self.ancestry(parent).nth(period as usize);
@@ -202,12 +204,8 @@ impl Chain {
 
     /// On a tie the chain that was seen first stays.
     fn is_better(&self, entry: &Entry) -> bool {
-        if planted!(self, LongestChainWins) {
-            return entry.block.height() > self.tip().height();
-        }
-        if planted!(self, LastSeenWinsTie) {
-            return entry.work >= self.work();
-        }
+        planted!(LongestChainWins in self.bugs => return entry.block.height() > self.tip().height());
+        planted!(LastSeenWinsTie in self.bugs => return entry.work >= self.work());
         entry.work > self.work()
     }
 
@@ -229,9 +227,11 @@ impl Chain {
     fn disconnect_above(&mut self, height: u64) -> Vec<Block> {
         let disconnected = self.best.split_off(height as usize + 1);
         for block in disconnected.iter().rev() {
-            if !planted!(self, KeepsStaleRewards) {
-                self.ledger.remove(block.hash());
-            }
+            planted!(KeepsStaleRewards in self.bugs => {
+                self.ledger.undo(block.transactions());
+                continue;
+            });
+            self.ledger.remove(block.hash());
             self.ledger.undo(block.transactions());
         }
         disconnected
@@ -241,7 +241,9 @@ impl Chain {
     fn connect_all(&mut self, blocks: &[Block]) -> Result<(), BlockError> {
         for block in blocks {
             for (position, transaction) in block.transactions().iter().enumerate() {
-                if !self.ledger.allows(transaction) && !planted!(self, SkipsSpentCheck) {
+                let is_spendable = self.ledger.allows(transaction);
+                planted!(SkipsSpentCheck in self.bugs => let is_spendable = true);
+                if !is_spendable {
                     self.ledger.undo(&block.transactions()[..position]);
                     return Err(BlockError::UnspendableCoin { coin: transaction.coin });
                 }

@@ -10,10 +10,9 @@
 
 use std::collections::VecDeque;
 
-use types::{NodeId, WallTime};
+use types::{NodeId, WallTime, planted};
 
 use crate::mempool::Mempool;
-use crate::planted::planted;
 use crate::{Block, BlockError, Chain, Hash, Rules, Template, TipChange, Transaction};
 
 /// One node of the network.
@@ -78,7 +77,7 @@ impl Node {
     /// Gives it a bug.
     #[cfg(development)]
     pub fn plant(&mut self, bug: crate::Planted) {
-        self.chain.planted = Some(bug);
+        self.chain.bugs.planted = Some(bug);
     }
 
     /// Adds stored blocks, in the order in which they were stored, without any output. Those that are invalid now are skipped.
@@ -123,7 +122,8 @@ impl Node {
     /// Adds and broadcasts consecutive blocks that this node's miner has found.
     pub fn publish(&mut self, now: WallTime, blocks: Vec<Block>) {
         let are_valid = blocks.iter().try_for_each(|block| self.accept(now, block)).is_ok();
-        if are_valid && !planted!(self.chain, NeverBroadcastsBlocks) {
+        planted!(NeverBroadcastsBlocks in self.chain.bugs => return);
+        if are_valid {
             self.emit(Output::Broadcast(Message::Blocks(blocks)));
         }
     }
@@ -169,10 +169,9 @@ impl Node {
 
     /// `after` is the last block of a batch. Our locator need not have it: its branch may still have less work than ours.
     fn request_blocks(&mut self, peer: NodeId, after: Option<&Block>) {
-        if !planted!(self.chain, NeverFetchesBlocks) {
-            let locator = after.map(Block::hash).into_iter().chain(self.chain.locator()).collect();
-            self.emit(Output::Send(peer, Message::GetBlocks(locator)));
-        }
+        planted!(NeverFetchesBlocks in self.chain.bugs => return);
+        let locator = after.map(Block::hash).into_iter().chain(self.chain.locator()).collect();
+        self.emit(Output::Send(peer, Message::GetBlocks(locator)));
     }
 
     fn accept(&mut self, now: WallTime, block: &Block) -> Result<(), BlockError> {
@@ -198,10 +197,9 @@ impl Node {
     }
 
     fn update_mempool(&mut self, change: &TipChange) {
-        if !planted!(self.chain, DropsDisconnectedTransactions) {
-            for transaction in change.disconnected.iter().flat_map(Block::transactions) {
-                self.mempool.insert(*transaction, self.chain.ledger());
-            }
+        for transaction in change.disconnected.iter().flat_map(Block::transactions) {
+            planted!(DropsDisconnectedTransactions in self.chain.bugs => break);
+            self.mempool.insert(*transaction, self.chain.ledger());
         }
         for transaction in change.connected.iter().flat_map(Block::transactions) {
             self.mempool.remove(transaction.coin);

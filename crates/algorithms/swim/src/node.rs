@@ -15,6 +15,7 @@ use crate::broadcasts::Broadcasts;
 use crate::config::{Config, FANOUT, transmit_limit};
 use crate::member::{LimitError, Member, Name, State, check_metadata};
 use crate::packet::{Message, PACKET_BYTES_MAX, Packet, Peer};
+use crate::planted::Bugs;
 use crate::suspicion::Suspicion;
 use crate::table::{Entry, Table};
 use probe::{Probe, Relay};
@@ -59,8 +60,7 @@ pub struct Swim {
     has_exchanged: bool,
     rng: Rng,
     outputs: VecDeque<Output>,
-    #[cfg(development)]
-    planted: Option<crate::Planted>,
+    bugs: Bugs,
 }
 
 impl Swim {
@@ -92,15 +92,14 @@ impl Swim {
             has_exchanged: false,
             rng,
             outputs: VecDeque::new(),
-            #[cfg(development)]
-            planted: None,
+            bugs: Bugs::default(),
         }
     }
 
     /// Plants a bug.
     #[cfg(development)]
     pub fn plant(&mut self, bug: crate::Planted) {
-        self.planted = Some(bug);
+        self.bugs.planted = Some(bug);
     }
 
     /// Sets the addresses to join through. They are asked every period while the node is alone, and now and then afterwards.

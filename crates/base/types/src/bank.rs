@@ -78,9 +78,12 @@ macro_rules! planted {
     };
 }
 
-/// A release has no planted bugs.
+/// A release has no planted bugs. The instance is still named, so that a parameter which only carries bugs counts as used.
 #[cfg(not(development))]
 #[macro_export]
 macro_rules! planted {
+    ($bug:ident in $instance:expr => $($wrong:tt)+) => {
+        let _ = &$instance;
+    };
     ($($statement:tt)+) => {};
 }

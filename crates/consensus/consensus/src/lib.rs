@@ -38,4 +38,6 @@ pub use replication::{
 pub use restart_gate::{RestartGate, Waiting};
 #[cfg(development)]
 pub use submitter::Planted;
+#[cfg(development)]
+use submitter::planted;
 pub use submitter::{Outcome, SubmitRequest, Submitter, SubmitterConfig};

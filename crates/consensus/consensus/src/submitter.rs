@@ -26,10 +26,9 @@
 //! The submitter does not see replies. The driver gets them from its own state machine, and calls [`Submitter::executed`].
 
 mod api;
-#[macro_use]
-mod planted;
-// After `planted`, whose macro it uses.
 mod loss;
+#[cfg(development)]
+pub(crate) mod planted;
 #[cfg(test)]
 mod tests;
 
@@ -37,7 +36,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use types::{Command, Epoch, SessionId, Time, assert_invariant, buggify};
+use types::{Command, Epoch, SessionId, Time, assert_invariant, buggify, planted};
 
 pub use api::{Outcome, SubmitRequest, SubmitterConfig};
 #[cfg(development)]
@@ -355,7 +354,7 @@ impl Submitter {
         let mut numbers = Vec::with_capacity(due.len());
         let mut bytes = 0;
         for number in due {
-            let number = if planted!(self, RenumbersRetries) { self.renumber(number) } else { number };
+            planted!(RenumbersRetries in self.config => let number = self.renumber(number));
             let Some(write) = self.writes.get_mut(&number) else { continue };
             assert_invariant!(
                 acked_below <= number,
@@ -423,7 +422,8 @@ impl Submitter {
             by_level.entry(level).or_default().push(ticket);
         }
         for (level, tickets) in by_level {
-            let token = if planted!(self, ReusesReadTokens) { Token(u64::MAX) } else { self.token() };
+            let token = self.token();
+            planted!(ReusesReadTokens in self.config => let token = Token(u64::MAX));
             requests.push(self.start_read_round(token, level, tickets));
         }
     }
@@ -454,7 +454,8 @@ impl Submitter {
             // `NoLeader` is temporary, so the command is retried. It is also retried if an earlier attempt may still execute, because the
             // client must then not be told that it failed.
             let is_final = write.attempts_open == 0 && refusal != Refusal::NoLeader;
-            if is_final || planted!(self, RefusesTooEarly) {
+            planted!(RefusesTooEarly in self.config => let is_final = true);
+            if is_final {
                 outcomes.extend(self.writes.remove(&number).map(Write::into_refused));
             }
         }

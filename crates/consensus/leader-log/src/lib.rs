@@ -19,7 +19,7 @@
 //! - A *checkpoint* is a durable snapshot of the state machine.
 //! - An *incarnation* is a random number that identifies a disk. A configuration *pins* the incarnation of each voter.
 //! - `buggify!` marks a rare but legal behaviour, such as a delayed reply, that only a simulator switches on.
-//! - `plant!`, `planted!` and `gated!` mark where a test can plant a known bug. In a shipped build they do nothing.
+//! - `planted!` marks where a test can plant a known bug. In a shipped build it does nothing.
 //!
 //! # Invariants
 //!
@@ -77,7 +77,7 @@
 //! | `invariants` | the checks that span several handlers |
 //! | `planted` | known bugs that tests can switch on |
 
-#[macro_use]
+#[cfg(development)]
 mod planted;
 
 mod configurations;

@@ -1,76 +1,18 @@
-//! Known bugs of the replication layer (its *bug bank*), and the macros that inject them. A test switches a bug on (*plants* it) to prove
-//! that a check catches it.
+//! Known bugs of the replication layer (its *bug bank*). A test switches a bug on (*plants* it) to prove that a check catches it.
 //!
 //! An *epoch* is a term, ballot or view. A *checkpoint* is a durable snapshot of the state machine. A *gate* is the disk write that must
 //! be durable before a message or event is released. A *read round* is the heartbeat exchange that confirms leadership for a ReadIndex
 //! read.
 //!
-//! The macros do nothing in a release build. Faulty code that needs more than a macro is in
-//! `replica/planted.rs`.
+//! A wrong branch of more than a line or two is in `replica/planted.rs`.
 
-/// Whether one of these bugs is planted in this replica. The names are variants of the calling crate's `Planted`. In a
-/// release build, this is the constant `false`.
-#[macro_export]
-#[allow(clippy::crate_in_macro_def)]
-macro_rules! planted {
-    ($replica:expr, $($bug:ident),+) => {{
-        #[cfg(development)]
-        let planted = $replica.config.planted.is_some_and(|bug| [$(crate::Planted::$bug.id()),+].contains(&bug));
-        #[cfg(not(development))]
-        let planted = false;
-        planted
-    }};
-}
+use consensus::Config;
 
-/// Evaluates to `$gate`. If the bug is planted, it evaluates to `WriteSeq::NONE` instead, so the output waits for no write and leaves too
-/// early.
-#[macro_export]
-macro_rules! gated {
-    ($replica:expr, $bug:ident, $gate:expr) => {
-        if $crate::planted!($replica, $bug) { consensus::WriteSeq::NONE } else { $gate }
-    };
-}
-
-/// A statement that plants a bug after the correct code. It compiles to nothing in a release build, so a
-/// reader who wants the correct algorithm can skip the line.
-///
-/// | form | effect if the bug is planted |
-/// |---|---|
-/// | `plant!(self, Bug assumes condition)` | the variable `condition` is true |
-/// | `plant!(self, Bug returns)` | the function returns here |
-/// | `plant!(value = self.bug_x(value))` | the hook replaces the variable `value` |
-/// | `plant!(return if self.bug_x())` | the function returns here if the hook says so |
-/// | `plant!(self.bug_x())` | the hook changes the replica's state |
-#[macro_export]
-macro_rules! plant {
-    (return if $hook:expr) => {
-        #[cfg(development)]
-        if $hook {
-            return;
-        }
-    };
-    ($value:ident = $hook:expr) => {
-        #[cfg(development)]
-        let $value = $hook;
-    };
-    ($replica:expr, $bug:ident assumes $condition:ident) => {
-        #[cfg(development)]
-        let $condition = $condition || $crate::planted!($replica, $bug);
-    };
-    ($replica:expr, $bug:ident returns) => {
-        #[cfg(development)]
-        if $crate::planted!($replica, $bug) {
-            return;
-        }
-    };
-    ($hook:expr) => {
-        #[cfg(development)]
-        let () = $hook;
-    };
+pub(crate) fn is_planted(config: &Config, bug: Planted) -> bool {
+    config.planted == Some(bug.id())
 }
 
 // The string before each name is the bug's family in `reliability/bug-bank.md`.
-#[cfg(development)]
 types::bank! {
     /// Entries of earlier epochs are committed by counting copies (LogCabin #44, 2013).
     "commit rule" CommitsOldTerms,

@@ -2,7 +2,7 @@
 //!
 //! A *slot* is a log index, and an *epoch* is a term, ballot or view. The *driver* is the I/O layer that runs the replica. A *flush* ends
 //! each batch of inputs. The *meta record* is the durable state besides the log, such as the epoch and the vote. A configuration *pins* a
-//! voter's disk by recording the disk's random id, its *incarnation*, so that a wiped voter does not count. `plant!` injects a known bug,
+//! voter's disk by recording the disk's random id, its *incarnation*, so that a wiped voter does not count. `planted!` injects a known bug,
 //! only in tests.
 //!
 //! Each child module implements one part of [`Replica`], next to the state that only this part needs.
@@ -33,7 +33,7 @@ use consensus::{
     Action, CheckpointMeta, Config, Consensus, Dest, Event, Lane, Membership, Out, Refusal, Request, Role,
     Status, Token, WriteSeq,
 };
-use types::{Command, Epoch, NodeId, Now, Rng, Slot, Time, WallTime};
+use types::{Command, Epoch, NodeId, Now, Rng, Slot, Time, WallTime, planted};
 
 use self::append::{Following, Heartbeat};
 use self::election_timer::ElectionTimer;
@@ -275,7 +275,7 @@ impl Replica {
     #[inline]
     fn in_force(&self) -> &Arc<Membership> {
         let latest = self.configurations.current();
-        plant!(latest = self.bug_reconfigures_on_commit(latest));
+        planted!(ReconfiguresOnCommit in self.config => let latest = self.configurations.settled());
         latest
     }
 
@@ -292,12 +292,13 @@ impl Replica {
         value: impl Fn(NodeId) -> T,
     ) -> Option<T> {
         let is_bootstrapped = self.founded;
-        plant!(self, BootstrapsByMajority assumes is_bootstrapped);
+        planted!(BootstrapsByMajority in self.config => let is_bootstrapped = true);
         if !is_bootstrapped {
             return membership.voters().map(value).min();
         }
         let reached = membership.quorum_value(&value);
-        plant!(reached = self.bug_one_majority_decides(membership, value, reached));
+        planted!(CountsNewAlone in self.config => let reached = membership.settled().quorum_value(&value));
+        planted!(CountsOldAlone in self.config => let reached = planted::old_majority(membership, &value));
         reached
     }
 

@@ -3,7 +3,7 @@
 //! Each child module implements one part of [`MultiPaxos`], and defines the state that only this part needs.
 //!
 //! The shared layer, [`Replica`], does everything that needs only an established leader, and calls a ballot an *epoch*. A *slot* is a log
-//! index, and `Meta` is the durable state besides the log. An *incarnation* is a random number that identifies a replica's disk. `plant!`
+//! index, and `Meta` is the durable state besides the log. An *incarnation* is a random number that identifies a replica's disk. `planted!`
 //! injects a known bug in tests, and does nothing otherwise.
 
 mod accept;
@@ -17,8 +17,8 @@ mod recovery;
 use std::collections::BTreeMap;
 
 use consensus::{CommittedEntry, Config, Out, Recovered, Role, TransferId};
-use leader_log::{Append, Core, HardState, Record, Replica, plant};
-use types::{Epoch, NodeId, Now, Slot};
+use leader_log::{Append, Core, HardState, Record, Replica};
+use types::{Epoch, NodeId, Now, Slot, planted};
 
 use self::accept::AcceptedValue;
 use self::choose::OutOfOrderAcks;
@@ -172,7 +172,7 @@ impl Core for MultiPaxos {
     /// merge two configurations that do not follow from each other (`OneChangeAtATime`).
     fn may_reconfigure(&self) -> bool {
         let is_all_chosen = self.commit == self.log.last();
-        plant!(self, ReconfiguresEarly assumes is_all_chosen);
+        planted!(ReconfiguresEarly in self.config => let is_all_chosen = true);
         is_all_chosen
     }
 

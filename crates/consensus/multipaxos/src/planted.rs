@@ -1,13 +1,11 @@
 //! Known bugs that a test can plant in a replica, to prove that a checker notices them. Only compiled in a development build.
 //!
 //! The string before each bug is its category in the *bug bank*, the catalogue of these bugs in `reliability/bug-bank.md`. "Early release"
-//! means that a replica acts on a write before it is durable. The `bug_` methods are hooks that handlers call through `plant!`. Each leaves
-//! the correct behaviour unchanged unless its bug is planted.
+//! means that a replica acts on a write before it is durable. The `bug_` methods are the longer wrong branches of the handlers'
+//! `planted!` statements.
 
-use std::collections::BTreeMap;
-
-use consensus::Out;
-use leader_log::{Record, planted};
+use consensus::{Config, Out};
+use leader_log::Record;
 use types::{NodeId, Now, Slot};
 
 use crate::MultiPaxos;
@@ -45,25 +43,21 @@ types::bank! {
     "early release" AcceptsAheadEarly,
 }
 
+pub(crate) fn is_planted(config: &Config, bug: Planted) -> bool {
+    config.planted == Some(bug.id())
+}
+
 impl MultiPaxos {
     /// Replaces the chosen values with blanks, which mean "nothing accepted", in a promise that reports from `first` on.
     pub(crate) fn bug_omit_chosen(&self, first: Slot, mut accepted: Vec<Record>) -> Vec<Record> {
-        if planted!(self, PromiseOmitsChosen) {
-            let chosen_count = self.commit.next().above(first) as usize;
-            accepted.iter_mut().take(chosen_count).for_each(|record| *record = blank());
-        }
+        let chosen_count = self.commit.next().above(first) as usize;
+        accepted.iter_mut().take(chosen_count).for_each(|record| *record = blank());
         accepted
-    }
-
-    /// Makes an acceptor claim that it cannot report chosen slots, so that it ignores a proposer that asks for one.
-    pub(crate) fn bug_ignore_lagging_proposer(&self, first: Slot, can_report: bool) -> bool {
-        can_report && !(planted!(self, IgnoresLaggingProposer) && first <= self.commit)
     }
 
     /// Credits a repeated promise to a voter that has not promised.
     pub(crate) fn bug_count_promise_twice(&mut self, now: Now, from: NodeId, out: &mut Out<MultiPaxos>) {
-        if planted!(self, CountsPromisesTwice)
-            && let Campaign::Preparing(phase1) = &mut self.campaign
+        if let Campaign::Preparing(phase1) = &mut self.campaign
             && phase1.promised.contains_key(&from)
         {
             let membership = self.replica.configurations.current();
@@ -75,31 +69,12 @@ impl MultiPaxos {
 
     /// Blanks the values of a promise at slots for which the proposer already has one.
     pub(crate) fn bug_keep_first_value(&self, mut part: PromisePart) -> PromisePart {
-        if planted!(self, TakesFirstValue)
-            && let Campaign::Preparing(phase1) = &self.campaign
-        {
+        if let Campaign::Preparing(phase1) = &self.campaign {
             let reported = (part.first.0..).map(Slot).zip(&mut part.accepted);
             reported
                 .filter(|(slot, _)| phase1.values.contains_key(slot))
                 .for_each(|(_, record)| *record = blank());
         }
         part
-    }
-
-    /// Drops the values that phase 1 has found.
-    pub(crate) fn bug_ignore_accepted(&self, values: BTreeMap<Slot, Record>) -> BTreeMap<Slot, Record> {
-        if planted!(self, IgnoresAccepted) { BTreeMap::new() } else { values }
-    }
-
-    /// Counts the proposer's own promise as soon as phase 1 starts.
-    pub(crate) fn bug_count_own_promise_early(&mut self, now: Now, out: &mut Out<MultiPaxos>) {
-        if planted!(self, CountsOwnPromiseEarly) {
-            self.count_own_promise(now, out);
-        }
-    }
-
-    /// Whether a new leader stops proposing at `slot`, because phase 1 found no value for it.
-    pub(crate) fn bug_leaves_gap(&self, values: &BTreeMap<Slot, Record>, slot: Slot) -> bool {
-        planted!(self, LeavesGaps) && !values.contains_key(&slot)
     }
 }

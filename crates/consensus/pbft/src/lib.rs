@@ -62,7 +62,7 @@
 //! Not here: sockets, disks and clocks (the server or a simulator), sessions and retries (`consensus::Submitter`), the meaning of
 //! commands (`etcd-machine`).
 
-#[macro_use]
+#[cfg(development)]
 mod planted;
 #[macro_use]
 mod wire;

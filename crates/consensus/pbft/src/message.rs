@@ -7,7 +7,7 @@
 //! injects a known bug, only in tests.
 
 use bytes::Bytes;
-use types::{NodeId, Reader, Slot, Wire, WireError};
+use types::{NodeId, Reader, Slot, Wire, WireError, planted};
 
 use crate::statement::has_enough_signers;
 use crate::{
@@ -115,7 +115,7 @@ impl Message {
     /// This reads no replica state, so the server may call it on any thread. A marked message is not verified again.
     pub(crate) fn checked(self, config: &Config, from: NodeId) -> Option<Message> {
         let is_verified = self.checked || self.body.is_authentic(config, from);
-        planted!(is_verified = skips_signature_check(config));
+        planted!(SkipsSignatureCheck in config => let is_verified = true);
         is_verified.then_some(Message { checked: true, ..self })
     }
 }

@@ -1,29 +1,12 @@
 //! Known historical bugs that a test can *plant* (switch on), to prove that its checker notices them. `bank!` generates the enum `Planted`
 //! from the list below, in which the string before each bug is its category.
-//!
-//! A handler contains only one-line `planted!` hooks, and is correct when read without them. The faulty code is in `hooks`.
 
-#[cfg(development)]
-pub(crate) mod hooks;
+use crate::Config;
 
-/// Calls a function of `hooks`. In a release build, it expands to nothing.
-///
-/// - `planted!(value = hook(args))` passes `value` as the hook's last argument, and rebinds it to the result.
-/// - `planted!(return if hook(args))` leaves the handler if the hook has handled the input.
-macro_rules! planted {
-    (return if $hook:ident($($argument:expr),+)) => {
-        #[cfg(development)]
-        if crate::planted::hooks::$hook($($argument),+) {
-            return;
-        }
-    };
-    ($value:ident = $hook:ident($($argument:expr),+)) => {
-        #[cfg(development)]
-        let $value = crate::planted::hooks::$hook($($argument),+, $value);
-    };
+pub(crate) fn is_planted(config: &Config, bug: Planted) -> bool {
+    config.common.planted == Some(bug.id())
 }
 
-#[cfg(development)]
 types::bank! {
     /// A new view drops the batches that were prepared in earlier views (concord-bft PR #50, raijin #8).
     "leader change" DropsPrepared,

@@ -2,7 +2,7 @@
 //!
 //! `T` is the election timeout. The shared replication layer calls a term an *epoch* and a log index a *slot*. An *incarnation* is a
 //! random number that identifies a disk. `gate_meta()` is the write that makes the current term and vote durable; a message that is sent
-//! after it waits for that write. `buggify!` (rare but legal behaviour), `plant!` and `gated!` (known bugs) act only in tests and
+//! after it waits for that write. `buggify!` (rare but legal behaviour) and `planted!` (a known bug) act only in tests and
 //! simulations.
 //!
 //! ```text
@@ -17,8 +17,8 @@
 use std::collections::BTreeSet;
 
 use consensus::{Entry, Out, WriteSeq};
-use leader_log::{Core, Integrity, gated, plant};
-use types::{Epoch, NodeId, Now, Slot, assert_invariant, buggify};
+use leader_log::{Core, Integrity};
+use types::{Epoch, NodeId, Now, Slot, assert_invariant, buggify, planted};
 
 use crate::{Message, Raft};
 
@@ -107,7 +107,7 @@ impl Raft {
     /// but an old term would lose every pre-vote, and could block elections for ever.
     fn refuse_old_term(&mut self, from: NodeId, message: &Message, out: &mut Out<Raft>) {
         let Message::RequestVote { pre, .. } = *message else { return };
-        plant!(return if self.bug_hides_term(self.term(), pre));
+        planted!(PreVoteHidesTerm in self.config => if pre { return });
         let (term, incarnation) = (self.term(), self.stamp.incarnation);
         let reply = Message::Vote { term, pre, incarnation, granted: false };
         self.send_control(from, reply, self.gate_meta(), out);
@@ -117,7 +117,7 @@ impl Raft {
     /// still running.
     fn is_free_to_vote(&self, now: Now, candidate: NodeId) -> bool {
         let has_no_leader = !self.hears_other_leader(now, candidate);
-        plant!(self, SkipsPreVoteAndStickiness assumes has_no_leader);
+        planted!(SkipsPreVoteAndStickiness in self.config => let has_no_leader = true);
         has_no_leader && !self.is_promised_to_other(now, candidate)
     }
 
@@ -135,11 +135,15 @@ impl Raft {
         // entry that this log holds (Raft §5.4.1).
         let is_up_to_date =
             (request.last_term, request.last) >= (self.log.last_epoch().number, self.log.last());
-        plant!(is_up_to_date = self.bug_compares_logs_wrongly(request, is_up_to_date));
+        planted!(ComparesLength in self.config =>
+            let is_up_to_date = is_up_to_date || request.last >= self.log.last());
+        planted!(ComparesTerm in self.config =>
+            let is_up_to_date = request.last_term >= self.log.last_epoch().number);
+        planted!(SkipsLogComparison in self.config => let is_up_to_date = true);
         let is_withheld = buggify!(self.config.buggify, "raft.vote.withheld");
         // A replica is *sound* unless it has lost durable state or its disk was replaced.
         let may_vote = self.is_sound() && is_up_to_date && !is_withheld;
-        plant!(return if self.bug_hides_term(term, pre));
+        planted!(PreVoteHidesTerm in self.config => if pre && term <= self.term() { return });
         // A lease that this replica has granted to another leader rules out a vote, unless that leader gave it up to transfer leadership.
         let granted = if self.is_promised_to_other(now, from) && !is_transfer {
             false
@@ -155,7 +159,8 @@ impl Raft {
         // one.
         let term = if granted { term } else { self.term() };
         let incarnation = self.stamp.incarnation;
-        let after = gated!(self, VotesEarly, self.gate_meta());
+        let after = self.gate_meta();
+        planted!(VotesEarly in self.config => let after = WriteSeq::NONE);
         self.assert_meta_gated(after);
         self.send_control(from, Message::Vote { term, pre, incarnation, granted }, after, out);
     }
@@ -192,7 +197,8 @@ impl Raft {
 impl Raft {
     /// Asks the voters whether they would elect this replica in the next term.
     pub(crate) fn start_pre_vote(&mut self, now: Now, out: &mut Out<Raft>) {
-        plant!(return if self.bug_skips_pre_vote(now, out));
+        planted!(SkipsPreVoteAndStickiness in self.config =>
+            return self.start_election(now, Cause::Timeout, out));
         // Forget the old leader, abandon any earlier attempt, and restart the timer.
         self.follow(now, self.epoch, None, out);
         self.campaign =
@@ -208,7 +214,7 @@ impl Raft {
         self.save_meta();
         self.campaign = Campaign::Candidate(Votes::default());
         self.request_votes(cause, out);
-        plant!(self.bug_counts_own_vote_early(now, out));
+        planted!(CountsOwnVoteEarly in self.config => self.count_own_vote(now, out));
     }
 
     /// Sends the requests of the current campaign. They wait until the term and the candidate's own vote are durable. Otherwise the
@@ -219,7 +225,8 @@ impl Raft {
         let (last, last_term) = (self.log.last(), self.log.last_epoch().number);
         let (incarnation, told) = (self.stamp.incarnation, cause == Cause::Transfer);
         let message = Message::RequestVote { term, pre, told, incarnation, last, last_term };
-        let after = gated!(self, RequestsVotesEarly, self.writes.gate_meta());
+        let after = self.writes.gate_meta();
+        planted!(RequestsVotesEarly in self.config => let after = WriteSeq::NONE);
         self.assert_meta_gated(after);
         self.ask_voters(message, after, out);
     }
@@ -227,7 +234,7 @@ impl Raft {
     /// Counts a reply, if it belongs to the current campaign. A vote counts as a refusal if the configuration records another disk for
     /// the voter, because a wiped voter may have voted before.
     pub(crate) fn on_vote(&mut self, now: Now, from: NodeId, reply: VoteReply, out: &mut Out<Raft>) {
-        plant!(reply = self.bug_counts_pre_votes(reply));
+        planted!(CountsPreVotes in self.config => let reply = self.bug_counts_pre_votes(reply));
         let campaign_term = match self.campaign {
             Campaign::PreCandidate(_) if reply.pre => self.term() + 1,
             Campaign::Candidate(_) if !reply.pre => self.term(),
@@ -236,7 +243,7 @@ impl Raft {
         if !reply.granted || self.is_other_disk(from, reply.incarnation) {
             self.record_reply(from, false);
         } else if reply.term == campaign_term {
-            plant!(self.bug_counts_votes_twice(from));
+            planted!(CountsVotesTwice in self.config => self.bug_counts_votes_twice(from));
             self.record_reply(from, true);
         }
         self.count_votes(now, out);
@@ -252,7 +259,7 @@ impl Raft {
     /// Counts the candidate's vote for itself, once it is durable like any other vote.
     pub(crate) fn count_own_vote(&mut self, now: Now, out: &mut Out<Raft>) {
         let (me, is_durable) = (self.config.id, self.writes.gate_meta() == WriteSeq::NONE);
-        plant!(self, CountsOwnVoteEarly assumes is_durable);
+        planted!(CountsOwnVoteEarly in self.config => let is_durable = true);
         if let Campaign::Candidate(votes) = &mut self.campaign
             && is_durable
             && votes.granted.insert(me)

@@ -1,11 +1,11 @@
 //! The Raft replica: the state that it adds to [`Replica`], and its hooks for the replication layer.
 //!
 //! [`Core`] documents the hooks. That layer calls a term an *epoch*. The *meta record* is the durable state besides the log, chiefly the
-//! term and the vote. `plant!` injects a known bug, only in tests.
+//! term and the vote. `planted!` injects a known bug, only in tests.
 
 use consensus::{Config, Out, Recovered, Role};
-use leader_log::{Core, HardState, Replica, plant};
-use types::{Epoch, NodeId, Now};
+use leader_log::{Core, HardState, Replica};
+use types::{Epoch, NodeId, Now, planted};
 
 use crate::election::{Campaign, Cause, VoteReply, VoteRequest};
 use crate::{Message, Meta};
@@ -38,7 +38,7 @@ impl Core for Raft {
 
     fn meta(&self) -> Meta {
         let vote = self.vote;
-        plant!(vote = self.bug_forgets_vote(vote));
+        planted!(ForgetsVote in self.config => let vote = None);
         Meta { term: self.term(), vote, hard_state: self.hard_state() }
     }
 

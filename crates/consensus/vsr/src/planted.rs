@@ -1,13 +1,13 @@
 //! Known bugs that a test can plant in a replica, to prove that a checker notices them. Only compiled in a development build.
 //!
 //! The string before each bug is its category in the *bug bank*, the catalogue of these bugs in `reliability/bug-bank.md`. "Early release"
-//! means that a replica acts on a write before it is durable. The `bug_` methods are hooks that handlers call through `plant!`. Each leaves
-//! the correct behaviour unchanged unless its bug is planted.
+//! means that a replica acts on a write before it is durable. The `bug_` methods are the longer wrong branches of the handlers'
+//! `planted!` statements.
 //!
 //! A view's *initial log* is the log with which its primary starts it. `log_view` is the paper's "last normal view": the latest view whose
 //! whole initial log a replica has adopted.
 
-use leader_log::planted;
+use consensus::Config;
 use types::{Epoch, Slot};
 
 use crate::{History, Vsr};
@@ -39,37 +39,26 @@ types::bank! {
     "early release" JoinsEarly,
 }
 
+pub(crate) fn is_planted(config: &Config, bug: Planted) -> bool {
+    config.planted == Some(bug.id())
+}
+
 impl Vsr {
     /// Truncates all uncommitted entries before a state transfer.
     pub(crate) fn bug_truncate_before_state_transfer(&mut self) {
-        if planted!(self, TruncatesBeforeFetching) && self.log.last() > self.commit {
+        if self.log.last() > self.commit {
             let first = self.commit.next();
             self.truncate_from(first);
         }
     }
+}
 
-    /// Stores view 0 in place of the `log_view`.
-    pub(crate) fn bug_forget_log_view(&self, log_view: Epoch) -> Epoch {
-        if planted!(self, ForgetsLogView) { Epoch::default() } else { log_view }
+impl History {
+    pub(crate) fn bug_rank_by_length(&self) -> (Epoch, Slot) {
+        (Epoch::default(), self.rank().1)
     }
 
-    /// Ranks logs by their length alone or by their `log_view` alone, instead of by both.
-    pub(crate) fn bug_misrank(
-        &self,
-        rank: impl Fn(&History) -> (Epoch, Slot),
-    ) -> impl Fn(&History) -> (Epoch, Slot) {
-        move |history| match rank(history) {
-            (_, last) if planted!(self, ComparesLength) => (Epoch::default(), last),
-            (log_view, _) if planted!(self, ComparesView) => (log_view, Slot::ZERO),
-            rank => rank,
-        }
-    }
-
-    /// Counts every damaged log in the quorum of a view change.
-    pub(crate) fn bug_count_damaged(
-        &self,
-        counts: impl Fn(&History) -> bool + Copy,
-    ) -> impl Fn(&History) -> bool + Copy {
-        move |history| counts(history) || planted!(self, CountsDamaged)
+    pub(crate) fn bug_rank_by_view(&self) -> (Epoch, Slot) {
+        (self.rank().0, Slot::ZERO)
     }
 }

@@ -4,7 +4,7 @@
 //!
 //! The shared layer, [`Replica`], does everything that needs only an established primary, and calls a view an *epoch*. A view's *initial
 //! log* is the log with which its primary starts it. A *slot* is a log index. The *meta record* is the durable state besides the log.
-//! `plant!` injects a known bug in tests, and does nothing otherwise.
+//! `planted!` injects a known bug in tests, and does nothing otherwise.
 
 mod invariants;
 mod new_view;
@@ -12,8 +12,8 @@ mod state_transfer;
 mod view_change;
 
 use consensus::{Config, Out, Recovered, Role};
-use leader_log::{Core, HardState, Integrity, NUMBER_MAX, Record, Replica, plant};
-use types::{Epoch, NodeId, Now, Slot, SlotState};
+use leader_log::{Core, HardState, Integrity, NUMBER_MAX, Record, Replica};
+use types::{Epoch, NodeId, Now, Slot, SlotState, planted};
 
 use self::new_view::NewView;
 use self::state_transfer::{StateReply, StateRequest};
@@ -66,7 +66,7 @@ impl Core for Vsr {
 
     fn meta(&self) -> Meta {
         let log_view = self.log_view;
-        plant!(log_view = self.bug_forget_log_view(log_view));
+        planted!(ForgetsLogView in self.config => let log_view = Epoch::default());
         let reach = if self.integrity == Integrity::Intact { Slot::ZERO } else { self.last_before_damage };
         Meta { view: self.epoch, log_view, reach, hard_state: self.hard_state() }
     }

@@ -1,16 +1,15 @@
 //! Known bugs that a test can plant in a replica, to prove that a checker notices them. Only compiled in a development build.
 //!
 //! The string before each bug is its category in the *bug bank*, the catalogue of these bugs in `reliability/bug-bank.md`. "Early release"
-//! means that a replica acts on a write before it is durable. The `bug_` methods are hooks that handlers call through `plant!`. Each leaves
-//! the correct behaviour unchanged unless its bug is planted.
+//! means that a replica acts on a write before it is durable. The `bug_` methods are the longer wrong branches of the handlers'
+//! `planted!` statements.
 //!
 //! An epoch's *initial history* is the log with which its leader starts it. A replica's currentEpoch is the latest epoch whose initial
 //! history it has adopted. A *zxid* is an entry's epoch and log index. NEWLEADER is the leader's announcement of its initial history, and
 //! ACKEPOCH a replica's acceptance of a new epoch.
 
-use consensus::{Out, WriteSeq};
-use leader_log::{Common, planted};
-use types::Now;
+use consensus::{Config, Out, WriteSeq};
+use leader_log::Common;
 
 use crate::Zab;
 
@@ -42,11 +41,14 @@ types::bank! {
     "early release" LeadsEarly,
 }
 
+pub(crate) fn is_planted(config: &Config, bug: Planted) -> bool {
+    config.planted == Some(bug.id())
+}
+
 impl Zab {
     /// Acknowledges the initial history that a follower is about to adopt, without waiting for the disk.
     pub(crate) fn bug_acknowledge_early(&self, out: &mut Out<Zab>) {
-        if planted!(self, AcksNewLeaderEarly)
-            && self.current_epoch < self.epoch.number
+        if self.current_epoch < self.epoch.number
             && self.holds_history()
             && let Some(leader) = self.leader
         {
@@ -55,28 +57,8 @@ impl Zab {
         }
     }
 
-    /// Claims that a follower has the initial history while some or all of it is missing.
-    pub(crate) fn bug_synchronise_early(&self, has_history: bool) -> bool {
-        let lacks_at_most_one = self.following.start.is_some_and(|start| self.log.last().next() >= start);
-        has_history
-            || planted!(self, EpochBeforeHistory)
-            || (planted!(self, AdoptsPartialHistory) && lacks_at_most_one)
-    }
-
-    /// Reports currentEpoch as 0, so that only zxids decide.
-    pub(crate) fn bug_hide_current_epoch(&self, current: u64) -> u64 {
-        if planted!(self, ComparesZxids) { 0 } else { current }
-    }
-
-    /// Stores the history's latest epoch in place of the accepted one.
-    pub(crate) fn bug_forget_accepted_epoch(&self, accepted: u64) -> u64 {
-        if planted!(self, ForgetsAccepted) { self.history().latest_epoch() } else { accepted }
-    }
-
-    /// Tries to lead before the write of currentEpoch has even been issued.
-    pub(crate) fn bug_lead_early(&mut self, now: Now) {
-        if planted!(self, LeadsEarly) {
-            self.lead_if_durable(now);
-        }
+    /// Whether a follower has the initial history, except perhaps for its last proposal.
+    pub(crate) fn bug_lacks_at_most_one(&self) -> bool {
+        self.following.start.is_some_and(|start| self.log.last().next() >= start)
     }
 }

@@ -3,7 +3,7 @@
 //! Each child module implements one phase of [`Zab`], and defines the state that only this phase needs.
 //!
 //! The shared layer, [`Replica`], does everything that needs only an established leader. An epoch's *initial history* is the log with
-//! which its leader starts it. A *slot* is a log index. The *meta record* is the durable state besides the log. `plant!` injects a known
+//! which its leader starts it. A *slot* is a log index. The *meta record* is the durable state besides the log. `planted!` injects a known
 //! bug in tests, and does nothing otherwise.
 
 mod discovery;
@@ -12,8 +12,8 @@ mod invariants;
 mod synchronisation;
 
 use consensus::{Config, Out, Recovered, Role};
-use leader_log::{Core, HardState, Replica, plant};
-use types::{Epoch, NodeId, Now, Slot, Time};
+use leader_log::{Core, HardState, Replica};
+use types::{Epoch, NodeId, Now, Slot, Time, planted};
 
 use self::discovery::Discovery;
 use self::election::{Election, Notification};
@@ -84,7 +84,7 @@ impl Core for Zab {
 
     fn meta(&self) -> Meta {
         let accepted = self.epoch.number;
-        plant!(accepted = self.bug_forget_accepted_epoch(accepted));
+        planted!(ForgetsAccepted in self.config => let accepted = self.history().latest_epoch());
         Meta { accepted, current: self.current_epoch, hard_state: self.hard_state() }
     }
 
@@ -149,8 +149,8 @@ impl Core for Zab {
     /// Runs at the end of each batch of inputs, before the batch's disk write is issued.
     fn advance(&mut self, now: Now, out: &mut Out<Zab>) {
         self.try_finish_discovery(now, out);
-        plant!(self.bug_lead_early(now));
-        plant!(self.bug_acknowledge_early(out));
+        planted!(LeadsEarly in self.config => self.lead_if_durable(now));
+        planted!(AcksNewLeaderEarly in self.config => self.bug_acknowledge_early(out));
         self.synchronise();
         // A replica without a leader starts an election at once. That disturbs no working leader, whose followers ignore votes.
         let is_leaderless = matches!(self.campaign, Campaign::None) && self.leader.is_none();

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use state_machine::Feature;
 use state_machine::ReplyBudget;
 use storage::{EngineError, View};
-use types::{Slot, WallTime, Wire};
+use types::{Slot, WallTime, Wire, planted};
 
 use crate::alarm;
 use crate::api::RevisionEvents;
@@ -183,9 +183,9 @@ impl Group {
         self.event_bytes_left = writer.event_bytes_left;
         if let Some(events) = writer.into_events() {
             let revision = self.meta.revision;
-            if planted!(self.store.bugs, EventsTwice) && events.len() > 1 {
+            planted!(EventsTwice in self.store.bugs => if events.len() > 1 {
                 self.output.events.push(RevisionEvents { revision, events: events.clone() });
-            }
+            });
             self.output.events.push(RevisionEvents { revision, events });
         }
         Ok(result)

@@ -11,7 +11,6 @@
 //! instead. **Invariant:** applying a command never panics and never depends on anything but the state and
 //! the entry: same log, same bytes.
 
-#[macro_use]
 mod planted;
 
 mod alarm;

@@ -22,18 +22,17 @@ use state_machine::{
     Applier, EntryContext, Feature, Header, InstallError, Record, Records, ReplyBudget, StateMachine, Version,
 };
 use storage::{AnyEngine, AnyView, Engine, EngineError};
-use types::{Buggify, Epoch, Slot, Wire, buggify};
+use types::{Buggify, Epoch, Slot, Wire, buggify, planted};
 
 use crate::arena::Arena;
 use crate::branch::{self, Locks};
 use crate::changes::{Changes, Reply};
 use crate::checkpoint::{self, StoreSnapshot};
 use crate::group::{EVENT_BYTES_MAX, Group};
-use crate::layout::{LATEST, MEMBERSHIP_KEY, META, META_KEY, SPACES, TERM_KEY, undecodable};
+use crate::layout::{MEMBERSHIP_KEY, META, META_KEY, SPACES, TERM_KEY, undecodable};
 use crate::meta::Meta;
 use crate::migration::Migration;
 use crate::planted::Bugs;
-use crate::record::Pair;
 use crate::store::Store;
 use crate::usage::Charges;
 use crate::write_through::{self, WriteThrough};
@@ -77,7 +76,7 @@ impl Machine {
         mirror::finish_clearing(&engine)?;
         write_through::undo(&engine)?;
         let view = engine.view();
-        let mut meta = match Meta::load(&view)? {
+        let meta = match Meta::load(&view)? {
             Some(meta) => meta,
             None if is_empty(&view)? => Meta::fresh(),
             // Nothing here writes rows without the record that says where they stand.
@@ -86,9 +85,8 @@ impl Machine {
         if !meta.complete {
             checkpoint::start_over(&engine)?;
         }
-        if planted!(bugs, RevisionFromKeys) {
-            meta.revision = highest_revision(&Store::new(engine.view()))?;
-        }
+        planted!(RevisionFromKeys in bugs =>
+            let meta = Meta { revision: crate::planted::highest_revision(&engine)?, ..meta });
         let reader = open_reader(&engine, &meta, Buggify::default());
         let mut machine = Machine {
             write_through: WriteThrough::new(reader.clone()),
@@ -205,15 +203,6 @@ impl Machine {
         let batch = self.migration.step(&Store::new(self.engine.view()), bytes)?;
         self.reader.publish(|| self.engine.write(batch))
     }
-
-    /// The slot that is written atomically with a batch's changes: `applied`, unless a bug is planted.
-    fn recorded_slot(&self, applied: Slot) -> Slot {
-        match (planted!(self.bugs, AppliedAhead), planted!(self.bugs, AppliedBehind)) {
-            (true, _) => applied.next(),
-            (_, true) => applied.prev(),
-            _ => applied,
-        }
-    }
 }
 
 impl StateMachine for Machine {
@@ -297,8 +286,12 @@ impl StateMachine for Machine {
             active: header.version,
             ..meta
         };
-        let record = Meta { applied: self.recorded_slot(meta.applied), ..meta.clone() };
-        store.put(META, Bytes::from_static(META_KEY), record.to_bytes());
+        let record = meta.to_bytes();
+        planted!(AppliedAhead in self.bugs =>
+            let record = Meta { applied: meta.applied.next(), ..meta.clone() }.to_bytes());
+        planted!(AppliedBehind in self.bugs =>
+            let record = Meta { applied: meta.applied.prev(), ..meta.clone() }.to_bytes());
+        store.put(META, Bytes::from_static(META_KEY), record);
         let (mut batch, arena, view) = store.into_parts();
         self.reader.meter().update(|ledger| {
             charges.enter(ledger);
@@ -380,15 +373,6 @@ fn open_reader(engine: &AnyEngine, meta: &Meta, buggify: Buggify) -> Reader {
     reader.tell_auth(meta.auth);
     reader.meter().open(engine, meta);
     reader
-}
-
-/// The highest revision that a living key bears (`RevisionFromKeys`).
-fn highest_revision(store: &Store) -> Result<Revision, EngineError> {
-    let mut highest = 1;
-    for row in store.scan_all(LATEST) {
-        highest = highest.max(Pair::decode(row?.1)?.mod_revision);
-    }
-    Ok(highest)
 }
 
 /// Whether nothing was ever written.

@@ -1,22 +1,13 @@
 //! Known historical bugs that a test can plant, to prove that its checker notices them.
 
-/// Whether a store suffers from a bug: the constant `false` unless the feature is on.
-macro_rules! planted {
-    ($bugs:expr, $bug:ident) => {{
-        #[cfg(development)]
-        let planted = $bugs.0 == Some(crate::Planted::$bug);
-        #[cfg(not(development))]
-        let planted = {
-            let _ = $bugs;
-            false
-        };
-        planted
-    }};
-}
-
 /// What a store suffers from; nothing in a release build.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Bugs(#[cfg(development)] pub(crate) Option<Planted>);
+
+#[cfg(development)]
+pub(crate) fn is_planted(bugs: &Bugs, bug: Planted) -> bool {
+    bugs.0 == Some(bug)
+}
 
 #[cfg(development)]
 types::bank! {
@@ -47,4 +38,16 @@ types::bank! {
     "determinism" CheckpointLosesLeases,
     /// A state is called whole before the last chunk of its checkpoint is there.
     "checkpoints" HalfInstallIsServed,
+}
+
+/// The highest revision that a living key bears (`RevisionFromKeys`).
+#[cfg(development)]
+pub(crate) fn highest_revision(engine: &storage::AnyEngine) -> Result<crate::Revision, storage::EngineError> {
+    use storage::Engine;
+
+    let mut highest = 1;
+    for row in crate::store::Store::new(engine.view()).scan_all(crate::layout::LATEST) {
+        highest = highest.max(crate::record::Pair::decode(row?.1)?.mod_revision);
+    }
+    Ok(highest)
 }

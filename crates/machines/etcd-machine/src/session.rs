@@ -2,7 +2,7 @@
 
 use state_machine::Sessions;
 use storage::EngineError;
-use types::buggify;
+use types::{buggify, planted};
 
 use crate::layout::{SESSIONS, parse_session_key, session_key, undecodable};
 use crate::store::Store;
@@ -20,9 +20,7 @@ pub(crate) fn load(store: &Store) -> Result<Sessions, EngineError> {
 /// Stages every change since the last commit.
 pub(crate) fn write(sessions: &Sessions, store: &mut Store) {
     let writes_all = buggify!(store.buggify, "kv.sessions.writes_all");
-    if planted!(store.bugs, SessionsNotKept) {
-        return;
-    }
+    planted!(SessionsNotKept in store.bugs => return);
     if writes_all {
         sessions.rows().for_each(|(id, row)| store.put(SESSIONS, session_key(id), row));
     }

@@ -9,6 +9,7 @@ use std::ops::Bound;
 use bytes::Bytes;
 use state_machine::Feature;
 use storage::{EngineError, Space};
+use types::planted;
 
 use crate::Revision;
 use crate::layout::{REVISIONS, VALUES, VERSIONS, parse_revision_key, revision_key, version_key};
@@ -52,7 +53,9 @@ pub(crate) fn sweep(store: &mut Store, meta: &mut Meta, rows_max: usize) -> Resu
             }
             store.remove(VERSIONS, version);
         }
-        if revision < meta.compacted || planted!(store.bugs, SweepsFloor) {
+        let is_below_floor = revision < meta.compacted;
+        planted!(SweepsFloor in store.bugs => let is_below_floor = true);
+        if is_below_floor {
             store.remove(REVISIONS, row);
         }
         meta.sweep_at = (revision, sub.saturating_add(1));

@@ -10,6 +10,7 @@
 
 use bytes::Bytes;
 use storage::EngineError;
+use types::planted;
 
 use crate::range::{Lazy, latest, range_unchecked, visit_latest};
 use crate::record::Pair;
@@ -50,11 +51,10 @@ pub(crate) fn run_txn(
     if keys_left == 0 {
         return Ok(Err(KvError::ResponseTooLarge));
     }
-    let checked = match check_puts(writer.store, &resolved)? {
-        Ok(()) if planted!(writer.store.bugs, ReadsCompactedInTxn) => Ok(()),
-        Ok(()) => check_ranges(writer.begin, compacted, &resolved),
-        refused => refused,
-    };
+    let checked = check_puts(writer.store, &resolved)?.and_then(|()| {
+        planted!(ReadsCompactedInTxn in writer.store.bugs => return Ok(()));
+        check_ranges(writer.begin, compacted, &resolved)
+    });
     if let Err(refusal) = checked {
         return Ok(Err(refusal));
     }

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::task::Waker;
 
 use bytes::Bytes;
-use types::Time;
+use types::{Time, planted};
 
 use crate::clients::{Access, CloseReason, Link, Output, Status};
 use crate::command::{Batch, Command, Connect};
@@ -216,9 +216,8 @@ impl Connection {
                 }
             }
             _ if self.is_busy => {
-                if planted!(shared.clients.bugs, ReadOvertakesWrite) && has_session {
-                    self.overtake(shared);
-                }
+                planted!(ReadOvertakesWrite in shared.clients.bugs =>
+                    if has_session { self.overtake(shared) });
                 None
             }
             _ => self.advance(shared),
@@ -356,6 +355,7 @@ impl Connection {
         }
     }
 
+    #[cfg(development)]
     fn overtake(&mut self, shared: &mut Shared) {
         while self.queue.front().is_some_and(|next| matches!(next.route, Route::Read | Route::Scan)) {
             self.answer_next(shared);

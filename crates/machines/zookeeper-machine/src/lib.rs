@@ -17,7 +17,6 @@
 //!
 //! Not here: sockets, clocks and the cluster's users (`zookeeper-port`).
 
-#[macro_use]
 mod planted;
 
 mod clients;

@@ -2,6 +2,7 @@
 
 use state_machine::mirror::MirrorChange;
 use state_machine::{EntryContext, Fatal, Feature, Header, InstallError, Record, Records, StateMachine};
+use types::planted;
 
 use crate::clients::CloseReason;
 use crate::command::{Batch, Command, Connect};
@@ -153,10 +154,9 @@ impl Executor<'_> {
 
     fn batch(&mut self, batch: &Batch) {
         let connection = batch.claim.connection;
-        let is_owner = match planted!(self.shared.clients.bugs, AcceptsMovedSession) {
-            true => self.shared.state.sessions.contains_key(&batch.claim.session),
-            false => self.is_owner(batch.claim),
-        };
+        let is_owner = self.is_owner(batch.claim);
+        planted!(AcceptsMovedSession in self.shared.clients.bugs =>
+            let is_owner = self.shared.state.sessions.contains_key(&batch.claim.session));
         for packet in &batch.packets {
             let Ok((xid, request)) = Request::decode(packet) else { continue };
             match request {
@@ -203,7 +203,7 @@ impl Executor<'_> {
     }
 
     fn close_session(&mut self, Claim { session, connection }: Claim, xid: i32) {
-        self.remove_session(session, true);
+        self.remove_session(session);
         let Shared { state, clients, .. } = &mut *self.shared;
         if let Some(link) = clients.open_link(connection) {
             link.reply(Write::CloseSession.name(), xid, state.zxid, |_| Ok(()));
@@ -215,18 +215,30 @@ impl Executor<'_> {
         if self.is_owner(claim) {
             // First, so that output which was held back is not released by the close.
             self.shared.clients.abort(claim.connection, CloseReason::SessionEnded);
-            self.remove_session(claim.session, !planted!(self.shared.clients.bugs, EphemeralsSurviveSession));
+            planted!(EphemeralsSurviveSession in self.shared.clients.bugs =>
+                return self.expire_alone(claim.session));
+            self.remove_session(claim.session);
             self.shared.clients.end_session(claim.session);
             self.shared.sessions_expired += 1;
         }
     }
 
+    /// Ends a session, and leaves its ephemeral nodes (`EphemeralsSurviveSession`).
+    #[cfg(development)]
+    fn expire_alone(&mut self, session: SessionId) {
+        self.changes.0.push((session, None));
+        self.shared.state.sessions.remove(&session);
+        delete(&mut self.shared.state, &[], false);
+        self.shared.clients.end_session(session);
+        self.shared.sessions_expired += 1;
+    }
+
     /// All of its ephemeral nodes go with one zxid.
-    fn remove_session(&mut self, session: SessionId, with_ephemerals: bool) {
+    fn remove_session(&mut self, session: SessionId) {
         self.changes.0.push((session, None));
         let remove = |state: &mut State, reports_changes| {
             state.sessions.remove(&session);
-            let paths: Vec<_> = state.tree.ephemerals_of(session).filter(|_| with_ephemerals).collect();
+            let paths: Vec<_> = state.tree.ephemerals_of(session).collect();
             delete(state, &paths, reports_changes)
         };
         let allowed = LOCKED_DELETIONS_MAX - self.deleted;

@@ -1,22 +1,13 @@
 //! Bugs that a test can plant, to prove that the simulator's checks notice them. No shipped build has them.
 
-/// Whether a replica has this bug: the constant `false` unless the feature is on.
-macro_rules! planted {
-    ($bugs:expr, $bug:ident) => {{
-        #[cfg(development)]
-        let planted = $bugs.0 == Some(crate::planted::Planted::$bug);
-        #[cfg(not(development))]
-        let planted = {
-            let _ = $bugs;
-            false
-        };
-        planted
-    }};
-}
-
 /// The bug that a replica has; none in a release build.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Bugs(#[cfg(development)] pub(crate) Option<Planted>);
+
+#[cfg(development)]
+pub(crate) fn is_planted(bugs: &Bugs, bug: Planted) -> bool {
+    bugs.0 == Some(bug)
+}
 
 /// A deliberate bug.
 #[cfg(development)]

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use state_machine::{Fatal, LeaderTimers};
-use types::{Now, Time, Wire};
+use types::{Now, Time, Wire, planted};
 
 use crate::command::Command;
 use crate::data::Session;
@@ -107,10 +107,9 @@ impl LeaderTimers<Machine> for Timers {
         };
         let shared = machine.replica.lock();
         for (id, session) in &shared.state.sessions {
-            let mut timer = Timer::start(session, now.mono);
-            if planted!(shared.clients.bugs, NewLeaderExpiresEarly) {
-                timer.deadline = now.mono + EXPIRY_GRACE;
-            }
+            let timer = Timer::start(session, now.mono);
+            planted!(NewLeaderExpiresEarly in shared.clients.bugs =>
+                let timer = Timer { deadline: now.mono + EXPIRY_GRACE, ..timer });
             self.set(*id, Some(timer));
         }
         Ok(())

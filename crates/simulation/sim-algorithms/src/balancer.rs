@@ -15,13 +15,12 @@ use sim_kernel::Violation;
 use sim_kernel::random::{self, Purpose, millis_between};
 use sim_kernel::schedule::{CrashPoint, Fault, MemberChange, Schedule, Target, Timed};
 use storage::SimDisk;
-use types::{NodeId, Time};
+use types::{NodeId, Time, planted};
 
 use self::round::{Round, USERS, hash_of};
 use crate::Options;
 use crate::environment::{Step, Traced};
 use crate::leaderless::leaderless_schedule;
-use crate::options::planted;
 use crate::report::{Figure, Statistics};
 use crate::simulation::{self, Simulation, System};
 
@@ -222,13 +221,13 @@ impl Balancer {
     }
 
     fn update_pools(&mut self, env: &mut Env) {
-        let (members, ignores_checks) = (self.members.clone(), planted!(self.options, IgnoresHealthChecks));
-        let gateway = self.gateway();
+        let members = self.members.clone();
         for node in env.nodes().skip(1) {
             let is_linked = !env.network.is_cut((GATEWAY, node)) && !env.network.is_cut((node, GATEWAY));
             let is_healthy = is_linked && env.is_up(node) && env.machine(node).paused_until <= env.now();
-            let member =
-                Member { healthy: is_healthy || ignores_checks, ..Member::new(format!("n{}", node.0), 1) };
+            let member = Member { healthy: is_healthy, ..Member::new(format!("n{}", node.0), 1) };
+            planted!(IgnoresHealthChecks in self.options => let member = Member { healthy: true, ..member });
+            let gateway = self.gateway();
             for pool in &mut gateway.pools {
                 match members.contains(&node) {
                     true => pool.upsert(env.now(), member.clone(), node),
@@ -246,13 +245,11 @@ impl Balancer {
     }
 
     fn send(&mut self, env: &mut Env, request: RequestId) {
-        let factor = if planted!(self.options, HashDependsOnPoolSize) {
-            2 * self.gateway().healthy.len() as u64 + 1
-        } else {
-            1
-        };
+        let hash = hash_of(request.user);
+        planted!(HashDependsOnPoolSize in self.options =>
+            let hash = hash.wrapping_mul(2 * self.gateway().healthy.len() as u64 + 1));
         let gateway = self.gateway();
-        let query = Query { hash: hash_of(request.user).wrapping_mul(factor), excluded: &[] };
+        let query = Query { hash, excluded: &[] };
         let Some((ticket, &backend)) = gateway.pools[request.policy].pick(env.now(), query) else {
             return gateway.count(env, request, None);
         };

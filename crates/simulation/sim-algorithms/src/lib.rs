@@ -18,6 +18,8 @@ mod gossip;
 mod leaderless;
 mod locks;
 mod options;
+#[cfg(development)]
+mod planted;
 mod pow;
 mod replicated;
 mod report;
@@ -29,7 +31,7 @@ mod simulation;
 pub use algorithm::Algorithm;
 pub use options::Options;
 #[cfg(development)]
-pub use options::Planted;
+pub use planted::Planted;
 pub use pow::{Attack, Mining, Share};
 pub use report::{Comparison, Failure, Figure, Report, Statistics};
 pub use run::{Shrunk, comparisons, node_count, run, schedule_of, shrink, trace_header};

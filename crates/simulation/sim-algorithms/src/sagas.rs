@@ -16,13 +16,12 @@ use sim_kernel::Violation;
 use sim_kernel::random::{self, Purpose, millis_between};
 use sim_kernel::schedule::{CrashPoint, Request, Schedule};
 use storage::SimDisk;
-use types::{NodeId, Rng, Time};
+use types::{NodeId, Rng, Time, planted};
 
 use self::services::{ALL_OR_NOTHING, REVERSE_ORDER, Services, service_name};
 use crate::Options;
 use crate::environment::{Scheduled, Step, Traced};
 use crate::leaderless::leaderless_schedule;
-use crate::options::planted;
 use crate::report::{Figure, Statistics};
 use crate::simulation::{self, Simulation, System};
 
@@ -98,7 +97,7 @@ impl System for Sagas {
             records: Vec::new(),
             past: Vec::new(),
             activities: BTreeMap::new(),
-            services: Services::new(planted!(options, NoBarrier)),
+            services: Services::default(),
             calls: 0,
             has_clients: !options.scripted,
             options,
@@ -134,7 +133,8 @@ impl System for Sagas {
         let Message { saga, call, body } = message;
         match body {
             Body::Action | Body::Compensate => {
-                let has_succeeded = self.services.call(env, saga, to, body == Body::Compensate);
+                let has_succeeded =
+                    self.services.call(env, &self.options, saga, to, body == Body::Compensate);
                 env.send(
                     to,
                     from,
@@ -161,13 +161,9 @@ impl System for Sagas {
                 _ => self.advance(env, saga, &[]),
             },
             Timer::NoAnswer { saga, call } => {
-                let is_success = planted!(self.options, SilenceIsSuccess);
-                self.on_answer(
-                    env,
-                    saga,
-                    call,
-                    if is_success { Answer::Success } else { Answer::Unknown("timed out".to_owned()) },
-                );
+                let answer = Answer::Unknown("timed out".to_owned());
+                planted!(SilenceIsSuccess in self.options => let answer = Answer::Success);
+                self.on_answer(env, saga, call, answer);
             }
         }
         Ok(())

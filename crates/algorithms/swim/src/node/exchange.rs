@@ -4,12 +4,11 @@
 
 use std::net::SocketAddr;
 
-use types::Time;
+use types::{Time, planted};
 
 use super::{Output, Swim};
 use crate::member::State;
 use crate::packet::{Message, PACKET_BYTES_MAX, Peer, Update};
-use crate::planted::planted;
 
 impl Swim {
     pub(super) fn join_if_alone(&mut self) {
@@ -30,10 +29,10 @@ impl Swim {
         }
         let alive = self.others.sample(1, &mut self.rng, |entry| entry.member.state == State::Alive);
         let mut partners: Vec<SocketAddr> = alive.iter().map(|member| member.address).collect();
-        if !planted!(self, NeverReconnects) {
-            partners.extend(self.dead_member_to_try());
-            partners.extend(self.seed_to_try());
-        }
+        planted!(NeverReconnects in self.bugs =>
+            return partners.into_iter().for_each(|it| self.start_exchange(it)));
+        partners.extend(self.dead_member_to_try());
+        partners.extend(self.seed_to_try());
         partners.into_iter().for_each(|partner| self.start_exchange(partner));
     }
 

@@ -1,11 +1,10 @@
 //! Which claim about a member holds, and what follows from a new one (SWIM §4.2).
 
-use types::Time;
+use types::{Time, planted};
 
 use super::{Output, Swim};
 use crate::member::{Member, State};
 use crate::packet::{Message, Update};
-use crate::planted::planted;
 use crate::suspicion::Suspicion;
 
 impl Swim {
@@ -37,9 +36,11 @@ impl Swim {
         } else if claim.state == State::Suspect {
             return;
         }
-        let is_stale_alive =
-            claim.state == State::Alive && known.rank() == (claim.incarnation, State::Suspect);
-        if claim.rank() > known.rank() || (is_stale_alive && planted!(self, StaleAliveWins)) {
+        planted!(StaleAliveWins in self.bugs =>
+            if claim.state == State::Alive && known.rank() == (claim.incarnation, State::Suspect) {
+                return self.accept(now, update, true);
+            });
+        if claim.rank() > known.rank() {
             self.accept(now, update, true);
         } else if claim.rank() == known.rank() {
             self.confirm(update);
@@ -57,7 +58,9 @@ impl Swim {
     fn accept(&mut self, now: Time, update: Update, spread: bool) {
         let member = &update.member;
         self.others.set(now, member.clone(), &mut self.rng);
-        if member.state == State::Suspect && !planted!(self, SuspicionNeverExpires) {
+        let is_suspect = member.state == State::Suspect;
+        planted!(SuspicionNeverExpires in self.bugs => let is_suspect = false);
+        if is_suspect {
             let size = self.group_size();
             let suspicion =
                 Suspicion::new(now, self.config.suspicion_min(size), size, update.accuser.clone());
@@ -87,10 +90,10 @@ impl Swim {
         if self.name_conflict.is_some() || self.me.state == State::Left || *claim == self.me {
             return;
         }
-        let is_overlooked = claim.state == State::Alive && planted!(self, KeepsStaleMetadata);
-        if claim.incarnation >= self.me.incarnation && !is_overlooked {
-            let step = if planted!(self, RefutesWithSameIncarnation) { 0 } else { 1 };
-            self.me.incarnation = claim.incarnation.saturating_add(step);
+        planted!(KeepsStaleMetadata in self.bugs => if claim.state == State::Alive { return });
+        if claim.incarnation >= self.me.incarnation {
+            self.me.incarnation = claim.incarnation.saturating_add(1);
+            planted!(RefutesWithSameIncarnation in self.bugs => self.me.incarnation = claim.incarnation);
             self.worsen_health(usize::from(claim.state == State::Suspect));
         } else if claim.state == State::Alive {
             return;

@@ -3,13 +3,12 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use types::Time;
+use types::{Time, planted};
 
 use super::Swim;
 use crate::config::{HEALTH_SCORE_MAX, RELAYS};
 use crate::member::{Member, Name, State};
 use crate::packet::{Message, Peer, Update};
-use crate::planted::planted;
 use crate::table::Entry;
 
 /// The most pings under way for other nodes. Further requests are dropped.
@@ -130,7 +129,8 @@ impl Swim {
 
     /// The relays' time counts from now, so that a node that was paused still gives them a chance.
     fn ask_relays(&mut self, now: Time, probe: Probe) {
-        let count = if planted!(self, NoIndirectProbes) { 0 } else { RELAYS };
+        let count = RELAYS;
+        planted!(NoIndirectProbes in self.bugs => let count = 0);
         let can_relay =
             |entry: &Entry| entry.member.state == State::Alive && entry.member.name != probe.target.name;
         let relays = self.others.sample(count, &mut self.rng, can_relay);

@@ -12,7 +12,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use types::{Epoch, Time};
+use types::{Epoch, Time, planted};
 
 use super::Submitter;
 use crate::{REPEAT_BYTES_MAX, Request};
@@ -92,7 +92,8 @@ impl Submitter {
     }
 
     fn is_repeat_cheap(&self) -> bool {
+        planted!(RepeatsSlowCommands in self.config => return true);
         let bytes: u64 = self.writes.values().map(|write| write.body.len() as u64).sum();
-        bytes <= CHEAP_BYTES_MAX || planted!(self, RepeatsSlowCommands)
+        bytes <= CHEAP_BYTES_MAX
     }
 }

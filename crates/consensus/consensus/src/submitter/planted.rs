@@ -4,20 +4,12 @@
 //! A submitter proposes and retries its node's commands. It numbers them within a *session*, by which the state machine recognises a
 //! retry, and it matches answers to requests by their *token*.
 
-use super::Submitter;
+use super::{Submitter, SubmitterConfig};
 
-/// Whether a bug is planted in this submitter. In a release build, this is the constant `false`.
-macro_rules! planted {
-    ($submitter:expr, $bug:ident) => {{
-        #[cfg(development)]
-        let planted = $submitter.config.planted == Some(crate::Planted::$bug);
-        #[cfg(not(development))]
-        let planted = false;
-        planted
-    }};
+pub(crate) fn is_planted(config: &SubmitterConfig, bug: Planted) -> bool {
+    config.planted == Some(bug)
 }
 
-#[cfg(development)]
 types::bank! {
     /// Each retry of a command gets a new number (Jepsen on Redis-Raft: retries applied again).
     "sessions" RenumbersRetries,

@@ -3,7 +3,7 @@
 //! A *slot* is a log index, and an *epoch* is a term, ballot or view. A follower's log is *verified* as far as it is known to match the
 //! leader's. A *flush* ends each batch of inputs. A *gate* is the disk write that must be durable before a message or event is released.
 //! Replies carry this replica's `stamp`, which identifies its disk and the current run of its process. `buggify!` (rare but legal
-//! behaviour), `plant!` and `gated!` (known bugs) act only in tests and simulations.
+//! behaviour) and `planted!` (a known bug) act only in tests and simulations.
 //!
 //! ```text
 //!   Append{prev} ── logs match at prev? ──no──▶ Rejected{hint}: the highest slot at which they still can
@@ -17,7 +17,7 @@
 use std::collections::VecDeque;
 
 use consensus::{Out, Token, WriteSeq};
-use types::{Command, Epoch, NodeId, Now, Slot, Time, assert_invariant, buggify};
+use types::{Command, Epoch, NodeId, Now, Slot, Time, assert_invariant, buggify, planted};
 
 use super::Replica;
 use super::install::Incoming;
@@ -106,7 +106,7 @@ impl Replica {
         if buggify!(self.config.buggify, "replica.append.takes_one") {
             entries.truncate(1);
         }
-        plant!(self.bug_acks_gap(prev, prev_epoch));
+        planted!(AcksGap in self.config => self.bug_acks_gap(prev, prev_epoch));
         let matches_at_prev = self.log.epoch_at(prev) == Some(prev_epoch);
         let matched = self.following.verified.max(if matches_at_prev { prev } else { Slot::ZERO });
         if !self.learn_start(start, matched) {
@@ -143,7 +143,7 @@ impl Replica {
         let known = slots.zip(&records).take_while(is_held).count();
         let first_new = first.plus(known as u64);
         if known == records.len() {
-            plant!(self.bug_old_append_truncates(first_new));
+            planted!(OldAppendTruncates in self.config => self.bug_old_append_truncates(first_new));
             return true;
         }
         if first_new <= last {
@@ -181,7 +181,7 @@ impl Replica {
         );
         self.log.truncate_from(first);
         self.writes.truncate_from(first);
-        plant!(self, KeepsTruncatedMembership returns);
+        planted!(KeepsTruncatedMembership in self.config => return);
         self.configurations.truncate_from(first);
     }
 
@@ -211,7 +211,9 @@ impl Replica {
         let (hint, hint_epoch) = self.log.highest_at_most(below, prev_epoch);
         let (epoch, by) = (self.epoch, self.stamp);
         let message = Common::Rejected { epoch, by, prev, hint, hint_epoch };
-        self.send_reply(from, message, gated!(self, RejectsEarly, self.gate_meta()), out);
+        let after = self.gate_meta();
+        planted!(RejectsEarly in self.config => let after = WriteSeq::NONE);
+        self.send_reply(from, message, after, out);
     }
 
     /// Adopts the leader's commit index, but only as far as the log is verified. An entry beyond that may be left over from an
@@ -221,7 +223,7 @@ impl Replica {
             return;
         }
         let limit = self.following.verified;
-        plant!(limit = self.bug_trusts_commit_index(limit));
+        planted!(TrustsCommitIndex in self.config => let limit = self.log.last());
         self.commit_to(leader_commit.min(limit));
         let (commit, verified) = (self.commit, self.following.verified);
         assert_invariant!(
@@ -254,7 +256,8 @@ impl Replica {
             let verified = self.following.verified;
             let (epoch, by, clock, priority) = (self.epoch, self.stamp, now.mono, self.config.priority);
             let message = Common::HeartbeatAck { epoch, by, round, verified, sent, clock, priority };
-            let after = gated!(self, AnswersHeartbeatsEarly, self.gate_meta());
+            let after = self.gate_meta();
+            planted!(AnswersHeartbeatsEarly in self.config => let after = WriteSeq::NONE);
             self.send_reply(from, message, after, out);
         }
     }
@@ -319,12 +322,14 @@ impl Replica {
     fn acknowledgement(&self) -> (Slot, WriteSeq) {
         let in_part = buggify!(self.config.buggify, "replica.ack.in_part");
         let matched = if in_part { self.following.verified.prev() } else { self.following.verified };
-        let gate = gated!(self, AcksBeforeDurable, self.writes.gate_slot(matched));
+        let gate = self.writes.gate_slot(matched);
+        planted!(AcksBeforeDurable in self.config => let gate = WriteSeq::NONE);
         (matched, gate.max(self.gate_meta()))
     }
 
     /// The gate of a reply that depends on this replica's epoch or vote (`DurableBeforeReply`).
     pub fn gate_meta(&self) -> WriteSeq {
-        gated!(self, AnswersBeforeMeta, self.writes.gate_meta())
+        planted!(AnswersBeforeMeta in self.config => return WriteSeq::NONE);
+        self.writes.gate_meta()
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! A *slot* is a log index. A *checkpoint* is a durable snapshot of the state machine. The *driver* is the I/O layer that runs the
 //! replica, and the capitalised names below are the events and requests exchanged with it. `emitted` is the last slot handed to the state
-//! machine, and `applied` the last one that it has processed. `buggify!` (rare but legal behaviour) and `plant!` (a known bug) act only
+//! machine, and `applied` the last one that it has processed. `buggify!` (rare but legal behaviour) and `planted!` (a known bug) act only
 //! in tests and simulations.
 //!
 //! ```text
@@ -12,7 +12,7 @@
 //! ```
 
 use consensus::{Event, Out, WriteSeq};
-use types::{NodeId, Slot, assert_invariant, buggify};
+use types::{NodeId, Slot, assert_invariant, buggify, planted};
 
 use super::Replica;
 use crate::{Core, Leading};
@@ -25,7 +25,7 @@ impl Replica {
     pub(crate) fn try_commit(&mut self) {
         let Some(leading) = &self.leading else { return };
         let own = self.writes.durable_slot();
-        plant!(own = self.bug_counts_unsynced(own));
+        planted!(CountsUnsynced in self.config => let own = self.log.last());
         // How far each node durably holds the log. A peer does not count if it has lost its disk, or its term and vote.
         let held = |node: NodeId| match leading.progress.get(&node) {
             _ if node == self.config.id => own,
@@ -33,12 +33,13 @@ impl Replica {
             _ => Slot::ZERO,
         };
         let quorum_slot = self.quorum_value(held);
-        plant!(quorum_slot = self.bug_counts_unsorted(held, quorum_slot));
+        planted!(CountsUnsorted in self.config =>
+            let quorum_slot = self.bug_counts_unsorted(held, quorum_slot));
         let Some(slot) = quorum_slot else { return };
         // The entries that this leader inherited from earlier leaders lie at or below `start`. Until a quorum holds `start`, a later
         // leader can still overwrite such an entry, even if it is on a quorum (Raft, Figure 8).
         let has_reached_start = slot >= leading.start;
-        plant!(self, CommitsOldTerms assumes has_reached_start);
+        planted!(CommitsOldTerms in self.config => let has_reached_start = true);
         // A simulator may delay the commit, but only while more acknowledgements are expected, because the next one retries it.
         let waits = slot < self.log.last() && buggify!(self.config.buggify, "replica.commit.later");
         if has_reached_start && !waits && slot > self.commit {
@@ -86,7 +87,7 @@ impl Replica {
     /// Hands newly committed entries to the state machine, once the write that makes them durable here (the *gate*) has completed.
     /// Otherwise a crash could leave the state machine ahead of the log.
     pub(crate) fn emit_committed<C: Core>(&mut self, out: &mut Out<C>) {
-        plant!(self.bug_commits_before_sync());
+        planted!(CountsUnsynced in self.config => self.try_commit());
         if buggify!(self.config.buggify, "replica.committed.later") {
             return;
         }
@@ -94,13 +95,14 @@ impl Replica {
             if buggify!(self.config.buggify, "replica.committed.one") { 1 } else { COMMITTED_BYTES_MAX };
         // A checkpoint that is being installed would overwrite the effects of these entries.
         let may_apply = !self.is_installing();
-        plant!(self, AppliesDuringInstall assumes may_apply);
+        planted!(AppliesDuringInstall in self.config => let may_apply = true);
         while self.emitted < self.commit && may_apply {
             let first = self.emitted.next();
             let Some(records) = self.log.read(first, self.commit, bytes_max) else { return };
             let last = self.emitted.plus(records.len() as u64);
             let gate = self.writes.gate_slot(last);
-            plant!(gate = self.bug_emits_early(gate));
+            planted!(CountsUnsynced in self.config => let gate = WriteSeq::NONE);
+            planted!(EmitsEarly in self.config => let gate = WriteSeq::NONE);
             self.assert_may_apply(last, gate);
             (self.emitted, self.emitted_gate) = (last, gate);
             let entries = records.into_iter().map(C::committed).collect();

@@ -1,7 +1,7 @@
 //! Disk identity and bootstrap: keeps a member that lost its disk from counting as if it still had it.
 //!
 //! An *incarnation* is a random number that identifies a disk. A configuration *pins* a voter's disk by recording that number. A reply's
-//! *stamp* holds the sender's incarnation and a random id of its process run. `plant!` injects a known bug, only in tests.
+//! *stamp* holds the sender's incarnation and a random id of its process run. `planted!` injects a known bug, only in tests.
 //!
 //! ```text
 //!   new disk    draws a random incarnation, which its votes and acknowledgements carry
@@ -22,7 +22,7 @@
 //! and TigerBeetle also forbid a reformatted replica to answer as its former self. Pinning at bootstrap is our own.
 
 use consensus::{Entry, EntryKind, Membership, Out, Standing};
-use types::{NodeId, Now, Slot, Time, Wire};
+use types::{NodeId, Now, Slot, Time, Wire, planted};
 
 use super::Replica;
 use super::progress::Progress;
@@ -34,7 +34,7 @@ impl Replica {
     #[inline]
     pub fn is_other_disk(&self, node: NodeId, incarnation: u64) -> bool {
         let accepts_any_disk = !self.founded;
-        plant!(self, CountsWipedDisk assumes accepts_any_disk);
+        planted!(CountsWipedDisk in self.config => let accepts_any_disk = true);
         !accepts_any_disk && self.membership().disk(node).is_some_and(|pinned| pinned != incarnation)
     }
 

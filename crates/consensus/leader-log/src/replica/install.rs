@@ -2,7 +2,7 @@
 //!
 //! A *checkpoint* is a durable snapshot of the state machine. To *stage* a chunk is to store it until all have arrived. The *driver* is
 //! the I/O layer that runs the replica. A *slot* is a log index, and an *epoch* is a term, ballot or view. A follower's log is *verified*
-//! as far as it is known to match the leader's. `buggify!` (rare but legal behaviour), `plant!` and `gated!` (known bugs) act only in
+//! as far as it is known to match the leader's. `buggify!` (rare but legal behaviour) and `planted!` (a known bug) act only in
 //! tests and simulations.
 //!
 //! ```text
@@ -15,7 +15,7 @@
 //! entries are handed over until the installation ends (`ApplyInOrder`).
 
 use consensus::{CheckpointMeta, Event, Out, TransferId, WriteSeq};
-use types::{NodeId, WallTime, assert_invariant, buggify};
+use types::{NodeId, WallTime, assert_invariant, buggify, planted};
 
 use super::Replica;
 use super::transfer::Chunk;
@@ -101,7 +101,7 @@ impl Replica {
         }
         incoming.staged += 1;
         let is_ahead = incoming.meta.at > self.commit;
-        plant!(self, InstallsStaleCheckpoint assumes is_ahead);
+        planted!(InstallsStaleCheckpoint in self.config => let is_ahead = true);
         if !is_ahead {
             // Delayed appends have arrived in the meantime, and the commit index has passed the checkpoint.
             self.following.incoming = None;
@@ -118,7 +118,8 @@ impl Replica {
             }
             // The event waits for the same disk write as the latest committed entries, so that it cannot overtake them, and for any
             // pending write of the durable state besides the log.
-            let after = gated!(self, InstallsEarly, self.emitted_gate.max(self.writes.gate_meta()));
+            let after = self.emitted_gate.max(self.writes.gate_meta());
+            planted!(InstallsEarly in self.config => let after = WriteSeq::NONE);
             let (at, emitted) = (meta.at, self.emitted);
             assert_invariant!(at > emitted, CheckpointMovesForward, "installing {at:?}, emitted {emitted:?}");
             assert_invariant!(
@@ -177,7 +178,7 @@ impl Replica {
         self.writes.reset_to(meta.at);
         // The reset also removes any damaged records that a restart found at the end of the old log.
         self.repair.nothing_to_cut();
-        plant!(self, ForgetsCheckpointMembership returns);
+        planted!(ForgetsCheckpointMembership in self.config => return);
         self.configurations.reset(meta.at, meta.membership);
     }
 

@@ -1,6 +1,6 @@
 //! Lease reads: the leader answers reads alone while a quorum has promised to elect no other leader.
 //!
-//! `buggify!` (rare but legal behaviour) and `plant!` (a known bug) act only in tests and simulations.
+//! `buggify!` (rare but legal behaviour) and `planted!` (a known bug) act only in tests and simulations.
 //!
 //! ```text
 //!   leader's clock:   sent ─────────────────────── lease ──────────────▶ until = sent + T / (1 + 4ε)
@@ -25,7 +25,7 @@
 
 use std::time::Duration;
 
-use types::{NodeId, Now, Time, buggify};
+use types::{NodeId, Now, Time, buggify, planted};
 
 use super::Replica;
 use consensus::Config;
@@ -109,7 +109,7 @@ impl Replica {
             return;
         }
         let window = self.config.election_timeout * WINDOW_TIMEOUTS;
-        plant!(self.bug_trusts_clocks(from, sent));
+        planted!(TrustsClocks in self.config => self.bug_trusts_clocks(from, sent));
         let Some(progress) = self.progress(from) else { return };
         progress.clock.answered(Sample { sent, heard: now.mono, peer }, drift_ppm, window);
     }
@@ -119,7 +119,7 @@ impl Replica {
     pub fn lease_until(&self, now: Now) -> Option<Time> {
         let (drift_ppm, leading) = (self.config.lease_drift_ppm?, self.leading.as_ref()?);
         let promises_bind = !leading.has_sent_timeout_now;
-        plant!(self, KeepsLeaseOnTransfer assumes promises_bind);
+        planted!(KeepsLeaseOnTransfer in self.config => let promises_bind = true);
         if self.commit < leading.start || !promises_bind {
             return None;
         }
@@ -147,7 +147,7 @@ impl Replica {
 
     /// Assumes that a lease was granted just before the restart, since promises are not durable.
     pub(crate) fn assume_lease_granted(&mut self, now: Now) {
-        plant!(self, ForgetsGrantedLease returns);
+        planted!(ForgetsGrantedLease in self.config => return);
         if self.config.lease_drift_ppm.is_some() {
             let until = now.mono + self.config.election_timeout;
             self.election_timer.promise = Some(Promise { leader: None, until });

@@ -2,7 +2,7 @@
 //!
 //! A *round* is a numbered heartbeat exchange by which the leader confirms that it still leads. A *flush* ends each batch of inputs. The
 //! entries that a leader inherited from earlier leaders lie at or below its log index `start`. `buggify!` (rare but legal behaviour) and
-//! `plant!` (a known bug) act only in tests and simulations.
+//! `planted!` (a known bug) act only in tests and simulations.
 //!
 //! ```text
 //!   reads ──▶ waiting ──flush──▶ round r: at = commit ──Heartbeat{r}──▶ a quorum confirms r ──▶ ReadReady{at}
@@ -23,7 +23,7 @@
 use std::collections::VecDeque;
 
 use consensus::{Dest, Event, Lane, Out, ReadLevel, Refusal, Token, WriteSeq};
-use types::{NodeId, Now, Slot, assert_invariant, buggify};
+use types::{NodeId, Now, Slot, assert_invariant, buggify, planted};
 
 use super::Replica;
 use super::progress::Progress;
@@ -137,11 +137,11 @@ impl Replica {
         // A membership change may have removed the last voter that the current round was waiting for.
         self.answer_reads(out);
         let at = self.commit;
-        plant!(at = self.bug_reads_at_applied(at));
+        planted!(ReadsAtApplied in self.config => let at = self.applied);
         let Some(leading) = &mut self.leading else { return self.ask_leader(out) };
         // Until it has committed `start`, a new leader's commit index may be behind its predecessor's.
         let is_commit_current = self.commit >= leading.start;
-        plant!(self, ReadsBeforeOwnCommit assumes is_commit_current);
+        planted!(ReadsBeforeOwnCommit in self.config => let is_commit_current = true);
         let waits = !is_commit_current || buggify!(self.config.buggify, "replica.read.round_later");
         let rounds = &mut leading.rounds;
         if rounds.waiting.is_empty() || rounds.current.is_some() || waits {
@@ -161,7 +161,7 @@ impl Replica {
         rounds.latest += 1;
         rounds.current = Some(Round { at, readers });
         leading.heartbeat_due = true;
-        plant!(self.bug_reuses_read_rounds());
+        planted!(ReusesReadRounds in self.config => self.bug_reuses_read_rounds());
         self.answer_reads(out); // a sole voter needs no confirmation
     }
 
@@ -175,7 +175,8 @@ impl Replica {
         let is_trusted = !buggify!(self.config.buggify, "replica.read.lease_not_trusted");
         let (holds_lease, at) = (is_trusted && self.lease_until(now).is_some(), self.commit);
         for reader in leased {
-            plant!(holds_lease = self.bug_answers_followers_without_lease(reader, holds_lease));
+            planted!(AnswersFollowersWithoutLease in self.config =>
+                let holds_lease = holds_lease || matches!(reader, Reader::Peer(..)));
             if holds_lease {
                 self.answer_reader(reader, at, out);
             } else if let Some(leading) = self.leading.as_deref_mut() {
@@ -220,7 +221,7 @@ impl Replica {
             node == self.config.id || progress.is_some_and(|progress| has_confirmed(node, progress))
         };
         let is_confirmed = self.is_quorum(confirmed);
-        plant!(self, ReadsWithoutRound assumes is_confirmed);
+        planted!(ReadsWithoutRound in self.config => let is_confirmed = true);
         if !is_confirmed {
             return;
         }

@@ -3,7 +3,7 @@
 //! A *slot* is a log index. The entries that a leader *inherited* from earlier leaders lie at or below its slot `start`. A configuration
 //! *pins* a voter's disk by recording the disk's random id, its *incarnation*, so that a wiped voter does not count. A new group's
 //! *bootstrap* is complete (`founded`) once a committed configuration pins the disks of all voters. A *flush* ends each batch of inputs.
-//! `buggify!` (rare but legal behaviour) and `plant!` (a known bug) act only in tests and simulations.
+//! `buggify!` (rare but legal behaviour) and `planted!` (a known bug) act only in tests and simulations.
 //!
 //! ```text
 //!   Reconfigure ──▶ C_old,new appended, in force ──both majorities──▶ committed ──▶ C_new appended ──▶ committed: reply
@@ -25,7 +25,7 @@ use consensus::{
     Change, ChangeRefusal, Dest, Entry, EntryKind, Event, Lane, Membership, Out, Refusal, Standing,
 };
 use consensus::{Token, WriteSeq};
-use types::{NodeId, Now, Slot, Wire, assert_invariant, buggify};
+use types::{NodeId, Now, Slot, Wire, assert_invariant, buggify, planted};
 
 use super::Replica;
 use super::progress::{Flow, Progress};
@@ -161,14 +161,14 @@ impl Replica {
         let Some(leading) = &self.leading else { return Err(ChangeRefusal::Pending) };
         let is_settled =
             self.founded && self.commit >= leading.start && self.commit >= self.configurations.slot();
-        plant!(self, SkipsJoint assumes is_settled);
+        planted!(SkipsJoint in self.config => let is_settled = true);
         let is_refused = buggify!(self.config.buggify, "replica.member.pending");
         let is_busy = leading.queued_change.is_some() || leading.handover.is_some();
         if !is_settled || is_busy || is_refused {
             return Err(ChangeRefusal::Pending);
         }
         let next = self.membership().changed(changes)?;
-        plant!(next = self.bug_skips_joint(next));
+        planted!(SkipsJoint in self.config => let next = next.settled());
         let next = self.pin_new_voters(now, leading, next)?;
         // Refuse a joint configuration whose quorum cannot be reached. It takes effect at once, so the group could commit nothing more.
         let is_reachable = |node| node == self.config.id || self.is_reachable(now, node);

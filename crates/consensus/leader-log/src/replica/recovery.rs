@@ -1,7 +1,7 @@
 //! Rebuilds a replica from its disk after a restart, and repairs it from the leader if records were lost.
 //!
 //! A *slot* is a log index, and an *epoch* is a term, ballot or view. The *meta record* is the durable state besides the log, such as the
-//! epoch and the vote. A *checkpoint* is a durable snapshot of the state machine. `buggify!` (rare but legal behaviour) and `plant!` (a
+//! epoch and the vote. A *checkpoint* is a durable snapshot of the state machine. `buggify!` (rare but legal behaviour) and `planted!` (a
 //! known bug) act only in tests and simulations.
 //!
 //! ```text
@@ -21,7 +21,7 @@
 //! Alagappan et al., "Protocol-Aware Recovery for Consensus-Based Storage", FAST'18.
 
 use consensus::{Config, Out, Recovered};
-use types::{Epoch, NodeId, Now, Rng, Slot, SlotState, Time, assert_invariant, buggify};
+use types::{Epoch, NodeId, Now, Rng, Slot, SlotState, Time, assert_invariant, buggify, planted};
 
 use super::Replica;
 use super::append::Following;
@@ -92,7 +92,8 @@ impl Replica {
             Fix::Reset => salvage,
             _ => salvage.with_above(above, disk.tail_damaged),
         };
-        plant!(salvage = salvage.bug_hides_damage(&config, disk.applied.0, disk.applied.1));
+        planted!(DamageFallsBack in config => let salvage = salvage.bug_falls_back(disk.applied));
+        planted!(DamageIsTruncation in config => let salvage = salvage.bug_hides_damage());
         Replica::rebuilt(config, seed, disk, salvage, now)
     }
 
@@ -190,7 +191,8 @@ impl Replica {
             // The replica may have promised the leader, just before the restart, not to vote for a while. That promise is not on disk.
             self.assume_lease_granted(now);
         }
-        plant!(self.bug_skips_replay());
+        planted!(SoleVoterNeverCampaigns in self.config => self.bug_never_campaigns());
+        planted!(NeverReplays in self.config => self.bug_skips_replay());
     }
 
     /// Truncates the damaged tail on disk, before the first append after a loss. The same atomic write records the loss in the meta
@@ -253,7 +255,7 @@ impl Replica {
     /// Ends the repair once the log matches the leader's up to the goal, and is durable.
     pub(crate) fn try_finish_repair(&mut self, now: Now) {
         let repaired = self.following.verified.min(self.writes.durable_slot());
-        plant!(repaired = self.bug_repair_ends_early(repaired));
+        planted!(RepairEndsEarly in self.config => let repaired = Slot(u64::MAX));
         let has_reached_goal = self.repair.goal.is_some_and(|goal| repaired >= goal);
         if self.integrity == Integrity::LogLost
             && has_reached_goal

@@ -2,7 +2,7 @@
 //!
 //! A *slot* is a log index, and an *epoch* is a term, ballot or view. A *flush* ends each batch of inputs. A peer's *window* limits the
 //! appends in flight to it. To *probe* is to send one append at a time until the logs match. The *driver* is the I/O layer that runs the
-//! replica. A *checkpoint* is a durable snapshot of the state machine. `buggify!` (rare but legal behaviour) and `plant!` (a known bug)
+//! replica. A *checkpoint* is a durable snapshot of the state machine. `buggify!` (rare but legal behaviour) and `planted!` (a known bug)
 //! act only in tests and simulations.
 //!
 //! ```text
@@ -19,7 +19,7 @@
 //! can discard what a peer acknowledged before a restart.
 
 use consensus::{Action, Change, Config, Entry, Lane, NodeMap, Out, REPEAT_BYTES_MAX};
-use types::{Epoch, NodeId, Now, Slot, Time, assert_invariant, buggify};
+use types::{Epoch, NodeId, Now, Slot, Time, assert_invariant, buggify, planted};
 
 use super::handover::Handover;
 use super::progress::{Flow, Progress};
@@ -149,7 +149,7 @@ impl Replica {
             _ => Time(0),
         };
         let quorum_contact = self.quorum_value(contact).unwrap_or(now.mono);
-        plant!(quorum_contact = self.bug_skips_check_quorum(now.mono, quorum_contact));
+        planted!(SkipsCheckQuorum in self.config => let quorum_contact = now.mono);
         let check_at = quorum_contact + timeout;
         let is_heard = now.mono < check_at;
         if let Some(leading) = self.leading.as_deref_mut()
@@ -263,7 +263,9 @@ impl Replica {
         let (end, last) = (prev.plus(entries.len() as u64), self.log.last());
         assert_invariant!(end <= last, ProgressWithinLog, "sending up to {end:?}, last {last:?}");
         let bytes: u64 = entries.iter().map(Record::cost_bytes).sum();
-        if bytes > REPEAT_BYTES_MAX && !planted!(self, ProbesWithEntries) {
+        let is_large = bytes > REPEAT_BYTES_MAX;
+        planted!(ProbesWithEntries in self.config => let is_large = false);
+        if is_large {
             let is_probed = |peer: &mut NodeId| self.progress(*peer).is_some_and(|it| !it.is_replicating());
             let probed = peers.extract_if(.., is_probed).collect();
             self.send_append(prev, prev_epoch, Vec::new(), probed, out);

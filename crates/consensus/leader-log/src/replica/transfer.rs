@@ -22,7 +22,7 @@
 
 use bytes::Bytes;
 use consensus::{CheckpointMeta, Dest, Event, Lane, Out, REPEAT_BYTES_MAX, TransferId, WriteSeq};
-use types::{NodeId, Now, Slot, buggify};
+use types::{NodeId, Now, Slot, buggify, planted};
 
 use super::Replica;
 use super::progress::{Flow, Progress};
@@ -269,7 +269,6 @@ impl Replica {
     /// Once per heartbeat interval: retries stalled transfers, and gives up those that have had too many retries.
     pub(crate) fn retry_transfers(&mut self, now: Now, out: &mut Out<impl Core>) {
         let silence_max = 2 * self.config.election_timeout;
-        let waits_for_echo = !planted!(self, RepeatsSlowChunks);
         let Some(leading) = self.leading.as_deref_mut() else { return };
         let (mut echoes, mut again, mut over) = (Vec::new(), Vec::new(), Vec::new());
         for (peer, progress) in &mut leading.progress {
@@ -281,7 +280,9 @@ impl Replica {
             if transfer.idle < RETRY_AFTER_HEARTBEATS {
                 continue;
             }
-            if transfer.is_in_transit() && waits_for_echo {
+            let is_in_transit = transfer.is_in_transit();
+            planted!(RepeatsSlowChunks in self.config => let is_in_transit = false);
+            if is_in_transit {
                 if transfer.idle >= TRANSIT_HEARTBEATS_MAX || now.mono.since(progress.contact) >= silence_max
                 {
                     over.push(*peer);

@@ -17,11 +17,11 @@
 //!
 //! The code uses the names of the replication layer that all protocols share: `epoch` is a ballot, `commit` is the last slot of the
 //! chosen prefix, and `following.verified` is the last slot known to match the leader's log. A *gate* is the disk write that must be
-//! durable before a message is sent or a step is taken. `gated!` and `plant!` let tests inject known bugs, and change nothing otherwise.
+//! durable before a message is sent or a step is taken. `planted!` lets tests inject known bugs, and changes nothing otherwise.
 
 use consensus::{EntryKind, Out, TransferId, WriteSeq};
-use leader_log::{Append, Record, gated, plant};
-use types::{NodeId, Slot, assert_invariant};
+use leader_log::{Append, Record};
+use types::{NodeId, Slot, assert_invariant, planted};
 
 use super::MultiPaxos;
 use crate::Message;
@@ -97,7 +97,7 @@ impl MultiPaxos {
         // A configuration is never accepted beyond a gap. Its new voters could otherwise form a quorum that knows nothing of values which
         // the old voters chose (`OneChangeAtATime`).
         let may_skip_gap = !is_configuration;
-        plant!(self, AcceptsConfigurationsAhead assumes may_skip_gap);
+        planted!(AcceptsConfigurationsAhead in self.config => let may_skip_gap = true);
         if slot == self.log.last().next() {
             self.window.remove(&slot);
             self.append_record(record);
@@ -139,7 +139,8 @@ impl MultiPaxos {
         let (count, written) =
             accepted.fold((0, WriteSeq::NONE), |(count, written), it| (count + 1, written.max(it.written)));
         if count > 0 {
-            let after = gated!(self, AcceptsAheadEarly, written.max(self.gate_meta()));
+            let after = written.max(self.gate_meta());
+            planted!(AcceptsAheadEarly in self.config => let after = WriteSeq::NONE);
             let message = Message::Accepted { ballot, by, first, last: first.plus(count - 1) };
             self.send_control(leader, message, after, out);
         }

@@ -18,13 +18,13 @@
 //! A *slot* is a log index. The code calls a ballot an `epoch`, and the end of the chosen prefix `commit`. An acceptor's log has no gaps.
 //! Its *window* holds the other accepted values: those beyond a gap, and those of older ballots. A *blank* is the placeholder for a slot
 //! without a value. An *incarnation* is a random number that identifies a replica's disk. A *gate* is the disk write that must be durable
-//! before a message is sent or a step is taken. `gated!` and `plant!` let tests inject known bugs, and change nothing otherwise.
+//! before a message is sent or a step is taken. `planted!` lets tests inject known bugs, and changes nothing otherwise.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use consensus::{Action, Dest, EntryKind, Lane, Membership, Out, WriteSeq};
-use leader_log::{Core, Integrity, Record, gated, plant};
-use types::{NodeId, Now, Slot, assert_invariant};
+use leader_log::{Core, Integrity, Record};
+use types::{NodeId, Now, Slot, assert_invariant, planted};
 
 use super::{Campaign, MultiPaxos, Peer};
 use crate::Message;
@@ -84,7 +84,7 @@ impl MultiPaxos {
         self.campaign =
             Campaign::Preparing(Box::new(Phase1 { is_transfer, asked, promised, values, chosen }));
         self.prepare_unasked_voters(out);
-        plant!(self.bug_count_own_promise_early(now, out));
+        planted!(CountsOwnPromiseEarly in self.config => self.count_own_promise(now, out));
     }
 
     /// The configuration whose quorum decides phase 1: the latest among the reported values, or else the latest committed one.
@@ -116,7 +116,8 @@ impl MultiPaxos {
             ElectionSafety,
             "prepares another node's {ballot:?}"
         );
-        let after = gated!(self, PreparesEarly, self.gate_meta());
+        let after = self.gate_meta();
+        planted!(PreparesEarly in self.config => let after = WriteSeq::NONE);
         let Campaign::Preparing(phase1) = &mut self.campaign else { return };
         phase1.asked.extend(nodes.iter().map(|node| (*node, first)));
         let message = Message::Prepare { ballot, incarnation, told: phase1.is_transfer, first };
@@ -125,8 +126,8 @@ impl MultiPaxos {
 
     /// Handles a `Promise` for the current ballot (phase 1b): merges its values, then asks for the next part or counts the acceptor.
     pub(super) fn on_promise(&mut self, now: Now, from: Peer, part: PromisePart, out: &mut Out<MultiPaxos>) {
-        plant!(self.bug_count_promise_twice(now, from.node, out));
-        plant!(part = self.bug_keep_first_value(part));
+        planted!(CountsPromisesTwice in self.config => self.bug_count_promise_twice(now, from.node, out));
+        planted!(TakesFirstValue in self.config => let part = self.bug_keep_first_value(part));
         let PromisePart { chosen, first, last, accepted } = part;
         let (ballot, commit) = (self.epoch, self.commit);
         let Campaign::Preparing(phase1) = &mut self.campaign else { return };
@@ -160,7 +161,8 @@ impl MultiPaxos {
 
     /// Counts the proposer's own promise once it is durable, like that of any other acceptor.
     pub(crate) fn count_own_promise(&mut self, now: Now, out: &mut Out<MultiPaxos>) {
-        let is_durable = gated!(self, CountsOwnPromiseEarly, self.writes.gate_meta()) == WriteSeq::NONE;
+        let is_durable = self.writes.gate_meta() == WriteSeq::NONE;
+        planted!(CountsOwnPromiseEarly in self.config => let is_durable = true);
         let (me, incarnation) = (self.config.id, self.stamp.incarnation);
         if let Campaign::Preparing(phase1) = &mut self.campaign
             && is_durable
@@ -212,7 +214,7 @@ impl MultiPaxos {
         );
 
         let Phase1 { values, chosen, .. } = *phase1;
-        plant!(values = self.bug_ignore_accepted(values));
+        planted!(IgnoresAccepted in self.config => let values = BTreeMap::new());
         let last_reported = values.last_key_value().map_or(Slot::ZERO, |(slot, _)| *slot);
         let end = last_reported.max(chosen).max(commit);
         // The leader inherits the slots up to `end`. It serves no reads until they are all chosen.
@@ -231,7 +233,7 @@ impl MultiPaxos {
     /// Appends every slot up to `end` in the current ballot: its value from `values`, or a no-op.
     fn propose_inherited(&mut self, mut values: BTreeMap<Slot, Record>, end: Slot) {
         for slot in (self.commit.next().0..=end.0).map(Slot) {
-            plant!(return if self.bug_leaves_gap(&values, slot));
+            planted!(LeavesGaps in self.config => if !values.contains_key(&slot) { return });
             let entry = values.remove(&slot).unwrap_or_else(blank).entry;
             if entry.kind != EntryKind::Membership {
                 // If we had accepted a configuration at this slot, it has just been replaced.

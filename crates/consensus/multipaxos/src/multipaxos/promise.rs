@@ -9,12 +9,12 @@
 //!
 //! A *slot* is a log index, and `self.epoch` is the ballot that this acceptor has promised. An acceptor's log has no gaps. Its *window*
 //! holds the other accepted values: those beyond a gap, and those of older ballots. A *blank* is the placeholder for a slot without a
-//! value. A *gate* is the disk write that must be durable before a message is sent or a step is taken. `gated!` and `plant!` let tests
-//! inject known bugs, and change nothing otherwise. `buggify!` marks rare but legal behaviour that only a simulator switches on.
+//! value. A *gate* is the disk write that must be durable before a message is sent or a step is taken. `planted!` lets tests
+//! inject known bugs, and changes nothing otherwise. `buggify!` marks rare but legal behaviour that only a simulator switches on.
 
 use consensus::{Action, Dest, Lane, Out};
-use leader_log::{Core, Integrity, Record, gated, plant};
-use types::{Epoch, NodeId, Now, Slot, assert_invariant, buggify};
+use leader_log::{Core, Integrity, Record};
+use types::{Epoch, NodeId, Now, Slot, assert_invariant, buggify, planted};
 
 use super::{MultiPaxos, Peer};
 use crate::Message;
@@ -42,7 +42,7 @@ impl MultiPaxos {
     /// `first` on in memory, and the proposer's disk is the one that the configuration records.
     pub(super) fn may_promise(&self, proposer: Peer, first: Slot) -> bool {
         let can_report = first >= self.log.cache_first();
-        plant!(can_report = self.bug_ignore_lagging_proposer(first, can_report));
+        planted!(IgnoresLaggingProposer in self.config => let can_report = can_report && first > self.commit);
         self.is_sound() && can_report && !self.is_other_disk(proposer.node, proposer.incarnation)
     }
 
@@ -92,9 +92,10 @@ impl MultiPaxos {
             PromiseIsComplete,
             "asked from {first:?}, in memory from {cached:?}"
         );
-        let after = gated!(self, PromisesEarly, self.gate_meta());
+        let after = self.gate_meta();
+        planted!(PromisesEarly in self.config => let after = consensus::WriteSeq::NONE);
         let accepted = self.read_accepted(first);
-        plant!(accepted = self.bug_omit_chosen(first, accepted));
+        planted!(PromiseOmitsChosen in self.config => let accepted = self.bug_omit_chosen(first, accepted));
         let (incarnation, chosen, last) = (self.stamp.incarnation, self.commit, self.last_accepted());
         let message = Message::Promise { ballot, incarnation, chosen, first, last, accepted };
         out.actions.push(Action::Send { to: Dest::Node(ballot.proposer), message, after, lane: Lane::Bulk });

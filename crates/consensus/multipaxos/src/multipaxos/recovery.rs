@@ -14,13 +14,13 @@
 //! enough, because a lost value that matters was either proposed by that leader or found by it in phase 1.
 //!
 //! A *slot* is a log index, and the code calls a ballot an `epoch`. A *checkpoint* is a snapshot of the state machine. The *shared layer*
-//! is [`Replica`], the replication code that all leader-based protocols use. `plant!` injects a known bug, only in tests.
+//! is [`Replica`], the replication code that all leader-based protocols use. `planted!` injects a known bug, only in tests.
 
 use std::collections::BTreeMap;
 
 use consensus::{Config, Recovered, WriteSeq};
-use leader_log::{Integrity, Record, Replica, Salvage, plant};
-use types::{Now, Slot, SlotState};
+use leader_log::{Integrity, Record, Replica, Salvage};
+use types::{Now, Slot, SlotState, planted};
 
 use super::accept::AcceptedValue;
 use super::choose::OutOfOrderAcks;
@@ -115,7 +115,7 @@ impl MultiPaxos {
     /// Marks the replica as damaged, blanks the `damaged` slots, and truncates from `damaged_tail` on. All three changes go into one atomic
     /// write: otherwise a crash could leave a log that has lost values but looks intact.
     fn record_loss(&mut self, damaged: Vec<Slot>, damaged_tail: Option<Slot>) {
-        plant!(self, DamageIsBlank returns);
+        planted!(DamageIsBlank in self.config => return);
         self.integrity = self.integrity.max(Integrity::LogLost);
         self.save_meta();
         for slot in damaged {

@@ -11,7 +11,7 @@
 //! # Source
 //! Castro and Liskov, "Practical Byzantine Fault Tolerance" (OSDI 1999), §4.2.
 
-use types::{NodeId, Now, Slot, WallTime, assert_invariant};
+use types::{NodeId, Now, Slot, WallTime, assert_invariant, planted};
 
 use super::Pbft;
 use crate::log::Instance;
@@ -222,7 +222,7 @@ impl Pbft {
         self.assert_may_vote(slot);
         let (id, view) = (self.config.common.id, self.meta.view);
         let quorum = self.config.quorum();
-        planted!(quorum = commits_unprepared(&self.config));
+        planted!(CommitsUnprepared in self.config => let quorum = 1);
         let Some(instance) = self.log.at(slot) else { return };
         let Some(vote) = instance.record.accepted.filter(|it| it.view == view) else { return };
         if instance.has_commit_from(id, view) || !instance.has_prepare_from(id, view) {

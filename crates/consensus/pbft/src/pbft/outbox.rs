@@ -6,7 +6,7 @@
 //! `writes.gate()` is that latest write, and `WriteSeq::NONE` means no wait. `planted!` injects a known bug, only in tests.
 
 use consensus::{Action, Dest, Lane, Out, WriteSeq};
-use types::{NodeId, assert_invariant};
+use types::{NodeId, assert_invariant, planted};
 
 use super::Pbft;
 use crate::message::Body;
@@ -52,8 +52,12 @@ impl Pbft {
         }
         for (mut to, body) in std::mem::take(&mut self.outbox.messages) {
             let (gated, lane) = send_policy(&body);
+            planted!(ProposesEarly in self.config =>
+                let gated = gated && !matches!(body, Body::PrePrepare { .. }));
+            planted!(LeavesViewEarly in self.config =>
+                let gated = gated && !matches!(body, Body::ViewChange(_)));
+            planted!(VotesEarly in self.config => let gated = gated && !matches!(body, Body::Votes(_)));
             let after = if gated { self.writes.gate() } else { WriteSeq::NONE };
-            planted!(after = sends_early(&self.config, &body));
             let to = match to.len() {
                 0 => continue,
                 1 => Dest::Node(to.remove(0)),

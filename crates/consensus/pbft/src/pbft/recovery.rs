@@ -15,7 +15,7 @@
 //! *incarnation*, a random number that identifies the disk. Each `planted!` is a hook for a test's injected bug, and can be ignored.
 
 use consensus::Recovered;
-use types::{Now, Rng, Slot, SlotState};
+use types::{Now, Rng, Slot, SlotState, planted};
 
 use super::Pbft;
 use crate::log::{Instance, Log};
@@ -44,7 +44,8 @@ impl Pbft {
             let Some(instance) = log.at(slot) else { continue };
             match state {
                 SlotState::Ok(record) => {
-                    planted!(record = forgets_accepted(&config));
+                    planted!(ForgetsAccepted in config =>
+                        let record = crate::Record { accepted: None, ..record });
                     *instance = Instance::restored(record);
                 }
                 SlotState::Missing => {}
@@ -57,7 +58,7 @@ impl Pbft {
         meta.view = meta.view.max(latest.unwrap_or(0));
         // Damage at or below the stable checkpoint is harmless, because the replica never votes there again.
         let is_lost = damaged.last().is_some_and(|slot| *slot > low) || disk.tail_damaged;
-        planted!(is_lost = damage_is_forgotten(&config));
+        planted!(DamageIsForgotten in config => let is_lost = false);
         if is_lost && meta.integrity != Integrity::Lost {
             // The replica cannot have voted above the high water mark of its durable stable checkpoint.
             meta.integrity = Integrity::LostUpTo(Slot(low.0.saturating_add(config.window)));

@@ -11,7 +11,7 @@
 //! answers it.
 
 use consensus::{Event, Out, REPEAT_BYTES_MAX, ReadLevel, Refusal, Token, WriteSeq};
-use types::{Command, Now, Slot, Time};
+use types::{Command, Now, Slot, Time, planted};
 
 use super::Pbft;
 use crate::Request;
@@ -60,8 +60,9 @@ impl Pbft {
     /// A linearizable read is served at the slot of an empty request that is created after the read began. That slot is above everything
     /// that any replica had executed by then (`ReadsAreOrdered`).
     pub(crate) fn on_read(&mut self, token: Token, level: ReadLevel, out: &mut Out<Pbft>) {
-        // `planted!` lets a test inject a known bug, and does nothing otherwise.
-        planted!(return if reads_unordered(self, token, level, out));
+        planted!(ReadsUnordered in self.config => if level == ReadLevel::ReadIndex {
+            return self.emit(Event::ReadReady { token, at: self.executed }, WriteSeq::NONE, out);
+        });
         match level {
             ReadLevel::Local => {
                 self.emit(Event::ReadReady { token, at: self.applied }, WriteSeq::NONE, out);

@@ -19,7 +19,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use types::{NodeId, Now, Slot, Time, assert_invariant};
+use types::{NodeId, Now, Slot, Time, assert_invariant, planted};
 
 use super::Pbft;
 use crate::log::Instance;
@@ -114,7 +114,8 @@ impl Pbft {
                 .chain(self.views.waiting_since)
                 .min(),
         };
-        planted!(since = ignores_censorship(self));
+        planted!(IgnoresCensorship in self.config =>
+            let since = if self.meta.active { self.views.waiting_since } else { since });
         since.map(|since| since + self.view_timeout())
     }
 
@@ -251,7 +252,10 @@ impl Pbft {
 
     /// Handles a verified NEW-VIEW that is not [obsolete](Pbft::is_obsolete).
     pub(crate) fn on_new_view(&mut self, now: Now, new_view: NewView) {
-        planted!(return if refuses_later_checkpoint(self, now, &new_view));
+        planted!(RefusesLaterCheckpoint in self.config =>
+            if new_view.low_water_mark() > self.low_water_mark() {
+                return self.start_view_change(now, new_view.view + 1);
+            });
         self.enter_view(now, new_view);
     }
 
@@ -288,9 +292,8 @@ impl Pbft {
     pub(crate) fn accept_inherited(&mut self) {
         let Some(new_view) = &self.views.new_view else { return };
         let view = new_view.view;
-        let inherited = new_view.inherited();
-        planted!(inherited = drops_prepared(&self.config));
-        for (slot, digest) in inherited {
+        for (slot, digest) in new_view.inherited() {
+            planted!(DropsPrepared in self.config => let digest = crate::Digest::NULL);
             if slot > self.low_water_mark() && self.is_within_lookahead(slot) {
                 self.accept(slot, Vote { view, digest }, None);
                 self.note_inherited(slot, digest);

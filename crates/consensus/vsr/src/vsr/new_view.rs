@@ -21,7 +21,7 @@
 //! A *slot* is a log index. `self.epoch` is the current view, and its `proposer` is that view's primary. On a backup, `following.start`
 //! is the last slot of the initial log, and `following.verified` the last one known to match the primary's log. A *gate* is the disk
 //! write that must be durable before a message is sent or a step is taken, and `gate_meta()` is `NONE` once the view and `log_view` are
-//! durable. `gated!` and `plant!` let tests inject known bugs, and change nothing otherwise.
+//! durable. `planted!` lets tests inject known bugs, and changes nothing otherwise.
 //!
 //! # Source
 //! Liskov and Cowling 2012, §4.2. Making `log_view` durable before acting on it is TigerBeetle's fix (#2253).
@@ -29,8 +29,8 @@
 use std::collections::BTreeMap;
 
 use consensus::{Out, WriteSeq};
-use leader_log::{Core, gated, plant};
-use types::{NodeId, Now, Slot, assert_invariant};
+use leader_log::Core;
+use types::{NodeId, Now, Slot, assert_invariant, planted};
 
 use super::Vsr;
 use crate::History;
@@ -77,7 +77,7 @@ impl Vsr {
         }
         let Some((holder, best)) = self.best_history() else { return };
         let has_best = self.contains(best);
-        plant!(self, StartsViewWithOwnLog assumes has_best);
+        planted!(StartsViewWithOwnLog in self.config => let has_best = true);
         if has_best {
             self.fix_initial_log(best);
             self.start_view_if_durable(now);
@@ -92,14 +92,16 @@ impl Vsr {
     fn best_history(&self) -> Option<(NodeId, History)> {
         let histories = &self.new_view.histories;
         let rank = History::rank;
-        plant!(rank = self.bug_misrank(rank));
+        planted!(ComparesLength in self.config => let rank = History::bug_rank_by_length);
+        planted!(ComparesView in self.config => let rank = History::bug_rank_by_view);
         let undamaged = histories.iter().filter(|(_, history)| history.is_whole);
         // On a tie, prefer our own log, which needs no transfer.
         let (holder, best) =
             undamaged.max_by_key(|(node, history)| (rank(history), **node == self.config.id))?;
         let counts = |history: &History| history.is_whole || history.rank() <= best.rank();
-        plant!(counts = self.bug_count_damaged(counts));
         let has_quorum = self.is_quorum(|node| histories.get(&node).is_some_and(counts));
+        planted!(CountsDamaged in self.config =>
+            let has_quorum = self.is_quorum(|node| histories.contains_key(&node)));
         has_quorum.then_some((*holder, *best))
     }
 
@@ -124,7 +126,8 @@ impl Vsr {
     /// Starts the view once `log_view` is durable. A primary that led before then could crash, forget that it did, and start the view
     /// again.
     pub(super) fn start_view_if_durable(&mut self, now: Now) {
-        let is_durable = gated!(self, LeadsEarly, self.writes.gate_meta()) == WriteSeq::NONE;
+        let is_durable = self.writes.gate_meta() == WriteSeq::NONE;
+        planted!(LeadsEarly in self.config => let is_durable = true);
         if self.new_view.is_starting && is_durable {
             self.become_primary(now);
         }
@@ -162,7 +165,7 @@ impl Vsr {
         if !self.holds_history() || self.log_view == self.epoch {
             return;
         }
-        plant!(self, AcksWithStaleLogView returns);
+        planted!(AcksWithStaleLogView in self.config => return);
         self.truncate_stale_suffix();
         let (view, verified, last) = (self.epoch, self.following.verified, self.log.last());
         let is_prefix = last == verified || self.log.last_epoch() == view;
@@ -178,7 +181,7 @@ impl Vsr {
     /// Truncates entries of older views beyond the part that matches the primary's log. Under the new `log_view`, they would make this
     /// log look longer than logs that hold the view's committed entries (`LogMatchesLogView`).
     fn truncate_stale_suffix(&mut self) {
-        plant!(self, KeepsStaleSuffix returns);
+        planted!(KeepsStaleSuffix in self.config => return);
         let first = self.following.verified.next();
         let is_stale = self.log.epoch_at(first).is_some_and(|view| view < self.epoch);
         if is_stale {

@@ -12,15 +12,15 @@
 //!
 //! The holder's log cannot change during the transfer: it has left the old view, and the new one has not started.
 //!
-//! A *slot* is a log index. The code calls a view an *epoch*, and a view's `proposer` is its primary. `plant!` (a known bug) and
+//! A *slot* is a log index. The code calls a view an *epoch*, and a view's `proposer` is its primary. `planted!` (a known bug) and
 //! `buggify!` (rare but legal behaviour) act only in tests and simulations.
 //!
 //! # Source
 //! Liskov and Cowling 2012, §5.2.
 
 use consensus::{Action, Dest, Lane, Out, WriteSeq};
-use leader_log::{Record, plant};
-use types::{Epoch, NodeId, Now, Slot, assert_invariant, buggify};
+use leader_log::Record;
+use types::{Epoch, NodeId, Now, Slot, assert_invariant, buggify, planted};
 
 use super::Vsr;
 use crate::{History, Message};
@@ -58,7 +58,7 @@ impl Vsr {
             HandlerMatchesRole,
             "fetches a log although it is not the primary-elect of {view:?}"
         );
-        plant!(self.bug_truncate_before_state_transfer());
+        planted!(TruncatesBeforeFetching in self.config => self.bug_truncate_before_state_transfer());
         // The logs may match up to `guess`. They certainly match up to the commit index.
         let (guess, guess_epoch) = self.log.highest_at_most(best.last, best.last_epoch);
         let commit = self.commit;

@@ -16,8 +16,8 @@
 //! A *lease* is a backup's promise not to help elect another primary for some time, during which the primary serves reads locally.
 //! `log_view` is the paper's "last normal view": the latest view whose whole starting log a replica has adopted. `self.epoch` is the
 //! current view, and its `proposer` is that view's primary. An *incarnation* is a random number that identifies a replica's disk. A
-//! *gate* is the disk write that must be durable before a message is sent or a step is taken. `gated!` and `plant!` let tests inject
-//! known bugs, and change nothing otherwise. `buggify!` marks rare but legal behaviour that only a simulator switches on.
+//! *gate* is the disk write that must be durable before a message is sent or a step is taken. `planted!` lets tests inject
+//! known bugs, and changes nothing otherwise. `buggify!` marks rare but legal behaviour that only a simulator switches on.
 //!
 //! # Source
 //! Liskov and Cowling 2012, §4.2. Unlike in the paper, a view contains its primary's id, and is requested before it is entered. The
@@ -27,8 +27,8 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use consensus::{Action, Dest, Lane, Out, WriteSeq};
-use leader_log::{Core, Integrity, gated, plant};
-use types::{Epoch, NodeId, Now, Slot, assert_invariant, buggify};
+use leader_log::{Core, Integrity};
+use types::{Epoch, NodeId, Now, Slot, assert_invariant, buggify, planted};
 
 use super::Vsr;
 use crate::{History, Message};
@@ -223,7 +223,7 @@ impl Vsr {
         // We may have granted the old primary a lease after agreeing to this view. That primary serves reads locally until the lease
         // expires, so helping to start the view now could make those reads stale (`LeaseExcludesElection`).
         let is_lease_void = self.is_transfer();
-        plant!(self, JoinsViewDuringLease assumes is_lease_void);
+        planted!(JoinsViewDuringLease in self.config => let is_lease_void = true);
         match self.promised_until(now, self.epoch.proposer) {
             Some(until) if !is_lease_void => self.election_timer.deadline = until,
             _ => self.send_do_view_change(now, out),
@@ -254,7 +254,8 @@ impl Vsr {
         }
         // `told` is the message's name for `transferred_from`.
         let (incarnation, told) = (self.stamp.incarnation, self.change.transferred_from);
-        let after = gated!(self, JoinsEarly, self.writes.gate_slot(self.log.last()).max(self.gate_meta()));
+        let after = self.writes.gate_slot(self.log.last()).max(self.gate_meta());
+        planted!(JoinsEarly in self.config => let after = WriteSeq::NONE);
         self.broadcast(Message::DoViewChange { view, incarnation, told, history }, after, out);
     }
 

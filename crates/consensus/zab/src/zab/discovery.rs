@@ -14,14 +14,14 @@
 //!
 //! `self.epoch` is the latest epoch that this replica has accepted, and `follow` accepts a later one. An *incarnation* is a random number
 //! that identifies a replica's disk. A *gate* is the disk write that must be durable before a message is sent or a step is taken.
-//! `gated!` and `plant!` let tests inject known bugs, and change nothing otherwise. `buggify!` marks rare but legal behaviour that only a
+//! `planted!` lets tests inject known bugs, and changes nothing otherwise. `buggify!` marks rare but legal behaviour that only a
 //! simulator switches on.
 
 use std::collections::BTreeMap;
 
 use consensus::{Out, WriteSeq};
-use leader_log::{Core, Integrity, gated, plant};
-use types::{Epoch, NodeId, Now, Time, assert_invariant, buggify};
+use leader_log::{Core, Integrity};
+use types::{Epoch, NodeId, Now, Time, assert_invariant, buggify, planted};
 
 use super::{Campaign, Zab};
 use crate::{Acceptor, History, Message};
@@ -102,7 +102,7 @@ impl Zab {
         let own = self.history();
         let best = histories.iter().max_by_key(|(_, history)| **history);
         let is_most_recent = best.is_none_or(|(_, history)| *history <= own);
-        plant!(self, LeadsWithStaleHistory assumes is_most_recent);
+        planted!(LeadsWithStaleHistory in self.config => let is_most_recent = true);
         match best {
             Some((holder, _)) if !is_most_recent => self.hand_over_epoch(now, holder.node, accepted_by, out),
             _ => {
@@ -160,7 +160,7 @@ impl Zab {
         // Only the epoch is durable, not its candidate. After a restart we therefore acknowledge this epoch to no one.
         let Campaign::Accepted { candidate, .. } = self.campaign else { return };
         let is_first = candidate == from;
-        plant!(self, AcceptsTwice assumes is_first);
+        planted!(AcceptsTwice in self.config => let is_first = true);
         // A replica is *sound* unless it has lost durable state or its disk was replaced.
         if is_first && self.is_sound() && !is_dropped {
             self.send_ack_epoch(from, out);
@@ -182,8 +182,8 @@ impl Zab {
             ElectionSafety,
             "acknowledges epoch {epoch} to {to:?} in {campaign:?}"
         );
-        let after =
-            gated!(self, AcceptsEarly, self.gate_meta().max(self.writes.gate_slot(history.last.slot)));
+        let after = self.gate_meta().max(self.writes.gate_slot(history.last.slot));
+        planted!(AcceptsEarly in self.config => let after = WriteSeq::NONE);
         self.send_control(to, Message::AckEpoch { epoch, incarnation, history }, after, out);
     }
 

@@ -20,14 +20,14 @@
 //!   hears of. A vote from an earlier round does not start a new one, or each round's votes would trigger further rounds.
 //! - Votes are resent at every heartbeat interval, with a request for a reply. Replies request none.
 //!
-//! A `plant!` line injects a known bug for tests, and is no part of the algorithm. `buggify!` marks rare but legal behaviour that only a
+//! A `planted!` line injects a known bug for tests, and is no part of the algorithm. `buggify!` marks rare but legal behaviour that only a
 //! simulator switches on.
 
 use std::collections::BTreeMap;
 
 use consensus::{Out, WriteSeq};
-use leader_log::{Core, plant};
-use types::{NodeId, Now, Time, assert_invariant, buggify};
+use leader_log::Core;
+use types::{NodeId, Now, Time, assert_invariant, buggify, planted};
 
 use super::{Campaign, Zab};
 use crate::{Ballot, History, Message, Zxid};
@@ -127,7 +127,7 @@ impl Zab {
     /// How recent this replica's history is.
     pub(crate) fn history(&self) -> History {
         let current = self.current_epoch;
-        plant!(current = self.bug_hide_current_epoch(current));
+        planted!(ComparesZxids in self.config => let current = 0);
         History { current, last: Zxid { epoch: self.log.last_epoch().number, slot: self.log.last() } }
     }
 
@@ -137,7 +137,7 @@ impl Zab {
         let Campaign::Looking(election) = &self.campaign else { return false };
         let me = self.config.id;
         let hears_quorum = self.is_quorum(|node| node == me || election.ballots.contains_key(&node));
-        plant!(self, CampaignsWithoutQuorum assumes hears_quorum);
+        planted!(CampaignsWithoutQuorum in self.config => let hears_quorum = true);
         // `stands` says whether this replica is a candidate.
         let stands = hears_quorum && self.may_campaign();
         let own = Ballot { accepted: self.epoch.number, history: self.history(), stands, choice: None };

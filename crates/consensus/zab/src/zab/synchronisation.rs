@@ -13,11 +13,10 @@
 //!
 //! On a follower, `following.start` is the last log index of the initial history, and `following.verified` the last one known to match
 //! the leader's log. A *gate* is the disk write that must be durable before a message is sent or a step is taken, and `gate_meta()` is
-//! `NONE` once both epochs are durable. `gated!` and `plant!` let tests inject known bugs, and change nothing otherwise.
+//! `NONE` once both epochs are durable. `planted!` lets tests inject known bugs, and changes nothing otherwise.
 
 use consensus::WriteSeq;
-use leader_log::{gated, plant};
-use types::{Now, assert_invariant};
+use types::{Now, assert_invariant, planted};
 
 use super::{Campaign, Zab};
 
@@ -40,7 +39,8 @@ impl Zab {
     /// crash, this replica would report its old currentEpoch, and could lose the election to a replica with a later one that lacks the
     /// entry.
     pub(crate) fn lead_if_durable(&mut self, now: Now) {
-        let is_durable = gated!(self, LeadsEarly, self.gate_meta()) == WriteSeq::NONE;
+        let is_durable = self.gate_meta() == WriteSeq::NONE;
+        planted!(LeadsEarly in self.config => let is_durable = true);
         if matches!(self.campaign, Campaign::Elected) && is_durable {
             self.become_leader(now);
         }
@@ -71,7 +71,9 @@ impl Zab {
     /// Adopts the leader's initial history, once this follower has received all of it.
     pub(super) fn synchronise(&mut self) {
         let has_history = self.holds_history();
-        plant!(has_history = self.bug_synchronise_early(has_history));
+        planted!(EpochBeforeHistory in self.config => let has_history = true);
+        planted!(AdoptsPartialHistory in self.config =>
+            let has_history = has_history || self.bug_lacks_at_most_one());
         if self.current_epoch == self.epoch.number || self.leader.is_none() || !has_history {
             return;
         }
@@ -95,7 +97,7 @@ impl Zab {
     /// TRUNC: removes the entries beyond the part that matches the leader's log. Under the new currentEpoch, an old leader's leftover
     /// proposals would pass for part of this epoch's history (`PrimaryOrder`).
     fn truncate_unmatched(&mut self) {
-        plant!(self, KeepsTail returns);
+        planted!(KeepsTail in self.config => return);
         let first = self.following.verified.next();
         if first <= self.log.last() {
             self.truncate_from(first);

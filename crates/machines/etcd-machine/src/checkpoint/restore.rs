@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use state_machine::{Feature, InstallError, Record, Records};
 use storage::{AnyEngine, Engine, EngineError, WriteBatch};
-use types::{Buggify, Wire, buggify};
+use types::{Buggify, Wire, buggify, planted};
 
 use crate::layout::{META, META_KEY, VALUES};
 use crate::meta::Meta;
@@ -33,9 +33,7 @@ pub(crate) fn replace(
             let Record { space, key, value } = record;
             if space == META && key == META_KEY {
                 // Kept until everything else is durable: it says that the state is complete.
-                if planted!(bugs, HalfInstallIsServed) {
-                    batch.put(space, own(&key), own(&value));
-                }
+                planted!(HalfInstallIsServed in bugs => batch.put(space, own(&key), own(&value)));
                 separates_values = Meta::decode_record(value.clone())?.active.has(Feature::SeparateValues);
                 meta = Some(value);
             } else {

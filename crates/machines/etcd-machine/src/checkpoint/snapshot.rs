@@ -5,10 +5,10 @@ use std::ops::Bound;
 use bytes::Bytes;
 use state_machine::{Record, RecordIter, Snapshot, Tally};
 use storage::{AnyView, EngineError, Scan, Space, View};
-use types::{Epoch, Wire};
+use types::{Epoch, Wire, planted};
 
 use super::readable::meta_of;
-use crate::layout::{LEASES, META, MIGRATION_KEY, SESSIONS, SPACES};
+use crate::layout::{META, MIGRATION_KEY, SPACES};
 use crate::meta::Meta;
 use crate::planted::Bugs;
 use crate::store::Store;
@@ -33,19 +33,17 @@ impl StoreSnapshot {
         }
         Ok(StoreSnapshot { store: Store::new(view), compacted: meta.compacted, bugs })
     }
-
-    /// Nothing is left out, but for a bug.
-    fn is_left_out(&self, record: &Record) -> bool {
-        let is_lost_session = planted!(self.bugs, CheckpointLosesSessions) && record.space == SESSIONS;
-        let is_lost_lease = planted!(self.bugs, CheckpointLosesLeases) && record.space == LEASES;
-        is_lost_session || is_lost_lease
-    }
 }
 
 impl Snapshot for StoreSnapshot {
     fn records(&self, after: Option<(Space, Bytes)>) -> Result<RecordIter<'_>, EngineError> {
-        let kept =
-            |row| Ok(as_of_all(&self.store, self.compacted, row)?.filter(|record| !self.is_left_out(record)));
+        let kept = |row: Record| {
+            planted!(CheckpointLosesSessions in self.bugs =>
+                if row.space == crate::layout::SESSIONS { return Ok(None) });
+            planted!(CheckpointLosesLeases in self.bugs =>
+                if row.space == crate::layout::LEASES { return Ok(None) });
+            as_of_all(&self.store, self.compacted, row)
+        };
         Ok(Box::new(
             rows_after(self.store.view(), after).filter_map(move |row| row.and_then(kept).transpose()),
         ))

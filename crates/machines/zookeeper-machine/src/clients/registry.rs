@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::task::Waker;
 
-use types::Time;
+use types::{Time, planted};
 
 use super::link::{CloseReason, Link};
 use super::read::Lookup;
@@ -39,6 +39,7 @@ pub(crate) struct Clients {
     pub(crate) access: Access,
     pub(crate) bugs: Bugs,
     /// Empty unless a bug is planted.
+    #[cfg(development)]
     late_changes: Vec<Change>,
 }
 
@@ -95,8 +96,8 @@ impl Clients {
     /// Answers a handshake, if it came through this member, and retires the session's other connections.
     pub(crate) fn greet(&mut self, connection: ConnectionId, response: ConnectResponse) {
         let is_here = self.links.contains_key(&connection);
-        let keeps_old = planted!(self.bugs, AcceptsMovedSession);
-        for old in self.connections_of(response.session).into_iter().filter(|_| !keeps_old) {
+        for old in self.connections_of(response.session) {
+            planted!(AcceptsMovedSession in self.bugs => break);
             self.watches.remove_all(old);
             match self.links.get_mut(&old) {
                 Some(link) if !is_here => link.is_moved = true,
@@ -122,10 +123,9 @@ impl Clients {
     }
 
     /// Sends the events of a transaction.
-    pub(crate) fn notify(&mut self, mut changes: Vec<Change>) {
-        if planted!(self.bugs, EventsAreLate) {
-            std::mem::swap(&mut changes, &mut self.late_changes);
-        }
+    pub(crate) fn notify(&mut self, changes: Vec<Change>) {
+        planted!(EventsAreLate in self.bugs =>
+            let changes = std::mem::replace(&mut self.late_changes, changes));
         for Change { kind, path, zxid, acl } in changes {
             for connection in self.watches.trigger(kind, &path) {
                 let Some(link) = self.open_link(connection) else { continue };
@@ -247,10 +247,9 @@ impl Clients {
         };
         if let Read::SetWatches(set) = read {
             let missed = lookup.restore_watches(set);
-            if !planted!(self.bugs, ForgetsMissedEvents) {
-                self.events_sent += missed.len() as u64;
-                missed.into_iter().for_each(|(kind, path)| link.event(kind, path, None));
-            }
+            planted!(ForgetsMissedEvents in self.bugs => let missed = Vec::new());
+            self.events_sent += missed.len() as u64;
+            missed.into_iter().for_each(|(kind, path)| link.event(kind, path, None));
         }
         link.reply(read.name(), xid, state.zxid, |out| lookup.execute(read, out));
         if self.watches.size_bytes_of(connection) > WATCH_BYTES_MAX {

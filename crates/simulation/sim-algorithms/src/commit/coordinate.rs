@@ -6,13 +6,12 @@ use atomic_commit::{Config, Coordinator, Output, Record, Request, Vote, presumed
 use event_schema::{Details, Kind, OpId};
 use sim_kernel::random::{self, Purpose};
 use sim_kernel::schedule::CrashPoint;
-use types::NodeId;
+use types::{NodeId, planted};
 
 use super::journal::{Entry, write_latency};
 use super::store::ReplicatedStore;
 use super::{Body, Commit, Env, Message, TIMEOUT, Timer, TransactionId, workload};
 use crate::environment::{Step, index};
-use crate::options::planted;
 
 /// What a node has in memory while it believes that it coordinates.
 pub(super) struct Leadership {
@@ -111,7 +110,8 @@ impl Commit {
         let write = current.and_then(|leadership| leadership.writes.pop_front());
         let (Some(store), Some((transaction, record))) = (&mut self.store, write) else { return Ok(()) };
         env.reach(node, CrashPoint::Sync)?;
-        let is_allowed = epoch == store.epoch() || planted!(self.options, NoFence);
+        let is_allowed = epoch == store.epoch();
+        planted!(NoFence in self.options => let is_allowed = true);
         let is_answered = ReplicatedStore::is_reachable(env, node);
         // A write that is not answered may have taken effect.
         let arrives =
@@ -163,8 +163,10 @@ impl Commit {
             store.epoch() == leadership.epoch && ReplicatedStore::is_reachable(env, node)
         };
         let outcome = match leadership.cores.get(&transaction) {
-            Some(_) if planted!(self.options, SkipsRunningTransactions) => None,
-            Some(core) => core.outcome(),
+            Some(core) => {
+                planted!(SkipsRunningTransactions in self.options => return);
+                core.outcome()
+            }
             None => presumed_outcome(None).filter(|_| self.store.as_ref().is_none_or(is_current)),
         };
         if let Some(outcome) = outcome {

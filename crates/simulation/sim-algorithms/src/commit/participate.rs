@@ -1,12 +1,11 @@
 //! Drives the participant cores of a node.
 
 use atomic_commit::{BranchRecord, Participant, ParticipantConfig, ParticipantOutput};
-use types::{NodeId, Time};
+use types::{NodeId, Time, planted};
 
 use super::journal::Entry;
 use super::{Body, Commit, Env, Message, Node, TIMEOUT, Timer, TransactionId};
 use crate::environment::{Step, index};
-use crate::options::planted;
 
 impl Commit {
     pub(super) fn recover_participant(
@@ -57,11 +56,11 @@ impl Commit {
                     (known.branches[to].node, Body::Peer(branch, message))
                 }
             };
-            if planted!(self.options, VoteBeforeDurable) {
+            planted!(VoteBeforeDurable in self.options => {
                 env.send(node, to, Message { transaction, body });
-            } else {
-                journal.send_when_durable(env, to, Message { transaction, body });
-            }
+                continue;
+            });
+            journal.send_when_durable(env, to, Message { transaction, body });
         }
         Ok(())
     }

@@ -20,14 +20,13 @@ use lock_queue::entry::{self, Claim};
 use sim_kernel::random::millis_between;
 use sim_kernel::schedule::Request;
 use state_machine::Applier;
-use types::{NodeId, Time};
+use types::{NodeId, Time, planted};
 
 use super::leases::{Leases, Message, TTL_SECONDS};
 use super::oracle::{self, GuardedWrite, Oracle};
 use super::{IN_MEMORY, LOCK, Machine, REPORT, queue_of};
 use crate::Options;
 use crate::environment::Scheduled;
-use crate::options::planted;
 use crate::replicated::{self, Applied, Checks, Service, Timer};
 
 const TICK: Duration = Duration::from_millis(50);
@@ -195,7 +194,8 @@ impl Client {
         let (fence, place) = (entry.fence, queue.place(entry));
         let kind = attempt.kind;
         let details = |event: Details| event.field("kind", kind.name()).field("fence", fence);
-        if place == 0 || (place == 1 && planted!(cx.options, FirstWaiterHolds)) {
+        planted!(FirstWaiterHolds in cx.options => let place = if place == 1 { 0 } else { place });
+        if place == 0 {
             cx.oracle.check_grant(cx.id, fence, cx.checks);
             oracle::note(cx, "granted", details);
             attempt.stage =
@@ -224,7 +224,8 @@ impl Client {
             *write_at = cx.now.mono + WRITE_INTERVAL;
             let target = CompareTarget::Create(fence);
             let guard = Compare { key, range_end: Bytes::new(), result: CompareResult::Equal, target };
-            let compare = if planted!(cx.options, UnguardedWrites) { Vec::new() } else { vec![guard] };
+            let compare = vec![guard];
+            planted!(UnguardedWrites in cx.options => let compare = Vec::new());
             let value = GuardedWrite { writer: cx.id, fence }.value();
             oracle::note(cx, "writes", |event| event.field("fence", fence));
             replica.propose(

@@ -2,10 +2,10 @@
 
 use saga_core::{Answer, Millis, Status, Step, Target, Transaction};
 use sim_kernel::Violation;
+use types::planted;
 
 use super::services::ALL_OR_NOTHING;
 use super::{SAGA_SECONDS, Sagas};
-use crate::options::planted;
 
 impl Sagas {
     /// No service may be told the opposite of what it has done.
@@ -14,7 +14,9 @@ impl Sagas {
         for (saga, past) in self.past.iter().filter(|(saga, _)| self.records[saga - 1].status.is_final()) {
             let is_booked = self.services.booked(*saga).count() == past.branches.len();
             let mut record = past.clone();
-            if record.needs_decision() && !planted!(self.options, ForkIgnored) {
+            let is_in_doubt = record.needs_decision();
+            planted!(ForkIgnored in self.options => let is_in_doubt = false);
+            if is_in_doubt {
                 // The operator asks the services.
                 let resumed = if is_booked { record.resume_forward() } else { record.resume_backward() };
                 resumed.expect("an undecided saga can go either way");

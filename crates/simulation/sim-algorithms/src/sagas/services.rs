@@ -5,9 +5,10 @@ use std::collections::BTreeMap;
 use event_schema::{Details, Kind, OpId};
 use saga_core::{Status, Transaction};
 use sim_kernel::Violation;
-use types::NodeId;
+use types::{NodeId, planted};
 
 use super::Env;
+use crate::Options;
 
 pub(super) const ALL_OR_NOTHING: &str = "AllOrNothing";
 pub(super) const REVERSE_ORDER: &str = "ReverseOrder";
@@ -15,13 +16,12 @@ pub(super) const REVERSE_ORDER: &str = "ReverseOrder";
 /// What the nodes from `n2` on book.
 const NAMES: [&str; 8] = ["flight", "hotel", "car", "tour", "ferry", "train", "dinner", "concert"];
 
+#[derive(Default)]
 pub(super) struct Services {
     /// The service that refuses each saga, if one does.
     pub refusals: BTreeMap<usize, NodeId>,
     pub violation: Option<Violation>,
     effects: BTreeMap<(usize, NodeId), Effect>,
-    /// A planted bug.
-    lacks_barrier: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -36,17 +36,23 @@ pub(super) fn service_name(node: NodeId) -> &'static str {
 }
 
 impl Services {
-    pub fn new(lacks_barrier: bool) -> Services {
-        Services { refusals: BTreeMap::new(), violation: None, effects: BTreeMap::new(), lacks_barrier }
-    }
-
     /// Carries out an action or a compensation, and records it as `x.step`. Returns false if the service refuses.
-    pub fn call(&mut self, env: &mut Env, saga: usize, node: NodeId, is_compensation: bool) -> bool {
-        let (what, effect) = match (self.effects.get(&(saga, node)), is_compensation) {
+    pub fn call(
+        &mut self,
+        env: &mut Env,
+        options: &Options,
+        saga: usize,
+        node: NodeId,
+        is_compensation: bool,
+    ) -> bool {
+        let earlier = self.effects.get(&(saga, node));
+        planted!(NoBarrier in options =>
+            let earlier = earlier.filter(|it| is_compensation || **it == Effect::Booked));
+        let (what, effect) = match (earlier, is_compensation) {
             (Some(Effect::Booked), true) => ("cancelled", Some(Effect::Compensated)),
             (None, true) => ("nothing-to-cancel", Some(Effect::Compensated)),
             (Some(Effect::Compensated), true) | (Some(Effect::Booked), false) => ("repeated", None),
-            (Some(Effect::Compensated), false) if !self.lacks_barrier => ("barred", None),
+            (Some(Effect::Compensated), false) => ("barred", None),
             (_, false) if self.refusals.get(&saga) == Some(&node) => ("refused", None),
             (_, false) => ("booked", Some(Effect::Booked)),
         };

@@ -9,13 +9,12 @@ use consensus::{AdminRequest, Consensus, ReadLevel, SubmitRequest};
 use redis_machine::{EventKind, Machine, Origin, Request};
 use sim_kernel::random::millis_between;
 use state_machine::{Applier, Header, LEASE_DRIFT_PPM, ReadLease, StateMachine};
-use types::{NodeId, Slot, Time, WallTime, Wire};
+use types::{NodeId, WallTime, Wire, planted};
 
 use super::oracle::Oracle;
 use super::queue::QUEUE;
 use super::workload::Call;
 use crate::Options;
-use crate::options::planted;
 use crate::replicated::{self, Applied, Checks, Service, Timer};
 
 /// Requests of one node that are under way at once.
@@ -102,7 +101,8 @@ impl Service for Frontend {
     }
 
     fn wrong_time(cx: &Context<'_>) -> Option<WallTime> {
-        planted!(cx.options, AppliesByLocalClock).then_some(cx.now.wall)
+        planted!(AppliesByLocalClock in cx.options => return Some(cx.now.wall));
+        None
     }
 
     fn applied(&mut self, replica: &mut Replica, cx: &mut Context<'_>, entry: &Applied<Machine>) {
@@ -116,13 +116,11 @@ impl Service for Frontend {
     }
 
     fn flushed(&mut self, replica: &Replica, cx: &Context<'_>) {
-        let (mut until, mut committed) = (replica.core.lease_until(cx.now), replica.core.status().committed);
-        if planted!(cx.options, LeaseNeverExpires) && replica.is_leading {
-            until = Some(Time(u64::MAX));
-        }
-        if planted!(cx.options, LeaseIgnoresCommitSlot) {
-            committed = Slot::ZERO;
-        }
+        let until = replica.core.lease_until(cx.now);
+        planted!(LeaseNeverExpires in cx.options =>
+            let until = if replica.is_leading { Some(types::Time(u64::MAX)) } else { until });
+        let committed = replica.core.status().committed;
+        planted!(LeaseIgnoresCommitSlot in cx.options => let committed = types::Slot::ZERO);
         self.lease.set_applied(replica.state.applied().0);
         self.lease.publish(until, committed);
     }
