@@ -11,11 +11,11 @@ use crate::command::{cargo_program, run, target_dir};
 /// The first release, which serves only etcd.
 pub const FIRST: &str = "d6473f4";
 
-/// The release before the latest, 0.4.0. The test of the Helm chart starts from it, because its chart has other defaults.
-pub const PREVIOUS: &str = "4697c4e0";
+/// The release before the latest, 0.5.0.
+pub const PREVIOUS: &str = "c1bf6675";
 
-/// The latest release, 0.5.0.
-pub const LATEST: &str = "c1bf6675";
+/// The latest release, 0.6.0.
+pub const LATEST: &str = "ff719971";
 
 /// Where a released `althing` is kept.
 pub fn path(commit: &str) -> PathBuf {

@@ -60,7 +60,7 @@ pub fn systemd() -> anyhow::Result<()> {
 /// A check fails.
 pub fn kubelet() -> anyhow::Result<()> {
     let packages = linux_packages()?;
-    run(script("chart.py").args([packages.deb, packages.image]).args(["--released", released::PREVIOUS]))
+    run(script("chart.py").args([packages.deb, packages.image]).args(["--released", released::LATEST]))
 }
 
 fn linux_packages() -> anyhow::Result<LinuxPackages> {

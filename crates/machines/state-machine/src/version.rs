@@ -119,6 +119,8 @@ pub enum Feature {
     KeyspaceAuth,
     /// `^` and `math.pow` in scripts are one function of our own. Before, `^` came from the C library.
     PortablePowers,
+    /// Each member tells its own clients of a Redis failover. Before, the new leader published `+switch-master` through the log.
+    SentinelEvents,
 }
 
 /// Begins the command that raises a group's version. No machine's command begins with its first byte.
@@ -130,7 +132,7 @@ impl Version {
     /// The version of a group whose log names none. It added the catalog of keyspaces.
     pub const BASE: Version = Version(1);
     /// The highest version that this program supports.
-    pub const SUPPORTED: Version = Version(5);
+    pub const SUPPORTED: Version = Version(6);
 
     /// Whether `feature` is on in this version.
     #[inline]
@@ -219,6 +221,7 @@ impl Feature {
             | Feature::RedisFallback
             | Feature::PortablePowers
             | Feature::GatewayDraining => Version(5),
+            Feature::SentinelEvents => Version(6),
         }
     }
 }
