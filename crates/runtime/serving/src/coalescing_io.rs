@@ -15,8 +15,10 @@ use std::task::{Context, Poll, ready};
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-/// What is gathered at most.
-const BUFFER_BYTES_MAX: usize = 64 << 10;
+sim_hooks::knob! {
+    /// What is gathered at most.
+    const BUFFER_BYTES_MAX: usize = 64 << 10, simulated: 16..=1024;
+}
 
 /// A buffer of up to this size is kept while there is nothing to write.
 const IDLE_BYTES_MAX: usize = 4 << 10;
@@ -63,9 +65,9 @@ impl<S: AsyncRead + Unpin> AsyncRead for CoalescingIo<S> {
 
 impl<S: AsyncWrite + Unpin> AsyncWrite for CoalescingIo<S> {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
-        if self.buffer.len() + buf.len() > BUFFER_BYTES_MAX {
+        if self.buffer.len() + buf.len() > BUFFER_BYTES_MAX.get() {
             ready!(self.poll_drain(cx))?;
-            if buf.len() > BUFFER_BYTES_MAX {
+            if buf.len() > BUFFER_BYTES_MAX.get() {
                 return Pin::new(&mut self.stream).poll_write(cx, buf);
             }
         }
@@ -168,7 +170,7 @@ mod tests {
     #[tokio::test]
     async fn a_vectored_write_ends_where_the_peer_stops_taking() {
         let (near, mut far) = duplex(100);
-        let (mut io, body) = (CoalescingIo::new(near), vec![b'-'; BUFFER_BYTES_MAX + 1]);
+        let (mut io, body) = (CoalescingIo::new(near), vec![b'-'; BUFFER_BYTES_MAX.get() + 1]);
         let parts = [&b"10001\r\n"[..], &body, b"\r\n"];
         let (mut slices, mut read) = (parts.map(io::IoSlice::new), Vec::new());
         let write = async {

@@ -13,10 +13,11 @@ use tokio_rustls::TlsAcceptor;
 
 use crate::counted_io::{Counting, Traffic};
 use crate::hooked_io::HookedIo;
+use crate::lifecycle::Shutdown;
+use crate::lifecycle::{AcceptQueue, ClientSocket};
 use crate::listener::{Accepted, Listener, Stream};
 use crate::login::PortPolicy;
 use crate::routes::Pending;
-use crate::shutdown::Shutdown;
 
 /// Before accepting again when the system refuses, most often because the process has no file descriptors left.
 const ACCEPT_AGAIN_AFTER: Duration = Duration::from_millis(100);
@@ -52,6 +53,8 @@ pub trait Handler: Clone + Send + 'static {
     }
 
     /// Serves one connection, on a task of its own, until the client leaves or the server stops.
+    ///
+    /// At a stop it must read no more, deliver the replies that it owes, and only then return. See [`lifecycle`](crate::lifecycle).
     fn serve(self, stream: Box<dyn Stream>, peer: Peer) -> Pending<'static, ()>;
 }
 
@@ -111,6 +114,8 @@ struct Connection {
     allows_plaintext: bool,
     policy: PortPolicy,
     port_name: Arc<str>,
+    /// Whether it may have waited in the accept queue through a pause.
+    is_stale: bool,
 }
 
 impl Acceptor {
@@ -127,14 +132,16 @@ impl Acceptor {
         let Listener { socket, tls, allows_plaintext, policy } = listener;
         let (mut connections, port) = (JoinSet::new(), Port::new(socket.name()));
         let port_name: Arc<str> = socket.name().into();
+        let mut queue = AcceptQueue::open(self.shutdown.lifecycle().clone()).await;
         loop {
             tokio::select! {
-                accepted = socket.accept() => match accepted {
+                accepted = queue.accept(&socket) => match accepted {
                     Ok((stream, address)) => match port.admit(address.ip()) {
                         Ok(permit) => {
                             let tls = tls.as_ref().map(|tls| tls.latest());
                             let port_name = port_name.clone();
-                            let connection = Connection { stream, permit, address, tls, allows_plaintext, policy, port_name };
+                            let is_stale = queue.is_stale();
+                            let connection = Connection { stream, permit, address, tls, allows_plaintext, policy, port_name, is_stale };
                             connections.spawn(self.clone().serve(connection, handler.duplicate()));
                         }
                         Err(_) if tls.is_some() => {}
@@ -154,7 +161,8 @@ impl Acceptor {
     }
 
     async fn serve(self, connection: Connection, handler: Box<dyn BoxedHandler>) {
-        let Connection { stream, permit, address, mut tls, allows_plaintext, policy, port_name } = connection;
+        let Connection { stream, permit, address, mut tls, allows_plaintext, policy, port_name, is_stale } =
+            connection;
         if allows_plaintext {
             match timeout(self.handshake_timeout, stream.is_plaintext()).await {
                 Ok(Ok(true)) => tls = None,
@@ -162,12 +170,18 @@ impl Acceptor {
                 _ => return tracing::debug!(%address, "a client sent nothing"),
             }
         }
-        let stream = match stream.into_stream() {
-            Ok(stream) => HookedIo::new(stream, Counting::new(self.traffic, permit)),
+        let mut socket = match stream.into_stream() {
+            Ok(stream) => ClientSocket::new(stream, self.shutdown.lifecycle().clone()),
             Err(error) => return tracing::debug!(%address, %error, "a client connection was closed at once"),
         };
+        if is_stale {
+            socket.hold_input();
+        }
+        let closer = socket.closer();
+        let stream = HookedIo::new(socket, Counting::new(self.traffic, permit));
         let Some(tls) = tls else {
-            return handler.start(Box::new(stream), Peer { policy, ..Peer::plaintext(address) }, None).await;
+            handler.start(Box::new(stream), Peer { policy, ..Peer::plaintext(address) }, None).await;
+            return closer.await;
         };
         let handshake = timeout(self.handshake_timeout, TlsAcceptor::from(tls).accept(stream)).await;
         match handshake {
@@ -182,6 +196,7 @@ impl Acceptor {
                     .map(Arc::from);
                 let peer = Peer { address, is_secure: true, common_name, policy };
                 handler.start(Box::new(stream), peer, certificate).await;
+                closer.await;
             }
             Ok(Err(error)) => {
                 // A load balancer's check only connects and leaves, which is an error of another kind.
@@ -203,7 +218,7 @@ mod tests {
     use tokio::net::{TcpListener, TcpStream};
 
     use super::*;
-    use crate::shutdown::Tasks;
+    use crate::lifecycle::Tasks;
 
     /// A protocol that is not HTTP: echoes one byte, and says goodbye when the server stops.
     #[derive(Clone)]

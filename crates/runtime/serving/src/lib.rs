@@ -6,7 +6,8 @@
 //!                                                                                    └─▶ a model's KeyspaceApi
 //! ```
 //!
-//! A front-end runs its [`Acceptor`]s and background work as [`Tasks`]. It identifies clients with [`login`], and takes a permit from
+//! A front-end runs its [`Acceptor`]s and background work as [`Tasks`], and follows their [`lifecycle`].
+//! It identifies clients with [`login`], and takes a permit from
 //! [`admission`] for each write. A connection's stream and future are boxed, so TLS and the HTTP server are compiled only here.
 //!
 //! Not here: any wire protocol above HTTP, the table of users, and the node.
@@ -18,26 +19,25 @@ mod coalescing_io;
 mod connection;
 mod counted_io;
 mod fair_share;
-mod hangup;
 pub mod health;
 mod hooked_io;
 pub mod http;
+pub mod lifecycle;
 mod listener;
 pub mod login;
+mod planted;
 pub mod process;
 pub mod profile;
 pub mod prometheus;
 pub mod refusals;
 pub mod routes;
-mod shutdown;
 mod task_failures;
 
 pub use connection::{Acceptor, Handler, Peer};
 pub use counted_io::Traffic;
 pub use fair_share::FairShare;
-pub use hangup::HangupCheck;
 pub use hooked_io::{HookedIo, Hooks};
+pub use lifecycle::{Freshness, HangupCheck, Interruption, Lifecycle, Shutdown, Tasks};
 pub use listener::{Listener, Stream};
-pub use shutdown::{Shutdown, Tasks};
 pub use supervisor::{catch_panic, report_panic, spawn, spawn_blocking, spawn_in, supervise};
 pub use task_failures::TaskFailures;

@@ -19,9 +19,17 @@ impl Collector for TaskFailures {
 
     /// The error itself is only logged: it may quote data that not every user may read.
     fn report_health(&self, report: &mut Report) {
-        for Failures { task, count, has_stopped, .. } in
-            supervisor::failures().into_iter().filter(Failures::is_current)
-        {
+        let failures = supervisor::failures();
+        for Failures { task, broken_invariant, .. } in &failures {
+            if let Some(invariant) = broken_invariant {
+                report.add(Condition::warning(
+                    "invariant_broken",
+                    format_args!("the background task {task:?} has broken its invariant {invariant}"),
+                    "report the error in the member's log as a bug; this warning lasts until the member restarts",
+                ));
+            }
+        }
+        for Failures { task, count, has_stopped, .. } in failures.into_iter().filter(Failures::is_current) {
             report.add(match has_stopped {
                 true => Condition::critical(
                     "task_stopped",
@@ -37,5 +45,28 @@ impl Collector for TaskFailures {
                 ),
             });
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_broken_invariant_is_named_with_its_task_and_without_its_details() {
+        let mut runs = 0;
+        let service = supervisor::supervise("planner", (), |()| {
+            runs += 1;
+            let run = runs;
+            async move {
+                types::assert_invariant!(run > 1, KeepsHosts, "a secret key");
+            }
+        });
+        service.await;
+
+        let mut report = Report::default();
+        TaskFailures.report_health(&mut report);
+        let broken = report.conditions.iter().find(|condition| condition.name == "invariant_broken").unwrap();
+        assert_eq!(broken.cause, "the background task \"planner\" has broken its invariant KeepsHosts");
     }
 }

@@ -10,8 +10,10 @@ use bytes::Bytes;
 use hyper::body::{Body, Frame, Incoming, SizeHint};
 use types::sync::lock;
 
-/// So many small frames may arrive before all handlers have caught up once. More are a backlog.
-const FRAMES_MAX: usize = 256;
+sim_hooks::knob! {
+    /// So many small frames may arrive before all handlers have caught up once. More are a backlog.
+    const FRAMES_MAX: usize = 256, simulated: 2..=16;
+}
 
 /// Shared by a connection and its request bodies.
 #[derive(Clone, Debug, Default)]
@@ -49,7 +51,7 @@ impl Backlog {
     }
 
     pub(super) fn exists(&self) -> bool {
-        self.0.frames.load(SeqCst) > FRAMES_MAX
+        self.0.frames.load(SeqCst) > FRAMES_MAX.get()
     }
 
     /// Ready once there is none.
@@ -59,7 +61,7 @@ impl Backlog {
     }
 
     fn catch_up(&self) {
-        if self.0.behind.fetch_sub(1, SeqCst) == 1 && self.0.frames.swap(0, SeqCst) > FRAMES_MAX {
+        if self.0.behind.fetch_sub(1, SeqCst) == 1 && self.0.frames.swap(0, SeqCst) > FRAMES_MAX.get() {
             let waker = self.connection().take();
             waker.into_iter().for_each(Waker::wake);
         }

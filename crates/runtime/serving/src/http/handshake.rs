@@ -13,7 +13,7 @@ use bytes::{Bytes, BytesMut};
 use tokio::io::{AsyncRead, AsyncReadExt, ReadBuf};
 
 use crate::hooked_io::{HookedIo, Hooks};
-use crate::shutdown::Shutdown;
+use crate::lifecycle::Shutdown;
 
 /// RFC 9113 §3.4 and §4.1.
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";

@@ -11,6 +11,7 @@ use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
+use sim_hooks::planted;
 
 use super::authority_io::AuthorityRepair;
 use super::backlog::{Backlog, RequestBody};
@@ -20,9 +21,9 @@ use super::merging_io::{FRAME_CHARGE_BYTES, FrameMerging};
 use crate::coalescing_io::CoalescingIo;
 use crate::connection::Peer;
 use crate::hooked_io::HookedIo;
+use crate::lifecycle::Shutdown;
 use crate::listener::Stream;
 use crate::routes::Pending;
-use crate::shutdown::Shutdown;
 
 /// HTTP/2 flow control: what a client may send before it must wait, for a stream and for its connection.
 ///
@@ -104,7 +105,15 @@ async fn serve_connection(
     let service = service_fn(|mut request: Request<Incoming>| {
         request.extensions_mut().insert(peer.clone());
         let response = respond(request.map(|body| backlog.track(body)));
-        async move { Ok::<_, Infallible>(response.await) }
+        let was_paused = shutdown.lifecycle().has_noticed_pause();
+        planted!(CancelledStreamRuns => let was_paused = false);
+        async move {
+            if was_paused {
+                // Its cancellation may have arrived together with it. hyper looks for that only while the response is pending.
+                tokio::task::yield_now().await;
+            }
+            Ok::<_, Infallible>(response.await)
+        }
     });
     let connection = builder.serve_connection_with_upgrades(io, service);
     tokio::pin!(connection);

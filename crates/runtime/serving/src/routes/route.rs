@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use http::{HeaderMap, Method, Request, Response};
+use sim_hooks::Request::AdminRoute;
 
 use super::access::{Access, Login};
 use super::operation::Operation;
@@ -12,6 +13,10 @@ use super::pattern::Pattern;
 use super::revocation::{unless_revoked, until_revoked};
 use crate::health::RequestCounters;
 use crate::http::{ApiError, Body};
+
+/// The parts of Althing's own API that applications call. A simulated fault refuses only the others.
+const APPLICATION_APIS: [&str; 7] =
+    ["eventual", "locks", "outbox", "registry", "subscriptions", "tokens", "transactions"];
 
 /// A boxed future.
 pub type Pending<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
@@ -197,9 +202,20 @@ impl<C: 'static> Route<C> {
         }
     }
 
+    fn is_for_operators(&self) -> bool {
+        let api = self.path.strip_prefix("/althing/v1/").and_then(|rest| rest.split('/').next());
+        api.is_some_and(|api| !APPLICATION_APIS.contains(&api))
+    }
+
     /// The one way to a handler (AccessFirst).
     pub(super) async fn answer(&self, login: &dyn Login<C>, mut request: Request<Body>) -> Response<Body> {
         request.extensions_mut().insert(Pattern(self.path.clone()));
+        if sim_hooks::is_simulated()
+            && self.is_for_operators()
+            && sim_hooks::is_failing(AdminRoute, &self.path)
+        {
+            return (self.refuse)(&request, ApiError::unavailable("a simulated fault refuses this request"));
+        }
         if let Some(interceptor) = &self.interceptor {
             request = match interceptor.intercept(request).await {
                 Intercepted::Continue(request) => request,

@@ -1,11 +1,14 @@
-//! Notices that a client has left while its request waits for a leader.
+//! Notices that a client has left while its request waits for a leader, or through a pause of the process.
 
 use std::pin::Pin;
 use std::time::Duration;
 
 use bytes::BufMut;
 use tokio::io::{AsyncRead, AsyncReadExt};
-use tokio::time::{Instant, Sleep, sleep_until};
+use tokio::time::{Instant, Sleep, sleep_until, timeout};
+
+use super::Lifecycle;
+use super::socket::HOLD;
 
 /// Most requests have ended before the first look at their socket.
 const CHECK_INTERVAL: Duration = Duration::from_millis(50);
@@ -20,16 +23,49 @@ const READ_AHEAD_BYTES: usize = 1 << 20;
 ///
 /// The requests of a busy connection share one timer, because setting one takes a lock of the runtime. Any other request cancels its
 /// timer when it ends. Otherwise each write through a pool of mostly idle connections would wake the thread once more.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct HangupCheck {
     shared_timer: Option<Pin<Box<Sleep>>>,
     /// When the last timer was set.
     set_at: Option<Instant>,
+    lifecycle: Lifecycle,
+    /// The pauses that [`left_during_pause`](HangupCheck::left_during_pause) has dealt with.
+    pauses: u64,
 }
 
 impl HangupCheck {
-    /// Returns once the client sends no more and `is_leaderless`. The caller then drops the request, which would otherwise run when a leader
-    /// appears, after whatever the client has since done elsewhere. With a leader it runs: a client may close its side without waiting.
+    /// For a new connection.
+    pub fn new(lifecycle: &Lifecycle) -> HangupCheck {
+        let pauses = lifecycle.member.pauses.count();
+        HangupCheck { shared_timer: None, set_at: None, lifecycle: lifecycle.clone(), pauses }
+    }
+
+    /// Whether the client has left during a pause that has just ended. The stream checks that for the input that it returns; call this
+    /// before running the rest of a pipeline, which was read earlier. Without a pause, it only reads the clock.
+    ///
+    /// What arrives meanwhile is added to `input`.
+    pub async fn left_during_pause(
+        &mut self,
+        stream: &mut (impl AsyncRead + Unpin),
+        input: &mut (impl BufMut + AsRef<[u8]>),
+    ) -> bool {
+        let pauses = self.lifecycle.member.pauses.count_now();
+        if std::mem::replace(&mut self.pauses, pauses) == pauses || !self.lifecycle.has_noticed_pause() {
+            return false;
+        }
+        let has_ended = async {
+            while input.as_ref().len() < READ_AHEAD_BYTES {
+                if !matches!(stream.read_buf(input).await, Ok(1..)) {
+                    return true;
+                }
+            }
+            false
+        };
+        Box::pin(timeout(HOLD, has_ended)).await.unwrap_or(false)
+    }
+
+    /// Returns once the client sends no more, while `is_leaderless` or just after a pause. The caller then drops the request, which would
+    /// otherwise run after whatever the client has since done elsewhere. At a healthy member it runs: a client may close its side without waiting.
     ///
     /// What arrives meanwhile is added to `input`. Cancel safe.
     pub async fn abandoned(
@@ -40,8 +76,9 @@ impl HangupCheck {
     ) {
         loop {
             self.next_check().await;
-            while is_leaderless() && input.as_ref().len() < READ_AHEAD_BYTES {
-                if !matches!(stream.read_buf(input).await, Ok(1..)) && is_leaderless() {
+            let is_delayed = || is_leaderless() || self.lifecycle.was_just_paused();
+            while is_delayed() && input.as_ref().len() < READ_AHEAD_BYTES {
+                if !matches!(stream.read_buf(input).await, Ok(1..)) && is_delayed() {
                     return;
                 }
             }
@@ -70,11 +107,12 @@ mod tests {
     use std::task::{Context, Waker};
 
     use super::*;
+    use crate::Tasks;
 
     #[tokio::test]
     async fn a_closed_stream_abandons_its_request_only_without_a_leader() {
         let (mut stream, mut input) = (&b"next"[..], Vec::new());
-        let mut check = HangupCheck::default();
+        let mut check = HangupCheck::new(&Tasks::default().lifecycle());
         let led =
             tokio::time::timeout(3 * CHECK_INTERVAL, check.abandoned(&mut stream, &mut input, || false));
         assert!(led.await.is_err());
@@ -83,11 +121,27 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn a_closed_stream_abandons_its_requests_after_a_pause() {
+        let lifecycle = Tasks::default().lifecycle();
+        let mut check = HangupCheck::new(&lifecycle);
+        let mut input = Vec::new();
+        assert!(!check.left_during_pause(&mut tokio::io::empty(), &mut input).await);
+
+        lifecycle.pretend_pause();
+        assert!(check.left_during_pause(&mut tokio::io::empty(), &mut input).await);
+        check.abandoned(&mut tokio::io::empty(), &mut input, || false).await;
+
+        lifecycle.pretend_pause();
+        let (mut open, _client) = tokio::io::duplex(1);
+        assert!(!check.left_during_pause(&mut open, &mut input).await);
+    }
+
+    #[tokio::test]
     async fn a_timer_outlives_its_request_only_on_a_busy_connection() {
         // A time in the future stays recent, however slowly the test runs.
         let (old, recent) = (Instant::now() - BUSY_GAP, Instant::now() + Duration::from_secs(1_000));
         for (set_at, is_kept) in [(None, false), (Some(old), false), (Some(recent), true)] {
-            let mut check = HangupCheck { shared_timer: None, set_at };
+            let mut check = HangupCheck { set_at, ..HangupCheck::new(&Tasks::default().lifecycle()) };
             assert!(pin!(check.next_check()).poll(&mut Context::from_waker(Waker::noop())).is_pending());
             assert_eq!(check.shared_timer.is_some(), is_kept);
             check.abandoned(&mut tokio::io::empty(), &mut Vec::<u8>::new(), || true).await;

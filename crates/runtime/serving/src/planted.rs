@@ -1,0 +1,16 @@
+//! The bugs that the simulator can plant in this crate.
+
+sim_hooks::bugs! {
+    /// A member that is told to stop closes its connections without the replies that it owes
+    StopDropsReplies,
+    /// A member that wakes from a pause runs the commands of clients that have left
+    PauseGoesUnnoticed,
+    /// A member that wakes from a pause runs the commands of clients that connected and left meanwhile
+    PauseSparesAcceptQueue,
+    /// A member that wakes from a pause runs gRPC requests that were cancelled meanwhile
+    CancelledStreamRuns,
+    /// A lock's holder is not told that its member is cut off
+    CutOffGoesUnnoticed,
+    /// Watches and subscriptions stay at a cluster that a mirror has replaced
+    ReplacedClusterKeepsListeners,
+}
