@@ -105,7 +105,7 @@ async fn role(node: &RunningNode, keyspace: &str) -> Result<Role, Failure> {
     if client.api_stream(Method::GET, "/readyz/keyspaces", Default::default()).await.is_err() {
         return Ok(Role::NotReady);
     }
-    let Some(status) = client.member_status().await else { return Ok(Role::NotReady) };
+    let Ok(Some(status)) = client.try_member_status().await else { return Ok(Role::NotReady) };
     Ok(match status.groups.iter().find(|group| group.keyspace == keyspace && group.shard == 0) {
         None => Role::NoReplica,
         Some(group) if !group.is_serving() => Role::NotReady,

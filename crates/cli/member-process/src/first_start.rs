@@ -40,11 +40,11 @@ impl Pending {
         let mut found = Pending::find(settings, config)?;
         let marker = config.data_dir.join(initial_root::MARKER);
         match found.as_ref().is_some_and(|pending| pending.root.is_some()) {
-            true if sim_hooks::is_planted("first-start-is-not-marked") => {}
             true => mark(&marker)?,
             // The operator has taken the setting back. It must not act if it is given again later.
             false => unmark(&marker)?,
         }
+        sim_hooks::planted!(FirstStartIsNotMarked => unmark(&marker)?);
         let Some(pending) = &mut found else { return Ok(None) };
         config.listen_client.retain(|(_, kind)| *kind == ListenerKind::Metrics);
         (config.ports, config.backup, config.jwt) = Default::default();

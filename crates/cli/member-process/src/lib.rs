@@ -3,6 +3,7 @@
 mod check;
 mod first_start;
 mod initial_root;
+mod planted;
 mod restore_from;
 mod run;
 

@@ -227,7 +227,10 @@ fn is_restorer(config: &Config) -> bool {
 
 /// What `text` meant when this member first read it. `label` is what it means now.
 fn first_reading(path: &Path, text: &str, label: Label) -> std::io::Result<Label> {
-    let stored = fs::read_to_string(path).unwrap_or_default();
+    let stored = match fs::read_to_string(path) {
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => String::new(),
+        read => read?,
+    };
     let earlier = stored.split_once('\n').filter(|(_, earlier_text)| *earlier_text == text);
     match earlier.and_then(|(label, _)| time::parse_label(label, 0).ok()) {
         Some(earlier) => Ok(earlier),

@@ -29,6 +29,9 @@ use super::first_start::Pending;
 /// What a process ends with whose member was removed: restarting it is of no use.
 const EXIT_REMOVED: u8 = 3;
 
+/// The limit of a whole stop. The unit file and the Helm chart kill the process 30 s after their signal.
+const STOP_TIMEOUT: Duration = Duration::from_secs(25);
+
 /// Before a restart that may well fill the disk again.
 const FULL_DISK_PAUSE: Duration = Duration::from_secs(5);
 
@@ -111,9 +114,19 @@ async fn serve(mut member: Member, config: &Config, pending: Option<Pending>, ho
     };
     tracing::info!("{why}: stopping");
     notify::tell("STOPPING=1");
-    archive::store_last_writes(&context).await;
-    // Closing the state would wait for the end of a merge, and everything is on the disk.
-    std::mem::forget(member.stop().await);
+    member.report_stopping();
+    let mut stop = Box::pin(async move {
+        archive::store_last_writes(&context).await;
+        member.stop().await
+    });
+    let stopped = tokio::time::timeout(STOP_TIMEOUT, &mut stop).await;
+    let is_in_time = stopped.is_ok();
+    // Closing the state would wait for the end of a merge, and all that was acknowledged is on the disk.
+    std::mem::forget((stop, stopped));
+    if !is_in_time {
+        return Err(Failure::new(format_args!("the member did not stop within {STOP_TIMEOUT:?}"))
+            .next("check its disk; it recovers as after a crash when it starts again"));
+    }
     tracing::info!("stopped");
     Ok(ExitCode::SUCCESS)
 }

@@ -8,10 +8,11 @@ use etcd_machine::{Alarm, AlarmKind};
 use etcd_proto::ReplyMode;
 use etcd_proto::etcdserverpb::ResponseHeader;
 use etcd_store::Handle;
+use futures_util::FutureExt;
 use keyspaces::{Keyspaces, RunningGroup};
 use service_kit::Accounts;
-use serving::Shutdown;
 use serving::login::{Passwords, Tokens};
+use serving::{Freshness, Shutdown};
 use tonic::Status;
 
 use crate::admission::Admission;
@@ -52,9 +53,6 @@ pub(crate) struct OtherKeyspace {
     pub(crate) keyspaces: Keyspaces,
     pub(crate) group: Arc<RunningGroup>,
 }
-
-/// Checks without a leader, an election timeout apart, that end a stream whose client requires one.
-const LEADERLESS_CHECKS_MAX: u32 = 3;
 
 impl ServerContext {
     pub(crate) fn new(
@@ -157,36 +155,27 @@ impl ServerContext {
         self.handle.metrics().has_leader.load(Ordering::Relaxed)
     }
 
-    /// Returns why a stream must end: the server stops, or (if that matters to the client) no leader was known
-    /// for three election timeouts.
-    pub(crate) async fn interrupted(&self, requires_leader: bool) -> Status {
-        self.interrupted_without(Self::has_leader, requires_leader).await
+    /// The name of the keyspace.
+    pub(crate) fn keyspace(&self) -> &str {
+        self.other.as_ref().map_or(service_kit::DEFAULT, |other| &other.group.keyspace)
     }
 
-    /// As [`interrupted`](Self::interrupted), with the stream's own test for a leader.
-    pub(crate) async fn interrupted_without(
-        &self,
-        has_leader: fn(&Self) -> bool,
-        requires_leader: bool,
-    ) -> Status {
-        tokio::select! {
-            () = self.stopped() => errors::STOPPED.into(),
-            () = self.leader_lost(has_leader), if requires_leader => errors::NO_LEADER.into(),
-        }
+    /// As in etcd, a stream promises fresh state only if its client requires a leader.
+    pub(crate) fn freshness(&self, requires_leader: bool) -> Freshness<'_> {
+        if requires_leader { Freshness::Of(self.keyspace()) } else { Freshness::StaleAllowed }
+    }
+
+    /// Returns why a wait that begins with this call must end.
+    pub(crate) fn interrupted<'a>(
+        &'a self,
+        freshness: Freshness<'a>,
+    ) -> impl Future<Output = Status> + Send + 'a {
+        self.shutdown.lifecycle().interrupted(freshness).map(errors::of_interruption)
     }
 
     /// Returns when the server stops.
     pub(crate) async fn stopped(&self) {
         self.shutdown.requested().await;
-    }
-
-    async fn leader_lost(&self, has_leader: fn(&Self) -> bool) {
-        let mut looks = tokio::time::interval(self.config.election_timeout);
-        let mut without = 0;
-        while without < LEADERLESS_CHECKS_MAX {
-            looks.tick().await;
-            without = if has_leader(self) { 0 } else { without + 1 };
-        }
     }
 
     /// How long a call may take.

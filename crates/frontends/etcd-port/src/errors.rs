@@ -3,6 +3,7 @@
 //! Client libraries of etcd recognise an error by its *text*, so these strings are part of the API
 //! (`rpctypes` in etcd's source). One table, nothing assembled elsewhere.
 
+use serving::Interruption;
 use serving::login::PasswordError;
 use tonic::{Code, Status};
 
@@ -127,6 +128,8 @@ pub(crate) const TIMED_OUT: Refusal = Refusal(Code::Unavailable, "etcdserver: re
 pub(crate) const APPLY_TOO_SLOW: Refusal =
     Refusal(Code::Unavailable, "etcdserver: request timed out, waiting for the applied index took too long");
 pub(crate) const STOPPED: Refusal = Refusal(Code::Unavailable, "etcdserver: server stopped");
+/// etcd has no such error. Its clients resume a stream after any that is `Unavailable`.
+pub(crate) const REPLACED: Refusal = Refusal(Code::Unavailable, "etcdserver: another cluster has taken over");
 pub(crate) const DEADLINE_EXCEEDED: Refusal = Refusal(Code::DeadlineExceeded, "context deadline exceeded");
 
 // The Lock and Election services answer with the texts of etcd's client-side recipes, which carry no code.
@@ -248,6 +251,15 @@ pub(crate) fn of_admin_error(error: node::AdminError) -> Status {
         },
     };
     refusal.into()
+}
+
+/// The error that ends a stream or a wait.
+pub(crate) fn of_interruption(interruption: Interruption) -> Status {
+    match interruption {
+        Interruption::Stopping => STOPPED.into(),
+        Interruption::CutOff => NO_LEADER.into(),
+        Interruption::Replaced => REPLACED.into(),
+    }
 }
 
 /// Why a linearizable read could not be served.

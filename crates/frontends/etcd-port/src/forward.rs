@@ -83,7 +83,7 @@ impl Remote<'_> {
         response
     }
 
-    /// Breaks a stream off when this member stops. Other responses end by themselves.
+    /// Breaks a stream off when this member stops. The host ends it for any other reason, and other responses end by themselves.
     fn until_stopped(&self, body: serving::http::Body, is_stream: bool) -> serving::http::Body {
         if !is_stream {
             return body;

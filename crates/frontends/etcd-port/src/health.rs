@@ -39,7 +39,7 @@ pub(crate) async fn watch(
         news.try_send(Ok(unknown)).ok();
         let context = context.clone();
         serving::spawn(async move {
-            tokio::select! { () = news.closed() => {}, _ = context.interrupted(false) => {} }
+            tokio::select! { () = news.closed() => {}, () = context.stopped() => {} }
         });
     }
     Ok(ReceiverStream::new(output))
@@ -58,7 +58,7 @@ async fn tell(context: Arc<ServerContext>, news: mpsc::Sender<Answer>) {
         tokio::select! {
             () = tokio::time::sleep(LOOK_EVERY) => {}
             () = news.closed() => return,
-            _ = context.interrupted(false) => return,
+            () = context.stopped() => return,
         }
     }
 }

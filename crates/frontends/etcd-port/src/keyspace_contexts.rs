@@ -80,7 +80,7 @@ impl Contexts {
         }
         let config =
             ServerConfig { quota_bytes, collectors: Collectors::default(), ..self.default.config.clone() };
-        let (id, mut tasks) = (group.id, Tasks::default());
+        let (id, mut tasks) = (group.id, Tasks::within(self.default.shutdown.lifecycle()));
         let other = OtherKeyspace { default: self.default.clone(), keyspaces: keyspaces.clone(), group };
         let context = background::start(handle, config, Some(other), &mut tasks);
         others.insert(name, context.clone());

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use etcd_proto::etcdserverpb as pb;
+use serving::{Freshness, Interruption};
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use tokio_stream::wrappers::ReceiverStream;
@@ -15,8 +16,10 @@ use crate::errors;
 use crate::grpc::{self, Body, RequestBody};
 use crate::method::Method;
 
-/// Renewals of one stream that may be under way, or wait for its client.
-const RENEWALS_MAX: usize = 64;
+sim_hooks::knob! {
+    /// Renewals of one stream that may be under way, or wait for its client.
+    const RENEWALS_MAX: usize = 64, simulated: 1..=2;
+}
 
 /// The answer about a lease that does not exist.
 const TTL_OF_MISSING: i64 = -1;
@@ -97,7 +100,7 @@ pub(crate) async fn keep_alive(
     request: http::Request<RequestBody>,
 ) -> http::Response<Body> {
     grpc::stream(context, Method::LeaseKeepAlive, request, |call, requests, requires_leader| {
-        let (renewals, started) = mpsc::channel(RENEWALS_MAX);
+        let (renewals, started) = mpsc::channel(RENEWALS_MAX.get());
         let (answers, output) = mpsc::channel(1);
         tokio::spawn(start_renewals(context.clone(), call.caller, requests, renewals, requires_leader));
         tokio::spawn(finish_renewals(started, answers));
@@ -115,7 +118,7 @@ async fn start_renewals(
     renewals: mpsc::Sender<JoinHandle<Answer>>,
     requires_leader: bool,
 ) {
-    let interrupted = context.interrupted_without(ServerContext::knows_leader, requires_leader);
+    let interrupted = interrupted(&context, requires_leader);
     tokio::pin!(interrupted);
     loop {
         let next = tokio::select! {
@@ -141,6 +144,23 @@ async fn start_renewals(
         if renewals.send(renewal).await.is_err() || ended {
             return;
         }
+    }
+}
+
+/// Returns why the stream must end. A member that has fallen behind its leader still passes renewals on.
+async fn interrupted(context: &ServerContext, requires_leader: bool) -> Status {
+    let leaderless = async {
+        loop {
+            let interruption = context.shutdown.lifecycle().interrupted(context.freshness(true)).await;
+            if interruption == Interruption::CutOff && !context.knows_leader() {
+                return errors::of_interruption(interruption);
+            }
+            tokio::time::sleep(context.config.election_timeout).await;
+        }
+    };
+    tokio::select! {
+        status = context.interrupted(Freshness::StaleAllowed) => status,
+        status = leaderless, if requires_leader => status,
     }
 }
 

@@ -135,8 +135,8 @@ async fn room<'p, T>(
     listing.let_go();
     tokio::select! {
         room = parts.reserve() => room.ok(),
-        status = context.interrupted(false) => {
-            parts.send(Err(status)).await.ok();
+        () = context.stopped() => {
+            parts.send(Err(crate::errors::STOPPED.into())).await.ok();
             None
         }
     }

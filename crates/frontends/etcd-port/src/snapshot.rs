@@ -35,8 +35,10 @@ use crate::context::ServerContext;
 use crate::convert;
 use crate::errors;
 
-/// Bytes in one message.
-const PART_LEN: usize = 64 << 10;
+sim_hooks::knob! {
+    /// Bytes in one message.
+    const PART_LEN: usize = 64 << 10, simulated: 512..=4096;
+}
 
 type Parts = mpsc::Sender<Result<pb::SnapshotResponse, Status>>;
 
@@ -202,7 +204,7 @@ impl Write for Output<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.digest.update(bytes);
         self.part.extend_from_slice(bytes);
-        if self.part.len() >= PART_LEN {
+        if self.part.len() >= PART_LEN.get() {
             self.send()?;
         }
         Ok(bytes.len())

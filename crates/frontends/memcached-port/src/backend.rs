@@ -19,8 +19,11 @@ pub const KEYSPACE: &str = "memcached";
 /// How long a request waits for the keyspace to be created or started.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(15);
 const REPORT_READS_EVERY: Duration = Duration::from_millis(250);
-/// Further reads in one interval do not count for eviction.
-const USED_KEYS_MAX: usize = 4096;
+
+sim_hooks::knob! {
+    /// Further reads in one interval do not count for eviction.
+    const USED_KEYS_MAX: usize = 4096, simulated: 1..=8;
+}
 
 /// Why the cluster did not answer. After a write, the outcome may be unknown.
 #[derive(Debug, thiserror::Error)]
@@ -156,7 +159,7 @@ impl Backend {
     fn note_used(&self, keys: Vec<DbKey>) {
         if !keys.is_empty() {
             let mut used = self.used.lock().expect("nothing panics under this lock");
-            let room = USED_KEYS_MAX.saturating_sub(used.len());
+            let room = USED_KEYS_MAX.get().saturating_sub(used.len());
             used.extend(keys.into_iter().take(room));
         }
     }

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::io;
-use std::pin::pin;
+use std::pin::{Pin, pin};
 use std::task::Poll;
 use std::time::{Duration, Instant};
 
@@ -13,10 +13,11 @@ use etcd_machine::Caller;
 use redis_machine::Rights;
 use redis_machine::memcached::{Action, Operation, Reply, Status};
 use redis_store::rights_from;
-use service_kit::{DEFAULT, LoginError, Users};
+use service_kit::{LoginError, Users};
 use serving::access_log::Client;
 use serving::login::PortAuth;
 use serving::{HangupCheck, Peer};
+use sim_hooks::{knob, reached};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
 use crate::backend::{Backend, Unavailable};
@@ -24,12 +25,16 @@ use crate::command::{Command, Protocol};
 use crate::stats::Class;
 
 const READ_BYTES: usize = 16 << 10;
-/// A batch takes no more requests once it has this many operations, or bytes.
+/// A batch takes no more requests once it has this many operations.
 const BATCH_OPERATIONS: usize = 1024;
-const BATCH_BYTES: usize = 1 << 20;
 /// Nothing more is done for a client until it has read this much, so one that does not read holds little memory.
 const OUTPUT_BYTES: usize = 256 << 10;
 const WRITE_TIMEOUT: Duration = Duration::from_secs(60);
+
+knob! {
+    /// A batch takes no more requests once it has this many bytes.
+    const BATCH_BYTES: usize = 1 << 20, simulated: 16..=256;
+}
 
 pub(crate) struct Connection<'c, P, S> {
     backend: &'c Backend,
@@ -61,20 +66,14 @@ impl<'c, P: Protocol, S: AsyncRead + AsyncWrite + Send + Unpin> Connection<'c, P
             caller: Caller::Nobody,
             input,
             output: Vec::new(),
-            hangup: HangupCheck::default(),
+            hangup: HangupCheck::new(backend.host.shutdown().lifecycle()),
         }
     }
 
+    /// When the member stops, the requests that have been read are still answered.
     pub(crate) async fn run(mut self) -> io::Result<()> {
-        // Until it has caught up, this member may not know that authentication is on.
         let users = self.users.clone();
-        self.backend
-            .host
-            .keyspace(DEFAULT)
-            .map_err(io::Error::other)?
-            .caught_up()
-            .await
-            .map_err(io::Error::other)?;
+        let mut stopping = pin!(self.backend.host.shutdown().requested());
         self.caller = users.certified(self.peer).unwrap_or(Caller::Nobody);
         loop {
             if self.backend.share.is_spent() && !self.input.is_empty() {
@@ -99,9 +98,12 @@ impl<'c, P: Protocol, S: AsyncRead + AsyncWrite + Send + Unpin> Connection<'c, P
             }
             if is_incomplete || self.input.is_empty() {
                 self.flush().await?;
-                if self.read().await? == Flow::Close {
+                if self.read(stopping.as_mut()).await? == Flow::Close {
                     return Ok(());
                 }
+            } else if self.hangup.left_during_pause(&mut self.stream, &mut self.input).await {
+                reached!("the rest of a pipeline is dropped after a pause");
+                return Ok(());
             }
         }
     }
@@ -110,7 +112,7 @@ impl<'c, P: Protocol, S: AsyncRead + AsyncWrite + Send + Unpin> Connection<'c, P
     fn decode(&mut self, needs_login: bool) -> Vec<Command<P::Format>> {
         let (mut commands, available) = (Vec::new(), self.input.len());
         while commands.len() < BATCH_OPERATIONS
-            && (commands.is_empty() || available - self.input.len() < BATCH_BYTES)
+            && (commands.is_empty() || available - self.input.len() < BATCH_BYTES.get())
             && !matches!(commands.last(), Some(Command::LogIn { .. } | Command::Close))
             && self.protocol.decode(&mut self.input, needs_login, &mut commands)
         {}
@@ -171,7 +173,7 @@ impl<'c, P: Protocol, S: AsyncRead + AsyncWrite + Send + Unpin> Connection<'c, P
         Ok(Flow::Continue)
     }
 
-    /// As [`Backend::run`], unless the client leaves while there is no leader.
+    /// As [`Backend::run`], unless the client leaves while there is no leader, or during a pause.
     async fn run_batch(
         &mut self,
         rights: Option<Rights>,
@@ -182,6 +184,7 @@ impl<'c, P: Protocol, S: AsyncRead + AsyncWrite + Send + Unpin> Connection<'c, P
             biased;
             replies = backend.run(rights, operations) => replies,
             () = self.hangup.abandoned(&mut self.stream, &mut self.input, || backend.is_leaderless()) => {
+                reached!("a client leaves while its request waits");
                 Err(Unavailable::of("no leader"))
             }
         };
@@ -229,13 +232,22 @@ impl<'c, P: Protocol, S: AsyncRead + AsyncWrite + Send + Unpin> Connection<'c, P
         Flow::Close
     }
 
-    async fn read(&mut self) -> io::Result<Flow> {
+    async fn read(&mut self, stopping: Pin<&mut impl Future<Output = ()>>) -> io::Result<Flow> {
+        // A client that never pauses would always win the race below.
+        if self.backend.host.shutdown().is_requested() {
+            reached!("a request is answered during a stop");
+            return Ok(Flow::Close);
+        }
         if self.input.is_empty() && self.input.capacity() > OUTPUT_BYTES {
             self.input = BytesMut::new();
         }
         let _held = admit_buffer(self.input.len(), "a memcached request").map_err(io::Error::other)?;
         self.input.reserve(READ_BYTES);
-        Ok(if self.stream.read_buf(&mut self.input).await? == 0 { Flow::Close } else { Flow::Continue })
+        tokio::select! {
+            biased;
+            count = self.stream.read_buf(&mut self.input) => Ok(if count? == 0 { Flow::Close } else { Flow::Continue }),
+            () = stopping => Ok(Flow::Close),
+        }
     }
 
     async fn flush(&mut self) -> io::Result<()> {

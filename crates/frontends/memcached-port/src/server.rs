@@ -1,10 +1,11 @@
 //! Accepts clients, and tells from their first byte which protocol they speak.
 
+use std::io;
 use std::sync::Arc;
 
 use bytes::BytesMut;
 use keyspaces::Keyspaces;
-use service_kit::Host;
+use service_kit::{DEFAULT, Host};
 use serving::health::Report;
 use serving::prometheus::{Collector, Text as Page};
 use serving::routes::Pending;
@@ -29,22 +30,33 @@ impl Memcached {
         Memcached(backend)
     }
 
-    async fn converse(self, mut stream: Box<dyn Stream>, peer: Peer) {
-        let backend = &*self.0;
-        backend.stats.connections_total.add(1);
-        backend.stats.connections.add(1);
-        let serve = async {
-            let input = BytesMut::from(&[stream.read_u8().await?][..]);
-            match input[0] {
-                binary::MAGIC => Connection::<Binary, _>::new(backend, stream, &peer, input).run().await,
-                _ => Connection::<Text, _>::new(backend, stream, &peer, input).run().await,
-            }
-        };
-        tokio::select! {
-            result = serve => result.unwrap_or_else(|error| tracing::debug!(%error, "a memcached connection broke")),
-            () = backend.host.shutdown().requested() => {}
+    async fn serve_client(self, stream: Box<dyn Stream>, peer: Peer) {
+        let stats = &self.0.stats;
+        stats.connections_total.add(1);
+        stats.connections.add(1);
+        if let Err(error) = self.converse(stream, &peer).await {
+            tracing::debug!(%error, "a memcached connection broke");
         }
-        backend.stats.connections.subtract(1);
+        stats.connections.subtract(1);
+    }
+
+    async fn converse(&self, mut stream: Box<dyn Stream>, peer: &Peer) -> io::Result<()> {
+        let backend = &*self.0;
+        let first_byte = async {
+            // Until it has caught up, this member may not know that authentication is on. It waits before it reads, so that the stream
+            // drops the input of a client that leaves meanwhile.
+            let default = backend.host.keyspace(DEFAULT).map_err(io::Error::other)?;
+            default.caught_up().await.map_err(io::Error::other)?;
+            stream.read_u8().await
+        };
+        let input = tokio::select! {
+            byte = first_byte => BytesMut::from(&[byte?][..]),
+            () = backend.host.shutdown().requested() => return Ok(()),
+        };
+        match input[0] {
+            binary::MAGIC => Connection::<Binary, _>::new(backend, stream, peer, input).run().await,
+            _ => Connection::<Text, _>::new(backend, stream, peer, input).run().await,
+        }
     }
 }
 
@@ -64,6 +76,6 @@ impl Handler for Memcached {
     }
 
     fn serve(self, stream: Box<dyn Stream>, peer: Peer) -> Pending<'static, ()> {
-        Box::pin(self.converse(stream, peer))
+        Box::pin(self.serve_client(stream, peer))
     }
 }

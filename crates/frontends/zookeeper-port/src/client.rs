@@ -68,6 +68,8 @@ pub(crate) struct Client<'a> {
     /// Whether a packet has come since the last check for silence.
     is_heard: bool,
     has_logged_quota: bool,
+    /// The service's [`drains`](Service::drains) when the connection began.
+    drains: u64,
 }
 
 enum Packet {
@@ -126,12 +128,14 @@ impl<'a> Client<'a> {
             batch_name: None,
             is_heard: false,
             has_logged_quota: false,
+            drains: service.drains(),
         }
     }
 
     pub(crate) async fn serve(mut self) {
-        // The service closes the connections that it finds, and this one may have come too late for that.
-        if self.service.is_closed() || !self.service.store.is_in_force(&self.settings) {
+        // The service closes or drains the connections that it finds, and this one may have come too late for that.
+        let is_stopping = self.service.host.shutdown().is_requested();
+        if is_stopping || self.service.is_closed() || !self.service.store.is_in_force(&self.settings) {
             return;
         }
         self.connection.configure(self.settings.clone());
@@ -226,6 +230,11 @@ impl<'a> Client<'a> {
                     self.connection.finish();
                     break;
                 }
+            }
+            if self.drains != self.service.drains() {
+                sim_hooks::reached!("a connection drains while a request is under way", if self.pending.is_some());
+                self.connection.finish();
+                break;
             }
             self.input.reserve(READ_BYTES);
             match pin!(self.stream.read_buf(&mut self.input)).poll(cx)? {

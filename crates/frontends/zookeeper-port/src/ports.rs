@@ -9,9 +9,10 @@ use forwarding::{Forwarder, Incoming, Origin};
 use keyspaces::Keyspaces;
 use service_kit::Host;
 use serving::health::Report;
+use serving::lifecycle::close;
 use serving::prometheus::{Collector, Text};
 use serving::routes::Pending;
-use serving::{Acceptor, Handler, Listener, Peer, Stream, Tasks};
+use serving::{Acceptor, Handler, Listener, Peer, Shutdown, Stream, Tasks};
 use tls::rustls::pki_types::CertificateDer;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::watch;
@@ -30,9 +31,6 @@ const START_WAIT: Duration = Duration::from_secs(3);
 
 /// How long a new connection waits for the catalog, if this member does not know the keyspace.
 const LOCATE_WAIT: Duration = Duration::from_millis(500);
-
-/// How long a closed connection's input is discarded. Closing a socket with unread input resets it, which can destroy the last reply.
-const LINGER: Duration = Duration::from_secs(1);
 
 /// The protocol of tunnels that lead to a ZooKeeper keyspace.
 const PROTOCOL: &str = "zookeeper";
@@ -54,6 +52,7 @@ pub struct Ports {
 #[derive(Clone)]
 struct Server {
     service: Current,
+    shutdown: Shutdown,
     /// The subject of the client's certificate.
     subject: Option<String>,
 }
@@ -71,16 +70,17 @@ impl Ports {
     pub fn new(host: Host, keyspaces: Keyspaces, forwarder: Forwarder, acceptor: Acceptor) -> Arc<Ports> {
         let ports = Arc::new(Ports { host, keyspaces, forwarder, acceptor, services: Mutex::default() });
         let serving = ports.clone();
-        ports.forwarder.serve(PROTOCOL, move |Incoming { stream, keyspace, origin, .. }| {
-            let server = Server { service: serving.service(&keyspace), subject: origin.subject };
-            server.serve(Box::new(stream), origin.peer)
+        ports.forwarder.serve(PROTOCOL, move |Incoming { stream, keyspace, origin, shutdown }| {
+            let stream = shutdown.lifecycle().guard(Box::new(stream));
+            let server = Server { service: serving.service(&keyspace), shutdown, subject: origin.subject };
+            server.serve(stream, origin.peer)
         });
         ports
     }
 
     /// Serves the keyspace `name` on `listeners` until `tasks` are stopped.
     pub fn serve(self: &Arc<Self>, name: &str, listeners: Vec<Listener>, tasks: &mut Tasks) {
-        let server = Server { service: self.service(name), subject: None };
+        let server = Server { service: self.service(name), shutdown: tasks.shutdown(), subject: None };
         let handler = PortHandler { forwarder: self.forwarder.clone(), keyspace: name.into(), server };
         let acceptor = Acceptor { shutdown: tasks.shutdown(), ..self.acceptor.clone() };
         for listener in listeners {
@@ -88,7 +88,7 @@ impl Ports {
         }
     }
 
-    /// Follows the keyspace `name` from the first call until the member stops.
+    /// Follows the keyspace `name` from the first call until the member has drained its ports, whose replies need renewed sessions.
     fn service(self: &Arc<Self>, name: &str) -> Current {
         let start = || {
             let (current, service) = watch::channel(None);
@@ -97,7 +97,7 @@ impl Ports {
                 let follow = serving::supervise("ZooKeeper service", (), |()| ports.follow(&name, &current));
                 tokio::select! {
                     () = follow => {}
-                    () = ports.host.shutdown().requested() => {}
+                    () = ports.host.shutdown().completed() => {}
                 }
                 current.send_replace(None).inspect(|service| service.close());
             });
@@ -157,7 +157,13 @@ impl Collector for Ports {
 impl Server {
     async fn serve(self, mut stream: Box<dyn Stream>, peer: Peer) {
         let mut start = [0; 4];
-        let Ok(Ok(_)) = timeout(HANDSHAKE_TIMEOUT, stream.read_exact(&mut start)).await else { return };
+        tokio::select! {
+            biased;
+            read = timeout(HANDSHAKE_TIMEOUT, stream.read_exact(&mut start)) => if !matches!(read, Ok(Ok(_))) {
+                return;
+            },
+            () = self.shutdown.requested() => return,
+        }
         match Word::parse(start) {
             Some(word) => {
                 let service = self.service.borrow().clone();
@@ -229,12 +235,4 @@ async fn read_handshake(stream: &mut dyn Stream, mut input: BytesMut) -> Option<
         }
         stream.read_buf(&mut input).await.ok().filter(|count| *count > 0)?;
     }
-}
-
-async fn close(mut stream: Box<dyn Stream>) {
-    let linger = async {
-        stream.shutdown().await?;
-        tokio::io::copy(&mut stream, &mut tokio::io::sink()).await
-    };
-    timeout(LINGER, linger).await.ok();
 }

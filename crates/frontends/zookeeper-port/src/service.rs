@@ -1,10 +1,12 @@
 //! What the connections to one keyspace share, and its background work.
 
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use keyspaces::Keyspaces;
 use service_kit::Host;
+use serving::{Freshness, Interruption};
+use sim_hooks::reached;
 use tokio::sync::Notify;
 use zookeeper_machine::RENEWAL_INTERVAL;
 use zookeeper_store::Store;
@@ -26,6 +28,8 @@ pub(crate) struct Service {
     pub(crate) renewal_wanted: Notify,
     is_closed: AtomicBool,
     is_stalled: AtomicBool,
+    /// How often the open connections have been told to answer what they have read, and to close.
+    drains: AtomicU64,
 }
 
 impl Service {
@@ -40,6 +44,7 @@ impl Service {
             renewal_wanted: Notify::new(),
             is_stalled: AtomicBool::new(false),
             is_closed: AtomicBool::new(false),
+            drains: AtomicU64::new(0),
         }
     }
 
@@ -57,6 +62,11 @@ impl Service {
         self.is_closed.load(Ordering::SeqCst)
     }
 
+    /// A connection must read no more once this differs from what it was at its start.
+    pub(crate) fn drains(&self) -> u64 {
+        self.drains.load(Ordering::SeqCst)
+    }
+
     /// Ends all connections. Their sessions go on.
     pub(crate) fn close(&self) {
         self.is_closed.store(true, Ordering::SeqCst);
@@ -66,7 +76,20 @@ impl Service {
     /// Runs the background work. It never returns.
     pub(crate) async fn run(&self) {
         // A renewal waits for seconds if the leader does not answer, which is when the connections most need supervising.
-        tokio::join!(self.renew_sessions(), self.supervise_connections());
+        tokio::join!(self.renew_sessions(), self.supervise_connections(), self.drain_connections());
+    }
+
+    /// Sends the clients to other members when this one stops or is replaced. Their sessions go on.
+    async fn drain_connections(&self) {
+        loop {
+            // Being cut off is left to `supervise_connections`, which treats a stalled replica more gently.
+            let interruption = self.host.shutdown().lifecycle().interrupted(Freshness::StaleAllowed).await;
+            self.drains.fetch_add(1, Ordering::SeqCst);
+            self.store.replica().wake_connections();
+            if interruption == Interruption::Stopping {
+                return;
+            }
+        }
     }
 
     async fn renew_sessions(&self) {
@@ -91,6 +114,7 @@ impl Service {
             let is_stalled = is_out && (self.store.node().leader().is_some() || self.is_stalled());
             self.is_stalled.store(is_stalled, Ordering::Relaxed);
             if is_stalled {
+                reached!("a stalled replica closes the connections that wait for events");
                 self.store.replica().drop_waiting_connections();
             } else if is_out {
                 self.store.replica().drop_connections();

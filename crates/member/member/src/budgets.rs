@@ -48,7 +48,8 @@ impl Budgets {
     }
 
     pub(crate) fn start(context: &Context) -> Budgets {
-        let (host, (publish, allowances)) = (&context.host, watch::channel(Vec::new()));
+        let host = &context.host;
+        let (publish, allowances) = watch::channel(Vec::new());
         host.serve_peers(&ALLOWANCES, |(member, fields): Notice| {
             let allowance = |(keyspace, shard, size_bytes, bytes_max)| Allowance {
                 keyspace,
@@ -57,7 +58,7 @@ impl Budgets {
                 bytes_max,
             };
             memory::hear(member, fields.into_iter().map(allowance).collect());
-            ready(Some(()))
+            ready(Ok(()))
         });
         let state = (context.config.clone(), publish);
         host.spawn(serving::supervise("measuring budgets", state, |(config, publish)| {
@@ -78,7 +79,11 @@ async fn measure(config: std::sync::Arc<Config>, publish: watch::Sender<Vec<Allo
             disk::measure(&config.data_dir, config.budgets.disk_reserve_bytes);
             memory::measure()
         });
-        let Ok(allowances) = measured.await else { return };
+        let Ok(allowances) = measured.await else {
+            // The last measurement stays in force until another succeeds.
+            sleep(MEASURE_EVERY).await;
+            continue;
+        };
         // A member with plenty of room says nothing, so that an idle cluster stays silent.
         if !allowances.is_empty() || !publish.borrow().is_empty() {
             publish.send_replace(allowances);

@@ -30,7 +30,8 @@ pub fn start(
         let port = port.clone();
         context.forwarder.serve(protocol, move |Incoming { stream, keyspace, origin, shutdown }| {
             let keyspace = (protocol != API_PROTOCOL).then_some(keyspace.as_str());
-            port.serve_forwarded(Box::new(stream), origin.peer, keyspace, shutdown)
+            let stream = shutdown.lifecycle().guard(Box::new(stream));
+            port.serve_forwarded(stream, origin.peer, keyspace, shutdown)
         });
     }
     let (forwarder, shutdown) = (context.forwarder.clone(), tasks.shutdown());

@@ -55,13 +55,13 @@ pub(crate) fn start(context: &Context) {
     if context.keyspaces.default_store().trusts_peers() {
         context.host.serve_peers(&SHORTAGE, |(member, free_bytes, keyspaces)| {
             disk::hear(member, free_bytes, keyspaces);
-            ready(Some(()))
+            ready(Ok(()))
         });
         let others = ShortMembers::default();
         let heard = others.clone();
         context.host.serve_peers(&STILL_SHORT, move |member| {
             lock(&heard.0).insert(NodeId(member), Instant::now());
-            ready(Some(()))
+            ready(Ok(()))
         });
         let state = (context.clone(), others);
         context.host.spawn(supervise("disk reports", state, |(context, others)| report(context, others)));
@@ -87,8 +87,8 @@ async fn report(Context { host, keyspaces, config, health, .. }: Context, others
         }
         let is_spared = short_since.is_some_and(|since| since.elapsed() >= SHORT_TIME)
             && keyspaces.replace_dead_after().is_some()
-            && others.can_do_without_this_one(&keyspaces)
-            && !sim_hooks::is_planted("short-disk-stops-all");
+            && others.can_do_without_this_one(&keyspaces);
+        sim_hooks::planted!(ShortDiskStopsAll => let is_spared = false);
         if health.set_spared(is_spared) && is_spared {
             tracing::warn!(
                 "the disk stays nearly full: the other members accept writes again, which may fill it"

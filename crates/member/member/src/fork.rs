@@ -25,7 +25,10 @@ use crate::Setup;
 const LIST: Method<String, Result<ForkStatus, String>> = Method::new("fork.list", Codec::JSON, Codec::JSON);
 const RESUME: Method<ResumeWork, ResumeReport> = Method::new("fork.resume", Codec::JSON, Codec::JSON);
 
-const PAGE_LEN: usize = 1000;
+sim_hooks::knob! {
+    /// The names in one page of a listing.
+    const PAGE_LEN: usize = 1000, simulated: 1..=4;
+}
 const CALL_TIMEOUT: Duration = Duration::from_secs(20);
 /// How long a listing waits for a leader to be elected and to take over.
 const LEADER_WAIT: Duration = Duration::from_secs(10);
@@ -45,12 +48,12 @@ pub(crate) fn start(host: &Host, services: Vec<Arc<dyn OpenWork>>, setup: &mut S
     let listing = forks.clone();
     host.serve_peers(&LIST, move |after| {
         let page = listing.clone().list_here(after);
-        async move { Some(page.await.map_err(|error| error.to_string())) }
+        async move { Ok(page.await.map_err(|error| error.to_string())) }
     });
     let resuming = forks.clone();
     host.serve_peers(&RESUME, move |request| {
         let forks = resuming.clone();
-        async move { Some(forks.resume_here(&request).await) }
+        async move { Ok(forks.resume_here(&request).await) }
     });
     let list =
         Operation::new("fork", "listWorkInDoubt", "Show the last fork in history, and the work in doubt")
@@ -93,9 +96,9 @@ impl Forks {
             let mut names = self.names()?;
             names.retain(|name| *name > after);
             names.cold_sort();
-            let next = (names.len() > PAGE_LEN).then(|| names[PAGE_LEN - 1].clone());
+            let next = (names.len() > PAGE_LEN.get()).then(|| names[PAGE_LEN.get() - 1].clone());
             let mut in_doubt = Vec::new();
-            for name in names.iter().take(PAGE_LEN) {
+            for name in names.iter().take(PAGE_LEN.get()) {
                 in_doubt.extend(self.find(name)?.map(|(_, work)| work));
             }
             Ok(ForkStatus { fork, in_doubt, next })

@@ -6,15 +6,13 @@ use std::fmt::Display;
 use std::time::{Duration, Instant};
 
 use config::ports::BoundPort;
-use keyspaces::{DEFAULT, ETCD, KeyspaceError};
+use keyspaces::{DEFAULT, KeyspaceError};
 use report::failure::Failure;
 use serving::Tasks;
+use serving::lifecycle::DRAIN_TIMEOUT;
 
 use crate::Context;
 use crate::health::AwaitedKeyspace;
-
-/// How long clients have to take their last answers.
-const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Between two attempts to create a keyspace that a built-in service needs.
 const CREATE_AGAIN_AFTER: Duration = Duration::from_secs(1);
@@ -32,7 +30,7 @@ pub async fn serve(context: Context, port: BoundPort) {
     }
     loop {
         let model = tokio::select! {
-            catalog = changes.next() => catalog.keyspace(&port.name).map_or(ETCD, |keyspace| &keyspace.model).to_owned(),
+            catalog = changes.next() => catalog.keyspace(&port.name).map_or(port.default_model(), |keyspace| &keyspace.model).to_owned(),
             // A leaderless replica runs even while this member has no quorum, and so no current catalog.
             model = context.keyspaces.wait_for_supervised(&port.name), if !has_tried => model.to_owned(),
             () = context.host.shutdown().requested() => break,
@@ -53,6 +51,8 @@ pub async fn serve(context: Context, port: BoundPort) {
             current = started.ok().map(|tasks| (model, tasks));
         }
     }
+    // Otherwise the sockets would go on queueing clients that nobody accepts.
+    drop(port);
     if let Some((_, tasks)) = current {
         tasks.stop(DRAIN_TIMEOUT).await;
     }
@@ -60,7 +60,7 @@ pub async fn serve(context: Context, port: BoundPort) {
 
 fn start(context: &Context, model: &str, port: &BoundPort) -> Result<Tasks, Failure> {
     let unknown = || Failure::new(format_args!("no front-end serves the model {model} of {}", port.name));
-    let mut tasks = Tasks::default();
+    let mut tasks = Tasks::within(context.host.shutdown().lifecycle());
     (context.frontend(model).ok_or_else(unknown)?.serve_port)(
         context,
         &port.name,

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
-use std::time::Duration;
 
 use config::ports::BoundPort;
 use config::{Config, JwtOptions};
@@ -12,6 +11,7 @@ use forwarding::Forwarder;
 use keyspaces::{ETCD, GroupFailure, LocalReplica, Runner, RunningGroup};
 use report::failure::Failure;
 use serving::Tasks;
+use serving::lifecycle::DRAIN_TIMEOUT;
 use types::with_sources;
 
 use crate::budgets::Budgets;
@@ -26,9 +26,6 @@ use crate::missing_replicas::MissingReplicas;
 use crate::node_config::node_config;
 use crate::tls_files::TlsFiles;
 use crate::{Context, ServedModel, Service, Setup, client_port, counted_routes, status};
-
-/// How long clients have to take their last answers.
-const DRAIN_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// A running member.
 pub struct Member {
@@ -100,6 +97,9 @@ impl Member {
         };
         let groups = Runner::start(node.handle(), node_config, settings);
         let (keyspaces, mut setup) = (groups.keyspaces(), Setup::default());
+        let lifecycle = setup.tasks.lifecycle();
+        lifecycle.watch_for_pauses();
+        node.handle().watch_pauses(move || lifecycle.was_just_paused());
         let host = host(&keyspaces, &config, jwt, outbound, setup.tasks.shutdown());
         let context = Context {
             forwarder: Forwarder::start(host.clone(), keyspaces.clone()),
@@ -155,12 +155,20 @@ impl Member {
 
     /// After a fault, lets the clients take their last answers.
     pub async fn drain(self) {
+        self.report_stopping();
         self.tasks.stop(DRAIN_TIMEOUT).await;
     }
 
-    /// Hands its leaderships over, finishes the requests in flight, and stops every replica.
+    /// Reports "not ready" from now on. It still serves.
+    pub fn report_stopping(&self) {
+        self.context.health.set_stopping();
+    }
+
+    /// Reports "not ready", hands its leaderships over, drains its ports, and stops every replica.
     pub async fn stop(mut self) -> Stopped {
+        self.report_stopping();
         self.node.stop_waiting_for_room();
+        self.context.host.depart().await;
         self.groups.hand_over().await;
         self.tasks.stop(DRAIN_TIMEOUT).await;
         self.groups.hand_over().await; // it may have been elected again while it drained
@@ -217,6 +225,11 @@ fn start_parts(
     setup.routes.push(crate::commit_test::route(&context.keyspaces));
     crate::fork::start(&context.host, open_work, setup);
     health::start(context, setup);
+    context.host.spawn(serving::supervise(
+        "following the mirror's mode",
+        context.clone(),
+        crate::mirror_mode::follow,
+    ));
     context.host.spawn(serving::supervise(
         "compacting system",
         context.host.clone(),

@@ -12,7 +12,7 @@ use types::with_sources;
 use crate::options::gateway::GatewaySettings;
 
 /// A little less than a stopping member waits for its services, so that the snapshot is saved too.
-const DRAIN_TIMEOUT: Duration = Duration::from_millis(2500);
+const DRAIN_TIMEOUT: Duration = serving::lifecycle::DRAIN_TIMEOUT.saturating_sub(Duration::from_millis(500));
 
 /// Starts the gateway on threads of its own. It drains when the member stops. Returns its counters.
 ///

@@ -66,7 +66,7 @@ fn start_etcd(options: ServerConfig, inspector: Inspector, context: &Context, se
 fn start_redis(Context { host, keyspaces, acceptor, .. }: &Context, setup: &mut Setup) -> Frontend {
     let ports = redis_port::Ports::new(host.clone(), keyspaces.clone(), acceptor.clone());
     setup.collectors.push(ports.clone());
-    redis_store::start(host, keyspaces);
+    setup.tasks.spawn(redis_store::start(host, keyspaces).drain_at_stop());
     setup
         .routes
         .extend(Arc::new(admin::ReshardRoutes { host: host.clone(), keyspaces: keyspaces.clone() }).routes());

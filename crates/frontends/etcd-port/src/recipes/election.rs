@@ -1,5 +1,6 @@
 //! The Election service.
 
+use std::pin::pin;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -8,7 +9,7 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 
-use super::{created_at, delete, enter, first, leader, single, txn, wait_turn};
+use super::{created_at, delete, enter, first, leader, single, take_turn, txn};
 use crate::call::Call;
 use crate::context::ServerContext;
 use crate::convert;
@@ -27,8 +28,7 @@ pub(crate) async fn campaign(
     if candidate.found_value.as_ref().is_some_and(|found| *found != value) {
         put_if(context, &call, &candidate.key, candidate.revision, candidate.lease, value).await?;
     }
-    let turn = wait_turn(context, &call, candidate).await?;
-    let candidate = line.stay();
+    let (candidate, turn) = take_turn(line, &call).await?;
     turn.ok_or(errors::ELECTION_NOT_LEADER)?;
     let key = pb::LeaderKey {
         name: request.name,
@@ -93,6 +93,8 @@ type LeaderSender = mpsc::Sender<Result<pb::LeaderResponse, Status>>;
 
 async fn send_leaders(context: Arc<ServerContext>, call: Call, prefix: Bytes, sender: LeaderSender) {
     let mut told = None;
+    // Silence says that the last leader still leads, so it ends at a member that is cut off.
+    let mut interrupted = pin!(context.interrupted(context.freshness(true)));
     loop {
         tokio::select! {
             next = next_leader(&context, &call, &prefix, &mut told) => {
@@ -101,7 +103,7 @@ async fn send_leaders(context: Arc<ServerContext>, call: Call, prefix: Bytes, se
                     return;
                 }
             }
-            status = context.interrupted(false) => {
+            status = &mut interrupted => {
                 // If the client is gone there is nobody to tell.
                 sender.send(Err(status)).await.ok();
                 return;

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use etcd_proto::v3lockpb as pb;
 use tonic::Status;
 
-use super::{enter, wait_turn};
+use super::{enter, take_turn};
 use crate::call::Call;
 use crate::context::ServerContext;
 use crate::errors;
@@ -18,8 +18,7 @@ pub(crate) async fn lock(
     request: pb::LockRequest,
 ) -> Result<pb::LockResponse, Status> {
     let line = enter(context, &call, &request.name, request.lease, Bytes::new()).await?;
-    let turn = wait_turn(context, &call, &line.candidate).await?;
-    let candidate = line.stay();
+    let (candidate, turn) = take_turn(line, &call).await?;
     let now = turn.ok_or(errors::SESSION_EXPIRED)?;
     // Who was before it may have gone only after it entered: it holds from now on, not from then.
     Ok(pb::LockResponse { header: Some(context.header(now)), key: candidate.key })

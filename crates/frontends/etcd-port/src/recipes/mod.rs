@@ -17,6 +17,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use lock_index::{Interest, LockReader, QueueError};
+use serving::Freshness;
+use sim_hooks::reached;
 use tonic::Status;
 
 use crate::call::Call;
@@ -95,6 +97,32 @@ async fn grant_session(context: &ServerContext, call: &Call) -> Result<i64, Stat
     Ok(crate::lease::grant(context, call.clone(), request).await?.id)
 }
 
+/// Waits for the turn of the candidate in `line`. Returns the candidate, and what [`wait_turn`] returns.
+///
+/// As in etcd, it waits on at a member that is cut off: it holds nothing yet, and could not leave the queue.
+async fn take_turn(
+    line: CandidateGuard,
+    call: &Call,
+) -> Result<(Candidate, Option<etcd_machine::Revision>), Status> {
+    let turn = tokio::select! {
+        biased;
+        turn = wait_turn(&line.context, call, &line.candidate) => turn,
+        status = line.context.interrupted(Freshness::StaleAllowed) => Err(status),
+    };
+    match turn {
+        Ok(turn) => Ok((line.stay(), turn)),
+        Err(status) => {
+            // Before the answer: a client that asks again with the same lease would take over a key that is about to be deleted.
+            let context = line.context.clone();
+            let candidate = line.stay();
+            reached!("a waiter leaves its queue before it is answered");
+            // On a task, so that it leaves even if the call is cancelled now.
+            tokio::spawn(leave(context, candidate)).await.map_err(|_stopping| errors::STOPPED)?;
+            Err(status)
+        }
+    }
+}
+
 /// Waits until nobody is before `candidate`, and returns the store's revision then. Returns `None` as soon as its own key is gone.
 async fn wait_turn(
     context: &Arc<ServerContext>,
@@ -115,7 +143,6 @@ async fn wait_turn(
             tokio::select! {
                 () = key_before.changed() => {}
                 () = own_key.changed() => {}
-                status = context.interrupted(false) => return Err(status),
                 () = call.expired() => return Err(errors::DEADLINE_EXCEEDED.into()),
             }
         }
@@ -171,7 +198,7 @@ fn unless_too_long<T>(indexed: Result<T, QueueError>) -> Result<Option<T>, Statu
 fn lock_of<'a>(context: &'a ServerContext, call: &Call, prefix: &'a [u8]) -> LockReader<'a> {
     LockReader {
         handle: &context.handle,
-        keyspace: context.other.as_ref().map_or(service_kit::DEFAULT, |other| other.group.keyspace.as_str()),
+        keyspace: context.keyspace(),
         reader: context.reader_by(&call.caller),
         name: &prefix[..prefix.len() - 1],
     }
@@ -254,21 +281,20 @@ impl CandidateGuard {
 
 impl Drop for CandidateGuard {
     fn drop(&mut self) {
-        if !self.leaves {
-            return;
+        if self.leaves {
+            tokio::spawn(leave(self.context.clone(), self.candidate.clone()));
         }
-        let (context, candidate) = (self.context.clone(), self.candidate.clone());
-        tokio::spawn(async move {
-            let request = etcd_machine::TxnRequest {
-                compare: vec![created_at(&candidate.key, candidate.revision)],
-                success: vec![delete(&candidate.key)],
-                failure: vec![],
-            };
-            // If this fails the key goes when its lease runs out.
-            if let Err(status) = txn(&context, &Call::internal(), request).await {
-                tracing::warn!(%status, "a client left a line, but its key stays until its lease runs out");
-            }
-        });
+    }
+}
+
+async fn leave(context: Arc<ServerContext>, candidate: Candidate) {
+    let request = etcd_machine::TxnRequest {
+        compare: vec![created_at(&candidate.key, candidate.revision)],
+        success: vec![delete(&candidate.key)],
+        failure: vec![],
+    };
+    if let Err(status) = txn(&context, &Call::internal(), request).await {
+        tracing::warn!(%status, "a client left a line, but its key stays until its lease runs out");
     }
 }
 

@@ -24,8 +24,10 @@ const UNWATCHED_MAX: Duration = Duration::from_secs(10);
 /// Groups of events that are offered before any is sent.
 const BATCHES_AT_ONCE: usize = 64;
 
-/// Events that are put into queues before other requests get a turn; those of one revision go in together, however many they are.
-const OFFERS_AT_ONCE: usize = 256;
+sim_hooks::knob! {
+    /// Events that are put into queues before other requests get a turn; those of one revision go in together, however many they are.
+    const OFFERS_AT_ONCE: usize = 256, simulated: 1..=8;
+}
 
 /// The node has stopped.
 struct Stopped;
@@ -88,14 +90,17 @@ async fn deliver(context: &ServerContext, mut events: etcd_store::Subscription) 
 async fn offer(context: &ServerContext, next: Next, offers: &mut usize, wakeups: &mut Wakeups) {
     // What the events were written under is told before they come.
     context.hub.review(context.auth_status());
-    let Next::Events(applied) = next else { return skip(context) };
+    let Next::Events(applied) = next else {
+        sim_hooks::reached!("the watch hub misses events, and its watchers read them from history");
+        return skip(context);
+    };
     let mut revisions = &applied.revisions[..];
     while !revisions.is_empty() {
-        if *offers >= OFFERS_AT_ONCE {
+        if *offers >= OFFERS_AT_ONCE.get() {
             *offers = 0;
             yield_now().await;
         }
-        *offers += context.hub.publish(&mut revisions, OFFERS_AT_ONCE - *offers, wakeups);
+        *offers += context.hub.publish(&mut revisions, OFFERS_AT_ONCE.get() - *offers, wakeups);
     }
 }
 

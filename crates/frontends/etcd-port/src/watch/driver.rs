@@ -23,8 +23,10 @@ use crate::watch_hub::watcher_table::WatcherTable;
 use pb::watch_create_request::FilterType;
 use pb::watch_request::RequestUnion;
 
-/// Events read from history at once. A page is whole revisions, so it may hold more.
-const PAGE_EVENTS: usize = 256;
+sim_hooks::knob! {
+    /// Events read from history at once. A page is whole revisions, so it may hold more.
+    const PAGE_EVENTS: usize = 256, simulated: 1..=8;
+}
 
 /// The events of one revision may always take this much memory, however short the member is of it.
 const REVISION_BYTES_MIN: usize = 16 << 20;
@@ -56,13 +58,13 @@ impl Driver {
     }
 
     /// Serves the stream until its client is gone, no leader is known for too long (if that matters to the
-    /// client), or the server stops. A client that has nothing more to ask still gets its events.
+    /// client), or the server stops or is replaced. A client that has nothing more to ask still gets its events.
     pub(super) async fn run(mut self, mut requests: Streaming<pb::WatchRequest>, requires_leader: bool) {
         let context = self.context.clone();
         let mut ticks = tokio::time::interval(context.config.watch_progress_interval);
         ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         ticks.reset();
-        let interrupted = context.interrupted(requires_leader);
+        let interrupted = context.interrupted(context.freshness(requires_leader));
         tokio::pin!(interrupted);
         let mut asking = true;
         while !self.queue.is_abandoned() {
@@ -247,6 +249,7 @@ impl Driver {
                 }
                 Ok(read) => break read,
                 Err(EventsError::Compacted { compacted, .. }) => {
+                    sim_hooks::reached!("a watcher's history has been compacted");
                     self.cancel_compacted(&behind, compacted);
                     return Ok(());
                 }
@@ -289,7 +292,7 @@ impl Driver {
         let bytes = (budget::memory::buffer_bytes_max() / 4).max(REVISION_BYTES_MIN);
         let reader = self.context.own_reader().clone().within(ReadLimit { bytes, ..ReadLimit::NONE });
         let place = PageKey { ranges, from, compacted: reader.compact_revision()? };
-        let read = move |at: &PageKey, upto| reader.events_of(&at.ranges, at.from, upto, PAGE_EVENTS);
+        let read = move |at: &PageKey, upto| reader.events_of(&at.ranges, at.from, upto, PAGE_EVENTS.get());
         self.context.pages.at(place, || self.context.handle.revision(), read).await
     }
 

@@ -9,8 +9,10 @@ use crate::watch_hub::index::{Index, Member, Target};
 use crate::watch_hub::page_cache::{HistoryEvent, Page};
 use crate::watch_hub::watcher::WatchFilter;
 
-/// A response is closed at the end of a revision once its events take so many bytes.
-const RESPONSE_BYTES: usize = 1 << 20;
+sim_hooks::knob! {
+    /// A response is closed at the end of a revision once its events take so many bytes.
+    const RESPONSE_BYTES: usize = 1 << 20, simulated: 64..=1024;
+}
 
 /// Several watchers that read the same page.
 pub(super) struct Replay<'a> {
@@ -90,7 +92,7 @@ impl<'a> Replay<'a> {
             });
         }
         for at in touched {
-            if self.watchers[at].open_bytes >= RESPONSE_BYTES {
+            if self.watchers[at].open_bytes >= RESPONSE_BYTES.get() {
                 self.close(at);
             }
         }

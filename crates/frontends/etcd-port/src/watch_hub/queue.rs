@@ -18,8 +18,10 @@ use types::sync::lock;
 use super::frame::{Frame, on_the_wire};
 use crate::metrics::Metrics;
 
-/// Bytes of events that may wait, an event for many watchers of the stream counted once.
-const BYTES_MAX: usize = 4 << 20;
+sim_hooks::knob! {
+    /// Bytes of events that may wait, an event for many watchers of the stream counted once.
+    const BYTES_MAX: usize = 4 << 20, simulated: 256..=4096;
+}
 
 /// Responses that may wait, for each watcher of the stream and besides. Those that were joined count each.
 const FRAMES_PER_WATCHER: usize = 4;
@@ -68,12 +70,12 @@ struct Queued {
 
 impl State {
     fn has_room(&self) -> bool {
-        self.bytes < BYTES_MAX && self.responses < FRAMES_BASE + FRAMES_PER_WATCHER * self.watchers
+        self.bytes < BYTES_MAX.get() && self.responses < FRAMES_BASE + FRAMES_PER_WATCHER * self.watchers
     }
 
     /// Whether there is so little left that the driver should put more in.
     fn runs_low(&self) -> bool {
-        self.bytes < BYTES_MAX / 2 && self.responses <= FRAMES_BASE / 2
+        self.bytes < BYTES_MAX.get() / 2 && self.responses <= FRAMES_BASE / 2
     }
 
     /// Returns who must be woken for it.

@@ -9,6 +9,7 @@ use etcd_proto::v3electionpb::ElectionClient;
 use etcd_proto::v3lockpb::LockClient;
 use etcd_proto::v3lockpb::{LockRequest, UnlockRequest};
 use pb::LeaseClient;
+use serving::lifecycle::CutOff;
 use tonic::Code;
 
 async fn grant(server: &TestServer, id: i64) {
@@ -179,4 +180,51 @@ async fn observers_see_each_leader_and_what_it_proclaims() {
     client.resign(election::ResignRequest { leader: first }).await.unwrap();
     client.campaign(campaign(2, "two")).await.unwrap();
     assert_eq!(next_value(&mut seen).await, "two");
+}
+
+#[tokio::test]
+async fn a_waiter_has_left_the_line_when_it_is_told_of_an_interruption() {
+    let mut server = TestServer::start().await;
+    grant(&server, 1).await;
+    grant(&server, 2).await;
+    let mut lock = LockClient::new(server.channel.clone());
+    lock.lock(lock_of(1)).await.unwrap();
+    let mut waiting = tokio::spawn(async move { lock.lock(lock_of(2)).await });
+    in_line(&mut server, 2).await;
+
+    // Its key is visible a moment before it begins to wait.
+    let answer = within(async {
+        loop {
+            server.lifecycle().note_replaced();
+            if let Ok(answer) = tokio::time::timeout(Duration::from_millis(50), &mut waiting).await {
+                break answer.unwrap();
+            }
+        }
+    })
+    .await;
+
+    let key = etcd_machine::RangeRequest { key: "l/2".into(), ..Default::default() };
+    let reader = server.node.handle().reader().by(etcd_machine::Caller::Server);
+    assert_eq!(reader.range(&key).unwrap().1.kvs.len(), 0);
+    assert_eq!(refusal(answer), (Code::Unavailable, "etcdserver: another cluster has taken over".to_owned()));
+}
+
+#[tokio::test]
+async fn a_member_that_is_cut_off_ends_its_observers_and_keeps_its_waiters() {
+    let mut server = TestServer::start().await;
+    grant(&server, 1).await;
+    grant(&server, 2).await;
+    let mut client: ElectionClient = ElectionClient::new(server.channel.clone());
+    let first = client.campaign(campaign(1, "one")).await.unwrap().into_inner().leader;
+    let mut seen = client.observe(leader_of()).await.unwrap().into_inner();
+    assert_eq!(next_value(&mut seen).await, "one");
+    let mut other = client.clone();
+    let waiting = tokio::spawn(async move { other.campaign(campaign(2, "two")).await });
+    in_line(&mut server, 2).await;
+
+    server.lifecycle().set_cut_off(CutOff { others: true, ..Default::default() });
+
+    assert_eq!(within(seen.message()).await.unwrap_err().message(), "etcdserver: no leader");
+    client.resign(election::ResignRequest { leader: first }).await.unwrap();
+    within(waiting).await.unwrap().unwrap();
 }

@@ -413,7 +413,7 @@ fn mark_state_incomplete(server: &TestServer) {
 }
 
 #[tokio::test]
-async fn a_stream_that_demands_a_leader_is_refused_and_ended_without_one() {
+async fn a_stream_that_demands_a_leader_is_refused_without_one() {
     let election_timeout = Duration::from_millis(50);
     let server = TestServer::leaderless(ServerConfig { election_timeout, ..Default::default() }).await;
     let mut client = WatchClient::new(server.channel.clone());
@@ -424,6 +424,25 @@ async fn a_stream_that_demands_a_leader_is_refused_and_ended_without_one() {
     assert_eq!((refused.code(), refused.message()), (Code::Unavailable, "etcdserver: no leader"));
     let mut stream = Stream::open(&server.channel).await;
     stream.create(key("k")).await; // others may watch
+}
+
+#[tokio::test]
+async fn being_cut_off_ends_only_the_streams_that_demand_a_leader_and_being_replaced_ends_all() {
+    let mut server = TestServer::start().await;
+    let (_ask, asked) = mpsc::channel(1);
+    let mut request = tonic::Request::new(ReceiverStream::new(asked));
+    request.metadata_mut().insert("hasleader", "true".parse().unwrap());
+    let mut demanding = WatchClient::new(server.channel.clone()).watch(request).await.unwrap().into_inner();
+    let mut stream = Stream::open(&server.channel).await;
+    stream.create(key("k")).await;
+
+    server.lifecycle().set_cut_off(serving::lifecycle::CutOff { others: true, ..Default::default() });
+    assert_eq!(within(demanding.message()).await.unwrap_err().message(), "etcdserver: no leader");
+    server.put("k", "v").await;
+    assert_eq!(within(stream.answers.message()).await.unwrap().unwrap().events.len(), 1);
+
+    server.lifecycle().note_replaced();
+    assert_eq!(within(stream.answers.message()).await.unwrap_err().code(), Code::Unavailable);
 }
 
 #[tokio::test]

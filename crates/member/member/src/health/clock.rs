@@ -80,9 +80,10 @@ fn set_back_groups(context: &Context) -> Vec<Condition> {
     let mut conditions = Vec::new();
     for group in context.keyspaces.groups().into_iter().filter(|it| it.is_leader() && it.node.is_serving()) {
         let ahead_ms = group.node.time().0.saturating_sub(cluster_time::now().0);
-        if ahead_ms <= WRONG_MS.cast_signed() || sim_hooks::is_planted("clock-freezes-expiry") {
+        if ahead_ms <= WRONG_MS.cast_signed() {
             continue;
         }
+        sim_hooks::planted!(ClockFreezesExpiry => continue);
         let cause =
             format!("a wrong clock has moved the time of {} {} s ahead", name_of(&group), ahead_ms / 1000);
         if group.node.version().has(Feature::TimeReset) {

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use os::TcpSegments;
 use serving::health::Condition;
+use sim_hooks::planted;
 use types::ColdSort;
 
 use super::Health;
@@ -39,11 +40,13 @@ struct Window<const N: usize>(VecDeque<f64>);
 
 impl Machine {
     pub fn cpu_wait_seconds(&self) -> Option<f64> {
-        self.cpu_waits.median().filter(|_| !sim_hooks::is_planted("cpu-waits-are-not-reported"))
+        planted!(CpuWaitsAreNotReported => return None);
+        self.cpu_waits.median()
     }
 
     pub fn retransmitted_share(&self) -> Option<f64> {
-        self.retransmitted_shares.median().filter(|_| !sim_hooks::is_planted("packet-loss-is-not-reported"))
+        planted!(PacketLossIsNotReported => return None);
+        self.retransmitted_shares.median()
     }
 
     fn record_segments(&mut self, now: TcpSegments) {
@@ -106,7 +109,8 @@ pub fn is_out_of_inodes() -> bool {
 /// Nothing while the disk is short of bytes: some file systems derive their free inodes from those.
 pub fn inode_shortage() -> Option<Condition> {
     let free = budget::disk::free_inodes().filter(|free| *free < INODES_LOW)?;
-    if budget::disk::shortage(0).is_some() || sim_hooks::is_planted("inodes-are-not-reported") {
+    planted!(InodesAreNotReported => return None);
+    if budget::disk::shortage(0).is_some() {
         return None;
     }
     let cause = format!("its disk has {free} inodes left, and each new file needs one");

@@ -60,6 +60,7 @@ struct State {
     earlier_totals: latency::Totals,
     /// Whether the others go on although this member is short of disk.
     is_spared: bool,
+    is_stopping: bool,
 }
 
 /// The member is not ready while this exists.
@@ -101,6 +102,21 @@ impl Health {
             Some(cause) => self.state().unserved.insert(keyspace.to_owned(), cause),
             None => self.state().unserved.remove(keyspace),
         };
+    }
+
+    /// The member is not ready from now on.
+    pub fn set_stopping(&self) {
+        self.state().is_stopping = true;
+        self.set_unready(None);
+    }
+
+    fn set_unready(&self, cause: Option<String>) {
+        let state = self.state();
+        self.unready.send_replace(if state.is_stopping {
+            Some("the member is stopping".to_owned())
+        } else {
+            cause
+        });
     }
 
     /// The members that do not answer this one.
@@ -182,5 +198,21 @@ impl Collector for HealthMetrics {
             report.add(Condition::critical("port_unserved", cause, advice).in_keyspace(keyspace));
         }
         report.conditions.extend([of_replicas, of_clock, of_services].into_iter().flatten().cloned());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_stopping_member_stays_unready() {
+        let health = Health::new();
+        health.set_unready(None);
+        assert_eq!(*health.unready.borrow(), None);
+
+        health.set_stopping();
+        health.set_unready(None);
+        assert_eq!(health.unready.borrow().as_deref(), Some("the member is stopping"));
     }
 }

@@ -85,7 +85,7 @@ fn find(replicas: &[PeerReplica], group: GroupId) -> Option<&PeerReplica> {
 pub fn start(context: &Context) {
     let keyspaces = context.keyspaces.clone();
     if keyspaces.default_store().trusts_peers() {
-        context.host.serve_peers(&PROGRESS, move |()| std::future::ready(Some(answer(&keyspaces))));
+        context.host.serve_peers(&PROGRESS, move |()| std::future::ready(Ok(answer(&keyspaces))));
         context.host.spawn(serving::supervise("progress of peers", context.clone(), run));
     }
 }

@@ -1,4 +1,4 @@
-//! Watches this member's replicas, tells each node whether it serves, and decides whether the member is ready.
+//! Watches this member's replicas, tells each node and the ports whether it serves, and decides whether the member is ready.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -7,6 +7,8 @@ use std::time::{Duration, Instant};
 use keyspaces::{DEFAULT, DiskFault, ETCD, GroupId, LISTED_GROUPS_MAX, RunningGroup, SlowCommits};
 use node::Outage;
 use serving::health::{Condition, Wait};
+use serving::lifecycle::CutOff;
+use sim_hooks::{planted, reached};
 
 use super::peers::Peers;
 use super::progress::{Obstacle, Progress, Sample};
@@ -65,7 +67,20 @@ impl Watch {
         self.was_ready |= unready.is_none();
         let unready = unready.or_else(|| self.context.health.state().unserved.values().next().cloned());
         self.context.health.state().of_replicas = summarized(conditions);
-        self.context.health.unready.send_replace(unready);
+        self.context.health.set_unready(unready);
+        self.context.host.shutdown().lifecycle().set_cut_off(self.cut_off(&groups));
+    }
+
+    fn cut_off(&self, groups: &[Arc<RunningGroup>]) -> CutOff {
+        let is_out = |group: &Arc<RunningGroup>| group.node.outage().is_some();
+        if !groups.iter().any(is_out) {
+            return CutOff::default();
+        }
+        let mut hosted = BTreeMap::<String, bool>::new();
+        for group in groups.iter().filter(|group| self.is_in_use(group)) {
+            *hosted.entry(group.keyspace.clone()).or_default() |= is_out(group);
+        }
+        CutOff { others: hosted.get(DEFAULT) == Some(&true), hosted }
     }
 
     fn missing_keyspaces(&self) -> Vec<Condition> {
@@ -119,14 +134,13 @@ impl Watch {
         let before = progress.outage();
         progress.observe(sample(group, &health.state().peers), elapsed);
         let (outage, out_of_sync) = (progress.outage(), health.state().peers.out_of_sync(group.id));
-        if sim_hooks::is_planted("stalled-zookeeper-follower") && group.keyspace == "zookeeper" {
-            return None;
-        }
+        planted!(StalledZookeeperFollower => if group.keyspace == "zookeeper" { return None });
         // As in etcd, its clients say themselves whether they wait for a leader.
-        let refuses = outage == Some(Outage::Stalled)
-            || (group.kv().is_none() && !sim_hooks::is_planted("abandoned-command-runs"));
+        let refuses = outage == Some(Outage::Stalled) || group.kv().is_none();
+        planted!(AbandonedCommandRuns => let refuses = outage == Some(Outage::Stalled));
         group.node.set_health(node::Health { outage, refuses, out_of_sync });
         if outage != before && outage == Some(Outage::Stalled) {
+            reached!("a replica stalls");
             // A leader that does not apply expires no lease or session.
             let (node, timeout) = (group.node.clone(), config.election_timeout);
             host.spawn(async move { node.hand_over(timeout).await });

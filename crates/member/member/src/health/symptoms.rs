@@ -28,8 +28,7 @@ const STALLED_TIMEOUTS: u32 = 5;
 
 pub async fn run(context: Context) {
     let stalled_after = STALLED_TIMEOUTS * context.config.election_timeout.max(Duration::from_secs(1));
-    let stalled_after =
-        if sim_hooks::is_planted("waits-are-not-reported") { Duration::MAX } else { stalled_after };
+    sim_hooks::planted!(WaitsAreNotReported => let stalled_after = Duration::MAX);
     let mut history = VecDeque::new();
     loop {
         tokio::time::sleep(INTERVAL).await;

@@ -95,6 +95,11 @@ impl TestServer {
         servers
     }
 
+    /// Through which a member would tell the server about itself.
+    pub fn lifecycle(&self) -> serving::Lifecycle {
+        self.server.as_ref().expect("the server runs").lifecycle()
+    }
+
     /// Stops the server and its node, so that their data can be opened again.
     pub async fn stop(self) {
         drop((self.kv, self.channel));

@@ -1,0 +1,20 @@
+//! The bugs that the simulator can plant in this crate.
+
+sim_hooks::bugs! {
+    /// A follower whose disk hangs keeps its ZooKeeper clients, and serves them old data
+    StalledZookeeperFollower,
+    /// A Redis command whose client has left a cut-off member runs when that rejoins
+    AbandonedCommandRuns,
+    /// `doctor` does not name a lack of CPU
+    CpuWaitsAreNotReported,
+    /// `doctor` does not name packet loss
+    PacketLossIsNotReported,
+    /// `doctor` does not name a lack of inodes
+    InodesAreNotReported,
+    /// After a leader's clock was ahead, nothing expires until real time catches up
+    ClockFreezesExpiry,
+    /// `doctor` is clean while every write of a service waits
+    WaitsAreNotReported,
+    /// One nearly full disk makes all members refuse writes for good
+    ShortDiskStopsAll,
+}
