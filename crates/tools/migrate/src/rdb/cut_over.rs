@@ -20,7 +20,7 @@ use super::feed::{self, Feed, Stop};
 use super::replication::{self, Primary, Status};
 use super::source::Connection;
 use super::writers::LateWrites;
-use super::{Target, fence, verify};
+use super::{Target, fence, listeners, verify};
 use crate::QUIET_PERIOD;
 
 /// A drain that is this quick leaves little for the pause.
@@ -175,26 +175,46 @@ impl CutOver {
                 let lifts: Vec<_> = raised.into_iter().collect::<io::Result<_>>()?;
                 self.unpause().await;
                 let paused_ms = since.elapsed().as_millis();
-                for connection in &mut self.connections {
-                    if let Err(error) = fence::unblock_clients(connection).await {
-                        output::warning(format_args!(
-                            "workers may go on waiting for jobs at the source: {error}"
-                        ));
-                    }
-                }
                 format!(
                     "writers paused for {paused_ms} ms; the source now refuses writes (undo: {})",
                     lifts[0]
                 )
             }
         };
+        let warnings = self.end_waits().await;
         let ends = self.statuses().await?;
         try_join_all(self.feeds.iter_mut().zip(&ends).map(|(feed, end)| feed.skip_to(end.offset))).await?;
         if let Some(writes) = self.late_writes(&ends).await {
             return Err(io::Error::other(writes));
         }
         eprintln!("{state}");
+        warnings.iter().for_each(output::warning);
         Ok(())
+    }
+
+    /// Unblocks the clients of a fenced source. Returns a warning for each primary at which clients may go on waiting.
+    async fn end_waits(&mut self) -> Vec<String> {
+        let is_fenced = matches!(self.writers, Writers::Paused { .. });
+        let mut warnings = Vec::new();
+        for (connection, Primary { server, .. }) in self.connections.iter_mut().zip(&self.primaries) {
+            let server = &server.0;
+            let clients = match connection.text(&[b"CLIENT", b"LIST"]).await {
+                Ok(clients) => clients,
+                Err(error) => {
+                    warnings.push(format!(
+                        "cannot tell whether subscribers or blocked clients remain at {server}: {error}"
+                    ));
+                    continue;
+                }
+            };
+            if is_fenced && let Err(error) = fence::unblock_clients(connection, &clients).await {
+                warnings.push(format!("workers may go on waiting for jobs at {server}: {error}"));
+            }
+            warnings.extend(listeners::describe(&clients, is_fenced).map(|listeners| {
+                format!("these clients listen at {server}, and hear nothing until you move them: {listeners}")
+            }));
+        }
+        warnings
     }
 
     /// Uses new connections, since the failure may have broken the others.

@@ -7,7 +7,9 @@
 use std::io;
 use std::time::Duration;
 
+use super::listeners::is_blocked;
 use super::source::Connection;
+use super::writers::field;
 
 /// Sentinel gets no answers during a pause, so this stays below the 5 s after which many are set to fail over.
 pub(super) const PAUSE: Duration = Duration::from_secs(4);
@@ -58,13 +60,10 @@ pub(super) async fn is_raised(connection: &mut Connection) -> io::Result<bool> {
     Ok(setting(connection, MIN_REPLICAS).await? >= FENCE_REPLICAS)
 }
 
-/// Gives an error to the clients that wait in commands such as `BLPOP`. Behind a fence, they would wait for ever.
-pub(super) async fn unblock_clients(connection: &mut Connection) -> io::Result<()> {
-    for line in connection.text(&[b"CLIENT", b"LIST"]).await?.lines() {
-        let field = |name: &str| line.split(' ').find_map(|word| word.strip_prefix(name)).unwrap_or_default();
-        if field("flags=").contains('b') {
-            connection.call(&[b"CLIENT", b"UNBLOCK", field("id=").as_bytes(), b"ERROR"]).await?;
-        }
+/// Gives an error to the clients of a `CLIENT LIST` that wait in commands such as `BLPOP`. Behind a fence, they would wait for ever.
+pub(super) async fn unblock_clients(connection: &mut Connection, clients: &str) -> io::Result<()> {
+    for id in clients.lines().filter(|client| is_blocked(client)).filter_map(|client| field(client, "id=")) {
+        connection.call(&[b"CLIENT", b"UNBLOCK", id.as_bytes(), b"ERROR"]).await?;
     }
     Ok(())
 }

@@ -13,6 +13,7 @@ mod feed;
 mod fence;
 mod follow;
 mod lifetimes;
+mod listeners;
 mod pieces;
 mod plan;
 mod replication;

@@ -77,13 +77,9 @@ impl LateWrites {
     pub(super) fn suspects(&self, clients: &str) -> String {
         // Idle times are differences of whole seconds.
         let idle_seconds_max = self.started.elapsed().as_secs() + 1;
-        let suspect = |line: &str| {
-            let field = |name: &str| line.split(' ').find_map(|word| word.strip_prefix(name));
-            let is_late = field("idle=")?.parse::<u64>().ok()? <= idle_seconds_max;
-            let shown = ["addr=", "name=", "user=", "cmd="]
-                .into_iter()
-                .filter_map(|name| Some(format!("{name}{}", field(name).filter(|it| !it.is_empty())?)));
-            (is_late && may_write(field("cmd=")?)).then(|| Vec::from_iter(shown).join(" "))
+        let suspect = |client: &str| {
+            let is_late = field(client, "idle=")?.parse::<u64>().ok()? <= idle_seconds_max;
+            (is_late && may_write(field(client, "cmd=")?)).then(|| describe_client(client))
         };
         let found: Vec<_> = clients.lines().filter_map(suspect).collect();
         match found.len() {
@@ -94,7 +90,20 @@ impl LateWrites {
     }
 }
 
-fn may_write(command: &str) -> bool {
+/// A value in one line of `CLIENT LIST`. `name` ends with its `=`.
+pub(super) fn field<'a>(client: &'a str, name: &str) -> Option<&'a str> {
+    client.split(' ').find_map(|word| word.strip_prefix(name))
+}
+
+/// The fields by which an operator recognises a client.
+pub(super) fn describe_client(client: &str) -> String {
+    let shown = ["addr=", "name=", "user=", "cmd="]
+        .into_iter()
+        .filter_map(|name| Some(format!("{name}{}", field(client, name).filter(|it| !it.is_empty())?)));
+    Vec::from_iter(shown).join(" ")
+}
+
+pub(super) fn may_write(command: &str) -> bool {
     let words: Vec<_> = command.split('|').map(str::as_bytes).collect();
     matches!(command, "exec" | "eval" | "evalsha" | "fcall")
         || table().identify(&words).is_ok_and(|spec| spec.has(flag::WRITE))
