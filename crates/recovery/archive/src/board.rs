@@ -13,6 +13,7 @@ use keyspaces::history::Deletion;
 use recovery_core::archive::Index;
 use replica_reader::Cut;
 use rpc::{Codec, Method};
+use sim_hooks::{knob, reached};
 use timeline::time;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::Instant;
@@ -25,8 +26,10 @@ const NOTICE: Method<FullNotice, bool> = Method::new("archive.notice-with-clock"
 /// Release 0.4.0 has only this one, and takes ids for times.
 const LEGACY_NOTICE: Method<Notice, bool> = Method::new("archive.notice", Codec::WIRE, Codec::WIRE);
 
-/// While the destination is away, every second cut is dropped whenever there are this many.
-const CUTS_MAX: usize = 512;
+knob! {
+    /// While the destination is away, every second cut is dropped whenever there are this many.
+    const CUTS_MAX: usize = 512, simulated: 32..=64;
+}
 /// How many deletions a member remembers the users of.
 const DELETIONS_MAX: usize = 256;
 
@@ -225,7 +228,8 @@ impl State {
         if let Some(last) = self.cuts.back().filter(|last| last.cut.catalog == heard.cut.catalog) {
             heard.cut.catalog = last.cut.catalog.clone();
         }
-        if self.cuts.len() >= CUTS_MAX {
+        if self.cuts.len() >= CUTS_MAX.get() {
+            reached!("cuts are thinned while the destination is away");
             self.cuts = self.cuts.drain(..).step_by(2).collect();
         }
         self.last_id = self.last_id.max(heard.cut.time_ms);
@@ -253,14 +257,14 @@ impl Archive {
         let archive = self.clone();
         self.cluster.serve(&NOTICE, move |_, notice| {
             archive.hear(notice, None);
-            async { Some(true) }
+            async { Ok(true) }
         });
         let archive = self.clone();
         self.cluster.serve(&LEGACY_NOTICE, move |_, notice: Notice| {
             let wall_ms = notice.cut.as_ref().map_or(0, |cut| cut.time_ms);
             let stored_id = notice.progress.as_ref().map_or(0, |progress| progress.end_ms);
             archive.hear(FullNotice { notice, wall_ms, stored_id }, None);
-            async { Some(true) }
+            async { Ok(true) }
         });
     }
 
@@ -281,7 +285,10 @@ impl Archive {
             let (cluster, full) = (self.cluster.clone(), full.clone());
             // A member that misses one learns the progress from the next.
             host.spawn(async move {
-                if cluster.call(member, &NOTICE, &full, timeout).await.is_err_and(|error| error.is_declined())
+                if cluster
+                    .call(member, &NOTICE, &full, timeout)
+                    .await
+                    .is_err_and(|error| error.lacks_method())
                 {
                     _ = cluster.call(member, &LEGACY_NOTICE, &full.notice, timeout).await;
                 }

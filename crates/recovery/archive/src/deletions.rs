@@ -10,9 +10,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use keyspaces::SYSTEM;
 use keyspaces::history::{DELETING, Deletion};
-use rpc::{Codec, Method};
+use keyspaces::{Keyspace, SYSTEM};
+use replica_reader::CallError;
+use rpc::{Codec, Declined, Method};
+use sim_hooks::reached;
+use types::NodeId;
 
 use crate::Archive;
 
@@ -35,27 +38,28 @@ impl Archive {
             archive.board.note_deletion(deletion.clone());
             async move {
                 cluster.hold_writes(&deletion.keyspace, HOLD).await;
-                Some(true)
+                Ok(true)
             }
         });
         let archive = self.clone();
         self.cluster.serve(&DRAIN, move |_, keyspace| archive.clone().drain(keyspace));
     }
 
-    async fn before_deletion(self: Arc<Self>, deletion: Deletion) -> Option<bool> {
+    async fn before_deletion(self: Arc<Self>, deletion: Deletion) -> Result<bool, Declined> {
         let (cluster, keyspaces, name) = (&self.cluster, self.cluster.keyspaces(), &deletion.keyspace);
-        if !cluster.can_cut()
-            || name == SYSTEM
-            || !keyspaces.current_catalog().await.ok()?.keyspace(name)?.is_ready()
+        if !cluster.can_cut() || name == SYSTEM {
+            return Err(Declined::new("the archive does not wait for this keyspace"));
+        }
+        // If the catalog cannot be read, the keyspace may have writes to store.
+        if let Ok(catalog) = keyspaces.current_catalog().await
+            && !catalog.keyspace(name).is_some_and(Keyspace::is_ready)
         {
-            return None;
+            return Err(Declined::new("the keyspace is not ready, so it has no writes to store"));
         }
         let (members, timeout) = (cluster.host().members(), keyspaces.config().election_timeout);
         let drained = async {
-            join_all(Vec::from_iter(
-                members.iter().map(|it| cluster.call(it.id, &PREPARE, &deletion, timeout)),
-            ))
-            .await;
+            let calls: Vec<_> = members.iter().map(|it| self.prepare(it.id, &deletion, timeout)).collect();
+            join_all(calls).await;
             loop {
                 if let Some(leader) = keyspaces.default_store().leader()
                     && let Ok(is_whole) = cluster.call(leader, &DRAIN, name, WAIT_MAX).await
@@ -66,23 +70,37 @@ impl Archive {
             }
         };
         let is_whole = tokio::time::timeout(WAIT_MAX, drained).await.unwrap_or(false);
+        reached!("a keyspace is deleted before its last writes are archived", if !is_whole);
         if !is_whole {
             tracing::warn!(
                 keyspace = name,
                 "the continuous archive lacks the last writes of a keyspace that is being deleted"
             );
         }
-        Some(is_whole)
+        Ok(is_whole)
     }
 
-    /// Returns once a cut from after this call is stored. `None` if this member does not lead.
-    async fn drain(self: Arc<Self>, keyspace: String) -> Option<bool> {
+    /// A member that is connected may lead a shard, and would go on acknowledging writes. So a refusal is repeated.
+    async fn prepare(&self, member: NodeId, deletion: &Deletion, timeout: Duration) {
+        let call = || self.cluster.call(member, &PREPARE, deletion, timeout);
+        let may_help =
+            |error: &CallError| !error.lacks_method() && self.cluster.replicas().is_reachable(member);
+        if let Err(error) = timing::retry_until(timeout, RETRY_DELAY, call, may_help).await {
+            tracing::warn!(
+                keyspace = deletion.keyspace,
+                "cannot hold the writes of a keyspace that is being deleted: {error}"
+            );
+        }
+    }
+
+    /// Returns once a cut from after this call is stored.
+    async fn drain(self: Arc<Self>, keyspace: String) -> Result<bool, Declined> {
         let mut drained = self.board.request_drain(keyspace);
         while self.leads() {
             if let Ok(is_whole) = tokio::time::timeout(RETRY_DELAY, &mut drained).await {
-                return is_whole.ok();
+                return Ok(is_whole?);
             }
         }
-        None
+        Err(Declined::new("it does not lead group 0"))
     }
 }

@@ -10,6 +10,7 @@ use keyspaces::export::Chunks;
 use recovery_core::archive::writer::{AttemptId, Done, JobKind, Output, Read, Stop, UploadId, Wanted};
 use recovery_core::archive::{self as core, Change, FileName, Layout};
 use replica_reader::{Cut, Entries, ReadError};
+use sim_hooks::reached;
 use tokio::task::{JoinError, JoinSet};
 use tokio::time::Instant;
 use types::sync::lock;
@@ -104,6 +105,7 @@ impl Driver {
             }
             let consensus = archive.cluster.keyspaces().default_store().protocol().to_string();
             self.opened.writer.describe_cluster(archive.cluster.disks(), consensus);
+            reached!("a leader stores a cut that another member took", if taken.is_none());
             self.opened.writer.handle_cut(core::Cut {
                 id: cut.time_ms,
                 wall_ms,
@@ -163,6 +165,7 @@ impl Driver {
                     && wanted.last > wanted.after
                     && self.archive.board.stored_at().is_some()
                 {
+                    reached!("a log is compacted before it is archived");
                     tracing::warn!(
                         group = wanted.group,
                         "the continuous archive has a gap until a new base is stored"

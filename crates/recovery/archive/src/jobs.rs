@@ -12,6 +12,7 @@ use recovery_core::archive::index::{Copy, Merge};
 use recovery_core::archive::writer::{Count, Done, Job, JobKind, Measured};
 use replica_reader::{Cluster, Cut};
 use sha2::{Digest, Sha256};
+use sim_hooks::{planted, reached};
 use timeline::{Depth, Replayer, Timeline};
 use types::Slot;
 use types::sync::lock;
@@ -46,8 +47,8 @@ impl Driver {
                     let is_home = known_destination.is_none() || known_destination == found.destination;
                     Done::Audit(found, is_home)
                 }),
-                Job::Mark if sim_hooks::is_planted("marker-is-written-once") => Ok(Done::Mark),
                 Job::Mark => {
+                    planted!(MarkerIsWrittenOnce => return Event::Job(kind, Ok(Done::Mark)));
                     timeline.renew_marker(known_destination).await.map(|()| Done::Mark).map_err(Error::from)
                 }
                 Job::Delete(files) => match archive.confirm_leadership(epoch).await {
@@ -125,6 +126,7 @@ async fn digests(cluster: &Cluster, cut: &Cut, groups: Vec<(u64, u64)>) -> Vec<M
 }
 
 async fn merge(timeline: &Timeline, merge: &Merge) -> Result<Done, Error> {
+    reached!("segments are merged");
     match timeline.merge(merge).await {
         Ok(()) => Ok(Done::Merge(true)),
         // Segments under a key that was withdrawn cannot be merged either.

@@ -18,6 +18,8 @@ mod error;
 mod findings;
 mod jobs;
 mod opening;
+#[cfg(development)]
+mod planted;
 mod record;
 mod status;
 mod stopping;
@@ -36,6 +38,7 @@ use recovery_core::archive::Bugs;
 use recovery_core::archive::writer::Settings;
 use replica_reader::Cluster;
 use report::failure::Failure;
+use sim_hooks::knob;
 use tokio::time::Instant;
 use types::sync::lock;
 use types::with_sources;
@@ -47,8 +50,10 @@ use self::findings::Findings;
 pub use self::record::record_restore;
 pub use self::stopping::store_last_writes;
 
-/// A file that nothing names stays for the retention, within these bounds. A restore must end within that time.
-const DELETION_DELAY_MIN: Duration = Duration::from_secs(60);
+knob! {
+    /// A file that nothing names stays for the retention, within these bounds. A restore must end within that time.
+    const DELETION_DELAY_MIN: Duration = Duration::from_secs(60), simulated: Duration::from_secs(20)..=Duration::from_secs(40);
+}
 const DELETION_DELAY_MAX: Duration = Duration::from_secs(3600);
 const QUORUM_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -136,7 +141,7 @@ impl Archive {
             base_interval,
             retention,
             verify_interval,
-            deletion_delay: retention.clamp(DELETION_DELAY_MIN, DELETION_DELAY_MAX),
+            deletion_delay: retention.clamp(DELETION_DELAY_MIN.get(), DELETION_DELAY_MAX),
             has_ancestry: record::is_available(self.cluster.keyspaces()),
             creates_missing: recreates,
             bugs: Bugs::default(),

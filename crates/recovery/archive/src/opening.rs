@@ -11,6 +11,7 @@ use recovery_core::archive::writer::{Settings, Stop, Writer};
 use recovery_core::archive::{
     Ancestry, Cause, Decision, FileName, Head, Home, Opening, Origin, Situation, WriterId,
 };
+use sim_hooks::reached;
 use timeline::{Survey, Timeline, marker, time};
 use types::sync::lock;
 use types::with_sources;
@@ -108,6 +109,7 @@ impl Archive {
                 }
                 Decision::Watch(delay) => tokio::time::sleep(delay).await,
                 Decision::Fork(origin) => {
+                    reached!("a timeline forks");
                     tracing::warn!(
                         parent = timeline.location(),
                         "the continuous archive begins a new timeline: {}",

@@ -7,7 +7,7 @@ use api_types::backup::archive::{ArchiveStatus, PATH};
 use etcd_machine::Need;
 use http::Request;
 use recovery_core::archive::writer::Lag;
-use rpc::{Codec, Method};
+use rpc::{Codec, Declined, Method};
 use service_kit::{ApiError, Identity, Route, json};
 use serving::health::{Condition, Report};
 use serving::http::Body;
@@ -61,7 +61,8 @@ impl Archive {
         let archive = self.clone();
         self.cluster.serve(&STATUS, move |_, _| {
             let status = lock(&archive.findings).status();
-            std::future::ready(status.and_then(|status| serde_json::to_string(&status).ok()))
+            let status = status.ok_or(Declined::new("it has stored no index since it was elected"));
+            std::future::ready(status.and_then(|status| Ok(serde_json::to_string(&status)?)))
         });
     }
 

@@ -5,6 +5,7 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use keyspaces::{DEFAULT, Feature};
 use member::Context;
+use rpc::{CallError, Cause};
 
 use crate::deletions::DRAIN;
 
@@ -24,12 +25,12 @@ pub fn store_last_writes(context: &Context) -> BoxFuture<'_, ()> {
         // A cut has all keyspaces with a log, whichever is named.
         let (rpc, keyspace) = (context.host.rpc(), DEFAULT.to_owned());
         let drained = async {
-            match default.leader()? {
-                leader if leader.0 == context.host.member_id() => rpc.call_self(&DRAIN, &keyspace).await,
-                leader => rpc.call(leader, &DRAIN, &keyspace, WAIT_MAX).await.ok(),
+            match default.leader().ok_or(CallError::NotSent(Cause::Disconnected))? {
+                leader if leader.0 == context.host.member_id() => rpc.call_local(&DRAIN, &keyspace).await,
+                leader => rpc.call(leader, &DRAIN, &keyspace, WAIT_MAX).await,
             }
         };
-        if tokio::time::timeout(WAIT_MAX, drained).await != Ok(Some(true)) {
+        if !matches!(tokio::time::timeout(WAIT_MAX, drained).await, Ok(Ok(true))) {
             tracing::warn!("the continuous archive may lack the last writes before this stop");
         }
     })

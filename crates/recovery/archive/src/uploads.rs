@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
 
 use bytes::Bytes;
 use destination::Progress;
 use recovery_core::archive::FileName;
 use recovery_core::archive::writer::{AttemptId, Contents, UploadId};
+use sim_hooks::{planted, reached};
 use timeline::Timeline;
 use tokio::sync::Notify;
 use tokio::task::{AbortHandle, JoinSet};
@@ -38,18 +38,8 @@ pub(crate) struct Sent {
 
 impl Uploads {
     /// [`Event::Encoded`] follows.
-    pub(crate) fn encode(
-        tasks: &mut JoinSet<Event>,
-        timeline: &Timeline,
-        id: UploadId,
-        mut contents: Contents,
-    ) {
-        if let Contents::Segment(piece, segment, _) = &mut contents
-            && sim_hooks::is_planted("archive-skips-segment")
-            && piece.first % 4 == 3
-        {
-            segment.blocks.clear();
-        }
+    pub(crate) fn encode(tasks: &mut JoinSet<Event>, timeline: &Timeline, id: UploadId, contents: Contents) {
+        planted!(ArchiveSkipsSegment => let contents = crate::planted::skip_some_entries(contents));
         let timeline = timeline.clone();
         tasks.spawn_blocking(move || Event::Encoded(id, contents.file(), timeline.encode(&contents)));
     }
@@ -67,20 +57,11 @@ impl Uploads {
             reports.has_news.notify_one();
         }));
         let task = tasks.spawn(async move {
-            let mut put = timeline.put(&file, bytes.clone(), Some(progress));
-            if sim_hooks::is_planted("upload-is-repeated-on-a-timer") {
-                let repeat = async {
-                    tokio::time::sleep(Duration::from_secs(1)).await;
-                    timeline.put(&file, bytes, None).await
-                };
-                return Event::Attempted(
-                    id,
-                    tokio::select! { first = &mut put => first, second = repeat => second },
-                );
-            }
-            Event::Attempted(id, put.await)
+            planted!(UploadIsRepeatedOnATimer => return crate::planted::upload_twice(&timeline, id, &file, bytes, progress).await);
+            Event::Attempted(id, timeline.put(&file, bytes, Some(progress)).await)
         });
         self.attempts.retain(|_, attempt| !attempt.is_finished());
+        reached!("an upload that has stalled is repeated", if self.attempts.keys().any(|it| it.upload == id.upload));
         self.attempts.insert(id, task);
     }
 

@@ -15,6 +15,7 @@ mod any_model;
 mod backups;
 mod file;
 mod pause;
+mod planted;
 mod repair;
 mod routes;
 mod schedule;

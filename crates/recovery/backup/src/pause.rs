@@ -9,8 +9,9 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use keyspaces::{Feature, SYSTEM};
 use replica_reader::Cluster;
-use rpc::{Codec, Method};
+use rpc::{Codec, Declined, Method};
 use service_kit::ApiError;
+use sim_hooks::planted;
 use types::NodeId;
 
 /// A member declines until it has paused.
@@ -23,14 +24,14 @@ const PAUSE_TIMEOUT: Duration = Duration::from_secs(20);
 const LEGACY_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(crate) fn serve(cluster: &Arc<Cluster>) {
-    cluster.serve(&HAS_PAUSED, |cluster, ()| async move { cluster.host().has_paused().then_some(()) });
+    cluster.serve(&HAS_PAUSED, |cluster, ()| async move {
+        cluster.host().has_paused().then_some(()).ok_or(Declined::new("its services still run"))
+    });
 }
 
 /// Call it once `system` is hidden in the catalog.
 pub(crate) async fn confirm(cluster: &Cluster) -> Result<(), ApiError> {
-    if sim_hooks::is_planted("services-are-not-paused") {
-        return Ok(());
-    }
+    planted!(ServicesAreNotPaused => return Ok(()));
     let within =
         |timeout| timing::retry_until(timeout, RETRY_DELAY, || ask_members(cluster), |_: &ApiError| true);
     match cluster.keyspaces().has(Feature::Forks) {

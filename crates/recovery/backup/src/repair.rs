@@ -7,7 +7,7 @@ use api_types::backup::repair::{PATH, RepairReport, RepairRequest, ShardReport};
 use futures_util::future::join_all;
 use http::Request;
 use keyspaces::{DEFAULT, Feature, Group, GroupId, Keyspaces, SYSTEM};
-use replica_reader::Cluster;
+use replica_reader::{Cluster, Positions};
 use rpc::{Codec, Method};
 use service_kit::{ApiError, Identity, Route, json};
 use serving::http::Body;
@@ -32,7 +32,7 @@ pub(crate) fn start(cluster: &Arc<Cluster>) -> Route {
     let (host, keyspaces) = (cluster.host(), cluster.keyspaces().clone());
     host.keep_serving(host.rpc().serve(&REPAIR, move |(group, goes_on_alone)| {
         let keyspaces = keyspaces.clone();
-        async move { Some(restart(&keyspaces, GroupId(group), goes_on_alone).await) }
+        async move { Ok(restart(&keyspaces, GroupId(group), goes_on_alone).await) }
     }));
     let operation =
         Operation::new("keyspaces", "repairKeyspace", "Repair shards that have lost their quorum")
@@ -92,7 +92,7 @@ async fn repair_shard(
     group: &Group,
     is_accepted: bool,
 ) -> Option<ShardReport> {
-    let answers = cluster.replicas().all(group).await;
+    let Positions { answers, failures } = cluster.replicas().all(group).await;
     if answers.iter().any(|(position, _)| position.is_current) {
         return None;
     }
@@ -105,6 +105,9 @@ async fn repair_shard(
         > group.all_replicas().count()
     {
         error = Some("most of its replicas run; check their load and the network between them".to_owned());
+    } else if let Some(failure) = failures.first() {
+        error =
+            Some(format!("a replica that may have the newest log has not answered ({failure}); try again"));
     } else if is_accepted {
         match go_on_from_best(cluster, group.id, &survivors).await {
             Ok(member) => repaired_from = Some(cluster.replicas().name_of(member)),

@@ -8,9 +8,11 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use keyspaces::{Catalog, Keyspace, KeyspaceError, Member};
 use recovery_core::mirror::{Moment, Progress, Seal, Shard};
+use sim_hooks::knob;
 use state_machine::mirror::{Action, StepNumber};
 use timeline::time::now_ms;
 use tokio::time::Instant;
+use types::assert_invariant;
 use types::sync::lock;
 
 use crate::Result;
@@ -19,11 +21,13 @@ use crate::driver::Session;
 use crate::error::Error;
 use crate::parts::default_shard;
 use crate::protocol::decode;
-use crate::relay::{Batch, Item, Kind, Stored};
+use crate::relay::{Batch, Head, Item, Kind, Stored};
 
 /// The relay log is compacted after this many bytes, or after this long.
 const COMPACT_BYTES: u64 = 16 << 20;
-const COMPACT_INTERVAL: Duration = Duration::from_secs(30);
+knob! {
+    const COMPACT_INTERVAL: Duration = Duration::from_secs(30), simulated: Duration::from_secs(1)..=Duration::from_secs(5);
+}
 
 /// What the relay log has deleted since its last compaction.
 pub(crate) struct Garbage {
@@ -42,7 +46,16 @@ impl Session {
     pub(crate) async fn progress(&self) -> Result<Stored<Progress>> {
         self.relay.barrier().await?;
         let progress = self.relay.progress()?;
-        match progress.value.admits(self.role.generation) && self.relay.head()?.relay == self.role.relay {
+        // After the progress, since the head only advances.
+        let Head { relay, sequence, .. } = self.relay.head()?;
+        let is_ordered = [progress.value.applied(), progress.value.target().sequence, sequence].is_sorted();
+        assert_invariant!(
+            is_ordered,
+            ProgressNeverRetreats,
+            "{:?} is past the head {sequence}",
+            progress.value
+        );
+        match progress.value.admits(self.role.generation) && relay == self.role.relay {
             true => Ok(progress),
             false => Err(Error::RoleChanged),
         }
@@ -90,7 +103,7 @@ impl Session {
     fn is_compaction_due(&self, deleted_bytes: u64) -> bool {
         let mut garbage = lock(&self.garbage);
         garbage.bytes += deleted_bytes;
-        let is_due = garbage.bytes >= COMPACT_BYTES || garbage.since.elapsed() >= COMPACT_INTERVAL;
+        let is_due = garbage.bytes >= COMPACT_BYTES || garbage.since.elapsed() >= COMPACT_INTERVAL.get();
         if is_due {
             *garbage = Garbage::default();
         }

@@ -8,6 +8,7 @@ use std::time::Duration;
 use keyspaces::GroupId;
 use recovery_core::mirror::Shard;
 use replica_reader::MirroredDigest as Digest;
+use sim_hooks::knob;
 use timeline::time::{millis, now_ms};
 use tokio::sync::oneshot;
 use types::Slot;
@@ -21,14 +22,16 @@ use crate::protocol;
 use crate::relay::{Item, Kind, Position};
 use crate::{RETRY_DELAY, Result};
 
-const INTERVAL: Duration = Duration::from_secs(3600);
+knob! {
+    const INTERVAL: Duration = Duration::from_secs(3600), simulated: Duration::from_secs(3)..=Duration::from_secs(20);
+}
 /// After a comparison that has failed, or found a difference.
 const RETRY_INTERVAL: Duration = Duration::from_secs(10);
 
 /// A digest that the mirror must begin once a shard has applied the source's `slot`.
 pub(crate) struct WantedDigest {
     pub(crate) slot: Slot,
-    begun: oneshot::Sender<Digest>,
+    begun: oneshot::Sender<Result<Digest>>,
 }
 
 /// One shard's comparison, once the source has its digest.
@@ -37,7 +40,7 @@ struct Pending {
     /// The source's.
     group: GroupId,
     expected: u128,
-    own: oneshot::Receiver<Digest>,
+    own: oneshot::Receiver<Result<Digest>>,
 }
 
 impl Session {
@@ -49,8 +52,9 @@ impl Session {
             let last_ms = self.relay.report().digests.map(|last| last.time_ms);
             let wanted_ms = self.relay.comparison_wanted_ms();
             if !is_consistent
-                || last_ms
-                    .is_some_and(|last_ms| last_ms >= wanted_ms && now_ms() - last_ms < millis(INTERVAL))
+                || last_ms.is_some_and(|last_ms| {
+                    last_ms >= wanted_ms && now_ms() - last_ms < millis(INTERVAL.get())
+                })
             {
                 continue;
             }
@@ -112,7 +116,7 @@ impl Session {
     async fn await_own_digest(&self, pending: &mut Pending) -> Result<Option<Digest>> {
         loop {
             if let Ok(begun) = tokio::time::timeout(RETRY_INTERVAL, &mut pending.own).await {
-                return Ok(begun.ok());
+                return begun.ok().transpose();
             }
             if self.relay.head()?.positions.iter().all(|position| position.cursor.group != pending.group) {
                 return Ok(None);
@@ -126,14 +130,14 @@ impl Session {
         let Some(wanted) = is_wanted.then(|| lock(&self.wanted_digests).remove(shard)).flatten() else {
             return;
         };
-        let Some(group) = self.mirror.catalog().ok().and_then(|catalog| group_of(shard, &catalog)) else {
-            return;
+        let begun = async {
+            let Some(group) = group_of(shard, &self.mirror.catalog()?) else { return Ok(None) };
+            // At a later slot, another driver has applied further entries.
+            Ok(Some(self.mirror.begin_digest(group, slot).await?).filter(|digest| digest.slot == slot))
         };
-        match self.mirror.begin_digest(group, slot).await {
-            Ok(digest) if digest.slot == slot => _ = wanted.begun.send(digest),
-            // Another driver has applied later entries.
-            Ok(_) => {}
-            Err(error) => tracing::warn!(%shard, "the comparison leaves a shard out: {}", error.describe()),
+        // An error fails the comparison, which must not pass for a shard that it could not read.
+        if let Some(outcome) = begun.await.transpose() {
+            _ = wanted.begun.send(outcome);
         }
     }
 }

@@ -10,6 +10,7 @@ use std::time::Duration;
 use keyspaces::GroupId;
 use recovery_core::mirror::{Contact, Followers, Phase, Role};
 use rpc::{Codec, Method};
+use sim_hooks::knob;
 use timeline::time::now_ms;
 use tokio::time::{Instant, sleep};
 use types::Slot;
@@ -24,8 +25,10 @@ const NOTICE: Method<Notice, bool> = Method::new("mirror.notice", Codec::WIRE, C
 /// The name of the cluster record.
 const RECORD: &str = "mirrors";
 
-/// How many bytes of entries each log keeps for a mirror past its compaction. One that is further behind copies the shard again.
-const BACKLOG_BYTES: u64 = 256 << 20;
+knob! {
+    /// How many bytes of entries each log keeps for a mirror past its compaction. One that is further behind copies the shard again.
+    const BACKLOG_BYTES: u64 = 256 << 20, simulated: 256 << 10..=2 << 20;
+}
 /// A mirror that has been silent for this long holds nothing back from the others.
 const HOLD_TIME: Duration = Duration::from_secs(600);
 /// A mirror that has called within this time counts as running.
@@ -115,7 +118,7 @@ impl Mirror {
         let mirror = self.clone();
         self.cluster.serve(&NOTICE, move |_, notice| {
             mirror.on_notice(notice);
-            async { Some(true) }
+            async { Ok(true) }
         });
     }
 
@@ -146,7 +149,7 @@ impl Mirror {
         for group in self.keyspaces().groups() {
             let recent = calls.values().filter(|call| call.at.elapsed() < HOLD_TIME);
             if let Some(slot) = recent.filter_map(|call| call.slots.get(&group.id)).min() {
-                group.node.keep_for_mirror(*slot, BACKLOG_BYTES);
+                group.node.keep_for_mirror(*slot, BACKLOG_BYTES.get());
             }
         }
     }

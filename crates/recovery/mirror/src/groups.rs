@@ -8,10 +8,10 @@ use futures_util::future::join_all;
 use keyspaces::{Catalog, GroupId};
 use recovery_core::mirror::{Role, Shard};
 use replica_reader::MirroredDigest;
-use rpc::{Codec, Method};
-use state_machine::mirror::{Action, Mode, StepNumber};
+use rpc::{Codec, Declined, Method};
+use state_machine::mirror::{Action, Mirroring, Mode, StepNumber};
 use tokio::time::Instant;
-use types::{NodeId, Slot, Wire};
+use types::{NodeId, Slot, Wire, assert_invariant};
 
 use crate::error::Error;
 use crate::parts::{check_all_ready, default_shard, group_of, rings_of, shards_of};
@@ -42,16 +42,14 @@ impl Mirror {
         let mirror = self.clone();
         self.cluster.serve(&SETTLE, move |_, _| mirror.clone().settle_here());
         self.cluster.serve(&HANDBACK, |cluster, group| async move {
-            let node = cluster.keyspaces().group(group)?.node.clone();
-            let barrier = node.read_barrier(BARRIER_TIMEOUT).await;
-            barrier
-                .inspect_err(|error| tracing::warn!(%group, "cannot tell where a group was opened: {error}"))
-                .ok()?;
+            let absent = Declined::new("it has no running replica");
+            let node = cluster.keyspaces().group(group).ok_or(absent)?.node.clone();
+            node.read_barrier(BARRIER_TIMEOUT).await?;
             let mirroring = node.mirroring().borrow().clone();
             let opened = mirroring
                 .filter(|it| matches!(it.mode, Mode::Writable | Mode::Frozen))
                 .and_then(|it| it.source.clone());
-            Some(opened.map(|header| Handback {
+            Ok(opened.map(|header| Handback {
                 slot: header.applied,
                 action: Action::Attach(Box::new(header)).to_bytes(),
             }))
@@ -114,14 +112,11 @@ impl Mirror {
         Err(StepError::Failed(causes.join("; ")))
     }
 
-    async fn answer_step(self: Arc<Self>, step: Step) -> Option<StepAnswer> {
+    async fn answer_step(self: Arc<Self>, step: Step) -> Result<StepAnswer, Declined> {
         match self.step_here(step).await {
             // A member of release 0.4.0 asks the next host only if this one declines the call.
-            Err(error @ StepError::Failed(_)) if !self.is_upgraded() => {
-                tracing::debug!("a group {error}");
-                None
-            }
-            outcome => Some(StepAnswer(outcome)),
+            Err(error @ StepError::Failed(_)) if !self.is_upgraded() => Err(error.into()),
+            outcome => Ok(StepAnswer(outcome)),
         }
     }
 
@@ -142,18 +137,26 @@ impl Mirror {
 
     /// Stops the writes of a cluster that has become a mirror. The step is numbered before all that the relay log will bring.
     pub(crate) async fn freeze_for_source(&self, role: &Role) -> Result<()> {
-        self.step(role, &default_shard(), first_step(role.relay), Action::Freeze).await
+        self.freeze_default(role, role.relay).await
+    }
+
+    /// Has group 0 freeze, with the first step of `generation`.
+    pub(crate) async fn freeze_default(&self, role: &Role, generation: u64) -> Result<()> {
+        self.step(role, &default_shard(), first_step(generation), Action::Freeze).await?;
+        let stored = self.keyspaces().default_store().mirroring().borrow().clone().unwrap_or_default();
+        check_frozen(role, &stored);
+        Ok(())
     }
 
     /// Group 0 comes first: once it is frozen, no member that has applied that admits a write to any keyspace.
     pub(crate) async fn freeze_groups(&self, role: &Role) -> Result<()> {
-        self.step_default(role, Action::Freeze).await?;
+        self.freeze_default(role, role.generation).await?;
         self.step_others(role, |_| Action::Freeze).await
     }
 
     /// After this, no write is acknowledged anywhere that a later cut or page lacks.
     pub(crate) async fn freeze_everything(&self, role: &Role) -> Result<()> {
-        self.step_default(role, Action::Freeze).await?;
+        self.freeze_default(role, role.generation).await?;
         // Storing the catalog again keeps out a new keyspace that was admitted before the freeze.
         let catalog = self.keyspaces().update_catalog_for_mirror(&|catalog, _| Ok(catalog.clone())).await?;
         check_all_ready(&catalog)?;
@@ -175,17 +178,14 @@ impl Mirror {
         }
     }
 
-    async fn settle_here(self: Arc<Self>) -> Option<bool> {
-        if let Err(error) = self.current_role().await {
-            tracing::warn!("cannot confirm a freeze: {}", error.describe());
-            return None;
-        }
+    async fn settle_here(self: Arc<Self>) -> Result<bool, Declined> {
+        self.current_role().await?;
         let is_read_only = self.keyspaces().is_read_only();
         let pagings: Vec<_> = self.keyspaces().models().iter().filter_map(|model| model.paging()).collect();
         for paging in pagings {
             paging.finish_writes().await;
         }
-        Some(is_read_only)
+        Ok(is_read_only)
     }
 
     /// `None` if the group did not follow a source before it was opened.
@@ -209,4 +209,45 @@ impl Mirror {
 
 fn first_step(generation: u64) -> StepNumber {
     StepNumber { generation, sequence: 0 }
+}
+
+/// Only a later role may let group 0 take writes again.
+fn check_frozen(role: &Role, stored: &Mirroring) {
+    let holds = stored.mode != Mode::Writable || stored.role.generation > role.generation;
+    assert_invariant!(
+        holds,
+        OneWriter,
+        "group 0 is writable after {:?}, while the role is {}",
+        stored.step,
+        role.phase
+    );
+}
+
+#[cfg(test)]
+mod tests {
+    use state_machine::mirror::StoredRole;
+
+    use super::*;
+
+    #[test]
+    fn a_frozen_group_and_one_that_a_later_role_has_thawed_keep_the_invariant() {
+        check(Mode::Frozen, 5);
+        check(Mode::Following, 5);
+        check(Mode::Writable, 6);
+    }
+
+    #[test]
+    #[should_panic(expected = "OneWriter")]
+    fn a_freeze_without_effect_breaks_the_invariant() {
+        check(Mode::Writable, 5);
+    }
+
+    fn check(mode: Mode, generation: u64) {
+        let stored = Mirroring {
+            mode,
+            role: StoredRole { generation, ..StoredRole::default() },
+            ..Mirroring::default()
+        };
+        check_frozen(&Role { generation: 5, ..Role::default() }, &stored);
+    }
 }

@@ -9,6 +9,12 @@
 //! This crate calls, waits and stores. Each change of role, and each cut to apply, is decided by [`recovery_core::mirror`], which asserts
 //! their invariants. The source never waits for a mirror, except for a bounded time after a member's start (`restart`).
 //!
+//! The driver asserts what the core cannot see. A broken invariant restarts the driver, and leaves the member running.
+//! - `WholeCutsOnly`: a cut enters the relay log only after every shard's entries up to exactly that cut.
+//! - `ProgressNeverRetreats`: the stored progress is within what the relay log has received.
+//! - `NoItemIsSkipped`: each item of the relay log is applied before the progress passes it.
+//! - `OneWriter`: after a freeze, group 0 takes no writes until the role changes.
+//!
 //! Not here: how a group executes its source's entries (`state-machine`), how replicas are read (`replica-reader`), and how a keyspace without
 //! a log is compared (its `Model`). `docs/internals/mirror.md` describes the whole.
 
@@ -25,6 +31,8 @@ mod live;
 mod operator;
 mod pages;
 mod parts;
+#[cfg(development)]
+mod planted;
 mod promotion;
 mod protocol;
 mod receive;

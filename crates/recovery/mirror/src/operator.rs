@@ -9,7 +9,6 @@ use keyspaces::{GroupId, SYSTEM};
 use recovery_core::mirror::{
     Holdings, Phase, Promote, PromoteRefusal, Promotion, Received, Role, SourceAddress, Start, Versions,
 };
-use replica_reader::NoAnswer;
 use service_kit::{Identity, MONITORING_ROLE, Route, json};
 use serving::http::Body;
 use serving::routes::{Access, Operation, Outcome, Schema, handler, path_parameter};
@@ -197,7 +196,7 @@ impl Mirror {
         for part in shards_of(&catalog) {
             // The coordinator stores its epoch as soon as it starts.
             let own_keys = u64::from(part.shard.keyspace == SYSTEM);
-            if self.key_count(&catalog, GroupId(part.id)).await? > own_keys {
+            if self.cluster.count_current(&catalog, GroupId(part.id), self.timeout()).await?.keys > own_keys {
                 return Ok(Some(part.shard.keyspace));
             }
         }
@@ -212,19 +211,6 @@ impl Mirror {
             }
         }
         Ok(None)
-    }
-
-    /// The highest count of any replica, since each may be behind.
-    async fn key_count(&self, catalog: &keyspaces::Catalog, group: GroupId) -> Result<u64> {
-        let mut highest = None;
-        let mut causes = Vec::new();
-        for host in self.hosts(catalog, group) {
-            match self.cluster.count(host, group, None, self.timeout()).await {
-                Ok(count) => highest = highest.max(Some(count.keys)),
-                Err(cause) => causes.push(cause),
-            }
-        }
-        Ok(highest.ok_or(NoAnswer { group, causes })?)
     }
 
     async fn begin_promotion(&self, request: Promote) -> Result<()> {

@@ -6,6 +6,7 @@ use std::time::Duration;
 use keyspaces::fork::{self, ForkCause};
 use keyspaces::{RELAY, SYSTEM};
 use recovery_core::mirror::{Role, Shard};
+use sim_hooks::planted;
 use state_machine::mirror::{Action, Bump};
 use timeline::time::now_ms;
 use tokio::time::{sleep, timeout};
@@ -41,11 +42,7 @@ impl Mirror {
     pub(crate) async fn open(self: &Arc<Self>, role: &Role) -> Result<()> {
         // A source that is forced to write again has no relay log to finish.
         if role.relay != 0 {
-            let session = self.session(role).await?;
-            session.seal(i64::MIN).await?;
-            if !sim_hooks::is_planted("promotion-skips-relay-log") {
-                session.reach_target(&mut session.progress().await?).await?;
-            }
+            self.finish_relay_log(role).await?;
         }
         let bump = role.forced_at_ms.map(bump);
         // If this fails, `lead` tries again and reports the cause.
@@ -60,6 +57,13 @@ impl Mirror {
         self.step_others(role, open).await?;
         self.step_default(role, Action::Open(bump, Vec::new())).await?;
         self.store(role.finish_opening(is_peer_fenced)).await.map(drop)
+    }
+
+    async fn finish_relay_log(self: &Arc<Self>, role: &Role) -> Result<()> {
+        let session = self.session(role).await?;
+        session.seal(i64::MIN).await?;
+        planted!(PromotionSkipsRelayLog => return Ok(()));
+        session.reach_target(&mut session.progress().await?).await
     }
 
     /// Every group thaws, even one that is not frozen, so that a freeze which is still on its way comes too late.
@@ -80,11 +84,11 @@ impl Mirror {
         others
     }
 
-    /// An operator who deletes the relay log knows that the old source is gone.
+    /// An operator who deletes the relay log knows that the old source is gone. A catalog that cannot be read does not say so.
     pub(crate) fn must_fence(&self, role: &Role) -> bool {
         role.has_unfenced_peer()
             && role.has_live_peer()
-            && self.catalog().is_ok_and(|catalog| catalog.keyspace(RELAY).is_some())
+            && !self.catalog().is_ok_and(|catalog| catalog.keyspace(RELAY).is_none())
     }
 
     /// Tells the old source of its successor. It has stopped writing when this returns, or the cluster there is another one.
@@ -96,8 +100,6 @@ impl Mirror {
 }
 
 fn bump(cut_ms: i64) -> Bump {
-    if sim_hooks::is_planted("promotion-without-bump") {
-        return Bump { by: 0, at_least: 0 };
-    }
+    planted!(PromotionWithoutBump => return Bump { by: 0, at_least: 0 });
     fork::bump(cut_ms, now_ms())
 }

@@ -8,10 +8,11 @@ use futures_util::{FutureExt, TryStreamExt};
 use keyspaces::GroupId;
 use recovery_core::mirror::{Moment, Part};
 use replica_reader::Cut;
+use sim_hooks::{knob, reached};
 use state_machine::mirror::Action;
 use timeline::time::now_ms;
 use types::sync::lock;
-use types::{Fingerprinter, Slot};
+use types::{Fingerprinter, Slot, assert_invariant};
 
 use crate::conform::{self, Keyspaces};
 use crate::driver::Session;
@@ -22,10 +23,12 @@ use crate::relay::{Appender, Head, Item, Kind, PIECE_BYTES, Position, Ring};
 use crate::source::{Base, Source};
 use crate::{RETRY_DELAY, Result};
 
-/// One step holds a shard of the mirror for about as long as this many bytes of entries take to apply.
-const STEP_BYTES: usize = 512 << 10;
-/// One write of the relay log.
-const FLUSH_BYTES: usize = 2 << 20;
+knob! {
+    /// One step holds a shard of the mirror for about as long as this many bytes of entries take to apply.
+    const STEP_BYTES: usize = 512 << 10, simulated: 1 << 10..=16 << 10;
+    /// One write of the relay log.
+    const FLUSH_BYTES: usize = 2 << 20, simulated: 2 << 10..=64 << 10;
+}
 /// The first copy is applied as it comes, so the relay log need not hold more than this of it.
 const FIRST_COPY_BYTES_AHEAD: u64 = 32 << 20;
 /// A larger answer is stored before the next one is fetched, so that two very large entries are never in memory together.
@@ -79,6 +82,7 @@ impl Session {
                 && uncopied_ring.is_none()
                 && let Some(request) = request_for_rest(turn.request(), &runs, &cut)
             {
+                reached!("a cut takes a mirror several answers");
                 let size_bytes = runs.iter().map(Run::size_bytes).sum();
                 let store = async {
                     turn.push_runs(runs).await?;
@@ -90,12 +94,14 @@ impl Session {
             turn.push_runs(runs).await?;
             if let Some(part) = uncopied_shard {
                 if lost.contains(&GroupId(part.id)) {
+                    reached!("a mirror copies a shard again, since its source has compacted the log");
                     tracing::warn!(shard = %part.shard, "the source no longer has the next entries, so the mirror copies the shard again");
                 }
                 turn.copy_shard(source, &cut, part).await?;
             } else if let Some(ring) = uncopied_ring {
                 turn.copy_ring(source, ring).await?;
             } else {
+                check_whole(&turn.appender.head, &cut);
                 let own_ms = if matches!(source, Source::Live(_)) { own_ms } else { cut.time_ms };
                 if turn.appender.head.moment.is_none_or(|last| last.own_ms != own_ms) {
                     turn.appender.push_cut(Moment { source_ms: cut.time_ms, own_ms });
@@ -122,7 +128,8 @@ impl Turn<'_> {
 
     /// Appends `item`. It may flush, so the head must describe the items before it.
     pub(crate) async fn push(&mut self, item: Item) -> Result<()> {
-        if item.body.len() > PIECE_BYTES && self.session.mirror.is_upgraded() {
+        if item.body.len() > PIECE_BYTES.get() && self.session.mirror.is_upgraded() {
+            reached!("an item of the relay log is stored in pieces");
             return self.session.relay.push_in_pieces(&mut self.appender, item).await;
         }
         self.appender.push(&item);
@@ -136,7 +143,7 @@ impl Turn<'_> {
     }
 
     async fn flush_if_large(&mut self) -> Result<()> {
-        if self.appender.pending_bytes() < FLUSH_BYTES {
+        if self.appender.pending_bytes() < FLUSH_BYTES.get() {
             return Ok(());
         }
         self.flush().await?;
@@ -194,7 +201,7 @@ impl Turn<'_> {
             cursor.slot = cursor.slot.next();
             bytes += payload.len();
             step.push(payload);
-            if bytes < STEP_BYTES && cursor.slot != last && compared != Some(cursor.slot) {
+            if bytes < STEP_BYTES.get() && cursor.slot != last && compared != Some(cursor.slot) {
                 continue;
             }
             let first = Slot(cursor.slot.0 + 1 - step.len() as u64);
@@ -249,6 +256,20 @@ impl Turn<'_> {
     }
 }
 
+/// A cut is stored only once the relay log has each shard up to exactly that cut, and a copy of each ring.
+fn check_whole(head: &Head, cut: &Cut) {
+    for Part { shard, id } in shards_of(&cut.catalog) {
+        let position = head.positions.iter().find(|position| position.cursor.group.0 == id);
+        let received = position.map(|position| position.cursor.slot);
+        // An archive's cut leaves out a shard that had no leader.
+        let wanted = cut.points.iter().find(|point| point.group.0 == id).map(|point| point.slot);
+        let is_whole = received.is_some() && (wanted.is_none() || received == wanted);
+        assert_invariant!(is_whole, WholeCutsOnly, "shard {shard} is at {received:?} in a cut at {wanted:?}");
+    }
+    let uncopied = head.rings.iter().find(|ring| !ring.is_copied).map(|ring| &ring.part);
+    assert_invariant!(uncopied.is_none(), WholeCutsOnly, "a cut is stored before the copy of {uncopied:?}");
+}
+
 /// Moves the cursors of `request` past `runs`, and aims it at `cut`. `None` if the runs reach that cut.
 fn request_for_rest(mut request: Fetch, runs: &[Run], cut: &Cut) -> Option<Fetch> {
     for run in runs.iter().filter(|run| !run.payloads.is_empty()) {
@@ -287,6 +308,7 @@ pub(crate) fn hash_of(bytes: &Bytes) -> u64 {
 mod tests {
     use std::cell::Cell;
     use std::future::{pending, ready};
+    use std::panic::{AssertUnwindSafe, catch_unwind};
 
     use keyspaces::Catalog;
     use replica_reader::Point;
@@ -313,6 +335,19 @@ mod tests {
         assert_eq!(cursors_after([3, 0]), Some(vec![(8, Some(2)), (5, Some(1))]));
         assert_eq!(cursors_after([4, 3]), Some(vec![(9, Some(2)), (8, Some(2))]));
         assert_eq!(cursors_after([4, 4]), None);
+    }
+
+    #[test]
+    fn a_cut_is_whole_only_if_each_shard_ends_exactly_at_it() {
+        let points = vec![Point { group: GroupId(0), slot: Slot(9), leader: NodeId(1) }];
+        let cut = Cut { time_ms: 0, catalog: Catalog::default(), points };
+        for (slot, is_whole) in [(Some(9), true), (Some(8), false), (Some(10), false), (None, false)] {
+            let cursor = slot.map(|slot| Cursor { group: GroupId(0), slot: Slot(slot), fingerprint: None });
+            let positions = Vec::from_iter(cursor.map(|cursor| Position { shard: default_shard(), cursor }));
+            let head = Head { positions, ..Head::default() };
+            let checked = catch_unwind(AssertUnwindSafe(|| check_whole(&head, &cut)));
+            assert_eq!(checked.is_ok(), is_whole, "{slot:?}");
+        }
     }
 
     #[test]

@@ -19,7 +19,8 @@ use keyspaces::{RELAY, Spec};
 use recovery_core::mirror::{Mark, Moment, Part, Progress, Shard};
 use serde::{Deserialize, Serialize};
 use service_kit::ops;
-use types::{Reader, Wire, WireError};
+use sim_hooks::knob;
+use types::{Reader, Wire, WireError, assert_invariant};
 
 use crate::api::Comparison;
 use crate::error::{Refusal, RelayError};
@@ -34,13 +35,17 @@ const COMPARE: &str = "compare";
 const ITEMS: &str = "item/";
 const CUTS: &str = "cut/";
 
-/// A batch of items ends at either limit.
-const BATCH_ITEMS: usize = 32;
+knob! {
+    /// A batch of items ends at either limit.
+    const BATCH_ITEMS: usize = 32, simulated: 2..=8;
+}
 const BATCH_BYTES: u64 = 4 << 20;
-/// A larger item is written in pieces. The relay log's replicas hold several copies of each write while they log, send and apply it.
-pub(crate) const PIECE_BYTES: usize = 1 << 20;
-/// One read of cuts covers this many sequence numbers.
-const CUT_WINDOW: u64 = 256;
+knob! {
+    /// A larger item is written in pieces. The relay log's replicas hold several copies of each write while they log, send and apply it.
+    pub(crate) const PIECE_BYTES: usize = 1 << 20, simulated: 8 << 10..=64 << 10;
+    /// One read of cuts covers this many sequence numbers.
+    const CUT_WINDOW: u64 = 256, simulated: 1..=8;
+}
 
 #[derive(Clone)]
 pub(crate) struct Relay {
@@ -372,8 +377,8 @@ impl Relay {
     /// whose item never follows are overwritten by the next large item, or deleted with the next item.
     pub(crate) async fn push_in_pieces(&self, appender: &mut Appender, item: Item) -> Result<()> {
         let size_bytes = item.body.len();
-        for (index, start) in (0..).zip((0..size_bytes).step_by(PIECE_BYTES)) {
-            let piece = item.body.slice(start..size_bytes.min(start + PIECE_BYTES));
+        for (index, start) in (0..).zip((0..size_bytes).step_by(PIECE_BYTES.get())) {
+            let piece = item.body.slice(start..size_bytes.min(start + PIECE_BYTES.get()));
             appender.pending_bytes += piece.len();
             appender.rows.push(ops::put(piece_key(appender.head.sequence + 1, index), piece));
             self.flush(appender).await?;
@@ -402,7 +407,6 @@ impl Relay {
         let mut batch = Batch { items: BTreeMap::new(), last: after, bytes: 0 };
         // One by one: a range would count the keys of the whole backlog, and cannot be limited in bytes.
         for sequence in after + 1..=last {
-            // The other numbers are those of cuts.
             if let Some(row) = self.range(&ops::key_range(key(ITEMS, sequence)))?.pop() {
                 let row: Row = decode(row.value)?;
                 let (Row::Whole(item) | Row::InPieces(item, _)) = &row;
@@ -417,13 +421,29 @@ impl Relay {
                 let item = self.join_pieces(sequence, row)?;
                 batch.bytes += item.body.len() as u64;
                 batch.items.insert(sequence, item);
+            } else {
+                self.check_is_cut(sequence)?;
             }
             batch.last = sequence;
-            if batch.items.len() == BATCH_ITEMS || batch.bytes >= BATCH_BYTES {
+            if batch.items.len() == BATCH_ITEMS.get() || batch.bytes >= BATCH_BYTES {
                 break;
             }
         }
         Ok(batch)
+    }
+
+    /// Each sequence number is that of an item or of a cut. Their rows are deleted only with the progress that has passed them.
+    fn check_is_cut(&self, sequence: u64) -> Result<()> {
+        if !self.range(&ops::key_range(key(CUTS, sequence)))?.is_empty() {
+            return Ok(());
+        }
+        let applied = self.progress()?.value.applied();
+        assert_invariant!(
+            applied >= sequence,
+            NoItemIsSkipped,
+            "row {sequence} is missing, and {applied} is the last applied"
+        );
+        Err(RelayError::Overtaken.into())
     }
 
     fn join_pieces(&self, sequence: u64, row: Row) -> Result<Item> {
@@ -446,9 +466,11 @@ impl Relay {
     pub(crate) fn last_cut(&self, after: u64, is_due: impl Fn(Moment) -> bool) -> Result<Option<Mark>> {
         let mut last = None;
         // In windows, since a range counts all its keys whatever its limit, and a long delay leaves many.
-        for first in (after + 1..=self.head()?.sequence).step_by(CUT_WINDOW as usize) {
-            let request =
-                RangeRequest { range_end: key(CUTS, first + CUT_WINDOW), ..ops::key_range(key(CUTS, first)) };
+        for first in (after + 1..=self.head()?.sequence).step_by(CUT_WINDOW.get() as usize) {
+            let request = RangeRequest {
+                range_end: key(CUTS, first + CUT_WINDOW.get()),
+                ..ops::key_range(key(CUTS, first))
+            };
             for row in self.range(&request)? {
                 match decode::<Mark>(row.value)? {
                     mark if mark.moment.is_some_and(&is_due) => last = Some(mark),

@@ -10,6 +10,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use keyspaces::Keyspaces;
 use recovery_core::mirror::{Admission, Follower, Inquiry, RESTART_WAIT, Role, Standing};
+use sim_hooks::{planted, reached};
 use tokio::time::{Instant, sleep, timeout};
 use types::sync::lock;
 
@@ -25,7 +26,8 @@ type Standings = Mutex<BTreeMap<u64, Standing>>;
 
 /// Makes writes wait if the cluster has ever had a mirror. Call it before any port serves; [`start`](crate::start) lets them go on.
 pub fn defer_writes(keyspaces: &Keyspaces) {
-    if applied_role(keyspaces).generation > 0 && !sim_hooks::is_planted("restarted-source-does-not-ask") {
+    planted!(RestartedSourceDoesNotAsk => return);
+    if applied_role(keyspaces).generation > 0 {
         keyspaces.default_store().defer_writes();
     }
 }
@@ -82,7 +84,10 @@ impl Mirror {
                 );
                 Ok(true)
             }
-            Admission::Supersede(change) => self.store(change).await.map(|_| false),
+            Admission::Supersede(change) => {
+                reached!("a restarted source learns that its mirror was promoted");
+                self.store(change).await.map(|_| false)
+            }
         }
     }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::future::try_join_all;
+use futures_util::future::{BoxFuture, try_join_all};
 use futures_util::stream::{self, StreamExt, TryStreamExt};
 use http::{HeaderMap, Request, Response, header};
 use http_body::Frame;
@@ -16,6 +16,7 @@ use replica_reader::{Cut, Entries, Point, ReadError, Wanted};
 use service_kit::{ApiError, Identity, MIRROR_ROLE, Route, json};
 use serving::http::Body;
 use serving::routes::{Access, Operation, Outcome, Schema, handler, path_parameter};
+use sim_hooks::{knob, planted};
 use tokio::time::Instant;
 use types::Wire;
 
@@ -29,8 +30,10 @@ use crate::{Mirror, Result};
 
 const REQUEST_BYTES_MAX: usize = 4 << 20;
 const INQUIRY_BYTES_MAX: usize = 64;
-/// The entries of one answer, which the groups that are behind share. The mirror holds two answers in memory.
-const FETCH_BYTES: usize = 8 << 20;
+knob! {
+    /// The entries of one answer, which the groups that are behind share. The mirror holds two answers in memory.
+    const FETCH_BYTES: usize = 8 << 20, simulated: 16 << 10..=256 << 10;
+}
 /// No further read begins after this long, so that the mirror gets the oldest entries soon.
 const READING_TIME_MAX: Duration = Duration::from_secs(1);
 /// Well below the silence after which a mirror asks another member for the same entries.
@@ -96,15 +99,22 @@ async fn answer(mirror: Arc<Mirror>, caller: Identity, request: Request<Body>) -
         }
         protocol::POLL_DIGEST => one(&mirror.poll_digest(decode(body)?).await?),
         protocol::PREPARE => one(&mirror.prepare_to_yield(decode(body)?).await.map(|()| true)?),
-        protocol::FREEZE => one(&mirror.freeze_for(decode(body)?).await.map(|()| true)?),
+        protocol::FREEZE => {
+            one(&reporting(Box::pin(mirror.freeze_for(decode(body)?))).await?.map(|()| true)?)
+        }
         protocol::HANDBACK => one(&mirror.attachments(decode(body)?).await?),
         protocol::SUPERSEDE => {
             let Handover { role, urls, .. } = decode(body)?;
-            one(&mirror.supersede(&role, urls).await?)
+            one(&reporting(Box::pin(mirror.supersede(&role, urls))).await??)
         }
         _ => return Err(ApiError::invalid(format_args!("there is no call {call:?}"))),
     };
     respond(messages)
+}
+
+/// A route is not supervised, so an invariant that breaks in `step` is reported here.
+async fn reporting<T>(step: BoxFuture<'_, T>) -> Result<T, ApiError> {
+    serving::catch_panic("answers the other cluster of a mirror", step).await.map_err(ApiError::internal)
 }
 
 async fn standing(mirror: Arc<Mirror>, _: Identity, request: Request<Body>) -> Outcome {
@@ -207,7 +217,7 @@ impl Mirror {
     }
 
     async fn read_runs(&self, cut: Cut, behind: Vec<(Cursor, Point)>) -> Result<Fetched> {
-        let share_bytes = FETCH_BYTES / behind.len().max(1);
+        let share_bytes = FETCH_BYTES.get() / behind.len().max(1);
         let reads: Vec<_> =
             behind.iter().map(|(cursor, point)| self.read_run(&cut, *cursor, point, share_bytes)).collect();
         let read = try_join_all(reads).await?;
@@ -218,7 +228,7 @@ impl Mirror {
             match run {
                 None => fetched.lost.push(cursor.group),
                 // A run has at least one entry, however large. The mirror asks again for the groups that are left out.
-                Some(_) if bytes >= FETCH_BYTES => {}
+                Some(_) if bytes >= FETCH_BYTES.get() => {}
                 Some(run) => {
                     bytes += run.size_bytes();
                     fetched.runs.push(run);
@@ -284,9 +294,7 @@ impl Mirror {
             }
         }
         let fingerprint = records.last().map(replica_reader::fingerprint);
-        if sim_hooks::is_planted("mirror-drops-entry") && records.len() > 2 {
-            records[1] = records[0].clone();
-        }
+        planted!(MirrorDropsEntry => if records.len() > 2 { records[1] = records[0].clone() });
         Run::of(cursor.group, records, fingerprint).map(Some)
     }
 

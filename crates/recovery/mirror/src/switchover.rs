@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use keyspaces::GroupId;
 use recovery_core::mirror::{Moment, Outcome, Phase, Role, Stage, Supersession, Switchover, Versions};
+use sim_hooks::{planted, reached};
 use state_machine::mirror::Action;
 use timeline::time::now_ms;
 use tokio::time::{Instant, sleep};
@@ -50,7 +51,10 @@ impl Mirror {
                     [shards_of(&catalog), rings_of(&catalog)].concat(),
                 )
             }
-            Err(error) => role.give_up(error.describe()),
+            Err(error) => {
+                reached!("a switchover is given up");
+                role.give_up(error.describe())
+            }
         };
         self.store(change).await.map(drop)
     }
@@ -78,23 +82,22 @@ impl Mirror {
         if let Some(change) = role.freeze_for(&mirror.role, versions, mirror.urls, now_ms())? {
             role = self.store(change).await?;
         }
-        if sim_hooks::is_planted("switchover-without-freeze") {
-            return Ok(());
-        }
+        planted!(SwitchoverWithoutFreeze => return Ok(()));
         self.freeze_everything(&role).await
     }
 
     /// The frozen source's side.
     pub(crate) async fn await_outcome(&self, role: &Role) -> Result<()> {
-        if !sim_hooks::is_planted("switchover-without-freeze") {
-            self.step_default(role, Action::Freeze).await?;
-        }
+        planted!(SwitchoverWithoutFreeze => return self.learn_outcome(role).await);
+        self.freeze_default(role, role.generation).await?;
+        self.learn_outcome(role).await
+    }
+
+    async fn learn_outcome(&self, role: &Role) -> Result<()> {
         let peer = self.peer(role).await?;
         let change = loop {
-            let mut mirror = peer.hello(false).await?.role;
-            if mirror.phase == Phase::Switching && sim_hooks::is_planted("frozen-source-gives-up") {
-                mirror = mirror.give_up(String::new()).role().clone();
-            }
+            let mirror = peer.hello(false).await?.role;
+            planted!(FrozenSourceGivesUp => let mirror = crate::planted::given_up(mirror));
             match role.outcome(&mirror) {
                 Outcome::Undecided => sleep(POLL_INTERVAL).await,
                 Outcome::Stranger => return Err(Error::Stranger),
@@ -189,15 +192,17 @@ impl Session {
                 }
                 Stage::CatchUp => with_retries(|| self.catch_up(&source)).await?,
                 Stage::Freeze => _ = with_retries(|| peer.call::<bool>(protocol::FREEZE, &handover)).await?,
-                Stage::LastCut if sim_hooks::is_planted("switchover-without-last-cut") => {}
-                Stage::LastCut => {
-                    self.catch_up_rings(&source, &mut known).await?;
-                    with_retries(|| self.catch_up(&source)).await?;
-                }
+                Stage::LastCut => self.apply_last_cut(&source, &mut known).await?,
                 Stage::Complete => return Ok(attempt),
             }
             attempt.finish_stage(begun.elapsed());
         }
+    }
+
+    async fn apply_last_cut(&self, source: &Source, known: &mut KnownPages) -> Result<()> {
+        planted!(SwitchoverWithoutLastCut => return Ok(()));
+        self.catch_up_rings(source, known).await?;
+        with_retries(|| self.catch_up(source)).await
     }
 
     async fn catch_up(&self, source: &Source) -> Result<()> {

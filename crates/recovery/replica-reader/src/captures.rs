@@ -11,7 +11,7 @@ use bytes::Bytes;
 use futures_util::future::{BoxFuture, FutureExt, Shared};
 use keyspaces::export::{Export, Request};
 use keyspaces::history::Capture;
-use keyspaces::{GroupId, RunningGroup};
+use keyspaces::{Catalog, GroupId, RunningGroup};
 use rpc::{Codec, Method, StreamMethod};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
@@ -19,7 +19,7 @@ use types::sync::lock;
 use types::{NodeId, Slot, assert_invariant};
 
 use crate::cluster::Cluster;
-use crate::error::{CallError, ReplicaError};
+use crate::error::{CallError, NoAnswer, ReplicaError};
 use crate::export::OPEN_TIMEOUT;
 use crate::transfer;
 
@@ -88,20 +88,20 @@ impl Cluster {
                 .filter(|((id, _), _)| *id == cut)
                 .for_each(|(_, kept)| kept.until = until);
             cluster.kept().retain(|(id, _), _| is_needed || *id != cut);
-            Some(true)
+            Ok(true)
         });
         self.serve(&COUNT, |cluster, subject: Subject| async move {
-            cluster.local_count(&subject).await.inspect_err(|error| error.log(subject.group)).ok()
+            cluster.local_count(&subject).await.map_err(|error| error.decline(subject.group))
         });
         self.serve(&DECISIONS, |cluster, subject: Subject| async move {
             let decisions =
                 async { blocking(cluster.state_of(&subject).await?, |it| it.commit_decisions()).await };
-            decisions.await.inspect_err(|error| error.log(subject.group)).ok()
+            decisions.await.map_err(|error| error.decline(subject.group))
         });
         let (served, host) = (self.clone(), &self.replicas.host);
         host.keep_serving(host.rpc().serve_streams(&EXPORT, move |part| {
             let cluster = served.clone();
-            Some(move |stream| {
+            Ok(move |stream| {
                 cluster.replicas.host.clone().spawn(async move {
                     if let Err(error) = transfer::send(cluster.local_captured(&part).await, stream).await {
                         tracing::debug!("an export to another member has ended early: {error}");
@@ -158,6 +158,30 @@ impl Cluster {
         timeout: Duration,
     ) -> BoxFuture<'_, Result<Count, CallError>> {
         Box::pin(async move { self.call(member, &COUNT, &Subject { cut, group }, timeout).await })
+    }
+
+    /// Counts a replica that has every acknowledged write. Any other could make a shard in use look empty.
+    ///
+    /// # Errors
+    /// No replica has a quorum, or the one that has does not answer.
+    pub fn count_current<'a>(
+        &'a self,
+        catalog: &'a Catalog,
+        group: GroupId,
+        timeout: Duration,
+    ) -> BoxFuture<'a, Result<Count, NoAnswer>> {
+        Box::pin(async move {
+            let failed = |cause| NoAnswer { group, causes: vec![cause] };
+            match self.replicas.best(group, self.hosts(catalog, group)).await {
+                Some((position, member)) if position.is_current => {
+                    self.count(member, group, None, timeout).await.map_err(failed)
+                }
+                Some((_, member)) => {
+                    Err(failed(self.replica_error(member, "no quorum confirms that its replica is current")))
+                }
+                None => Err(NoAnswer { group, causes: Vec::new() }),
+            }
+        })
     }
 
     async fn local_count(&self, subject: &Subject) -> Result<Count, ReplicaError> {

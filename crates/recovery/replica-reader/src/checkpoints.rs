@@ -37,7 +37,7 @@ impl Cluster {
         let served = self.clone();
         self.host().keep_serving(self.host().rpc().serve_streams(&CHECKPOINT, move |wanted: AtLeast| {
             let cluster = served.clone();
-            Some(move |stream| {
+            Ok(move |stream| {
                 cluster.host().clone().spawn(async move {
                     match cluster.local_checkpoint(wanted).await {
                         Ok(checkpoint) => send(checkpoint, stream).await,

@@ -9,7 +9,7 @@ use futures_util::future::BoxFuture;
 use keyspaces::export::Exporter;
 use keyspaces::history::History;
 use keyspaces::{ETCD, GroupId, Keyspace, Keyspaces, RunningGroup};
-use rpc::{Cause, Method};
+use rpc::{Cause, Declined, Method};
 use service_kit::Host;
 use types::{NodeId, Slot};
 
@@ -97,7 +97,7 @@ impl Cluster {
     }
 
     /// Answers `method` from now on.
-    pub fn serve<Q: 'static, R: 'static, F: Future<Output = Option<R>> + Send + 'static>(
+    pub fn serve<Q: 'static, R: 'static, F: Future<Output = Result<R, Declined>> + Send + 'static>(
         self: &Arc<Self>,
         method: &Method<Q, R>,
         handler: impl Fn(Arc<Cluster>, Q) -> F + Send + Sync + 'static,
@@ -133,8 +133,8 @@ impl Cluster {
         Box::pin(async move {
             let rpc = self.host().rpc();
             if member == self.me() {
-                match tokio::time::timeout(timeout, rpc.call_self(method, request)).await {
-                    Ok(answer) => answer.ok_or(rpc::CallError::NotSent(Cause::Declined)),
+                match tokio::time::timeout(timeout, rpc.call_local(method, request)).await {
+                    Ok(answer) => answer,
                     Err(_) => Err(rpc::CallError::Unknown(Cause::TimedOut)),
                 }
             } else if self.replicas.is_reachable(member) {

@@ -10,6 +10,9 @@
 //!
 //! Distant leaders are held first, so the writes of near ones do not wait for a distant round trip.
 
+#[cfg(development)]
+mod without_hold;
+
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
@@ -20,6 +23,7 @@ use futures_util::stream::{FuturesUnordered, StreamExt};
 use keyspaces::{Catalog, Feature, GroupId, RunningGroup};
 use node::LogEnd;
 use rpc::{Codec, Method};
+use sim_hooks::{planted, reached};
 use tokio::time::Instant;
 use types::sync::lock;
 use types::{ColdSort, NodeId, Slot, assert_invariant};
@@ -129,6 +133,12 @@ struct Round {
 }
 
 impl Round {
+    /// Asks `member` to hold the groups that it leads.
+    fn probe(&self, member: NodeId, hold: Duration, capture: Option<u64>) -> Probe {
+        let led = self.leaders.values().filter(|look| look.member == member);
+        Probe { groups: led.map(|look| look.group).collect(), hold_us: hold.as_micros() as u64, capture }
+    }
+
     /// The members that lead a group: the distant ones, and then the near ones.
     fn waves(&self) -> [Vec<NodeId>; 2] {
         let leads = |member: &NodeId| self.leaders.values().any(|look| look.member == *member);
@@ -144,7 +154,7 @@ impl Cluster {
         let (cluster, host) = (self.clone(), &self.replicas.host);
         host.keep_serving(host.rpc().serve(&PROBE, move |probe| {
             let cluster = cluster.clone();
-            async move { Some(cluster.answer(&probe).await) }
+            async move { Ok(cluster.answer(&probe).await) }
         }));
     }
 
@@ -193,6 +203,7 @@ impl Cluster {
                         && self.has_applied(points[0].slot, self.commit_timeout()).await
                         && keyspaces.stored_catalog()?.0 == generation
                     {
+                        reached!("a cut leaves out a group without a leader", if points.len() < groups.len());
                         return Ok(Cut { time_ms, catalog, points });
                     }
                 } else if is_late {
@@ -217,26 +228,14 @@ impl Cluster {
         hold: Duration,
         capture: Option<u64>,
     ) -> Option<(i64, Vec<Point>)> {
+        planted!(CutWithoutHold => return without_hold::attempt(self, round, capture).await);
         let leaders = &round.leaders;
-        let probe = |member: NodeId, hold: Duration, capture| Probe {
-            groups: leaders.values().filter(|look| look.member == member).map(|look| look.group).collect(),
-            hold_us: hold.as_micros() as u64,
-            capture,
-        };
         let mut held = Vec::new();
-        let skips_hold = sim_hooks::is_planted("cut-without-hold");
         for wave in round.waves() {
-            let mut holds = Vec::new();
-            for member in wave {
-                if skips_hold {
-                    held.extend(
-                        self.ask(member, probe(member, Duration::from_micros(1), capture), hold).await,
-                    );
-                    tokio::time::sleep(HOLD_MIN / 4).await;
-                } else {
-                    holds.push(self.ask(member, probe(member, hold, capture), hold));
-                }
-            }
+            let holds: Vec<_> = wave
+                .into_iter()
+                .map(|member| self.ask(member, round.probe(member, hold, capture), hold))
+                .collect();
             held.extend(join_all(holds).await.into_iter().flatten());
         }
         let time_ms = node::cluster_time::since_epoch().as_millis() as i64;
@@ -246,14 +245,12 @@ impl Cluster {
             false => self.commit_timeout(),
         };
         let released = self
-            .confirmed_leaders(&groups, timeout, |member| probe(member, Duration::ZERO, None))
+            .confirmed_leaders(&groups, timeout, |member| round.probe(member, Duration::ZERO, None))
             .await
             .leaders;
-        let points = match skips_hold {
-            true => leaders.values().map(|look| point_held(&held, look)).collect(),
-            false => points_of(leaders, &held, &released).inspect(|points| check(points, &held, &released)),
-        };
-        Some((time_ms, points?))
+        let points = points_of(leaders, &held, &released);
+        reached!("a log or a leader changes while a cut holds it", if points.is_none());
+        Some((time_ms, points.inspect(|points| check(points, &held, &released))?))
     }
 
     /// Asks all members until each of the ascending `groups` has a leader that a quorum confirms. A member whose probe names
@@ -297,6 +294,7 @@ impl Cluster {
         round
     }
 
+    /// A member that does not answer confirms nothing, so its silence can only make an attempt fail.
     async fn ask(&self, member: NodeId, probe: Probe, timeout: Duration) -> Vec<Look> {
         if member == self.replicas.me() {
             return tokio::time::timeout(timeout, self.answer(&probe)).await.unwrap_or_default();
@@ -350,12 +348,6 @@ impl Cluster {
         };
         tokio::time::timeout(timeout, applied).await.is_ok()
     }
-}
-
-/// Where a leader's log ended when it was held.
-fn point_held(held: &[Look], leader: &Look) -> Option<Point> {
-    let before = held.iter().find(|look| (look.group, look.replica) == (leader.group, leader.replica))?;
-    Some(Point { group: leader.group, slot: before.end.last, leader: leader.member })
 }
 
 /// `None` unless each of the `leaders` has kept its place and its log's end from its hold to its release.

@@ -10,7 +10,7 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use keyspaces::GroupId;
 use node::Checkpoint;
-use rpc::{Codec, Method};
+use rpc::{Codec, Declined, Method};
 use tokio::sync::watch;
 use types::sync::lock;
 use types::{NodeId, Slot};
@@ -64,16 +64,18 @@ struct Begun {
 impl Cluster {
     pub(crate) fn serve_digests(self: &Arc<Self>) {
         self.serve(&DIGEST, |cluster, wanted: AtLeast| async move {
-            cluster.local_digest(wanted).await.inspect_err(|error| error.log(wanted.group)).ok()
+            cluster.local_digest(wanted).await.map_err(|error| error.decline(wanted.group))
         });
         self.serve(&BEGIN, |cluster, MirroredDigest { group, slot, .. }| async move {
-            cluster.begin_local_digest(group, slot).await.inspect_err(|error| error.log(group)).ok()
+            cluster.begin_local_digest(group, slot).await.map_err(|error| error.decline(group))
         });
         self.serve(&POLL, |cluster, MirroredDigest { group, slot, .. }| async move {
-            let mut begun = cluster.begun_digests().get(&group).filter(|begun| begun.slot == slot)?.clone();
+            let begun = cluster.begun_digests().get(&group).filter(|begun| begun.slot == slot).cloned();
+            let mut begun = begun.ok_or(Declined::new("it has restarted, or has begun a later digest"))?;
             match tokio::time::timeout(POLL_WAIT, begun.value.wait_for(Option::is_some)).await {
-                Ok(value) => value.ok().map(|value| *value),
-                Err(_) => Some(None),
+                Ok(Ok(value)) => Ok(*value),
+                Ok(Err(_)) => Err(Declined::new("its replica cannot be read")),
+                Err(_) => Ok(None),
             }
         });
     }

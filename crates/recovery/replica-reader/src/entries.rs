@@ -9,8 +9,9 @@ use bytes::Bytes;
 use futures_util::future::{BoxFuture, join, join_all};
 use keyspaces::GroupId;
 use node::CommittedEntries;
-use rpc::{Codec, Method};
+use rpc::{Codec, Declined, Method};
 use sha2::{Digest, Sha256};
+use sim_hooks::knob;
 use state_machine::Content;
 use tokio::time::Instant;
 use types::{NodeId, Slot, assert_invariant};
@@ -25,11 +26,15 @@ const LEGACY_ENTRIES: Method<LegacyWanted, Found> =
     Method::new("archive.entries", Codec::WIRE, Codec::WIRE).bulk();
 const USER: Method<Connection, String> = Method::new("archive.user", Codec::WIRE, Codec::WIRE);
 
-/// The disk thread writes nothing during one read. But each read waits for a sync, so many small ones would be slow.
-const PIECE_BYTES: u64 = 2 << 20;
+knob! {
+    /// The disk thread writes nothing during one read. But each read waits for a sync, so many small ones would be slow.
+    const PIECE_BYTES: u64 = 2 << 20, simulated: 512..=16 << 10;
+}
 const LEGACY_ANSWER_BYTES: u64 = 256 << 10;
-/// With the largest entry, this still fits a message.
-const ANSWER_BYTES_MAX: u64 = 16 << 20;
+knob! {
+    /// With the largest entry, this still fits a message.
+    const ANSWER_BYTES_MAX: u64 = 16 << 20, simulated: 16 << 10..=256 << 10;
+}
 /// After this long a replica answers with what it has read.
 const READING_TIME_MAX: Duration = Duration::from_millis(500);
 /// An answer must begin within this time, and more for each byte that is asked for.
@@ -99,17 +104,18 @@ pub fn fingerprint(record: &Bytes) -> u64 {
 impl Cluster {
     pub(crate) fn serve_entries(self: &Arc<Self>) {
         self.serve(&ENTRIES, |cluster, wanted| async move {
-            Some(match cluster.local_entries(wanted).await {
+            Ok(match cluster.local_entries(wanted).await {
                 Ok(found) => Answer { refusal: None, found },
                 Err(error) => Answer { refusal: Some(error.to_string()), found: None },
             })
         });
         self.serve(&LEGACY_ENTRIES, |cluster, LegacyWanted { group, after, fingerprint, last }| async move {
             let wanted = Wanted { group, after, fingerprint, last, bytes_max: LEGACY_ANSWER_BYTES };
-            cluster.local_entries(wanted).await.inspect_err(|error| error.log(group)).ok()
+            cluster.local_entries(wanted).await.map_err(|error| error.decline(group))
         });
         self.serve(&USER, |cluster, Connection { group, client }| async move {
-            cluster.history_of_group(group)?.user_of(&client)
+            let user = cluster.history_of_group(group).and_then(|history| history.user_of(&client));
+            user.ok_or(Declined::new("it has no user on that connection"))
         });
     }
 
@@ -147,7 +153,7 @@ impl Cluster {
     }
 
     async fn entries_on(&self, host: NodeId, wanted: Wanted) -> Result<Found, CallError> {
-        let seconds = wanted.bytes_max.min(ANSWER_BYTES_MAX) / BYTES_PER_SECOND_MIN;
+        let seconds = wanted.bytes_max.min(ANSWER_BYTES_MAX.get()) / BYTES_PER_SECOND_MIN;
         let timeout = CALL_TIMEOUT_MIN + Duration::from_secs(seconds);
         if host == self.me() {
             // Without the copies of a call.
@@ -173,7 +179,7 @@ impl Cluster {
         match self.call(host, &ENTRIES, &wanted, timeout).await {
             Ok(Answer { refusal: None, found }) => Ok(found),
             Ok(Answer { refusal: Some(reason), .. }) => Err(self.replica_error(host, reason)),
-            Err(error) if error.is_declined() => {
+            Err(error) if error.lacks_method() => {
                 let Wanted { group, after, fingerprint, last, .. } = wanted;
                 self.call(host, &LEGACY_ENTRIES, &LegacyWanted { group, after, fingerprint, last }, timeout)
                     .await
@@ -186,7 +192,7 @@ impl Cluster {
         let Wanted { group, after, last, .. } = wanted;
         let node = self.replica_at(group, last).await?.node.clone();
         let deadline = Instant::now() + READING_TIME_MAX;
-        let mut room = wanted.bytes_max.clamp(1, ANSWER_BYTES_MAX);
+        let mut room = wanted.bytes_max.clamp(1, ANSWER_BYTES_MAX.get());
         let is_same_log = async {
             let Some(expected) = wanted.fingerprint else { return Some(true) };
             let known = node.committed_entries(after, after, 1).await?.records;
@@ -194,7 +200,7 @@ impl Cluster {
         };
         // Together, so that the disk thread serves both between the same two syncs.
         let (is_same_log, first) =
-            join(is_same_log, node.committed_entries(after.next(), last, room.min(PIECE_BYTES))).await;
+            join(is_same_log, node.committed_entries(after.next(), last, room.min(PIECE_BYTES.get()))).await;
         if !is_same_log.ok_or(ReplicaError::Stopped)? {
             return Ok(None);
         }
@@ -207,8 +213,8 @@ impl Cluster {
             all.is_summarized &= piece.is_summarized;
             let next = after.plus(all.records.len() as u64).next();
             // A little room is not worth another wait for the disk thread.
-            if next <= last && room >= PIECE_BYTES / 2 && Instant::now() < deadline {
-                let more = node.committed_entries(next, last, room.min(PIECE_BYTES)).await;
+            if next <= last && room >= PIECE_BYTES.get() / 2 && Instant::now() < deadline {
+                let more = node.committed_entries(next, last, room.min(PIECE_BYTES.get())).await;
                 piece = more.ok_or(ReplicaError::Stopped)?;
             }
         }

@@ -82,15 +82,21 @@ pub(crate) enum ReplicaError {
 }
 
 impl CallError {
-    /// Whether the member runs, and lacks the method or has declined the request.
-    pub fn is_declined(&self) -> bool {
-        matches!(self, CallError::Rpc { cause, .. } if cause.cause() == rpc::Cause::Declined)
+    /// Whether the member runs, and lacks the method. Up to release 0.6.0, a member that declines a request answers the same.
+    pub fn lacks_method(&self) -> bool {
+        matches!(self, CallError::Rpc { cause: rpc::CallError::NotSent(rpc::Cause::Declined), .. })
     }
 }
 
 impl ReplicaError {
     pub(crate) fn unreadable(error: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> ReplicaError {
         ReplicaError::Unreadable(error.into())
+    }
+
+    /// Logs it, and makes it the reason of a refusal.
+    pub(crate) fn decline(self, group: GroupId) -> rpc::Declined {
+        self.log(group);
+        rpc::Declined::because(self)
     }
 
     /// Logs it, for a call whose answer has no room for a cause.

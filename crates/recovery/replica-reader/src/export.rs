@@ -46,7 +46,7 @@ impl Cluster {
         let served = self.clone();
         self.host().keep_serving(self.host().rpc().serve_streams(&EXPORT, move |part| {
             let cluster = served.clone();
-            Some(move |stream| {
+            Ok(move |stream| {
                 cluster.replicas.host.clone().spawn(async move {
                     if let Err(error) = transfer::send(cluster.local_part(&part).await, stream).await {
                         tracing::debug!("an export to another member has ended early: {error}");

@@ -23,6 +23,7 @@ mod export;
 mod frames;
 mod hosts;
 mod moment;
+mod planted;
 mod replicas;
 mod transfer;
 
@@ -33,4 +34,4 @@ pub use digests::{Digest, MirroredDigest};
 pub use entries::{Entries, Wanted, fingerprint};
 pub use error::{CallError, CutError, NoAnswer, ReadError};
 pub use moment::{Basis, Moment};
-pub use replicas::{Position, Replicas};
+pub use replicas::{Position, Positions, Replicas};

@@ -5,11 +5,17 @@ use std::time::Duration;
 use futures_util::future::{BoxFuture, join_all};
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use keyspaces::{Group, GroupId, Keyspaces};
-use rpc::{Codec, Method};
+use rpc::{Cause, Codec, Declined, Method};
 use service_kit::Host;
 use types::NodeId;
 
-const POSITION: Method<GroupId, Position> = Method::new("backup.position", Codec::WIRE, Codec::WIRE);
+use crate::error::CallError;
+
+/// The answer is `None` if the member runs no replica of the group.
+const POSITION: Method<GroupId, Option<Position>> =
+    Method::new("backup.position-if-any", Codec::WIRE, Codec::WIRE);
+/// Releases up to 0.6.0 have only this call, which a member without a replica declines.
+const LEGACY_POSITION: Method<GroupId, Position> = Method::new("backup.position", Codec::WIRE, Codec::WIRE);
 
 /// A group that can reach a majority gets this many election timeouts to confirm a read.
 const ELECTIONS_AWAITED: u32 = 8;
@@ -28,6 +34,15 @@ pub struct Position {
 
 types::wire_fields! { Position { is_current, has_caught_up, applied } }
 
+/// What the hosts of a group have said. A host that is in neither list is down, hangs, or runs no replica.
+#[derive(Default)]
+pub struct Positions {
+    /// The replicas that have answered.
+    pub answers: Vec<(Position, NodeId)>,
+    /// The hosts that are up, and could not be asked.
+    pub failures: Vec<CallError>,
+}
+
 /// The replicas of the cluster, as one member reaches them.
 #[derive(Clone)]
 pub struct Replicas {
@@ -42,7 +57,12 @@ impl Replicas {
         let served = replicas.clone();
         replicas.host.keep_serving(replicas.host.rpc().serve(&POSITION, move |group| {
             let replicas = served.clone();
-            async move { replicas.local(group).await }
+            async move { Ok(replicas.local(group).await) }
+        }));
+        let served = replicas.clone();
+        replicas.host.keep_serving(replicas.host.rpc().serve(&LEGACY_POSITION, move |group| {
+            let replicas = served.clone();
+            async move { replicas.local(group).await.ok_or(Declined::new("it has no running replica")) }
         }));
         replicas
     }
@@ -59,7 +79,8 @@ impl Replicas {
         member.map_or_else(|| format!("{:x}", id.0), |member| member.name)
     }
 
-    pub(crate) fn is_reachable(&self, member: NodeId) -> bool {
+    /// Whether `member` is this one, or is connected.
+    pub fn is_reachable(&self, member: NodeId) -> bool {
         member == self.me() || self.host.rpc().is_connected(member)
     }
 
@@ -83,13 +104,14 @@ impl Replicas {
         })
     }
 
-    /// The best of the replicas on `hosts`. This member's is preferred if it is current.
+    /// The best of the replicas on `hosts`. This member's is preferred if it is current. A host that cannot be asked is passed
+    /// over, since the position says whether the result may lack writes.
     pub(crate) async fn best(&self, group: GroupId, hosts: Vec<NodeId>) -> Option<(Position, NodeId)> {
         let mut best = self.local(group).await.map(|position| (position, self.me()));
         let mut others = FuturesUnordered::new();
         for host in hosts {
             if host != self.me() {
-                others.push(self.ask(host, group));
+                others.push(async move { Some((self.ask(host, group).await.ok()??, host)) });
             }
         }
         while !best.is_some_and(|(position, _)| position.is_current)
@@ -100,25 +122,43 @@ impl Replicas {
         best
     }
 
-    /// Every replica that answers.
-    pub fn all<'a>(&'a self, group: &'a Group) -> BoxFuture<'a, Vec<(Position, NodeId)>> {
+    /// Asks every host of `group`.
+    pub fn all<'a>(&'a self, group: &'a Group) -> BoxFuture<'a, Positions> {
         Box::pin(async move {
-            let questions: Vec<_> =
-                group.all_replicas().map(|replica| self.ask(replica.member, group.id)).collect();
-            join_all(questions).await.into_iter().flatten().collect()
+            let hosts: Vec<_> = group.all_replicas().map(|replica| replica.member).collect();
+            let questions: Vec<_> = hosts.iter().map(|host| self.ask(*host, group.id)).collect();
+            let mut positions = Positions::default();
+            for (host, answer) in hosts.into_iter().zip(join_all(questions).await) {
+                match answer {
+                    Ok(position) => positions.answers.extend(position.map(|position| (position, host))),
+                    Err(cause) if self.is_reachable(host) && self.keyspaces.is_responsive(host) => {
+                        positions.failures.push(CallError::Rpc { member: self.name_of(host), cause });
+                    }
+                    Err(_) => {}
+                }
+            }
+            positions
         })
     }
 
-    async fn ask(&self, member: NodeId, group: GroupId) -> Option<(Position, NodeId)> {
+    /// `None` if the member runs no replica.
+    async fn ask(&self, member: NodeId, group: GroupId) -> Result<Option<Position>, rpc::CallError> {
+        if member == self.me() {
+            return Ok(self.local(group).await);
+        }
         let rpc = self.host.rpc();
-        let position = match member == self.me() {
-            true => self.local(group).await?,
-            false if rpc.is_enabled() => {
-                rpc.call(member, &POSITION, &group, 2 * self.quorum_timeout()).await.ok()?
-            }
-            false => return None,
-        };
-        Some((position, member))
+        if !rpc.is_enabled() {
+            return Err(rpc::CallError::NotSent(Cause::Disconnected));
+        }
+        let timeout = 2 * self.quorum_timeout();
+        match rpc.call(member, &POSITION, &group, timeout).await {
+            Err(rpc::CallError::NotSent(Cause::Declined)) => {}
+            answer => return answer,
+        }
+        match rpc.call(member, &LEGACY_POSITION, &group, timeout).await {
+            Err(rpc::CallError::NotSent(Cause::Declined)) => Ok(None),
+            answer => answer.map(Some),
+        }
     }
 
     pub(crate) fn quorum_timeout(&self) -> Duration {

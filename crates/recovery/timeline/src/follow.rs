@@ -6,11 +6,14 @@ use futures_util::stream::{BoxStream, TryStreamExt};
 use keyspaces::Catalog;
 use recovery_core::archive::When;
 use recovery_core::archive::index::{Base, Copy, Place};
+use sim_hooks::knob;
 
 use crate::{Error, Replayer};
 
-/// The headers of so many segments are read for one answer, unless none of them has an entry.
-const SEGMENTS_AT_ONCE: u64 = 64;
+knob! {
+    /// The headers of so many segments are read for one answer, unless none of them has an entry.
+    const SEGMENTS_AT_ONCE: u64 = 64, simulated: 1..=4;
+}
 
 type Chunks = BoxStream<'static, Result<Bytes, Error>>;
 
@@ -73,8 +76,13 @@ impl Replayer {
                 ..base.clone()
             };
             let route = self.with_reader(move |reader, files| {
-                let near =
-                    reader.route_from(files, after.group, &start, last, start.segment + SEGMENTS_AT_ONCE)?;
+                let near = reader.route_from(
+                    files,
+                    after.group,
+                    &start,
+                    last,
+                    start.segment + SEGMENTS_AT_ONCE.get(),
+                )?;
                 if near.blocks.is_empty() {
                     reader.route_from(files, after.group, &start, last, u64::MAX)
                 } else {

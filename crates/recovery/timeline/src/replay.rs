@@ -17,6 +17,7 @@ use recovery_core::archive::{
     Route, When,
 };
 use report::output;
+use sim_hooks::knob;
 use state_machine::Content;
 use tempfile::TempDir;
 use types::sync::lock;
@@ -28,10 +29,12 @@ use crate::{Error, Timeline};
 
 const HEADERS_IN_FLIGHT: usize = 16;
 const BLOCKS_IN_FLIGHT: usize = 4;
-/// Entries are applied in batches of so many.
-const BATCH_ENTRIES: usize = 128;
-/// So much of small pieces is kept in memory, so that each is fetched once for all its groups.
-const KEPT_BYTES_MAX: usize = 32 << 20;
+knob! {
+    /// Entries are applied in batches of so many.
+    const BATCH_ENTRIES: usize = 128, simulated: 1..=8;
+    /// So much of small pieces is kept in memory, so that each is fetched once for all its groups.
+    const KEPT_BYTES_MAX: usize = 32 << 20, simulated: 0..=16 << 10;
+}
 /// An error names so many damaged files.
 const CAUSES_MAX: usize = 5;
 
@@ -265,7 +268,7 @@ impl Replayer {
             let Some(entries) = self.unless_damaged(&piece.file(), next_block().and_then(decode))? else {
                 return Ok(Err(Damaged::Block(piece.clone(), *number)));
             };
-            for batch in entries.chunks(BATCH_ENTRIES) {
+            for batch in entries.chunks(BATCH_ENTRIES.get()) {
                 take(batch)?;
                 bar.inc(batch.len() as u64);
             }
@@ -305,7 +308,7 @@ impl Replayer {
         let (header, mut contents) = self.timeline.open_piece(piece).await?;
         let Seen { pieces, kept_bytes, .. } = &mut *lock(&self.seen);
         let contents = pieces.entry(piece.clone()).or_insert_with(|| {
-            if *kept_bytes >= KEPT_BYTES_MAX {
+            if *kept_bytes >= KEPT_BYTES_MAX.get() {
                 contents.start = Bytes::new();
             }
             *kept_bytes += contents.start.len();

@@ -8,6 +8,7 @@
 mod consul;
 mod endpoint;
 mod etcd;
+mod planted;
 mod rdb;
 mod target;
 mod znode_image;

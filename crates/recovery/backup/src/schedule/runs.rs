@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use futures_util::future::join_all;
+use keyspaces::Feature;
 use recovery_core::scheduled_backups::Members;
 use replica_reader::Cluster;
 use rpc::{Codec, Method};
@@ -35,7 +36,7 @@ impl Run {
         cluster.serve(&RUN, move |_, _| {
             let answer =
                 Answer { id: served.id.clone(), is_writing: served.is_writing.load(Ordering::Relaxed) };
-            std::future::ready(Some(answer))
+            std::future::ready(Ok(answer))
         });
         run
     }
@@ -56,13 +57,15 @@ impl Run {
         let timeout = cluster.keyspaces().config().election_timeout;
         let calls: Vec<_> =
             others.iter().map(|member| cluster.call(member.id, &RUN, &true, timeout)).collect();
+        // A member that is starting lacks the method too, and must not make another cluster's backups pass for its own.
+        let may_be_legacy = !cluster.keyspaces().has(Feature::Ancestry);
         for answer in join_all(calls).await {
             match answer {
                 Ok(Answer { id, is_writing }) => {
                     members.runs.push(id);
                     members.is_writing |= is_writing;
                 }
-                Err(error) if error.is_declined() => members.has_legacy = true,
+                Err(error) if may_be_legacy && error.lacks_method() => members.has_legacy = true,
                 Err(_) => members.has_silent = true,
             }
         }

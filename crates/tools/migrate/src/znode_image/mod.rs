@@ -20,6 +20,7 @@ use client::Client;
 use encryption::Keyring;
 use futures_util::TryStreamExt;
 use report::failure::{Failure, Outcome};
+use sim_hooks::planted;
 use tonic::async_trait;
 use zookeeper_machine::{Image, ImageNode, Lifetime, image_chunks};
 use zookeeper_port::{IMPORT_PART_BYTES_MAX, Summary};
@@ -86,8 +87,8 @@ impl BackupFile for ImageFile {
     }
 
     async fn restore(&self, client: &Client, how: Restore) -> Result<(), Failure> {
-        let epoch = if sim_hooks::is_planted("restore-keeps-zxid") { 0 } else { EPOCH };
-        let zxid = how.bump.raise(self.totals.zxid.saturating_add(epoch));
+        let zxid = how.bump.raise(self.totals.zxid.saturating_add(EPOCH));
+        planted!(RestoreKeepsZxid => let zxid = how.bump.raise(self.totals.zxid));
         if how.resumes {
             let found = Target::open(client).await?.contents.zxid;
             // An image is loaded whole, and nothing else takes a keyspace past the image's zxid by an epoch.

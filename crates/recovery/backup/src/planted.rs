@@ -1,0 +1,6 @@
+//! Known bugs that the simulator can plant.
+
+sim_hooks::bugs! {
+    /// `--replace` of `system` does not wait for the services, which act on the restored work
+    ServicesAreNotPaused,
+}
