@@ -2,5 +2,6 @@
 
 pub mod archive;
 pub mod mirror;
+mod planted;
 pub mod restore;
 pub mod scheduled_backups;

@@ -5,8 +5,8 @@ use std::io;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use api_types::backup::manifest::Manifest;
-use futures_util::future::join_all;
+use api_types::backup::manifest::{Entry, Manifest};
+use futures_util::future::{join_all, try_join_all};
 use keyspaces::{Catalog, GroupId};
 use replica_reader::{Basis, Cluster, Count, Moment};
 use serving::health::{Condition, Report};
@@ -85,13 +85,30 @@ impl Backups {
         Ok((manifest, basis))
     }
 
+    /// Adds the present number of keys to each keyspace whose shards can all be counted.
+    pub(crate) async fn add_counts(&self, manifest: &mut Manifest) -> io::Result<()> {
+        let catalog = &self.cluster.catalog()?;
+        let count = |entry: &Entry| {
+            let groups = groups_of(&entry.name, catalog).into_iter();
+            try_join_all(Vec::from_iter(
+                groups.map(|group| self.cluster.count_current(catalog, group, COUNT_TIMEOUT)),
+            ))
+        };
+        let counts: Vec<_> = manifest.keyspaces.iter().map(count).collect();
+        let counts = join_all(counts).await;
+        for (entry, counts) in manifest.keyspaces.iter_mut().zip(counts) {
+            match counts {
+                Ok(counts) => entry.keys = counts.iter().map(|count| count.keys).reduce(u64::saturating_add),
+                Err(error) => tracing::debug!(keyspace = entry.name, "cannot count keys: {error}"),
+            }
+        }
+        Ok(())
+    }
+
     /// `None` unless every shard is counted.
     async fn count_keyspace(&self, name: &str, catalog: &Catalog, basis: &Basis) -> Option<Vec<Count>> {
-        let groups = catalog
-            .keyspace(name)
-            .map_or(vec![GroupId(0)], |keyspace| keyspace.groups.iter().map(|group| group.id).collect());
         let mut counts = Vec::new();
-        for group in groups {
+        for group in groups_of(name, catalog) {
             let (member, cut) = match basis {
                 Basis::Moment(moment) => (moment.cut.leader_of(group)?, Some(moment.id)),
                 Basis::Latest | Basis::Lost => (self.cluster.me(), None),
@@ -143,6 +160,13 @@ impl Backups {
     fn offers(&self) -> MutexGuard<'_, BTreeMap<u64, Offer>> {
         lock(&self.offers)
     }
+}
+
+/// The catalog does not list `default`.
+fn groups_of(name: &str, catalog: &Catalog) -> Vec<GroupId> {
+    catalog
+        .keyspace(name)
+        .map_or(vec![GroupId(0)], |keyspace| keyspace.groups.iter().map(|group| group.id).collect())
 }
 
 impl Collector for Backups {

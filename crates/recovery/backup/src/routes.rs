@@ -34,6 +34,11 @@ pub(crate) fn routes(backups: &Arc<Backups>, allows_anonymous: bool) -> Vec<Rout
     let describe_list =
         Operation::new("backup", "listExports", "List the keyspaces that a backup should hold")
             .description(access)
+            .query(
+                "count",
+                Schema::of::<bool>(),
+                "Add the number of keys of each keyspace that can be counted.",
+            )
             .response(200, "The keyspaces, and how they were created.", Schema::of::<Manifest>());
     let describe_export =
         Operation::new("backup", "exportReplicas", "Download a keyspace from its best replicas")
@@ -113,6 +118,8 @@ async fn list(
     if begins {
         let (listed, basis) = backups.begin_backup().await.map_err(ApiError::unavailable)?;
         manifest = Manifest { cut: backups.offer(basis, &listed), ..listed };
+    } else if json::query(&request, "count").is_some_and(|count| count == "true") {
+        backups.add_counts(&mut manifest).await.map_err(ApiError::unavailable)?;
     }
     // The export of a keyspace with secrets is refused to this caller, so no backup lacks them.
     if caller.name().is_none() && !allows_anonymous {

@@ -15,6 +15,7 @@ mod one_keyspace;
 pub mod remote;
 mod session;
 pub mod source;
+pub mod target;
 #[cfg(test)]
 mod tests;
 mod unfilled;

@@ -4,13 +4,12 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use api_types::backup::archive::{ArchiveStatus, PATH};
 use client::Client;
 use destination::{Destination, DestinationError};
 use encryption::Keyring;
 use futures_util::future::LocalBoxFuture;
 use keyspaces::Model;
-use recovery_core::archive::{Choice, Holding, Own, Preference, When, WriterId};
+use recovery_core::archive::{Choice, Holding, Preference, When};
 use recovery_core::restore::KnownRevision;
 use recovery_core::restore::source::{Pin, is_on_its_way, lacking_timeline, lost_by_repeat, older_backup};
 use report::failure::Failure;
@@ -18,6 +17,7 @@ use service_kit::Outbound;
 use timeline::{Fetched, Survey, time};
 
 use crate::chosen::{Chosen, naming_older};
+use crate::target::{Scope, preference_of};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -83,26 +83,6 @@ impl Source<'_> {
     }
 }
 
-/// Asks the cluster for its timeline, if `survey` leaves a choice. One that has none, or cannot say, gets the only history that fits.
-pub fn preference_of<'a>(
-    client: &'a Client,
-    survey: &'a Survey,
-) -> LocalBoxFuture<'a, Result<Preference, Failure>> {
-    Box::pin(async move {
-        let is_named = Survey::split(&survey.location).1.is_some();
-        if is_named || survey.holdings.all().is_empty() {
-            return Ok(Preference::Unique);
-        }
-        let status = client.api_get::<ArchiveStatus>(PATH).await.unwrap_or_default();
-        let Some(timeline) = Survey::split(&status.location).1.map(str::to_owned) else {
-            return Ok(Preference::Unique);
-        };
-        let writers = status.writers.iter().filter_map(|writer| WriterId::parse(writer)).collect();
-        let is_here = status.destination.is_some() && status.destination == survey.destination_id().await?;
-        Ok(Preference::Own(Own { timeline, writers, is_here }))
-    })
-}
-
 /// Provides a moment of `source` as a backup directory. `scratch` is an empty directory that must outlive the result.
 ///
 /// # Errors
@@ -115,11 +95,12 @@ pub fn fetch<'a>(
 ) -> LocalBoxFuture<'a, Result<Moment, Failure>> {
     Box::pin(async move {
         let begun = Instant::now();
+        let scope = if wanted.keyspace.is_some() { Scope::Part } else { Scope::WholeCluster };
         loop {
             let survey = source.survey().await?;
             let preference = match &wanted.history {
                 History::Preferred(preference) => preference.clone(),
-                History::OfCluster(client) => preference_of(client, &survey).await?,
+                History::OfCluster(client) => preference_of(client, &survey, scope).await?,
             };
             let choice = survey.choose(wanted.when, &preference)?;
             if let When::At(label) = wanted.when {

@@ -163,7 +163,12 @@ impl Survey {
     /// None has, the choice is not safe to make, or a timeline that may be the right one cannot be read.
     pub fn choose(&self, when: &When, preference: &Preference) -> Result<Choice<'_>, Error> {
         let holdings = self.holdings.all();
-        let has_own = matches!(preference, Preference::Own(own) if holdings.iter().any(|it| it.name == own.timeline && !it.is_empty_successor));
+        let own = match preference {
+            Preference::Target(target) => target.own.as_ref(),
+            Preference::Unique | Preference::Latest => None,
+        };
+        let has_own = own
+            .is_some_and(|own| holdings.iter().any(|it| it.name == own.timeline && !it.is_empty_successor));
         let is_replaced = |name: &str| {
             let origins = holdings.iter().filter_map(|holding| holding.index()?.origin.as_ref());
             origins

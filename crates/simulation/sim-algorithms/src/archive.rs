@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use event_schema::{Details, Kind};
 use recovery_core::archive::writer::{Done, JobKind, Read, Settings, Wanted};
-use recovery_core::archive::{Bugs, Preference};
+use recovery_core::archive::{Bugs, Preference, Target};
 use sim_kernel::Violation;
 use sim_kernel::random::{self, Purpose, millis_between};
 use sim_kernel::schedule::{CrashPoint, Schedule};
@@ -214,7 +214,10 @@ impl Archive {
 
     /// What the operator of a running cluster would restore with.
     fn preference(&self, node: NodeId) -> Option<Preference> {
-        self.clusters.get(&node)?.own().map(Preference::Own)
+        let cluster = self.clusters.get(&node)?;
+        let target =
+            Target { own: Some(cluster.own()?), disks: vec![cluster.disk.clone()], may_hold_data: true };
+        Some(Preference::Target(target))
     }
 }
 

@@ -13,8 +13,8 @@ use rustix::process::Signal;
 use super::undo::{plan, put_and_archive};
 
 pub fn run(althing: &Althing) -> anyhow::Result<()> {
-    let parts: [fn(&Althing, &str) -> anyhow::Result<()>; 5] =
-        [clean_stop, namesake, lost_files, empty_mount_point, copied_disk];
+    let parts: [fn(&Althing, &str) -> anyhow::Result<()>; 6] =
+        [clean_stop, namesake, lost_files, empty_mount_point, copied_disk, foreign_timeline];
     parts.into_iter().try_for_each(|part| {
         let scratch = tempfile::tempdir()?;
         part(althing, &scratch.path().join("archive").display().to_string())
@@ -140,6 +140,34 @@ fn copied_disk(althing: &Althing, location: &str) -> anyhow::Result<()> {
         cluster.althing(0).prints("get owner --keyspace own", owner)?;
     }
     println!("a copy of the disk forks, both clusters report it, and each restores its own history");
+    Ok(())
+}
+
+fn foreign_timeline(althing: &Althing, location: &str) -> anyhow::Result<()> {
+    let staging = plan(althing, location)?.started()?;
+    let moment = put_and_archive(&staging, "owner staging")?;
+    let restore = |source: &str, name: &str| {
+        format!("snapshot restore {source} --keyspace default --at {moment} --as {name}")
+    };
+    let unarchived = Cluster::plan(althing, 1)?.started()?;
+    let admin = unarchived.althing(0);
+    eventually(|| admin.run("upgrade finalize"))?;
+    admin.run(&restore(location, "first"))?;
+    admin.is_refused(&restore(location, "second"), "own history lacks that moment")?;
+    let timeline = timelines(&staging, location)?.pop().context("there is no timeline")?;
+    admin.run(&restore(&timeline.display().to_string(), "second"))?;
+    admin.prints("get owner --keyspace second", "staging")?;
+    println!("an empty cluster gets the only timeline, and a cluster with data gets it only by name");
+
+    let mut production = plan(althing, location)?.started()?;
+    put_and_archive(&production, "owner production")?;
+    production.kill(&[0])?;
+    production.restart(&[0])?;
+    eventually(|| production.althing(0).prints("get owner", "production"))?;
+    production.althing(0).is_refused(&restore(location, "other"), "own history")?;
+    production.kill(&[0])?;
+    production.althing(0).is_refused(&restore(location, "other"), "cannot ask the cluster")?;
+    println!("a cluster that has just restarted, or that is down, is not taken for one without a timeline");
     Ok(())
 }
 

@@ -13,7 +13,8 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use super::planted::planted;
+use types::planted;
+
 use super::{Bugs, FileName, Index, Listing, Piece, WriterId};
 
 /// How many of a writer's segments are tried for a copy of the index. Those of cluster version 3 may have none.
@@ -62,9 +63,7 @@ pub fn read_heads<E>(
         let Some(writer) = writers.next() else { return Ok(Vec::new()) };
         let Latest { index, has_damaged_file } = latest_index(listing, &writer, &mut read)?;
         is_rebuilt |= has_damaged_file;
-        if is_rebuilt && planted!(bugs, NeedsTheIndex) {
-            return Ok(Vec::new());
-        }
+        planted!(NeedsTheIndex in bugs => if is_rebuilt { return Ok(Vec::new()) });
         if let Some(index) = index {
             break Head { writer, index: Arc::new(index), is_rebuilt };
         }

@@ -27,7 +27,6 @@ mod heads;
 pub mod index;
 mod names;
 mod opening;
-mod planted;
 mod reader;
 mod recorder;
 mod segment;
@@ -36,18 +35,19 @@ mod testing;
 pub mod writer;
 
 pub use ancestry::{Ancestry, Cause, Home, Origin, Parent};
-pub use choice::{Backup, Choice, ChoiceError, Contents, Holding, Holdings, Own, Preference};
+pub use choice::{Backup, Choice, ChoiceError, Contents, Holding, Holdings, Own, Preference, Target};
 pub use events::Change;
 pub use heads::{Head, Inspection, read_heads};
 pub use index::{Index, Label};
 pub use names::{FileName, Listing, Piece, WriterId};
 pub use opening::{Decision, Opening, Situation};
-pub use planted::Bugs;
-#[cfg(development)]
-pub use planted::Planted;
 pub use reader::{Damaged, Files, Moment, Nearest, Reader, Refusal, Route, When};
 pub use recorder::{Cut, Layout, Owner};
 pub use segment::{Block, BlockAt, Header, Position, Segment, StoredCut};
+
+pub use crate::planted::Bugs;
+#[cfg(development)]
+pub use crate::planted::Planted;
 
 /// A duration in the unit of the archive's times.
 pub fn millis(duration: std::time::Duration) -> i64 {

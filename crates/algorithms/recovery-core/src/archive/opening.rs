@@ -10,9 +10,8 @@
 
 use std::time::Duration;
 
-use types::assert_invariant;
+use types::{assert_invariant, planted};
 
-use super::planted::planted;
 use super::writer::{Settings, Stop};
 use super::{Cause, Head, Home, Inspection, Origin, Parent};
 
@@ -75,9 +74,10 @@ impl Opening {
 
     /// `found` is what this member sees of the timeline of `home`.
     pub fn decide(&mut self, home: &Home, situation: &Situation, found: &Inspection) -> Decision {
-        let Settings { has_ancestry, creates_missing, bugs, .. } = self.settings;
+        let Settings { has_ancestry, creates_missing, .. } = self.settings;
         let is_known = home.destination.is_none() || home.destination == found.destination;
-        let may_create = is_known || creates_missing || planted!(bugs, MissingMountIsFirstStart);
+        let may_create = is_known || creates_missing;
+        planted!(MissingMountIsFirstStart in self.settings.bugs => let may_create = true);
         let is_moved = situation.location != home.location;
         let Some(head) = found.heads.first() else {
             return match (is_moved && !is_known, may_create) {
@@ -91,7 +91,8 @@ impl Opening {
         {
             return Decision::WrongDestination;
         }
-        if !has_ancestry || planted!(bugs, OutranksRivals) {
+        planted!(OutranksRivals in self.settings.bugs => return Decision::Continue(head.clone()));
+        if !has_ancestry {
             return Decision::Continue(head.clone());
         }
         let has_gone_on =

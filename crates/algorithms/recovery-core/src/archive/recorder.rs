@@ -11,10 +11,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use types::{Time, assert_invariant};
+use types::{Time, assert_invariant, planted};
 
 use super::index::{Base, Era, Gap, Index, Mark, Place, Stamp, Stream, TOLERANCE_MS};
-use super::planted::planted;
 use super::{Bugs, Piece, Position, Segment, StoredCut, WriterId, millis};
 
 /// A longer time without a cut is recorded as a gap.
@@ -112,10 +111,8 @@ impl Recorder {
 
     /// Begins and ends streams for the keyspaces of the next cut, and returns its stamp.
     pub(super) fn follow(&mut self, cut: &Cut) -> Stamp {
-        let mut stamp = self.index.stamp(cut.wall_ms);
-        if planted!(self.bugs, KeepsFutureTimes) {
-            stamp.offset_ms = 0;
-        }
+        let stamp = self.index.stamp(cut.wall_ms);
+        planted!(KeepsFutureTimes in self.bugs => let stamp = Stamp { offset_ms: 0, ..stamp });
         self.now_ms = stamp.time_ms;
         let gone = self.end_streams(&cut.layout);
         let index = &mut self.index;
@@ -341,10 +338,8 @@ impl Recorder {
     /// Each segment is stored with a copy of the index. So there is none only if neither the cuts nor the files have changed.
     pub(super) fn seal(&mut self, writer: &WriterId, kept_segment: u64) -> Option<(Piece, Segment)> {
         let index = &mut self.index;
-        let horizon_ms = match planted!(self.bugs, RetentionFollowsTheClock) {
-            true => index.end_ms - self.retention_ms,
-            false => index.horizon_ms(self.retention_ms),
-        };
+        let horizon_ms = index.horizon_ms(self.retention_ms);
+        planted!(RetentionFollowsTheClock in self.bugs => let horizon_ms = index.end_ms - self.retention_ms);
         self.is_urgent = false;
         let has_new_files = index.expire(horizon_ms, kept_segment) | std::mem::take(&mut self.has_new_files);
         if !has_new_files && self.draft.cuts.is_empty() && self.draft.blocks.is_empty() {

@@ -7,7 +7,8 @@ use recovery_core::archive::{Choice, Holding, Preference, When};
 use report::failure::{Failure, Outcome};
 use report::output;
 use report::table::Table;
-use restore::source::{Source, preference_of};
+use restore::source::Source;
+use restore::target::{Scope, preference_of};
 use serde_json::json;
 use timeline::{Depth, Replayer, Survey, status_of, time};
 use types::with_sources;
@@ -21,8 +22,14 @@ async fn survey(Location { location, key_file }: &Location) -> Result<Survey, Fa
 /// The current history. The cluster is asked only if there are several. A warning names the timeline that it has continued.
 async fn current<'a>(client: &Client, survey: &'a Survey) -> Result<Choice<'a>, Failure> {
     let choice = match survey.choose(&When::Newest, &Preference::Unique) {
-        Err(timeline::Error::Ambiguous(_)) => {
-            survey.choose(&When::Newest, &preference_of(client, survey).await?)?
+        Err(ambiguous @ timeline::Error::Ambiguous(_)) => {
+            match preference_of(client, survey, Scope::Part).await {
+                Ok(preference) => survey.choose(&When::Newest, &preference)?,
+                Err(unasked) => {
+                    output::warning(unasked.what());
+                    return Err(ambiguous.into());
+                }
+            }
         }
         chosen => chosen?,
     };

@@ -57,7 +57,7 @@ impl Cluster {
         logs.values_mut().for_each(|log| log.append(rng.next_u64()));
         Cluster {
             id,
-            disk: format!("disk-{id}"),
+            disk: format!("{id:08x}"),
             ancestry: Ancestry::Unknown,
             logs,
             history: Vec::new(),

@@ -115,6 +115,13 @@ impl Holdings {
     pub fn all(&self) -> &[Holding] {
         &self.all
     }
+
+    /// The holdings of the cluster that has these disks now.
+    pub(super) fn written_from(&self, disks: &[String]) -> Vec<&Holding> {
+        let sharing = self.all.iter().filter(|it| it.disks().iter().any(|disk| disks.contains(disk)));
+        let clusters: BTreeSet<_> = sharing.map(|holding| &holding.cluster).collect();
+        self.all.iter().filter(|holding| clusters.contains(&holding.cluster)).collect()
+    }
 }
 
 /// `all` is in the order in which they were begun.
@@ -205,7 +212,11 @@ impl Holding {
         self.index()?.origin.as_ref()
     }
 
-    /// Whether it is the timeline of a new cluster that has no data yet.
+    pub(super) fn is_among(&self, holdings: &[&Holding]) -> bool {
+        holdings.iter().any(|holding| std::ptr::eq(*holding, self))
+    }
+
+    /// Whether it could be the timeline of a new cluster. A cluster in use has such a timeline too, until its first bases are stored.
     pub(super) fn awaits_restore(&self) -> bool {
         (self.is_empty_successor || self.start_ms().is_none())
             && self.origin().is_none_or(|it| it.parent.is_none())

@@ -2,6 +2,7 @@
 //!
 //! Invariants:
 //! - `OwnAncestry`: a cluster that archives to the destination restores from its own timeline, or from what that shares with its parents.
+//! - `DataStaysOwn`: a cluster that holds data gets only its own ancestry, or what was written from its members' disks.
 //! - `OneHistory`: any other cluster gets the one history that fits. If several do, none is chosen.
 //! - `NoEmptySuccessor`: a cluster that is started with the flags of a lost one is empty at first. Nothing is taken from a cluster that
 //!   is empty while an earlier one is not, or that has less than half of its predecessor's keys.
@@ -10,10 +11,9 @@ mod holdings;
 #[cfg(test)]
 mod tests;
 
-use types::assert_invariant;
+use types::{assert_invariant, planted};
 
 pub use self::holdings::{Backup, Contents, Holding, Holdings};
-use super::planted::planted;
 use super::{Bugs, Parent, When, WriterId};
 
 /// Between the machine that restores and those that took the backups.
@@ -30,6 +30,17 @@ pub struct Own {
     pub is_here: bool,
 }
 
+/// The running cluster that is restored into.
+#[derive(Clone, Debug)]
+pub struct Target {
+    /// `None` if it has no timeline.
+    pub own: Option<Own>,
+    /// As [`Index::disks`](super::Index::disks).
+    pub disks: Vec<String>,
+    /// False only if the cluster is known to be empty.
+    pub may_hold_data: bool,
+}
+
 /// What is known about the wanted history.
 #[derive(Clone, Debug, Default)]
 pub enum Preference {
@@ -37,7 +48,7 @@ pub enum Preference {
     #[default]
     Unique,
     /// It is that of this cluster.
-    Own(Own),
+    Target(Target),
     /// The operator wants whichever was written last.
     Latest,
 }
@@ -81,15 +92,27 @@ impl Holdings {
     /// # Errors
     /// There is none, or the choice is not safe to make.
     pub fn choose(&self, when: &When, preference: &Preference, bugs: Bugs) -> Chosen<'_> {
-        let takes_latest = matches!(preference, Preference::Latest) || planted!(bugs, LastUploaderWins);
+        let takes_latest = matches!(preference, Preference::Latest);
+        planted!(LastUploaderWins in bugs => let takes_latest = true);
         let any = || self.choose_among(self.all().iter().collect(), when, takes_latest);
-        let (Preference::Own(own), false) = (preference, takes_latest) else { return any() };
-        match &self.line_of(own)[..] {
-            [] if own.is_here => Err(ChoiceError::NotOwn(vec![any()?.holding])),
-            [] => any(),
-            [only] if only.holding.awaits_restore() => any(),
-            line => self.choose_own(when, own, line),
-        }
+        let (Preference::Target(target), false) = (preference, takes_latest) else { return any() };
+        let line = target.own.as_ref().map(|own| self.line_of(own)).unwrap_or_default();
+        let is_new = !target.may_hold_data;
+        planted!(IgnoresOwnData in bugs => let is_new = true);
+        let allowed = if is_new { self.all().iter().collect() } else { self.written_from(&target.disks) };
+        let choice = match (&target.own, &line[..]) {
+            (Some(own), []) if own.is_here => Err(ChoiceError::NotOwn(vec![any()?.holding])),
+            (None, _) | (_, []) => match self.choose_among(allowed.clone(), when, false) {
+                Err(ChoiceError::Nothing) => Err(ChoiceError::NotOwn(vec![any()?.holding])),
+                chosen => chosen,
+            },
+            (_, [only]) if is_new && only.holding.awaits_restore() => any(),
+            (Some(own), line) => self.choose_own(when, own, line, &allowed),
+        }?;
+        let is_own = choice.holding.is_among(&allowed)
+            || line.iter().any(|it| std::ptr::eq(it.holding, choice.holding));
+        assert_invariant!(is_own, DataStaysOwn, "{} is another cluster's", choice.holding.name);
+        Ok(choice)
     }
 
     /// If the backup `chosen` is dated in the future, its clock was wrong, and the last backup that is not may be the newer one.
@@ -133,7 +156,14 @@ impl Holdings {
         std::iter::successors(first, parent).take(self.all().len()).collect()
     }
 
-    fn choose_own<'a>(&'a self, when: &When, own: &Own, line: &[Choice<'a>]) -> Chosen<'a> {
+    /// For a time before its `line`, the cluster may get one of the `allowed` holdings.
+    fn choose_own<'a>(
+        &'a self,
+        when: &When,
+        own: &Own,
+        line: &[Choice<'a>],
+        allowed: &[&Holding],
+    ) -> Chosen<'a> {
         let (first, root) = (line[0], line[line.len() - 1].holding);
         assert_invariant!(
             first.holding.name == own.timeline,
@@ -141,9 +171,9 @@ impl Holdings {
             "{} is not its own",
             first.holding.name
         );
-        // A cluster without a parent may have been filled by `snapshot restore`, from whatever had ended before it began.
+        // A cluster without a parent follows whatever had ended before it began.
         let has_parent = root.origin().is_some_and(|origin| origin.parent.is_some());
-        let earlier: Vec<_> =
+        let mut earlier: Vec<_> =
             self.all().iter().filter(|it| !has_parent && it.is_superseded_by(root)).collect();
         if *when == When::Newest {
             if first.until_ms != i64::MAX {
@@ -163,8 +193,8 @@ impl Holdings {
         }
         let others: Vec<_> =
             best_fits(self.all().iter().map(whole).collect(), when).iter().map(|it| it.holding).collect();
-        let is_earlier = |holding: &&Holding| earlier.iter().any(|it| std::ptr::eq(*it, *holding));
-        if !others.is_empty() && !others.iter().any(is_earlier) {
+        earlier.retain(|holding| holding.is_among(allowed));
+        if !others.is_empty() && !others.iter().any(|holding| holding.is_among(&earlier)) {
             return Err(ChoiceError::NotOwn(others));
         }
         match (self.choose_among(earlier, when, false), when) {

@@ -63,12 +63,18 @@ fn at(second: i64) -> When {
     When::At(Label::at(second * SECOND))
 }
 
+/// A cluster in use. Its disk is the first letter of its timeline.
 fn own(timeline: &str) -> Preference {
-    Preference::Own(Own {
-        timeline: timeline.into(),
-        writers: vec![writer(1)],
-        is_here: timeline != "elsewhere",
-    })
+    Preference::Target(target(timeline))
+}
+
+fn empty(timeline: &str) -> Preference {
+    Preference::Target(Target { may_hold_data: false, ..target(timeline) })
+}
+
+fn target(timeline: &str) -> Target {
+    let own = Own { timeline: timeline.into(), writers: vec![writer(1)], is_here: timeline != "elsewhere" };
+    Target { own: Some(own), disks: vec![timeline[..1].into()], may_hold_data: true }
 }
 
 fn choose(holdings: &[Holding], when: &When, preference: &Preference) -> String {
@@ -101,7 +107,8 @@ fn a_drill_is_never_taken_for_production() {
         (at(30), own("drill"), "drill"),
         (at(10), own("drill"), "prod"),
         (When::Newest, own("elsewhere"), "ambiguous: prod drill"),
-        (at(55), own("elsewhere"), "drill"),
+        (at(55), own("elsewhere"), "not own: drill"),
+        (at(55), empty("elsewhere"), "drill"),
         (at(55), own("removed"), "not own: drill"),
     ] {
         assert_eq!(choose(&both, &when, &preference), expected, "{when:?} {preference:?}");
@@ -215,9 +222,45 @@ fn holdings_without_an_origin_are_ordered_by_their_disks_and_times() {
 
 #[test]
 fn a_new_cluster_with_the_flags_of_a_lost_one_restores_from_its_predecessor() {
-    for (keys, when, expected) in
-        [(0, When::Newest, "a"), (1, When::Newest, "shrunk: b"), (9, When::Newest, "b"), (9, at(30), "a")]
-    {
-        assert_eq!(choose(&[old("a", 0, 50, 10), old("b", 60, 70, keys)], &when, &own("b")), expected);
+    for (keys, when, preference, expected) in [
+        (0, When::Newest, empty("b"), "a"),
+        (0, at(30), empty("b"), "a"),
+        // Its keys have not been counted yet.
+        (0, When::Newest, own("b"), "shrunk: b"),
+        (1, When::Newest, own("b"), "shrunk: b"),
+        (9, When::Newest, own("b"), "b"),
+        (9, at(30), own("b"), "not own: a"),
+    ] {
+        assert_eq!(choose(&[old("a", 0, 50, 10), old("b", 60, 70, keys)], &when, &preference), expected);
+    }
+}
+
+#[test]
+fn a_timeline_without_a_moment_gives_way_to_another_only_if_its_cluster_is_empty() {
+    let mut unfinished = new("prod", 40, 0, None, &[("staging", 40)]);
+    let Contents::Timeline(head) = &mut unfinished.contents else { panic!("it is a timeline") };
+    head.index = Index { start_ms: None, ..(*head.index).clone() }.into();
+    let both = [new("staging", 0, 50, None, &[]), unfinished];
+    for when in [When::Newest, at(30)] {
+        assert_eq!(choose(&both, &when, &own("prod")), "prod", "{when:?}");
+        assert_eq!(choose(&both, &when, &empty("prod")), "staging", "{when:?}");
+    }
+}
+
+#[test]
+fn a_cluster_in_use_without_a_timeline_gets_only_the_backups_of_its_own_disks() {
+    let backups =
+        [backup("a1", 10, true), backup("b1", 15, true), backup("a2", 20, true), backup("b2", 25, true)];
+    let cluster = |disk: &str, may_hold_data| {
+        Preference::Target(Target { own: None, disks: vec![disk.into()], may_hold_data })
+    };
+    for (backups, when, preference, expected) in [
+        (&backups[..], When::Newest, cluster("a", true), "a2"),
+        (&backups[..], at(17), cluster("a", true), "a1"),
+        (&backups[..], at(12), cluster("b", true), "before b1"),
+        (&backups[..1], When::Newest, cluster("b", true), "not own: a1"),
+        (&backups[..1], When::Newest, cluster("b", false), "a1"),
+    ] {
+        assert_eq!(choose(backups, &when, &preference), expected, "{when:?} {preference:?}");
     }
 }

@@ -3,12 +3,11 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use types::assert_invariant;
+use types::{assert_invariant, planted};
 
 use super::{Files, Reader, Refusal};
 use crate::archive::events::{DELETION, REPLACEMENT};
 use crate::archive::index::{Gap, Located, Place, Reading};
-use crate::archive::planted::planted;
 use crate::archive::{Label, Piece, Position, StoredCut};
 
 /// Which moment is wanted.
@@ -188,8 +187,8 @@ impl Reader {
             match self.header(files, &pieces[candidates[middle]])? {
                 Some(header) if header.time_ms > time_ms => high = middle,
                 Some(_) => low = middle + 1,
-                None if planted!(self.bugs, SearchNeedsEverySegment) => return Ok(None),
                 None => {
+                    planted!(SearchNeedsEverySegment in self.bugs => return Ok(None));
                     candidates.remove(middle);
                     high -= 1;
                 }

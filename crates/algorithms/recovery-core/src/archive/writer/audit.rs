@@ -3,11 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use types::{Time, assert_invariant};
+use types::{Time, assert_invariant, planted};
 
 use super::{Stop, Writer};
 use crate::archive::index::Base;
-use crate::archive::planted::planted;
 use crate::archive::{FileName, Index, Inspection, millis};
 
 #[derive(Debug, Default)]
@@ -79,7 +78,8 @@ impl Writer {
         self.audit.unnamed =
             unnamed.map(|file| (file.clone(), seen.get(file).copied().unwrap_or(now))).collect();
         let is_due = |since: Time| {
-            now.since(since) >= self.settings.deletion_delay || planted!(self.settings.bugs, DeletesAtOnce)
+            planted!(DeletesAtOnce in self.settings.bugs => return true);
+            now.since(since) >= self.settings.deletion_delay
         };
         let due: Vec<_> = self
             .audit
@@ -109,9 +109,8 @@ impl Writer {
 
     fn reason_to_stop(&self, found: &Inspection, is_in_place: bool) -> Option<Stop> {
         let is_outranked = found.heads.first().is_some_and(|main| main.writer > self.id);
-        let is_split = found.heads.len() > 1
-            && self.settings.has_ancestry
-            && !planted!(self.settings.bugs, OutranksRivals);
+        let is_split = found.heads.len() > 1 && self.settings.has_ancestry;
+        planted!(OutranksRivals in self.settings.bugs => let is_split = false);
         if is_outranked || is_split {
             return Some(Stop::Rival);
         }

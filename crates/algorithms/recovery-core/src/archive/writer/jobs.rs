@@ -6,11 +6,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use types::{Now, Time, assert_invariant};
+use types::{Now, Time, assert_invariant, planted};
 
 use super::{Count, Measured, Output, Writer};
 use crate::archive::index::{Base, Copied, Copy, Merge, StoredFile, Stream};
-use crate::archive::planted::planted;
 use crate::archive::{FileName, Index, Inspection, millis};
 
 /// Counts, digests and audits pause this many times as long as they ran, but no longer than the maximum.
@@ -273,14 +272,13 @@ impl Writer {
                 Some(self.ask_for_digests()).filter(|asked| !asked.is_empty()).map(Job::Digest)
             }
             JobKind::Verify => self.next_verification(),
-            JobKind::Merge if !self.settings.has_ancestry || planted!(self.settings.bugs, NeverMerges) => {
-                None
-            }
+            JobKind::Merge if !self.settings.has_ancestry => None,
             // The deletion may be of a file that an earlier attempt has left.
             JobKind::Merge if matches!(self.jobs.lanes.get(&JobKind::Delete), Some(Lane::Running { .. })) => {
                 None
             }
             JobKind::Merge => {
+                planted!(NeverMerges in self.settings.bugs => return None);
                 self.jobs.merging = self.recorder.index.next_merge(&self.id);
                 self.jobs.merging.clone().map(Job::Merge)
             }

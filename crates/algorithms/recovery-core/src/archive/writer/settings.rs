@@ -7,7 +7,8 @@
 
 use std::time::Duration;
 
-use crate::archive::planted::planted;
+use types::planted;
+
 use crate::archive::{Bugs, millis};
 
 /// Between two cuts, at most. A restore to a time is this exact.
@@ -80,7 +81,8 @@ impl Settings {
 
     /// A file that is still needed is stored anew at this age. The old one is then needed for one more retention (`NeedsNoOldFile`).
     pub(super) fn renewal_age_ms(&self) -> i64 {
-        if planted!(self.bugs, NeverRenews) { i64::MAX } else { millis(self.retention / 2).max(1) }
+        planted!(NeverRenews in self.bugs => return i64::MAX);
+        millis(self.retention / 2).max(1)
     }
 
     /// Within this time a running writer begins to upload a cut from after now.

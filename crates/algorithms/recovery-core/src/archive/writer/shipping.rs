@@ -6,11 +6,10 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use types::{ColdSort, Time, assert_invariant};
+use types::{ColdSort, Time, assert_invariant, planted};
 
 use super::{Output, Read, Stop, Wanted, Writer};
 use crate::archive::index::Stamp;
-use crate::archive::planted::planted;
 use crate::archive::{Cut, Index};
 
 /// A segment is sealed once it has this much, and reading pauses until it is.
@@ -196,7 +195,9 @@ impl Writer {
 
     /// The log of `group` does not continue the timeline. A cluster that cannot fork begins a new lineage.
     fn diverge(&mut self, group: u64) {
-        if self.settings.has_ancestry && !planted!(self.settings.bugs, OutranksRivals) {
+        let can_fork = self.settings.has_ancestry;
+        planted!(OutranksRivals in self.settings.bugs => let can_fork = false);
+        if can_fork {
             return self.stop(Stop::Diverged);
         }
         self.recorder.break_stream(group, REPLACED);
@@ -219,9 +220,7 @@ impl Writer {
         while self.recorder.draft_bytes() < SEGMENT_BYTES
             && let Some(cut) = self.shipping.waiting.front()
         {
-            if planted!(self.settings.bugs, OneCutForEachUpload) && self.uploads.has_new_cut {
-                return;
-            }
+            planted!(OneCutForEachUpload in self.settings.bugs => if self.uploads.has_new_cut { return });
             let stamp = *self.shipping.followed.get_or_insert_with(|| self.recorder.follow(cut));
             if cut.slots.iter().any(|(group, slot)| self.awaits(now, *group, *slot)) {
                 return;

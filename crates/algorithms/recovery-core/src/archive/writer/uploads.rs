@@ -7,13 +7,12 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-use types::{Time, assert_invariant};
+use types::{Time, assert_invariant, planted};
 
 use super::shipping::SEGMENT_BYTES;
 use super::window::Window;
 use super::{AttemptId, Contents, Output, Settings, Stop, UploadId, Writer};
 use crate::archive::Index;
-use crate::archive::planted::planted;
 
 /// No segment is sealed while so many, or so many bytes, are on their way.
 const SEGMENTS_IN_FLIGHT: usize = 16;
@@ -129,7 +128,8 @@ impl Writer {
 
     /// The store does not permit an attempt. Returns whether the archive goes on without that file.
     pub fn handle_upload_refused(&mut self, now: Time, id: AttemptId) -> bool {
-        let may_skip = self.settings.has_ancestry && !planted!(self.settings.bugs, NeedsToOverwrite);
+        let may_skip = self.settings.has_ancestry;
+        planted!(NeedsToOverwrite in self.settings.bugs => let may_skip = false);
         if self.uploads.writing.take_if(|flush| may_skip && flush.upload == Some(id.upload)).is_none() {
             self.handle_upload_failed(now, id);
             return false;

@@ -15,10 +15,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use types::{Time, assert_invariant};
+use types::{Time, assert_invariant, planted};
 
 use super::{Settings, UploadId};
-use crate::archive::planted::planted;
 
 /// One connection cannot fill a link that is both fast and long.
 const WIDTH_MAX: usize = 3;
@@ -101,9 +100,7 @@ impl Window {
         let running = &mut self.uploads.get_mut(&id.upload)?.running;
         let attempt = running.iter_mut().find(|attempt| attempt.number == id.number)?;
         attempt.sent_bytes = bytes;
-        if planted!(self.settings.bugs, RepeatsOnATimer) {
-            return None;
-        }
+        planted!(RepeatsOnATimer in self.settings.bugs => return None);
         attempt.moved = at;
         let [first, second] = running[..] else { return None };
         (first.number == id.number).then(|| {
@@ -130,9 +127,7 @@ impl Window {
         let Some(upload) = self.uploads.get_mut(&id.upload) else { return };
         upload.running.retain(|attempt| attempt.number != id.number);
         upload.retry_at = now + self.settings.patience();
-        if planted!(self.settings.bugs, BacksOffTooLong) {
-            upload.retry_at = now + 4 * now.since(upload.added);
-        }
+        planted!(BacksOffTooLong in self.settings.bugs => upload.retry_at = now + 4 * now.since(upload.added));
         self.width = 1;
     }
 
@@ -188,10 +183,9 @@ impl Window {
     /// `None` while the attempt must not be repeated: only one large upload is repeated at a time.
     fn silence_allowed(&self, attempt: Attempt) -> Option<Duration> {
         let patience = self.settings.patience();
-        if planted!(self.settings.bugs, WaitsForHungUploads) {
-            return None;
-        }
-        if !attempt.is_large() || planted!(self.settings.bugs, RepeatsOnATimer) {
+        planted!(WaitsForHungUploads in self.settings.bugs => return None);
+        planted!(RepeatsOnATimer in self.settings.bugs => return Some(patience));
+        if !attempt.is_large() {
             return Some(patience);
         }
         let is_repeated = |upload: &Upload| matches!(upload.running[..], [first, _] if first.is_large());

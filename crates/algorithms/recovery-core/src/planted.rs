@@ -6,6 +6,8 @@
 pub enum Planted {
     /// A restore takes whichever timeline was written last.
     LastUploaderWins,
+    /// A cluster in use whose timeline has no moment counts as new, and is given another cluster's history.
+    IgnoresOwnData,
     /// A cluster goes on with its timeline although another cluster writes to it.
     OutranksRivals,
     /// A timeline that is not in the destination is begun anew, as on a mount point without its file system.
@@ -44,17 +46,7 @@ pub struct Bugs {
     pub planted: Option<Planted>,
 }
 
-/// Whether `bugs` has this bug: the constant `false` unless the feature is on.
-macro_rules! planted {
-    ($bugs:expr, $bug:ident) => {{
-        #[cfg(development)]
-        let planted = $bugs.planted == Some(crate::archive::Planted::$bug);
-        #[cfg(not(development))]
-        let planted = {
-            let _ = &$bugs;
-            false
-        };
-        planted
-    }};
+#[cfg(development)]
+pub(crate) fn is_planted(bugs: &Bugs, bug: Planted) -> bool {
+    bugs.planted == Some(bug)
 }
-pub(super) use planted;
