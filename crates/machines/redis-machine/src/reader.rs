@@ -4,6 +4,7 @@ pub(crate) mod cost;
 mod gets;
 pub(crate) mod publish;
 pub(crate) mod scripts;
+mod subscribers;
 
 use std::ops::{Deref, DerefMut};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};

@@ -88,6 +88,15 @@ pub(super) const SERVER_7_4: &[Spec] = &[
 
 pub(super) const FOLLOWERS: &[Spec] = &[Spec::front_end("psync", -3, ADMIN)];
 
+pub(super) const UNLOGGED_SERVER: &[Spec] = &[
+    Spec::subcommands("module"),
+    Spec::front_end("module|list", 2, ADMIN),
+    Spec::front_end("module|help", 2, 0),
+];
+
+pub(super) const UNLOGGED_SENTINEL: &[Spec] =
+    &[Spec::front_end("sentinel|ckquorum", 3, 0), Spec::front_end("sentinel|myid", 2, 0)];
+
 pub(super) const CLUSTER: &[Spec] = &[
     Spec::front_end("asking", 1, FAST),
     Spec::front_end("readonly", 1, FAST),

@@ -89,15 +89,22 @@ const REDIS_7_4: &[(&str, &[Spec])] =
 /// What `Feature::RedisFollowers` adds.
 const FOLLOWERS: &[(&str, &[Spec])] = &[("server", front_end::FOLLOWERS)];
 
+/// What only front-ends know. No log entry or script can call these, so they belong to no version.
+const UNLOGGED: &[(&str, &[Spec])] =
+    &[("server", front_end::UNLOGGED_SERVER), ("sentinel", front_end::UNLOGGED_SENTINEL)];
+
 static BASE_TABLE: LazyLock<Table> = LazyLock::new(|| Table::new(BASE));
 static VERSION_2_TABLE: LazyLock<Table> = LazyLock::new(|| Table::new(&[BASE, CURRENT].concat()));
 static REDIS_7_4_TABLE: LazyLock<Table> = LazyLock::new(|| Table::new(&[BASE, CURRENT, REDIS_7_4].concat()));
-static TABLE: LazyLock<Table> = LazyLock::new(|| Table::new(&[BASE, CURRENT, REDIS_7_4, FOLLOWERS].concat()));
+static FOLLOWERS_TABLE: LazyLock<Table> =
+    LazyLock::new(|| Table::new(&[BASE, CURRENT, REDIS_7_4, FOLLOWERS].concat()));
+static TABLE: LazyLock<Table> =
+    LazyLock::new(|| Table::new(&[BASE, CURRENT, REDIS_7_4, FOLLOWERS, UNLOGGED].concat()));
 
 /// The commands that a group has in `version`.
 pub(crate) fn table_of(version: Version) -> &'static Table {
     if version.has(Feature::RedisFollowers) {
-        &TABLE
+        &FOLLOWERS_TABLE
     } else if version.has(Feature::Redis74) {
         &REDIS_7_4_TABLE
     } else if version.has(Feature::CurrentRedisCommands) {
