@@ -18,8 +18,9 @@ use keyspaces::{GroupId, Keyspaces};
 use node::Feature;
 use redis_machine::replication::{Anchor, Backlog, Cursor, LAG_BYTES_MAX, Mark, Retention, Span};
 use redis_machine::{Export, Request};
-use rpc::{Codec, Method};
+use rpc::{Codec, Declined, Method};
 use service_kit::Host;
+use sim_hooks::{planted, reached};
 use tokio::time::{sleep, timeout};
 use types::NodeId;
 
@@ -120,13 +121,13 @@ pub(crate) fn start(host: &Host, keyspaces: &Keyspaces) {
         let shard = serving_replica(&locating, group);
         async move {
             let shard = shard?;
-            shard.barrier().await.ok()?;
-            Some(shard.reader().backlog().anchor_at(nonce))
+            shard.barrier().await?;
+            Ok::<_, Declined>(shard.reader().backlog().anchor_at(nonce))
         }
     });
     host.serve_peers(&FETCH, move |fetch: Fetch| {
         let shard = serving_replica(&fetching, fetch.group);
-        async move { Some(read_piece(&shard?, &fetch).await) }
+        async move { Ok::<_, Declined>(read_piece(&shard?, &fetch).await) }
     });
     host.spawn(serving::supervise("renewing Redis streams", keyspaces.clone(), renew));
 }
@@ -157,7 +158,7 @@ async fn propose(shard: &Shard, mark: Mark) -> Result<(), RunError> {
 /// `None` if this replica lacks the start of what is wanted.
 async fn read_piece(shard: &Shard, Fetch { stream, start, end, .. }: &Fetch) -> Option<Bytes> {
     let backlog = shard.reader().backlog();
-    let end = backlog.span()?.offsets.end.min(*end).min(start.saturating_add(PIECE_BYTES as u64));
+    let end = backlog.span()?.offsets.end.min(*end).min(start.saturating_add(PIECE_BYTES.get() as u64));
     let (mut cursor, mut bytes) = (backlog.cursor(*stream, *start)?, Vec::new());
     while cursor.offset() < end {
         poll_fn(|cx| cursor.poll_read(cx, &mut bytes)).await.ok()?;
@@ -216,13 +217,9 @@ impl Feed {
         let Some(Span { stream, offsets }) = self.span().filter(|span| is_stream(span.stream)) else {
             return Ok(None);
         };
+        planted!(FollowerSkipsBacklog => let offset = offsets.end);
         let Some(cursor) = self.backlog().cursor(stream, offset.max(offsets.start)) else { return Ok(None) };
-        if sim_hooks::is_planted("follower-skips-backlog") {
-            return Ok(self
-                .backlog()
-                .cursor(stream, offsets.end)
-                .map(|cursor| Resumption { missed: Vec::new(), cursor }));
-        }
+        reached!("a follower resumes with what another host has kept", if offset < cursor.offset());
         Ok(self.fetch(stream, offset..cursor.offset()).await.map(|missed| Resumption { missed, cursor }))
     }
 

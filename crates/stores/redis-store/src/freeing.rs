@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering::SeqCst;
 
 use disk::OnDemandThread;
 use redis_machine::Garbage;
+use sim_hooks::planted;
 
 sim_hooks::process_local! {
     static THREAD: LazyLock<OnDemandThread<Garbage>> = LazyLock::new(|| OnDemandThread::new("redis-free", |garbage, _| free(garbage)));
@@ -28,7 +29,8 @@ pub fn freeing_counts() -> FreeingCounts {
 }
 
 pub(crate) fn free_in_background(garbage: Garbage) {
-    if !garbage.is_empty() && !sim_hooks::is_planted("shard-frees-large-values") {
+    planted!(ShardFreesLargeValues => return);
+    if !garbage.is_empty() {
         PENDING.fetch_add(garbage.len(), SeqCst);
         THREAD.post(garbage);
     }

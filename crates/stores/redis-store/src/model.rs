@@ -215,9 +215,8 @@ impl Model for RedisModel {
         let replica = handle.clone();
         // A mirror takes its source's entries as they are, so it cannot evict for its own members.
         let evicts = move || {
-            replica.reader().is_cache()
-                && !replica.is_read_only()
-                && !sim_hooks::is_planted("cache-refuses-at-its-share")
+            sim_hooks::planted!(CacheRefusesAtItsShare => return false);
+            replica.reader().is_cache() && !replica.is_read_only()
         };
         let account = budget::memory::Account::open_evicting(
             &keyspace.name,

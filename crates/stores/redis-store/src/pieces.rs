@@ -6,8 +6,10 @@ use redis_machine::reshard::SlotSet;
 
 use crate::shard::{RunError, Shard};
 
-/// The most that one answer to another member holds.
-pub(crate) const PIECE_BYTES: usize = 1 << 20;
+sim_hooks::knob! {
+    /// The most that one answer to another member holds.
+    pub(crate) const PIECE_BYTES: usize = 1 << 20, simulated: 2_048..=65_536;
+}
 
 type Chunks = Box<dyn Iterator<Item = Vec<u8>> + Send>;
 
@@ -64,6 +66,6 @@ impl Pieces {
                 (self.rest, self.further) = (chunk.into(), Some(chunks));
             }
         }
-        Ok(self.rest.split_to(self.rest.len().min(PIECE_BYTES)))
+        Ok(self.rest.split_to(self.rest.len().min(PIECE_BYTES.get())))
     }
 }

@@ -11,9 +11,12 @@ use redis_machine::{Batch, Error, Interpreter, Outcome, ReadLimit, TooLong};
 
 use crate::shard::{Shard, unix_ms};
 
-/// Either takes about a millisecond.
-const QUICK_SCANNED_BYTES: u64 = 512 << 10;
-const QUICK_REPLY_BYTES: usize = 2 << 20;
+sim_hooks::knob! {
+    /// Visiting this much takes about a millisecond.
+    const QUICK_SCANNED_BYTES: u64 = 512 << 10, simulated: 16..=1_024;
+    /// So does writing this much.
+    const QUICK_REPLY_BYTES: usize = 2 << 20, simulated: 128..=4_096;
+}
 
 /// No reply is much longer.
 const RESERVED_BYTES_MAX: usize = 512 << 20;
@@ -52,8 +55,8 @@ impl Reads {
     /// `None` if the batch must go through the log.
     pub(crate) async fn run(&self, shard: &Shard, batch: &Batch) -> Option<Outcome> {
         let seed = self.seed.fetch_add(1, Ordering::Relaxed);
-        let reply_bytes = QUICK_REPLY_BYTES.min(buffer_bytes_max());
-        let quick = ReadLimit { reply_bytes, scanned_bytes: Some(QUICK_SCANNED_BYTES), refuse };
+        let reply_bytes = QUICK_REPLY_BYTES.get().min(buffer_bytes_max());
+        let quick = ReadLimit { reply_bytes, scanned_bytes: Some(QUICK_SCANNED_BYTES.get()), refuse };
         let read = |state: &redis_machine::StateGuard<'_>| match state.read_within(
             batch,
             shard.read_time_ms(),
@@ -74,6 +77,7 @@ impl Reads {
 
     /// A script that outlasts `busy-reply-threshold` is stopped, and goes through the log, where `SCRIPT KILL` on any member can end it.
     fn run_long<'a>(&'a self, shard: &'a Shard, batch: Batch, seed: u64) -> BoxFuture<'a, Option<Outcome>> {
+        sim_hooks::reached!("a long read runs on a copy of the state");
         Box::pin(async move {
             let (reader, stop, has_script) =
                 (shard.reader().clone(), StopFlag(Arc::default()), batch.commands.cursor().has_script());

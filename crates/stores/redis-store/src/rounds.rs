@@ -28,6 +28,7 @@ use futures_util::future::join_all;
 use keyspaces::GroupId;
 use node::{GatePass, Merged, WriteGate};
 use redis_machine::{Outcome, Request};
+use sim_hooks::planted;
 use tokio::sync::{Notify, SetOnce};
 use types::Time;
 use types::sync::lock;
@@ -298,8 +299,7 @@ impl Round {
         let candidates = self.proposals.iter_mut().rev().filter(|proposal| proposal.group == group);
         for proposal in candidates.take(CANDIDATES_MAX) {
             if let Some(steps) = proposal.merged.append(plain) {
-                let steps =
-                    if sim_hooks::is_planted("reply-to-wrong-connection") { 0..steps.len() } else { steps };
+                planted!(ReplyToWrongConnection => let steps = 0..steps.len());
                 return Some(proposal.shared.seat(steps));
             }
         }

@@ -18,6 +18,7 @@ use node::{Feature, MachineHandle, ProposeError};
 use redis_machine::{
     ClientId, Commands, Machine, Outcome, Reader, Request, Settings, StateGuard, Statistics,
 };
+use sim_hooks::planted;
 use trace_spans::Span;
 use types::sync::lock;
 
@@ -215,9 +216,8 @@ impl Shard {
             _ => mode,
         };
         if mode != Mode::Log {
-            let skips_barrier =
-                sim_hooks::is_planted("script-reads-old-state") && long_script::has_script(request);
-            if mode == Mode::Read && !self.node().is_read_local() && !skips_barrier {
+            planted!(ScriptReadsOldState => let mode = if long_script::has_script(request) { Mode::Unordered } else { mode });
+            if mode == Mode::Read && !self.node().is_read_local() {
                 self.barrier().await?;
             }
             if let Some(outcome) = self.read(request).await {

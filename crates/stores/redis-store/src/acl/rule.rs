@@ -12,7 +12,7 @@ const ABSENT_COMMANDS: &str = "cluster|addslots cluster|addslotsrange cluster|bu
     cluster|countkeysinslot cluster|delslots cluster|delslotsrange cluster|failover cluster|flushslots cluster|forget \
     cluster|getkeysinslot cluster|links cluster|meet cluster|myshardid cluster|replicas cluster|replicate cluster|reset \
     cluster|saveconfig cluster|set-config-epoch cluster|setslot cluster|slaves command|docs command|getkeysandflags debug failover \
-    latency|graph lolwut memory|doctor memory|malloc-stats memory|purge memory|stats migrate module module|help module|list \
+    latency|graph lolwut memory|doctor memory|malloc-stats memory|purge memory|stats migrate \
     module|load module|loadex module|unload pfdebug pfselftest replicaof restore-asking script|debug shutdown slaveof";
 
 /// One argument of `ACL SETUSER`.

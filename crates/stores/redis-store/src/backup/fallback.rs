@@ -11,6 +11,7 @@ use redis_machine::fallback::{LinkState, PortReport, Record, Report, Step};
 use redis_machine::{Batch, DbKey, DumpedKey, Request, parse_i64, slot_of};
 use rpc::{Codec, Method};
 use service_kit::{ApiError, Host};
+use sim_hooks::planted;
 use state_machine::Feature;
 use types::{NodeId, Wire};
 
@@ -42,8 +43,8 @@ impl FallbackQuery {
     pub fn ask_all<'a>(&'a self, host: &'a Host) -> BoxFuture<'a, Vec<PortReport>> {
         let ask = move |member: NodeId| async move {
             match member.0 == host.member_id() {
-                true => host.rpc().call_self(&FALLBACK_LINK, self).await,
-                false => host.rpc().call(member, &FALLBACK_LINK, self, 2 * Self::WAIT).await.ok(),
+                true => host.rpc().call_local(&FALLBACK_LINK, self).await,
+                false => host.rpc().call(member, &FALLBACK_LINK, self, 2 * Self::WAIT).await,
             }
         };
         let mut calls = FuturesUnordered::from_iter(host.members().into_iter().map(|member| ask(member.id)));
@@ -52,7 +53,11 @@ impl FallbackQuery {
             while LinkState::among(&reports) != LinkState::Current
                 && let Some(answer) = calls.next().await
             {
-                reports.extend(answer);
+                // Without a report the fallback counts as not current, which forbids a switch and deletes nothing.
+                match answer {
+                    Ok(report) => reports.push(report),
+                    Err(error) => tracing::debug!(%error, "a member does not report on the fallback"),
+                }
             }
             reports
         })
@@ -116,13 +121,8 @@ impl RdbKeyspace<'_> {
     }
 
     async fn change_fallback_in(&self, shard: usize, step: &Step) -> Result<Record, ApiError> {
-        let step = match step {
-            Step::Fence { .. } | Step::Seal(_) if sim_hooks::is_planted("switch-skips-fence") => {
-                Step::Inspect
-            }
-            step => step.clone(),
-        };
-        let outcome = self.link(shard).run(&mut Request::Fallback(step), Mode::Log).await?;
+        planted!(SwitchSkipsFence => let step = if matches!(step, Step::Fence { .. } | Step::Seal(_)) { &Step::Inspect } else { step });
+        let outcome = self.link(shard).run(&mut Request::Fallback(step.clone()), Mode::Log).await?;
         let report = Report::from_bytes(outcome.replies.into()).map_err(ApiError::unavailable)?;
         report.error.map_or(Ok(report.record), |error| Err(ApiError::conflict(error)))
     }

@@ -106,10 +106,15 @@ impl Attacher {
         let deliver = |events: &[Event]| {
             self.observer.iter().for_each(|observer| observer.on_events(self.shard, events))
         };
+        let leave = async {
+            self.outgrown(&remote).await;
+            remote.drain().await;
+        };
         tokio::select! {
             () = remote.follow(deliver) => {}
-            () = self.outgrown(&remote) => {}
+            () = leave => {}
         }
+        sim_hooks::reached!("a member changes the host that it forwards to");
         self.detach();
         remote.close();
     }

@@ -1,6 +1,7 @@
 //! A front-end's access to one shard, whether or not this member hosts it, and across changes of its hosts.
 
 mod attach;
+mod queries;
 mod route;
 
 use std::sync::Arc;
@@ -18,6 +19,7 @@ use types::NodeId;
 
 use self::attach::Attacher;
 pub use self::attach::Observer;
+pub(crate) use self::queries::serve_queries;
 use self::route::{Replica, Route, Use};
 use crate::pieces::{ExportScope, Pieces};
 use crate::remote::{CallError, Leadership, Remote};

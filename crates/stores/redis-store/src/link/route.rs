@@ -38,7 +38,7 @@ impl Replica {
     pub(super) fn is_usable(&self) -> bool {
         match self {
             Replica::Local(_) => true,
-            Replica::Remote(remote) => !remote.is_broken(),
+            Replica::Remote(remote) => remote.takes_requests(),
         }
     }
 }

@@ -9,13 +9,13 @@ use bytes::Bytes;
 use keyspaces::GroupId;
 use redis_machine::reshard::SlotSet;
 use redis_machine::{ClientId, Event, Origin, Outcome, Request};
-use rpc::{Cause, Rpc};
+use rpc::{Cause, Method, Rpc};
 use tokio::sync::{Semaphore, SemaphorePermit, watch};
 use types::sync::lock;
 use types::{NodeId, Reader, Wire};
 
 use super::messages::{
-    Answer, Call, Exported, Leadership, Open, Opened, Operation, POLL_TIMEOUT, Polled, Ran, SHARD,
+    Answer, Call, DRAIN_MAX, Exported, Leadership, Open, Opened, Operation, POLL_TIMEOUT, Polled, Ran, SHARD,
 };
 use crate::pieces::{ExportScope, PIECE_BYTES};
 use crate::shard::{Mode, NO_TIMEOUT, RunError, Summary, TIMEOUT};
@@ -36,6 +36,9 @@ pub(crate) struct Remote {
     /// How many events have been delivered; the maximum once the session has ended and the gap was reported.
     delivered: watch::Sender<u64>,
     is_broken: watch::Sender<bool>,
+    /// No further request is sent. The events of those in flight are still fetched.
+    is_draining: AtomicBool,
+    /// A request holds its part until its events have been delivered.
     send_window: Semaphore,
     fetch_window: Semaphore,
 }
@@ -66,6 +69,7 @@ impl Remote {
             leadership: Mutex::default(),
             delivered: watch::Sender::new(0),
             is_broken: watch::Sender::new(false),
+            is_draining: AtomicBool::new(false),
             send_window: Semaphore::new(WINDOW_BYTES),
             fetch_window: Semaphore::new(WINDOW_BYTES),
         };
@@ -100,8 +104,18 @@ impl Remote {
         }
     }
 
-    pub(crate) fn is_broken(&self) -> bool {
+    fn is_broken(&self) -> bool {
         *self.is_broken.borrow()
+    }
+
+    pub(crate) fn takes_requests(&self) -> bool {
+        !self.is_broken() && !self.is_draining.load(Ordering::SeqCst)
+    }
+
+    /// Takes no further request, and waits for those in flight. [`follow`](Self::follow) must go on meanwhile.
+    pub(crate) async fn drain(&self) {
+        self.is_draining.store(true, Ordering::SeqCst);
+        tokio::time::timeout(DRAIN_MAX, reserve(&self.send_window, WINDOW_BYTES)).await.ok();
     }
 
     /// Ends the session, and releases the outcomes that wait for events. The gap must have been reported.
@@ -112,18 +126,34 @@ impl Remote {
 
     pub(crate) async fn run(&self, request: &Request, mode: Mode) -> Result<Outcome, CallError> {
         let request = request.to_bytes();
-        let reserved = reserve(&self.send_window, request.len()).await;
+        let _reserved = reserve(&self.send_window, request.len()).await;
+        if !self.takes_requests() {
+            return Err(CallError::Closed);
+        }
         let Ran { outcome, events_before, .. } = match self.forward(request, mode).await? {
             Answer::Large { download, len } => self.fetch_outcome(download, len as usize, mode).await?,
+            // The host may be stopping. It ends the session by a poll, once this member has all events.
+            Answer::Closed => {
+                self.is_draining.store(true, Ordering::SeqCst);
+                return Err(CallError::Closed);
+            }
             answer => self.decode(answer).await?,
         };
-        drop(reserved);
         self.delivered.subscribe().wait_for(|count| *count >= events_before).await.ok(); // `self` has the sender
         Ok(outcome)
     }
 
     pub(crate) async fn summary(&self, client: ClientId) -> Result<Summary, CallError> {
         self.call(Operation::Summarise(client), CALL_TIMEOUT).await
+    }
+
+    /// Calls a method that only reads. `None` if the host lacks it. A failure leaves the session open.
+    pub(crate) async fn query<Q, R>(&self, method: &Method<Q, R>, query: &Q) -> Result<Option<R>, RunError> {
+        match self.rpc.call(self.member, method, query, POLL_TIMEOUT).await {
+            Ok(answer) => Ok(Some(answer)),
+            Err(rpc::CallError::NotSent(Cause::Declined)) => Ok(None),
+            Err(error) => Err(RunError::Unavailable(error.to_string())),
+        }
     }
 
     /// Returns the slots that the export covers, and the number of its download.
@@ -134,7 +164,7 @@ impl Remote {
 
     /// The next piece of a download that has at most `left` more bytes; empty at its end.
     pub(crate) async fn fetch(&self, download: u64, left: usize) -> Result<Bytes, CallError> {
-        let _reserved = reserve(&self.fetch_window, left.min(PIECE_BYTES)).await;
+        let _reserved = reserve(&self.fetch_window, left.min(PIECE_BYTES.get())).await;
         match self.exchange(Operation::Fetch(download), CALL_TIMEOUT).await {
             Ok(Answer::Done(piece)) => Ok(piece),
             _ => Err(self.broken(CallError::Lost)),
@@ -161,6 +191,7 @@ impl Remote {
 
     /// Holds the replies once, and only if this member has room for them.
     async fn fetch_outcome(&self, download: u64, mut len: usize, mode: Mode) -> Result<Ran, CallError> {
+        sim_hooks::reached!("a forwarded reply is fetched in pieces");
         match admit_buffer(len, "a forwarded Redis reply") {
             Ok(_held) => Ran::from_vec(self.fetch_all(download, len).await?)
                 .ok_or_else(|| self.broken(CallError::Lost)),

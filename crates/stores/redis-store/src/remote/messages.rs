@@ -19,6 +19,9 @@ pub(super) const POLL_HOLD: Duration = Duration::from_secs(1);
 /// A session ends if a poll takes this long, or none has come for twice as long.
 pub(super) const POLL_TIMEOUT: Duration = Duration::from_secs(6);
 
+/// How long a planned end of a session waits for the requests in flight.
+pub(super) const DRAIN_MAX: Duration = Duration::from_secs(2);
+
 pub(super) struct Call {
     /// 0 in [`Operation::Open`].
     pub(super) session: u64,
@@ -58,7 +61,7 @@ pub(super) enum Answer {
         len: u64,
     },
     Failed(RunError),
-    /// The session or the replica is gone, and nothing was done.
+    /// The session or the replica is gone or going, and nothing was done.
     Closed,
 }
 

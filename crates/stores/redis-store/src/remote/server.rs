@@ -3,16 +3,24 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use keyspaces::Keyspaces;
 use node::Feature;
 use redis_machine::Request;
+use rpc::{Declined, Registration};
 use service_kit::Host;
+use serving::Shutdown;
+use sim_hooks::reached;
+use tokio::time::{sleep, timeout};
 use types::Wire;
 use types::sync::lock;
 
-use super::messages::{Answer, Call, Exported, Leadership, Open, Opened, Operation, POLL_HOLD, Ran, SHARD};
+use super::messages::{
+    Answer, Call, DRAIN_MAX, Exported, Leadership, Open, Opened, Operation, POLL_HOLD, Ran, SHARD,
+};
 use super::session::Session;
 use crate::admission::admit_forwarded;
 use crate::layout::Replicas;
@@ -22,37 +30,79 @@ use crate::shard::{RunError, Shard, unix_ms};
 /// Below cluster version 2, answers travel without flow control. A longer one is fetched, so that the member decides how many are under way.
 const LEGACY_INLINE_BYTES_MAX: usize = 16 << 10;
 
+const DRAIN_CHECK_INTERVAL: Duration = Duration::from_millis(10);
+
 pub(crate) struct Server {
     keyspaces: Keyspaces,
+    shutdown: Shutdown,
     sessions: Mutex<BTreeMap<u64, Arc<Session>>>,
     /// It starts from the clock, so that a session from before a restart is not mistaken for a new one.
     last_session: AtomicU64,
 }
 
+/// The sessions of the members that forward to this one.
+#[must_use = "the sessions are served only until it is dropped"]
+pub struct ForwardedSessions {
+    server: Arc<Server>,
+    registration: Registration,
+}
+
+impl ForwardedSessions {
+    /// Serves them until the member stops, and then until the other members have all that their requests have caused.
+    pub fn drain_at_stop(self) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            let ForwardedSessions { server, registration } = self;
+            server.shutdown.requested().await;
+            let sessions = Vec::from_iter(lock(&server.sessions).values().cloned());
+            sessions.iter().for_each(|session| session.begin_drain());
+            let drained = async {
+                while !sessions.iter().all(|session| session.is_drained()) {
+                    reached!("a stopping host waits for a member that forwards to it");
+                    sleep(DRAIN_CHECK_INTERVAL).await;
+                }
+            };
+            timeout(DRAIN_MAX, drained).await.ok(); // a member that is down fetches nothing
+            drop(registration);
+        })
+    }
+}
+
 impl Server {
-    pub(crate) fn start(host: &Host, keyspaces: &Keyspaces) {
+    pub(crate) fn start(host: &Host, keyspaces: &Keyspaces) -> ForwardedSessions {
         let last_session = (unix_ms().unsigned_abs() << 16).into();
-        let server =
-            Arc::new(Server { keyspaces: keyspaces.clone(), sessions: Mutex::default(), last_session });
+        let server = Arc::new(Server {
+            keyspaces: keyspaces.clone(),
+            shutdown: host.shutdown().clone(),
+            sessions: Mutex::default(),
+            last_session,
+        });
         host.spawn(serving::supervise(
             "closing stale Redis links",
             server.clone(),
             Server::close_stale_sessions,
         ));
-        host.serve_peers(&SHARD, move |call| {
-            let server = server.clone();
-            async move { Some(server.answer(call).await.unwrap_or(Answer::Closed)) }
+        let serving = server.clone();
+        let registration = host.rpc().serve(&SHARD, move |call| {
+            let server = serving.clone();
+            async move { Ok::<_, Declined>(server.answer(call).await.unwrap_or(Answer::Closed)) }
         });
+        ForwardedSessions { server, registration }
     }
 
     async fn close_stale_sessions(self: Arc<Self>) {
         let mut changes = self.keyspaces.changes();
         loop {
-            tokio::time::timeout(self.keyspaces.scaled(POLL_HOLD), changes.next()).await.ok();
+            timeout(self.keyspaces.scaled(POLL_HOLD), changes.next()).await.ok();
             let is_served = |session: &Session| {
                 self.replica(&session.opened).is_some_and(|it| it.is_same(&session.shard))
             };
-            lock(&self.sessions).retain(|_, session| !session.is_abandoned() && is_served(session));
+            lock(&self.sessions).retain(|_, session| {
+                let is_kept = !session.is_abandoned() && is_served(session);
+                if !is_kept {
+                    session.begin_drain();
+                }
+                is_kept
+            });
         }
     }
 
@@ -75,6 +125,7 @@ impl Server {
             Operation::Poll(known) => Ok(session.poll(&self.keyspaces, known).await?.to_bytes()),
             Operation::Summarise(client) => Ok(session.shard.summary(client).await.to_bytes()),
             Operation::Run(mode, request) => {
+                let _running = session.begin_request()?;
                 let mut request = Request::from_bytes(request).ok()?;
                 if let Err(shortage) = admit_forwarded(&request) {
                     return Some(Answer::Failed(RunError::Unavailable(shortage.cause)));
@@ -91,7 +142,7 @@ impl Server {
             }
         };
         let inline_bytes_max =
-            if self.keyspaces.rpc().is_enabled() { PIECE_BYTES } else { LEGACY_INLINE_BYTES_MAX };
+            if self.keyspaces.rpc().is_enabled() { PIECE_BYTES.get() } else { LEGACY_INLINE_BYTES_MAX };
         Some(wrap(&session, body, inline_bytes_max))
     }
 
@@ -102,7 +153,12 @@ impl Server {
             session.report_changes();
         }
         let number = self.last_session.fetch_add(1, Ordering::Relaxed) + 1;
-        lock(&self.sessions).insert(number, session);
+        let mut sessions = lock(&self.sessions);
+        // Under the lock, so that a drain misses no session.
+        if self.shutdown.is_requested() {
+            return None;
+        }
+        sessions.insert(number, session);
         Some(Answer::Done(Opened { session: number, leadership }.to_bytes()))
     }
 }

@@ -36,15 +36,61 @@ struct Backlog {
     count: u64,
     has_gap: bool,
     last_poll: Instant,
+    /// The last poll took events. The next one shows that they have arrived.
+    awaits_poll: bool,
+    running_requests: usize,
+    /// No further request is run.
+    is_draining: bool,
+}
+
+/// Counts a request as running, until it is dropped.
+pub(super) struct Running<'a>(&'a Session);
+
+impl Backlog {
+    fn new() -> Backlog {
+        Backlog {
+            events: Vec::new(),
+            count: 0,
+            has_gap: false,
+            last_poll: Instant::now(),
+            awaits_poll: false,
+            running_requests: 0,
+            is_draining: false,
+        }
+    }
+
+    /// The events for a poll. `None` ends the session.
+    fn take(&mut self) -> Option<Bytes> {
+        self.awaits_poll = false;
+        if self.has_gap || self.is_drained() {
+            return None;
+        }
+        self.awaits_poll = !self.events.is_empty();
+        Some(std::mem::take(&mut self.events).into())
+    }
+
+    fn is_drained(&self) -> bool {
+        let has_delivered = self.has_gap || (self.events.is_empty() && !self.awaits_poll);
+        self.is_draining && self.running_requests == 0 && has_delivered
+    }
+}
+
+impl Drop for Running<'_> {
+    fn drop(&mut self) {
+        let mut backlog = lock(&self.0.backlog);
+        backlog.running_requests -= 1;
+        if backlog.is_draining {
+            self.0.has_news.notify_one();
+        }
+    }
 }
 
 impl Session {
     pub(super) fn open(opened: Open, shard: Shard) -> Arc<Session> {
-        let backlog = Backlog { events: Vec::new(), count: 0, has_gap: false, last_poll: Instant::now() };
         let session = Arc::new(Session {
             opened,
             shard,
-            backlog: Mutex::new(backlog),
+            backlog: Mutex::new(Backlog::new()),
             has_news: Notify::new(),
             change_reports: OnceLock::new(),
             downloads: Mutex::default(),
@@ -62,20 +108,39 @@ impl Session {
         lock(&self.backlog).last_poll.elapsed() > 2 * POLL_TIMEOUT
     }
 
+    /// `None` once the session drains.
+    pub(super) fn begin_request(&self) -> Option<Running<'_>> {
+        let mut backlog = lock(&self.backlog);
+        if backlog.is_draining {
+            return None;
+        }
+        backlog.running_requests += 1;
+        Some(Running(self))
+    }
+
+    pub(super) fn begin_drain(&self) {
+        lock(&self.backlog).is_draining = true;
+        self.has_news.notify_one();
+    }
+
+    pub(super) fn is_drained(&self) -> bool {
+        lock(&self.backlog).is_drained()
+    }
+
     /// How many events there have been. After a gap it is a number that the member never reaches.
     pub(super) fn event_count(&self) -> u64 {
         let backlog = lock(&self.backlog);
         backlog.count + u64::from(backlog.has_gap)
     }
 
-    /// Waits for events or another leader. `None` if events were missed.
+    /// Waits for events or another leader. `None` if events were missed, or the session is drained.
     pub(super) async fn poll(&self, keyspaces: &Keyspaces, known: Leadership) -> Option<Polled> {
         let (started, hold, mut changes) = (Instant::now(), keyspaces.scaled(POLL_HOLD), keyspaces.changes());
         loop {
             let events = {
                 let mut backlog = lock(&self.backlog);
                 backlog.last_poll = started;
-                (!backlog.has_gap).then(|| Bytes::from(std::mem::take(&mut backlog.events)))?
+                backlog.take()?
             };
             if !events.is_empty() || self.shard.node().leader() != known.leader || started.elapsed() >= hold {
                 return Some(Polled { leadership: Leadership::of(&self.shard), events });
@@ -138,5 +203,25 @@ impl Listener for Session {
     fn on_gap(&self, _: usize) {
         lock(&self.backlog).has_gap |= self.opened.origin.is_some();
         self.has_news.notify_one();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_session_is_drained_only_after_the_events_of_its_last_request_have_arrived() {
+        let mut backlog = Backlog { running_requests: 1, is_draining: true, ..Backlog::new() };
+        assert_eq!(backlog.take(), Some(Bytes::new()));
+
+        backlog.events.extend(b"served");
+        backlog.running_requests = 0;
+        assert!(!backlog.is_drained());
+        assert_eq!(backlog.take().unwrap(), "served");
+        assert!(!backlog.is_drained());
+
+        assert_eq!(backlog.take(), None);
+        assert!(backlog.is_drained());
     }
 }

@@ -10,17 +10,24 @@ use redis_machine::reshard::{
     Cancellation, Layout, MoveLimits, Mover, Report, Side, SlotSet, Step, Transfer,
 };
 use service_kit::Host;
+use sim_hooks::{knob, reached};
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::sleep;
 use types::Wire;
 
+use super::invariants::{TransferCheck, check_fenced};
 use super::steps::{SHARDS_AT_ONCE, ShardError, check_owners, report_of, send};
 use crate::layout::{Replicas, layout_of};
 use crate::link::Link;
 use crate::shard::{Mode, Shard};
 
-/// About one log entry, so that writes to the frozen slots wait for a few commits.
-const LIMITS: MoveLimits = MoveLimits { slots: 512, bytes: 512 << 10 };
+/// The most slots that are frozen at a time.
+const ATTEMPT_SLOTS_MAX: u16 = 512;
+
+knob! {
+    /// About one log entry, so that writes to the frozen slots wait for a few commits.
+    const ATTEMPT_BYTES_MAX: usize = 512 << 10, simulated: 2_048..=32_768;
+}
 
 /// Between two looks at whose turn it is, and before a step that failed is taken again.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
@@ -143,6 +150,12 @@ impl Driver {
         // Every shard has been assigned before, and so keeps its slots.
         let reports =
             send_to_all(&links, &Step::Assign { epoch: self.epoch + 1, slots: SlotSet::default() }).await?;
+        // Only a shard that has lost its log can refuse.
+        if let Some(shard) = reports.iter().position(|report| !report.is_accepted) {
+            return Err(ShardError::Inconsistent(shard).into());
+        }
+        check_fenced(self.epoch, &reports);
+        reached!("a reshard is cancelled while slots are frozen", if reports.iter().any(|it| it.outgoing.is_some()));
         self.record(None, &|layout| layout.settle_cancellation(&reports)).await
     }
 
@@ -184,19 +197,27 @@ impl Driver {
         if is_first && layout.cancellation().is_none() {
             sleep(SETTLE_TIME).await;
         }
-        let (mut mover, mut recorded) = (Mover::new(self.epoch, transfer, LIMITS), Instant::now());
+        let limits = MoveLimits { slots: ATTEMPT_SLOTS_MAX, bytes: ATTEMPT_BYTES_MAX.get() };
+        let mut mover = Mover::new(self.epoch, transfer, limits);
+        let mut check = TransferCheck::default();
+        let mut recorded = Instant::now();
         let mut refusals = 0;
         while let Some((side, step)) = mover.next_step(source.inspect(|state| state.source_keys()).await) {
             if mover.is_between_attempts() && self.awaits_fence() {
                 return Ok(());
             }
             let ends_attempt = matches!(step, Step::Activate { .. });
+            reached!("a slot moves in several chunks", if matches!(&step, Step::Load(chunk) if chunk.index > 0));
+            check.before(&step);
             let report = match side {
                 Side::Source => {
-                    report_of(transfer.source, source.run(&mut Request::Reshard(step), Mode::Log).await)?
+                    let outcome = source.run(&mut Request::Reshard(step.clone()), Mode::Log).await;
+                    report_of(transfer.source, outcome)?
                 }
-                Side::Target => send(&target, transfer.target, step).await?,
+                Side::Target => send(&target, transfer.target, step.clone()).await?,
             };
+            reached!("a mover finds slots that an earlier one left frozen", if step == Step::Inspect && report.outgoing.is_some());
+            check.after(side, &step, &report);
             let is_refused = !mover.on_report(report);
             // Between two attempts no slot is frozen, so stopping or waiting delays no client.
             if (is_refused || ends_attempt) && (!is_leader(source) || self.awaits_fence()) {
@@ -211,12 +232,12 @@ impl Driver {
             } else if ends_attempt {
                 refusals = 0;
                 if recorded.elapsed() >= RECORD_INTERVAL {
-                    self.record_moved(mover.moved()).await?;
+                    self.record_moved(mover.moved(), &check).await?;
                     recorded = Instant::now();
                 }
             }
         }
-        self.record_moved(mover.moved()).await
+        self.record_moved(mover.moved(), &check).await
     }
 
     async fn finish(&self, keyspace: &Keyspace, layout: &Layout) -> Result<(), Obstacle> {
@@ -235,7 +256,8 @@ impl Driver {
         self.record(None, &end).await
     }
 
-    async fn record_moved(&self, moved: Transfer) -> Result<(), Obstacle> {
+    async fn record_moved(&self, moved: Transfer, check: &TransferCheck) -> Result<(), Obstacle> {
+        check.before_recording(moved);
         self.record(None, &|layout| layout.map.record(moved)).await
     }
 

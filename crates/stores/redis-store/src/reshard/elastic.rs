@@ -9,7 +9,7 @@ use keyspaces::{
 };
 use redis_machine::SLOTS;
 use redis_machine::reshard::{Layout, SlotMap};
-use rpc::{Codec, Method};
+use rpc::{Codec, Declined, Method};
 use service_kit::Host;
 use supervisor::supervise;
 use types::Wire;
@@ -59,10 +59,11 @@ pub(crate) fn start(host: &Host, keyspaces: &Keyspaces) {
     host.spawn(supervise("splitting and merging shards", resizer, Resizer::run));
 }
 
-async fn slot_sizes(keyspaces: Keyspaces, group: GroupId) -> Option<Vec<u64>> {
-    let shard = keyspaces.group(group)?.machine::<Shard>()?.clone();
+async fn slot_sizes(keyspaces: Keyspaces, group: GroupId) -> Result<Vec<u64>, Declined> {
+    let shard = keyspaces.group(group).and_then(|it| it.machine::<Shard>().cloned());
+    let shard = shard.ok_or(Declined::new("it has no replica of the shard"))?;
     let keys = shard.inspect(|state| state.source_keys()).await;
-    serving::spawn_blocking(move || keys.slot_sizes()).await.ok()
+    Ok(serving::spawn_blocking(move || keys.slot_sizes()).await?)
 }
 
 impl Resizer {
@@ -214,9 +215,7 @@ impl Resizer {
         let parts =
             (2..=split.parts).rev().find(has_room).ok_or("the members run too many groups; add a member")?;
         let weights = match split.reason {
-            Reason::Bytes => {
-                self.bytes_by_slot(keyspace, split.shard).await.ok_or("its leader does not answer")?
-            }
+            Reason::Bytes => self.bytes_by_slot(keyspace, split.shard).await?,
             _ => self.requests_by_slot(keyspace, split.shard).await,
         };
         let wanted = divided(&layout.map, split.shard, parts, &weights)
@@ -225,12 +224,15 @@ impl Resizer {
         self.begin(keyspace, layout, wanted).await.map(|()| added)
     }
 
-    async fn bytes_by_slot(&self, keyspace: &Keyspace, shard: usize) -> Option<Vec<u64>> {
-        let location = self.keyspaces.locate_group(&keyspace.name, keyspace.groups[shard].id)?;
-        match location.local {
-            Some(_) => slot_sizes(self.keyspaces.clone(), location.group).await,
-            None => self.host.rpc().call(location.leader?, &SLOT_SIZES, &location.group, TIMEOUT).await.ok(),
-        }
+    async fn bytes_by_slot(&self, keyspace: &Keyspace, shard: usize) -> Result<Vec<u64>, String> {
+        let group = keyspace.groups[shard].id;
+        let location = self.keyspaces.locate_group(&keyspace.name, group).ok_or("it has been removed")?;
+        let sizes = match (location.local, location.leader) {
+            (Some(_), _) => self.host.rpc().call_local(&SLOT_SIZES, &group).await,
+            (None, Some(leader)) => self.host.rpc().call(leader, &SLOT_SIZES, &group, TIMEOUT).await,
+            (None, None) => return Err("it has no leader".to_owned()),
+        };
+        sizes.map_err(|error| format!("the sizes of its slots are unknown: {error}"))
     }
 
     async fn requests_by_slot(&self, keyspace: &Keyspace, shard: usize) -> Vec<u64> {

@@ -6,6 +6,7 @@
 mod begin;
 mod driver;
 mod elastic;
+mod invariants;
 mod policy;
 mod steps;
 

@@ -21,7 +21,7 @@ use futures_util::future::join_all;
 use keyspaces::{GroupId, Keyspaces};
 use node::Feature;
 use redis_machine::{Batch, Origin, Outcome, Publication, Request, StateGuard};
-use rpc::{CallError, Codec, Method};
+use rpc::{CallError, Codec, Declined, Method};
 use service_kit::Host;
 use tokio::sync::oneshot;
 use types::sync::lock;
@@ -90,11 +90,11 @@ pub(crate) fn start(host: &Host, keyspaces: &Keyspaces) {
     let (leading, following) = (keyspaces.clone(), keyspaces.clone());
     host.serve_peers(&FORWARD, move |Forward { group, batch }| {
         let (keyspaces, shard) = (leading.clone(), serving_replica(&leading, group));
-        async move { Some(shard?.publish_as_leader(&keyspaces, group, &batch).await) }
+        async move { Ok::<_, Declined>(shard?.publish_as_leader(&keyspaces, group, &batch).await) }
     });
     host.serve_peers(&DELIVER, move |round: Round| {
         let shard = serving_replica(&following, round.group);
-        async move { Some(shard?.deliver_round(&round).await) }
+        async move { Ok::<_, Declined>(shard?.deliver_round(&round).await) }
     });
     host.spawn(serving::supervise("Redis messages", Arc::new(keyspaces.clone()), connect_replicas));
 }
@@ -113,8 +113,9 @@ async fn connect_replicas(keyspaces: Arc<Keyspaces>) {
 }
 
 /// The replica that this member's front-end listens to.
-pub(crate) fn serving_replica(keyspaces: &Keyspaces, group: GroupId) -> Option<Shard> {
-    Replicas::find(keyspaces, &keyspaces.group(group)?.keyspace, group)?.local
+pub(crate) fn serving_replica(keyspaces: &Keyspaces, group: GroupId) -> Result<Shard, Declined> {
+    let replicas = keyspaces.group(group).and_then(|it| Replicas::find(keyspaces, &it.keyspace, group));
+    replicas.and_then(|it| it.local).ok_or(Declined::new("it has no replica of the shard that serves"))
 }
 
 impl Shard {
@@ -233,6 +234,7 @@ impl Shard {
 
     /// The machine disconnects a member's subscribers when it hears from a later front-end of that member.
     async fn drop_subscribers(&self, member: u64) -> Result<Outcome, RunError> {
+        sim_hooks::reached!("a member misses a round of messages, and loses its subscribers");
         tracing::debug!(member, "disconnecting the subscribers of a member that has missed a message");
         let latest = self.inspect(|state| state.latest_origin(member)).await;
         let incarnation = latest.map_or(0, |origin| origin.incarnation + 1).max(unix_ms().unsigned_abs());

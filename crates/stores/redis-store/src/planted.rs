@@ -1,0 +1,18 @@
+//! The bugs that the simulator can plant in this crate.
+
+sim_hooks::bugs! {
+    /// A read-only script runs beside the log without waiting for earlier writes
+    ScriptReadsOldState,
+    /// Connections whose writes were merged all get the replies of the first one
+    ReplyToWrongConnection,
+    /// A Redis shard stops to free each large value that is deleted
+    ShardFreesLargeValues,
+    /// A keyspace with an eviction policy refuses writes at its share of a member's memory
+    CacheRefusesAtItsShare,
+    /// A cache evicts for a lowered limit only when it is written to
+    IdleCacheKeepsItsSize,
+    /// A Redis follower that resumes does not get the writes that it has missed
+    FollowerSkipsBacklog,
+    /// A keyspace goes on taking writes after the switch to its fallback
+    SwitchSkipsFence,
+}
