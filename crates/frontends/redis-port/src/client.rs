@@ -9,6 +9,8 @@ use bytes::Bytes;
 use redis_machine::Commands;
 use types::sync::lock;
 
+use crate::sentinel::events::Event;
+
 /// A subscriber, tracking client or monitor that is this far behind is disconnected.
 pub(crate) const PUSH_BACKLOG_MAX: usize = 32 << 20;
 
@@ -31,6 +33,10 @@ pub(crate) enum Mail {
     ShardsChanged,
     /// `CLIENT UNBLOCK`.
     Unblock { with_error: bool },
+    /// Sentinel's events, for the client to pick from.
+    Sentinel(Arc<[Event]>),
+    /// Another server has replaced the keyspace.
+    Replaced,
     /// Users or roles have changed.
     CheckRights,
     /// A line for `MONITOR`.
@@ -129,14 +135,15 @@ impl Client {
         self.update(|mailbox| {
             // One message of any size may be under way.
             mailbox.is_closed |= mailbox.size > PUSH_BACKLOG_MAX;
-            if !mailbox.is_closed {
+            // What the log has decided is delivered before the connection closes.
+            if !mailbox.is_closed || matches!(mail, Mail::Served(_)) {
                 mailbox.size += mail.size();
                 mailbox.mail.push(mail);
             }
         });
     }
 
-    /// Has the connection closed as soon as its current batch is done.
+    /// Has the connection closed as soon as its current batch is done, and its wait is withdrawn.
     pub(crate) fn close(&self) {
         self.update(|mailbox| mailbox.is_closed = true);
     }
@@ -172,5 +179,19 @@ impl Client {
         let waker = mailbox.waker.take();
         drop(mailbox);
         waker.into_iter().for_each(Waker::wake);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_connection_that_is_being_closed_still_gets_the_reply_to_its_wait() {
+        let client = Client::new(1, ([127, 0, 0, 1], 1).into());
+        client.close();
+        client.send(Mail::Monitor("line".to_owned()));
+        client.send(Mail::Served(b"job".to_vec()));
+        assert!(matches!(&client.take_mail(|_| true)[..], [Mail::Served(reply)] if reply == b"job"));
     }
 }

@@ -6,11 +6,13 @@ use std::task::{Context, Poll, ready};
 use std::time::{Duration, Instant};
 
 use budget::memory::{Buffer, refuse_buffer};
+use futures_util::future::join;
 use redis_machine::Request;
 use redis_store::{Answer, Mode, Receipt};
-use serving::{HangupCheck, Stream};
-use tokio::io::{AsyncReadExt, AsyncWrite};
-use tokio::time::{sleep, timeout, timeout_at};
+use serving::{HangupCheck, Lifecycle, Stream};
+use sim_hooks::{planted, reached};
+use tokio::io::{AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::time::{timeout, timeout_at};
 
 use crate::access::Grant;
 use crate::batches::company_of;
@@ -20,7 +22,7 @@ use crate::delivery::{deliver_merged, finish_merged, flush, read_mail, wake_bloc
 use crate::oversized::{Oversized, too_large};
 use crate::parser::{Limits, Parser};
 use crate::session::{Blocked, Session};
-use crate::{dispatch, moves};
+use crate::{departure, dispatch, moves};
 
 /// Clients send a whole pipeline before they read, so replies may pile up this far. Beyond it no more commands are run.
 const REPLY_BACKLOG_MAX: usize = 256 << 20;
@@ -62,7 +64,7 @@ pub(crate) struct Connection {
 }
 
 impl Connection {
-    pub(crate) fn new(stream: Box<dyn Stream>, session: Session) -> Connection {
+    pub(crate) fn new(stream: Box<dyn Stream>, session: Session, lifecycle: &Lifecycle) -> Connection {
         Connection {
             stream,
             session,
@@ -70,7 +72,7 @@ impl Connection {
             oversized: None,
             input: Vec::new(),
             read_ahead: Vec::new(),
-            hangup: HangupCheck::default(),
+            hangup: HangupCheck::new(lifecycle),
             answered_at: None,
             held: Buffer::default(),
             sent: 0,
@@ -83,22 +85,28 @@ impl Connection {
     pub(crate) async fn serve(mut self) {
         let is_orderly = self.converse().await.is_ok();
         self.session.client.close();
-        if is_orderly && self.drain(0).await.is_ok() {
-            timeout(STALL_MAX, poll_fn(|cx| Pin::new(&mut self.stream).poll_shutdown(cx))).await.ok();
+        planted!(StopDropsServedJobs => self.session.is_in_doubt |= self.session.blocked.take().is_some());
+        let mut departures = departure::begin(&self.session);
+        if is_orderly && self.session.blocked.is_some() {
+            Box::pin(departure::withdraw_wait(&mut self.session)).await;
         }
-        let Connection { session, stream, .. } = self;
-        drop(stream);
-        let hub = &session.hub;
-        for shard in dispatch::shards_with_state(&session) {
-            let (link, mut request) = (session.shards.link(shard), Request::Disconnect(session.id()));
-            while hub.shards().shares(shard, &session.shards)
-                && link.run(&mut request, Mode::Log).await.is_err()
-                && !hub.is_closed()
-            {
-                sleep(Duration::from_millis(100)).await;
+        if self.session.blocked.is_none() && !self.session.is_in_doubt {
+            departures.clear();
+        }
+        let is_delivered = is_orderly && self.drain(0).await.is_ok();
+        let Connection { session, mut stream, has_ended, .. } = self;
+        let close = async move {
+            match is_delivered {
+                true if has_ended => _ = timeout(STALL_MAX, stream.shutdown()).await,
+                true => serving::lifecycle::close(stream).await,
+                false => {}
             }
-        }
-        hub.disconnect(&session.client);
+        };
+        let forget = async {
+            departure::forget(&session).await;
+            drop(departures);
+        };
+        Box::pin(join(close, forget)).await;
     }
 
     async fn converse(&mut self) -> Result<(), Gone> {
@@ -113,6 +121,10 @@ impl Connection {
                 // What it asked for was allowed by rights that it may have lost.
                 return Ok(());
             }
+            if self.session.blocked.is_some() {
+                // Mail may repeat the blocked command, or release the commands behind it.
+                self.check_after_pause().await?;
+            }
             read_mail(&mut self.session).await;
             moves::follow_layout(&mut self.session).await;
             self.run_commands().await?;
@@ -126,17 +138,33 @@ impl Connection {
                 Box::pin(self.shed_buffers()).await?;
             }
             if self.session.is_closing || self.has_ended || self.session.client.is_closed() {
+                self.session.is_closing = true;
                 read_mail(&mut self.session).await;
                 return Ok(());
+            }
+            if self.session.blocked.is_some() && self.session.hub.is_replaced() {
+                Box::pin(departure::end_wait_in_replaced(&mut self.session)).await;
+                continue;
             }
             match self.session.blocked.as_ref().and_then(Blocked::wake_time) {
                 None => poll_fn(|cx| self.poll_event(cx)).await?,
                 Some(wake_time) => match timeout_at(wake_time, poll_fn(|cx| self.poll_event(cx))).await {
                     Ok(result) => result?,
-                    Err(_) => Box::pin(wake_blocked(&mut self.session)).await,
+                    Err(_) => {
+                        self.check_after_pause().await?;
+                        Box::pin(wake_blocked(&mut self.session)).await;
+                    }
                 },
             }
         }
+    }
+
+    /// Ends the connection if its client has left during a pause of this process. The stream checks that for new input, but not for
+    /// the commands that were read before.
+    async fn check_after_pause(&mut self) -> Result<(), Gone> {
+        let has_left = self.hangup.left_during_pause(&mut self.stream, &mut self.read_ahead).await;
+        reached!("a Redis client with commands still to run has left during a pause", if has_left);
+        if has_left { Err(Gone) } else { Ok(()) }
     }
 
     /// Runs the complete commands in the input, up to one that blocks.
@@ -162,13 +190,16 @@ impl Connection {
                 self.flush().await?;
             }
             if !self.session.is_closing {
-                self.dispatch(start, len).await;
+                self.dispatch(start, len).await?;
             }
             start += len;
             if self.session.pipeline.is_sealed {
                 self.flush().await?;
                 if self.count_buffers() {
                     Box::pin(self.drain(0)).await?;
+                }
+                if start < self.input.len() {
+                    self.check_after_pause().await?;
                 }
             }
             if self.unsent() > REPLY_BACKLOG_MAX {
@@ -207,12 +238,13 @@ impl Connection {
         }
     }
 
-    /// Runs the pipeline, unless its client leaves while there is no leader.
+    /// Runs the pipeline, unless its client leaves while there is no leader, or during a pause.
     async fn flush(&mut self) -> Result<(), Gone> {
         let pipeline = &self.session.pipeline;
         self.session.hub.share.spend(pipeline.steps.len(), pipeline.commands.size());
         self.answered_at = None;
-        if self.session.pipeline.mode() != Mode::Log || sim_hooks::is_planted("abandoned-command-runs") {
+        planted!(AbandonedCommandRuns => flush(&mut self.session).await);
+        if self.session.pipeline.mode() != Mode::Log {
             flush(&mut self.session).await;
             return Ok(());
         }
@@ -273,7 +305,7 @@ impl Connection {
         Err(Gone)
     }
 
-    async fn dispatch(&mut self, start: usize, len: usize) {
+    async fn dispatch(&mut self, start: usize, len: usize) -> Result<(), Gone> {
         // Most commands are short, and need no allocation for their arguments.
         let (mut few, many): ([&[u8]; 8], Vec<_>);
         let arguments = self.parser.arguments(&self.input[start..]);
@@ -286,11 +318,22 @@ impl Connection {
             many = arguments.collect();
             &many
         };
-        if !args.is_empty()
-            && let Some(command) = dispatch::begin(&mut self.session, args, len)
-        {
-            Box::pin(dispatch::finish(&mut self.session, command, args)).await;
+        if args.is_empty() {
+            return Ok(());
         }
+        let Some(command) = dispatch::begin(&mut self.session, args, len) else { return Ok(()) };
+        // It may run the pipeline before it, wait for the end of `CLIENT PAUSE`, or write to all shards.
+        let shards = self.session.shards.clone();
+        let client = self.session.client.clone();
+        let shard = self.session.pipeline.shard.unwrap_or(0);
+        let is_delayed = || shards.link(shard).leader().is_none() || client.profile().is_paused;
+        tokio::select! {
+            biased;
+            () = Box::pin(dispatch::finish(&mut self.session, command, args)) => return Ok(()),
+            () = self.hangup.abandoned(&mut self.stream, &mut self.read_ahead, is_delayed) => {}
+        }
+        self.session.is_in_doubt = true;
+        Err(Gone)
     }
 
     /// Returns whether they exceed this connection's share of the member's memory.

@@ -4,12 +4,13 @@ use std::time::{Duration, Instant};
 
 use redis_machine::{Commands, Error, Outcome, Output, Request, ScriptReads, slot_of};
 use redis_store::{Answer, Mode, Replies};
+use sim_hooks::{knob, reached};
 
 use crate::batches::{Failure, execute, propose};
 use crate::client::Mail;
 use crate::pipeline::Step;
 use crate::session::{Blocked, Session, WaitPlace, Watches};
-use crate::{commands, invalidations, moves};
+use crate::{commands, invalidations, moves, sentinel};
 
 /// Longer timeouts are the same as none.
 const TIMEOUT_MS_MAX: u64 = 100 * 365 * 24 * 3_600_000;
@@ -17,8 +18,10 @@ const TIMEOUT_MS_MAX: u64 = 100 * 365 * 24 * 3_600_000;
 /// Once the front-end's commands in one transaction have answered this much, the rest of them are not run.
 const DEFERRED_REPLY_BYTES_MAX: usize = 64 << 20;
 
-/// Longer replies become the output buffer instead of being copied into it.
-const COPIED_BYTES_MAX: usize = 256 << 10;
+knob! {
+    /// Longer replies become the output buffer instead of being copied into it.
+    const COPIED_BYTES_MAX: usize = 256 << 10, simulated: 0..=64;
+}
 
 /// Runs all of `commands`, on `shard` or wherever their slots have moved. Returns the shard of the last one too.
 async fn run(
@@ -180,7 +183,7 @@ fn deliver(session: &mut Session, shard: usize, outcome: Outcome, elapsed: Durat
         invalidations::place_among_replies(session, &outcome.script_reads);
     }
     let pipeline = &session.pipeline;
-    let is_moved = outcome.replies.len() > COPIED_BYTES_MAX
+    let is_moved = outcome.replies.len() > COPIED_BYTES_MAX.get()
         && session.out.bytes.is_empty()
         && pipeline.interjections.is_empty()
         && pipeline.steps.iter().all(|step| !step.is_muted);
@@ -266,6 +269,8 @@ pub(crate) async fn read_mail(session: &mut Session) {
                 let waits_there = session.blocked.as_ref().and_then(Blocked::shard) == Some(shard);
                 session.is_closing |= waits_there || session.is_subscriber();
             }
+            Mail::Sentinel(events) => Box::pin(sentinel::events::deliver(session, &events)).await,
+            Mail::Replaced => session.is_closing |= session.client.profile().is_subscriber(),
             Mail::Unblock { with_error } => unblocking = Some(with_error),
             push => write_push(session, push),
         }
@@ -295,7 +300,7 @@ fn write_push(session: &mut Session, mail: Mail) {
     }
 }
 
-fn finish_wait(session: &mut Session, reply: &[u8]) {
+pub(crate) fn finish_wait(session: &mut Session, reply: &[u8]) {
     let Some(blocked) = session.blocked.take() else { return };
     session.hub.statistics.count_if_failed(blocked.spec, reply);
     if !blocked.is_muted {
@@ -313,11 +318,14 @@ fn finish_wait(session: &mut Session, reply: &[u8]) {
 
 /// Sends the blocked command again, or `replacement`, and keeps its deadline.
 async fn requeue(session: &mut Session, replacement: Option<Commands>) {
-    let is_closing = session.is_closing;
+    let is_closing = session.is_closing || session.client.is_closed();
     let Some(mut blocked) = session.blocked.take_if(|_| !is_closing) else { return };
     blocked.command = replacement.unwrap_or(blocked.command);
     match moves::run_blocked(session, &mut blocked.command).await {
-        Ok(None) => session.blocked = Some(Blocked { place: blocked.place.deferred(), ..blocked }),
+        Ok(None) => {
+            reached!("a blocked command waits in its connection for a slot that moves");
+            session.blocked = Some(Blocked { place: blocked.place.deferred(), ..blocked });
+        }
         Ok(Some((shard, outcome))) => {
             session.blocked = Some(Blocked { place: WaitPlace::Shard(shard), ..blocked });
             if outcome.blocked_ms.is_none() {
@@ -352,7 +360,10 @@ async fn stop_waiting(session: &mut Session, with_error: bool) {
     session.is_closing |= mail.extract_if(.., |mail| is_gap(mail)).count() > 0;
     let mut out = Output::new(session.out.is_resp3);
     match mail.pop() {
-        Some(Mail::Served(reply)) => out.bytes = reply,
+        Some(Mail::Served(reply)) => {
+            reached!("a blocked client is served just as its time is up");
+            out.bytes = reply;
+        }
         // The reply may have been lost in a gap, so this must not claim that nothing was popped.
         _ if session.is_closing || session.client.is_closed() => return,
         _ if with_error => out.error(&Error::fixed("UNBLOCKED client unblocked via CLIENT UNBLOCK")),

@@ -12,7 +12,7 @@ use crate::pipeline::{Step, Transaction, is_subscription};
 use crate::session::{Blocked, ReadTracking, ReplyMode, Session, Watches};
 use crate::sharded::{self, CROSS_SLOT};
 use crate::statistics::redacted;
-use crate::{commands, invalidations};
+use crate::{commands, invalidations, replacement, sentinel, subscriber_counts};
 
 /// A command that has passed all checks.
 #[derive(Clone, Copy)]
@@ -100,6 +100,11 @@ fn admit(session: &Session, spec: &'static Spec, args: &[&[u8]]) -> Result<Admit
     if !spec.accepts(args.len()) {
         return Err(Error::arity(spec.name));
     }
+    if session.sentinel.is_some() {
+        sentinel::port::admit(spec)?;
+    } else if session.hub.is_replaced() {
+        replacement::admit(spec, args)?;
+    }
     session.login.authorise(session.hub.host.users().access_log(), spec, args)?;
     if is_in_subscriber_mode(session)
         && !is_subscription(spec)
@@ -137,12 +142,16 @@ fn is_apart_from_watches(session: &Session, slot: Option<usize>) -> bool {
 
 /// Whether a command cannot simply join the pipeline.
 fn needs_attention(session: &Session, Admitted { spec, slot }: Admitted) -> bool {
+    if session.sentinel.is_some() {
+        return true;
+    }
     if is_subscription(spec) && !session.hub.is_paused.load(Ordering::Relaxed) {
         return false;
     }
     spec.route() == Route::FrontEnd
         || spec.group == "transactions"
         || spec.name == "select"
+        || subscriber_counts::is_count(spec)
         || is_in_subscriber_mode(session)
         || session.hub.is_paused.load(Ordering::Relaxed)
         || (session.shards.is_cluster()
@@ -189,8 +198,11 @@ fn queue(session: &mut Session, Admitted { spec, slot }: Admitted, args: &[&[u8]
     transaction.specs.push(spec);
     if spec.route() == Route::FrontEnd {
         // The machine only leaves a gap for its reply, so no password needs to enter the log.
-        if spec.name.starts_with("acl|") || spec.name == "client|no-touch" {
-            // The machine of an older version lacks most of these, and would leave no gap.
+        if ["acl|", "module|", "sentinel|ckquorum", "sentinel|myid", "client|no-touch"]
+            .iter()
+            .any(|it| spec.name.starts_with(it))
+        {
+            // The machine lacks some of these, at least in older versions, and would leave no gap.
             transaction.commands.push(&[&b"acl"[..], &b"whoami"[..]][..]);
         } else {
             transaction.commands.push(&redacted(args));
@@ -230,9 +242,10 @@ pub(crate) async fn finish(session: &mut Session, command: Admitted, args: &[&[u
             out.bulks([&b"pong"[..], args.get(1).copied().unwrap_or_default()].into_iter());
             Ok(())
         }),
-        _ if spec.route() == Route::FrontEnd || spec.name == "select" => {
+        _ if spec.route() == Route::FrontEnd || spec.name == "select" || session.sentinel.is_some() => {
             run_in_front_end(session, spec, args).await
         }
+        _ if subscriber_counts::is_count(spec) && subscriber_counts::answer(session, spec, args).await => {}
         _ if session.shards.is_cluster() && sharded::spans_shards(spec) && !is_subscription(spec) => {
             sharded::run(session, spec, args).await;
         }

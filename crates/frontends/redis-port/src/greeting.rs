@@ -40,15 +40,15 @@ impl<'a> Hello<'a> {
 }
 
 /// Writes the reply to `HELLO`, in the protocol that `out` has been switched to.
-pub(crate) fn describe_server(out: &mut Output, redis_version: &str, client_id: u64, is_cluster: bool) {
+pub(crate) fn describe_server(out: &mut Output, redis_version: &str, client_id: u64, mode: &str, role: &str) {
     let version = 2 + usize::from(out.is_resp3);
     out.map(7);
     out.field("server").text("redis");
     out.field("version").text(redis_version);
     out.field("proto").count(version);
     out.field("id").count(client_id as usize);
-    out.field("mode").text(if is_cluster { "cluster" } else { "standalone" });
-    out.field("role").text("master");
+    out.field("mode").text(mode);
+    out.field("role").text(role);
     out.field("modules").array(0);
 }
 

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use redis_store::Listener;
 use serving::health::{Condition, ErrorKind, Report, Requests, Wait};
+use sim_hooks::planted;
 use tokio::time::sleep;
 use types::sync::lock;
 
@@ -22,9 +23,7 @@ pub(crate) async fn release_waiting_clients(hub: Arc<Hub>) {
     let mut were_out = Vec::new();
     loop {
         sleep(hub.keyspaces.scaled(INTERVAL)).await;
-        if sim_hooks::is_planted("cut-off-member-keeps-subscribers") {
-            continue;
-        }
+        planted!(CutOffMemberKeepsSubscribers => continue);
         let shards = hub.shards();
         let is_out =
             |shard: &usize| shards.link(*shard).local().is_some_and(|it| it.node().outage().is_some());

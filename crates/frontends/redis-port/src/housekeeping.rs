@@ -5,19 +5,18 @@ use std::task::{Context, Poll, Waker};
 use std::time::{Duration, Instant};
 
 use keyspaces::LISTED_GROUPS_MAX;
-use redis_machine::{Batch, ORIGIN_TIMEOUT_MS, Request};
+use redis_machine::{ORIGIN_TIMEOUT_MS, Request};
 use redis_store::{Mode, layout_of};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 use types::sync::lock;
 
 use crate::client::Mail;
-use crate::endpoints::Endpoint;
 use crate::followers::fallback;
-use crate::health;
 use crate::hub::Hub;
 use crate::shards::ShardLink;
 use crate::tracking::Tracker;
+use crate::{health, sentinel};
 
 const INTERVAL: Duration = Duration::from_millis(100);
 const REMOTE_SETTINGS_INTERVAL: Duration = Duration::from_secs(1);
@@ -35,7 +34,7 @@ pub(crate) fn start(hub: &Arc<Hub>) -> JoinSet<()> {
         serving::supervise("Redis housekeeping", hub.clone(), every_second),
         serving::supervise("Redis statistics", hub.clone(), measure),
         serving::supervise("Redis leadership", hub.clone(), note_leadership),
-        serving::supervise("Redis failover notices", hub.clone(), announce_failovers),
+        serving::supervise("Redis failover notices", hub.clone(), sentinel::events::watch),
         serving::supervise("releasing Redis clients", hub.clone(), health::release_waiting_clients),
         serving::supervise("Redis space checks", hub.clone(), health::watch_room),
         serving::supervise("Redis waits", hub.clone(), health::watch_waits),
@@ -101,8 +100,10 @@ async fn keep_alive(hub: Arc<Hub>, shard: Arc<ShardLink>) {
         }
     }
     loop {
-        while shard.link.run(&mut request, Mode::Log).await.is_err() {
+        shard.departures.wait_for_current().await;
+        if shard.link.run(&mut request, Mode::Log).await.is_err() {
             sleep(hub.keyspaces.scaled(INTERVAL)).await;
+            continue;
         }
         tokio::select! {
             () = shard.offered.notified() => {}
@@ -171,6 +172,7 @@ async fn follow_settings(hub: Arc<Hub>) {
     loop {
         let is_local = hub.shards().link(0).local().is_some();
         sleep(if is_local { INTERVAL } else { REMOTE_SETTINGS_INTERVAL }).await;
+        hub.refresh_replacement().await;
         hub.refresh_settings().await;
     }
 }
@@ -222,33 +224,6 @@ fn close_idle_clients(hub: &Hub, idle_max: Duration) {
             || profile.is_subscriber();
         if !is_waiting && profile.last_active.elapsed() > idle_max {
             client.close();
-        }
-    }
-}
-
-/// Publishes Sentinel's `+switch-master` when this member takes over from another, whenever the keyspace has one shard.
-async fn announce_failovers(hub: Arc<Hub>) {
-    let mut previous: Option<Endpoint> = None;
-    loop {
-        sleep(INTERVAL).await;
-        let shards = hub.shards();
-        if shards.count() > 1 {
-            previous = None;
-            continue;
-        }
-        let leader = shards.link(0).leader();
-        if leader.is_none() || leader == previous.as_ref().map(|endpoint| endpoint.member) {
-            continue;
-        }
-        let Some(new) = hub.endpoints().into_iter().find(|endpoint| Some(endpoint.member) == leader) else {
-            continue;
-        };
-        if let Some(old) = previous.replace(new.clone()).filter(|_| new.member == hub.member()) {
-            let message = format!("{} {} {} {} {}", hub.name, old.host, old.port, new.host, new.port);
-            let mut batch =
-                Batch { client: hub.own_id(), shard: shards.layout.position(0), ..Batch::default() };
-            batch.commands.push(&[b"publish", b"+switch-master", message.as_bytes()]);
-            shards.link(0).run(&mut Request::Batch(batch), Mode::Log).await.ok(); // clients also ask when they reconnect
         }
     }
 }

@@ -19,6 +19,8 @@ use types::sync::lock;
 
 use crate::client::{Client, Mail};
 use crate::followers::Followers;
+use crate::replacement::ReplacementState;
+use crate::sentinel::events::View;
 use crate::shards::{ShardLink, Shards};
 use crate::statistics::{SlowEntry, Statistics, abbreviated, redacted};
 use crate::tracking::{Invalidation, Tracker};
@@ -44,6 +46,9 @@ pub(crate) struct Hub {
     pub(crate) rounds: Arc<Rounds>,
     pub(crate) share: FairShare,
     pub(crate) followers: Followers,
+    pub(crate) replacement: ReplacementState,
+    /// What Sentinel's subscribers were last told.
+    pub(crate) sentinel_view: Mutex<Option<View>>,
     /// The figures of this member's replicas as of the last second, for readers that cannot wait for a script to end.
     pub(crate) recent_statistics: Mutex<Vec<redis_machine::Statistics>>,
     pub(crate) tracker: Mutex<Tracker>,
@@ -84,6 +89,8 @@ impl Hub {
             rounds: Rounds::new(),
             share: FairShare::default(),
             followers: Followers::default(),
+            replacement: ReplacementState::default(),
+            sentinel_view: Mutex::default(),
             recent_statistics: Mutex::default(),
             tracker: Mutex::default(),
             pause: watch::Sender::default(),

@@ -9,6 +9,8 @@
 //! **Invariant:** a connection has at most one batch in flight, and is closed if that batch's outcome is unknown. So its commands take
 //! effect in the order in which they were sent.
 //!
+//! **Invariant:** a connection that the server ends gets every reply that the log has decided for it (`departure`).
+//!
 //! Not here: what commands do to the data (`redis-machine`).
 
 mod access;
@@ -17,6 +19,7 @@ mod client;
 mod commands;
 mod connection;
 mod delivery;
+mod departure;
 mod dispatch;
 mod endpoints;
 pub mod eventual;
@@ -31,11 +34,15 @@ mod moves;
 mod oversized;
 mod parser;
 mod pipeline;
+mod planted;
+mod replacement;
+mod sentinel;
 mod server;
 mod session;
 mod sharded;
 mod shards;
 mod statistics;
+mod subscriber_counts;
 mod tracking;
 
 pub use parser::{Limits, Parser};

@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 use redis_machine::args::is;
 use redis_machine::{Commands, Error, Outcome, Output, Refusal, slot_of, table};
 use redis_store::Mode;
+use sim_hooks::{knob, reached};
 
 use crate::batches::{Failure, execute};
 use crate::session::{Session, Watches};
@@ -21,8 +22,10 @@ pub(crate) const WAIT_MAX: Duration = Duration::from_secs(3);
 const PAUSE_MIN: Duration = Duration::from_millis(2);
 pub(crate) const PAUSE_MAX: Duration = Duration::from_millis(50);
 
-/// The most steps that are sent together once one was refused. Those behind a refusal are sent again.
-const STEPS_MAX: usize = 128;
+knob! {
+    /// The most steps that are sent together once one was refused. Those behind a refusal are sent again.
+    const STEPS_MAX: usize = 128, simulated: 1..=4;
+}
 
 const SLOT_MOVING: Error = Error::fixed("TRYAGAIN the key's slot is moving to another shard");
 const NOW_A_CLUSTER: Error =
@@ -96,7 +99,7 @@ pub(crate) async fn finish_refused(
         follow_layout(session).await;
         shard = search.shard_of(session, &pending[0], first_shard);
         let mut batch = Commands::default();
-        let together = pending.iter().take(if search.refusals > 1 { 1 } else { STEPS_MAX });
+        let together = pending.iter().take(if search.refusals > 1 { 1 } else { STEPS_MAX.get() });
         for step in together.take_while(|step| search.shard_of(session, step, first_shard) == shard) {
             batch.extend(&step.commands);
         }
@@ -159,6 +162,7 @@ impl Search {
             return true;
         }
         if self.started.elapsed() > WAIT_MAX {
+            reached!("a command gives up waiting for its slot");
             self.refusals = 0;
             return false;
         }

@@ -6,9 +6,13 @@ use bytes::Bytes;
 use redis_machine::{Commands, Route, ScriptReads, Spec, flag};
 use redis_store::Mode;
 
-/// A batch is sent off when it reaches this size or number of steps, even if more commands have arrived.
+/// A batch is sent off when it reaches this size, even if more commands have arrived.
 const BATCH_BYTES_MAX: usize = 1 << 20;
-const BATCH_STEPS_MAX: usize = 4_096;
+
+sim_hooks::knob! {
+    /// Likewise at this number of steps.
+    const BATCH_STEPS_MAX: usize = 4_096, simulated: 2..=16;
+}
 
 /// A command, or a whole transaction, that gets one reply from the machine.
 #[derive(Clone, Copy, Debug)]
@@ -78,7 +82,8 @@ impl Pipeline {
     /// Adds a step whose command is that of the last one.
     #[inline]
     pub(crate) fn repeat_step(&mut self, step: Step) {
-        self.is_sealed |= self.commands.size() >= BATCH_BYTES_MAX || self.steps.len() >= BATCH_STEPS_MAX;
+        self.is_sealed |=
+            self.commands.size() >= BATCH_BYTES_MAX || self.steps.len() >= BATCH_STEPS_MAX.get();
         self.steps.push(step);
     }
 

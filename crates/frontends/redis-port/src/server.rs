@@ -1,11 +1,13 @@
 //! Serves a keyspace's port, whether or not the keyspace exists yet.
 
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use keyspaces::Keyspaces;
 use redis_machine::{Error, Output};
 use redis_store::{FALLBACK_LINK, FallbackQuery, layout_of};
+use rpc::Declined;
 use service_kit::Host;
 use serving::health::{ErrorKind, Report};
 use serving::prometheus::{Collector, Text, quoted};
@@ -19,6 +21,7 @@ use crate::access::follow_auth_option;
 use crate::connection::Connection;
 use crate::housekeeping;
 use crate::hub::Hub;
+use crate::sentinel::port::SENTINEL_SUFFIX;
 use crate::session::Session;
 
 /// How long a new connection waits for the keyspace to be created or loaded.
@@ -34,6 +37,7 @@ pub(crate) const TOO_MANY_CLIENTS: &str = "-ERR max number of clients reached\r\
 #[derive(Clone)]
 struct Server {
     name: Arc<str>,
+    is_sentinel: bool,
     hub: watch::Receiver<Option<Arc<Hub>>>,
     shutdown: Shutdown,
 }
@@ -44,30 +48,47 @@ pub struct Ports {
     keyspaces: Keyspaces,
     acceptor: Acceptor,
     hubs: Mutex<Vec<Weak<Hub>>>,
+    /// By keyspace, the hub that its port and Sentinel's port use.
+    current: Mutex<BTreeMap<String, watch::Sender<Option<Arc<Hub>>>>>,
 }
 
 impl Ports {
     /// No port is served yet.
     pub fn new(host: Host, keyspaces: Keyspaces, acceptor: Acceptor) -> Arc<Ports> {
-        let ports = Arc::new(Ports { host, keyspaces, acceptor, hubs: Mutex::default() });
+        let ports =
+            Arc::new(Ports { host, keyspaces, acceptor, hubs: Mutex::default(), current: Mutex::default() });
         let weak = Arc::downgrade(&ports);
         ports.host.serve_peers(&FALLBACK_LINK, move |FallbackQuery { keyspace, is_urgent }| {
             let hub = weak
                 .upgrade()
                 .and_then(|ports| ports.open_hubs().into_iter().find(|hub| hub.name == keyspace));
-            async move { hub?.measure_fallback(is_urgent).await }
+            async move {
+                hub.ok_or(Declined::new("it serves no port for the keyspace"))?
+                    .measure_fallback(is_urgent)
+                    .await
+            }
         });
         ports
     }
 
-    /// Serves the keyspace `name` on `listeners` until `tasks` are stopped.
+    /// Serves the port `name` on `listeners` until `tasks` are stopped. That is a keyspace's name, or that of its Sentinel's port.
     pub fn serve(self: &Arc<Self>, name: &str, listeners: Vec<Listener>, tasks: &mut Tasks) {
-        let (current, hub) = watch::channel(None);
+        let monitored = name.strip_suffix(SENTINEL_SUFFIX);
+        let name = monitored.unwrap_or(name);
+        let current = lock(&self.current).entry(name.to_owned()).or_default().clone();
         let acceptor =
             Acceptor { traffic: Arc::default(), shutdown: tasks.shutdown(), ..self.acceptor.clone() };
-        let server = Server { name: name.into(), hub, shutdown: tasks.shutdown() };
+        let server = Server {
+            name: name.into(),
+            is_sentinel: monitored.is_some(),
+            hub: current.subscribe(),
+            shutdown: tasks.shutdown(),
+        };
         for listener in listeners {
             tasks.spawn(acceptor.clone().run(listener, server.clone()));
+        }
+        if server.is_sentinel {
+            return; // its clients belong to the hub of the keyspace's port, and end with it
         }
         let ports = self.clone();
         tasks.spawn(async move {
@@ -126,6 +147,7 @@ impl Ports {
             tokio::time::timeout_at(deadline, shard.link.attached()).await.ok();
         }
         hub.refresh_settings().await;
+        hub.refresh_replacement().await;
         lock(&self.hubs).retain(|other| other.strong_count() > 0);
         lock(&self.hubs).push(Arc::downgrade(hub));
         current.send_replace(Some(hub.clone()));
@@ -228,10 +250,16 @@ impl Collector for Ports {
 impl Server {
     async fn serve_client(mut self, mut stream: Box<dyn Stream>, peer: Peer) {
         let started = tokio::time::timeout(START_WAIT, self.hub.wait_for(Option::is_some));
-        let hub = started.await.ok().and_then(|hub| hub.ok()?.clone());
+        let hub = tokio::select! {
+            biased;
+            hub = started => hub.ok().and_then(|hub| hub.ok()?.clone()),
+            () = self.shutdown.requested() => return,
+        };
         let refusal = match hub.map(|hub| (hub.connect(peer.address), hub)) {
             Some((Some(client), hub)) => {
-                return Connection::new(stream, Session::new(hub, client, peer)).serve().await;
+                let mut session = Session::new(hub, client, peer);
+                session.sentinel = self.is_sentinel.then(Box::default);
+                return Connection::new(stream, session, self.shutdown.lifecycle()).serve().await;
             }
             Some((None, _)) => {
                 serving::refusals::note(redis_store::MODEL, "the limit maxclients", ErrorKind::Connection);
@@ -245,7 +273,7 @@ impl Server {
         let mut out = Output::new(false);
         out.error(&refusal);
         if stream.write_all(&out.bytes).await.is_ok() {
-            stream.shutdown().await.ok();
+            serving::lifecycle::close(stream).await;
         }
     }
 }

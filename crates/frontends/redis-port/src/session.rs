@@ -13,6 +13,7 @@ use crate::client::Client;
 use crate::followers::{self, Capabilities};
 use crate::hub::Hub;
 use crate::pipeline::{Pipeline, Transaction};
+use crate::sentinel::Subscriptions;
 use crate::shards::Shards;
 
 /// Between two attempts to send a blocked command whose slot is moving. Each is a write to the log.
@@ -123,6 +124,8 @@ pub(crate) struct Session {
     pub(crate) blocked: Option<Blocked>,
     pub(crate) watches: Option<Watches>,
     pub(crate) subscriptions: [usize; 3],
+    /// Only on Sentinel's port, whose subscriptions no shard knows of.
+    pub(crate) sentinel: Option<Box<Subscriptions>>,
     pub(crate) tracking: ReadTracking,
     pub(crate) reply_mode: ReplyMode,
     /// Whether the current command's reply is withheld.
@@ -168,6 +171,7 @@ impl Session {
             blocked: None,
             watches: None,
             subscriptions: [0; 3],
+            sentinel: None,
             tracking: ReadTracking::default(),
             reply_mode: ReplyMode::On,
             is_muted: false,
@@ -186,6 +190,15 @@ impl Session {
         ClientId { origin: self.hub.origin, number: self.client.id }
     }
 
+    /// The kind of server that the client is told it talks to.
+    pub(crate) fn mode(&self) -> &'static str {
+        match self.sentinel {
+            Some(_) => "sentinel",
+            None if self.shards.is_cluster() => "cluster",
+            None => "standalone",
+        }
+    }
+
     pub(crate) fn is_subscriber(&self) -> bool {
         self.subscriptions != [0; 3]
     }
@@ -194,6 +207,7 @@ impl Session {
     pub(crate) fn has_standing_request(&self) -> bool {
         self.tracking.is_on
             || self.is_subscriber()
+            || self.sentinel.as_ref().is_some_and(|own| own.counts() != [0; 3])
             || self.blocked.is_some()
             || self.client.profile().is_monitor
     }
@@ -242,7 +256,7 @@ impl Session {
         (profile.last_command, profile.input_bytes) = self.last_command;
         profile.db = self.db;
         profile.is_resp3 = self.out.is_resp3;
-        profile.subscriptions = self.subscriptions;
+        profile.subscriptions = self.sentinel.as_ref().map_or(self.subscriptions, |own| own.counts());
         profile.queued = self.transaction.as_ref().map(|transaction| transaction.specs.len());
         profile.is_blocked = self.blocked.is_some();
     }

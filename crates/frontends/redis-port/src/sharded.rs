@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 use futures_util::future::join_all;
 use redis_machine::{Commands, Error, Outcome, Output, Result, Route, Spec, flag, parse_i64, slot_of};
 use redis_store::Mode;
+use sim_hooks::{knob, planted};
 use types::sync::lock;
 
 use crate::batches::{Failure, execute};
@@ -19,8 +20,12 @@ pub(crate) const CROSS_SLOT: Error = Error::fixed("CROSSSLOT Keys in request don
 /// A `SCAN` cursor holds the shard above the 32 bits that a shard uses.
 const CURSOR_SHARD_SHIFT: u32 = 32;
 
-/// A command for more shards than the first of these runs on the second at a time.
-const SEQUENTIAL_SHARDS_MAX: usize = 16;
+knob! {
+    /// A command for up to this many shards runs on one after the other.
+    const SEQUENTIAL_SHARDS_MAX: usize = 16, simulated: 1..=2;
+}
+
+/// A command for more shards runs on this many at a time.
 const SHARDS_AT_ONCE: usize = 32;
 
 /// How old the list of primaries may be that a client has when it connects.
@@ -133,7 +138,7 @@ pub(crate) async fn run_subscriptions(session: &mut Session) {
 /// The shards in the order in which a command reaches them. The first has a round of its own, so a command that it refuses runs nowhere.
 fn rounds(shards: &[usize]) -> Vec<&[usize]> {
     let (first, others) = shards.split_at(shards.len().min(1));
-    let at_once = if shards.len() > SEQUENTIAL_SHARDS_MAX { SHARDS_AT_ONCE } else { 1 };
+    let at_once = if shards.len() > SEQUENTIAL_SHARDS_MAX.get() { SHARDS_AT_ONCE } else { 1 };
     first.chunks(1).chain(others.chunks(at_once)).collect()
 }
 
@@ -179,10 +184,11 @@ async fn attempt(
 /// would miss the shard. A former primary of Redis still has its keys, too. Likewise, a client that connected before a split may not
 /// know the shard that this member's slots went to.
 fn was_primary(session: &Session, shard: usize) -> bool {
+    planted!(ScanMissesMovedShard => return false);
     let (link, connected) = (&session.shards.links[shard], session.client.connected);
     let has_led = lock(&link.last_led).is_some_and(|led| led + CLIENT_MAP_AGE_MAX > connected);
     let has_given = lock(&link.last_given).is_some_and(|given| given > connected);
-    (has_led || has_given) && !sim_hooks::is_planted("scan-misses-moved-shard")
+    has_led || has_given
 }
 
 async fn run_on(

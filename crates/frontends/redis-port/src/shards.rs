@@ -11,8 +11,12 @@ use tokio::sync::Notify;
 use types::NodeId;
 use types::sync::lock;
 
-/// The most keys that are reported as used between two reports. Eviction is approximate, so the rest can be left out.
-const USED_KEYS_MAX: usize = 4_096;
+use crate::departure::Departures;
+
+sim_hooks::knob! {
+    /// The most keys that are reported as used between two reports. Eviction is approximate, so the rest can be left out.
+    const USED_KEYS_MAX: usize = 4_096, simulated: 8..=64;
+}
 
 /// About how much one report may grow by naming keys more than once.
 const REPEATS_BYTES_MAX: usize = 256 << 10;
@@ -22,6 +26,7 @@ pub(crate) struct ShardLink {
     pub(crate) link: Link,
     /// A local client was offered an element.
     pub(crate) offered: Notify,
+    pub(crate) departures: Departures,
     /// With how often each was read.
     used_keys: Mutex<BTreeMap<DbKey, usize>>,
     /// The first of them was added.
@@ -46,6 +51,7 @@ impl ShardLink {
         Arc::new(ShardLink {
             link,
             offered: Notify::new(),
+            departures: Departures::default(),
             used_keys: Mutex::default(),
             has_used_keys: Notify::new(),
             last_led: Mutex::default(),
@@ -60,7 +66,7 @@ impl ShardLink {
                 self.has_used_keys.notify_one();
             }
             for key in keys.into_iter().filter(|used| used.key.len() <= 1024) {
-                if used.len() < USED_KEYS_MAX || used.contains_key(&key) {
+                if used.len() < USED_KEYS_MAX.get() || used.contains_key(&key) {
                     *used.entry(key).or_default() += 1;
                 }
             }

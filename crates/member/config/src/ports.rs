@@ -28,10 +28,13 @@ pub const ADVERTISE: &str = "advertise";
 /// The services that cannot listen on a Unix socket.
 const TCP_ONLY: [&str; 3] = ["dns", "gateway", "gossip"];
 
+/// `KEYSPACE.sentinel` is the port on which a member calls itself a Sentinel of a Redis keyspace. No keyspace's name has a dot.
+const SENTINEL_SUFFIX: &str = ".sentinel";
+
 /// One `NAME=ADDRESS`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NamedAddress {
-    /// A keyspace or a built-in service.
+    /// A keyspace, a built-in service, or `KEYSPACE.sentinel`.
     pub name: String,
     /// A TCP address, or a Unix socket.
     pub url: Url,
@@ -72,6 +75,15 @@ impl Ports {
     /// An element is malformed, or a name is advertised and not listened on.
     pub fn from_settings(settings: &Settings, client_urls: &[Url]) -> Result<Ports, Failure> {
         let (listen, mut advertise) = (parse_list(settings, LISTEN)?, parse_list(settings, ADVERTISE)?);
+        for monitored in listen.iter().filter_map(|port| port.name.strip_suffix(SENTINEL_SUFFIX)) {
+            if listen.iter().all(|port| port.name != monitored) {
+                let what = format!(
+                    "{} has a Sentinel of {monitored:?}, but no port for that keyspace",
+                    settings.cite(LISTEN)
+                );
+                return Err(Failure::new(what).next(format_args!("add --{LISTEN} {monitored}=HOST:PORT")));
+            }
+        }
         for NamedAddress { name, url, options } in &mut advertise {
             if *options != PortOptions::default() {
                 let what = format!("{} takes no options", settings.cite(ADVERTISE));
@@ -190,6 +202,11 @@ impl Ports {
 }
 
 impl BoundPort {
+    /// The model whose protocol the port speaks while no keyspace has its name.
+    pub fn default_model(&self) -> &'static str {
+        if self.name.ends_with(SENTINEL_SUFFIX) { "redis" } else { keyspaces::ETCD }
+    }
+
     /// A listener on each socket. The sockets stay open after these are dropped. Must be called inside a tokio runtime.
     ///
     /// # Errors
@@ -238,7 +255,8 @@ fn parse_list(settings: &Settings, flag: &'static str) -> Result<Vec<NamedAddres
 
 fn parse(element: &str) -> Result<NamedAddress, String> {
     let (name, address) = element.split_once('=').ok_or("expected NAME=HOST:PORT")?;
-    keyspaces::check_name(name).map_err(|rule| format!("invalid name: {rule}"))?;
+    keyspaces::check_name(name.strip_suffix(SENTINEL_SUFFIX).unwrap_or(name))
+        .map_err(|rule| format!("invalid name: {rule}"))?;
     let (address, options) =
         address.split_once('?').map_or((address, None), |(left, right)| (left, Some(right)));
     let (is_secure, authority) = match address.split_once("://") {
@@ -293,6 +311,12 @@ mod tests {
     }
 
     #[test]
+    fn a_sentinel_is_advertised_under_a_name_of_its_own() {
+        let found = advertised("a=h:1,a.sentinel=0.0.0.0:2", "").unwrap();
+        assert_eq!(found, ["a h:1 false", "a.sentinel db1:2 false"]);
+    }
+
+    #[test]
     fn a_malformed_port_is_refused_with_the_reason() {
         for (listen, advertise, reason) in [
             ("events", "", "expected NAME=HOST:PORT"),
@@ -302,6 +326,8 @@ mod tests {
             ("a=ftp://h:1", "", "unknown scheme"),
             ("dns=unix:///s", "", "needs HOST:PORT"),
             ("a=h:1", "b=h:1", "not in --listen"),
+            ("a=h:1,a.guard=h:2", "", "invalid name"),
+            ("a=h:1,b.sentinel=h:2", "", "no port for that keyspace"),
         ] {
             let why = advertised(listen, advertise).unwrap_err();
             assert!(why.contains(reason), "{why}");

@@ -3,10 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use redis_machine::args::{Keyword, Options, integer};
-use redis_machine::{Error, Output, Result, excerpt, parse_i64};
+use redis_machine::args::{Options, integer};
+use redis_machine::{Error, Output, Result, parse_i64};
 use types::sync::lock;
 
+use super::client_filters;
 use crate::client::{Client, Mail};
 use crate::hub::{Hub, Pause};
 use crate::session::Session;
@@ -21,7 +22,10 @@ pub(super) fn run(session: &Session, subcommand: &str, args: &[&[u8]], out: &mut
         "list" => {
             let address = local_address(hub);
             out.verbatim(
-                &listed(hub, args)?.iter().map(|client| describe(hub, &address, client)).collect::<String>(),
+                &listed(session, args)?
+                    .iter()
+                    .map(|client| describe(hub, &address, client))
+                    .collect::<String>(),
             );
         }
         "kill" => kill(session, args, out)?,
@@ -35,7 +39,7 @@ pub(super) fn run(session: &Session, subcommand: &str, args: &[&[u8]], out: &mut
 }
 
 /// This member's advertised address.
-fn local_address(hub: &Hub) -> String {
+pub(super) fn local_address(hub: &Hub) -> String {
     let own = hub.endpoints().into_iter().find(|endpoint| endpoint.member.0 == hub.origin.member);
     own.map_or(":0".to_owned(), |own| format!("{}:{}", own.host, own.port))
 }
@@ -77,91 +81,28 @@ fn describe(hub: &Hub, local_address: &str, client: &Client) -> String {
     )
 }
 
-fn keep_type(clients: &mut Vec<Arc<Client>>, name: &[u8]) -> Result {
-    match Keyword::new(name).as_str() {
-        "normal" => clients.retain(|client| {
-            let profile = client.profile();
-            !profile.is_subscriber() && !profile.is_follower
-        }),
-        "pubsub" => clients.retain(|client| client.profile().is_subscriber()),
-        "replica" | "slave" => clients.retain(|client| client.profile().is_follower),
-        "master" => clients.clear(),
-        _ => return Err(Error::new(format_args!("Unknown client type '{}'", excerpt(name)))),
-    }
-    Ok(())
-}
-
 pub(super) fn open_clients(hub: &Hub) -> Vec<Arc<Client>> {
     hub.clients().into_iter().filter(|client| !client.is_closed()).collect()
 }
 
-fn listed(hub: &Hub, args: &[&[u8]]) -> Result<Vec<Arc<Client>>> {
-    let (mut clients, mut options) = (open_clients(hub), Options(args));
-    if options.accept("id") {
-        let ids = options
-            .0
-            .iter()
-            .map(|id| parse_i64(id).ok_or(Error::fixed("ERR Invalid client ID")))
-            .collect::<Result<Vec<_>>>()?;
-        clients.retain(|client| ids.contains(&(client.id as i64)));
-        return Ok(clients);
+fn listed(session: &Session, args: &[&[u8]]) -> Result<Vec<Arc<Client>>> {
+    let mut options = Options(args);
+    if !options.accept("id") {
+        return client_filters::select(session, args, false);
     }
-    if options.accept("type") {
-        keep_type(&mut clients, options.bytes()?)?;
-    }
-    options.finish().map(|()| clients)
+    let parse = |id: &&[u8]| parse_i64(id).ok_or(Error::fixed("ERR Invalid client ID"));
+    let ids = options.0.iter().map(parse).collect::<Result<Vec<_>>>()?;
+    Ok(open_clients(&session.hub).into_iter().filter(|client| ids.contains(&(client.id as i64))).collect())
 }
 
 fn kill(session: &Session, args: &[&[u8]], out: &mut Output) -> Result {
-    let mut clients = open_clients(&session.hub);
-    let has_address = |client: &Arc<Client>, address: &[u8]| client.address.to_string().as_bytes() == address;
     if let [address] = args {
-        clients
-            .iter()
-            .find(|client| has_address(client, address))
-            .ok_or(Error::fixed("ERR No such client"))?
-            .close();
+        let clients = client_filters::select(session, &[b"addr", address], false)?;
+        clients.first().ok_or(Error::fixed("ERR No such client"))?.close();
         out.ok();
         return Ok(());
     }
-    let (mut skips_caller, mut options) = (true, Options(args));
-    while let Some(filter) = options.keyword() {
-        let value = options.bytes()?;
-        match (filter.as_str(), Keyword::new(value).as_str()) {
-            ("id", _) => {
-                let id = parse_i64(value)
-                    .filter(|id| *id > 0)
-                    .ok_or(Error::fixed("ERR client-id should be greater than 0"))?;
-                clients.retain(|client| client.id == id as u64);
-            }
-            ("type", _) => keep_type(&mut clients, value)?,
-            ("addr", _) => clients.retain(|client| has_address(client, value)),
-            ("laddr", _) if local_address(&session.hub).as_bytes() == value => {}
-            ("laddr", _) => clients.clear(),
-            ("user", _) => {
-                // As for `AUTH`, the keyspace's own user comes first.
-                let (users, local) =
-                    (session.login.user_names()?, [value, b"@", session.hub.name.as_bytes()].concat());
-                let exists =
-                    |name: &&[u8]| *name == b"default" || users.iter().any(|user| user.as_bytes() == *name);
-                let name = [&local[..], value].into_iter().find(exists);
-                let name =
-                    name.ok_or_else(|| Error::new(format_args!("No such user '{}'", excerpt(value))))?;
-                clients.retain(|client| client.profile().user.as_bytes() == name);
-            }
-            ("maxage", _) => {
-                let seconds =
-                    parse_i64(value).ok_or(Error::fixed("ERR maxage is not an integer or out of range"))?;
-                if seconds <= 0 {
-                    return Err(Error::new("maxage should be greater than 0"));
-                }
-                clients.retain(|client| client.connected.elapsed().as_secs() as i64 >= seconds);
-            }
-            ("skipme", choice @ ("yes" | "no")) => skips_caller = choice == "yes",
-            _ => return Err(Error::SYNTAX),
-        }
-    }
-    clients.retain(|client| !skips_caller || client.id != session.client.id);
+    let clients = client_filters::select(session, args, true)?;
     clients.iter().for_each(|client| client.close());
     out.count(clients.len());
     Ok(())

@@ -39,7 +39,8 @@ pub(super) async fn hello(session: &mut Session, args: &[&[u8]], out: &mut Outpu
         out,
         session.hub.redis_version(),
         session.client.id,
-        session.shards.is_cluster(),
+        session.mode(),
+        if session.hub.is_replaced() { "replica" } else { "master" },
     );
     Ok(())
 }

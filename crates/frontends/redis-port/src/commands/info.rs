@@ -14,14 +14,18 @@ use super::topology::node_id;
 use crate::client::Profile;
 use crate::followers::report::{FollowerReport, Report};
 use crate::hub::Hub;
-use crate::shards::Shards;
+use crate::sentinel;
+use crate::session::Session;
 
 struct Page<'a> {
     hub: &'a Hub,
+    session: &'a Session,
     is_cluster: bool,
     leads: bool,
     /// The figures of the shards that this member answers for.
     shards: Vec<Statistics>,
+    /// How many of those shards did not answer, and are missing from the figures.
+    silent_shards: usize,
     /// Their quotas together.
     quota_bytes: u64,
     replication: Report,
@@ -45,25 +49,36 @@ const SECTIONS: [(&str, Section); 12] = [
     ("Keyspace", keyspace),
 ];
 
-pub(super) async fn info(hub: &Hub, shards: &Shards, requested: &[&[u8]], out: &mut Output) {
+const SENTINEL_SECTIONS: [(&str, Section); 3] =
+    [("Server", server), ("Clients", clients), ("Sentinel", sentinel)];
+
+pub(super) async fn info(session: &Session, requested: &[&[u8]], out: &mut Output) {
+    let Session { hub, shards, .. } = session;
+    let is_sentinel = session.sentinel.is_some();
     let (is_cluster, leads) = (shards.is_cluster(), shards.is_led_by(0, hub.member()));
     let mut page = Page {
         hub,
+        session,
         is_cluster,
         leads,
         shards: Vec::new(),
+        silent_shards: 0,
         quota_bytes: 0,
         replication: Report::default(),
         text: String::new(),
     };
-    for shard in (0..shards.count()).filter(|shard| shards.count() == 1 || hub.is_primary(shards, *shard)) {
-        if let Ok(summary) = shards.link(shard).summary(hub.own_id()).await {
-            page.shards.push(summary.statistics);
-            page.quota_bytes = page.quota_bytes.saturating_add(summary.quota_bytes);
+    let is_reported = |shard: &usize| !is_sentinel && (shards.count() == 1 || hub.is_primary(shards, *shard));
+    for shard in (0..shards.count()).filter(is_reported) {
+        match shards.link(shard).summary(hub.own_id()).await {
+            Ok(summary) => {
+                page.shards.push(summary.statistics);
+                page.quota_bytes = page.quota_bytes.saturating_add(summary.quota_bytes);
+            }
+            Err(_) => page.silent_shards += 1,
         }
     }
     let is_requested = |name: &str| requested.iter().any(|word| is(word, name));
-    for (title, write) in SECTIONS {
+    for &(title, write) in if is_sentinel { &SENTINEL_SECTIONS[..] } else { &SECTIONS } {
         let is_default = title != "Commandstats" && (requested.is_empty() || is_requested("default"));
         if is_default || [title, "all", "everything"].into_iter().any(is_requested) {
             if title == "Replication" {
@@ -105,7 +120,7 @@ fn server(page: &mut Page<'_>) {
     let uptime = hub.started.elapsed().as_secs();
     page.add("redis_version", hub.redis_version());
     page.add("althing_version", env!("CARGO_PKG_VERSION"));
-    page.add("redis_mode", if page.is_cluster { "cluster" } else { "standalone" });
+    page.add("redis_mode", page.session.mode());
     page.add("os", std::env::consts::OS);
     page.add("arch_bits", usize::BITS);
     page.add("process_id", std::process::id());
@@ -117,6 +132,15 @@ fn server(page: &mut Page<'_>) {
     page.add("server_time_usec", unix_ms() * 1000);
     page.add("uptime_in_seconds", uptime);
     page.add("uptime_in_days", uptime / 86_400);
+}
+
+fn sentinel(page: &mut Page<'_>) {
+    let master = sentinel::commands::master_summary(page.session);
+    page.add("sentinel_masters", u8::from(master.is_some()));
+    page.add("sentinel_tilt", 0);
+    if let Some(master) = master {
+        page.add("master0", master);
+    }
 }
 
 fn clients(page: &mut Page<'_>) {
@@ -138,6 +162,7 @@ fn memory(page: &mut Page<'_>) {
     page.add("number_of_libraries", page.shards.first().map_or(0, |shard| shard.libraries));
     page.add_size("maxmemory", settings.number("maxmemory").unsigned_abs());
     page.add("maxmemory_policy", settings.text("maxmemory-policy"));
+    page.add("althing_shards_not_counted", page.silent_shards);
     page.add_size("althing_quota", page.quota_bytes);
     let shards = page.hub.shards();
     let allowances = shards.links.iter().filter_map(|it| it.link.local()?.allowance_bytes());
@@ -213,13 +238,15 @@ fn replication(page: &mut Page<'_>) {
             );
             page.add("slave_read_only", 0);
         }
-        None if hub.is_cut_off(&shards) => {
-            page.add("role", "slave");
-            page.add("master_host", "?");
-            page.add("master_port", 0);
-            page.add("master_link_status", "down");
-        }
-        None => page.add("role", "master"),
+        None => match hub.unreached_master(&shards) {
+            Some((host, port)) => {
+                page.add("role", "slave");
+                page.add("master_host", host);
+                page.add("master_port", port);
+                page.add("master_link_status", "down");
+            }
+            None => page.add("role", "master"),
+        },
     }
     let Report { id, has_backlog, start, end, is_stale, followers } = std::mem::take(&mut page.replication);
     page.add("connected_slaves", followers.len());

@@ -3,18 +3,19 @@
 mod acl;
 mod caching;
 pub(crate) mod catalog;
+mod client_filters;
 mod clients;
 mod connection;
 pub(crate) mod download;
 mod info;
 mod latency;
 mod server;
-mod topology;
+pub(crate) mod topology;
 
 use redis_machine::{Output, Result, table};
 
-use crate::followers;
 use crate::session::Session;
+use crate::{followers, sentinel};
 
 /// Runs a command that has been admitted, and writes its reply.
 pub(crate) async fn run(session: &mut Session, args: &[&[u8]], out: &mut Output) {
@@ -29,6 +30,9 @@ async fn dispatch(session: &mut Session, args: &[&[u8]], out: &mut Output) -> Re
     // The user's rights may have changed since the command was queued in a transaction.
     session.login.grant.check(spec, args)?;
     let name = spec.name;
+    if sentinel::port::run(session, name, args, out)? {
+        return Ok(());
+    }
     match name.split_once('|').unwrap_or((name, "")) {
         (command, "help") => catalog::help(command, out),
         ("replconf", _) => followers::replconf(session, args, out)?,
@@ -38,7 +42,7 @@ async fn dispatch(session: &mut Session, args: &[&[u8]], out: &mut Output) -> Re
         ("role", _) => Box::pin(server::role(&session.hub, out)).await,
         ("auth", _) => connection::auth(session, args, out).await?,
         ("hello", _) => connection::hello(session, args, out).await?,
-        ("info", _) => info::info(&session.hub, &session.shards, &args[1..], out).await,
+        ("info", _) => info::info(session, &args[1..], out).await,
         ("command", subcommand) => catalog::run(subcommand, args, out)?,
         ("latency", subcommand) => latency::run(&session.hub.statistics, subcommand, &args[2..], out),
         ("acl", "cat") => catalog::list_categories(&args[2..], out)?,
@@ -47,7 +51,7 @@ async fn dispatch(session: &mut Session, args: &[&[u8]], out: &mut Output) -> Re
             Box::pin(acl::run(session, subcommand, args, out)).await?
         }
         ("cluster", subcommand) => topology::cluster(&session.hub, &session.shards, subcommand, args, out)?,
-        ("sentinel", subcommand) => topology::sentinel(&session.hub, &session.shards, subcommand, args, out)?,
+        ("sentinel", subcommand) => sentinel::commands::run(session, subcommand, args, out)?,
         ("client", subcommand @ ("tracking" | "trackinginfo" | "caching" | "getredir")) => {
             caching::run(session, subcommand, args, out)?;
             if subcommand == "tracking" {

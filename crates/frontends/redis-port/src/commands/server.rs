@@ -16,6 +16,7 @@ pub(super) fn run(hub: &Hub, name: &str, args: &[&[u8]], out: &mut Output) -> Re
             lock(&hub.statistics.slow_log).entries.clear();
             out.ok();
         }
+        "module|list" => out.array(0),
         "waitaof" => wait_for_disks(hub, args, out)?,
         "lastsave" => out.integer(unix_ms() / 1000),
         "bgsave"
@@ -37,9 +38,9 @@ pub(super) async fn role(hub: &Hub, out: &mut Output) {
     let shards = hub.shards();
     let report = Report::of(hub, &shards).await;
     let Some(master) = hub.followed_master(&shards) else {
-        if hub.is_cut_off(&shards) {
+        if let Some((host, port)) = hub.unreached_master(&shards) {
             out.array(5);
-            out.field("slave").field("?").count(0);
+            out.field("slave").field(&host).count(port.into());
             out.field("connect").integer(-1);
             return;
         }

@@ -1,4 +1,4 @@
-//! How clients find members: Redis Cluster's and Sentinel's commands. A shard's leader is its primary, and its other hosts are its replicas.
+//! Redis Cluster's commands. A shard's leader is its primary, and its other hosts are its replicas.
 
 use redis_machine::reshard::{SlotRange, SlotSet};
 use redis_machine::{Error, Output, Result, SLOTS, slot_of};
@@ -17,7 +17,7 @@ struct Node {
 }
 
 /// A member's id in the form that cluster clients expect.
-pub(super) fn node_id(hub: &Hub, member: NodeId) -> String {
+pub(crate) fn node_id(hub: &Hub, member: NodeId) -> String {
     format!("{:024x}{:016x}", hub.host.cluster_id(), member.0)
 }
 
@@ -41,7 +41,7 @@ fn nodes(hub: &Hub, shards: &Shards) -> Vec<Node> {
 }
 
 /// It grows with every election, and with every reshard although that may remove shards.
-fn epoch(shards: &Shards) -> u64 {
+pub(crate) fn epoch(shards: &Shards) -> u64 {
     let elections: u64 = shards.links.iter().map(|shard| shard.link.leadership().epoch).sum();
     (u64::from(shards.layout.epoch) << 32) + elections
 }
@@ -140,77 +140,4 @@ fn write_shards(hub: &Hub, nodes: &[Node], out: &mut Output) {
         out.field("replication-offset").count(0);
         out.field("health").text(if *is_up { "online" } else { "failed" });
     }
-}
-
-/// Every member is a sentinel too. The master's name is the keyspace's.
-pub(super) fn sentinel(
-    hub: &Hub,
-    shards: &Shards,
-    subcommand: &str,
-    args: &[&[u8]],
-    out: &mut Output,
-) -> Result {
-    let is_named = args.get(2).is_none_or(|name| *name == hub.name.as_bytes());
-    let master = hub.master(shards).filter(|_| is_named);
-    let all_but = |endpoints: Vec<Endpoint>, member: NodeId| {
-        endpoints.into_iter().filter(|endpoint| endpoint.member != member).collect()
-    };
-    let (role, members): (_, Vec<_>) = match (subcommand, master) {
-        ("get-master-addr-by-name", master) => {
-            match master {
-                Some(master) => {
-                    out.bulks([master.host.as_bytes(), master.port.to_string().as_bytes()].into_iter())
-                }
-                None => out.null_array(),
-            }
-            return Ok(());
-        }
-        ("masters", master) => ("master", master.into_iter().collect()),
-        (_, None) => return Err(Error::new("No such master with that name")),
-        ("master", Some(master)) => ("master", vec![master]),
-        ("sentinels", _) => ("sentinel", all_but(hub.endpoints(), hub.member())),
-        (_, Some(master)) => ("slave", all_but(hub.hosts(0), master.member)),
-    };
-    if subcommand != "master" {
-        out.array(members.len());
-    }
-    members.iter().for_each(|member| write_instance(hub, shards, member, role, out));
-    Ok(())
-}
-
-fn write_instance(hub: &Hub, shards: &Shards, member: &Endpoint, role: &str, out: &mut Output) {
-    let others = hub.endpoints().len().saturating_sub(1);
-    let is_down = match role {
-        "master" => false,
-        "slave" => !hub.is_in_sync(shards, 0, member.member),
-        _ => !(hub.is_up(member.member) && hub.keyspaces.default_store().is_in_sync(member.member)),
-    };
-    let mut fields = vec![
-        (
-            "name",
-            if role == "master" { hub.name.clone() } else { format!("{}:{}", member.host, member.port) },
-        ),
-        ("ip", member.host.clone()),
-        ("port", member.port.to_string()),
-        ("runid", node_id(hub, member.member)),
-        ("flags", if is_down { format!("s_down,{role}") } else { role.to_owned() }),
-    ];
-    match role {
-        "master" => fields.extend([
-            ("config-epoch", epoch(shards).to_string()),
-            ("num-slaves", hub.hosts(0).len().saturating_sub(1).to_string()),
-            ("num-other-sentinels", others.to_string()),
-            ("quorum", (others.div_ceil(2) + 1).to_string()),
-        ]),
-        "slave" => {
-            fields.push(("master-link-status", if is_down { "err" } else { "ok" }.to_owned()));
-            let master = hub.master(shards).into_iter();
-            fields.extend(
-                master.flat_map(|it| [("master-host", it.host), ("master-port", it.port.to_string())]),
-            );
-        }
-        _ => {}
-    }
-    out.map(fields.len());
-    fields.iter().for_each(|(name, value)| out.field(name).text(value));
 }

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use budget::memory::{Buffer, refuse_buffer};
 use redis_machine::limits::COMMAND_BYTES_MAX;
 use redis_machine::{Error, Output};
-use serving::{Shutdown, Stream};
+use serving::{HangupCheck, Shutdown, Stream};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, ReadHalf, WriteHalf};
 
 use super::session::Session;
@@ -63,7 +63,13 @@ pub(super) async fn refuse(mut stream: Box<dyn Stream>, reason: &str) {
 
 impl Connection {
     async fn converse(&mut self, shutdown: &Shutdown) -> io::Result<()> {
+        let mut hangup = HangupCheck::new(shutdown.lifecycle());
         while !self.session.is_closing && !shutdown.is_requested() {
+            if self.start < self.input.len()
+                && hangup.left_during_pause(&mut self.reader, &mut self.input).await
+            {
+                return Err(io::ErrorKind::ConnectionAborted.into());
+            }
             let started = Instant::now();
             if self.run_next().await {
                 if self.out.bytes.len() >= FLUSH_BYTES || started.elapsed() >= FLUSH_AFTER {

@@ -150,7 +150,7 @@ impl Session {
             self.name = name;
         }
         out.is_resp3 = hello.is_resp3;
-        greeting::describe_server(out, VERSION, self.id, false);
+        greeting::describe_server(out, VERSION, self.id, "standalone", "master");
         Ok(())
     }
 }

@@ -6,7 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use redis_machine::fallback::{LinkState, PortReport, Record};
-use redis_store::FallbackQuery;
+use redis_store::{FallbackQuery, RunError, Shard};
+use rpc::Declined;
 use serving::health::{Condition, Report};
 use tokio::time::{Instant, sleep};
 use types::sync::lock;
@@ -34,7 +35,12 @@ pub(crate) async fn watch(hub: Arc<Hub>) {
     let query = FallbackQuery { keyspace: hub.name.clone(), is_urgent: false };
     loop {
         sleep(hub.keyspaces.scaled(INTERVAL)).await;
-        let record = hub.fallback_record().await.unwrap_or_default();
+        if !hub.hosting_members(0).contains(&hub.member()) {
+            *lock(&hub.followers.fallback) = None;
+            continue;
+        }
+        // While the record cannot be read, the last measurement stands, and so does its alert.
+        let Ok(record) = hub.fallback_record().await else { continue };
         let Some(server) = &record.server else {
             *lock(&hub.followers.fallback) = None;
             continue;
@@ -50,18 +56,23 @@ pub(crate) async fn watch(hub: Arc<Hub>) {
 }
 
 impl Hub {
-    /// As this member's replica of the first shard has it. A mirror has none: its record is a copy of its source's.
-    pub(super) async fn fallback_record(&self) -> Option<Arc<Record>> {
-        let shard = self.shards().link(0).local().filter(|shard| !shard.node().is_read_only())?;
-        Some(shard.inspect(|state| state.fallback().clone()).await)
+    /// As the first shard has it. A mirror has an empty one: its shard holds a copy of its source's.
+    pub(crate) async fn fallback_record(&self) -> Result<Arc<Record>, RunError> {
+        if self.keyspaces.is_read_only() {
+            return Ok(Arc::default());
+        }
+        self.shards().link(0).fallback_record().await
     }
 
-    /// `None` unless this member can serve a fallback, which gets all shards.
-    pub(crate) async fn measure_fallback(&self, is_urgent: bool) -> Option<PortReport> {
+    /// Declines unless this member can serve a fallback, which gets all shards.
+    pub(crate) async fn measure_fallback(&self, is_urgent: bool) -> Result<PortReport, Declined> {
         let shards = self.shards();
-        let serves_all =
-            shards.links.iter().all(|it| it.link.local().is_some_and(|it| it.node().outage().is_none()));
-        let own = self.endpoints().into_iter().find(|it| it.member == self.member() && serves_all)?;
+        let serves = |shard: Shard| shard.node().outage().is_none() && !shard.node().is_read_only();
+        if !shards.links.iter().all(|it| it.link.local().is_some_and(serves)) {
+            return Err(Declined::new("it lacks a replica that takes writes for one of the shards"));
+        }
+        let own = self.endpoints().into_iter().find(|it| it.member == self.member());
+        let own = own.ok_or(Declined::new("it advertises no port for the keyspace"))?;
         let record = self.fallback_record().await?;
         let counts = |it: &Follower| record.server.is_some() && it.identity.registration == record.server;
         let newest = self.followers.attached.borrow().iter().rfind(|it| counts(it)).cloned();
@@ -85,7 +96,7 @@ impl Hub {
                 }
             }
         };
-        Some(PortReport { host: own.host, port: own.port, link })
+        Ok(PortReport { host: own.host, port: own.port, link })
     }
 
     /// `None` without a fallback, and after a switch to it.

@@ -165,7 +165,7 @@ async fn identify(session: &Session) -> Result<Identity> {
 /// A keyspace that was restored or created anew does not know the name, and so cannot replace what may be the only current copy.
 async fn registration_of(session: &Session, name: &str) -> Result<Registration> {
     feeds(session, &[0])?[0].current_span().await.map_err(not_now)?;
-    let record = session.hub.fallback_record().await.unwrap_or_default();
+    let record = session.hub.fallback_record().await.map_err(not_now)?;
     let server = record.server.clone().filter(|server| server.name == name);
     server.ok_or_else(|| not_now("this server is not the keyspace's fallback any more, and keeps its data"))
 }

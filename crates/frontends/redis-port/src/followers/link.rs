@@ -10,7 +10,9 @@ use budget::memory::Buffer;
 use redis_machine::args::is;
 use redis_machine::replication::{Cursor, Lost, Read, StreamGuard, Unsupported};
 use redis_machine::{FollowerSnapshot, parse_i64, table};
+use redis_store::RunError;
 use serving::{Stream, spawn_blocking};
+use sim_hooks::planted;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::time::{Instant, timeout};
 use types::sync::lock;
@@ -41,6 +43,8 @@ enum End {
     Unsupported(#[from] Unsupported),
     #[error("its registration as the fallback has changed")]
     NewRegistration,
+    #[error("its registration as the fallback cannot be checked: {0}")]
+    UnknownRegistration(#[from] RunError),
     #[error("it has been silent for {SILENCE_MAX:?}")]
     Silent,
     #[error("it has sent something that is no command")]
@@ -64,8 +68,8 @@ pub(crate) async fn serve(session: &mut Session, stream: &mut Box<dyn Stream>, i
     let (id, resumes) = (follower.id, matches!(opening, Opening::Missed(_)));
     tracing::info!(keyspace = hub.name, %address, user = &*session.login.user(), %id, resumes, "a follower has connected");
     let (reader, writer) = tokio::io::split(stream);
-    let guard = StreamGuard::new(follower.identity.limits.clone())
-        .filter(|_| !sim_hooks::is_planted("follower-gets-unknown-command"));
+    let guard = StreamGuard::new(follower.identity.limits.clone());
+    planted!(FollowerGetsUnknownCommand => let guard = None);
     let sender = Sender { guard, writer, followers: &hub.followers, follower: &follower, cursors, turn: 0 };
     let Err(end) = tokio::select! {
         biased;
@@ -96,9 +100,7 @@ async fn supervise(
         session.login.refresh();
         session.login.grant.check(spec, &[]).map_err(|_| End::Denied)?;
         let registration = &follower.identity.registration;
-        if registration.is_some()
-            && session.hub.fallback_record().await.unwrap_or_default().server != *registration
-        {
+        if registration.is_some() && session.hub.fallback_record().await?.server != *registration {
             return Err(End::NewRegistration);
         }
         // A tool that follows every primary then looks at the cluster again. A server resumes with the shards that it has.

@@ -70,7 +70,7 @@ const LISTENERS: &[Flag] = &[
     flag(
         "listen",
         "",
-        "Althing only: NAME=HOST:PORT or NAME=tls://HOST:PORT, a port for a keyspace or service; repeatable. After ?, joined by &: auth=none|required, admin, cert-file, key-file, trusted-ca-file, client-cert-auth, client-crl-file",
+        "Althing only: NAME=HOST:PORT or NAME=tls://HOST:PORT, a port for a keyspace, a service or KEYSPACE.sentinel; repeatable. After ?, joined by &: auth=none|required, admin, cert-file, key-file, trusted-ca-file, client-cert-auth, client-crl-file",
     ),
     flag("advertise", "", "Althing only: NAME=HOST:PORT, where clients reach a --listen port; repeatable"),
     flag("listen-peer-urls", "http://localhost:2380", "URLs to listen on for peers"),

@@ -69,7 +69,8 @@ impl Users<'_> {
                 AclPassword::New(digest) => self.hash(&digest).await?,
             });
         }
-        let is_disabled = !login.is_on && !sim_hooks::is_planted("acl-user-stays-on");
+        let is_disabled = !login.is_on;
+        sim_hooks::planted!(AclUserStaysOn => let is_disabled = false);
         Ok(AclAccount { is_disabled, passwords, grants: permissions.grants(self.keyspace()) })
     }
 

@@ -1,0 +1,156 @@
+//! Ends what the shards remember of a client, in the one order that loses no job.
+//!
+//! ```text
+//!   stop reading ──▶ withdraw the wait through the log ──▶ deliver what was decided ──▶ close ──▶ the shards forget the rest
+//! ```
+//!
+//! Every close by the server takes this way: a stop, `CLIENT KILL`, changed rights, a reshard, a change of the replica. If the socket is
+//! closed first all the same, because the client has left or the member is cut off, the member accepts no offer for that client.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use redis_machine::{Output, Request};
+use redis_store::{Link, Mode};
+use serving::lifecycle::DRAIN_TIMEOUT;
+use sim_hooks::reached;
+use tokio::sync::watch;
+use tokio::time::{sleep, timeout};
+
+use crate::client::Mail;
+use crate::delivery::finish_wait;
+use crate::dispatch::shards_with_state;
+use crate::replacement::REPLACED;
+use crate::session::{Blocked, Session};
+
+/// Between two attempts to propose.
+const RETRY_INTERVAL: Duration = Duration::from_millis(100);
+
+/// The connections that are ending, and for which a shard may still have a wait.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Departures(watch::Sender<BTreeSet<u64>>);
+
+/// Lists a connection among a shard's [`Departures`], until it is dropped.
+pub(crate) struct Departure {
+    departures: Departures,
+    client: u64,
+}
+
+impl Departures {
+    fn begin(&self, client: u64) -> Departure {
+        self.0.send_modify(|clients| _ = clients.insert(client));
+        Departure { departures: self.clone(), client }
+    }
+
+    /// Waits for those that have begun by now. A keep-alive before that could make the shard pop an element for a closed socket.
+    pub(crate) async fn wait_for_current(&self) {
+        let current = self.0.borrow().clone();
+        self.0.subscribe().wait_for(|clients| clients.is_disjoint(&current)).await.ok(); // `self` has the sender
+    }
+}
+
+impl Drop for Departure {
+    fn drop(&mut self) {
+        self.departures.0.send_modify(|clients| _ = clients.remove(&self.client));
+    }
+}
+
+/// Holds back the offers of the shards in which the client may wait.
+pub(crate) fn begin(session: &Session) -> Vec<Departure> {
+    let waits_in = session.blocked.as_ref().and_then(Blocked::shard);
+    let links = session.shards.links.iter().enumerate();
+    let affected = links.filter(|(shard, _)| session.is_in_doubt || waits_in == Some(*shard));
+    affected.map(|(_, link)| link.departures.begin(session.client.id)).collect()
+}
+
+/// Takes the blocked command out of its shard, and writes its reply if it was served before that.
+///
+/// Returns whether it was withdrawn without an effect. If that cannot be established, it stays in `session.blocked`.
+pub(crate) async fn withdraw_wait(session: &mut Session) -> bool {
+    let Some(blocked) = &session.blocked else { return false };
+    let is_out_of_shard = match blocked.shard() {
+        Some(shard) => timeout(DRAIN_TIMEOUT, unblock(session, session.shards.link(shard))).await == Ok(true),
+        None => true,
+    };
+    if let Some(Mail::Served(reply)) = session.client.take_mail(|mail| matches!(mail, Mail::Served(_))).pop()
+    {
+        reached!("a blocked client is served while its connection ends");
+        finish_wait(session, &reply);
+        return false;
+    }
+    reached!("a connection ends before its wait can be withdrawn", if !is_out_of_shard);
+    if is_out_of_shard {
+        session.blocked = None;
+        session.client.profile().is_blocked = false;
+    }
+    is_out_of_shard
+}
+
+/// Tries through a change of leader. It gives up at a member that is cut off, whose clients should go elsewhere at once.
+async fn unblock(session: &Session, link: &Link) -> bool {
+    let mut request = Request::Unblock(session.id());
+    let is_cut_off = || link.local().is_some_and(|shard| shard.node().outage().is_some());
+    while !is_cut_off() && !session.hub.keyspaces.is_read_only() {
+        if link.run(&mut request, Mode::Log).await.is_ok() {
+            return true;
+        }
+        sleep(RETRY_INTERVAL).await;
+    }
+    false
+}
+
+/// Answers a command that waits in a keyspace into which nobody writes any more. Without a log to say so, it ends the connection.
+pub(crate) async fn end_wait_in_replaced(session: &mut Session) {
+    let is_muted = session.blocked.as_ref().is_some_and(|blocked| blocked.is_muted);
+    if withdraw_wait(session).await && !is_muted {
+        let mut out = Output::new(session.out.is_resp3);
+        out.error(&REPLACED);
+        session.hub.statistics.count_error(REPLACED.0.as_bytes());
+        session.out.bytes.append(&mut out.bytes);
+    }
+    session.is_closing |= session.blocked.is_some();
+}
+
+/// Makes the shards forget the client. It tries for as long as they may remember it, unless the port closes.
+pub(crate) async fn forget(session: &Session) {
+    let hub = &session.hub;
+    for shard in shards_with_state(session) {
+        let link = session.shards.link(shard);
+        let mut request = Request::Disconnect(session.id());
+        while hub.shards().shares(shard, &session.shards)
+            && link.run(&mut request, Mode::Log).await.is_err()
+            && !hub.is_closed()
+            && !is_forgotten_by_source(session, link).await
+        {
+            sleep(RETRY_INTERVAL).await;
+        }
+    }
+    hub.disconnect(&session.client);
+}
+
+/// A mirror cannot propose. Its source forgets this member's clients, since it never hears from them.
+async fn is_forgotten_by_source(session: &Session, link: &Link) -> bool {
+    session.hub.keyspaces.is_read_only() && link.summary(session.id()).await.is_ok_and(|it| !it.has_clients)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::pin::pin;
+
+    use futures_util::FutureExt;
+
+    use super::*;
+
+    #[test]
+    fn a_keep_alive_waits_only_for_the_departures_before_it() {
+        let departures = Departures::default();
+        let earlier = departures.begin(1);
+        let mut keep_alive = pin!(departures.wait_for_current());
+        assert!(keep_alive.as_mut().now_or_never().is_none());
+
+        let _later = departures.begin(2);
+        assert!(keep_alive.as_mut().now_or_never().is_none());
+        drop(earlier);
+        assert!(keep_alive.now_or_never().is_some());
+    }
+}

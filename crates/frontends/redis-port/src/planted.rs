@@ -1,0 +1,20 @@
+//! The bugs that the simulator can plant in this crate.
+
+sim_hooks::bugs! {
+    /// A Redis command whose client has left a cut-off member runs when that rejoins
+    AbandonedCommandRuns,
+    /// A Redis follower is sent a command that it lacks, and drops that write
+    FollowerGetsUnknownCommand,
+    /// `ACL SETUSER` accepts `off` and ignores it
+    AclUserStaysOn,
+    /// A cut-off member names itself as Sentinel's master
+    CutOffMemberIsMaster,
+    /// A cut-off member keeps its subscribers, who get no more messages
+    CutOffMemberKeepsSubscribers,
+    /// A keyspace that its fallback or a mirror has replaced calls itself master, and keeps its subscribers waiting
+    ReplacedKeyspaceStaysMaster,
+    /// A stop or `CLIENT KILL` closes a blocked client's socket before its wait is withdrawn, so a job that is popped for it is lost
+    StopDropsServedJobs,
+    /// After a leader move, a Redis Cluster client's listings miss that shard
+    ScanMissesMovedShard,
+}

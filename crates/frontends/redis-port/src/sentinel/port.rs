@@ -1,0 +1,53 @@
+//! The port `KEYSPACE.sentinel`, for clients that insist on a server that calls itself a Sentinel.
+//!
+//! It gives no access to data or to the keyspace's channels, so it may be open to clients without a login, as Sentinels often are.
+
+use redis_machine::{Error, Output, Result, Spec};
+
+use crate::endpoints::Endpoint;
+use crate::hub::Hub;
+use crate::session::Session;
+
+/// Follows the keyspace's name in `--listen`.
+pub(crate) const SENTINEL_SUFFIX: &str = ".sentinel";
+
+/// The members that have this port.
+pub(super) fn endpoints(hub: &Hub) -> Vec<Endpoint> {
+    hub.endpoints_of(&format!("{}{SENTINEL_SUFFIX}", hub.name))
+}
+
+/// Refuses the commands that a Sentinel lacks.
+pub(crate) fn admit(spec: &Spec) -> Result {
+    let is_served = spec.group == "sentinel"
+        || matches!(spec.name, "auth" | "hello" | "quit" | "ping" | "info" | "role")
+        || matches!(spec.name, "subscribe" | "psubscribe" | "unsubscribe" | "punsubscribe")
+        || matches!(spec.name, "client|id" | "client|getname" | "client|setname" | "client|setinfo");
+    is_served.then_some(()).ok_or_else(|| {
+        Error::new(format_args!("unknown command '{}': this port is a Sentinel", spec.name.replace('|', " ")))
+    })
+}
+
+/// Runs a command that the keyspace's port leaves to a shard, or answers differently. Returns `false` for the other commands.
+pub(crate) fn run(session: &mut Session, name: &str, args: &[&[u8]], out: &mut Output) -> Result<bool> {
+    let Some(own) = &mut session.sentinel else { return Ok(false) };
+    match (name, &args[1..]) {
+        ("subscribe" | "psubscribe", _) if session.hub.is_cut_off(&session.shards) => {
+            session.is_closing = true;
+            return Err(Error::fixed("CLUSTERDOWN this member is cut off, and would learn of no failover"));
+        }
+        ("subscribe" | "psubscribe", names) => own.add(name, names, out)?,
+        ("unsubscribe" | "punsubscribe", names) => own.remove(name, names, out),
+        ("ping", [_, _, ..]) => return Err(Error::arity(name)),
+        ("ping", text) if own.count() > 0 && !out.is_resp3 => {
+            out.bulks([&b"pong"[..], text.first().copied().unwrap_or_default()].into_iter())
+        }
+        ("ping", [text]) => out.bulk(text),
+        ("ping", _) => out.status("PONG"),
+        ("role", _) => {
+            out.array(2);
+            out.field("sentinel").bulks([&session.hub.name].into_iter());
+        }
+        _ => return Ok(false),
+    }
+    Ok(true)
+}
