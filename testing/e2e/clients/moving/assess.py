@@ -211,19 +211,20 @@ def check_consul() -> None:
 
 
 def check_memcached() -> None:
+    always = "client-side replication"
     for flags in ((), ("-B", "binary")):
         with memcached(*flags) as server:
-            assess("ready", server.source)
+            assess("ready", server.source, names=always)
     with memcached("-U", str(free_port()), "-I", "32m", "-M") as server:
-        assess("blocked", server.source, names="UDP, max-item-size, disable-evictions")
+        assess("blocked", server.source, names=f"UDP, max-item-size, disable-evictions, {always}")
     with memcached("-o", "ext_path=./store:64M") as server:
-        assess("blocked", server.source, names="extstore")
+        assess("blocked", server.source, names=f"extstore, {always}")
     with tempfile.TemporaryDirectory() as directory:
         Path(directory, "users").write_text(f"ann:{SECRET}\n")
         with memcached("-Y", f"{directory}/users", "-I", "2m") as server:
             assess("failed", server.source, says="needs a user")
             assess("failed", server.source.replace("//", f"//ann:x{SECRET}@"), says="password is wrong")
-            assess("ready", server.source.replace("//", f"//ann:{SECRET}@"), says="item-bytes=2097152")
+            assess("ready", server.source.replace("//", f"//ann:{SECRET}@"), names=always, says="item-bytes=2097152")
 
 
 def check_lists() -> None:

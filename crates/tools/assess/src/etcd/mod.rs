@@ -126,10 +126,10 @@ pub(crate) async fn examine(
 ) -> Result<(), Failure> {
     let status = etcd.read(&pb::StatusRequest {}).await?;
     assessment.version = Some(excerpt(&status.version));
-    if let Ok(pb::MemberListResponse { members, .. }) = etcd.read(&pb::MemberListRequest::default()).await
-        && members.len() > 1
-    {
-        assessment.not_seen("calls to the other members, and their flags: assess those too");
+    match etcd.read(&pb::MemberListRequest::default()).await {
+        Ok(list) if list.members.len() <= 1 => {}
+        Ok(_) => assessment.not_seen("calls to the other members, and their flags: assess those too"),
+        Err(_) => assessment.not_seen("whether there are other members: their list cannot be read"),
     }
     let mut changes = Sizes::default();
     if let Some(duration) = options.watch {

@@ -21,6 +21,10 @@ const ITEM_OVERHEAD_BYTES: u64 = 59;
 const USUAL_KEY_BYTES: u64 = 24;
 const REHEARSED_BYTES_MAX: u64 = 1 << 20;
 
+/// No server can see this setting, so every report has it.
+const CLIENT_REPLICATION: &str = "turn it off in every client, such as PHP's memcached.sess_number_of_replicas: \
+    all members share one store, so a late copy of a write or a delete undoes a newer one";
+
 /// A statistic that shows a feature in use unless it has the `idle` value. `e2e moving lists` checks that Althing lacks each.
 struct Sign {
     statistic: &'static str,
@@ -54,6 +58,7 @@ pub(crate) async fn examine(
     assessment.version = general.get("version").map(excerpt);
     assessment.not_seen("single commands and their flags, which memcached does not show, even with --watch");
     assessment.not_seen("the other servers that clients spread their keys over: add up their sizes");
+    assessment.warn(Finding::new("client", "client-side replication", CLIENT_REPLICATION));
     let settings = connection.stats("settings").await?.unwrap_or_else(|| {
         assessment.not_seen("settings, such as UDP and the largest item: `stats settings` is refused");
         Stats::new()
