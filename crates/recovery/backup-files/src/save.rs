@@ -114,7 +114,14 @@ async fn exporting_cluster(client: &Client) -> Result<Option<Cluster>, Failure> 
 
 /// For a file of `default` that etcd's API has given.
 async fn warn_of_omissions(client: &Client) {
-    let Ok(Ok(cluster)) = tokio::time::timeout(HINT_TIMEOUT, Cluster::open(client)).await else { return };
+    let cluster = match tokio::time::timeout(HINT_TIMEOUT, Cluster::open(client)).await {
+        Ok(Ok(cluster)) => cluster,
+        // etcd lists no keyspaces.
+        Ok(Err(_)) => return,
+        Err(_) => {
+            return output::warning("the member has not said whether it has a quorum, or other keyspaces");
+        }
+    };
     let manifest = cluster.manifest();
     if !manifest.gaps().is_empty() {
         output::warning("this file may lack writes: the member has no quorum, or a restore is unfinished");

@@ -52,6 +52,9 @@ struct Action {
 
 pub async fn list(client: &Client, args: &ListArgs) -> Outcome {
     let answer: Value = client.api_get(&format!("{PATH}?open={}&limit={}", args.open, args.limit)).await?;
+    if answer["incomplete"] == true {
+        output::warning("this list may be incomplete, because some records cannot be read");
+    }
     if client.json {
         return output::json(&answer);
     }

@@ -69,9 +69,12 @@ pub async fn import(client: &Client, source: &str, options: &ImportOptions) -> O
     keys::copy(&consul, client, &mut summary).await?;
     catalog::write(client, &nodes, &mut summary).await?;
     for (path, what) in NOT_COPIED {
-        // A feature that is turned off answers with an error.
-        if let Ok(count @ 1..) = consul.get::<Vec<Value>>(path).await.map(|listed| listed.len()) {
-            summary.warnings.push(format!("not copied: {what} ({count})"));
+        match consul.count(path).await {
+            Ok(0) => {}
+            Ok(count) => summary.warnings.push(format!("not copied: {what} ({count})")),
+            Err(failure) => {
+                summary.warnings.push(format!("not copied: {what} (not counted: {})", failure.what()))
+            }
         }
     }
     summary.report(client, &consul.endpoint.to_string())

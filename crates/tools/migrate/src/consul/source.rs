@@ -9,7 +9,7 @@ use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use percent_encoding::percent_decode_str;
 use report::failure::Failure;
-use serde::de::DeserializeOwned;
+use serde::de::{DeserializeOwned, IgnoredAny};
 use tokio::time::timeout;
 use types::with_sources;
 use url::Url;
@@ -63,10 +63,33 @@ impl Consul {
     /// # Errors
     /// Consul does not answer, refuses, or shows the token only a part.
     pub async fn get<T: DeserializeOwned + Default>(&self, path: &str) -> Result<T, Failure> {
-        let failed = |why: &str| {
-            Failure::new(format_args!("cannot read /v1/{path} from Consul at {}: {why}", self.endpoint))
-        };
-        let response = self.fetch(path).await.map_err(|error| failed(&with_sources(&error)))?;
+        self.decode(path, &self.respond(path).await?)
+    }
+
+    /// The number of items that `path` lists. A feature that is turned off has none.
+    pub(super) async fn count(&self, path: &str) -> Result<usize, Failure> {
+        let response = self.respond(path).await?;
+        match response.status() {
+            // Without ACLs, in a release that lacks the route, and without the service mesh.
+            StatusCode::UNAUTHORIZED | StatusCode::NOT_FOUND | StatusCode::INTERNAL_SERVER_ERROR => Ok(0),
+            _ => Ok(self.decode::<Option<Vec<IgnoredAny>>>(path, &response)?.map_or(0, |items| items.len())),
+        }
+    }
+
+    async fn respond(&self, path: &str) -> Result<Response<Vec<u8>>, Failure> {
+        self.fetch(path).await.map_err(|error| self.failure(path, &with_sources(&error)))
+    }
+
+    fn failure(&self, path: &str, why: &str) -> Failure {
+        Failure::new(format_args!("cannot read /v1/{path} from Consul at {}: {why}", self.endpoint))
+    }
+
+    fn decode<T: DeserializeOwned + Default>(
+        &self,
+        path: &str,
+        response: &Response<Vec<u8>>,
+    ) -> Result<T, Failure> {
+        let failed = |why: &str| self.failure(path, why);
         if response.headers().get("x-consul-results-filtered-by-acls").is_some_and(|value| value == "true") {
             return Err(failed("the token may read only a part").next(USE_A_TOKEN));
         }

@@ -76,8 +76,15 @@ pub fn set<'a>(
         sentinels.check_complete()?;
         let plan = Plan::make(&keyspace, &mut server, &info, follower_login, save).await?;
         if let Err(failure) = plan.apply(&keyspace, &mut server, &mut sentinels).await {
-            let is_master = server.info().await.is_ok_and(|info| info.get("role") == "master");
-            if is_master && let Err(other) = sentinels.resume().await {
+            let resumed = match server.info().await {
+                Ok(info) if info.get("role") == "master" => sentinels.resume().await,
+                Ok(_) => Ok(()),
+                Err(unasked) => Err(Failure::new(format_args!(
+                    "the server's role is not known, so its Sentinels, if it has any, may stay suspended: {}",
+                    unasked.what()
+                ))),
+            };
+            if let Err(other) = resumed {
                 output::warning(other.what());
             }
             return Err(failure);
