@@ -27,17 +27,28 @@ pub trait OpenWork: Send + Sync {
 impl Store {
     /// The last fork of `system`, as this member has applied it.
     pub fn fork(&self) -> Result<Option<Fork>, StoreError> {
-        Ok(self.get_local(KEY)?.as_ref().and_then(decode))
+        self.get_local(KEY)?.as_ref().map_or(Ok(None), decode)
     }
 
     /// Open work is in doubt if its row in `system` was last written below this revision. It is 0 if nothing can be.
     pub fn in_doubt_below(&self) -> Result<Revision, StoreError> {
-        let holds_work = |row: &KeyValue| decode(row).is_some_and(|fork| !fork.is_resumed);
+        let holds_work = |row: &KeyValue| match decode(row) {
+            Ok(fork) => fork.is_some_and(|fork| !fork.is_resumed),
+            // Nobody is known to have resumed the work.
+            Err(_) => true,
+        };
         Ok(self.get_local(KEY)?.filter(holds_work).map_or(0, |row| row.mod_revision))
     }
 }
 
 /// `None` for a fork from before cluster version 5, after which all work went on.
-fn decode(row: &KeyValue) -> Option<Fork> {
-    serde_json::from_slice(&row.value).ok()
+fn decode(row: &KeyValue) -> Result<Option<Fork>, StoreError> {
+    if !row.value.starts_with(b"{") {
+        return Ok(None);
+    }
+    serde_json::from_slice(&row.value).map(Some).map_err(|error| {
+        StoreError::Unavailable(format!(
+            "the row {KEY} in system, which records the last fork, is unreadable: {error}"
+        ))
+    })
 }

@@ -7,8 +7,10 @@ use etcd_store::{Handle, MemberInfo};
 use http::StatusCode;
 use rpc::Rpc;
 use serving::Shutdown;
+use serving::lifecycle::DRAIN_TIMEOUT;
 use serving::login::{Passwords, Tokens};
-use serving::routes::RouteError;
+use serving::routes::{Pending, RouteError};
+use tokio::sync::watch;
 use types::NodeId;
 
 use crate::error::ApiError;
@@ -25,6 +27,12 @@ pub const SYSTEM: &str = "system";
 
 /// How often a worker looks whether `system` has been created, or its replica has failed.
 const SYSTEM_CHECK_EVERY: Duration = Duration::from_millis(200);
+
+/// The longest that a stopping member lets its services delay the hand-over of its leaderships.
+const DEPARTURE_MAX: Duration = Duration::from_millis(500);
+
+/// How long a stopping member lets a request wait for its outcome. The rest of the drain is for sending the answer.
+const LAST_ANSWER_WAIT: Duration = DRAIN_TIMEOUT.saturating_sub(Duration::from_secs(2));
 
 /// Finds the etcd keyspaces that run in this member.
 pub trait Directory: Send + Sync + 'static {
@@ -70,6 +78,18 @@ pub struct HostSettings {
 #[derive(Clone)]
 pub struct Host(Arc<Parts>);
 
+/// While it lives, a stopping member keeps its leaderships for a moment. See [`Host::depart`].
+pub struct Departure(watch::Receiver<bool>);
+
+impl Departure {
+    /// Returns once the member wants to hand its leaderships over.
+    pub async fn announced(&mut self) {
+        if self.0.wait_for(|is_departing| *is_departing).await.is_err() {
+            std::future::pending().await
+        }
+    }
+}
+
 struct Parts {
     default: Store,
     directory: Arc<dyn Directory>,
@@ -80,6 +100,7 @@ struct Parts {
     system_work: Arc<()>,
     outbound: Outbound,
     shutdown: Shutdown,
+    is_departing: watch::Sender<bool>,
     rpc: Rpc,
 }
 
@@ -98,6 +119,7 @@ impl Host {
             system_work: Arc::default(),
             outbound,
             shutdown,
+            is_departing: watch::Sender::new(false),
             rpc,
         }))
     }
@@ -225,6 +247,37 @@ impl Host {
         &self.0.shutdown
     }
 
+    /// The first step of a graceful stop: lets the services finish the work that a change of leader would lose. Returns when each
+    /// [`Departure`] has been dropped, or after a short time.
+    pub fn depart(&self) -> Pending<'_, ()> {
+        Box::pin(async move {
+            self.0.is_departing.send_replace(true);
+            tokio::time::timeout(DEPARTURE_MAX, self.0.is_departing.closed()).await.ok();
+        })
+    }
+
+    /// Makes [`depart`](Host::depart) wait for the caller.
+    pub fn departure(&self) -> Departure {
+        Departure(self.0.is_departing.subscribe())
+    }
+
+    /// Returns when a stopping member must answer the requests whose outcome is still unknown.
+    pub async fn last_answers_due(&self) {
+        self.0.shutdown.requested().await;
+        tokio::time::sleep(LAST_ANSWER_WAIT).await;
+    }
+
+    /// Runs work that requests wait for, until the member has stopped and its last requests have been answered.
+    pub fn spawn_until_drained(&self, work: Pending<'static, ()>) {
+        let shutdown = self.0.shutdown.clone();
+        serving::spawn(async move {
+            tokio::select! {
+                () = work => {}
+                () = shutdown.completed() => {}
+            }
+        });
+    }
+
     /// Runs background work until the member stops. A panic is reported; wrap the work in [`serving::supervise`] to have it
     /// restarted as well.
     #[track_caller]
@@ -232,7 +285,7 @@ impl Host {
         self.spawn_boxed(serving::report_panic(std::panic::Location::caller(), Box::pin(work)));
     }
 
-    fn spawn_boxed(&self, work: serving::routes::Pending<'static, ()>) {
+    fn spawn_boxed(&self, work: Pending<'static, ()>) {
         let shutdown = self.0.shutdown.clone();
         serving::spawn(async move {
             tokio::select! {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, join_all};
-use rpc::{CallError, Codec, Method, Registration};
+use rpc::{CallError, Codec, Declined, Method, Registration};
 use types::ColdSort;
 
 use crate::accounts::USERS_LEASE;
@@ -35,7 +35,7 @@ impl Host {
         method: &Method<Q, R>,
         handler: impl Fn(Q) -> F + Send + Sync + 'static,
     ) where
-        F: Future<Output: rpc::Answer<R>> + Send + 'static,
+        F: Future<Output = Result<R, rpc::Declined>> + Send + 'static,
     {
         self.keep_serving(self.rpc().serve(method, handler));
     }
@@ -58,7 +58,7 @@ impl Host {
     pub fn serve_user_announcements(&self, default: etcd_store::Handle) {
         self.serve_peers(&LEARN_USERS, move |()| {
             let default = default.clone();
-            async move { default.read_barrier(USERS_LEASE).await.ok() }
+            async move { default.read_barrier(USERS_LEASE).await.map_err(Declined::from) }
         });
     }
 
@@ -118,9 +118,9 @@ impl Host {
         request: &Q,
         timeout: Duration,
     ) -> Result<R, StoreError> {
-        let (group, unavailable) =
-            (store.handle(), || StoreError::Unavailable("no leader is ready".to_owned()));
-        let leader = group.leader().filter(|leader| *leader != group.id()).ok_or_else(unavailable)?;
+        let group = store.handle();
+        let leader = group.leader().filter(|leader| *leader != group.id());
+        let leader = leader.ok_or_else(|| StoreError::Unavailable("no leader is ready".to_owned()))?;
         let deposed = async {
             while group.leader() == Some(leader) {
                 tokio::time::sleep(LEADER_CHECK_INTERVAL).await;
@@ -129,7 +129,7 @@ impl Host {
         let rpc = self.rpc().in_group(group);
         tokio::select! {
             answer = rpc.call(leader, method, request, timeout) => answer.map_err(|error| match error {
-                CallError::NotSent(_) => unavailable(),
+                CallError::NotSent(cause) => StoreError::Unavailable(format!("no leader is ready: {cause}")),
                 CallError::Unknown(_) => StoreError::Unknown,
             }),
             () = deposed => Err(StoreError::Unknown),
@@ -143,7 +143,7 @@ impl Host {
         method: &Method<Q, R>,
         handler: impl Fn(Q) -> F + Send + Sync + 'static,
     ) where
-        F: Future<Output: rpc::Answer<R>> + Send + 'static,
+        F: Future<Output = Result<R, rpc::Declined>> + Send + 'static,
     {
         let rpc = self.rpc().in_group(store.handle());
         let _registration = rpc.serve(method, handler);

@@ -12,6 +12,7 @@ use http::{Method, Request, StatusCode};
 use http_body_util::BodyExt;
 use serde_json::Value;
 use serving::http::{Settings, full_body};
+use serving::lifecycle::CutOff;
 use serving::login::{Passwords, Tokens};
 use serving::{Peer, Tasks};
 use tokio::net::TcpListener;
@@ -76,6 +77,20 @@ impl TestCluster {
     pub fn restart_services(&mut self) {
         self.tasks = Tasks::default();
         self.host = new_host(&self.nodes, &self.tasks);
+    }
+
+    /// Signals a graceful stop, whose drain lasts for the rest of the test.
+    pub async fn begin_stop(&mut self) {
+        let mut tasks = std::mem::take(&mut self.tasks);
+        tasks.spawn(std::future::pending());
+        serving::spawn(tasks.stop(Duration::from_secs(3600)));
+        self.host.shutdown().requested().await;
+    }
+
+    /// Tells the services that this member is cut off from the leader of one keyspace.
+    pub fn cut_off(&self, keyspace: &str) {
+        let hosted = BTreeMap::from([(keyspace.to_owned(), true)]);
+        self.host.shutdown().lifecycle().set_cut_off(CutOff { hosted, others: false });
     }
 
     /// Records a fork in `system`, as a restore does.
