@@ -35,10 +35,10 @@ pub(crate) struct Round {
 impl Monitor {
     pub(crate) fn start_exchange(self: &Arc<Self>) {
         let monitor = self.clone();
-        self.host.serve_peers(&STATUS, move |request| ready(Some(monitor.status(&request))));
+        self.host.serve_peers(&STATUS, move |request| ready(Ok(monitor.status(&request))));
         let monitor = self.clone();
         self.host.serve_peers(&PROFILES, move |ProfilesRequest { users }| {
-            ready(Some(monitor.state().observer.intrusions.profiles(now_ms(), &users)))
+            ready(Ok(monitor.state().observer.intrusions.profiles(now_ms(), &users)))
         });
         self.host.spawn(serving::supervise("fetching monitor state", self.clone(), Self::fetch_after_start));
         self.host.spawn(serving::supervise("saving silences", self.clone(), Self::keep_silences_saved));

@@ -59,7 +59,7 @@ impl Cluster {
     pub(crate) fn start(host: &Host, recorder: &'static Recorder) -> Cluster {
         host.serve_peers(&KEEP, move |notices| async move {
             notices.into_iter().for_each(|notice| recorder.handle_notice(notice));
-            Some(())
+            Ok(())
         });
         let cluster = Cluster { host: host.clone(), recorder };
         cluster.serve(&SEARCH);
@@ -114,8 +114,7 @@ impl Cluster {
 
     fn serve<Q: Send + 'static, R: 'static>(&self, question: &Question<Q, R>) {
         let (recorder, answer) = (self.recorder, question.answer);
-        self.host
-            .serve_peers(&question.method, move |request| async move { Some(answer(recorder, &request)) });
+        self.host.serve_peers(&question.method, move |request| async move { Ok(answer(recorder, &request)) });
     }
 
     async fn ask<Q, R>(&self, question: &Question<Q, R>, request: &Q, timeout: Duration) -> Answers<R> {

@@ -143,7 +143,7 @@ impl Cluster {
         let serving = cluster.clone();
         host.serve_peers(&HISTORY, move |range: String| {
             let cluster = serving.clone();
-            async move { Some(cluster.history.lock().await.points(&range)) }
+            async move { Ok(cluster.history.lock().await.points(&range)) }
         });
         host.spawn(serving::supervise("dashboard history", cluster.clone(), Self::record_history));
         cluster
@@ -199,7 +199,7 @@ impl Cluster {
             let now = timing::unix_now();
             let next = Duration::from_secs((now.as_secs() + 1).next_multiple_of(SAMPLE_SECONDS));
             tokio::time::sleep(next - now).await;
-            if let Some(figures) = self.clone().read(FIGURES.answer).await {
+            if let Ok(figures) = self.clone().read(FIGURES.answer).await {
                 self.history.lock().await.record(figures);
             }
         }
@@ -240,7 +240,7 @@ impl Cluster {
             self.clone().read(question.answer),
             self.host.ask_peers(&question.method, &(), PEER_TIMEOUT),
         );
-        let mut answers = vec![(self.host.member_id(), own.ok_or(State::Silent))];
+        let mut answers = vec![(self.host.member_id(), own.map_err(|_| State::Silent))];
         for peer in peers {
             let answer = peer.answer.map_err(|error| match error.cause() {
                 Cause::Disconnected => State::Down,
@@ -252,9 +252,13 @@ impl Cluster {
     }
 
     /// There may be thousands of routes, so this takes a thread of its own.
-    async fn read<R: Send + 'static>(self: Arc<Self>, read: fn(&dyn Source) -> R) -> Option<R> {
-        let (_reading, cluster) = (self.reading.lock().await, self.clone());
-        serving::spawn_blocking(move || read(&*cluster.source)).await.ok()
+    async fn read<R: Send + 'static>(
+        self: Arc<Self>,
+        read: fn(&dyn Source) -> R,
+    ) -> Result<R, rpc::Declined> {
+        let _reading = self.reading.lock().await;
+        let cluster = self.clone();
+        Ok(serving::spawn_blocking(move || read(&*cluster.source)).await?)
     }
 }
 
