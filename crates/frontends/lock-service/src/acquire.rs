@@ -7,6 +7,7 @@ use etcd_machine::{Compare, LeaseId, Need, RequestOp};
 use lock_queue::Queue;
 use lock_queue::entry::{self, Claim, Entry, Hold};
 use service_kit::{Feature, ops};
+use serving::Interruption;
 use sim_hooks::reached;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
@@ -24,6 +25,7 @@ const SECONDS_MAX: u32 = 86_400;
 const TEXT_LEN_MAX: usize = 256;
 /// How often one lease may hold one lock.
 const HOLDS_MAX: usize = 256;
+const WITHDRAWAL_RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// One attempt of one acquire.
 struct Attempt {
@@ -90,24 +92,37 @@ fn validate(request: &Acquire) -> Result<(), LockError> {
 
 impl Attempt {
     async fn run(mut self, mut reply: oneshot::Sender<Result<Standing, LockError>>) {
+        // A client with a request id keeps its place for the retry, unless it is told that it has none.
+        let may_retry = self.request.request_id.is_some();
         // Joining is not cancelled: the withdrawal could overtake its write.
         let result = match self.join().await {
             Ok(standing) => tokio::select! {
-                result = self.wait(standing) => result,
-                () = reply.closed() => Err(LockError::stopping()),
+                result = self.wait(standing) => Some(result),
+                () = reply.closed() => None,
             },
-            Err(error) => Err(error),
+            Err(error) => Some(Err(error)),
         };
-        // A client with a request id keeps its place for the retry, unless it is told that it has none.
-        let may_retry = self.request.request_id.is_some();
-        match result {
-            Ok(standing) => {
-                if reply.send(Ok(standing)).is_err() && !may_retry {
-                    drop(self.withdraw().await);
-                }
+        let must_withdraw = match result {
+            None => !may_retry,
+            Some(Ok(standing)) => reply.send(Ok(standing)).is_err() && !may_retry,
+            Some(Err(error @ (LockError::Store(_) | LockError::Interrupted(_)))) if may_retry => {
+                drop(reply.send(Err(error)));
+                false
             }
-            Err(error @ LockError::Store(_)) if may_retry => drop(reply.send(Err(error))),
-            Err(error) => drop(reply.send(self.withdraw().await.and(Err(error)))),
+            // This member cannot write now, and the client must not wait for that.
+            Some(Err(error @ LockError::Interrupted(Interruption::CutOff | Interruption::Replaced))) => {
+                drop(reply.send(Err(error)));
+                true
+            }
+            Some(Err(error)) => {
+                let withdrawn = self.withdraw().await;
+                let has_failed = withdrawn.is_err();
+                drop(reply.send(withdrawn.and(Err(error))));
+                has_failed
+            }
+        };
+        if must_withdraw {
+            Box::pin(self.withdraw_persistently()).await;
         }
     }
 
@@ -212,10 +227,16 @@ impl Attempt {
         if !wait.unwrap_or(*kind != Kind::Ticket || timeout_ms.is_some()) {
             return Ok(standing);
         }
+        let granted = pin!(self.until_granted(id, standing.ttl_seconds));
+        waiting::unless_interrupted(&self.context, id, granted).await
+    }
+
+    async fn until_granted(&self, id: EntryId, ttl_seconds: i64) -> Result<Standing, LockError> {
+        let Acquire { name, timeout_ms, .. } = &self.request;
         let deadline =
             timeout_ms.and_then(|timeout| self.started.checked_add(Duration::from_millis(timeout)));
         loop {
-            let renew_at = Instant::now() + waiting::renewal_interval(standing.ttl_seconds);
+            let renew_at = Instant::now() + waiting::renewal_interval(ttl_seconds);
             let until = deadline.map_or(renew_at, |deadline| deadline.min(renew_at));
             if waiting::until_moved(&self.context, id, None, until).await?.state == State::Held {
                 return waiting::renew(self.table(), id).await;
@@ -235,8 +256,22 @@ impl Attempt {
     async fn withdraw(&self) -> Result<(), LockError> {
         let Some(hold) = &self.hold else { return Ok(()) };
         reached!("a waiter withdraws from its queue");
-        let result = release::withdraw(self.table(), self.lease, hold).await;
-        result.inspect_err(|error| tracing::warn!(%error, "cannot leave a lock's queue; the entry stays until its lease expires"))
+        release::withdraw(self.table(), self.lease, hold).await
+    }
+
+    /// Outlasts an outage. The client may renew its session at other members, and its entry would then hold the lock for nobody, for good.
+    async fn withdraw_persistently(&self) {
+        let store = &self.table().store;
+        while let Err(error) = self.withdraw().await {
+            // A failed replica cannot restart while this task holds it.
+            let is_hopeless = store.handle().has_failed()
+                || store.is_read_only()
+                || self.context.host.shutdown().is_requested();
+            if is_hopeless || !error.is_outage() {
+                return tracing::warn!(%error, "cannot leave a lock's queue; the entry stays until its lease expires");
+            }
+            tokio::time::sleep(WITHDRAWAL_RETRY_DELAY).await;
+        }
     }
 
     /// Whether it wants the lock at once or not at all.

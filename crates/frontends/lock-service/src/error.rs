@@ -3,6 +3,7 @@
 use etcd_machine::KvError;
 use http::StatusCode;
 use service_kit::{ApiError, StoreError};
+use serving::Interruption;
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum LockError {
@@ -19,6 +20,9 @@ pub(crate) enum LockError {
     Conflict(String),
     #[error("the caller neither holds nor waits for {0:?}: it was released or broken, or its lease expired")]
     Lost(String),
+    /// A wait has ended without a grant, and may go on at another member.
+    #[error(transparent)]
+    Interrupted(#[from] Interruption),
     #[error(transparent)]
     Store(#[from] StoreError),
 }
@@ -28,8 +32,16 @@ impl LockError {
         matches!(self, LockError::Store(StoreError::Refused(KvError::Auth(_))))
     }
 
+    /// Whether it says nothing about the lock, so that the same request may succeed later or elsewhere.
+    pub(crate) fn is_outage(&self) -> bool {
+        matches!(
+            self,
+            LockError::Interrupted(_) | LockError::Store(StoreError::Unavailable(_) | StoreError::Unknown)
+        )
+    }
+
     pub(crate) fn stopping() -> LockError {
-        StoreError::Unavailable("the member is stopping".to_owned()).into()
+        Interruption::Stopping.into()
     }
 }
 
@@ -42,6 +54,7 @@ impl From<LockError> for ApiError {
             LockError::Deadlock(_) => ApiError::new(StatusCode::CONFLICT, "deadlock", error),
             LockError::Conflict(_) => ApiError::conflict(error),
             LockError::Lost(_) => ApiError::new(StatusCode::GONE, "lost", error),
+            LockError::Interrupted(_) => ApiError::unavailable(error),
             LockError::Store(error) => error.into(),
         }
     }

@@ -1,15 +1,17 @@
 //! What an entry does while it is in a queue: wait for its turn, and renew its lease.
 
+use std::pin::{Pin, pin};
 use std::time::Duration;
 
 use etcd_machine::{LeaseId, Revision};
 use lock_index::Interest;
 use lock_queue::entry::Entry;
 use service_kit::Host;
-use sim_hooks::knob;
+use serving::{Freshness, Interruption};
+use sim_hooks::{knob, reached};
 use tokio::time::Instant;
 
-use crate::api::{Member, Renew, Standing};
+use crate::api::{Member, Renew, Standing, State};
 use crate::error::LockError;
 use crate::min_hold;
 use crate::table::Table;
@@ -90,16 +92,45 @@ async fn catch_up(table: &Table, entry: &Entry, is_holder: bool) -> Result<(), L
     }
 }
 
+/// Runs an entry's wait, until this member stops, is cut off or is replaced. A stopping member still delivers a grant that it has applied.
+pub(crate) async fn unless_interrupted(
+    Context { host, table }: &Context,
+    id: EntryId,
+    wait: Pin<&mut impl Future<Output = Result<Standing, LockError>>>,
+) -> Result<Standing, LockError> {
+    let interrupted = host.shutdown().lifecycle().interrupted(Freshness::Of(&table.keyspace));
+    // A mirror grants nothing. The life cycle tells only of a change that is still to come.
+    if table.store.is_read_only() {
+        return Err(Interruption::Replaced.into());
+    }
+    let interruption = tokio::select! {
+        biased;
+        result = wait => return result,
+        interruption = interrupted => interruption,
+    };
+    // An entry that this member cannot find is not lost: another member may know better.
+    let is_granted = || id.find(table).is_ok_and(|(_, member)| member.state == State::Held);
+    if interruption == Interruption::Stopping && is_granted() {
+        reached!("a stopping member delivers a grant");
+        return Box::pin(renew(table, id)).await;
+    }
+    Err(interruption.into())
+}
+
 /// Renews, then waits a while for the grant, or for another place than the one that the caller knows.
 pub(crate) async fn wait(context: &Context, request: &Renew) -> Result<Standing, LockError> {
     let id = EntryId { lease: request.lease.0, fence: request.fence };
+    unless_interrupted(context, id, pin!(poll(context, id, request.place))).await
+}
+
+async fn poll(context: &Context, id: EntryId, place: Option<usize>) -> Result<Standing, LockError> {
     let started = Instant::now();
     let standing = renew(&context.table, id).await?;
-    if has_moved(&standing.member, request.place) {
+    if has_moved(&standing.member, place) {
         return Ok(standing);
     }
     let deadline = started + renewal_interval(standing.ttl_seconds).min(POLL_MAX.get());
-    match until_moved(context, id, request.place, deadline).await? {
+    match until_moved(context, id, place, deadline).await? {
         Member { place: 0, .. } => id.standing(&context.table, standing.ttl_seconds).await,
         member => Ok(Standing { member, ..standing }),
     }
@@ -124,7 +155,6 @@ pub(crate) async fn until_moved(
         tokio::select! {
             () = waiter.woken() => {}
             () = tokio::time::sleep_until(deadline) => {}
-            () = context.host.shutdown().requested() => return Err(LockError::stopping()),
         }
     }
 }

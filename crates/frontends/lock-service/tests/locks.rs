@@ -128,6 +128,58 @@ async fn a_waiter_that_times_out_or_disconnects_leaves_unless_it_can_retry() {
 }
 
 #[tokio::test]
+async fn a_stop_keeps_the_place_of_a_waiter_that_can_retry_and_withdraws_any_other() {
+    let (mut cluster, api) = start().await;
+    let holder = api.acquire(json!({})).await;
+    let anonymous = api.spawn(json!({}));
+    api.until_waiting(1).await;
+    let named = api.spawn(json!({ "request_id": "r" }));
+    api.until_waiting(2).await;
+    let place = api.lock().await["waiters"][1].take();
+
+    cluster.begin_stop().await;
+
+    assert_eq!(anonymous.await.unwrap()["error"], "unavailable");
+    assert_eq!(named.await.unwrap()["error"], "unavailable");
+    api.on("release", &holder).await;
+    assert_eq!(api.lock().await["holders"][0]["fence"], place["fence"]);
+    let poll = api.on("wait", &place).await;
+    assert_eq!(poll["state"], "held", "a grant is delivered during the stop");
+}
+
+#[tokio::test]
+async fn waits_end_when_the_member_is_cut_off_or_replaced() {
+    for (is_cut_off, message) in [(true, "cut off"), (false, "another cluster")] {
+        let (cluster, api) = start().await;
+        api.acquire(json!({})).await;
+        let waiters = [api.spawn(json!({})), api.spawn(json!({ "request_id": "r" }))];
+        api.until_waiting(2).await;
+        cluster.cut_off(OTHER);
+        assert_eq!(api.acquire(json!({ "timeout_ms": 20 })).await["error"], "timed_out");
+
+        // A waiter is listed a moment before its wait begins, so the news is repeated.
+        while !waiters.iter().all(JoinHandle::is_finished) {
+            match is_cut_off {
+                true => cluster.cut_off(DEFAULT),
+                false => cluster.host.shutdown().lifecycle().note_replaced(),
+            }
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+
+        for waiter in waiters {
+            let answer = waiter.await.unwrap();
+            assert_eq!(answer["error"], "unavailable");
+            assert!(answer["message"].to_string().contains(message), "{answer}");
+        }
+        api.until_waiting(1).await;
+        if is_cut_off {
+            let kept = api.lock().await["waiters"][0].take();
+            assert_eq!(api.on("wait", &kept).await["error"], "unavailable");
+        }
+    }
+}
+
+#[tokio::test]
 async fn an_attempt_that_times_out_does_not_withdraw_its_retry() {
     let (_cluster, api) = start().await;
     api.acquire(json!({})).await;

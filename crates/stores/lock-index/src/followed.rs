@@ -5,10 +5,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use etcd_machine::{Event, EventKind, Revision};
-use lock_queue::Queue;
+use lock_queue::{Kind, Queue};
 use sim_hooks::planted;
 use tokio::sync::Notify;
 use tokio::time::Instant;
+use types::assert_invariant;
 
 use crate::{KEYS_MAX, QueueError, parse};
 
@@ -100,7 +101,14 @@ impl Followed {
         self.waiters.remove(&id);
     }
 
+    /// After a broken invariant, the queue is read from the store again.
     pub(crate) fn apply(&mut self, revision: Revision, event: &Event) {
+        if supervisor::catch_panic_now("lock index", || self.apply_and_check(revision, event)).is_err() {
+            self.unload();
+        }
+    }
+
+    fn apply_and_check(&mut self, revision: Revision, event: &Event) {
         let Some((_, queue)) = self.loaded.as_mut().filter(|(read_at, _)| *read_at < revision) else {
             return;
         };
@@ -113,6 +121,12 @@ impl Followed {
             }
             EventKind::Delete => queue.delete(&event.kv.key),
         };
+        assert_invariant!(
+            event.kind == EventKind::Put || deleted.is_some(),
+            AsFreshAsTheStore,
+            "revision {revision} deletes a key that the queue lacks"
+        );
+        check_holders(queue);
         if queue.key_count() > KEYS_MAX {
             return self.unload();
         }
@@ -161,6 +175,31 @@ impl Followed {
                 .for_each(|(_, waiter)| waiter.notify_one());
         }
     }
+}
+
+/// Holds for any keys, so a client that writes below a lock's prefix cannot break it. It looks at no more than two entries.
+fn check_holders(queue: &Queue) {
+    let count = queue.holders().len();
+    assert_invariant!(
+        count > 0 || queue.entries().is_empty(),
+        QueueOrder,
+        "{} entries wait for a free lock",
+        queue.entries().len()
+    );
+    let (Some(first), Some(last)) = (queue.holders().next(), queue.holders().next_back()) else { return };
+    let count_max = match first.claim.kind {
+        Kind::Read => usize::MAX,
+        Kind::Semaphore => first.claim.permits.unwrap_or(1).max(1) as usize,
+        Kind::Consensus | Kind::Token | Kind::Ticket | Kind::Write => 1,
+    };
+    assert_invariant!(
+        count <= count_max && last.claim.kind == first.claim.kind,
+        Exclusion,
+        "{count} entries hold a {} lock, from fence {} to {}",
+        first.claim.kind.name(),
+        first.fence,
+        last.fence
+    );
 }
 
 /// The fence of the last entry whose place is at most `place`, or 0.
@@ -214,6 +253,18 @@ mod tests {
         followed.unload();
         assert_eq!(woken(&followed, Interest::Grant), [2, 3, 4]);
         assert!(followed.queue(&|| Err(QueueError::Stopped)).is_err());
+        assert_eq!(followed.queue(&|| Ok(loaded(2))).unwrap().key_count(), 2);
+    }
+
+    #[test]
+    fn a_broken_invariant_is_named_and_the_waiters_go_on_from_the_store() {
+        let mut followed = followed(3);
+
+        leave(&mut followed, 9);
+
+        let failure = supervisor::failures().into_iter().find(|it| it.task == "lock index").unwrap();
+        assert_eq!(failure.broken_invariant.as_deref(), Some("AsFreshAsTheStore"));
+        assert_eq!(woken(&followed, Interest::Grant), [2, 3]);
         assert_eq!(followed.queue(&|| Ok(loaded(2))).unwrap().key_count(), 2);
     }
 

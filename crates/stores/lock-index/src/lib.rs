@@ -11,6 +11,8 @@
 //!
 //! Invariant:
 //!   AsFreshAsTheStore  a read shows every change up to [`Handle::revision`]; if events were missed, the keys are read again
+//!
+//! Each event asserts it, and the queue's own Exclusion and QueueOrder. If one is broken, that lock's keys are read again.
 
 mod followed;
 mod planted;
