@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use saga_core::{Branch, Status, Transaction};
-use service_kit::{ApiError, Feature, Host, OutboundError};
+use service_kit::{ApiError, Feature, Host, OutboundError, SYSTEM};
+use serving::{Freshness, Interruption};
 
 use crate::delivery::SERVICE_SCHEME;
 use crate::error::DtmError;
@@ -179,9 +180,18 @@ impl Commands<'_> {
                 }
             }
         };
+        let interrupted = async {
+            // The transaction goes on while this member stops, and may end in time.
+            if self.host.shutdown().lifecycle().interrupted(Freshness::Of(SYSTEM)).await
+                == Interruption::Stopping
+            {
+                self.host.last_answers_due().await;
+            }
+        };
         tokio::select! {
+            biased;
             result = tokio::time::timeout(WAIT_MAX, end) => result.unwrap_or(Err(DtmError::Ongoing)),
-            () = self.host.shutdown().requested() => Err(DtmError::Ongoing),
+            () = interrupted => Err(DtmError::Ongoing),
         }
     }
 }

@@ -81,9 +81,7 @@ impl Delivery {
         uri.authority = Some(address.parse()?);
         let mut call = None;
         if request.uri().scheme_str() == Some(SERVICE_SCHEME) {
-            let instance = self
-                .instance_of(address)
-                .ok_or_else(|| format!("service {address:?} has no healthy instance"))?;
+            let instance = self.instance_of(address)?;
             (uri.scheme, uri.authority) = (Some(http::uri::Scheme::HTTP), Some(instance.authority.parse()?));
             call = Some(instance);
         }
@@ -91,7 +89,9 @@ impl Delivery {
         Ok(call)
     }
 
-    fn instance_of(&self, service: &str) -> Option<InstanceCall<'_>> {
-        self.instances.begin(service, (self.catalog)()?.service(service)?)
+    fn instance_of(&self, service: &str) -> Result<InstanceCall<'_>, Error> {
+        let catalog = (self.catalog)().ok_or("this member has not loaded the registry yet")?;
+        let call = catalog.service(service).and_then(|current| self.instances.begin(service, current));
+        Ok(call.ok_or_else(|| format!("service {service:?} has no healthy instance"))?)
     }
 }

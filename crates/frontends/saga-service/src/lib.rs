@@ -17,6 +17,7 @@ mod error;
 mod failing;
 mod in_doubt;
 mod instances;
+mod invariants;
 mod lanes;
 mod outlet;
 mod parents;

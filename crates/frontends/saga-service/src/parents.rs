@@ -31,7 +31,7 @@ impl Parents {
         let served = parents.clone();
         host.serve_peers(&SHARE, move |(gid, context)| {
             served.insert(gid, context);
-            std::future::ready(Some(()))
+            std::future::ready(Ok(()))
         });
         parents
     }

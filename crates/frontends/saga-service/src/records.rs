@@ -13,6 +13,7 @@ use service_kit::{ApiError, Store, ops};
 use sim_hooks::knob;
 
 use crate::error::DtmError;
+use crate::invariants;
 
 pub(crate) const TRANSACTIONS: &str = "dtm/transactions/";
 pub(crate) const OPEN: &str = "dtm/open/";
@@ -111,6 +112,14 @@ impl Records {
             if transaction == record.transaction {
                 return Ok((transaction, false));
             }
+            let check = || invariants::check_change(&record.transaction, &transaction, writer);
+            match writer {
+                // Its task starts again from the record.
+                Writer::Driver => check(),
+                Writer::Client | Writer::Operator => {
+                    supervisor::catch_panic_now("saga", check).map_err(ApiError::internal)?
+                }
+            }
             transaction.updated_at = now();
             if self.save(&transaction, record.mod_revision, writer).await? {
                 return Ok((transaction, true));
@@ -166,8 +175,9 @@ pub(crate) fn now() -> Millis {
 }
 
 fn decode(pair: &KeyValue) -> Result<Record, DtmError> {
-    let transaction =
-        serde_json::from_slice::<Transaction>(&pair.value).ok().filter(|stored| stored.version == VERSION);
+    let transaction = serde_json::from_slice::<Transaction>(&pair.value)
+        .ok()
+        .filter(|stored| stored.version == VERSION && invariants::is_sound(stored));
     let transaction =
         transaction.ok_or_else(|| ApiError::internal("the record is damaged, or of a newer version"))?;
     Ok(Record { transaction, create_revision: pair.create_revision, mod_revision: pair.mod_revision })
@@ -175,6 +185,9 @@ fn decode(pair: &KeyValue) -> Result<Record, DtmError> {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::atomic::{AtomicU32, Ordering};
+
+    use saga_core::{Answer, Target};
     use service_kit::testing::TestCluster;
 
     use super::*;
@@ -185,6 +198,48 @@ mod tests {
     fn the_stored_form_is_stable() {
         let record = decode(&KeyValue { value: STORED.into(), ..KeyValue::default() }).unwrap();
         assert_eq!(serde_json::to_string(&record.transaction).unwrap(), STORED);
+    }
+
+    #[test]
+    fn a_record_that_would_end_half_done_is_damaged() {
+        for (sound, damaged) in [
+            (r#"a/","status":"prepared""#, r#"a/","status":"failed""#),
+            (r#""after":[]"#, r#""after":[0]"#),
+            (r#""after":[]"#, r#""after":[7]"#),
+        ] {
+            let row = KeyValue { value: STORED.replace(sound, damaged).into(), ..KeyValue::default() };
+            assert!(decode(&row).is_err(), "{damaged}");
+        }
+    }
+
+    #[tokio::test]
+    async fn a_change_that_breaks_an_invariant_is_named_and_not_stored() {
+        let cluster = TestCluster::start().await;
+        let records = Records(cluster.host.system().unwrap());
+        records.save(&serde_json::from_str(STORED).unwrap(), 0, Writer::Client).await.unwrap();
+        let broken = || supervisor::failures().into_iter().find(|it| it.task == "saga")?.broken_invariant;
+
+        let reopen = |transaction: &mut Transaction| {
+            transaction.status = Status::Prepared;
+            Ok(())
+        };
+        assert!(records.update("g", Writer::Client, &reopen).await.is_err());
+        assert_eq!(broken().as_deref(), Some("DecisionStays"));
+
+        // The first run of the driver's task skips the call.
+        let runs = AtomicU32::new(0);
+        let advance = |transaction: &mut Transaction| {
+            assert_eq!(transaction.status, Status::Submitted);
+            match runs.fetch_add(1, Ordering::Relaxed) {
+                0 => transaction.status = Status::Succeed,
+                _ => transaction.advance(&[(Target::Forward(0), Answer::Success)], 10),
+            }
+            Ok(())
+        };
+        supervisor::supervise("saga", (), |()| records.update("g", Writer::Driver, &advance)).await;
+        assert_eq!(broken().as_deref(), Some("AllOrNothing"));
+        let stored = records.load("g").await.unwrap().unwrap().transaction;
+        assert_eq!([stored.status, stored.branches[0].forward.status], [Status::Succeed; 2]);
     }
 
     #[tokio::test]

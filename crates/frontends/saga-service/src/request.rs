@@ -334,7 +334,7 @@ fn check_header(name: &str, value: &str) -> Result<(), DtmError> {
     }
 }
 
-fn has_cycle(branches: &[Branch]) -> bool {
+pub(crate) fn has_cycle(branches: &[Branch]) -> bool {
     let mut is_ordered = vec![false; branches.len()];
     let is_next = |is_ordered: &[bool], index: usize| {
         !is_ordered[index] && branches[index].after.iter().all(|step| is_ordered[*step])

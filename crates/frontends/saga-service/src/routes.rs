@@ -71,9 +71,11 @@ impl Dtm {
         let stats = Arc::new(Stats::default());
         let parents = Parents::start(host);
         let state = (host.clone(), stats.clone(), parents.clone(), catalog);
-        host.spawn(serving::supervise("saga driver", state, move |(host, stats, parents, catalog)| {
-            driver::run(host, stats, parents, retention, catalog)
-        }));
+        host.spawn_until_drained(serving::supervise(
+            "saga driver",
+            state,
+            move |(host, stats, parents, catalog)| driver::run(host, stats, parents, retention, catalog),
+        ));
         Arc::new(Dtm { host: host.clone(), stats, parents, count_backlog })
     }
 

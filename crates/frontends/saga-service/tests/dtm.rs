@@ -42,6 +42,32 @@ async fn a_saga_that_waits_for_its_result_hears_of_success_and_of_compensation()
 }
 
 #[tokio::test]
+async fn a_wait_for_the_result_outlasts_the_start_of_a_stop() {
+    let mut test = Test::start().await;
+    let saga = test.saga("g", &["slow"]);
+    let table = test.table();
+    let submit = tokio::spawn(async move { call(table, Method::POST, "/api/dtmsvr/submit", &saga).await });
+    test.until("g", "submitted").await;
+
+    test.cluster.begin_stop().await;
+    test.service.is_healthy.store(true, Ordering::SeqCst);
+
+    assert_eq!(submit.await.unwrap().1["dtm_result"], "SUCCESS");
+}
+
+#[tokio::test]
+async fn a_wait_for_the_result_ends_at_a_member_that_is_cut_off() {
+    let test = Test::start().await;
+    test.cluster.cut_off(service_kit::SYSTEM);
+    // Otherwise the wait would last longer than this test allows.
+    let saga = test.saga("g", &["slow"]);
+
+    let answer = tokio::time::timeout(Duration::from_secs(25), test.post("submit", &saga)).await;
+
+    assert_eq!(answer.unwrap().1["dtm_result"], "ONGOING");
+}
+
+#[tokio::test]
 async fn the_next_leader_goes_on_without_repeating_recorded_steps() {
     let mut test = Test::start().await;
     assert_eq!(test.post("submit", &test.saga("g", &["ok", "flaky"])).await.0, 425);
@@ -352,6 +378,12 @@ impl Service {
                     ["content-type", "traceparent"].map(|name| head.headers[name].to_str().expect("text"));
                 let response = http::Response::builder().status(429).header("retry-after", "30");
                 return Ok(response.body(full_body(echoed.join(" "))).expect("a response"));
+            }
+            "/slow" => {
+                while !self.is_healthy.load(Ordering::SeqCst) {
+                    tokio::time::sleep(Duration::from_millis(10)).await;
+                }
+                StatusCode::OK
             }
             "/refuse" => StatusCode::CONFLICT,
             "/accepted" => StatusCode::ACCEPTED,
