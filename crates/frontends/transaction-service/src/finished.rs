@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use etcd_machine::{KeyValue, RangeRequest, RequestOp, Revision, SortOrder, TxnRequest};
+use http::StatusCode;
 use serde::{Deserialize, Serialize};
 use service_kit::{ApiError, Store, ops};
 use sim_hooks::knob;
@@ -36,7 +37,7 @@ enum IndexRow {
 }
 
 /// What one batch has ended.
-#[derive(Default, Serialize, Deserialize)]
+#[derive(Serialize, Deserialize)]
 struct Listing {
     ids: Vec<TransactionId>,
     /// The users whose own index has an entry for the same write.
@@ -117,8 +118,8 @@ pub fn add(ended: &[Ended<'_>], write: u64) -> Vec<RequestOp> {
     puts
 }
 
-/// Visits the last `limit` finished transactions of an index that are still kept and readable, newest first. It stops at those that
-/// ended before a time since 1970, or before a revision.
+/// Visits the last `limit` finished transactions of an index that are still kept, newest first. It stops at those that ended before a
+/// time since 1970, or before a revision. Returns how many unreadable index rows and records it has passed over.
 pub fn visit_newest(
     store: &Store,
     index: &str,
@@ -126,7 +127,7 @@ pub fn visit_newest(
     revision: Revision,
     limit: usize,
     mut visit: impl FnMut(Record),
-) -> Result<(), ApiError> {
+) -> Result<usize, ApiError> {
     let request = RangeRequest {
         key: format!("{index}{}", rows::index_entry(since, 0)).into(),
         sort_order: SortOrder::Descend,
@@ -134,76 +135,99 @@ pub fn visit_newest(
         ..ops::prefix_range(index.to_owned())
     };
     let mut seen = BTreeSet::new();
+    let mut unreadable = 0;
     for row in store.range_local(&request)?.1.kvs.iter().filter(|row| row.mod_revision >= revision) {
+        let Ok(Listing { ids, .. }) = read(row) else {
+            unreadable += 1;
+            continue;
+        };
         let packs = packs_of_write(store, &String::from_utf8_lossy(&row.key[index.len()..]))?;
-        for id in read(row).ids.into_iter().rev() {
+        for id in ids.into_iter().rev() {
             let packed = packs.iter().find_map(|pack| pack.find(&id).ok()?);
-            if let Some(record) = packed.or_else(|| find(store, &id).ok()?)
-                && seen.insert(id)
-            {
-                visit(record);
+            match packed.map_or_else(|| find(store, &id), |record| Ok(Some(record))) {
+                Ok(Some(record)) if seen.insert(id.clone()) => visit(record),
+                // It has expired meanwhile, or has ended again later.
+                Ok(_) => {}
+                Err(error) if error.status == StatusCode::INTERNAL_SERVER_ERROR => unreadable += 1,
+                Err(error) => return Err(error),
             }
             if seen.len() == limit {
-                return Ok(());
+                return Ok(unreadable);
             }
         }
     }
-    Ok(())
+    Ok(unreadable)
 }
 
-/// The readable packs of the write with this index entry.
+/// The readable packs of the write with this index entry. They are only a shortcut: [`find`] tells why a record is not in them.
 fn packs_of_write(store: &Store, entry: &str) -> Result<Vec<Pack>, ApiError> {
-    let listing = store.get_local(format!("{}{entry}", rows::INDEX))?.as_ref().map(read).unwrap_or_default();
+    let row = store.get_local(format!("{}{entry}", rows::INDEX))?;
+    let Some(Ok(listing)) = row.as_ref().map(read) else { return Ok(Vec::new()) };
     let mut packs = Vec::new();
     for time_bucket in listing.time_buckets {
-        packs.extend(
-            store.get_local(rows::packs_of(time_bucket) + entry)?.and_then(|row| Pack::read(&row).ok()),
-        );
+        let row = store.get_local(rows::packs_of(time_bucket) + entry)?;
+        packs.extend(row.and_then(|row| Pack::read(&row).ok()));
     }
     Ok(packs)
 }
 
-fn read(index_row: &KeyValue) -> Listing {
-    match rows::decode(index_row) {
-        Ok(IndexRow::Ids(ids)) => Listing { ids, ..Listing::default() },
-        Ok(IndexRow::Full(listing)) => listing,
-        Err(_) => Listing::default(),
-    }
+fn read(index_row: &KeyValue) -> Result<Listing, ApiError> {
+    Ok(match rows::decode(index_row)? {
+        IndexRow::Ids(ids) => Listing { ids, owners: Vec::new(), time_buckets: Vec::new() },
+        IndexRow::Full(listing) => listing,
+    })
 }
 
 /// Never returns.
 pub async fn expire(store: &Store, retention: Duration) {
+    let mut reported = BTreeSet::new();
     loop {
         tokio::time::sleep(EXPIRE_EVERY.get().min(retention)).await;
-        if let Err(error) = remove_before(store, rows::since_1970().saturating_sub(retention)).await {
+        let cutoff = rows::since_1970().saturating_sub(retention);
+        if let Err(error) = remove_before(store, cutoff, &mut reported).await {
             tracing::warn!("cannot remove expired transaction records: {error}");
         }
     }
 }
 
 /// These writes bypass the record writer: they only delete, so they also work in a keyspace that is over its quota.
-async fn remove_before(store: &Store, cutoff: Duration) -> Result<(), ApiError> {
+///
+/// An unreadable index row stays, since nothing else names its records. It is logged unless its key is in `reported`.
+async fn remove_before(
+    store: &Store,
+    cutoff: Duration,
+    reported: &mut BTreeSet<Bytes>,
+) -> Result<(), ApiError> {
     let range_end = format!("{}{}", rows::INDEX, rows::index_entry(cutoff, 0)).into();
-    let request = RangeRequest { range_end, limit: INDEX_ROWS_PER_READ.get(), ..ops::key_range(rows::INDEX) };
+    let mut request =
+        RangeRequest { range_end, limit: INDEX_ROWS_PER_READ.get(), ..ops::key_range(rows::INDEX) };
     loop {
         let (_, expired) = store.range_local(&request)?;
-        for row in expired.kvs {
-            let Listing { ids, owners, time_buckets } = read(&row);
-            let entry = String::from_utf8_lossy(&row.key[rows::INDEX.len()..]).into_owned();
-            let packs = time_buckets.iter().map(|time_bucket| rows::packs_of(*time_bucket) + &entry);
-            let own_rows = owners.iter().map(|owner| rows::index_of(owner) + &entry);
-            let deletes = ids.iter().map(rows::ended).chain(own_rows).chain(packs).map(ops::delete);
-            // The comparison keeps a late copy of this write from deleting a new transaction with the same id.
-            let request = TxnRequest {
-                compare: vec![ops::unchanged(row.key.clone(), row.mod_revision)],
-                success: deletes.chain([ops::delete(row.key)]).collect(),
-                failure: Vec::new(),
-            };
-            store.txn(request).await?;
+        for row in &expired.kvs {
+            match read(row) {
+                Ok(listing) => drop(store.txn(removal(row, &listing)).await?),
+                Err(error) if reported.insert(row.key.clone()) => {
+                    tracing::error!("{error}; the finished transactions that it lists do not expire");
+                }
+                Err(_) => {}
+            }
         }
-        if !expired.more {
-            return Ok(());
-        }
+        let Some(last) = expired.kvs.last().filter(|_| expired.more) else { return Ok(()) };
+        request.key = [&last.key[..], b"\0"].concat().into();
+    }
+}
+
+/// Deletes an index row, and all rows of the transactions that it lists.
+fn removal(row: &KeyValue, Listing { ids, owners, time_buckets }: &Listing) -> TxnRequest {
+    let entry = String::from_utf8_lossy(&row.key[rows::INDEX.len()..]);
+    let packs = time_buckets.iter().map(|time_bucket| rows::packs_of(*time_bucket) + &entry);
+    let own_rows = owners.iter().map(|owner| rows::index_of(owner) + &entry);
+    let deletes = ids.iter().map(rows::ended).chain(own_rows).chain(packs).map(ops::delete);
+    TxnRequest {
+        // Keeps a late copy of this write from deleting a new transaction with the same id.
+        compare: vec![ops::unchanged(row.key.clone(), row.mod_revision)],
+        success: deletes.chain([ops::delete(row.key.clone())]).collect(),
+        failure: Vec::new(),
     }
 }
 
@@ -238,8 +262,25 @@ mod tests {
         store.write(vec![ops::put(pack.key, pack.value.slice(..40))]).await.unwrap();
         assert!(find(&store, &records[1].id).is_err(), "a missing record would mean abort");
 
-        remove_before(&store, rows::since_1970() + EXPIRE_EVERY.get()).await.unwrap();
+        remove_before(&store, rows::since_1970() + EXPIRE_EVERY.get(), &mut BTreeSet::new()).await.unwrap();
         assert_eq!(store.list("coordinator/").await.unwrap().1, []);
+    }
+
+    #[tokio::test]
+    async fn an_unreadable_index_row_is_counted_and_kept_while_others_expire() {
+        let cluster = TestCluster::start().await;
+        let store = cluster.host.system().unwrap();
+        let damaged = format!("{}{}", rows::INDEX, rows::index_entry(Duration::from_secs(1), 0));
+        store.write(vec![ops::put(damaged.clone(), "{")]).await.unwrap();
+        store.write(end(&transfers(2, true), 1, true)).await.unwrap();
+
+        let mut listed = 0;
+        assert_eq!(visit_newest(&store, rows::INDEX, Duration::ZERO, 0, 100, |_| listed += 1).unwrap(), 1);
+        assert_eq!(listed, 2);
+
+        remove_before(&store, rows::since_1970() + EXPIRE_EVERY.get(), &mut BTreeSet::new()).await.unwrap();
+        let left = store.list("coordinator/").await.unwrap().1;
+        assert_eq!(Vec::from_iter(left.into_iter().map(|row| row.key)), [damaged]);
     }
 
     /// The figures of the manual's page on sizing. At 1,000 commits a second, a write ends 100.

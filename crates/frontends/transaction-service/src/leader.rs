@@ -3,9 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use etcd_machine::KeyValue;
 use service_kit::{ApiError, Host, Store};
 use sim_hooks::reached;
 use tokio::sync::watch;
+use tokio::time::Instant;
 
 use crate::metrics::Metrics;
 use crate::outbox::{self, Appender, Outlets};
@@ -16,6 +18,10 @@ use crate::xid::TransactionId;
 use crate::{finished, recovery, rows, transaction};
 
 const RETRY_DELAY: Duration = Duration::from_millis(250);
+
+/// How long a stopping leader waits for its open transactions. New ones wait as long, and then for the next leader.
+const CLOSE_WAIT: Duration = Duration::from_millis(400);
+const CLOSE_POLL: Duration = Duration::from_millis(10);
 
 /// The part of a member's coordinator that works only while the member leads.
 pub struct Leader {
@@ -58,6 +64,8 @@ impl Leader {
     async fn run_epoch(&self, store: &Store) -> Result<(), ApiError> {
         let fence = Fence::raise(store, self.host.cluster_id()).await?;
         let (_, open) = store.list(rows::OPEN).await?;
+        // A presumed abort waits for no write, so the fence would not keep this leader from rolling back a later one's transactions.
+        fence.check_current(store)?;
         tracing::info!(epoch = fence.epoch, open = open.len(), "took over as transaction coordinator");
 
         let (writer, write_loop) = RecordWriter::new(store.clone(), fence.clone());
@@ -75,7 +83,7 @@ impl Leader {
         let mut appender = Appender::load(term.clone()).await?;
         let in_doubt_below = store.in_doubt_below()?;
         for row in open {
-            let Ok(mut record) = rows::decode::<Record>(&row).inspect_err(|error| tracing::error!("{error}"))
+            let Ok(mut record) = decode_open(&term, &row).inspect_err(|error| tracing::error!("{error}"))
             else {
                 let id = String::from_utf8_lossy(&row.key[rows::OPEN.len()..]).into_owned();
                 term.unreadable().extend(TransactionId::try_from(id));
@@ -99,9 +107,39 @@ impl Leader {
             () = outbox::save_cursors(&term) => {}
             () = outbox::release_drained(&term) => {}
             () = term.panicked.notified() => {}
+            () = close_before_hand_over(&term) => {}
             () = recovery::scan_repeatedly(&term) => {}
             () = finished::expire(store, self.retention) => {}
         }
         Ok(())
     }
+}
+
+fn decode_open(term: &Term, row: &KeyValue) -> Result<Record, ApiError> {
+    let record: Record = rows::decode(row)?;
+    match row.key == rows::open(&record.id) && term.is_sound(&record) {
+        true => Ok(record),
+        false => Err(rows::damaged(row)),
+    }
+}
+
+/// A change of leader aborts what is undecided, and leaves its clients with an unknown outcome. So a member that stops first lets its
+/// transactions end. Never returns.
+async fn close_before_hand_over(term: &Term) {
+    let mut departure = term.host.departure();
+    departure.announced().await;
+    term.close();
+    let deadline = Instant::now() + CLOSE_WAIT;
+    while Instant::now() < deadline && !term.open_transactions().iter().all(|live| live.is_answerable()) {
+        reached!("a stopping leader waits for its transactions");
+        tokio::time::sleep(CLOSE_POLL).await;
+    }
+    // The next leader finishes the late branches of a decided transaction.
+    for live in term.open_transactions() {
+        if live.record().state.outcome().is_some() {
+            live.set_answerable();
+        }
+    }
+    drop(departure);
+    std::future::pending().await
 }

@@ -39,7 +39,7 @@ impl Records {
             }
         };
         self.term.open_transactions().iter().for_each(|live| take(&live.record()));
-        finished::visit_newest(
+        let unreadable = finished::visit_newest(
             &self.term.store,
             rows::INDEX,
             Duration::from_millis(since_ms),
@@ -47,6 +47,12 @@ impl Records {
             AUDITED_MAX,
             |record| take(&record),
         )?;
+        if unreadable > 0 {
+            tracing::error!(
+                "the audit of {} is incomplete: {unreadable} rows of finished transactions are unreadable",
+                self.target
+            );
+        }
         Ok(branches)
     }
 
@@ -60,7 +66,7 @@ impl Records {
             return Ok(None);
         }
         let mark = |record: &mut Record| {
-            let is_same = record.attempt == xid.attempt;
+            let is_same = record.attempt == xid.attempt && self.term.is_sound(record);
             let branch =
                 record.branches.get_mut(usize::from(xid.branch)).filter(|it| is_same && !it.is_damaged)?;
             (branch.state, branch.is_damaged, record.is_forgotten) = (BranchState::RolledBack, true, false);

@@ -18,6 +18,9 @@
 //! - CommitOrder    That write is the decision, so the messages of a destination are in the order of commits.
 //! - KnownRollback  An enlisted branch counts as rolled back only when its database shows it neither running nor prepared.
 //! - DamageShown    A transaction with heuristic damage stays open until an operator forgets it.
+//!
+//! They are asserted where a record is written (`record_writer`, `term`), and where the driver acts on one. A broken one ends the epoch
+//! (`panics`). A stored record that could break one counts as unreadable.
 
 #![cfg_attr(development, allow(missing_docs, reason = "the simulator sees internal types"))]
 
@@ -40,6 +43,7 @@ mod operation;
 mod outbox;
 mod overdue;
 mod pack;
+mod panics;
 mod participant;
 mod participants;
 mod planted;

@@ -144,6 +144,10 @@ impl Live {
         self.is_unused.store(is_unused, Ordering::Relaxed);
     }
 
+    pub fn is_answerable(&self) -> bool {
+        *self.is_answerable.borrow()
+    }
+
     pub fn set_answerable(&self) {
         self.is_answerable.send_replace(true);
     }

@@ -78,10 +78,12 @@ pub fn report_health(term: &Term, report: &mut Report) {
     }
 }
 
-/// Branches from before a restore are left alone, since the cluster that began them may still run.
+/// Branches from before a restore are left alone, since the cluster that began them may still run. So are those whose record is
+/// unreadable.
 fn cannot_commit(term: &Term, xid: &Xid) -> bool {
     let open = term.find_open(&xid.transaction, xid.attempt.sequence);
     term.is_responsible_for(xid)
         && !term.is_from_before_restore(xid)
+        && !term.unreadable().contains(&xid.transaction)
         && open.is_none_or(|live| live.record().state == State::Aborted)
 }

@@ -309,7 +309,7 @@ impl BranchError {
 
 /// Turns a panic in a call to a participant, such as one in a database's driver, into an error.
 pub async fn guarded<T>(call: Answer<'_, T>) -> Result<T, BranchError> {
-    serving::catch_panic("call to a participant", call).await.map_err(BranchError::unavailable)?
+    crate::panics::contain("call to a participant", call).await.map_err(BranchError::unavailable)?
 }
 
 /// The same, and gives up after [`CALL_TIMEOUT`].

@@ -15,10 +15,11 @@ use service_kit::{ApiError, Store, ops};
 use sim_hooks::{knob, planted, reached};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
+use types::assert_invariant;
 
 use crate::group_commit::{self, ExpectedDecision, GroupCommit, Undecided};
-use crate::record::Record;
-use crate::xid::TransactionId;
+use crate::record::{Record, State};
+use crate::xid::{Attempt, TransactionId};
 use crate::{finished, rows};
 
 /// What a message adds to a batch besides its body. It also bounds the operations of one write.
@@ -90,10 +91,25 @@ impl Fence {
             false => Err(ApiError::unavailable("another leader wrote at the same time")),
         }
     }
+
+    /// Fails if this member has applied the start of a later epoch. Rows that were read before the call may then be that leader's.
+    pub fn check_current(&self, store: &Store) -> Result<(), ApiError> {
+        match store.get_local(rows::EPOCH)?.is_some_and(|row| row.value == rows::encode(self)) {
+            true => Ok(()),
+            false => Err(ApiError::unavailable("another leader has taken over")),
+        }
+    }
+
+    /// Whether a later leader of the same history has begun the attempt.
+    pub fn is_before(&self, attempt: Attempt) -> bool {
+        attempt.origin == self.origin && attempt.epoch > self.epoch
+    }
 }
 
 /// Queues writes for a [`WriteLoop`].
 pub struct RecordWriter {
+    /// As it was raised.
+    fence: Fence,
     writes: mpsc::UnboundedSender<Write>,
     undecided: Undecided,
 }
@@ -147,10 +163,11 @@ struct RecordWrite {
 
 impl RecordWriter {
     pub fn new(store: Store, fence: Fence) -> (RecordWriter, WriteLoop) {
-        let ((writes, queue), undecided) = (mpsc::unbounded_channel(), Undecided::default());
+        let (writes, queue) = mpsc::unbounded_channel();
+        let undecided = Undecided::default();
         let group = GroupCommit::new(undecided.clone());
         (
-            RecordWriter { writes, undecided },
+            RecordWriter { fence: fence.clone(), writes, undecided },
             WriteLoop { store, fence, queue, group, ready: Vec::new(), lazy: Vec::new(), lazy_due: None },
         )
     }
@@ -158,6 +175,7 @@ impl RecordWriter {
     /// Queues the record of an open transaction at once, with messages for the outbox. The future is ready when they are durable; if the
     /// epoch ends first, never.
     pub fn save(&self, record: &Record, messages: Vec<Message>) -> impl Future<Output = ()> + Send + use<> {
+        self.check(record, &messages);
         self.queue(Content::of(record, messages, None), group_commit::delay_for(record.age()))
     }
 
@@ -168,6 +186,19 @@ impl RecordWriter {
         messages: Vec<Message>,
         end: End,
     ) -> impl Future<Output = ()> + Send + use<> {
+        self.check(record, &messages);
+        assert_invariant!(
+            record.is_finished(),
+            KnownRollback,
+            "{} ends before the end of each branch is known",
+            record.id
+        );
+        assert_invariant!(
+            !record.needs_operator(),
+            DamageShown,
+            "{} ends with damage that no operator has seen",
+            record.id
+        );
         self.queue(Content::of(record, messages, Some(end)), END_DELAY.get() + group_commit::DELAY_MAX)
     }
 
@@ -179,6 +210,23 @@ impl RecordWriter {
     /// Announces a decision that is still to be queued.
     pub fn expect_decision(&self) -> ExpectedDecision {
         self.undecided.add()
+    }
+
+    fn check(&self, record: &Record, messages: &[Message]) {
+        let Record { id, attempt, state, .. } = record;
+        assert_invariant!(
+            !self.fence.is_before(*attempt),
+            Fenced,
+            "epoch {} writes {id} of epoch {}",
+            self.fence.epoch,
+            attempt.epoch
+        );
+        assert_invariant!(
+            messages.is_empty() || (*state == State::Committed && record.messages.is_empty()),
+            PublishedOnce,
+            "{id} publishes while it is {state:?}, and keeps {} messages",
+            record.messages.len()
+        );
     }
 
     fn queue(&self, content: Content, delay: Duration) -> impl Future<Output = ()> + Send + use<> {
@@ -372,7 +420,6 @@ mod tests {
     use service_kit::testing::TestCluster;
 
     use super::*;
-    use crate::xid::Attempt;
 
     struct NoOutbox;
 
@@ -391,6 +438,7 @@ mod tests {
         let old = Fence::raise(&store, 1).await.unwrap();
         let new = Fence::raise(&store, 1).await.unwrap();
         assert_eq!((new.origin, new.epoch), (old.origin, old.epoch + 1));
+        assert!(old.check_current(&store).is_err() && new.check_current(&store).is_ok());
 
         let (writer, write_loop) = RecordWriter::new(store.clone(), old.clone());
         let attempt = Attempt { origin: old.origin, epoch: old.epoch, sequence: 1 };

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use etcd_machine::Caller;
 use http::{HeaderValue, Method, Request, StatusCode};
+use rpc::Declined;
 use service_kit::{ApiError, Host, Identity, Route, StoreError, json};
 use serving::http::Body;
 use serving::prometheus::{Collector, Text};
@@ -16,6 +17,7 @@ use crate::api::message::{Call, FORWARD, Head, Reply, unknown_outcome};
 use crate::api::openapi;
 use crate::leader::Leader;
 use crate::outbox::Outlets;
+use crate::term::Term;
 use crate::{api, gauges, keyspace};
 
 const PREFIX: &str = "/althing/v1/";
@@ -37,7 +39,11 @@ impl Coordinator {
     pub fn start(host: &Host, retention: Duration, outlets: Outlets) -> Arc<Coordinator> {
         let coordinator = Arc::new(Coordinator { leader: Leader::new(host.clone(), retention, outlets) });
         keyspace::serve_peers(host);
-        host.spawn(serving::supervise("transaction coordinator", coordinator.clone(), Coordinator::work));
+        host.spawn_until_drained(serving::supervise(
+            "transaction coordinator",
+            coordinator.clone(),
+            Coordinator::work,
+        ));
         coordinator
     }
 
@@ -96,17 +102,28 @@ impl Coordinator {
         );
     }
 
-    async fn answer_forwarded(self: Arc<Self>, call: Call) -> Option<Reply> {
-        let term = self.leader.term()?;
+    async fn answer_forwarded(self: Arc<Self>, call: Call) -> Result<Reply, Declined> {
+        let term = self.term_for(&call)?;
         let mut span = Span::server("coordinator", "forwarded request").below(call.head.trace.as_ref());
         span.quiet(); // the member that received it judges its duration
-        Some(span.scope(pin!(api::answer(&term, &call))).await)
+        Ok(span.scope(pin!(api::answer(&term, &call))).await)
+    }
+
+    /// The term that serves a request on this member. A request that is declined waits for the next leader.
+    fn term_for(&self, call: &Call) -> Result<Arc<Term>, Declined> {
+        match self.leader.term() {
+            None => Err(Declined::new("the member does not lead, or is still taking over")),
+            Some(term) if term.is_closing() && api::begins_transaction(call) => {
+                Err(Declined::new("the leader is stopping"))
+            }
+            Some(term) => Ok(term),
+        }
     }
 
     async fn answer(self: Arc<Self>, identity: Identity, request: Request<Body>) -> Outcome {
         let mut response = tokio::select! {
             result = self.serve(identity.caller, request) => result?.into_response(),
-            () = self.leader.host.shutdown().requested() => return Err(unknown_outcome("this member is stopping")),
+            () = self.leader.host.last_answers_due() => return Err(unknown_outcome("this member is stopping")),
         };
         if let Some(urls) = self.other_leader() {
             response.headers_mut().insert(LEADER_HEADER, urls);
@@ -138,12 +155,15 @@ impl Coordinator {
 
     async fn serve(&self, caller: Caller, request: Request<Body>) -> Result<Reply, ApiError> {
         let call = Coordinator::read(caller, request).await?;
-        let lacks_leader = |error: &ApiError| error.status == StatusCode::SERVICE_UNAVAILABLE;
+        // A stopping member leaves the wait for a leader to another one. Its 503 tells the client that nothing has run.
+        let lacks_leader = |error: &ApiError| {
+            error.status == StatusCode::SERVICE_UNAVAILABLE && !self.leader.host.shutdown().is_requested()
+        };
         timing::retry_until(LEADER_WAIT, LEADER_RETRY_DELAY, || self.ask_leader(&call), lacks_leader).await
     }
 
     async fn ask_leader(&self, call: &Call) -> Result<Reply, ApiError> {
-        if let Some(term) = self.leader.term() {
+        if let Ok(term) = self.term_for(call) {
             return Ok(api::answer(&term, call).await);
         }
         let host = &self.leader.host;

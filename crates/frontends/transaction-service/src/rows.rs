@@ -117,6 +117,11 @@ pub fn decode<T: DeserializeOwned>(row: &KeyValue) -> Result<T, ApiError> {
     })
 }
 
+/// The error for a row that can be decoded, and that no leader can have written.
+pub fn damaged(row: &KeyValue) -> ApiError {
+    ApiError::internal(format_args!("the row {} in system is damaged", String::from_utf8_lossy(&row.key)))
+}
+
 /// The cluster's time, as rows record it.
 pub fn since_1970() -> Duration {
     service_kit::cluster_time::since_epoch()

@@ -1,13 +1,15 @@
 //! What the leader holds for the length of one epoch.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use futures_util::future::BoxFuture;
 use service_kit::{ApiError, Feature, Host, Store};
+use sim_hooks::planted;
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
+use types::assert_invariant;
 use types::sync::lock;
 
 use crate::admission::{Census, UNCONTENDED_MAX};
@@ -20,7 +22,7 @@ use crate::participants::Participants;
 use crate::record::{Record, State};
 use crate::record_writer::{End, Fence, RecordWriter};
 use crate::xid::{Attempt, TransactionId, Xid, digest};
-use crate::{finished, rows};
+use crate::{finished, panics, rows};
 
 pub struct Term {
     pub host: Host,
@@ -30,10 +32,12 @@ pub struct Term {
     pub participants: Participants,
     pub outbox: Outbox,
     pub metrics: Arc<Metrics>,
-    /// Notified when one of its tasks has panicked. The next epoch then takes over from the durable records.
+    /// Notified when one of its tasks has panicked, or a request has broken an invariant. The next epoch then takes over from the durable records.
     pub panicked: Arc<Notify>,
     fence: Fence,
     last_sequence: AtomicU64,
+    /// Set when the member is about to hand over. No transaction begins after that.
+    is_closing: AtomicBool,
     /// A transaction leaves this table only after its end is durable.
     open: Mutex<HashMap<TransactionId, Arc<Live>>>,
     census: Mutex<Option<Census>>,
@@ -100,6 +104,7 @@ impl Term {
             panicked: Arc::default(),
             fence,
             last_sequence: AtomicU64::new(0),
+            is_closing: AtomicBool::new(false),
             open: Mutex::default(),
             census: Mutex::default(),
             unreadable: Mutex::default(),
@@ -146,7 +151,7 @@ impl Term {
         let panicked = self.panicked.clone();
         tokio::spawn(async move {
             tokio::select! {
-                result = serving::catch_panic("transaction", task) => result.unwrap_or_else(|_| panicked.notify_one()),
+                result = serving::catch_panic(panics::TASK, task) => result.unwrap_or_else(|_| panicked.notify_one()),
                 () = ended => {}
             }
         });
@@ -181,6 +186,17 @@ impl Term {
     pub fn end(&self, record: &mut Record) -> impl Future<Output = ()> + Send + use<> {
         let mut messages = std::mem::take(&mut record.messages);
         messages.retain(|_| record.state == State::Committed);
+        let was_decided_here = record.attempt.origin == self.origin() && record.attempt.epoch == self.epoch();
+        let must_have_published = was_decided_here && self.outbox.began_with_logs();
+        planted!(DecisionOmitsMessages => let must_have_published = false);
+        planted!(OutboxOrdersByEnd => let must_have_published = false);
+        assert_invariant!(
+            messages.is_empty() || !must_have_published,
+            CommitOrder,
+            "{} messages of {} did not enter the outbox with its decision",
+            messages.len(),
+            record.id
+        );
         let owner = self.owner(record.user.as_deref()).map(digest);
         let is_packed = self.host.has(Feature::PackedTransactions);
         self.writer.end(record, messages, End { owner, is_packed })
@@ -243,6 +259,27 @@ impl Term {
         live.filter(|live| live.record().attempt.sequence == sequence)
     }
 
+    /// Whether this very attempt has not ended.
+    pub fn is_open(&self, live: &Arc<Live>) -> bool {
+        let id = live.record().id.clone();
+        self.table().get(&id).is_some_and(|open| Arc::ptr_eq(open, live))
+    }
+
+    pub fn close(&self) {
+        self.is_closing.store(true, Ordering::Relaxed);
+    }
+
+    pub fn is_closing(&self) -> bool {
+        self.is_closing.load(Ordering::Relaxed)
+    }
+
+    /// Whether a stored record is one that this or an earlier leader can have written. Any other is damaged.
+    pub fn is_sound(&self, record: &Record) -> bool {
+        record.state != State::Active
+            && (!record.is_one_phase || record.branches.len() == 1)
+            && !self.fence.is_before(record.attempt)
+    }
+
     /// Without those that are chained and unused so far.
     pub fn open_transactions(&self) -> Vec<Arc<Live>> {
         self.table().values().filter(|live| !live.is_unused()).cloned().collect()
@@ -250,7 +287,7 @@ impl Term {
 
     /// Whether a transaction may be begun that its client may never use.
     pub fn has_room_to_chain(&self) -> bool {
-        self.table().len() < UNCONTENDED_MAX / 4
+        !self.is_closing() && self.table().len() < UNCONTENDED_MAX / 4
     }
 
     /// Whether this cluster started the branch, in this epoch or before. A later epoch's branches are not ours to judge.

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use service_kit::{ApiError, Identity};
 use types::ColdSort;
 
-use super::message::{Call, Reply};
+use super::message::{Call, Reply, unknown_outcome};
 use super::view;
 use crate::live::Resolution;
 use crate::record::{Record, State};
@@ -24,6 +24,9 @@ const LIMIT_MAX: usize = 1000;
 #[schemars(inline)]
 pub struct Transactions<'r> {
     transactions: Vec<view::View<'r>>,
+    /// Present if transactions may be missing from the list, because their records are unreadable.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    incomplete: bool,
 }
 
 #[derive(Deserialize, JsonSchema)]
@@ -46,6 +49,7 @@ pub fn list(term: &Term, identity: &Identity, call: &Call) -> Result<Reply, ApiE
     live.cold_sort_by_key(|record| record.attempt.sequence);
     let (ending, mut records): (Vec<_>, Vec<_>) =
         live.into_iter().partition(|record| record.is_finished() && !record.needs_operator());
+    let mut unreadable = term.unreadable().len();
     if !call.flag("open")? {
         records.extend(ending.into_iter().rev());
         // The common index also has those of a user's transactions that ended before cluster version 3.
@@ -54,7 +58,7 @@ pub fn list(term: &Term, identity: &Identity, call: &Call) -> Result<Reply, ApiE
         for index in
             owner.map(|owner| rows::index_of(&digest(owner))).into_iter().chain([rows::INDEX.to_owned()])
         {
-            finished::visit_newest(&term.store, &index, Duration::ZERO, 0, limit, |record| {
+            unreadable += finished::visit_newest(&term.store, &index, Duration::ZERO, 0, limit, |record| {
                 records.push(record)
             })?;
         }
@@ -65,7 +69,7 @@ pub fn list(term: &Term, identity: &Identity, call: &Call) -> Result<Reply, ApiE
             transactions.push(view::summary(record));
         }
     }
-    Ok(Reply::ok(&Transactions { transactions }))
+    Ok(Reply::ok(&Transactions { transactions, incomplete: unreadable > 0 }))
 }
 
 pub async fn show(term: &Term, identity: &Identity, id: &str) -> Result<Reply, ApiError> {
@@ -89,7 +93,12 @@ pub async fn resolve(term: &Term, identity: &Identity, id: &str, call: &Call) ->
     let Known::Open(live) = &known else { return Err(refuse("it has ended")) };
     let by = identity.name().map_or_else(|| "an operator".to_owned(), |name| format!("operator {name}"));
     tracing::info!(target: "audit", transaction = id, ?action, force, "{by} resolves a transaction");
-    live.order(action, force, by).await.unwrap_or(Err("it has ended")).map_err(refuse)?;
+    match live.order(action, force, by).await {
+        Some(verdict) => verdict.map_err(refuse)?,
+        None if !term.is_open(live) => return Err(refuse("it has ended")),
+        // Its task was dropped with the epoch.
+        None => return Err(unknown_outcome("the leader changed")),
+    }
     live.answerable().await;
     Ok(known.with(view::with_timeline))
 }

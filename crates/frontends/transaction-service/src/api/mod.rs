@@ -11,6 +11,7 @@ mod subscriptions;
 mod transactions;
 mod view;
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -20,19 +21,30 @@ use service_kit::ApiError;
 
 use self::message::{Call, Reply, unknown_outcome};
 use crate::limits::TIMEOUT_MAX;
+use crate::panics;
 use crate::term::Term;
 
 /// The longest that the leader keeps a request waiting.
 pub const ANSWER_TIMEOUT: Duration = TIMEOUT_MAX.saturating_add(Duration::from_secs(15));
 
 pub async fn answer(term: &Arc<Term>, call: &Call) -> Reply {
+    let handler = pin!(route(term, call));
     let result = tokio::select! {
         biased;
-        result = route(term, call) => result,
+        handled = panics::catch_broken_invariant(handler) => handled.unwrap_or_else(|_| {
+            term.panicked.notify_one();
+            Err(unknown_outcome("the coordinator has failed, and starts again"))
+        }),
         () = term.ended() => Err(unknown_outcome("the leader changed")),
         () = tokio::time::sleep(ANSWER_TIMEOUT) => Err(unknown_outcome("the decision cannot be written")),
     };
     result.unwrap_or_else(Reply::from)
+}
+
+/// Whether a request would begin a transaction.
+pub fn begins_transaction(call: &Call) -> bool {
+    call.head.method == "POST"
+        && matches!(call.head.path.trim_end_matches('/'), "transactions" | "transactions/begin")
 }
 
 async fn route(term: &Arc<Term>, call: &Call) -> Result<Reply, ApiError> {

@@ -229,6 +229,9 @@ pub async fn set_role(
 
 /// Recovery looks only at registered resources, so a branch in a removed one would stay prepared.
 async fn check_unused(term: &Term, target: &Target) -> Result<(), String> {
+    if let Some(id) = term.unreadable().first() {
+        return Err(format!("transaction {id} may have a branch in it, and its record is unreadable"));
+    }
     let uses_it = |live: &Arc<Live>| live.record().branches.iter().any(|branch| branch.target == *target);
     let users = || term.open_transactions().into_iter().filter(uses_it).collect::<Vec<_>>();
     let settled = users();
@@ -261,7 +264,7 @@ async fn make_endings_durable(term: &Term, live: &Arc<Live>, target: &Target) ->
         saved.await;
         return Ok(());
     }
-    while term.open_transactions().iter().any(|open| Arc::ptr_eq(open, live)) {
+    while term.is_open(live) {
         if live.record().needs_operator() {
             return Err(in_use_by(&live.record()));
         }

@@ -172,7 +172,10 @@ impl Client {
         }
         match self.host.rpc().call(member, &BRANCHES, request, CALL_TIMEOUT).await {
             Ok(Some(served)) => Ok(served),
-            Ok(None) | Err(CallError::NotSent(_)) => Err(Miss::Declined(no_host())),
+            Ok(None) => Err(Miss::Declined(no_host())),
+            Err(CallError::NotSent(cause)) => {
+                Err(Miss::Declined(BranchError::unavailable(format_args!("{}: {cause}", no_host().message))))
+            }
             Err(CallError::Unknown(_)) => Err(Miss::Lost),
         }
     }

@@ -3,14 +3,14 @@
 use bytes::Bytes;
 use etcd_machine::BranchCommand;
 use lock_index::{LockReader, QueueError};
-use rpc::{Codec, Method};
+use rpc::{Codec, Declined, Method};
 use service_kit::{Branches, Host, Store, StoreError};
 
 use super::errors::{of_api, of_store};
 use super::request::{Found, Grant, Holder, Reply, Request, Served, Step, Waiting};
 use crate::participant::{BranchError, ErrorKind};
 
-/// `None` means that the request was not executed.
+/// `None` means that the request was not executed. Only releases up to 0.6.0 answer so; later ones decline, with a reason.
 pub(super) const BRANCHES: Method<Request, Option<Served>> =
     Method::new("branches", Codec::WIRE, Codec::WIRE);
 
@@ -19,7 +19,7 @@ pub fn serve_peers(host: &Host) {
     let serving = host.clone();
     host.serve_peers(&BRANCHES, move |request| {
         let host = serving.clone();
-        async move { Some(serve(&host, &request).await.ok()) }
+        async move { serve(&host, &request).await.map(Some).map_err(Declined::because) }
     });
 }
 
@@ -76,9 +76,11 @@ async fn find_holder(
         LockReader { handle: store.handle(), keyspace, reader: store.reader(), name: lock.as_bytes() };
     let key = match reader.read(|queue| queue.holder_key(fence).map(Bytes::copy_from_slice)) {
         Ok(Some(key)) => key,
-        Ok(None) | Err(QueueError::TooManyKeys) => return Ok(None),
+        Ok(None) => return Ok(None),
         Err(QueueError::Read(error)) => return Err(error.into()),
-        Err(error @ QueueError::Stopped) => return Err(StoreError::Unavailable(error.to_string())),
+        Err(error @ (QueueError::TooManyKeys | QueueError::Stopped)) => {
+            return Err(StoreError::Unavailable(error.to_string()));
+        }
     };
     let pair = store.get_local(key)?.filter(|pair| pair.create_revision == fence);
     Ok(pair.map(|pair| Holder {

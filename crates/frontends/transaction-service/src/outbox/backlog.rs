@@ -158,6 +158,10 @@ pub async fn discard(
     subscriber: Option<&str>,
     selection: Selection<'_>,
 ) -> Result<u64, ApiError> {
+    let unreadable = match (subscriber, selection) {
+        (None, Selection::All) => term.outbox.unreadable.discard(&term.store, destination).await?,
+        _ => 0,
+    };
     let readers = readers(term, destination, subscriber)?;
     let older = match (subscriber, selection) {
         (Some(_), _) => 0,
@@ -190,7 +194,7 @@ pub async fn discard(
     if count > 0 {
         term.writer.save_logs(vec![destination.clone()]).await;
     }
-    Ok(older as u64 + count)
+    Ok(unreadable + older as u64 + count)
 }
 
 /// The readers for which messages wait; of them, only a subscriber's if one is named.
@@ -199,6 +203,7 @@ fn readers(
     destination: &Destination,
     subscriber: Option<&str>,
 ) -> Result<Vec<String>, ApiError> {
+    term.outbox.unreadable.check(destination)?;
     if term.outbox.logs().get(destination).is_none() {
         return Ok(Vec::new());
     }

@@ -38,6 +38,12 @@ pub fn write_metrics(outbox: Option<&Outbox>, text: &mut Text) {
 }
 
 pub fn report_health(outbox: &Outbox, report: &mut Report) {
+    if let count @ 1.. = outbox.unreadable.count() {
+        let cause =
+            format!("destinations of the outbox whose log is unreadable, and that get no messages: {count}");
+        let advice = "a refused publish names the destination; `althing tx outbox discard` drops its log";
+        report.add(Condition::critical("outbox_unreadable", cause, advice));
+    }
     let mut warn = |name: &'static str, cause: String, receivers: BTreeSet<String>, advice: &'static str| {
         report.add(
             Condition::warning(name, cause, advice)

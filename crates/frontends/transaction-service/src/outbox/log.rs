@@ -15,6 +15,7 @@ use std::ops::Range;
 use serde::{Deserialize, Serialize};
 use service_kit::outbox::Destination;
 use sim_hooks::knob;
+use types::assert_invariant;
 
 use super::frontier::Frontier;
 use super::runs::Runs;
@@ -282,12 +283,24 @@ impl Log {
 
     /// Whether the invariants hold. A stored log that breaks them is damaged.
     pub fn is_sound(&self) -> bool {
-        let is_within = |cursor: &Cursor| (self.deleted..=self.seen.index).contains(&cursor.next.index);
-        !self.cursors.is_empty() && self.cursors.values().all(is_within) && self.seen <= self.head
+        self.keeps_untaken() && self.misses_none()
     }
 
     pub fn check(&self) {
-        assert!(self.is_sound(), "KeptUntilTaken or NoneMissed is broken: {self:?}");
+        assert_invariant!(self.keeps_untaken(), KeptUntilTaken, "{self:?}");
+        assert_invariant!(self.misses_none(), NoneMissed, "{self:?}");
+    }
+
+    fn keeps_untaken(&self) -> bool {
+        !self.cursors.is_empty() && self.cursors.values().all(|cursor| self.deleted <= cursor.next.index)
+    }
+
+    fn misses_none(&self) -> bool {
+        let stays_behind = |cursor: &Cursor| {
+            cursor.next.index <= self.seen.index
+                && cursor.skipped.last_key_value().is_none_or(|(index, _)| *index < self.seen.index)
+        };
+        self.cursors.values().all(stays_behind) && self.seen <= self.head
     }
 
     fn slowest(&self) -> (&str, &Cursor) {

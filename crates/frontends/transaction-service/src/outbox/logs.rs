@@ -11,6 +11,7 @@ use service_kit::topics::Subscriber;
 use service_kit::{ApiError, ops};
 use sim_hooks::{knob, planted};
 use tokio::sync::watch;
+use types::assert_invariant;
 
 use super::backlog::Failure;
 use super::entry::{self, Entry};
@@ -135,6 +136,8 @@ impl Logs {
             operations.extend(garbage.filter(|it| !it.is_empty()).map(|it| entry::delete(destination, it)));
             operations.extend(self.open.get_mut(destination).and_then(OpenLog::save_taken));
         }
+        let unplanned = self.set_aside.unplanned();
+        assert_invariant!(unplanned == 0, CopiedFirst, "cursors are saved without {unplanned} dead letters");
         for destination in saves.union(&self.appended) {
             let Some(OpenLog { log, .. }) = self.open.get(destination) else { continue };
             if !log.has_garbage() && (saves.contains(destination) || !log.has_taken_ahead()) {

@@ -21,6 +21,7 @@ mod runs;
 mod sender;
 pub mod set_aside;
 pub mod subscriptions;
+mod unreadable;
 mod window;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -46,6 +47,7 @@ pub use self::relay::{release_drained, save_cursors};
 use self::set_aside::SetAside;
 use self::subscriptions::SubscriptionName;
 pub use self::subscriptions::stored_backlog;
+use self::unreadable::UnreadableLogs;
 use crate::operation::Publication;
 use crate::participant::{BranchError, ErrorKind};
 use crate::record::{Record, now_ms};
@@ -82,6 +84,9 @@ pub struct Outbox {
     host: Host,
     outlets: Outlets,
     logs: Mutex<Logs>,
+    unreadable: UnreadableLogs,
+    /// Whether every decision of this epoch appends its messages to logs.
+    began_with_logs: bool,
     /// Whether an earlier leader has left a log. This member may learn of the cluster's version later than that one did.
     has_inherited_logs: AtomicBool,
     cursors_moved: Notify,
@@ -95,6 +100,8 @@ pub struct Outbox {
 impl Outbox {
     pub fn new(host: Host, outlets: Outlets, epoch: u64) -> Outbox {
         Outbox {
+            began_with_logs: host.has(Feature::OutboxCursors),
+            unreadable: UnreadableLogs::default(),
             host,
             outlets,
             logs: Mutex::new(Logs::new(epoch)),
@@ -110,6 +117,10 @@ impl Outbox {
     /// Whether messages enter logs. Once it is true, it stays so.
     pub fn has_logs(&self) -> bool {
         self.has_inherited_logs.load(Ordering::Relaxed) || self.host.has(Feature::OutboxCursors)
+    }
+
+    pub fn began_with_logs(&self) -> bool {
+        self.began_with_logs
     }
 
     /// Refuses a message that the caller may not send, or that could not be delivered.
@@ -132,6 +143,7 @@ impl Outbox {
         if !self.has_logs() {
             return self.legacy.admit(destination);
         }
+        self.unreadable.check(destination)?;
         let quota_bytes = self.host.system()?.quota_bytes();
         self.logs().admit(destination, quota_bytes)
     }
@@ -225,10 +237,15 @@ impl Appender {
         let set_aside = SetAside::load(&term.store).await?;
         term.outbox.logs().set_aside = set_aside;
         let mut opened = Vec::new();
-        for mut log in logs.iter().filter_map(|row| decode_log(row).inspect_err(report).ok()) {
+        for row in &logs {
+            let Ok(mut log) = decode_log(row).inspect_err(report) else {
+                term.outbox.unreadable.add(row);
+                continue;
+            };
             reached!("a new leader inherits undelivered messages");
             let taken = term.store.get_local(rows::taken(&log.destination))?;
             if let Some(row) = &taken {
+                // Without this row, some messages are merely delivered again.
                 log.restore_taken(rows::decode(row).inspect_err(report).unwrap_or_default());
             }
             opened.push(term.outbox.logs().open(log, taken.is_some()));
@@ -265,10 +282,7 @@ impl Publisher for Appender {
 }
 
 fn decode_log(row: &etcd_machine::KeyValue) -> Result<Log, ApiError> {
-    let damaged = || {
-        ApiError::internal(format_args!("the row {} in system is damaged", String::from_utf8_lossy(&row.key)))
-    };
-    Some(rows::decode(row)?).filter(Log::is_sound).ok_or_else(damaged)
+    Some(rows::decode(row)?).filter(Log::is_sound).ok_or_else(|| rows::damaged(row))
 }
 
 fn refusal(messages: u64, waited_for: impl Display) -> ApiError {

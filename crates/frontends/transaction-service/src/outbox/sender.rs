@@ -23,8 +23,8 @@ use super::frontier::{self, Frontier};
 use super::logs::Progress;
 use super::relay::{PAGE_BYTES, Reader};
 use super::window::{Verdict, Window};
-use crate::in_doubt;
 use crate::term::Term;
+use crate::{in_doubt, panics};
 
 /// The calls of all subscribers together, beyond the first of each.
 pub const EXTRA_CALLS_MAX: usize = 512;
@@ -238,6 +238,6 @@ async fn send(reader: &Reader<'_>, subscriber: &Subscriber, index: u64, is_extra
 
 /// Calls a subscriber once. A panic counts as a failed call.
 pub async fn call(term: &Term, call: Call<'_>) -> Result<(), CallError> {
-    let answer = serving::catch_panic("call to a subscriber", term.outbox.outlets.topics.call(call)).await;
+    let answer = panics::contain("call to a subscriber", term.outbox.outlets.topics.call(call)).await;
     answer.unwrap_or_else(|reason| Err(CallError { reason, retry_after: None }))
 }

@@ -103,6 +103,11 @@ impl SetAside {
         puts.chain(deletes.map(ops::delete)).collect()
     }
 
+    /// How many dead letters no write has taken yet.
+    pub fn unplanned(&self) -> usize {
+        self.puts.len()
+    }
+
     pub fn count(&self, subscription: &SubscriptionName) -> usize {
         self.sizes.get(subscription).map_or(0, BTreeMap::len)
     }

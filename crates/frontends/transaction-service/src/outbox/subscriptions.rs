@@ -95,6 +95,7 @@ pub async fn remove(term: &Term, name: &SubscriptionName, discard: bool) -> Resu
 /// Takes a subscription out of its topic, and returns how many messages waited for it.
 async fn unsubscribe(term: &Term, name: &SubscriptionName, discard: bool) -> Result<u64, ApiError> {
     let destination = name.destination();
+    term.outbox.unreadable.check(&destination)?;
     for _ in 0..ATTEMPTS_MAX {
         let mut topic = Topic::read(&term.store, &name.topic).await?;
         let cursor = name.position_in(&topic).map(|position| topic.subscribers.remove(position).cursor());

@@ -15,6 +15,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use tokio::time::Instant;
+use types::assert_invariant;
 
 use super::backlog::Failure;
 use super::frontier::{Frontier, KeyHash};
@@ -82,7 +83,11 @@ impl Window {
     pub fn push(&mut self, index: u64, key: KeyHash, committed_ms: u64) {
         let key = if self.calls_max > 1 { key } else { 0 };
         let queue = self.queues.entry(key).or_default();
-        assert!(queue.back().is_none_or(|last| last.index < index), "KeyOrder is broken");
+        assert_invariant!(
+            queue.back().is_none_or(|last| last.index < index),
+            KeyOrder,
+            "message {index} is read after a later one of its key"
+        );
         queue.push_back(Slot { index, committed_ms });
         if queue.len() == 1 {
             self.promote(key);
@@ -100,8 +105,26 @@ impl Window {
         } else {
             self.ready.pop_first()?
         };
-        assert!(self.heads.contains_key(&index), "KeyOrder is broken");
-        self.in_flight.insert(index, now);
+        assert_invariant!(
+            self.heads.contains_key(&index),
+            KeyOrder,
+            "message {index} is not the oldest of its key"
+        );
+        let is_first_call = self.in_flight.insert(index, now).is_none();
+        assert_invariant!(
+            is_first_call && self.in_flight.len() <= self.calls_max,
+            CallLimit,
+            "message {index} starts beside {:?}, with a limit of {}",
+            self.in_flight.keys(),
+            self.calls_max
+        );
+        assert_invariant!(
+            self.retries_in_flight() <= self.retries_max(),
+            RetriesYield,
+            "{} of {} calls are retries",
+            self.retries_in_flight(),
+            self.calls_max
+        );
         Some(index)
     }
 
@@ -192,8 +215,15 @@ impl Window {
     /// When the next retry may start, unless retries have used up their share (RetriesYield).
     fn retry_due(&self) -> Option<Instant> {
         let (due, _) = self.backing_off.first()?;
-        let in_flight = self.retries.len() - self.backing_off.len();
-        Some(*due).max(self.next_retry_at).filter(|_| in_flight < (self.calls_max / 2).max(1))
+        Some(*due).max(self.next_retry_at).filter(|_| self.retries_in_flight() < self.retries_max())
+    }
+
+    fn retries_in_flight(&self) -> usize {
+        self.retries.len() - self.backing_off.len()
+    }
+
+    fn retries_max(&self) -> usize {
+        (self.calls_max / 2).max(1)
     }
 
     fn failed_calls(&self, index: u64) -> u32 {

@@ -10,7 +10,7 @@ use futures_util::{FutureExt, StreamExt};
 use service_kit::outbox::Message;
 use sim_hooks::{knob, planted, reached};
 use tokio::time::Instant;
-use types::Time;
+use types::{Time, assert_invariant};
 
 use super::calls::{self, Response};
 use super::work::Branches;
@@ -42,6 +42,8 @@ pub struct Driver {
     in_flight: FuturesUnordered<BoxFuture<'static, Event>>,
     /// The state in the last write that was queued.
     written_state: State,
+    /// Whether the branches were in a durable record before the first phase.
+    has_recorded_branches: bool,
     saves_in_flight: usize,
     answer: Answer,
     /// The core's last record, held back while there is damage that an operator has not seen.
@@ -99,7 +101,7 @@ impl Driver {
             driver.in_flight.push(tokio::time::sleep(SLOW_VOTES.get()).map(|()| Event::SlowVotes).boxed());
         }
         let expected = Some(driver.term.writer.expect_decision());
-        Driver { started, vote_deadline: deadline, expected, ..driver }
+        Driver { started, vote_deadline: deadline, has_recorded_branches: needs_record, expected, ..driver }
     }
 
     /// Rolls back branches that have not been asked to prepare.
@@ -114,6 +116,12 @@ impl Driver {
     pub fn recover(term: Arc<Term>, live: Arc<Live>) -> Driver {
         let mut record = live.record();
         if record.state == State::Preparing {
+            assert_invariant!(
+                record.attempt.origin == term.origin() && !record.is_one_phase,
+                OwnHistory,
+                "{} is presumed to have aborted, although a lost history or a database may have decided it",
+                record.id
+            );
             record.reason =
                 Some(BranchError::new(ErrorKind::Unavailable, "the leader changed before the decision"));
         }
@@ -229,6 +237,7 @@ impl Driver {
             slots: branches.into_iter().map(|branch| Slot { branch, running: None, queued: None }).collect(),
             in_flight: FuturesUnordered::new(),
             written_state,
+            has_recorded_branches: false,
             saves_in_flight: 0,
             answer: Answer::Undecided,
             held_end: None,
@@ -305,6 +314,14 @@ impl Driver {
         let has_ended = record.state.outcome().is_some()
             && record.pending().all(|branch| branch.may_be_with_client() && branch.error.is_some());
         if self.is_durable() && (has_ended || due <= Instant::now()) {
+            assert_invariant!(
+                record.state.outcome().is_some() && record.state.outcome() == self.core.outcome(),
+                DurableAnswer,
+                "{} is answered with {:?} while its durable state is {:?}",
+                record.id,
+                self.core.outcome(),
+                record.state
+            );
             if record.state == State::Committed && record.attempt.epoch == self.term.epoch() {
                 self.term.metrics.commit_duration.record(self.started.elapsed());
             }
@@ -330,7 +347,21 @@ impl Driver {
             slot.queued = Some(request).filter(|request| *request != running);
             return;
         }
-        let (term, target) = (self.term.clone(), record.branches[index].target.clone());
+        let is_recorded = match request {
+            Request::Prepare | Request::CanCommit => {
+                self.has_recorded_branches || slot.branch.as_ref().is_none_or(|branch| !branch.needs_record())
+            }
+            Request::Finish(Outcome::Commit) => record.state == State::Committed,
+            Request::PreCommit | Request::Finish(Outcome::Abort) => true,
+        };
+        assert_invariant!(
+            is_recorded,
+            RecordFirst,
+            "branch {index} of {} gets {request:?} before its record is durable",
+            record.id
+        );
+        let term = self.term.clone();
+        let target = record.branches[index].target.clone();
         let span = self.live.span(&record, format_args!("{} {target}", verb(request, record.is_overridden)));
         let call = match request {
             Request::Prepare | Request::CanCommit => calls::prepare(
@@ -395,7 +426,10 @@ impl Driver {
         let target = record.branches[index].target.clone();
         match vote {
             Ok(()) => {
-                record.branches[index].state = BranchState::Prepared;
+                // An operator may have abandoned the branch while it prepared. The scan then rolls it back.
+                if record.branches[index].state.is_pending() {
+                    record.branches[index].state = BranchState::Prepared;
+                }
                 record.note(format!("{target} prepared"));
                 Vote::Yes
             }
@@ -426,6 +460,12 @@ impl Driver {
     fn on_ending(&mut self, index: usize, ending: Ending) -> Outcome {
         let decision = self.core.outcome().expect("only a decision ends a branch");
         let mut record = self.live.record();
+        assert_invariant!(
+            decision == Outcome::Abort || !record.must_wait(index),
+            ReadsEndLast,
+            "branch {index} of {} has released its reads before every resource has committed",
+            record.id
+        );
         let is_taken_over = record.attempt.epoch != self.term.epoch();
         let is_marked = has_marker(&record.in_doubt(index));
         let branch = &mut record.branches[index];

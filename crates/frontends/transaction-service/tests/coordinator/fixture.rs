@@ -16,11 +16,15 @@ use serving::http::{Body, full_body};
 use serving::prometheus::{Collector, Text};
 use serving::routes::{Access, Outcome, Pending, handler};
 use transaction_service::{Coordinator, Outlets};
+use types::assert_invariant;
 
 pub const HOUR: Duration = Duration::from_secs(3600);
 
 /// Makes a service wait for as long as it is set.
 pub const HANG: StatusCode = StatusCode::PROCESSING;
+
+/// Makes the outlet's step `admit` or `call` break an invariant, once.
+pub const BREAK: StatusCode = StatusCode::IM_A_TEAPOT;
 
 pub struct Fixture {
     pub cluster: TestCluster,
@@ -175,6 +179,10 @@ impl Services {
         until(async || !self.bodies(step).is_empty()).await;
     }
 
+    fn takes_break(&self, step: &str) -> bool {
+        self.answers.lock().unwrap().remove(step) == Some(BREAK)
+    }
+
     fn status(&self, step: &str) -> StatusCode {
         self.answers.lock().unwrap().get(step).copied().unwrap_or(StatusCode::OK)
     }
@@ -195,6 +203,7 @@ impl Services {
 /// A batch for the topic or list `d` is the step `batch/d`. A stream panics.
 impl Outlet for Services {
     fn admit(&self, _: &Identity, _: &Destination, _: &str) -> Result<(), ApiError> {
+        assert_invariant!(!self.takes_break("admit"), InRequest, "as told");
         Ok(())
     }
 
@@ -220,6 +229,7 @@ impl Topics for Services {
 
     fn call<'a>(&'a self, Call { subscriber, message, .. }: Call<'a>) -> Pending<'a, Result<(), CallError>> {
         Box::pin(async move {
+            assert_invariant!(!self.takes_break("call"), InTask, "as told");
             if self.status(&format!("message/{}", message.body)) == HANG {
                 std::future::pending::<()>().await;
             }

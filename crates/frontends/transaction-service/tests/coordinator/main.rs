@@ -5,7 +5,9 @@
 mod commit;
 mod fixture;
 mod input;
+mod invariants;
 mod outbox;
 mod recovery;
 mod rights;
+mod stop;
 mod subscriptions;
