@@ -19,7 +19,6 @@ use crate::config::PAGE_ROWS;
 use crate::journal::StoreError;
 use crate::local::Local;
 use crate::message::{Body, Floor, Sender, Version};
-use crate::replica;
 use crate::ring::partition_of;
 use crate::tree::Range;
 
@@ -43,7 +42,7 @@ struct Round {
 impl Reaper {
     pub fn tick(&mut self, local: &mut Local) -> Result<(), StoreError> {
         planted!(DropsTombstonesByAge in local.bugs =>
-            return replica::on_reap(local, &local.store.tombstones(Range::ROOT, None, PAGE_ROWS)?));
+            return crate::replica::on_reap(local, &local.store.tombstones(Range::ROOT, None, PAGE_ROWS)?));
         self.round.take_if(|round| round.deadline <= local.now.mono);
         if self.round.is_none() { self.start(local) } else { Ok(()) }
     }

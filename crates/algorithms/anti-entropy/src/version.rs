@@ -38,6 +38,7 @@ impl VersionVector {
         dot.counter <= self.counter(dot.replica)
     }
 
+    #[cfg(development)]
     pub fn covers_all(&self, other: &VersionVector) -> bool {
         other.latest.iter().all(|dot| self.covers(*dot))
     }

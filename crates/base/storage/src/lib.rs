@@ -27,6 +27,8 @@ pub use journal::{Journal, JournalContents};
 pub use log::Planted;
 #[cfg(development)]
 pub use log::fuzzing;
+#[cfg(development)]
+use log::planted;
 pub use log::{
     Identity, JournalEntry, JournalMark, JournalSource, JournalStream, Log, LogOp, LogOptions, OpenLogError,
     ReadLogError, Recovery, ScrubCursor, ScrubDamage, Scrubbed, WriteLogError,

@@ -30,7 +30,8 @@ mod continuation;
 mod description;
 #[cfg(development)]
 pub mod fuzzing;
-mod planted;
+#[cfg(development)]
+pub(crate) mod planted;
 mod read;
 mod recover;
 mod scrub;

@@ -1,21 +1,11 @@
 //! Historical bugs that can be put back, to prove that the checks notice them.
 
-/// Whether a bug is planted: the constant `false` unless the feature is on.
-macro_rules! plants {
-    ($options:expr, $bug:ident) => {{
-        #[cfg(development)]
-        let plants = $options.planted == Some($crate::log::Planted::$bug);
-        #[cfg(not(development))]
-        let plants = {
-            let _ = &$options;
-            false
-        };
-        plants
-    }};
-}
-pub(super) use plants;
+use super::LogOptions;
 
-#[cfg(development)]
+pub(crate) fn is_planted(options: &LogOptions, bug: Planted) -> bool {
+    options.planted == Some(bug)
+}
+
 types::bank! {
     /// A sync returns without making anything durable (etcd #14140, found with lazyfs).
     "durability" SyncDoesNothing,

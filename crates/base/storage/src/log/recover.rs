@@ -8,13 +8,12 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use types::{Buggify, Slot, SlotState, buggify};
+use types::{Buggify, Slot, SlotState, buggify, planted};
 
 use super::api::{Identity, LogOptions, OpenLogError, Recovery};
 use super::batch::{Found, Record, Residue, record_sectors};
 use super::continuation::JournalMark;
 use super::description::{BatchOp, LOWS};
-use super::planted::plants;
 use super::sector::{SECTOR_LEN, Sector};
 use super::segment::{self, HEADER_SECTORS, Image, Segment, byte_of};
 use super::state::{Chain, Location, State};
@@ -135,18 +134,19 @@ impl<D: Disk> Log<D> {
             if !repairs.erase.is_empty() || buggify!(log.options.buggify, "storage.open.looks_again") {
                 look_again(&image, &segment.file, &log.options.buggify)?;
             }
-            if number == newest && !plants!(log.options, CacheIsTrusted) {
+            let may_be_only_cached = number == newest;
+            planted!(CacheIsTrusted in log.options => let may_be_only_cached = false);
+            if may_be_only_cached {
                 rewrite_end(&image, &repairs, &mut segment)?;
-                if !plants!(log.options, TornIsNotErased) {
-                    repairs.erase = repairs.next_sector..image.sectors();
-                }
+                let unused = repairs.next_sector..image.sectors();
+                planted!(TornIsNotErased in log.options => let unused = repairs.erase.clone());
+                repairs.erase = unused;
             }
             apply(&repairs, &mut image, &mut segment, &log.options.buggify)?;
             // A killed process leaves intact batches that were never synced, and what is told must be durable.
             let must_sync = number == newest || repairs.change();
-            if (must_sync && !plants!(log.options, RecoveryIsNotSynced))
-                || buggify!(log.options.buggify, "storage.open.syncs_all")
-            {
+            planted!(RecoveryIsNotSynced in log.options => let must_sync = false);
+            if must_sync || buggify!(log.options.buggify, "storage.open.syncs_all") {
                 segment.file.sync()?;
             }
             (log.current, log.next_sector) = (number, repairs.next_sector);
@@ -301,7 +301,8 @@ impl Scan {
                     return Ok(repairs);
                 }
                 repairs.next_sector = found.end();
-            } else if let Some((at, number)) = self.later(image, repairs.next_sector, newest) {
+            } else if let Some((at, number)) = image.later(repairs.next_sector, self.chain.next) {
+                planted!(DamageIsTruncated in self.options => if newest { break });
                 self.skip_to(number, image)?;
                 repairs.next_sector = at;
             } else {
@@ -356,21 +357,12 @@ impl Scan {
         Ok(())
     }
 
-    fn later(&self, image: &Image, at: u64, newest: bool) -> Option<(u64, u64)> {
-        if newest && plants!(self.options, DamageIsTruncated) {
-            return None;
-        }
-        image.later(at, self.chain.next)
-    }
-
     /// Takes one batch into the state. Returns false if it is torn.
     fn batch(&mut self, image: &Image, found: &Found, newest: bool, repairs: &mut Repairs) -> bool {
         let records = read_records(image, found);
         let torn = records.iter().any(|(_, _, record)| *record == Record::Torn);
         let bad = records.iter().any(|(_, _, record)| *record == Record::Bad);
-        if newest && (torn || bad) && plants!(self.options, DamageIsTruncated) {
-            return false;
-        }
+        planted!(DamageIsTruncated in self.options => if newest && (torn || bad) { return false });
         if torn && !bad && newest && self.is_linked(found) && !self.is_proven(image, found) {
             return false;
         }
@@ -386,16 +378,14 @@ impl Scan {
     /// Whether a batch was written behind the one that was read before it. If not, it is the only witness of what
     /// was lost in between, and may not be erased even if it is torn itself.
     fn is_linked(&self, found: &Found) -> bool {
-        let chained = !plants!(self.options, ChainIsNotChecked);
-        self.lost == 0 && (!chained || !self.started || found.description.prev_stamp == self.chain.stamp)
+        planted!(ChainIsNotChecked in self.options => return self.lost == 0);
+        self.lost == 0 && (!self.started || found.description.prev_stamp == self.chain.stamp)
     }
 
     /// Whether a batch of the newest segment was synced: a later one was written, or the older segments were
     /// removed, which waits for the first batch of the next. In a file that was cut short, any batch may have been.
     fn is_proven(&self, image: &Image, found: &Found) -> bool {
-        if plants!(self.options, ZerosAreTheEnd) {
-            return false;
-        }
+        planted!(ZerosAreTheEnd in self.options => return false);
         let is_oldest = !self.started && image.number > 1;
         is_oldest || image.later(found.end(), found.number).is_some() || image.is_cut_short()
     }
@@ -445,9 +435,8 @@ impl Scan {
             }
         }
         let meta = found.description.meta.clone();
-        if meta != SlotState::Missing || !plants!(self.options, MetaIsNotRepeated) {
-            self.state.meta = meta;
-        }
+        planted!(MetaIsNotRepeated in self.options => if meta == SlotState::Missing { return });
+        self.state.meta = meta;
     }
 
     fn damage(&mut self, slot: Slot) {
@@ -484,10 +473,10 @@ impl Scan {
         let at = repairs.next_sector;
         let residue = image.residue(at, self.chain.next);
         let stray = residue.starts_with_zero && residue.low.is_none();
-        if plants!(self.options, DamageIsTruncated) {
+        planted!(DamageIsTruncated in self.options => {
             self.lost = 0;
             return self.erase(image, at..residue.end, repairs);
-        }
+        });
         let is_cut_short = image.is_cut_short();
         if is_cut_short {
             self.tell(image, image.sectors(), "the file was cut short");
@@ -526,9 +515,7 @@ impl Scan {
 
     fn erase(&mut self, image: &Image, sectors: std::ops::Range<u64>, repairs: &mut Repairs) {
         repairs.next_sector = sectors.start;
-        if plants!(self.options, TornIsNotErased) {
-            return;
-        }
+        planted!(TornIsNotErased in self.options => return);
         if !sectors.is_empty() {
             let number = self.chain.next;
             let fact = format!("batch {number} was torn by a crash and never acknowledged; erased");

@@ -10,12 +10,11 @@
 
 use super::Log;
 use super::batch::record_sectors;
-use super::planted::plants;
 use super::sector::{self, Label, Part, SECTOR_LEN, Sector};
 use super::segment::{self, Image};
 use super::{Entry, HEADER_SECTORS};
 use crate::{Disk, DiskFile};
-use types::{Slot, buggify};
+use types::{Slot, buggify, planted};
 
 /// Where the next piece begins. The default is the oldest sector.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -92,7 +91,7 @@ impl<D: Disk> Log<D> {
         let offset = sector * SECTOR_LEN as u64;
         if file.read_medium_at(offset, bytes).is_err() {
             segment::read_what_can_be_read(file, offset, bytes);
-            return !plants!(self.options, ScrubIgnoresErrors);
+            planted!(ScrubIgnoresErrors in self.options => return false);
         }
         true
     }

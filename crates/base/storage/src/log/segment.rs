@@ -5,11 +5,10 @@
 //! ```
 
 use bytes::Bytes;
-use types::{Buggify, NodeId, Reader, Wire, WireError, buggify};
+use types::{Buggify, NodeId, Reader, Wire, WireError, buggify, planted};
 
 use super::api::{Identity, LogOptions, OpenLogError};
 use super::description::LOW_NONE;
-use super::planted::plants;
 use super::sector::{self, Label, Part, SECTOR_LEN, Sector};
 use crate::{Disk, DiskError, DiskFile};
 
@@ -78,12 +77,13 @@ pub(super) fn create<D: Disk>(
     }
     header.extend(header_sector(identity, number, first_batch, 1));
     file.write_at(0, &header)?;
-    if !plants!(options, HeaderIsNotSynced) {
-        file.sync()?;
-    }
-    if !plants!(options, NameIsNotSynced) {
+    planted!(HeaderIsNotSynced in options => {
         disk.sync_dir()?;
-    }
+        return Ok(Segment { file, bytes, end_sector: HEADER_SECTORS });
+    });
+    file.sync()?;
+    planted!(NameIsNotSynced in options => return Ok(Segment { file, bytes, end_sector: HEADER_SECTORS }));
+    disk.sync_dir()?;
     Ok(Segment { file, bytes, end_sector: HEADER_SECTORS })
 }
 

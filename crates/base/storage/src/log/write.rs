@@ -3,14 +3,11 @@
 use std::borrow::Cow;
 
 use bytes::Bytes;
-use types::{Buggify, Slot, SlotState, assert_invariant, buggify};
+use types::{Buggify, Slot, SlotState, assert_invariant, buggify, planted};
 
 use super::api::{LogOp, WriteLogError};
 use super::continuation::{Continuation, JournalMark};
 use super::description::{BatchOp, Description};
-#[cfg(development)]
-use super::planted::Planted;
-use super::planted::plants;
 use super::sector::SECTOR_LEN;
 use super::segment::{self, GROWTH_BYTES, HEADER_SECTORS};
 use super::state::{Location, after};
@@ -107,7 +104,8 @@ impl<D: Disk> Log<D> {
             let was_marked = self.continuation.is_some_and(|before| before.stream == stream);
             Continuation { stream, may_journal: was_marked && !self.pending.rewrites }
         });
-        self.failed = !plants!(self.options, FailureIsForgotten);
+        self.failed = true;
+        planted!(FailureIsForgotten in self.options => self.failed = false);
         self.write_batch()?;
         self.failed = false;
         Ok(())
@@ -223,9 +221,7 @@ impl<D: Disk> Log<D> {
             bytes.len()
         );
         let removes = pending.ops.iter().any(|op| matches!(op, BatchOp::CompactTo(_) | BatchOp::ResetTo(_)));
-        if removes && plants!(self.options, RemovalBeforeSync) {
-            self.remove_unused_segments()?;
-        }
+        planted!(RemovalBeforeSync in self.options => if removes { self.remove_unused_segments()? });
         let offset = self.next_sector * SECTOR_LEN as u64;
         self.write_current(offset, bytes)?;
         let data = self.next_sector + layout.head;
@@ -266,19 +262,12 @@ impl<D: Disk> Log<D> {
         }
     }
 
-    #[cfg(not(development))]
-    fn meta_to_write(&self) -> SlotState<Bytes> {
-        self.state.meta.clone()
-    }
-
-    #[cfg(development)]
     fn meta_to_write(&mut self) -> SlotState<Bytes> {
-        let previous = std::mem::replace(&mut self.previous_meta, self.state.meta.clone());
-        match self.options.planted {
-            Some(Planted::MetaAfterRecords) => previous,
-            Some(Planted::MetaIsNotRepeated) if previous == self.state.meta => SlotState::Missing,
-            _ => self.state.meta.clone(),
-        }
+        let meta = self.state.meta.clone();
+        planted!(MetaAfterRecords in self.options => return std::mem::replace(&mut self.previous_meta, meta));
+        planted!(MetaIsNotRepeated in self.options =>
+            if std::mem::replace(&mut self.previous_meta, meta.clone()) == meta { return SlotState::Missing });
+        meta
     }
 
     /// Starts a new segment if the batch does not fit. A batch that `empties` the log leaves a large segment too, so that it can be
@@ -353,14 +342,9 @@ impl<D: Disk> Log<D> {
         if buggify!(self.options.buggify, "storage.write.twice") {
             segment.file.write_at(offset, bytes)?;
         }
-        #[cfg(development)]
-        match self.options.planted {
-            Some(Planted::SyncDoesNothing) => return Ok(()),
-            Some(Planted::FailedSyncIsRetried) => {
-                return Ok(segment.file.sync().or_else(|_| segment.file.sync())?);
-            }
-            _ => {}
-        }
+        planted!(SyncDoesNothing in self.options => return Ok(()));
+        planted!(FailedSyncIsRetried in self.options =>
+            return Ok(segment.file.sync().or_else(|_| segment.file.sync())?));
         segment.file.sync()?;
         if buggify!(self.options.buggify, "storage.sync.twice") {
             segment.file.sync()?;
@@ -398,13 +382,13 @@ impl<D: Disk> Log<D> {
             Entry::Pending { .. } => None,
         });
         let keep_from = used.min().unwrap_or(self.current);
-        if plants!(self.options, RemovalLeavesGap) {
+        planted!(RemovalLeavesGap in self.options => {
             for number in self.segments.range(..keep_from).map(|(number, _)| *number).rev() {
                 self.disk.remove(&segment::name(number))?;
                 self.disk.sync_dir()?;
             }
             self.segments = self.segments.split_off(&keep_from);
-        }
+        });
         while let Some(oldest) = self.segments.first_entry()
             && *oldest.key() < keep_from
         {
