@@ -155,7 +155,7 @@ async fn send(
     let response = within(call.deadline, async { Ok(response.await?) }).await.map_err(CallError::Unknown)?;
     match response.status() {
         StatusCode::OK => Ok((Reader::new(response.into_body()), body)),
-        status => Err(error_of(status)),
+        _ => Err(error_of(&response)),
     }
 }
 

@@ -12,6 +12,7 @@ use tokio::time::Instant;
 use types::NodeId;
 
 use crate::client::{Call, Client};
+use crate::declined::Declined;
 use crate::error::{CallError, Cause};
 use crate::legacy::{Legacy, Link};
 use crate::limits::MESSAGE_BYTES_MAX;
@@ -49,7 +50,12 @@ impl Rpc {
         let (transport, stop, mut tasks) = (node.transport().clone(), watch::Sender::new(()), JoinSet::new());
         let mut incoming = transport.listen_rpc();
         let client = Client::new(transport.clone());
-        let server = Server { transport, registry: Registry::default(), sending: watch::Sender::default() };
+        let server = Server {
+            transport,
+            node: node.clone(),
+            registry: Registry::default(),
+            sending: watch::Sender::default(),
+        };
         let legacy = Legacy::start(&node, &mut tasks);
         let shared = Arc::new(Shared { client, server: server.clone(), legacy });
         let rpc = Rpc { shared, scope: 0, link: Link::Group(node) };
@@ -102,10 +108,13 @@ impl Rpc {
         method.decode_response(response)
     }
 
-    /// Runs this member's own handler of `method`. `None` if there is none, or it declines.
-    pub async fn call_self<Q, R>(&self, method: &Method<Q, R>, request: &Q) -> Option<R> {
+    /// Runs this member's own handler of `method`.
+    ///
+    /// # Errors
+    /// As for a call to another member, except that there is no time limit.
+    pub async fn call_local<Q, R>(&self, method: &Method<Q, R>, request: &Q) -> Result<R, CallError> {
         let response = self.run_own_handler(method.name, (method.request.encode)(request)).await?;
-        (method.response.decode)(response)
+        method.decode_response(response)
     }
 
     /// Opens a stream to another member.
@@ -123,32 +132,32 @@ impl Rpc {
         self.open_stream(call).await
     }
 
-    /// Serves `method`, each call in a task of its own. A handler returns `None` to decline a request that it has not acted on.
+    /// Serves `method`, each call in a task of its own. A handler may decline only a request that it has not acted on.
     pub fn serve<Q: 'static, R: 'static, F>(
         &self,
         method: &Method<Q, R>,
         handler: impl Fn(Q) -> F + Send + Sync + 'static,
     ) -> Registration
     where
-        F: Future<Output = Option<R>> + Send + 'static,
+        F: Future<Output = Result<R, Declined>> + Send + 'static,
     {
         let (decode, encode) = (method.request.decode, method.response.encode);
         let handler = Handler::Call(Box::new(move |request| {
             let answer = decode(request).map(&handler).ok_or(Cause::Malformed);
-            Box::pin(async move { answer?.await.map(|response| encode(&response)).ok_or(Cause::Declined) })
+            Box::pin(async move { Ok(encode(&answer?.await.map_err(Cause::DeclinedBecause)?)) })
         }));
         self.shared.server.registry.add(self.scope, method.name, handler)
     }
 
-    /// Serves `method`. `accept` declines a request with `None`, or returns the function that takes the stream.
+    /// Serves `method`. `accept` declines a request, or returns the function that takes the stream.
     pub fn serve_streams<Q: 'static, T: FnOnce(Stream) + Send + 'static>(
         &self,
         method: &StreamMethod<Q>,
-        accept: impl Fn(Q) -> Option<T> + Send + Sync + 'static,
+        accept: impl Fn(Q) -> Result<T, Declined> + Send + Sync + 'static,
     ) -> Registration {
         let decode = method.request.decode;
         let handler = Handler::Stream(Box::new(move |request| {
-            let take = accept(decode(request).ok_or(Cause::Malformed)?).ok_or(Cause::Declined)?;
+            let take = accept(decode(request).ok_or(Cause::Malformed)?).map_err(Cause::DeclinedBecause)?;
             Ok(Box::new(take) as StreamTaker)
         }));
         self.shared.server.registry.add(self.scope, method.name, handler)
@@ -181,11 +190,14 @@ impl Rpc {
         })
     }
 
-    fn run_own_handler(&self, name: &'static str, request: Bytes) -> BoxFuture<'_, Option<Bytes>> {
+    fn run_own_handler(&self, name: &'static str, request: Bytes) -> BoxFuture<'_, Result<Bytes, CallError>> {
         Box::pin(async move {
-            let route = self.shared.server.registry.find(self.scope, |registered| registered == name)?;
-            let Handler::Call(handler) = &route.handler else { return None };
-            route.finish(handler(request)).await.ok()
+            let route = self.shared.server.registry.find(self.scope, |registered| registered == name);
+            let route = route.ok_or(CallError::NotSent(Cause::Declined))?;
+            match &route.handler {
+                Handler::Call(handler) => route.finish(handler(request)).await,
+                Handler::Stream(_) => Err(CallError::NotSent(Cause::Declined)),
+            }
         })
     }
 

@@ -2,8 +2,10 @@
 
 use std::io;
 
+use crate::declined::Declined;
+
 /// Why a call has no response, and whether it may have had an effect.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CallError {
     /// No handler has acted on it, so it is safe to send again, to any member.
     #[error("the request was not served: {0}")]
@@ -14,7 +16,7 @@ pub enum CallError {
 }
 
 /// What went wrong.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Cause {
     /// The member is down, is cut off, or refuses this one's connection.
     #[error("there is no connection to the member")]
@@ -22,9 +24,13 @@ pub enum Cause {
     /// The member is paused or overloaded.
     #[error("the member did not answer in time")]
     TimedOut,
-    /// The member lacks the method, or its handler has declined or was unregistered.
+    /// The member has no handler: it lacks the method, or is starting or stopping. Releases up to 0.6.0, and all members below cluster
+    /// version 2, also answer so when a handler declines.
     #[error("the member does not serve it now")]
     Declined,
+    /// The handler has declined.
+    #[error("{0}")]
+    DeclinedBecause(Declined),
     /// A message exceeds the limit.
     #[error("a message is too large")]
     TooLarge,
@@ -38,6 +44,12 @@ impl CallError {
     pub fn cause(self) -> Cause {
         let (CallError::NotSent(cause) | CallError::Unknown(cause)) = self;
         cause
+    }
+
+    /// Whether the member runs and has refused, with or without a reason.
+    pub fn is_declined(&self) -> bool {
+        let (CallError::NotSent(cause) | CallError::Unknown(cause)) = self;
+        matches!(cause, Cause::Declined | Cause::DeclinedBecause(_))
     }
 }
 

@@ -11,11 +11,13 @@
 //! - AtMostOnce   A request is sent once. After [`CallError::NotSent`] it has had no effect, and never will.
 //! - Bounded      Messages, calls in flight and buffered bytes have limits (`limits`). A sender at a limit waits.
 //! - Cancelled    On an RPC connection, a handler is dropped when its caller has left. Handlers must be cancel safe.
+//! - NotStale     After a pause of the process, a handler first waits a moment for the news that its caller has left.
 //! - MembersOnly  Only a current member is served on an RPC connection.
 //!
 //! Not here: sockets, greetings and TLS (`transport`), and the choice of the member to call.
 
 mod client;
+mod declined;
 mod endpoint;
 mod error;
 mod keepalive;
@@ -26,6 +28,7 @@ mod registry;
 mod server;
 mod stream;
 
+pub use declined::Declined;
 pub use endpoint::{Listener, Rpc};
 pub use error::{CallError, Cause};
 pub use method::{Codec, Method, StreamMethod};

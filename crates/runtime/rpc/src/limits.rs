@@ -24,8 +24,11 @@ pub(crate) const SEND_BUFFER_BYTES: usize = 128 << 10;
 /// Streams take turns in frames of at most this size.
 pub(crate) const FRAME_BYTES_MAX: u32 = 64 << 10;
 
-/// The headers hold only a method's name.
+/// The headers hold only a method's name, or the reason of a refusal.
 pub(crate) const HEADER_BYTES_MAX: u32 = 1 << 10;
+
+/// A longer reason is cut.
+pub(crate) const REASON_BYTES_MAX: usize = 768;
 
 /// Applies these limits to `h2`'s client or server builder, which share no trait.
 macro_rules! limited {

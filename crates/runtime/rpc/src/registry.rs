@@ -5,9 +5,11 @@ use std::pin::Pin;
 use std::sync::{Arc, RwLock};
 
 use bytes::Bytes;
+use sim_hooks::Request;
 use tokio::sync::watch;
 use types::sync::IgnorePoison;
 
+use crate::declined::Declined;
 use crate::error::{CallError, Cause};
 use crate::limits::MESSAGE_BYTES_MAX;
 use crate::stream::Stream;
@@ -59,14 +61,24 @@ impl Registry {
 }
 
 impl Route {
+    /// Lets in another member's request, unless a simulated fault refuses it.
+    pub(crate) fn admit(&self) -> Result<(), CallError> {
+        match sim_hooks::is_failing(Request::PeerCall, self.name) {
+            true => Err(CallError::NotSent(Cause::DeclinedBecause(Declined::new("a simulated fault")))),
+            false => Ok(()),
+        }
+    }
+
     /// Awaits what this route's handler has returned, unless the route is unregistered first.
     pub(crate) async fn finish(&self, answer: Answer) -> Result<Bytes, CallError> {
         let mut registered = self.registered.clone();
         tokio::select! {
             biased;
-            answer = answer => match answer {
-                Ok(response) if response.len() > MESSAGE_BYTES_MAX => Err(CallError::Unknown(Cause::TooLarge)),
-                answer => answer.map_err(CallError::NotSent),
+            answer = supervisor::catch_panic(self.name, answer) => match answer {
+                Ok(Ok(response)) if response.len() > MESSAGE_BYTES_MAX => Err(CallError::Unknown(Cause::TooLarge)),
+                Ok(answer) => answer.map_err(CallError::NotSent),
+                // It has been reported. The protocol has no status for it.
+                Err(_panic) => Err(CallError::Unknown(Cause::Disconnected)),
             },
             _ = registered.changed() => Err(CallError::Unknown(Cause::Declined)),
         }

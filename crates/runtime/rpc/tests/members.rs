@@ -10,7 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use consensus::Change;
 use etcd_store::{Cluster, Config, Node, PeerTls, Storage, Version};
-use rpc::{CallError, Cause, Codec, Listener, Method, Registration, Rpc, Stream, StreamMethod};
+use rpc::{CallError, Cause, Codec, Declined, Listener, Method, Registration, Rpc, Stream, StreamMethod};
 use tls::testing::{Authority, Wish};
 use tls::{Options, Tls};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -23,6 +23,7 @@ const ECHO: Method<Bytes, Bytes> = Method::new("echo", Codec::WIRE, Codec::WIRE)
 const WAIT: Method<(), ()> = Method::new("wait", Codec::EMPTY, Codec::EMPTY);
 const PIPE: StreamMethod<bool> = StreamMethod::new("pipe", Codec::WIRE);
 
+const UNWANTED: Declined = Declined::new("the request is not wanted");
 const TIMEOUT: Duration = Duration::from_secs(60);
 const BOTH: [Version; 2] = [Version::BASE, Version::SUPPORTED];
 
@@ -31,7 +32,7 @@ async fn a_call_is_answered_and_leaves_the_consensus_connections_from_version_2(
     let authority = Authority::new();
     for authority in [None, Some(&authority)] {
         let [caller, callee] = start(Version::BASE, authority).await;
-        let _echo = callee.rpc.serve(&ECHO, |request| ready(Some(request)));
+        let _echo = callee.rpc.serve(&ECHO, |request| ready(Ok(request)));
         let request = pattern(3 << 20);
         for version in BOTH {
             caller.config.port.version.raise(version).unwrap();
@@ -47,11 +48,14 @@ async fn a_call_is_answered_and_leaves_the_consensus_connections_from_version_2(
 async fn a_caller_learns_whether_its_request_may_have_had_an_effect() {
     for version in BOTH {
         let [caller, callee] = start(version, None).await;
-        let (rpc, id, declined) = (&caller.rpc, callee.id(), Err(CallError::NotSent(Cause::Declined)));
-        assert_eq!(rpc.call(id, &WAIT, &(), TIMEOUT).await, declined, "no handler");
-        let _declines = callee.rpc.serve(&WAIT, |()| ready(None));
-        assert_eq!(rpc.call(id, &WAIT, &(), TIMEOUT).await, declined);
-        let _answers = callee.rpc.serve(&WAIT, |()| ready(Some(())));
+        let (rpc, id) = (&caller.rpc, callee.id());
+        let no_handler = Err(CallError::NotSent(Cause::Declined));
+        assert_eq!(rpc.call(id, &WAIT, &(), TIMEOUT).await, no_handler);
+        assert_eq!(callee.rpc.call_local(&WAIT, &()).await, no_handler);
+        let _declines = callee.rpc.serve(&WAIT, |()| ready(Err(UNWANTED)));
+        assert_eq!(rpc.call(id, &WAIT, &(), TIMEOUT).await, Err(unwanted(version)));
+        assert_eq!(callee.rpc.call_local(&WAIT, &()).await, Err(unwanted(Version::SUPPORTED)));
+        let _answers = callee.rpc.serve(&WAIT, |()| ready(Ok(())));
         assert_eq!(rpc.call(id, &WAIT, &(), TIMEOUT).await, Ok(()));
         let too_large = rpc.call(id, &ECHO, &vec![0; 64 << 20].into(), TIMEOUT).await;
         assert_eq!(too_large, Err(CallError::NotSent(Cause::TooLarge)));
@@ -68,6 +72,22 @@ async fn a_caller_learns_whether_its_request_may_have_had_an_effect() {
         until(|| !rpc.is_connected(id)).await;
         assert_eq!(rpc.call(id, &WAIT, &(), TIMEOUT).await, Err(CallError::NotSent(Cause::Disconnected)));
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_broken_invariant_in_a_handler_is_reported_and_leaves_the_outcome_unknown() {
+    let [caller, callee] = start(Version::SUPPORTED, None).await;
+    let _echo = callee.rpc.serve(&ECHO, |request: Bytes| async move {
+        types::assert_invariant!(!request.is_empty(), NeverEmpty, "0 bytes");
+        Ok(request)
+    });
+
+    let failed = caller.rpc.call(callee.id(), &ECHO, &Bytes::new(), TIMEOUT).await;
+
+    assert!(matches!(failed, Err(CallError::Unknown(_))), "{failed:?}");
+    let reported = supervisor::failures().into_iter().find(|failures| failures.task == "echo").unwrap();
+    assert_eq!(reported.broken_invariant.as_deref(), Some("NeverEmpty"));
+    assert_eq!(caller.rpc.call(callee.id(), &ECHO, &pattern(3), TIMEOUT).await, Ok(pattern(3)));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -91,13 +111,38 @@ async fn handlers_end_when_their_callers_leave_and_the_connection_lasts() {
     assert!(!staying.is_finished());
 }
 
+/// One thread runs both members, so the caller cancels before the callee's timer can fire.
+#[tokio::test]
+async fn after_a_pause_a_call_is_served_only_if_its_caller_stays() {
+    let [caller, callee] = start(Version::SUPPORTED, None).await;
+    let (report, mut served) = mpsc::unbounded_channel();
+    let _echo = callee.rpc.serve(&ECHO, move |request: Bytes| {
+        report.send(request.clone()).unwrap();
+        ready(Ok(request))
+    });
+    let (notice, mut arrived) = mpsc::unbounded_channel();
+    callee.node.handle().watch_pauses(move || {
+        // The cores ask too, on threads of their own.
+        tokio::task::try_id().is_some() && notice.send(()).is_ok()
+    });
+
+    let abandoned = Bytes::from_static(b"abandoned");
+    tokio::select! {
+        answer = caller.rpc.call(callee.id(), &ECHO, &abandoned, TIMEOUT) => panic!("{answer:?}"),
+        _ = arrived.recv() => {}
+    }
+    caller.rpc.call(callee.id(), &ECHO, &Bytes::from_static(b"awaited"), TIMEOUT).await.unwrap();
+
+    assert_eq!(served.recv().await.unwrap(), "awaited");
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_stalled_reader_stops_only_its_own_writer_and_misses_nothing() {
     for version in BOTH {
         let [caller, callee] = start(version, None).await;
         let (_pipe, mut accepted) = pipes(&callee.rpc);
         let declined = caller.rpc.open(callee.id(), &PIPE, &false, TIMEOUT).await;
-        assert_eq!(declined.unwrap_err(), CallError::NotSent(Cause::Declined));
+        assert_eq!(declined.unwrap_err(), unwanted(version));
 
         let sent = pattern(4 << 20);
         let mut stalled = caller.rpc.open(callee.id(), &PIPE, &true, TIMEOUT).await.unwrap();
@@ -230,7 +275,7 @@ fn hang(rpc: &Rpc) -> (Registration, mpsc::UnboundedReceiver<oneshot::Receiver<(
         report.send(ended).unwrap();
         async move {
             let _running = running;
-            pending().await
+            pending::<Result<(), Declined>>().await
         }
     });
     (registration, started)
@@ -241,9 +286,18 @@ fn pipes(rpc: &Rpc) -> (Registration, mpsc::UnboundedReceiver<Stream>) {
     let (sender, accepted) = mpsc::unbounded_channel();
     let registration = rpc.serve_streams(&PIPE, move |is_wanted| {
         let sender = sender.clone();
-        is_wanted.then_some(move |stream| sender.send(stream).unwrap())
+        is_wanted.then_some(move |stream| sender.send(stream).unwrap()).ok_or(UNWANTED)
     });
     (registration, accepted)
+}
+
+/// How [`UNWANTED`] reaches a caller.
+fn unwanted(version: Version) -> CallError {
+    CallError::NotSent(if version == Version::BASE {
+        Cause::Declined
+    } else {
+        Cause::DeclinedBecause(UNWANTED)
+    })
 }
 
 async fn until(condition: impl Fn() -> bool) {

@@ -8,6 +8,9 @@
 //!   catch_panic   for a step whose caller handles the failure
 //! ```
 //!
+//! A driver's [`assert_invariant!`](types::assert_invariant) is such a panic. It restarts only the task under whose [`supervise`] it
+//! stands, and is reported by name until the process ends. A service passes on its child tasks' panics with [`propagate_panic`].
+//!
 //! Off the path of a request, tasks start by [`spawn()`], [`spawn_in`] and [`spawn_blocking`], which are compiled once.
 //!
 //! Not here: the threads of a replica, whose failure stops that replica.
@@ -25,9 +28,10 @@ use std::task::Poll;
 use std::time::{Duration, Instant};
 
 use timing::Backoff;
+use types::BrokenInvariant;
 use types::sync::lock;
 
-pub use spawn::{BlockingHandle, spawn, spawn_blocking, spawn_in};
+pub use spawn::{BlockingHandle, propagate_panic, spawn, spawn_blocking, spawn_in};
 
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(10));
 
@@ -56,7 +60,15 @@ pub struct Failures {
     pub count: u64,
     /// Whether one of the tasks has ended for good.
     pub has_stopped: bool,
+    /// The name of the invariant that one of the tasks has broken last. Its details are only logged, because they may quote data.
+    pub broken_invariant: Option<String>,
     last_at: Instant,
+}
+
+/// Why one run of a task has failed.
+struct Failure {
+    message: String,
+    broken_invariant: Option<BrokenInvariant>,
 }
 
 /// Runs `task(state.clone())` until it returns without an error. After a panic or an error, runs it again.
@@ -67,9 +79,9 @@ where
     S: Clone + Send + 'a,
     F: Future<Output: Exit> + Send + 'a,
 {
-    let start = move || -> Task<'a, Option<String>> {
+    let start = move || -> Task<'a, Option<Failure>> {
         let run = task(state.clone());
-        Box::pin(async move { run.await.error() })
+        Box::pin(async move { run.await.error().map(|message| Failure { message, broken_invariant: None }) })
     };
     restart_on_failure(name, Box::new(start))
 }
@@ -88,7 +100,19 @@ pub fn report_panic<'a>(name: impl Display + Send + 'a, task: Task<'a>) -> Task<
 /// # Errors
 /// The step panicked. That has been logged and counted.
 pub async fn catch_panic<T>(name: &'static str, step: Task<'_, T>) -> Result<T, String> {
-    unwind(step).await.inspect_err(|panic| record(name, panic, false))
+    unwind(step).await.inspect_err(|panic| record(name, panic, false)).map_err(|panic| panic.message)
+}
+
+/// As [`catch_panic`], for a step that does not wait.
+///
+/// # Errors
+/// The step panicked. That has been logged and counted.
+pub fn catch_panic_now<T>(name: &'static str, step: impl FnOnce() -> T) -> Result<T, String> {
+    catch_unwind(AssertUnwindSafe(step)).map_err(|payload| {
+        let panic = describe(&*payload);
+        record(name, &panic, false);
+        panic.message
+    })
 }
 
 /// Every task that has failed in this process, by name.
@@ -117,7 +141,7 @@ impl<T, E: Display> Exit for Result<T, E> {
 
 fn restart_on_failure<'a>(
     name: &'static str,
-    mut start: Box<dyn FnMut() -> Task<'a, Option<String>> + Send + 'a>,
+    mut start: Box<dyn FnMut() -> Task<'a, Option<Failure>> + Send + 'a>,
 ) -> Task<'a> {
     Box::pin(async move {
         let mut backoff = BACKOFF;
@@ -135,7 +159,7 @@ fn restart_on_failure<'a>(
     })
 }
 
-async fn unwind<T>(mut task: Task<'_, T>) -> Result<T, String> {
+async fn unwind<T>(mut task: Task<'_, T>) -> Result<T, Failure> {
     poll_fn(|context| match catch_unwind(AssertUnwindSafe(|| task.as_mut().poll(context))) {
         Ok(poll) => poll.map(Ok),
         Err(payload) => Poll::Ready(Err(describe(&*payload))),
@@ -143,22 +167,30 @@ async fn unwind<T>(mut task: Task<'_, T>) -> Result<T, String> {
     .await
 }
 
-fn describe(payload: &(dyn Any + Send)) -> String {
+fn describe(payload: &(dyn Any + Send)) -> Failure {
     let text =
         payload.downcast_ref::<String>().map(String::as_str).or(payload.downcast_ref::<&str>().copied());
-    format!("panic: {}", text.unwrap_or("no message"))
+    Failure {
+        message: format!("panic: {}", text.unwrap_or("no message")),
+        broken_invariant: BrokenInvariant::from_panic(payload),
+    }
 }
 
-fn record(task: &str, error: &str, has_stopped: bool) {
+fn record(task: &str, failure: &Failure, has_stopped: bool) {
+    let error = &failure.message;
     match has_stopped {
         true => tracing::error!(task, "a background task failed and has stopped: {error}"),
         false => tracing::error!(task, "a background task failed and will be retried: {error}"),
     }
-    let (mut table, now) = (table(), Instant::now());
-    let first = || Failures { task: task.to_owned(), count: 0, has_stopped, last_at: now };
+    let mut table = table();
+    let now = Instant::now();
+    let first =
+        || Failures { task: task.to_owned(), count: 0, has_stopped, broken_invariant: None, last_at: now };
     let failures = table.entry(task.to_owned()).or_insert_with(first);
     failures.count += 1;
     failures.has_stopped |= has_stopped;
+    let name = failure.broken_invariant.as_ref().map(|broken| broken.name.clone());
+    failures.broken_invariant = name.or(failures.broken_invariant.take());
     failures.last_at = now;
 }
 
@@ -193,6 +225,42 @@ mod tests {
 
         let caught = catch_panic::<()>("step", Box::pin(async { panic!("a bug") })).await;
         assert_eq!((caught, of("step").has_stopped), (Err("panic: a bug".to_owned()), false));
+    }
+
+    #[test]
+    fn a_step_that_does_not_wait_is_reported_with_its_invariant() {
+        let holders = 2;
+        let caught = catch_panic_now("index", || {
+            types::assert_invariant!(holders <= 1, OneHolder, "{holders} holders");
+        });
+        assert!(caught.is_err());
+        assert_eq!(of("index").broken_invariant.as_deref(), Some("OneHolder"));
+    }
+
+    #[tokio::test]
+    async fn a_broken_invariant_in_a_child_restarts_only_its_service_and_stays_named() {
+        let runs = AtomicU32::new(0);
+        let service = async |runs: &AtomicU32| {
+            let run = runs.fetch_add(1, Ordering::Relaxed);
+            let child = spawn(async move {
+                types::assert_invariant!(run > 0, PublishedOnce, "in run {run}");
+            });
+            propagate_panic(child.await);
+            if run == 1 { Err("a later error") } else { Ok(()) }
+        };
+        let neighbour_runs = AtomicU32::new(0);
+        let neighbour = async |own: &AtomicU32| {
+            own.fetch_add(1, Ordering::Relaxed);
+            while runs.load(Ordering::Relaxed) < 3 {
+                tokio::time::sleep(Duration::from_millis(10)).await;
+            }
+        };
+
+        tokio::join!(supervise("outbox", &runs, service), supervise("neighbour", &neighbour_runs, neighbour));
+
+        assert_eq!(neighbour_runs.into_inner(), 1);
+        assert_eq!(of("outbox").broken_invariant.as_deref(), Some("PublishedOnce"));
+        assert_eq!(of("outbox").count, 2);
     }
 
     fn of(task: &str) -> Failures {

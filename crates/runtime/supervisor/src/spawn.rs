@@ -36,6 +36,18 @@ pub fn spawn_blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'stat
     BlockingHandle { task: spawn_boxed_blocking(Box::new(|| Box::new(work()))), output: PhantomData }
 }
 
+/// Returns the output of a joined task, or `None` if it was cancelled.
+///
+/// # Panics
+/// With the task's own panic, so that the supervisor of the joining task reports it and starts the service again.
+pub fn propagate_panic<T>(joined: Result<T, JoinError>) -> Option<T> {
+    match joined.map_err(JoinError::try_into_panic) {
+        Ok(output) => Some(output),
+        Err(Ok(panic)) => std::panic::resume_unwind(panic),
+        Err(Err(_cancelled)) => None,
+    }
+}
+
 impl<T: 'static> Future for BlockingHandle<T> {
     type Output = Result<T, JoinError>;
 

@@ -1,7 +1,8 @@
 //! Calls and streams as members without RPC connections send them: on a group's or a ring's own connections.
 //!
 //! Everything here is needed only below cluster version 2, and its bytes must never change. A call is its request in an envelope; an empty
-//! answer means that it was not served. Nothing is cancelled. A stream is a tunnel, which moves one chunk per round trip.
+//! answer means that it was not served, and gives no reason. Nothing is cancelled. A stream is a tunnel, which moves one chunk
+//! per round trip.
 
 mod carrier;
 mod envelope;
@@ -151,6 +152,7 @@ impl Rpc {
         let route = self.shared.server.registry.find(self.scope, |name| open(name).is_some());
         let found = route.and_then(|route| Some((open(route.name)?, route)));
         let (request, route) = found.ok_or(CallError::NotSent(Cause::Declined))?;
+        route.admit()?;
         match &route.handler {
             Handler::Call(handler) => route.finish(handler(request)).await,
             Handler::Stream(handler) => {
