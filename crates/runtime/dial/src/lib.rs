@@ -5,6 +5,8 @@
 //!
 //! Not here: the limit on the whole attempt, which the caller sets, and `--allow-outbound` and proxies (`service_kit::Outbound`).
 
+mod planted;
+
 use std::convert::Infallible;
 use std::error::Error;
 use std::future::{Ready, ready};
@@ -17,6 +19,7 @@ use futures_util::future::BoxFuture;
 use http::Uri;
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::client::legacy::connect::dns::Name;
+use sim_hooks::planted;
 use tokio::net::{TcpStream, lookup_host};
 use tower_service::Service;
 
@@ -44,7 +47,8 @@ pub fn connect_any(addresses: &[SocketAddr]) -> BoxFuture<'_, io::Result<TcpStre
     Box::pin(async move {
         let ipv4_count = addresses.iter().filter(|address| address.is_ipv4()).count();
         let turns = ipv4_count.max(addresses.len() - ipv4_count) as u32;
-        if turns <= 1 || sim_hooks::is_planted("silent-address-hides-the-rest") {
+        planted!(SilentAddressHidesTheRest => return round(addresses, None).await);
+        if turns <= 1 {
             return round(addresses, None).await;
         }
         match round(addresses, Some(QUICK_TIMEOUT * turns)).await {

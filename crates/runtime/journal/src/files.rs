@@ -5,6 +5,7 @@ use std::path::Path;
 use std::{fs, io};
 
 use disk::RealDisk;
+use sim_hooks::{planted, reached};
 use storage::{
     DiskError, JournalContents, JournalMark, JournalSource, JournalStream, LogOptions, OpenLogError,
 };
@@ -81,7 +82,7 @@ impl Journal {
 impl JournalSource for Journal {
     fn stream(&self, mark: JournalMark) -> Result<JournalStream, OpenLogError> {
         let mut files = lock(&self.files);
-        let mut stream = match &*files {
+        let stream = match &*files {
             Files::Open(journal) => journal.contents(mark.from).stream(mark)?,
             Files::Read(contents) => contents.stream(mark)?,
             Files::Closed => {
@@ -91,9 +92,8 @@ impl JournalSource for Journal {
                 stream
             }
         };
-        if sim_hooks::is_planted("journal-replay-stops-early") {
-            stream.entries.truncate(stream.entries.len() / 2);
-        }
+        reached!("a log gets writes back from the journal", if !stream.entries.is_empty());
+        planted!(JournalReplayStopsEarly => let stream = crate::planted::first_half(stream));
         Ok(stream)
     }
 }

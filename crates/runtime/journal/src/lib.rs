@@ -17,6 +17,7 @@
 
 mod contention;
 mod files;
+mod planted;
 mod settle;
 mod state;
 mod stream;
@@ -30,6 +31,7 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, Weak};
 use std::time::Duration;
 
 use metrics::{Counter, Histogram};
+use sim_hooks::knob;
 use types::sync::{IgnorePoison, lock};
 
 use crate::contention::Contention;
@@ -92,14 +94,16 @@ const LIMITS: Limits = Limits {
     needs_contention: true,
 };
 
+knob! {
+    const ROLLOVER_BYTES: u64 = LIMITS.rollover_bytes, simulated: 32 << 10..=128 << 10;
+    const AGE: Duration = LIMITS.age, simulated: Duration::from_millis(500)..=Duration::from_secs(2);
+}
+
 impl Limits {
-    /// Simulated clients write too seldom to need a journal, or to fill one.
     fn of_this_process() -> Limits {
-        match sim_hooks::is_simulated().then(|| rand::random::<u8>() % 4) {
-            None | Some(0) => LIMITS,
-            Some(1) => Limits { needs_contention: false, rollover_bytes: 32 << 10, ..LIMITS },
-            Some(_) => Limits { needs_contention: false, ..LIMITS },
-        }
+        // Simulated clients write too seldom to contend.
+        let needs_contention = !sim_hooks::is_simulated() || rand::random_ratio(1, 4);
+        Limits { rollover_bytes: ROLLOVER_BYTES.get(), age: AGE.get(), needs_contention, ..LIMITS }
     }
 }
 

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Instant;
 
+use sim_hooks::{planted, reached};
 use storage::{JournalEntry, JournalMark, JournalSource};
 use types::Slot;
 use types::sync::{IgnorePoison, lock};
@@ -116,15 +117,14 @@ impl Stream {
     /// Queues an entry for the next round. Never waits for a disk. [`Event::Durable`] names `write`.
     pub fn submit(&self, entry: JournalEntry, write: u64) {
         let Some(listener) = self.listener.clone() else { return };
-        if sim_hooks::is_planted("journal-acknowledges-early") {
-            listener(Event::Durable(write));
-        }
+        planted!(JournalAcknowledgesEarly => listener(Event::Durable(write)));
         let mut state = self.journal.state();
         if state.active.is_none() {
             return; // the stream is pinned, so it hears of the failure
         }
         state.position += entry.size_bytes() + ENTRY_OVERHEAD_BYTES;
         if state.position - state.kept_position > 2 * self.journal.limits.rollover_bytes {
+            reached!("the journal is given up because its logs flush too slowly");
             self.journal.is_accepting.store(false, Ordering::Relaxed);
         }
         state.queue.push(Submission { entry, write, listener });

@@ -14,6 +14,7 @@ use std::sync::atomic::Ordering;
 use std::thread;
 use std::time::{Duration, Instant};
 
+use sim_hooks::planted;
 use storage::WriteLogError;
 use types::Slot;
 use types::sync::lock;
@@ -174,9 +175,7 @@ impl Journal {
 
     /// The first round that is needed, if enough lies below it.
     fn keep_from(&self, state: &mut State) -> Option<Slot> {
-        if sim_hooks::is_planted("journal-drops-needed-rounds") {
-            return state.pins.last_key_value().map(|((from, _), _)| *from);
-        }
+        planted!(JournalDropsNeededRounds => return state.pins.last_key_value().map(|((from, _), _)| *from));
         let ((from, _), oldest) = state.pins.first_key_value().filter(|_| state.unsettled.is_empty())?;
         let is_worth_it =
             oldest.position > state.kept_position + self.limits.rollover_bytes / u64::from(STEPS);

@@ -21,6 +21,7 @@ use std::time::{Duration, Instant};
 use consensus::{Event, Request, TransferId};
 use disk::is_damage;
 use scheduler::Class;
+use sim_hooks::{knob, reached};
 use state_machine::{Applier, Fatal, InstallError, StagedChunks, StateMachine, Version};
 use types::{Epoch, NodeId, Slot};
 
@@ -51,9 +52,16 @@ const PLAIN_NANOS_PER_BYTE: u64 = 200;
 /// For a checkpoint whose time has not been measured.
 const SAVED_BYTES_PER_MICROSECOND: u64 = 100;
 
-/// The [`AppliedMark`] is moved after this many bytes or batches. A restart holds what follows it in memory.
+/// The [`AppliedMark`] is moved after this many bytes. A restart holds what follows it in memory.
 const MARK_BYTES: u64 = 4 << 20;
-const MARK_BATCHES: u64 = 4_096;
+
+knob! {
+    /// It is also moved after this many batches.
+    const MARK_BATCHES: u64 = 4_096, simulated: 4..=64;
+
+    /// The chunks of a transfer. BFT replicas compare their chunks, so the size is part of the peer protocol.
+    const CHUNK_BYTES: usize = 256 << 10, simulated: 4 << 10..=32 << 10;
+}
 
 /// In place of the duration of the last checkpoint, while one for the replay's sake is being written.
 const SAVING: u64 = u64::MAX;
@@ -229,7 +237,7 @@ impl Checkpoints {
         let StateStore::File(file) = &self.shared.store else { return false };
         let (batches, bytes) = self.unmarked;
         // A small state moves it sooner, since a restart then finds a shorter replay worth a checkpoint.
-        batches >= MARK_BATCHES
+        batches >= MARK_BATCHES.get()
             || bytes >= share_of(MARK_BYTES)
             || (self.due.is_some() && bytes > 0 && bytes >= file.size_bytes() / 4)
     }
@@ -281,7 +289,7 @@ impl Checkpoints {
             Event::ReadChunk { transfer, index } => {
                 // The first chunk may be requested again, and must then come from the same snapshot.
                 if index == 0 && self.open.insert(transfer) {
-                    let writer = Box::new(applier.checkpoint()?.boxed());
+                    let writer = Box::new(applier.checkpoint()?.with_chunk_bytes(CHUNK_BYTES.get()).boxed());
                     self.helper.post(Job::Open { transfer, writer });
                 }
                 self.helper.post(Job::Read { transfer, index });
@@ -291,7 +299,9 @@ impl Checkpoints {
                 self.helper.post(Job::Close { transfer });
             }
             Event::StageChunk { from, transfer, index, chunk } => {
+                reached!("a checkpoint arrives in several chunks", if index > 0);
                 if index == 0 {
+                    reached!("a checkpoint begins before the last one has ended", if self.receiving.is_some());
                     self.received(false); // an earlier transfer that is still open has failed
                     self.receiving = Some((from, Instant::now()));
                 }

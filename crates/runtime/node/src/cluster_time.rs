@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
 use os::since_boot;
+use sim_hooks::planted;
 use types::WallTime;
 
 /// How far the system's clock may be from the agreed time and still be used.
@@ -46,9 +47,8 @@ pub fn system() -> WallTime {
 
 /// Sets the time that most members agree on.
 pub fn agree(offset: Offset) {
-    if !sim_hooks::is_planted("clock-freezes-expiry") {
-        AGREED.store(offset.0, Ordering::Relaxed);
-    }
+    planted!(ClockFreezesExpiry => return);
+    AGREED.store(offset.0, Ordering::Relaxed);
 }
 
 /// Keeps a reading until the clock's next millisecond, so that the batches of one entry mostly read only the monotonic clock.

@@ -7,6 +7,7 @@ use std::time::Duration;
 use consensus::Membership;
 use consensus_dispatch::ProtocolName;
 use encryption::Keyring;
+use sim_hooks::knob;
 use transport::{Address, PeerPort, PeerTls};
 use types::NodeId;
 
@@ -70,6 +71,8 @@ pub struct Config {
     pub port: Arc<PeerPort>,
     /// Shared in the same way.
     pub scheduler: Arc<crate::SharedScheduler>,
+    /// Shared in the same way.
+    pub pauses: Arc<crate::PauseSignal>,
     /// `None` for group 0, which listens for peers and finds its identity by itself.
     pub group: Option<GroupConfig>,
     /// The consensus bug that a test plants in this replica.
@@ -127,8 +130,12 @@ pub enum Storage {
     Ephemeral,
 }
 
-/// This many entries take minutes in a busy cluster, and hours in an idle one.
-const AUDIT_ENTRIES: u64 = 1 << 16;
+knob! {
+    /// This many entries take minutes in a busy cluster, and hours in an idle one.
+    const AUDIT_ENTRIES: u64 = 1 << 16, simulated: 64..=512;
+
+    const LOG_SEGMENT_BYTES: u64 = storage::LogOptions::SEGMENT_BYTES, simulated: 32 << 10..=256 << 10;
+}
 
 /// A small part of any disk's bandwidth, yet a full segment in well under a minute.
 const SCRUB_BYTES_PER_SECOND: u64 = 4 << 20;
@@ -160,14 +167,15 @@ impl Config {
             groups_quiesce: true,
             checkpoint_entries: 10_000,
             retained_entries: 5_000,
-            log_segment_bytes: storage::LogOptions::default().segment_bytes,
+            log_segment_bytes: LOG_SEGMENT_BYTES.get(),
             scrub_bytes_per_second: SCRUB_BYTES_PER_SECOND,
-            audit_entries: AUDIT_ENTRIES,
+            audit_entries: AUDIT_ENTRIES.get(),
             lease_reads: LeaseReads::Never,
             durability: Durability::Disk,
             archiving: crate::Archiving::default(),
             port: Arc::default(),
             scheduler: Arc::default(),
+            pauses: Arc::default(),
             group: None,
             #[cfg(development)]
             planted: None,

@@ -26,6 +26,7 @@
 //!   frames leave with the next batch, at the latest with the apply thread's report. Control frames never wait.
 //! - `NoRetryWithoutClient`: a command whose client has left is not retried, because it could overwrite what that client has since
 //!   written through another member. A command of several clients is [withdrawn](crate::merged) when one of them has left.
+//!   After a [pause](crate::pause), nothing is sent until the ports have had time to notice who has left.
 
 mod batches;
 mod commit_times;
@@ -49,6 +50,7 @@ use consensus::{
     Action, Event, GateQueue, Input, Membership, Out, Outcome, Request, RestartGate, Role, Standing, Status,
     Submitter, Waiting, WriteSeq,
 };
+use sim_hooks::{planted, reached};
 use tokio::sync::oneshot;
 use transport::{Outbox, Peers};
 use types::{Epoch, Now, Slot, Time};
@@ -69,6 +71,7 @@ use crate::inputs::{
 };
 use crate::instants::Instants;
 use crate::mailbox::BlockingBudget;
+use crate::pause::Settling;
 use crate::replies::ProposeError;
 use crate::shared::Shared;
 use crate::shares::replication_share_of;
@@ -93,6 +96,7 @@ pub(crate) struct CoreThread<P: Driven> {
     held_notices: Vec<Action<P>>,
     /// Until when a cut delays new writes.
     held_until: Option<Time>,
+    settling: Settling,
     /// Writes from followers that wait for the next group commit.
     forwarded: Vec<Input<P>>,
     waiters: Waiters,
@@ -196,6 +200,7 @@ impl<P: Driven> CoreThread<P> {
             commit_notices: CommitNotices::default(),
             held_notices: Vec::new(),
             held_until: None,
+            settling: Settling::default(),
             forwarded: Vec::new(),
             waiters: Waiters::default(),
             outcomes: Vec::new(),
@@ -270,6 +275,9 @@ impl<P: Driven> CoreThread<P> {
     fn input(&mut self, now: Now, input: CoreInput<P>) {
         match input {
             CoreInput::Recv { from, message } => self.step(now, Input::Recv { from, message }),
+            CoreInput::Forwarded { .. } if self.settling.is_active() && Self::MAY_DROP_FORWARDED => {
+                reached!("a leader drops a forwarded command after a pause");
+            }
             CoreInput::Forwarded { from, message, bytes } => {
                 self.group_commit.add(bytes);
                 self.commit_notices.forwarded();
@@ -321,6 +329,7 @@ impl<P: Driven> CoreThread<P> {
             LogCache::share().filter(|_| self.memory_log.is_none()),
         );
         if report.skipped {
+            reached!("a checkpoint is installed while writes wait", if self.waiters.writes() > 0);
             self.submitter.skipped_entries(&mut self.outcomes);
         }
         if self.waiters.has_awaiting_apply() {
@@ -378,6 +387,7 @@ impl<P: Driven> CoreThread<P> {
         }
         let Status { role, epoch, .. } = self.core.status();
         for ticket in self.waiters.forget_timer_writes((role == Role::Leader).then_some(epoch)) {
+            reached!("a deposed leader abandons the write of a timer");
             self.submitter.abandon(ticket);
         }
     }
@@ -470,9 +480,7 @@ impl<P: Driven> CoreThread<P> {
         let has_leader = self.shared.leader.borrow().is_some();
         let unpublished = (!self.is_published).then(|| Waiting::for_quorum(has_leader));
         let waiting = self.restart_gate.waiting(has_leader, self.applied).or(unpublished);
-        let waiting = waiting.filter(|_| {
-            !(sim_hooks::is_planted("old-state-after-restart") && self.shared.keyspace.is_none())
-        });
+        planted!(OldStateAfterRestart => let waiting = waiting.filter(|_| self.shared.keyspace.is_some()));
         self.shared.waiting.send_if_modified(|known| std::mem::replace(known, waiting) != waiting);
         match waiting {
             Some(waiting) => log.report(now, waiting, self.shared.keyspace.as_deref()),

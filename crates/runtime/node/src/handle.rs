@@ -96,6 +96,17 @@ impl Handle {
         self.shared.cluster_id()
     }
 
+    /// Tells all groups of this member how to find out that the process has just woken from a pause. The function must be right even if
+    /// it is the first code to run after the pause.
+    pub fn watch_pauses(&self, was_just_paused: impl Fn() -> bool + Send + Sync + 'static) {
+        self.shared.pauses.set_source(Box::new(was_just_paused));
+    }
+
+    /// The answer of the function that [`watch_pauses`](Handle::watch_pauses) was given.
+    pub fn was_just_paused(&self) -> bool {
+        self.shared.pauses.is_raised()
+    }
+
     /// The group's active version, as far as this replica has applied its log.
     pub fn version(&self) -> Version {
         Version(self.shared.version.load(Ordering::Acquire))

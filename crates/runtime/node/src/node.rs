@@ -15,6 +15,7 @@ use consensus_dispatch::dispatch;
 use disk::{KeyedLog, OnDemandThread, WaitsForRoom};
 use futures_util::future::BoxFuture;
 use scheduler::Class;
+use sim_hooks::planted;
 use state_machine::{LEASE_DRIFT_PPM, Version};
 use storage::Disk;
 use tokio::sync::oneshot;
@@ -190,7 +191,8 @@ fn launch<P: Driven>(
         FaultModel::Byzantine => Some(bootstrap::keys(config, &mut identified, &listeners)?),
     };
     let is_bootstrapped = !identified.is_written && identified.identity.is_initial_member;
-    let stores = Stores::open(config, identified, opener)?;
+    let buggify = sim_hooks::buggify();
+    let stores = Stores::open(config, identified, opener, &buggify)?;
     stores.log_report();
     let Stores { identity, member_dir, log, recovery, state, staged, rebuilder, log_path, state_path } =
         stores;
@@ -211,6 +213,7 @@ fn launch<P: Driven>(
     let damaged = recovery.damaged;
     let mut disk = recovered::<P>(recovery, state.applied, members.membership.clone(), &log_path)?;
     let mut core_config = core_config(config, &identity, keys.clone());
+    core_config.buggify = buggify.clone();
     core_config.entry_bytes_max = state.entry_bytes_max.unwrap_or(core_config.entry_bytes_max);
     let memory_log = (config.durability == Durability::None)
         .then(|| MemoryLog::start(&mut core_config, &mut disk, identity.is_initial_member));
@@ -236,6 +239,7 @@ fn launch<P: Driven>(
         shared.hosts = group.hosts.clone();
     }
     shared.member_version = config.port.version.clone();
+    shared.pauses = config.pauses.clone();
     shared.tap.settings = config.archiving.clone();
     shared.set_version(state.version);
     let shared = Arc::new(shared);
@@ -264,12 +268,8 @@ fn launch<P: Driven>(
     }
 
     let session = SessionId::of(id, rand::random());
-    let submitter_config = SubmitterConfig {
-        #[cfg(development)]
-        planted: sim_hooks::is_planted("slow-writes-are-repeated")
-            .then_some(consensus::Planted::RepeatsSlowCommands),
-        ..SubmitterConfig::default()
-    };
+    let submitter_config = SubmitterConfig { buggify, ..SubmitterConfig::default() };
+    planted!(SlowWritesAreRepeated => let submitter_config = crate::planted::repeating_slow_commands(submitter_config));
     let submitter = Submitter::new(session, submitter_config);
     let core_thread = CoreThread::new(CoreStart {
         core,

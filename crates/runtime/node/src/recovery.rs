@@ -16,6 +16,7 @@ use bytes::Bytes;
 use consensus::{Consensus, Entry, FaultModel};
 use consensus_dispatch::dispatch;
 use disk::{KeyedLog, RealDisk};
+use sim_hooks::{knob, planted, reached};
 use state_machine::{Applier, Content, Fatal, StateMachine};
 use storage::Recovery;
 use types::{Slot, SlotState, Wire};
@@ -26,7 +27,10 @@ use crate::member_file::MemberIdentity;
 use crate::shares::share_of;
 use crate::tap::content;
 
-const BATCH_BYTES: u64 = 2 << 20;
+knob! {
+    /// The entries that a replay reads at a time.
+    const BATCH_BYTES: u64 = 2 << 20, simulated: 1 << 10..=16 << 10;
+}
 
 /// The size of the applied records that a core gets, at most 16 MiB. As much may stay unapplied without being worth a checkpoint.
 fn tail_bytes() -> u64 {
@@ -89,15 +93,14 @@ impl<'a> IntactLog<'a> {
         };
         let Some(mark) = self.mark.filter(is_far) else { return Ok(()) };
         tracing::info!(from = %applier.applied().0, to = %mark.slot, "replaying the log");
+        reached!("a restart replays the log in pieces");
         while applier.applied().0 < mark.slot {
             let first = applier.applied().0.next();
             // A state keeps only its last entry's epoch.
-            let mut entries = Vec::from_iter(
+            let entries = Vec::from_iter(
                 self.contents(first, mark.slot)?.into_iter().map(|content| (mark.epoch, content)),
             );
-            if sim_hooks::is_planted("replay-skips-entries") {
-                entries.iter_mut().step_by(4).for_each(|(_, content)| *content = Content::Nothing);
-            }
+            planted!(ReplaySkipsEntries => let entries = crate::planted::without_every_fourth(entries));
             applier.apply(first, &entries)?;
         }
         if AppliedMark::of(applier) != mark {
@@ -123,8 +126,10 @@ impl<'a> IntactLog<'a> {
 
     /// The next entries from `first` on, up to `last`.
     fn contents(&self, first: Slot, last: Slot) -> Result<Vec<Content>, Fatal> {
-        let records =
-            self.log.read(first, last, share_of(BATCH_BYTES)).map_err(|error| failed(error.to_string()))?;
+        let records = self
+            .log
+            .read(first, last, share_of(BATCH_BYTES.get()))
+            .map_err(|error| failed(error.to_string()))?;
         let entries = records.into_iter().map(|record| (self.entry_of)(record).map(content));
         entries
             .collect::<Option<_>>()

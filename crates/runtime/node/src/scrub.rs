@@ -2,14 +2,18 @@
 
 use std::time::{Duration, Instant};
 
+use sim_hooks::knob;
 use storage::{Disk, Log, ScrubCursor, ScrubDamage};
 
 use crate::metrics::Metrics;
 
 /// Bytes read at a time: the disk thread does nothing else meanwhile.
 const PIECE_BYTES: u64 = 256 << 10;
-/// The pause between two rounds.
-const ROUND_PAUSE: Duration = Duration::from_secs(600);
+
+knob! {
+    /// The pause between two rounds.
+    const ROUND_PAUSE: Duration = Duration::from_secs(600), simulated: Duration::from_secs(5)..=Duration::from_secs(20);
+}
 
 /// The position and the schedule of a log's scrub.
 #[derive(Debug)]
@@ -44,7 +48,7 @@ impl Scrubber {
         self.due.filter(|due| *due <= now)?;
         let scrubbed = log.scrub(self.cursor, PIECE_BYTES);
         self.cursor = if scrubbed.finished { ScrubCursor::default() } else { scrubbed.next };
-        self.due = now.checked_add(if scrubbed.finished { ROUND_PAUSE } else { self.gap });
+        self.due = now.checked_add(if scrubbed.finished { ROUND_PAUSE.get() } else { self.gap });
         metrics.scrub_bytes.add(scrubbed.bytes);
         metrics.scrub_damage.add(scrubbed.damage.len() as u64);
         for damage in &scrubbed.damage {

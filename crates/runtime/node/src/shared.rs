@@ -116,6 +116,7 @@ pub(crate) struct Shared {
     /// The group's active version, as far as this replica has applied its log.
     pub(crate) version: AtomicU8,
     pub(crate) member_version: Arc<MemberVersion>,
+    pub(crate) pauses: Arc<crate::PauseSignal>,
     /// Whether the apply thread writes a checkpoint when it ends.
     pub(crate) checkpoints_at_end: AtomicBool,
     pub(crate) digests: Digests,
@@ -173,6 +174,7 @@ impl Shared {
             members: watch::channel(members.map(Arc::new)).0,
             version: AtomicU8::new(Version::BASE.0),
             member_version: Arc::default(),
+            pauses: Arc::default(),
             checkpoints_at_end: AtomicBool::new(false),
             digests: Digests::default(),
             tap: Tap::default(),

@@ -5,8 +5,9 @@ use std::path::{Path, PathBuf};
 use consensus::{Consensus, Membership, Recovered};
 use consensus_dispatch::ProtocolNumber;
 use disk::{KeyedLog, MemDisk, OpenKeyedLogError, RealDisk};
+use sim_hooks::reached;
 use storage::{Identity, LogOptions, OpenLogError, Recovery};
-use types::{Epoch, Slot, SlotState, Wire};
+use types::{Buggify, Epoch, Slot, SlotState, Wire};
 
 use crate::applied_mark::AppliedMark;
 use crate::config::{Config, Durability, Storage};
@@ -54,16 +55,25 @@ impl Stores {
         config: &Config,
         identified: Identified,
         opener: &mut dyn OpenState,
+        buggify: &Buggify,
     ) -> Result<Stores, StartError> {
+        let options = LogOptions {
+            segment_bytes: config.log_segment_bytes,
+            buggify: buggify.clone(),
+            ..LogOptions::default()
+        };
         match &config.storage {
-            Storage::Directory(directory) => Stores::open_directory(config, directory, identified, opener),
-            Storage::Ephemeral => Stores::open_memory(config, identified, opener),
+            Storage::Directory(directory) => {
+                Stores::open_directory(config, directory, options, identified, opener)
+            }
+            Storage::Ephemeral => Stores::open_memory(options, identified, opener),
         }
     }
 
     fn open_directory(
         config: &Config,
         directory: &Path,
+        options: LogOptions,
         identified: Identified,
         opener: &mut dyn OpenState,
     ) -> Result<Stores, StartError> {
@@ -71,8 +81,7 @@ impl Stores {
         let member = directory.join("member");
         let (log_path, state_path) = (member.join("log"), member.join("state"));
         let keys = config.encryption.as_ref();
-        let options =
-            LogOptions { starts_small: config.group.is_some(), ..log_options(config.log_segment_bytes) };
+        let options = LogOptions { starts_small: config.group.is_some(), ..options };
         let ((sync_switch, (log, index)), stream) = open_with_journal(directory, options, |options| {
             // Lock the log's directory first. Its header names its owner, so another member's files are never changed.
             let disk = RealDisk::open(&log_path)?;
@@ -108,6 +117,7 @@ impl Stores {
         let is_alone = state.members.as_ref().is_some_and(|members| members.membership.members.len() == 1);
         if may_have_lost_tail(&member) && !is_alone {
             tracing::warn!(path = %log_path.display(), "the machine went down while the log was not synced");
+            reached!("a log that was not synced may have lost its tail");
             recovery.tail_damaged = true;
         }
         let mut staged = Staged::files(member.join("staged"), keys);
@@ -129,16 +139,16 @@ impl Stores {
     }
 
     fn open_memory(
-        config: &Config,
+        options: LogOptions,
         identified: Identified,
         opener: &mut dyn OpenState,
     ) -> Result<Stores, StartError> {
         let identity = identified.identity;
         let path = Path::new("memory");
-        let segment_bytes = config.log_segment_bytes.min(MEMORY_SEGMENT_BYTES);
-        let (log, recovery) =
-            KeyedLog::open_with(MemDisk::default(), log_owner(&identity), log_options(segment_bytes), None)
-                .map_err(|error| log_failure(error, &identity, path))?;
+        let options =
+            LogOptions { segment_bytes: options.segment_bytes.min(MEMORY_SEGMENT_BYTES), ..options };
+        let (log, recovery) = KeyedLog::open_with(MemDisk::default(), log_owner(&identity), options, None)
+            .map_err(|error| log_failure(error, &identity, path))?;
         let state = opener.open(None).map_err(|error| error.at(path))?;
         Ok(Stores {
             identity,
@@ -155,6 +165,8 @@ impl Stores {
 
     /// Logs what recovery found torn, damaged or incomplete.
     pub(crate) fn log_report(&self) {
+        reached!("a log is torn or damaged at the start", if !self.recovery.report.is_empty());
+        reached!("a replica restarts with half of a checkpoint installed", if self.state.members.is_none());
         for fact in &self.recovery.report {
             tracing::warn!(path = self.log_path, "{fact}");
         }
@@ -167,11 +179,6 @@ impl Stores {
 /// The identity in the segment headers of a member's log.
 pub(crate) fn log_owner(identity: &MemberIdentity) -> Identity {
     Identity { cluster: identity.cluster, node: identity.member, protocol: identity.protocol.0 }
-}
-
-#[allow(clippy::needless_update, reason = "the simulator's build has one field more")]
-fn log_options(segment_bytes: u64) -> LogOptions {
-    LogOptions { segment_bytes, ..LogOptions::default() }
 }
 
 /// The error of a start at which the log in `path` was not opened.

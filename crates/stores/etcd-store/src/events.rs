@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use sim_hooks::knob;
 use tokio::sync::broadcast;
 use types::Slot;
 
@@ -22,8 +23,10 @@ pub(crate) enum Published {
     Jumped,
 }
 
-/// Groups of events that a subscriber may be behind before it has to read history instead.
-pub(crate) const SUBSCRIBER_GROUPS: usize = 1024;
+knob! {
+    /// Groups of events that a subscriber may be behind before it has to read history instead.
+    pub(crate) const SUBSCRIBER_GROUPS: usize = 1024, simulated: 1..=8;
+}
 
 /// What a subscriber gets next.
 #[derive(Clone, Debug)]

@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use etcd_machine::LeaseId;
 use node::{MachineHandle, MemberInfo, ProposeError, ReadError};
+use sim_hooks::{planted, reached};
 use types::{Slot, Wire};
 
 use crate::Machine;
@@ -58,32 +59,13 @@ impl Handle {
         timeout: Duration,
     ) -> Result<Applied, ProposeError> {
         let (proposal, started) = (proposal.into(), Instant::now());
-        if sim_hooks::is_planted("delete-in-pieces")
-            && let Some(piece) = self.first_piece(&proposal)
-        {
-            Box::pin(self.propose_once(&piece, timeout)).await?;
-        }
+        planted!(DeleteInPieces => Box::pin(crate::planted::delete_first_piece(self, &proposal, timeout)).await?);
         let applied = self.propose_once(&proposal, timeout).await?;
         if !applied.is_locked() {
             return Ok(applied);
         }
+        reached!("a write waits for a prepared branch");
         Box::pin(self.propose_when_released(&proposal, applied, started + timeout)).await
-    }
-
-    /// For the planted bug: the deletion of the first keys of a large range.
-    fn first_piece(&self, proposal: &etcd_machine::Proposal) -> Option<Box<etcd_machine::Proposal>> {
-        const KEYS: usize = 16;
-        let etcd_machine::Command::DeleteRange(delete) = &proposal.command else { return None };
-        let (key, range_end) = (delete.key.clone(), delete.range_end.clone());
-        let keys = etcd_machine::RangeRequest {
-            key,
-            range_end,
-            keys_only: true,
-            ..etcd_machine::RangeRequest::default()
-        };
-        let range_end = self.reader().range(&keys).ok()?.1.kvs.get(KEYS)?.key.clone();
-        let piece = etcd_machine::DeleteRangeRequest { range_end, ..delete.clone() };
-        Some(Box::new(etcd_machine::Command::DeleteRange(piece).by(proposal.caller.clone())))
     }
 
     async fn propose_once(

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use etcd_machine::{Caller, Changes, Command, LeaseChange, LeaseId, Lessor, Proposal};
+use sim_hooks::knob;
 use state_machine::{Fatal, Feature, LeaderTimers, StateMachine};
 use types::{Now, Time, Wire};
 
@@ -18,15 +19,21 @@ use crate::leases::LeaseQuestion;
 use crate::shared::Shared;
 use crate::touches::Touches;
 
-/// Leases revoked at a time, and the pause after they are gone: with the time that a write takes, about 25,000 a second.
-const REVOKES_MAX: usize = 128;
+knob! {
+    /// Leases revoked at a time.
+    const REVOKES_MAX: usize = 128, simulated: 2..=8;
+}
+
+/// The pause after they are gone. With the time that a write takes, about 25,000 leases are revoked in a second.
 const REVOKES_PAUSE: Duration = Duration::from_millis(3);
 
 /// How long the lessor waits for a revoke before the attempt is given up; it then reports the leases again.
 const REVOKE_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Leases in one checkpoint, as in etcd.
-const CHECKPOINTS_MAX: usize = 1000;
+knob! {
+    /// Leases in one checkpoint, as in etcd.
+    const CHECKPOINTS_MAX: usize = 1000, simulated: 1..=4;
+}
 
 /// See the module's description.
 pub(crate) struct LeaseTimers {
@@ -105,12 +112,12 @@ impl LeaderTimers<Machine> for LeaseTimers {
 
     fn fire(&mut self, now: Now, machine: &Machine) -> Option<Proposal> {
         if self.revoke_due().is_none_or(|due| due > now.mono) {
-            let leases = self.lessor.take_checkpoints(now.mono, CHECKPOINTS_MAX);
+            let leases = self.lessor.take_checkpoints(now.mono, CHECKPOINTS_MAX.get());
             let as_of = machine.applied();
             return (!leases.is_empty())
                 .then(|| Command::LeaseCheckpoint { as_of, leases }.by(Caller::Server));
         }
-        let ids = self.lessor.expired(now.mono, REVOKES_MAX);
+        let ids = self.lessor.expired(now.mono, REVOKES_MAX.get());
         self.shared.metrics.leases_expired.add(ids.len() as u64);
         self.revoking = ids.last().copied();
         self.revoke_at = now.mono + REVOKE_TIMEOUT;

@@ -22,6 +22,7 @@ mod lease_timers;
 mod leases;
 mod metrics;
 mod migrations;
+mod planted;
 mod prefix_quotas;
 mod reply_cache;
 mod running;

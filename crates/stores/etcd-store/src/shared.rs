@@ -39,7 +39,7 @@ pub(crate) struct Shared {
 impl Default for Shared {
     fn default() -> Shared {
         Shared {
-            events: broadcast::channel(SUBSCRIBER_GROUPS).0,
+            events: broadcast::channel(SUBSCRIBER_GROUPS.get()).0,
             metrics: StoreMetrics::default(),
             prefix_quotas: OnceLock::new(),
             reply_cache: OnceLock::new(),

@@ -9,9 +9,12 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use etcd_machine::Revision;
+use sim_hooks::knob;
 
-/// Keys that are gone are looked for once so many are remembered, and then whenever their number has doubled.
-const KEYS_MIN: usize = 256;
+knob! {
+    /// Keys that are gone are looked for once so many are remembered, and then whenever their number has doubled.
+    const KEYS_MIN: usize = 256, simulated: 1..=8;
+}
 
 /// Those of one epoch of this member's leadership.
 #[derive(Debug, Default)]
@@ -56,7 +59,7 @@ impl Touches {
 
     /// Now and then, forgets the keys that are gone.
     pub(crate) fn prune(&mut self, may_exist: impl Fn(&Bytes) -> bool) {
-        if self.keys.len() >= KEYS_MIN.max(2 * self.kept) {
+        if self.keys.len() >= KEYS_MIN.get().max(2 * self.kept) {
             self.keys.retain(|key, _| may_exist(key));
             self.kept = self.keys.len();
         }
@@ -85,10 +88,10 @@ mod tests {
     fn keys_that_are_gone_are_forgotten() {
         let (mut touches, now) = (Touches::default(), Instant::now());
         touches.touch(b"living", 5, now);
-        for number in 0..10 * KEYS_MIN {
+        for number in 0..10 * KEYS_MIN.get() {
             touches.begin_expiry(&number.to_be_bytes(), 5, TTL, now);
             touches.prune(|key| key == "living");
         }
-        assert!(touches.keys.len() < KEYS_MIN && !touches.begin_expiry(b"living", 5, TTL, now));
+        assert!(touches.keys.len() < KEYS_MIN.get() && !touches.begin_expiry(b"living", 5, TTL, now));
     }
 }

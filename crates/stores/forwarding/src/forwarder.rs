@@ -10,8 +10,9 @@ use futures_util::future::BoxFuture;
 use http::StatusCode;
 use keyspaces::{Catalog, DEFAULT, GroupId, Keyspace, KeyspaceError, Keyspaces, RunningGroup};
 use rand::seq::SliceRandom;
-use rpc::{CallError, Cause, Codec, Stream, StreamMethod};
+use rpc::{Codec, Declined, Stream, StreamMethod};
 use service_kit::{ApiError, Host};
+use serving::lifecycle::DRAIN_TIMEOUT;
 use serving::{Shutdown, Tasks};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, copy, split};
 use types::NodeId;
@@ -26,9 +27,6 @@ const TUNNEL: StreamMethod<Open> = StreamMethod::new("tunnel", Codec::WIRE);
 const OPEN_TIMEOUT: Duration = Duration::from_secs(2);
 pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(4);
 const CONNECT_PAUSE: Duration = Duration::from_millis(100);
-
-/// How long the requests in a tunnel may take after its group has left this member.
-const DRAIN_TIMEOUT: Duration = Duration::from_secs(3);
 
 type Handler = Arc<dyn Fn(Incoming) -> Pin<Box<dyn Future<Output = ()> + Send>> + Send + Sync>;
 
@@ -129,7 +127,8 @@ impl Forwarder {
         (!is_local && hosts != [me]).then_some(group.id)
     }
 
-    /// Connects a client to a host of `group`, and returns when either has closed, or this member stops.
+    /// Connects a client to a host of `group`, and returns when the host has closed, or the client takes no more. Once this member
+    /// stops, the host gets no more requests, and the client still gets the replies to the earlier ones.
     ///
     /// # Errors
     /// No host accepts it; nothing has been read from `stream`.
@@ -141,10 +140,7 @@ impl Forwarder {
         stream: &mut (impl AsyncRead + AsyncWrite + Unpin + ?Sized),
     ) -> Result<(), ForwardError> {
         let (_, tunnel) = self.connect(group, protocol, origin).await?;
-        tokio::select! {
-            () = splice(stream, tunnel) => {}
-            () = self.host.shutdown().requested() => {}
-        }
+        splice(stream, tunnel, self.host.shutdown().requested()).await;
         Ok(())
     }
 
@@ -169,7 +165,7 @@ impl Forwarder {
                         };
                         match self.host.rpc().open(host, &TUNNEL, &open, OPEN_TIMEOUT).await {
                             Ok(tunnel) => return Ok((host, tunnel)),
-                            Err(CallError::NotSent(Cause::Declined)) => hosts.push(host),
+                            Err(error) if error.is_declined() => hosts.push(host),
                             Err(error) => {
                                 tracing::debug!(%host, "cannot forward a client to a member: {error}")
                             }
@@ -212,16 +208,19 @@ impl Forwarder {
     }
 
     /// Returns the function that serves the tunnel, unless this member should not.
-    fn accept(&self, open: Open) -> Option<impl FnOnce(Stream) + use<>> {
+    fn accept(&self, open: Open) -> Result<impl FnOnce(Stream) + use<>, Declined> {
         let Open { group, protocol, needs_leader, origin } = open;
-        let replica = self.serving_replica(group).filter(|_| self.is_host(self.me(), group))?;
+        let replica = self.serving_replica(group).filter(|_| self.is_host(self.me(), group));
+        let replica = replica.ok_or(Declined::new("it has no replica that votes and has caught up"))?;
         if needs_leader && replica.node.leader().is_none() {
-            return None;
+            return Err(Declined::new("it knows no leader"));
         }
-        let handler = self.handlers().get(protocol.as_str())?.clone();
-        let (forwarder, keyspace) = (self.clone(), replica.keyspace.clone());
-        Some(move |stream| {
-            let tasks = Tasks::default();
+        let handler = self.handlers().get(protocol.as_str()).cloned();
+        let handler = handler.ok_or(Declined::new("it does not serve the protocol"))?;
+        let forwarder = self.clone();
+        let keyspace = replica.keyspace.clone();
+        Ok(move |stream| {
+            let tasks = Tasks::within(forwarder.host.shutdown().lifecycle());
             let served = handler(Incoming { stream, keyspace, origin, shutdown: tasks.shutdown() });
             forwarder.supervise(group, tasks, served);
         })
@@ -265,11 +264,20 @@ impl From<ForwardError> for ApiError {
     }
 }
 
-/// Copies both ways until the server's side ends. A client that has finished sending still gets its answers.
-pub(crate) async fn splice(client: impl AsyncRead + AsyncWrite, server: impl AsyncRead + AsyncWrite) {
+/// Copies both ways until the server's side ends. A client that has finished sending still gets its answers, and so does one that is
+/// no longer read because this member is `stopping`.
+pub(crate) async fn splice(
+    client: impl AsyncRead + AsyncWrite,
+    server: impl AsyncRead + AsyncWrite,
+    stopping: impl Future<Output = ()>,
+) {
     let ((mut from_client, mut to_client), (mut from_server, mut to_server)) = (split(client), split(server));
     let upstream = async {
-        copy(&mut from_client, &mut to_server).await.ok();
+        tokio::select! {
+            biased;
+            () = stopping => {}
+            _ = copy(&mut from_client, &mut to_server) => {}
+        }
         to_server.shutdown().await.ok();
         std::future::pending().await
     };
@@ -281,4 +289,30 @@ pub(crate) async fn splice(client: impl AsyncRead + AsyncWrite, server: impl Asy
 
 fn hosts_of(catalog: &Catalog, id: GroupId) -> Vec<NodeId> {
     catalog.group(id).map(|(_, group)| group.hosts()).unwrap_or_default()
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::{AsyncReadExt, duplex};
+    use tokio::sync::oneshot;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_stop_passes_no_more_requests_and_still_delivers_the_replies() {
+        let (mut client, near) = duplex(64);
+        let (far, mut host) = duplex(64);
+        let (stop, stopping) = oneshot::channel::<()>();
+        let dialogue = async move {
+            client.write_all(b"1").await.unwrap();
+            assert_eq!(host.read_u8().await.unwrap(), b'1');
+            drop(stop);
+            client.write_all(b"2").await.unwrap();
+            assert_eq!(host.read(&mut [0]).await.unwrap(), 0);
+            host.write_all(b"!").await.unwrap();
+            drop(host);
+            assert_eq!(client.read_u8().await.unwrap(), b'!');
+        };
+        tokio::join!(splice(near, far, async { _ = stopping.await }), dialogue);
+    }
 }

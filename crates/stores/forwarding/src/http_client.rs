@@ -129,7 +129,7 @@ async fn send_http1(
         let server = hyper::upgrade::on(&mut response);
         member.spawn(async move {
             if let Ok((client, server)) = tokio::try_join!(client, server) {
-                splice(TokioIo::new(client), TokioIo::new(server)).await;
+                splice(TokioIo::new(client), TokioIo::new(server), std::future::pending()).await;
             }
         });
     }

@@ -52,9 +52,9 @@ impl Forwarder {
             let keyspaces = keyspaces.clone();
             async move {
                 // Its read barrier brings the change here.
-                keyspaces.current_catalog().await.ok()?;
+                keyspaces.current_catalog().await?;
                 keyspaces.publish_users().await;
-                Some(())
+                Ok(())
             }
         });
     }

@@ -58,11 +58,14 @@ pub struct LogOptions {
 
 impl Default for LogOptions {
     fn default() -> Self {
-        LogOptions::with_segment_bytes(SEGMENT_BYTES)
+        LogOptions::with_segment_bytes(LogOptions::SEGMENT_BYTES)
     }
 }
 
 impl LogOptions {
+    /// Large enough that creating a segment is rare, small enough that compaction gives space back soon.
+    pub const SEGMENT_BYTES: u64 = 64 << 20;
+
     /// Options with segments of this size in bytes.
     pub fn with_segment_bytes(segment_bytes: u64) -> LogOptions {
         LogOptions {
@@ -78,9 +81,6 @@ impl LogOptions {
 
 /// Larger segments would take too much memory at once when the log is opened.
 const SEGMENT_BYTES_LIMIT: u64 = 1 << 30;
-
-/// Large enough that creating a segment is rare, small enough that compaction gives space back soon.
-const SEGMENT_BYTES: u64 = 64 << 20;
 
 /// What opening a log found. [`Log::open_index`](super::Log::open_index) gives the length of each record in place of its bytes.
 #[derive(Clone, Debug)]

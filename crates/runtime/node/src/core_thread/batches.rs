@@ -31,6 +31,7 @@ impl<P: Driven> CoreThread<P> {
 
     /// Leaves `inputs` empty.
     pub(super) fn run_batch(&mut self, now: Now, inputs: &mut Vec<CoreInput<P>>) {
+        self.note_pauses(now);
         let has_only_writes = !inputs.is_empty() && inputs.iter().all(CoreInput::is_client_write);
         let has_only_progress = !inputs.is_empty() && inputs.iter().all(CoreInput::is_progress);
         let has_reports = inputs.iter().any(CoreInput::is_apply_report);
@@ -99,7 +100,8 @@ impl<P: Driven> CoreThread<P> {
             if !self.restart_gate.is_open() {
                 self.restart_gate.poll(now.mono, self.core.status().leader.is_some(), &mut self.submitter);
             }
-            if self.submitter.needs_poll() {
+            let may_send = !self.settling.is_active();
+            if may_send && self.submitter.needs_poll() {
                 for request in self.submitter.poll(now.mono) {
                     self.step(now, Input::Request(request));
                 }
@@ -121,7 +123,8 @@ impl<P: Driven> CoreThread<P> {
                 self.finish_outcomes(now);
                 self.send_to_apply(now);
             }
-            if !self.complete_memory_log(now) && !self.submitter.has_due() {
+            let has_more = self.complete_memory_log(now) || (may_send && self.submitter.has_due());
+            if !has_more {
                 break status;
             }
         };
@@ -170,7 +173,7 @@ impl<P: Driven> Worker for CoreThread<P> {
             self.waiters.has_awaiting_apply().then(|| self.shared.clock.mono() + READ_EXPIRY_INTERVAL);
         let all = [
             self.core.deadline(),
-            self.submitter.deadline(),
+            self.settling.deadline().or(self.submitter.deadline()),
             self.writes_deadline(),
             self.commit_notices.deadline(),
             self.publish_at,

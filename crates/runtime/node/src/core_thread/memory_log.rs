@@ -10,7 +10,8 @@ use std::collections::{BTreeSet, VecDeque};
 
 use budget::memory::Buffer;
 use consensus::{Event, Input, Recovered, Request, StoreOp, TransferId, WriteSeq};
-use types::{NodeId, Now, Slot, SlotState, assert_invariant};
+use sim_hooks::{knob, planted};
+use types::{Now, Slot, SlotState, assert_invariant};
 
 use super::CoreThread;
 use crate::driven::Driven;
@@ -19,8 +20,10 @@ use crate::inputs::ApplyInput;
 /// Whether the log should be cut short is decided each time that it has taken this much.
 const CHECK_BYTES: usize = 2 << 20;
 
-/// A checkpoint of a machine without files costs nothing, so the core asks for one early.
-const CHECKPOINT_BYTES: u64 = 4 << 20;
+knob! {
+    /// A checkpoint of a machine without files costs nothing, so the core asks for one early.
+    const CHECKPOINT_BYTES: u64 = 4 << 20, simulated: 4 << 10..=64 << 10;
+}
 
 /// The records that a replica without a disk holds.
 pub(crate) struct MemoryLog<P: Driven> {
@@ -50,12 +53,11 @@ impl<P: Driven> MemoryLog<P> {
         is_initial_member: bool,
     ) -> MemoryLog<P> {
         config.readmits_new_disks = true;
-        config.checkpoint_bytes = CHECKPOINT_BYTES;
-        let keeps_identity = sim_hooks::is_planted("memory-replica-votes-at-once");
-        let NodeId(id) = config.id;
-        let incarnation = if keeps_identity { id } else { rand::random() } | 1;
+        config.checkpoint_bytes = CHECKPOINT_BYTES.get();
+        let incarnation = rand::random::<u64>() | 1;
         disk.meta = SlotState::Ok(P::initial_meta(incarnation));
-        disk.tail_damaged = !is_initial_member && !keeps_identity;
+        disk.tail_damaged = !is_initial_member;
+        planted!(MemoryReplicaVotesAtOnce => crate::planted::keep_vote(disk, config.id));
         MemoryLog {
             first: Slot(1),
             records: VecDeque::new(),

@@ -4,11 +4,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use consensus::{AdminRequest, FaultModel, ReadLevel, Role, Status, SubmitRequest, Submitter, WriteSeq};
+use sim_hooks::{planted, reached};
 use types::{Now, Time};
 
 use super::CoreThread;
 use crate::driven::Driven;
 use crate::inputs::{AdminReply, ApplyInput, ClientInput, WriteReply};
+use crate::pause::SettlingChange;
 use crate::replies::{AdminError, ProposeError, ReadError};
 use crate::shared::Clock;
 use crate::tap::LogEnd;
@@ -33,6 +35,24 @@ impl Write {
 }
 
 impl<P: Driven> CoreThread<P> {
+    /// Under BFT the bulk lane to the leader carries more than commands, and the other replicas would send the commands again.
+    pub(super) const MAY_DROP_FORWARDED: bool = matches!(P::CAPABILITIES.fault, FaultModel::Crash);
+
+    /// Begins or ends the time in which the replica settles after a pause of the process.
+    pub(super) fn note_pauses(&mut self, now: Now) {
+        planted!(ThawRunsAbandonedCommands => return);
+        match self.settling.poll(now.mono, &self.shared.pauses) {
+            Some(SettlingChange::Begun) => {
+                reached!("a write waits in a replica through a pause", if self.writes() > 0);
+                if Self::MAY_DROP_FORWARDED {
+                    self.forwarded.clear();
+                }
+            }
+            Some(SettlingChange::Ended) => self.abandon_unwanted_writes(),
+            None => {}
+        }
+    }
+
     pub(super) fn client(&mut self, now: Now, input: ClientInput) {
         match input {
             ClientInput::Write { body, timeout, reply } => self.write(now, body, timeout, reply),

@@ -240,6 +240,7 @@ fn revoke(epoch: u64) -> CoreInput<Scripted> {
 
 impl CoreThread<Scripted> {
     fn batch(&mut self, ms: u64, inputs: impl IntoIterator<Item = CoreInput<Scripted>>) {
+        self.note_pauses(at(ms));
         for input in inputs {
             self.input(at(ms), input);
         }
@@ -284,6 +285,60 @@ fn a_command_is_attempted_again_only_while_its_client_waits() {
         thread.batch(11, [new_epoch(4)]);
         thread.batch(1_000, []);
         assert_eq!((&thread.revoked_in()[..], thread.writes()), (attempts, client_waits.into()));
+    }
+}
+
+/// The port notices that the client has left only after the core has woken and found a new leader (`NoRetryWithoutClient`).
+#[test]
+fn after_a_pause_a_command_is_attempted_again_only_if_its_client_stays() {
+    for (client_stays, attempts) in [(true, &[2, 4][..]), (false, &[2])] {
+        let (mut thread, answer) = with_a_waiting_client();
+        thread.shared.pauses.set_source(Box::new(|| true));
+
+        thread.run_batch(at(2_000), &mut vec![new_epoch(4)]);
+        thread.run_batch(at(2_100), &mut Vec::new());
+        assert_eq!(thread.revoked_in(), [2]);
+        let _answer = client_stays.then_some(answer);
+        thread.run_batch(at(2_300), &mut Vec::new());
+
+        assert_eq!(thread.revoked_in(), attempts);
+    }
+}
+
+/// Its timeout begins only when the core takes it.
+#[test]
+fn a_command_that_waited_in_the_inbox_through_a_pause_is_not_proposed_for_a_client_that_has_left() {
+    let mut thread = thread();
+    thread.batch(0, [new_epoch(1)]);
+    thread.shared.pauses.set_source(Box::new(|| true));
+    let (reply, answer) = oneshot::channel();
+    let reply = WriteReply::Client(reply, None);
+    let write =
+        ClientInput::Write { body: Bytes::from_static(REVOKE), timeout: Duration::from_secs(3), reply };
+
+    thread.run_batch(at(20_000), &mut vec![CoreInput::Client(write)]);
+    drop(answer);
+    thread.run_batch(at(20_300), &mut Vec::new());
+
+    assert_eq!((thread.revoked_in().len(), thread.writes()), (0, 0));
+}
+
+/// The scripted core shows the last message that it got as its epoch.
+#[test]
+fn a_leader_drops_what_was_forwarded_during_its_pause_and_not_while_it_was_only_idle() {
+    let forwarded = |message| vec![CoreInput::Forwarded { from: NodeId(2), message, bytes: 1 }];
+    for (was_paused, taken) in [(true, 1), (false, 3)] {
+        let mut thread = thread();
+        thread.batch(0, [new_epoch(1)]);
+        thread.shared.pauses.set_source(Box::new(move || was_paused));
+
+        thread.run_batch(at(20_000), &mut forwarded(3));
+        thread.run_batch(at(20_300), &mut Vec::new());
+        assert_eq!(thread.core.epoch, taken);
+
+        thread.run_batch(at(20_500), &mut forwarded(5));
+        thread.run_batch(at(20_510), &mut Vec::new());
+        assert_eq!(thread.core.epoch, 5, "the follower's next attempt is taken");
     }
 }
 

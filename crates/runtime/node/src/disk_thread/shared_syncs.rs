@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use consensus::StoreOp;
+use sim_hooks::knob;
 use state_machine::Feature;
 use storage::{Disk, LogOp};
 use trace_spans::Tick;
@@ -15,11 +16,13 @@ use crate::inputs::DiskInput;
 use crate::mailbox::Mailbox;
 use crate::sync_mode::{JournalEvent, SyncMode};
 
-/// A log holds at most about this much in memory before it syncs itself. So a flush is short.
-const PENDING_BYTES_MAX: u64 = 1 << 20;
+knob! {
+    /// A log holds at most about this much in memory before it syncs itself. So a flush is short.
+    const PENDING_BYTES_MAX: u64 = 1 << 20, simulated: 8 << 10..=64 << 10;
 
-/// A larger write does not go through the journal: its bytes cost more than its sync, and a round copies them several times.
-const JOURNALED_BYTES_MAX: u64 = 128 << 10;
+    /// A larger write does not go through the journal: its bytes cost more than its sync, and a round copies them several times.
+    const JOURNALED_BYTES_MAX: u64 = 128 << 10, simulated: 256..=4 << 10;
+}
 
 /// Runs on the journal's thread, which writes nothing meanwhile. So it does only the work that never blocks.
 pub(super) fn tell<P: Driven>(inbox: &Arc<Mailbox<DiskInput<P>>>, event: JournalEvent) {
@@ -98,8 +101,8 @@ impl<P: Driven, D: Disk> DiskThread<P, D> {
     fn journal_slot(&self, bytes: u64) -> Option<Slot> {
         let log = self.log.stored();
         let is_sharing = matches!(&self.mode, SyncMode::Shared(stream) if stream.is_sharing());
-        let has_room = bytes <= JOURNALED_BYTES_MAX
-            && log.pending_bytes() + bytes < PENDING_BYTES_MAX
+        let has_room = bytes <= JOURNALED_BYTES_MAX.get()
+            && log.pending_bytes() + bytes < PENDING_BYTES_MAX.get()
             && !self.pending.is_over_share();
         log.journal_slot().filter(|_| is_sharing && has_room)
     }

@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use consensus::{AdminRequest, FaultModel};
 use disk::StateEngine;
 use scheduler::Class;
+use sim_hooks::knob;
 use tokio::sync::oneshot;
 use transport::peer_urls;
 use types::NodeId;
@@ -26,8 +27,10 @@ use crate::shared::Shared;
 /// How often the monitor checks for damage that other threads have found.
 const POLL: Duration = Duration::from_millis(100);
 
-/// From the end of one scrub to the start of the next.
-const ROUND_PAUSE: Duration = Duration::from_secs(600);
+knob! {
+    /// From the end of one scrub to the start of the next.
+    const ROUND_PAUSE: Duration = Duration::from_secs(600), simulated: Duration::from_secs(5)..=Duration::from_secs(20);
+}
 
 /// Election timeouts between two attempts to hand over leadership: one that fails holds up writes. The pause doubles, or two damaged
 /// members would pass leadership back and forth at this rate.
@@ -134,7 +137,7 @@ impl Monitor {
             return true;
         }
         let is_complete = self.scrub();
-        self.scrub_at = Instant::now() + ROUND_PAUSE;
+        self.scrub_at = Instant::now() + ROUND_PAUSE.get();
         is_complete
     }
 

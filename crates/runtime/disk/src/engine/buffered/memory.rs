@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use budget::memory::Cache;
+use sim_hooks::knob;
 
 use super::super::row_cache::CACHE_BYTES;
 use super::{LAYER_BYTES, Shared};
@@ -13,9 +14,14 @@ pub(super) const WANTED_BYTES: u64 = CACHE_BYTES + 2 * LAYER_BYTES;
 /// A smaller layer would make too many tables. An idle engine keeps up to this much unloaded.
 const LAYER_BYTES_MIN: u64 = 1 << 20;
 
+knob! {
+    /// No share makes a layer larger.
+    const LAYER_BYTES_MAX: u64 = LAYER_BYTES, simulated: 32 << 10..=256 << 10;
+}
+
 /// The size at which the fresh layer is sealed, for a share of so many bytes.
 pub(super) fn layer_bytes(share_bytes: u64) -> u64 {
-    (share_bytes * LAYER_BYTES / WANTED_BYTES).max(LAYER_BYTES_MIN)
+    (share_bytes * LAYER_BYTES / WANTED_BYTES).max(LAYER_BYTES_MIN).min(LAYER_BYTES_MAX.get())
 }
 
 pub(super) struct EngineMemory(pub(super) Arc<Shared>);
