@@ -7,6 +7,7 @@ pub mod doctor;
 mod keyspace;
 mod openapi;
 mod permissions;
+mod planted;
 mod rdb;
 mod upgrade;
 

@@ -13,6 +13,7 @@ use std::time::{Duration, Instant};
 use anti_entropy::{Node, Output, Request, RequestError, RequestId, Response, Ring};
 use crossbeam_channel::{Receiver, Sender};
 use protocol::{Dest, Lane};
+use sim_hooks::knob;
 use tokio::sync::{oneshot, watch};
 use transport::{Outbox, protocol_frame};
 use types::{NodeId, Now, Time};
@@ -22,8 +23,10 @@ use crate::links::{Links, PeerMessage};
 use crate::liveness::Liveness;
 use crate::wal::Wal;
 
-/// The most inputs between two syncs.
-const BATCH_INPUTS_MAX: usize = 1024;
+knob! {
+    /// The most inputs between two syncs.
+    const BATCH_INPUTS_MAX: usize = 1024, simulated: 4..=16;
+}
 
 /// How often links are looked at while clients wait for them after the start.
 const CONNECTING_INTERVAL: Duration = Duration::from_millis(10);
@@ -125,7 +128,7 @@ impl CoreThread {
             let first = inbox.recv_timeout(self.next_timeout().since(self.clock.now().mono)).ok();
             let now = self.clock.now();
             self.take_verdicts(now);
-            for input in first.into_iter().chain(inbox.try_iter()).take(BATCH_INPUTS_MAX) {
+            for input in first.into_iter().chain(inbox.try_iter()).take(BATCH_INPUTS_MAX.get()) {
                 if matches!(input, Input::Stop) {
                     return Ok(());
                 }

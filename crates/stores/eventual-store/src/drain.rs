@@ -30,7 +30,7 @@ pub(crate) async fn finish_when_empty(store: Store, keyspaces: Keyspaces, reques
 async fn is_ring_agreed(store: &Store) -> bool {
     let ring = store.published().ring;
     for member in ring.members() {
-        if store.ask(*member, &RING_DIGEST, ()).await != Some(ring.digest()) {
+        if store.ask(*member, &RING_DIGEST, ()).await != Ok(ring.digest()) {
             return false;
         }
     }
@@ -41,5 +41,5 @@ async fn is_ring_agreed(store: &Store) -> bool {
 /// comes back with them. A row in them could then bring back a key whose tombstone is gone.
 async fn is_durably_empty(store: &Store, me: NodeId) -> bool {
     // The count is published before the sync, and the core thread takes its next input after it.
-    store.published().core.rows_to_hand_over == 0 && store.ask(me, &RING_DIGEST, ()).await.is_some()
+    store.published().core.rows_to_hand_over == 0 && store.ask(me, &RING_DIGEST, ()).await.is_ok()
 }

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{self, StreamExt};
 use keyspaces::export::{Export, Stopped};
+use sim_hooks::{planted, reached};
 use storage::{Engine, Identity};
 use types::{ColdSort, NodeId, Wire};
 
@@ -87,9 +88,8 @@ impl Store {
             pages.push(Page { rows: listing.rows, next: listing.next });
         }
         if !missing.is_empty() {
-            if sim_hooks::is_planted("backup-needs-every-member") {
-                return Err(io::Error::other(format!("{} does not answer", missing[0])));
-            }
+            reached!("a backup goes on without a member");
+            planted!(BackupNeedsEveryMember => return Err(io::Error::other(format!("{} does not answer", missing[0]))));
             // It may have replaced one of the W members.
             missing.extend(
                 self.status()

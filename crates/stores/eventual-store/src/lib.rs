@@ -28,6 +28,7 @@ mod liveness;
 mod mirror;
 mod model;
 mod options;
+mod planted;
 mod questions;
 mod replica;
 mod store;

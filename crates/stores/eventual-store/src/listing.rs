@@ -6,11 +6,16 @@ use std::collections::BTreeMap;
 
 use anti_entropy::{Record, StoreError, local_records, position_of};
 use bytes::Bytes;
+use sim_hooks::knob;
 use storage::View;
 use types::Wire;
 
-/// One replica's page ends at the first of these limits.
-const PAGE_ROWS: usize = 1000;
+knob! {
+    /// One replica's page ends after this many rows.
+    const PAGE_ROWS: usize = 1000, simulated: 4..=32;
+}
+
+/// It also ends after this many bytes.
 const PAGE_BYTES: usize = 1 << 20;
 
 /// A key with its record, which may be a tombstone.
@@ -62,7 +67,7 @@ impl Page {
         for row in local_records(view, cursor) {
             let (key, record) = row?;
             let position = position_of(&key);
-            if position != last && (page.rows.len() >= PAGE_ROWS || bytes >= PAGE_BYTES) {
+            if position != last && (page.rows.len() >= PAGE_ROWS.get() || bytes >= PAGE_BYTES) {
                 page.next = Some(position);
                 break;
             }

@@ -29,7 +29,7 @@ impl Paging for EventualModel {
         let stores: Vec<Store> = self.running.borrow().stores.values().cloned().collect();
         Box::pin(async move {
             for store in stores {
-                drop(store.0.updating.write().await);
+                store.wait_for_updates().await;
             }
         })
     }
@@ -53,7 +53,14 @@ impl Paging for EventualModel {
 
     /// A quorum of more replicas than the mirror has is left to its default.
     fn fits(&self, option: &str, value: &str, replicas: Option<u32>) -> bool {
-        ![Options::READ_QUORUM, Options::WRITE_QUORUM].contains(&option) || value.parse().ok() <= replicas
+        if ![Options::READ_QUORUM, Options::WRITE_QUORUM].contains(&option) {
+            return true;
+        }
+        match (value.parse::<u32>(), replicas) {
+            (Ok(quorum), Some(replicas)) => quorum <= replicas,
+            (Ok(_), None) => false, // the mirror's number of replicas is not given
+            (Err(_), _) => true,    // it names no number of replicas
+        }
     }
 }
 

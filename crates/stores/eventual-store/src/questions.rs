@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use crossbeam_channel::Sender;
 use disk::StateEngine;
-use rpc::{Codec, Method, Registration, Rpc};
+use rpc::{Codec, Declined, Method, Registration, Rpc};
 use storage::Engine;
 
 use crate::core_thread::Input;
@@ -27,7 +27,7 @@ pub(crate) const RING_DIGEST: Question<(), u64> = Question {
 pub(crate) struct Question<Q, R> {
     pub(crate) method: Method<Q, R>,
     /// Blocks.
-    answer: fn(&Respondent, Q) -> Option<R>,
+    answer: fn(&Respondent, Q) -> Result<R, Declined>,
 }
 
 /// Answers questions from this member's replica.
@@ -41,7 +41,7 @@ pub(crate) struct Respondent {
 
 impl<Q: Send + 'static, R: Send + 'static> Question<Q, R> {
     /// This member's own answer.
-    pub(crate) async fn answer(&self, local: Respondent, request: Q) -> Option<R> {
+    pub(crate) async fn answer(&self, local: Respondent, request: Q) -> Result<R, Declined> {
         let answer = self.answer;
         local.long_reads.clone().run(move || answer(&local, request)).await
     }
@@ -53,13 +53,18 @@ impl<Q: Send + 'static, R: Send + 'static> Question<Q, R> {
 }
 
 impl Respondent {
-    fn list(&self, cursor: u64) -> Option<Page> {
-        Page::read(&self.engine.view(), cursor).map_err(|error| self.fault.set(error.into())).ok()
+    fn list(&self, cursor: u64) -> Result<Page, Declined> {
+        Page::read(&self.engine.view(), cursor).map_err(|error| {
+            let declined = Declined::because(format_args!("its replica cannot be read: {error}"));
+            self.fault.set(error.into());
+            declined
+        })
     }
 
-    fn ring_digest(&self, (): ()) -> Option<u64> {
+    fn ring_digest(&self, (): ()) -> Result<u64, Declined> {
+        const SILENT: Declined = Declined::new("its replica has stopped, or its disk hangs");
         let (reply, answer) = crossbeam_channel::bounded(1);
-        self.core.send_timeout(Input::RingDigest(reply), ANSWER_TIMEOUT).ok()?;
-        answer.recv_timeout(ANSWER_TIMEOUT).ok()
+        self.core.send_timeout(Input::RingDigest(reply), ANSWER_TIMEOUT).map_err(|_| SILENT)?;
+        answer.recv_timeout(ANSWER_TIMEOUT).map_err(|_| SILENT)
     }
 }

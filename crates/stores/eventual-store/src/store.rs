@@ -9,6 +9,7 @@ use crossbeam_channel::TrySendError;
 use futures_util::future::{BoxFuture, join_all, try_join_all};
 use metrics::Counter;
 use node::InvariantRecord;
+use rpc::{CallError, Cause};
 use storage::Engine;
 use tokio::sync::{oneshot, watch};
 use types::NodeId;
@@ -183,8 +184,11 @@ impl Store {
                 let answers = join_all(members.iter().map(|member| self.ask(*member, &LIST, cursor)));
                 for (member, page) in members.iter().zip(answers.await) {
                     match page {
-                        Some(page) => pages.push(page),
-                        None => unreachable.push(self.name_of(*member)),
+                        Ok(page) => pages.push(page),
+                        Err(error) => {
+                            tracing::debug!(keyspace = self.name(), %member, "a listing lacks a member: {error}");
+                            unreachable.push(self.name_of(*member));
+                        }
                     }
                 }
                 if pages.is_empty() || (source == Source::Complete && !unreachable.is_empty()) {
@@ -259,20 +263,21 @@ impl Store {
         }
     }
 
-    /// Asks any member, this one included. `None` if it is down or does not answer.
+    /// Asks any member, this one included. It fails at once if the member is down.
     pub(crate) async fn ask<Q: Send + 'static, R: Send + 'static>(
         &self,
         member: NodeId,
         question: &Question<Q, R>,
         request: Q,
-    ) -> Option<R> {
+    ) -> Result<R, CallError> {
         if member == self.0.cluster.id() {
-            return question.answer(self.0.local.clone(), request).await;
+            let answer = question.answer(self.0.local.clone(), request).await;
+            return answer.map_err(|declined| CallError::NotSent(Cause::DeclinedBecause(declined)));
         }
         if self.0.published.borrow().down.contains(&member) {
-            return None;
+            return Err(CallError::NotSent(Cause::Disconnected));
         }
-        self.0.links.rpc().call(member, &question.method, &request, ANSWER_TIMEOUT).await.ok()
+        self.0.links.rpc().call(member, &question.method, &request, ANSWER_TIMEOUT).await
     }
 
     fn ring_members(&self) -> Vec<NodeId> {
@@ -292,6 +297,11 @@ impl Store {
         budget::disk::admit_elsewhere(self.name())?;
         let is_full = (1..self.0.published.borrow().core.bytes).contains(&self.quota_bytes());
         if is_full { Err(Error::NoSpace(self.quota_bytes())) } else { Ok(()) }
+    }
+
+    /// Returns when the updates that have begun have ended.
+    pub(crate) async fn wait_for_updates(&self) {
+        drop(self.0.updating.write().await);
     }
 }
 

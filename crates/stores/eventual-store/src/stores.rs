@@ -94,7 +94,14 @@ impl Stores {
                 tokio::time::timeout(self.start_timeout(), self.keyspaces.default_store().wait_ready())
                     .await
                     .ok();
-                tokio::time::timeout(CATALOG_TIMEOUT, self.keyspaces.current_catalog()).await.ok();
+                let current = tokio::time::timeout(CATALOG_TIMEOUT, self.keyspaces.current_catalog()).await;
+                // Without a quorum, this member's catalog may lack a keyspace that exists.
+                if !matches!(current, Ok(Ok(_))) && self.keyspaces.model_of(name).is_none() {
+                    return Err(unavailable(
+                        name,
+                        "it does not know the keyspace, and reaches no quorum to ask",
+                    ));
+                }
             }
             let (default, catching_up) =
                 (self.keyspaces.default_store(), || unavailable(name, "it is catching up"));

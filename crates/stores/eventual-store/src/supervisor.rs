@@ -9,6 +9,7 @@ use consensus::Waiting;
 use etcd_machine::AuthStatus;
 use keyspaces::{Catalog, EVENTUAL, FailedReplica, Feature, GroupId, LocalReplica, Restart};
 use node::MemberInfo;
+use sim_hooks::planted;
 use storage::Engine;
 use tokio::sync::mpsc::{self, UnboundedReceiver, UnboundedSender};
 use tokio::sync::oneshot;
@@ -203,7 +204,9 @@ impl Supervisor {
                     }
                 },
             };
-            if wanted.has_joining && !sim_hooks::is_planted("empty-replica-counts") {
+            let has_joining = wanted.has_joining;
+            planted!(EmptyReplicaCounts => let has_joining = false);
+            if has_joining {
                 // Before `follow`, which lets the other members in.
                 let input = Input::EnableJoining { is_complete: self.is_new(definition.id, wanted) };
                 let core = replica.store.0.local.core.clone();

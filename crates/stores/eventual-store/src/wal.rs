@@ -11,15 +11,19 @@ use bytes::Bytes;
 use disk::{KeyedLog, RealDisk, StateEngine};
 use node::Keyring;
 use protocol::WriteSeq;
+use sim_hooks::knob;
 use storage::{Engine, EngineError, Identity, LogOp, LogOptions, Recovery};
 use types::{Slot, SlotState, Wire};
 
 use crate::error::Fault;
 
-const SEGMENT_BYTES: u64 = 8 << 20;
+knob! {
+    /// The log's segments.
+    const SEGMENT_BYTES: u64 = 8 << 20, simulated: 32 << 10..=128 << 10;
 
-/// A checkpoint is due after this many bytes of log. It bounds the log's files, and the time and the memory of a replay.
-const CHECKPOINT_BYTES: u64 = 32 << 20;
+    /// A checkpoint is due after this many bytes of log. It bounds the log's files, and the time and the memory of a replay.
+    const CHECKPOINT_BYTES: u64 = 32 << 20, simulated: 32 << 10..=256 << 10;
+}
 
 /// What the log adds to each batch. With one small write for each sync, that is most of its size.
 const BATCH_OVERHEAD_BYTES: u64 = 1536;
@@ -44,7 +48,7 @@ pub(crate) struct Wal {
 impl Wal {
     /// Opens or creates the log and the engine in `directory`. The engine then has every write that was synced, durably.
     pub(crate) fn open(directory: &Path, identity: Identity, keys: Option<&Keyring>) -> Result<Wal, Fault> {
-        let options = LogOptions::with_segment_bytes(SEGMENT_BYTES);
+        let options = LogOptions::with_segment_bytes(SEGMENT_BYTES.get());
         let (mut log, recovery) =
             KeyedLog::open(RealDisk::open(&directory.join("log"))?, identity, options, keys)?;
         for fact in &recovery.report {
@@ -100,7 +104,7 @@ impl Wal {
             thread.join().map_err(|_| Fault::Panic)??;
         }
         let free_bytes = self.engine.free_disk_bytes().unwrap_or(u64::MAX);
-        if free_bytes < self.bytes_since_checkpoint + SEGMENT_BYTES {
+        if free_bytes < self.bytes_since_checkpoint + SEGMENT_BYTES.get() {
             return Ok(());
         }
         let last = last_write(&self.engine.view())?.0;
@@ -121,7 +125,7 @@ impl Wal {
             thread.join().map_err(|_| Fault::Panic)??;
             self.log.append(&[LogOp::CompactTo(covered)])?;
         }
-        if self.checkpoint.is_none() && self.bytes_since_checkpoint >= CHECKPOINT_BYTES {
+        if self.checkpoint.is_none() && self.bytes_since_checkpoint >= CHECKPOINT_BYTES.get() {
             let engine = self.engine.clone();
             let thread =
                 std::thread::Builder::new().name("checkpoint".into()).spawn(move || engine.persist())?;

@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 use futures_util::future::join_all;
 use node::Feature;
 use rpc::{Codec, Method};
+use sim_hooks::planted;
 use types::NodeId;
 
 use crate::census::INTERVAL;
@@ -30,9 +31,7 @@ impl Keyspaces {
 
     /// The members that should not lead, because their commits are slow or lately were.
     pub(crate) fn slow_members(&self) -> Vec<NodeId> {
-        if sim_hooks::is_planted("slow-member-keeps-leading") {
-            return Vec::new();
-        }
+        planted!(SlowMemberKeepsLeading => return Vec::new());
         self.census().commit_times.avoided(PAUSE + 2 * self.probe_timeout(), Instant::now())
     }
 
@@ -44,9 +43,9 @@ impl Keyspaces {
 /// Runs until it is dropped.
 pub(crate) async fn run(keyspaces: Keyspaces) {
     let probed = keyspaces.clone();
-    let _probes = keyspaces.rpc().serve(&PROBE, move |()| {
-        std::future::ready(Some(probed.census().commit_times.report(Instant::now())))
-    });
+    let _probes = keyspaces
+        .rpc()
+        .serve(&PROBE, move |()| std::future::ready(Ok(probed.census().commit_times.report(Instant::now()))));
     keyspaces.wait_to_take_part().await;
     loop {
         let due = Instant::now() + PAUSE;

@@ -5,7 +5,6 @@ use std::time::Duration;
 use api_types::commit_test::{CommitTest, TestedReplica};
 use futures_util::future::{BoxFuture, join_all};
 use keyspace_catalog::DEFAULT;
-use rpc::Cause;
 use types::NodeId;
 
 use crate::cluster::Keyspaces;
@@ -34,7 +33,7 @@ impl Keyspaces {
             let unreached = others
                 .iter()
                 .zip(answers)
-                .filter(|(_, answer)| answer.is_err_and(|error| error.cause() != Cause::Declined));
+                .filter(|(_, answer)| answer.as_ref().is_err_and(|error| !error.is_declined()));
             CommitTest {
                 replicas,
                 unreached_members: unreached.map(|(it, _)| format!("{:x}", it.id.0)).collect(),

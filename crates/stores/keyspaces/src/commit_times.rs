@@ -8,6 +8,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
 
+use sim_hooks::planted;
 use types::{ColdSort, NodeId};
 
 /// A member is slow if at most `QUICK_SAMPLES_MAX` of its last `SAMPLES` were quick.
@@ -119,8 +120,8 @@ impl CommitTimes {
         let middle = others.len() / 2;
         let usual = nth_shortest(others, middle)?;
         let is_long = own >= SLOW_MIN.max(self.election_timeout / COMMITS_PER_TIMEOUT);
-        let is_outlier =
-            own / OUTLIER_FACTOR >= usual || sim_hooks::is_planted("commit-times-are-not-compared");
+        let is_outlier = own / OUTLIER_FACTOR >= usual;
+        planted!(CommitTimesAreNotCompared => let is_outlier = true);
         (self.samples.len() == SAMPLES && is_long && is_outlier).then_some(SlowCommits { own, usual })
     }
 

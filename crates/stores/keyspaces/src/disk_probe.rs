@@ -12,6 +12,7 @@ use std::time::{Duration, Instant};
 
 use budget::Resource;
 use node::{Feature, Storage};
+use sim_hooks::planted;
 use tokio::task::JoinSet;
 use types::sync::lock;
 use types::{ColdSort, NodeId};
@@ -185,7 +186,8 @@ pub(crate) async fn run(keyspaces: Keyspaces) {
         probes.try_join_next();
         let is_wanted =
             keyspaces.has(Feature::ReplicaRepair) && keyspaces.default_store().members().len() > 1;
-        if is_wanted && probes.is_empty() && !sim_hooks::is_planted("idle-disk-is-not-probed") {
+        planted!(IdleDiskIsNotProbed => continue);
+        if is_wanted && probes.is_empty() {
             let (health, path) = (keyspaces.0.disk_health.clone(), data_dir.join(FILE));
             probes.spawn_blocking(move || {
                 lock(&health).begin(Instant::now());

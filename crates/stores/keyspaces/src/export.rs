@@ -12,12 +12,16 @@ use futures_util::future::BoxFuture;
 use futures_util::stream::{self, BoxStream, StreamExt};
 use keyspace_catalog::{GroupId, Keyspace};
 use node::Keyring;
+use sim_hooks::knob;
 use tokio::sync::mpsc;
 use types::NodeId;
 
 use crate::cluster::Keyspaces;
 
-const CHUNK_BYTES: usize = 256 << 10;
+knob! {
+    /// The largest piece of a stream.
+    const CHUNK_BYTES: usize = 256 << 10, simulated: 512..=8 << 10;
+}
 
 /// Bytes that are produced as they are read. A stream that cannot be completed yields an error.
 pub type Chunks = BoxStream<'static, io::Result<Bytes>>;
@@ -108,7 +112,7 @@ impl Export {
     pub fn written_by(write: impl FnOnce(&mut dyn Write) -> io::Result<()> + Send + 'static) -> Export {
         let (sender, mut receiver) = mpsc::channel(2);
         let writer = supervisor::spawn_blocking(move || {
-            let mut out = BufWriter::with_capacity(CHUNK_BYTES, Sender(sender));
+            let mut out = BufWriter::with_capacity(CHUNK_BYTES.get(), Sender(sender));
             write(&mut out).and_then(|()| out.flush())
         });
         let end = stream::once(async { writer.await?.map(|()| Bytes::new()) });
@@ -120,7 +124,7 @@ struct Sender(mpsc::Sender<Bytes>);
 
 impl Write for Sender {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let chunk = &bytes[..bytes.len().min(CHUNK_BYTES)];
+        let chunk = &bytes[..bytes.len().min(CHUNK_BYTES.get())];
         self.0.blocking_send(Bytes::copy_from_slice(chunk)).map_err(|_| io::ErrorKind::BrokenPipe)?;
         Ok(chunk.len())
     }

@@ -7,6 +7,7 @@ use api_types::fork::{Fork, KEY};
 use etcd_machine::{Caller, Command, Proposal, PutRequest};
 use keyspace_catalog::SYSTEM;
 use node::{Feature, OfflineMember, Version};
+use sim_hooks::planted;
 pub use state_machine::mirror::Bump;
 use types::Wire;
 
@@ -33,7 +34,8 @@ pub fn new(cause: ForkCause) -> Fork {
 
 /// The write to `system` that tells the services of `fork`, in a cluster of this `version`.
 pub fn event(fork: &Fork, version: Version) -> Proposal {
-    let is_recorded = version.has(Feature::Forks) && !sim_hooks::is_planted("fork-holds-nothing");
+    let is_recorded = version.has(Feature::Forks);
+    planted!(ForkHoldsNothing => let is_recorded = false);
     let value = if is_recorded { fork.to_value() } else { fork.id.clone() };
     Command::Put(PutRequest { key: KEY.into(), value: value.into(), ..PutRequest::default() })
         .by(Caller::Server)
@@ -42,10 +44,9 @@ pub fn event(fork: &Fork, version: Version) -> Proposal {
 /// Has a replica of `keyspace` record the fork with its repair, before it serves any client.
 pub fn append_to(replica: &mut OfflineMember, keyspace: &str, model: &dyn Model) {
     let version = replica.survey().version;
-    if model.on_fork() == OnFork::RaiseCounters
-        && version.has(Feature::Forks)
-        && !sim_hooks::is_planted("repair-without-bump")
-    {
+    let raises_counters = model.on_fork() == OnFork::RaiseCounters && version.has(Feature::Forks);
+    planted!(RepairWithoutBump => let raises_counters = false);
+    if raises_counters {
         let now_ms = now_ms();
         replica.append(bump(now_ms, now_ms).to_command());
     }

@@ -37,7 +37,7 @@ impl Keyspaces {
     /// few seconds at most. From now on the keyspace's writes wait, too.
     pub fn announce_deletion(&self, keyspace: &str, user: Option<&str>) -> BoxFuture<'_, ()> {
         let deletion = Deletion { keyspace: keyspace.to_owned(), user: user.map(str::to_owned) };
-        Box::pin(async move { _ = self.rpc().call_self(&DELETING, &deletion).await })
+        Box::pin(async move { _ = self.rpc().call_local(&DELETING, &deletion).await })
     }
 }
 

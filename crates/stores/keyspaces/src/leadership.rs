@@ -8,6 +8,7 @@ use std::time::Instant;
 use consensus::Standing;
 use futures_util::StreamExt;
 use keyspace_catalog::{Catalog, GroupId, Observation};
+use sim_hooks::knob;
 use types::NodeId;
 
 use crate::cluster::{Keyspaces, find_group};
@@ -17,8 +18,10 @@ use crate::scale::{LISTED_GROUPS_MAX, few_at_a_time};
 /// Election timeouts between a transfer that failed and the next attempt. Writes wait during each.
 const RETRY_TIMEOUTS: u32 = 10;
 
-/// The rest waits for the next round, so that no transfer rests on an old choice.
-const TRANSFERS_PER_ROUND: usize = 128;
+knob! {
+    /// The rest waits for the next round, so that no transfer rests on an old choice.
+    const TRANSFERS_PER_ROUND: usize = 128, simulated: 2..=8;
+}
 
 const PREFERRED: &str = "the catalog ranks it higher";
 
@@ -67,7 +70,7 @@ pub(crate) async fn run(keyspaces: Keyspaces) {
         let due: Vec<_> = led
             .into_iter()
             .filter_map(|group| choose(&keyspaces, &catalog, &slow, group))
-            .take(TRANSFERS_PER_ROUND)
+            .take(TRANSFERS_PER_ROUND.get())
             .collect();
         transfer_all(&keyspaces, &due).await;
         not_before.extend(due.iter().map(|it| (it.group.id, Instant::now() + RETRY_TIMEOUTS * timeout)));

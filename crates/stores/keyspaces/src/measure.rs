@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use keyspace_catalog::{Catalog, Fault, GroupId, Memory, Replica, ReplicaFault, SYSTEM, ShardLoad, Signals};
 use node::{Feature, Notice, Outage};
+use sim_hooks::planted;
 use types::sync::lock;
 use types::{NodeId, Wire};
 
@@ -89,14 +90,11 @@ impl Keyspaces {
     /// It may wait for the state machines' locks.
     fn fitness(&self, faults: Vec<FaultReport>, stays_slow: bool) -> Fitness {
         // The registry's copy of `system` is in no replica, and takes from the same memory.
-        let memory = budget::memory::usage()
-            .filter(|_| !sim_hooks::is_planted("planner-ignores-memory"))
-            .map(|usage| Memory {
-                capacity_bytes: usage
-                    .keyspace_bytes_max
-                    .saturating_sub(budget::memory::keyspace_bytes(SYSTEM)),
-                headroom_bytes: usage.headroom_bytes,
-            });
+        let memory = budget::memory::usage().map(|usage| Memory {
+            capacity_bytes: usage.keyspace_bytes_max.saturating_sub(budget::memory::keyspace_bytes(SYSTEM)),
+            headroom_bytes: usage.headroom_bytes,
+        });
+        planted!(PlannerIgnoresMemory => let memory = None);
         let without_engine =
             self.groups().into_iter().filter(|group| group.handle.pending_disk_bytes().is_none());
         let in_memory = without_engine.map(|group| group.id).collect();
@@ -129,11 +127,9 @@ impl Keyspaces {
         for member in members.into_iter().filter(|member| *member != default.id()) {
             default.send_notice(member, CHANNEL, &bytes);
             if is_probing {
-                default.send_bulk_notice(
-                    member,
-                    PROBE_CHANNEL,
-                    if sim_hooks::is_planted("link-probes-are-small") { &[] } else { &PROBE },
-                );
+                let probe = &PROBE[..];
+                planted!(LinkProbesAreSmall => let probe = &probe[..0]);
+                default.send_bulk_notice(member, PROBE_CHANNEL, probe);
             }
         }
     }
@@ -153,7 +149,8 @@ impl Faults {
                 earlier.get(&key).copied().unwrap_or(Downtime::new(keyspaces.replace_dead_after()));
             downtime.observe(fault.is_some(), elapsed.min(ELAPSED_MAX));
             self.0.insert(key, downtime);
-            let is_overdue = downtime.is_overdue() && !sim_hooks::is_planted("bad-replica-stays");
+            let is_overdue = downtime.is_overdue();
+            planted!(BadReplicaStays => let is_overdue = false);
             reports.extend(fault.map(|fault| FaultReport {
                 group,
                 replica,
@@ -208,7 +205,9 @@ async fn measure(keyspaces: &Keyspaces) {
             let faults = keyspaces.has(Feature::ReplicaRepair).then(|| faults.observe(keyspaces, elapsed));
             let measure =
                 move || (measured.replica_loads(), faults.map(|faults| measured.fitness(faults, stays_slow)));
-            if let Ok((replicas, fitness)) = supervisor::spawn_blocking(measure).await {
+            if let Some((replicas, fitness)) =
+                supervisor::propagate_panic(supervisor::spawn_blocking(measure).await)
+            {
                 keyspaces.report(&catalog, replicas, fitness);
             }
         }

@@ -32,8 +32,8 @@ impl Keyspaces {
         self.rpc().serve(&COPYING, move |()| {
             let (keyspaces, copying) = (keyspaces.clone(), copying.clone());
             async move {
-                let catalog = keyspaces.current_catalog().await.ok()?;
-                Some(copying(&catalog))
+                let catalog = keyspaces.current_catalog().await?;
+                Ok(copying(&catalog))
             }
         })
     }
@@ -149,10 +149,14 @@ impl Keyspaces {
                 continue;
             }
             let answer = match member == self.0.default.id() {
-                true => self.rpc().call_self(&COPYING, &()).await,
-                false => self.rpc().call(member, &COPYING, &(), self.timeout()).await.ok(),
+                true => self.rpc().call_local(&COPYING, &()).await,
+                false => self.rpc().call(member, &COPYING, &(), self.timeout()).await,
             };
-            if let Some(keyspace) = answer.ok_or_else(|| VoterChangeError::Unavailable(name.clone()))? {
+            let copying = answer.map_err(|error| {
+                tracing::debug!(%member, "cannot ask whether a member still copies a keyspace: {error}");
+                VoterChangeError::Unavailable(name.clone())
+            })?;
+            if let Some(keyspace) = copying {
                 return Err(VoterChangeError::Joining { keyspace, member });
             }
         }

@@ -19,6 +19,7 @@ use consensus::{Membership, Role};
 use futures_util::future::join_all;
 use keyspace_catalog::{Catalog, Group, GroupId, Keyspace};
 use rpc::{Codec, Method};
+use sim_hooks::{planted, reached};
 use types::NodeId;
 
 use crate::actions::PastAction;
@@ -76,7 +77,7 @@ struct Supervisor {
 pub(crate) async fn run(keyspaces: Keyspaces) {
     let asked = keyspaces.clone();
     let _reports =
-        keyspaces.rpc().serve(&ASK, move |groups| std::future::ready(Some(asked.memory_reports(&groups))));
+        keyspaces.rpc().serve(&ASK, move |groups| std::future::ready(Ok(asked.memory_reports(&groups))));
     let mut changes = keyspaces.changes();
     let (mut catalog, mut times_emptied) = (changes.next().await, BTreeMap::new());
     let mut supervisor =
@@ -173,6 +174,7 @@ impl Supervisor {
             let can_finish =
                 keyspace.groups.iter().all(|group| group.is_blocked_by(|it| reports.contains_key(&it)));
             if is_lost && can_finish {
+                reached!("a memory-only keyspace is emptied");
                 next = next.with_emptying(&keyspace.name, node::cluster_time::since_epoch().as_secs())?;
                 let what = format!("emptied keyspace {}", keyspace.name);
                 actions.push(PastAction::now(
@@ -198,7 +200,7 @@ impl Keyspaces {
         members.extend(catalog.dead());
         members.retain(|member| catalog.maintenance_until(*member).is_none());
         members.extend(catalog.leaving());
-        members.retain(|_| !sim_hooks::is_planted("cache-waits-for-the-dead"));
+        planted!(CacheWaitsForTheDead => members.clear());
         members
     }
 

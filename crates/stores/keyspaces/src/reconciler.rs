@@ -8,21 +8,25 @@ use std::time::{Duration, Instant};
 
 use consensus::Change;
 use futures_util::future::join_all;
-use keyspace_catalog::{
-    Catalog, Group, GroupChange, GroupId, Keyspace, Member, Observation, Reason, Replica, Step,
-};
+use keyspace_catalog::{Catalog, Group, GroupChange, GroupId, Keyspace, Member, Observation, Reason, Step};
 use node::MemberContext;
+use sim_hooks::{knob, planted, reached};
 use types::{NodeId, Slot, Wire};
 
 use crate::actions::PastAction;
 use crate::cluster::{Keyspaces, find_group};
 use crate::error::KeyspaceError;
 use crate::group::RunningGroup;
+use crate::invariants::assert_step;
 use crate::leadership::NewGroups;
 use crate::observe::is_voter;
 
-/// Between two passes: while there is nothing to do, and while there is.
-const IDLE_INTERVAL: Duration = Duration::from_millis(500);
+knob! {
+    /// Between two passes while there is nothing to do.
+    const IDLE_INTERVAL: Duration = Duration::from_millis(500), simulated: Duration::from_millis(200)..=Duration::from_millis(400);
+}
+
+/// Between two passes while there is.
 const BUSY_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Between two attempts to create the catalog for `--zone`.
@@ -45,7 +49,7 @@ pub(crate) async fn run(keyspaces: Keyspaces) {
             tracing::debug!("cannot reconcile the keyspaces now: {error}");
             false
         });
-        let interval = keyspaces.scaled(if is_busy { BUSY_INTERVAL } else { IDLE_INTERVAL });
+        let interval = keyspaces.scaled(if is_busy { BUSY_INTERVAL } else { IDLE_INTERVAL.get() });
         tokio::time::timeout(interval, keyspaces.0.wake_reconciler.notified()).await.ok();
     }
 }
@@ -88,6 +92,7 @@ async fn pass(
     if keyspaces.may_return(&glance.catalog, back_since) {
         if keyspaces.replace_catalog(generation, &glance.catalog.with_returned(default.id())).await? {
             tracing::info!("this member counted as dead, and takes replicas again");
+            reached!("a member that counted as dead is back");
             let what = format!("let {} take replicas again", keyspaces.name_of(default.id()));
             keyspaces.record_actions(vec![PastAction::now(what, "it counted as dead, and is back")]).await;
         }
@@ -110,12 +115,11 @@ async fn pass(
         let (generation, mut observation) = keyspaces.observe(&is_wanted).await?;
         observation.signals.are_rings_filled =
             leads(GroupId(0)) && keyspaces.are_rings_filled(&observation).await;
-        if sim_hooks::is_planted("replacement-never-votes") {
-            take_learners_for_voters(&mut observation);
-        }
+        planted!(ReplacementNeverVotes => crate::planted::take_learners_for_voters(&mut observation));
         // The changes of one group are taken in order, and those of different groups side by side.
         let mut by_group: BTreeMap<Option<GroupId>, Vec<Step>> = BTreeMap::new();
         for step in observation.steps(leads) {
+            assert_step(&observation, &step);
             by_group.entry(changed_group(&step)).or_default().push(step);
         }
         let seen = (generation, &observation.catalog);
@@ -131,16 +135,6 @@ async fn pass(
 
 fn changed_group(step: &Step) -> Option<GroupId> {
     if let Step::Change(group, _) = step { Some(*group) } else { None }
-}
-
-/// The planted bug: the replacement of a dead replica counts as done once its successor has been added.
-fn take_learners_for_voters(Observation { catalog, groups, .. }: &mut Observation) {
-    for (id, replicas) in groups.iter_mut().filter(|(id, _)| catalog.move_reason(**id) == Some(Reason::Dead))
-    {
-        let source = catalog.group(*id).and_then(|(_, group)| group.moving?.from);
-        replicas.retain(|replica| Some(replica.id) != source.map(Replica::id));
-        replicas.iter_mut().for_each(|replica| replica.is_voter = true);
-    }
 }
 
 /// Records this member's zone and addresses, and converts the catalog to rows after an upgrade. Returns whether any of that was due.
@@ -181,6 +175,7 @@ async fn take(
     let (id, change) = match step {
         Step::SetCatalog(next) => {
             let is_replaced = keyspaces.replace_catalog(generation, &next).await?;
+            reached!("a step of the reconciler loses the race for the catalog", if !is_replaced);
             if is_replaced {
                 keyspaces.record_actions(keyspaces.log_decisions(catalog, &next)).await;
             }
@@ -194,6 +189,7 @@ async fn take(
         return Ok(false);
     }
     if loses_vote(&change) == Some(group.node.replica_id()) && hand_over(&group, timeout).await {
+        reached!("a leader hands over before it loses its vote");
         return Ok(false);
     }
     if matches!(change, GroupChange::AddLearner(_)) && id != GroupId(0) {

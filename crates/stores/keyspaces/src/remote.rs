@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use futures_util::future::{BoxFuture, join_all};
 use keyspace_catalog::{CatalogError, GroupId};
 use node::{Feature, KeySample};
-use rpc::{Codec, Method};
+use rpc::{CallError, Cause, Codec, Declined, Method};
 use types::NodeId;
 
 use crate::automation::from_now;
@@ -58,24 +58,45 @@ impl Keyspaces {
 
     /// Waits a while until every connected member has acted on the change of the catalog that took the name `name` away. The replicas
     /// that this change has retired have then stopped, and can acknowledge no more writes.
-    pub fn await_gone<'a>(&'a self, name: &'a str) -> BoxFuture<'a, ()> {
+    ///
+    /// Returns the names of the connected members that have not confirmed it in time.
+    pub fn await_gone<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Vec<String>> {
         Box::pin(async move {
-            let (request, mut others) = (name.to_owned(), self.0.default.members());
-            others.retain(|member| member.id != self.0.default.id() && self.rpc().is_connected(member.id));
-            let calls: Vec<_> = others
-                .iter()
-                .map(|member| self.rpc().call(member.id, &GONE, &request, self.timeout()))
-                .collect();
-            tokio::join!(join_all(calls), self.clone().await_gone_here(request.clone()));
+            let members = self.0.default.members();
+            let waits: Vec<_> = members.iter().map(|member| self.await_gone_at(member.id, name)).collect();
+            let outcomes = members.iter().zip(join_all(waits).await);
+            outcomes.filter(|(_, is_done)| !is_done).map(|(member, _)| self.name_of(member.id)).collect()
         })
     }
 
-    async fn await_gone_here(self, name: String) -> Option<bool> {
+    /// Returns `false` if the time has run out. A call that fails is repeated.
+    async fn await_gone_at(&self, member: NodeId, name: &str) -> bool {
+        let request = name.to_owned();
+        if member == self.0.default.id() {
+            return self.clone().await_gone_here(request).await;
+        }
+        let deadline = Instant::now() + self.timeout();
+        while self.rpc().is_connected(member) {
+            match self.rpc().call(member, &GONE, &request, self.timeout()).await {
+                Ok(is_gone) => return is_gone,
+                // It has no handler, so it cannot be waited for: it runs an older release, or serves no replicas now.
+                Err(CallError::NotSent(Cause::Declined)) => break,
+                Err(_) if Instant::now() < deadline => tokio::time::sleep(RETRY_INTERVAL).await,
+                Err(error) => {
+                    tracing::warn!(%member, keyspace = name, "a member may still serve a keyspace that is gone: {error}");
+                    return false;
+                }
+            }
+        }
+        true
+    }
+
+    async fn await_gone_here(self, name: String) -> bool {
         let mut running = self.0.running.subscribe();
         let gone = running.wait_for(|running| {
             running.catalog.as_ref().is_none_or(|catalog| catalog.keyspace(&name).is_none())
         });
-        Some(tokio::time::timeout(self.timeout(), gone).await.is_ok())
+        tokio::time::timeout(self.timeout(), gone).await.is_ok()
     }
 
     /// Makes `member` the leader of one shard of a keyspace other than `default`. Returns who led it before.
@@ -153,7 +174,7 @@ impl Keyspaces {
             .map_err(|error| error.to_string())
     }
 
-    async fn own_samples(self, name: String) -> Option<Vec<ShardSamples>> {
+    async fn own_samples(self, name: String) -> Result<Vec<ShardSamples>, Declined> {
         let of_keyspace = self.groups().into_iter().filter(|group| group.keyspace == name);
         let groups: BTreeMap<_, _> = of_keyspace.map(|group| (group.shard, group)).collect();
         let of_replica = move |LocalReplica { shard, handle, .. }| {
@@ -167,7 +188,7 @@ impl Keyspaces {
         };
         let mut replicas = self.replicas();
         replicas.retain(|replica| replica.keyspace == name);
-        supervisor::spawn_blocking(move || replicas.into_iter().filter_map(of_replica).collect()).await.ok()
+        Ok(supervisor::spawn_blocking(move || replicas.into_iter().filter_map(of_replica).collect()).await?)
     }
 }
 
@@ -175,12 +196,15 @@ impl Keyspaces {
 pub(crate) async fn serve(keyspaces: Keyspaces) {
     let (sampled, leading) = (keyspaces.clone(), keyspaces.clone());
     let _samples = keyspaces.rpc().serve(&SAMPLES, move |name| sampled.clone().own_samples(name));
-    let _ping = keyspaces.rpc().serve(&PING, |()| std::future::ready(Some(())));
+    let _ping = keyspaces.rpc().serve(&PING, |()| std::future::ready(Ok(())));
     let watching = keyspaces.clone();
-    let _gone = keyspaces.rpc().serve(&GONE, move |name| watching.clone().await_gone_here(name));
+    let _gone = keyspaces.rpc().serve(&GONE, move |name| {
+        let keyspaces = watching.clone();
+        async move { Ok(keyspaces.await_gone_here(name).await) }
+    });
     let _transfers = keyspaces.rpc().serve(&TRANSFER, move |(group, to)| {
         let keyspaces = leading.clone();
-        async move { Some(keyspaces.transfer(GroupId(group), NodeId(to)).await) }
+        async move { Ok(keyspaces.transfer(GroupId(group), NodeId(to)).await) }
     });
     std::future::pending().await
 }

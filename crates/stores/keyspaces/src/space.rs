@@ -57,7 +57,8 @@ pub(crate) async fn run(keyspaces: Keyspaces) {
     loop {
         tokio::time::sleep(keyspaces.scaled(INTERVAL)).await;
         let measuring = keyspaces.clone();
-        let Ok(measured) = supervisor::spawn_blocking(move || measure(&measuring)).await else { return };
+        let measured = supervisor::spawn_blocking(move || measure(&measuring)).await;
+        let Some(measured) = supervisor::propagate_panic(measured) else { return };
         let mut earlier = std::mem::take(&mut histories);
         for now in measured {
             let key = (now.replica.keyspace.clone(), now.replica.shard);

@@ -139,7 +139,7 @@ impl Client {
     }
 
     /// Reads a whole answer. An empty one becomes JSON's `null`.
-    fn api_bytes<'a>(
+    pub(crate) fn api_bytes<'a>(
         &'a self,
         method: Method,
         path: &'a str,
@@ -188,6 +188,17 @@ impl Client {
     async fn within<T>(&self, call: impl Future<Output = Result<T, ApiFailure>>) -> Result<T, ApiFailure> {
         let lost = || ApiFailure::Lost(format!("no answer within {} s", self.timeout().as_secs()));
         tokio::time::timeout(self.timeout(), call).await.unwrap_or_else(|_| Err(lost()))
+    }
+}
+
+/// Turns the answer "not found" into `None`, and keeps every other failure.
+///
+/// # Errors
+/// The server could not be asked, or has refused for another reason.
+pub fn unless_not_found<T>(answer: Result<T, ApiFailure>) -> Result<Option<T>, ApiFailure> {
+    match answer {
+        Err(ApiFailure::Refused { status: StatusCode::NOT_FOUND, .. }) => Ok(None),
+        answer => answer.map(Some),
     }
 }
 

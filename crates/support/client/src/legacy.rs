@@ -6,14 +6,13 @@ use api_types::member_status::MemberStatus;
 use api_types::rings::RingStatus;
 use bytes::Bytes;
 use http::Method;
-use http_body_util::BodyExt;
 
+use crate::api::ApiFailure;
 use crate::connect::Client;
 
 /// The page comes over the client's own connection, so it needs no other port or certificate.
-pub(crate) async fn fetch(client: &Client) -> Option<MemberStatus> {
-    let response = client.api_stream(Method::GET, "/metrics", Bytes::new()).await.ok()?;
-    Some(status_of(&response.into_body().collect().await.ok()?.to_bytes()))
+pub(crate) async fn fetch(client: &Client) -> Result<MemberStatus, ApiFailure> {
+    Ok(status_of(&client.api_bytes(Method::GET, "/metrics", Bytes::new()).await?))
 }
 
 /// As much of a status as a page of metrics tells.

@@ -5,13 +5,21 @@ use futures_util::future::BoxFuture;
 use http::StatusCode;
 use report::failure::Failure;
 
-use crate::api::ApiFailure;
+use crate::api::{ApiFailure, unless_not_found};
 use crate::connect::Client;
 
 impl Client {
-    /// The placement as the first member that answers knows it, which needs no quorum. `None` from etcd, or from an older version.
+    /// The placement as the first member that answers knows it, which needs no quorum. `None` from an older version.
+    ///
+    /// # Errors
+    /// It could not be asked.
+    pub fn try_known_placement(&self) -> BoxFuture<'_, Result<Option<Placement>, ApiFailure>> {
+        Box::pin(async move { unless_not_found(self.api_get(&format!("{PATH}?local=true")).await) })
+    }
+
+    /// As [`try_known_placement`](Client::try_known_placement), without the error.
     pub fn known_placement(&self) -> BoxFuture<'_, Option<Placement>> {
-        Box::pin(async move { self.api_get(&format!("{PATH}?local=true")).await.ok() })
+        Box::pin(async move { self.try_known_placement().await.ok().flatten() })
     }
 
     /// The placement with every acknowledged change; with `drained`, as if that member were being drained.

@@ -2,10 +2,9 @@
 
 use api_types::member_status::{MemberStatus, PATH};
 use futures_util::future::BoxFuture;
-use http::StatusCode;
 use report::failure::Failure;
 
-use super::api::ApiFailure;
+use super::api::{ApiFailure, unless_not_found};
 use super::connect::Client;
 use super::errors::CallError;
 use super::legacy;
@@ -61,14 +60,21 @@ impl Client {
     }
 
     /// The typed status of the first endpoint that answers. That needs no quorum.
-    pub fn member_status(&self) -> BoxFuture<'_, Option<MemberStatus>> {
+    ///
+    /// # Errors
+    /// It could not be asked. `None` is the answer of an endpoint that has no status to tell.
+    pub fn try_member_status(&self) -> BoxFuture<'_, Result<Option<MemberStatus>, ApiFailure>> {
         Box::pin(async move {
-            match self.api_get(PATH).await {
-                Ok(status) => Some(status),
-                Err(ApiFailure::Refused { status: StatusCode::NOT_FOUND, .. }) => legacy::fetch(self).await,
-                Err(_) => None,
+            match unless_not_found(self.api_get(PATH).await)? {
+                Some(status) => Ok(Some(status)),
+                None => unless_not_found(legacy::fetch(self).await),
             }
         })
+    }
+
+    /// As [`try_member_status`](Client::try_member_status), without the error.
+    pub fn member_status(&self) -> BoxFuture<'_, Option<MemberStatus>> {
+        Box::pin(async move { self.try_member_status().await.ok().flatten() })
     }
 }
 

@@ -10,6 +10,7 @@ use super::keyspaces::{keyspace_of, summarized};
 use api_types::groups::GroupStatus;
 use api_types::rings::RingStatus;
 use keyspaces::DEFAULT;
+use sim_hooks::planted;
 
 use super::cluster::{BEHIND_MAX, needed};
 use super::facts::{Facts, Member};
@@ -214,7 +215,8 @@ fn are_linked(one: &Member, other: &Member) -> bool {
                 .any(|id| *id == hex(to.id))
         })
     };
-    !misses(one, other) && !misses(other, one) || sim_hooks::is_planted("can-stop-ignores-links")
+    planted!(CanStopIgnoresLinks => return true);
+    !misses(one, other) && !misses(other, one)
 }
 
 fn hex(id: u64) -> String {

@@ -257,6 +257,7 @@ fn of_condition(facts: &Facts, member: &Member, condition: &Condition) -> Findin
         "replica_stalled" | "requests_failing" | "requests_waiting" if loses_packets => {
             Origin::EffectOf(LINKS_BROKEN)
         }
+        "invariant_broken" if thing.is_empty() => Origin::Shared(cause.clone()),
         "route_without_instance" | "service_without_instance" => Origin::Shared(format!("service {thing}")),
         "replica_cut_off" | "replicas_missing" => Origin::Unreachable,
         "gossip_member_unseen" if loses_packets => Origin::EffectOf(LINKS_BROKEN),

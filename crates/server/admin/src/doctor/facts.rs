@@ -97,6 +97,8 @@ pub struct State {
     pub errors: Vec<String>,
     /// Its own status; empty if it tells none.
     pub told: MemberStatus,
+    /// Why its status could not be read, if it has one.
+    pub status_failure: Option<String>,
     /// When it told that, by this machine's clock, in seconds since 1970.
     pub told_at: f64,
     /// The client URL at which it answered; empty if it was asked over the peer port.
@@ -211,6 +213,12 @@ impl Finding {
     /// This would have to be done to know.
     pub fn unknown(about: &'static str, what: impl ToString, remedy: impl ToString) -> Finding {
         Finding { verdict: Verdict::Unknown, severity: None, ..Finding::wrong(about, what, remedy) }
+    }
+
+    /// A request for `what` has failed, so the findings that depend on it are missing.
+    pub(super) fn unasked(about: &'static str, what: &str, why: &str) -> Finding {
+        let remedy = "run the doctor again; if the cluster has users, add --user";
+        Finding::unknown(about, format_args!("cannot read {what}: {why}"), remedy)
     }
 
     /// Clients are refused, or data is at risk.

@@ -4,9 +4,9 @@ use bytes::Bytes;
 use etcd_port::Inspector;
 use etcd_proto::etcdserverpb::StatusResponse;
 use prost::Message;
-use rpc::{Codec, Method};
+use rpc::{Codec, Declined, Method};
 
-use super::routes::Description;
+use super::routes::{Description, UNREADABLE};
 
 /// The answer is etcd's status with its length, and then the page.
 pub const DESCRIBE: Method<(), Bytes> =
@@ -15,13 +15,12 @@ pub const DESCRIBE: Method<(), Bytes> =
 /// Lines of the metrics that no finding needs. They are most of the page, and grow with the routes.
 const OMITTED_PREFIXES: [&str; 3] = ["#", "grpc_", "althing_gateway_"];
 
-pub async fn describe(inspector: Inspector) -> Option<Bytes> {
-    let mut answer = inspector.status().await?.encode_length_delimited_to_vec();
-    let metrics =
-        serving::spawn_blocking(move || inspector.metrics()).await.ok().flatten().unwrap_or_default();
+pub async fn describe(inspector: Inspector) -> Result<Bytes, Declined> {
+    let mut answer = inspector.status().await.ok_or(UNREADABLE)?.encode_length_delimited_to_vec();
+    let metrics = serving::spawn_blocking(move || inspector.metrics()).await?.ok_or(UNREADABLE)?;
     let is_needed = |line: &&str| !OMITTED_PREFIXES.iter().any(|prefix| line.starts_with(prefix));
     answer.extend(metrics.split_inclusive('\n').filter(is_needed).flat_map(str::bytes));
-    Some(answer.into())
+    Ok(answer.into())
 }
 
 pub fn decode(mut answer: Bytes) -> Option<Description> {

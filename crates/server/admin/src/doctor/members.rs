@@ -2,11 +2,15 @@
 
 use std::time::{Duration, Instant, SystemTime};
 
-use super::facts::{Member, State};
+use super::facts::{Facts, Finding, Member, State};
 use super::routes;
 use api_types::member_status::MemberStatus;
+use api_types::placement::Placement;
+use api_types::upgrade::{self, UpgradeStatus};
+use client::api::{ApiFailure, unless_not_found};
 use client::{CallError, Client, ServerStatus, members};
 use futures_util::future::join_all;
+use report::failure::Failure;
 use serde_json::Value;
 use types::ColdSort;
 
@@ -36,6 +40,33 @@ pub async fn has_quorum(client: &Client) -> bool {
     members::members(&client.with_timeout(QUORUM_TIMEOUT)).await.is_ok()
 }
 
+/// `None` if the cluster has none to tell.
+///
+/// # Errors
+/// It could not be asked.
+pub async fn placement(client: &Client, members: &[Member]) -> Result<Option<Placement>, ApiFailure> {
+    if is_althing(members) { client.try_known_placement().await } else { Ok(None) }
+}
+
+/// As [`placement`], for the versions.
+pub async fn upgrade(client: &Client, members: &[Member]) -> Result<Option<UpgradeStatus>, ApiFailure> {
+    if is_althing(members) { unless_not_found(client.api_get(upgrade::PATH).await) } else { Ok(None) }
+}
+
+/// Not if there are no members, or one answers as etcd does, which names no consensus protocol.
+fn is_althing(members: &[Member]) -> bool {
+    !members.is_empty()
+        && members.iter().flat_map(|member| &member.state).all(|state| !state.consensus.is_empty())
+}
+
+/// The members that answer, but whose status could not be read. Their conditions are not known.
+pub fn unread_statuses(facts: &Facts) -> impl Iterator<Item = Finding> {
+    facts.answering().filter_map(|(member, state)| {
+        let what = format!("the status of {}", member.name);
+        Some(Finding::unasked("status", &what, state.status_failure.as_ref()?))
+    })
+}
+
 /// Tells a blocked client port from a member that is down. The doctor in a member asks all others over the peer port.
 pub async fn unreached_are_up(client: &Client, members: &[Member]) -> bool {
     let is_any_silent =
@@ -43,7 +74,10 @@ pub async fn unreached_are_up(client: &Client, members: &[Member]) -> bool {
     if is_any_silent || members.iter().all(|member| member.state.is_ok()) {
         return false;
     }
-    let report = client.with_timeout(QUORUM_TIMEOUT).api_get::<Value>(routes::PATH).await.unwrap_or_default();
+    // Without an answer, the members keep counting as down.
+    let Ok(report) = client.with_timeout(QUORUM_TIMEOUT).api_get::<Value>(routes::PATH).await else {
+        return false;
+    };
     report["findings"]
         .as_array()
         .is_some_and(|findings| findings.iter().all(|finding| finding["about"] != "member"))
@@ -76,8 +110,13 @@ pub async fn ask(member: &Client) -> Result<State, CallError> {
     }
     round_trips.cold_sort();
     let (started, asked_at) = (Instant::now(), SystemTime::now());
-    let told = member.member_status().await.unwrap_or_default();
-    Ok(state(status, round_trips[ROUND_TRIPS / 2], told, asked_at + started.elapsed() / 2))
+    let (told, status_failure) = match member.try_member_status().await {
+        Ok(told) => (told.unwrap_or_default(), None),
+        Err(_) if status.consensus.is_empty() => (MemberStatus::default(), None), // etcd has no status
+        Err(failure) => (MemberStatus::default(), Some(Failure::from(failure).what().to_owned())),
+    };
+    let told_at = asked_at + started.elapsed() / 2;
+    Ok(State { status_failure, ..state(status, round_trips[ROUND_TRIPS / 2], told, told_at) })
 }
 
 /// Joins a member's answer to etcd's `Status` with its own status, which it wrote at about `told_at`.

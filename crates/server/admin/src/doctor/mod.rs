@@ -25,6 +25,7 @@ mod ports;
 mod problems;
 mod root_causes;
 mod routes;
+mod stopping;
 mod upgrade;
 mod zones;
 
@@ -43,6 +44,7 @@ use facts::Facts;
 pub use facts::{Finding, Verdict};
 pub use problems::{Problem, problems};
 pub use routes::DoctorRoutes;
+pub use stopping::obstacles_to_stopping;
 
 /// Assumed of etcd and of earlier releases, which do not tell their timing.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(100);
@@ -92,43 +94,33 @@ pub fn examine<'a>(
         }
         let has_quorum = members.is_ok() && members::has_quorum(client).await;
         let timing = timing.or_told_by(members.as_deref().unwrap_or_default());
-        Ok(findings(&Facts {
+        let seen = members.as_deref().unwrap_or_default();
+        let mut unasked = Vec::new();
+        let placement = members::placement(client, seen).await.unwrap_or_else(|failure| {
+            unasked.push(Finding::unasked(
+                "zones",
+                "the placement of replicas",
+                Failure::from(failure).what(),
+            ));
+            None
+        });
+        let upgrade = if has_quorum { members::upgrade(client, seen).await } else { Ok(None) };
+        let upgrade = upgrade.unwrap_or_else(|failure| {
+            unasked.push(Finding::unasked("upgrade", "the cluster version", Failure::from(failure).what()));
+            None
+        });
+        let facts = Facts {
             heartbeat_interval: timing.heartbeat_interval.unwrap_or(HEARTBEAT_INTERVAL),
             election_timeout: timing.election_timeout.unwrap_or(ELECTION_TIMEOUT),
             machine,
             has_quorum,
-            unreached_are_up: has_quorum
-                && members::unreached_are_up(client, members.as_deref().unwrap_or_default()).await,
-            upgrade: if has_quorum { client.api_get(api_types::upgrade::PATH).await.ok() } else { None },
-            placement: if members.is_ok() { client.known_placement().await } else { None },
+            unreached_are_up: has_quorum && members::unreached_are_up(client, seen).await,
+            upgrade,
+            placement,
             members,
             own_certificate: client.certificate_expires_at().map(facts::seconds_until),
-        }))
-    })
-}
-
-/// The keyspaces that would not serve without the member `id`, and what would keep it from coming back.
-/// If the members' reports show no obstacle, the remaining members must each commit an empty entry.
-///
-/// # Errors
-/// No endpoint tells who the members are.
-pub fn obstacles_to_stopping(client: &Client, id: u64) -> BoxFuture<'_, Result<Vec<Obstacle>, Failure>> {
-    Box::pin(async move {
-        let mut facts = Facts {
-            placement: client.known_placement().await,
-            members: Ok(members::examine(client).await?),
-            heartbeat_interval: Duration::ZERO,
-            election_timeout: Duration::ZERO,
-            machine: facts::Machine::default(),
-            has_quorum: false,
-            unreached_are_up: false,
-            upgrade: None,
-            own_certificate: None,
         };
-        if can_stop::obstacles(&facts, id).is_empty() && !sim_hooks::is_planted("can-stop-trusts-reports") {
-            commit_tests::run(client, &mut facts, id).await;
-        }
-        Ok(can_stop::obstacles(&facts, id))
+        Ok([findings(&facts), unasked].concat())
     })
 }
 
@@ -136,6 +128,7 @@ pub fn obstacles_to_stopping(client: &Client, id: u64) -> BoxFuture<'_, Result<V
 fn findings(facts: &Facts) -> Vec<Finding> {
     let found = cluster::findings(facts)
         .into_iter()
+        .chain(members::unread_statuses(facts))
         .chain(keyspaces::findings(facts))
         .chain(eventual::findings(facts))
         .chain(zones::findings(facts))
@@ -158,6 +151,17 @@ impl Finding {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_status_that_could_not_be_read_is_reported_as_unknown() {
+        let mut facts = facts::testing::healthy();
+        facts::testing::change(&mut facts, 2, |state| {
+            state.told = MemberStatus::default();
+            state.status_failure = Some("no answer within 5 s".to_owned());
+        });
+        let found = findings(&facts).into_iter().find(|it| it.verdict == Verdict::Unknown).unwrap();
+        assert_eq!(found.what, "cannot read the status of n2: no answer within 5 s");
+    }
 
     #[test]
     fn the_shortest_timing_of_the_members_applies_unless_one_is_given() {

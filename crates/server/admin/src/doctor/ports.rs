@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use api_types::member_status::AdvertisedPort;
 use futures_util::future::join_all;
+use sim_hooks::planted;
 
 use super::facts::{Facts, Finding, Member, State};
 
@@ -45,10 +46,9 @@ enum Outcome {
 
 /// Adds the outcomes to the state of each member that answers.
 pub async fn try_all(members: &mut [Member]) {
-    if !sim_hooks::is_planted("ports-are-not-tried") {
-        let tries: Vec<_> = members.iter_mut().flat_map(|member| &mut member.state).map(try_member).collect();
-        join_all(tries).await;
-    }
+    planted!(PortsAreNotTried => return);
+    let tries: Vec<_> = members.iter_mut().flat_map(|member| &mut member.state).map(try_member).collect();
+    join_all(tries).await;
 }
 
 async fn try_member(state: &mut State) {

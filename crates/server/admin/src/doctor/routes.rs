@@ -9,7 +9,7 @@ use etcd_proto::etcdserverpb::StatusResponse;
 use http::Request;
 use keyspaces::Keyspaces;
 use prost::Message;
-use rpc::{Cause, Codec};
+use rpc::{Cause, Codec, Declined};
 use service_kit::{ApiError, DEFAULT, Host, Identity, MemberInfo, Route, json};
 use serving::http::Body;
 use serving::routes::{Access, Outcome, handler};
@@ -29,6 +29,8 @@ const DESCRIBE: rpc::Method<(), Description> = rpc::Method::new(
     Codec { encode: Description::encode, decode: Description::decode },
 );
 const PEER_TIMEOUT: Duration = Duration::from_secs(2);
+
+pub const UNREADABLE: Declined = Declined::new("it cannot read its own state");
 
 /// The doctor in a member. Any user may ask it, as any may run the command.
 pub struct DoctorRoutes {
@@ -80,9 +82,14 @@ impl DoctorRoutes {
         let has_quorum = matches!(read, Ok(Ok(())));
         // Asking waits for silent members, and the reminder needs it only below the supported version.
         let is_behind = self.keyspaces.default_store().version() < self.keyspaces.supported_version();
-        let upgrade = if has_quorum && is_behind { self.keyspaces.upgrade_status().await.ok() } else { None };
+        let upgrade =
+            if has_quorum && is_behind { self.keyspaces.upgrade_status().await.map(Some) } else { Ok(None) };
+        let unasked = upgrade
+            .as_ref()
+            .err()
+            .map(|error| Finding::unasked("upgrade", "the cluster version", &error.to_string()));
         let facts = Facts {
-            upgrade: upgrade.map(crate::upgrade::describe),
+            upgrade: upgrade.unwrap_or(None).map(crate::upgrade::describe),
             placement: topology
                 .map(|topology| describe_placement(&self.keyspaces, topology, &self.host.members())),
             heartbeat_interval: self.heartbeat_interval,
@@ -93,7 +100,8 @@ impl DoctorRoutes {
             unreached_are_up: false,
             own_certificate: None,
         };
-        let findings = super::findings(&facts);
+        let mut findings = super::findings(&facts);
+        findings.extend(unasked);
         let problems: Vec<_> = super::problems(&findings).iter().map(Problem::to_json).collect();
         let findings: Vec<_> = findings.iter().map(Finding::to_json).collect();
         Ok(json::ok(&serde_json::json!({ "findings": findings, "problems": problems })))
@@ -115,9 +123,7 @@ impl DoctorRoutes {
                         Err(CallError::unreachable("the link to it drops large packets"))
                     }
                     Err(Cause::Disconnected) => Err(CallError::unreachable("there is no connection to it")),
-                    Err(_) if id == self.host.member_id() => {
-                        Err(CallError::unreachable("it cannot read its own state"))
-                    }
+                    Err(Cause::DeclinedBecause(reason)) => Err(CallError::unreachable(reason.to_string())),
                     Err(_) => {
                         Err(CallError::unreachable("it is paused, overloaded, cut off, or an older version"))
                     }
@@ -131,7 +137,7 @@ impl DoctorRoutes {
 
     async fn ask(&self, member: types::NodeId) -> Result<Description, Cause> {
         if member.0 == self.host.member_id() {
-            return self.describe().await.ok_or(Cause::Declined);
+            return self.describe().await.map_err(Cause::DeclinedBecause);
         }
         let rpc = self.host.rpc();
         match rpc.call(member, &DESCRIBE, &(), PEER_TIMEOUT).await.map_err(rpc::CallError::cause) {
@@ -143,9 +149,10 @@ impl DoctorRoutes {
         }
     }
 
-    async fn describe(&self) -> Option<Description> {
-        let (status, read) = (self.inspector.status().await?, self.status.clone());
-        Some(Description { status, told: serving::spawn_blocking(move || read()).await.ok()? })
+    async fn describe(&self) -> Result<Description, Declined> {
+        let status = self.inspector.status().await.ok_or(UNREADABLE)?;
+        let read = self.status.clone();
+        Ok(Description { status, told: serving::spawn_blocking(move || read()).await? })
     }
 
     /// From the transport's own probes; zero to this member itself.

@@ -39,8 +39,8 @@ fn the_log_goes_on_after_an_engine_that_was_ahead_of_it() {
 fn a_checkpoint_cuts_the_log_and_a_lost_state_is_then_refused() {
     let directory = tempfile::tempdir().unwrap();
     let mut wal = open(directory.path()).unwrap();
-    wal.bytes_since_checkpoint = CHECKPOINT_BYTES;
-    while wal.bytes_since_checkpoint >= CHECKPOINT_BYTES || wal.checkpoint.is_some() {
+    wal.bytes_since_checkpoint = CHECKPOINT_BYTES.get();
+    while wal.bytes_since_checkpoint >= CHECKPOINT_BYTES.get() || wal.checkpoint.is_some() {
         put(&mut wal, "key");
         wal.sync().unwrap();
     }
