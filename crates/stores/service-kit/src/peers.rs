@@ -35,7 +35,7 @@ impl Host {
         method: &Method<Q, R>,
         handler: impl Fn(Q) -> F + Send + Sync + 'static,
     ) where
-        F: Future<Output = Result<R, rpc::Declined>> + Send + 'static,
+        F: Future<Output = Result<R, Declined>> + Send + 'static,
     {
         self.keep_serving(self.rpc().serve(method, handler));
     }
@@ -143,7 +143,7 @@ impl Host {
         method: &Method<Q, R>,
         handler: impl Fn(Q) -> F + Send + Sync + 'static,
     ) where
-        F: Future<Output = Result<R, rpc::Declined>> + Send + 'static,
+        F: Future<Output = Result<R, Declined>> + Send + 'static,
     {
         let rpc = self.rpc().in_group(store.handle());
         let _registration = rpc.serve(method, handler);
