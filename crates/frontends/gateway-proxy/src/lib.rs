@@ -13,6 +13,7 @@
 //!   AllowedFilesOnly  a file or Unix socket is used only if its real path is in an allowed directory
 //!   InterpretedOnce   routing, guards, rules, files and the cache use one host (`Target`) and one path (`DecodedPath`)
 //!   BoundedBodies     what waits in memory for a slow client is counted in a pool, and beyond it stays on disk or in the socket
+//!   PrivateLogin      a backend connection with a Negotiate or NTLM login serves one client connection, and no response from it is stored
 //!   OwnThread         a connection to a backend is used only by the worker thread that opened it
 //!
 //! Not here: the fields of routes (`gateway-routes`); the API, the rows and certificates (`gateway-control`);

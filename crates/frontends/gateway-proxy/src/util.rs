@@ -4,15 +4,10 @@ use std::net::{IpAddr, Ipv6Addr};
 use std::sync::LazyLock;
 use std::time::Instant;
 
-use tokio::io::{AsyncRead, AsyncWrite};
 use types::Time;
 
 /// A connection, with or without TLS. Boxed, so that hyper is compiled only once.
-pub(crate) type Stream = Box<dyn Io>;
-
-pub(crate) trait Io: AsyncRead + AsyncWrite + Send + Unpin {}
-
-impl<T: AsyncRead + AsyncWrite + Send + Unpin> Io for T {}
+pub(crate) type Stream = Box<dyn serving::Stream>;
 
 sim_hooks::process_local! {
     static START: LazyLock<Instant> = LazyLock::new(Instant::now);

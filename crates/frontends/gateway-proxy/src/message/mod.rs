@@ -1,11 +1,13 @@
 //! The rules of HTTP that concern one message: its target, its headers, its body and the gateway's own answers.
 
+mod connection_login;
 mod headers;
 mod ids;
 mod refusal;
 mod request_body;
 mod target;
 
+pub(crate) use connection_login::{has_connection_challenge, has_connection_login, names_connection_scheme};
 pub(crate) use headers::{
     Peer, Unmodified, WEBSOCKET, cookies, credentials, elements, essence, has, is_grpc, is_stream,
     media_type, offered_upgrade, prepare_request, prepare_response, prepare_transparently, request_key,

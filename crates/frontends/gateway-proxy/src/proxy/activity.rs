@@ -120,6 +120,10 @@ impl Activity {
         is_quiet && state.requests == 0 && state.head.is_none()
     }
 
+    pub(super) fn is_between_requests(&self) -> bool {
+        matches!(*lock(&self.0), State { requests: 0, head: None, .. })
+    }
+
     pub(super) fn answered_early(&self) {
         lock(&self.0).has_answered_early = true;
     }

@@ -1,6 +1,7 @@
 //! One attempt: a connection to one backend, the request, and the head of its response.
 
 use std::future::poll_fn;
+use std::net::IpAddr;
 use std::pin::{Pin, pin};
 use std::sync::Mutex;
 use std::task::Poll;
@@ -29,6 +30,7 @@ pub(super) struct Attempt<'a> {
     client: &'a Client,
     route: &'a Route,
     lease: Lease,
+    origin: Origin,
     /// Boxed like the reply, because each future on the way would otherwise hold and copy it.
     request: Box<Request<RequestBody>>,
     /// The protocols that it offers to switch to.
@@ -36,6 +38,13 @@ pub(super) struct Attempt<'a> {
     deadline: Option<Time>,
     /// What the deadline is renewed by.
     timeout: Option<Duration>,
+}
+
+/// Whom a connection would belong to, and whether the request needs a private one.
+#[derive(Clone, Copy)]
+struct Origin {
+    client_ip: IpAddr,
+    is_private: bool,
 }
 
 /// An attempt that has been reported to its pool.
@@ -51,6 +60,8 @@ pub(super) struct Reply {
     /// What has been read of its body.
     pub(super) buffered: Bytes,
     pub(super) connection: Connection,
+    /// Whether it came over a private connection, or names a login for one.
+    pub(super) is_private: bool,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -100,15 +111,16 @@ impl<'a> Attempt<'a> {
         }
         let timeout = route.timeouts.response(outgoing.is_grpc);
         let offer = outgoing.upgrade.clone().map(Box::new);
-        Attempt { client, route, lease, request, offer, deadline, timeout }
+        let origin = Origin { client_ip: outgoing.client_ip, is_private: outgoing.is_private };
+        Attempt { client, route, lease, origin, request, offer, deadline, timeout }
     }
 
     pub(super) async fn run(self) -> Finished {
-        let Attempt { client, route, mut lease, request, offer, deadline, timeout } = self;
+        let Attempt { client, route, mut lease, origin, request, offer, deadline, timeout } = self;
         let (upload, is_http2) = (request.body().upload(), request.version() == Version::HTTP_2);
         let is_idempotent = request.method().is_idempotent();
         let result = async {
-            let sending = pin!(send(client, route, &lease, request, offer.is_some()));
+            let sending = pin!(send(client, route, &lease, origin, request, offer.is_some()));
             let mut reply = within(client, deadline, timeout, upload.as_deref(), sending).await?;
             check_response(&mut reply.response, offer.as_deref())?;
             if is_idempotent {
@@ -164,6 +176,7 @@ async fn send(
     client: &Client,
     route: &Route,
     lease: &Lease,
+    origin: Origin,
     mut request: Box<Request<RequestBody>>,
     is_upgrade: bool,
 ) -> Result<Box<Reply>, Failure> {
@@ -179,19 +192,29 @@ async fn send(
     let unsent =
         |error, request: Request<RequestBody>| Failure::Connect(error, Box::new(request.into_body()));
     loop {
-        let mut connection = match backend.reuse(lease.granted_at, demand) {
-            Ok(connection) => connection,
-            Err(peer) => {
-                match Box::pin(backend.connect(&client.shared.dialer, peer, demand, route.timeouts.connect))
-                    .await
-                {
-                    Ok(connection) => connection,
-                    Err(error) => return Err(unsent(error, *request)),
+        let connected = match origin.is_private {
+            true => Box::pin(private_connection(client, route, lease, origin.client_ip, demand)).await,
+            false => match backend.reuse(lease.granted_at, demand) {
+                Ok(connection) => Ok(connection),
+                Err(peer) => {
+                    Box::pin(backend.connect(&client.shared.dialer, peer, demand, route.timeouts.connect))
+                        .await
                 }
-            }
+            },
+        };
+        let mut connection = match connected {
+            Ok(connection) => connection,
+            Err(error) => return Err(unsent(error, *request)),
         };
         let failed = match connection.send(request, is_upgrade).await {
-            Ok(response) => return Ok(Box::new(Reply { response, buffered: Bytes::new(), connection })),
+            Ok(response) => {
+                let is_private = origin.is_private || message::has_connection_challenge(response.headers());
+                let mut reply = Box::new(Reply { response, buffered: Bytes::new(), connection, is_private });
+                if is_private {
+                    keep_private(client, lease, origin, demand, &mut reply);
+                }
+                return Ok(reply);
+            }
             Err(failed) => failed,
         };
         request = match failed.unsent {
@@ -201,6 +224,43 @@ async fn send(
             None if connection.was_stale(&failed.error) => return Err(Failure::Stale(failed.error)),
             None => return Err(Failure::Broken(failed.error)),
         };
+    }
+}
+
+/// The client's own connection to the backend, or else a new one that becomes its own.
+async fn private_connection(
+    client: &Client,
+    route: &Route,
+    lease: &Lease,
+    client_ip: IpAddr,
+    demand: Demand,
+) -> Result<Connection, ConnectError> {
+    let own = &client.begin_login().backends;
+    let mut connection = loop {
+        let Some(mut idle) = own.take(lease, client_ip, demand.is_http2) else {
+            break lease
+                .backend
+                .connect_privately(&client.shared.dialer, demand, route.timeouts.connect)
+                .await?;
+        };
+        if idle.becomes_ready().await {
+            break idle;
+        }
+    };
+    own.adopt(&mut connection, lease, client_ip);
+    Ok(connection)
+}
+
+/// Takes a challenged connection out of its pool, and notes when the backend ends a private one.
+fn keep_private(client: &Client, lease: &Lease, origin: Origin, demand: Demand, reply: &mut Reply) {
+    let own = &client.begin_login().backends;
+    // A pooled HTTP/2 connection has other clients' streams. It stays shared, and never gets the credentials.
+    if !origin.is_private && !demand.is_http2 {
+        own.adopt(&mut reply.connection, lease, origin.client_ip);
+    }
+    let mut options = message::elements(reply.response.headers(), header::CONNECTION);
+    if options.any(|option| option.eq_ignore_ascii_case("close")) {
+        own.note_end();
     }
 }
 

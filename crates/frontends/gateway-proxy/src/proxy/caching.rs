@@ -130,7 +130,10 @@ async fn fetch(
     let times = (requested_at, now(), SystemTime::now());
     let fits = response.body().size_hint().lower() <= BODY_BYTES_MAX as u64;
     let admit = |entry: &Entry| {
-        let is_kept = fits && entry.is_storable(&request.head.headers) && suits_caller(entry, request);
+        let is_kept = fits
+            && !request.is_private
+            && entry.is_storable(&request.head.headers)
+            && suits_caller(entry, request);
         cache.flights.note(&key, is_kept && entry.satisfies(&Directives::default(), now()));
         is_kept
     };

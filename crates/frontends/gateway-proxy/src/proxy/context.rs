@@ -3,18 +3,20 @@
 use std::net::IpAddr;
 use std::pin::Pin;
 use std::sync::atomic::AtomicBool;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 
 use gateway_control::{Certificates, Link};
 use gateway_routes::Site;
 use http::HeaderValue;
 use http::request::Parts;
 use service_kit::{AllowList, Outbound};
+use serving::Lifecycle;
 use tokio::time::Sleep;
 use types::Time;
 
 use super::activity::Activity;
 use super::attempt_spans::AttemptSpans;
+use super::connection_login::ConnectionLogin;
 use super::site::Logins;
 use crate::access_log::AccessLog;
 use crate::cache::Cache;
@@ -49,6 +51,8 @@ pub(crate) struct Shared {
     pub(crate) blank_site: Site,
     pub(crate) idle_ticks: u32,
     pub(crate) is_draining: AtomicBool,
+    /// Notices the process's pauses.
+    pub(crate) lifecycle: Lifecycle,
 }
 
 /// One for each client's connection.
@@ -63,6 +67,7 @@ pub(crate) struct Client {
     pub(crate) activity: Arc<Activity>,
     /// The timer of its last attempt. Postponing a timer costs much less than starting and cancelling one.
     pub(crate) spare_timer: Mutex<Option<Pin<Box<Sleep>>>>,
+    pub(crate) login: OnceLock<Box<ConnectionLogin>>,
 }
 
 /// A request on its way to a backend.
@@ -75,6 +80,10 @@ pub(super) struct Outgoing {
     pub(super) upgrade: Option<HeaderValue>,
     /// The token of the backend that its affinity cookie names.
     pub(super) affinity: Option<u64>,
+    /// Whether it travels on a connection of this client's own, or its response has named a login for one (PrivateLogin).
+    pub(super) is_private: bool,
+    /// The token of the backend to which the client has such a connection.
+    pub(super) login_affinity: Option<u64>,
     pub(super) client_ip: IpAddr,
     /// What the client asked for, whatever a rule makes of `Host`.
     pub(super) target: Target,

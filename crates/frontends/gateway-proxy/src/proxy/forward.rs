@@ -123,8 +123,9 @@ fn respond(
     finished: Finished,
     slot: RouteSlot,
 ) -> Result<Response<Content>, Refusal> {
-    let Reply { mut response, buffered, connection } =
+    let Reply { mut response, buffered, connection, is_private } =
         *finished.result.map_err(|failure| failure.refusal())?;
+    request.is_private |= is_private;
     let idle_timeout = route.settings.timeouts.idle;
     if response.status() == StatusCode::SWITCHING_PROTOCOLS {
         let near: OnUpgrade = request.head.extensions.remove().ok_or(Refusal::BackendFailed)?;
@@ -187,12 +188,14 @@ impl<'a> Call<'a> {
     async fn run(&mut self) -> Result<Finished, Refusal> {
         let (began, settings) = (now(), &self.route.settings);
         self.deadline = settings.timeouts.response(self.request.is_grpc).map(|timeout| began + timeout);
-        let mut lease = self.upstream.begin(began, self.hash, self.request.affinity)?;
+        let affinity = self.request.login_affinity.or(self.request.affinity);
+        let mut lease = self.upstream.begin(began, self.hash, affinity)?;
         self.permit = lease.permit();
         let is_complete = self.request.body.as_ref().is_some_and(|body| body.upload().is_none());
         self.trail.waiting_since = is_complete.then_some(began);
-        let mut hedge_after =
-            settings.hedge_after.filter(|_| self.is_repeatable && self.request.upgrade.is_none());
+        let mut hedge_after = settings
+            .hedge_after
+            .filter(|_| self.is_repeatable && self.request.upgrade.is_none() && !self.request.is_private);
         let (mut retries_left, mut resends_left) = (settings.retries, RESENDS_MAX);
         // An ejected backend is tried as a last resort. If it fails too, the attempt before it speaks for the service.
         let mut before_last_resort: Option<Box<Finished>> = None;

@@ -9,6 +9,9 @@
 //!
 //! What certainly identifies the caller is part of the key. What only may do so, such as cookies, is part of the fingerprint: a
 //! difference there is refused, since running the request could repeat it, and replaying it could reveal another's response.
+//!
+//! A login with Negotiate or NTLM does not show who the caller is, and its credentials differ in a retry. Such a request claims the key
+//! as an anonymous one does, so it still runs at most once. Its response is not stored, and it gets no stored one (PrivateLogin).
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -20,7 +23,7 @@ use bytes::{Bytes, BytesMut};
 use gateway_control::wire::{Claim, ClaimRequest, FinishRequest, StoredResponse};
 use gateway_control::{Link, digest};
 use gateway_routes::Idempotency;
-use http::{HeaderValue, Method, Request, Response, header};
+use http::{HeaderValue, Method, Request, Response, StatusCode, header};
 use http_body_util::BodyExt;
 use sim_hooks::{planted, reached};
 use trace_spans::{Kind, Span};
@@ -29,7 +32,7 @@ use super::caller::{self, Credentials};
 use super::content::Content;
 use super::context::{Client, Outgoing, Trail};
 use super::forward::forward;
-use crate::message::{Refusal, is_stream};
+use crate::message::{Refusal, is_stream, names_connection_scheme};
 use crate::routing::ActiveRoute;
 use crate::upstream::Recorder;
 use crate::util::network_of;
@@ -66,8 +69,8 @@ pub(super) fn key(route: &ActiveRoute, request: &Outgoing) -> Result<Option<Key>
         (Some([b'"', key @ .., b'"'] | key), None) if (1..=KEY_BYTES_MAX).contains(&key.len()) => key,
         _ => return Err(Refusal::BadRequest("send one Idempotency-Key of 1 to 255 bytes")),
     };
-    let authorization =
-        request.head.headers.get_all(header::AUTHORIZATION).into_iter().map(HeaderValue::as_bytes);
+    let lines = request.head.headers.get_all(header::AUTHORIZATION).into_iter().map(HeaderValue::as_bytes);
+    let authorization = lines.filter(|line| !names_connection_scheme(line));
     let mut credentials = caller::identity(&route.settings, request);
     let caller = digest(credentials.iter().map(Vec::as_slice));
     credentials.extend(caller::hints(&route.settings, &request.head.headers));
@@ -149,6 +152,7 @@ async fn run_once(
         Ok(Claim::Granted) => {}
         Ok(Claim::Mismatch) => return Err(Refusal::KeyMismatch),
         Ok(Claim::Running) => return Err(Refusal::KeyInUse),
+        Ok(Claim::Finished { .. }) if request.is_private => return Err(Refusal::NotReplayable),
         Ok(Claim::Finished { response }) => {
             route.stats.replays.add(1);
             return replay(response).ok_or(Refusal::NotReplayable);
@@ -162,11 +166,13 @@ async fn run_once(
         }
     }
     let result = match forward(client, route, request, trail).await {
+        Ok(response) if request.is_private => Ok(response),
         Ok(response) if is_stream(response.headers()) => return Ok(pass_stream(client, finish, response)),
         Ok(response) => read_ahead(response).await,
         Err(refusal) => Err(refusal),
     };
     finish.response = match &result {
+        Ok(response) if request.is_private => withheld(response.status()),
         Ok(response) => Some(stored(response)),
         Err(refusal) => trail.was_sent.then(|| stored(&refusal.response(false).map(Content::from))),
     };
@@ -231,6 +237,16 @@ fn stored(response: &Response<Content>) -> StoredResponse {
         headers: kept.map(|(name, value)| (name.to_string(), STANDARD.encode(value))).collect(),
         body: content.backend.is_none().then(|| STANDARD.encode(&content.buffered)),
     }
+}
+
+/// What is stored of a private response: only that there was one. A challenge frees the key for the next step of the login.
+fn withheld(status: StatusCode) -> Option<StoredResponse> {
+    let is_challenge = matches!(status, StatusCode::UNAUTHORIZED | StatusCode::PROXY_AUTHENTICATION_REQUIRED);
+    (!is_challenge).then(|| StoredResponse {
+        status: StatusCode::CONFLICT.as_u16(),
+        headers: Vec::new(),
+        body: None,
+    })
 }
 
 fn replay(stored: StoredResponse) -> Option<Response<Content>> {

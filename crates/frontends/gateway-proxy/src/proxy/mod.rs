@@ -10,6 +10,7 @@ mod attempt_spans;
 mod buffering;
 mod caching;
 mod caller;
+mod connection_login;
 mod content;
 mod context;
 mod exchange;
@@ -70,6 +71,8 @@ fn handle(client: Arc<Client>, request: Request<Incoming>) -> Answer {
         is_grpc,
         upgrade,
         affinity: None,
+        is_private: false,
+        login_affinity: None,
         client_ip: exchange.client_ip,
         target: Target::default(),
         pool: 0,
@@ -85,7 +88,8 @@ fn handle(client: Arc<Client>, request: Request<Incoming>) -> Answer {
             refusal.response(is_grpc).map(Content::from)
         });
         let is_draining = exchange.client.shared.is_draining.load(Ordering::Relaxed);
-        if (is_draining || exchange.refusal.is_some_and(Refusal::closes_connection))
+        let is_last = is_draining || exchange.client.is_login_ending();
+        if (is_last || exchange.refusal.is_some_and(Refusal::closes_connection))
             && version != Version::HTTP_2
             && response.status() != StatusCode::SWITCHING_PROTOCOLS
         {
@@ -152,7 +156,8 @@ async fn dispatch(
     if let Some(edits) = edits {
         edits.apply(request);
     }
-    if route.settings.cache && caching::can_look_up(request) {
+    connection_login::follow(client, route, request);
+    if route.settings.cache && client.login.get().is_none() && caching::can_look_up(request) {
         return Box::pin(caching::serve(client, route, request, trail)).await;
     }
     let changed = (route.settings.cache && !request.head.method.is_safe())

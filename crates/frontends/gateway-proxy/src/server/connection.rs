@@ -18,7 +18,7 @@ use tokio::time::Instant;
 
 use super::http1::{HEAD_BYTES_MAX, Http1};
 use super::io::{ClientHooks, ClientIo};
-use crate::proxy::{Activity, Client, Handler, TICK, Verdict};
+use crate::proxy::{Client, Handler, TICK, Verdict};
 use crate::read_limit::{LimitedReads, ReadLimit};
 use crate::util::Stream;
 
@@ -35,7 +35,7 @@ const CONNECTION_WINDOW_BYTES: u32 = 4 << 20;
 #[derive(Clone, Copy)]
 struct Limits {
     idle_ticks: u32,
-    waits_for_quiet: bool,
+    is_http1: bool,
 }
 
 pub(super) async fn serve_http(
@@ -45,13 +45,13 @@ pub(super) async fn serve_http(
 ) -> io::Result<()> {
     let mut prefix = [0; HTTP2_PREFIX.len()];
     tokio::time::timeout(FIRST_BYTES_TIMEOUT, stream.read_exact(&mut prefix)).await??;
-    let (is_http2, activity) = (prefix == *HTTP2_PREFIX, client.activity.clone());
-    let limits = Limits { idle_ticks: client.shared.idle_ticks, waits_for_quiet: !is_http2 };
+    let is_http2 = prefix == *HTTP2_PREFIX;
+    let limits = Limits { idle_ticks: client.shared.idle_ticks, is_http1: !is_http2 };
     // HTTP/2's buffer does not grow with its reads.
     let read_limit = ReadLimit::new((!is_http2).then(|| client.shared.read_buffers.clone()));
     let hooks = ClientHooks {
         prefix: Bytes::copy_from_slice(&prefix),
-        activity: (!is_http2).then(|| activity.clone()),
+        activity: (!is_http2).then(|| client.activity.clone()),
     };
     let io = ClientIo::new(LimitedReads::new(stream, read_limit), hooks);
     if is_http2 {
@@ -61,18 +61,18 @@ pub(super) async fn serve_http(
                 .max_header_list_size(HEAD_BYTES_MAX as u32)
                 .initial_stream_window_size(STREAM_WINDOW_BYTES)
                 .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
-                .serve_connection(TokioIo::new(io), Handler(client)),
+                .serve_connection(TokioIo::new(io), Handler(client.clone())),
         );
         supervise(
             connection,
             |connection| connection.as_mut().graceful_shutdown(),
-            &activity,
+            &client,
             limits,
             draining,
         )
         .await;
     } else {
-        supervise(Http1::new(client, io), Http1::shut_down, &activity, limits, draining).await;
+        supervise(Http1::new(client.clone(), io), Http1::shut_down, &client, limits, draining).await;
     }
     Ok(())
 }
@@ -81,14 +81,14 @@ pub(super) async fn serve_http(
 async fn supervise<E: Display, C: Future<Output = Result<(), E>> + Unpin>(
     mut connection: C,
     shut_down: fn(&mut C),
-    activity: &Activity,
+    client: &Client,
     limits: Limits,
     draining: watch::Receiver<bool>,
 ) {
     let (mut tick, mut signal) = (pin!(tokio::time::sleep(TICK)), draining.clone());
     let mut drain = pin!(async {
         let is_draining = signal.wait_for(|draining| *draining).await.is_ok();
-        while is_draining && limits.waits_for_quiet && !activity.has_been_quiet() {
+        while is_draining && limits.is_http1 && !client.activity.has_been_quiet() {
             Box::pin(tokio::time::sleep(DRAIN_QUIET)).await;
         }
     });
@@ -104,7 +104,10 @@ async fn supervise<E: Display, C: Future<Output = Result<(), E>> + Unpin>(
             is_registered = false;
             // A future that is out of tokio's budget would not take the waker.
             if pin!(unconstrained(&mut tick)).poll(cx).is_ready() {
-                match activity.tick(limits.idle_ticks) {
+                match client.activity.tick(limits.idle_ticks) {
+                    Verdict::Alive if limits.is_http1 && client.has_lost_login() => {
+                        shut_down(&mut connection)
+                    }
                     Verdict::Alive => {}
                     Verdict::Idle => shut_down(&mut connection),
                     Verdict::Stalled => return Poll::Ready(Ok(())),

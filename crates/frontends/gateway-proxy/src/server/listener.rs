@@ -2,7 +2,7 @@
 
 use std::io::{self, Write};
 use std::net::{IpAddr, SocketAddr};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use budget::descriptors;
@@ -204,11 +204,15 @@ impl Port {
         } else if self.tcp_route.is_some() {
             ends = Some(Ends::new(stream.peer_addr()?, stream.local_addr()?));
         }
+        let mut stream: Stream = Box::new(Socket::new(stream));
+        // A TCP route's client may well send its data and leave.
+        if self.tcp_route.is_none() {
+            stream = self.shared.lifecycle.guard(stream);
+        }
         // Rare and large futures are boxed, so that they take no room in every connection's task.
-        let stream: Stream = match &self.tls {
-            Some(tls) => Box::pin(self.handshake(tls, stream)).await?,
-            None => Box::new(Socket::new(stream)),
-        };
+        if let Some(tls) = &self.tls {
+            stream = Box::pin(self.handshake(tls, stream)).await?;
+        }
         if let Some((route, ends)) = self.tcp_route.as_ref().zip(ends) {
             Box::pin(serve_tcp(&self.shared, route, stream, ends, lane)).await;
             return Ok(());
@@ -222,11 +226,12 @@ impl Port {
             peer,
             activity: Arc::default(),
             spare_timer: Mutex::default(),
+            login: OnceLock::new(),
         });
         serve_http(client, stream, draining).await
     }
 
-    async fn handshake(&self, tls: &Handshake, stream: TcpStream) -> io::Result<Stream> {
+    async fn handshake(&self, tls: &Handshake, stream: Stream) -> io::Result<Stream> {
         let mut config = match tls {
             Handshake::SitesOnly(config) => ServerConfig::clone(config),
             Handshake::WithFallback(tls) => {
@@ -238,7 +243,7 @@ impl Port {
         };
         config.alpn_protocols =
             if self.tcp_route.is_some() { Vec::new() } else { vec![b"h2".to_vec(), b"http/1.1".to_vec()] };
-        let accepting = TlsAcceptor::from(Arc::new(config)).accept(Socket::new(stream));
+        let accepting = TlsAcceptor::from(Arc::new(config)).accept(stream);
         Ok(Box::new(tokio::time::timeout(HANDSHAKE_TIMEOUT, accepting).await??))
     }
 }

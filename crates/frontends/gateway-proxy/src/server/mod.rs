@@ -145,6 +145,8 @@ pub struct Gateway {
     acceptors_ended: mpsc::Receiver<()>,
     /// The listeners, until [`accept`](Gateway::accept) starts them.
     unstarted: Vec<(Acceptor, Listener)>,
+    /// The watch for pauses ends with it.
+    _tasks: serving::Tasks,
 }
 
 impl Gateway {
@@ -172,7 +174,9 @@ impl Gateway {
             listeners: config.listeners.iter().map(Listener::names).collect::<Result<Vec<_>, _>>()?.concat(),
             wildcard_fallback: web.wildcard_fallback,
         };
+        let tasks = serving::Tasks::default();
         let shared = Arc::new(Shared {
+            lifecycle: tasks.lifecycle(),
             files: FileStore::new(allowed.clone()),
             spool_space: Arc::new(SpoolSpace::new(
                 web.buffer_dir.unwrap_or_else(std::env::temp_dir),
@@ -227,13 +231,15 @@ impl Gateway {
             })
         };
         let workers: Arc<[Handle]> = (0..config.threads.get()).map(worker).collect::<Result<_, _>>()?;
+        let lifecycle = tasks.lifecycle();
+        workers[0].spawn(async move { lifecycle.watch_for_pauses() });
         let (accepting, acceptors_ended) = mpsc::channel(1);
         let with_acceptor = |listener| {
             let (shared, workers, draining) = (shared.clone(), workers.clone(), draining.subscribe());
             (Acceptor { shared, workers, draining, _accepting: accepting.clone() }, listener)
         };
         let unstarted = config.listeners.into_iter().map(with_acceptor).collect();
-        Ok(Gateway { shared, draining, running, follower_ended, acceptors_ended, unstarted })
+        Ok(Gateway { shared, draining, running, follower_ended, acceptors_ended, unstarted, _tasks: tasks })
     }
 
     /// Begins to accept connections.

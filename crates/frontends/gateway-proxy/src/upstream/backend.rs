@@ -63,17 +63,22 @@ impl Backend {
             if let Some(connection) = self.state(demand.lane).take(now(), peer, demand) {
                 return Ok(connection);
             }
-            let alpn: &[u8] = if demand.is_http2 { b"h2" } else { b"http/1.1" };
-            let (stream, socket) = dialer.connect(&self.address, peer, &[], Some(alpn)).await?;
-            let stream = LimitedReads::new(
-                stream,
-                ReadLimit::new((!demand.is_http2).then(|| dialer.read_buffers.clone())),
-            );
-            let connection = Connection::open(stream, socket, peer, demand).await?;
+            let connection = self.open(dialer, peer, demand).await?;
             self.state(demand.lane).http2.extend(connection.share());
             Ok(connection)
         };
         self.try_addresses(dialer, demand.lane, peer, limit, open).await
+    }
+
+    /// A new connection that no pool knows of.
+    pub(crate) async fn connect_privately(
+        &self,
+        dialer: &Dialer,
+        demand: Demand,
+        limit: Duration,
+    ) -> Result<Connection, ConnectError> {
+        let peer = self.state(demand.lane).addresses.choose(now());
+        self.try_addresses(dialer, demand.lane, peer, limit, |peer| self.open(dialer, peer, demand)).await
     }
 
     /// A connection for a TCP route, which begins with `preamble`.
@@ -91,6 +96,9 @@ impl Backend {
 
     /// Takes back a connection whose response has been read to its end.
     pub(super) fn recycle(self: &Arc<Self>, mut connection: Connection) {
+        if let Some(owner) = connection.owner.take() {
+            return owner.keep(self, connection);
+        }
         let Demand { lane, reuse, .. } = connection.demand;
         let Some(sender) = connection.end_request().filter(|_| !reuse.idle.is_zero()) else { return };
         if sender.is_ready() {
@@ -111,6 +119,18 @@ impl Backend {
     /// Starts no further request on the HTTP/2 connections, of which one may be dead. Their open streams go on.
     pub(crate) fn retire_http2(&self) {
         self.lanes.iter().for_each(|lane| lock(&lane.state).http2.clear());
+    }
+
+    async fn open(
+        &self,
+        dialer: &Dialer,
+        peer: SocketAddr,
+        demand: Demand,
+    ) -> Result<Connection, ConnectError> {
+        let alpn: &[u8] = if demand.is_http2 { b"h2" } else { b"http/1.1" };
+        let (stream, socket) = dialer.connect(&self.address, peer, &[], Some(alpn)).await?;
+        let read_limit = ReadLimit::new((!demand.is_http2).then(|| dialer.read_buffers.clone()));
+        Connection::open(LimitedReads::new(stream, read_limit), socket, peer, demand).await
     }
 
     /// Tries each address, within `limit` for all. Without `first`, the name is resolved; if that fails, the old addresses serve.

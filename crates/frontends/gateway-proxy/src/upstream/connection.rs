@@ -19,6 +19,7 @@ use types::Time;
 
 use super::dialer::ConnectError;
 use super::driver::Driver;
+use super::private::Owner;
 use crate::message::{RequestBody, elements, has};
 use crate::read_limit::LimitedReads;
 use crate::socket::SocketHandle;
@@ -58,6 +59,8 @@ pub(crate) struct Connection {
     pub(super) demand: Demand,
     opened_at: Time,
     pub(crate) is_reused: bool,
+    /// Set while a private connection is in use.
+    pub(super) owner: Option<Box<Owner>>,
 }
 
 enum Sender {
@@ -96,7 +99,7 @@ impl Connection {
     ) -> Result<Connection, ConnectError> {
         let io = TokioIo::new(stream);
         let sender = if demand.is_http2 { open_http2(io).await? } else { open_http1(io, socket).await? };
-        Ok(Connection { sender, peer, demand, opened_at: now(), is_reused: false })
+        Ok(Connection { sender, peer, demand, opened_at: now(), is_reused: false, owner: None })
     }
 
     pub(crate) async fn send(
@@ -139,12 +142,32 @@ impl Connection {
         }
     }
 
-    /// Lets a connection that has been idle for a while notice when its backend closes it.
-    pub(super) fn watch_if_idle(&mut self, now: Time) {
-        if let Sender::Http1(http1) = &mut self.sender
-            && now.since(http1.idle_since) >= UNWATCHED_IDLE_MAX
-        {
+    /// Lets an idle connection notice when its backend closes it.
+    pub(super) fn watch(&mut self) {
+        if let Sender::Http1(http1) = &mut self.sender {
             http1.driver.detach();
+        }
+    }
+
+    /// The same, if it has been idle for a while.
+    pub(super) fn watch_if_idle(&mut self, now: Time) {
+        if matches!(&self.sender, Sender::Http1(http1) if now.since(http1.idle_since) >= UNWATCHED_IDLE_MAX) {
+            self.watch();
+        }
+    }
+
+    pub(super) fn is_closed(&self) -> bool {
+        match &self.sender {
+            Sender::Http1(http1) => http1.sender.is_closed(),
+            Sender::Http2(sender, _) => sender.is_closed(),
+        }
+    }
+
+    /// Waits until a watched connection has sent the body of its previous request. Returns false if it has closed.
+    pub(crate) async fn becomes_ready(&mut self) -> bool {
+        match &mut self.sender {
+            Sender::Http1(http1) => http1.sender.ready().await.is_ok(),
+            Sender::Http2(sender, _) => !sender.is_closed(),
         }
     }
 
@@ -181,6 +204,7 @@ impl Connection {
         has_room.then(|| Connection {
             sender: Sender::Http2(sender.clone(), streams.clone()),
             is_reused: true,
+            owner: None,
             ..*self
         })
     }

@@ -7,9 +7,11 @@ mod connection;
 mod dialer;
 mod driver;
 mod pool;
+mod private;
 
 pub(crate) use backend::{Backend, BackendCache};
 pub(crate) use body::{BackendBody, Recorder};
 pub(crate) use connection::{Connection, Demand};
 pub(crate) use dialer::{ConnectError, Dialer};
 pub(crate) use pool::{Lease, Role, Upstream};
+pub(crate) use private::PrivateConnections;

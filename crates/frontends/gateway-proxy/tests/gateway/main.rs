@@ -6,6 +6,7 @@ mod buffering;
 mod cache;
 mod callers;
 mod certificates;
+mod connection_logins;
 mod connections;
 mod failures;
 mod files;

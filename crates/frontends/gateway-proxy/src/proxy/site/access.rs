@@ -112,7 +112,8 @@ impl Walk<'_> {
         ] {
             question.headers_mut().insert(name, HeaderValue::from_str(value).map_err(|_| MALFORMED)?);
         }
-        let mut answer = self.client.shared.outbound.http(question, AUTH_TIMEOUT).await.map_err(|error| {
+        let outbound = self.client.outbound_for(question.headers());
+        let mut answer = outbound.http(question, AUTH_TIMEOUT).await.map_err(|error| {
             self.trail.cause = Some(error.to_string());
             Refusal::AuthUnavailable
         })?;
@@ -164,6 +165,8 @@ impl Walk<'_> {
                 is_grpc: false,
                 upgrade: None,
                 affinity: None,
+                is_private: false,
+                login_affinity: None,
                 client_ip: self.request.client_ip,
                 target: self.request.target.clone(),
                 pool: 0,
