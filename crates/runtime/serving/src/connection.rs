@@ -171,12 +171,9 @@ impl Acceptor {
             }
         }
         let mut socket = match stream.into_stream() {
-            Ok(stream) => ClientSocket::new(stream, self.shutdown.lifecycle().clone()),
+            Ok(stream) => ClientSocket::new(stream, self.shutdown.lifecycle().clone(), is_stale),
             Err(error) => return tracing::debug!(%address, %error, "a client connection was closed at once"),
         };
-        if is_stale {
-            socket.hold_input();
-        }
         let closer = socket.closer();
         let stream = HookedIo::new(socket, Counting::new(self.traffic, permit));
         let Some(tls) = tls else {

@@ -124,11 +124,7 @@ impl Lifecycle {
 
     /// Gives a connection that no [`Acceptor`](crate::Acceptor) has accepted, such as a tunnel, the same protection against pauses.
     pub fn guard(&self, stream: Box<dyn Stream>) -> Box<dyn Stream> {
-        let mut socket = ClientSocket::new(stream, self.clone());
-        if self.was_just_paused() {
-            socket.hold_input();
-        }
-        Box::new(socket)
+        Box::new(ClientSocket::new(stream, self.clone(), false))
     }
 
     /// Has the member notice its own pauses, from now until its tasks have ended. Must be called inside a tokio runtime.

@@ -81,22 +81,26 @@ struct Reader {
 #[derive(Debug)]
 pub(crate) struct AcceptQueue {
     lifecycle: Lifecycle,
-    reader: Reader,
     /// Holds until the queue is found empty.
     is_stale: bool,
 }
 
 impl ClientSocket {
-    pub(crate) fn new(stream: Box<dyn Stream>, lifecycle: Lifecycle) -> ClientSocket {
+    /// `is_stale` says that its first input may have waited already.
+    pub(crate) fn new(stream: Box<dyn Stream>, lifecycle: Lifecycle, is_stale: bool) -> ClientSocket {
         let pauses = &lifecycle.member.pauses;
-        let input =
-            if pauses.is_started() { Input::Unread { since: Instant::now() } } else { Input::Passing };
-        ClientSocket { stream: Some(stream), reader: Reader::new(pauses), input, closer: None, lifecycle }
-    }
-
-    /// For a connection whose first input has waited already.
-    pub(crate) fn hold_input(&mut self) {
-        self.input = Input::Holding(Held::new(&[]));
+        // The reader deals with the pauses that are counted from now on, so the earlier ones are asked for afterwards.
+        let reader = Reader::new(pauses);
+        let is_stale = is_stale || lifecycle.was_just_paused();
+        planted!(PauseSparesAcceptQueue => let is_stale = is_stale && !pauses.is_recent());
+        let input = if is_stale {
+            Input::Holding(Held::new(&[]))
+        } else if pauses.is_started() {
+            Input::Unread { since: Instant::now() }
+        } else {
+            Input::Passing
+        };
+        ClientSocket { stream: Some(stream), reader, input, closer: None, lifecycle }
     }
 
     /// Returns what to run after the port's handler. It closes the socket in order if the port has dropped it during a stop (NoLostReply).
@@ -209,13 +213,12 @@ impl Reader {
 impl AcceptQueue {
     /// A member binds its ports long before it serves them. Only a process that watches for pauses cares.
     pub(crate) async fn open(lifecycle: Lifecycle) -> AcceptQueue {
-        let pauses = &lifecycle.member.pauses;
-        let is_stale = pauses.is_started();
+        let is_stale = lifecycle.member.pauses.is_started();
         if is_stale {
             // Until the runtime has looked at a new socket, its queue seems empty.
             sleep(Duration::from_millis(1)).await;
         }
-        AcceptQueue { reader: Reader::new(pauses), is_stale, lifecycle }
+        AcceptQueue { lifecycle, is_stale }
     }
 
     /// Cancel safe.
@@ -224,10 +227,9 @@ impl AcceptQueue {
         poll_fn(|cx| {
             let polled = accept.as_mut().poll(cx);
             if polled.is_ready() {
-                self.is_stale |= self.reader.may_have_waited(&self.lifecycle.member.pauses, true);
+                self.is_stale |= self.lifecycle.was_just_paused();
             } else if has_budget_remaining() {
                 self.is_stale = false;
-                self.reader.is_waiting = true;
             }
             polled
         })
@@ -236,7 +238,6 @@ impl AcceptQueue {
 
     /// Whether the connection that was accepted last may have waited.
     pub(crate) fn is_stale(&self) -> bool {
-        planted!(PauseSparesAcceptQueue => return false);
         reached!("a connection has waited in the accept queue", if self.is_stale);
         self.is_stale
     }
