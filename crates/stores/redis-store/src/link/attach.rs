@@ -107,7 +107,10 @@ impl Attacher {
             self.observer.iter().for_each(|observer| observer.on_events(self.shard, events))
         };
         let leave = async {
-            self.outgrown(&remote).await;
+            tokio::select! {
+                () = self.outgrown(&remote) => {}
+                () = remote.refused() => {}
+            }
             remote.drain().await;
         };
         tokio::select! {

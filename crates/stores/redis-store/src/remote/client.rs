@@ -37,7 +37,7 @@ pub(crate) struct Remote {
     delivered: watch::Sender<u64>,
     is_broken: watch::Sender<bool>,
     /// No further request is sent. The events of those in flight are still fetched.
-    is_draining: AtomicBool,
+    is_draining: watch::Sender<bool>,
     /// A request holds its part until its events have been delivered.
     send_window: Semaphore,
     fetch_window: Semaphore,
@@ -69,7 +69,7 @@ impl Remote {
             leadership: Mutex::default(),
             delivered: watch::Sender::new(0),
             is_broken: watch::Sender::new(false),
-            is_draining: AtomicBool::new(false),
+            is_draining: watch::Sender::new(false),
             send_window: Semaphore::new(WINDOW_BYTES),
             fetch_window: Semaphore::new(WINDOW_BYTES),
         };
@@ -109,12 +109,17 @@ impl Remote {
     }
 
     pub(crate) fn takes_requests(&self) -> bool {
-        !self.is_broken() && !self.is_draining.load(Ordering::SeqCst)
+        !self.is_broken() && !*self.is_draining.borrow()
+    }
+
+    /// Returns once the host has refused a request.
+    pub(crate) async fn refused(&self) {
+        self.is_draining.subscribe().wait_for(|is_draining| *is_draining).await.ok(); // `self` has the sender
     }
 
     /// Takes no further request, and waits for those in flight. [`follow`](Self::follow) must go on meanwhile.
     pub(crate) async fn drain(&self) {
-        self.is_draining.store(true, Ordering::SeqCst);
+        self.is_draining.send_replace(true);
         tokio::time::timeout(DRAIN_MAX, reserve(&self.send_window, WINDOW_BYTES)).await.ok();
     }
 
@@ -132,9 +137,9 @@ impl Remote {
         }
         let Ran { outcome, events_before, .. } = match self.forward(request, mode).await? {
             Answer::Large { download, len } => self.fetch_outcome(download, len as usize, mode).await?,
-            // The host may be stopping. It ends the session by a poll, once this member has all events.
+            // The host may be stopping, and still have events of the requests in flight.
             Answer::Closed => {
-                self.is_draining.store(true, Ordering::SeqCst);
+                self.is_draining.send_replace(true);
                 return Err(CallError::Closed);
             }
             answer => self.decode(answer).await?,
