@@ -213,7 +213,10 @@ impl Survey {
 
     /// A holding's location, and what helps an operator to recognise it.
     pub fn describe(&self, holding: &Holding) -> String {
-        let [from, to] = [holding.start_ms().unwrap_or_default(), holding.end_ms()].map(time::format);
+        let Some(start_ms) = holding.start_ms() else {
+            return format!("{} (no moment yet)", self.location_of(holding));
+        };
+        let [from, to] = [start_ms, holding.end_ms()].map(time::format);
         let keys = holding.keys().map(|keys| format!(", {keys} keys")).unwrap_or_default();
         let origin = holding.index().and_then(|index| index.origin.as_ref());
         let parent =

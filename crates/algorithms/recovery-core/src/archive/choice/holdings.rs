@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use types::ColdSort;
 
-use crate::archive::{Head, Index, Origin};
+use crate::archive::{Cause, Head, Index, Origin};
 
 /// The characters of a disk's id that name a cluster.
 const LABEL_LEN: usize = 8;
@@ -220,6 +220,11 @@ impl Holding {
     pub(super) fn awaits_restore(&self) -> bool {
         (self.is_empty_successor || self.start_ms().is_none())
             && self.origin().is_none_or(|it| it.parent.is_none())
+    }
+
+    /// Whether it has no moment yet, and is all that shows that its cluster had a history here.
+    pub(super) fn stands_for_lost_timeline(&self) -> bool {
+        self.start_ms().is_none() && self.origin().is_some_and(|origin| origin.cause == Cause::Lost)
     }
 
     pub(crate) fn is_complete(&self) -> bool {

@@ -210,6 +210,7 @@ impl Holdings {
         takes_latest: bool,
     ) -> Chosen<'a> {
         let is_event = matches!(when, When::Before(_));
+        let lost: Vec<_> = candidates.iter().copied().filter(|it| it.stands_for_lost_timeline()).collect();
         candidates.retain(|it| it.start_ms().is_some() && (is_event || !it.is_empty_successor));
         let fitting = best_fits(candidates.iter().copied().map(whole).collect(), when);
         let mut fitting: Vec<_> = fitting.iter().map(|choice| choice.holding).collect();
@@ -222,6 +223,10 @@ impl Holdings {
             [] => return Err(ChoiceError::Ambiguous(fitting)),
             several => return Err(ChoiceError::Ambiguous(several.to_vec())),
         };
+        let is_rival = |it: &&Holding| it.cluster != newest.cluster && !it.is_superseded_by(newest);
+        if let Some(rival) = lost.into_iter().find(is_rival).filter(|_| !takes_latest) {
+            return Err(ChoiceError::Ambiguous(vec![rival, newest]));
+        }
         let is_same_and_complete = |it: &&&Holding| it.cluster == newest.cluster && it.is_complete();
         let chosen = if newest.is_complete() {
             newest

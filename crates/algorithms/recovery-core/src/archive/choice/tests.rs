@@ -41,6 +41,13 @@ fn new(name: &str, start: i64, end: i64, until: Option<i64>, seen: &[(&str, i64)
     holding(name, Index { origin, ..index(name, start, end, 10) })
 }
 
+fn without_moment(name: &str, cause: Cause) -> Holding {
+    let origin = Some(Origin { cause, parent: None, wall_ms: 0, seen: [].into() });
+    let index = Index { origin, disks: vec![name[..1].to_owned()], ..Index::default() };
+    let head = Head { writer: writer(1), index: index.into(), is_rebuilt: false };
+    Holding::of_timeline(name, 0, vec![head]).next().unwrap()
+}
+
 fn backup(name: &str, moment: i64, is_complete: bool) -> Holding {
     backup_by(name, moment, is_complete, "")
 }
@@ -237,10 +244,7 @@ fn a_new_cluster_with_the_flags_of_a_lost_one_restores_from_its_predecessor() {
 
 #[test]
 fn a_timeline_without_a_moment_gives_way_to_another_only_if_its_cluster_is_empty() {
-    let mut unfinished = new("prod", 40, 0, None, &[("staging", 40)]);
-    let Contents::Timeline(head) = &mut unfinished.contents else { panic!("it is a timeline") };
-    head.index = Index { start_ms: None, ..(*head.index).clone() }.into();
-    let both = [new("staging", 0, 50, None, &[]), unfinished];
+    let both = [new("staging", 0, 50, None, &[]), without_moment("prod", Cause::New)];
     for when in [When::Newest, at(30)] {
         assert_eq!(choose(&both, &when, &own("prod")), "prod", "{when:?}");
         assert_eq!(choose(&both, &when, &empty("prod")), "staging", "{when:?}");
@@ -262,5 +266,19 @@ fn a_cluster_in_use_without_a_timeline_gets_only_the_backups_of_its_own_disks() 
         (&backups[..1], When::Newest, cluster("b", false), "a1"),
     ] {
         assert_eq!(choose(backups, &when, &preference), expected, "{when:?} {preference:?}");
+    }
+}
+
+#[test]
+fn a_drill_does_not_take_the_place_of_a_cluster_that_has_lost_its_timeline() {
+    let anew = without_moment("prod-anew", Cause::Lost);
+    let drill = new("drill", 21, 60, Some(20), &[("prod", 20)]);
+    let successor = new("next", 21, 60, Some(20), &[("prod", 20), ("prod-anew", 0)]);
+    for (other, preference, expected) in [
+        (&drill, Preference::Unique, "ambiguous: prod-anew drill"),
+        (&drill, Preference::Latest, "drill"),
+        (&successor, Preference::Unique, "next"),
+    ] {
+        assert_eq!(choose(&[anew.clone(), other.clone()], &When::Newest, &preference), expected);
     }
 }
