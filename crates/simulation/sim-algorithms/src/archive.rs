@@ -6,6 +6,7 @@
 
 mod bucket;
 mod cluster;
+mod excuse;
 mod leader;
 mod link;
 mod operator;
@@ -25,6 +26,7 @@ use storage::SimDisk;
 use types::{NodeId, Rng};
 
 use self::cluster::Cluster;
+use self::excuse::Excuse;
 use self::leader::Leader;
 use self::link::Link;
 use self::operator::Operator;
@@ -154,6 +156,7 @@ impl System for Archive {
         match timer {
             Timer::Serve(client, id, request) => {
                 let reply = self.store.serve(request, self.settings.bugs);
+                self.oracle.note_timelines(&self.store, env.now());
                 self.oracle.check_mount(&self.store);
                 env.send(STORE, client, Message::Reply(id, reply));
             }
@@ -275,10 +278,8 @@ pub(crate) fn schedule(seed: u64, nodes: u64) -> Schedule {
 
 pub(crate) fn figures(statistics: &Statistics) -> Vec<Figure> {
     let count = |key, label| Figure::new(key, label, statistics.count(key));
-    vec![
+    let mut figures = vec![
         count("restored", "restores that were compared with their history"),
-        count("damaged", "restores that were refused for damage"),
-        count("ambiguous", "restores that were refused as ambiguous"),
         count("hung", "uploads that hung"),
         count("lost_files", "files that were lost or damaged"),
         count("clock_steps", "steps of a clock"),
@@ -287,5 +288,7 @@ pub(crate) fn figures(statistics: &Statistics) -> Vec<Figure> {
         count("successors", "clusters that were lost and restored"),
         count("forks", "timelines that forked"),
         count("merges", "merges of segments"),
-    ]
+    ];
+    figures.extend(Excuse::figures(statistics));
+    figures
 }

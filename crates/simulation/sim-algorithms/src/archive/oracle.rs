@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use recovery_core::archive::{
-    Ancestry, Cause, Choice, ChoiceError, FileName, Holding, Holdings, Index, Label, Moment, Origin, Piece,
+    Ancestry, Cause, Choice, ChoiceError, FileName, Holdings, Index, Label, Moment, Origin, Piece,
     Preference, Reader, Refusal, Route, When, WriterId,
 };
 use sim_kernel::Violation;
@@ -13,6 +13,7 @@ use sim_kernel::random::millis_between;
 use types::{NodeId, Time};
 
 use super::cluster::{Cluster, States, Taken};
+use super::excuse::Excuse;
 use super::operator::Action;
 use super::store::{Object, Store, Timeline};
 use super::{Archive, Env, PRODUCTION, STORE, Timer};
@@ -58,6 +59,8 @@ pub(super) struct Oracle {
     writers: BTreeMap<WriterId, u64>,
     /// When each cluster's last writer began.
     opened: BTreeMap<u64, Time>,
+    /// When the destination got the first file of each timeline.
+    begun: BTreeMap<String, Time>,
     lost: BTreeSet<(String, FileName)>,
     lost_timelines: BTreeSet<String>,
 }
@@ -128,6 +131,14 @@ impl Oracle {
         self.lost_timelines.insert(timeline);
     }
 
+    pub fn note_timelines(&mut self, store: &Store, now: Time) {
+        for name in store.share.timelines.keys() {
+            if !self.begun.contains_key(name) {
+                self.begun.insert(name.clone(), now);
+            }
+        }
+    }
+
     pub fn check_mount(&mut self, store: &Store) {
         if let Some(name) = store.mount_point.timelines.keys().next() {
             self.fail(
@@ -152,6 +163,25 @@ impl Oracle {
 
     fn fail(&mut self, check: &'static str, detail: String) {
         self.violation.get_or_insert(Violation { check, detail });
+    }
+
+    /// Whether the destination still shows that `cluster` ran after `since`: by a cut, or by a timeline that replaces a lost one.
+    fn shows_life(&self, holdings: &Holdings, cluster: u64, since: Time) -> bool {
+        let promises = self.promises.get(&cluster).map_or(&[][..], Vec::as_slice);
+        holdings.all().iter().any(|holding| {
+            let Some(head) = holding.head().filter(|head| self.writers.get(&head.writer) == Some(&cluster))
+            else {
+                return false;
+            };
+            let is_kept = |promise: &Promise| {
+                promise.timeline == holding.name
+                    && holding.start_ms().is_some()
+                    && promise.index.end_ms <= head.index.end_ms
+            };
+            let replaces_lost = head.index.origin.as_ref().is_some_and(|origin| origin.cause == Cause::Lost);
+            replaces_lost && self.begun[&holding.name] > since
+                || promises.iter().any(|promise| promise.taken.at > since && is_kept(promise))
+        })
     }
 
     /// Whether a file is lost that the promised moment may need: a base, or a segment from its bases up to the next cut.
@@ -209,16 +239,6 @@ impl Archive {
         let (Some(promise), Some(preference)) = (self.pick_promise(env, node), self.preference(node)) else {
             return;
         };
-        // If damage has left its first timeline without any moment, a cluster looks like a new one that is to be restored into.
-        let looks_new = |holding: &Holding| {
-            let origin = holding.index().and_then(|index| index.origin.as_ref());
-            holding.name == promise.timeline
-                && holding.start_ms().is_none()
-                && origin.is_some_and(|it| it.parent.is_none())
-        };
-        if holdings.all().iter().any(looks_new) && self.oracle.is_damaged(&promise, &self.store) {
-            return env.statistics.increase("damaged", 1);
-        }
         let label = label_of(&promise);
         match holdings.choose(&When::At(label), &preference, self.settings.bugs) {
             Ok(Choice { holding, until_ms }) => {
@@ -231,8 +251,8 @@ impl Archive {
                     millis_between(&mut self.rng, 0, self.settings.deletion_delay.as_millis() as u64 / 2);
                 env.set_timer(STORE, env.now() + delay, Timer::Restore(restore.into()));
             }
-            Err(_) if self.may_be_ambiguous() => env.statistics.increase("ambiguous", 1),
-            Err(_) if self.oracle.is_damaged(&promise, &self.store) => env.statistics.increase("damaged", 1),
+            Err(_) if self.may_be_ambiguous() => Excuse::Ambiguous.grant(env),
+            Err(_) if self.oracle.is_damaged(&promise, &self.store) => Excuse::Damaged.grant(env),
             Err(error) => self
                 .oracle
                 .fail(CAUSE, format!("{node:?} cannot choose a timeline for {label:?}: {}", kind_of(&error))),
@@ -271,10 +291,8 @@ impl Archive {
             |outcome: &Outcome| has_states(&promise.taken, outcome) && outcome.moment.gap.is_none();
         if results.iter().flatten().any(is_promised) {
             env.statistics.increase("restored", 1);
-        } else if self.oracle.is_damaged(promise, &self.store) {
-            env.statistics.increase("damaged", 1);
-        } else if self.may_be_ambiguous() && (restore.timeline != promise.timeline || self.has_copies()) {
-            env.statistics.increase("ambiguous", 1);
+        } else if let Some(excuse) = self.excuse_for(restore, &results) {
+            excuse.grant(env);
         } else {
             faults.push(if results.iter().any(Result::is_ok) {
                 (OWN_HISTORY, "is another moment")
@@ -294,6 +312,18 @@ impl Archive {
         }
     }
 
+    /// Why a restore need not give the promised moment. Whatever it gives instead is checked against its cluster's history.
+    fn excuse_for(&self, restore: &Restore, results: &[Result<Outcome, Refusal>]) -> Option<Excuse> {
+        let is_refused = results.iter().all(Result::is_err);
+        let names_gap = results.iter().flatten().all(|outcome| outcome.moment.gap.is_some());
+        if names_gap && self.oracle.is_damaged(&restore.promise, &self.store) {
+            return Some(if is_refused { Excuse::Damaged } else { Excuse::NamedGap });
+        }
+        let is_ambiguous =
+            self.may_be_ambiguous() && (restore.timeline != restore.promise.timeline || self.has_copies());
+        is_ambiguous.then_some(if is_refused { Excuse::Ambiguous } else { Excuse::OtherOwnMoment })
+    }
+
     /// A new cluster that is given only the destination must get production's history, or a refusal.
     fn check_new_cluster(&mut self, env: &mut Env, holdings: &Holdings) {
         let production = &self.clusters[&PRODUCTION];
@@ -303,24 +333,31 @@ impl Archive {
         else {
             let is_alone =
                 self.oracle.opened.len() == 1 && !self.may_be_ambiguous() && !has_revived_timeline(holdings);
-            if is_alone && !self.oracle.is_damaged(promise, &self.store) {
-                self.oracle.fail(CAUSE, "the only cluster's newest moment is refused".to_owned());
-            }
-            return env.statistics.increase("ambiguous", 1);
+            return match (is_alone, self.oracle.is_damaged(promise, &self.store)) {
+                (false, _) => Excuse::Ambiguous.grant(env),
+                (true, true) => Excuse::Damaged.grant(env),
+                (true, false) => {
+                    self.oracle.fail(CAUSE, "the only cluster's newest moment is refused".to_owned())
+                }
+            };
         };
         let Some(writer) = holding.head().and_then(|head| self.oracle.writers.get(&head.writer)) else {
             return;
         };
-        // Nothing tells a cluster that began after production's last stored cut from its successor.
-        let is_successor = self.oracle.opened[writer] >= promise.taken.at;
-        // Production's last moments may be lost, and two clusters that share a timeline are told apart by their clocks.
-        let is_hidden =
-            self.oracle.is_damaged(promise, &self.store) || self.has_copies() && self.has_stepped();
-        if *writer != production.id && !is_successor && !is_hidden {
-            self.oracle.fail(
-                OWN_HISTORY,
-                format!("a restore of production takes {} of cluster {writer}", holding.address()),
-            );
+        if *writer == production.id {
+            return;
+        }
+        if self.oracle.opened[writer] >= promise.taken.at {
+            Excuse::Successor.grant(env);
+        } else if self.has_copies() && self.has_stepped() {
+            Excuse::CopyWithOtherClock.grant(env);
+        } else if self.oracle.is_damaged(promise, &self.store)
+            && !self.oracle.shows_life(holdings, production.id, self.oracle.opened[writer])
+        {
+            Excuse::NoTrace.grant(env);
+        } else {
+            let detail = format!("a restore of production takes {} of cluster {writer}", holding.address());
+            self.oracle.fail(OWN_HISTORY, detail);
         }
     }
 

@@ -20,6 +20,7 @@ fn the_archive_holds_through_damage_clock_steps_drills_and_copies() {
 fn the_checks_catch_their_planted_bugs() {
     for (bug, check, seed) in [
         (Bug::LastUploaderWins, "RestoreIsOwnHistory", 0),
+        (Bug::IgnoresOwnData, "RestoreIsOwnHistory", 206_874),
         (Bug::OutranksRivals, "RestoreIsOwnHistory", 0),
         (Bug::MissingMountIsFirstStart, "DestinationIsKnown", 11),
         (Bug::OneCutForEachUpload, "IntervalIsKept", 0),
