@@ -1,11 +1,14 @@
 //! The probes and timers that a row calls for, and what each does.
 
+use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
 use etcd_machine::Revision;
 use registry_catalog::{Catalog, Check, CheckKind, Key, Schedule, Status, Stored};
+use rustix::io::Errno;
 use service_kit::ApiError;
+use tokio::net::TcpSocket;
 use tokio::time::{MissedTickBehavior, sleep};
 
 use super::probe::{self, Outcome};
@@ -153,6 +156,12 @@ async fn keep_probing(
             Some(script) => script::run(script, timeout).await,
             None => probe::run(&registry.outbound, kind, timeout).await,
         };
+        if outcome.status == Status::Critical
+            && let Some(error) = descriptor_shortage()
+        {
+            tracing::warn!(check = key.id, %error, "cannot run a health check; its last result stands");
+            continue;
+        }
         registry.stats.probes.add(1);
         registry.stats.failed_probes.add(u64::from(outcome.status == Status::Critical));
         if streak.confirms(outcome.status, schedule)
@@ -161,6 +170,13 @@ async fn keep_probing(
             tracing::debug!(check = key.id, %error, "cannot record the result of a check");
         }
     }
+}
+
+/// Why this process cannot open a socket, if it is out of descriptors. A failed probe then says nothing about its target, and must not
+/// end sessions or deregister instances.
+fn descriptor_shortage() -> Option<io::Error> {
+    let error = TcpSocket::new_v4().err()?;
+    matches!(Errno::from_io_error(&error), Some(Errno::MFILE | Errno::NFILE)).then_some(error)
 }
 
 /// Writes a result if it is the first or changes the status. Outputs often vary, and would cost a write for each probe.
