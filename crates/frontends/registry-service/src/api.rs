@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use futures_util::FutureExt;
 use http::{Method, StatusCode};
 use registry_catalog::{Catalog, Endpoint, Key};
 use serde_json::{Value, json};
@@ -14,6 +15,7 @@ use crate::handle::Registry;
 use crate::names::Names;
 use crate::rights::Caller;
 use crate::state::{CATALOG_VERSION, WriteSet, catalog};
+use crate::waits::{self, FRESH};
 use crate::{feed, http_sd, local_callers, openapi};
 
 type Answer = for<'c> fn(&'c Call<'c>) -> Pending<'c, Reply>;
@@ -39,6 +41,7 @@ pub(crate) fn routes<C: Caller>(registry: &Arc<Registry>) -> Vec<Route<C>> {
             one(Method::GET, "rows", openapi::follow_catalog(), |call| Box::pin(rows(call))),
             one(Method::GET, "rights", openapi::caller_rights(), |call| Box::pin(rights(call))),
             one(Method::GET, "version", openapi::catalog_version(), |call| Box::pin(version(call))),
+            one(Method::GET, "ping", openapi::ping(), |call| Box::pin(ping(call))),
             one(Method::POST, "commit", openapi::commit_catalog(), |call| Box::pin(commit(call))),
         ]);
     }
@@ -77,7 +80,15 @@ async fn rows(call: &Call<'_>) -> Reply {
             }
             Ok(json::ok(&page?))
         }
-        () = call.registry.shutdown.requested() => Err(ApiError::unavailable("the member is stopping")),
+        interruption = call.registry.interrupted(FRESH) => Err(waits::refusal(call.registry, interruption)),
+    }
+}
+
+/// Answers without a read, so it wakes no idle group and does not wait for an election.
+async fn ping(call: &Call<'_>) -> Reply {
+    match tokio::task::unconstrained(call.registry.interrupted(FRESH)).now_or_never() {
+        Some(interruption) => Err(waits::refusal(call.registry, interruption)),
+        None => Ok(json::ok(&true)),
     }
 }
 

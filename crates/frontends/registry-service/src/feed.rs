@@ -3,6 +3,7 @@
 //! ```text
 //!   GET  rows            all rows                          GET  version   the revision of the last change
 //!   GET  rows?after=R    later changes; waits for some     POST commit    a WriteSet
+//!   GET  ping            fails if the member is cut off
 //! ```
 
 use std::pin::Pin;
@@ -12,7 +13,7 @@ use bytes::Bytes;
 use etcd_machine::{Event, EventKind, KeyValue, Revision};
 use http::{Method, Request, Response};
 use schemars::JsonSchema;
-use serde::de::DeserializeOwned;
+use serde::de::{DeserializeOwned, IgnoredAny};
 use serde::{Deserialize, Serialize};
 use service_kit::{ApiError, Store};
 use sim_hooks::{knob, reached};
@@ -28,6 +29,9 @@ knob! {
 }
 /// How long a member may take to answer, apart from that.
 const CALL_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// A ping waits for nothing, so a member that takes longer is passed over.
+const PING_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A response that is on its way from a member.
 pub type MemberResponse<'a> = Pin<Box<dyn Future<Output = Result<Response<Bytes>, ApiError>> + Send + 'a>>;
@@ -110,6 +114,10 @@ pub(crate) async fn fetch(
 
 pub(crate) async fn version(client: &dyn MemberClient) -> Result<Revision, ApiError> {
     call(client, Method::GET, "version", Bytes::new(), CALL_TIMEOUT).await
+}
+
+pub(crate) async fn ping(client: &dyn MemberClient) -> Result<(), ApiError> {
+    call::<IgnoredAny>(client, Method::GET, "ping", Bytes::new(), PING_TIMEOUT).await.map(drop)
 }
 
 /// Returns the revision of the commit, or `None` after a conflict.

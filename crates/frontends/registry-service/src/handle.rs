@@ -5,6 +5,8 @@ use std::time::Duration;
 
 use etcd_machine::Revision;
 use futures_util::future::BoxFuture;
+use http::StatusCode;
+use metrics::Counter;
 use registry_catalog::{Catalog, Key, Node, Status};
 use service_kit::{ApiError, Outbound};
 use serving::Shutdown;
@@ -22,6 +24,7 @@ use crate::watchers::{Topic, Watchers};
 
 /// How long a request waits for the local copy to catch up.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(10);
+const START_WAIT: Duration = Duration::from_secs(5);
 /// How long a write is planned again after conflicts.
 const CONFLICT_TIMEOUT: Duration = Duration::from_secs(30);
 /// The longest pause after a conflict.
@@ -36,6 +39,8 @@ pub struct Registry {
     pub(crate) shutdown: Shutdown,
     pub(crate) stats: Stats,
     pub(crate) long_reads: budget::LongReads,
+    /// The waits that must end if this process is cut off.
+    pub(crate) fresh_waits: Counter,
     /// `None` until the rows have been loaded.
     state: watch::Sender<Option<Arc<State>>>,
     watchers: Watchers,
@@ -115,6 +120,7 @@ impl Registry {
             shutdown,
             stats: Stats::default(),
             long_reads: budget::LongReads::default(),
+            fresh_waits: Counter::default(),
             state: watch::Sender::new(None),
             watchers: Watchers::default(),
             gossip_ports: OnceLock::new(),
@@ -171,6 +177,15 @@ impl Registry {
             host.system()?;
         }
         self.reach(0).await
+    }
+
+    /// Gives a restarted member a moment to open `system`.
+    pub(crate) async fn wait_for_start(&self) {
+        if let Backend::Member(host) = &self.backend
+            && host.system().is_err_and(|error| error.status == StatusCode::SERVICE_UNAVAILABLE)
+        {
+            tokio::time::timeout(START_WAIT, host.wait_for_system()).await.ok();
+        }
     }
 
     /// A copy with every change that was acknowledged before this call.

@@ -14,6 +14,7 @@
 //! - Validated    A write commits only if every row that it was planned on is unchanged.
 //! - NeverEarly   A timer that a new leader takes over starts again, so a TTL or a lock delay is never cut short.
 //! - OneRunner    Each check is probed by one process, except for a moment after a change of leader.
+//! - NoSilentWait A blocking query without `?stale` ends when its member or agent is cut off, so a lock's holder is told.
 
 mod api;
 mod backend;
@@ -36,6 +37,7 @@ mod start;
 mod state;
 mod stats;
 mod unserved;
+mod waits;
 mod watchers;
 mod xds;
 

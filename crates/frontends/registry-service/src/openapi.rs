@@ -70,6 +70,15 @@ pub(crate) fn catalog_version() -> Operation {
         .response(200, "The revision.", Schema::of::<Revision>())
 }
 
+pub(crate) fn ping() -> Operation {
+    Operation::new(
+        "registry",
+        "pingMember",
+        "For agents: whether this member can serve waits for fresh state",
+    )
+    .response(200, "True. A member that is cut off from the leader answers 503.", Schema::of::<bool>())
+}
+
 pub(crate) fn caller_rights() -> Operation {
     Operation::new("registry", "callerRights", "For agents: the permissions of the caller").response(
         200,

@@ -15,7 +15,7 @@ use crate::handle::Registry;
 use crate::local::{DataDir, Local, ReadDefinitions, sync};
 use crate::names::Names;
 use crate::state::{ROWS, Update};
-use crate::{heartbeats, monitor};
+use crate::{heartbeats, monitor, waits};
 
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
 /// How often the leader compares the members with their instances in the catalog.
@@ -47,7 +47,9 @@ impl Registry {
             Arc::new(Registry::new(backend, names, host.outbound().clone(), host.shutdown().clone()));
         heartbeats::serve(&host, registry.clone());
         let state = (registry.clone(), host.clone());
-        host.spawn(serving::supervise("registry", state, |(registry, host)| run_member(registry, host)));
+        let run = serving::supervise("registry", state, |(registry, host)| run_member(registry, host));
+        // The answer to a write in flight waits for the local copy.
+        host.spawn_until_drained(Box::pin(run));
         registry
     }
 
@@ -77,7 +79,9 @@ impl Registry {
                 let local = agent.backend.local().expect("an agent");
                 tokio::select! {
                     biased;
-                    () = agent.shutdown.requested() => {}
+                    // The answer to a registration in flight waits for these.
+                    () = agent.shutdown.completed() => {}
+                    () = serving::supervise("watching the members", (), |()| waits::watch_members(&agent, &*client)) => {}
                     () = serving::supervise("following the catalog", (), |()| follow_member(&agent, &*client)) => {}
                     () = serving::supervise("registering local services", (), |()| sync::run(&agent, local)) => {}
                     () = serving::supervise("scheduling health checks", (), |()| monitor::run(&agent)) => {}
@@ -145,6 +149,9 @@ async fn sync_members(registry: &Registry) {
 async fn follow_member(registry: &Registry, client: &dyn MemberClient) {
     loop {
         if let Err(error) = fetch_changes(registry, client).await {
+            if error.status == waits::REPLACED {
+                registry.shutdown.lifecycle().note_replaced();
+            }
             if registry.knows_leader() {
                 tracing::warn!(%error, "cannot follow the catalog; answering from the last known state");
                 registry.disconnected_since.send_replace(Some(Instant::now()));

@@ -23,6 +23,7 @@ use registry_catalog::Node;
 use registry_service::{AgentSettings, DataDir, ReadDefinitions, Registry};
 use service_kit::Outbound;
 use serving::Tasks;
+use serving::lifecycle::DRAIN_TIMEOUT;
 use tokio::net::{TcpListener, UdpSocket};
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -31,8 +32,6 @@ use members::Members;
 use registry_gossip::{GossipRoutes, Metadata};
 use report::failure::Failure;
 
-/// How long requests in flight have to finish.
-const DRAIN_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long the first requests wait for the join. After that the agent serves its own node without the members.
 const JOIN_WAIT: Duration = Duration::from_secs(3);
 
@@ -97,6 +96,7 @@ pub async fn run(
     let gossip = start_gossip(config).await?;
     let members = Arc::new(Members::new(gossip.clone()));
     let (mut tasks, joined) = (Tasks::default(), tokio::sync::Notify::new());
+    tasks.lifecycle().watch_for_pauses();
     let join = async {
         members.connect(credentials(join::wait(&gossip).await?)?);
         joined.notify_one();

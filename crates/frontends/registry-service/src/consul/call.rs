@@ -13,11 +13,11 @@ use http_body_util::BodyExt;
 use percent_encoding::percent_decode_str;
 use serde::Serialize;
 use service_kit::{ApiError, Identity, go_duration, json};
-use serving::Peer;
 use serving::http::{Body, full_body};
 use serving::routes::{
     Access, Intercepted, Interceptor, Methods, Operation, Pending, Route, handler, path_parameter,
 };
+use serving::{Freshness, Interruption, Peer};
 
 use crate::backend::Backend;
 use crate::handle::Registry;
@@ -28,6 +28,7 @@ use crate::rejection::{rejected, with_consuls_status};
 use crate::rights::{Caller, Rights};
 use crate::state::State;
 use crate::stats::InFlight;
+use crate::waits::{self, FRESH};
 use crate::watchers::Topic;
 
 /// Consul's limit on a KV value and on a transaction. It applies to every request here.
@@ -230,6 +231,11 @@ impl<'r> Call<'r> {
             (true, true) => {
                 Err(ApiError::invalid("Cannot specify ?stale with ?consistent, conflicting semantics."))
             }
+            // A lock's holder asks so as soon as its member is back, and gives the lock up if it gets 503.
+            (false, true) => {
+                self.registry.wait_for_start().await;
+                self.registry.latest().await
+            }
             _ if is_too_stale => self.registry.latest().await,
             (is_stale, false) if is_stale || self.registry.is_agent() => self.registry.local().await,
             _ => self.registry.latest().await,
@@ -249,6 +255,7 @@ impl<'r> Call<'r> {
         let seen = if self.param("index") == Some("") { None } else { self.number::<u64>("index")? };
         let seen = seen.map_or(0, |seen| Revision::try_from(seen).unwrap_or(Revision::MAX));
         let wait = self.wait()?;
+        let interrupted = self.registry.interrupted(freshness(self.has("stale")));
         let mut state = self.state().await?;
         let mut index = topic.index(&state);
         if seen > 0 && index <= seen {
@@ -258,7 +265,11 @@ impl<'r> Call<'r> {
             state = tokio::select! {
                 changed = self.registry.wait_for_change(&topic, seen) => changed,
                 () = tokio::time::sleep(wait) => self.state().await?,
-                () = self.registry.shutdown.requested() => self.registry.loaded().unwrap_or_default(),
+                interruption = interrupted => match (interruption, self.registry.loaded()) {
+                    // As if its time had run out. After an error, Consul's Go lock would give up a lock that it still holds.
+                    (Interruption::Stopping, Some(state)) => state,
+                    _ => return Err(waits::refusal(self.registry, interruption)),
+                },
             };
             index = topic.index(&state);
             if let Rights::Of(identity) = &self.rights {
@@ -299,6 +310,11 @@ impl<'r> Call<'r> {
         let wait = if wait.is_zero() { WAIT_DEFAULT } else { wait.min(WAIT_MAX) };
         Ok(wait.mul_f64(1.0 + WAIT_JITTER * rand::random::<f64>()))
     }
+}
+
+/// What a blocking query promises, with or without `?stale`.
+pub(super) fn freshness(is_stale: bool) -> Freshness<'static> {
+    if is_stale { Freshness::StaleAllowed } else { FRESH }
 }
 
 /// Terraform splits its state when it reads "too large".

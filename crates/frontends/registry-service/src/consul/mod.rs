@@ -11,6 +11,7 @@ mod errors;
 mod fields;
 mod files;
 mod filter;
+mod forward;
 mod health;
 mod records;
 mod router;

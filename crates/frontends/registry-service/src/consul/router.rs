@@ -2,30 +2,26 @@
 
 use std::future::ready;
 use std::sync::Arc;
-use std::time::Duration;
 
-use http::{HeaderValue, Method, Request, Response, StatusCode, header};
+use http::{Method, Response, StatusCode};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, percent_encode};
 use registry_catalog::Status;
 use service_kit::ApiError;
-use serving::http::{Body, full_body};
+use serving::http::Body;
 use serving::routes::{Access, Methods, Pending, Route, handler};
 
 use self::Argument::{Absent, Optional, Required};
-use super::call::{Call, NODE_HEADER, Reply, call_route, read_body, text, unsupported};
+use super::call::{Call, Reply, call_route, text, unsupported};
+use super::forward::forward;
 use super::{agent, agent_info, catalog, entries, errors, health, sessions, txn};
 use crate::backend::Backend;
-use crate::feed::MemberClient;
 use crate::handle::Registry;
-use crate::local_callers;
 use crate::rights::Caller;
 
 pub(super) const BASE_PATH: &str = "/v1/";
 
 /// What an agent passes on to a member, because it keeps only the catalog.
 const FORWARDED: [&str; 4] = ["kv/", "txn", "session/", "status/"];
-/// Longer than the longest blocking query.
-const FORWARD_TIMEOUT: Duration = Duration::from_secs(11 * 60);
 
 /// What Consul has and Althing does not. docs/migrating/consul.md lists the same.
 pub(super) const UNSUPPORTED: [&str; 26] = [
@@ -155,13 +151,15 @@ pub(crate) fn routes<C: Caller>(registry: &Arc<Registry>) -> Vec<Route<C>> {
         })
         .rewriting(usual_spelling),
     );
-    if let Backend::Agent { node, client, requires_token, .. } = &registry.backend {
+    if let Backend::Agent { client, requires_token, .. } = &registry.backend {
         for base in FORWARDED.map(|base| format!("{BASE_PATH}{base}")) {
             routes.retain(|route| !route.path.starts_with(&base));
             let pass_on = handler(
-                &(client.clone(), node.name.clone(), *requires_token),
-                |(client, node, requires_token), _, request| async move {
-                    Ok(forward(&*client, &node, requires_token, request).await.unwrap_or_else(plain_error))
+                &(registry.clone(), client.clone(), *requires_token),
+                |(registry, client, requires_token), _, request| async move {
+                    Ok(forward(&registry, &*client, requires_token, request)
+                        .await
+                        .unwrap_or_else(plain_error))
                 },
             );
             routes.push(Route::fallback(&base, Access::User, pass_on));
@@ -231,33 +229,4 @@ fn wrong_method(call: &Call<'_>, allowed: &str) -> ApiError {
 
 fn no_route(call: &Call<'_>) -> ApiError {
     ApiError::not_found(format_args!("there is no route {:?}", call.path()))
-}
-
-async fn forward(
-    client: &dyn MemberClient,
-    node: &str,
-    requires_token: bool,
-    request: Request<Body>,
-) -> Reply {
-    let credentials = local_callers::credentials(
-        &request,
-        requires_token && !request.uri().path().starts_with("/v1/status/"),
-    )?;
-    let (head, body) = request.into_parts();
-    let path = head.uri.path_and_query().map_or("/", |path| path.as_str());
-    let mut forwarded = Request::builder().method(&head.method).uri(path);
-    for (name, value) in &credentials {
-        forwarded = forwarded.header(name, value);
-    }
-    let node = HeaderValue::from_bytes(node.as_bytes()).map_err(ApiError::internal)?;
-    let body = read_body(&head.headers, body).await?;
-    let forwarded = forwarded.header(NODE_HEADER, node).body(body).map_err(ApiError::invalid)?;
-    let mut response =
-        tokio::time::timeout(FORWARD_TIMEOUT, client.send(forwarded)).await.map_err(|_| {
-            ApiError::new(StatusCode::GATEWAY_TIMEOUT, "unknown_outcome", "no member answered in time")
-        })??;
-    for hop_by_hop in [header::CONNECTION, header::TRANSFER_ENCODING] {
-        response.headers_mut().remove(hop_by_hop);
-    }
-    Ok(response.map(full_body))
 }

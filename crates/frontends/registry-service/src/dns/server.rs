@@ -25,11 +25,13 @@ const ERROR_PAUSE: Duration = Duration::from_millis(50);
 /// Answers queries until the registry's process stops. Both sockets should have the same address.
 pub fn serve(registry: Arc<Registry>, udp: UdpSocket, tcp: TcpListener) -> BoxFuture<'static, ()> {
     Box::pin(async move {
+        let mut connections = JoinSet::new();
         tokio::select! {
             () = serve_udp(&registry, Socket::new(udp)) => {}
-            () = serve_tcp(&registry, tcp) => {}
+            () = serve_tcp(&registry, tcp, &mut connections) => {}
             () = registry.shutdown.requested() => {}
         }
+        while connections.join_next().await.is_some() {}
     })
 }
 
@@ -51,8 +53,8 @@ async fn serve_udp(registry: &Registry, socket: Socket) {
     }
 }
 
-async fn serve_tcp(registry: &Arc<Registry>, listener: TcpListener) {
-    let (mut connections, port) = (JoinSet::new(), Port::new("the DNS port"));
+async fn serve_tcp(registry: &Arc<Registry>, listener: TcpListener, connections: &mut JoinSet<()>) {
+    let port = Port::new("the DNS port");
     loop {
         while connections.try_join_next().is_some() {}
         if connections.len() >= TCP_CONNECTIONS_MAX {
@@ -61,7 +63,7 @@ async fn serve_tcp(registry: &Arc<Registry>, listener: TcpListener) {
         match listener.accept().await {
             Ok((stream, client)) => {
                 if let Ok(permit) = port.admit(client.ip()) {
-                    serving::spawn_in(&mut connections, serve_connection(registry.clone(), stream, permit));
+                    serving::spawn_in(connections, serve_connection(registry.clone(), stream, permit));
                 }
             }
             Err(error) => pause_after(&error).await,
@@ -71,19 +73,32 @@ async fn serve_tcp(registry: &Arc<Registry>, listener: TcpListener) {
 
 async fn serve_connection(registry: Arc<Registry>, mut stream: TcpStream, _permit: Permit) {
     while let Ok(Ok(())) = tokio::time::timeout(TCP_TIMEOUT, exchange(&registry, &mut stream)).await {}
+    if registry.shutdown.is_requested() {
+        serving::lifecycle::close(Box::new(stream)).await;
+    }
 }
 
+/// A stop ends the wait for a query, but not its answer.
 async fn exchange(registry: &Registry, stream: &mut TcpStream) -> io::Result<()> {
+    let query = tokio::select! {
+        biased;
+        () = registry.shutdown.requested() => return Err(io::ErrorKind::ConnectionAborted.into()),
+        query = read_query(stream) => query?,
+    };
+    let response = respond(registry, &query, Transport::Tcp, stream.peer_addr()?.ip())
+        .ok_or(io::ErrorKind::InvalidData)?;
+    let length = u16::try_from(response.len()).map_err(io::Error::other)?;
+    stream.write_all(&[&length.to_be_bytes()[..], &response].concat()).await
+}
+
+async fn read_query(stream: &mut TcpStream) -> io::Result<Vec<u8>> {
     let length = usize::from(stream.read_u16().await?);
     if length > QUERY_BYTES_MAX {
         return Err(io::ErrorKind::InvalidData.into());
     }
     let mut query = vec![0; length];
     stream.read_exact(&mut query).await?;
-    let response = respond(registry, &query, Transport::Tcp, stream.peer_addr()?.ip())
-        .ok_or(io::ErrorKind::InvalidData)?;
-    let length = u16::try_from(response.len()).map_err(io::Error::other)?;
-    stream.write_all(&[&length.to_be_bytes()[..], &response].concat()).await
+    Ok(query)
 }
 
 fn respond(registry: &Registry, query: &[u8], transport: Transport, client: IpAddr) -> Option<Vec<u8>> {

@@ -9,6 +9,7 @@ use futures_util::stream::{self, BoxStream};
 use http::{Request, Response, StatusCode};
 use http_body_util::BodyExt;
 use service_kit::ApiError;
+use serving::Freshness;
 use serving::http::Body;
 use serving::routes::{Access, Outcome, Route, handler};
 use tokio::sync::mpsc;
@@ -80,7 +81,9 @@ impl StreamingService<DiscoveryRequest> for Discovery {
             let result = tokio::select! {
                 result = run_stream(&registry, request.into_inner(), &sender) => result,
                 () = sender.closed() => Ok(()),
-                () = registry.shutdown.requested() => Err(Status::unavailable("the server is stopping")),
+                interruption = registry.interrupted(Freshness::StaleAllowed) => {
+                    Err(Status::unavailable(interruption.to_string()))
+                }
             };
             if let Err(status) = result {
                 sender.send(Err(status)).await.ok();

@@ -17,9 +17,10 @@ use tokio::net::TcpListener;
 
 use crate::fixture::{Api, column, start, store_row};
 
-struct Link {
+pub struct Link {
     member: Api,
-    is_cut: AtomicBool,
+    /// Only new requests fail. Those that are under way go on waiting, as on a dead link.
+    pub is_cut: AtomicBool,
 }
 
 impl MemberClient for Link {
@@ -42,7 +43,7 @@ async fn start_agent(cluster: &TestCluster, member: &Api) -> (Api, Arc<Link>) {
     start_agent_with(cluster, member, |_| {}).await
 }
 
-async fn start_agent_with(
+pub async fn start_agent_with(
     cluster: &TestCluster,
     member: &Api,
     adjust: impl FnOnce(&mut AgentSettings),

@@ -7,3 +7,4 @@ mod dns;
 mod entries;
 mod fixture;
 mod rights;
+mod waits;

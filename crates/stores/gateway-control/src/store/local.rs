@@ -17,7 +17,8 @@ use etcd_machine::{
 };
 use gateway_routes::Generation;
 use serde::{Deserialize, Serialize};
-use service_kit::{ApiError, Feature, Host, Store, ops};
+use service_kit::{ApiError, Feature, Host, SYSTEM, Store, ops};
+use serving::Freshness;
 
 use types::Time;
 use types::sync::lock;
@@ -91,13 +92,14 @@ impl Local {
         // One watch for all prefixes keeps a registration and the route that uses it in order.
         let mut watch = store.watch("", revision.saturating_add(1));
         let timeout = tokio::time::sleep(FEED_WAIT);
-        tokio::pin!(timeout);
+        let interrupted = self.host.shutdown().lifecycle().interrupted(Freshness::Of(SYSTEM));
+        tokio::pin!(timeout, interrupted);
         let mut rows = Vec::new();
         while rows.is_empty() {
             let changes = tokio::select! {
                 changes = watch.next() => changes,
                 () = &mut timeout => break,
-                () = self.host.shutdown().requested() => return Err(ApiError::unavailable("the member is stopping")),
+                interruption = &mut interrupted => return Err(ApiError::unavailable(interruption)),
             };
             let Ok(changes) = changes else { return all_rows(&store, &prefixes).await };
             revision = changes.last().map_or(revision, |last| last.revision);
