@@ -1,6 +1,7 @@
 //! The gateway under load, in members and alone, while backends, routes and members come and go.
 
 pub mod deployment;
+mod freeze;
 mod load;
 mod long;
 mod nginx;
@@ -46,6 +47,7 @@ pub fn run(althing: &Althing, options: &GatewayOptions) -> anyhow::Result<()> {
         return long::sites(althing);
     }
     let mut deployment = Deployment::start(althing)?;
+    freeze::run(&deployment).context("freezing a gateway")?;
     let mut backends = (0..BACKENDS).map(|_| Backend::start()).collect::<anyhow::Result<Vec<_>>>()?;
     backends.iter().try_for_each(|backend| deployment.register("web", backend.port))?;
     kill_a_backend(&deployment, &mut backends).context("killing a backend")?;

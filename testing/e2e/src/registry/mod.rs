@@ -1,8 +1,10 @@
 //! The service registry, judged by unmodified clients.
 
 mod crashes;
+mod descriptors;
 mod dig;
 mod discovery;
+mod holders;
 mod import;
 pub(crate) mod programs;
 mod py_consul;
@@ -31,6 +33,10 @@ pub struct RegistryOptions {
 enum Part {
     /// py-consul and dig while the leader is killed, then the quorum, then all members
     Crashes,
+    /// `consul lock` keeps its lock through an election and a rolling restart, and gives it up without a quorum
+    Holders,
+    /// An agent that is out of file descriptors fails no check
+    Descriptors,
     /// py-consul's own tests, on Consul and on Althing
     PyConsul,
     /// npm's consul
@@ -67,6 +73,8 @@ pub fn run(althing: &Althing, options: &RegistryOptions) -> anyhow::Result<()> {
         println!("{part:?}:");
         match part {
             Part::Crashes => crashes::run(althing),
+            Part::Holders => holders::run(althing),
+            Part::Descriptors => descriptors::run(althing),
             Part::PyConsul => py_consul::run(althing),
             Part::Npm => npm(althing),
             Part::Dig => dig::run(althing),

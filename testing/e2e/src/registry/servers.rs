@@ -17,7 +17,7 @@ use super::setup::{conda_program, get};
 pub struct Server {
     pub http: u16,
     pub dns: u16,
-    _process: Process,
+    pub process: Process,
 }
 
 pub fn member(althing: &Althing) -> anyhow::Result<Cluster> {
@@ -70,7 +70,7 @@ impl Server {
             Ok(())
         };
         with_log(&log, until_ok("the agent is in the catalog", is_registered))?;
-        Ok(Server { http, dns, _process: process })
+        Ok(Server { http, dns, process })
     }
 }
 
