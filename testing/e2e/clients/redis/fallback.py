@@ -269,6 +269,29 @@ def takes_all_shards(program: str) -> None:
         assert all(reply.startswith("READONLY") for reply in ours.pipeline(writes))
 
 
+def sends_listeners_away(program: str) -> None:
+    """After a switch, nobody waits at the keyspace, and its members lead clients to the fallback."""
+    with new_cluster(program, 1) as cluster, old_server() as old:
+        ours, subscriber, reader, watcher = (Connection(cluster.ports[0]) for _ in range(4))
+        expect(cluster, 0, "is current", "set", url(old))
+        subscriber.call("subscribe news")
+        watcher.call("subscribe +switch-master")
+        reader.send([["xread", "block", "0", "streams", "log", "$"]])
+        wait_until(lambda: ours.info("blocked_clients") == "1")
+        expect(cluster, 0, "is read-only", "switch", url(old))
+        assert watcher.read()[2] == f"redis 127.0.0.1 {ours.port} 127.0.0.1 {old.port}"
+        assert reader.read().startswith("READONLY")
+        assert subscriber.input.read() == b""
+        refused = ours.pipeline(["publish news late", "subscribe news", "xread block 0 streams log $"])
+        assert all(reply.startswith("READONLY") for reply in refused), refused
+        assert (ours.info("role"), ours.info("master_port")) == ("slave", str(old.port))
+        assert ours.call("role")[:3] == ["slave", "127.0.0.1", old.port]
+        assert ours.call("sentinel get-master-addr-by-name redis") == ["127.0.0.1", str(old.port)]
+        expect(cluster, 0, "takes writes", "remove", "--reopen")
+        wait_until(lambda: ours.info("role") == "master")
+        assert ours.call("publish news again") == 0
+
+
 def outlasts_its_fence(program: str) -> None:
     """A switch that hangs until writes have resumed blames the fence, and not the fallback."""
     with new_cluster(program, 1) as cluster, old_server() as old:
@@ -303,6 +326,7 @@ def main() -> None:
         respects_limits,
         evicts_unused_keys,
         takes_all_shards,
+        sends_listeners_away,
         outlasts_its_fence,
         outlives_members,
         goes_back_with_sentinels,

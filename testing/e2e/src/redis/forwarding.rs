@@ -6,8 +6,8 @@ use cluster::redis::Connection;
 use cluster::tools::Althing;
 use cluster::wait::eventually;
 
-use super::members;
 use super::members::{SECOND, wait_until_serving};
+use super::{endings, members};
 
 pub(super) fn run(althing: &Althing) -> anyhow::Result<()> {
     let mut cluster = members::start(althing, 4)?;
@@ -15,6 +15,7 @@ pub(super) fn run(althing: &Althing) -> anyhow::Result<()> {
     let (hosts, others): (Vec<usize>, Vec<usize>) = (0..4).partition(|member| is_host(&cluster, *member));
     let [other] = others[..] else { anyhow::bail!("the members {hosts:?} host the keyspace") };
     let port = cluster.port(SECOND, other);
+    endings::run_forwarded(&mut cluster, port, &hosts)?;
     let mut subscriber = Connection::open(port)?;
     subscriber.expect("subscribe news", "subscribe news 1")?;
 

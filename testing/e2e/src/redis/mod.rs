@@ -6,6 +6,8 @@ mod compared;
 mod config;
 mod crashes;
 mod current;
+mod discovery;
+mod endings;
 mod features;
 mod forwarding;
 pub mod members;
@@ -46,6 +48,10 @@ pub struct RedisOptions {
 enum Part {
     /// Counters, pipelines, streams and locks while the leader and then all members are killed
     Crashes,
+    /// A job queue through a rolling restart and `CLIENT KILL`; the commands of clients that leave a frozen member
+    Endings,
+    /// Sentinel's port and events, and counts of subscribers
+    Discovery,
     /// Blocked clients and pub/sub across members, eviction, the quota, limits, users, roles and TLS
     Features,
     /// Restarts of a keyspace without files, and messages outside the log
@@ -54,7 +60,7 @@ enum Part {
     Reshard,
     /// Members that do not host a keyspace; waits, subscriptions, watches, backups and imports across reshards; a reshard that is held up
     ReshardFeatures,
-    /// A member without a replica, while each host is killed and the shard moves
+    /// A member without a replica, while each host is stopped and killed, and the shard moves
     Forwarding,
     /// Redis' TCL suite
     Suite,
@@ -91,6 +97,8 @@ enum Part {
 pub fn run(althing: &Althing, options: &RedisOptions) -> anyhow::Result<()> {
     options.parts.iter().try_for_each(|part| match part {
         Part::Crashes => crashes::run(althing, options.rounds),
+        Part::Endings => endings::run(althing),
+        Part::Discovery => discovery::run(althing),
         Part::Features => features::run(althing).and_then(|()| tls::run(althing)),
         Part::MemoryOnly => memory_only::run(althing),
         Part::Reshard => resharding::crash(althing),
