@@ -31,6 +31,10 @@ pub trait Links {
     fn received_idle(&self, _member: usize, _time: Duration) -> u64 {
         0
     }
+    /// The most that an archive's writer can have read over the links so far.
+    fn archived(&self) -> u64 {
+        0
+    }
     /// Breaks or mends the link to a member.
     fn set_down(&self, member: usize, is_down: bool);
 }
@@ -47,6 +51,7 @@ pub fn burst(cluster: &Cluster, keyspace: &str, links: &dyn Links) -> anyhow::Re
     let mut clients =
         (0..count).map(|_| cluster.redis(keyspace, follower)).collect::<anyhow::Result<Vec<_>>>()?;
     let before = total();
+    let archived = links.archived();
     let began = Instant::now();
     // One key, so that a later checkpoint holds little besides the backlog.
     clients.iter_mut().try_for_each(|client| client.send_lines(&[set("burst")]))?;
@@ -55,8 +60,13 @@ pub fn burst(cluster: &Cluster, keyspace: &str, links: &dyn Links) -> anyhow::Re
     thread::sleep(2 * BURST);
     let idle = (0..members).map(|member| links.received_idle(member, began.elapsed())).sum();
     // Once to the leader, and once to each follower.
-    let summary =
-        judge("a burst", (total() - before).saturating_sub(idle), members as u64 * count * VALUE_BYTES)?;
+    let needed = members as u64 * count * VALUE_BYTES;
+    let summary = judge(
+        "a burst",
+        (total() - before).saturating_sub(idle),
+        needed,
+        links.archived().saturating_sub(archived),
+    )?;
     answered.map(|()| summary)
 }
 
@@ -80,6 +90,7 @@ pub fn outage(
         let writer = scope.spawn(|| load.run(client, LOAD * rate));
         thread::sleep(lasts);
         let before = links.received(follower);
+        let archived = links.archived();
         let needs = Duration::from_secs_f64(load.bytes() as f64 / ((1.0 - LOAD) * rate));
         links.set_down(follower, false);
         let healed = Instant::now();
@@ -93,8 +104,8 @@ pub fn outage(
         thread::sleep(2 * BURST);
         // TCP also delivers what was sent during the outage.
         let idle = links.received_idle(follower, lasts + healed.elapsed());
-        let sent =
-            judge("an outage", (links.received(follower) - before).saturating_sub(idle), load.bytes())?;
+        let received = (links.received(follower) - before).saturating_sub(idle);
+        let sent = judge("an outage", received, load.bytes(), links.archived().saturating_sub(archived))?;
         let summary = format!("{sent}; the backlog took {took:.1?}, and needs {needs:.1?} at the spare rate");
         drained.with_context(|| summary.clone())?;
         ensure!(took <= allowed, summary);
@@ -129,8 +140,9 @@ fn set(key: &str) -> String {
 }
 
 /// Far too few bytes would mean that the values have bypassed the links.
-fn judge(stage: &str, sent: u64, needed: u64) -> anyhow::Result<String> {
-    let ratio = sent as f64 / needed as f64;
+fn judge(stage: &str, sent: u64, needed: u64, archived: u64) -> anyhow::Result<String> {
+    let surplus = sent.saturating_sub(needed);
+    let ratio = (sent - archived.min(surplus)) as f64 / needed as f64;
     let summary = format!("after {stage}, {ratio:.2} times the {needed} bytes needed were sent");
     ensure!((1.0 / MARGIN..=MARGIN).contains(&ratio), summary);
     Ok(summary)

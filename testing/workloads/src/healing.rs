@@ -24,7 +24,7 @@ pub fn hosts(admin: &Client) -> anyhow::Result<Vec<String>> {
     Ok(hosts.filter_map(|host| host["name"].as_str()).map(str::to_owned).collect())
 }
 
-/// Checks the [placement](check_placement), and that one more member could be lost.
+/// Checks the placement, and that one more member could be lost.
 ///
 /// # Errors
 /// What is not so yet.
@@ -39,7 +39,7 @@ pub fn check_healed(admin: &Client, cluster: &Cluster) -> anyhow::Result<()> {
 ///
 /// # Errors
 /// What is not so yet.
-pub fn check_placement(admin: &Client, cluster: &Cluster) -> anyhow::Result<()> {
+fn check_placement(admin: &Client, cluster: &Cluster) -> anyhow::Result<()> {
     let running: Vec<_> = cluster.running().into_iter().map(|node| cluster.name(node)).collect();
     let runs = |member: &Value| running.iter().any(|name| member["name"] == *name);
     let placement = admin.json("keyspace plan --json")?;

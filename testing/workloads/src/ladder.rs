@@ -16,7 +16,7 @@ use cluster::{Client, Cluster, http, items};
 use serde_json::json;
 use types::Rng;
 
-use crate::{kv, net};
+use crate::{excuses, kv, net};
 
 const KEYSPACES: [&str; 3] = ["ladder-a", "ladder-b", "ladder-c"];
 const RETRY_DELAY: Duration = Duration::from_millis(200);
@@ -226,8 +226,14 @@ fn copy(
     let said = match admin
         .run(&format!("snapshot restore {destination} --at {time} --keyspace {keyspace} --as {name}"))
     {
-        Err(error) if format!("{error:#}").contains("is partial") => None,
-        Err(error) if format!("{error:#}").contains("clock was set back") => return Ok(None),
+        Err(error) if format!("{error:#}").contains("is partial") => {
+            excuses::grant("a restore is refused in a gap of the archive");
+            None
+        }
+        Err(error) if format!("{error:#}").contains("clock was set back") => {
+            excuses::grant("a restore is refused for a time that a clock has shown twice");
+            return Ok(None);
+        }
         outcome => Some(outcome?),
     };
     let keys = eventually(|| admin.run(&format!("get 0 --from-key --keys-only --keyspace {name}")))?;

@@ -11,12 +11,14 @@
 //! A workload knows only addresses. Its keyspaces must exist, and every member must be up when it finishes. The faults are the
 //! caller's.
 
+pub mod applications;
 pub mod backlog;
 pub mod catch_up;
 pub mod crowd;
 pub mod digests;
 pub mod etcd;
 pub mod eventual;
+pub mod excuses;
 pub mod forks;
 pub mod freshness;
 pub mod healing;

@@ -20,11 +20,7 @@ impl Set for Items {
     }
 
     fn connect(&self, address: SocketAddr) -> anyhow::Result<Self::Connection> {
-        let mut connection = BufReader::new(net::connect(address)?);
-        if let Some(token) = net::token() {
-            store(&mut connection, "set login 0", &format!("root {token}"))?;
-        }
-        Ok(connection)
+        log_in(BufReader::new(net::connect(address)?))
     }
 
     fn insert(&self, connection: &mut Self::Connection, number: u64) -> anyhow::Result<()> {
@@ -43,6 +39,22 @@ impl Set for Items {
             Ok(head.starts_with(&format!("VALUE item{number} {number} ")) && value == number.to_string())
         })
     }
+}
+
+pub(crate) fn log_in(mut connection: BufReader<TcpStream>) -> anyhow::Result<BufReader<TcpStream>> {
+    if let Some(token) = net::token() {
+        store(&mut connection, "set login 0", &format!("root {token}"))?;
+    }
+    Ok(connection)
+}
+
+/// The value of an item that must exist.
+pub(crate) fn get(address: SocketAddr, key: &str) -> anyhow::Result<String> {
+    let mut connection = Items.connect(address)?;
+    connection.get_mut().write_all(format!("get {key}\r\n").as_bytes())?;
+    let head = line(&mut connection)?;
+    ensure!(head.starts_with("VALUE"), "get was answered with {head:?}");
+    line(&mut connection)
 }
 
 /// `command` ends with the item's flags.

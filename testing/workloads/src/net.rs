@@ -36,20 +36,30 @@ pub(crate) fn route(address: SocketAddr) -> SocketAddr {
 
 /// Connects, with a time-out for that and for reads.
 pub fn connect(address: SocketAddr) -> anyhow::Result<TcpStream> {
-    let stream = TcpStream::connect_timeout(&route(address), TIMEOUT)?;
+    connect_with(address, TIMEOUT)
+}
+
+pub(crate) fn connect_with(address: SocketAddr, timeout: Duration) -> anyhow::Result<TcpStream> {
+    let stream = TcpStream::connect_timeout(&route(address), timeout)?;
     stream.set_nodelay(true)?;
-    stream.set_read_timeout(Some(TIMEOUT))?;
+    stream.set_read_timeout(Some(timeout))?;
     Ok(stream)
 }
 
 pub(crate) fn redis(address: SocketAddr) -> anyhow::Result<redis::Connection> {
-    let mut connection = redis::Connection::over(connect(address)?);
-    if let Some(token) = token() {
-        connection.call(&format!("auth {token}"))?;
-    } else if route(address) != address {
+    let mut connection = redis_over(connect(address)?)?;
+    if token().is_none() && route(address) != address {
         // A tunnel accepts before it has reached the member. Clients that time their commands need an established connection.
         connection.send_lines(&["ping"])?;
         connection.read()?;
+    }
+    Ok(connection)
+}
+
+pub(crate) fn redis_over(stream: TcpStream) -> anyhow::Result<redis::Connection> {
+    let mut connection = redis::Connection::over(stream);
+    if let Some(token) = token() {
+        connection.call(&format!("auth {token}"))?;
     }
     Ok(connection)
 }

@@ -43,6 +43,7 @@ impl Running {
         let before = self.target.progress().clone();
         let thread = self.thread.as_ref();
         let has_ended = || thread.is_none_or(JoinHandle::is_finished);
+        self.target.set_awaited(true);
         let progressed = eventually(|| {
             let now = self.target.progress().clone();
             ensure!(has_ended() || !now.is_empty(), "no client has started");
@@ -58,16 +59,12 @@ impl Running {
             }
             Ok(())
         });
+        self.target.set_awaited(false);
         if has_ended() {
             self.join()?;
             anyhow::bail!("{} ended by itself", self.name);
         }
         progressed.context(self.name)
-    }
-
-    /// While the workload is suspended, no [`Target::client`] begins an operation.
-    pub fn set_suspended(&self, is_suspended: bool) {
-        self.target.set_suspended(is_suspended);
     }
 
     /// Tells the clients to stop, without waiting for them.

@@ -11,16 +11,14 @@ use cluster::Cluster;
 use cluster::wait::eventually;
 use types::sync::lock;
 
-use crate::pace;
-
-/// A client moves on after this many operations, so that it uses every member, whether that leads, follows or forwards.
-const OPERATIONS_PER_CONNECTION: usize = 2;
+use crate::pace::{self, Habits, OPERATIONS_PER_CONNECTION};
 
 /// The members' addresses, the signal to finish, and the clients' progress.
 pub struct Target {
     addresses: BTreeMap<String, Vec<SocketAddr>>,
     is_finishing: AtomicBool,
-    is_suspended: AtomicBool,
+    /// Whether somebody waits for progress through every member. Clients then drop the habits that keep them from some.
+    is_awaited: AtomicBool,
     /// By client, then by member.
     progress: Mutex<Vec<Vec<Progress>>>,
 }
@@ -40,7 +38,7 @@ impl Target {
         Target {
             addresses,
             is_finishing: AtomicBool::new(false),
-            is_suspended: AtomicBool::new(false),
+            is_awaited: AtomicBool::new(false),
             progress: Mutex::default(),
         }
     }
@@ -53,12 +51,18 @@ impl Target {
         self.addresses.get(port).unwrap_or_else(|| panic!("the members have no port for {port}"))
     }
 
+    /// The member that has this address of a port.
+    pub(crate) fn index_of(&self, port: &str, address: SocketAddr) -> usize {
+        self.addresses(port).iter().position(|it| *it == address).expect("one of the port's addresses")
+    }
+
     /// Whether the clients should stop.
     pub fn is_finishing(&self) -> bool {
         self.is_finishing.load(Ordering::Relaxed)
     }
 
-    /// Runs one client until the end, with a pause before each operation. A failure moves it to the next member.
+    /// Runs one client until the end, with a pause before each operation. It moves to another member after a few operations, so that
+    /// it uses leaders, followers and members that forward, and at once after a failure.
     pub fn client<C>(
         &self,
         port: &str,
@@ -67,24 +71,26 @@ impl Target {
         mut operate: impl FnMut(&mut C) -> anyhow::Result<()>,
     ) {
         let client = self.new_client();
-        let pause = pace::scaled(pause);
-        for (member, address) in self.addresses(port).iter().enumerate().cycle().skip(client) {
+        let addresses = self.addresses(port);
+        let mut habits = Habits::of_new_client();
+        let is_awaited = || self.is_awaited.load(Ordering::Relaxed);
+        let mut member = client % addresses.len();
+        loop {
             let mut connection = None;
-            for _ in 0..OPERATIONS_PER_CONNECTION {
+            for (count, pause) in (1..).zip(habits.pauses(pause)) {
                 std::thread::sleep(pause);
                 if self.is_finishing() {
                     return;
                 }
-                if self.is_suspended.load(Ordering::Relaxed) {
-                    continue;
-                }
-                let outcome = connection.take().map_or_else(|| connect(*address), Ok);
+                let outcome = connection.take().map_or_else(|| connect(addresses[member]), Ok);
                 let outcome = outcome.and_then(|opened| operate(connection.insert(opened)));
                 self.record(client, member, &outcome);
-                if outcome.is_err() {
+                if outcome.is_err() || (count >= OPERATIONS_PER_CONNECTION && is_awaited()) {
                     break;
                 }
             }
+            let next = (member + 1) % addresses.len();
+            member = habits.balanced_member(addresses.len()).filter(|_| !is_awaited()).unwrap_or(next);
         }
     }
 
@@ -126,8 +132,8 @@ impl Target {
         self.addresses(port).iter().map(at).collect()
     }
 
-    pub(crate) fn set_suspended(&self, is_suspended: bool) {
-        self.is_suspended.store(is_suspended, Ordering::Relaxed);
+    pub(crate) fn set_awaited(&self, is_awaited: bool) {
+        self.is_awaited.store(is_awaited, Ordering::Relaxed);
     }
 
     pub(crate) fn new_client(&self) -> usize {

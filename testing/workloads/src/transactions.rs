@@ -44,9 +44,9 @@ impl Workload for Transactions {
             ensure!(response.status == 200, "aborted: {}", response.body);
             Ok(())
         });
-        let [first, second] = self.0.map(|keyspace| cluster.addresses(keyspace));
+        let second = cluster.addresses(self.0[1]);
         history.found = cluster.read_everywhere(self.0[0], |address| {
-            let member = first.iter().position(|it| *it == address).expect("one of these addresses");
+            let member = cluster.index_of(self.0[0], address);
             // The keyspaces have no common snapshot, and a transaction with an unknown outcome may still commit.
             let found = [keys(address)?, keys(second[member])?];
             ensure!(found[0] == keys(address)?, "a transaction committed between the reads");

@@ -12,7 +12,10 @@ pub fn run(althing: &Althing) -> anyhow::Result<()> {
     let plan =
         || Cluster::plan(althing, 3).map(|cluster| cluster.with_flags(&["--allow-outbound=127.0.0.0/8"]));
     for fork in Fork::ALL {
-        println!("{}", fork.run(plan()?, plan()?, &mut rng)?);
+        let production = plan()?;
+        let archive = production.dir().join("archive").display().to_string();
+        let mut production = production.with_flags(&fork.flags(&archive)).started()?;
+        println!("{}", fork.run(&mut production, plan()?, &archive, &mut rng)?);
     }
     Ok(())
 }

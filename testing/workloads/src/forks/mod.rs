@@ -43,30 +43,40 @@ impl Fork {
     /// Every kind.
     pub const ALL: [Fork; 5] = [Fork::Drill, Fork::Promotion, Fork::Repair, Fork::Restore, Fork::Replacement];
 
-    /// Takes two clusters that are only planned, and may call this process. `production` needs three members. Returns a summary.
+    /// What the members of `production` need. A drill has them archive to this directory.
+    pub fn flags(self, archive: &str) -> Vec<&str> {
+        match self {
+            Fork::Drill => vec!["--backup-to", archive, "--backup-continuous", "--archive-interval=1s"],
+            Fork::Promotion | Fork::Restore | Fork::Replacement => vec!["--allow-anonymous-backups"],
+            Fork::Repair => Vec::new(),
+        }
+    }
+
+    /// `production` runs on at least three members with [`Fork::flags`], and `second` is only planned. Both may call this process.
+    /// Returns a summary.
     ///
     /// # Errors
     /// The shop has seen something wrong, or a step of the runbook fails.
-    pub fn run(self, production: Cluster, second: Cluster, rng: &mut Rng) -> anyhow::Result<String> {
-        let archive = production.dir().join("archive").display().to_string();
-        let flags: &[&str] = match self {
-            Fork::Drill => &["--backup-to", &archive, "--backup-continuous", "--archive-interval=1s"],
-            Fork::Promotion | Fork::Restore | Fork::Replacement => &["--allow-anonymous-backups"],
-            Fork::Repair => &[],
-        };
-        let mut production = production.with_flags(flags).started()?;
+    pub fn run(
+        self,
+        production: &mut Cluster,
+        second: Cluster,
+        archive: &str,
+        rng: &mut Rng,
+    ) -> anyhow::Result<String> {
         eventually(|| production.admin().run("upgrade finalize"))?;
         production.admin().insist("keyspace create system", "already exists")?;
-        let (mut forked, orders) = match self {
-            Fork::Drill => drill(&production, second, &archive, rng)?,
-            Fork::Promotion => promote(&mut production, second, rng)?,
-            Fork::Repair => repair(production, rng)?,
-            Fork::Restore => restore(&mut production, second, rng)?,
-            Fork::Replacement => replace(production, rng)?,
+        let (mut successor, orders) = match self {
+            Fork::Drill => drill(production, second, archive, rng)?,
+            Fork::Promotion => promote(production, second, rng)?,
+            Fork::Repair => (None, repair(production, rng)?),
+            Fork::Restore => restore(production, second, rng)?,
+            Fork::Replacement => (None, replace(production, rng)?),
         };
-        let outcome = check_silence(&mut forked, &orders, rng).and_then(|()| match self {
-            Fork::Drill => forget(&forked, &orders),
-            _ => resume(&forked, &orders),
+        let forked = successor.as_mut().unwrap_or(production);
+        let outcome = check_silence(forked, &orders, rng).and_then(|()| match self {
+            Fork::Drill => forget(forked, &orders),
+            _ => resume(forked, &orders),
         });
         forked.explain(outcome)?;
         let count = orders.shop.memory().outcomes.len();
@@ -79,7 +89,7 @@ fn drill(
     drill: Cluster,
     archive: &str,
     rng: &mut Rng,
-) -> anyhow::Result<(Cluster, Orders)> {
+) -> anyhow::Result<(Option<Cluster>, Orders)> {
     let await_archive = || {
         let now_ms = SystemTime::UNIX_EPOCH.elapsed()?.as_millis() as u64;
         eventually(|| {
@@ -98,12 +108,16 @@ fn drill(
         let drill = drill.started()?;
         eventually(|| drill.admin().run("upgrade finalize"))?;
         drill.admin().run(&format!("snapshot restore {archive} --at {moment}"))?;
-        return Ok((drill, orders));
+        return Ok((Some(drill), orders));
     }
-    Ok((drill.with_flags(&["--restore-from", archive, "--restore-at", &moment]).started()?, orders))
+    Ok((Some(drill.with_flags(&["--restore-from", archive, "--restore-at", &moment]).started()?), orders))
 }
 
-fn promote(source: &mut Cluster, mirror: Cluster, rng: &mut Rng) -> anyhow::Result<(Cluster, Orders)> {
+fn promote(
+    source: &mut Cluster,
+    mirror: Cluster,
+    rng: &mut Rng,
+) -> anyhow::Result<(Option<Cluster>, Orders)> {
     let mut mirror = mirror.started()?;
     let await_mirror = |value: &str| {
         eventually(|| source.admin().run(&format!("put reached {value}")))?;
@@ -116,38 +130,38 @@ fn promote(source: &mut Cluster, mirror: Cluster, rng: &mut Rng) -> anyhow::Resu
     await_mirror("orders")?;
     mirror.kill(&mirror.all())?;
     orders.finish(address(source))?;
-    source.kill(&source.all())?;
+    source.kill(&source.running())?;
     mirror.restart(&mirror.all())?;
     mirror.admin().insist("mirror promote --force", "this cluster is the primary")?;
-    Ok((mirror, orders))
+    Ok((Some(mirror), orders))
 }
 
-fn repair(mut cluster: Cluster, rng: &mut Rng) -> anyhow::Result<(Cluster, Orders)> {
+fn repair(cluster: &mut Cluster, rng: &mut Rng) -> anyhow::Result<Orders> {
     let survivor = rng.below(cluster.initial_count() as u64) as usize;
     eventually(|| cluster.admin().run(&format!("members can-stop {}", cluster.name(survivor))))?;
     let orders = Orders::begin(cluster.addresses("default")[survivor], rng)?;
     // A follower may apply an entry before it has written it.
     sleep(Duration::from_secs(1));
     cluster.kill(&[survivor])?;
-    orders.finish(address(&cluster))?;
+    orders.finish(address(cluster))?;
     cluster.kill(&cluster.running())?;
     let data_dir = cluster.nodes[survivor].data_dir.display();
     cluster.admin().run(&format!("repair-quorum --data-dir {data_dir} --i-accept-data-loss"))?;
     cluster.restart(&[survivor])?;
-    Ok((cluster, orders))
+    Ok(orders)
 }
 
-fn restore(lost: &mut Cluster, new: Cluster, rng: &mut Rng) -> anyhow::Result<(Cluster, Orders)> {
+fn restore(lost: &mut Cluster, new: Cluster, rng: &mut Rng) -> anyhow::Result<(Option<Cluster>, Orders)> {
     let (backup, orders) = back_up_open_orders(lost, rng)?;
-    lost.kill(&lost.all())?;
+    lost.kill(&lost.running())?;
     let new = new.started()?;
     eventually(|| new.admin().run("upgrade finalize"))?;
     new.admin().run(&format!("snapshot restore {backup}"))?;
-    Ok((new, orders))
+    Ok((Some(new), orders))
 }
 
-fn replace(cluster: Cluster, rng: &mut Rng) -> anyhow::Result<(Cluster, Orders)> {
-    let (backup, orders) = back_up_open_orders(&cluster, rng)?;
+fn replace(cluster: &Cluster, rng: &mut Rng) -> anyhow::Result<Orders> {
+    let (backup, orders) = back_up_open_orders(cluster, rng)?;
     let line = format!("snapshot restore {backup} --keyspace system --replace");
     if cluster::simulated::installed().is_some() {
         cluster.admin().run(&line)?;
@@ -155,7 +169,7 @@ fn replace(cluster: Cluster, rng: &mut Rng) -> anyhow::Result<(Cluster, Orders)>
         // It saves the present state in its working directory.
         cluster::tools::run(cluster.admin().command(&line).current_dir(cluster.dir()))?;
     }
-    Ok((cluster, orders))
+    Ok(orders)
 }
 
 /// The orders end after the backup.

@@ -1,0 +1,165 @@
+//! A queue of jobs in a Redis list, with producers that push and workers that block.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
+use std::ops::Range;
+use std::sync::Mutex;
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+use anyhow::{bail, ensure};
+use cluster::redis::Connection;
+use types::sync::lock;
+
+use super::incidents::{self, Incident, overlap};
+use crate::{Target, Workload, excuses, net};
+
+const PAUSE: Duration = Duration::from_millis(400);
+/// A stop can lose a job only for milliseconds, so the load peaks then.
+const PEAK_PAUSE: Duration = Duration::from_millis(5);
+const WORKERS_PER_MEMBER: usize = 2;
+const PIPELINE_MAX: u64 = 3;
+/// How long a fault still excuses a loss. Its dead workers wait until their pops time out, and an election may come first.
+const AFTERMATH: Duration = Duration::from_secs(5);
+
+/// The workload, in the keyspace with this name.
+pub struct Jobs(pub &'static str);
+
+/// The books of producers and workers.
+#[derive(Default)]
+pub struct History {
+    sent: u64,
+    /// From the push to its reply.
+    acknowledged: BTreeMap<u64, Range<Instant>>,
+    delivered: Vec<(u64, Instant)>,
+    unanswered_pops: usize,
+    queued: Vec<u64>,
+    /// When a reply could be lost.
+    faults: Vec<Range<Instant>>,
+}
+
+impl Workload for Jobs {
+    type History = History;
+
+    fn run(&self, cluster: &Target) -> anyhow::Result<History> {
+        let history = Mutex::new(History::default());
+        let work =
+            |member, connection: &mut _| pop(member, connection, &history).inspect_err(|_| sleep(PAUSE));
+        std::thread::scope(|scope| {
+            for _ in 0..WORKERS_PER_MEMBER {
+                scope.spawn(|| cluster.pinned_clients(self.0, Duration::ZERO, work));
+            }
+            scope.spawn(|| self.push_during_stops(cluster, &history));
+            cluster.client(self.0, PAUSE, net::redis, |connection| push(connection, &history));
+        });
+        let list = |member| net::redis(member)?.call("lrange jobs 0 -1");
+        let lists = cluster.read_everywhere(self.0, list)?;
+        let faults = incidents::all().into_iter().filter(|(incident, _)| *incident != Incident::PlannedStop);
+        Ok(History {
+            queued: lists[0].split_whitespace().map(str::parse).collect::<Result<_, _>>()?,
+            faults: faults.map(|(_, span)| span.start..span.end + AFTERMATH).collect(),
+            ..history.into_inner()?
+        })
+    }
+
+    fn check(history: &History) -> anyhow::Result<String> {
+        let mut found = BTreeSet::new();
+        for job in history.delivered.iter().map(|(job, _)| job).chain(&history.queued) {
+            ensure!(*job < history.sent && found.insert(*job), "job {job} exists twice, or was never sent");
+        }
+        let lost: Vec<_> = history.acknowledged.iter().filter(|(job, _)| !found.contains(job)).collect();
+        for (job, push) in &lost {
+            let queued = push.start..history.latest_pop(push);
+            if !history.faults.iter().any(|fault| overlap(fault, &queued)) {
+                bail!("job {job} was acknowledged and is lost, although no fault could lose a reply then");
+            }
+            excuses::grant("a job's reply was lost during a fault");
+        }
+        ensure!(
+            lost.len() <= history.unanswered_pops,
+            "{} jobs are lost, and only {} pops went unanswered",
+            lost.len(),
+            history.unanswered_pops
+        );
+        ensure!(!history.delivered.is_empty(), "no job was delivered");
+        Ok(format!("{} jobs delivered, and {} lost during faults", history.delivered.len(), lost.len()))
+    }
+}
+
+impl Jobs {
+    fn push_during_stops(&self, cluster: &Target, history: &Mutex<History>) {
+        let mut members = cluster.addresses(self.0).iter().cycle();
+        while !cluster.is_finishing() {
+            sleep(10 * PEAK_PAUSE);
+            let is_stopping = || incidents::is_current(Incident::PlannedStop);
+            let member = members.next().filter(|_| is_stopping());
+            let Some(Ok(mut connection)) = member.map(|member| net::redis(*member)) else { continue };
+            while is_stopping() && push(&mut connection, history).is_ok() {
+                sleep(PEAK_PAUSE);
+            }
+        }
+    }
+}
+
+impl History {
+    /// The list is first in, first out, so a job has left it when any later job is delivered.
+    fn latest_pop(&self, push: &Range<Instant>) -> Instant {
+        let is_later = |job: &u64| self.acknowledged.get(job).is_some_and(|other| other.start > push.end);
+        let deliveries = self.delivered.iter().filter(|(job, _)| is_later(job)).map(|(_, at)| *at);
+        deliveries.min().unwrap_or_else(Instant::now)
+    }
+}
+
+fn push(connection: &mut Connection, history: &Mutex<History>) -> anyhow::Result<()> {
+    let jobs = {
+        let mut history = lock(history);
+        let first = history.sent;
+        history.sent += 1 + first % PIPELINE_MAX;
+        first..history.sent
+    };
+    let sent_at = Instant::now();
+    connection.send_lines(&Vec::from_iter(jobs.clone().map(|job| format!("lpush jobs {job}"))))?;
+    for job in jobs {
+        connection.read_text()?;
+        let push = sent_at..Instant::now();
+        lock(history).acknowledged.insert(job, push);
+    }
+    Ok(())
+}
+
+fn pop(member: SocketAddr, kept: &mut Option<Connection>, history: &Mutex<History>) -> anyhow::Result<()> {
+    let mut connection = kept.take().map_or_else(|| net::redis(member), Ok)?;
+    let reply = connection.call("brpop jobs 2").inspect_err(|_| lock(history).unanswered_pops += 1)?;
+    if let Some(job) = reply.strip_prefix("jobs ") {
+        let delivery = (job.parse()?, Instant::now());
+        lock(history).delivered.push(delivery);
+    }
+    *kept = Some(connection);
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_fault_while_it_was_queued_excuses_a_lost_job() {
+        let start = Instant::now();
+        let at = |seconds| start + Duration::from_secs(seconds);
+        let holds = |queued: &[u64], fault: Range<u64>, unanswered_pops| {
+            let history = History {
+                sent: 2,
+                acknowledged: [(0, at(10)..at(11)), (1, at(12)..at(13))].into(),
+                delivered: vec![(1, at(14))],
+                unanswered_pops,
+                queued: queued.to_vec(),
+                faults: vec![at(fault.start)..at(fault.end)],
+            };
+            Jobs::check(&history).is_ok()
+        };
+        assert!(holds(&[0], 0..1, 0) && holds(&[], 13..20, 1));
+        assert!(!holds(&[], 0..9, 1) && !holds(&[], 15..20, 1), "the fault was at another time");
+        assert!(!holds(&[], 13..20, 0), "every pop was answered");
+        assert!(!holds(&[0, 1], 13..20, 1), "a job was delivered and is still queued");
+    }
+}

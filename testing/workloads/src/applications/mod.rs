@@ -1,0 +1,21 @@
+//! Applications that keep books. A history can be linearizable and still lose a job, because an unanswered command may do anything.
+//!
+//! | application | what must hold |
+//! |---|---|
+//! | [`Jobs`] | Every acknowledged job is delivered once, or is still queued |
+//! | [`Orders`] | No write runs long after its client has left |
+//! | [`Holders`] | A lock's holder is told before its successor starts |
+//! | [`check_writer_passes_readers`] | Transactions that keep reading a key do not keep its writer out |
+//!
+//! Some faults excuse a missing answer, so the harness tells the checkers about its [`incidents`].
+
+mod holders;
+pub mod incidents;
+mod jobs;
+mod orders;
+mod readers;
+
+pub use holders::Holders;
+pub use jobs::Jobs;
+pub use orders::Orders;
+pub use readers::check_writer_passes_readers;
