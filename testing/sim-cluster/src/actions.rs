@@ -1,14 +1,19 @@
 //! What `operator WHO do=ACTION` does.
 
+use std::net::Ipv4Addr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use operator::{JOIN, Machines, Step};
 use rustix::process::Signal;
+use sim_hooks::Request;
+use sim_kernel::random::millis_between;
 use workloads::services::SHARDED;
 
-use crate::damage;
+use crate::mix::Feature;
 use crate::setup::Setup;
 use crate::site::{Lane, Site};
+use crate::{damage, failing_requests, processes, scratch};
 
 /// One procedure.
 pub struct Action {
@@ -16,29 +21,42 @@ pub struct Action {
     /// How often a seed chooses it, relative to the others.
     pub weight: usize,
     /// Whether a cluster allows it.
-    pub fits: fn(&Setup) -> bool,
-    /// Begins it for a member and a time. It must not block.
-    pub begin: fn(&mut Site, usize, Duration) -> anyhow::Result<()>,
+    pub fits: Fits,
+    /// Whether it belongs to an ordinary day, and so excuses no lost reply.
+    pub is_routine: bool,
+    pub begin: Begin,
 }
 
+type Fits = fn(&Setup) -> bool;
+/// Begins an action for a member and a time. It must not block.
+type Begin = fn(&mut Site, usize, Duration) -> anyhow::Result<()>;
+
+#[rustfmt::skip]
 pub const ACTIONS: &[Action] = &[
-    Action { name: "kill", weight: 4, fits: |_| true, begin: kill },
-    Action { name: "stop", weight: 3, fits: |_| true, begin: Site::stop },
-    Action { name: "lead", weight: 2, fits: |_| true, begin: lead },
-    Action { name: "grow", weight: 2, fits: can_add, begin: grow },
-    Action { name: "replace", weight: 2, fits: can_remove, begin: replace },
-    Action { name: "replace-dead", weight: 2, fits: can_remove, begin: replace_dead },
-    Action { name: "replace-all", weight: 2, fits: can_remove, begin: replace_all },
-    Action { name: "learner", weight: 1, fits: can_remove, begin: learner },
-    Action { name: "drain", weight: 2, fits: can_remove, begin: drain },
-    Action { name: "reshard", weight: 5, fits: |setup| setup.has_port(SHARDED), begin: reshard },
-    Action { name: "quorum-reads", weight: 3, fits: |setup| setup.has_port("cache"), begin: quorum_reads },
-    Action { name: "add-replica", weight: 3, fits: can_add_replica, begin: add_replica },
-    Action { name: "defrag", weight: 1, fits: |_| true, begin: defrag },
-    Action { name: "damage", weight: 3, fits: can_remove, begin: damage::any_replica },
-    Action { name: "backup", weight: 1, fits: |_| true, begin: backup },
-    Action { name: "inspect", weight: 1, fits: |_| true, begin: inspect },
+    routine("stop", 4, |_| true, Site::stop),
+    routine("rolling-restart", 1, |_| true, |site, _, _| restart_from(site, 0)),
+    routine("lead", 3, |_| true, lead),
+    routine("reshard", 6, |setup| setup.has_port(SHARDED), reshard),
+    routine("quorum-reads", 3, |setup| setup.has_port("cache"), quorum_reads),
+    routine("add-replica", 3, can_add_replica, add_replica),
+    routine("drain", 2, can_remove, drain),
+    routine("defrag", 1, |_| true, defrag),
+    routine("backup", 1, |_| true, backup),
+    routine("inspect", 1, |_| true, inspect),
+    disruptive("kill", 4, |_| true, kill),
+    disruptive("grow", 2, can_add, grow),
+    disruptive("replace", 2, can_remove, replace),
+    disruptive("replace-dead", 2, can_remove, replace_dead),
+    disruptive("replace-all", 1, can_remove, replace_all),
+    disruptive("learner", 1, can_remove, learner),
+    disruptive("damage", 3, can_damage, damage::any_replica),
+    disruptive("clone", 2, |_| true, clone),
+    disruptive("fail-call", 4, |_| true, fail_call),
+    disruptive("fail-route", 2, |_| true, fail_route),
 ];
+
+/// The machine on which a copy of a member's disk starts.
+const CLONE_IP: Ipv4Addr = Ipv4Addr::new(10, 0, 0, 15);
 
 /// Commands that change nothing. Under faults they may fail, but must end.
 const INSPECTIONS: [&str; 8] = [
@@ -56,13 +74,27 @@ pub fn find(name: &str) -> Option<&'static Action> {
     ACTIONS.iter().find(|action| action.name == name)
 }
 
+const fn routine(name: &'static str, weight: usize, fits: Fits, begin: Begin) -> Action {
+    Action { name, weight, fits, is_routine: true, begin }
+}
+
+const fn disruptive(name: &'static str, weight: usize, fits: Fits, begin: Begin) -> Action {
+    Action { is_routine: false, ..routine(name, weight, fits, begin) }
+}
+
+/// The steps of a change expect no standbys, which the seven members of attrition have.
 fn can_add(setup: &Setup) -> bool {
-    !setup.protocol.capabilities().reconfigure.is_empty()
+    !setup.protocol.capabilities().reconfigure.is_empty() && !setup.has(Feature::Attrition)
+}
+
+/// A run damages only one member, and a lasting fault may need to.
+pub fn can_damage(setup: &Setup) -> bool {
+    can_remove(setup) && !setup.has(Feature::Mirror) && !setup.has(Feature::Lasting)
 }
 
 /// Whether the cluster can do without one of its members.
-pub fn can_remove(setup: &Setup) -> bool {
-    can_add(setup) && (setup.members > 3 || !setup.services.iter().any(|it| it.needs_three_members()))
+fn can_remove(setup: &Setup) -> bool {
+    can_add(setup) && (setup.members > 3 || !setup.mix.services.iter().any(|it| it.needs_three_members()))
 }
 
 fn can_add_replica(setup: &Setup) -> bool {
@@ -73,6 +105,56 @@ fn can_add_replica(setup: &Setup) -> bool {
 fn kill(site: &mut Site, node: usize, lasts: Duration) -> anyhow::Result<()> {
     site.keep_down(node, lasts);
     site.end(node, Signal::KILL)
+}
+
+/// Stops each member in turn, soon after the last one has started again.
+fn restart_from(site: &mut Site, node: usize) -> anyhow::Result<()> {
+    if node == site.setup.members {
+        return Ok(());
+    }
+    site.stop(node, Duration::ZERO)?;
+    await_restart(site, node);
+    Ok(())
+}
+
+fn await_restart(site: &mut Site, node: usize) {
+    if site.is_restarting(node) {
+        return site.after(Duration::from_millis(200), move |site| await_restart(site, node));
+    }
+    let pause = millis_between(&mut site.rng, 1_500, 3_000);
+    site.try_after(pause, move |site| restart_from(site, node + 1));
+}
+
+/// A copy of the member's disk starts on another machine, beside the original.
+fn clone(site: &mut Site, node: usize, lasts: Duration) -> anyhow::Result<()> {
+    let copy = site.cluster.dir().join("clone");
+    let original = &site.cluster.nodes[node];
+    if copy.exists() || !original.data_dir.exists() {
+        return Ok(());
+    }
+    let replacements = [
+        (original.data_dir.display().to_string(), copy.display().to_string()),
+        (format!("{}:", original.ip), format!("{CLONE_IP}:")),
+    ];
+    kill(site, node, Duration::ZERO)?;
+    scratch::copy_tree(&site.cluster.nodes[node].data_dir, &copy)?;
+    let moved = |flag: String| replacements.iter().fold(flag, |flag, (old, new)| flag.replace(old, new));
+    let flags = site.cluster.flags(node).into_iter().map(moved).collect();
+    site.after(lasts / 2, move |site| {
+        let twin = processes::spawn(processes::machine(CLONE_IP), flags, Arc::default());
+        site.after(lasts / 2, move |_| twin.kill());
+    });
+    Ok(())
+}
+
+fn fail_call(site: &mut Site, node: usize, lasts: Duration) -> anyhow::Result<()> {
+    failing_requests::begin(site, node, Request::PeerCall, lasts);
+    Ok(())
+}
+
+fn fail_route(site: &mut Site, node: usize, lasts: Duration) -> anyhow::Result<()> {
+    failing_requests::begin(site, node, Request::AdminRoute, lasts);
+    inspect(site, node, lasts)
 }
 
 fn lead(site: &mut Site, node: usize, lasts: Duration) -> anyhow::Result<()> {

@@ -3,6 +3,8 @@
 
 mod mishaps;
 
+use std::fs;
+use std::path::Path;
 use std::time::Duration;
 
 use operator::Machines;
@@ -39,4 +41,13 @@ pub fn check(site: &mut Site, ladder: Ladder) -> anyhow::Result<()> {
     let summary = ladder.check(&site.admin(), &mut site.rng, MOMENTS)?;
     journal::note(None, "checked", format!("archive: {summary}"));
     mishaps::check(site)
+}
+
+/// The size of the bases at or below `path`. The archive's writer has read them from other members.
+pub fn base_bytes(path: &Path) -> u64 {
+    match fs::read_dir(path) {
+        Ok(files) => files.flatten().map(|file| base_bytes(&file.path())).sum(),
+        Err(_) if path.iter().any(|part| part == "base") => fs::metadata(path).map_or(0, |it| it.len()),
+        Err(_) => 0,
+    }
 }

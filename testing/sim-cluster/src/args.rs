@@ -3,14 +3,13 @@
 use std::num::NonZeroUsize;
 use std::path::PathBuf;
 
-use clap::builder::PossibleValuesParser;
+use clap::builder::{PossibleValuesParser, RangedU64ValueParser};
 use clap::{Parser, value_parser};
 use consensus_dispatch::ProtocolName;
 use serde::{Deserialize, Serialize};
 
 use crate::dialogues::DIALOGUES;
-use crate::planted::BUGS;
-use crate::services::{EXTRAS, SERVICES};
+use crate::{bugbank, mix, services};
 
 /// Run whole clusters under deterministic simulation; exit with 1 if a seed fails
 #[derive(Parser)]
@@ -22,7 +21,7 @@ pub struct Args {
     /// Run this many seeds [default: 10]
     #[arg(long, value_name = "N", value_parser = value_parser!(u64).range(1..))]
     pub seeds: Option<u64>,
-    /// Start seeds for this long; without options that shape a run, about half of them take turns at the modes below
+    /// Start seeds for this long
     #[arg(long, value_name = "N", value_parser = value_parser!(u64).range(1..1_000_000))]
     pub minutes: Option<u64>,
     /// Where to begin [default: 1; random with --minutes]
@@ -65,41 +64,53 @@ pub struct Args {
     pub child: bool,
 }
 
-// What a run depends on besides its seed and its schedule.
+// What a run depends on besides its seed and its schedule. Each option pins a choice, and the seed makes the others.
 #[derive(Clone, clap::Args, Serialize, Deserialize)]
 pub struct Options {
-    /// Run every service [default: the seed chooses some]
+    /// Run the main workload of every service [default: the seed chooses some]
     #[arg(long, conflicts_with = "service")]
     pub all_services: bool,
-    /// Also run every scripted dialogue [default: an even seed that chooses its services adds one]
+    /// Also run every scripted dialogue
     #[arg(long)]
     pub all_dialogues: bool,
-    /// Run seven members, and instead of the usual faults let three die one after the other
+    /// Run seven members, and let three die one after the other
     #[arg(long)]
-    pub attrition: bool,
-    /// Instead of the usual faults, cause one that does not end; fifteen consecutive seeds have each kind
-    #[arg(long, conflicts_with_all = ["attrition", "mirror"])]
-    pub lasting: bool,
-    /// Instead of the usual faults, limit the rate of links, and check that a burst and a backlog cross them once
-    #[arg(long, conflicts_with_all = ["attrition", "lasting", "mirror"])]
-    pub narrow: bool,
+    attrition: bool,
+    /// Cause a fault that does not end; fifteen consecutive seeds have each kind
+    #[arg(long)]
+    lasting: bool,
+    /// Check that a burst and a backlog cross narrow links once
+    #[arg(long)]
+    narrow: bool,
     /// Add a mirror cluster: switch over and back under faults, then lose the source and promote by force
-    #[arg(long, conflicts_with_all = ["attrition", "all_dialogues"])]
-    pub mirror: bool,
-    /// Instead of the usual faults and services, fork the history under open work; three consecutive seeds have each kind of fork
-    #[arg(long, conflicts_with_all = ["attrition", "lasting", "mirror", "all_services", "all_dialogues", "service"])]
-    pub forks: bool,
-    /// Instead of the usual services and faults, archive to a bucket with a narrow link, an expiry rule and a lock
-    #[arg(long, conflicts_with_all = ["attrition", "lasting", "mirror", "all_services", "all_dialogues", "service"])]
-    pub bucket: bool,
+    #[arg(long)]
+    mirror: bool,
+    /// In the end, fork the history under open work; five consecutive seeds have each kind of fork
+    #[arg(long)]
+    forks: bool,
+    /// Archive to a bucket that has a narrow link, or an expiry rule and a lock
+    #[arg(long)]
+    bucket: bool,
+    /// Have this feature; repeatable
+    #[arg(long, value_name = "FEATURE", value_parser = PossibleValuesParser::new(mix::FEATURES.map(|it| it.1)))]
+    with: Vec<String>,
+    /// Do not draw this feature or service, or the knobs whose names begin so; repeatable
+    #[arg(long, value_name = "NAME", value_parser = parse_choice)]
+    pub without: Vec<String>,
+    /// Have no feature that is not named
+    #[arg(long)]
+    pub plain: bool,
     /// Run only this service; repeatable
-    #[arg(long, value_name = "NAME", value_parser = PossibleValuesParser::new(SERVICES.iter().chain(EXTRAS).chain(DIALOGUES).map(|it| it.name)))]
-    pub service: Vec<String>,
+    #[arg(long, value_name = "NAME", value_parser = PossibleValuesParser::new(services::all().map(|it| it.name)))]
+    service: Vec<String>,
+    /// The number of initial members [default: the seed chooses]
+    #[arg(long, value_name = "N", value_parser = RangedU64ValueParser::<usize>::new().range(3..=5))]
+    pub members: Option<usize>,
     /// The consensus protocol [default: the seed chooses]
     #[arg(long, value_parser = PossibleValuesParser::new(ProtocolName::ALL.iter().map(|it| it.name())))]
     pub protocol: Option<String>,
     /// Plant a known bug in every member
-    #[arg(long, value_name = "BUG", value_parser = PossibleValuesParser::new(BUGS.iter().map(|it| it.name)))]
+    #[arg(long, value_name = "BUG", value_parser = PossibleValuesParser::new(bugbank::bugs().into_keys().map(|name| &*name.leak())))]
     pub plant: Option<String>,
     /// Stop after this many simulated seconds of faults, without the final checks, to compare more seeds
     #[arg(long, value_name = "SECONDS", requires = "twice")]
@@ -107,27 +118,52 @@ pub struct Options {
 }
 
 impl Options {
+    /// Whether they name this feature or service.
+    pub fn pins(&self, name: &str) -> bool {
+        self.features().chain(self.service.iter().map(String::as_str)).any(|it| it == name)
+            || (self.all_dialogues && DIALOGUES.iter().any(|it| it.name == name))
+    }
+
+    /// Whether the seed chooses the services.
+    pub fn draws_services(&self) -> bool {
+        !self.all_services && self.service.is_empty()
+    }
+
     /// The flags that give these options, each after a space.
     pub fn flags(&self) -> String {
-        let all = self.all_services.then(|| " --all-services".to_owned());
-        let dialogues = self.all_dialogues.then(|| " --all-dialogues".to_owned());
-        let services = self.service.iter().map(|name| format!(" --service {name}"));
-        let protocol = self.protocol.iter().map(|name| format!(" --protocol {name}"));
-        let plant = self.plant.iter().map(|name| format!(" --plant {name}"));
-        let stop = self.stop_after.map(|seconds| format!(" --stop-after {seconds}"));
-        let attrition = self.attrition.then(|| " --attrition".to_owned());
-        all.into_iter()
-            .chain(attrition)
-            .chain(self.narrow.then(|| " --narrow".to_owned()))
-            .chain(self.lasting.then(|| " --lasting".to_owned()))
-            .chain(self.mirror.then(|| " --mirror".to_owned()))
-            .chain(self.forks.then(|| " --forks".to_owned()))
-            .chain(self.bucket.then(|| " --bucket".to_owned()))
-            .chain(dialogues)
-            .chain(services)
-            .chain(protocol)
-            .chain(plant)
-            .chain(stop)
-            .collect()
+        let switches = [
+            (self.all_services, "all-services"),
+            (self.all_dialogues, "all-dialogues"),
+            (self.plain, "plain"),
+        ];
+        let mut flags: Vec<_> =
+            switches.iter().filter(|it| it.0).map(|(_, name)| format!(" --{name}")).collect();
+        flags.extend(self.features().map(|name| format!(" --with {name}")));
+        flags.extend(self.without.iter().map(|name| format!(" --without {name}")));
+        flags.extend(self.service.iter().map(|name| format!(" --service {name}")));
+        flags.extend(self.members.map(|count| format!(" --members {count}")));
+        flags.extend(self.protocol.iter().map(|name| format!(" --protocol {name}")));
+        flags.extend(self.plant.iter().map(|name| format!(" --plant {name}")));
+        flags.extend(self.stop_after.map(|seconds| format!(" --stop-after {seconds}")));
+        flags.concat()
     }
+
+    fn features(&self) -> impl Iterator<Item = &str> {
+        let switches = [
+            (self.attrition, "attrition"),
+            (self.lasting, "lasting"),
+            (self.narrow, "narrow"),
+            (self.mirror, "mirror"),
+            (self.forks, "forks"),
+            (self.bucket, "bucket"),
+        ];
+        switches.into_iter().filter(|it| it.0).map(|it| it.1).chain(self.with.iter().map(String::as_str))
+    }
+}
+
+fn parse_choice(name: &str) -> Result<String, &'static str> {
+    let is_known = mix::FEATURES.iter().any(|it| it.1 == name)
+        || services::all().any(|it| it.name == name)
+        || sim_hooks::simulated::knobs().any(|knob| (knob.name)().starts_with(name));
+    is_known.then(|| name.to_owned()).ok_or("no feature, service or knob has this name")
 }

@@ -1,4 +1,4 @@
-//! `--attrition`: three of seven members die one after the other, and no operator acts.
+//! Three of seven members die one after the other, and no operator acts.
 //!
 //! Each first comes back at the worst moment: just when its replicas have begun to move away.
 
@@ -8,7 +8,7 @@ use anyhow::Context;
 use operator::Machines;
 use sim_kernel::random::millis_between;
 use workloads::Running;
-use workloads::healing::{check_healed, check_placement, hosts, is_dead};
+use workloads::healing::{check_healed, hosts, is_dead};
 use workloads::services::await_progress;
 
 use crate::journal;
@@ -25,10 +25,7 @@ pub const FOR_GOOD: Duration = Duration::from_secs(86_400);
 
 /// Ends with all members running again, so that the workloads can read through each.
 pub fn run(site: &mut Site, loads: &mut [Running]) -> anyhow::Result<()> {
-    // An interrupted first start can leave the cluster at an older version.
-    for line in ["upgrade finalize", "automation on"] {
-        until(site, line, |site| site.admin().run(line).map(drop))?;
-    }
+    until(site, "automation is on", |site| site.admin().run("automation on").map(drop))?;
     for death in 1..=DEATHS {
         let victim = choose_victim(site)?;
         let name = site.cluster.name(victim).to_owned();
@@ -40,7 +37,7 @@ pub fn run(site: &mut Site, loads: &mut [Running]) -> anyhow::Result<()> {
         site.release(victim);
         pass(site, 500, 9_000)?;
         site.lose_power(victim, FOR_GOOD)?;
-        await_healing(site, loads, "the others take over")?;
+        await_healing(site, "the others take over")?;
         journal::note(None, "healed", format!("without {name}"));
         // No standby is left for the last one's vote, and a keyspace on every member is only created while all voters are up.
         for loads in loads.split_mut(|load| death == DEATHS && load.name() == "keyspaces") {
@@ -49,20 +46,11 @@ pub fn run(site: &mut Site, loads: &mut [Running]) -> anyhow::Result<()> {
     }
     (0..MEMBERS).for_each(|node| site.release(node));
     site.step()?;
-    await_healing(site, loads, "the dead return")
+    await_healing(site, "the dead return")
 }
 
-/// `can-stop` refuses if a keyspace is created or deleted while it asks. So that workload rests once the replicas have moved.
-fn await_healing(site: &mut Site, loads: &[Running], what: &str) -> anyhow::Result<()> {
-    let lifecycle = loads.iter().find(|load| load.name() == "keyspaces");
-    let set_suspended = |is_suspended| lifecycle.iter().for_each(|load| load.set_suspended(is_suspended));
-    let outcome = until(site, what, |site| {
-        check_placement(&site.admin(), &site.cluster)?;
-        set_suspended(true);
-        check_healed(&site.admin(), &site.cluster)
-    });
-    set_suspended(false);
-    outcome
+fn await_healing(site: &mut Site, what: &str) -> anyhow::Result<()> {
+    until(site, what, |site| check_healed(&site.admin(), &site.cluster))
 }
 
 /// One with a placed replica, if there is any: the death of another moves at most a vote.

@@ -1,4 +1,5 @@
-//! `--bucket`: a cluster archives to S3. Its key changes, the bucket expires old objects and is then locked, and its narrow link fails.
+//! The cluster archives to S3 through its faults. Afterwards the key changes. For an even seed the bucket then expires old objects and is
+//! locked, and for an odd one its narrow link fails.
 
 mod server;
 
@@ -10,7 +11,6 @@ use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use cluster::Cluster;
-use cluster::tools::Althing;
 use cluster::wait::{eventually, eventually_within};
 use sim_kernel::random::millis_between;
 use types::Rng;
@@ -18,8 +18,7 @@ use types::sync::lock;
 use workloads::catch_up::{CatchUp, archive_lag};
 
 use self::server::Bucket;
-use crate::setup::Setup;
-use crate::site::place;
+use crate::site::Site;
 use crate::{journal, processes};
 
 /// The environment of the members and the commands.
@@ -28,9 +27,8 @@ pub const VARIABLES: [(&str, &str); 2] =
 
 const STORE_IP: Ipv4Addr = Ipv4Addr::new(10, 0, 3, 1);
 const ENDPOINT: &str = "http://10.0.3.1:9000";
+const LOCATION: &str = "s3://b/cluster";
 const CREDENTIALS: &str = "credentials";
-const PORTS: (u16, u16) = (2379, 2380);
-const LOCAL_DELAY: Duration = Duration::from_micros(200);
 const INTERVAL: Duration = Duration::from_secs(4);
 const SHORT_RETENTION: Duration = Duration::from_secs(24);
 /// No base is due during the outage, so only entries cross the link.
@@ -38,34 +36,56 @@ const LONG_RETENTION: Duration = Duration::from_secs(3600);
 /// Twice the time for which a file stays after its last use, and the longest pause between deletions.
 const DELETION_LIMIT: Duration = Duration::from_secs(120);
 
-struct Run {
-    cluster: Cluster,
-    location: String,
+/// The bucket, and the link to it.
+pub struct Store {
     bucket: Arc<Mutex<Bucket>>,
+    is_down: Arc<AtomicBool>,
 }
 
-pub fn run(setup: &Setup, rng: &mut Rng) -> anyhow::Result<()> {
-    let bucket = Arc::new(Mutex::new(Bucket::default()));
-    let served = bucket.clone();
-    processes::machine(STORE_IP)
-        .spawn(move || server::serve(ENDPOINT.trim_start_matches("http://"), &served).map_or(1, |()| 0));
-    let is_down = Arc::new(AtomicBool::new(false));
-    let (drops, latency) = (is_down.clone(), millis_between(rng, 1, 30));
-    sim_env::set_network(move |_, from, to| match [from, to].contains(&STORE_IP) {
-        true => (!drops.load(Ordering::Relaxed)).then_some(latency),
-        false => Some(LOCAL_DELAY),
-    });
-    set_key(&bucket, "first")?;
+struct Run<'a> {
+    cluster: &'a Cluster,
+    bucket: &'a Mutex<Bucket>,
+}
 
-    let mut run = Run::start(setup, 1, SHORT_RETENTION, bucket.clone())?;
-    set_key(&bucket, "second")?;
-    run.expire().context("with a new key and an expiry rule")?;
-    run.lock().context("with a lock")?;
-    run.cluster.kill(&run.cluster.running())?;
+pub fn flags(seed: u64) -> Vec<String> {
+    let retention = if seed.is_multiple_of(2) { SHORT_RETENTION } else { LONG_RETENTION };
+    vec![
+        format!("--backup-to={LOCATION}"),
+        "--backup-continuous".to_owned(),
+        format!("--archive-interval={INTERVAL:?}"),
+        format!("--archive-retention={retention:?}"),
+    ]
+}
 
-    let mut run = Run::start(setup, 2, LONG_RETENTION, bucket)?;
-    run.catch_up(rng, &is_down).context("on a narrow link")?;
-    run.cluster.kill(&run.cluster.running())
+impl Store {
+    pub fn start(site: &mut Site) -> anyhow::Result<Store> {
+        let store = Store { bucket: Arc::default(), is_down: Arc::default() };
+        let served = store.bucket.clone();
+        processes::machine(STORE_IP)
+            .spawn(move || server::serve(ENDPOINT.trim_start_matches("http://"), &served).map_or(1, |()| 0));
+        let is_down = store.is_down.clone();
+        let latency = millis_between(&mut site.rng, 1, 30);
+        let between_members = site.delays();
+        sim_env::set_network(move |now, from, to| match [from, to].contains(&STORE_IP) {
+            true => (!is_down.load(Ordering::Relaxed)).then_some(latency),
+            false => between_members(now, from, to),
+        });
+        set_key(&store.bucket, "first")?;
+        Ok(store)
+    }
+
+    /// All workloads must have ended, and authentication must be off.
+    pub fn check(&self, site: &mut Site) -> anyhow::Result<()> {
+        let run = Run { cluster: &site.cluster, bucket: &self.bucket };
+        eventually(|| run.cluster.admin().run("put setting written-once"))?;
+        eventually(|| run.is_current())?;
+        set_key(&self.bucket, "second")?;
+        if !site.setup.seed.is_multiple_of(2) {
+            return run.catch_up(&mut site.rng, &self.is_down).context("on a narrow link");
+        }
+        run.expire().context("with a new key and an expiry rule")?;
+        run.lock().context("with a lock")
+    }
 }
 
 fn set_key(bucket: &Mutex<Bucket>, id: &str) -> anyhow::Result<()> {
@@ -77,43 +97,20 @@ fn set_key(bucket: &Mutex<Bucket>, id: &str) -> anyhow::Result<()> {
     Ok(())
 }
 
-impl Run {
-    fn start(
-        setup: &Setup,
-        subnet: u8,
-        retention: Duration,
-        bucket: Arc<Mutex<Bucket>>,
-    ) -> anyhow::Result<Run> {
-        let location = format!("s3://b/cluster-{subnet}");
-        let flags = [
-            format!("--backup-to={location}"),
-            "--backup-continuous".to_owned(),
-            format!("--archive-interval={INTERVAL:?}"),
-            format!("--archive-retention={retention:?}"),
-            format!("--allow-outbound={STORE_IP}"),
-        ];
-        let althing = Althing { binary: "althing".into(), consensus: setup.protocol };
-        let mut cluster = Cluster::plan_at(&althing, &vec![PORTS; setup.members])?.with_flags(&flags);
-        place(&mut cluster, subnet)?;
-        let run = Run { cluster: cluster.started()?, location, bucket };
-        eventually(|| run.cluster.admin().run("put setting written-once"))?;
-        eventually(|| run.is_current())?;
-        Ok(run)
-    }
-
+impl Run<'_> {
     fn expire(&self) -> anyhow::Result<()> {
-        lock(&self.bucket).expires_after = Some(2 * SHORT_RETENTION);
+        lock(self.bucket).expires_after = Some(2 * SHORT_RETENTION);
         sleep(3 * SHORT_RETENTION);
-        let expired = std::mem::take(&mut lock(&self.bucket).expired);
+        let expired = std::mem::take(&mut lock(self.bucket).expired);
         ensure!(expired.iter().any(|name| name.contains("/base/")), "no base has expired");
         ensure!(expired.iter().all(|name| name.contains("/timeline-")), "the marker has expired");
-        lock(&self.bucket).expires_after = None;
+        lock(self.bucket).expires_after = None;
         self.check_restore("expired")
     }
 
     fn lock(&self) -> anyhow::Result<()> {
         for (is_locked, name) in [(true, "locked"), (false, "unlocked")] {
-            lock(&self.bucket).is_locked = is_locked;
+            lock(self.bucket).is_locked = is_locked;
             eventually_within(DELETION_LIMIT, || {
                 sleep(2 * INTERVAL);
                 let said = self.cluster.admin().output("doctor --json")?;
@@ -151,14 +148,14 @@ impl Run {
     }
 
     fn verify(&self) -> anyhow::Result<()> {
-        self.cluster.admin().mentions(&format!("snapshot verify {}", self.location), "is sound")
+        self.cluster.admin().mentions(&format!("snapshot verify {LOCATION}"), "is sound")
     }
 
     fn check_restore(&self, name: &str) -> anyhow::Result<()> {
         self.is_current()?;
         self.verify()?;
         let admin = self.cluster.admin();
-        admin.run(&format!("snapshot restore {} --keyspace default --as {name}", self.location))?;
+        admin.run(&format!("snapshot restore {LOCATION} --keyspace default --as {name}"))?;
         eventually(|| admin.prints(&format!("get setting --keyspace {name}"), "written-once"))?;
         journal::note(None, "checked", format!("bucket: {name}"));
         admin.insist(&format!("keyspace delete {name}"), "does not exist")

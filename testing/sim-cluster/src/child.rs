@@ -1,5 +1,6 @@
 //! One seed in a process of its own, because a simulation never ends its threads. The two sides exchange files.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 use std::fs::{self, File};
 use std::io::BufWriter;
@@ -10,13 +11,15 @@ use anyhow::Context;
 use cluster::process::{Process, log_tail};
 use nix::time::{ClockId, clock_gettime};
 use serde::{Deserialize, Serialize};
+use sim_hooks::simulated as hooks;
 use sim_kernel::schedule::Schedule;
 
 use crate::args::{Args, Options};
+use crate::mix::{Feature, rng_of};
 use crate::scratch::Scratch;
 use crate::setup::Setup;
 use crate::watchdog::Watchdog;
-use crate::{journal, scenario, schedule};
+use crate::{bucket, failing_requests, journal, scenario, schedule};
 
 const JOB: &str = "job.json";
 const REPORT: &str = "report.json";
@@ -44,6 +47,11 @@ pub struct Report {
     pub hash: String,
     pub simulated_seconds: f64,
     pub cpu_seconds: f64,
+    pub faults: usize,
+    /// Those that were reached.
+    pub marks: BTreeSet<String>,
+    pub excuses: BTreeMap<String, u64>,
+    pub open_faults: BTreeSet<String>,
     pub failure: Option<Failure>,
     #[serde(skip)]
     pub log: String,
@@ -91,9 +99,7 @@ impl Job {
         // Huge pages and a larger cache of freed blocks make the allocator faster.
         command.env("GLIBC_TUNABLES", "glibc.malloc.hugetlb=1:glibc.malloc.tcache_count=64");
         command.envs(std::env::vars_os().filter(|(name, _)| name == "LLVM_PROFILE_FILE"));
-        if self.options.bucket {
-            command.envs(crate::bucket::VARIABLES);
-        }
+        command.envs(bucket::VARIABLES);
         if !args.logs {
             command.stderr(File::create(file("log"))?);
         }
@@ -133,10 +139,8 @@ pub fn main() -> anyhow::Result<ExitCode> {
     rustix::process::set_parent_process_death_signal(Some(rustix::process::Signal::KILL))?;
     let job: Job = serde_json::from_slice(&fs::read(JOB)?)?;
     let (setup, schedule) = job.plan()?;
-    eprintln!("{setup}\n{}\n{schedule}", setup.flags.join(" "));
-    if let Some(bug) = &job.options.plant {
-        sim_hooks::simulated::plant(bug);
-    }
+    install_hooks(&setup, job.options.plant.as_deref());
+    eprintln!("{setup}\n{}\n{}\n{schedule}", setup.flags.join(" "), describe_knobs(&setup));
     journal::install()?;
     // Tokio creates one socket pair for the signals of all runtimes, which no simulated process may own.
     tokio::runtime::Builder::new_current_thread().enable_io().build()?;
@@ -154,9 +158,30 @@ pub fn main() -> anyhow::Result<ExitCode> {
         hash: journal::write_trace(TRACE, &setup, fingerprint)?,
         simulated_seconds: now.as_secs_f64(),
         cpu_seconds: cpu.as_secs_f64(),
+        faults: journal::fault_count(),
+        marks: hooks::marks().filter(|(_, is_reached)| *is_reached).map(|(name, _)| name).collect(),
+        excuses: workloads::excuses::granted(),
+        open_faults: journal::open_faults(),
         failure,
         ..Report::default()
     };
     fs::write(REPORT, serde_json::to_vec(&report)?)?;
     Ok(ExitCode::SUCCESS)
+}
+
+fn install_hooks(setup: &Setup, bug: Option<&str>) {
+    if let Some(bug) = bug {
+        hooks::plant(bug);
+    }
+    if setup.has(Feature::Buggify) {
+        hooks::enable_buggify(setup.seed);
+    }
+    hooks::turn_knobs(setup.knobs.clone());
+    hooks::fail_requests(failing_requests::fails);
+    workloads::pace::draw_habits(rng_of(setup.seed, "habits"));
+}
+
+fn describe_knobs(setup: &Setup) -> String {
+    let values: BTreeMap<_, _> = hooks::knobs().map(|knob| ((knob.name)(), (knob.value)())).collect();
+    Vec::from_iter(setup.knobs.keys().map(|name| format!("{name}={}", values[name]))).join(" ")
 }

@@ -7,6 +7,7 @@ use event_schema::Kind;
 use operator::{Step, doctor};
 
 use crate::journal;
+use crate::services::MEMORY_ONLY_KEYSPACE;
 use crate::setup::pick;
 use crate::site::{Lane, Site};
 
@@ -43,7 +44,8 @@ pub fn flip_bits(
     site.change(Lane::Members, node, lasts, &[&[Step::Hold, Step::Mend]])
 }
 
-/// Parts of what doctor rightly still reports after the repair.
+/// Parts of what doctor rightly still reports after a repair, or after the memory-only keyspace was emptied.
 pub fn findings(site: &Site) -> Vec<String> {
-    site.damaged.into_iter().flat_map(|node| doctor::repaired_damage(site.cluster.name(node))).collect()
+    let repaired = site.damaged.into_iter().flat_map(|node| doctor::repaired_damage(site.cluster.name(node)));
+    repaired.chain([format!("keyspace {MEMORY_ONLY_KEYSPACE} lost its data")]).collect()
 }

@@ -10,6 +10,7 @@ use sim_kernel::schedule::{CrashPoint, Fault, Shape, Target, Timed};
 use storage::{Act, DiskFault};
 use types::sync::lock;
 use types::{NodeId, Time};
+use workloads::applications::incidents::{self, Incident};
 
 use crate::processes;
 use crate::site::{DiskTrouble, Site};
@@ -18,7 +19,7 @@ use crate::{actions, damage, journal, outages};
 /// For this long before a crash at a sync, no sync completes, so that there are writes to lose.
 const SYNC_WINDOW: Duration = Duration::from_millis(300);
 
-/// Whether [`begin`] knows the fault.
+/// Whether [`arm`] takes the fault.
 pub fn is_supported(fault: &Fault) -> bool {
     match fault {
         Fault::Operator { action, .. } => actions::find(action).is_some(),
@@ -39,10 +40,21 @@ pub fn is_supported(fault: &Fault) -> bool {
     }
 }
 
+/// Sets the timers that begin these faults.
+pub fn arm(site: &mut Site, faults: Vec<Timed>) {
+    for timed in faults {
+        site.try_after(timed.at.since(Time(0)), move |site| begin(site, &timed));
+    }
+}
+
 /// Begins a fault, and sets the timer that ends it.
-pub fn begin(site: &mut Site, timed: &Timed) -> anyhow::Result<()> {
+fn begin(site: &mut Site, timed: &Timed) -> anyhow::Result<()> {
     journal::record_fault(timed);
     let lasts = timed.lasts;
+    let is_routine = matches!(&timed.fault, Fault::Operator { action, .. } if actions::find(action).is_some_and(|it| it.is_routine));
+    if !is_routine {
+        incidents::note(Incident::Disturbance, lasts);
+    }
     match &timed.fault {
         Fault::Cut { shape } => disturb(site, shape, lasts, Disturbance::Cut),
         Fault::Clog { shape } => {
@@ -124,7 +136,7 @@ fn crash(site: &mut Site, node: usize, point: CrashPoint, rot: u32, lasts: Durat
 
 fn lose_power(site: &mut Site, node: usize, rot: u32, lasts: Duration) -> anyhow::Result<()> {
     site.lose_power(node, lasts)?;
-    if rot > 0 && actions::can_remove(&site.setup) && !site.setup.has_mirror {
+    if rot > 0 && actions::can_damage(&site.setup) {
         damage::flip_bits(site, node, "member/log", rot, lasts)?;
     }
     Ok(())
@@ -132,6 +144,7 @@ fn lose_power(site: &mut Site, node: usize, rot: u32, lasts: Duration) -> anyhow
 
 fn pause(site: &mut Site, node: usize, lasts: Duration) -> anyhow::Result<()> {
     note_silence(site, node, lasts);
+    incidents::note(Incident::Silence(node), lasts);
     site.try_after(lasts, move |site| site.signal(node, Signal::CONT));
     site.signal(node, Signal::STOP)
 }

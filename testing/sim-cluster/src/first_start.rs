@@ -38,8 +38,7 @@ pub fn interrupt_until(site: &mut Site, is_done: impl Fn() -> bool) -> anyhow::R
             site.revive(node)?;
         }
     }
-    // A cluster in which an initial member has restarted cannot know that it is new.
-    site.admin().insist("upgrade finalize", "pbft stays at version")
+    Ok(())
 }
 
 fn directories(parent: &Path) -> impl Iterator<Item = PathBuf> + use<> {

@@ -1,4 +1,4 @@
-//! `--lasting`: one fault that does not end, beside a healthy quorum, and no operator. The seed chooses it.
+//! One fault that does not end, beside a healthy quorum, and no operator. The seed chooses it.
 //!
 //! ```text
 //!   healthy: doctor is clean, can-stop says yes ─▶ the fault begins ─▶ the healthy members' clients recover ─▶ repairs end
@@ -17,17 +17,18 @@ use std::time::Duration;
 use anyhow::{Context, ensure};
 use operator::Machines;
 use sim_kernel::network::Disturbance;
-use types::NodeId;
+use sim_kernel::schedule::Fault;
 use types::sync::lock;
+use types::{NodeId, Time};
 use workloads::Running;
 use workloads::healing::hosts;
 use workloads::services::await_progress;
 
 use self::measured::Measured;
 use crate::attrition::{FOR_GOOD, pass, until};
-use crate::journal;
 use crate::services::MEMORY_ONLY;
 use crate::site::{DiskTrouble, Site};
+use crate::{faults, journal, schedule};
 
 /// Redis keyspaces of one shard and three replicas, for the checks' own clients. Each of four members leads one.
 pub const KEYSPACES: [&str; 4] = ["ka", "kb", "kc", "kd"];
@@ -107,7 +108,7 @@ impl Lasting {
         }
     }
 
-    /// The services of a run that names none.
+    /// The services that it needs.
     pub fn services(self) -> &'static [&'static str] {
         match self {
             Lasting::UnequalMembers | Lasting::Measured(_) => &["placed-etcd"],
@@ -117,18 +118,15 @@ impl Lasting {
         }
     }
 
-    /// Flags of `althing serve` for one member.
-    pub fn flags(self, node: usize) -> Option<String> {
-        (self == Lasting::UnequalMembers && node == 0).then(|| SMALL_MEMORY.to_owned())
+    /// Whether further services leave its checks alone, which count replicas or read the first line of `doctor`.
+    pub fn allows_other_services(self) -> bool {
+        !matches!(self, Lasting::UnequalMembers | Lasting::Measured(_))
     }
 }
 
 /// Ends with the fault removed, so that the workloads can read through each member.
 pub fn run(site: &mut Site, loads: &mut [Running], fault: Lasting) -> anyhow::Result<()> {
-    // An interrupted first start can leave the cluster at an older version.
-    for line in ["upgrade finalize", "automation on"] {
-        until(site, line, |site| site.admin().run(line).map(drop))?;
-    }
+    until(site, "automation is on", |site| site.admin().run("automation on").map(drop))?;
     let placement = if fault == Lasting::DamagedUnplacedReplica { "" } else { " --replicas 3" };
     for name in KEYSPACES {
         site.admin().insist(&format!("keyspace create {name} --model redis{placement}"), "already exists")?;
@@ -149,6 +147,9 @@ pub fn run(site: &mut Site, loads: &mut [Running], fault: Lasting) -> anyhow::Re
     // Longer than the cluster waits before it acts, so that what it does is judged too.
     pass(site, 15_000, 15_000)?;
     holder.into_iter().try_for_each(|holder| holder.renews(site))?;
+    if site.rng.below(2) == 0 {
+        add_passing_faults(site)?;
+    }
     checks::clients_recover(site, &healthy)?;
     match fault {
         Lasting::HungDisk | Lasting::Flapping | Lasting::UnequalMembers => checks::repairs_end(site, victim)?,
@@ -196,6 +197,17 @@ fn begin(site: &mut Site, fault: Lasting, victim: usize) -> anyhow::Result<()> {
         }
     }
     Ok(())
+}
+
+/// A round of the faults that end by themselves and restart nobody.
+fn add_passing_faults(site: &mut Site) -> anyhow::Result<()> {
+    let mut round = schedule::machine_faults(&site.setup, &mut site.rng);
+    round.faults.retain(|it| {
+        matches!(it.fault, Fault::Cut { .. } | Fault::Clog { .. } | Fault::Reset { .. } | Fault::Pause { .. })
+    });
+    let end_ms = round.end().since(Time(0)).as_millis() as u64;
+    faults::arm(site, round.faults);
+    pass(site, end_ms, end_ms)
 }
 
 fn flap(site: &mut Site, node: usize) -> anyhow::Result<()> {

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   search ──▶ child: one process for each seed
-//!                └─ scenario: setup ─▶ workloads ─▶ faults and actions ─▶ heal ─▶ liveness ─▶ checkers
+//!                └─ scenario: mix and setup ─▶ workloads ─▶ rounds of faults ─▶ heal ─▶ liveness ─▶ checkers ─▶ an ending
 //!                     └─ site (machines, network, timers) ─▶ processes (`althing` on `sim-env`) ─▶ journal
 //! ```
 
@@ -18,6 +18,7 @@ mod child;
 mod client_tls;
 mod damage;
 mod dialogues;
+mod failing_requests;
 mod faults;
 mod first_start;
 mod forks;
@@ -26,10 +27,10 @@ mod journal;
 mod lasting;
 mod mirror;
 mod mirror_loss;
-mod modes;
+mod mix;
 mod narrow;
+mod open_faults;
 mod outages;
-mod planted;
 mod processes;
 mod restore;
 mod scenario;
@@ -40,6 +41,7 @@ mod services;
 mod setup;
 mod site;
 mod sql;
+mod summary;
 mod system_quota;
 mod watchdog;
 

@@ -1,4 +1,4 @@
-//! `--mirror`: a second cluster follows the first. Under faults in both and between them, the operator switches over and back, and
+//! A second cluster follows the first. Under faults in both and between them, the operator switches over and back, and
 //! moves the clients each time. The workloads notice nothing but errors, so their checkers judge the two clusters as one.
 
 use std::net::Ipv4Addr;
@@ -19,14 +19,15 @@ use sim_kernel::schedule::Schedule;
 use types::Rng;
 use workloads::net;
 
+use crate::mix::Feature;
 use crate::scenario::{ROOT, arm, await_replicas, settle};
-use crate::schedule::{self, FAULT_PHASE};
+use crate::schedule;
 use crate::setup::{Setup, pick};
 use crate::site::Site;
 use crate::{journal, processes};
 
 /// The operator's actions that mean the same whichever cluster is the primary.
-pub const ACTIONS: [&str; 4] = ["kill", "stop", "reshard", "quorum-reads"];
+pub const ACTIONS: [&str; 6] = ["kill", "stop", "rolling-restart", "fail-call", "reshard", "quorum-reads"];
 
 /// One way.
 const LINK_DELAY: Duration = Duration::from_millis(40);
@@ -53,7 +54,8 @@ struct Side {
 impl Pair {
     fn start(source: &mut Site) -> anyhow::Result<Pair> {
         let members = pick(&mut source.rng, &[3, source.setup.members, 4]);
-        let setup = Setup { seed: !source.setup.seed, members, has_zones: false, ..source.setup.clone() };
+        let mut setup = Setup { seed: !source.setup.seed, members, ..source.setup.clone() };
+        setup.mix.features.retain(|feature| *feature != Feature::Zones);
         let mut pair = Pair { mirror: Site::in_subnet(setup, 1)?, is_cut: Arc::default() };
         let (first, second, is_cut) = (source.delays(), pair.mirror.delays(), pair.is_cut.clone());
         sim_env::set_network(move |now, from, to| {
@@ -77,12 +79,12 @@ impl Pair {
     }
 
     /// Cuts of one or both directions, and resets of the connections.
-    fn arm_link(&self, source: &mut Site) {
-        for _ in 0..source.rng.between(1, 4) {
+    fn arm_link(&self, source: &mut Site, within: Duration) {
+        for _ in 0..source.rng.between(2, 8) {
             let (is_cut, directions) =
                 (self.is_cut.clone(), pick(&mut source.rng, &[&[0][..], &[1], &[0, 1], &[]]));
             let [at, lasts] =
-                [FAULT_PHASE.as_millis() as u64, 4_000].map(|most| millis_between(&mut source.rng, 0, most));
+                [within.as_millis() as u64, 4_000].map(|most| millis_between(&mut source.rng, 0, most));
             let others = machines(&self.mirror);
             source.after(at, move |source| {
                 journal::record(
@@ -108,8 +110,11 @@ pub fn run(source: &mut Site, schedule: Schedule) -> anyhow::Result<Pair> {
     let mut pair = Pair::start(source)?;
     let (sides, has_healed) =
         ([Side::of(source, OPERATOR_SUBNET), Side::of(&pair.mirror, 1)], Arc::<AtomicBool>::default());
-    let login =
-        if source.setup.has_authentication { format!(" --source-user {ROOT}") } else { String::new() };
+    let login = if source.setup.has(Feature::Authentication) {
+        format!(" --source-user {ROOT}")
+    } else {
+        String::new()
+    };
     let (start, is_over) = (format!("mirror start --from {}{login}", urls(source)), has_healed.clone());
     let mut rng = random::rng(source.setup.seed, Purpose::Operator, [1, 0, 0]);
     let is_copied_first = rng.below(3) > 0;
@@ -124,9 +129,11 @@ pub fn run(source: &mut Site, schedule: Schedule) -> anyhow::Result<Pair> {
         switch_until(&sides, &is_over, &mut rng)
     });
     // The operator's changes go to the primary, so those of one schedule are enough.
-    let own = schedule::draw(&Setup { services: Vec::new(), ..pair.mirror.setup.clone() });
+    let mut without_services = pair.mirror.setup.clone();
+    without_services.mix.services.clear();
+    let own = schedule::draw(&without_services);
     let end = arm(source, schedule).max(arm(&mut pair.mirror, own));
-    pair.arm_link(source);
+    pair.arm_link(source, end - sim_env::now());
     while !operator.is_finished() {
         source.step()?;
         pair.mirror.step()?;

@@ -1,4 +1,4 @@
-//! The end of a run with `--mirror`: the link is cut, the source goes on and is then lost under load, and the mirror is promoted by
+//! The end of a run with a mirror: the link is cut, the source goes on and is then lost under load, and the mirror is promoted by
 //! force. The old source comes back, must acknowledge no write, and becomes the mirror.
 
 use std::collections::BTreeSet;
@@ -19,6 +19,7 @@ use workloads::{Workload, net};
 
 use crate::journal;
 use crate::mirror::{self, Pair};
+use crate::open_faults::COMMIT_CALLED_ABORTED;
 use crate::scenario::await_replicas;
 use crate::site::Site;
 use crate::sql::Application;
@@ -64,6 +65,7 @@ pub fn check(source: &mut Site, pair: &mut Pair) -> anyhow::Result<()> {
     let history = eventually(|| application.resolve(member).and_then(|()| application.history()))?;
     let (all, transactions) = (seen.steps_ms.len(), Application::check(&history)?);
     journal::note(None, "checked", format!("forced promotion: {count} of {all} steps; {transactions}"));
+    journal::note(None, "checked", COMMIT_CALLED_ABORTED.count(application.check_repeated_commits(member))?);
     eventually(|| application.transact(member))?;
     rebuild(source, pair)
 }

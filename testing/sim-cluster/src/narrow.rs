@@ -1,32 +1,27 @@
 //! The link to each member has a rate, which its peers share. A burst and a backlog must cross it about once.
-//!
-//! An ordinary seed checks that after its faults. `--narrow` does so in their place, with a longer outage.
 
 use std::net::Ipv4Addr;
+use std::path::Path;
 use std::time::Duration;
 
 use cluster::wait::eventually;
 use operator::Machines;
 use sim_kernel::network::Disturbance;
-use sim_kernel::random::{self, Purpose};
 use types::NodeId;
 use types::sync::lock;
 use workloads::backlog::{self, Links};
 
-use crate::journal;
+use crate::mix::rng_of;
 use crate::scenario::await_replicas;
 use crate::setup::pick;
 use crate::site::Site;
+use crate::{archive, journal};
 
-pub const MEMBERS: usize = 3;
 pub const KEYSPACE: &str = "bulk";
-/// The service of a run that names none. Its traffic counts as waste, so it must be light.
-pub const SERVICE: &str = "locks";
 
 /// Bytes a second during the faults: 10, 100 and 1,000 Mbit/s.
 const RATES: [u64; 3] = [1_250_000, 12_500_000, 125_000_000];
-/// Too short for the cluster to replace the member, which would send other keyspaces over the links.
-const SHORT_OUTAGE: Duration = Duration::from_secs(3);
+const OUTAGE_SECONDS: (u64, u64) = (3, 15);
 /// The period of the largest messages between idle members.
 const IDLE_SAMPLE: Duration = Duration::from_secs(3);
 
@@ -34,31 +29,34 @@ struct PeerLinks<'a> {
     site: &'a Site,
     ips: Vec<Ipv4Addr>,
     bytes_per_second: u64,
-    /// What each member receives in an [`IDLE_SAMPLE`]. Empty if that traffic counts as waste.
+    /// What each member receives in an [`IDLE_SAMPLE`].
     idle_bytes: Vec<u64>,
     /// Names the outage to the network.
     key: u64,
 }
 
-/// Gives the links the seed's rate. It has a random stream of its own, so that the seed keeps its other choices.
+/// Gives the links the seed's rate.
 pub fn limit_links(site: &Site) {
-    set_rates(site, pick(&mut random::rng(site.setup.seed, Purpose::Setup, [4, 0, 0]), &RATES));
-}
-
-/// For `--narrow`. The links keep their rate for the final checks.
-pub fn run(site: &mut Site) -> anyhow::Result<()> {
-    let bytes_per_second = site.rng.between(600_000, 1_250_000);
-    let outage = Duration::from_secs(site.rng.between(6, 15));
-    check(site, bytes_per_second, outage, Vec::new())
+    set_rates(site, pick(&mut rng_of(site.setup.seed, "rate of links"), &RATES));
 }
 
 /// The workloads must have ended, so that the bytes needed are known, and authentication must be off.
-pub fn check_after_faults(site: &mut Site) -> anyhow::Result<()> {
+pub fn check(site: &mut Site) -> anyhow::Result<()> {
+    for node in site.cluster.running() {
+        eventually(|| site.cluster.redis(KEYSPACE, node)?.expect("set ready yes", "OK"))?;
+    }
     let ips = addresses(site);
     let before: Vec<u64> = ips.iter().map(|ip| received(&ips, *ip)).collect();
     std::thread::sleep(IDLE_SAMPLE);
     let idle_bytes = ips.iter().zip(before).map(|(ip, before)| received(&ips, *ip) - before).collect();
-    check(site, RATES[0], SHORT_OUTAGE, idle_bytes)?;
+    // Replacing the member would send other keyspaces over the links.
+    let outage = Duration::from_secs(site.rng.between(OUTAGE_SECONDS.0, OUTAGE_SECONDS.1))
+        .min(site.setup.replace_dead_after - Duration::from_secs(2));
+    let bytes_per_second = site.rng.between(600_000, RATES[0]);
+    set_rates(site, bytes_per_second);
+    let links = PeerLinks { key: site.next_key(), site, ips, bytes_per_second, idle_bytes };
+    journal::note(None, "checked", backlog::burst(&site.cluster, KEYSPACE, &links)?);
+    journal::note(None, "checked", backlog::outage(&site.cluster, KEYSPACE, &links, outage)?);
     limit_links(site);
     await_replicas(&site.admin())
 }
@@ -76,23 +74,6 @@ fn set_rates(site: &Site, bytes_per_second: u64) {
     ips.iter().for_each(|ip| sim_env::set_rate(&ips, &[*ip], Some(bytes_per_second)));
 }
 
-fn check(
-    site: &mut Site,
-    bytes_per_second: u64,
-    outage: Duration,
-    idle_bytes: Vec<u64>,
-) -> anyhow::Result<()> {
-    for node in site.cluster.running() {
-        eventually(|| site.cluster.redis(KEYSPACE, node)?.expect("set ready yes", "OK"))?;
-    }
-    set_rates(site, bytes_per_second);
-    let ips = addresses(site);
-    let links = PeerLinks { key: site.next_key(), site, ips, bytes_per_second, idle_bytes };
-    journal::note(None, "checked", backlog::burst(&site.cluster, KEYSPACE, &links)?);
-    journal::note(None, "checked", backlog::outage(&site.cluster, KEYSPACE, &links, outage)?);
-    Ok(())
-}
-
 impl Links for PeerLinks<'_> {
     fn bytes_per_second(&self) -> u64 {
         self.bytes_per_second
@@ -103,9 +84,11 @@ impl Links for PeerLinks<'_> {
     }
 
     fn received_idle(&self, member: usize, time: Duration) -> u64 {
-        self.idle_bytes
-            .get(member)
-            .map_or(0, |bytes| (*bytes as f64 * time.div_duration_f64(IDLE_SAMPLE)) as u64)
+        (self.idle_bytes[member] as f64 * time.div_duration_f64(IDLE_SAMPLE)) as u64
+    }
+
+    fn archived(&self) -> u64 {
+        archive::base_bytes(Path::new(archive::DIRECTORY))
     }
 
     fn set_down(&self, member: usize, is_down: bool) {

@@ -20,6 +20,7 @@ use workloads::redis::RedisKeys;
 use workloads::services::SHARDED;
 use workloads::zookeeper::{Session, Znodes};
 
+use crate::open_faults::COMMIT_CALLED_ABORTED;
 use crate::site::Site;
 use crate::sql::Application;
 use crate::{initial_root, journal};
@@ -66,6 +67,7 @@ pub fn check(site: &mut Site) -> anyhow::Result<()> {
     let member = cluster.addresses("default")[0];
     let history = eventually(|| application.resolve(member).and_then(|()| application.history()))?;
     journal::note(None, "checked", format!("restore: {}", Application::check(&history)?));
+    journal::note(None, "checked", COMMIT_CALLED_ABORTED.count(application.check_repeated_commits(member))?);
     eventually(|| application.transact(member))
 }
 

@@ -11,16 +11,17 @@ use event_schema::Kind;
 use operator::{Machines, doctor};
 use sim_kernel::schedule::Schedule;
 use types::Time;
+use workloads::applications::incidents::{self, Incident};
 use workloads::ladder::Ladder;
 use workloads::services::{await_progress, start_bulk_deletes, start_probes};
-use workloads::{Running, digests, hung_backends, hung_holders, net};
+use workloads::{Running, digests, net};
 
+use crate::attrition::FOR_GOOD;
 use crate::child::Failure;
+use crate::mix::Feature;
 use crate::processes::{self, Launcher};
-use crate::schedule::FAULT_PHASE;
-use crate::services::{
-    ACL_USERS, CACHE, CLIENT_TLS, FALLBACK, FOLLOWERS, HUNG_BACKENDS, HUNG_HOLDERS, MEMORY_ONLY, SUBSCRIBERS,
-};
+use crate::schedule::ROUND;
+use crate::services::CLIENT_TLS;
 use crate::setup::{KEY_FILE, Setup};
 use crate::site::Site;
 use crate::{
@@ -30,8 +31,8 @@ use crate::{
 
 /// A member is cut off after 3 s and stalled after 5 s, and then needs a few rounds of checks to act.
 const DETECTION_LIMIT: Duration = Duration::from_secs(9);
-/// One in so many seeds ends with a restore.
-const RESTORE_EVERY: u64 = 3;
+/// Besides its schedule, a run takes no longer than this.
+const LENGTH_MAX: Duration = Duration::from_secs(900);
 const POLL: Duration = Duration::from_millis(100);
 const KEY: &str = "c2ltdWxhdGVkLWNsdXN0ZXItZGF0YS1rZXktMDAwMDE=";
 pub const ROOT: &str = "root:simulated";
@@ -42,13 +43,7 @@ pub fn run(setup: Setup, schedule: Schedule, stop_after: Option<Duration>) -> Re
     let faults_began = &*Box::leak(Box::new(OnceLock::<Duration>::new()));
     let has_stopped =
         || faults_began.get().zip(stop_after).is_some_and(|(began, limit)| sim_env::now() - *began >= limit);
-    let limit = schedule.end().since(Time(0))
-        + PATIENCE
-            * if setup.has_attrition || setup.has_bucket || setup.has_mirror || setup.lasting.is_some() {
-                6
-            } else {
-                3
-            };
+    let limit = schedule.end().since(Time(0)) + LENGTH_MAX;
     let scenario = std::thread::spawn(move || match Site::new(setup) {
         Ok(mut site) => {
             let outcome = phases(&mut site, schedule, faults_began);
@@ -69,29 +64,28 @@ pub fn run(setup: Setup, schedule: Schedule, stop_after: Option<Duration>) -> Re
 }
 
 fn phases(site: &mut Site, schedule: Schedule, faults_began: &OnceLock<Duration>) -> Result<(), Failure> {
-    if site.setup.has_fork {
-        return check("fork", forks::run(site));
-    }
-    if site.setup.has_bucket {
-        return check("bucket", bucket::run(&site.setup, &mut site.rng));
-    }
+    let setup = site.setup.clone();
+    let store = check("bucket", setup.has(Feature::Bucket).then(|| bucket::Store::start(site)).transpose())?;
     let mut loads = check("start", start(site))?;
     let ladder =
-        check("archive", site.setup.has_archive().then(|| archive::start(site, &schedule)).transpose())?;
+        check("archive", setup.has(Feature::Archive).then(|| archive::start(site, &schedule)).transpose())?;
+
     faults_began.get_or_init(sim_env::now);
     let mut pair = None;
-    match site.setup.has_attrition {
-        _ if site.setup.has_mirror => pair = Some(check("switchover", mirror::run(site, schedule))?),
-        _ if site.setup.has_narrow_links => check("narrow links", narrow::run(site))?,
-        true => check("healing", attrition::run(site, &mut loads))?,
-        false => match site.setup.lasting {
-            Some(fault) => check("lasting fault", lasting::run(site, &mut loads, fault))?,
-            None => check("harness", inject(site, schedule))?,
-        },
+    match setup.has(Feature::Mirror) {
+        true => pair = Some(check("switchover", mirror::run(site, schedule))?),
+        false => check("harness", inject(site, schedule))?,
     }
-    journal::record(None, Kind::Net, "heal");
-    site.heal();
-    check("the operator finishes", settle(site))?;
+    heal(site)?;
+    if setup.has(Feature::Attrition) || setup.has(Feature::Lasting) {
+        incidents::note(Incident::Disturbance, FOR_GOOD);
+        match setup.lasting() {
+            Some(fault) => check("lasting fault", lasting::run(site, &mut loads, fault))?,
+            None => check("healing", attrition::run(site, &mut loads))?,
+        }
+        heal(site)?;
+    }
+
     check("liveness", await_progress(&mut loads, &site.cluster.running(), 1))?;
     loads.iter().for_each(Running::stop);
     ladder.iter().for_each(Ladder::stop);
@@ -99,46 +93,55 @@ fn phases(site: &mut Site, schedule: Schedule, faults_began: &OnceLock<Duration>
         let name = load.name();
         journal::note(None, "checked", format!("{name}: {}", check(name, load.finish())?));
     }
-    if site.setup.has_authentication {
+    check_healthy_cluster(site)?;
+    if let Some(ladder) = ladder {
+        check("archive", archive::check(site, ladder))?;
+    }
+    if let Some(store) = store {
+        check("bucket", store.check(site))?;
+    }
+
+    // Each ending leaves the cluster behind.
+    if let Some(mut pair) = pair {
+        check("the mirror is equal", mirror::compare(&pair.mirror.admin()))?;
+        check("forced promotion", mirror_loss::check(site, &mut pair))
+    } else if setup.has(Feature::Forks) {
+        check("fork", forks::run(site))
+    } else if setup.has(Feature::Restore) {
+        check("restore", restore::check(site))
+    } else {
+        Ok(())
+    }
+}
+
+/// Time limits apply from here on.
+fn heal(site: &mut Site) -> Result<(), Failure> {
+    journal::record(None, Kind::Net, "heal");
+    site.heal();
+    sim_hooks::simulated::rest_buggify();
+    check("the operator finishes", settle(site))
+}
+
+/// All workloads must have ended.
+fn check_healthy_cluster(site: &mut Site) -> Result<(), Failure> {
+    if site.setup.has(Feature::Authentication) {
         check("liveness", eventually(|| site.admin().run("auth disable")))?;
         processes::set_login(None);
         net::set_token(None);
     }
-    check_hung_applications(site)?;
-    let explained = [damage::findings(site), vec!["keyspace volatile lost its data".to_owned()]].concat();
-    check("doctor", doctor::finds_at_most(site, &explained))?;
+    for service in &site.setup.mix.services {
+        if let Some(afterwards) = service.afterwards {
+            journal::note(
+                None,
+                "checked",
+                format!("{}: {}", service.name, check(service.name, afterwards(site))?),
+            );
+        }
+    }
+    check("doctor", doctor::finds_at_most(site, &damage::findings(site)))?;
     check("replicas are equal", digests::compare(&site.cluster))?;
-    if site.setup.has_link_rates && site.setup.counts_bytes() {
-        check("narrow links", narrow::check_after_faults(site))?;
-    }
-    if let Some(ladder) = ladder {
-        check("archive", archive::check(site, ladder))?;
-    }
-    if let Some(mut pair) = pair {
-        check("the mirror is equal", mirror::compare(&pair.mirror.admin()))?;
-        return check("forced promotion", mirror_loss::check(site, &mut pair));
-    }
-    let has_keyspaces = site.setup.protocol.capabilities().fault == consensus::FaultModel::Crash;
-    if has_keyspaces && site.setup.seed.is_multiple_of(RESTORE_EVERY) {
-        check("restore", restore::check(site))?;
-    }
-    Ok(())
-}
-
-fn check_hung_applications(site: &Site) -> Result<(), Failure> {
-    let running = site.cluster.running();
-    let addresses = |port| running.iter().map(|node| site.cluster.addresses(port)[*node]).collect::<Vec<_>>();
-    for name in [HUNG_BACKENDS, HUNG_HOLDERS].into_iter().filter(|name| site.setup.has_service(name)) {
-        let admin = site.admin();
-        check(name, admin.insist("upgrade finalize", "pbft stays at version"))?;
-        let members = addresses("default");
-        let outcome = match name {
-            HUNG_BACKENDS => {
-                hung_backends::check(&admin, members[0], addresses("gateway")[0], site.setup.seed)
-            }
-            _ => hung_holders::check(&admin, &members, site.setup.seed),
-        };
-        journal::note(None, "checked", format!("{name}: {}", check(name, outcome)?));
+    if site.setup.has(Feature::Narrow) {
+        check("narrow links", narrow::check(site))?;
     }
     Ok(())
 }
@@ -149,7 +152,7 @@ fn check<T>(name: &str, outcome: anyhow::Result<T>) -> Result<T, Failure> {
 
 fn start(site: &mut Site) -> anyhow::Result<Vec<Running>> {
     std::fs::write(KEY_FILE, KEY)?;
-    if site.setup.has_link_rates {
+    if site.setup.has(Feature::LinkRates) {
         narrow::limit_links(site);
     }
     if site.setup.has_service(CLIENT_TLS) {
@@ -164,13 +167,13 @@ fn start(site: &mut Site) -> anyhow::Result<Vec<Running>> {
     (0..site.setup.members).try_for_each(|node| site.cluster.wait_until_serving(node))?;
     await_replicas(&site.admin())?;
     drop(anonymous_clients);
-    if site.setup.has_authentication {
+    if site.setup.has(Feature::Authentication) {
         enable_authentication(site)?;
     }
-    let loads = site.setup.services.iter().map(|service| (service.start)(&site.cluster));
+    let loads = site.setup.mix.services.iter().map(|service| (service.start)(service.name, &site.cluster));
     let mut loads = loads.collect::<anyhow::Result<Vec<_>>>()?;
     // Probes stay with one member, and judge it by its own cluster's faults.
-    if !site.setup.has_mirror {
+    if !site.setup.has(Feature::Mirror) {
         loads.extend(start_probes(&site.cluster, DETECTION_LIMIT));
     }
     if site.setup.has_service("etcd") {
@@ -183,22 +186,14 @@ fn start(site: &mut Site) -> anyhow::Result<Vec<Running>> {
 
 fn create_keyspaces(admin: &Client, setup: &Setup) -> anyhow::Result<()> {
     await_replicas(admin)?;
-    if [MEMORY_ONLY, CACHE, ACL_USERS, FALLBACK, FOLLOWERS, SUBSCRIBERS]
-        .into_iter()
-        .any(|name| setup.has_service(name))
-    {
-        // If the first start was interrupted, the cluster has not enabled the feature by itself.
-        admin.insist("upgrade finalize", "pbft stays at version")?;
-    }
-    if setup.services.iter().any(|it| {
-        ["registry", "sagas", "transactions", "outbox", SUBSCRIBERS, "admin-api", "coordinator-api"]
-            .contains(&it.name)
-    }) {
+    // A cluster in which an initial member has restarted cannot know that it is new, and so waits for this.
+    admin.insist("upgrade finalize", "pbft stays at version")?;
+    if setup.mix.services.iter().any(|service| service.uses_system) {
         admin.insist("keyspace create system", "already exists")?;
     }
     let mut created: BTreeMap<_, _> =
-        setup.services.iter().filter_map(|it| Some((it.port, it.create?))).collect();
-    created.extend(setup.counts_bytes().then_some((narrow::KEYSPACE, "--model redis")));
+        setup.mix.services.iter().filter_map(|it| Some((it.port, it.create?))).collect();
+    created.extend(setup.has(Feature::Narrow).then_some((narrow::KEYSPACE, "--model redis")));
     for (name, options) in created {
         admin.insist(format!("keyspace create {name} {options}").trim_end(), "already exists")?;
     }
@@ -241,10 +236,8 @@ fn inject(site: &mut Site, schedule: Schedule) -> anyhow::Result<()> {
 /// Sets the timers of the faults, and returns the earliest end of the fault phase.
 pub fn arm(site: &mut Site, schedule: Schedule) -> Duration {
     site.set_network(schedule.net);
-    let end = sim_env::now() + schedule.end().since(Time(0)).max(FAULT_PHASE);
-    for timed in schedule.faults {
-        site.try_after(timed.at.since(Time(0)), move |site| faults::begin(site, &timed));
-    }
+    let end = sim_env::now() + schedule.end().since(Time(0)).max(ROUND);
+    faults::arm(site, schedule.faults);
     end
 }
 

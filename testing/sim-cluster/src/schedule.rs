@@ -4,7 +4,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
-use sim_kernel::random::{self, Purpose, millis_between};
+use sim_kernel::random::millis_between;
 use sim_kernel::schedule::{
     Fault, FaultProfile, Schedule, ScheduleParameters, Shape, Target, Timed, generate,
 };
@@ -12,25 +12,64 @@ use storage::{Act, DiskFault};
 use types::{NodeId, Rng, Time};
 
 use crate::actions::ACTIONS;
+use crate::mix::{Feature, rng_of};
 use crate::setup::{ELECTION_TIMEOUT, Setup, pick};
 use crate::{faults, mirror};
 
-/// No generated fault begins later, and clients run at least this long.
-pub const FAULT_PHASE: Duration = Duration::from_secs(12);
-/// Long enough for a request, a session or a lock to time out.
-const LONG_FAULT_MS: (u64, u64) = (12_000, 22_000);
+/// No fault of a round begins later, and clients run at least this long.
+pub const ROUND: Duration = Duration::from_secs(7);
+/// Long enough for a request or a lock to time out, and for one of Consul's sessions.
+const LONG_FAULTS_MS: [(u64, u64); 2] = [(9_000, 18_000), (29_000, 31_000)];
 const HOUR_MS: i64 = 3_600_000;
 /// For schedules from files.
 const LENGTH_MAX: Duration = Duration::from_secs(600);
 const FILE_BYTES_MAX: u64 = 1 << 20;
 const DRIFT_PPM: u64 = 500;
 
-/// The kernel's faults, and the actions that fit the cluster.
+/// Several rounds, with a short calm after each. Every round draws its own kinds of faults.
+///
+/// Many runs begin with an ordinary day, on which only the operator acts. Nothing may be lost then, not even a reply.
 pub fn draw(setup: &Setup) -> Schedule {
-    let mut rng = random::rng(setup.seed, Purpose::Setup, [1, 0, 0]);
-    let drawn = FaultProfile::draw(&mut rng, ELECTION_TIMEOUT, setup.seed);
+    let mut rng = rng_of(setup.seed, "schedule");
+    let mut schedule = machine_faults(setup, &mut rng);
+    schedule.faults.clear();
+    if rng.below(2) == 0 {
+        schedule.faults = operator_steps(setup, &mut rng, true);
+    }
+    // A lasting fault or attrition is a long round of its own.
+    let is_long = setup.has(Feature::Lasting) || setup.has(Feature::Attrition);
+    for _ in 0..if is_long { 1 } else { rng.between(2, 3) } {
+        let start = match schedule.faults.is_empty() {
+            true => Duration::ZERO,
+            false => schedule.end().since(Time(0)) + millis_between(&mut rng, 500, 3_000),
+        };
+        let faults = round(setup, &mut rng).into_iter();
+        schedule.faults.extend(faults.map(|timed| Timed { at: timed.at + start, ..timed }));
+    }
+    schedule.faults.sort_by_key(|timed| timed.at);
+    schedule
+}
+
+fn round(setup: &Setup, rng: &mut Rng) -> Vec<Timed> {
+    let mut faults = machine_faults(setup, rng).faults;
+    faults.extend(operator_steps(setup, rng, false));
+    if rng.below(3) == 0 {
+        let long = long_fault(rng, setup.members as u64);
+        // Restarts and resets end the connections that a long fault is meant to wear out.
+        if rng.below(2) == 0 || long.lasts > Duration::from_millis(LONG_FAULTS_MS[0].1) {
+            faults.clear();
+        }
+        faults.push(long);
+    }
+    faults
+}
+
+/// One round of the kernel's faults.
+pub fn machine_faults(setup: &Setup, rng: &mut Rng) -> Schedule {
+    let seed = rng.next_u64();
+    let drawn = FaultProfile::draw(rng, ELECTION_TIMEOUT, seed);
     let profile = FaultProfile {
-        gap: millis_between(&mut rng, 700, 3_000),
+        gap: millis_between(rng, 400, 2_000),
         disk_faults: vec![DiskFault::Error, DiskFault::Full],
         disk_acts: vec![Act::Write, Act::Sync],
         // Each of these is a long series.
@@ -42,69 +81,60 @@ pub fn draw(setup: &Setup) -> Schedule {
         poison: 0,
         ..drawn
     };
-    let (nodes, longest) = (setup.members as u64, profile.fault_max.as_millis() as u64);
     let parameters = ScheduleParameters {
         profile,
-        nodes,
+        nodes: setup.members as u64,
         spares: 0,
-        fault_phase: FAULT_PHASE,
+        fault_phase: ROUND,
         election: ELECTION_TIMEOUT,
         heartbeat: ELECTION_TIMEOUT / 10,
         drift_ppm: DRIFT_PPM,
     };
-    let mut schedule = generate(setup.seed, &parameters);
-    schedule.faults.retain(|timed| timed.at < Time(0) + FAULT_PHASE && faults::is_supported(&timed.fault));
+    let mut schedule = generate(seed, &parameters);
+    schedule.faults.retain(|timed| timed.at < Time(0) + ROUND && faults::is_supported(&timed.fault));
     schedule.faults.iter_mut().for_each(|timed| timed.lasts = timed.lasts.min(parameters.profile.fault_max));
-    let fitting = ACTIONS.iter().filter(|action| {
-        (action.fits)(setup) && (!setup.has_mirror || mirror::ACTIONS.contains(&action.name))
-    });
-    let actions: Vec<_> =
-        fitting.flat_map(|action| std::iter::repeat_n(action.name, action.weight)).collect();
-    for _ in 0..rng.between(1, 5) {
-        let node = Target::Node(NodeId(rng.between(1, nodes)));
-        let (who, action) =
-            (pick(&mut rng, &[Target::Leader, node, node]), pick(&mut rng, &actions).to_owned());
-        let at = Time(0) + millis_between(&mut rng, 0, FAULT_PHASE.as_millis() as u64);
-        schedule.faults.push(Timed {
-            at,
-            lasts: millis_between(&mut rng, 5, longest),
-            fault: Fault::Operator { who, action },
-        });
-    }
-    if rng.below(2) == 0 {
-        let long = long_fault(&mut rng, nodes);
-        // Restarts and resets end the connections that a long fault is meant to wear out.
-        if rng.below(2) == 0 {
-            schedule.faults.clear();
-        }
-        schedule.faults.push(long);
-    }
-    schedule.faults.sort_by_key(|timed| timed.at);
     schedule
 }
 
+/// One round of the actions that fit the cluster.
+fn operator_steps(setup: &Setup, rng: &mut Rng, is_ordinary_day: bool) -> Vec<Timed> {
+    let fitting = ACTIONS.iter().filter(|action| {
+        (action.fits)(setup)
+            && (action.is_routine || !is_ordinary_day)
+            && (!setup.has(Feature::Mirror) || mirror::ACTIONS.contains(&action.name))
+    });
+    let actions: Vec<_> =
+        fitting.flat_map(|action| std::iter::repeat_n(action.name, action.weight)).collect();
+    let step = |rng: &mut Rng| {
+        let node = Target::Node(NodeId(rng.between(1, setup.members as u64)));
+        let who = pick(rng, &[Target::Leader, node, node]);
+        Timed {
+            at: Time(0) + millis_between(rng, 0, ROUND.as_millis() as u64),
+            lasts: millis_between(rng, 5, 4_000),
+            fault: Fault::Operator { who, action: pick(rng, &actions).to_owned() },
+        }
+    };
+    let mut steps: Vec<_> = (0..rng.between(1, 4)).map(|_| step(rng)).collect();
+    if is_ordinary_day {
+        let fault = Fault::Operator { who: Target::Node(NodeId(1)), action: "rolling-restart".to_owned() };
+        steps.push(Timed { at: Time(0), lasts: ROUND * 2, fault });
+    }
+    steps
+}
+
+/// One member is cut off or frozen, has a disk that hangs, or has a clock that is far ahead, while clients still reach it.
 fn long_fault(rng: &mut Rng, nodes: u64) -> Timed {
     let who = Target::Node(NodeId(rng.between(1, nodes)));
-    let lasts = millis_between(rng, LONG_FAULT_MS.0, LONG_FAULT_MS.1);
-    // The last kind is half as likely as the others.
-    let fault = long_faults(who, lasts)[rng.below(5) as usize / 2].clone();
+    let kind = rng.below(9);
+    let (least_ms, most_ms) = if kind < 3 { pick(rng, &LONG_FAULTS_MS) } else { LONG_FAULTS_MS[0] };
+    let lasts = millis_between(rng, least_ms, most_ms);
+    let fault = match kind {
+        0..3 => Fault::Cut { shape: Shape::Around { who, says: true, hears: true } },
+        3..6 => Fault::Pause { who },
+        6..8 => Fault::SlowDisk { who, extra: lasts },
+        _ => Fault::Strobe { who, step_ms: HOUR_MS, every: lasts },
+    };
     Timed { at: Time(0) + millis_between(rng, 0, 2_000), lasts, fault }
-}
-
-/// One member is cut off, has a disk that hangs, or has a clock that is far ahead, while clients still reach it.
-fn long_faults(who: Target, lasts: Duration) -> [Fault; 3] {
-    [
-        Fault::Cut { shape: Shape::Around { who, says: true, hears: true } },
-        Fault::SlowDisk { who, extra: lasts },
-        Fault::Strobe { who, step_ms: HOUR_MS, every: lasts },
-    ]
-}
-
-/// Each long fault alone, at each member.
-pub fn each_long_fault(members: usize) -> impl Iterator<Item = Timed> {
-    let lasts = Duration::from_millis(LONG_FAULT_MS.0.midpoint(LONG_FAULT_MS.1));
-    let faults = (1..=members as u64).flat_map(move |node| long_faults(Target::Node(NodeId(node)), lasts));
-    faults.map(move |fault| Timed { at: Time(0), lasts, fault })
 }
 
 /// Reads a schedule, and refuses what this simulator cannot do.

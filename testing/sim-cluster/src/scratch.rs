@@ -47,3 +47,15 @@ fn parent() -> PathBuf {
 fn is_abandoned(dir: &Path) -> bool {
     dir.join(MARKER).exists() && File::open(dir).is_ok_and(|dir| dir.try_lock().is_ok())
 }
+
+pub fn copy_tree(from: &Path, to: &Path) -> anyhow::Result<()> {
+    if !from.is_dir() {
+        return Ok(fs::write(to, fs::read(from)?)?);
+    }
+    fs::create_dir(to)?;
+    for file in fs::read_dir(from)? {
+        let name = file?.file_name();
+        copy_tree(&from.join(&name), &to.join(&name))?;
+    }
+    Ok(())
+}

@@ -13,9 +13,10 @@ use serde_json::json;
 use sim_kernel::Violation;
 use sim_kernel::shrink::{self, Case};
 
-use crate::args::{Args, Options};
+use crate::args::Args;
 use crate::child::{Failure, Job, Report};
-use crate::{bugbank, modes, schedule};
+use crate::summary::Summary;
+use crate::{bugbank, schedule};
 
 const DEFAULT_SEEDS: u64 = 10;
 const SHRINK_RUNS_MAX: u64 = 60;
@@ -38,10 +39,12 @@ pub fn run(args: &Args) -> anyhow::Result<ExitCode> {
     if let Some(file) = &args.shrink {
         first.schedule = Some(minimize(args, &first, file)?);
     }
-    let reports = sweep(args, &first)?;
-    let failed: Vec<u64> = reports.iter().filter(|it| it.failure.is_some()).map(|it| it.seed).collect();
-    print_summary(args, &reports, &failed);
-    Ok(if failed.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+    let summary = Summary::of(&sweep(args, &first)?);
+    match args.json {
+        true => println!("{}", json!(summary)),
+        false => summary.print(args.twice),
+    }
+    Ok(if summary.failed.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
 fn sweep(args: &Args, first: &Job) -> anyhow::Result<Vec<Report>> {
@@ -53,11 +56,8 @@ fn sweep(args: &Args, first: &Job) -> anyhow::Result<Vec<Report>> {
         let number = started.fetch_add(1, Ordering::Relaxed);
         let seed = first.seed.wrapping_add(number);
         let has_time = deadline.is_none_or(|deadline| Instant::now() < deadline);
-        (number < count && has_time && !is_over.load(Ordering::Relaxed)).then(|| Job {
-            seed,
-            options: options_of(args, seed),
-            ..first.clone()
-        })
+        (number < count && has_time && !is_over.load(Ordering::Relaxed))
+            .then(|| Job { seed, ..first.clone() })
     };
     let work = |results: mpsc::Sender<_>| {
         while let Some(job) = next() {
@@ -82,14 +82,6 @@ fn sweep(args: &Args, first: &Job) -> anyhow::Result<Vec<Report>> {
         }
         results.into_iter().map(|result| result.inspect(|report| print_seed(args, report))).collect()
     })
-}
-
-fn options_of(args: &Args, seed: u64) -> Options {
-    let mut options = args.options.clone();
-    if args.minutes.is_some() && args.schedule.is_none() && options.flags().is_empty() {
-        modes::choose(seed, &mut options);
-    }
-    options
 }
 
 /// A simulation stays on the CPU on which it starts, so each worker gives its children another one.
@@ -153,7 +145,7 @@ fn replay_line(args: &Args, report: &Report, failure: &Failure) -> String {
     let schedule = file.map(|file| format!(" --schedule {}", shell_word(file))).unwrap_or_default();
     let twice =
         if failure.check == "determinism" || args.options.stop_after.is_some() { " --twice" } else { "" };
-    let (seed, options) = (report.seed, options_of(args, report.seed).flags());
+    let (seed, options) = (report.seed, args.options.flags());
     format!(
         "cargo xtask sim cluster --seed {seed}{options}{schedule}{twice} --logs --trace cluster-{seed}.labtrace"
     )
@@ -173,24 +165,5 @@ fn print_seed(args: &Args, report: &Report) {
     );
     if let (Some(Failure { check, detail }), Some(replay)) = (&report.failure, replay) {
         println!("  {check}: {}\n  replay: {replay}", detail.trim_end().replace('\n', "\n    "));
-    }
-}
-
-fn print_summary(args: &Args, reports: &[Report], failed: &[u64]) {
-    let simulated: f64 = reports.iter().map(|it| it.simulated_seconds).sum();
-    let cpu: f64 = reports.iter().map(|it| it.cpu_seconds).sum();
-    let (seeds, speed) = (reports.len(), if cpu > 0.0 { simulated / cpu } else { 0.0 });
-    if args.json {
-        let summary =
-            json!({ "seeds": seeds, "failed": failed, "simulated_seconds": simulated, "cpu_seconds": cpu });
-        println!("{summary}");
-    } else {
-        let (held, twice) = (
-            seeds - failed.len(),
-            if args.twice && failed.is_empty() { ", each with one hash in two processes" } else { "" },
-        );
-        println!(
-            "{held} of {seeds} seeds hold{twice}; {simulated:.0} s simulated, {speed:.1} per second of CPU"
-        );
     }
 }

@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use cluster::Cluster;
-use workloads::Running;
+use operator::Machines;
+use workloads::applications::{Holders, Jobs, Orders, check_writer_passes_readers};
 use workloads::crowd::{HashFields, WithCrowd};
 use workloads::etcd::{Etcd, WithClients};
 use workloads::eventual::Eventual;
@@ -16,283 +17,198 @@ use workloads::outbox::Outbox;
 use workloads::redis::{AclUsers, Cache, Fallback, Followers, MemoryOnly, RedisKeys, Scripts, Structures};
 use workloads::registry::{Instances, Routes};
 use workloads::sagas::Sagas;
-use workloads::services::{ETCD_LOAD, SHARDED, start_etcd};
+use workloads::services::{ETCD_LOAD, SHARDED};
 use workloads::settings::{Settings, TUNED};
 use workloads::subscribers::Subscribers;
 use workloads::transactions::Transactions;
 use workloads::zookeeper::Znodes;
+use workloads::{Running, hung_backends, hung_holders};
 
 use crate::client_tls::{self, Handshakes};
-use crate::outages;
+use crate::dialogues::DIALOGUES;
+use crate::mix::Feature;
 use crate::scenario::ROOT;
+use crate::site::Site;
 use crate::sql::Application;
 use crate::sql::hangs::{self, Payouts};
 use crate::system_quota::SystemQuota;
+use crate::{open_faults, outages};
+
+/// The service whose keyspace has no files.
+pub const MEMORY_ONLY: &str = "memory-only";
+pub const MEMORY_ONLY_KEYSPACE: &str = "volatile";
+pub const CLIENT_TLS: &str = "client-tls";
+/// It needs a small member.
+pub const CACHE: &str = "evicting-cache";
+const SYSTEM_QUOTA: &str = "system-quota";
+
+const REDIS: Option<&str> = Some("--model redis");
+const PLACED_REDIS: Option<&str> = Some("--model redis --replicas 3");
+const PLACED_ETCD: Option<&str> = Some("--replicas 3");
 
 /// A workload, and what it needs of a cluster.
 pub struct Service {
     pub name: &'static str,
+    /// The percentage of seeds that draw it.
+    pub percent: u64,
     /// Its `--listen` port; empty if the client port is enough.
     pub port: &'static str,
     /// The options of `keyspace create` for that port's keyspace, unless the members create it.
     pub create: Option<&'static str>,
-    pub start: fn(&Cluster) -> anyhow::Result<Running>,
+    /// Whether it has rows in the keyspace `system`.
+    pub uses_system: bool,
+    pub needs_authentication: bool,
+    /// The features that it cannot run with.
+    pub excludes: &'static [Feature],
+    pub start: fn(&'static str, &Cluster) -> anyhow::Result<Running>,
+    /// A check with time limits, for the healthy cluster after all workloads. It returns a summary.
+    pub afterwards: Option<fn(&Site) -> anyhow::Result<String>>,
+}
+
+/// A row of the tables below: a name, a percentage, and an expression that makes the workload.
+macro_rules! service {
+    ($name:expr, $percent:literal, |$cluster:ident| $workload:expr) => {
+        Service::new($name, $percent, |name, $cluster| Ok(Running::start(name, $workload, $cluster)))
+    };
+    ($name:expr, $percent:literal, $workload:expr) => {
+        service!($name, $percent, |cluster| $workload)
+    };
+}
+
+/// What `--all-services` runs. The first is the only one of a BFT cluster.
+#[rustfmt::skip]
+pub const SERVICES: &[Service] = &[
+    service!("etcd", 16, etcd("default")),
+    service!("placed-etcd", 14, etcd("placed")).on("placed", PLACED_ETCD),
+    service!("redis", 16, WithCrowd(structures("redis"), HashFields("redis"))).on("redis", None),
+    service!("placed-redis", 14, structures("cache")).on("cache", PLACED_REDIS),
+    service!("sharded-redis", 16, WithCrowd(Inserts(RedisKeys(SHARDED)), HashFields(SHARDED)))
+        .on(SHARDED, Some("--model redis --shards 2 --replicas 3")),
+    service!("scripts", 14, Scripts("scripts")).on("scripts", PLACED_REDIS),
+    // A mirror does not copy it.
+    service!(MEMORY_ONLY, 14, |cluster| MemoryOnly::new(MEMORY_ONLY_KEYSPACE, cluster, outages::all))
+        .on(MEMORY_ONLY_KEYSPACE, Some("--model redis --replicas 3 --durability none")).excluding(&[Feature::Mirror]),
+    service!("memcached", 16, WithCrowd(Inserts(Items), Items)).on("memcached", None),
+    service!("zookeeper", 16, Inserts(Znodes("zookeeper"))).on("zookeeper", None),
+    service!("eventual", 14, Eventual("cart")).on("cart", Some("--model eventual --quorum strict")),
+    service!("locks", 16, Locks),
+    service!("transactions", 16, Transactions(["default", "placed"])).on("placed", PLACED_ETCD).in_system(),
+    service!("outbox", 16, Outbox("cache")).on("cache", PLACED_REDIS).in_system(),
+    service!("sql", 16, |cluster| Application::new("bank", cluster)?).in_system(),
+    // Anonymous gRPC clients may not compact.
+    service!("etcd-clients", 14, WithClients(etcd("compacted"))).on("compacted", Some("")).excluding(&[Feature::Authentication]),
+    service!("sagas", 14, Sagas).in_system(),
+    service!("registry", 14, Inserts(Instances)).in_system(),
+    service!("gateway", 14, |cluster| Inserts(Routes::new(cluster)?)).on("gateway", None).in_system(),
+    service!("keyspaces", 10, |cluster| Lifecycle::new(cluster)).excluding(&[Feature::Lasting]),
+];
+
+/// Their books are judged by the faults of one cluster.
+#[rustfmt::skip]
+const APPLICATIONS: &[Service] = &[
+    service!("jobs", 25, Jobs("jobs")).on("jobs", REDIS).excluding(&[Feature::Mirror]),
+    service!("placed-jobs", 15, Jobs("placed-jobs")).on("placed-jobs", PLACED_REDIS).excluding(&[Feature::Mirror]),
+    service!("abandoned-writes", 35, |cluster| Orders::new("orders", cluster)).on("orders", REDIS).in_system().excluding(&[Feature::Mirror]),
+    service!("consul-locks", 30, Holders).in_system().excluding(&[Feature::Mirror]),
+    service!("overlapping-readers", 15, Locks).in_system().excluding(&[Feature::Mirror, Feature::Forks])
+        .afterwards(|site| open_faults::STARVED_WRITER.count(check_writer_passes_readers(&site.admin(), site.cluster.addresses("default")[0]))),
+];
+
+/// These change settings, or keep a part of an application hanging. They would disturb the checks of a healthy cluster.
+#[rustfmt::skip]
+const EXTRAS: &[Service] = &[
+    service!("settings", 25, |cluster| Settings::new(cluster, rand::random())).on(TUNED, REDIS),
+    service!("limited-users", 60, |cluster| LimitedUsers::new(cluster)?).with_authentication(),
+    service!("acl-users", 30, AclUsers { keyspace: "guarded", login: ROOT }).on("guarded", REDIS).with_authentication(),
+    service!(CLIENT_TLS, 20, |cluster| Handshakes::new(cluster)?).on(client_tls::KEYSPACE, REDIS),
+    service!(CACHE, 6, Cache("lru")).on("lru", REDIS),
+    service!("redis-followers", 8, Followers("followed")).on("followed", REDIS),
+    service!("redis-fallback", 8, Fallback("moved")).on("moved", REDIS),
+    service!("hung-transactions", 8, |cluster| Payouts::new(cluster)?).on(hangs::KEYSPACE, PLACED_ETCD).in_system(),
+    service!("subscribers", 6, |cluster| Subscribers::new(cluster, rand::random())).in_system(),
+    service!("hung-backends", 6, |cluster| Inserts(Routes::new(cluster)?)).on("gateway", None).in_system().afterwards(|site| {
+        hung_backends::check(&site.admin(), site.cluster.addresses("default")[0], site.cluster.addresses("gateway")[0], site.setup.seed)
+    }),
+    service!("hung-holders", 6, Locks)
+        .afterwards(|site| hung_holders::check(&site.admin(), &site.cluster.addresses("default")[..site.setup.members], site.setup.seed)),
+    service!(SYSTEM_QUOTA, 50, |cluster| SystemQuota::new(cluster)?).in_system(),
+];
+
+pub fn all() -> impl Iterator<Item = &'static Service> {
+    [SERVICES, APPLICATIONS, EXTRAS, DIALOGUES].into_iter().flatten()
 }
 
 impl Service {
+    pub const fn new(
+        name: &'static str,
+        percent: u64,
+        start: fn(&'static str, &Cluster) -> anyhow::Result<Running>,
+    ) -> Service {
+        Service {
+            name,
+            percent,
+            port: "",
+            create: None,
+            uses_system: false,
+            needs_authentication: false,
+            excludes: &[],
+            start,
+            afterwards: None,
+        }
+    }
+
+    pub const fn on(self, port: &'static str, create: Option<&'static str>) -> Service {
+        Service { port, create, ..self }
+    }
+
+    pub const fn in_system(self) -> Service {
+        Service { uses_system: true, ..self }
+    }
+
+    pub const fn excluding(self, excludes: &'static [Feature]) -> Service {
+        Service { excludes, ..self }
+    }
+
+    const fn with_authentication(self) -> Service {
+        Service { needs_authentication: true, ..self }
+    }
+
+    const fn afterwards(self, check: fn(&Site) -> anyhow::Result<String>) -> Service {
+        Service { afterwards: Some(check), ..self }
+    }
+
     /// Whether it has a placed or eventual keyspace, which needs three members.
     pub fn needs_three_members(&self) -> bool {
         self.name == "keyspaces"
             || self.create.is_some_and(|it| it.contains("--replicas") || it.contains("eventual"))
     }
 
-    /// Whether it can run while authentication is on. Dialogues do not log in, and anonymous gRPC clients may not compact.
-    pub fn allows_authentication(&self) -> bool {
-        self.name != "etcd-clients"
-            && SERVICES.iter().chain(EXTRAS).any(|workload| workload.name == self.name)
+    /// Whether it can run with this feature.
+    pub fn allows(&self, feature: Feature) -> bool {
+        let is_plain = SERVICES.iter().chain(APPLICATIONS).any(|it| it.name == self.name);
+        let fits = match feature {
+            Feature::Bft => self.name == SERVICES[0].name,
+            Feature::Mirror | Feature::Lasting | Feature::Attrition => is_plain,
+            // What goes on after the fork may be a single member.
+            Feature::Forks => is_plain && !self.needs_three_members(),
+            _ => true,
+        };
+        fits && !self.excludes.contains(&feature)
+    }
+
+    /// Whether it can run beside `other`. Two workloads of one kind would share their keys.
+    pub fn allows_service(&self, other: &Service) -> bool {
+        let same_kinds =
+            [["locks", "overlapping-readers", "hung-holders"].as_slice(), &["gateway", "hung-backends"]];
+        let is_same_kind =
+            same_kinds.iter().any(|kind| kind.contains(&self.name) && kind.contains(&other.name));
+        !is_same_kind && (self.name != SYSTEM_QUOTA || !other.uses_system)
     }
 }
 
-/// The service whose keyspace has no files. A mirror does not copy it.
-pub const MEMORY_ONLY: &str = "memory-only";
-pub const MEMORY_ONLY_KEYSPACE: &str = "volatile";
-
-pub const LIMITED_USERS: &str = "limited-users";
-pub const CLIENT_TLS: &str = "client-tls";
-
-/// It needs a small member, so it runs only when it is named.
-pub const CACHE: &str = "evicting-cache";
-
-/// It needs authentication and cluster version 4, so it runs only when it is named.
-pub const ACL_USERS: &str = "acl-users";
-
-/// It needs cluster version 4, so it runs only when it is named.
-pub const FOLLOWERS: &str = "redis-followers";
-
-/// It needs cluster version 5, so it runs only when it is named.
-pub const FALLBACK: &str = "redis-fallback";
-
-/// It makes a run much longer, so it runs only when it is named.
-pub const HUNG_TRANSACTIONS: &str = "hung-transactions";
-
-/// It takes the room of the other services, so it runs only when it is named.
-pub const SYSTEM_QUOTA: &str = "system-quota";
-
-/// It needs cluster version 5, and waits a minute for `doctor`, so it runs only when it is named.
-pub const SUBSCRIBERS: &str = "subscribers";
-
-/// After the faults, an application's part hangs for minutes. These run only when they are named.
-pub const HUNG_BACKENDS: &str = "hung-backends";
-pub const HUNG_HOLDERS: &str = "hung-holders";
-
-/// What a seed adds to its services. Their keyspaces are not placed, so they leave the seed's schedule as it is.
-pub const EXTRAS: &[Service] = &[
-    Service {
-        name: "settings",
-        port: TUNED,
-        create: Some("--model redis"),
-        start: |cluster| Ok(Running::start("settings", Settings::new(cluster, rand::random()), cluster)),
-    },
-    Service {
-        name: LIMITED_USERS,
-        port: "",
-        create: None,
-        start: |cluster| Ok(Running::start(LIMITED_USERS, LimitedUsers::new(cluster)?, cluster)),
-    },
-    Service {
-        name: CLIENT_TLS,
-        port: client_tls::KEYSPACE,
-        create: Some("--model redis"),
-        start: |cluster| Ok(Running::start(CLIENT_TLS, Handshakes::new(cluster)?, cluster)),
-    },
-    Service {
-        name: CACHE,
-        port: "lru",
-        create: Some("--model redis"),
-        start: |cluster| Ok(Running::start(CACHE, Cache("lru"), cluster)),
-    },
-    Service {
-        name: ACL_USERS,
-        port: "guarded",
-        create: Some("--model redis"),
-        start: |cluster| {
-            Ok(Running::start(ACL_USERS, AclUsers { keyspace: "guarded", login: ROOT }, cluster))
-        },
-    },
-    Service {
-        name: FOLLOWERS,
-        port: "followed",
-        create: Some("--model redis"),
-        start: |cluster| Ok(Running::start(FOLLOWERS, Followers("followed"), cluster)),
-    },
-    Service {
-        name: HUNG_TRANSACTIONS,
-        port: hangs::KEYSPACE,
-        create: Some("--replicas 3"),
-        start: |cluster| Ok(Running::start(HUNG_TRANSACTIONS, Payouts::new(cluster)?, cluster)),
-    },
-    Service {
-        name: SYSTEM_QUOTA,
-        port: "",
-        create: None,
-        start: |cluster| Ok(Running::start(SYSTEM_QUOTA, SystemQuota::new(cluster)?, cluster)),
-    },
-    Service {
-        name: SUBSCRIBERS,
-        port: "",
-        create: None,
-        start: |cluster| Ok(Running::start(SUBSCRIBERS, Subscribers::new(cluster, rand::random()), cluster)),
-    },
-    Service {
-        name: HUNG_BACKENDS,
-        port: "gateway",
-        create: None,
-        start: |cluster| Ok(Running::start(HUNG_BACKENDS, Inserts(Routes::new(cluster)?), cluster)),
-    },
-    Service {
-        name: HUNG_HOLDERS,
-        port: "",
-        create: None,
-        start: |cluster| Ok(Running::start(HUNG_HOLDERS, Locks, cluster)),
-    },
-    Service {
-        name: FALLBACK,
-        port: "moved",
-        create: Some("--model redis"),
-        start: |cluster| Ok(Running::start(FALLBACK, Fallback("moved"), cluster)),
-    },
-];
-
-pub const SERVICES: &[Service] = &[
-    Service {
-        name: "etcd",
-        port: "",
-        create: None,
-        start: |cluster| Ok(start_etcd("etcd", "default", cluster)),
-    },
-    Service {
-        name: "placed-etcd",
-        port: "placed",
-        create: Some("--replicas 3"),
-        start: |cluster| Ok(start_etcd("placed-etcd", "placed", cluster)),
-    },
-    Service {
-        name: "redis",
-        port: "redis",
-        create: None,
-        start: |cluster| {
-            Ok(Running::start("redis", WithCrowd(structures("redis"), HashFields("redis")), cluster))
-        },
-    },
-    Service {
-        name: "placed-redis",
-        port: "cache",
-        create: Some("--model redis --replicas 3"),
-        start: |cluster| Ok(Running::start("placed-redis", structures("cache"), cluster)),
-    },
-    Service {
-        name: "sharded-redis",
-        port: SHARDED,
-        create: Some("--model redis --shards 2 --replicas 3"),
-        start: |cluster| {
-            Ok(Running::start(
-                "sharded-redis",
-                WithCrowd(Inserts(RedisKeys(SHARDED)), HashFields(SHARDED)),
-                cluster,
-            ))
-        },
-    },
-    Service {
-        name: "scripts",
-        port: "scripts",
-        create: Some("--model redis --replicas 3"),
-        start: |cluster| Ok(Running::start("scripts", Scripts("scripts"), cluster)),
-    },
-    Service {
-        name: MEMORY_ONLY,
-        port: MEMORY_ONLY_KEYSPACE,
-        create: Some("--model redis --replicas 3 --durability none"),
-        start: |cluster| {
-            let load = MemoryOnly::new(MEMORY_ONLY_KEYSPACE, cluster, outages::all);
-            Ok(Running::start(MEMORY_ONLY, load, cluster))
-        },
-    },
-    Service {
-        name: "memcached",
-        port: "memcached",
-        create: None,
-        start: |cluster| Ok(Running::start("memcached", WithCrowd(Inserts(Items), Items), cluster)),
-    },
-    Service {
-        name: "zookeeper",
-        port: "zookeeper",
-        create: None,
-        start: |cluster| Ok(Running::start("zookeeper", Inserts(Znodes("zookeeper")), cluster)),
-    },
-    Service {
-        name: "eventual",
-        port: "cart",
-        create: Some("--model eventual --quorum strict"),
-        start: |cluster| Ok(Running::start("eventual", Eventual("cart"), cluster)),
-    },
-    Service {
-        name: "locks",
-        port: "",
-        create: None,
-        start: |cluster| Ok(Running::start("locks", Locks, cluster)),
-    },
-    Service {
-        name: "transactions",
-        port: "placed",
-        create: Some("--replicas 3"),
-        start: |cluster| Ok(Running::start("transactions", Transactions(["default", "placed"]), cluster)),
-    },
-    Service {
-        name: "outbox",
-        port: "cache",
-        create: Some("--model redis --replicas 3"),
-        start: |cluster| Ok(Running::start("outbox", Outbox("cache"), cluster)),
-    },
-    Service {
-        name: "sql",
-        port: "",
-        create: None,
-        start: |cluster| Ok(Running::start("sql", Application::new("bank", cluster)?, cluster)),
-    },
-    Service {
-        name: "etcd-clients",
-        port: "compacted",
-        create: Some(""),
-        start: |cluster| {
-            let load = Etcd { keyspace: "compacted", options: ETCD_LOAD };
-            Ok(Running::start("etcd-clients", WithClients(load), cluster))
-        },
-    },
-    Service {
-        name: "sagas",
-        port: "",
-        create: None,
-        start: |cluster| Ok(Running::start("sagas", Sagas, cluster)),
-    },
-    Service {
-        name: "registry",
-        port: "",
-        create: None,
-        start: |cluster| Ok(Running::start("registry", Inserts(Instances), cluster)),
-    },
-    Service {
-        name: "gateway",
-        port: "gateway",
-        create: None,
-        start: |cluster| Ok(Running::start("gateway", Inserts(Routes::new(cluster)?), cluster)),
-    },
-    Service {
-        name: "keyspaces",
-        port: "",
-        create: None,
-        start: |cluster| Ok(Running::start("keyspaces", Lifecycle::new(cluster), cluster)),
-    },
-];
+fn etcd(keyspace: &'static str) -> Etcd {
+    Etcd { keyspace, options: ETCD_LOAD }
+}
 
 fn structures(keyspace: &'static str) -> Structures {
     Structures { keyspace, pause: Duration::from_millis(500) }

@@ -17,9 +17,11 @@ use sim_kernel::random::{self, Purpose};
 use tokio::runtime::{Handle, Runtime};
 use types::sync::lock;
 use types::{NodeId, Rng, Time};
+use workloads::applications::incidents::{self, Incident};
 
 use crate::child::Failure;
 use crate::journal;
+use crate::mix::Feature;
 use crate::outages;
 use crate::processes;
 use crate::setup::Setup;
@@ -28,6 +30,9 @@ pub const PORTS: (u16, u16) = (2379, 2380);
 const TICK: Duration = Duration::from_millis(100);
 /// Between an exit that a fault explains and the next start.
 const RESTART_DELAY: Duration = Duration::from_secs(1);
+
+/// About how long after SIGTERM a member has sent its clients away.
+const STOP_TIME: Duration = Duration::from_millis(600);
 
 /// What a nearly full disk has left.
 const LITTLE_ROOM_BYTES: u64 = 64 << 20;
@@ -124,14 +129,14 @@ impl Site {
     pub fn in_subnet(setup: Setup, subnet: u8) -> anyhow::Result<Site> {
         let althing = Althing { binary: "althing".into(), consensus: setup.protocol };
         let mut ports: Vec<_> =
-            setup.services.iter().map(|it| it.port).filter(|port| !port.is_empty()).collect();
-        ports.extend(setup.counts_bytes().then_some(crate::narrow::KEYSPACE));
-        ports.extend(setup.lasting.iter().flat_map(|_| crate::lasting::KEYSPACES));
+            setup.mix.services.iter().map(|it| it.port).filter(|port| !port.is_empty()).collect();
+        ports.extend(setup.has(Feature::Narrow).then_some(crate::narrow::KEYSPACE));
+        ports.extend(setup.lasting().iter().flat_map(|_| crate::lasting::KEYSPACES));
         let mut cluster = Cluster::plan_at(&althing, &vec![PORTS; setup.members])?
             .with_flags(&setup.flags)
             .with_ports(&ports)?;
         cluster.plan_joiner(PORTS)?;
-        if setup.has_zones {
+        if setup.has(Feature::Zones) {
             // No zone has half of the initial members, which doctor would report.
             cluster = cluster.with_zones(&["a", "b", "c", "d", "a", "b", "c", "d"]);
         }
@@ -229,6 +234,11 @@ impl Site {
 
     /// Sends SIGTERM. The member starts again once it has ended and `lasts` has passed.
     pub fn stop(&mut self, node: usize, lasts: Duration) -> anyhow::Result<()> {
+        let is_alone = (0..self.setup.members).all(|other| !self.is_restarting(other));
+        match is_alone {
+            true => incidents::note(Incident::PlannedStop, STOP_TIME),
+            false => incidents::note(Incident::Disturbance, lasts),
+        }
         self.keep_down(node, lasts);
         self.states[node].is_stopping = true;
         self.signal(node, Signal::TERM)
@@ -237,6 +247,7 @@ impl Site {
     /// Cuts a member's power for this long.
     pub fn lose_power(&mut self, node: usize, lasts: Duration) -> anyhow::Result<()> {
         self.machine(node).lose_power();
+        incidents::note(Incident::Silence(node), lasts);
         self.keep_down(node, lasts);
         self.end(node, Signal::KILL)
     }
@@ -284,15 +295,18 @@ impl Site {
         }
     }
 
+    /// Whether a member is stopping or down.
+    pub fn is_restarting(&self, node: usize) -> bool {
+        self.states[node].is_stopping || self.cluster.pid(node).is_none()
+    }
+
     /// The changes, tasks and restarts that are not done.
     pub fn unfinished(&self) -> Vec<String> {
         let changes = self.changes.values().map(|(change, _)| change.to_string());
         let tasks =
             self.tasks.iter().filter(|(_, task)| !task.is_finished()).map(|(name, _)| (*name).to_owned());
-        let is_restarting =
-            |node: &usize| self.states[*node].is_stopping || self.cluster.pid(*node).is_none();
         let restarts = (0..self.setup.members)
-            .filter(is_restarting)
+            .filter(|node| self.is_restarting(*node))
             .map(|node| format!("the restart of {}", self.cluster.name(node)));
         changes.chain(tasks).chain(restarts).collect()
     }
@@ -304,6 +318,12 @@ impl Site {
         self.check_exits()?;
         while let Some(timer) = self.timers.first_entry().filter(|timer| timer.key().0 <= sim_env::now()) {
             timer.remove()(self)?;
+        }
+        if !self.is_free(Lane::Members) {
+            incidents::note(Incident::Disturbance, TICK);
+        }
+        if self.states.iter().any(|state| state.clock_offset_ms != 0) {
+            incidents::note(Incident::WrongClock, TICK);
         }
         self.continue_changes()?;
         self.cluster.all().into_iter().try_for_each(|node| self.revive(node))

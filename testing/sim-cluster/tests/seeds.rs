@@ -14,13 +14,18 @@ use cluster::process::Process;
 use event_schema::{Kind, Reader};
 use watchdog::Watchdog;
 
+/// Leaves a seed few choices, so that a test keeps its meaning when the generator changes.
+const SCRIPTED: &str = "--plain --members 3 --protocol raft --schedule faults";
+
 #[test]
 #[ignore = "slow; `cargo xtask check cluster/replay` runs it"]
-fn a_seed_with_logins_and_tls_holds_with_one_hash_in_two_processes() {
+fn a_seed_with_logins_tls_knobs_and_buggify_holds_with_one_hash_in_two_processes() {
     let dir = tempfile::tempdir().unwrap();
-    let (code, output) = run(dir.path(), "--seed 11 --service etcd --service memcached --twice");
+    let features = "--plain --with authentication --with peer-tls --with knobs --with buggify";
+    let (code, output) =
+        run(dir.path(), &format!("--seed 11 {features} --service etcd --service memcached --twice"));
     assert_eq!(code, Some(0), "{output}");
-    assert!(output.contains("authentication, peer TLS"), "{output}");
+    assert!(output.contains("each with one hash in two processes"), "{output}");
 }
 
 #[test]
@@ -28,7 +33,7 @@ fn settings_limited_users_and_client_tls_hold_while_a_member_is_down() {
     let dir = tempfile::tempdir().unwrap();
     fs::write(dir.path().join("faults"), "at 1s for 9s crash n1").unwrap();
     let extras = "--service settings --service limited-users --service client-tls";
-    let (code, output) = run(dir.path(), &format!("--seed 1 {extras} --schedule faults"));
+    let (code, output) = run(dir.path(), &format!("--seed 1 {extras} {SCRIPTED}"));
     assert_eq!(code, Some(0), "{output}");
 }
 
@@ -37,7 +42,7 @@ fn keyspaces_survive_a_power_loss_of_all_members_and_the_trace_shows_it() {
     let dir = tempfile::tempdir().unwrap();
     fs::write(dir.path().join("faults"), "at 1s for 9s crash all point=sync").unwrap();
     let (code, output) =
-        run(dir.path(), "--seed 1 --service redis --service zookeeper --schedule faults --trace trace");
+        run(dir.path(), &format!("--seed 1 --service redis --service zookeeper {SCRIPTED} --trace trace"));
     assert_eq!(code, Some(0), "{output}");
     let trace = fs::read(dir.path().join("trace")).unwrap();
     let reader = Reader::new(&trace[..]).unwrap();
@@ -50,7 +55,7 @@ fn a_failed_replica_of_system_restarts_within_its_process() {
     let dir = tempfile::tempdir().unwrap();
     fs::write(dir.path().join("faults"), "at 1s for 2s disk all fault=eio act=sync").unwrap();
     let (code, output) =
-        run(dir.path(), "--seed 1 --service sagas --service gateway --schedule faults --logs");
+        run(dir.path(), &format!("--seed 1 --service sagas --service gateway {SCRIPTED} --logs"));
     assert_eq!(code, Some(0), "{output}");
     assert!(output.contains("a replica has stopped") && !output.contains(" crash "), "{output}");
 }
@@ -60,9 +65,11 @@ fn a_standby_is_added_in_full_although_its_client_disconnects_halfway() {
     let dir = tempfile::tempdir().unwrap();
     let faults = "at 1s for 500ms slowdisk all extra=100ms\nat 1200ms for 1s operator n1 do=grow\nat 1280ms for 1ms reset all";
     fs::write(dir.path().join("faults"), faults).unwrap();
-    let (code, output) = run(dir.path(), "--seed 2 --service memcached --schedule faults --logs");
+    let (code, output) = run(
+        dir.path(),
+        "--seed 2 --service memcached --plain --members 5 --protocol raft --schedule faults --logs",
+    );
     assert_eq!(code, Some(0), "{output}");
-    assert!(output.contains("5 members"), "{output}");
     assert!(output.contains("is_learner: false }: the client left before the answer"), "{output}");
     assert!(!output.contains("MemberPromoteRequest"), "{output}");
 }
@@ -73,21 +80,21 @@ fn a_stalled_member_disconnects_zookeeper_clients_while_a_session_renewal_hangs(
     let dir = tempfile::tempdir().unwrap();
     fs::write(dir.path().join("faults"), "at 0s for 14s slowdisk n1 extra=14s\nat 6400ms for 6s cut n1")
         .unwrap();
-    let (code, output) = run(dir.path(), "--seed 3 --service zookeeper --schedule faults --logs");
+    let (code, output) = run(dir.path(), &format!("--seed 3 --service zookeeper {SCRIPTED} --logs"));
     assert_eq!(code, Some(0), "{output}");
     let (_, rest) = output.split_once("ZooKeeper reads: no connection was more than ").unwrap();
     let seconds: f64 = rest.split_once("s behind").unwrap().0.parse().unwrap();
     assert!(seconds < 8.0, "{output}");
 }
 
-/// Any even seed with three members will do: all are hosts, and a silent one is given up after five seconds.
+/// Any even seed will do: all are hosts, and a silent one is given up after five seconds.
 #[test]
 fn a_memory_only_keyspace_is_emptied_when_one_host_restarts_and_another_stays_cut_off() {
     let dir = tempfile::tempdir().unwrap();
     fs::write(dir.path().join("faults"), "at 1s for 16s cut n3\nat 2s for 500ms crash n2").unwrap();
-    let (code, output) = run(dir.path(), "--seed 10 --service memory-only --schedule faults --logs");
+    let (code, output) = run(dir.path(), &format!("--seed 10 --service memory-only {SCRIPTED} --logs"));
     assert_eq!(code, Some(0), "{output}");
-    assert!(output.contains("3 members") && output.contains("emptied 1 times"), "{output}");
+    assert!(output.contains("emptied 1 times"), "{output}");
 }
 
 #[test]
@@ -132,9 +139,12 @@ fn a_schedule_with_an_unknown_action_is_refused() {
 fn a_run_that_cannot_happen_is_refused() {
     let dir = tempfile::tempdir().unwrap();
     fs::write(dir.path().join("faults"), "at 1s for 1s crash n9").unwrap();
-    for (line, reason) in
-        [("--schedule faults", "cannot happen"), ("--protocol pbft --service redis", "only with")]
-    {
+    for (line, reason) in [
+        ("--schedule faults", "cannot happen"),
+        ("--protocol pbft --service redis", "redis cannot run with BFT"),
+        ("--mirror --forks", "forks cannot run with mirror"),
+        ("--without nothing", "no feature, service or knob"),
+    ] {
         let (code, output) = run(dir.path(), line);
         assert!(code == Some(2) && output.contains(reason), "{output}");
     }

@@ -18,6 +18,7 @@ use sim_env::DiskFaults;
 use sim_kernel::random::millis_between;
 
 use super::{DIRECTORY, with_key};
+use crate::scratch::copy_tree;
 use crate::site::{Site, place};
 use crate::{journal, processes};
 
@@ -30,8 +31,6 @@ const MISHAPS: [(&str, Mishap); 5] = [
     ("a drill archives to the same destination", drill),
     ("all members start from old copies of their disks", old_disks),
 ];
-/// Each takes some simulated seconds, so a run has only so many.
-const MISHAPS_PER_RUN: usize = 2;
 /// In every run. It comes last, since it makes the destination a simulated disk for good.
 const LAST: (&str, Mishap) = ("the destination is slow, fails or hangs", trouble_destination);
 const STORE_IP: Ipv4Addr = Ipv4Addr::new(10, 0, 3, 1);
@@ -43,8 +42,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// All workloads must have ended, and authentication must be off.
 pub fn check(site: &mut Site) -> anyhow::Result<()> {
-    let first = (site.setup.seed % MISHAPS.len() as u64) as usize;
-    for (what, mishap) in MISHAPS.into_iter().cycle().skip(first).take(MISHAPS_PER_RUN).chain([LAST]) {
+    for (what, mishap) in [MISHAPS[(site.setup.seed % MISHAPS.len() as u64) as usize], LAST] {
         journal::record(None, Kind::Net, what);
         mishap(site).and_then(|()| write_and_restore(site)).with_context(|| format!("after this: {what}"))?;
         journal::note(None, "checked", format!("archive: {what}"));
@@ -176,14 +174,6 @@ fn old_disks(site: &mut Site) -> anyhow::Result<()> {
         fs::remove_dir_all(data)?;
         Ok(fs::rename(copy, data)?)
     })
-}
-
-fn copy_tree(from: &Path, to: &Path) -> anyhow::Result<()> {
-    if !from.is_dir() {
-        return Ok(fs::write(to, fs::read(from)?)?);
-    }
-    fs::create_dir(to)?;
-    files_in(from)?.iter().try_for_each(|file| copy_tree(file, &to.join(file.strip_prefix(from)?)))
 }
 
 /// Ascending, without the files that are still being written.

@@ -25,6 +25,7 @@ use cluster::Cluster;
 use workloads::{Running, Target, Workload};
 
 use crate::journal;
+use crate::mix::Feature;
 use crate::services::Service;
 use backend::Backend;
 use session::Session;
@@ -37,19 +38,12 @@ const SHOWN_CHARS: usize = 400;
 
 macro_rules! dialogue {
     ($name:literal, $port:literal, $create:expr) => {
-        Service {
-            name: concat!($name, "-api"),
-            port: $port,
-            create: $create,
-            start: |cluster| {
-                start(
-                    concat!($name, "-api"),
-                    $port,
-                    include_str!(concat!("../../dialogues/", $name, ".txt")),
-                    cluster,
-                )
-            },
-        }
+        Service::new(concat!($name, "-api"), 5, |name, cluster| {
+            start(name, $port, include_str!(concat!("../../dialogues/", $name, ".txt")), cluster)
+        })
+        .on($port, $create)
+        .in_system()
+        .excluding(&[Feature::Authentication])
     };
 }
 

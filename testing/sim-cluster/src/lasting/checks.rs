@@ -8,8 +8,8 @@ use serde_json::Value;
 
 use super::KEYSPACES;
 use crate::attrition::{FOR_GOOD, pass, until};
-use crate::journal;
 use crate::site::Site;
+use crate::{damage, journal};
 
 /// Far above a write with healthy disks, and below one sync of a slow one.
 const USUAL_LATENCY: Duration = Duration::from_millis(200);
@@ -59,7 +59,7 @@ pub fn diagnosis_follows_the_clients(site: &mut Site) -> anyhow::Result<()> {
     let mut operator = connect()?;
     blocked.send_lines(&["blpop nothing 0"])?;
     pass(site, STALLED_MS, STALLED_MS)?;
-    doctor::finds_at_most(site, &[])?;
+    doctor::finds_at_most(site, &damage::findings(site))?;
 
     operator.expect("client pause 600000 write", "OK")?;
     held.send_lines(&["set held 1"])?;

@@ -11,17 +11,18 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use anyhow::{Context, bail, ensure};
+use anyhow::{Context, anyhow, bail, ensure};
 use cluster::wait::eventually;
 use cluster::{Cluster, items};
 use serde_json::{Value, json};
 use transaction_service::simulated::Xid;
-use workloads::{Target, Workload, net};
+use workloads::{Target, Violation, Workload, net};
 
 use self::database::Database;
 use types::sync::lock;
 
 const PAUSE: Duration = Duration::from_millis(200);
+const REPEATED_COMMITS: usize = 10;
 const TRANSACTIONS: &str = "/althing/v1/transactions";
 
 /// An application and its databases.
@@ -83,6 +84,24 @@ impl Application {
             )?;
         }
         Ok(())
+    }
+
+    /// Repeats the commit of each transaction that the databases hold, as a client does whose answer was lost.
+    pub fn check_repeated_commits(&self, member: SocketAddr) -> anyhow::Result<String> {
+        let rows = self.databases[0].state().rows();
+        for id in rows.iter().rev().take(REPEATED_COMMITS) {
+            let answer = net::request(member, &format!("POST {TRANSACTIONS}/{id}/commit"), "")?;
+            let state = serde_json::from_str::<Value>(&answer.body).map(|it| it["state"].clone())?;
+            if answer.status == 404 || state == "aborted" {
+                let told = anyhow!(
+                    "{id} is in the databases, and its client is told {} {}",
+                    answer.status,
+                    answer.body
+                );
+                return Err(told.context(Violation));
+            }
+        }
+        Ok("no repeated commit was called aborted".to_owned())
     }
 
     /// Fails while a branch is prepared.

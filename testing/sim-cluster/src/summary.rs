@@ -1,0 +1,71 @@
+//! What a campaign has run and reached, and what it has let pass.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::Serialize;
+
+use crate::child::Report;
+
+#[derive(Default, Serialize)]
+pub struct Summary {
+    seeds: usize,
+    pub failed: Vec<u64>,
+    simulated_seconds: f64,
+    cpu_seconds: f64,
+    faults: usize,
+    marks: usize,
+    missed_marks: BTreeSet<String>,
+    /// How often each was granted.
+    excuses: BTreeMap<String, u64>,
+    /// The seeds that met each.
+    open_faults: BTreeMap<String, Vec<u64>>,
+}
+
+impl Summary {
+    pub fn of(reports: &[Report]) -> Summary {
+        let missed_marks: BTreeSet<_> = sim_hooks::simulated::marks().map(|(name, _)| name).collect();
+        let mut summary =
+            Summary { seeds: reports.len(), marks: missed_marks.len(), missed_marks, ..Summary::default() };
+        for report in reports {
+            summary.failed.extend(report.failure.as_ref().map(|_| report.seed));
+            summary.simulated_seconds += report.simulated_seconds;
+            summary.cpu_seconds += report.cpu_seconds;
+            summary.faults += report.faults;
+            summary.missed_marks.retain(|mark| !report.marks.contains(mark));
+            for (reason, count) in &report.excuses {
+                *summary.excuses.entry(reason.clone()).or_default() += count;
+            }
+            for fault in &report.open_faults {
+                summary.open_faults.entry(fault.clone()).or_default().push(report.seed);
+            }
+        }
+        summary
+    }
+
+    /// A single seed misses most marks, so only several list them.
+    pub fn print(&self, ran_twice: bool) {
+        for mark in self.missed_marks.iter().filter(|_| self.seeds > 1) {
+            println!("not reached: {mark}");
+        }
+        for (reason, count) in &self.excuses {
+            println!("excused {count} times: {reason}");
+        }
+        for (fault, seeds) in &self.open_faults {
+            println!("open fault, in the seeds {seeds:?}: {fault}");
+        }
+        let per_cpu_second =
+            |amount: f64| if self.cpu_seconds > 0.0 { amount / self.cpu_seconds } else { 0.0 };
+        println!(
+            "{} of {} seeds hold{}; {} of {} marks reached; {:.0} s simulated and {} faults, which is {:.1} and {:.2} per second of CPU",
+            self.seeds - self.failed.len(),
+            self.seeds,
+            if ran_twice && self.failed.is_empty() { ", each with one hash in two processes" } else { "" },
+            self.marks - self.missed_marks.len(),
+            self.marks,
+            self.simulated_seconds,
+            self.faults,
+            per_cpu_second(self.simulated_seconds),
+            per_cpu_second(self.faults as f64),
+        );
+    }
+}
