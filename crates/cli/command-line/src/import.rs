@@ -204,7 +204,10 @@ pub async fn run_snapshot(client: &Client, command: &SnapshotCommand) -> Outcome
                 true => backup_files::save_all(migrate::FORMATS, client, file, keys.as_ref()).await?,
                 false => backup_files::save(migrate::FORMATS, client, file, keys.as_ref()).await?,
             };
-            if keys.is_none() && client.member_status().await.is_some_and(|status| status.is_encrypted) {
+            let status = if keys.is_none() { client.try_member_status().await } else { Ok(None) };
+            let status =
+                crate::optional::or_warn(client, status, "whether the member encrypts its data").await;
+            if status.is_some_and(|status| status.is_encrypted) {
                 output::warning(
                     "the member encrypts its data, but this backup is not encrypted: add --encryption-key-file",
                 );

@@ -26,6 +26,7 @@ mod key_file;
 mod keyspace;
 mod man;
 mod mirror;
+mod optional;
 mod pages;
 mod protocol;
 mod proxy;

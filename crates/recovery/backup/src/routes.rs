@@ -78,7 +78,10 @@ pub(crate) fn routes(backups: &Arc<Backups>, allows_anonymous: bool) -> Vec<Rout
         Operation::new("backup", "replaceKeyspace", "Delete a keyspace, and give its name to a restored one")
             .path("keyspace", Schema::STRING, "A keyspace that has shards.")
             .body(Schema::of::<Replacement>())
-            .status(200, "Replaced.")
+            .status(
+                200,
+                "Replaced. The list `unconfirmed` names the members that may still serve the old data.",
+            )
             .error(400, "One of them does not exist, or their models differ.")
             .error(412, "The upgrade is not finalized.");
     let restored_keyspace = format!("{RESTORE_KEYSPACE_PATH}{{keyspace}}");
@@ -218,8 +221,8 @@ async fn replace(cluster: Arc<Cluster>, caller: Identity, request: Request<Body>
     keyspaces.update_catalog(|catalog, _| exchange(catalog)).await.map_err(refusal)?;
     caller.audit(format_args!("replaced the keyspace {name} with {with}"));
     // Otherwise a member could still acknowledge a write to the old data after this answer.
-    keyspaces.await_gone(&with).await;
-    Ok(json::ok(&serde_json::json!({})))
+    let unconfirmed = keyspaces.await_gone(&with).await;
+    Ok(json::ok(&serde_json::json!({ "unconfirmed": unconfirmed })))
 }
 
 pub(crate) fn export_refusal(error: io::Error) -> ApiError {

@@ -137,7 +137,12 @@ impl Driver<'_> {
         if exchanged.is_err() {
             catalog::delete(&self.cluster, staged).await.ok(); // the first error says more
         }
-        Ok(exchanged.map(drop)?)
+        for member in exchanged?["unconfirmed"].as_array().into_iter().flatten().filter_map(Value::as_str) {
+            output::warning(format_args!(
+                "member {member} has not confirmed the replacement; writes that it acknowledges until it does may be lost"
+            ));
+        }
+        Ok(())
     }
 
     /// A keyspace that this has created and cannot fill is deleted again.

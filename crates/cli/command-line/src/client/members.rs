@@ -108,7 +108,8 @@ pub async fn run(client: &Client, args: &MembersArgs) -> Outcome {
 async fn list(client: &Client) -> Outcome {
     let members = members(client).await?;
     // With `--keyspace`, the members are those of that keyspace's group.
-    let placement = if client.keyspace().is_none() { client.known_placement().await } else { None };
+    let placement = if client.keyspace().is_none() { client.try_known_placement().await } else { Ok(None) };
+    let placement = crate::optional::or_warn(client, placement, "the members' zones and replicas").await;
     let placement = placement.filter(Placement::is_in_use);
     let load = |member: &pb::Member| placement.as_ref()?.member(member.id);
     if client.json {

@@ -5,7 +5,6 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use client::api::ApiFailure;
 use keyspaces::LISTED_GROUPS_MAX;
 use serde_json::json;
 use types::ColdSort;
@@ -67,7 +66,7 @@ pub async fn run(client: &Client, args: &StatusArgs) -> Outcome {
         all_well &= status.as_ref().is_ok_and(|status| status.leader != 0 && status.errors.is_empty());
         match status {
             Ok(status) => {
-                let own = own_status(&alone, &status).await.unwrap_or_else(|failure| {
+                let own = own_status(&alone).await.unwrap_or_else(|failure| {
                     output::warning(format_args!(
                         "cannot read the keyspaces and conditions of {endpoint}: {}",
                         failure.what()
@@ -149,19 +148,9 @@ async fn name_of(member: &Client, id: u64) -> Option<String> {
 }
 
 /// What the member says about all its parts; only its release if `--keyspace` asks for one part.
-async fn own_status(member: &Client, server: &ServerStatus) -> Result<MemberStatus, Failure> {
-    let is_althing = !server.consensus.is_empty();
-    let status = match member.api_get(api_types::member_status::PATH).await {
-        Ok(status) => status,
-        Err(failure @ (ApiFailure::Unserved(_) | ApiFailure::Lost(_))) if is_althing => {
-            return Err(failure.into());
-        }
-        Err(failure @ ApiFailure::Refused { status, .. }) if is_althing && status.is_server_error() => {
-            return Err(failure.into());
-        }
-        // It is etcd or an earlier release, or the user may not read the status.
-        Err(_) => member.member_status().await.unwrap_or_default(),
-    };
+async fn own_status(member: &Client) -> Result<MemberStatus, Failure> {
+    let status =
+        crate::optional::unless_withheld(member, member.try_member_status().await).await?.unwrap_or_default();
     Ok(match member.keyspace() {
         Some(_) => MemberStatus { release: status.release, ..MemberStatus::default() },
         None => status,

@@ -251,7 +251,9 @@ async fn show(client: &Client, name: &str) -> Outcome {
             ring.map_or_else(|failure| failure.what().to_owned(), |ring| ring.members_table().to_string());
         return output::line(format_args!("{}\n{members}", lines.join("\n")));
     }
-    let placement = client.known_placement().await.unwrap_or_default();
+    let placement = client.try_known_placement().await;
+    let placement =
+        crate::optional::or_warn(client, placement, "the members' zones").await.unwrap_or_default();
     let labels = |members: &[MemberName]| {
         members.iter().map(|member| placement.label_with_zone(member)).collect::<Vec<_>>().join(", ")
     };
