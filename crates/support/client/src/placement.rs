@@ -17,11 +17,6 @@ impl Client {
         Box::pin(async move { unless_not_found(self.api_get(&format!("{PATH}?local=true")).await) })
     }
 
-    /// As [`try_known_placement`](Client::try_known_placement), without the error.
-    pub fn known_placement(&self) -> BoxFuture<'_, Option<Placement>> {
-        Box::pin(async move { self.try_known_placement().await.ok().flatten() })
-    }
-
     /// The placement with every acknowledged change; with `drained`, as if that member were being drained.
     ///
     /// # Errors

@@ -71,11 +71,6 @@ impl Client {
             }
         })
     }
-
-    /// As [`try_member_status`](Client::try_member_status), without the error.
-    pub fn member_status(&self) -> BoxFuture<'_, Option<MemberStatus>> {
-        Box::pin(async move { self.try_member_status().await.ok().flatten() })
-    }
 }
 
 impl From<pb::StatusResponse> for ServerStatus {
