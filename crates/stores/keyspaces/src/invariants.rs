@@ -151,8 +151,9 @@ mod tests {
     /// Three members, and a keyspace with one group that is ready.
     fn ready(replicas: Option<u32>) -> Observation {
         let spec = Spec { replicas, ..Spec::new("events", "etcd", 0) };
+        let registered = (1..=3).fold(Catalog::default(), |catalog, id| catalog.with_zone(NodeId(id), None));
         let mut seen = Observation {
-            catalog: Catalog::default().create(&spec, &voters(3)).unwrap(),
+            catalog: registered.create(&spec, &voters(3)).unwrap(),
             members: voters(3),
             groups: [(GROUP, voters(3))].into(),
             live: (1..=3).map(NodeId).collect(),

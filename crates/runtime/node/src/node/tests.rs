@@ -16,7 +16,9 @@ use crate::toy::{self, ToyBinding};
 use crate::{Cluster, Storage};
 
 const RAFT: ProtocolNumber = ProtocolName::Raft.number();
-const OTHER: ProtocolNumber = ProtocolNumber(100);
+
+/// No protocol has this number. A higher one would spill into the bits of a greeting that hold the version.
+const OTHER: ProtocolNumber = ProtocolNumber(15);
 
 /// How long a test waits for a member.
 const WAIT_MAX: Duration = Duration::from_secs(20);
