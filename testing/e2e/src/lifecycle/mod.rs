@@ -29,6 +29,7 @@ const CLIENTS_PER_COUNTER: usize = 6;
 pub fn run(althing: &Althing) -> anyhow::Result<()> {
     let mut cluster =
         Cluster::plan(althing, 3)?.with_ports(&["redis", "memcached", "zookeeper"])?.started()?;
+    cluster.admin().run("keyspace create system")?;
     let outcome = bulk_load(&cluster).and_then(|()| freezes(&cluster));
     cluster.explain(outcome)?;
     let outcome = rolling_restart(&mut cluster);
