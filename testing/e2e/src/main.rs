@@ -43,6 +43,8 @@ enum Suite {
     Moving(e2e::moving::MovingOptions),
     /// Client libraries of Go, Python, Node and Rust, unchanged, against Althing.
     Clients(e2e::clients::ClientsOptions),
+    /// Applications on stock clients keep books through rolling restarts, kills, freezes and partitions, beside Valkey and etcd.
+    ClientFaults(e2e::client_faults::ClientFaultsOptions),
     /// Kubernetes' API server, controllers and scheduler, which keep everything they know in etcd, on Althing.
     Kubernetes(e2e::kubernetes::KubernetesOptions),
     /// The Helm chart on a Kubernetes control plane, with real members that run as its pods say.
@@ -67,6 +69,8 @@ enum Suite {
     Anomalies(e2e::anomalies::AnomaliesOptions),
     /// Stalled and cut-off replicas send their clients away, and wrong clocks do no lasting harm.
     Health,
+    /// No port runs an abandoned write after a freeze, and increments add up through a rolling restart.
+    Lifecycle,
     /// `can-stop`, leaders and `doctor` under a dropped port, a starved leader, packet loss and other hidden faults.
     MeasuredHealth(e2e::measured_health::MeasuredHealthOptions),
     /// A counter stays exact under every kind of lock with paused holders; tickets keep their order across a restart.
@@ -151,6 +155,7 @@ fn main() -> anyhow::Result<()> {
         Suite::Import(options) => e2e::import::run(&althing, &options),
         Suite::Moving(options) => e2e::moving::run(&althing, &options),
         Suite::Clients(options) => e2e::clients::run(&althing, &options),
+        Suite::ClientFaults(options) => e2e::client_faults::run(&althing, &options),
         Suite::Kubernetes(options) => e2e::kubernetes::run(&althing, &options),
         Suite::Helm(options) => e2e::helm::run(&althing, &options),
         Suite::Keyspaces(options) => e2e::keyspaces::run(&althing, &options),
@@ -168,6 +173,7 @@ fn main() -> anyhow::Result<()> {
         Suite::Upgrade(options) => e2e::upgrade::run(&althing, &options),
         Suite::Rights(options) => e2e::rights::run(&althing, &options),
         Suite::Health => e2e::health::run(&althing),
+        Suite::Lifecycle => e2e::lifecycle::run(&althing),
         Suite::MeasuredHealth(options) => e2e::measured_health::run(&althing, &options),
         Suite::LockQueues => e2e::locks::long_queues(&althing),
         Suite::Locks => e2e::locks::run(&althing),

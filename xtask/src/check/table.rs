@@ -139,6 +139,8 @@ fn sources() -> Vec<Vec<Row>> { vec![
         gate("docs/claims", 5 * S).calls(docs::check).guards("*.rs docs/ reliability/"),
         gate("docs/links", 2 * S).calls(book::check).guards("*.md docs/"),
         gate("docs/runbook-syntax", 2 * S).runs("python3 -B testing/e2e/runbooks/test_runbooks.py").guards("docs/ testing/e2e/runbooks"),
+        gate("docs/client-faults", S).runs("python3 -B testing/e2e/clients/faults/test_books.py").runs("python3 -B testing/e2e/clients/faults/page.py")
+            .guards("docs/reference reliability/ testing/e2e/clients/faults"),
         full("manual/book", 10 * S).calls(book::build).needs(&[MDBOOK]).guards("docs/"),
         full("manual/examples", 6 * MIN).runs("$e2e manual").scoped("", Change::examples).guards("crates/cli"),
         full("manual/runbooks", 40 * MIN).runs("$e2e runbooks").scoped("--released $latest", Change::runbooks)
@@ -170,6 +172,7 @@ fn redis() -> Vec<Vec<Row>> { vec![
     guarding("redis-machine redis-store redis-port", [
         gate("redis/smoke", 20 * S).runs("$e2e redis"),
         gate("redis/reshard", 30 * S).runs("$e2e redis reshard"),
+        gate("redis/endings", 40 * S).runs("$e2e redis endings discovery"),
         gate("redis/generated", 20 * S).runs("$e2e redis generated acl").needs(&[Micromamba]),
         full("redis/crashes", 3 * MIN).runs("$e2e redis --rounds 5 crashes"),
         full("redis/features", 2 * MIN).runs("$e2e redis features"),
@@ -281,6 +284,13 @@ fn clusters() -> Vec<Vec<Row>> { vec![
         full("nemesis/kills", 2 * MIN).runs("$nemesis --althing $release --services --faults kill --seed 4 --minutes 0.5").needs(&[Root]),
         full("nemesis/lost-writes", 2 * MIN).runs("$nemesis --althing $release --services --lose-writes").needs(&[Root]),
         full("nemesis/upgrade", 17 * MIN).runs("$nemesis --althing $release --services --minutes 15 --upgrade-from $latest").needs(&[Root]),
+    ]),
+    guarding("serving member member-process etcd-port memcached-port zookeeper-port redis-port node", [
+        gate("lifecycle", 40 * S).runs("$e2e lifecycle"),
+    ]),
+    guarding("serving crates/frontends testing/e2e/clients/faults", [
+        full("client-faults", 9 * MIN).runs("$e2e client-faults --althing $release")
+            .needs(&[Root, IP, NPM, GO, Micromamba, Package("nftables"), Package("golang-etcd-server-dev")]),
     ]),
     guarding("keyspace-catalog keyspaces admin built-in", [
         gate("keyspaces/lifecycle", 15 * S).runs("$e2e keyspaces"),

@@ -105,7 +105,7 @@ pub fn compile(name: &str, sources: &[String], class_path: &str) -> anyhow::Resu
 }
 
 /// The class path.
-fn jars() -> anyhow::Result<String> {
+pub(crate) fn jars() -> anyhow::Result<String> {
     let jars = JARS.map(|jar| format!("{JARS_DIR}/{jar}.jar"));
     if !jars.iter().all(|jar| Path::new(jar).is_file()) {
         tools::install(&["libcurator-recipes-java"])?;

@@ -1,0 +1,40 @@
+# mypy: disallow-untyped-defs
+"""The audit notices each kind of loss and repetition."""
+
+import unittest
+
+from books import Cell, audit
+
+
+def audited(*lines: str) -> Cell:
+    """One line arrives each second. The faults end before the last line."""
+    return audit([(at, line.split()) for at, line in enumerate(lines, 1)], 0, len(lines) - 0.5, len(lines))
+
+
+class Audit(unittest.TestCase):
+    def assert_books(self, lines: str, lost: int, doubled: int) -> None:
+        cell = audited(*lines.split(","))
+        self.assertEqual((cell["lost"], cell["doubled"]), (lost, doubled))
+
+    def test_a_job_is_lost_once_a_later_one_has_arrived(self) -> None:
+        self.assert_books("sent 1,sent 2,got 1,sent 3,got 3", lost=1, doubled=0)
+        self.assert_books("sent 1,sent 2,sent 3,got 1", lost=0, doubled=0)
+
+    def test_a_job_may_arrive_without_an_acknowledgement_but_only_once(self) -> None:
+        self.assert_books("error timeout,got 1,sent 2,got 2,got 2", lost=0, doubled=1)
+
+    def test_each_counter_rises_by_one(self) -> None:
+        self.assert_books("counted a 1,counted b 1,counted a 2,counted b 2", lost=0, doubled=0)
+        self.assert_books("counted a 1,counted a 3,counted a 2", lost=2, doubled=1)
+
+    def test_a_holder_must_not_work_after_its_successor_has_started(self) -> None:
+        self.assert_books("holds a,holds a,holds b,holds c", lost=0, doubled=0)
+        self.assert_books("holds a,holds b,holds a,holds b,holds a", lost=0, doubled=1)
+
+    def test_one_stuck_counter_is_a_pause(self) -> None:
+        cell = audited("counted a 1", "counted b 1", "error reset", "counted b 2", "counted b 3")
+        self.assertEqual((cell["pause_seconds"], cell["has_resumed"], cell["errors"]), (4, False, 1))
+
+
+if __name__ == "__main__":
+    unittest.main()
