@@ -17,7 +17,7 @@ use service_kit::Outbound;
 use timeline::{Fetched, Survey, time};
 
 use crate::chosen::{Chosen, naming_older};
-use crate::target::{Scope, preference_of};
+use crate::target::{Scope, choose_for};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -26,7 +26,7 @@ pub enum History<'a> {
     /// The one that this preference chooses.
     Preferred(Preference),
     /// The one that this cluster calls its own.
-    OfCluster(&'a Client),
+    OfCluster(&'a Client, Scope),
 }
 
 /// A location, and how to read it.
@@ -95,14 +95,12 @@ pub fn fetch<'a>(
 ) -> LocalBoxFuture<'a, Result<Moment, Failure>> {
     Box::pin(async move {
         let begun = Instant::now();
-        let scope = if wanted.keyspace.is_some() { Scope::Part } else { Scope::WholeCluster };
         loop {
             let survey = source.survey().await?;
-            let preference = match &wanted.history {
-                History::Preferred(preference) => preference.clone(),
-                History::OfCluster(client) => preference_of(client, &survey, scope).await?,
+            let choice = match &wanted.history {
+                History::Preferred(preference) => survey.choose(wanted.when, preference)?,
+                History::OfCluster(client, scope) => choose_for(client, &survey, wanted.when, *scope).await?,
             };
-            let choice = survey.choose(wanted.when, &preference)?;
             if let When::At(label) = wanted.when {
                 check_covered(&survey, choice.holding, label.wall_ms)?;
                 if is_on_its_way(choice.holding, label.wall_ms, time::now_ms(), time::millis(begun.elapsed()))

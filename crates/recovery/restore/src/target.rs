@@ -11,7 +11,7 @@ use client::{Cause, Client};
 use futures_util::future::LocalBoxFuture;
 use http::StatusCode;
 use keyspaces::{DEFAULT, SYSTEM};
-use recovery_core::archive::{Own, Preference, Target, WriterId};
+use recovery_core::archive::{Choice, Own, Preference, Target, When, WriterId};
 use report::failure::Failure;
 use serde::de::DeserializeOwned;
 use timeline::Survey;
@@ -29,6 +29,8 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 pub enum Scope {
     /// A restore of all keyspaces, which refuses to write to one that is not empty.
     WholeCluster,
+    /// A copy of one keyspace under a new name.
+    Copy,
     /// Anything else, such as a restore over a keyspace.
     Part,
 }
@@ -59,6 +61,24 @@ pub fn preference_of<'a>(
             && !Session::find(&cluster).await?.found.records.is_empty();
         let disks = listed.map(|listed| listed.disks).unwrap_or_default();
         Ok(Preference::Target(Target { own, disks, may_hold_data: may_hold_data && !resumes }))
+    })
+}
+
+/// The history that the cluster may be given for `when`.
+pub(crate) async fn choose_for<'a>(
+    client: &Client,
+    survey: &'a Survey,
+    when: &When,
+    scope: Scope,
+) -> Result<Choice<'a>, Failure> {
+    let preference = preference_of(client, survey, scope).await?;
+    let has_no_timeline = matches!(preference, Preference::Target(Target { own: None, .. }));
+    Ok(match survey.choose(when, &preference) {
+        // A cluster without any history here is used to look at another's. A copy takes the place of no keyspace.
+        Err(timeline::Error::NotOwn(_)) if scope == Scope::Copy && has_no_timeline => {
+            survey.choose(when, &Preference::Unique)?
+        }
+        chosen => chosen?,
     })
 }
 
@@ -99,7 +119,7 @@ fn may_hold_data(listed: &Manifest, scope: Scope) -> bool {
     let is_used = |entry: &Entry| match entry.keys {
         // The coordinator stores its epoch as soon as it starts.
         Some(keys) => keys > u64::from(entry.name == SYSTEM),
-        None => scope == Scope::Part,
+        None => scope != Scope::WholeCluster,
     };
     listed.keyspaces.iter().any(is_used)
 }

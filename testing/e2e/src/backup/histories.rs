@@ -153,11 +153,13 @@ fn foreign_timeline(althing: &Althing, location: &str) -> anyhow::Result<()> {
     let admin = unarchived.althing(0);
     eventually(|| admin.run("upgrade finalize"))?;
     admin.run(&restore(location, "first"))?;
-    admin.is_refused(&restore(location, "second"), "own history lacks that moment")?;
+    admin.run(&restore(location, "second"))?;
+    let in_place = |source: &str| format!("snapshot restore {source} --keyspace default");
+    admin.is_refused(&in_place(location), "own history lacks that moment")?;
     let timeline = timelines(&staging, location)?.pop().context("there is no timeline")?;
-    admin.run(&restore(&timeline.display().to_string(), "second"))?;
-    admin.prints("get owner --keyspace second", "staging")?;
-    println!("an empty cluster gets the only timeline, and a cluster with data gets it only by name");
+    admin.run(&in_place(&timeline.display().to_string()))?;
+    admin.prints("get owner", "staging")?;
+    println!("a cluster with data gets copies from another's timeline, and its keyspaces only by name");
 
     let mut production = plan(althing, location)?.started()?;
     put_and_archive(&production, "owner production")?;

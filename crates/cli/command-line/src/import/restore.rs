@@ -11,6 +11,7 @@ use recovery_core::restore::keyspace::Place;
 use report::failure::{Failure, Outcome};
 use report::output;
 use restore::source::{History, Source, Wanted, fetch};
+use restore::target::Scope;
 use restore::{Chosen, Options, Prepared, restore_keyspace};
 use serde_json::json;
 use timeline::{Survey, time};
@@ -83,8 +84,16 @@ pub async fn run(
     }
     let scratch = destination::private_directory(&std::env::temp_dir())?;
     let source = Source { location: source, keys: keys.as_ref(), outbound: None };
-    let history =
-        if *latest_timeline { History::Preferred(Preference::Latest) } else { History::OfCluster(client) };
+    let scope = match (client.keyspace(), &place) {
+        (None, _) => Scope::WholeCluster,
+        (Some(_), Place::Copy(_)) => Scope::Copy,
+        (Some(_), Place::Own | Place::Over) => Scope::Part,
+    };
+    let history = if *latest_timeline {
+        History::Preferred(Preference::Latest)
+    } else {
+        History::OfCluster(client, scope)
+    };
     let wanted = Wanted { when: &when, keyspace: client.keyspace(), history, pin: None, discarded: "" };
     let found = fetch(&source, &wanted, &built_in::models(), scratch.path()).await?;
     let fetched = &found.fetched;
