@@ -15,6 +15,10 @@ use crate::store::Store;
 /// How often a waiting request checks that its leader still leads.
 const LEADER_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
+/// How long a request still waits after a change of leader. A leader that has handed over answers or declines it, and that answer may
+/// arrive after the news of its successor.
+const FORMER_LEADER_WAIT: Duration = Duration::from_millis(500);
+
 const LEARN_USERS: Method<(), ()> = Method::new("learn-users", Codec::EMPTY, Codec::EMPTY);
 
 /// What one other member said.
@@ -125,6 +129,7 @@ impl Host {
             while group.leader() == Some(leader) {
                 tokio::time::sleep(LEADER_CHECK_INTERVAL).await;
             }
+            tokio::time::sleep(FORMER_LEADER_WAIT).await;
         };
         let rpc = self.rpc().in_group(group);
         tokio::select! {
