@@ -10,6 +10,7 @@ use sim_hooks::reached;
 use tokio::time::{Instant, sleep};
 use types::sync::lock;
 
+use super::port::SENTINEL_SUFFIX;
 use super::{Instance, Subscriptions, master, quorum, replicas};
 use crate::client::Mail;
 use crate::hub::Hub;
@@ -87,9 +88,14 @@ pub(crate) async fn deliver(session: &mut Session, events: &[Event]) {
     }
     match session.shards.link(0).summary(session.id()).await {
         Ok(summary) => {
-            let wanted = Subscriptions::to_events_among(&summary.subscriptions);
-            let events = events.iter().filter(|event| !event.is_in_log);
-            events.for_each(|event| wanted.write_message(event, &mut session.out));
+            // Some clients subscribe to `*` at their Sentinels. Unless they have a port for that, it is this one.
+            let lacks_own_port =
+                session.hub.endpoints_of(&format!("{}{SENTINEL_SUFFIX}", session.hub.name)).is_empty();
+            for event in events.iter().filter(|event| !event.is_in_log) {
+                let has_any_pattern = lacks_own_port && event.channel == SWITCH_MASTER;
+                Subscriptions::to_events_among(&summary.subscriptions, has_any_pattern)
+                    .write_message(event, &mut session.out);
+            }
         }
         // It may miss a message.
         Err(_) => session.is_closing = true,

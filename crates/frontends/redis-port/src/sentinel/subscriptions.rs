@@ -16,21 +16,23 @@ pub(crate) struct Subscriptions {
     patterns: BTreeSet<Vec<u8>>,
 }
 
-/// Whether a channel or a pattern on the keyspace's port is meant for Sentinel's events. An application's `*` is not.
+/// Whether a channel or a pattern on the keyspace's port is meant for Sentinel's events. A `*` may be an application's.
 pub(crate) fn may_name_event(name: &[u8]) -> bool {
     matches!(name.first(), Some(b'+' | b'-' | b'['))
 }
 
 impl Subscriptions {
-    /// Those of the subscriptions in `commands` that are meant for events.
-    pub(super) fn to_events_among(commands: &Commands) -> Subscriptions {
+    /// Those of the subscriptions in `commands` that are meant for events. With `has_any_pattern`, every pattern is.
+    pub(super) fn to_events_among(commands: &Commands, has_any_pattern: bool) -> Subscriptions {
         let mut wanted = Subscriptions::default();
         let mut cursor = commands.cursor();
         let mut args = Vec::new();
         while cursor.read(&mut args) {
             match args[..] {
                 [b"subscribe", name] if may_name_event(name) => wanted.channels.insert(name.to_vec()),
-                [b"psubscribe", name] if may_name_event(name) => wanted.patterns.insert(name.to_vec()),
+                [b"psubscribe", name] if has_any_pattern || may_name_event(name) => {
+                    wanted.patterns.insert(name.to_vec())
+                }
                 _ => continue,
             };
         }
@@ -109,14 +111,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn on_the_keyspaces_port_a_pattern_for_everything_gets_no_event() {
+    fn on_the_keyspaces_port_a_pattern_for_everything_gets_events_only_by_choice() {
         let mut commands = Commands::default();
         for line in ["psubscribe *", "psubscribe [-+]sdown", "subscribe +sdown", "ssubscribe +sdown"] {
             commands.push(&Vec::from_iter(line.split(' ').map(str::as_bytes)));
         }
-        let wanted = Subscriptions::to_events_among(&commands);
+        let wanted = Subscriptions::to_events_among(&commands, false);
         assert_eq!(messages(&wanted, "+sdown"), "message +sdown news pmessage [-+]sdown +sdown news");
         assert_eq!(messages(&wanted, "+switch-master"), "");
+        let wanted = Subscriptions::to_events_among(&commands, true);
+        assert_eq!(messages(&wanted, "+switch-master"), "pmessage * +switch-master news");
     }
 
     #[test]
