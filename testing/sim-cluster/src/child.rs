@@ -161,7 +161,7 @@ pub fn main() -> anyhow::Result<ExitCode> {
         faults: journal::fault_count(),
         marks: hooks::marks().filter(|(_, is_reached)| *is_reached).map(|(name, _)| name).collect(),
         excuses: workloads::excuses::granted(),
-        open_faults: journal::open_faults(),
+        open_faults: workloads::open_faults::met(),
         failure,
         ..Report::default()
     };

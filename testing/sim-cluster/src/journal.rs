@@ -1,6 +1,5 @@
 //! What happens in a run: the members' logs and panics, the faults and the verdict. It is printed at once, and becomes the trace.
 
-use std::collections::BTreeSet;
 use std::fmt::{Debug, Write as _};
 use std::fs::{self, File};
 use std::hash::Hasher;
@@ -24,13 +23,8 @@ use crate::outages;
 use crate::setup::Setup;
 
 /// Nothing may block while it holds this lock, since its process could be killed then.
-static JOURNAL: Mutex<Journal> = Mutex::new(Journal {
-    events: Vec::new(),
-    faults: String::new(),
-    open_faults: BTreeSet::new(),
-    leader: None,
-    failure: None,
-});
+static JOURNAL: Mutex<Journal> =
+    Mutex::new(Journal { events: Vec::new(), faults: String::new(), leader: None, failure: None });
 
 /// The real standard error. In a simulated process, descriptor 2 is captured.
 static OUTPUT: OnceLock<File> = OnceLock::new();
@@ -39,7 +33,6 @@ struct Journal {
     events: Vec<(Time, Option<NodeId>, Kind, String)>,
     /// The faults so far, as a schedule in the trace's time.
     faults: String,
-    open_faults: BTreeSet<String>,
     leader: Option<NodeId>,
     failure: Option<Failure>,
 }
@@ -93,14 +86,6 @@ pub fn record_fault(timed: &Timed) {
 /// The faults of the schedule that have begun.
 pub fn fault_count() -> usize {
     journal().faults.lines().count()
-}
-
-pub fn record_open_fault(effect: &str) {
-    journal().open_faults.insert(effect.to_owned());
-}
-
-pub fn open_faults() -> BTreeSet<String> {
-    journal().open_faults.clone()
 }
 
 /// Fails the run, unless it has failed already.

@@ -29,7 +29,6 @@ mod mirror;
 mod mirror_loss;
 mod mix;
 mod narrow;
-mod open_faults;
 mod outages;
 mod processes;
 mod restore;

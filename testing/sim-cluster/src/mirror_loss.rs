@@ -14,12 +14,12 @@ use operator::Machines;
 use serde_json::json;
 use sim_kernel::random::millis_between;
 use workloads::freshness::Feed;
+use workloads::open_faults::COMMIT_CALLED_ABORTED;
 use workloads::zookeeper::{Session, Znodes};
 use workloads::{Workload, net};
 
 use crate::journal;
 use crate::mirror::{self, Pair};
-use crate::open_faults::COMMIT_CALLED_ABORTED;
 use crate::scenario::await_replicas;
 use crate::site::Site;
 use crate::sql::Application;

@@ -16,11 +16,11 @@ use workloads::Workload;
 use workloads::freshness::Feed;
 use workloads::inserts::Set;
 use workloads::memcached::Items;
+use workloads::open_faults::COMMIT_CALLED_ABORTED;
 use workloads::redis::RedisKeys;
 use workloads::services::SHARDED;
 use workloads::zookeeper::{Session, Znodes};
 
-use crate::open_faults::COMMIT_CALLED_ABORTED;
 use crate::site::Site;
 use crate::sql::Application;
 use crate::{initial_root, journal};

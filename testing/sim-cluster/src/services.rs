@@ -22,17 +22,17 @@ use workloads::settings::{Settings, TUNED};
 use workloads::subscribers::Subscribers;
 use workloads::transactions::Transactions;
 use workloads::zookeeper::Znodes;
-use workloads::{Running, hung_backends, hung_holders};
+use workloads::{Running, hung_backends, hung_holders, open_faults};
 
 use crate::client_tls::{self, Handshakes};
 use crate::dialogues::DIALOGUES;
 use crate::mix::Feature;
+use crate::outages;
 use crate::scenario::ROOT;
 use crate::site::Site;
 use crate::sql::Application;
 use crate::sql::hangs::{self, Payouts};
 use crate::system_quota::SystemQuota;
-use crate::{open_faults, outages};
 
 /// The service whose keyspace has no files.
 pub const MEMORY_ONLY: &str = "memory-only";

@@ -35,6 +35,7 @@ pub mod local_reads;
 pub mod locks;
 pub mod memcached;
 pub mod net;
+pub mod open_faults;
 pub mod outbox;
 pub mod pace;
 pub mod quorum_reads;
