@@ -12,25 +12,22 @@ use rustix::process::Signal;
 use crate::site::Site;
 
 /// The directory is read once for each sync, which would be too often with a faster disk.
-const SYNC_TIME_MIN: Duration = Duration::from_millis(5);
+pub const SYNC_TIME: Duration = Duration::from_millis(5);
 
 /// About how many writes and syncs it takes to create a replica.
 const STEPS: u64 = 150;
 
 /// Until `is_done`, one member is killed or loses power shortly after each new directory appears. It starts again at once.
 pub fn interrupt_until(site: &mut Site, is_done: impl Fn() -> bool) -> anyhow::Result<()> {
-    let (node, sync_time) = (site.rng.below(site.setup.members as u64) as usize, site.setup.sync_time);
-    if sync_time < SYNC_TIME_MIN {
-        return Ok(());
-    }
+    let node = site.rng.below(site.setup.members as u64) as usize;
     let mut known = BTreeSet::new();
     while !is_done() {
-        sleep(sync_time);
+        sleep(SYNC_TIME);
         site.check_exits()?;
         let count = known.len();
         known.extend(directories(&site.cluster.nodes[node].data_dir).flat_map(|it| directories(&it)));
         if known.len() > count {
-            sleep(sync_time * site.rng.below(STEPS) as u32);
+            sleep(SYNC_TIME * site.rng.below(STEPS) as u32);
             match site.rng.below(2) {
                 0 => site.lose_power(node, Duration::ZERO)?,
                 _ => site.end(node, Signal::KILL)?,

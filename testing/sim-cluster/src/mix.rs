@@ -32,13 +32,14 @@ pub enum Feature {
     Encryption,
     PeerTls,
     Zones,
+    InterruptedStart,
     LinkRates,
     Buggify,
     Knobs,
 }
 
 /// Each with its name, and the percentage of seeds that draw it. It then stays out if it conflicts with an earlier choice.
-pub const FEATURES: [(Feature, &str, u64); 15] = [
+pub const FEATURES: [(Feature, &str, u64); 16] = [
     (Mirror, "mirror", 12),
     (Attrition, "attrition", 4),
     (Lasting, "lasting", 18),
@@ -51,6 +52,7 @@ pub const FEATURES: [(Feature, &str, u64); 15] = [
     (Encryption, "encryption", 33),
     (PeerTls, "peer-tls", 20),
     (Zones, "zones", 33),
+    (InterruptedStart, "interrupted-start", 33),
     (LinkRates, "link-rates", 50),
     (Buggify, "buggify", 66),
     (Knobs, "knobs", 85),

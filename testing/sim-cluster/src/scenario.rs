@@ -162,7 +162,9 @@ fn start(site: &mut Site) -> anyhow::Result<Vec<Running>> {
     (0..site.setup.members).try_for_each(|node| site.revive(node))?;
     let (admin, setup) = (site.admin(), site.setup.clone());
     let creating = std::thread::spawn(move || create_keyspaces(&admin, &setup));
-    first_start::interrupt_until(site, || creating.is_finished())?;
+    if site.setup.has(Feature::InterruptedStart) {
+        first_start::interrupt_until(site, || creating.is_finished())?;
+    }
     creating.join().ok().context("the operator panicked")??;
     (0..site.setup.members).try_for_each(|node| site.cluster.wait_until_serving(node))?;
     await_replicas(&site.admin())?;

@@ -14,7 +14,7 @@ use crate::args::Options;
 use crate::lasting::{Lasting, SMALL_MEMORY};
 use crate::mix::{Feature, Mix, rng_of};
 use crate::services::CACHE;
-use crate::{archive, attrition, bucket, forks};
+use crate::{archive, attrition, bucket, first_start, forks};
 
 /// Holds the key of clusters that encrypt their data.
 pub const KEY_FILE: &str = "data.key";
@@ -88,7 +88,10 @@ impl Setup {
             has_initial_root: mix.has(Feature::Authentication)
                 && !mix.has(Feature::Mirror)
                 && rng.below(2) == 0,
-            sync_time: random::pick_micros(&mut rng_of(seed, "disks"), &[100, 1_000, 5_000]),
+            sync_time: match mix.has(Feature::InterruptedStart) {
+                true => first_start::SYNC_TIME,
+                false => random::pick_micros(&mut rng_of(seed, "disks"), &[100, 1_000, 5_000]),
+            },
             mix,
         };
         setup.flags = [setup.draw_settings(), setup.needed_flags()].concat();
