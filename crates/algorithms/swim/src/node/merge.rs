@@ -37,9 +37,9 @@ impl Swim {
             return;
         }
         planted!(StaleAliveWins in self.bugs =>
-            if claim.state == State::Alive && known.rank() == (claim.incarnation, State::Suspect) {
-                return self.accept(now, update, true);
-            });
+        if claim.state == State::Alive && known.rank() == (claim.incarnation, State::Suspect) {
+            return self.accept(now, update, true);
+        });
         if claim.rank() > known.rank() {
             self.accept(now, update, true);
         } else if claim.rank() == known.rank() {

@@ -253,9 +253,9 @@ impl Pbft {
     /// Handles a verified NEW-VIEW that is not [obsolete](Pbft::is_obsolete).
     pub(crate) fn on_new_view(&mut self, now: Now, new_view: NewView) {
         planted!(RefusesLaterCheckpoint in self.config =>
-            if new_view.low_water_mark() > self.low_water_mark() {
-                return self.start_view_change(now, new_view.view + 1);
-            });
+        if new_view.low_water_mark() > self.low_water_mark() {
+            return self.start_view_change(now, new_view.view + 1);
+        });
         self.enter_view(now, new_view);
     }
 
