@@ -17,9 +17,9 @@ mod release;
 pub mod simulated;
 
 #[cfg(not(development))]
-pub use release::{Knob, buggify, is_failing, is_planted, is_simulated};
+pub use release::{Knob, buggify, is_failing, is_simulated};
 #[cfg(development)]
-pub use simulated::{Knob, buggify, is_failing, is_planted, is_simulated};
+pub use simulated::{Knob, buggify, is_failing, is_simulated};
 pub use types::planted;
 
 /// A kind of request that a fault can make fail.

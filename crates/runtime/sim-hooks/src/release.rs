@@ -15,12 +15,6 @@ impl<T: Copy> Knob<T> {
     }
 }
 
-/// Whether the simulator has planted the bug with this name.
-#[inline(always)]
-pub fn is_planted(_bug: &str) -> bool {
-    false
-}
-
 /// A release is never simulated.
 #[inline(always)]
 pub fn is_simulated() -> bool {

@@ -2,8 +2,8 @@
 
 use std::sync::OnceLock;
 
-/// The planted bug's name, and the same as a variant of an enum.
-static PLANTED: OnceLock<(String, String)> = OnceLock::new();
+/// The planted bug's name in the code.
+static PLANTED: OnceLock<&str> = OnceLock::new();
 
 /// Declares a crate's bugs for [`planted!`](crate::planted), in its module `planted`. A bug's comment says what it does to users.
 ///
@@ -62,7 +62,7 @@ impl Bug {
     /// Whether the planted bug has this name in the code.
     #[inline]
     pub fn is_planted(variant: &str) -> bool {
-        PLANTED.get().is_some_and(|(_, planted)| planted == variant)
+        PLANTED.get() == Some(&variant)
     }
 }
 
@@ -74,14 +74,8 @@ pub fn bugs() -> impl Iterator<Item = &'static Bug> {
 /// Plants a bug in all simulated processes, by its name on the command line.
 ///
 /// # Panics
-/// One is planted already.
+/// No crate declares it, or one is planted already.
 pub fn plant(name: &str) {
-    let variant = bugs().find(|bug| bug.name() == name).map_or("", |bug| bug.variant);
-    PLANTED.set((name.to_owned(), variant.to_owned())).expect("only one bug is planted");
-}
-
-/// Whether the simulator has planted the bug with this name.
-#[inline]
-pub fn is_planted(bug: &str) -> bool {
-    PLANTED.get().is_some_and(|(planted, _)| planted == bug)
+    let bug = bugs().find(|bug| bug.name() == name).unwrap_or_else(|| panic!("no bug is called {name}"));
+    PLANTED.set(bug.variant).expect("only one bug is planted");
 }

@@ -8,7 +8,7 @@ mod statics;
 
 use std::cell::Cell;
 
-pub use bugs::{Bug, bugs, is_planted, plant};
+pub use bugs::{Bug, bugs, plant};
 pub use faults::{buggify, enable_buggify, fail_requests, is_failing, rest_buggify};
 #[doc(hidden)]
 pub use inventory::submit;
