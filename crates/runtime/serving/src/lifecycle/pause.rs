@@ -1,8 +1,8 @@
 //! Notices that the whole process has not run for a while: it was frozen, swapped out, or starved of CPU.
 //!
 //! A thread records the time at each tick. A task would not do, because a runtime that is merely busy runs it late. After a pause the
-//! thread may run later than the first read does, so every reader compares the clock with the last tick itself, and whoever comes
-//! first counts the pause.
+//! thread may run later than the first read does, so every reader compares the clock with the last tick itself, and the first
+//! one counts the pause.
 
 use std::io;
 use std::sync::atomic::Ordering::SeqCst;

@@ -68,7 +68,7 @@ struct Held {
     until: Pin<Box<Sleep>>,
 }
 
-/// Tells whoever reads a socket whether what it finds there may have waited through a pause.
+/// Tells the reader of a socket whether what it finds there may have waited through a pause.
 #[derive(Debug)]
 struct Reader {
     /// The pauses that it has dealt with.

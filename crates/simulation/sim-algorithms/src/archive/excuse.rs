@@ -19,7 +19,7 @@ pub(super) enum Excuse {
     OtherOwnMoment,
     /// The other cluster's last writer began after production's last stored cut.
     Successor,
-    /// Two clusters that share a timeline are told apart by their clocks, and one has stepped.
+    /// Two clusters that share a timeline are distinguished by their clocks, and one has stepped.
     CopyWithOtherClock,
     /// Every file is lost that showed production running beside the other cluster.
     NoTrace,
