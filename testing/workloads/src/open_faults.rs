@@ -21,16 +21,7 @@ pub const STARVED_WRITER: OpenFault = OpenFault("transactions that keep reading 
 pub const COMMIT_CALLED_ABORTED: OpenFault =
     OpenFault("after a fork, a client is told that its committed transaction aborted");
 
-/// Such a member goes on with its copy of the users, so that keyspaces with a quorum of their own stay available.
-pub const OLD_RIGHTS_ARE_USED: OpenFault =
-    OpenFault("a member without a quorum of `default` accepts a write by rights that were withdrawn");
-
 impl OpenFault {
-    /// Notes that this process has met it.
-    pub fn note(&self) {
-        lock(&MET).insert(self.0.to_owned());
-    }
-
     /// Takes a [`Violation`] for this fault.
     ///
     /// # Errors
@@ -38,7 +29,7 @@ impl OpenFault {
     pub fn count(&self, outcome: anyhow::Result<String>) -> anyhow::Result<String> {
         match outcome {
             Err(error) if error.is::<Violation>() => {
-                self.note();
+                lock(&MET).insert(self.0.to_owned());
                 Ok(format!("an open fault: {error:#}"))
             }
             outcome => outcome,

@@ -32,11 +32,6 @@ pub(super) fn all() -> Vec<(Incident, Range<Instant>)> {
     lock(&NOTED).clone()
 }
 
-/// Whether a member may have had no quorum at some time of `span`.
-pub(crate) fn has_disturbed(span: &Range<Instant>) -> bool {
-    lock(&NOTED).iter().any(|(incident, noted)| *incident != Incident::PlannedStop && overlap(noted, span))
-}
-
 pub(super) fn is_current(incident: Incident) -> bool {
     let now = Instant::now();
     lock(&NOTED).iter().any(|(noted, span)| *noted == incident && span.contains(&now))

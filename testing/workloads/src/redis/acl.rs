@@ -1,15 +1,13 @@
 //! Users go through their life cycle with `ACL SETUSER` at one member. Once a change is acknowledged, another member enforces it.
 
 use std::net::SocketAddr;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{bail, ensure};
 use cluster::redis::{Connection, Reply};
 use serde_json::json;
 
 use self::Access::{Denied, NoLogin, Written};
-use crate::applications::incidents;
-use crate::open_faults::OLD_RIGHTS_ARE_USED;
 use crate::{Target, Workload, kv, net};
 
 const PAUSE: Duration = Duration::from_millis(400);
@@ -64,12 +62,7 @@ impl AclUsers {
 /// A member that is cut off may refuse by old rules. So an unexpected refusal counts only if it is repeated after a linearizable read
 /// of `default`, which holds the users.
 fn confirmed_write(member: Member, user: &str, password: &str, expected: Access) -> anyhow::Result<Access> {
-    let sent_at = Instant::now();
     let found = try_write(member.redis, user, password)?;
-    if found == Written && expected != Written && incidents::has_disturbed(&(sent_at..Instant::now())) {
-        OLD_RIGHTS_ARE_USED.note();
-        bail!("the member may have had no quorum");
-    }
     if found == expected || found == Written {
         return Ok(found);
     }
