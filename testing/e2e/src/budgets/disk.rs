@@ -11,7 +11,7 @@ use cluster::Cluster;
 use cluster::tools::Althing;
 use cluster::wait::eventually;
 
-use super::{answers, doctor_says};
+use super::{answers, doctor_says, doctor_says_now};
 use crate::bad_input::disks::SmallDisk;
 
 const FULL: &str = "disk is nearly full";
@@ -76,11 +76,14 @@ pub(super) fn failed_replicas(althing: &Althing) -> anyhow::Result<()> {
 
     let (filler, value) = (fill(&disk, 0)?, "x".repeat(100_000));
     for (keyspace, _) in keyspaces {
-        ensure!(
-            (0..300).any(|key| put(keyspace, &key.to_string(), &value).is_err()),
-            "{keyspace} needs no disk"
-        );
-        doctor_says(&cluster, &format!("the replica of keyspace {keyspace} has stopped"))?;
+        // A replica starts again after a second, which may be before the doctor asks. The next write stops it for longer.
+        eventually(|| {
+            ensure!(
+                (0..300).any(|key| put(keyspace, &key.to_string(), &value).is_err()),
+                "{keyspace} needs no disk"
+            );
+            doctor_says_now(&cluster, &format!("the replica of keyspace {keyspace} has stopped"))
+        })?;
         admin.run("put a 1")?;
     }
 

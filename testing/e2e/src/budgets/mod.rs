@@ -111,13 +111,15 @@ fn answers(cluster: &Cluster, member: usize, command: &str, expected: &str) -> a
 }
 
 fn doctor_says(cluster: &Cluster, expected: &str) -> anyhow::Result<()> {
-    eventually(|| {
-        let output = cluster.admin().command("doctor --json").output()?;
-        let text = String::from_utf8_lossy(&output.stdout);
-        ensure!(
-            !output.status.success() && text.contains(expected),
-            "the doctor does not say {expected:?}: {text}"
-        );
-        Ok(())
-    })
+    eventually(|| doctor_says_now(cluster, expected))
+}
+
+fn doctor_says_now(cluster: &Cluster, expected: &str) -> anyhow::Result<()> {
+    let output = cluster.admin().command("doctor --json").output()?;
+    let text = String::from_utf8_lossy(&output.stdout);
+    ensure!(
+        !output.status.success() && text.contains(expected),
+        "the doctor does not say {expected:?}: {text}"
+    );
+    Ok(())
 }
