@@ -114,16 +114,16 @@ impl Connection {
             if self.session.hub.share.is_spent() && !self.input.is_empty() {
                 Box::pin(self.session.hub.share.turn()).await;
             }
+            if self.session.blocked.is_some() {
+                // Mail may repeat the blocked command, or release the commands behind it.
+                self.check_after_pause().await?;
+            }
             self.session.login.confirm().await;
             if self.session.login.refresh()
                 && (self.session.login.is_withdrawn || self.session.has_standing_request())
             {
                 // What it asked for was allowed by rights that it may have lost.
                 return Ok(());
-            }
-            if self.session.blocked.is_some() {
-                // Mail may repeat the blocked command, or release the commands behind it.
-                self.check_after_pause().await?;
             }
             read_mail(&mut self.session).await;
             moves::follow_layout(&mut self.session).await;

@@ -47,6 +47,11 @@ impl Departures {
         let current = self.0.borrow().clone();
         self.0.subscribe().wait_for(|clients| clients.is_disjoint(&current)).await.ok(); // `self` has the sender
     }
+
+    /// Returns when a connection is ending while `is_delayed`. A keep-alive that still waits to be proposed must then be given up.
+    pub(crate) async fn begins_while(&self, is_delayed: impl Fn() -> bool) {
+        self.0.subscribe().wait_for(|clients| !clients.is_empty() && is_delayed()).await.ok(); // `self` has the sender
+    }
 }
 
 impl Drop for Departure {
@@ -152,5 +157,16 @@ mod tests {
         assert!(keep_alive.as_mut().now_or_never().is_none());
         drop(earlier);
         assert!(keep_alive.now_or_never().is_some());
+    }
+
+    #[test]
+    fn a_later_departure_ends_only_a_delayed_keep_alive() {
+        let departures = Departures::default();
+        let mut delayed = pin!(departures.begins_while(|| true));
+        assert!(delayed.as_mut().now_or_never().is_none());
+
+        let _later = departures.begin(1);
+        assert!(delayed.now_or_never().is_some());
+        assert!(departures.begins_while(|| false).now_or_never().is_none());
     }
 }

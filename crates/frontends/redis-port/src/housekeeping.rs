@@ -91,7 +91,6 @@ async fn invalidate_caches(hub: Arc<Hub>, added: Arc<ShardLink>) {
 
 /// Accepts offers, and keeps this member's watches, waits and subscriptions from being forgotten.
 async fn keep_alive(hub: Arc<Hub>, shard: Arc<ShardLink>) {
-    let mut request = Request::KeepAlive(hub.origin);
     // The first one makes the machine forget the clients that this member had before it restarted.
     if hub.shards().count() > LISTED_GROUPS_MAX {
         tokio::select! {
@@ -100,8 +99,7 @@ async fn keep_alive(hub: Arc<Hub>, shard: Arc<ShardLink>) {
         }
     }
     loop {
-        shard.departures.wait_for_current().await;
-        if shard.link.run(&mut request, Mode::Log).await.is_err() {
+        if !try_keep_alive(&hub, &shard).await {
             sleep(hub.keyspaces.scaled(INTERVAL)).await;
             continue;
         }
@@ -109,6 +107,26 @@ async fn keep_alive(hub: Arc<Hub>, shard: Arc<ShardLink>) {
             () = shard.offered.notified() => {}
             () = has_clients_later(&hub, &shard) => {}
         }
+    }
+}
+
+/// Returns whether it was applied. It pops elements for this member's blocked clients, so it must follow the withdrawal of any that have left.
+async fn try_keep_alive(hub: &Hub, shard: &ShardLink) -> bool {
+    let lifecycle = hub.host.shutdown().lifecycle();
+    // The connections are still finding out whose clients have left.
+    if lifecycle.was_just_paused() {
+        return false;
+    }
+    let overtaken =
+        shard.departures.begins_while(|| lifecycle.was_just_paused() || shard.link.is_leaderless());
+    let run = async {
+        shard.departures.wait_for_current().await;
+        shard.link.run(&mut Request::KeepAlive(hub.origin), Mode::Log).await
+    };
+    tokio::select! {
+        biased;
+        () = overtaken => false,
+        outcome = run => outcome.is_ok(),
     }
 }
 
