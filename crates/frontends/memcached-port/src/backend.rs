@@ -112,6 +112,13 @@ impl Backend {
             .is_some_and(|link| link.is_leaderless())
     }
 
+    /// Whether this member's replica has known no leader for longer than an election takes.
+    pub(crate) fn is_cut_off(&self) -> bool {
+        let link = self.link.lock().expect("nothing panics under this lock");
+        let local = link.as_ref().and_then(|link| link.local());
+        local.is_some_and(|shard| shard.node().leader().is_none() && shard.node().outage().is_some())
+    }
+
     /// The keyspace's limit on values, if it sets one.
     pub(crate) fn item_bytes(&self) -> Option<usize> {
         RedisModel::size_option(&self.keyspaces, KEYSPACE, RedisModel::ITEM_BYTES_OPTION)

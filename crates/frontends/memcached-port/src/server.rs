@@ -53,6 +53,12 @@ impl Memcached {
             byte = first_byte => BytesMut::from(&[byte?][..]),
             () = backend.host.shutdown().requested() => return Ok(()),
         };
+        if backend.is_cut_off() {
+            // Closing with the request unread resets the connection. Clients leave a server for that, and not for `SERVER_ERROR`.
+            sim_hooks::reached!("a member that is cut off resets a memcached connection");
+            backend.stats.requests.record_error("unavailable");
+            return Ok(());
+        }
         match input[0] {
             binary::MAGIC => Connection::<Binary, _>::new(backend, stream, peer, input).run().await,
             _ => Connection::<Text, _>::new(backend, stream, peer, input).run().await,
