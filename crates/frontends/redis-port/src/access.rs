@@ -43,8 +43,8 @@ pub(crate) struct Login {
     keyspace: String,
     peer: Peer,
     caller: Caller,
-    /// Whether `caller` has shown a password or a token, and not only a certificate.
-    has_logged_in: bool,
+    /// Whether the login stays when its password is removed. That takes a password or a token that current users have accepted.
+    outlasts_password: bool,
     pub(crate) grant: Grant,
     /// Whether the last change took away the login of an `ACL` user. Redis closes such a connection.
     pub(crate) is_withdrawn: bool,
@@ -71,7 +71,7 @@ impl Login {
             keyspace: keyspace.to_owned(),
             peer,
             caller,
-            has_logged_in: false,
+            outlasts_password: false,
             grant: Grant::Nothing,
             is_withdrawn: false,
             checked: None,
@@ -187,8 +187,13 @@ impl Login {
             return Ok(());
         }
         let users = users.on_port(&self.peer);
+        let are_users_current = !self.accounts.may_be_outdated();
         match (self.check(&users, name, password).await, name) {
-            (Ok(caller), _) => (self.caller, self.has_logged_in, self.checked) = (caller, true, None),
+            (Ok(caller), _) => {
+                self.caller = caller;
+                self.outlasts_password = are_users_current;
+                self.checked = None;
+            }
             (Err(_), Some(b"default")) if !users.is_enabled() => {}
             (Err(_), None) if !users.is_enabled() => return Err(NO_PASSWORD),
             (Err(LoginError::WrongPassword | LoginError::InvalidToken), _) => return Err(WRONG_PASSWORD),
@@ -224,7 +229,7 @@ impl Login {
     }
 
     fn look_up(&self) -> std::result::Result<Grant, etcd_machine::ReadError> {
-        let granted = match self.has_logged_in {
+        let granted = match self.outlasts_password {
             true => self.accounts.granted_to_connection(&self.caller, &self.keyspace)?,
             false => self.accounts.granted(&self.caller, &self.keyspace)?,
         };

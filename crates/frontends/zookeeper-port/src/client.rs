@@ -291,10 +291,12 @@ impl<'a> Client<'a> {
                     _ => self.batch_name.take().unwrap_or("pipeline"),
                 };
                 traced(name, async move {
+                    let admitted = service.host.users_check().admit(service.store.node()).await;
+                    admitted.map_err(|error| error.to_string())?;
                     let started = Instant::now();
                     let result = service.store.propose(&command).await;
                     service.counters.record_write(started.elapsed());
-                    result.map(|_| None)
+                    result.map(|_| None).map_err(|error| error.to_string())
                 })
             }
             Action::Read(read) => Box::pin(async move {

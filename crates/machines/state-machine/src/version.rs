@@ -121,6 +121,8 @@ pub enum Feature {
     PortablePowers,
     /// Each member tells its own clients of a Redis failover. Before, the new leader published `+switch-master` through the log.
     SentinelEvents,
+    /// A member without a quorum of `default` compares its users with those of a keyspace's hosts, before it runs a request there.
+    PeersConfirmUsers,
 }
 
 /// Begins the command that raises a group's version. No machine's command begins with its first byte.
@@ -221,7 +223,7 @@ impl Feature {
             | Feature::RedisFallback
             | Feature::PortablePowers
             | Feature::GatewayDraining => Version(5),
-            Feature::SentinelEvents => Version(6),
+            Feature::SentinelEvents | Feature::PeersConfirmUsers => Version(6),
         }
     }
 }

@@ -1,6 +1,7 @@
 //! The one check of passwords, tokens, certificates and roles, for every port of a member.
 
 mod freshness;
+mod peer_check;
 mod rights;
 
 use std::net::IpAddr;
@@ -15,6 +16,7 @@ use serving::login::{Bearer, PasswordError, Passwords, PortAuth, TokenInUse, Tok
 
 use freshness::Freshness;
 pub use freshness::USERS_LEASE;
+pub use peer_check::{UnconfirmedUsers, UsersCheck};
 pub use rights::{Granted, KeyspaceRights, denial};
 
 /// This member's copy of the users. Nothing here waits for a quorum: [`Users`](crate::Users) does, and etcd's API does with its own

@@ -13,6 +13,7 @@ use serving::routes::{Pending, RouteError};
 use tokio::sync::watch;
 use types::NodeId;
 
+use crate::accounts::UsersCheck;
 use crate::error::ApiError;
 use crate::outbound::Outbound;
 use crate::shares::Shares;
@@ -95,6 +96,7 @@ struct Parts {
     directory: Arc<dyn Directory>,
     limits: StoreLimits,
     users: Users,
+    users_check: UsersCheck,
     shares: Arc<Shares>,
     /// Each work of [`Host::with_system`] holds a clone while it runs.
     system_work: Arc<()>,
@@ -114,6 +116,7 @@ impl Host {
             default,
             directory,
             limits,
+            users_check: UsersCheck::new(users.accounts(), rpc.clone()),
             users,
             shares: Arc::default(),
             system_work: Arc::default(),
@@ -212,6 +215,12 @@ impl Host {
         &self.0.users
     }
 
+    /// What a request must pass if its keyspace does not check rights by itself, as etcd keyspaces do.
+    #[inline]
+    pub fn users_check(&self) -> &UsersCheck {
+        &self.0.users_check
+    }
+
     /// Connections to other machines.
     pub fn outbound(&self) -> &Outbound {
         &self.0.outbound
@@ -308,6 +317,7 @@ impl Host {
             Store::new(handle, *limits)
                 .listed_in(directory, name)
                 .with_shares((name == SYSTEM).then(|| self.0.shares.clone()))
+                .with_users_check((name == SYSTEM).then(|| self.0.users_check.clone()))
         })
     }
 

@@ -34,7 +34,9 @@ pub mod topics;
 mod users;
 mod watch;
 
-pub use accounts::{AccountError, Accounts, Granted, KeyspaceRights, USERS_LEASE, denial};
+pub use accounts::{
+    AccountError, Accounts, Granted, KeyspaceRights, USERS_LEASE, UnconfirmedUsers, UsersCheck, denial,
+};
 pub use branches::Branches;
 pub use compactor::compact_system;
 pub use error::{ApiError, StoreError};

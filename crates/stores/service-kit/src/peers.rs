@@ -58,8 +58,10 @@ impl Host {
         })
     }
 
-    /// Answers the other members' [`announce_users`](Host::announce_users), once `default` has caught up.
+    /// Answers the other members' [`announce_users`](Host::announce_users), once `default` has caught up, and their
+    /// [`users_check`](Host::users_check).
     pub fn serve_user_announcements(&self, default: etcd_store::Handle) {
+        self.keep_serving(self.users_check().serve());
         self.serve_peers(&LEARN_USERS, move |()| {
             let default = default.clone();
             async move { default.read_barrier(USERS_LEASE).await.map_err(Declined::from) }

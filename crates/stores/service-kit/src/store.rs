@@ -13,6 +13,7 @@ use futures_util::future::BoxFuture;
 use node::Feature;
 use sim_hooks::planted;
 
+use crate::accounts::UsersCheck;
 use crate::error::StoreError;
 use crate::host::Directory;
 use crate::ops;
@@ -49,6 +50,8 @@ pub struct Store {
     entry: Option<DirectoryEntry>,
     /// Only `system` has them.
     shares: Option<Arc<Shares>>,
+    /// Only `system` has it: services check their callers, and then act as the server.
+    users_check: Option<UsersCheck>,
 }
 
 /// Where a keyspace's settings are looked up. Services keep a store for as long as they run, so it must hold no copy of them.
@@ -60,7 +63,7 @@ struct DirectoryEntry {
 
 impl Store {
     pub(crate) fn new(handle: Handle, limits: StoreLimits) -> Store {
-        Store { handle, caller: Caller::Server, limits, entry: None, shares: None }
+        Store { handle, caller: Caller::Server, limits, entry: None, shares: None, users_check: None }
     }
 
     pub(crate) fn listed_in(mut self, directory: &Arc<dyn Directory>, name: &str) -> Store {
@@ -71,6 +74,15 @@ impl Store {
 
     pub(crate) fn with_shares(self, shares: Option<Arc<Shares>>) -> Store {
         Store { shares, ..self }
+    }
+
+    pub(crate) fn with_users_check(self, users_check: Option<UsersCheck>) -> Store {
+        Store { users_check, ..self }
+    }
+
+    async fn check_users(&self) -> Result<(), StoreError> {
+        let Some(check) = &self.users_check else { return Ok(()) };
+        check.admit(&self.handle).await.map_err(|error| StoreError::Unavailable(error.to_string()))
     }
 
     /// Refuses new work that would store a row like this one in `system`, if its share is full.
@@ -98,6 +110,7 @@ impl Store {
     pub fn barrier(&self) -> BoxFuture<'_, Result<(), StoreError>> {
         Box::pin(async move {
             self.caught_up().await?;
+            self.check_users().await?;
             Ok(self.handle.read_barrier(self.limits.timeout).await?)
         })
     }
@@ -171,6 +184,7 @@ impl Store {
         Box::pin(async move {
             etcd_machine::validate(&command, TXN_OPS_MAX)?;
             self.caught_up().await?;
+            self.check_users().await?;
             match (&self.shares, &command) {
                 (Some(shares), Command::Put(put)) => shares.admit_put(self, put)?,
                 (Some(shares), Command::Txn(txn)) => {

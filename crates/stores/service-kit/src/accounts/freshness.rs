@@ -2,7 +2,7 @@
 //!
 //! A member uses its copy for [`USERS_LEASE`] after a quorum confirmed it. A change of users is acknowledged when every member has
 //! applied it, or after that time. So no member that reaches a quorum acts on a right whose revocation was acknowledged. One that
-//! reaches none goes on with its copy: its other keyspaces may have a quorum of their own.
+//! reaches none goes on with its copy, since its other keyspaces may have a quorum of their own. It then asks that quorum (`peer_check`).
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -19,7 +19,7 @@ const TIMEOUT: Duration = Duration::from_secs(1);
 const RETRY_AFTER: Duration = Duration::from_millis(100);
 
 pub(super) struct Freshness {
-    default: Handle,
+    pub(super) default: Handle,
     started: Instant,
     /// Since `started`. Unlimited while the quorum is lost.
     usable_until_ms: AtomicU64,
@@ -38,6 +38,11 @@ impl Freshness {
 
     pub(super) fn is_usable(&self) -> bool {
         self.started.elapsed() < Duration::from_millis(self.usable_until_ms.load(Ordering::Acquire))
+    }
+
+    #[inline]
+    pub(super) fn is_quorum_lost(&self) -> bool {
+        self.usable_until_ms.load(Ordering::Acquire) == u64::MAX
     }
 
     /// A task does the asking, so that clients who give up early still lead to a verdict.

@@ -106,6 +106,11 @@ impl Accounts {
         !self.is_enabled() || self.0.freshness.is_usable()
     }
 
+    /// Whether [`confirm`](Accounts::confirm) has reached no quorum, so that the copy may lack acknowledged changes.
+    pub fn may_be_outdated(&self) -> bool {
+        self.0.freshness.is_quorum_lost()
+    }
+
     /// Waits until this member's copy has every acknowledged change of users, unless it reaches no quorum. Mostly it does not wait.
     pub async fn confirm(&self) {
         if !self.is_confirmed() {
