@@ -185,8 +185,13 @@ async fn take(
     };
     let Some(group) = keyspaces.group(id) else { return Ok(false) };
     let timeout = keyspaces.0.config.election_timeout;
-    if matches!(change, GroupChange::Remove(_)) && !may_rebuild(keyspaces, catalog, &group).await {
-        return Ok(false);
+    if matches!(change, GroupChange::Remove(_)) {
+        if catalog.group(id).is_some_and(|(_, listed)| listed.moving.is_some()) {
+            tokio::time::sleep(SOURCE_GRACE).await;
+        }
+        if !may_rebuild(keyspaces, catalog, &group).await {
+            return Ok(false);
+        }
     }
     if loses_vote(&change) == Some(group.node.replica_id()) && hand_over(&group, timeout).await {
         reached!("a leader hands over before it loses its vote");

@@ -34,6 +34,9 @@ pub(crate) const TIMEOUT: Duration = Duration::from_secs(15);
 /// The timeout of a request whose caller decides by other means when to give up.
 pub(crate) const NO_TIMEOUT: Duration = Duration::from_secs(30 * 24 * 3600);
 
+/// Without a quorum, a front-end must still get a replica, to answer `INFO` and to refuse writes.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(2);
+
 /// Before a refused proposal is tried again.
 const PAUSE: Duration = Duration::from_millis(1);
 
@@ -190,6 +193,15 @@ impl Shard {
     /// That could not be established in time.
     pub async fn barrier(&self) -> Result<(), RunError> {
         self.0.handle.read_barrier(TIMEOUT).await.map_err(|error| RunError::Unavailable(error.to_string()))
+    }
+
+    /// Call it before a front-end changes over from another replica. If this one lagged, it would repeat events, and so a popped element.
+    pub(crate) async fn catch_up_for_listener(&self) {
+        if self.node().leader().is_some()
+            && let Err(error) = self.0.handle.read_barrier(CATCH_UP_TIMEOUT).await
+        {
+            tracing::debug!("a Redis replica is used although it may lag: {error}");
+        }
     }
 
     pub(crate) fn is_same(&self, other: &Shard) -> bool {

@@ -27,8 +27,8 @@ const KILLS: usize = 10;
 /// Before a client connects again.
 const RECONNECT_PAUSE: Duration = Duration::from_millis(50);
 
-/// Longer than any member takes to notice that it was paused.
-const FREEZE: Duration = Duration::from_secs(2);
+/// Long enough for a keep-alive to be due when the member wakes. That would accept a job for a client that has left.
+const FREEZE: Duration = Duration::from_secs(5);
 
 /// The books of a job queue.
 #[derive(Default)]
@@ -73,6 +73,21 @@ pub(super) fn run_forwarded(cluster: &mut Cluster, port: u16, hosts: &[usize]) -
     Ok(())
 }
 
+/// The workers use all members, while the shard changes to so many `replicas`, and each member in turn gives its replica away.
+pub(super) fn run_moves(cluster: &Cluster, replicas: usize) -> anyhow::Result<()> {
+    let jobs = with_queue(&cluster.ports(SECOND), |queue| {
+        queue.await_progress()?;
+        cluster.admin().run(&format!("keyspace update {SECOND} --replicas {replicas}"))?;
+        cluster.nodes.iter().try_for_each(|node| {
+            queue.await_progress()?;
+            cluster.admin().run(&format!("members drain {}", node.name))?;
+            cluster.admin().run(&format!("members undrain {}", node.name)).map(drop)
+        })
+    })?;
+    println!("redis: none of {jobs} jobs is lost or doubled when a shard with --replicas {replicas} moves");
+    Ok(())
+}
+
 fn restart_gracefully(cluster: &mut Cluster, member: usize) -> anyhow::Result<()> {
     let status = cluster.stop(member, Signal::TERM)?;
     ensure!(status.success(), "the member ended with {status}");
@@ -95,6 +110,7 @@ fn with_queue(ports: &[u16], endings: impl FnOnce(&Queue) -> anyhow::Result<()>)
         outcome
     })?;
     let left = Connection::open(ports[0])?.call("lrange jobs 0 -1")?;
+    Connection::open(ports[0])?.call("del jobs")?;
     let acknowledged = lock(&queue.acknowledged);
     let delivered = lock(&queue.delivered);
     let mut found = BTreeSet::new();

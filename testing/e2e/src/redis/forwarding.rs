@@ -12,6 +12,8 @@ use super::{endings, members};
 pub(super) fn run(althing: &Althing) -> anyhow::Result<()> {
     let mut cluster = members::start(althing, 4)?;
     members::create_second(&cluster, "--replicas 3")?;
+    endings::run_moves(&cluster, 1)?;
+    endings::run_moves(&cluster, 3)?;
     let (hosts, others): (Vec<usize>, Vec<usize>) = (0..4).partition(|member| is_host(&cluster, *member));
     let [other] = others[..] else { anyhow::bail!("the members {hosts:?} host the keyspace") };
     let port = cluster.port(SECOND, other);

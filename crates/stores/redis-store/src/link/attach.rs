@@ -1,4 +1,4 @@
-//! Keeps a link attached to a replica: this member's if it has one, and otherwise any host's.
+//! Keeps a link attached to a replica: this member's if it has one that stays, and otherwise any host's.
 
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
@@ -6,17 +6,21 @@ use std::time::{Duration, Instant};
 use keyspaces::{GroupId, Keyspaces};
 use redis_machine::{Event, Origin};
 use service_kit::Host;
+use sim_hooks::{planted, reached};
 use tokio::time::{sleep, timeout};
 use types::NodeId;
 
 use super::route::{Replica, Route};
 use crate::binding::Listener;
 use crate::layout::Replicas;
-use crate::remote::Remote;
+use crate::remote::{DRAIN_MAX, Remote};
 use crate::shard::Shard;
 
 /// Between two attempts to find a replica.
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);
+
+/// Between two looks at the requests that are still in flight.
+const DRAIN_CHECK_INTERVAL: Duration = Duration::from_millis(2);
 
 /// Between two checks that a host knows a leader.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -53,7 +57,12 @@ impl Attacher {
         let mut last_tried = None;
         loop {
             match self.replicas() {
-                Some(Replicas { local: Some(shard), .. }) => self.use_local(shard).await,
+                Some(Replicas { local: Some(shard), .. }) => {
+                    if last_tried.is_some() {
+                        shard.catch_up_for_listener().await;
+                    }
+                    self.use_local(Arc::new(shard)).await;
+                }
                 Some(replicas) if replicas.hosts.contains(&me) && started.elapsed() < LOCAL_START_WAIT => {}
                 Some(replicas) => {
                     last_tried = self.next_host(&replicas, last_tried);
@@ -68,7 +77,21 @@ impl Attacher {
     }
 
     fn replicas(&self) -> Option<Replicas> {
-        Replicas::find(&self.keyspaces, &self.keyspace, self.group)
+        let mut replicas = Replicas::find(&self.keyspaces, &self.keyspace, self.group)?;
+        replicas.local.take_if(|_| self.is_moving_away(&replicas.hosts));
+        Some(replicas)
+    }
+
+    /// Whether other hosts can take over from this member's replica before it is removed. It will not apply the requests that commit
+    /// after that, so their clients would get no replies.
+    fn is_moving_away(&self, hosts: &[NodeId]) -> bool {
+        planted!(MovingReplicaServesOn => return false);
+        let me = NodeId(self.host.member_id());
+        if hosts.contains(&me) || !hosts.iter().any(|host| self.host.rpc().is_connected(*host)) {
+            return false;
+        }
+        let target = self.keyspaces.catalog().group(self.group).and_then(|(_, group)| group.moving?.to);
+        target.is_none_or(|target| target.member != me)
     }
 
     /// The leader at first, which saves a hop, and then each connected host in turn. One with a bad disk is the last resort.
@@ -83,7 +106,7 @@ impl Attacher {
         connected.get(next.unwrap_or(0)).or(connected.first()).copied()
     }
 
-    async fn use_local(&self, shard: Shard) {
+    async fn use_local(&self, shard: Arc<Shard>) {
         let relay = self.observer.clone().map(Arc::new);
         relay.iter().for_each(|relay| shard.listen(Arc::<Observer>::downgrade(relay)));
         self.route.switch_to(Some(Replica::Local(shard.clone())));
@@ -91,6 +114,14 @@ impl Attacher {
         while self.replicas().and_then(|replicas| replicas.local).is_some_and(|local| local.is_same(&shard)) {
             changes.next().await;
         }
+        self.route.switch_to(None);
+        let drained = async {
+            while Arc::strong_count(&shard) > 1 {
+                reached!("a member leaves its own replica while requests are in flight");
+                sleep(DRAIN_CHECK_INTERVAL).await;
+            }
+        };
+        timeout(DRAIN_MAX, drained).await.ok(); // the gap tells their clients
         drop(relay);
         self.detach();
     }
@@ -117,7 +148,7 @@ impl Attacher {
             () = remote.follow(deliver) => {}
             () = leave => {}
         }
-        sim_hooks::reached!("a member changes the host that it forwards to");
+        reached!("a member changes the host that it forwards to");
         self.detach();
         remote.close();
     }

@@ -13,7 +13,7 @@ use keyspaces::{GroupId, Keyspace, Keyspaces};
 use node::Merged;
 use redis_machine::reshard::SlotSet;
 use redis_machine::{Batch, ClientId, Outcome, Request};
-use service_kit::Host;
+use service_kit::{Host, UsersCheck};
 use tokio::task::JoinSet;
 use types::NodeId;
 
@@ -27,6 +27,8 @@ use crate::shard::{Mode, RunError, Shard, Summary, TIMEOUT};
 
 /// Runs requests on this member's replica of a shard, or on that of a host.
 pub struct Link {
+    users_check: UsersCheck,
+    keyspaces: Keyspaces,
     group: GroupId,
     route: Arc<Route>,
     /// Ends when the link is dropped.
@@ -35,7 +37,7 @@ pub struct Link {
 
 /// This member's replica, for a request that may outlive the link.
 pub(crate) struct LocalReplica {
-    shard: Shard,
+    shard: Arc<Shard>,
     route: Arc<Route>,
 }
 
@@ -70,7 +72,13 @@ impl Link {
             route: route.clone(),
         };
         serving::spawn_in(&mut tasks, serving::supervise("link to a Redis shard", attacher, Attacher::run));
-        Link { group, route, _attacher: tasks }
+        Link {
+            users_check: host.users_check().clone(),
+            keyspaces: keyspaces.clone(),
+            group,
+            route,
+            _attacher: tasks,
+        }
     }
 
     /// The shard's group.
@@ -85,13 +93,22 @@ impl Link {
 
     /// This member's replica, if that is the one in use.
     pub fn local(&self) -> Option<Shard> {
-        self.route
-            .look(|replica| if let Replica::Local(shard) = replica { Some(shard.clone()) } else { None })
+        self.route.look(
+            |replica| if let Replica::Local(shard) = replica { Some(Shard::clone(shard)) } else { None },
+        )
     }
 
-    /// The same, while it knows a leader.
+    /// The same, while it knows a leader and requests need no check of the users.
     pub(crate) fn local_with_leader(&self) -> Option<LocalReplica> {
-        let shard = self.local().filter(|shard| shard.node().metrics().has_leader.load(Ordering::Relaxed))?;
+        if self.users_check.is_needed() {
+            return None;
+        }
+        let shard = self.route.look(|replica| match replica {
+            Replica::Local(shard) if shard.node().metrics().has_leader.load(Ordering::Relaxed) => {
+                Some(shard.clone())
+            }
+            _ => None,
+        })?;
         Some(LocalReplica { shard, route: self.route.clone() })
     }
 
@@ -127,6 +144,12 @@ impl Link {
     /// # Errors
     /// [`RunError`].
     pub async fn run(&self, request: &mut Request, mode: Mode) -> Result<Outcome, RunError> {
+        if self.users_check.is_needed()
+            && mode != Mode::Unordered
+            && matches!(request, Request::Batch(_) | Request::Memcached(_))
+        {
+            self.check_users().await?;
+        }
         let _use = Use(&self.route);
         loop {
             let remote = match self.replica().await? {
@@ -190,6 +213,26 @@ impl Link {
                 Ok((slots, Download::Remote { _link: self, remote, number }))
             }
         }
+    }
+
+    fn check_users(&self) -> BoxFuture<'_, Result<(), RunError>> {
+        Box::pin(async move {
+            let (members, quorum) = match self.local() {
+                Some(shard) => shard.node().voters(),
+                None => {
+                    let catalog = self.keyspaces.catalog();
+                    let replicas =
+                        catalog.group(self.group).into_iter().flat_map(|(_, group)| &group.replicas);
+                    let members: Vec<_> = replicas.map(|replica| replica.member).collect();
+                    let majority = members.len() / 2 + 1;
+                    (members, majority)
+                }
+            };
+            self.users_check
+                .ask(members, quorum)
+                .await
+                .map_err(|error| RunError::Unavailable(error.to_string()))
+        })
     }
 
     async fn replica(&self) -> Result<Replica, RunError> {

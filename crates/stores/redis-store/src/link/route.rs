@@ -11,7 +11,8 @@ use crate::shard::{ChangeReports, Shard};
 
 #[derive(Clone)]
 pub(super) enum Replica {
-    Local(Shard),
+    /// Each request in flight holds a reference.
+    Local(Arc<Shard>),
     Remote(Arc<Remote>),
 }
 

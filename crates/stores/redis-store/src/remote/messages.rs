@@ -20,7 +20,7 @@ pub(super) const POLL_HOLD: Duration = Duration::from_secs(1);
 pub(super) const POLL_TIMEOUT: Duration = Duration::from_secs(6);
 
 /// How long a planned end of a session waits for the requests in flight.
-pub(super) const DRAIN_MAX: Duration = Duration::from_secs(2);
+pub(crate) const DRAIN_MAX: Duration = Duration::from_secs(2);
 
 pub(super) struct Call {
     /// 0 in [`Operation::Open`].

@@ -12,6 +12,7 @@ mod server;
 mod session;
 
 pub(crate) use client::{CallError, Remote};
+pub(crate) use messages::DRAIN_MAX;
 pub use messages::Leadership;
 pub use server::ForwardedSessions;
 pub(crate) use server::Server;

@@ -113,7 +113,7 @@ impl Server {
     /// `None` if nothing was done.
     async fn answer(&self, Call { session, wants_changes, operation }: Call) -> Option<Answer> {
         if let Operation::Open(open) = operation {
-            return self.open(open, wants_changes);
+            return self.open(open, wants_changes).await;
         }
         let session = lock(&self.sessions).get(&session)?.clone();
         if wants_changes {
@@ -146,8 +146,11 @@ impl Server {
         Some(wrap(&session, body, inline_bytes_max))
     }
 
-    fn open(&self, open: Open, wants_changes: bool) -> Option<Answer> {
+    async fn open(&self, open: Open, wants_changes: bool) -> Option<Answer> {
         let shard = self.replica(&open)?;
+        if open.origin.is_some() {
+            shard.catch_up_for_listener().await;
+        }
         let (leadership, session) = (Leadership::of(&shard), Session::open(open, shard));
         if wants_changes {
             session.report_changes();
