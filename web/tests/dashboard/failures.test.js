@@ -47,6 +47,12 @@ test("a healthy cluster has the findings of `althing doctor`", async () => {
 test("a paused member is not responding, and comes back", async () => {
   other.child.kill("SIGSTOP");
   await see(memberCard(page, other.name), "Not responding");
+  const notice = page.getByText(`No answer from ${other.name}: this may be incomplete.`);
+  await notice.waitFor();
+  await goTo(page, "Services");
+  await see(page.getByRole("table", { name: "Routes" }), "shop");
+  await notice.waitFor();
+  await goTo(page, "Cluster");
   other.child.kill("SIGCONT");
   await see(memberCard(page, other.name), "Follower");
 });

@@ -3,7 +3,7 @@
 import { Card, seriesToken } from "../../components/basics";
 import { Chart, type Series } from "../../components/chart";
 import { Tabs } from "../../components/controls";
-import { Notice } from "../../components/states";
+import { Notice, Unanswered } from "../../components/states";
 import { withQuery } from "../../lib/api";
 import { bytes, duration, percent, rate } from "../../lib/format";
 import { type Histogram, quantile } from "../../lib/histogram";
@@ -32,8 +32,8 @@ interface Point {
 
 /** Of the whole cluster, or of one member with its resources. */
 export function HistoryCharts({ range, member }: { range: string | null; member?: string }) {
-  const { data, error } = usePoll<{ step_seconds: number; points: Point[] }>(withQuery("dashboard/history", { range, member }), INTERVAL_MS);
-  const { points = [], step_seconds = 0 } = data ?? {};
+  const { data, error } = usePoll<{ step_seconds: number; points: Point[]; unanswered?: string[] }>(withQuery("dashboard/history", { range, member }), INTERVAL_MS);
+  const { points = [], step_seconds = 0, unanswered = [] } = data ?? {};
   // A time without a point breaks the lines.
   const times = [...new Set(points.flatMap(({ at }) => [at, at + step_seconds]))].slice(0, -1);
   const byTime = new Map(points.map((point) => [point.at, point]));
@@ -58,6 +58,7 @@ export function HistoryCharts({ range, member }: { range: string | null; member?
         <Tabs label="Time range" tabs={RANGES.map(([title, own]) => ({ title, href: link("cluster", { member, range: own }), isCurrent: own === range }))} />
       </div>
       {error && error.status !== 0 && <Notice tone="warning">No history: {error.message}.</Notice>}
+      <Unanswered members={unanswered} />
       <div class="columns three">
         {chart("Errors per second", rate, byService("errors"))}
         {chart("Requests per second", rate, byService("requests"))}

@@ -1,6 +1,6 @@
 import type { ComponentChildren } from "preact";
 import { Badge, Card, type Column, Sparkline, Table } from "../../components/basics";
-import { Empty, Loaded } from "../../components/states";
+import { Empty, Loaded, Unanswered } from "../../components/states";
 import { memberName, type Overview } from "../../lib/cluster";
 import { duration, integer, NONE, percent, rate } from "../../lib/format";
 import { quantile } from "../../lib/histogram";
@@ -57,6 +57,7 @@ export function Routes({ matches, overview }: RoutesProps) {
             </Empty>
           ) : (
             <>
+              <Unanswered members={traffic.unanswered} />
               <Table label="Routes" columns={columns} rows={rows} rowKey={({ name }) => name} />
               {rows.length < routes.length && (
                 <footer class="muted">

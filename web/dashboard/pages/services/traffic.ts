@@ -22,6 +22,8 @@ export interface RouteFigures {
 
 interface Reading {
   gateways: { member: string; read_at: number; routes: RouteFigures[] }[];
+  /** Members of release 0.6.0 and earlier do not send it. */
+  unanswered?: string[];
 }
 
 /** What one route did between two readings, per second. */
@@ -40,8 +42,8 @@ export interface Traffic {
   recent?: Rates;
 }
 
-/** `hasGateway` is unknown until the first reading. */
-export function useTraffic(): { hasGateway?: boolean; names: string[]; of: (route: string) => Traffic } {
+/** `hasGateway` is unknown until the first reading, and while only a member that did not answer could have a gateway. */
+export function useTraffic(): { hasGateway?: boolean; names: string[]; unanswered: string[]; of: (route: string) => Traffic } {
   const { data } = usePoll<Reading>("dashboard/gateways", INTERVAL_MS);
   const history = useSteps(data, HISTORY_LENGTH, ratesBetween);
   const of = (name: string): Traffic => {
@@ -53,7 +55,9 @@ export function useTraffic(): { hasGateway?: boolean; names: string[]; of: (rout
     };
   };
   const names = [...new Set(data?.gateways.flatMap(({ routes }) => routes.map(({ name }) => name)))];
-  return { hasGateway: data && data.gateways.length > 0, names, of };
+  const unanswered = data?.unanswered ?? [];
+  const isFound = data && data.gateways.length > 0;
+  return { hasGateway: isFound || unanswered.length === 0 ? isFound : undefined, names, unanswered, of };
 }
 
 /** Unknown without recent requests. */

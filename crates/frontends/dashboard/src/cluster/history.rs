@@ -52,6 +52,8 @@ pub(crate) struct Series {
     step_seconds: u64,
     /// Oldest first. A step in which no member ran is missing.
     points: Vec<Point>,
+    /// The names of the members that did not answer, whose figures are missing.
+    unanswered: Vec<String>,
 }
 
 #[derive(Default)]
@@ -67,14 +69,14 @@ impl Range {
     }
 
     /// Adds up members' points. It leaves out a step that some may not have sampled yet.
-    pub(super) fn series(self, points: impl IntoIterator<Item = Point>, now_seconds: u64) -> Series {
+    pub(super) fn series(self, points: Vec<Point>, unanswered: Vec<String>, now_seconds: u64) -> Series {
         let shown = now_seconds.saturating_sub(self.steps * self.step_seconds)
             ..now_seconds.saturating_sub(SAMPLE_SECONDS);
         let mut sums = BTreeMap::new();
         for point in points.into_iter().filter(|point| shown.contains(&point.at)) {
             sums.entry(point.at).and_modify(|sum: &mut Point| sum.combine(1.0, &point, 1.0)).or_insert(point);
         }
-        Series { step_seconds: self.step_seconds, points: sums.into_values().collect() }
+        Series { step_seconds: self.step_seconds, points: sums.into_values().collect(), unanswered }
     }
 }
 
@@ -169,7 +171,7 @@ mod tests {
             RANGES.map(|range| range.steps)
         );
         let of_two_members = [history.points("24h"), history.points("24h")].concat();
-        let points = Range::named("24h").unwrap().series(of_two_members, end).points;
+        let points = Range::named("24h").unwrap().series(of_two_members, Vec::new(), end).points;
         assert_eq!(points[0].at, end - DAY);
         for point in points {
             assert_eq!(point.requests["redis"].round(), if point.at == 9000 { 40.0 } else { 20.0 });

@@ -118,6 +118,8 @@ struct Keyspace {
 #[schemars(inline)]
 pub(crate) struct Gateways {
     gateways: Vec<Gateway>,
+    /// The names of the members that did not answer, whose figures are missing.
+    unanswered: Vec<String>,
 }
 
 #[derive(Serialize, JsonSchema)]
@@ -176,22 +178,41 @@ impl Cluster {
     pub(crate) async fn gateways(self: &Arc<Self>, identity: &Identity) -> Result<Gateways, ApiError> {
         let may_read = identity.filter_in(Scope::Routes, Verb::Read)?;
         let mut gateways = Vec::new();
+        let mut unanswered = Vec::new();
         for (id, answer) in self.ask_all(&GATEWAY).await {
-            if let Ok(Some(mut figures)) = answer {
-                figures.routes.retain(|route| may_read(&route.name));
-                gateways.push(Gateway { member: hex(id), figures });
+            match answer {
+                Ok(Some(mut figures)) => {
+                    figures.routes.retain(|route| may_read(&route.name));
+                    gateways.push(Gateway { member: hex(id), figures });
+                }
+                Ok(None) => {}
+                Err(_) => unanswered.push(self.name_of(id)),
             }
         }
-        Ok(Gateways { gateways })
+        Ok(Gateways { gateways, unanswered })
     }
 
     /// The sum of the members that answer, or the history of the one with this hexadecimal id.
     pub(crate) async fn history(&self, range: Range, member: Option<String>) -> Series {
-        let own = (self.host.member_id(), self.history.lock().await.points(range.name));
+        let own = (self.host.member_id(), Ok(self.history.lock().await.points(range.name)));
         let peers = self.host.ask_peers(&HISTORY, &range.name.to_owned(), PEER_TIMEOUT).await;
-        let all = peers.into_iter().filter_map(|peer| Some((peer.id, peer.answer.ok()?))).chain([own]);
-        let wanted = all.filter(|(id, _)| member.as_ref().is_none_or(|member| *member == hex(*id)));
-        range.series(wanted.flat_map(|(_, points)| points), timing::unix_now().as_secs())
+        let all = peers.into_iter().map(|peer| (peer.id, peer.answer)).chain([own]);
+        let mut points = Vec::new();
+        let mut unanswered = Vec::new();
+        for (id, answer) in all.filter(|(id, _)| member.as_ref().is_none_or(|member| *member == hex(*id))) {
+            match answer {
+                Ok(answer) => points.extend(answer),
+                Err(_) => unanswered.push(self.name_of(id)),
+            }
+        }
+        range.series(points, unanswered, timing::unix_now().as_secs())
+    }
+
+    /// A member that has never started has only its id.
+    fn name_of(&self, id: u64) -> String {
+        let named =
+            self.host.members().into_iter().find(|member| member.id.0 == id && !member.name.is_empty());
+        named.map_or_else(|| hex(id), |member| member.name)
     }
 
     async fn record_history(self: Arc<Self>) {
