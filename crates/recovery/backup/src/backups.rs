@@ -67,6 +67,11 @@ impl Backups {
         let (mut manifest, mut catalog, basis) =
             (self.manifest().await?, self.cluster.catalog()?, self.cluster.basis().await);
         if let Basis::Moment(moment) = &basis {
+            if let Some(cause) = &moment.unreadable_record {
+                return Err(io::Error::other(format!(
+                    "cannot tell which transactions have committed: {cause}"
+                )));
+            }
             catalog = moment.cut.catalog.clone();
             manifest = Manifest { moment_ms: Some(moment.cut.time_ms), ..self.list(&catalog, Vec::new()) };
         }

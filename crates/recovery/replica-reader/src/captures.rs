@@ -25,7 +25,11 @@ use crate::transfer;
 
 const KEEP: Method<Keep, bool> = Method::new("backup.keep", Codec::WIRE, Codec::WIRE);
 const COUNT: Method<Subject, Count> = Method::new("backup.count", Codec::WIRE, Codec::WIRE);
-const DECISIONS: Method<Subject, Vec<Bytes>> = Method::new("backup.decisions", Codec::WIRE, Codec::WIRE);
+const DECISIONS: Method<Subject, Decisions> =
+    Method::new("backup.checked-decisions", Codec::WIRE, Codec::WIRE);
+/// For members of release 0.6.0 and earlier.
+const LEGACY_DECISIONS: Method<Subject, Vec<Bytes>> =
+    Method::new("backup.decisions", Codec::WIRE, Codec::WIRE);
 const EXPORT: StreamMethod<CapturedPart> = StreamMethod::new("backup.export-captured", Codec::WIRE);
 
 pub(crate) const LEASE: Duration = Duration::from_secs(20);
@@ -63,6 +67,12 @@ struct Subject {
     group: GroupId,
 }
 
+/// An unreadable record is an answer, so that the caller can tell it from a member that has lost the cut.
+struct Decisions {
+    committed: Vec<Bytes>,
+    unreadable: Option<String>,
+}
+
 pub(crate) struct CapturedPart {
     pub(crate) cut: u64,
     pub(crate) group: GroupId,
@@ -75,6 +85,7 @@ types::wire_fields! {
     Count { keys, size_bytes, revision, applied }
     Keep { cut, is_needed }
     Subject { cut, group }
+    Decisions { committed, unreadable }
     CapturedPart { cut, group, request, committed }
 }
 
@@ -94,9 +105,16 @@ impl Cluster {
             cluster.local_count(&subject).await.map_err(|error| error.decline(subject.group))
         });
         self.serve(&DECISIONS, |cluster, subject: Subject| async move {
-            let decisions =
-                async { blocking(cluster.state_of(&subject).await?, |it| it.commit_decisions()).await };
-            decisions.await.map_err(|error| error.decline(subject.group))
+            match cluster.local_decisions(&subject).await {
+                Ok(committed) => Ok(Decisions { committed, unreadable: None }),
+                Err(ReplicaError::Unreadable(cause)) => {
+                    Ok(Decisions { committed: Vec::new(), unreadable: Some(cause.to_string()) })
+                }
+                Err(error) => Err(error.decline(subject.group)),
+            }
+        });
+        self.serve(&LEGACY_DECISIONS, |cluster, subject: Subject| async move {
+            cluster.local_decisions(&subject).await.map_err(|error| error.decline(subject.group))
         });
         let (served, host) = (self.clone(), &self.replicas.host);
         host.keep_serving(host.rpc().serve_streams(&EXPORT, move |part| {
@@ -195,13 +213,24 @@ impl Cluster {
         Ok(Count { keys, size_bytes, revision, applied })
     }
 
+    /// Fails with [`CallError::Replica`] if the member has the cut, and cannot read a record in it.
     pub(crate) async fn decisions(
         &self,
         member: NodeId,
         group: GroupId,
         cut: u64,
     ) -> Result<Vec<Bytes>, CallError> {
-        self.call(member, &DECISIONS, &Subject { cut: Some(cut), group }, LEASE).await
+        let subject = Subject { cut: Some(cut), group };
+        match self.call(member, &DECISIONS, &subject, LEASE).await {
+            Ok(Decisions { committed, unreadable: None }) => Ok(committed),
+            Ok(Decisions { unreadable: Some(cause), .. }) => Err(self.replica_error(member, cause)),
+            Err(error) if error.lacks_method() => self.call(member, &LEGACY_DECISIONS, &subject, LEASE).await,
+            Err(error) => Err(error),
+        }
+    }
+
+    async fn local_decisions(&self, subject: &Subject) -> Result<Vec<Bytes>, ReplicaError> {
+        blocking(self.state_of(subject).await?, |it| it.commit_decisions()).await
     }
 
     pub(crate) async fn captured(&self, member: NodeId, part: &CapturedPart) -> io::Result<Export> {

@@ -13,6 +13,7 @@ use types::NodeId;
 use crate::captures::LEASE;
 use crate::cluster::Cluster;
 use crate::cut::Cut;
+use crate::error::CallError;
 
 /// A cut with the states of its groups.
 pub struct Moment {
@@ -22,6 +23,8 @@ pub struct Moment {
     pub cut: Cut,
     /// The prepared transactions that were decided to commit; `None` if that is not known.
     pub(crate) committed: Option<Vec<Bytes>>,
+    /// Why a transaction's record cannot be read. A backup of the cluster must then stop.
+    pub unreadable_record: Option<CallError>,
     _keeps_captures: oneshot::Sender<()>,
 }
 
@@ -73,7 +76,13 @@ impl Cluster {
                     .await;
                 }
             });
-            let mut moment = Moment { id, cut, committed: Some(Vec::new()), _keeps_captures: alive };
+            let mut moment = Moment {
+                id,
+                cut,
+                committed: Some(Vec::new()),
+                unreadable_record: None,
+                _keeps_captures: alive,
+            };
             if let Some(group) = moment
                 .cut
                 .catalog
@@ -82,13 +91,17 @@ impl Cluster {
                 .map(|group| group.id)
             {
                 moment.committed = match moment.cut.leader_of(group) {
-                    Some(leader) => self
-                        .decisions(leader, group, id)
-                        .await
-                        .inspect_err(|error| {
-                            tracing::warn!("cannot read the decisions of transactions for a backup: {error}")
-                        })
-                        .ok(),
+                    Some(leader) => match self.decisions(leader, group, id).await {
+                        Ok(committed) => Some(committed),
+                        Err(error @ CallError::Replica { .. }) => {
+                            moment.unreadable_record = Some(error);
+                            None
+                        }
+                        Err(error @ CallError::Rpc { .. }) => {
+                            tracing::warn!("cannot read the decisions of transactions for a backup: {error}");
+                            None
+                        }
+                    },
                     None => None,
                 };
             }

@@ -106,11 +106,13 @@ impl Capture for EtcdCapture {
     fn commit_decisions(&self) -> io::Result<Vec<Bytes>> {
         let (start, end) = transaction_service::open_records();
         let records = self.range(start.as_bytes(), end.as_bytes(), false)?.kvs;
-        Ok(records
-            .iter()
-            .filter_map(|record| transaction_service::committed_branches(&record.value))
-            .map(Bytes::from)
-            .collect())
+        let mut committed = Vec::new();
+        for record in &records {
+            committed.extend(
+                transaction_service::committed_branches(&record.key, &record.value)?.map(Bytes::from),
+            );
+        }
+        Ok(committed)
     }
 }
 
