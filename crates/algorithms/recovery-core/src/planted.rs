@@ -8,6 +8,8 @@ pub enum Planted {
     LastUploaderWins,
     /// A cluster in use whose timeline has no moment counts as new, and is given another cluster's history.
     IgnoresOwnData,
+    /// A restore overlooks a cluster that has forked, until its new timeline has a moment.
+    IgnoresNewForks,
     /// A cluster goes on with its timeline although another cluster writes to it.
     OutranksRivals,
     /// A timeline that is not in the destination is begun anew, as on a mount point without its file system.

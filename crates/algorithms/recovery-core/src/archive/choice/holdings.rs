@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use types::ColdSort;
 
-use crate::archive::{Cause, Head, Index, Origin};
+use crate::archive::{Cause, Head, Index, Origin, When};
 
 /// The characters of a disk's id that name a cluster.
 const LABEL_LEN: usize = 8;
@@ -222,9 +222,20 @@ impl Holding {
             && self.origin().is_none_or(|it| it.parent.is_none())
     }
 
-    /// Whether it has no moment yet, and is all that shows that its cluster had a history here.
-    pub(super) fn stands_for_lost_timeline(&self) -> bool {
-        self.start_ms().is_none() && self.origin().is_some_and(|origin| origin.cause == Cause::Lost)
+    /// Whether it has no moment yet, but shows that a cluster went on beside `chosen`, with a history that may be the wanted one.
+    pub(super) fn contests(&self, chosen: &Holding, when: &When) -> bool {
+        let Some(origin) = self.origin().filter(|_| self.start_ms().is_none()) else { return false };
+        let is_other_cluster = self.cluster != chosen.cluster;
+        // A copy of the disks has the same `cluster`. So has an interrupted attempt to fork, but that began before the one that succeeded.
+        let may_be_copy = chosen.head().is_some()
+            && chosen.begun_ms < self.begun_ms
+            && (origin.cause == Cause::Foreign || !chosen.is_superseded_by(self));
+        let is_rival = match (origin.cause, when) {
+            (Cause::Lost | Cause::Foreign | Cause::Diverged, When::Newest) => is_other_cluster || may_be_copy,
+            (Cause::Lost, _) => is_other_cluster,
+            _ => false,
+        };
+        is_rival && !self.is_superseded_by(chosen)
     }
 
     pub(crate) fn is_complete(&self) -> bool {

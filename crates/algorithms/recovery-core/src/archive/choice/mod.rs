@@ -94,6 +94,10 @@ impl Holdings {
     pub fn choose(&self, when: &When, preference: &Preference, bugs: Bugs) -> Chosen<'_> {
         let takes_latest = matches!(preference, Preference::Latest);
         planted!(LastUploaderWins in bugs => let takes_latest = true);
+        planted!(IgnoresNewForks in bugs => if matches!(preference, Preference::Unique) {
+            let restorable = self.all().iter().filter(|it| it.start_ms().is_some());
+            return self.choose_among(restorable.collect(), when, false);
+        });
         let any = || self.choose_among(self.all().iter().collect(), when, takes_latest);
         let (Preference::Target(target), false) = (preference, takes_latest) else { return any() };
         let line = target.own.as_ref().map(|own| self.line_of(own)).unwrap_or_default();
@@ -210,7 +214,7 @@ impl Holdings {
         takes_latest: bool,
     ) -> Chosen<'a> {
         let is_event = matches!(when, When::Before(_));
-        let lost: Vec<_> = candidates.iter().copied().filter(|it| it.stands_for_lost_timeline()).collect();
+        let all = candidates.clone();
         candidates.retain(|it| it.start_ms().is_some() && (is_event || !it.is_empty_successor));
         let fitting = best_fits(candidates.iter().copied().map(whole).collect(), when);
         let mut fitting: Vec<_> = fitting.iter().map(|choice| choice.holding).collect();
@@ -223,8 +227,7 @@ impl Holdings {
             [] => return Err(ChoiceError::Ambiguous(fitting)),
             several => return Err(ChoiceError::Ambiguous(several.to_vec())),
         };
-        let is_rival = |it: &&Holding| it.cluster != newest.cluster && !it.is_superseded_by(newest);
-        if let Some(rival) = lost.into_iter().find(is_rival).filter(|_| !takes_latest) {
+        if let Some(rival) = all.into_iter().find(|it| it.contests(newest, when)).filter(|_| !takes_latest) {
             return Err(ChoiceError::Ambiguous(vec![rival, newest]));
         }
         let is_same_and_complete = |it: &&&Holding| it.cluster == newest.cluster && it.is_complete();

@@ -282,3 +282,25 @@ fn a_drill_does_not_take_the_place_of_a_cluster_that_has_lost_its_timeline() {
         assert_eq!(choose(&[anew.clone(), other.clone()], &When::Newest, &preference), expected);
     }
 }
+
+#[test]
+fn a_fork_without_a_moment_shows_that_its_cluster_went_on() {
+    for (cause, other, when, expected) in [
+        (Cause::Foreign, "p-copy", When::Newest, "ambiguous: prod p-copy"),
+        (Cause::Lost, "p-copy", When::Newest, "ambiguous: prod p-copy"),
+        (Cause::Diverged, "drill", When::Newest, "ambiguous: prod drill"),
+        (Cause::Foreign, "p-copy", at(30), "p-copy"),
+        (Cause::Restored, "lost", When::Newest, "lost"),
+    ] {
+        let mut fork = without_moment("prod", cause);
+        fork.begun_ms = 70 * SECOND;
+        let both = [fork, new(other, 21, 60, None, &[])];
+        assert_eq!(choose(&both, &when, &Preference::Unique), expected, "{cause:?} {when:?}");
+    }
+}
+
+#[test]
+fn an_interrupted_fork_is_no_rival_of_its_repeat() {
+    let both = [without_moment("p-interrupted", Cause::Lost), new("prod", 21, 60, None, &[])];
+    assert_eq!(choose(&both, &When::Newest, &Preference::Unique), "prod");
+}
