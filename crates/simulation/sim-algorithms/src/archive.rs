@@ -9,9 +9,11 @@ mod cluster;
 mod excuse;
 mod leader;
 mod link;
+mod moments;
 mod operator;
 mod oracle;
 mod store;
+mod succession;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -156,7 +158,7 @@ impl System for Archive {
         match timer {
             Timer::Serve(client, id, request) => {
                 let reply = self.store.serve(request, self.settings.bugs);
-                self.oracle.note_timelines(&self.store, env.now());
+                self.oracle.succession.note_timelines(&self.store, env.now());
                 self.oracle.check_mount(&self.store);
                 env.send(STORE, client, Message::Reply(id, reply));
             }

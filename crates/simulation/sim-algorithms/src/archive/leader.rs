@@ -221,8 +221,10 @@ impl Archive {
     fn begin(&mut self, env: &mut Env, node: NodeId, origin: Origin) {
         env.record(node, Kind::Role, || Details::named(format!("{:?}", origin.cause)));
         let name = format!("timeline-{:06}", self.next_serial());
-        let (home, head) =
-            Home::begin(&Situation::default(), name.clone(), Some(origin), self.rng.next_u64() as u32);
+        let cluster = &self.clusters[&node];
+        let situation = Situation { disks: vec![cluster.disk.clone()], ..Situation::default() };
+        let (home, head) = Home::begin(&situation, name.clone(), Some(origin), self.rng.next_u64() as u32);
+        self.oracle.succession.note_writer(&head.writer, cluster, env.now_at(node).wall.0);
         let operation =
             Operation::Begin(FileName::Index(head.writer.clone()), Object::Index(head.index.clone()));
         self.send(env, node, name, operation, Purpose::Begin(home.into(), head));
@@ -235,7 +237,7 @@ impl Archive {
         };
         let Stage::Opening(opening) = &leader.stage else { return };
         cluster.record(Ancestry::Archiving(home), &mut self.rng);
-        self.oracle.note_writer(&id, cluster.id, env.now());
+        self.oracle.succession.note_writer(&id, cluster, opening.wall_ms());
         let mut writer =
             Writer::new(env.now_at(node), id, index.clone(), opening.wall_ms(), self.settings, None);
         writer.describe_cluster(vec![cluster.disk.clone()], "raft".to_owned());
@@ -275,6 +277,8 @@ impl Archive {
             }
             Output::Encode(id, contents) => {
                 let file = contents.file();
+                let (Contents::Segment(.., index) | Contents::Index(_, index)) = &contents;
+                self.oracle.succession.note_index(index, &self.clusters[&node]);
                 let object = match contents {
                     Contents::Segment(_, segment, index) => Object::Log(segment.into(), Some(index)),
                     Contents::Index(_, index) => Object::Index(index),

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use recovery_core::archive::{
     Ancestry, Cause, Choice, ChoiceError, FileName, Holdings, Index, Label, Moment, Origin, Piece,
-    Preference, Reader, Refusal, Route, When, WriterId,
+    Preference, Reader, Refusal, Route, When,
 };
 use sim_kernel::Violation;
 use sim_kernel::random::millis_between;
@@ -14,8 +14,10 @@ use types::{NodeId, Time};
 
 use super::cluster::{Cluster, States, Taken};
 use super::excuse::Excuse;
+use super::moments::{is_in_ancestry, is_last_cut};
 use super::operator::Action;
 use super::store::{Object, Store, Timeline};
+use super::succession::Succession;
 use super::{Archive, Env, PRODUCTION, STORE, Timer};
 
 const OWN_HISTORY: &str = "RestoreIsOwnHistory";
@@ -55,12 +57,7 @@ pub(super) struct Oracle {
     pub violation: Option<Violation>,
     /// By cluster, the cuts that its writers have reported as stored.
     promises: BTreeMap<u64, Vec<Promise>>,
-    /// Each writer's cluster.
-    writers: BTreeMap<WriterId, u64>,
-    /// When each cluster's last writer began.
-    opened: BTreeMap<u64, Time>,
-    /// When the destination got the first file of each timeline.
-    begun: BTreeMap<String, Time>,
+    pub succession: Succession,
     lost: BTreeSet<(String, FileName)>,
     lost_timelines: BTreeSet<String>,
 }
@@ -76,6 +73,8 @@ pub(super) struct Promise {
 /// A restore of a promised moment into its own cluster, which has chosen its timeline.
 pub(crate) struct Restore {
     promise: Promise,
+    /// Whether the cluster's ancestry in the destination still has the promised cut.
+    is_kept: bool,
     label: Label,
     history: Vec<Arc<Taken>>,
     timeline: String,
@@ -102,11 +101,6 @@ impl Oracle {
         self.promises.get(&cluster)?.last()
     }
 
-    pub fn note_writer(&mut self, writer: &WriterId, cluster: u64, now: Time) {
-        self.writers.insert(writer.clone(), cluster);
-        self.opened.insert(cluster, now);
-    }
-
     /// An index without a new segment may be overwritten by a late copy of the one before it, so that promises nothing new.
     pub fn note_stored(&mut self, cluster: &Cluster, index: &Arc<Index>) {
         let Some(own) = cluster.own() else { return };
@@ -129,14 +123,6 @@ impl Oracle {
 
     pub fn note_lost_timeline(&mut self, timeline: String) {
         self.lost_timelines.insert(timeline);
-    }
-
-    pub fn note_timelines(&mut self, store: &Store, now: Time) {
-        for name in store.share.timelines.keys() {
-            if !self.begun.contains_key(name) {
-                self.begun.insert(name.clone(), now);
-            }
-        }
     }
 
     pub fn check_mount(&mut self, store: &Store) {
@@ -165,25 +151,6 @@ impl Oracle {
         self.violation.get_or_insert(Violation { check, detail });
     }
 
-    /// Whether the destination still shows that `cluster` ran after `since`: by a cut, or by a timeline that replaces a lost one.
-    fn shows_life(&self, holdings: &Holdings, cluster: u64, since: Time) -> bool {
-        let promises = self.promises.get(&cluster).map_or(&[][..], Vec::as_slice);
-        holdings.all().iter().any(|holding| {
-            let Some(head) = holding.head().filter(|head| self.writers.get(&head.writer) == Some(&cluster))
-            else {
-                return false;
-            };
-            let is_kept = |promise: &Promise| {
-                promise.timeline == holding.name
-                    && holding.start_ms().is_some()
-                    && promise.index.end_ms <= head.index.end_ms
-            };
-            let replaces_lost = head.index.origin.as_ref().is_some_and(|origin| origin.cause == Cause::Lost);
-            replaces_lost && self.begun[&holding.name] > since
-                || promises.iter().any(|promise| promise.taken.at > since && is_kept(promise))
-        })
-    }
-
     /// Whether a file is lost that the promised moment may need: a base, or a segment from its bases up to the next cut.
     fn is_damaged(&self, Promise { timeline: name, index, .. }: &Promise, store: &Store) -> bool {
         let Some(timeline) = store.share.timelines.get(name).filter(|_| !self.lost_timelines.contains(name))
@@ -191,11 +158,11 @@ impl Oracle {
             return true;
         };
         // The segments of a copy of the cluster, and a deposed writer's late ones, are no part of this history.
-        let cluster = index.handovers.last().and_then(|it| self.writers.get(&it.writer));
+        let cluster = index.handovers.last().and_then(|it| self.succession.cluster_of(&it.writer));
         let is_own = |piece: &Piece| {
             index.runs.iter().rfind(|run| run.first <= piece.first).is_none_or(|run| {
                 piece.writer == run.writer
-                    || piece.writer > run.writer && self.writers.get(&piece.writer) == cluster
+                    || piece.writer > run.writer && self.succession.cluster_of(&piece.writer) == cluster
             })
         };
         let with_cut = |is_wanted: &dyn Fn(i64) -> bool| -> Vec<_> {
@@ -245,7 +212,11 @@ impl Archive {
                 let Some(index) = holding.head().map(|head| head.index.clone()) else { return };
                 let history = self.clusters[&node].history.clone();
                 let (timeline, expires) = (holding.name.clone(), env.now() + self.settings.deletion_delay);
-                let restore = Restore { promise, label, history, timeline, index, until_ms, expires };
+                let is_kept = self.clusters[&node]
+                    .own()
+                    .is_some_and(|own| is_in_ancestry(&holdings, &own, &promise.timeline, &promise.index));
+                let restore =
+                    Restore { promise, is_kept, label, history, timeline, index, until_ms, expires };
                 // A restore takes time, and retention goes on meanwhile.
                 let delay =
                     millis_between(&mut self.rng, 0, self.settings.deletion_delay.as_millis() as u64 / 2);
@@ -277,6 +248,9 @@ impl Archive {
                 Ok(outcome) if position_in(history, outcome).is_none() => {
                     faults.push((OWN_HISTORY, "is not of its cluster"))
                 }
+                Ok(outcome) if !is_last_cut(&outcome.moment, *label, index, timeline) => {
+                    faults.push((OWN_HISTORY, "is not the last stored cut up to that time"));
+                }
                 Err(Refusal::Damaged(time_ms)) => {
                     let Ok(nearest) = reader().nearest(&mut &*timeline, *time_ms, None);
                     let is_sound = |label| replay(&mut reader(), timeline, &When::At(label)).is_ok();
@@ -291,14 +265,21 @@ impl Archive {
             |outcome: &Outcome| has_states(&promise.taken, outcome) && outcome.moment.gap.is_none();
         if results.iter().flatten().any(is_promised) {
             env.statistics.increase("restored", 1);
-        } else if let Some(excuse) = self.excuse_for(restore, &results) {
-            excuse.grant(env);
+        } else if results.iter().any(Result::is_err) {
+            match self.excuse_for(restore) {
+                Some(excuse) => excuse.grant(env),
+                None => faults.push((CAUSE, "is refused")),
+            }
+        } else if restore.is_kept || !self.may_have_dropped(promise) {
+            faults.push((OWN_HISTORY, "is another moment"));
+        } else if results
+            .iter()
+            .flatten()
+            .any(|it| it.moment.gap.is_none() && !was_state_at(history, it, *label))
+        {
+            faults.push((OWN_HISTORY, "lacks writes up to that time, and names no gap"));
         } else {
-            faults.push(if results.iter().any(Result::is_ok) {
-                (OWN_HISTORY, "is another moment")
-            } else {
-                (CAUSE, "is refused")
-            });
+            env.statistics.increase("restored", 1);
         }
         if let Some((check, what)) = faults.first() {
             let refusals: Vec<_> = results.iter().filter_map(|result| result.as_ref().err()).collect();
@@ -312,27 +293,35 @@ impl Archive {
         }
     }
 
-    /// Why a restore need not give the promised moment. Whatever it gives instead is checked against its cluster's history.
-    fn excuse_for(&self, restore: &Restore, results: &[Result<Outcome, Refusal>]) -> Option<Excuse> {
-        let is_refused = results.iter().all(Result::is_err);
-        let names_gap = results.iter().flatten().all(|outcome| outcome.moment.gap.is_some());
-        if names_gap && self.oracle.is_damaged(&restore.promise, &self.store) {
-            return Some(if is_refused { Excuse::Damaged } else { Excuse::NamedGap });
+    /// Why a restore may refuse the promised moment.
+    fn excuse_for(&self, restore: &Restore) -> Option<Excuse> {
+        if self.oracle.is_damaged(&restore.promise, &self.store) {
+            return Some(Excuse::Damaged);
         }
         let is_ambiguous =
             self.may_be_ambiguous() && (restore.timeline != restore.promise.timeline || self.has_copies());
-        is_ambiguous.then_some(if is_refused { Excuse::Ambiguous } else { Excuse::OtherOwnMoment })
+        is_ambiguous.then_some(Excuse::Ambiguous)
     }
 
-    /// A new cluster that is given only the destination must get production's history, or a refusal.
+    /// A stored cut leaves its cluster's ancestry only with a lost file, a copy that takes over the timeline, or a fork.
+    fn may_have_dropped(&self, promise: &Promise) -> bool {
+        let is_current =
+            self.clusters.values().filter_map(Cluster::own).any(|own| own.timeline == promise.timeline);
+        self.oracle.is_damaged(promise, &self.store)
+            || self.has_copies()
+            || self.may_be_ambiguous() && !is_current
+    }
+
+    /// A new cluster that is given only the destination must get the one history that nothing has superseded, or a refusal.
     fn check_new_cluster(&mut self, env: &mut Env, holdings: &Holdings) {
         let production = &self.clusters[&PRODUCTION];
         let Some(promise) = self.oracle.newest(production.id) else { return };
         let Ok(Choice { holding, .. }) =
             holdings.choose(&When::Newest, &Preference::Unique, self.settings.bugs)
         else {
-            let is_alone =
-                self.oracle.opened.len() == 1 && !self.may_be_ambiguous() && !has_revived_timeline(holdings);
+            let is_alone = self.oracle.succession.has_only(production.id)
+                && !self.may_be_ambiguous()
+                && !has_revived_timeline(holdings);
             return match (is_alone, self.oracle.is_damaged(promise, &self.store)) {
                 (false, _) => Excuse::Ambiguous.grant(env),
                 (true, true) => Excuse::Damaged.grant(env),
@@ -341,22 +330,13 @@ impl Archive {
                 }
             };
         };
-        let Some(writer) = holding.head().and_then(|head| self.oracle.writers.get(&head.writer)) else {
-            return;
-        };
-        if *writer == production.id {
-            return;
-        }
-        if self.oracle.opened[writer] >= promise.taken.at {
-            Excuse::Successor.grant(env);
-        } else if self.has_copies() && self.has_stepped() {
-            Excuse::CopyWithOtherClock.grant(env);
-        } else if self.oracle.is_damaged(promise, &self.store)
-            && !self.oracle.shows_life(holdings, production.id, self.oracle.opened[writer])
-        {
-            Excuse::NoTrace.grant(env);
-        } else {
-            let detail = format!("a restore of production takes {} of cluster {writer}", holding.address());
+        let current = self.oracle.succession.current(&self.store);
+        let chosen = holding.head().map(|head| (holding.name.as_str(), head.writer.clone()));
+        if current != chosen.as_slice() {
+            let detail = format!(
+                "a new cluster gets {chosen:?}, but {current:?} are not superseded, after {:?}",
+                self.operator.done
+            );
             self.oracle.fail(OWN_HISTORY, detail);
         }
     }
@@ -485,4 +465,13 @@ fn has_states(taken: &Taken, outcome: &Outcome) -> bool {
 fn position_in(history: &[Arc<Taken>], outcome: &Outcome) -> Option<usize> {
     let is_at_time = |taken: &Taken| (taken.wall_ms - outcome.moment.wall_ms).abs() <= LABEL_TOLERANCE_MS;
     history.iter().rposition(|taken| is_at_time(taken) && has_states(taken, outcome))
+}
+
+/// Whether the cluster had the restored states while its clock showed `label`.
+fn was_state_at(history: &[Arc<Taken>], outcome: &Outcome, label: Label) -> bool {
+    history.iter().enumerate().any(|(position, taken)| {
+        has_states(taken, outcome)
+            && taken.wall_ms <= label.wall_ms
+            && history.get(position + 1).is_none_or(|next| label.wall_ms < next.wall_ms)
+    })
 }

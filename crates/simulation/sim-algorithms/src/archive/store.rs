@@ -172,7 +172,13 @@ impl Destination {
 
 impl Timeline {
     pub fn inspect(&self, bugs: Bugs) -> Inspection {
-        let listing = self.files.keys().map(|file| (file.clone(), FILE_BYTES)).collect();
+        self.inspect_only(&|_| true, bugs)
+    }
+
+    /// As if it had only the wanted files.
+    pub fn inspect_only(&self, is_wanted: &dyn Fn(&FileName) -> bool, bugs: Bugs) -> Inspection {
+        let listing =
+            self.files.keys().filter(|file| is_wanted(file)).map(|file| (file.clone(), FILE_BYTES)).collect();
         let Ok(heads) = read_heads::<Infallible>(&listing, bugs, |file| match self.files.get(file) {
             Some(Object::Index(index) | Object::Log(_, Some(index))) => Ok(Some((**index).clone())),
             _ => Ok(None),

@@ -21,6 +21,7 @@ fn the_checks_catch_their_planted_bugs() {
     for (bug, check, seed) in [
         (Bug::LastUploaderWins, "RestoreIsOwnHistory", 0),
         (Bug::IgnoresOwnData, "RestoreIsOwnHistory", 206_874),
+        (Bug::IgnoresNewForks, "RestoreIsOwnHistory", 13),
         (Bug::OutranksRivals, "RestoreIsOwnHistory", 0),
         (Bug::MissingMountIsFirstStart, "DestinationIsKnown", 11),
         (Bug::OneCutForEachUpload, "IntervalIsKept", 0),
@@ -46,6 +47,7 @@ fn seeds_that_found_faults_hold() {
     for (seed, situation) in [
         (89, "a timeline forks while the narrow link is down"),
         (475, "a segment is lost while a copy of the cluster writes to the same timeline"),
+        (693, "the only cluster begins two timelines in the place of a lost one"),
         (1113, "a shard is repaired while earlier cuts wait for its entries"),
         (2150, "a merge is repeated while its first file is being deleted"),
         (107_435, "a copy takes over, and has compacted the last archived entry"),
