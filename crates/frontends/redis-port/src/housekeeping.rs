@@ -1,8 +1,7 @@
 //! A hub's background work.
 
 use std::sync::Arc;
-use std::task::{Context, Poll, Waker};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use keyspaces::LISTED_GROUPS_MAX;
 use redis_machine::{ORIGIN_TIMEOUT_MS, Request};
@@ -16,7 +15,7 @@ use crate::followers::fallback;
 use crate::hub::Hub;
 use crate::shards::ShardLink;
 use crate::tracking::Tracker;
-use crate::{health, sentinel};
+use crate::{health, past_leaders, sentinel};
 
 const INTERVAL: Duration = Duration::from_millis(100);
 const REMOTE_SETTINGS_INTERVAL: Duration = Duration::from_secs(1);
@@ -33,7 +32,7 @@ pub(crate) fn start(hub: &Arc<Hub>) -> JoinSet<()> {
         serving::supervise("Redis users and limits", hub.clone(), follow_users_and_limits),
         serving::supervise("Redis housekeeping", hub.clone(), every_second),
         serving::supervise("Redis statistics", hub.clone(), measure),
-        serving::supervise("Redis leadership", hub.clone(), note_leadership),
+        serving::supervise("Redis leadership", hub.clone(), past_leaders::watch),
         serving::supervise("Redis failover notices", hub.clone(), sentinel::events::watch),
         serving::supervise("releasing Redis clients", hub.clone(), health::release_waiting_clients),
         serving::supervise("Redis space checks", hub.clone(), health::watch_room),
@@ -150,26 +149,6 @@ async fn has_clients_later(hub: &Hub, shard: &ShardLink) {
             Ok(true) => return,
             Ok(false) => shard.link.used().await,
             Err(_) => {}
-        }
-    }
-}
-
-async fn note_leadership(hub: Arc<Hub>) {
-    loop {
-        sleep(hub.keyspaces.scaled(INTERVAL)).await;
-        let now = Instant::now();
-        for shard in hub.shards().links.iter().filter(|shard| shard.link.leader() == Some(hub.member())) {
-            let Some(replica) = shard.link.local() else { continue };
-            // A shard that is applying an entry must not hold up the others.
-            let state = replica.reader().poll_lock(&Context::from_waker(Waker::noop()));
-            let mut last_led = lock(&shard.last_led);
-            let has_keys = match state {
-                Poll::Ready(state) => state.statistics().keys[0].0 > 0,
-                Poll::Pending => last_led.is_some(),
-            };
-            if has_keys {
-                *last_led = Some(now);
-            }
         }
     }
 }

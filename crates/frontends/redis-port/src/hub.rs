@@ -19,6 +19,7 @@ use types::sync::lock;
 
 use crate::client::{Client, Mail};
 use crate::followers::Followers;
+use crate::past_leaders::PastLeaders;
 use crate::replacement::ReplacementState;
 use crate::sentinel::events::View;
 use crate::shards::{ShardLink, Shards};
@@ -46,6 +47,7 @@ pub(crate) struct Hub {
     pub(crate) rounds: Arc<Rounds>,
     pub(crate) share: FairShare,
     pub(crate) followers: Followers,
+    pub(crate) past_leaders: PastLeaders,
     pub(crate) replacement: ReplacementState,
     /// What Sentinel's subscribers were last told.
     pub(crate) sentinel_view: Mutex<Option<View>>,
@@ -89,6 +91,7 @@ impl Hub {
             rounds: Rounds::new(),
             share: FairShare::default(),
             followers: Followers::default(),
+            past_leaders: PastLeaders::default(),
             replacement: ReplacementState::default(),
             sentinel_view: Mutex::default(),
             recent_statistics: Mutex::default(),

@@ -33,6 +33,7 @@ mod latency;
 mod moves;
 mod oversized;
 mod parser;
+mod past_leaders;
 mod pipeline;
 mod planted;
 mod replacement;

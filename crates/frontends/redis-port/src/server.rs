@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, Weak};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use keyspaces::Keyspaces;
 use redis_machine::{Error, Output};
@@ -21,6 +21,7 @@ use crate::access::follow_auth_option;
 use crate::connection::Connection;
 use crate::housekeeping;
 use crate::hub::Hub;
+use crate::past_leaders::{self, PAST_LEADERS};
 use crate::sentinel::port::SENTINEL_SUFFIX;
 use crate::session::Session;
 
@@ -59,14 +60,12 @@ impl Ports {
             Arc::new(Ports { host, keyspaces, acceptor, hubs: Mutex::default(), current: Mutex::default() });
         let weak = Arc::downgrade(&ports);
         ports.host.serve_peers(&FALLBACK_LINK, move |FallbackQuery { keyspace, is_urgent }| {
-            let hub = weak
-                .upgrade()
-                .and_then(|ports| ports.open_hubs().into_iter().find(|hub| hub.name == keyspace));
-            async move {
-                hub.ok_or(Declined::new("it serves no port for the keyspace"))?
-                    .measure_fallback(is_urgent)
-                    .await
-            }
+            let hub = open_hub(&weak, &keyspace);
+            async move { hub?.measure_fallback(is_urgent).await }
+        });
+        let weak = Arc::downgrade(&ports);
+        ports.host.serve_peers(&PAST_LEADERS, move |keyspace| {
+            std::future::ready(open_hub(&weak, &keyspace).map(|hub| hub.past_leaders.export(Instant::now())))
         });
         ports
     }
@@ -146,6 +145,7 @@ impl Ports {
         for shard in links {
             tokio::time::timeout_at(deadline, shard.link.attached()).await.ok();
         }
+        past_leaders::copy_from_peers(hub).await;
         hub.refresh_settings().await;
         hub.refresh_replacement().await;
         lock(&self.hubs).retain(|other| other.strong_count() > 0);
@@ -154,6 +154,12 @@ impl Ports {
         let _housekeeping = housekeeping::start(hub);
         std::future::pending().await
     }
+}
+
+fn open_hub(ports: &Weak<Ports>, keyspace: &str) -> Result<Arc<Hub>, Declined> {
+    let hub =
+        ports.upgrade().and_then(|ports| ports.open_hubs().into_iter().find(|hub| hub.name == keyspace));
+    hub.ok_or(Declined::new("it serves no port for the keyspace"))
 }
 
 impl Collector for Ports {

@@ -1,6 +1,6 @@
 //! Redis Cluster: finds a command's shard, redirects clients, and runs the commands that concern several shards.
 
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use futures_util::future::join_all;
 use redis_machine::{Commands, Error, Outcome, Output, Result, Route, Spec, flag, parse_i64, slot_of};
@@ -27,9 +27,6 @@ knob! {
 
 /// A command for more shards runs on this many at a time.
 const SHARDS_AT_ONCE: usize = 32;
-
-/// How old the list of primaries may be that a client has when it connects.
-const CLIENT_MAP_AGE_MAX: Duration = Duration::from_secs(300);
 
 /// How a command that concerns several shards ended.
 enum Attempt {
@@ -186,7 +183,7 @@ async fn attempt(
 fn was_primary(session: &Session, shard: usize) -> bool {
     planted!(ScanMissesMovedShard => return false);
     let (link, connected) = (&session.shards.links[shard], session.client.connected);
-    let has_led = lock(&link.last_led).is_some_and(|led| led + CLIENT_MAP_AGE_MAX > connected);
+    let has_led = session.hub.past_leaders.includes(link.link.group(), session.hub.member(), connected);
     let has_given = lock(&link.last_given).is_some_and(|given| given > connected);
     has_led || has_given
 }

@@ -31,8 +31,6 @@ pub(crate) struct ShardLink {
     used_keys: Mutex<BTreeMap<DbKey, usize>>,
     /// The first of them was added.
     pub(crate) has_used_keys: Notify,
-    /// When this member was last seen to lead the shard while it had keys.
-    pub(crate) last_led: Mutex<Option<Instant>>,
     /// When a reshard was last seen to move slots to it from a shard that this member led.
     pub(crate) last_given: Mutex<Option<Instant>>,
 }
@@ -54,7 +52,6 @@ impl ShardLink {
             departures: Departures::default(),
             used_keys: Mutex::default(),
             has_used_keys: Notify::new(),
-            last_led: Mutex::default(),
             last_given: Mutex::default(),
         })
     }
