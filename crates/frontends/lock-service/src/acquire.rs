@@ -94,8 +94,14 @@ impl Attempt {
     async fn run(mut self, mut reply: oneshot::Sender<Result<Standing, LockError>>) {
         // A client with a request id keeps its place for the retry, unless it is told that it has none.
         let may_retry = self.request.request_id.is_some();
-        // Joining is not cancelled: the withdrawal could overtake its write.
-        let result = match self.join().await {
+        let joined = tokio::select! {
+            biased;
+            joined = self.join() => joined,
+            // The client may have acquired and released elsewhere by the time that this member can write. Without a request id,
+            // joining goes on and is then withdrawn, because a withdrawal now could overtake its write.
+            () = reply.closed(), if may_retry => return,
+        };
+        let result = match joined {
             Ok(standing) => tokio::select! {
                 result = self.wait(standing) => Some(result),
                 () = reply.closed() => None,

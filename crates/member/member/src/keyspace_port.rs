@@ -8,8 +8,9 @@ use std::time::{Duration, Instant};
 use config::ports::BoundPort;
 use keyspaces::{DEFAULT, KeyspaceError};
 use report::failure::Failure;
-use serving::Tasks;
 use serving::lifecycle::DRAIN_TIMEOUT;
+use serving::routes::Pending;
+use serving::{Handler, Peer, Stream, Tasks};
 
 use crate::Context;
 use crate::health::AwaitedKeyspace;
@@ -19,6 +20,13 @@ const CREATE_AGAIN_AFTER: Duration = Duration::from_secs(1);
 
 /// After failing for this long to create a keyspace, the member is ready without it.
 const AWAITED_MAX: Duration = Duration::from_secs(5);
+
+/// How long clients may wait in the accept queue while the member does not know the port's protocol.
+const UNKNOWN_MODEL_WAIT: Duration = Duration::from_secs(10);
+
+/// Closes every connection at once.
+#[derive(Clone)]
+struct Closer;
 
 /// Serves `port` until the member stops. A keyspace may be deleted and created again with another model.
 pub async fn serve(context: Context, port: BoundPort) {
@@ -33,6 +41,7 @@ pub async fn serve(context: Context, port: BoundPort) {
             catalog = changes.next() => catalog.keyspace(&port.name).map_or(port.default_model(), |keyspace| &keyspace.model).to_owned(),
             // A leaderless replica runs even while this member has no quorum, and so no current catalog.
             model = context.keyspaces.wait_for_supervised(&port.name), if !has_tried => model.to_owned(),
+            () = turn_clients_away(&context, &port), if !has_tried => break,
             () = context.host.shutdown().requested() => break,
         };
         has_tried = true;
@@ -55,6 +64,27 @@ pub async fn serve(context: Context, port: BoundPort) {
     drop(port);
     if let Some((_, tasks)) = current {
         tasks.stop(DRAIN_TIMEOUT).await;
+    }
+}
+
+/// A member that starts without a quorum has no catalog. Its clients should try another member, and many never time out by themselves.
+/// Returns when the member stops.
+async fn turn_clients_away(context: &Context, port: &BoundPort) {
+    tokio::time::sleep(UNKNOWN_MODEL_WAIT).await;
+    let mut tasks = Tasks::default();
+    match port.listeners() {
+        Ok(listeners) => {
+            listeners.into_iter().for_each(|it| tasks.spawn(context.acceptor.clone().run(it, Closer)))
+        }
+        Err(failure) => note_unserved(context, &port.name, &failure.what()),
+    }
+    context.host.shutdown().requested().await;
+}
+
+impl Handler for Closer {
+    fn serve(self, _: Box<dyn Stream>, _: Peer) -> Pending<'static, ()> {
+        sim_hooks::reached!("a member without a catalog turns a client away");
+        Box::pin(std::future::ready(()))
     }
 }
 

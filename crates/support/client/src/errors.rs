@@ -170,7 +170,9 @@ pub fn refused(status: &Status) -> Failure {
 
 /// What to say about a write that failed after it was sent.
 pub fn failed_write(status: &Status) -> Failure {
-    if !is_outage(status) || status.message() == "etcdserver: too many requests" {
+    if !is_outage(status)
+        || matches!(status.message(), "etcdserver: too many requests" | "etcdserver: unhealthy cluster")
+    {
         return refused(status);
     }
     Failure::new(format_args!("{}; the change may or may not have been made", describe(status)))

@@ -1,5 +1,6 @@
 //! What a freeze and a rolling restart do to the writes of each protocol.
 
+mod no_quorum;
 mod protocols;
 mod zookeeper;
 
@@ -27,12 +28,13 @@ const CLIENTS_PER_COUNTER: usize = 6;
 /// # Errors
 /// If a check fails.
 pub fn run(althing: &Althing) -> anyhow::Result<()> {
-    let mut cluster =
-        Cluster::plan(althing, 3)?.with_ports(&["redis", "memcached", "zookeeper"])?.started()?;
+    let mut cluster = Cluster::plan(althing, 3)?
+        .with_ports(&["redis", "memcached", "zookeeper", no_quorum::PORT])?
+        .started()?;
     cluster.admin().run("keyspace create system")?;
     let outcome = bulk_load(&cluster).and_then(|()| freezes(&cluster));
     cluster.explain(outcome)?;
-    let outcome = rolling_restart(&mut cluster);
+    let outcome = rolling_restart(&mut cluster).and_then(|()| no_quorum::run(&mut cluster));
     cluster.explain(outcome)
 }
 

@@ -106,10 +106,8 @@ pub async fn run(client: &Client, command: &TxCommand) -> Outcome {
     let keyspace = client.keyspace();
     match command {
         TxCommand::Run { id, settings, work } => {
-            let id = id.clone().unwrap_or_else(|| format!("{:016x}", rand::random::<u64>()));
-            let mut body = settings.to_json();
-            body["id"] = id.as_str().into();
-            send::run(client, &id, &body, &work.read(keyspace)?, settings.timeout).await
+            send::run(client, id.as_deref(), settings.to_json(), &work.read(keyspace)?, settings.timeout)
+                .await
         }
         TxCommand::Begin(settings) => send::begin(client, &settings.to_json()).await,
         TxCommand::Exec { id, work } => send::execute(client, id, &work.read(keyspace)?).await,

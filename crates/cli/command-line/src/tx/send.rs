@@ -28,6 +28,13 @@ const ANSWER_MARGIN: Duration = Duration::from_secs(20);
 const REPEAT_FOR: Duration = Duration::from_secs(30);
 const REPEAT_DELAY: Duration = Duration::from_millis(500);
 
+/// Whether an earlier command may have committed the same transaction.
+#[derive(PartialEq, Eq)]
+enum Attempt {
+    First,
+    MayRepeat,
+}
+
 #[derive(Serialize)]
 struct Request<'r> {
     #[serde(flatten)]
@@ -57,13 +64,16 @@ struct Output {
 
 pub async fn run(
     client: &Client,
-    id: &str,
-    settings: &Value,
+    own_id: Option<&str>,
+    mut settings: Value,
     operations: &[Operation],
     timeout: Duration,
 ) -> Outcome {
-    let body = &Request { settings: Some(settings), operations };
-    decide(&client.with_timeout(timeout.min(TIMEOUT_MAX) + ANSWER_MARGIN), id, PATH, body).await
+    let id = own_id.map_or_else(|| format!("{:016x}", rand::random::<u64>()), str::to_owned);
+    settings["id"] = id.as_str().into();
+    let body = &Request { settings: Some(&settings), operations };
+    let attempt = if own_id.is_some() { Attempt::MayRepeat } else { Attempt::First };
+    decide(&client.with_timeout(timeout.min(TIMEOUT_MAX) + ANSWER_MARGIN), &id, PATH, body, attempt).await
 }
 
 pub async fn begin(client: &Client, settings: &Value) -> Outcome {
@@ -85,8 +95,8 @@ pub async fn execute(client: &Client, id: &str, operations: &[Operation]) -> Out
 }
 
 pub async fn commit(client: &Client, id: &str) -> Outcome {
-    decide(&patient(client), id, &format!("{PATH}/{id}/commit"), &Request { settings: None, operations: &[] })
-        .await
+    let body = &Request { settings: None, operations: &[] };
+    decide(&patient(client), id, &format!("{PATH}/{id}/commit"), body, Attempt::MayRepeat).await
 }
 
 pub async fn abort(client: &Client, id: &str) -> Outcome {
@@ -100,7 +110,7 @@ fn patient(client: &Client) -> Client {
 }
 
 /// Sends a request that commits, and repeats it while its outcome is unknown.
-async fn decide(client: &Client, id: &str, path: &str, body: &Request<'_>) -> Outcome {
+async fn decide(client: &Client, id: &str, path: &str, body: &Request<'_>, attempt: Attempt) -> Outcome {
     let mut lost_since: Option<Instant> = None;
     loop {
         let failure = match client.api_send::<Box<RawValue>>(Method::POST, path, body).await {
@@ -115,19 +125,28 @@ async fn decide(client: &Client, id: &str, path: &str, body: &Request<'_>) -> Ou
         // After a lost answer, a refusal to serve says nothing about the first request. "Not found" does: it has no record.
         let is_definite = matches!(failure, ApiFailure::Refused { status: StatusCode::NOT_FOUND, .. });
         if !is_lost(&failure) && (lost_since.is_none() || is_definite) {
-            return Err(failure.into());
+            let is_unknown = attempt == Attempt::MayRepeat && is_unserved(&failure);
+            return Err(if is_unknown { unknown_outcome(id, failure) } else { failure.into() });
         }
         if lost_since.get_or_insert_with(Instant::now).elapsed() > REPEAT_FOR {
-            let cause = Failure::from(failure);
-            return Err(Failure::new(format_args!(
-                "transaction {id} may or may not have committed: {}",
-                cause.what()
-            ))
-            .next(format!("althing tx show {id}"))
-            .exit_code(EXIT_UNKNOWN_OUTCOME));
+            return Err(unknown_outcome(id, failure));
         }
         tokio::time::sleep(REPEAT_DELAY).await;
     }
+}
+
+fn unknown_outcome(id: &str, failure: ApiFailure) -> Failure {
+    let cause = Failure::from(failure);
+    Failure::new(format_args!("transaction {id} may or may not have committed: {}", cause.what()))
+        .next(format!("althing tx show {id}"))
+        .exit_code(EXIT_UNKNOWN_OUTCOME)
+}
+
+fn is_unserved(failure: &ApiFailure) -> bool {
+    matches!(
+        failure,
+        ApiFailure::Unserved(_) | ApiFailure::Refused { status: StatusCode::SERVICE_UNAVAILABLE, .. }
+    )
 }
 
 fn is_lost(failure: &ApiFailure) -> bool {
