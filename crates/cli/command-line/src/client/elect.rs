@@ -3,22 +3,19 @@
 use std::process::ExitCode;
 use std::time::Duration;
 
-use bytes::Bytes;
 use clap::Args;
 use process_kit::shutdown_requested;
 use serde_json::json;
-use tonic::{Code, Status};
 
+use super::lock::hedging::{HedgedClient, Schedule};
+use super::lock::queue::{Candidate, await_change, first_of, notice_break};
 use super::show;
 use crate::failure::{Failure, Outcome};
 use crate::output::{self, readable};
 use client::Client;
-use client::proto::v3electionpb::{CampaignRequest, ElectionClient, LeaderRequest};
-use client::refused;
-use client::session::Session;
 
-/// Between attempts after an endpoint failed.
-const RETRY_DELAY: Duration = Duration::from_millis(500);
+/// An observer reads the leader this often, even if its watch reports nothing.
+const READ_INTERVAL: Duration = Duration::from_secs(2);
 
 /// `althing elect`.
 #[derive(Clone, Debug, Args)]
@@ -40,91 +37,60 @@ pub struct ElectArgs {
 /// # Errors
 /// The cluster's refusal, no answer, or a lease that was lost in office.
 pub async fn run(client: &Client, args: &ElectArgs) -> Outcome {
-    let name = Bytes::copy_from_slice(args.name.as_bytes());
-    let Some(value) = &args.value else { return observe(client, name).await };
-    let session = Session::open(client, args.ttl).await?;
-    let value = Bytes::copy_from_slice(value.as_bytes());
-    let outcome =
-        campaign(client, args, CampaignRequest { name, lease: session.lease, value }, &session).await;
-    // Resigning is revoking the lease: the candidate's key hangs on it.
-    if let Err(failure) = session.close().await {
+    let client = HedgedClient::connect(client).await?;
+    let Some(value) = &args.value else { return observe(&client, &args.name).await };
+    let mut candidate = Candidate::new(&client, &args.name);
+    let outcome = campaign(&client, args, value, &mut candidate).await;
+    if let Err(failure) = candidate.leave().await {
         eprintln!("warning: cannot resign, so leadership ends when the lease expires: {failure}");
     }
     outcome
 }
 
-async fn campaign(client: &Client, args: &ElectArgs, request: CampaignRequest, session: &Session) -> Outcome {
+async fn campaign(
+    client: &HedgedClient,
+    args: &ElectArgs,
+    value: &str,
+    candidate: &mut Candidate<'_>,
+) -> Outcome {
     let mut stop = shutdown_requested(false);
-    let elected = tokio::select! {
-        elected = win(client, &request) => elected?,
-        () = session.lost() => return Err(lost(args)),
+    let held = tokio::select! {
+        held = candidate.acquire(value, args.ttl) => held?,
         why = &mut stop => return Err(Failure::new(format_args!("{why} while campaigning in {}", args.name))),
     };
-    let fields = json!({ "election": args.name, "elected": true, "revision": elected });
+    let fields = json!({ "election": args.name, "elected": true, "revision": held.revision });
     show::confirm(
-        client,
+        &client.current(),
         fields,
-        format_args!("elected in {}, fencing number {elected}; Ctrl-C resigns", args.name),
+        format_args!("elected in {}, fencing number {}; Ctrl-C resigns", args.name, held.revision),
     )?;
     tokio::select! {
+        biased;
+        () = held.renewal.lost() => Err(lost(args)),
         _ = &mut stop => Ok(ExitCode::SUCCESS),
-        () = session.lost() => Err(lost(args)),
+        never = notice_break(client, &held) => match never {},
     }
 }
 
-async fn win(client: &Client, request: &CampaignRequest) -> Result<i64, Failure> {
+async fn observe(client: &HedgedClient, name: &str) -> Outcome {
+    let request = first_of(name);
+    let mut shown_revision = None;
     loop {
-        let channel = client.await_live_channel().await;
-        match ElectionClient::new(channel).campaign(request.clone()).await {
-            Ok(answer) => return Ok(answer.into_inner().leader.map_or(0, |leader| leader.rev)),
-            // Standing again with the same lease is the same candidacy.
-            Err(status) if is_outage(&status) => tokio::time::sleep(RETRY_DELAY).await,
-            Err(status) => return Err(refused(&status)),
+        let found = client.ask(Schedule::UNTIL_ANSWERED, async |it| it.try_read(&request).await).await?.value;
+        if let Some(kv) = found.kvs.first()
+            && shown_revision.replace(kv.mod_revision) != Some(kv.mod_revision)
+        {
+            match client.current().json {
+                true => output::json(&show::pair(kv))?,
+                false => output::line(format_args!(
+                    "{} leads (since revision {})",
+                    readable(&kv.value),
+                    kv.create_revision
+                ))?,
+            };
         }
+        await_change(client, &request, show::revision(found.header.as_ref()), READ_INTERVAL).await;
     }
-}
-
-async fn observe(client: &Client, name: Bytes) -> Outcome {
-    let mut channel = client.live_channel().await?;
-    loop {
-        let mut election = ElectionClient::new(channel);
-        let status = match election.observe(LeaderRequest { name: name.clone() }).await {
-            Ok(answers) => print_leaders(client, answers.into_inner()).await?,
-            Err(status) => status,
-        };
-        if !is_outage(&status) {
-            return Err(refused(&status));
-        }
-        tokio::time::sleep(RETRY_DELAY).await;
-        channel = client.await_live_channel().await;
-    }
-}
-
-/// Prints leaders until the stream ends, and says why it ended.
-async fn print_leaders(
-    client: &Client,
-    mut answers: etcd_proto::Streaming<client::proto::v3electionpb::LeaderResponse>,
-) -> Result<Status, Failure> {
-    loop {
-        let answer = match answers.message().await {
-            Ok(Some(answer)) => answer,
-            Ok(None) => return Ok(Status::unavailable("the server ended the stream")),
-            Err(status) => return Ok(status),
-        };
-        let Some(kv) = answer.kv else { continue };
-        match client.json {
-            true => output::json(&show::pair(&kv))?,
-            false => output::line(format_args!(
-                "{} leads (since revision {})",
-                readable(&kv.value),
-                kv.create_revision
-            ))?,
-        };
-    }
-}
-
-fn is_outage(status: &Status) -> bool {
-    matches!(status.code(), Code::Unavailable | Code::Cancelled | Code::DeadlineExceeded)
 }
 
 fn lost(args: &ElectArgs) -> Failure {

@@ -44,7 +44,7 @@ pub struct LockArgs {
 }
 
 impl LockArgs {
-    /// Whether etcd's Lock service can do all that is asked.
+    /// Whether etcd's API can do all that is asked.
     pub(super) fn is_plain(&self) -> bool {
         let LockArgs {
             kind,

@@ -14,10 +14,10 @@ use rustix::process::Signal;
 use serde_json::json;
 use tokio::process::Command;
 
+use super::hedging::HedgedClient;
 use crate::client::show::{confirm, lease_id};
 use crate::failure::{Failure, Outcome};
 use crate::output;
-use client::Client;
 use client::session::Renewal;
 
 /// The share of a lease that is left when its loss is announced to the command.
@@ -32,12 +32,12 @@ pub struct Held<'h> {
     /// Its fencing number: the revision at which it was queued up for.
     pub revision: i64,
     pub lease: i64,
-    pub renewal: &'h Renewal,
+    pub renewal: Renewal,
 }
 
 /// Runs `command`, or without one waits for `stop`.
 pub async fn hold(
-    client: &Client,
+    client: &HedgedClient,
     held: &Held<'_>,
     command: Option<Command>,
     stop: BoxFuture<'_, &'static str>,
@@ -47,7 +47,11 @@ pub async fn hold(
     }
     let Held { name, key, revision, .. } = held;
     let fields = json!({ "lock": name, "key": output::json_bytes(key.as_bytes()), "revision": revision });
-    confirm(client, fields, format_args!("holding {name}, fencing number {revision}; Ctrl-C releases it"))?;
+    confirm(
+        &client.current(),
+        fields,
+        format_args!("holding {name}, fencing number {revision}; Ctrl-C releases it"),
+    )?;
     tokio::select! {
         _ = stop => Ok(ExitCode::SUCCESS),
         () = held.renewal.lost() => Err(lost(name)),
@@ -115,4 +119,8 @@ pub fn lost(name: &str) -> Failure {
     Failure::new(format_args!("the lease of {name} was lost: another client may hold the lock now")).next(
         "unless the lock was broken: use a longer --ttl, or run althing status to see why the renewal failed",
     )
+}
+
+pub fn removed(name: &str) -> Failure {
+    Failure::new(format_args!("the request was removed from the queue of {name}")).next("althing locks")
 }

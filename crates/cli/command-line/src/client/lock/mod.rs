@@ -8,8 +8,10 @@ mod api;
 mod args;
 mod etcd;
 pub mod guard;
+pub(super) mod hedging;
 mod holder;
 pub mod list;
+pub(super) mod queue;
 
 pub use args::LockArgs;
 
