@@ -42,6 +42,8 @@ type Client struct {
 	// When each member last failed, by its URL.
 	failedAt sync.Map
 	recent   recentCommits
+	// Until then the endpoints may be wrong, which must not look like a long wait.
+	hasBeenAnswered atomic.Bool
 }
 
 // request is one call below /althing/v1/.
@@ -59,10 +61,7 @@ type request struct {
 
 // New makes a client. It opens no connection yet.
 func New(config Config) (*Client, error) {
-	config, err := config.withDefaults()
-	if err != nil {
-		return nil, err
-	}
+	config = config.withDefaults()
 	members, err := config.members()
 	if err != nil {
 		return nil, err
@@ -73,6 +72,11 @@ func New(config Config) (*Client, error) {
 		TLSHandshakeTimeout: connectTimeout,
 		MaxIdleConnsPerHost: 64,
 		IdleConnTimeout:     time.Minute,
+	}
+	if config.TLS == nil && config.TLSFiles.isSet() {
+		if transport.DialTLSContext, err = config.TLSFiles.dialer(); err != nil {
+			return nil, err
+		}
 	}
 	return &Client{
 		members:       members,
@@ -106,8 +110,7 @@ func (c *Client) call(ctx context.Context, r request, answer any) error {
 			return err
 		}
 		if !errors.Is(ctx.Err(), context.Canceled) {
-			c.failedAt.Store(c.members[member], time.Now())
-			c.current.CompareAndSwap(member, (member+1)%int32(len(c.members)))
+			c.leave(member)
 		}
 		if ctx.Err() != nil {
 			return ctx.Err()
@@ -119,6 +122,15 @@ func (c *Client) call(ctx context.Context, r request, answer any) error {
 			return err
 		}
 	}
+}
+
+// leave moves on from a member that has failed, and returns the next. Behind a load balancer, only a new connection can reach another.
+func (c *Client) leave(member int32) int32 {
+	next := (member + 1) % int32(len(c.members))
+	c.failedAt.Store(c.members[member], time.Now())
+	c.current.CompareAndSwap(member, next)
+	c.http.CloseIdleConnections()
+	return next
 }
 
 // cleanUp sends a release or an abort, even though the caller's context may have ended. It gives up soon, since a time-out has the
@@ -160,6 +172,7 @@ func (c *Client) exchange(ctx context.Context, member string, r request, body []
 		return isConnected.Load(), err
 	}
 	defer response.Body.Close()
+	c.hasBeenAnswered.Store(true)
 	text, err := io.ReadAll(response.Body)
 	if err != nil {
 		return true, err

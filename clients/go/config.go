@@ -2,10 +2,8 @@ package althing
 
 import (
 	"crypto/tls"
-	"crypto/x509"
 	"encoding/base64"
 	"errors"
-	"fmt"
 	"net"
 	"net/url"
 	"os"
@@ -22,15 +20,17 @@ type Config struct {
 	User, Password string
 	// Token takes the place of a password: TOKEN.
 	Token string
-	// TLS is made from the files CACERT, CERT and KEY.
+	// TLS takes the place of TLSFiles.
 	TLS *tls.Config
+	// TLSFiles are CACERT, CERT and KEY.
+	TLSFiles TLSFiles
 	// Keyspace holds the client's keys and locks: KEYSPACE, or "default".
 	Keyspace string
 	// RetryFor is how long a request is repeated while no member answers it. The default is 30 seconds.
 	RetryFor time.Duration
 }
 
-func (c Config) withDefaults() (Config, error) {
+func (c Config) withDefaults() Config {
 	if len(c.Endpoints) == 0 {
 		c.Endpoints = strings.Split(firstOf(variable("ENDPOINTS"), "127.0.0.1:2379"), ",")
 	}
@@ -45,17 +45,16 @@ func (c Config) withDefaults() (Config, error) {
 	if c.RetryFor == 0 {
 		c.RetryFor = 30 * time.Second
 	}
-	var err error
-	if c.TLS == nil {
-		c.TLS, err = tlsFromEnvironment()
+	if !c.TLSFiles.isSet() {
+		c.TLSFiles = TLSFiles{CA: variable("CACERT"), Cert: variable("CERT"), Key: variable("KEY")}
 	}
-	return c, err
+	return c
 }
 
 // members returns the scheme, host and port of each endpoint.
 func (c Config) members() ([]string, error) {
 	scheme := "http://"
-	if c.TLS != nil {
+	if c.TLS != nil || c.TLSFiles.isSet() {
 		scheme = "https://"
 	}
 	var members []string
@@ -87,32 +86,6 @@ func (c Config) authorization() string {
 		return "Basic " + base64.StdEncoding.EncodeToString([]byte(c.User+":"+c.Password))
 	}
 	return ""
-}
-
-func tlsFromEnvironment() (*tls.Config, error) {
-	ca, cert := variable("CACERT"), variable("CERT")
-	if ca == "" && cert == "" {
-		return nil, nil
-	}
-	config := &tls.Config{MinVersion: tls.VersionTLS12}
-	if ca != "" {
-		pem, err := os.ReadFile(ca)
-		if err != nil {
-			return nil, fmt.Errorf("althing: cannot read the CA certificates: %w", err)
-		}
-		config.RootCAs = x509.NewCertPool()
-		if !config.RootCAs.AppendCertsFromPEM([]byte(strings.TrimPrefix(string(pem), "\ufeff"))) {
-			return nil, fmt.Errorf("althing: %s holds no PEM certificate", ca)
-		}
-	}
-	if cert != "" {
-		pair, err := tls.LoadX509KeyPair(cert, firstOf(variable("KEY"), cert))
-		if err != nil {
-			return nil, fmt.Errorf("althing: cannot read the client certificate: %w", err)
-		}
-		config.Certificates = []tls.Certificate{pair}
-	}
-	return config, nil
 }
 
 func variable(name string) string {

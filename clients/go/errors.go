@@ -14,7 +14,7 @@ var (
 	ErrHeuristicDamage = errors.New("althing: heuristic damage")
 	// ErrTxDone says that the transaction has been committed or rolled back.
 	ErrTxDone = errors.New("althing: the transaction has ended")
-	// ErrLockNotGranted says that a token is held by another, that waiting would be a deadlock, or that the request was removed.
+	// ErrLockNotGranted is what every *NotGrantedError wraps.
 	ErrLockNotGranted = errors.New("althing: the lock was not granted")
 	// ErrLockLost says that a lock was broken or could not be renewed, so another may hold it.
 	ErrLockLost = errors.New("althing: the lock is lost")
@@ -29,6 +29,13 @@ type RefusedError struct {
 	Message string
 	// Why a transaction aborted.
 	kind, lostLock string
+}
+
+// NotGrantedError says why a request for a lock has ended without it.
+type NotGrantedError struct {
+	// Reason is "busy" for a token that another holds, "conflict" for other permits or a full queue, or "removed".
+	Reason  string
+	Message string
 }
 
 // AbortedError says that nothing of a transaction takes effect.
@@ -67,6 +74,14 @@ func (e *RefusedError) Error() string {
 
 func (e *RefusedError) isTransient() bool {
 	return e.Status >= http.StatusBadGateway && e.Status <= http.StatusGatewayTimeout
+}
+
+func (e *NotGrantedError) Error() string {
+	return fmt.Sprintf("%v: %s", ErrLockNotGranted, e.Message)
+}
+
+func (e *NotGrantedError) Unwrap() error {
+	return ErrLockNotGranted
 }
 
 func (e *AbortedError) Error() string {

@@ -6,10 +6,19 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
+	"log"
 	"net/http"
 	"net/url"
 	"sync"
 	"time"
+)
+
+const (
+	// A member blocks a wait for a third of the TTL, and at most for this long.
+	pollMax       = 5 * time.Second
+	hedgeDelayMax = 2 * time.Second
+	// Between rounds of tries to join a queue.
+	rejoinDelay = 500 * time.Millisecond
 )
 
 // LockOptions are the settings of a lock.
@@ -30,6 +39,8 @@ type Lock struct {
 	entry  entry
 	key    string
 	ttl    time.Duration
+	// As of the last answer.
+	isGranted bool
 	// Ends when the lock is lost or released.
 	ctx    context.Context
 	cancel context.CancelFunc
@@ -53,7 +64,27 @@ type standing struct {
 }
 
 // Lock waits until it holds the lock, or until ctx ends. The lock then outlives ctx, so call Release.
+// The wait outlasts any outage, unless no member has ever answered this client.
 func (c *Client) Lock(ctx context.Context, name string, options LockOptions) (*Lock, error) {
+	for {
+		lock, err := c.joinQueue(ctx, name, options)
+		if err != nil {
+			return nil, notGranted(err)
+		}
+		if err = lock.wait(ctx); err == nil {
+			lock.ctx, lock.cancel = context.WithCancel(context.Background())
+			go lock.keep()
+			return lock, nil
+		}
+		// An entry that has expired queues again. One that is gone sooner was removed on purpose.
+		if statusOf(err) != http.StatusGone || lock.left() > 0 {
+			c.leaveQueue(lock.entry)
+			return nil, notGranted(err)
+		}
+	}
+}
+
+func (c *Client) joinQueue(ctx context.Context, name string, options LockOptions) (*Lock, error) {
 	requestID := make([]byte, 16)
 	if _, err := rand.Read(requestID); err != nil {
 		return nil, fmt.Errorf("althing: %w", err)
@@ -70,23 +101,23 @@ func (c *Client) Lock(ctx context.Context, name string, options LockOptions) (*L
 	}
 	var joined standing
 	sent := time.Now()
-	if err := c.call(ctx, request{path: c.lockPath("acquire"), body: body, repeatable: true}, &joined); err != nil {
+	acquire := request{path: c.lockPath("acquire"), body: body, repeatable: true}
+	err := c.call(ctx, acquire, &joined)
+	for errors.Is(err, ErrUnavailable) && options.Kind != "token" && c.hasBeenAnswered.Load() {
+		log.Printf("%v; still trying to join the queue of %s", err, name)
+		if err = sleep(ctx, rejoinDelay); err == nil {
+			err = c.call(ctx, acquire, &joined)
+		}
+	}
+	if err != nil {
 		if statusOf(err) == 0 {
 			// It may have arrived.
 			c.leaveQueue(map[string]any{"name": name, "request_id": body["request_id"]})
 		}
-		return nil, notGranted(err)
+		return nil, err
 	}
-	ttl := time.Duration(joined.TTLSeconds) * time.Second
-	lock := &Lock{client: c, entry: entry{name, joined.Lease, joined.Fence}, key: joined.Key, ttl: ttl, validUntil: sent.Add(ttl)}
-	if joined.State != "held" || time.Since(sent) > ttl/3 {
-		if err := lock.wait(ctx); err != nil {
-			c.leaveQueue(lock.entry)
-			return nil, notGranted(err)
-		}
-	}
-	lock.ctx, lock.cancel = context.WithCancel(context.Background())
-	go lock.keep()
+	lock := &Lock{client: c, entry: entry{name, joined.Lease, joined.Fence}, key: joined.Key, ttl: time.Duration(joined.TTLSeconds) * time.Second}
+	lock.confirm(joined, sent)
 	return lock, nil
 }
 
@@ -149,30 +180,30 @@ func (l *Lock) Release(ctx context.Context) error {
 	return err
 }
 
+// wait polls until the lock is granted. A grant that comes late, after a pause or an election, is renewed before work starts.
 func (l *Lock) wait(ctx context.Context) error {
-	answered := time.Now()
-	for {
-		isHeld, err := l.renew(ctx, "wait", shorter(answerTimeout, l.ttl*6/10))
-		switch {
-		case isHeld:
-			return nil
-		case err == nil:
-			answered = time.Now()
-		case !errors.Is(err, ErrUnavailable) || time.Since(answered) > l.client.retryFor:
+	poll := request{path: l.client.lockPath("wait"), body: l.entry, answerWithin: shorter(pollMax, l.ttl/3) + l.hedgeDelay(), once: true}
+	for !l.isGranted || l.left() < l.ttl/2 {
+		var now standing
+		sent := time.Now()
+		if l.client.call(ctx, poll, &now) == nil {
+			l.confirm(now, sent)
+			continue
+		}
+		if err := sleep(ctx, retryDelay-time.Since(sent)); err != nil {
 			return err
-		default:
-			if err := sleep(ctx, retryDelay); err != nil {
-				return err
-			}
+		}
+		// Unlike a poll, a renewal is answered at once by a healthy member.
+		if err := l.renew(ctx); err != nil {
+			return err
 		}
 	}
+	return nil
 }
 
-// keep renews when a third of the TTL has passed. A silent member gets a sixth, which leaves time for the others. They get a third, in
-// case all are slow. A sole one gets all.
+// keep renews when a third of the TTL has passed.
 func (l *Lock) keep() {
 	defer l.cancel()
-	var err error
 	for {
 		pause := l.left() - l.ttl*2/3
 		if pause < retryDelay {
@@ -181,30 +212,32 @@ func (l *Lock) keep() {
 		if sleep(l.ctx, pause) != nil || l.Err() != nil {
 			return
 		}
-		answerWithin := l.ttl / 6
-		if len(l.client.members) == 1 {
-			answerWithin = l.ttl
-		} else if err != nil {
-			answerWithin = l.ttl / 3
-		}
-		if _, err = l.renew(l.ctx, "renew", shorter(answerWithin, l.left())); statusOf(err) == http.StatusGone {
+		ctx, cancel := context.WithTimeout(l.ctx, l.left())
+		err := l.renew(ctx)
+		cancel()
+		if statusOf(err) == http.StatusGone {
 			return
 		}
 	}
 }
 
-// renew asks one member, and returns whether it confirmed that the lock is held.
-func (l *Lock) renew(ctx context.Context, step string, answerWithin time.Duration) (bool, error) {
-	var now standing
-	sent := time.Now()
-	err := l.client.call(ctx, request{path: l.client.lockPath(step), body: l.entry, answerWithin: answerWithin, once: true}, &now)
-	if err != nil {
-		return false, err
+func (l *Lock) renew(ctx context.Context) error {
+	answered := l.client.renewHedged(ctx, l.entry, l.hedgeDelay())
+	if answered.err == nil {
+		l.confirm(answered.standing, answered.sent)
 	}
+	return answered.err
+}
+
+func (l *Lock) confirm(now standing, sent time.Time) {
+	l.isGranted = now.State == "held"
 	l.mutex.Lock()
 	defer l.mutex.Unlock()
 	l.validUntil = sent.Add(time.Duration(now.TTLSeconds) * time.Second)
-	return now.State == "held", nil
+}
+
+func (l *Lock) hedgeDelay() time.Duration {
+	return shorter(hedgeDelayMax, l.ttl/10)
 }
 
 func (l *Lock) left() time.Duration {
@@ -223,8 +256,13 @@ func (c *Client) lockPath(step string) string {
 }
 
 func notGranted(err error) error {
-	if status := statusOf(err); status == http.StatusConflict || status == http.StatusGone {
-		return fmt.Errorf("%w: %v", ErrLockNotGranted, err)
+	var refusal *RefusedError
+	switch {
+	case !errors.As(err, &refusal):
+	case refusal.Status == http.StatusConflict:
+		return &NotGrantedError{Reason: refusal.Code, Message: refusal.Message}
+	case refusal.Status == http.StatusGone:
+		return &NotGrantedError{Reason: "removed", Message: refusal.Message}
 	}
 	return err
 }

@@ -164,7 +164,7 @@ func (tx *Tx) sendHeld(ctx context.Context) error {
 			return err
 		}
 		for index, op := range held[:count] {
-			if results[index].MessageID != tx.messageID(op, number) {
+			if !tx.isShared && results[index].MessageID != tx.messageID(op, number) {
 				tx.failure = errors.New("althing: the cluster gave a message another id than this package did; upgrade the package")
 				return tx.failure
 			}
@@ -179,7 +179,8 @@ func (tx *Tx) sendHeld(ctx context.Context) error {
 
 // messageID is the id that the cluster is going to give a held message. There is a branch, since there is a savepoint.
 func (tx *Tx) messageID(op operation, number int) string {
-	if op.Publish == nil {
+	// The id counts the messages of other services too.
+	if op.Publish == nil || tx.isShared {
 		return ""
 	}
 	qualifier, _, _ := strings.Cut(strings.TrimPrefix(tx.branches[0].script.Xid, "althing-"), ":")

@@ -89,6 +89,14 @@ func (s *savepoints) hold(op operation) (messages int, isHeld bool) {
 	return messages, true
 }
 
+// share notes that another service may write, and reports whether no savepoint is open.
+func (s *savepoints) share() bool {
+	s.mutex.Lock()
+	defer s.mutex.Unlock()
+	s.hasWrites = true
+	return len(s.open) == 0
+}
+
 // lastWrite finds a held Put or Delete of a key.
 func (s *savepoints) lastWrite(key string) (value *string, isFound bool) {
 	s.mutex.Lock()

@@ -10,6 +10,8 @@ import (
 	"time"
 )
 
+const defaultTimeout = 30 * time.Second
+
 // TxOptions are the settings of a transaction.
 type TxOptions struct {
 	// Timeout aborts the transaction if it is undecided for so long. The default is 30 seconds.
@@ -34,6 +36,9 @@ type Tx struct {
 
 	savepoints   savepoints
 	messagesSent int
+
+	// Whether other services take part, and whether one of them began it.
+	isShared, isPart bool
 
 	// Its options as text, and whether its commit is to begin another transaction with the same.
 	settings string
@@ -75,7 +80,7 @@ func (c *Client) Begin(ctx context.Context, options TxOptions) (*Tx, error) {
 		return nil, err
 	}
 	if options.Timeout == 0 {
-		options.Timeout = 30 * time.Second
+		options.Timeout = defaultTimeout
 	}
 	body := map[string]any{"timeout_ms": (options.Timeout + time.Millisecond - 1).Milliseconds()}
 	if len(options.Enlist) > 0 {
@@ -86,7 +91,7 @@ func (c *Client) Begin(ctx context.Context, options TxOptions) (*Tx, error) {
 	if next, tx.chains = c.recent.take(tx.settings); next == nil || ctx.Err() != nil {
 		next = &begun{}
 		if err := c.call(ctx, request{path: "transactions/begin", body: body, repeatable: true}, next); err != nil {
-			if ending := tx.ending(err); ending != nil {
+			if ending := endingOf(tx.id, err); ending != nil {
 				return nil, ending
 			}
 			return nil, err
@@ -151,6 +156,9 @@ func (tx *Tx) Enlist(ctx context.Context, resource string, db *sql.DB, options *
 // Commit commits everywhere or nowhere. After an error nothing has taken effect, unless that is an *UnknownOutcomeError or wraps
 // ErrHeuristicDamage.
 func (tx *Tx) Commit(ctx context.Context) error {
+	if tx.isPart {
+		return tx.rollBackAfter(errors.New("althing: only the service that began a transaction commits it"))
+	}
 	if err := tx.prepare(ctx); err != nil {
 		return tx.rollBackAfter(err)
 	}
@@ -169,11 +177,15 @@ func (tx *Tx) Commit(ctx context.Context) error {
 		tx.client.recent.add(tx.settings, committed.Next)
 		return nil
 	}
-	if ending := tx.ending(err); ending != nil {
+	return commitError(tx.id, err)
+}
+
+func commitError(id string, err error) error {
+	if ending := endingOf(id, err); ending != nil {
 		return ending
 	}
 	// Any other refusal may follow a try that went through.
-	return &UnknownOutcomeError{ID: tx.id, Cause: err}
+	return &UnknownOutcomeError{ID: id, Cause: err}
 }
 
 // Rollback gives the transaction up, and does nothing after Commit. It takes no context, because it must work after the caller's has
@@ -254,7 +266,7 @@ func (tx *Tx) step(ctx context.Context, step string, body any, answerWithin time
 		return err
 	}
 	err := tx.client.call(ctx, request{path: tx.path(step), body: body, answerWithin: answerWithin}, answer)
-	switch ending := tx.ending(err); {
+	switch ending := endingOf(tx.id, err); {
 	case ending != nil:
 		tx.failure = ending
 	case errors.Is(err, ErrUnavailable):
@@ -272,8 +284,8 @@ func (tx *Tx) usable() error {
 	return tx.failure
 }
 
-// ending returns the error for a refusal that tells how the transaction ended, and nil for anything else.
-func (tx *Tx) ending(err error) error {
+// endingOf returns the error for a refusal that tells how the transaction ended, and nil for anything else.
+func endingOf(id string, err error) error {
 	var refusal *RefusedError
 	switch {
 	case !errors.As(err, &refusal):
@@ -281,11 +293,11 @@ func (tx *Tx) ending(err error) error {
 	case refusal.Code == "aborted" && refusal.lostLock != "":
 		return fmt.Errorf("%w: %s", ErrLockLost, refusal.lostLock)
 	case refusal.Code == "aborted":
-		return &AbortedError{ID: tx.id, Kind: firstOf(refusal.kind, "rejected"), Cause: err}
+		return &AbortedError{ID: id, Kind: firstOf(refusal.kind, "rejected"), Cause: err}
 	case refusal.Code == "heuristic":
 		return fmt.Errorf("%w: %v", ErrHeuristicDamage, err)
-	case isNotFound(err, tx.id):
-		return &AbortedError{ID: tx.id, Kind: "unavailable", Cause: errors.New("the leader changed")}
+	case isNotFound(err, id):
+		return &AbortedError{ID: id, Kind: "unavailable", Cause: errors.New("the leader changed")}
 	}
 	return nil
 }

@@ -4,6 +4,7 @@ use std::pin::Pin;
 
 use serde::de::IgnoredAny;
 use tokio::runtime::Handle;
+use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 use crate::client::Client;
@@ -17,6 +18,19 @@ pub(crate) type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 /// notice a frozen member when the caller's own time-out is shorter than the request's.
 pub(crate) async fn shielded<T: Send + 'static>(work: impl Future<Output = T> + Send + 'static) -> T {
     join(tokio::spawn(work)).await
+}
+
+/// As [`shielded`], for work that [`Client::close`] must wait for.
+pub(crate) async fn tracked<T: Send + 'static>(
+    client: Client,
+    work: impl Future<Output = T> + Send + 'static,
+) -> T {
+    let close_guard = client.close_guard();
+    shielded(async move {
+        let _close_guard = close_guard;
+        work.await
+    })
+    .await
 }
 
 /// Waits for a task that nobody aborts.
@@ -37,11 +51,18 @@ pub(crate) struct Cleanup {
     is_armed: bool,
     /// A guard may be dropped on a thread outside the runtime.
     runtime: Handle,
+    close_guard: watch::Receiver<bool>,
 }
 
 impl Cleanup {
     pub fn new(client: &Client, request: Request) -> Cleanup {
-        Cleanup { client: client.clone(), request, is_armed: true, runtime: Handle::current() }
+        Cleanup {
+            client: client.clone(),
+            request,
+            is_armed: true,
+            runtime: Handle::current(),
+            close_guard: client.close_guard(),
+        }
     }
 
     /// Sends the request now. If this is cancelled, the drop sends it again.
@@ -63,7 +84,9 @@ impl Drop for Cleanup {
         }
         let client = self.client.clone();
         let request = self.request.clone();
+        let close_guard = self.close_guard.clone();
         self.runtime.spawn(async move {
+            let _close_guard = close_guard;
             match client.call::<IgnoredAny>(&request).await {
                 // These refusals say that the lock or the transaction has ended already.
                 Err(Failure::Refused(refusal)) if matches!(refusal.status, 404 | 409 | 410) => {}

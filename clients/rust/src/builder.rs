@@ -1,8 +1,9 @@
 //! A client's settings, from code or from the environment.
 
 use std::env::{self, VarError};
+use std::fmt;
+use std::path::PathBuf;
 use std::time::Duration;
-use std::{fmt, fs};
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 use hyper::header::HeaderValue;
@@ -11,7 +12,8 @@ use crate::client::Client;
 use crate::endpoints::Endpoints;
 use crate::error::{Error, Result};
 use crate::etcd::{EtcdSession, Login};
-use crate::tls::{Identity, Tls};
+use crate::pools::Pools;
+use crate::tls::{Identity, Pem, Tls};
 
 impl Client {
     /// Makes a client from the [environment variables](Builder::from_env) of the `althing` command.
@@ -40,7 +42,7 @@ impl Client {
 /// ```no_run
 /// let client = althing_client::Client::builder()
 ///     .endpoints(["n1:2379", "n2:2379", "n3:2379"])
-///     .ca_pem(std::fs::read("ca.pem")?)
+///     .ca_file("ca.pem")?
 ///     .token(std::fs::read_to_string("shop.token")?)
 ///     .build()?;
 /// # Ok::<(), Box<dyn std::error::Error>>(())
@@ -64,8 +66,8 @@ impl Builder {
     /// | `ALTHING_ENDPOINTS` | [`endpoints`](Self::endpoints), separated by commas |
     /// | `ALTHING_USER`, `ALTHING_PASSWORD` | [`login`](Self::login); the user may also be `NAME:PASSWORD` |
     /// | `ALTHING_TOKEN` | [`token`](Self::token), which overrides the user |
-    /// | `ALTHING_CACERT` | The file for [`ca_pem`](Self::ca_pem) |
-    /// | `ALTHING_CERT`, `ALTHING_KEY` | The files for [`identity_pem`](Self::identity_pem) |
+    /// | `ALTHING_CACERT` | [`ca_file`](Self::ca_file) |
+    /// | `ALTHING_CERT`, `ALTHING_KEY` | [`identity_files`](Self::identity_files) |
     /// | `ALTHING_KEYSPACE` | [`keyspace`](Self::keyspace) |
     ///
     /// # Errors
@@ -86,7 +88,7 @@ impl Builder {
         builder.tls.ca = file("CACERT")?;
         if let Some(certificate) = file("CERT")? {
             let key = file("KEY")?.unwrap_or_else(|| certificate.clone());
-            builder = builder.identity_pem(certificate, key);
+            builder.tls.identity = Some(Identity { certificate, key });
         }
         builder.keyspace = variable("KEYSPACE")?.unwrap_or(builder.keyspace);
         Ok(builder)
@@ -113,14 +115,38 @@ impl Builder {
 
     /// Trusts these CA certificates instead of the system's. One may be the members' own self-signed certificate.
     pub fn ca_pem(mut self, certificates: impl Into<Vec<u8>>) -> Builder {
-        self.tls.ca = Some(certificates.into());
+        self.tls.ca = Some(Pem::fixed(certificates.into()));
         self
     }
 
     /// Presents a client certificate.
     pub fn identity_pem(mut self, certificate: impl Into<Vec<u8>>, key: impl Into<Vec<u8>>) -> Builder {
-        self.tls.identity = Some(Identity { certificate: certificate.into(), key: key.into() });
+        self.tls.identity =
+            Some(Identity { certificate: Pem::fixed(certificate.into()), key: Pem::fixed(key.into()) });
         self
+    }
+
+    /// As [`ca_pem`](Self::ca_pem), from a file. The client notices a change within a second, and ignores one that it cannot use.
+    ///
+    /// # Errors
+    /// [`Error::Invalid`] if the file cannot be read.
+    pub fn ca_file(mut self, certificates: impl Into<PathBuf>) -> Result<Builder> {
+        self.tls.ca = Some(Pem::read(certificates.into())?);
+        Ok(self)
+    }
+
+    /// As [`identity_pem`](Self::identity_pem), from files that are reloaded like the [`ca_file`](Self::ca_file).
+    ///
+    /// # Errors
+    /// [`Error::Invalid`] if a file cannot be read.
+    pub fn identity_files(
+        mut self,
+        certificate: impl Into<PathBuf>,
+        key: impl Into<PathBuf>,
+    ) -> Result<Builder> {
+        self.tls.identity =
+            Some(Identity { certificate: Pem::read(certificate.into())?, key: Pem::read(key.into())? });
+        Ok(self)
     }
 
     /// The etcd keyspace of the client's locks and keys; by default, `default`.
@@ -129,6 +155,8 @@ impl Builder {
     }
 
     /// How long a request is repeated while no member serves it; by default, 30 seconds. The last try may end later.
+    ///
+    /// Once a member has answered this client, it does not limit the wait for a lock.
     pub fn retry_for(self, retry_for: Duration) -> Builder {
         Builder { retry_for, ..self }
     }
@@ -139,11 +167,11 @@ impl Builder {
     /// [`Error::Invalid`] if an endpoint, the keyspace, the token, a certificate or the key is malformed.
     pub fn build(self) -> Result<Client> {
         let endpoints = Endpoints::parse(&self.endpoints, self.tls.default_scheme())?;
-        let tls = self.tls.config(endpoints.urls.iter().any(|url| url.starts_with("https:")))?;
+        let pools = Pools::new(&endpoints.urls, self.tls)?;
         let authorization = self.authorization.map(HeaderValue::try_from).transpose();
         let authorization = authorization.map_err(|it| Error::invalid("token", it))?;
         let etcd = EtcdSession::new(&self.keyspace, self.login)?;
-        Ok(Client::new(endpoints, tls, authorization, etcd, self.keyspace, self.retry_for))
+        Ok(Client::new(endpoints, pools, authorization, etcd, self.keyspace, self.retry_for))
     }
 }
 
@@ -164,9 +192,8 @@ fn variable(suffix: &str) -> Result<Option<String>> {
     Ok(None)
 }
 
-fn file(suffix: &str) -> Result<Option<Vec<u8>>> {
-    let read = |path| fs::read(&path).map_err(|it| Error::invalid(format!("{suffix} file {path}"), it));
-    variable(suffix)?.map(read).transpose()
+fn file(suffix: &str) -> Result<Option<Pem>> {
+    variable(suffix)?.map(|path| Pem::read(path.into())).transpose()
 }
 
 #[cfg(test)]

@@ -1,28 +1,29 @@
 //! Sends requests to whichever member answers.
 
+mod hedging;
+
 use std::fmt;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use http_body_util::{BodyExt, Full};
 use hyper::Method;
-use hyper::body::Bytes;
 use hyper::header::{AUTHORIZATION, CONTENT_TYPE, HeaderValue};
 use hyper::http::uri::PathAndQuery;
-use hyper_rustls::HttpsConnector;
-use hyper_util::client::legacy::{self, connect::HttpConnector};
-use hyper_util::rt::{TokioExecutor, TokioTimer};
+use hyper_util::client::legacy;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
+use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until, timeout};
 
 use crate::endpoints::Endpoints;
 use crate::error::{Cause, Error, Result};
 use crate::etcd::EtcdSession;
-use crate::request::{Failure, Refusal, Request};
+use crate::pools::Pools;
+use crate::request::{ANSWER_TIMEOUT, FIRST_ANSWER_TIMEOUT, Failure, Refusal, Request, Timing};
 use crate::tls;
 
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 pub(crate) const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// A handle to a cluster. Clones are cheap, and share their connections.
@@ -36,12 +37,15 @@ pub struct Client {
 }
 
 struct Shared {
-    http: legacy::Client<HttpsConnector<HttpConnector>, Full<Bytes>>,
+    pools: Pools,
     endpoints: Endpoints,
     authorization: Option<HeaderValue>,
     etcd: EtcdSession,
     keyspace: String,
     retry_for: Duration,
+    has_been_answered: AtomicBool,
+    /// Whatever [`Client::close`] waits for holds a receiver.
+    is_closing: watch::Sender<bool>,
 }
 
 impl Client {
@@ -63,35 +67,74 @@ impl Client {
     /// ```
     ///
     /// # Errors
-    /// [`Error::Refused`], or [`Error::Unavailable`] if no member served it. A member may be silent for seven seconds.
-    /// Only a `GET` is repeated once it may have arrived. **An unanswered or cancelled request may still take effect.**
+    /// [`Error::Refused`], or [`Error::Unavailable`] if no member served it. Only a `GET` is repeated once it may have arrived;
+    /// the error of any other request is then not retryable. **An unconfirmed or cancelled request may still take effect.**
     pub async fn request(&self, method: &str, path: &str, body: Option<&Value>) -> Result<Value> {
+        self.request_with(method, path, body, Timing::Standard).await
+    }
+
+    /// As [`request`](Self::request), but a member may be silent for `limit` instead of seven seconds.
+    ///
+    /// # Errors
+    /// As for [`request`](Self::request).
+    pub async fn request_within(
+        &self,
+        method: &str,
+        path: &str,
+        body: Option<&Value>,
+        limit: Duration,
+    ) -> Result<Value> {
+        self.request_with(method, path, body, Timing::Within(limit)).await
+    }
+
+    /// Shuts this client and its clones down in order. Await it before `main` returns.
+    ///
+    /// Requests for locks and leadership fail from now on, and waiters leave their queues. It then waits until every lock,
+    /// transaction and registration **has been dropped** and cleaned up, so drop those of the calling task first.
+    /// While no member answers, a cleanup takes [`retry_for`](crate::Builder::retry_for).
+    pub async fn close(&self) {
+        self.shared.is_closing.send_replace(true);
+        self.shared.is_closing.closed().await;
+        self.shared.pools.discard_all();
+    }
+
+    async fn request_with(
+        &self,
+        method: &str,
+        path: &str,
+        body: Option<&Value>,
+        timing: Timing,
+    ) -> Result<Value> {
         let method: Method = method.parse().map_err(|it| Error::invalid("method", it))?;
         if !path.starts_with('/') {
             return Err(Error::invalid("path", "it must start with a slash"));
         }
         path.parse::<PathAndQuery>().map_err(|it| Error::invalid("path", it))?;
         let is_repeatable = method == Method::GET;
-        Ok(self.call(&Request { is_repeatable, ..Request::new(method, path.to_owned(), body) }).await?)
+        Ok(self
+            .call(&Request { is_repeatable, timing, ..Request::new(method, path.to_owned(), body) })
+            .await?)
     }
 
     pub(crate) fn new(
         endpoints: Endpoints,
-        tls: rustls::ClientConfig,
+        pools: Pools,
         authorization: Option<HeaderValue>,
         etcd: EtcdSession,
         keyspace: String,
         retry_for: Duration,
     ) -> Client {
-        let mut tcp = HttpConnector::new();
-        tcp.enforce_http(false);
-        tcp.set_nodelay(true);
-        tcp.set_connect_timeout(Some(CONNECT_TIMEOUT));
-        let http = legacy::Client::builder(TokioExecutor::new())
-            .pool_timer(TokioTimer::new())
-            .build(HttpsConnector::from((tcp, tls)));
         Client {
-            shared: Arc::new(Shared { http, endpoints, authorization, etcd, keyspace, retry_for }),
+            shared: Arc::new(Shared {
+                pools,
+                endpoints,
+                authorization,
+                etcd,
+                keyspace,
+                retry_for,
+                has_been_answered: AtomicBool::new(false),
+                is_closing: watch::Sender::new(false),
+            }),
             traceparent: None,
         }
     }
@@ -109,6 +152,16 @@ impl Client {
         self.shared.retry_for
     }
 
+    /// Until then the endpoints may be wrong, which must not look like a long wait.
+    pub(crate) fn has_been_answered(&self) -> bool {
+        self.shared.has_been_answered.load(Ordering::Relaxed)
+    }
+
+    /// Tells whether the client is closing. [`close`](Self::close) waits until this is dropped.
+    pub(crate) fn close_guard(&self) -> watch::Receiver<bool> {
+        self.shared.is_closing.subscribe()
+    }
+
     pub(crate) fn etcd(&self) -> &EtcdSession {
         &self.shared.etcd
     }
@@ -118,9 +171,10 @@ impl Client {
         &self,
         path: &str,
         body: &Value,
+        timing: Timing,
         retry_for: Duration,
     ) -> Result<T, Failure> {
-        let limited = |request| Request { retry_for: Some(retry_for), ..request };
+        let limited = |request| Request { timing, retry_for: Some(retry_for), ..request };
         let request = || limited(self.etcd().request(path, body));
         let mut result = self.call(&request()).await;
         if let Err(Failure::Refused(refusal)) = &result
@@ -143,45 +197,39 @@ impl Client {
     ) -> Result<(T, Instant), Failure> {
         request.check_size().map_err(Failure::Unanswered)?;
         let endpoints = &self.shared.endpoints;
-        let can_switch = request.is_repeatable && endpoints.urls.len() > 1;
+        let (first_limit, later_limit) = match request.timing {
+            Timing::Hedged(after) => return self.call_hedged(request, after).await,
+            Timing::Within(limit) => (limit, limit),
+            Timing::Standard if request.is_repeatable && endpoints.urls.len() > 1 => {
+                (FIRST_ANSWER_TIMEOUT, ANSWER_TIMEOUT)
+            }
+            Timing::Standard => (ANSWER_TIMEOUT, ANSWER_TIMEOUT),
+        };
         let started = Instant::now();
         let mut may_have_arrived = false;
         let mut has_reached_member = false;
         let mut tries = 0;
         loop {
-            let limit = match tries {
-                _ if !can_switch => request.timeouts.sole,
-                0 => request.timeouts.first,
-                _ => request.timeouts.later,
-            };
+            let limit = if tries == 0 { first_limit } else { later_limit };
             let member = endpoints.current();
             let endpoint = &endpoints.urls[member];
             let sent = Instant::now();
-            let source: Cause = match self.exchange(endpoint, request, limit).await {
-                Ok((200..300, body)) => {
-                    match serde_json::from_slice(if body.is_empty() { b"null" } else { &body }) {
-                        Ok(answer) => return Ok((answer, sent)),
-                        Err(malformed) => malformed.into(),
-                    }
-                }
-                Ok((status @ (500 | 502..=504), body)) => {
-                    has_reached_member = true;
-                    Error::from(Failure::Refused(Refusal::parse(status, &body))).into()
-                }
-                Ok((status, body)) => {
-                    return Err(Failure::Refused(Refusal {
-                        is_of_repeat: may_have_arrived,
-                        ..Refusal::parse(status, &body)
-                    }));
+            let response = self.exchange(member, request, limit).await;
+            has_reached_member |= response.is_ok();
+            let source = match interpret(response) {
+                Ok(Ok(answer)) => return Ok((answer, sent)),
+                Ok(Err(refusal)) => {
+                    return Err(Failure::Refused(Refusal { is_of_repeat: may_have_arrived, ..refusal }));
                 }
                 Err(error) => error,
             };
             tracing::debug!(endpoint, path = request.path, error = ?source, "a member did not serve a request");
-            endpoints.leave(member);
+            self.leave(member);
             tries += 1;
             may_have_arrived |= !had_no_effect(&source);
-            let is_last = (may_have_arrived && !request.is_repeatable)
-                || started.elapsed() >= request.retry_for.unwrap_or(self.retry_for());
+            let is_unconfirmed = may_have_arrived && !request.is_repeatable;
+            let is_last =
+                is_unconfirmed || started.elapsed() >= request.retry_for.unwrap_or(self.retry_for());
             // One member's bad certificate does not end the wait for the others to elect a leader.
             if !has_reached_member
                 && (is_last || tries >= endpoints.urls.len())
@@ -190,22 +238,31 @@ impl Client {
                 return Err(Failure::Unanswered(Error::Tls { endpoint: endpoint.clone(), reason }));
             }
             if is_last {
-                return Err(Failure::Unanswered(Error::Unavailable { endpoint: endpoint.clone(), source }));
+                return Err(Failure::Unanswered(Error::Unavailable {
+                    endpoint: endpoint.clone(),
+                    is_unconfirmed,
+                    source,
+                }));
             }
             sleep_until(sent + RETRY_DELAY).await;
         }
     }
 
+    fn leave(&self, member: usize) {
+        self.shared.endpoints.leave(member);
+        self.shared.pools.discard(member);
+    }
+
     /// Returns the status and the body of one member's answer, which may take any time while it keeps arriving.
     async fn exchange(
         &self,
-        endpoint: &str,
+        member: usize,
         request: &Request,
         silence_max: Duration,
     ) -> Result<(u16, Vec<u8>), Cause> {
         let mut head = hyper::Request::builder()
             .method(&request.method)
-            .uri(format!("{endpoint}{}", request.path))
+            .uri(format!("{}{}", self.shared.endpoints.urls[member], request.path))
             .header(CONTENT_TYPE, "application/json");
         if let Some(authorization) = &self.shared.authorization {
             head = head.header(AUTHORIZATION, authorization);
@@ -215,8 +272,9 @@ impl Client {
         }
         let mut message = head.body(Full::new(request.body.clone()))?;
         message.headers_mut().extend(request.headers.clone());
-        let mut response =
-            within(silence_max + request.upload_time(), self.shared.http.request(message)).await??;
+        let answer = self.shared.pools.of(member).request(message);
+        let mut response = within(silence_max.saturating_add(request.upload_time()), answer).await??;
+        self.shared.has_been_answered.store(true, Ordering::Relaxed);
         if response.status().is_success()
             && let Some(Ok(urls)) = response.headers().get("althing-leader").map(HeaderValue::to_str)
         {
@@ -236,6 +294,19 @@ impl fmt::Debug for Client {
             .field("endpoints", &self.shared.endpoints.urls)
             .field("keyspace", &self.keyspace())
             .finish_non_exhaustive()
+    }
+}
+
+/// The outer error says that the member has not served the request.
+fn interpret<T: DeserializeOwned>(
+    response: Result<(u16, Vec<u8>), Cause>,
+) -> Result<Result<T, Refusal>, Cause> {
+    match response? {
+        (200..300, body) => Ok(Ok(serde_json::from_slice(if body.is_empty() { b"null" } else { &body })?)),
+        (status @ (500 | 502..=504), body) => {
+            Err(Error::from(Failure::Refused(Refusal::parse(status, &body))).into())
+        }
+        (status, body) => Ok(Err(Refusal::parse(status, &body))),
     }
 }
 

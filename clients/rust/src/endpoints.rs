@@ -44,10 +44,15 @@ impl Endpoints {
 
     /// Moves on from a member that has failed, unless another request has done so already.
     pub fn leave(&self, member: usize) {
+        self.choice().failed_at[member] = Some(Instant::now());
+        self.replace(member, (member + 1) % self.urls.len());
+    }
+
+    /// Goes to `next`, if `member` is still the current one.
+    pub fn replace(&self, member: usize, next: usize) {
         let mut choice = self.choice();
-        choice.failed_at[member] = Some(Instant::now());
         if choice.current == member {
-            choice.current = (member + 1) % self.urls.len();
+            choice.current = next;
         }
     }
 

@@ -10,7 +10,7 @@ pub(crate) type Cause = Box<dyn std::error::Error + Send + Sync>;
 /// Why a call failed.
 ///
 /// Any call can fail with [`Tls`](Self::Tls), or with [`Invalid`](Self::Invalid) if its input exceeds 1 MiB.
-/// A transaction that fails has no effect, unless the error is [`OutcomeUnknown`](Self::OutcomeUnknown) or
+/// A [`Transaction`](crate::Transaction) that fails has no effect, unless the error is [`OutcomeUnknown`](Self::OutcomeUnknown) or
 /// [`HeuristicDamage`](Self::HeuristicDamage).
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
@@ -25,11 +25,16 @@ pub enum Error {
         source: Cause,
     },
     /// No member served the request in time.
-    #[error("no member served the request; the last one tried was {endpoint}")]
+    #[error(
+        "{}; the last member tried was {endpoint}",
+        if *is_unconfirmed { "the request may or may not have taken effect" } else { "no member served the request" }
+    )]
     #[non_exhaustive]
     Unavailable {
         /// The member that was tried last.
         endpoint: String,
+        /// Whether a [`request`](crate::Client::request) may have arrived, so that making it again may apply it twice.
+        is_unconfirmed: bool,
         /// How that try failed.
         source: Cause,
     },
@@ -53,13 +58,15 @@ pub enum Error {
         /// The cluster's explanation.
         message: String,
     },
-    /// The wait timed out, a token is taken, or the request was removed from the queue.
+    /// A request for a lock or for leadership has ended without it.
     #[error("the lock {name} was not granted")]
     #[non_exhaustive]
     LockNotGranted {
         /// The lock.
         name: String,
-        /// The reason.
+        /// The class of the reason.
+        reason: NotGranted,
+        /// The details.
         source: Cause,
     },
     /// Another process may hold the lock now.
@@ -104,7 +111,7 @@ impl Error {
         use AbortKind::{Conflict, Timeout, Unavailable};
         matches!(
             self,
-            Error::Unavailable { .. }
+            Error::Unavailable { is_unconfirmed: false, .. }
                 | Error::Refused { status: 429, .. }
                 | Error::Aborted { kind: Conflict | Timeout | Unavailable, .. }
         )
@@ -121,6 +128,22 @@ impl Error {
     pub(crate) fn unknown(id: &str, source: impl Into<Cause>) -> Error {
         Error::OutcomeUnknown { id: id.to_owned(), source: source.into() }
     }
+}
+
+/// Why a lock was not granted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum NotGranted {
+    /// Another holds the token.
+    Busy,
+    /// The wait's time-out has passed.
+    TimedOut,
+    /// The request does not fit the queue: the semaphore has another number of permits, or the queue is full.
+    Conflict,
+    /// Somebody removed the request from the queue.
+    Removed,
+    /// The client was [closed](crate::Client::close).
+    Closed,
 }
 
 /// Why a transaction aborted.

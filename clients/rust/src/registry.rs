@@ -10,10 +10,10 @@ use tokio::sync::{oneshot, watch};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::background::{BoxFuture, join, shielded};
+use crate::background::{BoxFuture, join, tracked};
 use crate::client::{Client, RETRY_DELAY};
 use crate::error::{Error, Result};
-use crate::request::{Failure, Refusal, Request, Timeouts, escape, random_id, whole_seconds};
+use crate::request::{Failure, Refusal, Request, Timing, escape, hedge_delay, random_id, whole_seconds};
 
 impl Client {
     /// Registers this process as a healthy instance of a service. Call it once `port` accepts connections.
@@ -95,12 +95,13 @@ impl Register {
         }
         let (confirm, confirmed) = watch::channel(Some(self.send(self.definition()).await?));
         let (stop, stopped) = oneshot::channel();
+        let close_guard = self.client.close_guard();
         Ok(Registration {
             id: self.id.clone(),
             ttl: self.ttl,
             confirmed,
             stop,
-            task: tokio::spawn(self.keep(confirm, stopped)),
+            task: tokio::spawn(self.keep(confirm, stopped, close_guard)),
         })
     }
 
@@ -109,6 +110,7 @@ impl Register {
         self,
         confirm: watch::Sender<Option<Instant>>,
         mut stopped: oneshot::Receiver<()>,
+        _close_guard: watch::Receiver<bool>,
     ) -> Result<()> {
         let mut sent = Instant::now();
         while timeout((self.ttl / 3).saturating_sub(sent.elapsed()), &mut stopped).await.is_err() {
@@ -121,11 +123,14 @@ impl Register {
         Ok(self.deregister().await?)
     }
 
-    /// Returns when the new TTL started, or `None` while a replacement has the id.
+    /// Returns when the new TTL started, or `None` if no member answers for a TTL, or a replacement has the id.
     async fn heartbeat(&self) -> Result<Option<Instant>, Failure> {
-        let pass =
-            Request { timeouts: Timeouts::of_renewal(self.ttl), retry_for: Some(self.ttl), ..self.pass() };
-        if let Some(sent) = found(self.send(pass).await)? {
+        let pass = Request { timing: Timing::Hedged(hedge_delay(self.ttl)), ..self.pass() };
+        let Ok(passed) = timeout(self.ttl, self.send(pass)).await else {
+            tracing::warn!(instance = self.id, "no member has answered a heartbeat");
+            return Ok(None);
+        };
+        if let Some(sent) = found(passed)? {
             return Ok(Some(sent));
         }
         let lookup = Request::new(Method::GET, format!("/v1/agent/service/{}", escape(&self.id)), None);
@@ -174,7 +179,7 @@ impl IntoFuture for Register {
     type IntoFuture = BoxFuture<'static, Result<Registration>>;
 
     fn into_future(self) -> Self::IntoFuture {
-        Box::pin(shielded(self.start()))
+        Box::pin(tracked(self.client.clone(), self.start()))
     }
 }
 
@@ -187,7 +192,7 @@ impl IntoFuture for Register {
 pub struct Registration {
     id: String,
     ttl: Duration,
-    /// When the last confirmed TTL started, unless the instance is replaced.
+    /// When the last confirmed TTL started, unless it has run out or the instance is replaced.
     confirmed: watch::Receiver<Option<Instant>>,
     /// Dropping it ends the heartbeats.
     stop: oneshot::Sender<()>,

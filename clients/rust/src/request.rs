@@ -5,7 +5,7 @@ use std::time::Duration;
 use hyper::body::Bytes;
 use hyper::{HeaderMap, Method};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, PercentEncode, utf8_percent_encode};
-use ring::rand::SystemRandom;
+use ring::rand::{SecureRandom, SystemRandom};
 use serde::Deserialize;
 use serde_json::Value;
 
@@ -13,7 +13,7 @@ use crate::error::{AbortKind, Error};
 
 /// Longer than a member waits for a leader, or for the branches of a commit.
 pub(crate) const ANSWER_TIMEOUT: Duration = Duration::from_secs(7);
-const FIRST_ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
+pub(crate) const FIRST_ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 /// A member refuses a body that is larger, or that takes longer to arrive.
 const BODY_BYTES_MAX: usize = 1 << 20;
 const UPLOAD_TIME_MAX: Duration = Duration::from_secs(30);
@@ -31,27 +31,24 @@ pub(crate) struct Request {
     pub body: Bytes,
     /// Whether it may be sent again after it may have arrived.
     pub is_repeatable: bool,
-    pub timeouts: Timeouts,
+    pub timing: Timing,
     /// Replaces the client's setting.
     pub retry_for: Option<Duration>,
 }
 
 /// How long a member may be silent in one try.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Timeouts {
-    /// Short, so that a frozen member leaves time for the others.
-    pub first: Duration,
-    /// Longer, in case all members are slow.
-    pub later: Duration,
-    /// If no other member can be asked.
-    pub sole: Duration,
+pub(crate) enum Timing {
+    /// Briefly at first, if another member can be asked. Then for longer, in case all members are slow.
+    Standard,
+    Within(Duration),
+    /// After this long, another try starts beside it. The request never gives up.
+    Hedged(Duration),
 }
 
-impl Timeouts {
-    /// For a renewal that starts when a third of the TTL has passed.
-    pub fn of_renewal(ttl: Duration) -> Timeouts {
-        Timeouts { first: ttl / 6, later: ttl / 3, sole: ttl }
-    }
+/// Leaves time for several tries of a renewal that starts when a third of the TTL has passed.
+pub(crate) fn hedge_delay(ttl: Duration) -> Duration {
+    FIRST_ANSWER_TIMEOUT.min(ttl / 10)
 }
 
 impl Request {
@@ -62,7 +59,7 @@ impl Request {
             headers: HeaderMap::new(),
             body: body.map(Value::to_string).unwrap_or_default().into(),
             is_repeatable: true,
-            timeouts: Timeouts { first: FIRST_ANSWER_TIMEOUT, later: ANSWER_TIMEOUT, sole: ANSWER_TIMEOUT },
+            timing: Timing::Standard,
             retry_for: None,
         }
     }
@@ -150,8 +147,13 @@ pub(crate) fn escape(text: &str) -> PercentEncode<'_> {
 }
 
 pub(crate) fn random_id() -> String {
-    let bytes = ring::rand::generate(&SystemRandom::new()).expect("the system has a source of randomness");
-    format!("{:032x}", u128::from_le_bytes(bytes.expose()))
+    format!("{:032x}", u128::from_le_bytes(random()))
+}
+
+pub(crate) fn random<const N: usize>() -> [u8; N] {
+    let mut bytes = [0; N];
+    SystemRandom::new().fill(&mut bytes).expect("the system has a source of randomness");
+    bytes
 }
 
 /// Rounds up.

@@ -2,8 +2,9 @@
 
 mod verifier;
 
-use std::io;
+use std::path::PathBuf;
 use std::sync::Arc;
+use std::{fs, io};
 
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::pem::PemObject;
@@ -13,19 +14,49 @@ use rustls::{AlertDescription, ClientConfig, InvalidMessage, RootCertStore};
 use self::verifier::Verifier;
 use crate::error::{Cause, Error, Result};
 
-#[derive(Clone, Default)]
+#[derive(Clone, Default, PartialEq)]
 pub(crate) struct Tls {
-    pub ca: Option<Vec<u8>>,
+    pub ca: Option<Pem>,
     pub identity: Option<Identity>,
 }
 
-#[derive(Clone)]
+#[derive(Clone, PartialEq)]
 pub(crate) struct Identity {
-    pub certificate: Vec<u8>,
-    pub key: Vec<u8>,
+    pub certificate: Pem,
+    pub key: Pem,
+}
+
+#[derive(Clone, PartialEq)]
+pub(crate) struct Pem {
+    text: Vec<u8>,
+    /// Where it can be read again.
+    file: Option<PathBuf>,
+}
+
+impl Pem {
+    pub fn fixed(text: Vec<u8>) -> Pem {
+        Pem { text, file: None }
+    }
+
+    pub fn read(path: PathBuf) -> Result<Pem> {
+        let text =
+            fs::read(&path).map_err(|it| Error::invalid(format!("PEM file {}", path.display()), it))?;
+        // A pipe can be read only once.
+        Ok(Pem { text, file: path.is_file().then_some(path) })
+    }
 }
 
 impl Tls {
+    pub fn reread(mut self) -> Result<Tls> {
+        let of_identity = self.identity.iter_mut().flat_map(|it| [&mut it.certificate, &mut it.key]);
+        for pem in self.ca.iter_mut().chain(of_identity) {
+            if let Some(path) = &pem.file {
+                pem.text = Pem::read(path.clone())?.text;
+            }
+        }
+        Ok(self)
+    }
+
     pub fn default_scheme(&self) -> &'static str {
         if self.ca.is_some() || self.identity.is_some() { "https" } else { "http" }
     }
@@ -36,7 +67,7 @@ impl Tls {
             .with_safe_default_protocol_versions()
             .expect("ring supports the default versions");
         let builder = match &self.ca {
-            Some(pem) => certificates(pem)
+            Some(pem) => certificates(&pem.text)
                 .and_then(|trusted| Verifier::new(trusted, provider()))
                 .map(|verifier| builder.dangerous().with_custom_certificate_verifier(Arc::new(verifier))),
             None if has_https => system_roots().map(|roots| builder.with_root_certificates(roots)),
@@ -46,9 +77,9 @@ impl Tls {
         let Some(Identity { certificate, key }) = &self.identity else {
             return Ok(builder.with_no_client_auth());
         };
-        let chain = certificates(certificate).map_err(|it| Error::invalid("client certificate", it))?;
-        let key =
-            PrivateKeyDer::from_pem_slice(without_bom(key)).map_err(|it| Error::invalid("client key", it))?;
+        let chain = certificates(&certificate.text).map_err(|it| Error::invalid("client certificate", it))?;
+        let key = PrivateKeyDer::from_pem_slice(without_bom(&key.text))
+            .map_err(|it| Error::invalid("client key", it))?;
         builder.with_client_auth_cert(chain, key).map_err(|it| Error::invalid("client certificate", it))
     }
 }

@@ -12,14 +12,17 @@
     allow(dead_code, reason = "only `sql` makes branches")
 )]
 mod branch;
+mod join;
 mod open;
 mod outcome;
+mod retry;
 mod savepoint;
 #[cfg(any(feature = "postgres", feature = "mysql"))]
 pub(crate) mod sql;
 mod steps;
 mod write;
 
+pub use join::Joined;
 pub use open::{Begin, Committed, Transaction};
 pub use outcome::Outcome;
 pub use savepoint::Savepoint;

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! customer ──▶ gateway ──▶ shop-1 or shop-2 ──▶ lock ──▶ transaction ─┬─▶ orders
-//!              and cache                                              ├─▶ stock
+//!              and cache                                              ├─▶ warehouse ──▶ stock
 //!                                                                     └─▶ message ──▶ shipping
 //! ```
 
@@ -14,6 +14,7 @@ mod shipping;
 mod store;
 mod supervisor;
 mod trace;
+mod warehouse;
 
 use std::sync::Arc;
 
@@ -23,7 +24,7 @@ use clap::Parser;
 
 use crate::store::Store;
 
-/// Runs two instances of a shop behind Althing's gateway. ALTHING_ENDPOINTS names the cluster.
+/// Runs a shop and its warehouse, two instances of each, behind Althing's gateway. ALTHING_ENDPOINTS names the cluster.
 #[derive(Parser)]
 struct Flags {
     /// Keep the orders in this PostgreSQL database
@@ -55,6 +56,8 @@ async fn main() -> anyhow::Result<()> {
     tokio::try_join!(
         supervisor::keep_running("shop-1"),
         supervisor::keep_running("shop-2"),
+        supervisor::keep_running("warehouse-1"),
+        supervisor::keep_running("warehouse-2"),
         setup::announce_when_open(&client),
     )?;
     Ok(())

@@ -1,14 +1,16 @@
-//! Placing an order: one lock and one transaction.
+//! Placing an order: one lock, and one transaction across the shop and the warehouse.
 //!
 //! **Invariant:** an order is recorded, takes its item from the stock and is announced in a message, or none of
 //! the three happens.
 
 use std::time::Duration;
 
-use althing_client::{Client, Message, Transaction};
+use althing_client::{Client, Message};
+use axum::http::HeaderValue;
 use serde::{Deserialize, Serialize};
 
 use crate::store::Store;
+use crate::warehouse::{self, Withdrawal};
 
 /// Gets a message for each order.
 pub const TOPIC: &str = "shop-orders";
@@ -37,7 +39,12 @@ pub enum Decision {
 ///
 /// There is no clean-up code. An early return or a cancellation drops the transaction and the lock, which aborts
 /// the one and releases the other.
-pub async fn place(client: &Client, store: &dyn Store, order: &Order) -> anyhow::Result<Decision> {
+pub async fn place(
+    client: &Client,
+    store: &dyn Store,
+    order: &Order,
+    traceparent: Option<&HeaderValue>,
+) -> anyhow::Result<Decision> {
     // Orders for one item take turns, across all instances.
     let lock = client.lock(format!("shop/locks/{}", order.item)).ttl(LOCK_TTL).await?;
 
@@ -46,25 +53,22 @@ pub async fn place(client: &Client, store: &dyn Store, order: &Order) -> anyhow:
     let mut tx = client.begin().timeout(TIMEOUT).await?;
     tx.guard(&lock).await?;
 
-    let decision = decide(&mut tx, store, order).await?;
-    if let Decision::Placed { left } = decision {
+    let decision = match store.ordered_item(&mut tx, order.id).await? {
+        Some(item) if item == order.item => Decision::AlreadyPlaced,
+        Some(_) => Decision::IdTaken,
+        // The warehouse joins this transaction, so the guard covers its write too.
+        None => match warehouse::call(client, &mut tx, &order.item, traceparent).await? {
+            Withdrawal::Taken { left } => Decision::Placed { left },
+            Withdrawal::SoldOut => Decision::SoldOut,
+            Withdrawal::UnknownItem => Decision::UnknownItem,
+        },
+    };
+    if let Decision::Placed { .. } = decision {
         store.add_order(&mut tx, order.id, &order.item).await?;
-        store.set_stock(&mut tx, &order.item, left).await?;
         tx.publish(Message::topic(TOPIC, serde_json::to_string(order)?).key(&order.item));
     }
 
     // Two-phase commit over both stores. A refusal commits too, which proves that it was decided under the lock.
     tx.commit().await?;
     Ok(decision)
-}
-
-async fn decide(tx: &mut Transaction, store: &dyn Store, order: &Order) -> anyhow::Result<Decision> {
-    if let Some(item) = store.ordered_item(tx, order.id).await? {
-        return Ok(if item == order.item { Decision::AlreadyPlaced } else { Decision::IdTaken });
-    }
-    Ok(match store.stock(tx, &order.item).await? {
-        None => Decision::UnknownItem,
-        Some(0) => Decision::SoldOut,
-        Some(count) => Decision::Placed { left: count - 1 },
-    })
 }

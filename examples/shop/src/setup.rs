@@ -5,7 +5,7 @@ use std::time::Duration;
 use althing_client::{Client, Error};
 use serde_json::json;
 
-use crate::instance::SERVICE;
+use crate::instance::{self, SHOP, WAREHOUSE};
 use crate::orders::{TIMEOUT, TOPIC};
 use crate::store::Store;
 
@@ -16,7 +16,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 pub async fn run(client: &Client, store: &dyn Store) -> anyhow::Result<()> {
     loop {
         match try_once(client, store).await {
-            Err(error) if error.downcast_ref().is_some_and(Error::is_retryable) => {
+            Err(error) if error.downcast_ref().is_some_and(is_outage) => {
                 eprintln!("waiting for the cluster: {error:#}");
                 tokio::time::sleep(POLL_INTERVAL).await;
             }
@@ -25,26 +25,33 @@ pub async fn run(client: &Client, store: &dyn Store) -> anyhow::Result<()> {
     }
 }
 
+/// A step that may have taken effect is repeated too, which is safe for these steps.
+fn is_outage(error: &Error) -> bool {
+    error.is_retryable() || matches!(error, Error::Unavailable { .. })
+}
+
 async fn try_once(client: &Client, store: &dyn Store) -> anyhow::Result<()> {
     store.create(client).await?;
     add_initial_stock(client, store).await?;
 
     // `service://` sends each message to an instance that is healthy at that moment.
-    let subscription = json!({"url": format!("service://{SERVICE}/shipments")});
+    let subscription = json!({"url": format!("service://{SHOP}/shipments")});
     client
         .request("POST", &format!("/althing/v1/subscriptions/{TOPIC}/shipping"), Some(&subscription))
         .await?;
 
-    let route = json!({
-        "name": "shop",
-        "path": "/shop",
-        "service": SERVICE,
-        "policy": "round-robin",
-        "cache": true,
-        // An instance that overruns its own time limit is frozen, so the gateway tries the other.
-        "attempt_timeout": format!("{}s", TIMEOUT.as_secs() + 1),
-    });
-    client.request("PUT", "/althing/v1/routes/shop", Some(&route)).await?;
+    for (service, path) in [(SHOP, "/shop"), (WAREHOUSE, "/shop/stock")] {
+        let route = json!({
+            "name": service,
+            "path": path,
+            "service": service,
+            "policy": "round-robin",
+            "cache": true,
+            // An instance that overruns its own time limit is frozen, so the gateway tries the other.
+            "attempt_timeout": format!("{}s", TIMEOUT.as_secs() + 1),
+        });
+        client.request("PUT", &format!("/althing/v1/routes/{service}"), Some(&route)).await?;
+    }
     Ok(())
 }
 
@@ -59,11 +66,12 @@ async fn add_initial_stock(client: &Client, store: &dyn Store) -> anyhow::Result
     Ok(())
 }
 
-/// Waits until the registry lists a healthy instance.
+/// Waits until the registry lists a healthy instance of each service.
 pub async fn announce_when_open(client: &Client) -> anyhow::Result<()> {
-    let healthy = format!("/v1/health/service/{SERVICE}?passing");
-    while client.request("GET", &healthy, None).await? == json!([]) {
-        tokio::time::sleep(POLL_INTERVAL).await;
+    for service in [SHOP, WAREHOUSE] {
+        while instance::healthy(client, service).await?.is_empty() {
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
     }
     println!("The shop is open. With `althing dev`, try: curl -X PUT 127.0.0.1:8080/shop/orders/1 -d lamp");
     Ok(())

@@ -1,4 +1,4 @@
-//! Adds the shop's spans to a request's trace. A larger program would use an OpenTelemetry SDK for this.
+//! Adds a service's spans to a request's trace. A larger program would use an OpenTelemetry SDK for this.
 
 use std::time::UNIX_EPOCH;
 
@@ -14,13 +14,20 @@ const STATUS_UNSET: u8 = 0;
 const STATUS_ERROR: u8 = 2;
 
 /// Gives the handler its client. If the request is traced, that client's calls become children of a new span.
-pub async fn record(State(client): State<Client>, mut request: Request, next: Next) -> Response {
+pub async fn record(
+    State((service, client)): State<(&'static str, Client)>,
+    mut request: Request,
+    next: Next,
+) -> Response {
     let Some((trace_id, parent_id)) = sampled_parent(&request) else {
         request.extensions_mut().insert(client);
         return next.run(request).await;
     };
     let span_id = format!("{:016x}", fastrand::u64(1..));
-    request.extensions_mut().insert(client.with_traceparent(&format!("00-{trace_id}-{span_id}-01")));
+    let traceparent = format!("00-{trace_id}-{span_id}-01");
+    request.extensions_mut().insert(client.with_traceparent(&traceparent));
+    // The handler passes this on to the services that it calls.
+    request.headers_mut().insert("traceparent", traceparent.parse().expect("it came from a header"));
 
     let name = format!("{} {}", request.method(), request.uri().path());
     let start = unix_nanos();
@@ -35,7 +42,7 @@ pub async fn record(State(client): State<Client>, mut request: Request, next: Ne
         "endTimeUnixNano": unix_nanos(),
         "status": {"code": if response.status().is_server_error() { STATUS_ERROR } else { STATUS_UNSET }},
     });
-    tokio::spawn(export(client, span));
+    tokio::spawn(export(client, service, span));
     response
 }
 
@@ -47,8 +54,8 @@ fn sampled_parent(request: &Request) -> Option<(String, String)> {
     is_sampled.then(|| (trace_id.to_owned(), span_id.to_owned()))
 }
 
-async fn export(client: Client, span: Value) {
-    let resource = json!({"attributes": [{"key": "service.name", "value": {"stringValue": "shop"}}]});
+async fn export(client: Client, service: &str, span: Value) {
+    let resource = json!({"attributes": [{"key": "service.name", "value": {"stringValue": service}}]});
     let batch = json!({"resourceSpans": [{"resource": resource, "scopeSpans": [{"spans": [span]}]}]});
     if let Err(error) = client.request("POST", "/v1/traces", Some(&batch)).await {
         eprintln!("cannot export a span: {error}");

@@ -12,9 +12,13 @@ from ._errors import (
     OutcomeUnknown,
     Refused,
     Unavailable,
+    Unconfirmed,
 )
+from ._join import join
 from ._lock import Lock, lock
 from ._outcome import Outcome, outcome
+from ._retry import submit, transact
+from ._tls import TlsFiles
 from ._transaction import Transaction, transaction
 
 __all__ = [
@@ -30,9 +34,14 @@ __all__ = [
     "Outcome",
     "OutcomeUnknown",
     "Refused",
+    "TlsFiles",
     "Transaction",
     "Unavailable",
+    "Unconfirmed",
+    "join",
     "lock",
     "outcome",
+    "submit",
+    "transact",
     "transaction",
 ]

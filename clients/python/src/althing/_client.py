@@ -15,7 +15,8 @@ from typing import Any
 from urllib.parse import SplitResult, urlsplit
 
 from ._chain import RecentCommits
-from ._errors import Refused, Unavailable
+from ._errors import Refused, Unavailable, Unconfirmed
+from ._tls import TlsFiles
 
 CONNECT_SECONDS = 2.0
 # Longer than a member waits for a leader, or for the branches of a commit.
@@ -45,7 +46,7 @@ class Client:
         user: str | None = None,
         password: str | None = None,
         token: str | None = None,
-        tls: ssl.SSLContext | None = None,
+        tls: ssl.SSLContext | TlsFiles | None = None,
         keyspace: str | None = None,
         retry_for: float = 30.0,
     ) -> None:
@@ -59,6 +60,8 @@ class Client:
             raise ValueError("no endpoint is given")
         self._headers = {"Content-Type": "application/json", **_authorization(user, password, token)}
         self._current = 0
+        # Until then the endpoints may be wrong, which must not look like a long wait.
+        self._has_been_answered = False
         self._recent_commits = RecentCommits()
         self._avoid_until: dict[int, float] = {}
         # By process id and member: a child must not use its parent's sockets.
@@ -74,7 +77,7 @@ class Client:
         answer_within: float = ANSWER_SECONDS,
         retry_for: float | None = None,
     ) -> Answer:
-        """Posts below /althing/v1/. Unless `repeatable`, a request that may have arrived is not sent again."""
+        """Posts below /althing/v1/. Unless `repeatable`, a request that may have arrived is not sent again, and raises Unconfirmed."""
         return self._request(path, json.dumps(body).encode(), repeatable, answer_within, retry_for)
 
     def get(self, path: str) -> Answer:
@@ -91,31 +94,47 @@ class Client:
     def _request(self, path: str, data: bytes | None, repeatable: bool, answer_within: float, retry_for: float | None) -> Answer:
         give_up = time.monotonic() + (self.retry_for if retry_for is None else retry_for)
         while True:
-            member, may_have_arrived = self._current, False
+            member = self._current
             try:
-                connection = self._connect(member, answer_within)
-                may_have_arrived = True
-                status, answer = self._exchange(member, connection, path, data)
-            except ssl.SSLCertVerificationError as error:
+                return self._ask(member, path, data, answer_within)
+            except Unavailable as error:
                 self._leave(member)
-                raise Unavailable(f"{self._members[member].netloc}: {error}") from error
-            except (OSError, http.client.HTTPException, ValueError) as error:
-                cause = str(error)
-            else:
-                if status < 300:
-                    return answer
-                cause = answer.get("message", f"status {status}")
-                if status not in (502, 503, 504):
-                    raise Refused(cause, status, answer)
-                may_have_arrived = status != 503
-            self._leave(member)
-            if (may_have_arrived and not repeatable) or time.monotonic() >= give_up:
-                raise Unavailable(f"{self._members[member].netloc}: {cause}")
+                if isinstance(error, Unconfirmed) and not repeatable:
+                    raise
+                if isinstance(error.__cause__, ssl.SSLCertVerificationError) or time.monotonic() >= give_up:
+                    raise Unavailable(str(error)) from error.__cause__
             time.sleep(RETRY_SECONDS)
 
+    def _ask(self, member: int, path: str, data: bytes | None, answer_within: float) -> Answer:
+        """One try at one member."""
+        address = self._members[member].netloc
+        try:
+            connection = self._connect(member, answer_within)
+        except (OSError, http.client.HTTPException, ValueError) as error:
+            raise Unavailable(f"{address}: {error}") from error
+        try:
+            status, answer = self._exchange(member, connection, path, data)
+        except (OSError, http.client.HTTPException, ValueError) as error:
+            raise Unconfirmed(f"{address}: {error}") from error
+        self._has_been_answered = True
+        if status < 300:
+            return answer
+        cause = answer.get("message", f"status {status}")
+        if status not in (502, 503, 504):
+            raise Refused(cause, status, answer)
+        raise (Unavailable if status == 503 else Unconfirmed)(f"{address}: {cause}")
+
     def _leave(self, member: int) -> None:
+        """Behind a load balancer, only a new connection can reach another member."""
         self._avoid_until[member] = time.monotonic() + AVOID_SECONDS
-        self._current = (member + 1) % len(self._members)
+        self._replace(member, (member + 1) % len(self._members))
+        while connection := self._reuse(member):
+            connection.close()
+
+    def _replace(self, member: int, following: int) -> None:
+        """Does nothing if another request has moved on already."""
+        if self._current == member:
+            self._current = following
 
     def _follow(self, urls: list[str]) -> None:
         """Sends the next requests to the leader of transactions, if one of its URLs is among the endpoints. That saves them a hop."""
@@ -131,7 +150,8 @@ class Client:
             url, timeout = self._members[member], min(CONNECT_SECONDS, answer_within)
             host, port = url.hostname or "", url.port or 2379
             if url.scheme == "https":
-                connection = http.client.HTTPSConnection(host, port, timeout=timeout, context=self._tls)
+                context = self._tls._latest() if isinstance(self._tls, TlsFiles) else self._tls
+                connection = http.client.HTTPSConnection(host, port, timeout=timeout, context=context)
             else:
                 connection = http.client.HTTPConnection(host, port, timeout=timeout)
             connection.connect()
@@ -161,7 +181,9 @@ class Client:
         except BaseException:
             connection.close()
             raise
-        if not response.will_close:
+        if response.will_close or response.status >= 500:
+            connection.close()
+        else:
             self._idle.setdefault((os.getpid(), member), []).append(connection)
         if response.status < 300 and (leader := response.getheader("Althing-Leader")):
             self._follow(leader.split(","))
@@ -196,14 +218,9 @@ def _authorization(user: str | None, password: str | None, token: str | None) ->
     return {"Authorization": "Basic " + base64.b64encode(user.encode()).decode()}
 
 
-def _tls_from_environment() -> ssl.SSLContext | None:
+def _tls_from_environment() -> TlsFiles | None:
     ca, cert, key = (_variable(name) for name in ("CACERT", "CERT", "KEY"))
-    if not ca and not cert:
-        return None
-    context = ssl.create_default_context(cafile=ca)
-    if cert:
-        context.load_cert_chain(cert, key)
-    return context
+    return TlsFiles(ca, cert, key) if ca or cert else None
 
 
 def _close_all(idle: Idle) -> None:

@@ -11,6 +11,10 @@ class Unavailable(Error):
     """No member answered in time."""
 
 
+class Unconfirmed(Unavailable):
+    """A request of `Client.post` may have arrived, and got no answer. Making it again may apply it twice."""
+
+
 class Refused(Error):
     """The cluster refused a request. `answer` is the JSON of its response."""
 
@@ -46,7 +50,11 @@ class HeuristicDamage(Error):
 
 
 class LockNotGranted(Error):
-    """The lock is held by another, and the wait is over."""
+    """`reason` is "timed_out", "busy" for a token that another holds, "conflict" for other permits or a full queue, or "removed"."""
+
+    def __init__(self, message: str = "", reason: str = "timed_out") -> None:
+        super().__init__(message)
+        self.reason = reason
 
 
 class LockLost(Error):

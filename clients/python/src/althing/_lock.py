@@ -1,5 +1,6 @@
 """Locks with fences."""
 
+import logging
 import math
 import os
 import threading
@@ -7,13 +8,19 @@ import time
 import uuid
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
-from typing import Any, Literal
+from typing import Literal
 from urllib.parse import quote
 
-from ._client import ANSWER_SECONDS, RETRY_SECONDS, Client, default_client
+from ._client import ANSWER_SECONDS, RETRY_SECONDS, Answer, Client, default_client
 from ._errors import Error, LockLost, LockNotGranted, Refused, Unavailable
+from ._hedging import post_hedged
 
 CONFLICT, GONE = 409, 410
+# A member blocks a wait for a third of the TTL, and at most for this long.
+POLL_SECONDS_MAX = 5.0
+HEDGE_SECONDS_MAX = 2.0
+# Between rounds of tries to join a queue.
+REJOIN_SECONDS = 0.5
 
 Kind = Literal["consensus", "token", "ticket", "read", "write", "semaphore"]
 
@@ -21,19 +28,18 @@ Kind = Literal["consensus", "token", "ticket", "read", "write", "semaphore"]
 class Lock:
     """A lock, which a thread renews. `fence` grows from holder to holder; `lost` is set once another may hold the lock."""
 
-    def __init__(self, client: Client, name: str, entry: dict[str, Any], sent: float) -> None:
+    def __init__(self, client: Client, name: str, entry: Answer, sent: float) -> None:
         self.name = name
         self.keyspace = client.keyspace
         self.key: str = entry["key"]
         self.fence: int = entry["fence"]
         self.lost = threading.Event()
         self._client = client
-        self._process = os.getpid()
         self._entry = {"name": name, "lease": entry["lease"], "fence": self.fence}
         self._ttl: int = entry["ttl_seconds"]
-        self._sent, self._was_granted = sent, entry["state"] == "held"
-        self._valid_until = sent + self._ttl
+        self._hedge_after = min(HEDGE_SECONDS_MAX, self._ttl / 10)
         self._released = threading.Event()
+        self._confirm(entry, sent)
 
     def check(self) -> None:
         """Raises LockLost unless the lock is still held, as far as this process can know."""
@@ -41,60 +47,50 @@ class Lock:
             self.lost.set()
             raise LockLost(f"the lock {self.name} was broken, or could not be renewed")
 
-    def _renew(self, step: str, answer_within: float) -> bool:
-        """Asks one member. Returns whether it confirmed that the lock is held."""
-        sent = time.monotonic()
-        path = _path(self._client, step)
-        answer = self._client.post(path, self._entry, repeatable=True, answer_within=answer_within, retry_for=0)
-        self._valid_until = sent + answer["ttl_seconds"]
-        return bool(answer["state"] == "held")
+    def _confirm(self, answer: Answer, sent: float) -> None:
+        self._is_granted: bool = answer["state"] == "held"
+        self._valid_until: float = sent + answer["ttl_seconds"]
 
-    def _hold(self, timeout: float | None) -> None:
-        """Waits for the grant, and starts renewing."""
-        with _while_acquiring():
-            if not self._was_granted:
-                self._wait(math.inf if timeout is None else self._sent + timeout)
-            elif time.monotonic() > self._sent + self._ttl / 3:
-                self._wait(math.inf)
-        threading.Thread(target=self._keep, name=f"althing lock {self.name}", daemon=True).start()
+    def _time_until(self, deadline: float) -> float:
+        return 0 if self._released.is_set() else deadline - time.monotonic()
+
+    def _renew(self, give_up: float) -> None:
+        path = _path(self._client, "renew")
+        self._confirm(*post_hedged(self._client, path, self._entry, self._hedge_after, lambda: self._time_until(give_up)))
 
     def _wait(self, give_up: float) -> None:
-        answered = time.monotonic()
-        while (left := give_up - time.monotonic()) > 0 and not self._released.is_set():
+        """Polls until the lock is granted. A grant that comes late, after a pause or an election, is renewed before work starts."""
+        if self._is_granted:
+            give_up = max(give_up, time.monotonic() + ANSWER_SECONDS)
+        path = _path(self._client, "wait")
+        while not self._is_granted or self._time_until(self._valid_until) < self._ttl / 2:
+            limit = min(self._time_until(give_up), min(POLL_SECONDS_MAX, self._ttl / 3) + self._hedge_after)
+            if limit <= 0:
+                raise LockNotGranted(f"the lock {self.name} was not granted in time")
+            sent = time.monotonic()
             try:
-                if self._renew("wait", min(left, ANSWER_SECONDS, self._ttl * 0.6)):
-                    return
-                answered = time.monotonic()
-            except Unavailable:
-                if time.monotonic() - answered > self._client.retry_for:
-                    raise
-                time.sleep(RETRY_SECONDS)
-        raise LockNotGranted(f"the lock {self.name} is held by another")
+                self._confirm(self._client.post(path, self._entry, repeatable=True, answer_within=limit, retry_for=0), sent)
+            except (Refused, Unavailable):
+                self._released.wait(sent + RETRY_SECONDS - time.monotonic())
+                # Unlike a poll, a renewal is answered at once by a healthy member.
+                with suppress(Unavailable):
+                    self._renew(give_up)
 
     def _keep(self) -> None:
-        """Renews when a third of the TTL has passed.
-
-        A silent member gets a sixth, which leaves time for the others. They get a third, in case all are slow. A sole one gets all.
-        """
-        first_share = 1 / 6 if len(self._client._members) > 1 else 1
-        share = first_share
+        """Renews when a third of the TTL has passed."""
         while not self._released.wait(max(RETRY_SECONDS, self._valid_until - time.monotonic() - self._ttl * 2 / 3)):
             try:
                 self.check()
-                self._renew("renew", max(0.01, min(self._ttl * share, self._valid_until - time.monotonic())))
-                share = first_share
-            except Refused as refusal:
-                if refusal.status == GONE:
+                self._renew(self._valid_until)
+            except (Refused, Unavailable) as error:
+                is_over = isinstance(error, Unavailable) or error.status == GONE
+                if is_over and not self._released.is_set():
                     self.lost.set()
-            except Unavailable:
-                share = max(share, 1 / 3)
             except LockLost:
                 return
 
     def _release(self) -> None:
-        """If this fails, the lease expires. A forked child leaves the block too, but the lock is its parent's."""
-        if os.getpid() != self._process:
-            return
+        """If this fails, the lease expires."""
         self._released.set()
         path = _path(self._client, "release")
         try:
@@ -106,6 +102,81 @@ class Lock:
             # From here on, "gone" may be the effect of the first request.
             with suppress(Error):
                 self._client._clean_up(path, self._entry)
+
+
+class LockRequest:
+    """One caller's way through a lock's queue. Another thread may call `leave` while `acquire` runs."""
+
+    def __init__(self, client: Client, name: str, kind: Kind, permits: int | None, ttl: int, min_hold: float) -> None:
+        self._client = client
+        self._name = name
+        self._body = {"name": name, "kind": kind, "permits": permits, "ttl_seconds": ttl, "wait": False}
+        if min_hold:
+            self._body["min_hold_seconds"] = math.ceil(min_hold)
+        self._process = os.getpid()
+        self._lock: Lock | None = None
+        # Keeps the release from overtaking the request to join.
+        self._joining = threading.Lock()
+        self._has_left = threading.Event()
+
+    def acquire(self, timeout: float | None) -> Lock:
+        """Waits for the grant, and starts renewing."""
+        give_up = math.inf if timeout is None else time.monotonic() + timeout
+        try:
+            held = self._queue_until_granted(give_up)
+        except Refused as refusal:
+            if refusal.status not in (CONFLICT, GONE):
+                raise
+            reason = "removed" if refusal.status == GONE else refusal.answer.get("error", "conflict")
+            raise LockNotGranted(str(refusal), reason) from None
+        threading.Thread(target=held._keep, name=f"althing lock {self._name}", daemon=True).start()
+        return held
+
+    def leave(self) -> None:
+        """A forked child leaves the block too, but the lock is its parent's."""
+        if os.getpid() != self._process:
+            return
+        self._has_left.set()
+        with self._joining:
+            if self._lock:
+                self._lock._release()
+
+    def _queue_until_granted(self, give_up: float) -> Lock:
+        while True:
+            with self._joining:
+                if self._has_left.is_set():
+                    raise LockNotGranted(f"the wait for the lock {self._name} was cancelled", "removed")
+                queued = self._lock = self._join_queue(give_up)
+            try:
+                queued._wait(give_up)
+                return queued
+            except Refused as refusal:
+                # An entry that has expired queues again. One that is gone sooner was removed on purpose.
+                if refusal.status != GONE or time.monotonic() < queued._valid_until:
+                    raise
+
+    def _join_queue(self, give_up: float) -> Lock:
+        request_id = str(uuid.uuid4())
+        try:
+            return self._post_acquire(request_id, give_up)
+        except (Unavailable, KeyboardInterrupt):
+            # The request may have arrived.
+            with suppress(Error):
+                self._client._clean_up(_path(self._client, "release"), {"name": self._name, "request_id": request_id})
+            raise
+
+    def _post_acquire(self, request_id: str, give_up: float) -> Lock:
+        client = self._client
+        while True:
+            sent = time.monotonic()
+            try:
+                entry = client.post(_path(client, "acquire"), {**self._body, "request_id": request_id}, repeatable=True)
+                return Lock(client, self._name, entry, sent)
+            except Unavailable as error:
+                is_waiting = self._body["kind"] != "token" and time.monotonic() < give_up
+                if not is_waiting or not client._has_been_answered or self._has_left.wait(REJOIN_SECONDS):
+                    raise
+                logging.getLogger("althing").warning("cannot join the queue of %s; still trying: %s", self._name, error)
 
 
 @contextmanager
@@ -122,43 +193,19 @@ def lock(
     """Holds a lock for the length of a block. It is not re-entrant.
 
     Nobody else gets it within `min_hold` seconds of the grant, even if the block ends sooner.
+    The wait outlasts any outage, unless no member has ever answered the client.
 
     Raises LockNotGranted after `timeout` seconds, and LockLost at the end of a block that did not hold it throughout.
     """
-    held = join_queue(client or default_client(), name, kind, permits, ttl, min_hold)
+    request = LockRequest(client or default_client(), name, kind, permits, ttl, min_hold)
     try:
-        held._hold(timeout)
+        held = request.acquire(timeout)
         yield held
         held.check()
     finally:
-        held._release()
+        request.leave()
     if held.lost.is_set():
         held.check()
-
-
-def join_queue(client: Client, name: str, kind: Kind, permits: int | None, ttl: int, min_hold: float) -> Lock:
-    request = {"name": name, "kind": kind, "permits": permits, "ttl_seconds": ttl, "wait": False, "request_id": str(uuid.uuid4())}
-    if min_hold:
-        request["min_hold_seconds"] = math.ceil(min_hold)
-    sent = time.monotonic()
-    try:
-        with _while_acquiring():
-            return Lock(client, name, client.post(_path(client, "acquire"), request, repeatable=True), sent)
-    except (Unavailable, KeyboardInterrupt):
-        # The request may have arrived.
-        with suppress(Error):
-            client._clean_up(_path(client, "release"), {"name": name, "request_id": request["request_id"]})
-        raise
-
-
-@contextmanager
-def _while_acquiring() -> Iterator[None]:
-    try:
-        yield
-    except Refused as refusal:
-        if refusal.status in (CONFLICT, GONE):
-            raise LockNotGranted(str(refusal)) from None
-        raise
 
 
 def _path(client: Client, step: str) -> str:

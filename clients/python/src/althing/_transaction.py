@@ -80,6 +80,9 @@ class Transaction:
         self._open = ExitStack()
         self._process = os.getpid()
         self._joined_blocks = 0
+        # Whether other services take part.
+        self._is_shared = False
+        self._has_committed = False
         # Why it must not commit, even if the application has caught this.
         self._failure: Error | None = None
 
@@ -134,9 +137,20 @@ class Transaction:
         result = self._write(operation | {option: value for option, value in options.items() if value is not None})
         if result:
             return str(result["message_id"])
-        # A message in a savepoint gets the id that the cluster is going to give it.
+        # A message in a savepoint gets the id that the cluster is going to give it, unless other services add messages too.
         number = self._messages_sent + sum("publish" in held for held in self._savepoints.operations) - 1
-        return self._message_id(operation, number)
+        return "" if self._is_shared else self._message_id(operation, number)
+
+    def share(self) -> str:
+        """Returns the id with which another service can `althing.join`. From now on, `publish` in a savepoint returns an empty id.
+
+        Commit only after that service has reported success, and never repeat the call to it within this transaction.
+        """
+        if self._savepoints.is_any_open():
+            raise Error("a savepoint cannot undo the work of another service")
+        self._send_held()
+        self._is_shared = self._savepoints.has_sent_writes = True
+        return self.id
 
     def on_commit(self, hook: Callable[[], object]) -> None:
         """Calls `hook` after the commit. If this process dies first, nothing does: use `publish` for what must happen."""
@@ -184,7 +198,7 @@ class Transaction:
         try:
             return self._client.post("transactions/begin", body, repeatable=True)
         except Refused as refusal:
-            raise _aborted(refusal) or refusal from None
+            raise ending_of(refusal) or refusal from None
 
     def _branch(self, resource: str, engine: Engine) -> Branch:
         # SQLAlchemy is optional.
@@ -228,7 +242,8 @@ class Transaction:
         for request in _in_requests(held):
             messages = [operation for operation in request if "publish" in operation]
             promised = [self._message_id(message, number) for number, message in enumerate(messages, self._messages_sent)]
-            if [result["message_id"] for result in self._send(request) if "message_id" in result] != promised:
+            given = [result["message_id"] for result in self._send(request) if "message_id" in result]
+            if given != promised and not self._is_shared:
                 self._failure = Error("the cluster gave a message another id than this package did; upgrade the package")
                 raise self._failure
 
@@ -282,6 +297,7 @@ class Transaction:
             # Any other refusal may follow a try that went through.
             ending = self._ending(error) if isinstance(error, Refused) else None
             raise ending or OutcomeUnknown(f"transaction {self.id} may or may not have committed: {error}", self.id) from None
+        self._has_committed = True
         self.finished = answer["finished"]
         self._client._recent_commits.add(self._settings, answer.get("next"))
 
@@ -314,12 +330,9 @@ class Transaction:
             raise reason from error
 
     def _ending(self, refusal: Refused) -> Error | None:
-        match refusal.answer.get("error"):
-            case "heuristic":
-                return HeuristicDamage(str(refusal))
-            case "not_found" if self.id in str(refusal):
-                return Aborted(f"transaction {self.id} aborted: the leader changed", "unavailable")
-        return _aborted(refusal)
+        if refusal.answer.get("error") == "not_found" and self.id in str(refusal):
+            return Aborted(f"transaction {self.id} aborted: the leader changed", "unavailable")
+        return ending_of(refusal)
 
 
 def last_write(operations: Sequence[Operation], keyspace: str, key: str) -> Operation | None:
@@ -327,7 +340,10 @@ def last_write(operations: Sequence[Operation], keyspace: str, key: str) -> Oper
     return next(writes, None)
 
 
-def _aborted(refusal: Refused) -> Error | None:
+def ending_of(refusal: Refused) -> Error | None:
+    """The error for a refusal that tells how a transaction ended."""
+    if refusal.answer.get("error") == "heuristic":
+        return HeuristicDamage(str(refusal))
     if refusal.answer.get("error") != "aborted":
         return None
     reason = refusal.answer.get("reason", {})

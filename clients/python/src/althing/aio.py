@@ -3,18 +3,19 @@
 from __future__ import annotations
 
 import asyncio
-import functools
 import inspect
 import os
 import sys
-from collections.abc import AsyncIterator, Awaitable, Callable
-from concurrent.futures import Future, ThreadPoolExecutor
-from contextlib import asynccontextmanager
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from typing import TYPE_CHECKING, TypeVar
 
-from . import _outcome, _transaction
-from ._client import Client, default_client
-from ._lock import Kind, Lock, join_queue
+from . import _outcome, _retry, _transaction
+from ._client import Answer, Client, default_client
+from ._errors import Aborted
+from ._join import Part
+from ._lock import Kind, Lock, LockRequest
 from ._nesting import Nested, block_of, to_join
 from ._script import Parameters
 
@@ -23,7 +24,7 @@ if TYPE_CHECKING:
 
     from ._async_branch import AsyncBranch
 
-__all__ = ["Transaction", "lock", "outcome", "transaction"]
+__all__ = ["Transaction", "join", "lock", "outcome", "submit", "transact", "transaction"]
 
 T = TypeVar("T")
 
@@ -61,6 +62,9 @@ class Transaction:
 
     async def delete(self, key: str) -> None:
         await _in_thread(lambda: self._tx.delete(key))
+
+    async def share(self) -> str:
+        return await _in_thread(self._tx.share)
 
     async def guard(self, lock: Lock) -> None:
         await _in_thread(lambda: self._tx.guard(lock))
@@ -116,7 +120,35 @@ async def transaction(
         with outer._tx._joined(client):
             yield outer
         return
-    tx = Transaction(await _in_thread(lambda: _transaction.Transaction(client or default_client(), timeout)))
+    begun = await _in_thread(lambda: _transaction.Transaction(client or default_client(), timeout))
+    async with _running(Transaction(begun)) as tx:
+        yield tx
+
+
+def join(id: str, *, client: Client | None = None) -> AbstractAsyncContextManager[Transaction]:
+    """As `althing.join`."""
+    return _running(Transaction(Part(client or default_client(), id)))
+
+
+async def transact(work: Callable[[Transaction], Awaitable[T]], *, timeout: float = 30.0, client: Client | None = None) -> T:
+    """As `althing.transact`."""
+    retries = _retry.Retries(client)
+    while True:
+        try:
+            async with transaction(timeout=timeout, client=client, nested="separate") as tx:
+                retries.tx = tx._tx
+                return await work(tx)
+        except Aborted as error:
+            await asyncio.sleep(retries.pause_after(error))
+
+
+async def submit(id: str, request: Mapping[str, object], *, client: Client | None = None) -> Answer:
+    """As `althing.submit`."""
+    return await _in_thread(lambda: _retry.submit(id, request, client=client))
+
+
+@asynccontextmanager
+async def _running(tx: Transaction) -> AsyncIterator[Transaction]:
     try:
         with block_of(tx):
             yield tx
@@ -148,17 +180,16 @@ async def lock(
     client: Client | None = None,
 ) -> AsyncIterator[Lock]:
     """As `althing.lock`. A thread renews it, so a busy event loop does not lose it. A cancelled task leaves the queue."""
-    joined = _THREADS.submit(join_queue, client or default_client(), name, kind, permits, ttl, min_hold)
+    request = LockRequest(client or default_client(), name, kind, permits, ttl, min_hold)
     process = os.getpid()
     try:
-        held = await asyncio.wrap_future(joined)
-        await _in_thread(lambda: held._hold(timeout))
+        held = await _in_thread(lambda: request.acquire(timeout))
         yield held
         held.check()
     finally:
         # A forked child has neither the lock nor the threads.
         if os.getpid() == process:
-            await asyncio.shield(_in_thread(functools.partial(_leave, joined)))
+            await asyncio.shield(_in_thread(request.leave))
     if held.lost.is_set():
         held.check()
 
@@ -166,11 +197,6 @@ async def lock(
 async def outcome(id: str, *, client: Client | None = None) -> _outcome.Outcome:
     """As `althing.outcome`."""
     return await _in_thread(lambda: _outcome.outcome(id, client=client))
-
-
-def _leave(joined: Future[Lock]) -> None:
-    if not joined.cancelled() and joined.exception() is None:
-        joined.result()._release()
 
 
 def _in_thread(call: Callable[[], T]) -> Awaitable[T]:

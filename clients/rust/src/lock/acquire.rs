@@ -1,24 +1,28 @@
 //! Joins a lock's queue, and waits for the grant.
 
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use serde_json::json;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::candidate;
 use super::entry::{self, Entry, GONE};
 use super::held::Lock;
-use crate::background::{BoxFuture, Cleanup, shielded};
+use crate::background::{BoxFuture, Cleanup, tracked};
 use crate::client::Client;
-use crate::error::{Error, Result};
+use crate::error::{Cause, Error, NotGranted, Result};
 use crate::request::{ANSWER_TIMEOUT, Failure, Refusal, random_id, whole_seconds};
 
 /// The cluster's limit for a TTL and for a least holding time.
 const DURATION_MAX: Duration = Duration::from_secs(86_400);
+/// Between rounds of tries to join a queue.
+const REJOIN_DELAY: Duration = Duration::from_millis(500);
 
 impl Client {
     /// Waits for a lock. It is not re-entrant: a second request waits for the first, even in the same task.
     ///
+    /// The wait outlasts any outage, unless no member has ever answered this client.
     /// The lock's queue is the keys below `NAME/`, so keep data elsewhere.
     ///
     /// ```no_run
@@ -120,31 +124,121 @@ impl Acquire {
         if self.min_hold > Some(DURATION_MAX) {
             return Err(Error::invalid("min_hold", "it must be at most a day"));
         }
-        let started = Instant::now();
-        let (mut entry, release) =
-            shielded(self.clone().join_queue(candidate)).await.map_err(|it| self.error(it))?;
-        while !entry.is_granted() {
-            let Ok(answer) = timeout(self.timeout.saturating_sub(started.elapsed()), entry.wait()).await
-            else {
-                let source = format!("it is still taken after {:?}", self.timeout).into();
-                return Err(Error::LockNotGranted { name: self.name, source });
-            };
-            answer.map_err(|it| self.error(it))?;
+        let mut is_closing = self.client.close_guard();
+        tokio::select! {
+            biased;
+            _ = is_closing.wait_for(|it| *it) => Err(self.not_granted(NotGranted::Closed, "the client is closed")),
+            result = self.queue_until_granted(candidate) => result,
         }
-        // A grant that was long on its way may have expired.
-        if Instant::now() > entry.renewal_due() {
-            entry.renew().await.map_err(|it| self.error(it))?;
-        }
-        Ok(Lock::keep(entry, release))
     }
 
-    async fn join_queue(self, candidate: Option<String>) -> Result<(Entry, Cleanup), Failure> {
-        let Acquire { client, name, .. } = self;
-        let retry_for = client.retry_for().min(self.timeout.max(ANSWER_TIMEOUT));
-        if let Some(candidate) = candidate {
-            return candidate::join_queue(client, name, &candidate, self.ttl, retry_for).await;
+    async fn queue_until_granted(&self, candidate: Option<String>) -> Result<Lock> {
+        let started = Instant::now();
+        let caller = Arc::new(());
+        loop {
+            let joining = Joining { request: self.clone(), started, caller: Arc::downgrade(&caller) };
+            let joined = tracked(self.client.clone(), joining.run(candidate.clone())).await;
+            let (mut entry, release) = joined.map_err(|it| self.error(it))?;
+            // Even without time to wait, a late grant gets the time for its renewal.
+            let grace = if entry.is_granted() { ANSWER_TIMEOUT } else { Duration::ZERO };
+            match timeout(self.timeout.saturating_sub(started.elapsed()).max(grace), await_grant(&mut entry))
+                .await
+            {
+                Ok(Ok(())) => return Ok(Lock::keep(entry, release)),
+                // It has expired. An entry that is gone sooner was removed on purpose.
+                Ok(Err(Failure::Refused(Refusal { status: GONE, .. })))
+                    if Instant::now() >= entry.expiry() =>
+                {
+                    release.disarm()
+                }
+                Ok(Err(failure)) => return Err(self.error(failure)),
+                Err(_) => {
+                    return Err(self.not_granted(
+                        NotGranted::TimedOut,
+                        format!("no grant came within {:?}", self.timeout),
+                    ));
+                }
+            }
         }
-        let (kind, permits) = match self.kind {
+    }
+
+    fn error(&self, failure: Failure) -> Error {
+        let error = Error::from(failure);
+        let reason = match &error {
+            Error::Refused { status: 409, code, .. } if code == "busy" => NotGranted::Busy,
+            Error::Refused { status: 409, .. } => NotGranted::Conflict,
+            Error::Refused { status: GONE, .. } => NotGranted::Removed,
+            _ => return error,
+        };
+        self.not_granted(reason, error)
+    }
+
+    fn not_granted(&self, reason: NotGranted, source: impl Into<Cause>) -> Error {
+        Error::LockNotGranted { name: self.name.clone(), reason, source: source.into() }
+    }
+}
+
+async fn await_grant(entry: &mut Entry) -> Result<(), Failure> {
+    while !(entry.is_granted() && entry.is_fresh()) {
+        entry.wait().await?;
+    }
+    Ok(())
+}
+
+/// The task that joins the queue. It finishes its current request even if the caller is cancelled.
+struct Joining {
+    request: Acquire,
+    /// When the wait began.
+    started: Instant,
+    caller: Weak<()>,
+}
+
+impl Joining {
+    async fn run(self, candidate: Option<String>) -> Result<(Entry, Cleanup), Failure> {
+        let Some(candidate) = candidate else { return self.join_queue().await };
+        let Acquire { client, name, ttl, .. } = &self.request;
+        loop {
+            let began = Instant::now();
+            match candidate::join_queue(client.clone(), name.clone(), &candidate, *ttl, self.retry_for())
+                .await
+            {
+                // The lease has expired between two steps.
+                Err(Failure::Refused(Refusal { status: 404 | GONE, .. }))
+                    if began.elapsed() >= *ttl && self.goes_on() => {}
+                Err(failure) => self.outlast(failure).await?,
+                joined => return joined,
+            }
+        }
+    }
+
+    /// Returns the failure, unless it is an outage and the wait goes on.
+    async fn outlast(&self, failure: Failure) -> Result<(), Failure> {
+        match failure {
+            Failure::Unanswered(error @ (Error::Unavailable { .. } | Error::Tls { .. }))
+                if self.goes_on() =>
+            {
+                tracing::warn!(lock = self.request.name, ?error, "cannot join the queue; still trying");
+                sleep(REJOIN_DELAY).await;
+                Ok(())
+            }
+            other => Err(other),
+        }
+    }
+
+    fn goes_on(&self) -> bool {
+        let Acquire { client, kind, timeout, .. } = &self.request;
+        let is_waiting = *kind != LockKind::Token && self.started.elapsed() < *timeout;
+        is_waiting && self.caller.strong_count() > 0 && client.has_been_answered()
+    }
+
+    fn retry_for(&self) -> Duration {
+        let time_left = self.request.timeout.saturating_sub(self.started.elapsed());
+        self.request.client.retry_for().min(time_left.max(ANSWER_TIMEOUT))
+    }
+
+    async fn join_queue(&self) -> Result<(Entry, Cleanup), Failure> {
+        let Acquire { client, name, kind, ttl, min_hold, label, .. } = self.request.clone();
+        let (kind, permits) = match kind {
             LockKind::Consensus => ("consensus", None),
             LockKind::Token => ("token", None),
             LockKind::Ticket => ("ticket", None),
@@ -155,34 +249,29 @@ impl Acquire {
         let id = random_id();
         let mut body = json!({
             "name": name, "request_id": id, "kind": kind, "permits": permits,
-            "ttl_seconds": whole_seconds(self.ttl), "label": self.label, "wait": false,
+            "ttl_seconds": whole_seconds(ttl), "label": label, "wait": false,
         });
-        if let Some(min_hold) = self.min_hold {
+        if let Some(min_hold) = min_hold {
             body["min_hold_seconds"] = whole_seconds(min_hold).into();
         }
         let mut acquire = entry::request(&client, "acquire", &body);
-        acquire.retry_for = Some(retry_for);
         // The request id also releases an entry whose answer never came.
         let release = Cleanup::new(
             &client,
             entry::request(&client, "release", &json!({"name": name, "request_id": id})),
         );
-        match client.call_timed(&acquire).await {
-            Ok((standing, asked_at)) => Ok((Entry { client, name, standing, asked_at }, release)),
-            Err(failure @ Failure::Refused(Refusal { is_of_repeat: false, .. })) => {
-                release.disarm();
-                Err(failure)
+        let mut is_first_round = true;
+        loop {
+            acquire.retry_for = Some(self.retry_for());
+            match client.call_timed(&acquire).await {
+                Ok((standing, asked_at)) => return Ok((Entry { client, name, standing, asked_at }, release)),
+                Err(failure @ Failure::Refused(Refusal { is_of_repeat: false, .. })) if is_first_round => {
+                    release.disarm();
+                    return Err(failure);
+                }
+                Err(failure) => self.outlast(failure).await?,
             }
-            Err(failure) => Err(failure),
-        }
-    }
-
-    fn error(&self, failure: Failure) -> Error {
-        match Error::from(failure) {
-            refusal @ Error::Refused { status: 409 | GONE, .. } => {
-                Error::LockNotGranted { name: self.name.clone(), source: refusal.into() }
-            }
-            other => other,
+            is_first_round = false;
         }
     }
 }

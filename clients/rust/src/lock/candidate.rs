@@ -12,7 +12,7 @@ use super::entry::{self, Entry};
 use crate::background::Cleanup;
 use crate::client::Client;
 use crate::etcd::{Pair, number};
-use crate::request::{Failure, Request, whole_seconds};
+use crate::request::{Failure, Request, Timing, whole_seconds};
 
 pub(super) async fn join_queue(
     client: Client,
@@ -21,8 +21,9 @@ pub(super) async fn join_queue(
     ttl: Duration,
     retry_for: Duration,
 ) -> Result<(Entry, Cleanup), Failure> {
-    let Granted { lease } =
-        client.call_etcd("lease/grant", &json!({"TTL": whole_seconds(ttl)}), retry_for).await?;
+    let Granted { lease } = client
+        .call_etcd("lease/grant", &json!({"TTL": whole_seconds(ttl)}), Timing::Standard, retry_for)
+        .await?;
     // This also removes a key whose answer never came.
     let revoke =
         Cleanup::new(&client, client.etcd().request("lease/revoke", &json!({"ID": lease.to_string()})));
@@ -30,7 +31,7 @@ pub(super) async fn join_queue(
         "key": BASE64_STANDARD.encode(format!("{name}/{lease:x}")), "value": BASE64_STANDARD.encode(candidate),
         "lease": lease.to_string(), "prev_kv": true,
     });
-    let Written { header, prev_kv } = client.call_etcd("kv/put", &put, retry_for).await?;
+    let Written { header, prev_kv } = client.call_etcd("kv/put", &put, Timing::Standard, retry_for).await?;
     // An earlier try may have created the key.
     let fence = prev_kv.map_or(header.revision, |it| it.create_revision);
     let id = json!({"name": name, "lease": format!("{lease:x}"), "fence": fence});

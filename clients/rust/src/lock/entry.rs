@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use serde::Deserialize;
 use serde_json::{Value, json};
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep_until};
 
-use crate::client::Client;
-use crate::request::{Failure, Request, Timeouts, escape};
+use crate::client::{Client, RETRY_DELAY};
+use crate::request::{Failure, Request, Timing, escape, hedge_delay};
 
 /// The status for an entry that was released or broken, or has expired.
 pub(super) const GONE: u16 = 410;
@@ -48,20 +48,31 @@ impl Entry {
         self.asked_at + self.ttl() / 3
     }
 
+    /// A grant that comes late, after a pause or an election, must be renewed before work starts.
+    pub fn is_fresh(&self) -> bool {
+        self.asked_at.elapsed() < self.ttl() / 2
+    }
+
+    /// Tries until a member answers or refuses.
     pub async fn renew(&mut self) -> Result<(), Failure> {
-        self.ask("renew", Timeouts::of_renewal(self.ttl()), self.ttl()).await
+        self.ask("renew", Timing::Hedged(hedge_delay(self.ttl()))).await
     }
 
-    /// Renews, and waits a while for the grant.
+    /// Renews, and waits a while for the grant. After a failure it only renews, which a healthy member answers at once.
     pub async fn wait(&mut self) -> Result<(), Failure> {
-        let poll = POLL_MAX.min(self.ttl() / 3);
-        let timeouts = Timeouts { first: poll * 3 / 2, later: poll * 2, sole: poll * 3 };
-        self.ask("wait", timeouts, self.client.retry_for().max(timeouts.later)).await
+        let sent = Instant::now();
+        let limit = POLL_MAX.min(self.ttl() / 3) + hedge_delay(self.ttl());
+        if self.ask("wait", Timing::Within(limit)).await.is_err() {
+            sleep_until(sent + RETRY_DELAY).await;
+            self.renew().await?;
+        }
+        Ok(())
     }
 
-    async fn ask(&mut self, step: &str, timeouts: Timeouts, retry_for: Duration) -> Result<(), Failure> {
+    async fn ask(&mut self, step: &str, timing: Timing) -> Result<(), Failure> {
         let body = json!({"name": self.name, "lease": self.standing.lease, "fence": self.standing.fence});
-        let request = Request { timeouts, retry_for: Some(retry_for), ..request(&self.client, step, &body) };
+        let request =
+            Request { timing, retry_for: Some(Duration::ZERO), ..request(&self.client, step, &body) };
         (self.standing, self.asked_at) = self.client.call_timed(&request).await?;
         Ok(())
     }

@@ -39,12 +39,26 @@ pub(super) struct Script {
     check: Vec<String>,
     prepare: Vec<String>,
     rollback: Vec<String>,
+    /// The level that the application has chosen, in SQL.
+    #[serde(skip)]
+    isolation: Option<&'static str>,
 }
 
 impl Script {
     /// PostgreSQL takes several statements in one round trip.
     pub fn queries(&self, statements: Vec<String>) -> Vec<String> {
         if self.is_postgres() && !statements.is_empty() { vec![statements.join("; ")] } else { statements }
+    }
+
+    pub fn set_isolation(&mut self, level: &'static str) {
+        self.isolation = Some(level);
+        let set = format!("SET TRANSACTION ISOLATION LEVEL {level}");
+        if self.is_postgres() {
+            self.begin.push(set);
+        } else if let Some(start) = self.begin.first_mut() {
+            // MySQL takes the level only before `XA START`, and sqlx needs the first query to open the transaction.
+            *start = format!("{set}; {start}");
+        }
     }
 
     fn is_postgres(&self) -> bool {
@@ -85,6 +99,10 @@ impl Branch {
 
     pub fn is_of(&self, resource: &str, pool_id: usize) -> bool {
         self.script.resource == resource && self.pool_id == pool_id
+    }
+
+    pub fn isolation(&self) -> Option<&'static str> {
+        self.script.isolation
     }
 
     pub fn note_write(&mut self) {

@@ -5,12 +5,13 @@ use std::{fmt, mem};
 
 use serde::Deserialize;
 use serde_json::{Value, json};
+use tokio::time::Instant;
 
 use super::branch::Branch;
 use super::outcome::{self, Outcome, Summary, ending};
 use super::steps::Steps;
 use super::write::{Key, Message, Write, batches};
-use crate::background::{BoxFuture, Cleanup, shielded};
+use crate::background::{BoxFuture, Cleanup, tracked};
 use crate::client::Client;
 use crate::error::{Error, Result};
 use crate::lock::Lock;
@@ -30,7 +31,7 @@ impl Client {
 #[derive(Clone, Debug)]
 #[must_use = "nothing begins until this is awaited"]
 pub struct Begin {
-    client: Client,
+    pub(super) client: Client,
     timeout: Duration,
 }
 
@@ -45,13 +46,7 @@ impl Begin {
         let timeout_ms = u64::try_from(timeout.as_nanos().div_ceil(1_000_000)).unwrap_or(u64::MAX);
         let begin = Request::post("transactions/begin", &json!({"timeout_ms": timeout_ms}));
         let (Summary { id, .. }, sent) = client.call_timed(&begin).await?;
-        Ok(Transaction {
-            abort: Cleanup::new(&client, outcome::step(&id, "abort", &json!({}))),
-            steps: Steps::new(client, id, sent + timeout),
-            writes: Vec::new(),
-            branches: Vec::new(),
-            savepoint_depth: 0,
-        })
+        Ok(Transaction::new(client, id, sent + timeout))
     }
 }
 
@@ -60,7 +55,7 @@ impl IntoFuture for Begin {
     type IntoFuture = BoxFuture<'static, Result<Transaction>>;
 
     fn into_future(self) -> Self::IntoFuture {
-        Box::pin(shielded(self.start()))
+        Box::pin(tracked(self.client.clone(), self.start()))
     }
 }
 
@@ -85,17 +80,9 @@ impl IntoFuture for Begin {
 ///     tx.commit().await?;
 ///     Ok(true)
 /// }
-///
-/// # async fn example(client: Client) -> Result<()> {
-/// let mut tries_left = 5;
-/// let is_booked = loop {
-///     match book(&client, "seats/12A", "Ada").await {
-///         Err(error) if error.is_retryable() && tries_left > 0 => tries_left -= 1,
-///         result => break result?,
-///     }
-/// };
-/// # Ok(()) }
 /// ```
+///
+/// [`Begin::transact`] also repeats the work after a conflict.
 #[must_use = "dropping a transaction aborts it"]
 pub struct Transaction {
     pub(super) steps: Steps,
@@ -103,7 +90,9 @@ pub struct Transaction {
     pub(super) branches: Vec<Branch>,
     /// How many savepoints are open.
     pub(super) savepoint_depth: usize,
-    abort: Cleanup,
+    pub(super) abort: Cleanup,
+    /// Of the messages that have been sent.
+    message_ids: Vec<String>,
 }
 
 /// The result of [`Transaction::commit`].
@@ -177,7 +166,7 @@ impl Transaction {
     /// Dropping the future aborts the transaction, but the cluster may have decided to commit by then. If you may cancel it,
     /// keep the [`id`](Self::id) for [`Client::resolve`].
     pub async fn commit(mut self) -> Result<Committed> {
-        let message_ids = self.prepare().await?;
+        self.prepare().await?;
         let Steps { client, id, .. } = &self.steps;
         let answer = client.call::<Summary>(&outcome::step(id, "commit", &json!({}))).await;
         // Even a refusal may follow a try that went through.
@@ -187,7 +176,7 @@ impl Transaction {
             return Err(Error::unknown(id, "the answer to the commit contradicts its status"));
         }
         self.abort.disarm();
-        Ok(Committed { finished: summary.finished, message_ids })
+        Ok(Committed { finished: summary.finished, message_ids: self.message_ids })
     }
 
     /// Aborts as dropping does, and waits for the cluster's answer.
@@ -200,19 +189,33 @@ impl Transaction {
         }
     }
 
-    /// Returns the ids of the messages.
-    async fn prepare(&mut self) -> Result<Vec<String>> {
+    pub(super) fn new(client: Client, id: String, deadline: Instant) -> Transaction {
+        Transaction {
+            abort: Cleanup::new(&client, outcome::step(&id, "abort", &json!({}))),
+            steps: Steps::new(client, id, deadline),
+            writes: Vec::new(),
+            branches: Vec::new(),
+            savepoint_depth: 0,
+            message_ids: Vec::new(),
+        }
+    }
+
+    pub(super) async fn send_writes(&mut self) -> Result<()> {
         self.steps.check()?;
-        let mut message_ids = Vec::new();
         for batch in batches(mem::take(&mut self.writes)) {
             let request = Request { is_repeatable: false, ..self.operations(&batch) };
             let answer: Results<Vec<Output>> = self.steps.call(request).await?;
-            message_ids.extend(answer.results.into_iter().filter_map(|it| it.message_id));
+            self.message_ids.extend(answer.results.into_iter().filter_map(|it| it.message_id));
         }
+        Ok(())
+    }
+
+    pub(super) async fn prepare(&mut self) -> Result<()> {
+        self.send_writes().await?;
         for branch in mem::take(&mut self.branches) {
             self.steps.sql(branch.prepare()).await?;
         }
-        Ok(message_ids)
+        Ok(())
     }
 
     /// Unlike a write, a read does no harm if it runs twice, so it can fail over.

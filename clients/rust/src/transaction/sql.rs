@@ -10,7 +10,7 @@ use super::branch::{Branch, Connection, Script, SqlFailure};
 use super::open::Transaction;
 use super::outcome;
 use crate::background::{BoxFuture, shielded};
-use crate::error::{AbortKind, Result};
+use crate::error::{AbortKind, Error, Result};
 use crate::request::Request;
 
 impl Transaction {
@@ -47,21 +47,68 @@ impl Transaction {
         resource: &str,
         pool: &Pool<DB>,
     ) -> Result<&mut DB::Connection> {
+        self.lend(resource, pool, None).await
+    }
+
+    /// As [`enlist`](Self::enlist), with an isolation level for the branch. Later calls of `enlist` return the same branch.
+    ///
+    /// # Errors
+    /// Also [`Error::Invalid`] if the branch has begun without this level.
+    pub async fn enlist_with<DB: Database>(
+        &mut self,
+        resource: &str,
+        pool: &Pool<DB>,
+        isolation: Isolation,
+    ) -> Result<&mut DB::Connection> {
+        let level = match isolation {
+            Isolation::ReadUncommitted => "READ UNCOMMITTED",
+            Isolation::ReadCommitted => "READ COMMITTED",
+            Isolation::RepeatableRead => "REPEATABLE READ",
+            Isolation::Serializable => "SERIALIZABLE",
+        };
+        self.lend(resource, pool, Some(level)).await
+    }
+
+    async fn lend<DB: Database>(
+        &mut self,
+        resource: &str,
+        pool: &Pool<DB>,
+        isolation: Option<&'static str>,
+    ) -> Result<&mut DB::Connection> {
         // Clones of a pool share their options, and a branch's connection keeps them at this address.
         let pool_id = ptr::from_ref(pool.options()).addr();
         let known = self.branches.iter().position(|it| it.is_of(resource, pool_id));
         let index = known.unwrap_or(self.branches.len());
         if known.is_none() {
             let enlist = outcome::step(self.id(), "enlist", &json!({"resource": resource}));
-            let script = self.steps.call(Request { is_repeatable: false, ..enlist }).await?;
+            let mut script: Script = self.steps.call(Request { is_repeatable: false, ..enlist }).await?;
+            if let Some(level) = isolation {
+                script.set_isolation(level);
+            }
             // If `XA START` were cancelled, sqlx would return the connection to the pool inside the branch.
             let branch = self.steps.sql(shielded(begin(script, pool.clone(), pool_id))).await?;
             self.branches.push(branch);
+        }
+        if isolation.is_some() && isolation != self.branches[index].isolation() {
+            return Err(Error::invalid("isolation level", "the branch has begun without it"));
         }
         let connection: &mut dyn Any =
             self.steps.sql(self.branches[index].lend(self.savepoint_depth)).await?;
         Ok(connection.downcast_mut::<sqlx::Transaction<'static, DB>>().expect("it came from this pool"))
     }
+}
+
+/// SQL's isolation levels, for [`Transaction::enlist_with`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Isolation {
+    /// Reads may see writes that have not committed.
+    ReadUncommitted,
+    /// PostgreSQL's default.
+    ReadCommitted,
+    /// MySQL's default.
+    RepeatableRead,
+    /// As if the database's transactions ran one after another.
+    Serializable,
 }
 
 /// A database that [`Transaction::enlist`] supports: `sqlx::Postgres` or `sqlx::MySql`. It is sealed.

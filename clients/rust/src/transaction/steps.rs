@@ -34,7 +34,7 @@ impl Steps {
         let client = self.client.clone();
         let explain = |id: &str, failure: Failure| match failure {
             // A transaction that is never asked to commit aborts.
-            Failure::Unanswered(error) if error.is_retryable() => {
+            Failure::Unanswered(error @ Error::Unavailable { .. }) => {
                 Error::aborted(id, AbortKind::Unavailable, error)
             }
             other => ending(id, &other).unwrap_or_else(|| other.into()),

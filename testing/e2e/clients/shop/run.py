@@ -26,7 +26,15 @@ PROGRAMS = TARGET / "debug"
 # Longer than the shop's time-outs.
 FAULT_SECONDS = 7
 # The spans that must lie below the gateway's and the shop's.
-TRACED_STEPS = ["locks acquire", "record decision", r"commit [^>]*shop-orders", r"commit [^>]*shop-stock", "shop POST /shipments .* store sync"]
+TRACED_STEPS = [
+    "locks acquire",
+    "warehouse POST /withdrawals",
+    "record decision",
+    r"commit [^>]*shop-orders",
+    r"commit [^>]*shop-stock",
+    "shop POST /shipments .* store sync",
+]
+SERVICES = ["shop", "warehouse"]
 
 Fault = tuple[Cluster | Instances | Databases, str, str]
 
@@ -99,7 +107,7 @@ def run_fault(customers: Customers, fault: Fault, seconds: float) -> None:
 
 
 def wait_for_instances(cluster: Cluster) -> None:
-    wait_until(lambda: len(cluster.api("/v1/health/service/shop?passing")) == 2, what="both instances are healthy")
+    wait_until(lambda: all(len(cluster.api(f"/v1/health/service/{it}?passing")) == 2 for it in SERVICES), what="all instances are healthy")
 
 
 def read_stores(cluster: Cluster, databases: Databases | None) -> tuple[dict[str, str], dict[str, str]]:
@@ -128,6 +136,7 @@ def check_shop(cluster: Cluster, databases: Databases | None, minutes: float) ->
         faults: list[Fault] = [(instances, "kill", "shop-1"), (instances, "freeze", "shop-2"), (cluster, "kill", "coordinator")]
         if minutes:
             faults += [(instances, "freeze", "shop-1"), (instances, "kill", "shop-2"), (cluster, "freeze", "coordinator")]
+            faults += [(instances, "kill", "warehouse-1"), (instances, "freeze", "warehouse-2")]
             faults += [(cluster, kind, it.name) for kind in ("kill", "freeze") for it in cluster.members]
         if databases:
             faults += [(databases, kind, name) for kind in ("kill", "freeze") for name in databases.servers]
@@ -141,7 +150,7 @@ def check_shop(cluster: Cluster, databases: Databases | None, minutes: float) ->
         customers.audit(orders, stock, cluster.keys("default", "shop/shipped/"), messages)
         print(f"ok  {len(orders)} of {len(customers.orders)} orders were placed; answers, stock, shipments and messages agree")
         shop.process.send_signal(signal.SIGTERM)
-        wait_until(lambda: not cluster.api("/v1/health/service/shop"), what="the instances have deregistered")
+        wait_until(lambda: not any(cluster.api(f"/v1/health/service/{it}") for it in SERVICES), what="the instances have deregistered")
 
 
 def main() -> None:

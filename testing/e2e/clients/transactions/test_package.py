@@ -311,20 +311,23 @@ def test_a_lock_outlives_its_ttl_beside_a_dead_endpoint() -> None:
         pass
 
 
-@pytest.mark.parametrize("members", [1, 3])
-def test_a_lock_is_renewed_although_every_answer_takes_a_quarter_of_its_ttl(members: int) -> None:
-    renewed = threading.Event()
+def test_work_is_repeated_after_an_abort_but_not_after_its_commit() -> None:
+    attempts: list[str] = []
 
-    class Distant(althing.Client):
-        def post(self, path: str, *arguments: Any, **options: Any) -> Any:
-            if path.startswith("locks/renew"):
-                if options["answer_within"] < 3 / 4:
-                    raise althing.Unavailable("timed out")
-                renewed.set()
-            return super().post(path, *arguments, **options)
+    def conflict() -> None:
+        raise althing.Aborted("it lost", "conflict")
 
-    with althing.lock("distant", ttl=3, client=Distant([ENDPOINT] * members)):
-        assert renewed.wait(3)
+    def work(tx: althing.Transaction) -> None:
+        attempts.append(tx.id)
+        with althing.join(tx.share()) as part:
+            sell(part, len(attempts))
+        tx.on_commit(conflict)
+        if len(attempts) == 1:
+            conflict()
+
+    with pytest.raises(althing.Aborted):
+        althing.transact(work)
+    assert sales() == [2]
 
 
 class BeforeGuards(althing.Client):

@@ -16,6 +16,7 @@ CLIENT = althing.Client(retry_for=float(os.environ["RETRY_SECONDS"]))
 RESUME = asyncio.Semaphore(0)
 RESULTS = {
     althing.OutcomeUnknown: "unknown",
+    althing.Unconfirmed: "unknown",
     althing.Aborted: "aborted",
     althing.LockLost: "lock_lost",
     althing.LockNotGranted: "not_granted",
@@ -56,6 +57,17 @@ async def step(lock: Any, tx: Any, op: str, name: str, value: Any, seconds: int,
         case "join":
             async with aio.transaction(client=CLIENT, nested="join") as inner:
                 await run(body, lock, inner)
+        case "retry":
+            await aio.transact(lambda inner: run(body, lock, inner), client=CLIENT)
+        case "submit":
+            await aio.submit(name, json.loads(value), client=CLIENT)
+        case "share":
+            print("shared", await tx.share())
+        case "take_part":
+            async with aio.join(name, client=CLIENT) as inner:
+                await run(body, lock, inner)
+        case "post":
+            await asyncio.to_thread(CLIENT.post, name, json.loads(value), repeatable=False, answer_within=seconds)
         case "savepoint":
             async with (await tx.connection(name, engine(name))).begin_nested():
                 await run(body, lock, tx)
@@ -90,6 +102,8 @@ async def report(program: list[Any]) -> None:
         await run(program, None, None)
     except tuple(RESULTS) as error:
         traceback.print_exc(limit=-2)
+        if isinstance(error, althing.LockNotGranted):
+            print("reason", error.reason)
         result = next(name for kind, name in RESULTS.items() if isinstance(error, kind))
         print("end", "retryable" if isinstance(error, althing.Aborted) and error.retryable else result)
     else:

@@ -12,9 +12,10 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from typing import Literal
 from urllib.parse import urlsplit
 
-Fault = Literal["lose request", "lose answer", "hold request", "hold answer", "narrow link"]
+Fault = Literal["lose request", "lose answer", "hold request", "hold answer", "narrow link", "distant link"]
 
 NARROW_BYTES_PER_SECOND = 32_000
+DISTANT_SECONDS = 1.5
 
 
 class Proxy(ThreadingHTTPServer):
@@ -65,6 +66,8 @@ class Handler(BaseHTTPRequestHandler):
         fault = self.server.fault_for(self.path)
         if self.is_lost(fault, "request"):
             return
+        if fault == "distant link":
+            time.sleep(DISTANT_SECONDS)
         with closing(HTTPConnection(self.server.member)) as member:
             member.request(self.command, self.path, b"".join(paced(body, fault)))
             response = member.getresponse()

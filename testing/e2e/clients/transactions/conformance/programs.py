@@ -8,10 +8,12 @@ The last event of a program is `end`, with `ok` or the class of its error.
 # mypy: disallow-untyped-defs
 
 import json
+import math
 import os
 import queue
 import subprocess
 import threading
+import time
 from typing import Any
 
 Step = dict[str, Any]
@@ -25,7 +27,7 @@ def step(op: str, name: str = "", value: str = "", *body: Step, seconds: int = L
     return {"op": op, "name": name, "value": value, "seconds": seconds, "body": body}
 
 
-PAUSE, FAIL, GUARD, AWAIT_LOSS = map(step, ["pause", "fail", "guard", "await_loss"])
+PAUSE, FAIL, GUARD, AWAIT_LOSS, SHARE = map(step, ["pause", "fail", "guard", "await_loss", "share"])
 
 
 def lock(name: str, *body: Step, kind: str = "consensus", ttl: int = LONG_SECONDS) -> Step:
@@ -41,6 +43,16 @@ def transaction(*body: Step, timeout: int = LONG_SECONDS) -> Step:
 def join(*body: Step) -> Step:
     """A nested block that is part of the transaction around it."""
     return step("join", "", "", *body)
+
+
+def retry(*body: Step) -> Step:
+    """A transaction that the library runs again after a retryable abort."""
+    return step("retry", "", "", *body)
+
+
+def take_part(id: str, *body: Step) -> Step:
+    """A part of the transaction that another driver has reported as `shared`."""
+    return step("take_part", id, "", *body)
 
 
 def savepoint(resource: str, *body: Step) -> Step:
@@ -59,6 +71,7 @@ class Driver:
         self.process = subprocess.Popen(command, env=environment, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
         # The latest value of each event.
         self.seen: dict[str, str] = {}
+        self._history: list[tuple[float, str]] = []
         self._events: queue.Queue[str] = queue.Queue()
         threading.Thread(target=self._read, daemon=True).start()
 
@@ -91,11 +104,19 @@ class Driver:
                 return value
             assert event not in ("end", "exit"), f"`{event} {value}` came before `{wanted}`"
 
+    def time_of(self, word: str, since: float = 0) -> float:
+        """When it first printed this word, by the monotonic clock; infinite if it has not."""
+        return next((at for at, line in self._history if at >= since and word in line.split()), math.inf)
+
+    def has_said(self, word: str, since: float = 0) -> bool:
+        return self.time_of(word, since) < math.inf
+
     def close(self) -> None:
         self.process.kill()
         self.process.wait()
 
     def _read(self) -> None:
         for line in self.process.stdout or ():
+            self._history.append((time.monotonic(), line))
             self._events.put(line.strip())
         self._events.put("exit")

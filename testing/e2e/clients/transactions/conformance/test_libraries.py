@@ -1,6 +1,8 @@
 """The scenarios that the Rust, Python and Go libraries must all pass, and a planted bug in each that one of them must catch."""
 
+import json
 import os
+import shutil
 import signal
 import time
 from collections.abc import Callable, Iterator
@@ -8,22 +10,25 @@ from pathlib import Path
 
 import pytest
 from libraries import LIBRARIES, Bug
-from lossy_proxy import Fault
+from lossy_proxy import DISTANT_SECONDS, Fault
 from programs import (
     AWAIT_LOSS,
     FAIL,
     GUARD,
     PAUSE,
+    SHARE,
     catch,
     join,
     lock,
+    retry,
     savepoint,
     step,
+    take_part,
     transaction,
 )
 from scenario import Scenario, administer, final_state, issue, leads
 from starter import Member, wait_until
-from support import ENDPOINT, PG, Database, api, commit, until
+from support import ENDPOINT, MARIA, PG, Database, api, commit, until
 
 
 @pytest.fixture(params=LIBRARIES)
@@ -51,8 +56,24 @@ def test_the_last_request_waits_and_gets_a_higher_fence(s: Scenario, kinds: str)
 
 
 def test_a_taken_token_is_refused(s: Scenario) -> None:
-    assert s.driver().run(lock(s.name, lock(s.name, kind="token"), kind="token")) == "not_granted"
+    driver = s.driver()
+    assert driver.run(lock(s.name, lock(s.name, kind="token"), kind="token")) == "not_granted"
+    assert driver.seen["reason"].lower() == "busy"
     s.await_queue(0)
+
+
+def test_other_permits_are_a_conflict(s: Scenario) -> None:
+    api("locks/acquire", {"name": s.name, "kind": "semaphore", "permits": 3, "ttl_seconds": 60})
+    driver = s.driver()
+    assert (driver.run(lock(s.name, kind="semaphore")), driver.seen["reason"].lower()) == ("not_granted", "conflict")
+
+
+def test_a_lock_is_renewed_although_every_answer_takes_a_quarter_of_its_ttl(s: Scenario) -> None:
+    ttl = round(4 * DISTANT_SECONDS)
+    s.proxy.inject("distant link", "renew")
+    holders = [s.driver(*[s.proxy.endpoint] * count).pause_in(lock(s.name, PAUSE, kind="read", ttl=ttl)) for count in (1, 3)]
+    time.sleep(1.5 * ttl)
+    assert [it.finish() for it in holders] == ["ok", "ok"]
 
 
 @pytest.mark.parametrize("route", ["acquire", "release"])
@@ -174,6 +195,70 @@ def test_a_message_whose_answer_is_lost_is_not_sent_again(s: Scenario) -> None:
     s.assert_orders()
 
 
+@pytest.mark.parametrize("library", ["rust", "python"])
+def test_a_raw_request_without_an_answer_is_not_retryable(library: str) -> None:
+    with Scenario(library) as s:
+        s.proxy.inject("hold answer")
+        driver = s.driver(s.proxy.endpoint)
+        assert driver.run(step("post", "transactions", one_shot(s, 1), seconds=2)) == "unknown"
+        assert driver.seen.get("retryable") != "true"
+        s.assert_orders(1)
+
+
+# Repeating a transaction
+
+
+def one_shot(s: Scenario, number: int) -> str:
+    text = str(number)
+    return json.dumps({"operations": [{"put": s.key(number), "value": text}, {"publish": s.subscriber.topic, "message": text}]})
+
+
+def test_a_transaction_with_its_own_id_takes_effect_once(s: Scenario) -> None:
+    s.proxy.inject("lose answer")
+    driver = s.driver(s.proxy.endpoint, RETRY_SECONDS="1")
+    assert driver.run(step("submit", s.name, one_shot(s, 1))) == "unknown"
+    s.proxy.heal()
+    assert driver.run(step("submit", s.name, one_shot(s, 1))) == "ok"
+    assert driver.run(step("submit", s.name, one_shot(s, 2))) == "refused"
+    assert driver.run(step("submit", s.key(3), json.dumps({"operations": [{"check": s.key(1), "value": "3"}]}))) == "aborted"
+    s.assert_orders(1)
+
+
+def test_work_is_repeated_after_a_conflict_but_not_after_its_own_error(s: Scenario) -> None:
+    driver = s.driver().pause_in(retry(step("get", s.name), *s.order(1, ()), PAUSE))
+    commit({"put": s.name, "value": "changed"})
+    driver.send("go").expect("paused")
+    assert (driver.finish(), driver.seen["value"]) == ("ok", "changed")
+    assert driver.pause_in(retry(*s.order(2, ()), PAUSE, FAIL)).finish() == "failed"
+    s.assert_orders(1)
+
+
+def test_work_is_not_repeated_after_an_unknown_outcome(s: Scenario) -> None:
+    s.proxy.inject("lose answer", "commit")
+    assert s.driver(s.proxy.endpoint, RETRY_SECONDS="1").run(retry(*s.order(1, ()))) == "unknown"
+    s.assert_orders(1)
+
+
+# Across services
+
+
+@pytest.mark.parametrize(("library", "other"), [("rust", "python"), ("python", "go"), ("go", "rust")])
+def test_two_services_commit_together_or_not_at_all(library: str, other: str) -> None:
+    with Scenario(library) as s, Scenario(other) as second:
+        owner, helper = s.driver(), second.driver()
+        endings = [([], [], ("ok", "ok")), ([FAIL], [], ("failed", "aborted")), ([], [FAIL], ("ok", "failed"))]
+        for n, (of_helper, of_owner, results) in zip([1, 3, 5], endings, strict=True):
+            owner.pause_in(transaction(*s.order(n), SHARE, PAUSE, *of_owner))
+            part = [step("get", s.key(n)), s.insert(MARIA, n + 1), savepoint("pg", *s.order(n + 1, (PG,))), *of_helper]
+            assert (helper.run(take_part(owner.seen["shared"], *part)), owner.finish()) == results
+            assert helper.seen["value"] == str(n)
+            too_late = "refused" if final_state(owner) == "committed" else "aborted"
+            assert helper.run(take_part(owner.seen["shared"], *s.order(9, ()))) == too_late
+        assert helper.run(take_part("../begin")) == "failed"
+        assert owner.run(transaction(savepoint("pg", SHARE))) == "failed"
+        s.assert_orders(1, 2)
+
+
 # Cancellation
 
 
@@ -267,7 +352,7 @@ def test_an_ignored_error_of_postgresql_aborts_everything(s: Scenario) -> None:
 # TLS and logins
 
 
-def test_tls_is_verified_and_each_login_works(s: Scenario, tmp_path: Path) -> None:
+def test_tls_is_verified_and_reloaded_and_each_login_works(s: Scenario, tmp_path: Path) -> None:
     ca, ca_key = issue(tmp_path, "ca", "-addext", "keyUsage=keyCertSign")
     leaf = ["-addext", "basicConstraints=CA:FALSE", "-addext", "subjectAltName=IP:127.0.0.1"]
     cert, key = issue(tmp_path, "root", "-CA", ca, "-CAkey", ca_key, *leaf)
@@ -284,6 +369,20 @@ def test_tls_is_verified_and_each_login_works(s: Scenario, tmp_path: Path) -> No
     # Repeating cannot cure this, so the result must come long before the retries would end.
     stranger = s.driver(secure, ALTHING_CACERT=issue(tmp_path, "other")[0], ALTHING_CERT=cert, ALTHING_KEY=key, RETRY_SECONDS="600")
     assert stranger.run(lock(s.name)) == "unavailable"
+
+    # The same client works once its files are replaced, and ignores a file that is only half written.
+    old_cert, old_key = issue(tmp_path, "old")
+    old_ca = str(shutil.copy(old_cert, tmp_path / "trusted.pem"))
+    rotated = s.driver(secure, ALTHING_CACERT=old_ca, ALTHING_CERT=old_cert, ALTHING_KEY=old_key)
+    assert rotated.run(lock(s.name)) == "unavailable"
+    for new, old in [(ca, old_ca), (cert, old_cert), (key, old_key)]:
+        shutil.copy(new, old)
+    until(lambda: rotated.run(lock(s.name)) == "ok")
+    Path(old_key).write_text("-----BEGIN")
+    member.stop()
+    time.sleep(1)
+    member.start()
+    assert rotated.run(lock(s.name)) == "ok"
 
 
 # Planted bugs

@@ -12,7 +12,7 @@ from urllib.request import Request, urlopen
 import pytest
 from programs import FAIL, GUARD, PAUSE, lock, step, transaction
 from scenario import Scenario, administer, final_state, issue
-from support import ENDPOINT, Database, until
+from support import ENDPOINT, PG, Database, until
 
 
 @pytest.fixture
@@ -73,8 +73,52 @@ def test_a_campaign_survives_a_lost_answer(s: Scenario, route: str) -> None:
 
 def test_an_unanswered_campaign_leaves_the_queue(s: Scenario) -> None:
     s.proxy.inject("lose answer", "kv/put")
-    assert s.driver(s.proxy.endpoint, RETRY_SECONDS="1").run(step("campaign", s.name, "ann")) == "unavailable"
-    s.await_queue(0)
+    driver = s.driver(s.proxy.endpoint, RETRY_SECONDS="1").start(step("campaign", s.name, "ann"))
+    until(s.proxy.struck.is_set)
+    assert driver.cancel() == "cancelled"
+    assert driver.start(step("close")).process.wait(60) == 0
+    assert not s.queue()
+
+
+def test_an_observer_sees_each_leader_and_a_vacancy(s: Scenario) -> None:
+    observer = s.driver().start(step("observe", s.name))
+    for name in ["ann", "bob"]:
+        leader = s.driver().pause_in(step("campaign", s.name, name, PAUSE))
+        assert observer.expect("leader") == name
+        leader.finish()
+        assert observer.expect("leader") == ""
+
+
+def test_closing_ends_waits_and_waits_for_holders_and_cleanups(s: Scenario) -> None:
+    s.proxy.inject("distant link", "release")
+    driver = s.driver(s.proxy.endpoint).pause_in(step("register", s.name, "v2", lock(s.name, PAUSE, FAIL)))
+    driver.start(step("campaign", s.name, "standby"))
+    s.await_queue(2)
+    assert (driver.run(step("close")), driver.seen["reason"]) == ("not_granted", "Closed")
+    s.await_queue(1)
+    assert driver.finish() == "failed"
+    assert driver.process.wait(60) == 0
+    assert not s.queue() and not healthy(s)
+
+
+def test_a_branch_takes_an_isolation_level(s: Scenario, db: Database) -> None:
+    serializable = step("serializable", db.name)
+    read = step("sql", db.name, f"SELECT * FROM {db.table('n int')}")
+    of_postgres = "pg_locks WHERE mode = 'SIReadLock'"
+    of_mysql = "information_schema.innodb_trx WHERE trx_isolation_level = 'SERIALIZABLE'"
+    driver = s.driver().pause_in(transaction(serializable, read, *s.order(1, (db,)), PAUSE))
+    until(lambda: db.query(f"SELECT 1 FROM {of_postgres if db is PG else of_mysql}", admin=True))
+    assert driver.finish() == "ok"
+    assert driver.run(transaction(read, serializable)) == "failed"
+    s.assert_orders(1)
+
+
+def test_a_heartbeat_passes_a_silent_connection_to_the_only_address(s: Scenario) -> None:
+    ttl = 4
+    s.driver(s.proxy.endpoint).pause_in(step("register", s.name, "v2", PAUSE, seconds=ttl))
+    s.proxy.inject("hold request", times=2)
+    time.sleep(1.5 * ttl)
+    assert healthy(s)
 
 
 def test_an_election_uses_the_login_and_the_keyspace(s: Scenario, tmp_path: Path) -> None:

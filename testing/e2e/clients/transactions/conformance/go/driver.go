@@ -71,6 +71,10 @@ func (s scope) run(ctx context.Context, steps []step) error {
 }
 
 func (s scope) step(ctx context.Context, it step) error {
+	body := func(tx *althing.Tx) error {
+		s.tx = tx
+		return s.run(ctx, it.Body)
+	}
 	switch it.Op {
 	case "lock":
 		return s.withLock(ctx, it)
@@ -87,10 +91,22 @@ func (s scope) step(ctx context.Context, it step) error {
 			return s.run(tx.Context(ctx), it.Body)
 		})
 	case "join":
-		return s.client.Transact(ctx, althing.TxOptions{Nested: althing.Join}, func(tx *althing.Tx) error {
-			s.tx = tx
-			return s.run(ctx, it.Body)
-		})
+		return s.client.Transact(ctx, althing.TxOptions{Nested: althing.Join}, body)
+	case "retry":
+		return s.client.TransactWithRetry(ctx, althing.TxOptions{}, body)
+	case "take_part":
+		return s.client.Join(ctx, it.Name, body)
+	case "share":
+		id, err := s.tx.Share(ctx)
+		fmt.Println("shared", id)
+		return err
+	case "submit":
+		var transaction map[string]any
+		if err := json.Unmarshal([]byte(it.Value), &transaction); err != nil {
+			panic(err)
+		}
+		_, err := s.client.Submit(ctx, it.Name, transaction)
+		return err
 	case "savepoint":
 		return s.withSavepoint(ctx, it)
 	case "outcome":
@@ -174,6 +190,7 @@ func (s scope) sql(ctx context.Context, resource, statement string) error {
 
 func classify(err error) string {
 	var aborted *althing.AbortedError
+	var notGranted *althing.NotGrantedError
 	switch {
 	case err == nil:
 		return "ok"
@@ -187,7 +204,8 @@ func classify(err error) string {
 		return "aborted"
 	case errors.Is(err, althing.ErrLockLost):
 		return "lock_lost"
-	case errors.Is(err, althing.ErrLockNotGranted):
+	case errors.Is(err, althing.ErrLockNotGranted) && errors.As(err, &notGranted):
+		fmt.Println("reason", notGranted.Reason)
 		return "not_granted"
 	case errors.Is(err, althing.ErrUnavailable):
 		return "unavailable"

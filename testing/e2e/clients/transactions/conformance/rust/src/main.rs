@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use std::{env, io};
 
-use althing_client::{Builder, Client, Error, Lock, LockKind, Message, Outcome, Transaction};
+use althing_client::{Builder, Client, Error, Isolation, Lock, LockKind, Message, Outcome, Transaction};
 use anyhow::{Context, Result, bail};
 use serde::Deserialize;
 use sqlx::pool::PoolOptions;
@@ -92,6 +92,30 @@ impl Driver {
                 "leader {}",
                 self.client.leader(name).await?.map(|it| it.candidate).unwrap_or_default()
             ),
+            "observe" => {
+                let mut leaders = self.client.observe(name);
+                loop {
+                    println!(
+                        "leader {}",
+                        leaders.changed().await?.map(|it| it.candidate).unwrap_or_default()
+                    );
+                }
+            }
+            "close" => {
+                self.client.close().await;
+                std::process::exit(0);
+            }
+            "post" => {
+                let path = format!("/althing/v1/{name}");
+                self.client.request_within("POST", &path, Some(&value.parse()?), duration).await?;
+            }
+            "submit" => drop(self.client.submit(name, &value.parse()?).await?),
+            "retry" => self.client.begin().transact(async |tx| self.run(body, lock, Some(tx)).await).await?,
+            "take_part" => {
+                let mut part = self.client.join(name)?;
+                self.run(body, lock, Some(&mut part)).await?;
+                part.finish().await?;
+            }
             "register" => {
                 let registration = self.client.register(name, 8000).id(name).tag(value).ttl(duration).await?;
                 println!("registered {}", registration.id());
@@ -130,6 +154,11 @@ impl Driver {
         let sql = sqlx::raw_sql(AssertSqlSafe(value.clone()));
         match op.as_str() {
             "get" => println!("value {}", tx.get(name).await?.unwrap_or_default()),
+            "share" => println!("shared {}", tx.share().await?),
+            "serializable" if name == "pg" => {
+                tx.enlist_with(name, &self.pg, Isolation::Serializable).await.map(drop)?
+            }
+            "serializable" => tx.enlist_with(name, &self.maria, Isolation::Serializable).await.map(drop)?,
             "put" => tx.put(name, value),
             "delete" => tx.delete(name),
             "publish" => tx.publish(Message::topic(name, value)),
@@ -174,11 +203,14 @@ fn classify(error: anyhow::Error) -> &'static str {
     println!("error {error}");
     println!("retryable {}", error.downcast_ref().is_some_and(Error::is_retryable));
     match error.downcast_ref() {
-        Some(Error::OutcomeUnknown { .. }) => "unknown",
+        Some(Error::OutcomeUnknown { .. } | Error::Unavailable { is_unconfirmed: true, .. }) => "unknown",
         Some(error @ Error::Aborted { .. }) if error.is_retryable() => "retryable",
         Some(Error::Aborted { .. }) => "aborted",
         Some(Error::LockLost { .. }) => "lock_lost",
-        Some(Error::LockNotGranted { .. }) => "not_granted",
+        Some(Error::LockNotGranted { reason, .. }) => {
+            println!("reason {reason:?}");
+            "not_granted"
+        }
         Some(Error::Unavailable { .. } | Error::Tls { .. }) => "unavailable",
         Some(Error::Refused { .. }) => "refused",
         _ => "failed",

@@ -1,0 +1,58 @@
+package althing
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"math/rand"
+	"net/http"
+	"time"
+)
+
+const (
+	backoffMin = 10 * time.Millisecond
+	backoffMax = time.Second
+)
+
+// TransactWithRetry is Transact, and runs work again after each retryable abort, for Config.RetryFor. So work must have no other
+// effects. It is never repeated after an *UnknownOutcomeError, or as a part of an outer transaction.
+func (c *Client) TransactWithRetry(ctx context.Context, options TxOptions, work func(*Tx) error) error {
+	if outerTx(ctx) != nil && options.Nested == Join {
+		return c.Transact(ctx, options, work)
+	}
+	giveUp := time.Now().Add(c.retryFor)
+	for backoff := backoffMin; ; backoff = shorter(2*backoff, backoffMax) {
+		err := c.Transact(ctx, options, work)
+		var aborted *AbortedError
+		if !errors.As(err, &aborted) || !aborted.Retryable() || time.Now().After(giveUp) {
+			return err
+		}
+		if sleep(ctx, time.Duration(rand.Int63n(int64(backoff)))) != nil {
+			return err
+		}
+	}
+}
+
+// Submit runs a one-shot transaction at most once under the caller's own id. The JSON is that of POST /althing/v1/transactions.
+// After an *UnknownOutcomeError, submit it again with the same id, which returns the first outcome. After an abort, use a new id.
+func (c *Client) Submit(ctx context.Context, id string, transaction map[string]any) (json.RawMessage, error) {
+	fields := map[string]any{}
+	for name, value := range transaction {
+		fields[name] = value
+	}
+	fields["id"] = id
+	body, err := json.Marshal(fields)
+	if err != nil {
+		return nil, fmt.Errorf("althing: %w", err)
+	}
+	var answer json.RawMessage
+	if err = c.call(ctx, request{path: "transactions", body: json.RawMessage(body), repeatable: true}, &answer); err == nil {
+		return answer, nil
+	}
+	switch statusOf(err) {
+	case http.StatusBadRequest, http.StatusForbidden, http.StatusNotFound, http.StatusRequestEntityTooLarge, http.StatusUnprocessableEntity:
+		return nil, err
+	}
+	return nil, commitError(id, err)
+}
