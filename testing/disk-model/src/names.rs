@@ -147,9 +147,14 @@ impl Names {
     /// Makes a directory's changes durable, with the earlier changes that they depend on: those of the same entries in other
     /// directories, and those that emptied a removed directory.
     pub fn sync(&mut self, directory: &Path) -> io::Result<()> {
-        let (mut entries, mut removed) = (BTreeSet::<PathBuf>::new(), BTreeSet::<PathBuf>::new());
+        self.make_durable(Some(directory), BTreeSet::new())
+    }
+
+    /// Makes the changes in `directory` and those of `entries` durable, with the changes that they depend on.
+    fn make_durable(&mut self, directory: Option<&Path>, mut entries: BTreeSet<PathBuf>) -> io::Result<()> {
+        let mut removed = BTreeSet::<PathBuf>::new();
         for mut change in std::mem::take(&mut self.unsynced).into_iter().rev() {
-            let is_synced = |parent: &Path| parent == directory || removed.contains(parent);
+            let is_synced = |parent: &Path| Some(parent) == directory || removed.contains(parent);
             if change.entries().any(|path| entries.contains(path) || path.parent().is_some_and(is_synced)) {
                 entries.extend(change.entries().map(|path| path.clone()));
                 removed.extend(change.into_kept());
@@ -188,10 +193,10 @@ impl Names {
     fn undo(&mut self, change: Change) -> io::Result<()> {
         match change {
             Change::Created(path) => self.put_aside(&path).and_then(|kept| self.destroy(&kept)),
-            // What was synced inside it made it durable, too.
+            // What was synced inside it made it durable, and so the removal of an earlier directory with its name.
             Change::CreatedDirectory(path) => match fs::remove_dir(&path) {
                 Err(error) if error.kind() != io::ErrorKind::DirectoryNotEmpty => Err(error),
-                Err(_) => Ok(()),
+                Err(_) => self.make_durable(None, BTreeSet::from([path])),
                 Ok(()) => {
                     self.forget(&path);
                     Ok(())
@@ -340,6 +345,21 @@ mod tests {
         world.sync();
         world.lose_all();
         assert!(!world.path("d").exists());
+    }
+
+    #[test]
+    fn a_removed_directory_stays_away_if_its_successor_was_synced() {
+        let mut world = world();
+        world.names.create_directory(&world.path("d")).unwrap();
+        world.write("d/old", "1");
+        world.names.settle().unwrap();
+        world.names.remove(&world.path("d/old")).unwrap();
+        world.names.remove_directory(&world.path("d")).unwrap();
+        world.names.create_directory(&world.path("d")).unwrap();
+        world.write("d/new", "2");
+        world.names.sync(&world.path("d")).unwrap();
+        world.lose_all();
+        assert_eq!((world.read("d/old"), world.read("d/new").as_deref()), (None, Some("2")));
     }
 
     #[test]
