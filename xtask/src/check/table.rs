@@ -246,8 +246,8 @@ fn services() -> Vec<Vec<Row>> { vec![
         full("shop/databases", 9 * MIN).runs("python3 -B testing/e2e/clients/shop/run.py $althing --databases --minutes 5").needs(OF_SUITES),
     ]),
     guarding("clients/ lock-service transaction-service", [
-        full("libraries/conformance", 8 * MIN).runs("$e2e transactions clients -- --conformance -k conformance")
-            .needs(&[GO, Package("golang-github-lib-pq-dev"), Package("golang-github-go-sql-driver-mysql-dev"), Package("etcd-client")]),
+        full("libraries/conformance", 16 * MIN).runs("$e2e transactions clients -- --conformance -k conformance").guards("command-line")
+            .needs(&[GO, IP, Package("golang-github-lib-pq-dev"), Package("golang-github-go-sql-driver-mysql-dev"), Package("etcd-client")]),
     ]),
     vec![
         gate("locks", 15 * S).runs("$e2e locks").guards("lock-queue lock-index lock-service lock-job"),
