@@ -23,9 +23,6 @@ use crate::errors::{CallError, Cause, failed_write, is_outage, refused};
 use crate::proto::pb::MaintenanceClient;
 use crate::proto::pb::StatusRequest;
 
-/// Between rounds over the endpoints while none answers.
-const RETRY_DELAY: Duration = Duration::from_millis(500);
-
 /// The responses of these services grow with the data, so their size is not limited.
 const UNLIMITED_SERVICES: [&str; 2] = ["/etcdserverpb.KV/", "/etcdserverpb.Lease/"];
 
@@ -78,18 +75,6 @@ impl Client {
                 _ => Ok(channel),
             }
         }))
-    }
-
-    /// Waits for an endpoint that answers, however long that takes.
-    pub fn await_live_channel(&self) -> BoxFuture<'_, Channel> {
-        Box::pin(async move {
-            loop {
-                match self.live_channel().await {
-                    Ok(channel) => return channel,
-                    Err(_) => tokio::time::sleep(RETRY_DELAY).await,
-                }
-            }
-        })
     }
 
     /// Sends a request that changes nothing, to every endpoint until one answers (`ReadEverywhere`).

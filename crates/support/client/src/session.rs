@@ -1,7 +1,7 @@
 //! A lease that is kept alive while something is held: a lock, a leadership.
 //!
 //! Invariants:
-//! - `LostBeforeExpiry`: by this process's clock, [`Session::lost`] returns before the cluster can have expired the lease. The time
+//! - `LostBeforeExpiry`: by this process's clock, [`Renewal::lost`] returns before the cluster can have expired the lease. The time
 //!   counts from when the last answered keep-alive was *sent*, so a slow response shortens the lease here and never lengthens it.
 
 use std::time::Duration;
@@ -20,55 +20,12 @@ const KEEP_ALIVES_PER_TTL: u32 = 3;
 /// Between attempts to renew while nobody answers.
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 
-/// A lease of our own, which is kept alive.
-pub struct Session {
-    /// The lease.
-    pub lease: i64,
-    /// Keeps it alive.
-    pub renewal: Renewal,
-    client: Client,
-}
-
 /// The task that keeps a lease alive, until this is dropped.
 pub struct Renewal {
     /// How long the cluster keeps the lease without a keep-alive.
     pub ttl: Duration,
     expires: watch::Sender<Instant>,
     keeper: JoinHandle<()>,
-}
-
-impl Session {
-    /// Grants a lease of `ttl_seconds`, or a little more if the cluster says so, and begins to keep it alive.
-    ///
-    /// # Errors
-    /// The cluster's refusal, or no answer.
-    pub fn open(client: &Client, ttl_seconds: i64) -> BoxFuture<'_, Result<Session, Failure>> {
-        Box::pin(async move {
-            let sent = Instant::now();
-            let request = pb::LeaseGrantRequest { ttl: ttl_seconds, id: 0 };
-            let granted = client.write(&request).await?;
-            let (lease, renewer) = (granted.id, client.clone());
-            let renewal = Renewal::start(granted.ttl, sent, async move || keep_alive(&renewer, lease).await);
-            Ok(Session { lease, renewal, client: client.clone() })
-        })
-    }
-
-    /// Waits until the lease may be gone.
-    pub async fn lost(&self) {
-        self.renewal.lost().await;
-    }
-
-    /// Gives the lease back: whatever hangs on it is released now and not when it expires.
-    ///
-    /// # Errors
-    /// No answer; the lease then expires by itself.
-    pub fn close(self) -> BoxFuture<'static, Result<(), Failure>> {
-        Box::pin(async move {
-            drop(self.renewal);
-            let request = pb::LeaseRevokeRequest { id: self.lease };
-            self.client.write(&request).await.map(drop)
-        })
-    }
 }
 
 impl Renewal {
