@@ -8,6 +8,7 @@ use operator::{JOIN, Machines, Step};
 use rustix::process::Signal;
 use sim_hooks::Request;
 use sim_kernel::random::millis_between;
+use workloads::applications::incidents::{self, Incident};
 use workloads::services::SHARDED;
 
 use crate::mix::Feature;
@@ -57,6 +58,9 @@ pub const ACTIONS: &[Action] = &[
 
 /// The machine on which a copy of a member's disk starts.
 const CLONE_IP: Ipv4Addr = Ipv4Addr::new(10, 0, 0, 15);
+
+/// About how long after its command a drain has stopped a replica.
+const REPLICA_STOP_TIME: Duration = Duration::from_millis(2_500);
 
 /// Commands that change nothing. Under faults they may fail, but must end.
 const INSPECTIONS: [&str; 8] = [
@@ -186,6 +190,7 @@ fn learner(site: &mut Site, node: usize, lasts: Duration) -> anyhow::Result<()> 
 }
 
 fn drain(site: &mut Site, node: usize, lasts: Duration) -> anyhow::Result<()> {
+    incidents::note(Incident::PlannedStop, REPLICA_STOP_TIME);
     site.change(Lane::Members, node, lasts, &[&[Step::Drain, Step::Hold, Step::Undrain]])
 }
 

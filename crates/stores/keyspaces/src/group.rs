@@ -2,6 +2,7 @@
 
 use std::any::Any;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use etcd_machine::{Caller, ClusterChange, Command};
@@ -30,6 +31,7 @@ pub struct RunningGroup {
     pub(crate) replica: Replica,
     model: &'static str,
     pub(crate) handle: Arc<dyn ReplicaHandle>,
+    pub(crate) is_draining: AtomicBool,
     /// Held while users are copied, so that waiting requests do not each propose a copy.
     copying: Mutex<()>,
 }
@@ -42,7 +44,17 @@ impl RunningGroup {
         local: LocalReplica,
     ) -> RunningGroup {
         let LocalReplica { model, keyspace, shard, handle } = local;
-        RunningGroup { id, keyspace, shard, node, replica, model, handle, copying: Mutex::new(()) }
+        RunningGroup {
+            id,
+            keyspace,
+            shard,
+            node,
+            replica,
+            model,
+            handle,
+            is_draining: AtomicBool::new(false),
+            copying: Mutex::new(()),
+        }
     }
 
     /// The handle that its [`Model`](crate::Model) made, if that is a `T`.
@@ -67,6 +79,11 @@ impl RunningGroup {
             shard: self.shard,
             handle: self.handle.clone(),
         }
+    }
+
+    /// Whether it is about to stop, and must be given no further request.
+    pub fn is_draining(&self) -> bool {
+        self.is_draining.load(Ordering::SeqCst)
     }
 
     /// Whether this member leads it.

@@ -183,6 +183,7 @@ impl Host {
     /// Gives the replicas their quotas and options, and stops those that must start again for that, or under another name.
     async fn apply_options(&mut self, catalog: &Catalog) {
         let mut outdated = Vec::new();
+        let mut in_use = Vec::new();
         for (id, hosted) in &mut self.replicas {
             let Some((keyspace, _)) = catalog.group(*id) else { continue };
             let earlier = std::mem::replace(&mut hosted.catalog, catalog.clone());
@@ -193,9 +194,11 @@ impl Host {
             let is_renamed = hosted.group.keyspace != keyspace.name;
             if is_renamed || (!has_options && hosted.options != start_options(keyspace)) {
                 outdated.push(*id);
+                in_use.extend((!is_renamed).then(|| hosted.group.clone()));
             }
         }
         self.log_each(&outdated, "restarting a group with new options");
+        self.keyspaces.drain_replicas(in_use).await.make_final();
         self.stop(&outdated).await;
     }
 

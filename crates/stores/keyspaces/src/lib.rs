@@ -32,6 +32,7 @@ mod commit_times;
 mod directory;
 mod disk_probe;
 mod downtime;
+mod drain;
 mod error;
 mod etcd_model;
 pub mod export;

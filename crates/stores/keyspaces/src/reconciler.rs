@@ -15,6 +15,7 @@ use types::{NodeId, Slot, Wire};
 
 use crate::actions::PastAction;
 use crate::cluster::{Keyspaces, find_group};
+use crate::drain::GRACE;
 use crate::error::KeyspaceError;
 use crate::group::RunningGroup;
 use crate::invariants::assert_step;
@@ -31,9 +32,6 @@ const BUSY_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Between two attempts to create the catalog for `--zone`.
 const RAISE_INTERVAL: Duration = Duration::from_secs(5);
-
-/// How long the source of a move keeps its vote at least: time to see the move in the catalog, and to answer the requests that it has taken.
-const SOURCE_GRACE: Duration = Duration::from_millis(500);
 
 /// How long a copy waits for the checkpoint that it should start from.
 const CHECKPOINT_WAIT: Duration = Duration::from_secs(3);
@@ -187,7 +185,7 @@ async fn take(
     let timeout = keyspaces.0.config.election_timeout;
     if matches!(change, GroupChange::Remove(_)) {
         if catalog.group(id).is_some_and(|(_, listed)| listed.moving.is_some()) {
-            tokio::time::sleep(SOURCE_GRACE).await;
+            tokio::time::sleep(GRACE).await;
         }
         if !may_rebuild(keyspaces, catalog, &group).await {
             return Ok(false);
@@ -200,12 +198,21 @@ async fn take(
     if matches!(change, GroupChange::AddLearner(_)) && id != GroupId(0) {
         truncate_log_for_copy(keyspaces, &group).await;
     }
+    let mut drain = None;
     if matches!(change, GroupChange::Replace { .. }) {
-        tokio::time::sleep(SOURCE_GRACE).await;
+        match successor_of_sole_replica(catalog, id).filter(|_| group.handle.needs_drain()) {
+            // Clients wait during the drain, so it must not be repeated throughout a long copy.
+            Some(successor) if !group.node.is_in_sync(successor) => return Ok(false),
+            Some(_) => drain = Some(keyspaces.drain_replicas(vec![group.clone()]).await),
+            None => tokio::time::sleep(GRACE).await,
+        }
     }
     let outcome = group.node.reconfigure(&consensus_changes(&change), timeout).await;
     match outcome {
         Ok(()) => {
+            if let Some(drain) = drain {
+                drain.make_final();
+            }
             let is_vote = id == GroupId(0) || matches!(change, GroupChange::Swap { .. });
             let reason = if is_vote {
                 Some(catalog.vote_reason(loses_vote(&change)))
@@ -234,6 +241,12 @@ async fn take(
         }
     }
     Ok(outcome.is_ok())
+}
+
+/// The member that the only replica of a group is moving to.
+fn successor_of_sole_replica(catalog: &Catalog, id: GroupId) -> Option<NodeId> {
+    let (_, group) = catalog.group(id).filter(|(_, group)| group.replicas.len() == 1)?;
+    Some(group.moving?.to?.member)
 }
 
 /// A replica is dropped for a rebuild only while the other voters are a quorum without it. Any other removal must end regardless.

@@ -24,6 +24,12 @@ pub trait ReplicaHandle: Any + Send + Sync {
         false
     }
 
+    /// Whether a lost reply loses data, as that of a pop does. The replica is then [drained](crate::RunningGroup::is_draining) before a
+    /// planned stop. By default it is not.
+    fn needs_drain(&self) -> bool {
+        false
+    }
+
     /// Adds to the member's status what is neither its usage nor the state of a consensus group. By default there is nothing more.
     fn describe(&self, _status: &mut MemberStatus) {}
 

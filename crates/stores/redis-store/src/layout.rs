@@ -33,7 +33,10 @@ impl Replicas {
     /// `None` if the group is not a shard of a ready keyspace, as far as this member knows.
     pub(crate) fn find(keyspaces: &Keyspaces, name: &str, group: GroupId) -> Option<Replicas> {
         let location = keyspaces.locate_group(name, group)?;
-        let local = location.local.and_then(|running| running.machine::<Shard>().cloned());
+        let local = location
+            .local
+            .filter(|running| !running.is_draining())
+            .and_then(|running| running.machine::<Shard>().cloned());
         Some(Replicas {
             local: local.filter(|shard| shard.node().waiting().is_none()),
             hosts: location.hosts,

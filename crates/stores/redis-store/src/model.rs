@@ -257,6 +257,10 @@ impl ReplicaHandle for Shard {
         // Only front-ends read the options that a memory-only keyspace can change.
         self.is_memory_only() || *self.start_options() == start_options(keyspace)
     }
+
+    fn needs_drain(&self) -> bool {
+        true
+    }
 }
 
 /// The options that a replica or its front-end reads only when it starts.

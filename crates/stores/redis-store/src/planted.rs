@@ -15,6 +15,6 @@ sim_hooks::bugs! {
     FollowerSkipsBacklog,
     /// A keyspace goes on taking writes after the switch to its fallback
     SwitchSkipsFence,
-    /// A member uses its replica until that has moved away, and never hears of the last jobs that were popped
-    MovingReplicaServesOn,
+    /// A member leaves its replica with requests in flight, and never hears of the last jobs that were popped
+    MoveDropsServedJobs,
 }

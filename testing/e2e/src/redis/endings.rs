@@ -46,13 +46,17 @@ pub(super) fn run(althing: &Althing) -> anyhow::Result<()> {
             queue.await_progress()?;
             restart_gracefully(&mut cluster, member)?;
         }
+        // This restarts every replica.
+        cluster.admin().run("keyspace update redis --set reads=quorum")?;
         for port in ports.iter().cycle().take(KILLS) {
             queue.await_progress()?;
             Connection::open(*port)?.call("client kill name worker")?;
         }
         Ok(())
     })?;
-    println!("redis: none of {jobs} jobs is lost or doubled by a rolling restart or by CLIENT KILL");
+    println!(
+        "redis: none of {jobs} jobs is lost or doubled by a rolling restart, a new setting or CLIENT KILL"
+    );
     freeze(&cluster)?;
     println!("redis: a member that wakes runs no command whose client has left");
     Ok(())

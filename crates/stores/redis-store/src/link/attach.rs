@@ -85,7 +85,6 @@ impl Attacher {
     /// Whether other hosts can take over from this member's replica before it is removed. It will not apply the requests that commit
     /// after that, so their clients would get no replies.
     fn is_moving_away(&self, hosts: &[NodeId]) -> bool {
-        planted!(MovingReplicaServesOn => return false);
         let me = NodeId(self.host.member_id());
         if hosts.contains(&me) || !hosts.iter().any(|host| self.host.rpc().is_connected(*host)) {
             return false;
@@ -116,6 +115,7 @@ impl Attacher {
         }
         self.route.switch_to(None);
         let drained = async {
+            planted!(MoveDropsServedJobs => return);
             while Arc::strong_count(&shard) > 1 {
                 reached!("a member leaves its own replica while requests are in flight");
                 sleep(DRAIN_CHECK_INTERVAL).await;

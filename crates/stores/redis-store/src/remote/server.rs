@@ -97,11 +97,11 @@ impl Server {
                 self.replica(&session.opened).is_some_and(|it| it.is_same(&session.shard))
             };
             lock(&self.sessions).retain(|_, session| {
-                let is_kept = !session.is_abandoned() && is_served(session);
-                if !is_kept {
+                if session.is_abandoned() || !is_served(session) {
                     session.begin_drain();
                 }
-                is_kept
+                // Its member must still fetch the events of the last requests. A failed replica has none, and cannot restart while it is held.
+                !(session.is_abandoned() || session.is_drained() || session.shard.node().has_failed())
             });
         }
     }
