@@ -11,7 +11,7 @@ use http::{HeaderValue, Request, Response, StatusCode};
 use percent_encoding::percent_decode_str;
 use registry_catalog::Catalog;
 use service_kit::{Outbound, OutboundError};
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, sleep, timeout_at};
 use url::Url;
 
 use crate::instances::{InstanceCall, Instances};
@@ -19,6 +19,7 @@ use crate::instances::{InstanceCall, Instances};
 /// Of a URL whose host is a service of the registry.
 pub(crate) const SERVICE_SCHEME: &str = "service";
 const REDIRECTS_MAX: usize = 10;
+const CATALOG_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Returns the registry's catalog, once that is loaded.
 pub type CatalogSource = Arc<dyn Fn() -> Option<Catalog> + Send + Sync>;
@@ -39,6 +40,11 @@ impl Delivery {
         timeout: Duration,
     ) -> Result<Response<Bytes>, Error> {
         let deadline = Instant::now() + timeout;
+        // The registry loads a moment after `system` starts. Failing now would delay the saga by a whole retry interval.
+        let needs_catalog = request.uri().scheme_str() == Some(SERVICE_SCHEME);
+        while needs_catalog && (self.catalog)().is_none() && Instant::now() < deadline {
+            sleep(CATALOG_CHECK_INTERVAL).await;
+        }
         for _ in 0..=REDIRECTS_MAX {
             let call = self.address(&mut request)?;
             let sent = timeout_at(deadline, self.outbound.http_truncated(request.clone(), timeout)).await;
