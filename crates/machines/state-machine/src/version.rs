@@ -123,6 +123,16 @@ pub enum Feature {
     SentinelEvents,
     /// A member without a quorum of `default` compares its users with those of a keyspace's hosts, before it runs a request there.
     PeersConfirmUsers,
+    /// One command of an etcd keyspace can grant leases and write their keys, and a lease can keep its end when the leader changes.
+    LeasedTransactions,
+    /// A branch in a keyspace can commit in one phase, and the coordinator sends independent steps together.
+    ShortCommits,
+    /// The coordinator's rows may name the services that have joined a transaction.
+    JoinedTransactions,
+    /// The outbox's messages may hold bytes and headers, and a subscription stores the keys that wait for a retry.
+    OutboxRetries,
+    /// Every fork draws an identity for its history, and a cluster that finds a live twin records a fork.
+    HistoryIdentity,
 }
 
 /// Begins the command that raises a group's version. No machine's command begins with its first byte.
@@ -223,7 +233,13 @@ impl Feature {
             | Feature::RedisFallback
             | Feature::PortablePowers
             | Feature::GatewayDraining => Version(5),
-            Feature::SentinelEvents | Feature::PeersConfirmUsers => Version(6),
+            Feature::SentinelEvents
+            | Feature::PeersConfirmUsers
+            | Feature::LeasedTransactions
+            | Feature::ShortCommits
+            | Feature::JoinedTransactions
+            | Feature::OutboxRetries
+            | Feature::HistoryIdentity => Version(6),
         }
     }
 }
