@@ -29,6 +29,8 @@ type LockOptions struct {
 	Kind string
 	// Permits is how many may hold a semaphore.
 	Permits int
+	// Resize joins a semaphore that is in use with other permits. The new number holds once the requests ahead have left.
+	Resize bool
 	// MinHold keeps the lock from others for so long after the grant, even if it is released sooner. It is rounded up to seconds.
 	MinHold time.Duration
 }
@@ -95,6 +97,9 @@ func (c *Client) joinQueue(ctx context.Context, name string, options LockOptions
 	}
 	if options.MinHold != 0 {
 		body["min_hold_seconds"] = int64((options.MinHold + time.Second - 1) / time.Second)
+	}
+	if options.Resize {
+		body["resize"] = true
 	}
 	if options.Permits != 0 {
 		body["permits"] = options.Permits

@@ -107,10 +107,12 @@ class Lock:
 class LockRequest:
     """One caller's way through a lock's queue. Another thread may call `leave` while `acquire` runs."""
 
-    def __init__(self, client: Client, name: str, kind: Kind, permits: int | None, ttl: int, min_hold: float) -> None:
+    def __init__(self, client: Client, name: str, kind: Kind, permits: int | None, ttl: int, min_hold: float, resize: bool) -> None:
         self._client = client
         self._name = name
         self._body = {"name": name, "kind": kind, "permits": permits, "ttl_seconds": ttl, "wait": False}
+        if resize:
+            self._body["resize"] = True
         if min_hold:
             self._body["min_hold_seconds"] = math.ceil(min_hold)
         self._process = os.getpid()
@@ -187,17 +189,19 @@ def lock(
     timeout: float | None = None,
     kind: Kind = "consensus",
     permits: int | None = None,
+    resize: bool = False,
     min_hold: float = 0,
     client: Client | None = None,
 ) -> Iterator[Lock]:
     """Holds a lock for the length of a block. It is not re-entrant.
 
     Nobody else gets it within `min_hold` seconds of the grant, even if the block ends sooner.
+    With `resize`, it joins a semaphore that is in use with other permits.
     The wait outlasts any outage, unless no member has ever answered the client.
 
     Raises LockNotGranted after `timeout` seconds, and LockLost at the end of a block that did not hold it throughout.
     """
-    request = LockRequest(client or default_client(), name, kind, permits, ttl, min_hold)
+    request = LockRequest(client or default_client(), name, kind, permits, ttl, min_hold, resize)
     try:
         held = request.acquire(timeout)
         yield held

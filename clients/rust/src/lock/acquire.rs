@@ -49,6 +49,7 @@ impl Client {
             timeout: Duration::MAX,
             min_hold: None,
             label: None,
+            resizes: false,
         }
     }
 }
@@ -86,12 +87,18 @@ pub struct Acquire {
     timeout: Duration,
     min_hold: Option<Duration>,
     label: Option<String>,
+    resizes: bool,
 }
 
 impl Acquire {
     /// Chooses another kind than [`LockKind::Consensus`].
     pub fn kind(self, kind: LockKind) -> Acquire {
         Acquire { kind, ..self }
+    }
+
+    /// Joins a semaphore even if it is in use with other permits. The new number holds once the requests ahead have left.
+    pub fn resize(self) -> Acquire {
+        Acquire { resizes: true, ..self }
     }
 
     /// How long the lock outlives a dead holder; by default, 10 seconds. It is rounded up to seconds.
@@ -251,6 +258,9 @@ impl Joining {
             "name": name, "request_id": id, "kind": kind, "permits": permits,
             "ttl_seconds": whole_seconds(ttl), "label": label, "wait": false,
         });
+        if self.request.resizes {
+            body["resize"] = true.into();
+        }
         if let Some(min_hold) = min_hold {
             body["min_hold_seconds"] = whole_seconds(min_hold).into();
         }

@@ -205,6 +205,10 @@ impl ServerContext {
             room.map_err(errors::of_shortage)?;
             let keyspace = self.other.as_ref().map_or(keyspaces::DEFAULT, |other| &other.group.keyspace);
             budget::disk::admit_elsewhere(keyspace).map_err(errors::of_shortage)?;
+            if self.other.is_some() && may_join_a_lock(&command) {
+                let passed = Box::pin(self.handle.pass_fence_floor(self.timeout(call))).await;
+                passed.map_err(errors::of_propose)?.map_err(errors::of_kv)?;
+            }
         }
         if let Some(key) = first_key(&command) {
             self.handle.metrics().traffic.record(key);
@@ -246,6 +250,13 @@ impl ServerContext {
             other => errors::of_barrier(other),
         })
     }
+}
+
+/// Whether it creates a key on a lease under a condition, as the locks and elections of etcd's clients do.
+fn may_join_a_lock(command: &etcd_machine::Command) -> bool {
+    let etcd_machine::Command::Txn(txn) = command else { return false };
+    !txn.compare.is_empty()
+        && txn.success.iter().any(|op| matches!(op, etcd_machine::RequestOp::Put(put) if put.lease != 0))
 }
 
 /// How much longer than usual a command may take. Deleting a range moves each of its keys into the history, and they may be the whole store.

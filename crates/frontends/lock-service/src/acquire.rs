@@ -3,29 +3,28 @@
 use std::pin::pin;
 use std::time::Duration;
 
-use etcd_machine::{Compare, LeaseId, Need, RequestOp};
-use lock_queue::Queue;
-use lock_queue::entry::{self, Claim, Entry, Hold};
-use service_kit::{Feature, ops};
+use etcd_machine::{LeaseId, Need};
+use lock_queue::entry::{self, Hold};
+use service_kit::{Feature, Step, Store, StoreError};
 use serving::Interruption;
 use sim_hooks::reached;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 use trace_spans::Span;
 
-use crate::api::{Acquire, Kind, Lease, Standing, State};
+use crate::api::{Acquire, Kind, Standing, State};
 use crate::error::LockError;
+use crate::join::{Join, is_try};
 use crate::table::{ENTRIES_MAX, Table};
 use crate::waiting::{self, Context, EntryId};
-use crate::{deadlock, min_hold, release};
+use crate::{deadlock, release};
 
-const TTL_SECONDS: u32 = 10;
 /// Of a TTL, a lock-delay and a least holding time: a day.
 const SECONDS_MAX: u32 = 86_400;
 const TEXT_LEN_MAX: usize = 256;
-/// How often one lease may hold one lock.
-const HOLDS_MAX: usize = 256;
 const WITHDRAWAL_RETRY_DELAY: Duration = Duration::from_secs(1);
+
+type Reply = oneshot::Sender<Result<Standing, LockError>>;
 
 /// One attempt of one acquire.
 struct Attempt {
@@ -36,6 +35,8 @@ struct Attempt {
     started: Instant,
     /// What this attempt has written, or may have.
     hold: Option<Hold>,
+    /// Whether an earlier attempt has made that hold.
+    is_retry: bool,
 }
 
 /// Answers with a grant, or with a place if the request does not want to wait.
@@ -48,7 +49,8 @@ pub(crate) async fn acquire(context: Context, mut request: Acquire) -> Result<St
     }
     let request_id = request.request_id.clone().unwrap_or_else(|| format!("{:032x}", rand::random::<u128>()));
     let lease = request.lease.map_or_else(|| context.table.lease_for(&request_id), |lease| lease.0);
-    let attempt = Attempt { context, request, request_id, lease, started: Instant::now(), hold: None };
+    let attempt =
+        Attempt { context, request, request_id, lease, started: Instant::now(), hold: None, is_retry: false };
     // A task outlives its client, so that it can leave the queue again.
     let (reply, answer) = oneshot::channel();
     let mut span = Span::child("locks", "acquire", trace_spans::Kind::Internal);
@@ -63,6 +65,9 @@ fn validate(request: &Acquire) -> Result<(), LockError> {
     }
     if request.permits.is_some_and(|permits| permits == 0 || permits as usize > ENTRIES_MAX) {
         return invalid(&format!("permits must be 1 to {ENTRIES_MAX}"));
+    }
+    if request.resize && request.permits.is_none() {
+        return invalid("only a semaphore can be resized");
     }
     if request.lease.is_some() && request.ttl_seconds.is_some() {
         return invalid("ttl_seconds cannot change the TTL of an existing lease");
@@ -91,18 +96,17 @@ fn validate(request: &Acquire) -> Result<(), LockError> {
 }
 
 impl Attempt {
-    async fn run(mut self, mut reply: oneshot::Sender<Result<Standing, LockError>>) {
+    async fn run(mut self, mut reply: Reply) {
         // A client with a request id keeps its place for the retry, unless it is told that it has none.
         let may_retry = self.request.request_id.is_some();
-        let joined = tokio::select! {
-            biased;
-            joined = self.join() => joined,
-            // The client may have acquired and released elsewhere by the time that this member can write. Without a request id,
-            // joining goes on and is then withdrawn, because a withdrawal now could overtake its write.
-            () = reply.closed(), if may_retry => return,
-        };
+        let joined = self.join(&reply).await;
         let result = match joined {
-            Ok(standing) => tokio::select! {
+            Ok(None) => return self.abandon().await,
+            Err(error @ LockError::Store(StoreError::Unknown)) => {
+                drop(reply.send(Err(error)));
+                return self.abandon().await;
+            }
+            Ok(Some(standing)) => tokio::select! {
                 result = self.wait(standing) => Some(result),
                 () = reply.closed() => None,
             },
@@ -132,92 +136,46 @@ impl Attempt {
         }
     }
 
-    async fn join(&mut self) -> Result<Standing, LockError> {
-        let table = self.context.table.clone();
-        table.store.permit(&[Need::Write(&entry::key(&table.name, self.lease), b"")])?;
-        table.store.barrier().await?;
-        // A refusal costs no write.
-        let mut queued = self.admitted_entry()?;
-        let ttl_seconds = match self.request.lease {
-            Some(_) => table.renew(self.lease).await?,
-            None => table.open_lease(self.lease, self.request.ttl_seconds.unwrap_or(TTL_SECONDS)).await?,
+    /// Takes one entry. `None` if the client has left meanwhile.
+    async fn join(&mut self, reply: &Reply) -> Result<Option<Standing>, LockError> {
+        let table = &self.context.table;
+        let key = entry::key(&table.name, self.lease);
+        table.store.permit(&[Need::Write(&key, b"")])?;
+        table.store.pass_fence_floor().await?;
+        let join = Join { table, request: &self.request, request_id: &self.request_id, lease: self.lease };
+        let Attempt { hold, is_retry, .. } = self;
+        let mut may_be_stale = true;
+        let plan = |_: &Store| {
+            *hold = None;
+            if reply.is_closed() {
+                return Ok(Step::Answer(None));
+            }
+            let (write, joined) = join.plan(std::mem::take(&mut may_be_stale))?;
+            *hold = Some(joined.hold.clone());
+            *is_retry = joined.is_retry;
+            Ok::<_, LockError>(Step::Leased(write, Some(joined)))
         };
-        loop {
-            let (compare, operations) = match &queued {
-                Some(entry) => self.enter_again(entry),
-                None => self.enter(ttl_seconds).await?,
-            };
-            if let Some(revision) = table.change(compare, operations).await? {
-                let id = EntryId { lease: self.lease, fence: queued.map_or(revision, |entry| entry.fence) };
-                return id.standing(&table, ttl_seconds).await;
+        let renew_session = async {
+            match join.request.lease {
+                Some(lease) => table.renew(lease.0).await.map(drop),
+                None => Ok(()),
             }
-            self.hold = None;
-            queued = self.admitted_entry()?;
+        };
+        let (written, renewed) = tokio::join!(table.store.step(key, plan), renew_session);
+        let (revision, Some(joined)) = written? else { return Ok(None) };
+        let id = EntryId { lease: self.lease, fence: joined.earlier_fence.unwrap_or(revision) };
+        if reply.is_closed() {
+            return Ok(None);
         }
-    }
-
-    /// Checks the request against the queue, and returns the entry that its lease has there already.
-    fn admitted_entry(&self) -> Result<Option<Entry>, LockError> {
-        self.table().read(|queue| self.check(queue).map(|()| queue.entry_of(self.lease).cloned()))?
-    }
-
-    /// Refuses what cannot join this queue.
-    fn check(&self, queue: &Queue) -> Result<(), LockError> {
-        let Acquire { name, kind, permits, min_hold_seconds, .. } = &self.request;
-        let conflict = |message| Err(LockError::Conflict(message));
-        if let Some(other) = permits.and_then(|own| queue.other_permits(own)) {
-            return conflict(format!("{name:?} is in use as a semaphore with {other} permits"));
+        renewed?;
+        if self.request.lease.is_none() && !joined.grants_lease {
+            table.renew(self.lease).await?;
         }
-        match queue.entry_of(self.lease).map(|entry| &entry.claim) {
-            Some(claim) if claim.kind != *kind => conflict(format!(
-                "this lease has {name:?} as a {} lock: release that first",
-                claim.kind.name()
-            )),
-            Some(claim)
-                if claim.holds.len() >= HOLDS_MAX
-                    && claim.holds.iter().all(|hold| hold.request_id != self.request_id) =>
-            {
-                conflict(format!("this lease has acquired {name:?} {HOLDS_MAX} times without a release"))
-            }
-            Some(claim) if *min_hold_seconds > claim.min_hold.map(|it| it.seconds) => {
-                conflict(format!("a re-entry cannot extend the least holding time of {name:?}"))
-            }
-            Some(_) => Ok(()),
-            None if self.is_try() && !queue.admits(*kind, *permits) => Err(LockError::Busy(name.clone())),
-            None if queue.entries().len() >= ENTRIES_MAX => {
-                conflict(format!("the queue of {name:?} is full, with {ENTRIES_MAX} entries"))
-            }
-            None if queue.has_key(&entry::key(name, self.lease)) => {
-                conflict(format!("this lease belongs to a lock-delay of {name:?}: use another"))
-            }
-            None => Ok(()),
+        if joined.earlier_fence.is_some() {
+            let (entry, _) = id.find(table)?;
+            table.renew_delay(&entry).await?;
         }
-    }
-
-    async fn enter(&mut self, ttl_seconds: i64) -> Result<(Vec<Compare>, Vec<RequestOp>), LockError> {
-        let Acquire { name, kind, permits, label, lock_delay_seconds, .. } = &self.request;
-        let mut claim = Claim::new(*kind, *permits, label.clone());
-        let mut operations = Vec::new();
-        if let Some(delay_seconds) = lock_delay_seconds.filter(|seconds| *seconds > 0) {
-            let (lease, _) = self.table().store.grant_lease(ttl_seconds + i64::from(delay_seconds)).await?;
-            claim.delay_lease = Some(Lease(lease));
-            operations.push(ops::put_leased(entry::key(name, lease), claim.delay().encode(), lease));
-        }
-        if let Some(seconds) = self.request.min_hold_seconds {
-            operations.push(min_hold::reserve(name, &mut claim, self.lease, seconds));
-        }
-        self.hold = Some(claim.add_hold(&self.request_id));
-        operations.push(ops::put_leased(entry::key(name, self.lease), claim.encode(), self.lease));
-        Ok((vec![entry::may_join(name, *kind, self.lease)], operations))
-    }
-
-    /// A re-entry or a retry: the key, and with it the place and the fence, stay.
-    fn enter_again(&mut self, entry: &Entry) -> (Vec<Compare>, Vec<RequestOp>) {
-        reached!("an acquire finds the entry of an earlier attempt");
-        let mut claim = entry.claim.clone();
-        self.hold = Some(claim.add_hold(&self.request_id));
-        let put = ops::put_leased(entry.key.clone(), claim.encode(), self.lease);
-        (vec![ops::unchanged(entry.key.clone(), entry.mod_revision)], vec![put])
+        id.standing(table, joined.ttl_seconds).await.map(Some)
     }
 
     async fn wait(&self, standing: Standing) -> Result<Standing, LockError> {
@@ -226,7 +184,7 @@ impl Attempt {
         if standing.member.state == State::Held {
             return Ok(standing);
         }
-        if self.is_try() {
+        if is_try(&self.request) {
             return Err(LockError::Busy(name.clone()));
         }
         deadlock::check(self.table(), id)?;
@@ -245,6 +203,10 @@ impl Attempt {
             let renew_at = Instant::now() + waiting::renewal_interval(ttl_seconds);
             let until = deadline.map_or(renew_at, |deadline| deadline.min(renew_at));
             if waiting::until_moved(&self.context, id, None, until).await?.state == State::Held {
+                // After a short wait the lease still has nearly all its time.
+                if self.started.elapsed() < Duration::from_secs(ttl_seconds.unsigned_abs()) / 10 {
+                    return id.standing(self.table(), ttl_seconds).await;
+                }
                 return waiting::renew(self.table(), id).await;
             }
             if Some(until) == deadline {
@@ -256,6 +218,14 @@ impl Attempt {
             }
             let (entry, _) = id.find(self.table())?;
             self.table().renew_delay(&entry).await?;
+        }
+    }
+
+    /// Undoes a join that the client was not told of. It may have acquired and released at another member by the time that this one
+    /// could write. A hold that an earlier attempt has made stays.
+    async fn abandon(&self) {
+        if !self.is_retry {
+            Box::pin(self.withdraw_persistently()).await;
         }
     }
 
@@ -278,11 +248,6 @@ impl Attempt {
             }
             tokio::time::sleep(WITHDRAWAL_RETRY_DELAY).await;
         }
-    }
-
-    /// Whether it wants the lock at once or not at all.
-    fn is_try(&self) -> bool {
-        self.request.kind == Kind::Token || self.request.timeout_ms == Some(0)
     }
 
     fn table(&self) -> &Table {

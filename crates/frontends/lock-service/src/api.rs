@@ -19,6 +19,9 @@ pub struct Acquire {
     /// How many may hold a semaphore, which needs it.
     #[schemars(range(min = 1, max = 4096))]
     pub permits: Option<u32>,
+    /// Join a semaphore that is in use with other permits. The new number holds once the entries ahead have left.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub resize: bool,
     /// The caller's session, in hexadecimal. Without it, a lease is created.
     pub lease: Option<Lease>,
     /// The TTL of a created lease; 10 if it is not given. Leave it out with `lease`.

@@ -12,6 +12,7 @@ mod acquire;
 pub mod api;
 mod deadlock;
 mod error;
+mod join;
 mod listing;
 mod min_hold;
 mod openapi;

@@ -1,9 +1,9 @@
 //! A lock's least holding time, which a second key enforces: [`lock_queue::entry`] describes it.
 
-use etcd_machine::{CompareResult, CompareTarget, LeaseId, RequestOp, TxnRequest};
+use etcd_machine::{CompareResult, CompareTarget, LeaseId, LeasedTxn, NewLease, RequestOp, TxnRequest};
 use lock_queue::Lease;
 use lock_queue::entry::{self, Claim, Entry, MinHold};
-use service_kit::ops;
+use service_kit::{Step, Store, ops};
 
 use crate::error::LockError;
 use crate::table::Table;
@@ -19,10 +19,26 @@ pub(crate) fn reserve(name: &str, claim: &mut Claim, lease: LeaseId, seconds: u3
 pub(crate) async fn start(table: &Table, holder: &Entry) -> Result<(), LockError> {
     let Some(MinHold { seconds, lease: Lease(lease) }) = holder.claim.min_hold else { return Ok(()) };
     let key = entry::key(&table.name, lease);
-    if let Some(marker) = table.store.get_local(key.clone())?.filter(|marker| marker.lease != lease) {
-        table.open_lease(lease, seconds).await?;
-        let unchanged = ops::unchanged(key.clone(), marker.mod_revision);
-        table.change(vec![unchanged], vec![ops::put_leased(key, marker.value, lease)]).await?;
+    let unstarted =
+        || table.store.get_local(key.clone()).map(|marker| marker.filter(|marker| marker.lease != lease));
+    let plan = |store: &Store| {
+        let Some(marker) = unstarted()? else { return Ok(Step::Answer(())) };
+        let new =
+            NewLease { id: lease, ttl_seconds: store.lease_ttl(seconds.into()), keep_end_after: Some(0) };
+        let txn = TxnRequest {
+            compare: vec![ops::unchanged(key.clone(), marker.mod_revision)],
+            success: vec![ops::put_leased(key.clone(), marker.value, lease)],
+            failure: Vec::new(),
+        };
+        let leases = Vec::from_iter(table.lease_ttl(lease)?.is_none().then_some(new));
+        Ok::<_, LockError>(Step::Leased(LeasedTxn { leases, txn }, ()))
+    };
+    if unstarted()?.is_some() {
+        // Before cluster version 6, an earlier attempt may have got no further than the lease.
+        if table.lease_ttl(lease)?.is_some() && unstarted()?.is_some() {
+            table.renew(lease).await?;
+        }
+        table.store.step(key.clone(), plan).await?;
     }
     // The key may have gone together with the holder's.
     table.read(|queue| queue.holder_key(holder.fence).map(|_| ()))?.ok_or_else(|| table.lost())

@@ -1,8 +1,8 @@
 //! Leaving a queue: by one's own release, after a time-out, or by an operator's hand.
 
-use etcd_machine::{CompareResult, CompareTarget, LeaseId, Revision};
-use lock_queue::entry::{Entry, Hold};
-use service_kit::ops;
+use etcd_machine::{CompareResult, CompareTarget, LeaseId, Revision, TxnRequest};
+use lock_queue::entry::{self, Entry, Hold};
+use service_kit::{Step, Store, ops};
 
 use crate::api::{Break, Broken, Release, Released, State};
 use crate::error::LockError;
@@ -35,15 +35,14 @@ pub(crate) async fn withdraw(table: &Table, lease: LeaseId, attempt: &Hold) -> R
 async fn remove_hold(
     table: &Table,
     lease: LeaseId,
-    matches: impl Fn(&Entry, &Hold) -> bool,
+    matches: impl Fn(&Entry, &Hold) -> bool + Sync,
 ) -> Result<Option<Released>, LockError> {
-    table.store.barrier().await?;
-    loop {
+    let plan = |_: &Store| {
         let found = table
             .read(|queue| queue.entry_of(lease).map(|entry| (entry.clone(), queue.would_grant(entry))))?;
-        let Some((entry, was_held)) = found else { return Ok(None) };
+        let Some((entry, was_held)) = found else { return Ok(Step::Answer(None)) };
         let Some(index) = entry.claim.holds.iter().rposition(|hold| matches(&entry, hold)) else {
-            return Ok(None);
+            return Ok(Step::Answer(None));
         };
         let mut claim = entry.claim.clone();
         claim.holds.remove(index);
@@ -51,16 +50,14 @@ async fn remove_hold(
             0 => table.delete(&entry),
             _ => vec![ops::put_leased(entry.key.clone(), claim.encode(), lease)],
         };
-        let unchanged = ops::unchanged(entry.key.clone(), entry.mod_revision);
-        if let Some(revision) = table.change(vec![unchanged], operations).await? {
-            let was = if was_held || was_granted_by(table, &entry, revision)? {
-                State::Held
-            } else {
-                State::Waiting
-            };
-            return Ok(Some(Released { was, count: claim.holds.len() }));
-        }
-    }
+        let compare = vec![ops::unchanged(entry.key.clone(), entry.mod_revision)];
+        let txn = TxnRequest { compare, success: operations, failure: Vec::new() };
+        Ok::<_, LockError>(Step::Write(txn, Some((entry, was_held))))
+    };
+    let (revision, removed) = table.store.step(entry::key(&table.name, lease), plan).await?;
+    let Some((entry, was_held)) = removed else { return Ok(None) };
+    let was = if was_held || was_granted_by(table, &entry, revision)? { State::Held } else { State::Waiting };
+    Ok(Some(Released { was, count: entry.claim.holds.len() - 1 }))
 }
 
 /// Whether a waiter's grant came before it left at `revision`. Only if those ahead of it are gone by now must the history tell.
@@ -88,7 +85,8 @@ pub(crate) async fn break_lock(table: &Table, request: &Break) -> Result<Broken,
             ops::compare(entry.key.clone(), CompareResult::Equal, CompareTarget::Create(entry.fence));
         let deletes =
             queue.hidden_at(entry.fence).chain([entry]).map(|it| ops::delete(it.key.clone())).collect();
-        if table.change(vec![is_same], deletes).await?.is_some() {
+        let txn = TxnRequest { compare: vec![is_same], success: deletes, failure: Vec::new() };
+        if table.store.txn(txn).await?.1.succeeded {
             removed.push(queue.describe_entry(entry));
         }
     }

@@ -1,6 +1,6 @@
 //! Reads and changes the keys of one lock, with the caller's rights.
 
-use etcd_machine::{Compare, KvError, LeaseId, RequestOp, Revision, TxnRequest};
+use etcd_machine::{LeaseId, RequestOp, Revision};
 use lock_index::{Interest, KEYS_MAX, LockReader, QueueError, Waiter};
 use lock_queue::Queue;
 use lock_queue::entry::{self, Entry};
@@ -51,19 +51,6 @@ impl Table {
         self.reader().waiter(fence, interest)
     }
 
-    /// Runs `operations` if the conditions hold, and then returns their revision.
-    pub(crate) async fn change(
-        &self,
-        compare: Vec<Compare>,
-        operations: Vec<RequestOp>,
-    ) -> Result<Option<Revision>, LockError> {
-        match self.store.txn(TxnRequest { compare, success: operations, failure: Vec::new() }).await {
-            Ok((revision, response)) => Ok(response.succeeded.then_some(revision)),
-            Err(StoreError::Refused(KvError::LeaseNotFound)) => Err(self.lost()),
-            Err(error) => Err(error.into()),
-        }
-    }
-
     /// Deletes an entry and its lock-delay key. Their leases are left to expire: a session may be in use for other locks.
     pub(crate) fn delete(&self, entry: &Entry) -> Vec<RequestOp> {
         let delay = entry.claim.delay_lease.map(|lease| entry::key(&self.name, lease.0));
@@ -75,12 +62,9 @@ impl Table {
             .collect()
     }
 
-    /// Creates a lease, or renews it if an earlier attempt has created it. Returns its TTL in seconds.
-    pub(crate) async fn open_lease(&self, lease: LeaseId, ttl_seconds: u32) -> Result<i64, LockError> {
-        match self.store.grant_lease_with_id(lease, ttl_seconds.into()).await {
-            Err(StoreError::Refused(KvError::LeaseExists)) => self.renew(lease).await,
-            granted => Ok(granted?),
-        }
+    /// The TTL of a lease in seconds, if this member has applied its grant and not its end.
+    pub(crate) fn lease_ttl(&self, lease: LeaseId) -> Result<Option<i64>, LockError> {
+        Ok(self.store.reader().lease_ttl(lease).map_err(StoreError::from)?)
     }
 
     /// Renews a lease, and returns its TTL in seconds.

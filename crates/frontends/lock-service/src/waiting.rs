@@ -51,7 +51,6 @@ impl EntryId {
     /// What the client is told. Every grant passes through here.
     pub(crate) async fn standing(self, table: &Table, ttl_seconds: i64) -> Result<Standing, LockError> {
         let (entry, member) = self.find(table)?;
-        table.renew_delay(&entry).await?;
         if member.place == 0 {
             min_hold::start(table, &entry).await?;
         }
@@ -73,6 +72,7 @@ pub(crate) async fn renew(table: &Table, id: EntryId) -> Result<Standing, LockEr
     let (known, member) = id.find(table)?;
     let (ttl_seconds, ()) =
         tokio::try_join!(table.renew(id.lease), catch_up(table, &known, member.place == 0))?;
+    table.renew_delay(&known).await?;
     id.standing(table, ttl_seconds).await
 }
 

@@ -97,6 +97,28 @@ async fn a_semaphore_never_has_more_holders_than_permits() {
 }
 
 #[tokio::test]
+async fn a_busy_semaphore_takes_its_new_size_once_the_old_holders_have_left() {
+    let (_cluster, api) = start().await;
+    let of = |permits: u32| json!({ "kind": "semaphore", "permits": permits, "wait": false });
+    let old = api.acquire(of(1)).await;
+    let first =
+        api.acquire(json!({ "kind": "semaphore", "permits": 2, "wait": false, "resize": true })).await;
+    let second = api.acquire(of(2)).await;
+    assert_eq!([&first["place"], &second["place"]], [1, 2]);
+    api.on("release", &old).await;
+    assert_eq!(api.on("renew", &second).await["state"], "held");
+    assert_eq!(api.acquire(of(1)).await["error"], "conflict");
+}
+
+#[tokio::test]
+async fn fences_pass_those_of_an_earlier_keyspace() {
+    let (_cluster, api) = start().await;
+    api.store.handle().set_fence_floor(5000);
+    assert_eq!(api.acquire(json!({})).await["fence"], 5001);
+    assert_eq!(api.acquire(json!({ "name": "other" })).await["fence"], 5002);
+}
+
+#[tokio::test]
 async fn a_retry_finds_its_place_and_a_re_entry_counts() {
     let (_cluster, api) = start().await;
     let request = json!({ "request_id": "first" });

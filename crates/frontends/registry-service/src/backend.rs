@@ -63,6 +63,14 @@ impl Backend {
         }
     }
 
+    /// The same after a commit has failed. A member has applied that entry, so it needs no barrier.
+    pub async fn version_after_conflict(&self) -> Result<Revision, ApiError> {
+        match self {
+            Backend::Member(host) => applied_version(&host.system()?, &[CATALOG_VERSION, KV_VERSION]),
+            Backend::Agent { .. } => self.version().await,
+        }
+    }
+
     /// See [`Store::touch`].
     pub async fn touch_session(&self, session: &Stored<Session>) -> bool {
         let Some(system) = self.system() else { return false };
@@ -97,6 +105,10 @@ impl Backend {
 /// The latest revision of some version keys, read linearizably.
 pub(crate) async fn version(store: &Store, keys: &[&'static str]) -> Result<Revision, ApiError> {
     store.barrier().await?;
+    applied_version(store, keys)
+}
+
+fn applied_version(store: &Store, keys: &[&'static str]) -> Result<Revision, ApiError> {
     let mut latest = 0;
     for key in keys {
         latest = latest.max(store.get_local(*key)?.map_or(0, |pair| pair.mod_revision));

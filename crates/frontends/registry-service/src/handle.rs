@@ -1,5 +1,7 @@
 //! The registry of one process: its copy of the rows, and how to read and change them.
 
+mod step;
+
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -25,10 +27,6 @@ use crate::watchers::{Topic, Watchers};
 /// How long a request waits for the local copy to catch up.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(10);
 const START_WAIT: Duration = Duration::from_secs(5);
-/// How long a write is planned again after conflicts.
-const CONFLICT_TIMEOUT: Duration = Duration::from_secs(30);
-/// The longest pause after a conflict.
-const BACKOFF_MS_MAX: u64 = 50;
 
 type GossipPorts = Box<dyn Fn(&Node) -> Option<u16> + Send + Sync>;
 
@@ -240,27 +238,8 @@ impl Registry {
         Ok(result)
     }
 
-    /// As [`update`](Registry::update), for a write that restarts a timer. A member first plans it on its local copy, so it enters the
-    /// log on arrival, however slowly entries are applied. An expiry reads the latest rows, and so finds it.
-    pub(crate) async fn renew<T: Send>(
-        &self,
-        plan: impl Fn(&mut Transaction<'_>) -> Result<T, ApiError> + Sync,
-    ) -> Result<T, ApiError> {
-        if let Some(state) = self.loaded().filter(|_| !self.is_agent()) {
-            let mut txn = Transaction::new(&state);
-            let planned = plan(&mut txn).ok().zip(txn.finish());
-            if let Some((result, writes)) = planned
-                && let Some(revision) = self.backend.commit(writes).await?
-            {
-                self.reach(revision).await.ok();
-                return Ok(result);
-            }
-        }
-        self.update(plan).await
-    }
-
-    /// Plans a change on the latest rows and commits it, planning again after a conflict. When it returns, the change is
-    /// durable, and visible in the local copy unless that lags far behind.
+    /// Plans a change on the local copy and commits it. In a member it enters the log on arrival, however slowly entries are applied.
+    /// When this returns, the change is durable, and visible in the local copy unless that lags far behind.
     pub(crate) async fn update<T: Send>(
         &self,
         plan: impl Fn(&mut Transaction<'_>) -> Result<T, ApiError> + Sync,
@@ -274,36 +253,14 @@ impl Registry {
         plan: impl Fn(&mut Transaction<'_>) -> Result<T, ApiError> + Sync,
     ) -> Result<(Revision, T), ApiError> {
         let mut result = None;
-        let revision = self.commit_plan(&mut |txn| plan(txn).map(|planned| result = Some(planned))).await?;
+        let revision = step::run(self, &mut |txn| plan(txn).map(|planned| result = Some(planned))).await?;
         Ok((revision, result.expect("the plan has succeeded")))
-    }
-
-    /// The part of an update that is compiled once for all plans.
-    async fn commit_plan(
-        &self,
-        plan: &mut (dyn FnMut(&mut Transaction<'_>) -> Result<(), ApiError> + Send),
-    ) -> Result<Revision, ApiError> {
-        let deadline = Instant::now() + CONFLICT_TIMEOUT;
-        let mut backoff_ms = 0;
-        while Instant::now() < deadline {
-            let state = self.latest().await?;
-            let mut txn = Transaction::new(&state);
-            plan(&mut txn)?;
-            let Some(writes) = txn.finish() else { return Ok(state.revision()) };
-            if let Some(revision) = self.backend.commit(writes).await? {
-                self.reach(revision).await.ok();
-                return Ok(revision);
-            }
-            reached!("a write of the registry conflicts, and is planned again");
-            self.stats.write_conflicts.add(1);
-            tokio::time::sleep(Duration::from_millis(rand::random_range(0..=backoff_ms))).await;
-            backoff_ms = BACKOFF_MS_MAX.min(2 * backoff_ms + 1);
-        }
-        Err(ApiError::unavailable("the write kept conflicting with concurrent writes, and had no effect"))
     }
 
     /// Registers the members' node and their instances. Writes only what differs.
     pub(crate) async fn register_own_node(&self) -> Result<(), ApiError> {
+        // The plan lists the members' instances, which no guard covers.
+        self.latest().await?;
         let node = self.backend.node();
         self.update(|txn| {
             catalog::register_own_node(txn, &node);
@@ -337,6 +294,8 @@ impl Registry {
             }
             _ => Ok(sessions::end(txn, id)),
         };
+        // By this read a deposed leader knows that it is, before it begins the expiry.
+        self.latest().await?;
         while !self.update(end).await? {}
         Ok(())
     }

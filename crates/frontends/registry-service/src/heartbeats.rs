@@ -35,7 +35,7 @@ pub(crate) fn serve(host: &Host, registry: Arc<Registry>) {
     host.keep_serving(host.rpc().serve(&HEARTBEAT, move |heartbeat: Heartbeat| {
         let registry = registry.clone();
         // A failed write may yet commit, so it is answered and not declined.
-        async move { Ok(registry.renew(|txn| heartbeat.plan(txn)).await.is_ok()) }
+        async move { Ok(registry.update(|txn| heartbeat.plan(txn)).await.is_ok()) }
     }));
 }
 

@@ -3,6 +3,10 @@
 sim_hooks::bugs! {
     /// Any deletion in Consul's KV moves the index of every prefix
     DeleteMovesEveryIndex,
+    /// A plain write of a Consul key undoes a concurrent acquire or release
+    PutIgnoresLock,
     /// A blocking query goes on waiting at a member or agent that is cut off, so a lock's holder is not told
     CutOffQueryKeepsWaiting,
+    /// A listing is answered with a rendering from before an acknowledged change
+    OutdatedRenderingIsShared,
 }

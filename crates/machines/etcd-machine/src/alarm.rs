@@ -35,6 +35,7 @@ impl Raised {
             Command::Put(_)
             | Command::DeleteRange(_)
             | Command::Txn(_)
+            | Command::LeasedTxn(_)
             | Command::Compact { .. }
             | Command::LeaseGrant { .. }
             | Command::LeaseRevoke { .. }
@@ -54,9 +55,9 @@ impl Raised {
 /// Whether a command may make the state larger.
 pub fn takes_space(command: &Command) -> bool {
     match command {
-        Command::Put(_) | Command::LeaseGrant { .. } | Command::Import(_) => true,
+        Command::Put(_) | Command::LeaseGrant { .. } | Command::LeasedTxn(_) | Command::Import(_) => true,
         Command::Txn(txn) => has_put(txn),
-        Command::Branch(BranchCommand::Prepare(prepare)) => {
+        Command::Branch(BranchCommand::Prepare(prepare) | BranchCommand::Commit(prepare)) => {
             prepare.writes.iter().any(|write| write.value.is_some())
         }
         // A commit was admitted when it prepared.

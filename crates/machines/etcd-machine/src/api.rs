@@ -295,6 +295,27 @@ pub struct Member {
     pub client_urls: Vec<String>,
 }
 
+/// Grants leases, and then runs a transaction that may attach keys to them. If one of them exists, nothing is done. They stay whatever
+/// becomes of the transaction.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub struct LeasedTxn {
+    /// The leases to grant.
+    pub leases: Vec<NewLease>,
+    /// The transaction, whose response is the command's.
+    pub txn: TxnRequest,
+}
+
+/// A lease of a [`LeasedTxn`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub struct NewLease {
+    /// The id, not 0.
+    pub id: LeaseId,
+    /// Seconds to live.
+    pub ttl_seconds: i64,
+    /// Once it has not been renewed for so many seconds, its end is written to the log, and a new leader keeps that end.
+    pub keep_end_after: Option<u32>,
+}
+
 /// What is replicated: everything that changes the state.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Command {
@@ -350,6 +371,8 @@ pub enum Command {
     Cluster(ClusterChange),
     /// Prepare or finish a branch of a distributed transaction.
     Branch(BranchCommand),
+    /// Grant leases and run a transaction.
+    LeasedTxn(Box<LeasedTxn>),
 }
 
 /// What a command did.

@@ -1,6 +1,6 @@
 //! What the machine reports: a reply for each command, and the changes of each batch.
 
-use crate::{KvError, LeaseId, Response, Revision, RevisionEvents};
+use crate::{KeptEnd, KvError, LeaseId, Response, Revision, RevisionEvents};
 
 /// What one command answers.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -23,7 +23,7 @@ pub struct Changes {
     pub leases: Vec<LeaseChange>,
     /// Expired leases that stay for now, because a prepared branch holds one of their keys.
     pub spared_leases: Vec<LeaseId>,
-    /// Whether a prepared branch released its keys.
+    /// Whether a prepared branch released its keys, or a command that had waited for one has run.
     pub branches_finished: bool,
     /// Whether a member published its name and URLs.
     pub members_changed: bool,
@@ -54,5 +54,12 @@ pub enum LeaseChange {
         id: LeaseId,
         /// Whether it was cleared.
         is_cleared: bool,
+    },
+    /// Follows the grant and each checkpoint of a lease that keeps its end.
+    EndKept {
+        /// Its id.
+        id: LeaseId,
+        /// What is stored.
+        end: KeptEnd,
     },
 }

@@ -12,8 +12,8 @@ use crate::validate::TXN_DEPTH_MAX;
 use crate::varint::{bytes, put_bytes, put_signed, put_unsigned, signed, unsigned};
 use crate::{
     Alarm, AuthChange, BranchCommand, ClusterChange, Command, Compare, CompareResult, CompareTarget,
-    DeleteRangeRequest, EventKind, ImportRequest, ImportedChange, KeyValue, Member, PutRequest, RangeRequest,
-    RequestOp, SortOrder, SortTarget, TxnRequest,
+    DeleteRangeRequest, EventKind, ImportRequest, ImportedChange, KeyValue, LeasedTxn, Member, NewLease,
+    PutRequest, RangeRequest, RequestOp, SortOrder, SortTarget, TxnRequest,
 };
 
 const PUT: u8 = 1;
@@ -32,6 +32,11 @@ const LEASE_EXPIRE: u8 = 12;
 const CLUSTER: u8 = 13;
 const BRANCH: u8 = 14;
 const LEASE_CHECKPOINT: u8 = 15;
+const LEASED_TXN: u8 = 16;
+
+types::wire_fields! {
+    NewLease { id, ttl_seconds, keep_end_after }
+}
 
 impl Wire for Command {
     fn encode(&self, out: &mut Vec<u8>) {
@@ -85,6 +90,11 @@ impl Wire for Command {
                 out.push(BRANCH);
                 command.encode(out);
             }
+            Command::LeasedTxn(leased) => {
+                out.push(LEASED_TXN);
+                leased.leases.encode(out);
+                encode_txn(&leased.txn, out);
+            }
             Command::Import(import) => encode_import(import, out),
             Command::Alarm { alarm, is_raised } => {
                 out.push(ALARM);
@@ -117,10 +127,20 @@ pub(crate) fn decode_command(tag: u8, input: &mut Reader) -> Result<Command, Wir
         AUTH => Command::Auth(AuthChange::decode(input)?),
         CLUSTER => Command::Cluster(ClusterChange::decode(input)?),
         BRANCH => Command::Branch(BranchCommand::decode(input)?),
+        LEASED_TXN => Command::LeasedTxn(decode_leased_txn(input)?),
         IMPORT => Command::Import(decode_import(input)?),
         ALARM => Command::Alarm { alarm: Alarm::decode(input)?, is_raised: bool::decode(input)? },
         tag => return Err(WireError::Tag { what: "command", tag }),
     })
+}
+
+#[inline(never)]
+fn decode_leased_txn(input: &mut Reader) -> Result<Box<LeasedTxn>, WireError> {
+    let leases = Vec::decode(input)?;
+    match u8::decode(input)? {
+        TXN => Ok(Box::new(LeasedTxn { leases, txn: decode_txn(input, TXN_DEPTH_MAX)? })),
+        tag => Err(WireError::Tag { what: "leased transaction", tag }),
+    }
 }
 
 impl Wire for Member {

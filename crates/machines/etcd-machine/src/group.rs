@@ -23,8 +23,8 @@ use crate::txn::run_txn;
 use crate::usage::{Charge, Charges};
 use crate::write::{Fallible, Writer};
 use crate::{
-    AuthChange, Caller, Command, DeleteRangeRequest, ImportRequest, KvError, Proposal, ReadLimit, Response,
-    Revision, needs_of, validate,
+    AuthChange, BranchCommand, Caller, Command, DeleteRangeRequest, ImportRequest, KvError, NewLease,
+    Proposal, ReadLimit, Response, Revision, TxnRequest, needs_of, validate,
 };
 
 /// The memory that the events of one batch may take. Beyond it watchers read them from history, each its own keys.
@@ -104,18 +104,15 @@ impl Group {
         if self.is_blocked(&command)? {
             return Ok(Err(KvError::Locked));
         }
-        let compacted = self.meta.compacted;
         match command {
             Command::Put(put) => self.write(|writer| Ok(writer.checked_put(&put)?.map(Response::Put))),
             Command::DeleteRange(delete) => self.delete_range(&delete),
-            Command::Txn(txn) => {
-                let mut left = self.read_limit;
-                let response = self.write(|writer| run_txn(writer, compacted, &txn, left.as_mut()))?;
-                self.read_limit = left;
-                Ok(response.map(Response::Txn))
-            }
+            Command::Txn(txn) => self.txn(&txn),
+            Command::LeasedTxn(leased) => self.leased_txn(&leased),
             Command::Compact { revision } => Ok(self.compact(revision)),
-            Command::LeaseGrant { id, ttl_seconds } => self.grant(id, ttl_seconds),
+            Command::LeaseGrant { id, ttl_seconds } => {
+                self.grant(NewLease { id, ttl_seconds, keep_end_after: None })
+            }
             Command::LeaseRevoke { id } => self.revoke(id),
             Command::LeaseExpire { ids } => self.expire(ids),
             Command::LeaseCheckpoint { as_of, leases } => self.checkpoint(as_of, &leases),
@@ -150,6 +147,8 @@ impl Group {
             Command::Auth(AuthChange::Scoped { .. }) => self.meta.active.has(Feature::ScopedPermissions),
             Command::Auth(AuthChange::Credential { .. }) => self.meta.active.has(Feature::Credentials),
             Command::Auth(AuthChange::Acl(_)) => self.meta.active.has(Feature::AclUsers),
+            Command::LeasedTxn(_) => self.meta.active.has(Feature::LeasedTransactions),
+            Command::Branch(BranchCommand::Commit(_)) => self.meta.active.has(Feature::ShortCommits),
             Command::LeaseCheckpoint { .. } => self.meta.active.has(Feature::LeaseCheckpoints),
             Command::Cluster(ClusterChange::SetCatalogRows { .. }) => {
                 // A mirror's own entries have no time. They run under its source's version, which may be older, but its catalog is its own.
@@ -189,6 +188,14 @@ impl Group {
             self.output.events.push(RevisionEvents { revision, events });
         }
         Ok(result)
+    }
+
+    fn txn(&mut self, txn: &TxnRequest) -> Fallible<Response> {
+        let compacted = self.meta.compacted;
+        let mut left = self.read_limit;
+        let response = self.write(|writer| run_txn(writer, compacted, txn, left.as_mut()))?;
+        self.read_limit = left;
+        Ok(response.map(Response::Txn))
     }
 
     fn delete_range(&mut self, request: &DeleteRangeRequest) -> Fallible<Response> {

@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 use storage::EngineError;
-use types::{Reader, Slot, Wire, WireError};
+use types::{Reader, Slot, WallTime, Wire, WireError};
 
 use crate::LeaseId;
 use crate::layout::{
@@ -20,7 +20,20 @@ pub struct LeaseInfo {
     pub keys: Vec<Bytes>,
 }
 
-/// The value in `LEASES`. The last two fields are stored only if one of them is not 0.
+/// The end of a lease whose time does not start again with a new leader.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct KeptEnd {
+    /// The leader writes a checkpoint once the lease has not been renewed for so long.
+    pub after_seconds: u32,
+    /// When it ends by the cluster's clock; `None` while it has no checkpoint.
+    pub at: Option<WallTime>,
+}
+
+types::wire_fields! {
+    KeptEnd { after_seconds, at }
+}
+
+/// The value in `LEASES`. Trailing fields at their defaults are not stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct LeaseRow {
     pub ttl_seconds: i64,
@@ -28,6 +41,8 @@ pub(crate) struct LeaseRow {
     pub renewed: Slot,
     /// The time that the last checkpoint found left; 0 if there is none.
     pub remaining_seconds: i64,
+    /// From `Feature::LeasedTransactions`.
+    pub end: Option<KeptEnd>,
 }
 
 impl LeaseRow {
@@ -39,9 +54,12 @@ impl LeaseRow {
 impl Wire for LeaseRow {
     fn encode(&self, out: &mut Vec<u8>) {
         self.ttl_seconds.encode(out);
-        if (self.renewed, self.remaining_seconds) != (Slot::ZERO, 0) {
+        if (self.renewed, self.remaining_seconds, self.end) != (Slot::ZERO, 0, None) {
             self.renewed.encode(out);
             self.remaining_seconds.encode(out);
+        }
+        if let Some(end) = self.end {
+            end.encode(out);
         }
     }
 
@@ -52,7 +70,8 @@ impl Wire for LeaseRow {
         } else {
             (Slot::decode(input)?, i64::decode(input)?)
         };
-        Ok(LeaseRow { ttl_seconds, renewed, remaining_seconds })
+        let end = if input.remaining() == 0 { None } else { Some(KeptEnd::decode(input)?) };
+        Ok(LeaseRow { ttl_seconds, renewed, remaining_seconds, end })
     }
 }
 
@@ -94,12 +113,17 @@ pub(crate) fn checkpoints(store: &Store) -> Result<Vec<(LeaseId, i64)>, EngineEr
     select(store, |row| Some(row.remaining_seconds).filter(|seconds| *seconds > 0))
 }
 
-fn select(store: &Store, seconds: fn(LeaseRow) -> Option<i64>) -> Result<Vec<(LeaseId, i64)>, EngineError> {
+/// Reads every lease that keeps its end, ascending.
+pub(crate) fn kept_ends(store: &Store) -> Result<Vec<(LeaseId, KeptEnd)>, EngineError> {
+    select(store, |row| row.end)
+}
+
+fn select<T>(store: &Store, field: fn(LeaseRow) -> Option<T>) -> Result<Vec<(LeaseId, T)>, EngineError> {
     let mut selected = Vec::new();
     for row in store.scan_all(LEASES) {
         let (key, row) = row?;
-        if let Some(seconds) = seconds(LeaseRow::decode_row(row)?) {
-            selected.push((parse_lease_key(&key)?, seconds));
+        if let Some(value) = field(LeaseRow::decode_row(row)?) {
+            selected.push((parse_lease_key(&key)?, value));
         }
     }
     Ok(selected)

@@ -10,15 +10,16 @@
 //!
 //! - `NoEarlyExpiry`: a lease is reported as expired only after its whole TTL has passed on this leader's monotonic clock, counted
 //!   from its grant, its last renewal or the leader's promotion. After a promotion, a checkpoint's time takes the place of the TTL.
+//!   The exception is a lease that keeps its end: it also expires once the cluster's clock has passed that end.
 //! - `ClearBeforeRenewal`: a renewal is not confirmed while the log may hold a checkpoint of the lease, which would undo it.
 //! - `NoRenewalAfterExpiry`: an expired lease is never renewed, because its revocation may already be in flight.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use types::Time;
+use types::{Now, Time};
 
-use crate::LeaseId;
+use crate::{KeptEnd, LeaseId};
 
 /// See the module's description.
 #[derive(Clone, Debug, Default)]
@@ -29,6 +30,8 @@ pub struct Lessor {
     due: BTreeSet<(Time, LeaseId)>,
     /// When each lease that has long to live is due for a checkpoint, soonest first.
     checkpoints: BTreeSet<(Time, LeaseId)>,
+    /// When each lease that keeps its end is due to have it written, soonest first.
+    ends: BTreeSet<(Time, LeaseId)>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -41,10 +44,20 @@ struct Lease {
     checkpoint_at: Option<Time>,
     /// Whether a checkpoint is in the log or on its way there.
     has_checkpoint: bool,
+    /// See [`KeptEnd::after_seconds`].
+    keep_end_after: Option<Duration>,
+    /// Its place in `ends`.
+    write_end_at: Option<Time>,
 }
+
+/// Added to a stored end, because the clocks of two leaders may differ by this much.
+const CLOCK_MARGIN_MS: i64 = 1000;
 
 /// How often a lease that is not renewed gets a checkpoint, as in etcd. One with less time left gets none.
 const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(300);
+
+/// Lets a renewal be confirmed before the next checkpoint of its lease.
+const END_DELAY_MIN: Duration = Duration::from_secs(1);
 
 /// A reported lease is reported again if it was not revoked within this time: the proposal got lost.
 const REPORT_AGAIN_AFTER: Duration = Duration::from_secs(3);
@@ -107,13 +120,76 @@ impl Lessor {
         (ttl_seconds, remaining_seconds): (i64, i64),
         has_checkpoint: bool,
     ) {
-        self.revoked(id);
+        let keep_end_after = self.leases.get(&id).and_then(|lease| lease.keep_end_after);
+        let write_end_at = keep_end_after.map(|after| now + after.max(END_DELAY_MIN));
         let expires_at = now + seconds(remaining_seconds);
         let checkpoint_at = next_checkpoint(now, expires_at);
-        self.leases
-            .insert(id, Lease { ttl_seconds, expires_at, due_at: expires_at, checkpoint_at, has_checkpoint });
-        self.due.insert((expires_at, id));
-        self.checkpoints.extend(checkpoint_at.map(|at| (at, id)));
+        let due_at = expires_at;
+        self.replace(
+            id,
+            Lease {
+                ttl_seconds,
+                expires_at,
+                due_at,
+                checkpoint_at,
+                has_checkpoint,
+                keep_end_after,
+                write_end_at,
+            },
+        );
+    }
+
+    fn replace(&mut self, id: LeaseId, lease: Lease) {
+        self.revoked(id);
+        self.leases.insert(id, lease);
+        self.due.insert((lease.due_at, id));
+        self.checkpoints.extend(lease.checkpoint_at.map(|at| (at, id)));
+        self.ends.extend(lease.write_end_at.map(|at| (at, id)));
+    }
+
+    /// The applied state says that this lease keeps its end. That never makes it last longer.
+    pub fn keep_end(&mut self, now: Now, id: LeaseId, end: KeptEnd) {
+        let Some(mut lease) = self.leases.get(&id).copied() else { return };
+        let after = seconds(end.after_seconds.into());
+        lease.keep_end_after = Some(after);
+        lease.write_end_at = end.at.is_none().then(|| now.mono + after.max(END_DELAY_MIN));
+        if let Some(at) = end.at {
+            let left_ms = at.0.saturating_sub(now.wall.0).saturating_add(CLOCK_MARGIN_MS);
+            let expires_at = now.mono + Duration::from_millis(left_ms.max(0).cast_unsigned());
+            lease.has_checkpoint = true;
+            if expires_at < lease.expires_at {
+                (lease.expires_at, lease.due_at) = (expires_at, expires_at);
+            }
+        }
+        self.replace(id, lease);
+    }
+
+    /// As [`take_checkpoints`](Lessor::take_checkpoints), for the leases whose ends are due to be written.
+    pub fn take_ends(&mut self, now: Time, max: usize) -> Vec<(LeaseId, i64)> {
+        let due: Vec<LeaseId> =
+            self.ends.iter().take_while(|(at, _)| *at <= now).take(max).map(|(_, id)| *id).collect();
+        let take = |id| {
+            let lease = Lease {
+                has_checkpoint: true,
+                write_end_at: Some(now + REPORT_AGAIN_AFTER),
+                ..self.leases[&id]
+            };
+            self.replace(id, lease);
+            (id, lease.expires_at.since(now).as_secs().cast_signed() + 1)
+        };
+        due.into_iter().map(take).collect()
+    }
+
+    /// When [`take_ends`](Lessor::take_ends) should be asked next.
+    pub fn end_deadline(&self) -> Option<Time> {
+        self.ends.first().map(|(at, _)| *at)
+    }
+
+    /// Has an expired lease reported again at once.
+    pub fn report_again(&mut self, id: LeaseId) {
+        if let Some(&lease) = self.leases.get(&id) {
+            self.replace(id, Lease { due_at: lease.expires_at, ..lease });
+        }
     }
 
     /// A revoke was applied.
@@ -122,6 +198,9 @@ impl Lessor {
             self.due.remove(&(lease.due_at, id));
             if let Some(at) = lease.checkpoint_at {
                 self.checkpoints.remove(&(at, id));
+            }
+            if let Some(at) = lease.write_end_at {
+                self.ends.remove(&(at, id));
             }
         }
     }

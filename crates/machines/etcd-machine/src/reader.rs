@@ -376,6 +376,16 @@ impl Reader {
         Ok(lease::checkpoints(&self.permitted(|| vec![Need::User])?.store)?)
     }
 
+    /// Every lease that keeps its end when the leader changes.
+    pub fn kept_ends(&self) -> Result<Vec<(LeaseId, crate::KeptEnd)>, ReadError> {
+        Ok(lease::kept_ends(&self.permitted(|| vec![Need::User])?.store)?)
+    }
+
+    /// The seconds that a lease was granted; `None` if it does not exist.
+    pub fn lease_ttl(&self, id: LeaseId) -> Result<Option<i64>, ReadError> {
+        Ok(lease::row(&self.permitted(|| vec![Need::User])?.store, id)?.map(|row| row.ttl_seconds))
+    }
+
     /// Refuses a caller who lacks something.
     pub fn permit(&self, needs: &[Need<'_>]) -> Result<(), ReadError> {
         self.permitted(|| needs.to_vec()).map(drop)
@@ -490,6 +500,17 @@ impl Reader {
     pub fn blockers<'a>(&self, needs: impl FnOnce() -> Vec<Need<'a>>) -> BTreeSet<BranchId> {
         let locks = self.locks();
         if locks.is_empty() { BTreeSet::new() } else { locks.blockers(&needs()) }
+    }
+
+    /// The state of the refused commands that this branch would keep waiting, if there are any.
+    pub fn ahead_of(&self, prepare: &crate::Prepare, now: WallTime) -> Option<crate::Ahead> {
+        let locks = self.locks();
+        locks.ahead_of(prepare, now).map(|(_, ahead)| ahead).max().filter(|_| !locks.is_prepared(&prepare.id))
+    }
+
+    /// Whether a deletion of this key, or the end of its lease, waits for prepared branches.
+    pub fn awaits_deletion(&self, key: &[u8], now: WallTime) -> bool {
+        self.locks().awaits_deletion(key, now)
     }
 
     /// Whether a branch is prepared.

@@ -36,9 +36,15 @@ pub fn validate(command: &Command, ops_max: usize) -> Result<(), KvError> {
         Command::DeleteRange(delete) => validate_delete_range(delete),
         Command::Txn(txn) => validate_txn(txn, ops_max),
         Command::LeaseGrant { id, ttl_seconds } => validate_grant(*id, *ttl_seconds),
+        Command::LeasedTxn(leased) => {
+            leased.leases.iter().try_for_each(|lease| validate_grant(lease.id, lease.ttl_seconds))?;
+            validate_txn(&leased.txn, ops_max)
+        }
         Command::Auth(change) => validate_change(change),
         Command::Import(import) => validate_import(import),
-        Command::Branch(BranchCommand::Prepare(prepare)) => validate_prepare(prepare, ops_max),
+        Command::Branch(BranchCommand::Prepare(prepare) | BranchCommand::Commit(prepare)) => {
+            validate_prepare(prepare, ops_max)
+        }
         Command::Branch(BranchCommand::Finish { id, .. }) => validate_keys(id, &[]),
         Command::Branch(BranchCommand::Forget(ids)) => ids.iter().try_for_each(|id| validate_keys(id, &[])),
         Command::Compact { .. }

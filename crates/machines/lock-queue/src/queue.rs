@@ -199,10 +199,10 @@ impl Queue {
         self.fences.len()
     }
 
-    /// The permits of a semaphore entry that disagrees with `permits`.
+    /// The permits of a semaphore entry, if there is any and none has `permits`.
     pub fn other_permits(&self, permits: u32) -> Option<u32> {
-        let extremes = self.permits.first().into_iter().chain(self.permits.last());
-        extremes.map(|(other, _)| *other).find(|other| *other != permits)
+        let nearest = self.permits.range((permits, Bytes::new())..).next().or(self.permits.first());
+        nearest.map(|(other, _)| *other).filter(|other| *other != permits)
     }
 
     /// 0 for a holder, 1 for the first waiter, and so on.

@@ -44,7 +44,7 @@ impl KvBinding {
                     metrics.lease_ttls.record(Duration::from_secs((*ttl_seconds).max(0).cast_unsigned()));
                 }
                 LeaseChange::Revoked { .. } => metrics.leases_revoked.add(1),
-                LeaseChange::Checkpointed { .. } => {}
+                LeaseChange::Checkpointed { .. } | LeaseChange::EndKept { .. } => {}
             }
         }
     }

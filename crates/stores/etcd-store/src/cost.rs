@@ -9,8 +9,9 @@ pub(crate) fn lookups(Proposal { caller, command, .. }: &Proposal) -> Option<usi
         Command::Put(put) => of_put(put, caller),
         Command::DeleteRange(delete) => of_range(&delete.range_end),
         Command::Txn(txn) => of_txn(txn, caller),
+        Command::LeasedTxn(leased) => Some(leased.leases.len() + of_txn(&leased.txn, caller)?),
         Command::LeaseGrant { .. } => Some(1),
-        Command::Branch(BranchCommand::Prepare(prepare)) => {
+        Command::Branch(BranchCommand::Prepare(prepare) | BranchCommand::Commit(prepare)) => {
             Some(2 + prepare.reads.len() + prepare.writes.len())
         }
         _ => None,

@@ -174,6 +174,32 @@ impl Handle {
         })
     }
 
+    /// Says that an earlier keyspace of this name has given out fences up to `revision`.
+    pub fn set_fence_floor(&self, revision: etcd_machine::Revision) {
+        self.shared.fence_floor.store(revision, Ordering::Relaxed);
+    }
+
+    /// Raises the revision to the floor, before a lock's key is created. That waits for the first lock, because an import needs a
+    /// keyspace whose revision is still low.
+    ///
+    /// # Errors
+    /// [`ProposeError`]. The inner error is a refusal, as under an alarm.
+    pub async fn pass_fence_floor(
+        &self,
+        timeout: Duration,
+    ) -> Result<Result<(), etcd_machine::KvError>, ProposeError> {
+        let revision = self.shared.fence_floor.load(Ordering::Relaxed);
+        if self.revision() >= revision {
+            return Ok(Ok(()));
+        }
+        let raise =
+            etcd_machine::Command::Import(etcd_machine::ImportRequest { changes: Vec::new(), revision });
+        Ok(match Box::pin(self.propose(raise.by(etcd_machine::Caller::Server), timeout)).await?.result {
+            Ok(_) | Err(etcd_machine::KvError::RevisionExists) => Ok(()),
+            Err(refusal) => Err(refusal),
+        })
+    }
+
     /// From now on, while this member leads, it writes the remaining time of long leases to the log every few minutes.
     pub fn enable_lease_checkpoints(&self) {
         self.shared.checkpoints_leases.store(true, Ordering::Relaxed);

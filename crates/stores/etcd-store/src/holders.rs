@@ -125,8 +125,9 @@ pub(crate) fn undone_by(command: &Command) -> Vec<Undone> {
     match command {
         Command::Put(put) => vec![Undone::One(subject(PUT, &put.key))],
         Command::DeleteRange(delete) => Vec::from_iter(range(&delete.key, &delete.range_end)),
+        Command::LeasedTxn(leased) => undone_by_txn(&leased.txn),
         Command::Txn(txn) => undone_by_txn(txn),
-        Command::Branch(BranchCommand::Prepare(prepare)) => {
+        Command::Branch(BranchCommand::Prepare(prepare) | BranchCommand::Commit(prepare)) => {
             prepare.writes.iter().map(|write| Undone::One(subject(DELETED, &write.key))).collect()
         }
         Command::Import(_) => Vec::from_iter(range(&Bytes::new(), &Bytes::from_static(b"\0"))),

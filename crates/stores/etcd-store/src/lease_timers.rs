@@ -1,15 +1,16 @@
 //! The leader's lease clock on a node.
 //!
 //! It proposes revokes and never deletes anything itself. One proposal, of a bounded number of leases, is in flight at a time, so that
-//! a mass expiry leaves room for clients. It also proposes the checkpoints of long leases, if those are enabled.
+//! a mass expiry leaves room for clients. It also proposes the checkpoints of long leases, if those are enabled, and of leases that keep their ends.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
 use etcd_machine::{Caller, Changes, Command, LeaseChange, LeaseId, Lessor, Proposal};
-use sim_hooks::knob;
+use sim_hooks::{knob, planted};
 use state_machine::{Fatal, Feature, LeaderTimers, StateMachine};
 use types::{Now, Time, Wire};
 
@@ -41,6 +42,8 @@ pub(crate) struct LeaseTimers {
     /// When the next leases may be revoked, and the last one of those that are being revoked.
     revoke_at: Time,
     revoking: Option<LeaseId>,
+    /// Expired leases that wait for prepared branches.
+    spared: BTreeSet<LeaseId>,
     /// Whether the active version has checkpoints.
     has_checkpoints: bool,
     /// For questions about holders, while this member leads.
@@ -54,6 +57,7 @@ impl LeaseTimers {
             lessor: Lessor::new(),
             revoke_at: Time(0),
             revoking: None,
+            spared: BTreeSet::new(),
             has_checkpoints: false,
             reader: None,
             shared,
@@ -76,6 +80,10 @@ impl LeaderTimers<Machine> for LeaseTimers {
         {
             self.lessor.resume(now.mono, id, remaining_seconds);
         }
+        for (id, end) in reader.kept_ends().map_err(etcd_machine::ReadError::into_fatal)? {
+            planted!(FixedLeaseRestarts => continue);
+            self.lessor.keep_end(now, id, end);
+        }
         self.reader = Some(reader.clone());
         *self.shared.touches() = Some(Touches::default());
         Ok(())
@@ -83,6 +91,7 @@ impl LeaderTimers<Machine> for LeaseTimers {
 
     fn follow(&mut self) {
         self.reader = None;
+        self.spared.clear();
         *self.shared.touches() = None;
         self.lessor.demote();
     }
@@ -92,11 +101,16 @@ impl LeaderTimers<Machine> for LeaseTimers {
         for change in &changes.leases {
             match *change {
                 LeaseChange::Granted { id, ttl_seconds } => self.lessor.granted(now.mono, id, ttl_seconds),
+                LeaseChange::EndKept { id, end } => self.lessor.keep_end(now, id, end),
                 LeaseChange::Revoked { id } => self.lessor.revoked(id),
                 LeaseChange::Checkpointed { id, is_cleared } => {
                     self.lessor.checkpointed(now.mono, id, is_cleared)
                 }
             }
+        }
+        self.spared.extend(&changes.spared_leases);
+        if changes.branches_finished {
+            std::mem::take(&mut self.spared).into_iter().for_each(|id| self.lessor.report_again(id));
         }
         let is_handled =
             |id| changes.leases.contains(&LeaseChange::Revoked { id }) || changes.spared_leases.contains(&id);
@@ -107,12 +121,16 @@ impl LeaderTimers<Machine> for LeaseTimers {
 
     fn deadline(&self) -> Option<Time> {
         let are_enabled = self.has_checkpoints && self.shared.checkpoints_leases.load(Ordering::Relaxed);
-        self.revoke_due().into_iter().chain(self.lessor.checkpoint_deadline().filter(|_| are_enabled)).min()
+        let checkpoint_due = self.lessor.checkpoint_deadline().filter(|_| are_enabled);
+        self.revoke_due().into_iter().chain(checkpoint_due).chain(self.lessor.end_deadline()).min()
     }
 
     fn fire(&mut self, now: Now, machine: &Machine) -> Option<Proposal> {
         if self.revoke_due().is_none_or(|due| due > now.mono) {
-            let leases = self.lessor.take_checkpoints(now.mono, CHECKPOINTS_MAX.get());
+            let mut leases = self.lessor.take_ends(now.mono, CHECKPOINTS_MAX.get());
+            if leases.is_empty() {
+                leases = self.lessor.take_checkpoints(now.mono, CHECKPOINTS_MAX.get());
+            }
             let as_of = machine.applied();
             return (!leases.is_empty())
                 .then(|| Command::LeaseCheckpoint { as_of, leases }.by(Caller::Server));
@@ -148,7 +166,7 @@ mod tests {
     }
 
     fn at(seconds: u64) -> Now {
-        Now { mono: Time(seconds * 1_000_000_000), wall: WallTime(0) }
+        Now { mono: Time(seconds * 1_000_000_000), wall: WallTime(seconds as i64 * 1000) }
     }
 
     impl Leader {
@@ -156,7 +174,7 @@ mod tests {
             let slot = self.kv.applied().0;
             let commands =
                 vec![types::Command { session: SessionId(1), number: slot.0, acked_below: 1, body }];
-            let entry = Content::Commands(Batch { wall: WallTime(0), commands }.to_bytes());
+            let entry = Content::Commands(Batch { wall: now.wall, commands }.to_bytes());
             let output = self.kv.apply(slot.next(), &[(Epoch::of(1), entry)]).unwrap();
             self.timers.observe(now, self.kv.machine(), &output.changes);
         }
@@ -170,6 +188,40 @@ mod tests {
             self.timers.lead(now, self.kv.machine()).unwrap();
             self.timers.lessor.remaining(1, now.mono).map(|remaining| remaining.as_secs())
         }
+    }
+
+    fn with_kept_end(after_seconds: u32) -> Leader {
+        let kv = Machine::open(node::StateEngine::memory()).unwrap();
+        let mut leader = Leader { kv, timers: LeaseTimers::new(Arc::default()) };
+        leader.after_failover(at(0));
+        let leases =
+            vec![etcd_machine::NewLease { id: 1, ttl_seconds: 100, keep_end_after: Some(after_seconds) }];
+        let grant = Command::LeasedTxn(Box::new(etcd_machine::LeasedTxn { leases, ..Default::default() }));
+        for body in [Bytes::new(), Version::SUPPORTED.to_command(), grant.to_bytes()] {
+            leader.apply(at(0), body);
+        }
+        leader
+    }
+
+    #[test]
+    fn a_least_holding_time_goes_on_through_any_number_of_leaders() {
+        let mut leader = with_kept_end(0);
+        assert_eq!(leader.timers.deadline(), Some(at(100).mono));
+        assert_eq!([30, 60, 500].map(|now| leader.after_failover(at(now))), [Some(71), Some(41), Some(0)]);
+        let clock_set_back = Now { wall: WallTime(-9_000_000), ..at(60) };
+        assert_eq!(leader.after_failover(clock_set_back), Some(100));
+    }
+
+    #[test]
+    fn a_lock_delay_keeps_its_end_once_its_holder_has_missed_a_ttl() {
+        let mut leader = with_kept_end(10);
+        assert_eq!(leader.after_failover(at(5)), Some(100));
+        leader.ask(at(10), LeaseQuestion::Renew(1));
+        assert_eq!(leader.timers.deadline(), Some(at(20).mono));
+        let checkpoint = leader.timers.fire(at(20), leader.kv.machine()).unwrap();
+        leader.apply(at(20), checkpoint.to_bytes());
+        assert_eq!(leader.timers.deadline(), Some(at(110).mono));
+        assert_eq!(leader.after_failover(at(70)), Some(42));
     }
 
     #[test]

@@ -3,6 +3,10 @@
 sim_hooks::bugs! {
     /// A large range is deleted by two entries, so it is half there at one revision
     DeleteInPieces,
+    /// New branches are prepared although a write waits for their keys, so it starves
+    ReadersPassWaitingWriter,
+    /// A least holding time and a lock delay start again with each new leader
+    FixedLeaseRestarts,
 }
 
 /// Deletes the first keys of a large range by an entry of their own.

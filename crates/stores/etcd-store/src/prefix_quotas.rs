@@ -87,10 +87,13 @@ impl Handle {
 fn outcomes(command: &Command) -> Vec<Puts<'_>> {
     match command {
         Command::Put(put) => vec![Puts::from([(&put.key, put.value.len())])],
+        Command::LeasedTxn(leased) => {
+            [&leased.txn.success, &leased.txn.failure].map(|branch| with_puts(Puts::new(), branch)).into()
+        }
         Command::Txn(TxnRequest { success, failure, .. }) => {
             [success, failure].map(|branch| with_puts(Puts::new(), branch)).into()
         }
-        Command::Branch(BranchCommand::Prepare(prepare)) => {
+        Command::Branch(BranchCommand::Prepare(prepare) | BranchCommand::Commit(prepare)) => {
             vec![
                 prepare
                     .writes

@@ -2,6 +2,7 @@
 
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicUsize, Ordering};
 use std::sync::{Mutex, MutexGuard, OnceLock};
+use std::time::Instant;
 
 use etcd_machine::Revision;
 use tokio::sync::{broadcast, watch};
@@ -27,6 +28,10 @@ pub(crate) struct Shared {
     pub(crate) checkpoints_leases: AtomicBool,
     /// Signals that prepared branches may have released their keys.
     pub(crate) released: watch::Sender<()>,
+    /// No branch is proposed before this time, because the keyspace is being deleted.
+    pub(crate) closed_until: Mutex<Option<Instant>>,
+    /// The revision that the fences of locks must exceed.
+    pub(crate) fence_floor: AtomicI64,
     /// Signals that the catalog may have changed.
     pub(crate) catalog: watch::Sender<()>,
     /// `None` unless this member leads.
@@ -46,6 +51,8 @@ impl Default for Shared {
             sweep_waiters: AtomicUsize::new(0),
             checkpoints_leases: AtomicBool::new(false),
             released: watch::Sender::default(),
+            closed_until: Mutex::default(),
+            fence_floor: AtomicI64::new(0),
             catalog: watch::Sender::default(),
             touches: Mutex::default(),
             revision: AtomicI64::new(0),

@@ -1,5 +1,7 @@
 //! Creates, updates and deletes keyspaces.
 
+pub(crate) mod deletion;
+
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -211,7 +213,9 @@ impl Keyspaces {
             let deleted = loop {
                 self.barrier().await?;
                 let (generation, catalog) = self.stored_catalog()?;
-                if self.replace_catalog(generation, &catalog.delete(name)?).await? {
+                let next = catalog.delete(name)?;
+                self.record_fence_floor(name).await?;
+                if self.replace_catalog(generation, &next).await? {
                     break catalog;
                 }
             };

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use etcd_machine::{BranchCommand, BranchId, BranchState, Caller, Command, KvError, Prepare, Response};
 use futures_util::future::BoxFuture;
+use node::Feature;
 
 use crate::error::{ApiError, StoreError};
 use crate::host::{DEFAULT, Host};
@@ -59,9 +60,19 @@ impl Branches {
         if keys > TXN_OPS_MAX { Err(KvError::TooManyOps.into()) } else { Ok(()) }
     }
 
-    /// Votes with the rights of `caller`, after waiting for other branches that hold the same keys.
+    /// Votes with the rights of `caller`, after waiting for the branches that hold its keys and the writes that wait for them.
     pub async fn prepare(&self, prepare: Prepare, caller: &Caller) -> Result<BranchState, StoreError> {
+        self.store.handle().admit_branch(&prepare).await?;
         propose(&self.store.by(caller), BranchCommand::Prepare(prepare)).await
+    }
+
+    /// Votes and commits in one entry. It fails with [`KvError::Undecodable`], without effect, if the keyspace's version is too old.
+    pub async fn commit(&self, prepare: Prepare, caller: &Caller) -> Result<BranchState, StoreError> {
+        if !self.store.handle().version().has(Feature::ShortCommits) {
+            return Err(KvError::Undecodable.into());
+        }
+        self.store.handle().admit_branch(&prepare).await?;
+        propose(&self.store.by(caller), BranchCommand::Commit(prepare)).await
     }
 
     /// Ends a branch that is in any state, and returns how it really ended.

@@ -1,7 +1,7 @@
 //! What the services on top of etcd keyspaces share: typed access, watches, leader-only workers, login and outbound calls.
 //!
 //! ```text
-//!   a front-end ──▶ Host ─┬─▶ Store: one keyspace ──▶ reads, transactions, leases, Watch, while_leading
+//!   a front-end ──▶ Host ─┬─▶ Store: one keyspace ──▶ reads, steps, leases, Watch, while_leading
 //!                         ├─▶ Users: the cluster's one table of users
 //!                         └─▶ Outbound: connections to what --allow-outbound allows
 //! ```
@@ -27,6 +27,7 @@ pub mod outbox;
 mod peers;
 mod planted;
 mod shares;
+mod step;
 mod store;
 #[cfg(development)]
 pub mod testing;
@@ -53,6 +54,7 @@ pub use outbound::{
 pub use peers::PeerAnswer;
 pub use serving::http::json;
 pub use shares::SystemShares;
+pub use step::{Planner, Step, run_step};
 pub use store::{Store, StoreLimits};
 pub use users::{Identity, LoginError, Users};
 pub use watch::Watch;

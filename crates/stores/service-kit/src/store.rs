@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use etcd_machine::{
-    Caller, Command, KeyValue, KvError, LeaseId, Need, RangeRequest, RangeResponse, RequestOp, Response,
-    Revision, TxnRequest, TxnResponse,
+    Caller, Command, KeyValue, KvError, LeaseId, LeasedTxn, Need, RangeRequest, RangeResponse, RequestOp,
+    Response, Revision, TxnRequest, TxnResponse,
 };
 use etcd_store::{Handle, Holder, LeaseTimes, Renewal};
 use futures_util::future::BoxFuture;
@@ -165,13 +165,52 @@ impl Store {
 
     /// Runs a transaction. Returns the keyspace's revision after it too.
     pub async fn txn(&self, request: TxnRequest) -> Result<(Revision, TxnResponse), StoreError> {
-        if payload_bytes(&request) > self.limits.request_bytes_max {
-            return Err(StoreError::TooLarge { bytes_max: self.limits.request_bytes_max });
-        }
-        match self.propose(Command::Txn(request)).await? {
+        self.check_size(&request)?;
+        self.propose_txn(Command::Txn(request)).await
+    }
+
+    fn check_size(&self, request: &TxnRequest) -> Result<(), StoreError> {
+        let bytes_max = self.limits.request_bytes_max;
+        if payload_bytes(request) > bytes_max { Err(StoreError::TooLarge { bytes_max }) } else { Ok(()) }
+    }
+
+    async fn propose_txn(&self, command: Command) -> Result<(Revision, TxnResponse), StoreError> {
+        match self.propose(command).await? {
             (revision, Response::Txn(response)) => Ok((revision, response)),
             (_, other) => unreachable!("a transaction was answered with {other:?}"),
         }
+    }
+
+    /// As [`txn`](Store::txn). Before cluster version 6, each lease takes an entry of its own, and none keeps its end.
+    pub(crate) fn leased_txn(
+        &self,
+        request: LeasedTxn,
+    ) -> BoxFuture<'_, Result<(Revision, TxnResponse), StoreError>> {
+        Box::pin(async move {
+            // The shares of `system` admit only plain transactions.
+            if request.leases.is_empty()
+                || self.shares.is_some()
+                || !self.handle.version().has(Feature::LeasedTransactions)
+            {
+                for lease in &request.leases {
+                    self.propose(Command::LeaseGrant { id: lease.id, ttl_seconds: lease.ttl_seconds })
+                        .await?;
+                }
+                return self.txn(request.txn).await;
+            }
+            self.check_size(&request.txn)?;
+            self.propose_txn(Command::LeasedTxn(Box::new(request))).await
+        })
+    }
+
+    /// The time to live that a new lease gets: it must outlast a change of leader.
+    pub fn lease_ttl(&self, wanted_seconds: i64) -> i64 {
+        wanted_seconds.max(self.limits.lease_ttl_min_seconds)
+    }
+
+    /// See [`Handle::pass_fence_floor`].
+    pub async fn pass_fence_floor(&self) -> Result<(), StoreError> {
+        Ok(self.handle.pass_fence_floor(self.limits.timeout).await??)
     }
 
     /// Runs operations atomically, without conditions. Returns the revision after them.
@@ -207,14 +246,9 @@ impl Store {
     /// Creates a lease. Returns its id and its time to live, which is raised to the minimum.
     pub async fn grant_lease(&self, ttl_seconds: i64) -> Result<(LeaseId, i64), StoreError> {
         let id = rand::random_range(1..=LeaseId::MAX);
-        Ok((id, self.grant_lease_with_id(id, ttl_seconds).await?))
-    }
-
-    /// Creates a lease with a chosen id, or fails with [`KvError::LeaseExists`]. Returns its time to live.
-    pub async fn grant_lease_with_id(&self, id: LeaseId, ttl_seconds: i64) -> Result<i64, StoreError> {
-        let ttl_seconds = ttl_seconds.max(self.limits.lease_ttl_min_seconds);
+        let ttl_seconds = self.lease_ttl(ttl_seconds);
         self.propose(Command::LeaseGrant { id, ttl_seconds }).await?;
-        Ok(ttl_seconds)
+        Ok((id, ttl_seconds))
     }
 
     /// All leases, as this member has applied them.
@@ -296,11 +330,12 @@ impl Store {
     }
 
     /// Runs `work` once for each epoch in which this member leads, and drops it when the epoch ends. Never returns. All background work
-    /// of the services runs in here, so none runs on a mirror.
+    /// of the services runs in here, so none runs on a mirror. In `system`, a fork also begins the work anew.
     ///
     /// A deposed leader learns of it late, so two members may work at once for a moment: fence writes with a comparison.
     pub async fn while_leading<F: Future<Output = ()>>(&self, mut work: impl FnMut(u64) -> F) {
-        let working_epoch = || self.leading_epoch().filter(|_| !self.is_read_only());
+        let fork = || self.shares.as_ref().map(|_| self.fork_revision().ok());
+        let working_epoch = || self.leading_epoch().filter(|_| !self.is_read_only()).map(|it| (it, fork()));
         loop {
             let epoch = working_epoch();
             let changed = async {
@@ -309,7 +344,7 @@ impl Store {
                 }
             };
             tokio::pin!(changed);
-            if let Some(epoch) = epoch {
+            if let Some((epoch, _)) = epoch {
                 tokio::select! {
                     () = work(epoch) => {}
                     () = &mut changed => continue,

@@ -68,6 +68,9 @@ pub enum KeyspaceCommand {
         /// Do not ask for confirmation on a terminal
         #[arg(long)]
         yes: bool,
+        /// Delete it even if transactions are prepared in it, which then commit only in part
+        #[arg(long)]
+        force: bool,
     },
 }
 
@@ -156,7 +159,7 @@ pub async fn run(client: &Client, command: &KeyspaceCommand) -> Outcome {
         KeyspaceCommand::Repair(args) => repair::run(client, args).await,
         KeyspaceCommand::Promote { name } => migrate::promote(&client.in_keyspace(name)).await,
         KeyspaceCommand::Reshard(args) => reshard::run(client, args).await,
-        KeyspaceCommand::Delete { name, yes } => delete(client, name, *yes).await,
+        KeyspaceCommand::Delete { name, yes, force } => delete(client, name, *yes, *force).await,
     }
 }
 
@@ -270,11 +273,12 @@ async fn show(client: &Client, name: &str) -> Outcome {
     output::line(format_args!("{}\n{table}", lines.join("\n")))
 }
 
-async fn delete(client: &Client, name: &str, is_confirmed: bool) -> Outcome {
+async fn delete(client: &Client, name: &str, is_confirmed: bool, is_forced: bool) -> Outcome {
     if !is_confirmed && io::stdin().is_terminal() {
         confirm(name)?;
     }
-    let (patient, path) = (client.with_timeout(CHANGE_TIMEOUT), format!("{PATH}/{name}"));
+    let patient = client.with_timeout(CHANGE_TIMEOUT);
+    let path = format!("{PATH}/{name}{}", if is_forced { "?force=true" } else { "" });
     let answer: serde_json::Value = patient.api_send(Method::DELETE, &path, &()).await.map_err(failure)?;
     if client.json { output::json(&answer) } else { output::line(format_args!("deleted keyspace {name}")) }
 }

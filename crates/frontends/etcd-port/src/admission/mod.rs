@@ -76,6 +76,7 @@ impl Admission {
             // What keeps clients alive, or is needed to help them.
             Command::Compact { .. }
             | Command::LeaseGrant { .. }
+            | Command::LeasedTxn(_)
             | Command::LeaseRevoke { .. }
             | Command::LeaseExpire { .. }
             | Command::LeaseCheckpoint { .. }

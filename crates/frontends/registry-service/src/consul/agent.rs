@@ -193,7 +193,7 @@ async fn heartbeat(call: &Call<'_>, id: &str, status: Status, output: &str) -> R
     };
     match call.registry.is_agent() {
         true => call.registry.update_node(call.registry.node_name(), plan).await,
-        false => heartbeats::written_or_confirmed(call.registry.renew(plan), passed_on).await,
+        false => heartbeats::written_or_confirmed(call.registry.update(plan), passed_on).await,
     }
 }
 

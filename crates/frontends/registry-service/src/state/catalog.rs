@@ -75,6 +75,7 @@ pub(crate) fn register_instance(
     for old in txn.state().catalog.checks_of(&key).filter(|old| checks.iter().all(|new| new.id != old.id)) {
         // Maintenance mode is not part of a definition.
         if replaces_checks && old.kind != CheckKind::Manual {
+            txn.check(&old.key());
             txn.delete(&RowKey::Check(old.key()));
         } else {
             count += 1;
@@ -114,11 +115,13 @@ pub(crate) fn register_check(txn: &mut Transaction<'_>, check: &Check) -> Result
 
 /// Returns whether the check existed.
 pub(crate) fn deregister_check(txn: &mut Transaction<'_>, key: &Key) -> bool {
-    let exists = txn.check(key).is_some();
-    if exists {
-        txn.delete(&RowKey::Check(key.clone()));
+    let Some(check) = txn.check(key) else { return false };
+    if !check.instance.is_empty() {
+        // The caller's rights were judged by the instance's service.
+        txn.instance(&Key::new(&check.node, &check.instance));
     }
-    exists
+    txn.delete(&RowKey::Check(key.clone()));
+    true
 }
 
 /// Records a result. It writes even an unchanged one, because the write restarts a TTL.

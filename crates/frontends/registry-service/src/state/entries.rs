@@ -20,6 +20,15 @@ pub(crate) fn set(txn: &mut Transaction<'_>, key: &str, content: &Content) {
     change(txn, key, content, |_| {});
 }
 
+/// The same as a transaction's only operation. It does not conflict with other plain writes of the key.
+pub(crate) fn overwrite(txn: &mut Transaction<'_>, key: &str, content: &Content) {
+    let exists = txn.entry(key).is_some();
+    set(txn, key, content);
+    if exists {
+        txn.depend_on_lock_only(key);
+    }
+}
+
 /// Whether a key was last written at `index`; for 0, whether it is missing.
 pub(crate) fn has_index(txn: &mut Transaction<'_>, key: &str, index: Revision) -> bool {
     txn.entry(key).map_or(index == 0, |entry| index != 0 && entry.mod_revision == index)
@@ -54,7 +63,7 @@ pub(crate) fn acquire(
     if id.is_empty() {
         return Err(rejected("missing session"));
     }
-    let session = txn.session(id).ok_or_else(|| rejected(format_args!("invalid session {id:?}")))?;
+    txn.living_session(id).ok_or_else(|| rejected(format_args!("invalid session {id:?}")))?;
     if is_held_by(txn, key, id) {
         set(txn, key, content);
         return Ok(true);
@@ -63,7 +72,7 @@ pub(crate) fn acquire(
         return Ok(false);
     }
     // This write invalidates a concurrent end of the session, which would not know of the new lock.
-    txn.set_session(id, Some(session));
+    txn.renew_session(id);
     change(txn, key, content, |entry| {
         entry.session = Some(id.to_owned());
         entry.lock_index += 1;

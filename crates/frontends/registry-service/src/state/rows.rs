@@ -21,17 +21,20 @@ pub(crate) const ENTRIES: &str = "registry/kv/v1/entry/";
 pub(crate) const SESSIONS: &str = "registry/kv/v1/session/";
 pub(super) const LOCK_DELAYS: &str = "registry/kv/v1/delay/";
 
-/// The content of a key of Consul's KV store.
+/// The content of a key of Consul's KV store. The lock's fields come first, so that a comparison can test them alone.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Entry {
-    /// In base64, as the API returns it.
-    pub value: String,
-    pub flags: u64,
     /// How many times the lock has been acquired.
     pub lock_index: u64,
     /// The session that holds the lock.
     pub session: Option<String>,
+    pub flags: u64,
+    /// In base64, as the API returns it.
+    pub value: String,
 }
+
+/// Follows the lock's fields in the JSON of an [`Entry`].
+pub(super) const AFTER_LOCK: &str = ",\"flags\":";
 
 /// The owner of locks.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -5,16 +5,18 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use etcd_machine::{
-    CompareResult, CompareTarget, DeleteRangeRequest, Event, EventKind, KeyValue, RequestOp, Revision,
-    TxnRequest,
+    Compare, CompareResult, CompareTarget, DeleteRangeRequest, Event, EventKind, KeyValue, RequestOp,
+    Revision, TxnRequest,
 };
 use registry_catalog::{Check, Instance, Key, Node, Row, RowKey, Stored};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use service_kit::ops;
+use sim_hooks::planted;
 
 use super::rows::{
-    CATALOG_ROWS, CATALOG_VERSION, ENTRIES, Entry, KV_VERSION, LOCK_DELAYS, LockDelay, SESSIONS, Session,
+    AFTER_LOCK, CATALOG_ROWS, CATALOG_VERSION, ENTRIES, Entry, KV_VERSION, LOCK_DELAYS, LockDelay, SESSIONS,
+    Session,
 };
 use super::view::State;
 
@@ -35,6 +37,12 @@ pub(crate) struct WriteSet {
     /// Keys that must exist, at any revision. Only a member plans with them.
     #[serde(skip)]
     existing: BTreeSet<String>,
+    /// The row of a KV entry whose new value depends only on its lock.
+    #[serde(skip)]
+    overwritten: Option<String>,
+    /// What takes the place of that row's guard.
+    #[serde(skip)]
+    loose_guard: Vec<Compare>,
     deleted_prefixes: BTreeSet<String>,
     /// New values; `None` deletes. They take precedence over `deleted_prefixes`.
     rows: BTreeMap<String, Option<String>>,
@@ -141,6 +149,19 @@ impl<'s> Transaction<'s> {
         self.written_entries.insert(key.to_owned(), stored);
     }
 
+    /// Says that the plan has used nothing of an existing entry but its lock. See [`WriteSet::loosen`].
+    pub fn depend_on_lock_only(&mut self, key: &str) {
+        self.writes.overwritten = Some(format!("{ENTRIES}{key}"));
+    }
+
+    /// Deletes an entry, as a transaction's only operation.
+    pub fn delete_entry_at_any_index(&mut self, key: &str) {
+        if self.state.entries.contains_key(key) {
+            self.writes.existing.insert(format!("{ENTRIES}{key}"));
+            self.write::<Entry>(format!("{ENTRIES}{key}"), None);
+        }
+    }
+
     pub fn delete_entries_with_prefix(&mut self, prefix: &str) {
         self.written_entries.retain(|key, _| !key.starts_with(prefix));
         self.delete_prefix(format!("{ENTRIES}{prefix}"));
@@ -154,10 +175,16 @@ impl<'s> Transaction<'s> {
         self.write(format!("{SESSIONS}{id}"), session);
     }
 
-    /// Writes a session's row again. The row never changes, so this does not conflict with another renewal.
-    pub fn renew_session(&mut self, id: &str) -> Option<&'s Stored<Session>> {
+    /// A session that must still exist at the commit. Its row never changes, so renewals and other locks cause no conflict.
+    pub fn living_session(&mut self, id: &str) -> Option<&'s Stored<Session>> {
         let session = self.state.sessions.get(id)?;
         self.writes.existing.insert(format!("{SESSIONS}{id}"));
+        Some(session)
+    }
+
+    /// Writes a session's row again.
+    pub fn renew_session(&mut self, id: &str) -> Option<&'s Stored<Session>> {
+        let session = self.living_session(id)?;
         self.set_session(id, Some(session));
         Some(session)
     }
@@ -177,6 +204,32 @@ impl WriteSet {
         self.written().chain(self.guards.keys()).all(|key| key.starts_with(CATALOG_ROWS))
     }
 
+    /// The row by which conflicting writers take turns.
+    pub fn first_row(&self) -> Bytes {
+        let row = self.written().find(|key| ![CATALOG_VERSION, KV_VERSION].contains(&key.as_str()));
+        row.cloned().unwrap_or_default().into()
+    }
+
+    /// Lets the log order the plain writes of one key. In place of the row's revision, the commit checks that the row begins with the
+    /// same lock, and that the write changes it. Returns whether there was such a write of at most `bytes_max`.
+    pub fn loosen(&mut self, bytes_max: usize) -> bool {
+        let Some(key) = self.overwritten.take() else { return false };
+        let Some(Some(row)) = self.rows.get(&key) else { return false };
+        let Some((lock, _)) = row.split_once(AFTER_LOCK).filter(|_| row.len() <= bytes_max) else {
+            return false;
+        };
+        let start = Bytes::from(format!("{lock}{AFTER_LOCK}"));
+        let value = |result, operand| ops::compare(key.clone(), result, CompareTarget::Value(operand));
+        self.loose_guard = vec![
+            value(CompareResult::Less, ops::prefix_end(&start)),
+            value(CompareResult::Greater, start),
+            value(CompareResult::NotEqual, row.clone().into()),
+        ];
+        planted!(PutIgnoresLock => self.loose_guard.clear());
+        self.guards.remove(&key);
+        true
+    }
+
     pub fn into_request(self) -> TxnRequest {
         let mut success: Vec<RequestOp> =
             self.deleted_prefixes.iter().flat_map(|prefix| self.delete_around_rows(prefix)).collect();
@@ -186,7 +239,8 @@ impl WriteSet {
         }));
         let unchanged = self.guards.into_iter().map(|(key, revision)| ops::unchanged(key, revision));
         let exists = |key: String| ops::compare(key, CompareResult::Greater, CompareTarget::Version(0));
-        let compare = unchanged.chain(self.existing.into_iter().map(exists)).collect();
+        let compare =
+            unchanged.chain(self.existing.into_iter().map(exists)).chain(self.loose_guard).collect();
         TxnRequest { compare, success, failure: Vec::new() }
     }
 

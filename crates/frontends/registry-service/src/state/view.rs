@@ -10,6 +10,7 @@ use sim_hooks::planted;
 
 use super::rows::{ENTRIES, Entry, KV_VERSION, LOCK_DELAYS, LockDelay, SESSIONS, Session};
 use super::tombstones::Tombstones;
+use crate::renderings::Renderings;
 
 /// A copy of the rows. Cloning it is cheap. An agent's copy has only the catalog.
 #[derive(Clone, Debug, Default)]
@@ -29,6 +30,8 @@ pub(crate) struct State {
     /// In an agent's local state only: the instances whose definitions were written here and may not be in the catalog yet, with
     /// the revision of the write. The empty id stands for the node's own checks.
     pub uncopied: OrdMap<String, Revision>,
+    /// Shared by all states that follow from one snapshot.
+    pub renderings: Renderings,
     tombstones: Tombstones,
     /// Pairs of a session and a key that it has locked.
     locks: OrdSet<(String, String)>,

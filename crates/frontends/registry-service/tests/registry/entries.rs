@@ -23,6 +23,23 @@ async fn one_of_many_sessions_gets_a_lock() {
 }
 
 #[tokio::test]
+async fn plain_writes_keep_a_concurrent_lock_and_replace_a_row_of_an_earlier_release() {
+    let (cluster, api) = start().await;
+    let session = api.session(json!({})).await;
+    let released_form = r#"{"value":"MQ==","flags":0,"lock_index":4,"session":null}"#;
+    let row = service_kit::ops::put("registry/kv/v1/entry/k", released_form);
+    cluster.host.system().unwrap().write(vec![row]).await.unwrap();
+    api.watch("/v1/kv/k", |entries| entries[0]["LockIndex"] == 4).await;
+    assert_eq!(api.put("/v1/kv/k", json!(2)).await, true);
+
+    let writes = join_all((10..30).map(|value| api.put("/v1/kv/k", json!(value))));
+    let (is_acquired, written) = tokio::join!(acquire(&api, "k", &session), writes);
+    assert!(is_acquired && written.iter().all(|answer| *answer == true));
+    let entry = &api.get("/v1/kv/k").await.body[0];
+    assert_eq!((&entry["LockIndex"], &entry["Session"]), (&json!(5), &json!(session)));
+}
+
+#[tokio::test]
 async fn concurrent_compare_and_set_loses_no_increment() {
     let (_cluster, api) = start().await;
     api.put("/v1/kv/counter", json!(0)).await;

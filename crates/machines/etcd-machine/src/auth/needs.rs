@@ -40,9 +40,12 @@ pub fn needs_of(command: &Command) -> Vec<Need<'_>> {
         Command::DeleteRange(delete) => of_delete(delete),
         Command::Txn(txn) => needs_of_txn(txn),
         Command::LeaseGrant { .. } => vec![Need::GrantLease],
+        Command::LeasedTxn(leased) => [vec![Need::GrantLease], needs_of_txn(&leased.txn)].concat(),
         Command::LeaseRevoke { id } => vec![Need::User, Need::WriteLease(*id)],
         Command::Auth(change) => of_change(change),
-        Command::Branch(BranchCommand::Prepare(prepare)) => needs_of_prepare(prepare),
+        Command::Branch(BranchCommand::Prepare(prepare) | BranchCommand::Commit(prepare)) => {
+            needs_of_prepare(prepare)
+        }
         Command::Branch(_)
         | Command::Compact { .. }
         | Command::LeaseExpire { .. }

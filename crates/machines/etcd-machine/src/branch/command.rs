@@ -22,6 +22,8 @@ pub enum BranchCommand {
     },
     /// Removes the record of how these branches ended.
     Forget(Vec<BranchId>),
+    /// Prepares and commits in one step. Answers [`BranchState::Committed`] for yes.
+    Commit(Prepare),
 }
 
 /// What a branch read, and what it will write.
@@ -77,6 +79,7 @@ pub enum BranchState {
 const PREPARE: u8 = 1;
 const FINISH: u8 = 2;
 const FORGET: u8 = 3;
+const COMMIT: u8 = 4;
 
 types::wire_fields! {
     Prepare { id, coordinator, epoch, reads, writes }
@@ -96,6 +99,10 @@ impl Wire for BranchCommand {
                 id.encode(out);
                 commits.encode(out);
             }
+            BranchCommand::Commit(prepare) => {
+                out.push(COMMIT);
+                prepare.encode(out);
+            }
             BranchCommand::Forget(ids) => {
                 out.push(FORGET);
                 ids.encode(out);
@@ -107,6 +114,7 @@ impl Wire for BranchCommand {
         Ok(match u8::decode(input)? {
             PREPARE => BranchCommand::Prepare(Prepare::decode(input)?),
             FINISH => BranchCommand::Finish { id: Bytes::decode(input)?, commits: bool::decode(input)? },
+            COMMIT => BranchCommand::Commit(Prepare::decode(input)?),
             FORGET => BranchCommand::Forget(Vec::decode(input)?),
             tag => return Err(WireError::Tag { what: "branch command", tag }),
         })

@@ -5,7 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use types::WallTime;
 
-use super::command::BranchId;
+use super::command::{BranchId, Prepare};
+use super::waiting::{Access, Ahead, Claim, Waiting};
 use crate::{KeyRange, Need};
 
 /// See the module's description.
@@ -14,6 +15,7 @@ pub(crate) struct Locks {
     branches: BTreeMap<BranchId, PreparedBranch>,
     /// Each key's holders, and whether they write it.
     holders: BTreeMap<Bytes, BTreeMap<BranchId, bool>>,
+    pub waiting: Waiting,
 }
 
 /// What one branch holds.
@@ -24,11 +26,14 @@ pub(crate) struct PreparedBranch {
     pub keys: BTreeMap<Bytes, bool>,
 }
 
-/// A branch was prepared or finished.
+/// A branch was prepared or finished, or a command began or ceased to wait for branches.
 #[derive(Clone, Debug)]
 pub(crate) enum LockChange {
     Acquire(BranchId, PreparedBranch),
     Release(BranchId),
+    Wait(Vec<Claim>, WallTime),
+    EndWait(Vec<Claim>),
+    EndAllWaits,
 }
 
 impl Locks {
@@ -63,8 +68,31 @@ impl Locks {
         blockers
     }
 
+    /// The waiting claims that a new branch would overtake.
+    pub(crate) fn ahead_of<'a>(
+        &'a self,
+        prepare: &'a Prepare,
+        now: WallTime,
+    ) -> impl Iterator<Item = (&'a Claim, Ahead)> {
+        let conflicts = |claim: &&Claim| {
+            prepare.reads.iter().any(|read| claim.conflicts(&read.key, false))
+                || prepare.writes.iter().any(|write| claim.conflicts(&write.key, true))
+        };
+        self.waiting.current(now).filter(conflicts).map(|claim| {
+            (claim, if self.blockers(&[claim.need()]).is_empty() { Ahead::Unblocked } else { Ahead::Blocked })
+        })
+    }
+
+    pub(crate) fn awaits_deletion(&self, key: &[u8], now: WallTime) -> bool {
+        self.is_locked(key)
+            && self.waiting.current(now).any(|claim| claim.access == Access::Delete && claim.contains(key))
+    }
+
     pub(crate) fn change(&mut self, change: LockChange) {
         match change {
+            LockChange::Wait(claims, now) => self.waiting.add(claims, now),
+            LockChange::EndWait(claims) => self.waiting.remove(&claims),
+            LockChange::EndAllWaits => self.waiting = Waiting::default(),
             LockChange::Acquire(id, branch) => {
                 for (key, writes) in &branch.keys {
                     self.holders.entry(key.clone()).or_default().insert(id.clone(), *writes);

@@ -2,6 +2,7 @@
 //!
 //! ```text
 //!   Prepare ──reads unchanged, keys free──▶ prepared: keys locked, writes kept aside ──Finish──▶ ended ──Forget──▶ gone
+//!   Commit ───reads unchanged, keys free────────────────────────────────────────────────────────▶ ended
 //!   Finish(abort) of an unknown branch ─────────────────────────────────────────────────────────▶ ended: a late Prepare is refused
 //! ```
 //!
@@ -15,9 +16,12 @@
 mod command;
 mod locks;
 mod rows;
+mod waiting;
 
 pub use command::{BranchCommand, BranchId, BranchRead, BranchState, BranchWrite, Prepare};
 pub(crate) use locks::{LockChange, Locks};
 pub(crate) use rows::{
     Intent, end, ended, ending, forget, intent, is_branch_row, load_locks, pass_fence, put_intent,
 };
+pub use waiting::Ahead;
+pub(crate) use waiting::{Access, Claim};

@@ -142,3 +142,43 @@ fn a_full_store_commits_what_it_prepared_and_prepares_no_more() {
     assert_eq!(store.prepare(branch("u", &[], &[("j", "1")])), Err(KvError::NoSpace));
     assert_eq!(store.finish("t", true), Committed);
 }
+
+#[test]
+fn a_commit_in_one_phase_happens_once_or_is_prevented() {
+    let mut store = Harness::new();
+    let commit = |id| BranchCommand::Commit(branch(id, &[("a", 0)], &[("a", id)]));
+    assert_eq!(store.branch(commit("early")), Err(KvError::Undecodable));
+    store.upgrade();
+    assert_eq!(store.finish("late", false), Unknown);
+    let answers = ["late", "t", "t", "u"].map(|id| store.branch(commit(id)).unwrap());
+    assert_eq!(answers, [RolledBack, Committed, Committed, StaleRead(bytes("a"))]);
+    assert_eq!((store.finish("t", false), store.get("a").unwrap().version), (Committed, 1));
+}
+
+#[test]
+fn a_refused_write_is_ahead_of_new_readers_until_it_runs_or_gives_up() {
+    let (now, much_later) = (types::WallTime(0), types::WallTime(i64::MAX));
+    for (write, deletes) in [
+        (Command::Put(put("r", "x")), false),
+        (Command::DeleteRange(delete("a", "s")), true),
+        (Command::LeaseRevoke { id: 7 }, true),
+        (Command::LeaseExpire { ids: vec![7] }, true),
+    ] {
+        let mut store = Harness::new();
+        store.grant(7);
+        store.put_with(PutRequest { lease: 7, ..put("r", "") }).unwrap();
+        let revision = store.kv.revision();
+        let [first, next] = ["t", "u"].map(|id| branch(id, &[("r", revision)], &[]));
+        store.prepare(first.clone()).unwrap();
+        store.run(write.clone()).ok();
+        let unrelated = branch("v", &[("z", 0)], &[]);
+        let ahead = [&next, &first, &unrelated].map(|branch| store.reader.ahead_of(branch, now));
+        assert_eq!(ahead, [Some(Ahead::Blocked), None, None], "{write:?}");
+        assert_eq!(store.reader.awaits_deletion(b"r", now), deletes, "{write:?}");
+        assert_eq!(store.reader.ahead_of(&next, much_later), None);
+        store.finish("t", true);
+        assert_eq!(store.reader.ahead_of(&next, now), Some(Ahead::Unblocked));
+        store.run(write).unwrap();
+        assert_eq!(store.reader.ahead_of(&next, now), None);
+    }
+}

@@ -125,6 +125,7 @@ impl Model {
             }
             Command::LeaseExpire { .. } => unreachable!("it is run as many revokes"),
             Command::Auth(_)
+            | Command::LeasedTxn(_)
             | Command::Cluster(_)
             | Command::Branch(_)
             | Command::Alarm { .. }

@@ -3,8 +3,8 @@
 use etcd_machine::{
     Alarm, AlarmKind, AuthChange, BranchCommand, BranchRead, BranchWrite, Caller, ClusterChange, Command,
     Compare, CompareResult, CompareTarget, CredentialChange, DeleteRangeRequest, EventKind, ImportRequest,
-    ImportedChange, KeyValue, Member, Permission, PermissionKind, Prepare, Proposal, PutRequest,
-    RangeRequest, RequestOp, Secret, SortOrder, SortTarget, StoredCatalog, TxnRequest,
+    ImportedChange, KeyValue, LeasedTxn, Member, NewLease, Permission, PermissionKind, Prepare, Proposal,
+    PutRequest, RangeRequest, RequestOp, Secret, SortOrder, SortTarget, StoredCatalog, TxnRequest,
 };
 use state_machine::StateMachine;
 use types::{Rng, Wire};
@@ -17,7 +17,38 @@ type Writer = super::Writer<<Kv as Player>::Machine>;
 pub fn all() -> Vec<Scenario> {
     let (users, copy) = users();
     let (acl_users, acl_copy) = acl_users();
-    vec![random(1), users, copy, cluster(), import(), large_values(), acl_users, acl_copy, forks()]
+    vec![
+        random(1),
+        users,
+        copy,
+        cluster(),
+        import(),
+        large_values(),
+        acl_users,
+        acl_copy,
+        forks(),
+        single_steps(),
+    ]
+}
+
+/// Leases that come with their keys and keep their ends, and a branch that commits in one phase.
+fn single_steps() -> Scenario {
+    let mut log = Writer::new::<Kv>("single-steps");
+    for (id, keep_end_after) in [(7, None), (7, None), (8, Some(0)), (9, Some(10))] {
+        let put = PutRequest { key: bytes("a"), lease: id, ..PutRequest::default() };
+        let txn = TxnRequest { success: vec![RequestOp::Put(put)], ..TxnRequest::default() };
+        let leases = vec![NewLease { id, ttl_seconds: 60, keep_end_after }];
+        log.run(&Command::LeasedTxn(Box::new(LeasedTxn { leases, txn })).into());
+    }
+    let as_of = log.applier.applied().0;
+    log.run(&Command::LeaseCheckpoint { as_of, leases: vec![(8, 0), (9, 50)] }.by(Caller::Server));
+    for id in ["first", "first", "stale"] {
+        let reads = vec![BranchRead { key: bytes("b"), revision: 0 }];
+        let writes = vec![BranchWrite { key: bytes("b"), value: Some(bytes(id)) }];
+        let prepare = Prepare { id: bytes(id), coordinator: 1, epoch: 1, reads, writes };
+        log.run(&Command::Branch(BranchCommand::Commit(prepare)).into());
+    }
+    log.scenario
 }
 
 /// A key and its lease outlive two repairs.

@@ -19,7 +19,8 @@ use crate::players::{Kv, Player, Redis, Znodes, apply};
 use crate::scenarios::{self, Scenario};
 
 /// The commands that no release has. Each must be behind a `Feature`. Empty this when a release is recorded.
-const UNRELEASED: &[&str] = &[];
+const UNRELEASED: &[&str] =
+    &["etcd_machine::Command::LeasedTxn(_)", "etcd_machine::Command::Branch(BranchCommand::Commit(_))"];
 
 /// The applier's own command, which a repair gives to the machines that have counters.
 const FORK: &str = "fork";
@@ -123,6 +124,8 @@ variants! { kv_name, KV, etcd_machine::Command:
     etcd_machine::Command::Branch(BranchCommand::Prepare(_)),
     etcd_machine::Command::Branch(BranchCommand::Finish { .. }),
     etcd_machine::Command::Branch(BranchCommand::Forget(_)),
+    etcd_machine::Command::Branch(BranchCommand::Commit(_)),
+    etcd_machine::Command::LeasedTxn(_),
 }
 
 impl Commands for Kv {

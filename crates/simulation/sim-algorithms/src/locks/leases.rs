@@ -34,7 +34,7 @@ impl LeaderTimers<Machine> for Leases {
             match *change {
                 LeaseChange::Granted { id, ttl_seconds } => self.0.granted(now.mono, id, ttl_seconds),
                 LeaseChange::Revoked { id } => self.0.revoked(id),
-                LeaseChange::Checkpointed { .. } => {
+                LeaseChange::Checkpointed { .. } | LeaseChange::EndKept { .. } => {
                     unreachable!("no lease lasts long enough for a checkpoint")
                 }
             }

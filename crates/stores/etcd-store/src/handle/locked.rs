@@ -3,8 +3,10 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use etcd_machine::{BranchId, KvError, Need, Proposal};
-use node::ProposeError;
+use etcd_machine::{Ahead, BranchId, KvError, Need, Prepare, Proposal};
+use node::{ProposeError, cluster_time};
+use sim_hooks::{planted, reached};
+use types::sync::lock;
 
 use super::Handle;
 use crate::applied::Applied;
@@ -12,7 +14,64 @@ use crate::applied::Applied;
 /// The pause before another attempt when it is not known which branch to wait for.
 const RETRY_PAUSE: Duration = Duration::from_millis(10);
 
+/// How long a branch waits behind a refused command. It then gives way, because it may hold keys elsewhere that close a cycle of waits.
+const BEHIND_BLOCKED_MAX: Duration = Duration::from_secs(2);
+/// How long a branch waits for a refused command to be repeated, once its keys are free.
+const BEHIND_UNBLOCKED_MAX: Duration = Duration::from_secs(1);
+
 impl Handle {
+    /// Holds a new branch back while a command that prepared branches have refused waits for its keys.
+    ///
+    /// # Errors
+    /// [`KvError::Locked`] if that takes too long, or the keyspace is being deleted.
+    pub async fn admit_branch(&self, prepare: &Prepare) -> Result<(), KvError> {
+        let mut released = self.shared.released.subscribe();
+        let started = Instant::now();
+        let mut unblocked_since = None;
+        while let Some(ahead) = self.machine.reader().ahead_of(prepare, cluster_time::now()) {
+            planted!(ReadersPassWaitingWriter => break);
+            reached!("a branch waits behind a refused write");
+            let deadline = match ahead {
+                Ahead::Blocked => started + BEHIND_BLOCKED_MAX,
+                Ahead::Unblocked => *unblocked_since.get_or_insert_with(Instant::now) + BEHIND_UNBLOCKED_MAX,
+            };
+            match ahead {
+                _ if Instant::now() < deadline => {
+                    _ = tokio::time::timeout_at(deadline.into(), released.changed()).await
+                }
+                Ahead::Blocked => return Err(KvError::Locked),
+                Ahead::Unblocked => break,
+            }
+        }
+        let is_closed = lock(&self.shared.closed_until).is_some_and(|until| Instant::now() < until);
+        if is_closed { Err(KvError::Locked) } else { Ok(()) }
+    }
+
+    /// Whether an expiry, a revocation or a deletion of this key waits for prepared branches, as far as this member has applied.
+    pub fn awaits_deletion(&self, key: &[u8]) -> bool {
+        self.machine.reader().awaits_deletion(key, cluster_time::now())
+    }
+
+    /// Before a deletion of the keyspace: admits no branch for `closed_for`, and waits for those that are prepared. Returns how many
+    /// are left after `timeout`. If there are any, branches are admitted again.
+    pub async fn drain_branches(&self, closed_for: Duration, timeout: Duration) -> usize {
+        *lock(&self.shared.closed_until) = Some(Instant::now() + closed_for);
+        let prepared = || self.machine.reader().prepared_branches();
+        let drained = async {
+            // It follows the branches that this member has proposed. Without a quorum, the applied state is all that can be known.
+            self.commit_empty(timeout).await.ok();
+            while let Some((id, _)) = prepared().pop() {
+                self.finished([id].into()).await;
+            }
+        };
+        tokio::time::timeout(timeout, drained).await.ok();
+        let left = prepared().len();
+        if left > 0 {
+            *lock(&self.shared.closed_until) = None;
+        }
+        left
+    }
+
     /// Completes a linearizable read's barrier: waits for the branches that are prepared to write what it reads. They may have
     /// committed elsewhere. Branches that prepare later are concurrent with the read, and cannot starve it.
     ///

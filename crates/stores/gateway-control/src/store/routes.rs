@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use etcd_machine::{Compare, CompareResult, CompareTarget, Revision, TxnRequest};
 use gateway_routes::{BATCH_MAX, Protocol, Route, Spec};
 use serde::Serialize;
-use service_kit::{ApiError, Store, ops};
+use service_kit::{ApiError, Step, Store, ops};
 
 use super::wire;
 
@@ -13,8 +13,6 @@ use super::wire;
 pub const PREFIX: &str = "gateway/v1/routes/";
 
 const ROUTES_MAX: usize = 10_000;
-/// How often a change is checked again because another came first.
-const ROUNDS_MAX: usize = 64;
 
 /// What a change did to one route.
 #[derive(Debug, Serialize)]
@@ -76,10 +74,13 @@ pub(crate) async fn apply(
     store: &Store,
     routes: &[(Route, Spec)],
     doomed: &[String],
-    permit: impl Fn(&BTreeMap<String, Spec>) -> Result<(), ApiError>,
+    permit: impl Fn(&BTreeMap<String, Spec>) -> Result<(), ApiError> + Sync,
 ) -> Result<(Revision, Vec<Applied>), ApiError> {
-    for _ in 0..ROUNDS_MAX {
-        let (revision, mut others) = list(store).await?;
+    // The comparison does not notice a removal, so the first plan needs fresh rows.
+    store.barrier().await?;
+    let plan = |store: &Store| {
+        let (revision, stored) = store.range_local(&ops::prefix_range(PREFIX))?;
+        let mut others: BTreeMap<String, Spec> = stored.kvs.iter().map(decode).collect();
         permit(&others)?;
         let (mut applied, mut writes) = (Vec::new(), Vec::new());
         for (route, spec) in routes {
@@ -99,16 +100,13 @@ pub(crate) async fn apply(
         }
         check_together(routes, &others)?;
         if writes.is_empty() {
-            return Ok((revision, applied));
+            return Ok(Step::Answer(applied));
         }
         let request =
             TxnRequest { compare: vec![none_written_after(revision)], success: writes, failure: Vec::new() };
-        let (revision, response) = store.txn(request).await?;
-        if response.succeeded {
-            return Ok((revision, applied));
-        }
-    }
-    Err(ApiError::unavailable("too many concurrent changes of routes: try again"))
+        Ok(Step::Write(request, applied))
+    };
+    store.step(PREFIX, plan).await
 }
 
 /// Returns the revision of the removal; `None` if there is no such route.

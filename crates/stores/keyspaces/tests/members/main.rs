@@ -3,6 +3,7 @@
 #![expect(clippy::unwrap_used, reason = "the helpers of tests")]
 
 mod additions;
+mod deletion;
 mod harness;
 mod rows;
 mod upgrade;

@@ -123,6 +123,7 @@ impl LockRequest<'_> {
             name: args.name.clone(),
             kind: args.kind,
             permits: args.permits,
+            resize: args.resize,
             lease: args.lease.map(Lease),
             ttl_seconds: args.lease.is_none().then(|| u32::try_from(args.ttl).unwrap_or(u32::MAX)),
             timeout_ms: args.timeout.filter(Duration::is_zero).map(|_| 0),

@@ -20,6 +20,9 @@ pub struct LockArgs {
     /// Maximum number of concurrent holders of the semaphore
     #[arg(long, value_name = "N", required_if_eq("kind", "semaphore"))]
     pub(super) permits: Option<u32>,
+    /// Join a semaphore that is in use with other permits; the new number holds once those ahead have left
+    #[arg(long, requires = "permits")]
+    pub(super) resize: bool,
     /// Lock lease TTL: the lock is released this long after a crash
     #[arg(long, value_name = "DURATION", default_value_t = 10, value_parser = crate::duration::seconds(1..=i64::MAX))]
     pub(super) ttl: i64,
@@ -55,6 +58,7 @@ impl LockArgs {
             min_hold,
             label,
             name: _,
+            resize: _,
             ttl: _,
             command: _,
         } = self;

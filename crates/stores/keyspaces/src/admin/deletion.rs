@@ -1,0 +1,76 @@
+//! What outlives an etcd keyspace: the transactions that are prepared in it, and the fences of its locks.
+
+use etcd_machine::Revision;
+use futures_util::future::{BoxFuture, join_all};
+use node::Feature;
+use rpc::{Codec, Method};
+use types::Wire;
+
+use crate::cluster::Keyspaces;
+use crate::error::KeyspaceError;
+use crate::etcd_model::ETCD;
+use crate::fork;
+use crate::group::RunningGroup;
+
+/// Is answered with the number of branches that stay prepared in the member's replica of a keyspace.
+pub(crate) const DRAIN_BRANCHES: Method<String, u64> =
+    Method::new("keyspaces.drain-branches", Codec::WIRE, Codec::WIRE);
+
+impl Keyspaces {
+    /// Before a deletion: stops new transactions in a keyspace, and waits a while for the prepared ones. Returns how many are left on
+    /// the members that answer. A keyspace whose members are all lost can still be deleted.
+    pub fn drain_branches<'a>(&'a self, name: &'a str) -> BoxFuture<'a, u64> {
+        Box::pin(async move {
+            let request = name.to_owned();
+            let mut others = self.0.default.members();
+            others.retain(|member| member.id != self.0.default.id() && self.rpc().is_connected(member.id));
+            let calls: Vec<_> = others
+                .iter()
+                .map(|member| self.rpc().call(member.id, &DRAIN_BRANCHES, &request, self.timeout()))
+                .collect();
+            let (answers, own) = tokio::join!(join_all(calls), self.drain_branches_here(name));
+            answers.into_iter().flatten().fold(own, Ord::max)
+        })
+    }
+
+    pub(crate) async fn drain_branches_here(&self, name: &str) -> u64 {
+        let group = self.groups().into_iter().find(|group| group.keyspace == name);
+        let can_be_deleted = ![keyspace_catalog::DEFAULT, keyspace_catalog::SYSTEM].contains(&name);
+        match group.as_ref().and_then(|group| group.kv()).filter(|_| can_be_deleted) {
+            Some(store) => store.drain_branches(2 * self.timeout(), self.timeout() / 2).await as u64,
+            None => 0,
+        }
+    }
+
+    /// Records a revision above all that the keyspace has reached, by the rule of a fork.
+    pub(super) async fn record_fence_floor(&self, name: &str) -> Result<(), KeyspaceError> {
+        let is_etcd = self.stored_catalog()?.1.keyspace(name).is_some_and(|keyspace| keyspace.model == ETCD);
+        if is_etcd && self.0.default.version().has(Feature::LeasedTransactions) {
+            let record = floor_record(name);
+            // Otherwise a concurrent deletion has written it.
+            self.set_record(&record, self.record(&record)?.generation, current_floor().to_bytes()).await?;
+        }
+        Ok(())
+    }
+
+    /// Tells a replica that has started of an earlier keyspace of its name.
+    pub(crate) fn apply_fence_floor(&self, group: &RunningGroup) {
+        let Some(store) = group.kv() else { return };
+        // Where the record cannot be read, a floor that is too high is the safe answer.
+        store.set_fence_floor(match self.record(&floor_record(&group.keyspace)) {
+            Ok(record) if record.generation == 0 => 0,
+            Ok(record) => Revision::from_bytes(record.bytes).unwrap_or_else(|_| current_floor()),
+            Err(_) if self.0.default.version().has(Feature::LeasedTransactions) => current_floor(),
+            Err(_) => 0,
+        });
+    }
+}
+
+fn current_floor() -> Revision {
+    let now_ms = node::cluster_time::now().0;
+    fork::bump(now_ms, now_ms).at_least
+}
+
+fn floor_record(keyspace: &str) -> String {
+    format!("fence-floor/{keyspace}")
+}

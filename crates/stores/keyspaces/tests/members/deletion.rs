@@ -1,0 +1,43 @@
+//! What outlives a deleted keyspace.
+
+use std::time::Duration;
+
+use etcd_machine::{BranchCommand, Command, KvError, Prepare};
+use keyspaces::{ETCD, Keyspaces};
+use node::Version;
+
+use crate::harness::{Members, until};
+
+const TIMEOUT: Duration = Duration::from_secs(30);
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_deletion_waits_for_prepared_branches_and_a_later_keyspace_repeats_no_fence() {
+    let members = Members::existing(1).await;
+    let keyspaces = members.at(0);
+    until(async || keyspaces.finalize().await.is_ok()).await;
+    until(async || keyspaces.default_store().version() == Version::SUPPORTED).await;
+    let old = create(&keyspaces).await;
+    assert_eq!((old.pass_fence_floor(TIMEOUT).await.unwrap(), old.revision()), (Ok(()), 1));
+
+    let branch = Prepare { id: "t".into(), ..Prepare::default() };
+    old.propose(Command::Branch(BranchCommand::Prepare(branch.clone())), TIMEOUT).await.unwrap();
+    assert_eq!((keyspaces.drain_branches("events").await, old.admit_branch(&branch).await), (1, Ok(())));
+    old.propose(Command::Branch(BranchCommand::Finish { id: "t".into(), commits: true }), TIMEOUT)
+        .await
+        .unwrap();
+    assert_eq!(keyspaces.drain_branches("events").await, 0);
+    assert_eq!(old.admit_branch(&branch).await, Err(KvError::Locked));
+    drop(old);
+    keyspaces.delete("events").await.unwrap();
+
+    let new = create(&keyspaces).await;
+    assert_eq!(new.revision(), 1, "an import is still possible");
+    new.pass_fence_floor(TIMEOUT).await.unwrap().unwrap();
+    assert!(new.revision() > 1 << 32);
+}
+
+async fn create(keyspaces: &Keyspaces) -> etcd_store::Handle {
+    keyspaces.create(&keyspaces.default_spec("events", ETCD)).await.expect("a keyspace");
+    let group = keyspaces.groups().into_iter().find(|group| group.keyspace == "events");
+    group.and_then(|group| group.kv().cloned()).expect("a replica")
+}
