@@ -2,6 +2,9 @@
 //!
 //! The attempts for one name from one address take turns. A remembered right password waits for its turn too: if it skipped the
 //! queue, a guesser could tell it from the wrong ones at any speed. A remembered wrong one is no new guess, and is refused at once.
+//!
+//! Equal attempts from any addresses share one hash. Once it has begun, its verdict is kept even if all of its clients leave. A hash
+//! that nobody waits for is not begun.
 
 use std::convert::Infallible;
 use std::hash::Hash;
@@ -35,6 +38,15 @@ const SHA256_PREFIX: &str = "sha256:";
 /// A keyed hash. Nothing that a client sent is kept as it is: it may be a secret, or megabytes long.
 type Digest = [u8; 32];
 
+/// How far the check of one attempt has come. Whoever computes its hash holds its lock.
+#[derive(Clone, Copy, Debug, Default)]
+enum Verification {
+    #[default]
+    Open,
+    /// With the index of the stored hash that matched.
+    Done(Option<usize>),
+}
+
 /// Why a password was not hashed or checked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PasswordError {
@@ -67,6 +79,10 @@ pub struct Passwords {
     throttles: Cache<(IpAddr, Digest), Arc<Mutex<Throttle>>>,
     /// An address waits for one worker at a time, so that a flood of names delays no other address.
     addresses: Cache<IpAddr, Arc<Mutex<()>>>,
+    /// By the digest of the attempt.
+    verifications: Cache<Digest, Arc<Mutex<Verification>>>,
+    #[cfg(test)]
+    jobs_begun: metrics::Counter,
 }
 
 impl Passwords {
@@ -80,6 +96,9 @@ impl Passwords {
             wrong: Cache::new(REMEMBERED_MAX),
             throttles: Cache::new(REMEMBERED_MAX),
             addresses: Cache::new(REMEMBERED_MAX),
+            verifications: Cache::new(REMEMBERED_MAX),
+            #[cfg(test)]
+            jobs_begun: metrics::Counter::default(),
         }
     }
 
@@ -134,7 +153,7 @@ impl Passwords {
             // Counted first: a guesser who gets no quick answer knows enough, and may hang up.
             let before = *throttle;
             *throttle = before.failed(Instant::now());
-            let found = self.verify(from, password, hashes).await?;
+            let found = self.verify(from, &attempt, password, hashes).await?;
             match found {
                 Some(index) => self.right.insert(attempt, index),
                 None => self.wrong.insert(attempt, ()),
@@ -148,17 +167,26 @@ impl Passwords {
     async fn verify(
         &self,
         from: IpAddr,
+        attempt: &Digest,
         password: &str,
         hashes: &[&[u8]],
     ) -> Result<Option<usize>, PasswordError> {
         let _turn = entry(&self.addresses, &from).lock_owned().await;
+        // Locked second, so that no other address waits in the queue of this one.
+        let mut verification = entry(&self.verifications, attempt).lock_owned().await;
+        if let Verification::Done(found) = *verification {
+            sim_hooks::reached!("a login takes the verdict of an equal attempt");
+            return Ok(found);
+        }
         let hashes: Vec<String> = hashes.iter().map(|hash| String::from_utf8_lossy(hash).into()).collect();
         let (password, cost) = (password.to_owned(), self.cost);
         self.work(move || {
             if hashes.is_empty() {
                 std::hint::black_box(bcrypt::hash(&password, cost).ok());
             }
-            hashes.iter().position(|hash| is_password_of(&password, hash))
+            let found = hashes.iter().position(|hash| is_password_of(&password, hash));
+            *verification = Verification::Done(found);
+            found
         })
         .await
     }
@@ -168,6 +196,8 @@ impl Passwords {
         job: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, PasswordError> {
         let worker = self.workers.clone().acquire_owned().await.map_err(|_| PasswordError::Stopped)?;
+        #[cfg(test)]
+        self.jobs_begun.add(1);
         let job = move || {
             let _worker = worker; // the job goes on even if its client leaves
             job()
@@ -209,6 +239,8 @@ pub fn decode_hash(text: &str) -> Result<Bytes, PasswordError> {
 
 #[cfg(test)]
 mod tests {
+    use futures_util::FutureExt;
+    use futures_util::future::join_all;
     use tokio::task::JoinSet;
 
     use super::*;
@@ -251,6 +283,33 @@ mod tests {
         }
         let throttle = entry(&passwords.throttles, &(HERE, passwords.digest(&["ann".as_bytes()])));
         assert!(throttle.lock().await.paused_until(start).is_some());
+    }
+
+    #[tokio::test]
+    async fn equal_attempts_from_many_addresses_cost_one_hash() {
+        let passwords = Passwords::new(4);
+        let hash = bcrypt::hash("right", 4).unwrap();
+        let hashes = [hash.as_bytes()];
+        let crowd = (0..200).zip(["right", "wrong"].into_iter().cycle());
+        let checks =
+            crowd.map(|(host, password)| passwords.check([127, 0, 1, host].into(), "ann", password, &hashes));
+        assert_eq!(join_all(checks).await, [Ok(Some(0)), Ok(None)].repeat(100));
+        assert_eq!(passwords.jobs_begun.get(), 2);
+    }
+
+    #[tokio::test]
+    async fn a_hash_outlives_its_client_but_does_not_begin_without_one() {
+        let passwords = Passwords::new(4);
+        let hash = bcrypt::hash("right", 6).unwrap();
+        let hashes = [hash.as_bytes()];
+        let busy = passwords.workers.acquire_many(AT_ONCE as u32).await.unwrap();
+        assert_eq!(passwords.check(HERE, "ann", "wrong", &hashes).now_or_never(), None);
+        drop(busy);
+
+        passwords.check(HERE, "ann", "right", &hashes).now_or_never();
+        assert_eq!(passwords.jobs_begun.get(), 1);
+        assert_eq!(passwords.check(HERE, "ann", "right", &hashes).await, Ok(Some(0)));
+        assert_eq!(passwords.jobs_begun.get(), 1);
     }
 
     #[tokio::test]
