@@ -44,21 +44,33 @@ impl Login<Identity> for Users {
         })
     }
 
-    fn recheck(&self, access: Access, caller: &Identity) -> Option<Recheck> {
+    fn recheck(&self, access: Access, caller: &Identity) -> Option<Arc<dyn Recheck>> {
         if access.allows_anonymous() {
             return None;
         }
-        let identity = self.identity(caller.caller.clone());
-        // That the users cannot be read for a moment is no revocation.
-        Some(Box::new(move || {
-            authorize(&identity, access).err().filter(|refusal| refusal.status.is_client_error())
-        }))
+        Some(Arc::new(GrantedAccess { identity: self.identity(caller.caller.clone()), access }))
     }
 
     fn observe(&self, request: &mut Request<Body>) -> Option<Observer> {
         let audit = Arc::new(RequestAudit::new(self.access_log().clone(), request));
         request.extensions_mut().insert(audit.clone());
         Some(Box::new(move |response| audit.answered(response)))
+    }
+}
+
+/// The access with which a caller was admitted.
+struct GrantedAccess {
+    identity: Identity,
+    access: Access,
+}
+
+impl Recheck for GrantedAccess {
+    fn check(&self) -> Result<(), ApiError> {
+        authorize(&self.identity, self.access)
+    }
+
+    fn changed(&self) -> Pending<'static, ()> {
+        self.identity.accounts.changed()
     }
 }
 

@@ -1,5 +1,6 @@
 //! The one check of passwords, tokens, certificates and roles, for every port of a member.
 
+mod changes;
 mod freshness;
 mod peer_check;
 mod rights;
@@ -14,6 +15,7 @@ use serving::Peer;
 use serving::access_log::{AccessLog, Client};
 use serving::login::{Bearer, PasswordError, Passwords, PortAuth, TokenInUse, Tokens, lasting};
 
+use changes::Changes;
 use freshness::Freshness;
 pub use freshness::USERS_LEASE;
 pub use peer_check::{UnconfirmedUsers, UsersCheck};
@@ -27,6 +29,7 @@ pub struct Accounts(Arc<Parts>, PortAuth);
 struct Parts {
     default: Handle,
     freshness: Arc<Freshness>,
+    changes: Changes,
     reader: etcd_machine::Reader,
     tokens: Tokens,
     passwords: Passwords,
@@ -61,6 +64,7 @@ impl Accounts {
             Arc::new(Parts {
                 default: default.clone(),
                 freshness: Freshness::new(default.clone()),
+                changes: Changes::default(),
                 reader,
                 tokens,
                 passwords,
@@ -84,6 +88,11 @@ impl Accounts {
     /// Whether authentication is on.
     pub fn is_enabled(&self) -> bool {
         self.1.is_on(self.0.reader.auth_status().enabled)
+    }
+
+    /// Returns when users or roles may have changed since this call.
+    pub(crate) fn changed(&self) -> BoxFuture<'static, ()> {
+        self.0.changes.next(&self.0.reader)
     }
 
     /// The hash to store for a new password.

@@ -82,7 +82,7 @@ pub struct Identity {
     /// For [`Store::by`].
     pub caller: Caller,
     users: Store,
-    accounts: Accounts,
+    pub(crate) accounts: Accounts,
     /// Set by the route table.
     pub(crate) audit: Option<Arc<RequestAudit>>,
 }

@@ -1,5 +1,7 @@
 //! Who may call a route, and the login that checks it.
 
+use std::sync::Arc;
+
 use http::request::Parts;
 use http::{Request, Response};
 
@@ -45,7 +47,7 @@ pub trait Login<C>: Send + Sync + 'static {
     fn admit<'a>(&'a self, access: Access, request: &'a Parts) -> Pending<'a, Result<C, ApiError>>;
 
     /// How to check `access` again, for a request that waits or streams.
-    fn recheck(&self, _access: Access, _caller: &C) -> Option<Recheck> {
+    fn recheck(&self, _access: Access, _caller: &C) -> Option<Arc<dyn Recheck>> {
         None
     }
 

@@ -195,7 +195,7 @@ impl<C: 'static> Route<C> {
         let (recheck, is_read) = (login.recheck(self.access, &caller), request.method().is_safe());
         let answer = (self.handler)(caller, request);
         let Some(recheck) = recheck else { return answer.await };
-        let outcome = if is_read { unless_revoked(&recheck, answer).await } else { Ok(answer.await) };
+        let outcome = if is_read { unless_revoked(&*recheck, answer).await } else { Ok(answer.await) };
         match outcome {
             Ok(outcome) => Ok(outcome?.map(|body| until_revoked(recheck, body))),
             Err(refusal) => Ok((self.refuse)(&Request::default(), refusal)),
