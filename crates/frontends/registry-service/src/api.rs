@@ -13,9 +13,11 @@ use crate::backend::{self, Backend};
 use crate::consul::{self, Call, Reply, call_route};
 use crate::handle::Registry;
 use crate::names::Names;
+use crate::renderings::{Render, json_line};
 use crate::rights::Caller;
 use crate::state::{CATALOG_VERSION, WriteSet, catalog};
 use crate::waits::{self, FRESH};
+use crate::watchers::Topic;
 use crate::{feed, http_sd, local_callers, openapi};
 
 type Answer = for<'c> fn(&'c Call<'c>) -> Pending<'c, Reply>;
@@ -49,7 +51,13 @@ pub(crate) fn routes<C: Caller>(registry: &Arc<Registry>) -> Vec<Route<C>> {
 }
 
 async fn instances(call: &Call<'_>) -> Reply {
-    Ok(json::ok(&list(&call.state().await?.catalog, call.param("service"))))
+    let state = call.state().await?;
+    let service = call.param("service").map(str::to_owned);
+    let mut query = call.as_query();
+    // The answer names the revision, which also moves without the topic's index.
+    query.text += &state.revision().to_string();
+    let render: Render = Box::new(move |state| Ok(json_line(&list(&state.catalog, service.as_deref()))));
+    Ok(call.registry.render(state, topic_of(call), query, render).await?.into_json_response())
 }
 
 async fn register(call: &Call<'_>) -> Reply {
@@ -64,7 +72,16 @@ async fn register(call: &Call<'_>) -> Reply {
 
 async fn targets(call: &Call<'_>) -> Reply {
     let state = call.registry.local().await?;
-    Ok(json::ok(&http_sd::target_groups(&state.catalog, call.param("service"), call.param("tag"))))
+    let [service, tag] = ["service", "tag"].map(|name| call.param(name).map(str::to_owned));
+    let render: Render = Box::new(move |state| {
+        Ok(json_line(&http_sd::target_groups(&state.catalog, service.as_deref(), tag.as_deref())))
+    });
+    Ok(call.registry.render(state, topic_of(call), call.as_query(), render).await?.into_json_response())
+}
+
+/// The service that a listing names, or else the whole catalog.
+fn topic_of(call: &Call<'_>) -> Topic {
+    call.param("service").map_or(Topic::Checks, |name| Topic::Service(name.to_ascii_lowercase()))
 }
 
 async fn rows(call: &Call<'_>) -> Reply {
@@ -74,11 +91,11 @@ async fn rows(call: &Call<'_>) -> Reply {
         matches!(&call.registry.backend, Backend::Member(host) if host.has(Feature::GatewayWebServer));
     let names = Names { lists_files, ..(*call.registry.names()).clone() };
     tokio::select! {
-        page = feed::page(&system, after, runs_checks, names) => {
+        page = feed::page(call.registry, &system, after, runs_checks, names) => {
             if runs_checks {
                 call.rights.write_catalog()?;
             }
-            Ok(json::ok(&page?))
+            Ok(page?.into_json_response())
         }
         interruption = call.registry.interrupted(FRESH) => Err(waits::refusal(call.registry, interruption)),
     }

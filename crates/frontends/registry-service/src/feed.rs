@@ -15,10 +15,12 @@ use http::{Method, Request, Response};
 use schemars::JsonSchema;
 use serde::de::{DeserializeOwned, IgnoredAny};
 use serde::{Deserialize, Serialize};
-use service_kit::{ApiError, Store};
+use service_kit::{ApiError, Store, ops};
 use sim_hooks::{knob, reached};
 
+use crate::handle::Registry;
 use crate::names::Names;
+use crate::renderings::{Job, Query, Rendering, json_line};
 use crate::state::{CATALOG_ROWS, CATALOG_VERSION, Update, WriteSet};
 
 /// The start of the paths of the registry's own API.
@@ -65,11 +67,12 @@ struct PageRow {
 
 /// The member's side of `rows`. Only a caller that `runs_checks` is shown their requests.
 pub(crate) async fn page(
+    registry: &Registry,
     store: &Store,
     after: Option<Revision>,
     runs_checks: bool,
     names: Names,
-) -> Result<Page, ApiError> {
+) -> Result<Rendering, ApiError> {
     store.barrier().await?;
     let current = store.revision();
     let last_change = store.get_local(CATALOG_VERSION)?.map_or(0, |pair| pair.mod_revision);
@@ -78,12 +81,14 @@ pub(crate) async fn page(
         // Skip history without changes, which may have been compacted.
         let after = if last_change <= after { current } else { after };
         match tokio::time::timeout(POLL_WAIT.get(), store.watch(CATALOG_ROWS, after + 1).next()).await {
-            Err(_) => return Ok(Page { revision: after, is_snapshot: false, rows: Vec::new(), names }),
+            Err(_) => {
+                return Ok(Page { revision: after, is_snapshot: false, rows: Vec::new(), names }.render());
+            }
             Ok(Ok(changes)) => {
                 let revision = changes.last().map_or(after, |last| last.revision);
                 let events = changes.iter().flat_map(|change| &change.events);
                 let rows = events.map(|event| PageRow::new(&event.kv, event.kind, runs_checks)).collect();
-                return Ok(Page { revision, is_snapshot: false, rows, names });
+                return Ok(Page { revision, is_snapshot: false, rows, names }.render());
             }
             Ok(Err(error)) => {
                 reached!("an agent gets the whole catalog, because its changes cannot be watched");
@@ -91,9 +96,18 @@ pub(crate) async fn page(
             }
         }
     }
-    let (revision, pairs) = store.list(CATALOG_ROWS).await?;
-    let rows = pairs.iter().map(|pair| PageRow::new(pair, EventKind::Put, runs_checks)).collect();
-    Ok(Page { revision, is_snapshot: true, rows, names })
+    let query = Query {
+        text: format!("all rows, with {names:?}"),
+        rights: (!runs_checks).then_some(Bytes::from_static(b"runs no checks")),
+    };
+    let store = store.clone();
+    let snapshot = move || -> Result<Rendering, ApiError> {
+        let (revision, found) = store.range_local(&ops::prefix_range(CATALOG_ROWS))?;
+        let rows = found.kvs.iter().map(|pair| PageRow::new(pair, EventKind::Put, runs_checks)).collect();
+        Ok(Page { revision, is_snapshot: true, rows, names }.render())
+    };
+    let renderings = registry.local().await?.renderings.clone();
+    renderings.share(registry, query, current, || Job { is_quick: false, run: Box::new(snapshot) }).await
 }
 
 /// The agent's side of `rows`.
@@ -149,6 +163,12 @@ async fn call<T: DeserializeOwned>(
     }
     serde_json::from_slice(response.body())
         .map_err(|error| ApiError::internal(format_args!("cannot read the member's response: {error}")))
+}
+
+impl Page {
+    fn render(&self) -> Rendering {
+        Rendering::new(self.revision, json_line(self))
+    }
 }
 
 impl PageRow {

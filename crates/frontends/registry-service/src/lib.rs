@@ -31,6 +31,7 @@ mod names;
 mod openapi;
 mod planted;
 mod rejection;
+mod renderings;
 mod rights;
 mod routes;
 mod start;

@@ -92,14 +92,11 @@ impl Rights {
         self.require(&etcd_machine::Scope::ConsulKv, Verb::Read, key, scope)
     }
 
-    /// Tells which keys a listing shows.
-    pub fn readable_entries(&self) -> Result<impl Fn(&str) -> bool + use<>, ApiError> {
-        let policy = self.policy()?;
-        Ok(move |key: &str| {
-            policy.as_ref().is_none_or(|policy| {
-                policy.allows(&etcd_machine::Scope::ConsulKv, Verb::Read, key.as_bytes(), b"")
-            })
-        })
+    /// Waits for acknowledged changes of users and roles that this member may lack.
+    pub async fn confirm(&self) {
+        if let Rights::Of(identity) = self {
+            identity.confirm().await;
+        }
     }
 
     pub fn write_entries(&self, key: &str, scope: Scope) -> Result<(), ApiError> {

@@ -50,6 +50,23 @@ impl Topic {
             Topic::Checks => tables.nodes.max(tables.instances).max(tables.checks),
         }
     }
+
+    /// About the size of the longest answer about it.
+    pub fn bytes(&self, state: &State) -> usize {
+        const RECORD_BYTES: usize = 1 << 10;
+        let catalog = &state.catalog;
+        let instances = || catalog.services().map(|(_, service)| service.endpoints().len()).sum::<usize>();
+        let records = match self {
+            Topic::Key(key) => return state.entries.get(key).map_or(0, |entry| entry.value.value.len()),
+            Topic::Prefix(prefix) => return state.prefix_bytes(prefix, true),
+            Topic::Service(name) => catalog.service(name).map_or(0, |service| service.endpoints().len()),
+            Topic::Sessions => state.sessions.len(),
+            Topic::Nodes => catalog.nodes().len(),
+            Topic::Instances => instances(),
+            Topic::Checks => instances() + catalog.checks().len(),
+        };
+        records * RECORD_BYTES
+    }
 }
 
 impl Watchers {

@@ -10,6 +10,7 @@ use super::filter::Filter;
 use super::records;
 use crate::backend::Backend;
 use crate::state::catalog::{LIVENESS_CHECK, MEMBERS_SERVICE};
+use crate::watchers::Topic;
 
 /// The release of Consul whose status codes and field names this API follows. Clients choose their behaviour by it.
 const API_VERSION: &str = "1.20.0";
@@ -55,13 +56,15 @@ pub(super) async fn members(call: &Call<'_>) -> Reply {
 }
 
 pub(super) async fn services(call: &Call<'_>) -> Reply {
-    let (filter, state) = (Filter::of(call)?, call.own_state().await?);
-    let instances = state.catalog.instances_on(call.registry.node_name());
-    let registered = instances.filter(|instance| instance.service != MEMBERS_SERVICE);
-    Ok(call.json(&by_field(
-        "ID",
-        filter.apply(registered.map(|instance| records::agent_service(instance, &call.names.datacenter)))?,
-    )))
+    let filter = Filter::of(call)?;
+    let node = call.registry.node_name().to_owned();
+    call.list_own(Topic::Instances, move |state, names| {
+        let instances = state.catalog.instances_on(&node);
+        let registered = instances.filter(|instance| instance.service != MEMBERS_SERVICE);
+        let records = registered.map(|instance| records::agent_service(instance, &names.datacenter));
+        Ok(by_field("ID", filter.apply(records)?).into())
+    })
+    .await
 }
 
 pub(super) async fn service(call: &Call<'_>, id: &str) -> Reply {
@@ -74,17 +77,20 @@ pub(super) async fn service(call: &Call<'_>, id: &str) -> Reply {
 }
 
 pub(super) async fn checks(call: &Call<'_>) -> Reply {
-    let (filter, state) = (Filter::of(call)?, call.own_state().await?);
-    let checks =
-        state.catalog.checks_on(call.registry.node_name()).filter(|check| check.id != LIVENESS_CHECK);
-    let records = checks.map(|check| {
-        let mut record = records::check(&state.catalog, check);
-        if record["Type"] == "" && state.scripts.contains_key(&check.id) {
-            record["Type"] = "script".into();
-        }
-        record
-    });
-    Ok(call.json(&by_field("CheckID", filter.apply(records)?)))
+    let filter = Filter::of(call)?;
+    let node = call.registry.node_name().to_owned();
+    call.list_own(Topic::Checks, move |state, _| {
+        let checks = state.catalog.checks_on(&node).filter(|check| check.id != LIVENESS_CHECK);
+        let records = checks.map(|check| {
+            let mut record = records::check(&state.catalog, check);
+            if record["Type"] == "" && state.scripts.contains_key(&check.id) {
+                record["Type"] = "script".into();
+            }
+            record
+        });
+        Ok(by_field("CheckID", filter.apply(records)?).into())
+    })
+    .await
 }
 
 pub(super) async fn health_by_id(call: &Call<'_>, id: &str) -> Reply {

@@ -12,6 +12,7 @@ use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, header
 use http_body_util::BodyExt;
 use percent_encoding::percent_decode_str;
 use serde::Serialize;
+use serde_json::Value;
 use service_kit::{ApiError, Identity, go_duration, json};
 use serving::http::{Body, full_body};
 use serving::routes::{
@@ -25,6 +26,7 @@ use crate::local::sync;
 use crate::local_callers;
 use crate::names::Names;
 use crate::rejection::{rejected, with_consuls_status};
+use crate::renderings::{Query, Render, Rendering};
 use crate::rights::{Caller, Rights};
 use crate::state::State;
 use crate::stats::InFlight;
@@ -41,6 +43,8 @@ const WAIT_DEFAULT: Duration = Duration::from_secs(5 * 60);
 const WAIT_MAX: Duration = Duration::from_secs(10 * 60);
 /// Up to this part of the wait is added at random, so that clients do not return together.
 const WAIT_JITTER: f64 = 1.0 / 16.0;
+/// These say who asks, and when to answer. Any other parameter may change what the answer holds.
+const UNRENDERED_PARAMS: [&str; 6] = ["token", "index", "wait", "stale", "max_stale", "consistent"];
 
 pub(crate) type Reply = Result<Response<Body>, ApiError>;
 
@@ -272,17 +276,57 @@ impl<'r> Call<'r> {
                 },
             };
             index = topic.index(&state);
-            if let Rights::Of(identity) = &self.rights {
-                identity.confirm().await;
-            }
+            self.rights.confirm().await;
         }
         Ok((state, index.max(1)))
     }
 
+    /// A blocking query for records that every user may read. `records` may depend only on the request and the rows of `topic`.
+    pub(super) async fn list(
+        &self,
+        topic: Topic,
+        records: impl FnOnce(&State, &Names) -> Result<Value, ApiError> + Send + 'static,
+    ) -> Reply {
+        let (state, _) = self.block(topic.clone()).await?;
+        let rendering = self.registry.render(state, topic, self.as_query(), self.as_json(records)).await?;
+        Ok(self.indexed(rendering.index.max(1), rendering.into_json_response()))
+    }
+
+    /// The same for this process's node, without blocking. An agent's own rows are few, and their indexes do not cover its scripts.
+    pub(super) async fn list_own(
+        &self,
+        topic: Topic,
+        records: impl FnOnce(&State, &Names) -> Result<Value, ApiError> + Send + 'static,
+    ) -> Reply {
+        let state = self.own_state().await?;
+        if self.registry.is_agent() {
+            return Ok(self.json(&records(&state, &self.names)?));
+        }
+        Ok(self
+            .registry
+            .render(state, topic, self.as_query(), self.as_json(records))
+            .await?
+            .into_json_response())
+    }
+
+    /// What it has in common with all requests that get the same answer, if rights hide nothing of that.
+    pub fn as_query(&self) -> Query {
+        let params: Vec<_> =
+            self.query.iter().filter(|(name, _)| !UNRENDERED_PARAMS.contains(&name.as_str())).collect();
+        Query { text: format!("{:?}", (&self.path, params, &self.names.datacenter)), rights: None }
+    }
+
+    fn as_json(
+        &self,
+        records: impl FnOnce(&State, &Names) -> Result<Value, ApiError> + Send + 'static,
+    ) -> Render {
+        let names = self.names.clone();
+        let is_pretty = self.has("pretty");
+        Box::new(move |state| Ok(to_json(&records(state, &names)?, is_pretty)))
+    }
+
     pub(super) fn json(&self, value: &impl Serialize) -> Response<Body> {
-        let body =
-            if self.has("pretty") { serde_json::to_vec_pretty(value) } else { serde_json::to_vec(value) };
-        with_body(StatusCode::OK, "application/json", body.expect("responses have only string keys"))
+        with_body(StatusCode::OK, "application/json", to_json(value, self.has("pretty")))
     }
 
     /// Adds the headers of a blocking query.
@@ -357,7 +401,23 @@ pub(super) fn with_body(
     content_type: &'static str,
     body: impl Into<Bytes>,
 ) -> Response<Body> {
-    let mut response = Response::new(full_body(budget::memory::counted(body.into())));
+    with_counted_body(status, content_type, budget::memory::counted(body.into()))
+}
+
+pub(super) fn to_json(value: &impl Serialize, is_pretty: bool) -> Vec<u8> {
+    let body = if is_pretty { serde_json::to_vec_pretty(value) } else { serde_json::to_vec(value) };
+    body.expect("responses have only string keys")
+}
+
+impl Rendering {
+    /// The memory of the body is counted once, for all responses that share it.
+    pub fn into_json_response(self) -> Response<Body> {
+        with_counted_body(StatusCode::OK, "application/json", self.body)
+    }
+}
+
+fn with_counted_body(status: StatusCode, content_type: &'static str, body: Bytes) -> Response<Body> {
+    let mut response = Response::new(full_body(body));
     *response.status_mut() = status;
     response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(content_type));
     response.headers_mut().insert(header::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));

@@ -32,51 +32,53 @@ pub(super) struct Registration {
 
 pub(super) async fn nodes(call: &Call<'_>) -> Reply {
     let filter = Filter::of(call)?;
-    let (state, index) = call.block(Topic::Nodes).await?;
-    let nodes = state.catalog.nodes().filter(|node| filter.keeps_node(node));
-    Ok(call.indexed(
-        index,
-        call.json(&filter.apply(nodes.map(|node| records::node(node, &call.names.datacenter)))?),
-    ))
+    call.list(Topic::Nodes, move |state, names| {
+        let nodes = state.catalog.nodes().filter(|node| filter.keeps_node(node));
+        Ok(filter.apply(nodes.map(|node| records::node(node, &names.datacenter)))?.into())
+    })
+    .await
 }
 
 pub(super) async fn services(call: &Call<'_>) -> Reply {
     let filter = Filter::of(call)?;
-    let (state, index) = call.block(Topic::Instances).await?;
-    let mut tags_by_service: BTreeMap<&str, BTreeSet<&String>> = BTreeMap::new();
-    for endpoint in state.catalog.services().flat_map(|(_, service)| service.endpoints()) {
-        if filter.keeps_node(&endpoint.node)
-            && (!filter.has_expression()
-                || filter.keeps(&records::catalog_service(endpoint, &call.names.datacenter))?)
-        {
-            tags_by_service.entry(&endpoint.instance.service).or_default().extend(&endpoint.instance.tags);
+    call.list(Topic::Instances, move |state, names| {
+        let mut tags_by_service: BTreeMap<&str, BTreeSet<&String>> = BTreeMap::new();
+        for endpoint in state.catalog.services().flat_map(|(_, service)| service.endpoints()) {
+            if filter.keeps_node(&endpoint.node)
+                && (!filter.has_expression()
+                    || filter.keeps(&records::catalog_service(endpoint, &names.datacenter))?)
+            {
+                tags_by_service
+                    .entry(&endpoint.instance.service)
+                    .or_default()
+                    .extend(&endpoint.instance.tags);
+            }
         }
-    }
-    Ok(call.indexed(index, call.json(&tags_by_service)))
+        Ok(json!(tags_by_service))
+    })
+    .await
 }
 
 pub(super) async fn service(call: &Call<'_>, name: &str) -> Reply {
-    health::list_endpoints(call, name, |endpoint| {
-        vec![records::catalog_service(endpoint, &call.names.datacenter)]
+    health::list_endpoints(call, name, |endpoint, datacenter| {
+        vec![records::catalog_service(endpoint, datacenter)]
     })
     .await
 }
 
 pub(super) async fn node(call: &Call<'_>, name: &str, layout: Layout) -> Reply {
     let filter = Filter::of(call)?;
-    let (state, index) = call.block(Topic::Instances).await?;
-    let Some(node) = state.catalog.node(name) else {
-        return Ok(call.indexed(index, call.json(&Value::Null)));
-    };
-    let instances = filter.apply(state.catalog.instances_on(name).map(records::node_service))?;
-    let instances: Value = match layout {
-        Layout::Map => by_field("ID", instances).into(),
-        Layout::List => instances.into(),
-    };
-    Ok(call.indexed(
-        index,
-        call.json(&json!({ "Node": records::node(node, &call.names.datacenter), "Services": instances })),
-    ))
+    let name = name.to_owned();
+    call.list(Topic::Instances, move |state, names| {
+        let Some(node) = state.catalog.node(&name) else { return Ok(Value::Null) };
+        let instances = filter.apply(state.catalog.instances_on(&name).map(records::node_service))?;
+        let instances: Value = match layout {
+            Layout::Map => by_field("ID", instances).into(),
+            Layout::List => instances.into(),
+        };
+        Ok(json!({ "Node": records::node(node, &names.datacenter), "Services": instances }))
+    })
+    .await
 }
 
 pub(super) async fn register(call: &Call<'_>) -> Reply {

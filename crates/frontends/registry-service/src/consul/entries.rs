@@ -4,15 +4,16 @@ use std::sync::Arc;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use etcd_machine::Revision;
+use etcd_machine::{Policy, Revision, Verb};
 use http::StatusCode;
 use serde_json::Value;
 use service_kit::ApiError;
-use sim_hooks::knob;
+use types::Wire;
 
-use super::call::{Call, Reply, text, with_body};
+use super::call::{Call, Reply, text, to_json, with_body};
 use super::records;
 use crate::rejection::rejected;
+use crate::renderings::{Query, Render};
 use crate::rights::Scope;
 use crate::state::entries::{self, Content};
 use crate::state::{State, Transaction};
@@ -20,35 +21,25 @@ use crate::watchers::Topic;
 
 const KEY_BYTES_MAX: usize = 2048;
 
-knob! {
-    /// A longer listing is made away from the threads that serve sockets.
-    const QUICK_BYTES_MAX: usize = 128 << 10, simulated: 0..=512;
-}
-
 pub(super) async fn get(call: &Call<'_>, key: &str) -> Reply {
     let scope = if call.has("recurse") || call.has("keys") { Scope::Prefix } else { Scope::Key };
     validate_key(key, scope)?;
-    let (state, index) = match scope {
-        Scope::Key => {
-            call.rights.read_entries(key, scope)?;
-            let found = call.block(Topic::Key(key.to_owned())).await?;
-            // The right may have been revoked during the wait.
-            call.rights.read_entries(key, scope)?;
-            found
-        }
-        Scope::Prefix => call.block(Topic::Prefix(key.to_owned())).await?,
-    };
-    let response = match (scope, state.entries.get(key)) {
-        (Scope::Key, Some(entry)) if call.has("raw") => {
+    if scope == Scope::Prefix {
+        return listing(call, key).await;
+    }
+    call.rights.read_entries(key, scope)?;
+    let (state, index) = call.block(Topic::Key(key.to_owned())).await?;
+    // The right may have been revoked during the wait.
+    call.rights.read_entries(key, scope)?;
+    let response = match state.entries.get(key) {
+        Some(entry) if call.has("raw") => {
             let value = STANDARD.decode(&entry.value.value).map_err(ApiError::internal)?;
-            Some(with_body(StatusCode::OK, "text/plain", value))
+            with_body(StatusCode::OK, "text/plain", value)
         }
-        (Scope::Key, entry) => entry.map(|entry| call.json(&[records::entry(key, entry, 0)])),
-        (Scope::Prefix, _) => listing(call, state.clone(), key)
-            .await?
-            .map(|json| with_body(StatusCode::OK, "application/json", json)),
+        Some(entry) => call.json(&[records::entry(key, entry, 0)]),
+        None => text(StatusCode::NOT_FOUND, ""),
     };
-    Ok(call.indexed(index, response.unwrap_or_else(|| text(StatusCode::NOT_FOUND, ""))))
+    Ok(call.indexed(index, response))
 }
 
 pub(super) async fn put(call: &Call<'_>, key: &str) -> Reply {
@@ -59,7 +50,11 @@ pub(super) async fn put(call: &Call<'_>, key: &str) -> Reply {
     let condition = (cas_index(call)?, call.param("acquire"), call.param("release"));
     let plan = |txn: &mut Transaction<'_>| match condition {
         (Some(index), None, None) if !entries::has_index(txn, key, index) => Ok(false),
-        (_, None, None) => {
+        (None, None, None) => {
+            entries::overwrite(txn, key, &content);
+            Ok(true)
+        }
+        (Some(_), None, None) => {
             entries::set(txn, key, &content);
             Ok(true)
         }
@@ -78,7 +73,7 @@ pub(super) async fn delete(call: &Call<'_>, key: &str) -> Reply {
     let plan = |txn: &mut Transaction<'_>| {
         match (scope, cas) {
             (Scope::Key, Some(index)) => return Ok(entries::delete_at_index(txn, key, index)),
-            (Scope::Key, None) => entries::delete(txn, key),
+            (Scope::Key, None) => txn.delete_entry_at_any_index(key),
             (Scope::Prefix, None) => txn.delete_entries_with_prefix(key),
             (Scope::Prefix, Some(_)) => return Err(ApiError::invalid("Conflicting flags: cas and recurse")),
         }
@@ -137,24 +132,51 @@ pub(super) fn validate_key(key: &str, scope: Scope) -> Result<(), ApiError> {
     Ok(())
 }
 
-async fn listing(call: &Call<'_>, state: Arc<State>, prefix: &str) -> Result<Option<Vec<u8>>, ApiError> {
-    let is_readable = call.rights.readable_entries()?;
+async fn listing(call: &Call<'_>, prefix: &str) -> Reply {
+    let topic = Topic::Prefix(prefix.to_owned());
+    let (state, _) = call.block(topic.clone()).await?;
+    let rendering = loop {
+        let policy = call.rights.policy()?;
+        // One path can stand for two prefixes: see `key_of_path`.
+        let text = call.as_query().text + prefix;
+        let query = Query { text, rights: policy.as_deref().map(Wire::to_bytes) };
+        let render = render_listing(call, prefix, policy.clone());
+        let rendering = call.registry.render(state.clone(), topic.clone(), query, render).await?;
+        // The rendering may be of later rows, which were written after a revocation.
+        call.rights.confirm().await;
+        if call.rights.policy()? == policy {
+            break rendering;
+        }
+    };
+    let index = rendering.index.max(1);
+    let response = match rendering.body.is_empty() {
+        true => text(StatusCode::NOT_FOUND, ""),
+        false => rendering.into_json_response(),
+    };
+    Ok(call.indexed(index, response))
+}
+
+/// Renders what `policy` may read; nothing at all if Consul would answer 404.
+fn render_listing(call: &Call<'_>, prefix: &str, policy: Option<Arc<Policy>>) -> Render {
+    let is_readable = move |key: &str| {
+        let scope = etcd_machine::Scope::ConsulKv;
+        policy.as_ref().is_none_or(|policy| policy.allows(&scope, Verb::Read, key.as_bytes(), b""))
+    };
     let (prefix, is_pretty) = (prefix.to_owned(), call.has("pretty"));
     // Consul takes the misspelling too.
     let separator = call
         .has("keys")
         .then(|| call.param("separator").or(call.param("seperator")).unwrap_or_default().to_owned());
-    let bytes = state.prefix_bytes(&prefix, separator.is_none());
-    // Once as values, and twice as a text that grows.
-    let held =
-        budget::memory::admit_buffer(3 * bytes, "a listing of Consul keys").map_err(ApiError::unavailable)?;
-    let write = move || {
-        let (_held, listed) = (held, list(&state, &prefix, separator.as_deref(), &is_readable));
-        let json = if is_pretty { serde_json::to_vec_pretty(&listed) } else { serde_json::to_vec(&listed) };
+    Box::new(move |state| {
+        // Once as values, and twice as a text that grows.
+        let bytes = 3 * state.prefix_bytes(&prefix, separator.is_none());
+        let _held =
+            budget::memory::admit_buffer(bytes, "a listing of Consul keys").map_err(ApiError::unavailable)?;
+        let listed = list(state, &prefix, separator.as_deref(), is_readable);
         // Consul answers an empty list only for the keys of an empty store.
-        json.ok().filter(|_| !listed.is_empty() || (prefix.is_empty() && separator.is_some()))
-    };
-    Ok(if bytes > QUICK_BYTES_MAX.get() { call.registry.long_reads.run(write).await } else { write() })
+        let is_found = !listed.is_empty() || (prefix.is_empty() && separator.is_some());
+        Ok(if is_found { to_json(&listed, is_pretty) } else { Vec::new() })
+    })
 }
 
 /// With a `separator`, even an empty one, only the keys.

@@ -10,9 +10,9 @@ use crate::watchers::Topic;
 
 pub(super) async fn service(call: &Call<'_>, name: &str) -> Reply {
     let only_passing = call.flag("passing")?.unwrap_or(false);
-    let record = |endpoint: &Endpoint| {
+    let record = move |endpoint: &Endpoint, datacenter: &str| {
         let is_listed = !only_passing || endpoint.status() == Status::Passing;
-        Vec::from_iter(is_listed.then(|| records::service_health(endpoint, &call.names.datacenter)))
+        Vec::from_iter(is_listed.then(|| records::service_health(endpoint, datacenter)))
     };
     let reply = list_endpoints(call, name, record).await?;
     if let Some(state) = call.registry.loaded().filter(|_| only_passing) {
@@ -22,7 +22,7 @@ pub(super) async fn service(call: &Call<'_>, name: &str) -> Reply {
 }
 
 pub(super) async fn service_checks(call: &Call<'_>, name: &str) -> Reply {
-    let own_checks = |endpoint: &Endpoint| {
+    let own_checks = |endpoint: &Endpoint, _: &str| {
         let checks = endpoint.checks.iter().filter(|check| !check.instance.is_empty());
         checks.map(|check| records::check_of(check, Some(&endpoint.instance))).collect()
     };
@@ -30,34 +30,45 @@ pub(super) async fn service_checks(call: &Call<'_>, name: &str) -> Reply {
 }
 
 pub(super) async fn node_checks(call: &Call<'_>, node: &str) -> Reply {
-    list_checks(call, |catalog| catalog.checks_on(node).cloned().collect()).await
+    let node = node.to_owned();
+    list_checks(call, move |catalog| catalog.checks_on(&node).cloned().collect()).await
 }
 
 pub(super) async fn checks_in_state(call: &Call<'_>, state: &str) -> Reply {
-    let is_wanted = |check: &&Stored<Check>| state == "any" || state == check.status.name();
-    list_checks(call, |catalog| catalog.checks().filter(is_wanted).cloned().collect()).await
+    let state = state.to_owned();
+    let is_wanted = move |check: &&Stored<Check>| state == "any" || state == check.status.name();
+    list_checks(call, move |catalog| catalog.checks().filter(&is_wanted).cloned().collect()).await
 }
 
 /// A blocking query on one service: the records of each instance that has the wanted tags.
 pub(super) async fn list_endpoints(
     call: &Call<'_>,
     name: &str,
-    records_of: impl Fn(&Endpoint) -> Vec<Value>,
+    records_of: impl Fn(&Endpoint, &str) -> Vec<Value> + Send + 'static,
 ) -> Reply {
     let filter = Filter::of(call)?;
-    let (state, index) = call.block(Topic::Service(name.to_ascii_lowercase())).await?;
-    let has_tags =
-        |endpoint: &Endpoint| call.params("tag").all(|tag| tag.is_empty() || endpoint.has_tag(tag));
-    let endpoints = state.catalog.service(name).into_iter().flat_map(|service| service.endpoints());
-    let wanted = endpoints.filter(|endpoint| has_tags(endpoint) && filter.keeps_node(&endpoint.node));
-    Ok(call.indexed(index, call.json(&filter.apply(wanted.flat_map(|endpoint| records_of(endpoint)))?)))
+    let name = name.to_ascii_lowercase();
+    let tags: Vec<_> = call.params("tag").filter(|tag| !tag.is_empty()).map(str::to_owned).collect();
+    call.list(Topic::Service(name.clone()), move |state, names| {
+        let has_tags = |endpoint: &Endpoint| tags.iter().all(|tag| endpoint.has_tag(tag));
+        let endpoints = state.catalog.service(&name).into_iter().flat_map(|service| service.endpoints());
+        let wanted = endpoints.filter(|endpoint| has_tags(endpoint) && filter.keeps_node(&endpoint.node));
+        Ok(filter.apply(wanted.flat_map(|endpoint| records_of(endpoint, &names.datacenter)))?.into())
+    })
+    .await
 }
 
-async fn list_checks(call: &Call<'_>, select: impl Fn(&Catalog) -> Vec<Stored<Check>>) -> Reply {
+async fn list_checks(
+    call: &Call<'_>,
+    select: impl Fn(&Catalog) -> Vec<Stored<Check>> + Send + 'static,
+) -> Reply {
     let filter = Filter::of(call)?;
-    let (state, index) = call.block(Topic::Checks).await?;
-    let catalog = &state.catalog;
-    let checks = select(catalog).into_iter();
-    let wanted = checks.filter(|check| catalog.node(&check.node).is_some_and(|node| filter.keeps_node(node)));
-    Ok(call.indexed(index, call.json(&filter.apply(wanted.map(|check| records::check(catalog, &check)))?)))
+    call.list(Topic::Checks, move |state, _| {
+        let catalog = &state.catalog;
+        let checks = select(catalog).into_iter();
+        let wanted =
+            checks.filter(|check| catalog.node(&check.node).is_some_and(|node| filter.keeps_node(node)));
+        Ok(filter.apply(wanted.map(|check| records::check(catalog, &check)))?.into())
+    })
+    .await
 }

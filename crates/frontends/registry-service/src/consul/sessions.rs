@@ -55,7 +55,7 @@ pub(super) async fn renew(call: &Call<'_>, id: &str) -> Reply {
         let session = state.sessions.get(id).filter(|_| call.rights.write_session(&state, id).is_ok())?;
         call.registry.backend.touch_session(session).await.then(|| records::session(session))
     };
-    let session = written_or_confirmed(call.registry.renew(plan), confirmed).await?;
+    let session = written_or_confirmed(call.registry.update(plan), confirmed).await?;
     Ok(call.json(&[session]))
 }
 
@@ -65,9 +65,12 @@ pub(super) async fn info(call: &Call<'_>, id: &str) -> Reply {
 }
 
 pub(super) async fn list(call: &Call<'_>, node: Option<&str>) -> Reply {
-    let (state, index) = call.block(Topic::Sessions).await?;
-    let wanted = state.sessions.values().filter(|session| node.is_none_or(|node| session.node == node));
-    Ok(call.indexed(index, call.json(&wanted.map(records::session).collect::<Vec<Value>>())))
+    let node = node.map(str::to_owned);
+    call.list(Topic::Sessions, move |state, _| {
+        let is_wanted = |session: &Session| node.as_ref().is_none_or(|node| session.node == *node);
+        Ok(state.sessions.values().filter(|session| is_wanted(session)).map(records::session).collect())
+    })
+    .await
 }
 
 /// Consul ignores unknown fields here.

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use bytes::Bytes;
 use prost::Message;
 
 /// Declares messages without repeating the derive.
@@ -21,7 +22,7 @@ messages! {
     struct Empty {}
     struct Any {
         #[prost(string, tag = "1")] type_url: String,
-        #[prost(bytes = "vec", tag = "2")] value: Vec<u8>,
+        #[prost(bytes = "bytes", tag = "2")] value: Bytes,
     }
     struct Duration {
         #[prost(int64, tag = "1")] seconds: i64,
@@ -174,7 +175,7 @@ impl From<std::time::Duration> for Duration {
 
 impl Any {
     pub fn pack(type_name: &str, message: &impl Message) -> Any {
-        Any { type_url: type_url(type_name), value: message.encode_to_vec() }
+        Any { type_url: type_url(type_name), value: message.encode_to_vec().into() }
     }
 }
 

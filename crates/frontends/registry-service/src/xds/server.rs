@@ -1,5 +1,6 @@
 //! The gRPC method.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 
@@ -17,11 +18,16 @@ use tonic::server::{Grpc, StreamingService};
 use tonic::{Status, Streaming};
 use tonic_prost::ProstCodec;
 
-use super::messages::{DiscoveryRequest, DiscoveryResponse};
+use super::messages::{Any, DiscoveryRequest, DiscoveryResponse, type_url};
+use super::resources::{self, ALL_SERVICES, Kind};
 use super::session::Session;
 use crate::handle::Registry;
+use crate::names::Names;
+use crate::renderings::{Query, Render};
 use crate::rights::Caller;
+use crate::state::State;
 use crate::stats::InFlight;
+use crate::watchers::Topic;
 
 const SERVICE_PATH: &str = "/envoy.service.discovery.v3.AggregatedDiscoveryService/";
 const METHOD: &str = "StreamAggregatedResources";
@@ -115,8 +121,44 @@ async fn run_stream(
             _ = registry.wait_until(|state| state.catalog.indexes() != seen) => {}
         }
         state = registry.wait_until(|_| true).await;
-        for response in session.responses(&state.catalog, &registry.names()) {
-            sender.send(Ok(response)).await.map_err(|_| Status::cancelled("the client has left"))?;
+        let site = registry.names();
+        for kind in Kind::ALL {
+            let shared =
+                shared_resources(registry, &session, kind, &state, &site).await.map_err(to_status)?;
+            if let Some(response) = session.response(kind, &state.catalog, &site, shared) {
+                sender.send(Ok(response)).await.map_err(|_| Status::cancelled("the client has left"))?;
+            }
         }
     }
+}
+
+/// The outdated resources of one kind that grow with the catalog. Each is built once for all streams.
+async fn shared_resources(
+    registry: &Registry,
+    session: &Session,
+    kind: Kind,
+    state: &Arc<State>,
+    site: &Arc<Names>,
+) -> Result<BTreeMap<String, Any>, ApiError> {
+    let mut shared = BTreeMap::new();
+    if matches!(kind, Kind::Cluster | Kind::Listener) {
+        return Ok(shared);
+    }
+    for name in session.outdated(kind, &state.catalog, site) {
+        let topic = match kind {
+            Kind::Endpoints => Topic::Service(name.to_ascii_lowercase()),
+            _ if name == ALL_SERVICES => Topic::Instances,
+            _ => continue,
+        };
+        // Exactly this index: later routes could name a cluster that the stream has not been sent.
+        let query =
+            Query { text: format!("xDS {:?}", (kind, &name, site, topic.index(state))), rights: None };
+        let render: Render = {
+            let (name, state, site) = (name.clone(), state.clone(), site.clone());
+            Box::new(move |_| Ok(resources::build(kind, &name, &state.catalog, &site, None).value.into()))
+        };
+        let value = registry.render(state.clone(), topic, query, render).await?.body;
+        shared.insert(name, Any { type_url: type_url(kind.type_name()), value });
+    }
+    Ok(shared)
 }

@@ -61,26 +61,39 @@ impl Session {
         Ok(())
     }
 
-    /// The responses that bring the client up to date.
-    pub fn responses(&mut self, catalog: &Catalog, site: &Names) -> Vec<DiscoveryResponse> {
-        let mut responses = Vec::new();
-        for kind in Kind::ALL {
-            let Some(subscription) = self.subscriptions.get_mut(&kind) else { continue };
-            let Some(resources) = subscription.refresh(kind, catalog, site, self.listen) else { continue };
-            self.responses_sent += 1;
-            subscription.last_nonce = self.responses_sent.to_string();
-            responses.push(DiscoveryResponse {
-                version_info: catalog.revision().to_string(),
-                resources,
-                type_url: type_url(kind.type_name()),
-                nonce: subscription.last_nonce.clone(),
-            });
-            // Envoy does not use a changed cluster before it has received its endpoints again.
-            if let (Kind::Cluster, Some(endpoints)) = (kind, self.subscriptions.get_mut(&Kind::Endpoints)) {
-                endpoints.sent.iter_mut().for_each(BTreeMap::clear);
-            }
+    /// The names of the resources of one kind that must be built for the next [`response`](Session::response).
+    pub fn outdated(&self, kind: Kind, catalog: &Catalog, site: &Names) -> BTreeSet<String> {
+        let Some(subscription) = self.subscriptions.get(&kind) else { return BTreeSet::new() };
+        let built_at = |name: &str| Some(subscription.sent.as_ref()?.get(name)?.0);
+        let mut names = subscription.wanted(kind, catalog, site, self.listen);
+        names.retain(|name| built_at(name) != Some(index_of(kind, name, catalog)));
+        names
+    }
+
+    /// The response that brings the client up to date in one kind, if any. Call it for each of [`Kind::ALL`] in turn.
+    /// It builds the outdated resources that are not among those `shared` with other streams.
+    pub fn response(
+        &mut self,
+        kind: Kind,
+        catalog: &Catalog,
+        site: &Names,
+        shared: BTreeMap<String, Any>,
+    ) -> Option<DiscoveryResponse> {
+        let subscription = self.subscriptions.get_mut(&kind)?;
+        let resources = subscription.refresh(kind, catalog, site, self.listen, shared)?;
+        self.responses_sent += 1;
+        let nonce = self.responses_sent.to_string();
+        subscription.last_nonce.clone_from(&nonce);
+        // Envoy does not use a changed cluster before it has received its endpoints again.
+        if let (Kind::Cluster, Some(endpoints)) = (kind, self.subscriptions.get_mut(&Kind::Endpoints)) {
+            endpoints.sent.iter_mut().for_each(BTreeMap::clear);
         }
-        responses
+        Some(DiscoveryResponse {
+            version_info: catalog.revision().to_string(),
+            resources,
+            type_url: type_url(kind.type_name()),
+            nonce,
+        })
     }
 
     fn identify(&mut self, node: Node) -> Result<(), String> {
@@ -103,6 +116,7 @@ impl Subscription {
         catalog: &Catalog,
         site: &Names,
         listen: Option<SocketAddr>,
+        mut shared: BTreeMap<String, Any>,
     ) -> Option<Vec<Any>> {
         let is_first = self.sent.is_none();
         let mut previous = self.sent.take().unwrap_or_default();
@@ -113,7 +127,9 @@ impl Subscription {
             let resource = match previous.remove(&name) {
                 Some((built_at, resource)) if built_at == index => resource,
                 old => {
-                    let resource = resources::build(kind, &name, catalog, site, listen);
+                    let resource = shared
+                        .remove(&name)
+                        .unwrap_or_else(|| resources::build(kind, &name, catalog, site, listen));
                     if old.is_none_or(|(_, old)| old != resource) {
                         changed.push(resource.clone());
                     }
@@ -177,6 +193,10 @@ mod tests {
         register(&mut catalog, "other", 1);
         assert_eq!(summary(&mut session, &catalog), []);
         register(&mut catalog, "web", 2);
+        assert_eq!(
+            session.outdated(Kind::Endpoints, &catalog, &Names::default()),
+            BTreeSet::from(["web".to_owned()])
+        );
         assert_eq!(summary(&mut session, &catalog), [(Kind::Endpoints, 1)]);
     }
 
@@ -197,7 +217,7 @@ mod tests {
         let catalog = catalog_with(&["db", "web"]);
         let mut session = Session::default();
         session.handle(request(Kind::Listener, &["web"], "")).unwrap();
-        session.responses(&catalog, &Names::default());
+        summary(&mut session, &catalog);
         session.handle(request(Kind::Listener, &["db", "web"], "0")).unwrap();
         assert_eq!(summary(&mut session, &catalog), []);
         session.handle(request(Kind::Listener, &["db", "web"], "1")).unwrap();
@@ -215,12 +235,10 @@ mod tests {
 
     /// The type and the number of resources of each due response.
     fn summary(session: &mut Session, catalog: &Catalog) -> Vec<(Kind, usize)> {
-        let kind = |url: &str| Kind::ALL.into_iter().find(|kind| url.ends_with(kind.type_name())).unwrap();
-        session
-            .responses(catalog, &Names::default())
-            .iter()
-            .map(|sent| (kind(&sent.type_url), sent.resources.len()))
-            .collect()
+        let count = |kind| {
+            Some((kind, session.response(kind, catalog, &Names::default(), BTreeMap::new())?.resources.len()))
+        };
+        Kind::ALL.into_iter().filter_map(count).collect()
     }
 
     fn catalog_with(services: &[&str]) -> Catalog {

@@ -3,6 +3,7 @@
 mod agent;
 mod catalog;
 mod checks;
+mod crowds;
 mod dns;
 mod entries;
 mod fixture;
