@@ -16,7 +16,7 @@ use redis_store::rights_from;
 use service_kit::{LoginError, Users};
 use serving::access_log::Client;
 use serving::login::PortAuth;
-use serving::{HangupCheck, Peer};
+use serving::{HangupCheck, Peer, SpareBuffers};
 use sim_hooks::{knob, reached};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
@@ -44,6 +44,9 @@ pub(crate) struct Connection<'c, P, S> {
     protocol: P,
     caller: Caller,
     input: BytesMut,
+    /// The size of the input's allocation. Its own `capacity` leaves out what has been consumed.
+    input_capacity: usize,
+    spare: SpareBuffers,
     output: Vec<u8>,
     hangup: HangupCheck,
 }
@@ -64,7 +67,9 @@ impl<'c, P: Protocol, S: AsyncRead + AsyncWrite + Send + Unpin> Connection<'c, P
             stream,
             protocol: P::with_limit(backend.item_bytes()),
             caller: Caller::Nobody,
+            input_capacity: input.capacity(),
             input,
+            spare: SpareBuffers::default(),
             output: Vec::new(),
             hangup: HangupCheck::new(backend.host.shutdown().lifecycle()),
         }
@@ -238,15 +243,23 @@ impl<'c, P: Protocol, S: AsyncRead + AsyncWrite + Send + Unpin> Connection<'c, P
             reached!("a request is answered during a stop");
             return Ok(Flow::Close);
         }
-        if self.input.is_empty() && self.input.capacity() > OUTPUT_BYTES {
-            self.input = BytesMut::new();
-        }
-        let _held = admit_buffer(self.input.len(), "a memcached request").map_err(io::Error::other)?;
         self.input.reserve(READ_BYTES);
+        self.input_capacity = self.input_capacity.max(self.input.capacity());
+        let capacity = self.input_capacity;
+        let is_spare = capacity > SpareBuffers::IDLE_BYTES_MAX && self.input.len() < READ_BYTES;
+        let _held = match self.input.len() < READ_BYTES {
+            true => Buffer::of(capacity),
+            false => admit_buffer(capacity, "a memcached request").map_err(io::Error::other)?,
+        };
         tokio::select! {
             biased;
             count = self.stream.read_buf(&mut self.input) => Ok(if count? == 0 { Flow::Close } else { Flow::Continue }),
             () = stopping => Ok(Flow::Close),
+            () = poll_fn(|cx| self.spare.poll_due(cx, capacity)), if is_spare => {
+                self.input = BytesMut::from(&self.input[..]);
+                self.input_capacity = 0;
+                Ok(Flow::Continue)
+            }
         }
     }
 
@@ -262,7 +275,10 @@ impl<'c, P: Protocol, S: AsyncRead + AsyncWrite + Send + Unpin> Connection<'c, P
             // The socket nearly always has room, and a timer costs a look at the clock.
             match poll_fn(|cx| Poll::Ready(write.as_mut().poll(cx))).await {
                 Poll::Ready(written) => written?,
-                Poll::Pending => tokio::time::timeout(WRITE_TIMEOUT, write).await??,
+                Poll::Pending => {
+                    let _held = Buffer::of(self.input_capacity + self.output.capacity());
+                    tokio::time::timeout(WRITE_TIMEOUT, write).await??;
+                }
             }
         }
         self.output.clear();

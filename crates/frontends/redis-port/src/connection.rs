@@ -9,7 +9,7 @@ use budget::memory::{Buffer, refuse_buffer};
 use futures_util::future::join;
 use redis_machine::Request;
 use redis_store::{Answer, Mode, Receipt};
-use serving::{HangupCheck, Lifecycle, Stream};
+use serving::{HangupCheck, Lifecycle, SpareBuffers, Stream};
 use sim_hooks::{planted, reached};
 use tokio::io::{AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::time::{timeout, timeout_at};
@@ -21,8 +21,9 @@ use crate::commands::download::Download;
 use crate::delivery::{deliver_merged, finish_merged, flush, read_mail, wake_blocked};
 use crate::oversized::{Oversized, too_large};
 use crate::parser::{Limits, Parser};
+use crate::pipeline::Pipeline;
 use crate::session::{Blocked, Session};
-use crate::{departure, dispatch, moves};
+use crate::{departure, dispatch, lookahead, moves};
 
 /// Clients send a whole pipeline before they read, so replies may pile up this far. Beyond it no more commands are run.
 const REPLY_BACKLOG_MAX: usize = 256 << 20;
@@ -35,8 +36,8 @@ const INPUT_BYTES_MAX: usize = 2 * redis_machine::limits::COMMAND_BYTES_MAX;
 
 const READ_BYTES: usize = 16 << 10;
 
-/// Larger buffers are given back when they are empty.
-const IDLE_CAPACITY_MAX: usize = 256 << 10;
+/// The input and the output shrink to this as soon as they are empty.
+const KEPT_BYTES_MAX: usize = SpareBuffers::KEPT_BYTES_MAX / 2;
 
 /// The connection is broken, or its client must go.
 struct Gone;
@@ -53,8 +54,9 @@ pub(crate) struct Connection {
     hangup: HangupCheck,
     /// When the round of the last pipeline ended, which saves a look at the clock.
     answered_at: Option<Instant>,
-    /// Counts the input, an open transaction and the output.
+    /// Counts the capacity of the input and of the output, and an open transaction.
     held: Buffer,
+    spare: SpareBuffers,
     /// How much of the session's output has been written.
     sent: usize,
     needs_flush: bool,
@@ -75,6 +77,7 @@ impl Connection {
             hangup: HangupCheck::new(lifecycle),
             answered_at: None,
             held: Buffer::default(),
+            spare: SpareBuffers::default(),
             sent: 0,
             needs_flush: false,
             was_stalled: false,
@@ -194,7 +197,9 @@ impl Connection {
             }
             start += len;
             if self.session.pipeline.is_sealed {
+                lookahead::extend(&mut self.session, &self.input[start..]);
                 self.flush().await?;
+                start += lookahead::settle(&mut self.session);
                 if self.count_buffers() {
                     Box::pin(self.drain(0)).await?;
                 }
@@ -212,9 +217,6 @@ impl Connection {
         if start > 0 {
             self.input.drain(..start);
             self.session.publish_profile(self.answered_at.take().unwrap_or_else(Instant::now));
-        }
-        if self.input.is_empty() {
-            self.input.shrink_to(IDLE_CAPACITY_MAX);
         }
         Ok(())
     }
@@ -339,13 +341,44 @@ impl Connection {
     /// Returns whether they exceed this connection's share of the member's memory.
     fn count_buffers(&mut self) -> bool {
         let queued = self.session.transaction.as_ref().map_or(0, |transaction| transaction.commands.size());
-        self.held.set(self.input.len() + queued + self.session.out.bytes.len());
+        self.held.set(self.capacity() + queued);
         self.held.is_over_share()
+    }
+
+    fn capacity(&self) -> usize {
+        self.input.capacity() + self.session.out.bytes.capacity()
+    }
+
+    /// Gives back large buffers, now or when `cx` is woken for it. All output has been written.
+    #[cold]
+    fn poll_spare_buffers(&mut self, cx: &mut Context<'_>) {
+        self.session.out.bytes.shrink_to(KEPT_BYTES_MAX);
+        if self.input.is_empty() {
+            self.input.shrink_to(KEPT_BYTES_MAX);
+        }
+        if self.spare.poll_due(cx, self.capacity()).is_ready() {
+            self.shrink_buffers();
+        }
+    }
+
+    fn shrink_buffers(&mut self) {
+        // A command that is still arriving keeps the room that it has grown into, or each read would copy it.
+        self.input.shrink_to(if self.input.is_empty() {
+            READ_BYTES
+        } else {
+            2 * (self.input.len() + READ_BYTES)
+        });
+        self.session.out.bytes.shrink_to_fit();
+        self.parser.shrink();
+        if self.session.pipeline.steps.is_empty() {
+            self.session.pipeline = Pipeline::default();
+        }
     }
 
     /// Waits for the client to take its replies. If its requests alone are too much, the connection ends.
     async fn shed_buffers(&mut self) -> Result<(), Gone> {
         self.drain(0).await?;
+        self.shrink_buffers();
         if self.count_buffers() {
             self.session.out.error(&redis_machine::Error::with_code("OOM", refuse_buffer("a Redis request")));
             self.session.is_closing = true;
@@ -412,7 +445,7 @@ impl Connection {
     /// Ready when everything has been sent.
     fn poll_write(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), Gone>> {
         let bytes = &mut self.session.out.bytes;
-        if self.sent > IDLE_CAPACITY_MAX.max(bytes.len() / 2) {
+        if self.sent > KEPT_BYTES_MAX.max(bytes.len() / 2) {
             bytes.drain(..std::mem::take(&mut self.sent));
         }
         while self.sent < bytes.len() {
@@ -423,8 +456,10 @@ impl Connection {
             self.needs_flush = true;
         }
         bytes.clear();
-        bytes.shrink_to(IDLE_CAPACITY_MAX);
         self.sent = 0;
+        if self.capacity() > SpareBuffers::IDLE_BYTES_MAX {
+            self.poll_spare_buffers(cx);
+        }
         self.count_buffers();
         if self.needs_flush {
             ready!(Pin::new(&mut self.stream).poll_flush(cx)).map_err(|_| Gone)?;

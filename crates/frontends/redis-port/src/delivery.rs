@@ -10,7 +10,7 @@ use crate::batches::{Failure, execute, propose};
 use crate::client::Mail;
 use crate::pipeline::Step;
 use crate::session::{Blocked, Session, WaitPlace, Watches};
-use crate::{commands, invalidations, moves, sentinel};
+use crate::{commands, invalidations, lookahead, moves, sentinel};
 
 /// Longer timeouts are the same as none.
 const TIMEOUT_MS_MAX: u64 = 100 * 365 * 24 * 3_600_000;
@@ -107,6 +107,9 @@ pub(crate) fn fail(session: &mut Session, failure: Failure) {
 
 /// Applies what the last step of a sealed batch means for the connection.
 async fn finish_last_step(session: &mut Session, shard: usize, outcome: &mut Outcome) {
+    if outcome.blocked_ms.is_some() {
+        lookahead::give_back(session, outcome.ends.len());
+    }
     let Some(Step { spec, is_muted }) = session.pipeline.steps.last().copied() else { return };
     let start = outcome.ends.iter().nth_back(1).copied().unwrap_or(0);
     if let Some(timeout_ms) = outcome.blocked_ms {

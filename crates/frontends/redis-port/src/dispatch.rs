@@ -12,7 +12,7 @@ use crate::pipeline::{Step, Transaction, is_subscription};
 use crate::session::{Blocked, ReadTracking, ReplyMode, Session, Watches};
 use crate::sharded::{self, CROSS_SLOT};
 use crate::statistics::redacted;
-use crate::{commands, invalidations, replacement, sentinel, subscriber_counts};
+use crate::{commands, invalidations, lookahead, replacement, sentinel, subscriber_counts};
 
 /// A command that has passed all checks.
 #[derive(Clone, Copy)]
@@ -221,6 +221,9 @@ fn queue(session: &mut Session, Admitted { spec, slot }: Admitted, args: &[&[u8]
 /// Handles a command that [`begin`] returned.
 pub(crate) async fn finish(session: &mut Session, command: Admitted, args: &[&[u8]]) {
     let spec = command.spec;
+    if spec.name == "select" && lookahead::end_with_select(session, spec, args) {
+        return;
+    }
     let uses_written_key = session.tracking.is_on && invalidations::must_run_before_exec(session);
     let joins_pipeline = spec.group == "transactions"
         && !session.shards.is_cluster()

@@ -64,7 +64,7 @@ pub(crate) struct Hub {
     last_client_id: AtomicU64,
     is_closed: AtomicBool,
     monitors: Mutex<Vec<Arc<Client>>>,
-    has_monitors: AtomicBool,
+    pub(crate) has_monitors: AtomicBool,
     /// A recent copy of the replicated settings.
     settings: Mutex<Arc<Settings>>,
     slow_microseconds: AtomicI64,

@@ -30,6 +30,7 @@ mod housekeeping;
 mod hub;
 mod invalidations;
 mod latency;
+mod lookahead;
 mod moves;
 mod oversized;
 mod parser;

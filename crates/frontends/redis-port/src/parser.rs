@@ -74,6 +74,13 @@ impl Parser {
             .then(|| (std::mem::take(&mut self.offset), Oversized::new(std::mem::take(&mut self.missing))))
     }
 
+    /// Frees what a command with many arguments has left behind. The last command's [`arguments`](Self::arguments) are forgotten.
+    pub(crate) fn shrink(&mut self) {
+        if self.offset == 0 {
+            self.spans = Vec::new();
+        }
+    }
+
     /// The arguments of the command that was just read from `input`. An empty line or array has none.
     pub fn arguments<'a>(&self, input: &'a [u8]) -> impl ExactSizeIterator<Item = &'a [u8]> {
         self.spans.iter().map(|span| &input[span.clone()])

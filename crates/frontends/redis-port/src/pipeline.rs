@@ -41,7 +41,7 @@ pub(crate) struct Pipeline {
     needs_log: bool,
     /// Whether anything is read that a write could have changed, as opposed to `PING`.
     needs_barrier: bool,
-    /// No command may follow in this batch: how it is handled depends on the outcome.
+    /// How the next command is handled depends on the outcome, so only `lookahead` may add any.
     pub(crate) is_sealed: bool,
     /// The command of the last step, if the checks that it has passed hold for the same command with any other arguments.
     pub(crate) repeatable: Option<&'static Spec>,

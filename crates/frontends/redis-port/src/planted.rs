@@ -17,4 +17,6 @@ sim_hooks::bugs! {
     StopDropsServedJobs,
     /// After a leader move, a Redis Cluster client's listings miss that shard
     ScanMissesMovedShard,
+    /// The writes that a client has pipelined behind a `BRPOP` that waits are neither run nor answered
+    CommandsBehindWaitAreDropped,
 }

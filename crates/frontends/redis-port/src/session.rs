@@ -12,6 +12,7 @@ use crate::access::Login;
 use crate::client::Client;
 use crate::followers::{self, Capabilities};
 use crate::hub::Hub;
+use crate::lookahead::Taken;
 use crate::pipeline::{Pipeline, Transaction};
 use crate::sentinel::Subscriptions;
 use crate::shards::Shards;
@@ -120,6 +121,8 @@ pub(crate) struct Session {
     pub(crate) out: Output,
     pub(crate) db: u8,
     pub(crate) pipeline: Pipeline,
+    /// One for each of the last steps of a sealed pipeline.
+    pub(crate) taken_ahead: Vec<Taken>,
     pub(crate) transaction: Option<Transaction>,
     pub(crate) blocked: Option<Blocked>,
     pub(crate) watches: Option<Watches>,
@@ -167,6 +170,7 @@ impl Session {
             out: Output::new(false),
             db: 0,
             pipeline: Pipeline::default(),
+            taken_ahead: Vec::new(),
             transaction: None,
             blocked: None,
             watches: None,

@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 use budget::memory::{Buffer, refuse_buffer};
 use bytes::BytesMut;
 use etcd_machine::Caller;
-use serving::{Peer, Stream};
+use serving::{Peer, SpareBuffers, Stream};
 use tokio::io::AsyncReadExt;
 use tokio::time::sleep;
 use trace_spans::Span;
@@ -37,7 +37,7 @@ const SILENCE_MAX: Duration = Duration::from_secs(40);
 /// The least room for one read.
 const READ_BYTES: usize = 8 << 10;
 
-/// A buffer that has grown beyond this is not kept.
+/// A buffer that has grown beyond this is not even kept for a moment.
 const KEPT_BYTES_MAX: usize = 64 << 10;
 
 /// After so many steps without waiting, other connections get their turn.
@@ -56,9 +56,14 @@ pub(crate) struct Client<'a> {
     settings: Arc<Settings>,
     login: Login,
     input: BytesMut,
+    /// The size of the input's allocation. Its own `capacity` leaves out what has been consumed.
+    input_capacity: usize,
     output: Output,
+    /// The capacity of the buffer that the connection has got in exchange for `output`.
+    returned_capacity: usize,
     /// Counts the input, the queue and the output.
     held: Buffer,
+    spare: SpareBuffers,
     /// How much of `output` the socket has taken.
     written: usize,
     needs_flush: bool,
@@ -119,9 +124,12 @@ impl<'a> Client<'a> {
             connection: Connection::open(service.store.replica(), settings),
             settings: service.store.settings(),
             login: Login::new(peer),
+            input_capacity: input.capacity(),
             input,
             output: Output::default(),
+            returned_capacity: 0,
             held: Buffer::default(),
+            spare: SpareBuffers::default(),
             written: 0,
             needs_flush: false,
             pending: None,
@@ -174,15 +182,39 @@ impl<'a> Client<'a> {
             }
             let has_room_again = was_full && self.connection.wants_input();
             if !self.poll_output(cx, now)? && !has_room_again {
-                return self.count_buffers();
+                return self.count_buffers(cx);
             }
         }
         cx.waker().wake_by_ref();
         Ok(())
     }
 
-    fn count_buffers(&mut self) -> Result<(), End> {
-        self.held.set(self.input.len() + self.connection.queued_bytes() + self.output.bytes.len());
+    fn capacity(&self) -> usize {
+        let output = self.output.bytes.capacity() + self.returned_capacity;
+        self.input_capacity + self.connection.queue_capacity_bytes() + output
+    }
+
+    /// A large packet that is still arriving or leaving keeps its buffer.
+    fn shrink_buffers(&mut self) {
+        if self.input.len() < READ_BYTES {
+            self.replace_input();
+        }
+        self.output.bytes.shrink_to(2 * self.output.bytes.len());
+        self.connection.shrink_buffers();
+        self.returned_capacity = 0;
+    }
+
+    fn replace_input(&mut self) {
+        self.input = BytesMut::from(&self.input[..]);
+        self.input_capacity = self.input.capacity();
+    }
+
+    fn count_buffers(&mut self, cx: &mut Context<'_>) -> Result<(), End> {
+        let capacity = self.capacity();
+        if capacity > SpareBuffers::IDLE_BYTES_MAX && self.spare.poll_due(cx, capacity).is_ready() {
+            self.shrink_buffers();
+        }
+        self.held.set(self.capacity() + self.connection.queued_bytes());
         match self.held.is_over_share() {
             true => Err(io::Error::other(refuse_buffer("a ZooKeeper connection's backlog")).into()),
             false => Ok(()),
@@ -237,6 +269,7 @@ impl<'a> Client<'a> {
                 break;
             }
             self.input.reserve(READ_BYTES);
+            self.input_capacity = self.input_capacity.max(self.input.capacity());
             match pin!(self.stream.read_buf(&mut self.input)).poll(cx)? {
                 // What it has sent would run when a leader appears, after what it has since done elsewhere.
                 Poll::Ready(0) if !self.service.is_serving() => {
@@ -256,7 +289,7 @@ impl<'a> Client<'a> {
             return Ok(None);
         };
         if packet.len() > KEPT_BYTES_MAX {
-            self.input = BytesMut::from(&self.input[..]);
+            self.replace_input();
         }
         self.is_heard = true;
         let counters = &self.service.counters;
@@ -310,7 +343,11 @@ impl<'a> Client<'a> {
 
     /// Returns whether it has written a whole buffer, so that there may be more to answer.
     fn poll_output(&mut self, cx: &mut Context<'_>, now: types::Time) -> Result<bool, End> {
+        let capacity = self.output.bytes.capacity();
         let status = self.connection.take_output(now, cx.waker(), &mut self.output);
+        if self.output.bytes.capacity() != capacity {
+            self.returned_capacity = capacity;
+        }
         self.count_output();
         if let Some(user) = self.output.sasl_user.take() {
             self.login.accept_sasl(user);

@@ -150,6 +150,19 @@ impl Connection {
         self.queued_bytes
     }
 
+    /// The memory of the queue itself, however few requests it holds.
+    pub fn queue_capacity_bytes(&self) -> usize {
+        self.queue.capacity() * size_of::<Queued>()
+    }
+
+    /// Frees the unused capacity of the queue, and of the output that has not been taken.
+    pub fn shrink_buffers(&mut self) {
+        self.queue.shrink_to(2 * self.queue.len());
+        if let Some(link) = self.replica.lock().clients.links.get_mut(&self.id) {
+            link.output.bytes.shrink_to(2 * link.output.bytes.len());
+        }
+    }
+
     /// How many requests have not been started.
     fn queued(&self) -> usize {
         self.queue.len() + self.pings

@@ -31,6 +31,7 @@ pub mod profile;
 pub mod prometheus;
 pub mod refusals;
 pub mod routes;
+mod spare_buffers;
 mod task_failures;
 
 pub use connection::{Acceptor, Handler, Peer};
@@ -39,5 +40,6 @@ pub use fair_share::FairShare;
 pub use hooked_io::{HookedIo, Hooks};
 pub use lifecycle::{Freshness, HangupCheck, Interruption, Lifecycle, Shutdown, Tasks};
 pub use listener::{Listener, Stream};
+pub use spare_buffers::SpareBuffers;
 pub use supervisor::{catch_panic, report_panic, spawn, spawn_blocking, spawn_in, supervise};
 pub use task_failures::TaskFailures;

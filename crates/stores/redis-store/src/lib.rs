@@ -47,6 +47,6 @@ pub use model::{MODEL, RedisModel};
 pub use remote::{ForwardedSessions, Leadership};
 pub use reshard::{ReshardError, begin_reshard, cancel_reshard, current_layout};
 pub use rights::{allows_key, is_deniable, refusal_of, rights_from};
-pub use rounds::{Answer, Company, Receipt, Replies, Rounds};
+pub use rounds::{Answer, Company, Receipt, Replies, Rounds, are_plain_writes};
 pub use service::start;
 pub use shard::{Mode, RunError, Shard, Summary, unix_ms};

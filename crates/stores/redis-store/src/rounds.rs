@@ -33,8 +33,8 @@ use tokio::sync::{Notify, SetOnce};
 use types::Time;
 use types::sync::lock;
 
-pub use self::merge::Replies;
 use self::merge::{MergedRequest, Plain};
+pub use self::merge::{Replies, are_plain_writes};
 pub use self::seat::{Answer, Receipt};
 use self::seat::{Proposed, Seat};
 use crate::link::{Link, LocalReplica};

@@ -2,6 +2,7 @@
 
 mod caches;
 mod disk;
+mod idle;
 pub mod neighbours;
 
 use std::fs;
@@ -21,6 +22,7 @@ pub fn run(althing: &Althing) -> anyhow::Result<()> {
     descriptors(althing)?;
     hangup(althing)?;
     memory(althing)?;
+    idle::run(althing)?;
     caches::run(althing)?;
     disk::nearly_full(althing)?;
     disk::failed_replicas(althing)

@@ -12,6 +12,7 @@ mod features;
 mod forwarding;
 pub mod members;
 mod memory_only;
+mod pipelines;
 pub mod programs;
 mod redis_py;
 mod reshard_faults;
@@ -28,7 +29,7 @@ use cluster::tools::Althing;
 #[derive(Debug, clap::Args)]
 pub struct RedisOptions {
     /// What to run
-    #[arg(value_enum, default_values = ["crashes", "config"])]
+    #[arg(value_enum, default_values = ["crashes", "config", "pipelines"])]
     parts: Vec<Part>,
     /// How often `crashes` kills the leader and then all members
     #[arg(long, default_value_t = 1)]
@@ -90,6 +91,8 @@ enum Part {
     Bullmq,
     /// The password and the ACL file of a redis.conf
     Config,
+    /// `SELECT` and blocking commands within a pipeline
+    Pipelines,
 }
 
 /// # Errors
@@ -121,6 +124,7 @@ pub fn run(althing: &Althing, options: &RedisOptions) -> anyhow::Result<()> {
             bullmq::compare(althing, options.baseline.as_deref().context("bullmq needs --baseline")?)
         }
         Part::Config => config::run(althing),
+        Part::Pipelines => pipelines::run(althing),
         Part::Clients => clients::run(althing),
     })
 }

@@ -108,13 +108,14 @@ impl Connection {
 
     /// Returns `false` if no more will come, or the port closes.
     async fn read(&mut self, shutdown: &Shutdown) -> io::Result<bool> {
-        self.held.set(self.input.len());
+        if self.input.is_empty() && self.input.capacity() > READ_BYTES {
+            self.input.shrink_to(READ_BYTES);
+            self.parser.shrink();
+        }
+        self.held.set(self.input.capacity());
         if self.held.is_over_share() {
             self.out.error(&Error::with_code("OOM", refuse_buffer("a Redis request")));
             return Ok(false);
-        }
-        if self.input.is_empty() {
-            self.input.shrink_to(READ_BYTES);
         }
         self.input.reserve(READ_BYTES);
         tokio::select! {
@@ -132,7 +133,7 @@ impl Connection {
             self.writer.flush().await
         });
         while self.input.len() < READ_AHEAD_BYTES_MAX && self.session.is_logged_in() {
-            self.held.set(self.input.len() + replies.len());
+            self.held.set(self.input.capacity() + replies.capacity());
             if self.held.is_over_share() {
                 break;
             }

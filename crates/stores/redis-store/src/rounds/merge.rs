@@ -170,6 +170,12 @@ fn run_alike(merged: &Batch, next: &Batch) -> bool {
         && merged.rights == *rights
 }
 
+/// Whether all `commands` are writes that have short replies, and neither read nor change anything of their connection.
+pub fn are_plain_writes(commands: &Commands) -> bool {
+    size_if_plain(commands).is_some()
+}
+
+#[inline]
 fn size_if_plain(commands: &Commands) -> Option<Size> {
     let (mut cursor, mut steps) = (commands.cursor(), 0);
     loop {
