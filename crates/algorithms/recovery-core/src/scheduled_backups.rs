@@ -14,6 +14,8 @@
 //! - `InheritedKeepsItsTerm`: an inherited backup stays for as long as its writer would have kept it, and while there is a rival.
 //! - `NewestAreKept`: the newest `keep` complete backups stay.
 //!
+//! A backup is due at once after a fork. The last one of a history that a fork has left behind stays, since only it has the lost writes.
+//!
 //! Ages are measured in elapsed time. The wall clock only dates a backup when it is first listed, so a step of it makes no backup due
 //! and deletes none.
 
@@ -57,6 +59,8 @@ pub struct Members {
     pub has_silent: bool,
     /// Whether a member is of a release whose backups name no runs.
     pub has_legacy: bool,
+    /// The id of its history. A later fork has a greater one.
+    pub history: u64,
 }
 
 /// One backup of a listing.
@@ -94,6 +98,10 @@ pub struct Finished {
     pub runs: Vec<String>,
     /// Its writer's [`term`](Schedule::term), if that is recorded.
     pub term: Option<Duration>,
+    /// The id of its history.
+    pub history: u64,
+    /// Whether it may have writes that a fork has taken from the cluster.
+    pub has_lost_writes: bool,
 }
 
 /// What follows from a listing.
@@ -188,9 +196,10 @@ impl Schedule {
         let early = EARLY_MAX.min(self.interval / 16);
         // A partial backup counts too: a cluster that is in trouble must not be asked for more backups than a healthy one.
         let is_stale = ours.first().is_none_or(|newest| newest.age + early >= self.interval);
+        let has_forked = ours.iter().all(|it| it.finished.history < members.history);
         let newest = ours.iter().find(|it| it.finished.is_complete);
         Review {
-            is_due: is_stale && !self.is_being_written(now, members, listing),
+            is_due: (is_stale || has_forked) && !self.is_being_written(now, members, listing),
             newest: newest.map(|it| Newest { begun: it.listed.begun, age: it.age }),
             is_degraded: ours.first().is_some_and(|it| !it.finished.is_complete),
             has_live_rival: rivals.iter().any(|it| it.age < self.interval.saturating_mul(2)),
@@ -265,7 +274,13 @@ impl Schedule {
             .into_iter()
             .skip(self.keep)
             .chain(partial.into_iter().skip(newer_partial.min(self.keep)));
+        let is_last_copy = |backup: &Related<'_>| {
+            let kind = |it: &Related<'_>| (it.finished.history, it.finished.is_complete);
+            backup.finished.has_lost_writes
+                && ours.iter().all(|it| kind(it) != kind(backup) || it.age >= backup.age)
+        };
         surplus
+            .filter(|it| !is_last_copy(it))
             .filter(|it| it.kinship == Kinship::Own || !has_rival && self.has_served_its_term(it))
             .map(|it| it.listed.name.clone())
             .collect()
@@ -364,6 +379,22 @@ mod tests {
             site.run(90, &mut [&mut Cluster::new("a", run, HOUR, 2)]);
         }
         assert_eq!(site.minutes(), [420, 480, 540, 600]);
+    }
+
+    #[test]
+    fn a_backup_follows_a_fork_at_once_and_the_last_one_with_lost_writes_stays() {
+        let (mut site, mut production) = (Site::default(), Cluster::new("a", "p", HOUR, 2));
+        site.run(70, &mut [&mut production]);
+        production.members.history = 7;
+        for listed in &mut site.listing {
+            if let Contents::Finished(finished) = &mut listed.contents {
+                finished.has_lost_writes = true;
+            }
+        }
+        site.run(5, &mut [&mut production]);
+        assert_eq!(site.minutes(), [60, 70]);
+        site.run(3 * 60, &mut [&mut production]);
+        assert_eq!(site.minutes(), [60, 190, 250]);
     }
 
     #[test]
@@ -552,11 +583,17 @@ mod tests {
         }
 
         fn backup(&self, minute: u32) -> Listed {
-            let Members { disks, runs, .. } = self.members.clone();
+            let Members { disks, runs, history, .. } = self.members.clone();
             let begun = now(minute, self.clock_error_ms).wall;
             let name = format!("{:020}-{}", begun.0 + YEAR_MS, runs.concat());
-            let finished =
-                Finished { is_complete: self.is_complete, disks, runs, term: Some(self.schedule.term()) };
+            let finished = Finished {
+                is_complete: self.is_complete,
+                disks,
+                runs,
+                term: Some(self.schedule.term()),
+                history,
+                has_lost_writes: false,
+            };
             Listed { name, begun, modified: now(minute, 0).wall, contents: Contents::Finished(finished) }
         }
     }

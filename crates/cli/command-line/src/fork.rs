@@ -1,6 +1,10 @@
 //! `althing fork`: lists and resumes the work that was open when the cluster went back in time.
 
-use api_types::fork::{ForkStatus, PATH, RESUME_PATH, RESUMED_MAX, ResumeAction, ResumeReport, ResumeWork};
+use std::time::{Duration, Instant};
+
+use api_types::fork::{
+    Fork, ForkStatus, PATH, RESUME_PATH, RESUMED_MAX, ResumeAction, ResumeReport, ResumeWork,
+};
 use api_types::keyspace::CHANGE_TIMEOUT;
 use clap::{Args, Subcommand};
 use client::Client;
@@ -8,6 +12,10 @@ use http::Method;
 use report::failure::{Failure, Outcome};
 use report::output;
 use report::table::Table;
+
+/// How long the commands wait for the first scan of the databases.
+const SCAN_WAIT: Duration = Duration::from_secs(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// `althing fork`.
 #[derive(Debug, Subcommand)]
@@ -57,6 +65,11 @@ pub async fn run(client: &Client, command: &ForkCommand) -> Outcome {
 
 async fn read_all(client: &Client) -> Result<ForkStatus, Failure> {
     let mut status: ForkStatus = client.api_get(PATH).await?;
+    let begun = Instant::now();
+    while status.pending_scans.iter().any(|scan| scan.error.is_none()) && begun.elapsed() < SCAN_WAIT {
+        tokio::time::sleep(POLL_INTERVAL).await;
+        status = client.api_get(PATH).await?;
+    }
     while let Some(after) = status.next.take() {
         let after: String = form_urlencoded::byte_serialize(after.as_bytes()).collect();
         let page: ForkStatus = client.api_get(&format!("{PATH}?after={after}")).await?;
@@ -67,22 +80,46 @@ async fn read_all(client: &Client) -> Result<ForkStatus, Failure> {
 }
 
 fn show(status: &ForkStatus) -> Outcome {
-    if let Some(fork) = &status.fork {
-        output::line(format_args!(
-            "history forked at {}, by a {}",
-            timeline::time::format(fork.at_ms),
-            fork.cause
-        ))?;
+    for fork in status.fork.iter().chain(&status.later_fork) {
+        output::line(describe(fork))?;
+    }
+    for scan in &status.pending_scans {
+        let why = scan.error.as_deref().unwrap_or("it has not answered yet");
+        output::line(readable(&format!("the scan of resource {} is pending: {why}", scan.resource)))?;
     }
     if status.in_doubt.is_empty() {
-        return output::line("nothing is in doubt");
+        return output::line(if status.pending_scans.is_empty() {
+            "nothing is in doubt"
+        } else {
+            "nothing has been found so far"
+        });
     }
     let mut table = Table::new(&["name", "at the fork", "needs"]);
     for work in &status.in_doubt {
         let needs = if work.needs_decision { "--commit, --rollback or --forget" } else { "no decision" };
         table.add_row([readable(&work.name), readable(&work.state), needs.to_owned()]);
+        for branch in &work.branches {
+            table.add_row([
+                String::new(),
+                readable(&format!("{}: {}", branch.target, branch.state)),
+                String::new(),
+            ]);
+        }
     }
     output::line(table)
+}
+
+fn describe(fork: &Fork) -> String {
+    let at = timeline::time::format(fork.at_ms);
+    let forked = format!("history forked at {at}, by a {}", fork.cause);
+    let Some(parent) = fork.history.as_ref().and_then(|history| history.ancestors.first()) else {
+        return forked;
+    };
+    let from = fork.lost_from_ms().map_or_else(|| "an unknown time".to_owned(), timeline::time::format);
+    format!(
+        "{forked}\nits id is {}, and its parent's {}\nwrites from {from} to {at} may be lost",
+        fork.id, parent.id
+    )
 }
 
 async fn resume(client: &Client, status: &ForkStatus, args: &ResumeArgs) -> Outcome {
@@ -111,7 +148,12 @@ async fn resume(client: &Client, status: &ForkStatus, args: &ResumeArgs) -> Outc
         false => output::line(format_args!("{} of {} resumed", total.resumed.len(), names.len()))?,
     };
     if total.failed.is_empty() {
-        return Ok(printed);
+        let Some(scan) = status.pending_scans.first().filter(|_| args.all) else { return Ok(printed) };
+        let what = format!(
+            "resource {} has not been read since the fork, so more may be in doubt",
+            readable(&scan.resource)
+        );
+        return Err(Failure::new(what).next("althing fork list"));
     }
     Err(Failure::new("not everything was resumed").next("ask the services how each has ended, then: althing fork resume NAME --commit, --rollback or --forget"))
 }

@@ -36,7 +36,7 @@ pub struct ImportArgs {
     #[arg(long, value_name = "DIR", conflicts_with = "follow")]
     log_dir: Option<PathBuf>,
     /// Raise revisions, fences and zxids by N, and compact there, so that clients never see them go backwards.
-    /// With 0, a whole backup keeps its revisions and history [default: an estimate for a restore, 0 for a migration]
+    /// With 0, a whole backup keeps its revisions and history [default: up to the clock for a restore, 0 for a migration]
     #[arg(long, value_name = "N", conflicts_with = "follow", value_parser = clap::value_parser!(i64).range(0..=1 << 48))]
     bump_revision: Option<i64>,
     /// Set by `snapshot restore`.

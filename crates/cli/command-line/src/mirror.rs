@@ -318,10 +318,7 @@ fn describe(status: &MirrorStatus) -> Vec<String> {
         }
         differing => (
             "digests",
-            output::bad(format_args!(
-                "{differing} differed at {}, and are copied again",
-                time::format(digests.time_ms)
-            )),
+            output::bad(format_args!("{differing} differed at {}", time::format(digests.time_ms))),
         ),
     }));
     if status.is_forced && status.role == Phase::Primary {

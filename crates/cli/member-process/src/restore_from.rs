@@ -21,10 +21,8 @@ use recovery_core::restore::source::Pin;
 use report::failure::Failure;
 use restore::source::{History, Moment, Source, Wanted};
 use restore::{Options, Prepared};
-use service_kit::{AllowList, Outbound};
 use serving::client_port::ListenerKind;
 use timeline::{Survey, time};
-use types::with_sources;
 
 use super::first_start::{is_founding, mark, raise_version};
 
@@ -48,6 +46,7 @@ pub struct Restore {
     /// `--restore-discard`.
     discarded: String,
     resumes_open_work: bool,
+    is_drill: bool,
     directory: PathBuf,
 }
 
@@ -61,6 +60,11 @@ impl Restore {
             return Err(
                 Failure::new(format_args!("{flag} needs something to restore")).next("--restore-from=DIR")
             );
+        }
+        let is_drill = settings.is_on("restore-drill")?;
+        if is_drill && settings.is_on("restore-resume-open-work")? {
+            return Err(Failure::new("a drill must not resume open work, which belongs to production")
+                .next(format_args!("remove {}", settings.cite("restore-resume-open-work"))));
         }
         let discarded = settings.text("restore-discard").trim();
         if !matches!(discarded, "" | DISCARD_ALL) && Survey::split(discarded).1.is_none() {
@@ -89,6 +93,7 @@ impl Restore {
             preference,
             discarded: discarded.to_owned(),
             resumes_open_work: settings.is_on("restore-resume-open-work")?,
+            is_drill,
             directory,
         }))
     }
@@ -150,6 +155,7 @@ impl Restore {
         let options = Options {
             is_first_start: true,
             resumes_open_work: self.resumes_open_work,
+            is_drill: self.is_drill,
             ..Options::new(migrate::FORMATS, keys)
         };
         let mut fetched: Option<Moment> = None;
@@ -188,11 +194,11 @@ impl Restore {
         let wanted =
             Wanted { when: &when, keyspace: None, history, pin: self.pin(), discarded: &self.discarded };
         // The operator has named the location, so it needs no `--allow-outbound`.
-        let outbound = Outbound::with_tls(AllowList::everything(), &config.outbound_tls)
-            .map_err(|error| Failure::new(with_sources(&error)))?
-            .through(config.outbound_proxies.clone());
-        let source =
-            Source { location: &self.source, keys: config.encryption.as_ref(), outbound: Some(&outbound) };
+        let source = Source {
+            location: &self.source,
+            keys: config.encryption.as_ref(),
+            tls: Some(&config.outbound_tls),
+        };
         let fetched = restore::source::fetch(&source, &wanted, &built_in::models(), scratch).await?;
         let found = &fetched.fetched;
         found.notes.iter().for_each(|note| tracing::warn!("{note}"));

@@ -39,7 +39,7 @@ mod util;
 
 pub use access_log::AccessLogTarget;
 pub use balancing::BreakerState;
-pub use gateway_control::{Acme, Api, Link, ROUTES_PATH, Reply, SnapshotFile, Transport};
+pub use gateway_control::{Acme, AcmeOrders, Api, Link, ROUTES_PATH, Reply, SnapshotFile, Transport};
 pub use gateway_routes as route;
 pub use memory::watch_process_memory;
 pub use server::{

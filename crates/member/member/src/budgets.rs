@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use budget::memory::{self, Allowance, Footprint};
+use budget::memory::{self, Allowance, Footprint, ViewOwner};
 use budget::{Resource, Shortage, disk};
 use config::Config;
 use futures_util::future::ready;
@@ -106,6 +106,15 @@ async fn tell_peers(host: Host, name: String, mut allowances: watch::Receiver<Ve
 impl Collector for Budgets {
     fn write_metrics(&self, text: &mut Text) {
         const REFUSALS: &str = "althing_budget_refusals_total";
+        const PINNED: &str = "althing_memory_pinned_bytes";
+        text.family(
+            PINNED,
+            "gauge",
+            "An estimate of the replaced data that audits, checkpoints and copies still hold.",
+        );
+        for owner in ViewOwner::ALL {
+            text.sample(PINNED, &format!("owner={}", quoted(owner.name())), owner.pinned_bytes());
+        }
         text.family(REFUSALS, "counter", "Connections and requests refused because a budget was exhausted.");
         for resource in Resource::ALL {
             text.sample(

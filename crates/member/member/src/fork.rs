@@ -1,11 +1,11 @@
 //! Lists and resumes the work of all services that is in doubt after a fork. The leader of `system` answers, since it runs that work.
 
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use api_types::fork::{
-    Fork, ForkStatus, NotResumed, PATH, RESUME_PATH, RESUMED_MAX, ResumeAction, ResumeReport, ResumeWork,
-    WorkInDoubt,
+    Fork, ForkStatus, NotResumed, PATH, PendingScan, RESUME_PATH, RESUMED_MAX, ResumeAction, ResumeReport,
+    ResumeWork, WorkInDoubt,
 };
 use futures_util::future::join_all;
 use http::{Request, StatusCode};
@@ -34,6 +34,8 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(20);
 const LEADER_WAIT: Duration = Duration::from_secs(10);
 const LEADER_RETRY_DELAY: Duration = Duration::from_millis(100);
 const COUNT_EVERY: Duration = Duration::from_secs(1);
+/// While nothing is in doubt. A branch of the lost history can still be found later.
+const RECOUNT_EVERY: Duration = Duration::from_secs(60);
 
 struct Forks {
     host: Host,
@@ -82,7 +84,9 @@ impl Forks {
     async fn list_at_leader(self: Arc<Self>, after: String) -> Result<ForkStatus, ApiError> {
         let system = match self.system().await {
             // Without that keyspace, no service has any work.
-            Err(error) if error.status == StatusCode::PRECONDITION_FAILED => return Ok(ForkStatus::default()),
+            Err(error) if error.status == StatusCode::PRECONDITION_FAILED => {
+                return Ok(ForkStatus { fork: self.last_fork().await?, ..ForkStatus::default() });
+            }
             system => system?,
         };
         let Some(leader) = self.other_leader(&system) else { return self.list_here(after).await };
@@ -92,7 +96,12 @@ impl Forks {
 
     async fn list_here(self: Arc<Self>, after: String) -> Result<ForkStatus, ApiError> {
         let fork = self.system().await?.fork()?;
+        let own = Fork::history_after(fork.clone()).id;
+        let later_fork =
+            self.last_fork().await?.filter(|last| last.history.as_ref().is_some_and(|it| it.id > own));
         let page = move || {
+            // First, so that a scan which ends meanwhile is not missed together with its findings.
+            let pending_scans = if fork.is_some() { self.pending_scans()? } else { Vec::new() };
             let mut names = self.names()?;
             names.retain(|name| *name > after);
             names.cold_sort();
@@ -101,7 +110,7 @@ impl Forks {
             for name in names.iter().take(PAGE_LEN.get()) {
                 in_doubt.extend(self.find(name)?.map(|(_, work)| work));
             }
-            Ok(ForkStatus { fork, in_doubt, next })
+            Ok(ForkStatus { fork, later_fork, pending_scans, in_doubt, next })
         };
         serving::spawn_blocking(page).await.map_err(ApiError::internal)?
     }
@@ -164,6 +173,19 @@ impl Forks {
         Ok(system)
     }
 
+    async fn last_fork(&self) -> Result<Option<Fork>, ApiError> {
+        self.host.keyspace(keyspaces::DEFAULT)?.barrier().await?;
+        self.host.last_fork()
+    }
+
+    fn pending_scans(&self) -> Result<Vec<PendingScan>, ApiError> {
+        let mut scans = Vec::new();
+        for service in &self.services {
+            scans.extend(service.pending_scans()?);
+        }
+        Ok(scans)
+    }
+
     fn other_leader(&self, system: &Store) -> Option<NodeId> {
         system.leader().filter(|leader| *leader != self.host.member_id()).map(NodeId)
     }
@@ -185,20 +207,25 @@ impl Forks {
         Ok(None)
     }
 
-    /// Counting reads the keys of all open work, so it ends once nothing is in doubt, until the next fork.
+    /// Counting reads the keys of all open work, so it becomes rare once nothing is in doubt, until the next fork.
     async fn keep_counting(self: Arc<Self>) {
-        let mut settled = None;
+        let mut settled = None::<(String, Instant)>;
         loop {
             tokio::time::sleep(COUNT_EVERY).await;
-            let Some(fork) = self.fork_if_leading().filter(|fork| settled.as_ref() != Some(&fork.id)) else {
+            let is_due = |fork: &Fork| {
+                settled.as_ref().is_none_or(|(id, at)| *id != fork.id || at.elapsed() >= RECOUNT_EVERY)
+            };
+            let Some(fork) = self.fork_if_leading().filter(is_due) else {
                 *lock(&self.condition) = None;
                 continue;
             };
             let forks = self.clone();
             // It fails while the services take over.
-            if let Ok(Ok(names)) = serving::spawn_blocking(move || forks.names()).await {
+            if let Ok((Ok(scans), Ok(names))) =
+                serving::spawn_blocking(move || (forks.pending_scans(), forks.names())).await
+            {
                 *lock(&self.condition) = (!names.is_empty()).then(|| condition(&fork, names.len()));
-                settled = names.is_empty().then_some(fork.id);
+                settled = (names.is_empty() && scans.is_empty()).then(|| (fork.id, Instant::now()));
             }
         }
     }

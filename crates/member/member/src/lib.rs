@@ -6,6 +6,7 @@
 //!
 //! Not here: the models and services that ship (`built-in`), and signals, logging and exit codes (`althing`).
 
+mod added;
 mod budgets;
 mod client_port;
 mod commit_test;

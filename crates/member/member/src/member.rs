@@ -224,6 +224,7 @@ fn start_parts(
     setup.routes.push(status::route(context));
     setup.routes.push(crate::commit_test::route(&context.keyspaces));
     crate::fork::start(&context.host, open_work, setup);
+    setup.routes.extend(crate::added::routes(&context.keyspaces));
     health::start(context, setup);
     context.host.spawn(serving::supervise(
         "following the mirror's mode",

@@ -67,10 +67,10 @@ impl Driver {
         }
     }
 
-    /// Returns when the timeline must be opened again: with the writer's reason, or because the cluster's version has risen.
+    /// Returns when the timeline must be opened again: with the writer's reason, or because the cluster's version or history has changed.
     pub(crate) async fn run(mut self) -> Option<Stop> {
         let archive = self.archive.clone();
-        while archive.settings().has_ancestry == self.opened.settings.has_ancestry {
+        while archive.is_as_opened(&self.opened) {
             self.take_news();
             self.opened.writer.advance(archive.now());
             while let Some(output) = self.opened.writer.poll_output() {

@@ -25,6 +25,8 @@ pub(crate) enum Error {
     Undecodable(#[from] serde_json::Error),
     #[error("no quorum confirms that this member leads")]
     NoQuorum(#[source] Box<dyn std::error::Error + Send + Sync>),
+    #[error("cannot record that this cluster runs on copied disks: {0}")]
+    Twin(service_kit::ApiError),
     #[error("another member leads")]
     Deposed,
     #[error("keyspace {keyspace} cannot be exported")]

@@ -7,11 +7,14 @@
 //! The record is read after a quorum has confirmed this leader, and is replaced only if it has not changed since. So a greater writer is
 //! always a later leader. Before cluster version 4 there is no record, and the timeline is recognised by the members' disks.
 
+use keyspaces::DURABILITY_OPTION;
+use keyspaces::fork::{Fork, HistoryId, Position};
 use recovery_core::archive::writer::{Settings, Stop, Writer};
 use recovery_core::archive::{
     Ancestry, Cause, Decision, FileName, Head, Home, Opening, Origin, Situation, WriterId,
 };
-use sim_hooks::reached;
+use service_kit::ApiError;
+use sim_hooks::{planted, reached};
 use timeline::{Survey, Timeline, marker, time};
 use types::sync::lock;
 use types::with_sources;
@@ -25,6 +28,8 @@ pub(crate) struct Opened {
     pub(crate) home: Home,
     pub(crate) writer: Writer,
     pub(crate) settings: Settings,
+    /// The cluster's last fork, as the index names it.
+    pub(crate) fork: Option<Fork>,
 }
 
 /// The timeline, its new writer, and what that one goes on from.
@@ -71,10 +76,12 @@ impl Archive {
         }
         self.board.continue_after(head.index.last_cut_id.unwrap_or(head.index.end_ms));
         lock(&self.findings).note_opened(&home);
-        let index = (*head.index).clone();
+        let fork = keyspaces.last_fork()?;
+        let mut index = (*head.index).clone();
+        index.fork = fork.as_ref().map(serde_json::to_value).transpose()?;
         let writer =
             Writer::new(self.now(), writer, index, opening.wall_ms(), settings, timeline.current_key());
-        Ok(Opened { timeline, home, writer, settings })
+        Ok(Opened { timeline, home, writer, settings, fork })
     }
 
     /// For a cluster without a recorded timeline.
@@ -88,7 +95,7 @@ impl Archive {
         for (_, error) in &survey.unreadable {
             tracing::warn!("the continuous archive leaves a timeline alone: {}", with_sources(error));
         }
-        match Home::adopt(&survey.holdings, &self.situation()) {
+        match Home::adopt(&survey.holdings, &self.situation()?) {
             Some(home) => self.claim(opening, home).await,
             None => {
                 let origin = ancestry.first_origin(&survey.holdings, opening.wall_ms());
@@ -101,7 +108,8 @@ impl Archive {
         let timeline = self.timeline(&home.timeline);
         loop {
             let found = timeline.inspect().await?;
-            match opening.decide(&home, &self.situation(), &found) {
+            let situation = self.situation()?;
+            match opening.decide(&home, &situation, &found) {
                 Decision::Continue(head) => {
                     let greatest = found.listing.keys().filter_map(FileName::writer).max();
                     let writer = home.add_writer(&head, greatest.as_ref(), encryption::random_id() as u32);
@@ -110,6 +118,9 @@ impl Archive {
                 Decision::Watch(delay) => tokio::time::sleep(delay).await,
                 Decision::Fork(origin) => {
                     reached!("a timeline forks");
+                    if opening.has_found_copy(&home, &situation, origin.cause) {
+                        self.record_copy(origin.cause).await.map_err(Error::Twin)?;
+                    }
                     tracing::warn!(
                         parent = timeline.location(),
                         "the continuous archive begins a new timeline: {}",
@@ -126,9 +137,39 @@ impl Archive {
         }
     }
 
+    /// It comes before the new timeline, in which nothing would show the copy again.
+    async fn record_copy(&self, cause: Cause) -> Result<(), ApiError> {
+        planted!(TwinHoldsNothing => return Ok(()));
+        // A log that is not synced falls behind the archive whenever all members lose power.
+        let is_unsynced =
+            |it: &keyspaces::Keyspace| it.options.get(DURABILITY_OPTION).is_some_and(|it| it == "memory");
+        if cause == Cause::Diverged && self.cluster.keyspaces().catalog().keyspaces().iter().any(is_unsynced)
+        {
+            return Ok(());
+        }
+        let host = self.cluster.host();
+        let Some(system) = host.system_if_created()? else {
+            return host.record_twin(HistoryId::default()).await;
+        };
+        system.barrier().await?;
+        host.record_twin(system.history()?.id).await
+    }
+
+    /// Whether the cluster has the version and the history with which the timeline was opened.
+    pub(crate) fn is_as_opened(&self, opened: &Opened) -> bool {
+        let has_same_history = |fork: Option<Fork>| {
+            fork == opened.fork
+                && Fork::history_after(fork)
+                    .relation_of(Position::Log(HistoryId(opened.home.log)))
+                    .is_contained()
+        };
+        self.settings().has_ancestry == opened.settings.has_ancestry
+            && self.cluster.keyspaces().last_fork().is_ok_and(has_same_history)
+    }
+
     async fn begin(&self, origin: Option<Origin>) -> Result<Claim, Error> {
         let (home, head) =
-            Home::begin(&self.situation(), Timeline::new_name(), origin, encryption::random_id() as u32);
+            Home::begin(&self.situation()?, Timeline::new_name(), origin, encryption::random_id() as u32);
         self.timeline(&home.timeline).create(&head).await?;
         Ok(Claim { home, writer: head.writer.clone(), head })
     }
@@ -141,9 +182,10 @@ impl Archive {
         }
     }
 
-    fn situation(&self) -> Situation {
+    fn situation(&self) -> Result<Situation, Error> {
         let mirroring = self.cluster.keyspaces().default_store().mirroring().borrow().clone();
-        Situation {
+        Ok(Situation {
+            log: self.cluster.keyspaces().history()?.log.0,
             location: self.destination.location().to_owned(),
             disks: self.cluster.disks(),
             // A promotion by force leaves no source, but it is a step of a new generation.
@@ -153,7 +195,7 @@ impl Archive {
                     .map(|source| source.applied.0)
                     .or(Some(it.step.generation).filter(|it| *it > 0))
             }),
-        }
+        })
     }
 
     pub(crate) async fn survey(&self) -> Result<Survey, Error> {
@@ -178,7 +220,7 @@ pub(crate) fn reason(cause: Cause) -> &'static str {
             "another cluster wrote to the last one, so one of the two runs on a copy of the other's disks"
         }
         Cause::Diverged => {
-            "the last one has writes that this cluster lacks, as after a repair or a start from old disks"
+            "the last one may have writes that this cluster lacks, as after a repair or a start from old disks"
         }
         Cause::Lost => "the last one was removed or is damaged beyond use, and its moments are lost",
         Cause::Moved => "--backup-to has changed",

@@ -17,6 +17,8 @@ sim_hooks::bugs! {
     MarkerIsWrittenOnce,
     /// The continuous archive drops the entries of every fourth segment
     ArchiveSkipsSegment,
+    /// A cluster that finds its original in the archive lets the open work go on
+    TwinHoldsNothing,
 }
 
 pub(crate) fn skip_some_entries(mut contents: Contents) -> Contents {

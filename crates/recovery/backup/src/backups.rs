@@ -48,7 +48,9 @@ impl Backups {
         if !self.cluster.replicas().local(GroupId(0)).await.is_some_and(|position| position.is_current) {
             gaps.push("the list of keyspaces is from a member without a quorum".to_owned());
         }
-        Ok(self.list(&self.cluster.catalog()?, gaps))
+        let history =
+            self.cluster.keyspaces().last_fork().map_err(io::Error::other)?.and_then(|fork| fork.history);
+        Ok(Manifest { history, ..self.list(&self.cluster.catalog()?, gaps) })
     }
 
     fn list(&self, catalog: &Catalog, mut gaps: Vec<String>) -> Manifest {
@@ -73,7 +75,11 @@ impl Backups {
                 )));
             }
             catalog = moment.cut.catalog.clone();
-            manifest = Manifest { moment_ms: Some(moment.cut.time_ms), ..self.list(&catalog, Vec::new()) };
+            manifest = Manifest {
+                moment_ms: Some(moment.cut.time_ms),
+                history: manifest.history,
+                ..self.list(&catalog, Vec::new())
+            };
         }
         let counts: Vec<_> = manifest
             .keyspaces

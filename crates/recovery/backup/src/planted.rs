@@ -3,4 +3,6 @@
 sim_hooks::bugs! {
     /// `--replace` of `system` does not wait for the services, which act on the restored work
     ServicesAreNotPaused,
+    /// After a fork, the next scheduled backup waits for its interval
+    NoBackupAfterFork,
 }

@@ -30,6 +30,7 @@ pub struct StoppedMembers {
     members: Vec<(NodeId, PathBuf)>,
     group_0: Choice,
     catalog: Option<Catalog>,
+    history: Option<keyspaces::fork::History>,
     /// So that each copy's journal is read once, and not for each of its groups.
     _journals: Vec<Arc<Journal>>,
     _scratch: TempDir,
@@ -73,19 +74,28 @@ impl StoppedMembers {
             let path = scratch.path().join(index.to_string());
             member::check_keys(data_dir, keys.as_ref())?;
             copy_member(data_dir, &path).map_err(|error| refuse(&error.to_string()))?;
-            let Survivor { member, catalog, .. } =
+            let Survivor { member, catalog, last_fork, .. } =
                 Survivor::open(&path, keys.as_ref()).map_err(|error| refuse(&with_sources(&error)))?;
             if replicas.iter().any(|(_, other)| other.cluster != member.survey().cluster) {
                 return Err(refuse("it belongs to another cluster"));
             }
-            catalogs.insert(path.clone(), catalog);
+            catalogs.insert(path.clone(), (catalog, last_fork.and_then(|fork| fork.history)));
             replicas.push((path, member.survey().clone()));
         }
         let members = replicas.iter().map(|(path, survey)| (survey.member, path.clone())).collect();
         let group_0 = Choice::among(&replicas).ok_or_else(|| Failure::new("no data directory was given"))?;
-        let catalog = catalogs.remove(&group_0.path).flatten();
+        let (catalog, history) = catalogs.remove(&group_0.path).unwrap_or_default();
         let journals = replicas.iter().map(|(path, _)| Journal::of(path)).collect();
-        Ok(StoppedMembers { models, keys, members, group_0, catalog, _journals: journals, _scratch: scratch })
+        Ok(StoppedMembers {
+            models,
+            keys,
+            members,
+            group_0,
+            catalog,
+            history,
+            _journals: journals,
+            _scratch: scratch,
+        })
     }
 
     fn choose(&self, model: &dyn Model, group: &Group) -> io::Result<Choice> {
@@ -120,6 +130,7 @@ impl Source for StoppedMembers {
             self.group_0.survey.protocol.to_string(),
             Vec::from_iter(gap),
         );
+        manifest.history.clone_from(&self.history);
         // Their data ended with the processes.
         manifest.keyspaces.retain(|entry| !keyspaces::is_memory_only(&entry.options));
         manifest

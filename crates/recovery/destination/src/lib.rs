@@ -43,6 +43,7 @@ pub use manifest::{FileFormat, MANIFEST_BYTES_MAX, Source, file_name, manifest_o
 pub use reading::Listed;
 pub use scratch::private_directory;
 use time_limit::TimeLimit;
+pub use tls::Options as TlsOptions;
 pub use writing::Progress;
 
 type Result<T, E = DestinationError> = std::result::Result<T, E>;
@@ -73,7 +74,15 @@ impl Destination {
     /// # Errors
     /// The location is neither, or the variables name no credentials.
     pub fn open(location: &str) -> Result<Destination> {
-        Destination::open_by(location, outbound::of_commands)
+        Destination::open_with(location, &TlsOptions::default())
+    }
+
+    /// The same, with further CAs or a client certificate.
+    ///
+    /// # Errors
+    /// As for [`open`](Destination::open).
+    pub fn open_with(location: &str, tls: &TlsOptions) -> Result<Destination> {
+        Destination::open_by(location, || outbound::of_commands(tls))
     }
 
     /// The same for a member: requests go only where `outbound` allows.

@@ -74,6 +74,9 @@ pub struct MirrorStatus {
     pub is_predecessor_unfenced: bool,
     /// Why the last promotion was given up.
     pub abort_reason: Option<String>,
+    /// Whether a mirror has stopped following, because it may have writes that its source lacks.
+    #[serde(default)]
+    pub is_diverged: bool,
     /// What keeps it from going on now.
     pub error: Option<String>,
     /// The last comparison with the source.
@@ -90,7 +93,7 @@ pub struct Comparison {
     pub time_ms: i64,
     /// How many shards were equal.
     pub equal: u64,
-    /// The shards that differed, as KEYSPACE/SHARD. They are copied again.
+    /// The shards that differed, as KEYSPACE/SHARD. The mirror has stopped following then.
     pub differing: Vec<String>,
 }
 

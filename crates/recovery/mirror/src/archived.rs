@@ -106,6 +106,13 @@ impl Archived {
         self.timeline.location()
     }
 
+    /// The last fork of the timeline's cluster, as a cluster stores it.
+    pub(crate) fn last_fork(&self) -> Result<String> {
+        let fork = lock(&self.state).newest.as_ref().map(|newest| newest.index.fork.clone());
+        let fork = fork.ok_or_else(|| unavailable("the archive's index has not been read"))?;
+        Ok(fork.map(|fork| fork.to_string()).unwrap_or_default())
+    }
+
     fn replayer(&self) -> Result<Replayer> {
         lock(&self.state).replayer.clone().ok_or_else(|| unavailable("the archive's index has not been read"))
     }
@@ -175,7 +182,7 @@ impl Archived {
         Ok(cut)
     }
 
-    /// A cursor's fingerprint is its lineage. A new lineage follows a gap or a repair, and needs a new copy.
+    /// A cursor's fingerprint is its lineage. A new lineage follows a gap, and needs a new copy. A fork begins another timeline.
     pub(crate) async fn fetch(&self, Fetch { cursors, cut, .. }: &Fetch) -> Result<Fetched> {
         let cut = match cut {
             Some(cut) => cut.clone(),
@@ -184,7 +191,12 @@ impl Archived {
         let (replayer, mut runs, mut lost) = (self.replayer()?, Vec::new(), Vec::new());
         for &Cursor { group, slot, fingerprint } in cursors {
             let Some(last) = lock(&self.state).places.get(&group).copied() else { continue };
-            if fingerprint != Some(last.lineage.into()) || slot.0 > last.slot {
+            if slot.0 > last.slot {
+                return Err(unavailable(
+                    "the archive lacks entries that this mirror has, so the mirror keeps its data",
+                ));
+            }
+            if fingerprint != Some(last.lineage.into()) {
                 lost.push(group);
             } else if slot.0 < last.slot {
                 let segment = lock(&self.state)

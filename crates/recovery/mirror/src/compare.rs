@@ -25,7 +25,7 @@ use crate::{RETRY_DELAY, Result};
 knob! {
     const INTERVAL: Duration = Duration::from_secs(3600), simulated: Duration::from_secs(3)..=Duration::from_secs(20);
 }
-/// After a comparison that has failed, or found a difference.
+/// After a comparison that has failed.
 const RETRY_INTERVAL: Duration = Duration::from_secs(10);
 
 /// A digest that the mirror must begin once a shard has applied the source's `slot`.
@@ -85,14 +85,17 @@ impl Session {
                 comparison.equal += 1;
                 continue;
             }
-            let Pending { shard, group, .. } = pending;
-            tracing::error!(%shard, slot = digest.slot.0, "the mirror's digest differs from its source's, so it copies the shard again");
+            let shard = pending.shard;
+            tracing::error!(%shard, slot = digest.slot.0, "the mirror's digest differs from its source's, so it stops following, and keeps its data");
             comparison.differing.push(shard.to_string());
-            let mut turn = self.turn().await?;
-            turn.appender.head.positions.retain(|position| position.cursor.group != group);
-            turn.flush().await?;
         }
-        self.relay.update_report(|report| report.digests = Some(comparison)).await
+        let differs = !comparison.differing.is_empty();
+        self.relay.update_report(|report| report.digests = Some(comparison)).await?;
+        // Nothing says which of the two is right.
+        while differs && self.mirror.store(self.role.diverge()).await.is_err() {
+            tokio::time::sleep(RETRY_DELAY).await;
+        }
+        Ok(())
     }
 
     /// `None` if the mirror no longer follows that group.

@@ -216,7 +216,12 @@ impl Session {
                 self.compare_regularly(live, failures).await;
             }
         };
-        tokio::join!(self.receive_cuts(&source, failures), self.follow_rings(&source, failures), compare);
+        tokio::join!(
+            self.receive_cuts(&source, failures),
+            self.follow_rings(&source, failures),
+            self.discover_regularly(&source),
+            compare
+        );
     }
 
     async fn receive_cuts(&self, source: &Source, failures: &Failures) {
@@ -229,6 +234,7 @@ impl Session {
                 (outcome, _) => outcome,
             };
             if let Some(error) = outcome.as_ref().err().filter(|error| error.is_divergence()) {
+                sim_hooks::reached!("a mirror stops at a fork of its source");
                 tracing::error!("the mirror stops following, and keeps its data: {}", error.describe());
                 self.mirror.store(self.role.diverge()).await.ok(); // or after the next attempt
             }

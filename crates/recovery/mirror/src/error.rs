@@ -4,6 +4,7 @@ use std::io;
 
 use http::StatusCode;
 use keyspaces::export::pages::PageError;
+use keyspaces::fork::HistoryId;
 use keyspaces::{KeyspaceError, RELAY, Version};
 use recovery_core::mirror::{PromoteRefusal, Shard, StartRefusal, YieldRefusal};
 use report::failure::Failure;
@@ -71,6 +72,8 @@ pub(crate) enum Error {
     BeingCreated { keyspace: String },
     #[error("the list of mirrors cannot be decoded")]
     UndecodableFollowers(#[source] serde_json::Error),
+    #[error("the source's last fork cannot be decoded")]
+    UndecodableFork(#[source] serde_json::Error),
     #[error("the cluster at the mirror's address is another one")]
     Stranger,
     #[error(
@@ -116,6 +119,8 @@ pub(crate) enum Refusal {
     EntriesLost,
     #[error("a repair has replaced entries that the mirror has")]
     EntriesReplaced,
+    #[error("the source has the history {own}, which may lack entries of the mirror's history {mirror}")]
+    Forked { own: HistoryId, mirror: HistoryId },
     #[error("keyspace {keyspace} has the model {model}, which cannot be mirrored")]
     UnmirrorableModel { keyspace: String, model: String },
     #[error(
@@ -262,7 +267,7 @@ impl From<Error> for ApiError {
             Error::Refused(Refusal::Start(UnsavedWrites { .. } | UnsavedCopy)) => {
                 ApiError::new(StatusCode::CONFLICT, UNSAVED, message)
             }
-            Error::Refused(Refusal::EntriesLost | Refusal::EntriesReplaced) => {
+            Error::Refused(Refusal::EntriesLost | Refusal::EntriesReplaced | Refusal::Forked { .. }) => {
                 ApiError::new(StatusCode::CONFLICT, DIVERGED, message)
             }
             Error::Refused(Refusal::Start(NoSource | MixedAddresses) | Refusal::Invalid(_))

@@ -23,6 +23,7 @@ mod apply;
 mod archived;
 mod compare;
 mod conform;
+mod discovery;
 mod driver;
 mod error;
 mod followers;

@@ -1,7 +1,7 @@
 //! Calls the other cluster, through whichever of its members answers, and only where `--allow-outbound` allows.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use base64::Engine;
@@ -10,11 +10,13 @@ use bytes::Bytes;
 use futures_util::future::{BoxFuture, FutureExt};
 use futures_util::stream::{self, FuturesUnordered, StreamExt, TryStreamExt};
 use http::{Request, StatusCode, header};
+use keyspaces::fork::HistoryId;
 use recovery_core::mirror::is_url;
 use replica_reader::Cluster;
 use serde::Deserialize;
 use tokio::time::timeout;
 use types::Wire;
+use types::sync::lock;
 
 use crate::error::{AnswerError, Error, PeerError};
 use crate::protocol::{self, DIVERGED, Hello, Login, Messages, SILENCE_MAX, decode};
@@ -30,7 +32,9 @@ const QUICK_HEDGE_DELAY: Duration = Duration::from_secs(1);
 pub(crate) struct Live {
     /// This one.
     cluster: Arc<Cluster>,
-    urls: Vec<String>,
+    urls: Mutex<Vec<String>>,
+    /// The history that this cluster has followed.
+    pub(crate) log: HistoryId,
     pub(crate) login: Login,
     /// The index of the URL that is tried first.
     preferred: AtomicUsize,
@@ -44,13 +48,33 @@ struct ErrorBody {
 
 impl Live {
     pub(crate) fn new(mirror: &Mirror, urls: &[String], login: Login) -> Live {
-        Live { cluster: mirror.cluster.clone(), urls: urls.to_vec(), login, preferred: AtomicUsize::new(0) }
+        Live {
+            cluster: mirror.cluster.clone(),
+            urls: urls.to_vec().into(),
+            log: HistoryId::default(),
+            login,
+            preferred: AtomicUsize::new(0),
+        }
+    }
+
+    /// The same cluster, called only at `url`.
+    pub(crate) fn at(&self, url: &str) -> Live {
+        Live {
+            cluster: self.cluster.clone(),
+            urls: vec![url.to_owned()].into(),
+            log: self.log,
+            login: self.login.clone(),
+            preferred: AtomicUsize::new(0),
+        }
+    }
+
+    pub(crate) fn set_urls(&self, urls: Vec<String>) {
+        *lock(&self.urls) = urls;
     }
 
     /// Where the other cluster can call this one.
     pub(crate) fn own_urls(&self) -> Vec<String> {
-        let urls = self.cluster.host().members().into_iter().flat_map(|member| member.client_urls);
-        urls.filter(|url| is_url(url)).collect()
+        client_urls(&self.cluster)
     }
 
     /// With `will_follow`, the other cluster checks that this one may read it, and gets an identity if it has none.
@@ -66,8 +90,9 @@ impl Live {
     /// Asks each member at most once, and takes the first answer.
     pub(crate) async fn stream(&self, name: &str, body: Bytes) -> Result<Messages> {
         let first = self.preferred.load(Ordering::Relaxed);
-        let attempts = (first..).take(self.urls.len()).map(|index| {
-            let url = &self.urls[index % self.urls.len()];
+        let urls = lock(&self.urls).clone();
+        let attempts = (first..).take(urls.len()).map(|index| {
+            let url = &urls[index % urls.len()];
             let body = body.clone();
             async move {
                 // Now, since the caller may give up before this member's time is out.
@@ -91,6 +116,7 @@ impl Live {
     async fn ask(&self, url: &str, name: &str, body: Bytes) -> Result<Messages, PeerError> {
         let mut request = Request::post(format!("{}{}{name}", url.trim_end_matches('/'), protocol::PATH));
         request = request.header(header::CONTENT_TYPE, protocol::MEDIA_TYPE);
+        request = request.header(protocol::HISTORY_HEADER, self.log.to_string());
         if name == protocol::FETCH {
             request = request.header(protocol::URLS_HEADER, self.own_urls().join(","));
         }
@@ -120,6 +146,12 @@ impl Live {
         });
         Ok(protocol::verified(bytes.boxed()))
     }
+}
+
+/// The client URLs of all members.
+pub(crate) fn client_urls(cluster: &Cluster) -> Vec<String> {
+    let urls = cluster.host().members().into_iter().flat_map(|member| member.client_urls);
+    urls.filter(|url| is_url(url)).collect()
 }
 
 /// Begins the next attempt when one has failed, or after `hedge_delay`. If all fail, a refusal is returned rather than a silence.

@@ -113,6 +113,7 @@ async fn forget(mirror: Arc<Mirror>, caller: Identity, request: Request<Body>) -
 struct FoundSource {
     peer: Vec<String>,
     timeline: u64,
+    log: u64,
 }
 
 impl Mirror {
@@ -120,12 +121,13 @@ impl Mirror {
         let role = self.current_role().await?;
         let address = role.source_address(&request.from)?;
         let login = self.login_for(&role, &request).await?;
-        let FoundSource { peer, timeline } = self.find_source(address, &login).await?;
+        let FoundSource { peer, timeline, log } = self.find_source(address, &login).await?;
         // Again, since the source may have been slow to answer.
         let role = self.current_role().await?;
         let start = Start {
             peer,
             timeline,
+            log,
             delay_ms: request.delay_ms,
             is_saved: request.is_saved,
             cluster: random_id(),
@@ -158,7 +160,7 @@ impl Mirror {
             SourceAddress::Cluster(urls) => urls,
             SourceAddress::Archive(destination) => {
                 let location = Archived::open(self, &destination).await.map_err(unusable)?.location();
-                return Ok(FoundSource { timeline: timeline_id(&location), peer: vec![location] });
+                return Ok(FoundSource { timeline: timeline_id(&location), log: 0, peer: vec![location] });
             }
         };
         let source = probe(&Live::new(self, &urls, login.clone()), true).await.map_err(unusable)?;
@@ -170,7 +172,7 @@ impl Mirror {
         if role.phase == Phase::Primary {
             self.supersede(&source.role, urls.clone()).await?;
         }
-        Ok(FoundSource { timeline: source.role.timeline, peer: urls })
+        Ok(FoundSource { timeline: source.role.timeline, log: source.role.log, peer: urls })
     }
 
     async fn holdings(&self, role: &Role) -> Result<Holdings> {
@@ -222,7 +224,7 @@ impl Mirror {
             Promotion::AskPeer => {
                 let answer = async { probe(&self.peer(&role).await?, false).await }.await;
                 let peer = answer.as_ref().ok().map(|hello| &hello.role);
-                match (role.promote_after_asking(peer, random_id()), answer) {
+                match (role.promote_after_asking(peer, self.next_history()?), answer) {
                     (Err(PromoteRefusal::SourceSilent), Err(cause)) => {
                         return Err(Refusal::SourceSilent(Box::new(cause)).into());
                     }

@@ -17,6 +17,8 @@ sim_hooks::bugs! {
     RestartedSourceDoesNotAsk,
     /// A forced promotion does not raise revisions, so fences and zxids repeat
     PromotionWithoutBump,
+    /// A repaired source serves a mirror of its earlier history, which then loses the writes that only it has
+    MirrorFollowsAFork,
 }
 
 pub(crate) fn given_up(mirror: Role) -> Role {

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use keyspaces::fork::{self, ForkCause};
+use keyspaces::fork::{self, Fork, ForkCause, HistoryId};
 use keyspaces::{RELAY, SYSTEM};
 use recovery_core::mirror::{Role, Shard};
 use sim_hooks::planted;
@@ -13,7 +13,6 @@ use tokio::time::{sleep, timeout};
 use types::Wire;
 
 use crate::error::{AnswerError, Error};
-use crate::role::random_id;
 use crate::{Mirror, Result, protocol};
 
 /// How long a forced promotion tries to stop the old source before it takes writes.
@@ -35,7 +34,7 @@ impl Mirror {
             }
         }
         let cut = session.seal(role.until_ms.unwrap_or(i64::MAX)).await?;
-        self.store(role.finish_forcing(cut.map(|cut| cut.source_ms), random_id())).await.map(drop)
+        self.store(role.finish_forcing(cut.map(|cut| cut.source_ms), self.next_history()?)).await.map(drop)
     }
 
     /// Group 0 comes last: until it is open, no member admits a write to any keyspace.
@@ -48,15 +47,29 @@ impl Mirror {
         // If this fails, `lead` tries again and reports the cause.
         let is_peer_fenced = self.must_fence(role)
             && matches!(timeout(FIRST_FENCE_TIMEOUT, self.fence(role)).await, Ok(Ok(())));
-        // A switchover loses nothing: without a bump, the step leaves the event out.
-        let event = fork::event(&fork::new(ForkCause::Promotion), self.keyspaces().default_store().version())
-            .to_bytes();
+        let version = self.keyspaces().default_store().version();
+        let event = self.record_fork(role).await?.map(|fork| fork::event(&fork, version).to_bytes());
         let open = |shard: &Shard| {
-            Action::Open(bump, Vec::from_iter((shard.keyspace == SYSTEM).then(|| event.clone())))
+            Action::Open(bump, Vec::from_iter(event.clone().filter(|_| shard.keyspace == SYSTEM)))
         };
         self.step_others(role, open).await?;
         self.step_default(role, Action::Open(bump, Vec::new())).await?;
         self.store(role.finish_opening(is_peer_fenced)).await.map(drop)
+    }
+
+    /// Returns the fork of a forced promotion, which an earlier attempt may have recorded. A switchover loses nothing, and is none.
+    async fn record_fork(&self, role: &Role) -> Result<Option<Fork>> {
+        if role.forced_at_ms.is_none() {
+            return Ok(None);
+        }
+        let id = HistoryId(role.timeline);
+        let next = |last: Option<Fork>| match Fork::history_after(last.clone()) {
+            parent if parent.id < id => {
+                Some(Fork::new(ForkCause::Promotion, parent.child(id, role.forced_at_ms), now_ms()))
+            }
+            _ => last,
+        };
+        Ok(self.keyspaces().record_fork(&next).await?)
     }
 
     async fn finish_relay_log(self: &Arc<Self>, role: &Role) -> Result<()> {

@@ -24,6 +24,8 @@ pub(crate) const MEDIA_TYPE: &str = "application/octet-stream";
 
 /// `bool` → [`Hello`].
 pub(crate) const HELLO: &str = "hello";
+/// The mirror's timeline → [`Description`]. Release 0.6.0 refuses it.
+pub(crate) const DESCRIBE: &str = "describe";
 /// [`Fetch`] → [`Fetched`].
 pub(crate) const FETCH: &str = "fetch";
 /// [`Fetch`] with the group as its last cursor → its slot, and then the chunks of a checkpoint.
@@ -47,6 +49,8 @@ pub(crate) const STANDING: &str = "standing";
 
 /// In a mirror's [`FETCH`]: its members' client URLs, separated by commas. It is a header because release 0.4.0 ignores an unknown one.
 pub(crate) const URLS_HEADER: &str = "althing-mirror-urls";
+/// In a mirror's calls: [`Role::log`], in hexadecimal. Without it, that is 0.
+pub(crate) const HISTORY_HEADER: &str = "althing-mirror-history";
 
 /// The error code with which a source says that it lacks entries which its mirror has.
 pub(crate) const DIVERGED: &str = "diverged";
@@ -65,12 +69,19 @@ pub(crate) struct Hello {
     pub(crate) version: Version,
 }
 
+pub(crate) struct Description {
+    /// The source's last fork as it stores it, or nothing.
+    pub(crate) fork: String,
+    /// Its members' client URLs.
+    pub(crate) urls: Vec<String>,
+}
+
 /// The last entry of one of the source's groups that a mirror has received.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Cursor {
     pub(crate) group: GroupId,
     pub(crate) slot: Slot,
-    /// Tells whether the source still has the same history: a hash of that entry, or an archive's lineage.
+    /// A hash of that entry, or an archive's lineage. It shows a loss that no fork has recorded, as on old disks or before cluster version 6.
     pub(crate) fingerprint: Option<u64>,
 }
 
@@ -129,6 +140,7 @@ pub(crate) struct Attachment {
 
 types::wire_fields! {
     Hello { role, version }
+    Description { fork, urls }
     Cursor { group, slot, fingerprint }
     Fetch { mirror, timeline, cursors, cut, lag_ms }
     Fetched { cut, version, runs, lost }

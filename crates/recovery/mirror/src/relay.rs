@@ -3,7 +3,7 @@
 //! ```text
 //!   head          how far it is received        item/SEQUENCE   a step of a shard, a list of keyspaces, or rows
 //!   progress      how far it is applied         cut/SEQUENCE    the items before it make a consistent state
-//!   login, report, compare                      item/SEQUENCE INDEX   the pieces of a large item, stored before it
+//!   login, members, report, compare             item/SEQUENCE INDEX   the pieces of a large item, stored before it
 //! ```
 //!
 //! `head` and `progress` are only replaced by compare-and-set, so a deposed leader changes nothing. Sequence numbers never repeat.
@@ -16,7 +16,7 @@ use etcd_machine::{
     Caller, Command, DeleteRangeRequest, RangeRequest, RequestOp, Response, Revision, TxnRequest,
 };
 use keyspaces::{RELAY, Spec};
-use recovery_core::mirror::{Mark, Moment, Part, Progress, Shard};
+use recovery_core::mirror::{Mark, Moment, Part, Progress, Role, Shard};
 use serde::{Deserialize, Serialize};
 use service_kit::ops;
 use sim_hooks::knob;
@@ -30,6 +30,7 @@ use crate::{Mirror, Result, transit_time};
 const HEAD: &str = "head";
 const PROGRESS: &str = "progress";
 const LOGIN: &str = "login";
+const MEMBERS: &str = "members";
 const REPORT: &str = "report";
 const COMPARE: &str = "compare";
 const ITEMS: &str = "item/";
@@ -137,7 +138,15 @@ pub(crate) struct Report {
     pub(crate) digests: Option<Comparison>,
 }
 
+/// Where the source of `timeline` has answered, besides the URLs that the operator named.
+#[derive(Default)]
+pub(crate) struct SourceMembers {
+    pub(crate) timeline: u64,
+    pub(crate) urls: Vec<String>,
+}
+
 types::wire_fields! {
+    SourceMembers { timeline, urls }
     Head { relay, sequence, bytes, moment, keyspaces, positions, rings }
     Position { shard, cursor }
     Ring { part, is_copied }
@@ -303,6 +312,17 @@ impl Relay {
 
     pub(crate) async fn set_login(&self, login: &Login) -> Result<()> {
         self.write(&[], vec![ops::put(LOGIN, login.to_bytes())]).await.map(drop)
+    }
+
+    /// Those of the cluster that `role` follows, or has taken the place of.
+    pub(crate) fn source_members(&self, role: &Role) -> Result<Vec<String>> {
+        let SourceMembers { timeline, urls } = self.get(MEMBERS)?.value;
+        let is_peer = (role.follows() && role.timeline == timeline) || role.succeeds(timeline);
+        Ok(if is_peer { urls } else { Vec::new() })
+    }
+
+    pub(crate) async fn set_source_members(&self, members: &SourceMembers) -> Result<()> {
+        self.write(&[], vec![ops::put(MEMBERS, members.to_bytes())]).await.map(drop)
     }
 
     pub(crate) fn report(&self) -> Report {

@@ -20,6 +20,16 @@ impl Mirror {
         Ok(self.role())
     }
 
+    /// The role of a source, with the history of its logs.
+    pub(crate) fn with_own_log(&self, role: Role) -> Result<Role> {
+        Ok(Role { log: self.keyspaces().history()?.log.0, ..role })
+    }
+
+    /// The id of the history that a forced promotion would begin now.
+    pub(crate) fn next_history(&self) -> Result<u64> {
+        Ok(self.keyspaces().history()?.next_id(timeline::time::now_ms(), rand::random()).0)
+    }
+
     /// Gives the cluster its identity, unless it has one.
     pub(crate) async fn identify(&self) -> Result<()> {
         let Some(change) = self.current_role().await?.identify(random_id(), random_id()) else {

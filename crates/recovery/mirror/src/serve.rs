@@ -10,6 +10,7 @@ use futures_util::stream::{self, StreamExt, TryStreamExt};
 use http::{HeaderMap, Request, Response, header};
 use http_body::Frame;
 use http_body_util::{BodyExt, StreamBody};
+use keyspaces::fork::{Fork, HistoryId, Position};
 use keyspaces::{Catalog, Feature, GroupId};
 use recovery_core::mirror::is_url;
 use replica_reader::{Cut, Entries, Point, ReadError, Wanted};
@@ -22,9 +23,11 @@ use types::Wire;
 
 use crate::error::{Error, Refusal};
 use crate::followers::Notice;
+use crate::live::client_urls;
 use crate::parts::{mirrored, rings_of, shards_of};
 use crate::protocol::{
-    self, Cursor, Fetch, Fetched, Handover, Hello, MEDIA_TYPE, Messages, RingRequest, Run, decode,
+    self, Cursor, Description, Fetch, Fetched, Handover, Hello, MEDIA_TYPE, Messages, RingRequest, Run,
+    decode,
 };
 use crate::{Mirror, Result};
 
@@ -47,6 +50,8 @@ struct Peer {
     /// It has no login, and anonymous backups are not allowed.
     is_anonymous: bool,
     urls: Vec<String>,
+    /// The history whose logs it has followed.
+    log: HistoryId,
 }
 
 pub(crate) fn routes(mirror: &Arc<Mirror>) -> [Route; 2] {
@@ -82,7 +87,7 @@ pub(crate) fn routes(mirror: &Arc<Mirror>) -> [Route; 2] {
 async fn answer(mirror: Arc<Mirror>, caller: Identity, request: Request<Body>) -> Outcome {
     let call = path_parameter(&request, "call").to_owned();
     let is_anonymous = caller.name().is_none() && !mirror.allows_anonymous;
-    let peer = Peer { is_anonymous, urls: urls_of(request.headers()) };
+    let peer = Peer { is_anonymous, urls: urls_of(request.headers()), log: log_of(request.headers())? };
     let body = json::read_bytes(request.into_body(), REQUEST_BYTES_MAX).await?;
     mirror.check_supported()?;
     if [protocol::BASE, protocol::FREEZE, protocol::SUPERSEDE].contains(&call.as_str()) {
@@ -90,9 +95,10 @@ async fn answer(mirror: Arc<Mirror>, caller: Identity, request: Request<Body>) -
     }
     let messages = match call.as_str() {
         protocol::HELLO => one(&mirror.hello(decode(body)?, &peer).await?),
+        protocol::DESCRIBE => one(&mirror.describe(decode(body)?, &peer).await?),
         protocol::FETCH => mirror.fetch(decode(body)?, &peer).await?,
         protocol::BASE => mirror.base(decode(body)?, &peer).await?,
-        protocol::PAGES => mirror.pages(decode(body)?).await?,
+        protocol::PAGES => mirror.pages(decode(body)?, &peer).await?,
         protocol::BEGIN_DIGEST => {
             let Cursor { group, slot, .. } = decode(body)?;
             one(&mirror.begin_digest(group, slot).await?)
@@ -138,6 +144,11 @@ fn urls_of(headers: &HeaderMap) -> Vec<String> {
     usable.take(URLS_MAX).map(str::to_owned).collect()
 }
 
+fn log_of(headers: &HeaderMap) -> Result<HistoryId, ApiError> {
+    let Some(value) = headers.get(protocol::HISTORY_HEADER) else { return Ok(HistoryId::default()) };
+    value.to_str().map_err(ApiError::invalid)?.parse().map_err(ApiError::invalid)
+}
+
 fn one(message: &impl Wire) -> Messages {
     stream::iter([Ok(message.to_bytes())]).boxed()
 }
@@ -154,6 +165,25 @@ impl Mirror {
             role if role.follows() => Err(Refusal::SourceFollows),
             _ => Err(Refusal::OtherHistory),
         }
+    }
+
+    /// Refuses a mirror whose cursors are in other logs. It waits for a quorum, since a member that lags must not stop a mirror for good.
+    async fn confirm_source_of(&self, timeline: u64, log: HistoryId) -> Result<()> {
+        self.current_role().await?;
+        self.check_source_of(timeline)?;
+        planted!(MirrorFollowsAFork => return Ok(()));
+        let own = self.keyspaces().history()?;
+        match own.relation_of(Position::Log(log)).is_contained() {
+            true => Ok(()),
+            false => Err(Refusal::Forked { own: own.id, mirror: log }.into()),
+        }
+    }
+
+    async fn describe(&self, timeline: u64, peer: &Peer) -> Result<Description> {
+        self.current_role().await?;
+        let fork = self.keyspaces().last_fork()?.as_ref().map(Fork::to_value).unwrap_or_default();
+        self.confirm_source_of(timeline, peer.log).await?;
+        Ok(Description { fork, urls: client_urls(&self.cluster) })
     }
 
     fn check_readable(&self, catalog: &Catalog, peer: &Peer) -> Result<(), Refusal> {
@@ -184,7 +214,10 @@ impl Mirror {
             self.check_readable(&self.catalog()?, peer)?;
             self.identify().await?;
         }
-        Ok(Hello { role: self.current_role().await?, version: self.keyspaces().default_store().version() })
+        Ok(Hello {
+            role: self.with_own_log(self.current_role().await?)?,
+            version: self.keyspaces().default_store().version(),
+        })
     }
 
     /// A cut of every group.
@@ -201,6 +234,10 @@ impl Mirror {
         peer: &Peer,
     ) -> Result<Messages> {
         self.check_source_of(timeline)?;
+        let log = peer.log;
+        if log != self.keyspaces().history()?.log {
+            self.confirm_source_of(timeline, log).await?;
+        }
         let stored = self.contacts.record_fetch(mirror, &cursors, cut.is_some());
         self.announce(&Notice { mirror, cursors: stored, lag_ms });
         let cut = match cut {
@@ -212,7 +249,12 @@ impl Mirror {
         self.check_readable(&self.catalog()?, peer)?;
         self.remember(mirror, &peer.urls).await?;
         let behind = self.cursors_behind(&cut, &cursors)?;
-        let answer = async move { Ok(self.read_runs(cut, behind).await?.to_bytes()) };
+        let answer = async move {
+            let fetched = self.read_runs(cut, behind).await?;
+            // A shard may have been repaired meanwhile.
+            self.confirm_source_of(timeline, log).await?;
+            Ok(fetched.to_bytes())
+        };
         protocol::kept_alive(Box::pin(answer), KEEPALIVE_INTERVAL).await
     }
 
@@ -309,17 +351,15 @@ impl Mirror {
         self.check_is_no_relay(group)?;
         let (slot, chunks) =
             self.cluster.checkpoint(&self.cluster.sources(&cut, group, None), group, slot).await?;
-        // After the checkpoint, so that it cannot be of a later timeline.
-        self.current_role().await?;
-        self.check_source_of(timeline)?;
+        // After the checkpoint, so that it cannot be of a later history.
+        self.confirm_source_of(timeline, peer.log).await?;
         cursors.push(Cursor { group, slot, fingerprint: None });
         self.announce(&Notice { mirror, cursors, lag_ms });
         Ok(one(&slot).chain(chunks.map_err(Error::Checkpoint)).boxed())
     }
 
-    async fn pages(&self, RingRequest { timeline, ring }: RingRequest) -> Result<Messages> {
-        self.current_role().await?;
-        self.check_source_of(timeline)?;
+    async fn pages(&self, RingRequest { timeline, ring }: RingRequest, peer: &Peer) -> Result<Messages> {
+        self.confirm_source_of(timeline, peer.log).await?;
         let pages = self.own_pages(&ring.shard.keyspace)?;
         match rings_of(&self.catalog()?).contains(&ring) {
             true => Ok(pages),

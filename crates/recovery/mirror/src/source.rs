@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use futures_util::TryStreamExt;
 use keyspaces::GroupId;
+use keyspaces::fork::HistoryId;
 use recovery_core::mirror::{Part, Role};
 use types::{Slot, Wire};
 
@@ -27,9 +28,13 @@ pub(crate) struct Base {
 }
 
 impl Mirror {
-    /// The other cluster of `role`, with the stored login.
+    /// The other cluster of `role`, with the stored login and the members that were learned.
     pub(crate) async fn peer(&self, role: &Role) -> Result<Live> {
-        Ok(Live::new(self, &role.peer, self.relay()?.login().await?))
+        let relay = self.relay()?;
+        let login = relay.login().await?;
+        let mut peer = Live::new(self, &[role.peer.clone(), relay.source_members(role)?].concat(), login);
+        peer.log = HistoryId(role.log);
+        Ok(peer)
     }
 
     pub(crate) async fn source(&self, role: &Role) -> Result<Source> {

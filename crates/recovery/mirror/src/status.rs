@@ -30,6 +30,7 @@ impl Mirror {
             delay_ms: role.delay_ms,
             complete_ms: role.forced_at_ms,
             is_forced,
+            is_diverged: role.is_diverged,
             is_predecessor_unfenced: self.must_fence(&role),
             abort_reason: role.abort_reason.clone(),
             error: report.error.filter(|_| report.generation == role.generation),
@@ -38,7 +39,8 @@ impl Mirror {
         };
         if role.is_diverged {
             status.error = Some(
-                "the source has lost writes that this mirror has, so it has stopped following".to_owned(),
+                "the source may have lost writes that this mirror has, so it has stopped following"
+                    .to_owned(),
             );
         }
         if let Some(relay) = relay.filter(|_| role.follows())
@@ -142,7 +144,7 @@ impl Collector for Mirror {
         match (role.phase, status.lag_ms) {
             _ if role.is_diverged => report.add(Condition::critical(
                 "mirror_diverged",
-                "the source has lost writes that this mirror has, so it has stopped following",
+                "the source may have lost writes that this mirror has, so it has stopped following",
                 "promote this cluster with --force, or copy again with `althing mirror start --save DIR`",
             )),
             (Phase::Mirror, None) => report.add(Condition::warning("mirror_copying", "the mirror's first copy is not complete", SEE_STATUS)),
@@ -174,7 +176,7 @@ impl Collector for Mirror {
             report.add(Condition::critical(
                 "mirror_differs",
                 cause,
-                "they are copied again: report this, and run `althing mirror status --compare`",
+                "report this, unless the source was started from old disks; `althing mirror start --save DIR` copies again",
             ));
         }
         if let Some((lag_ms, mirror)) = status

@@ -98,7 +98,8 @@ impl Mirror {
         let change = loop {
             let mirror = peer.hello(false).await?.role;
             planted!(FrozenSourceGivesUp => let mirror = crate::planted::given_up(mirror));
-            match role.outcome(&mirror) {
+            // If either cluster has been repaired since the last cut, their histories differ, and the first fetch says so.
+            match self.with_own_log(role.clone())?.outcome(&mirror) {
                 Outcome::Undecided => sleep(POLL_INTERVAL).await,
                 Outcome::Stranger => return Err(Error::Stranger),
                 Outcome::Forgotten => return Err(Error::OutcomeForgotten),
@@ -188,6 +189,7 @@ impl Session {
             match attempt.stage() {
                 Stage::Prepare => {
                     with_retries(|| peer.call::<bool>(protocol::PREPARE, &handover)).await?;
+                    with_retries(|| self.adopt_history(&source)).await?;
                     self.catch_up_rings(&source, &mut known).await?;
                 }
                 Stage::CatchUp => with_retries(|| self.catch_up(&source)).await?,

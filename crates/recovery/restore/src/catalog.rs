@@ -1,12 +1,14 @@
 //! A restore's requests about keyspaces.
 
-use api_types::backup::manifest::{Entry, RESTORE_KEYSPACE_PATH};
+use api_types::backup::manifest::{Entry, Manifest, RESTORE_KEYSPACE_PATH};
+use api_types::fork::{RESTORED_PATH, Restored};
 use api_types::keyspace::{CHANGE_TIMEOUT, CreateRequest, KeyspaceInfo, KeyspaceList, PATH, UpdateRequest};
 use api_types::placement::{DrainState, Role};
 use backup_files::format::{InPlace, Verified};
 use client::Client;
+use client::api::ApiFailure;
 use futures_util::future::LocalBoxFuture;
-use http::Method;
+use http::{Method, StatusCode};
 use keyspaces::{DEFAULT, EVENTUAL, RESTORING_OPTION, SYSTEM};
 use recovery_core::restore::Unplaceable;
 use report::failure::Failure;
@@ -64,19 +66,36 @@ pub(crate) async fn hide_system(client: &Client) -> Result<(), Failure> {
     Ok(client.api_send::<Value>(Method::POST, &path, &()).await.map(drop)?)
 }
 
-/// Tells the services that `system` has been restored, which records a fork in the cluster's history.
+/// Records the fork at which the cluster goes on from the backup of `manifest`. If `has_system`, the services may use that keyspace again.
 ///
 /// # Errors
 /// The cluster refuses, or does not answer.
-pub fn release_system<'a>(
+pub fn record_fork<'a>(
     client: &'a Client,
+    manifest: &'a Manifest,
+    has_system: bool,
     options: &'a Options,
 ) -> LocalBoxFuture<'a, Result<(), Failure>> {
     Box::pin(async move {
         let client = client.in_keyspace(DEFAULT).with_timeout(CHANGE_TIMEOUT);
-        let query = if options.resumes_open_work { "?resume=true" } else { "" };
-        client.api_send::<Value>(Method::POST, &format!("{PATH}/{SYSTEM}/restored{query}"), &()).await?;
-        if !options.resumes_open_work {
+        let restored = Restored {
+            history: manifest.history.clone(),
+            moment_ms: manifest.moment_ms,
+            has_system,
+            is_drill: options.is_drill,
+            is_resumed: options.resumes_open_work,
+        };
+        match client.api_send::<Value>(Method::POST, RESTORED_PATH, &restored).await {
+            // Members of release 0.6.0 record a fork only in `system`, and know no drill.
+            Err(ApiFailure::Refused { status: StatusCode::NOT_FOUND, .. }) if !options.is_drill => {
+                if has_system {
+                    let path = format!("{PATH}/{SYSTEM}/restored?resume={}", options.resumes_open_work);
+                    client.api_send::<Value>(Method::POST, &path, &()).await?;
+                }
+            }
+            answer => drop(answer?),
+        }
+        if has_system && !options.resumes_open_work {
             output::warning("work that was open may be in doubt, and wait to be resumed: althing fork list");
         }
         Ok(())

@@ -9,9 +9,10 @@ use backup_files::format::Verified;
 use client::Client;
 use destination::MANIFEST_BYTES_MAX;
 use futures_util::future::LocalBoxFuture;
-use recovery_core::restore::{Bumps, KnownRevision};
+use recovery_core::restore::{Bump, Bumps};
 use report::failure::{Failure, Outcome};
 use report::output;
+use sim_hooks::planted;
 
 use crate::unfilled::Unfilled;
 use crate::{Options, catalog, restore_files};
@@ -26,8 +27,6 @@ pub struct Chosen<'a> {
     pub(crate) origin: &'a str,
     /// The moment, in milliseconds since 1970.
     pub(crate) moment_ms: i64,
-    /// How far the keyspaces of its destination have come. It is restored above these.
-    pub(crate) known_revisions: &'a [KnownRevision],
     /// The location of the backup before it.
     pub(crate) older: Option<&'a str>,
 }
@@ -44,7 +43,7 @@ impl Chosen<'_> {
     /// A backup directory or file that was named.
     pub fn named(path: &str) -> Chosen<'_> {
         let directory = Path::new(path);
-        Chosen { directory, origin: path, moment_ms: moment_of(directory), known_revisions: &[], older: None }
+        Chosen { directory, origin: path, moment_ms: moment_of(directory), older: None }
     }
 
     /// Verifies all keyspaces, or `only` one.
@@ -53,10 +52,9 @@ impl Chosen<'_> {
             .map_err(|failure| naming_older(failure, self.older))
     }
 
-    pub(crate) fn bumps(&self, options: &Options) -> Bumps<'_> {
-        let (known, now_ms) = (self.known_revisions, millis(SystemTime::now()));
+    pub(crate) fn bumps(&self, options: &Options) -> Bumps {
         match options.bump_revision {
-            None | Some(0) => Bumps::Estimated { known, moment_ms: self.moment_ms, now_ms },
+            None | Some(0) => Bumps::ByClock { moment_ms: self.moment_ms, now_ms: millis(SystemTime::now()) },
             Some(given) => Bumps::Given(given),
         }
     }
@@ -98,7 +96,7 @@ impl<'a> Prepared<'a> {
             let name = chosen.origin.rsplit('/').next().unwrap_or_default();
             restore_files(
                 client,
-                &files,
+                (Some(&manifest), &files),
                 &format!("{name}@{}", chosen.moment_ms),
                 chosen.bumps(options),
                 options,
@@ -122,17 +120,34 @@ pub fn restore_directory<'a>(
         directory::check_all_keyspaces(client)?;
         let (manifest, files) = directory::read(options.formats, path, options.keys.as_ref(), None)?;
         let fingerprint = directory::fingerprint(path, &files, options.keys.as_ref())?;
-        restore_files(client, &files, &fingerprint, bumps_of_backup(path, options), options).await?;
+        restore_files(
+            client,
+            (Some(&manifest), &files),
+            &fingerprint,
+            bumps_of_backup(path, options),
+            options,
+        )
+        .await?;
         directory::report(client, &manifest, &files, PARTIAL)
     })
 }
 
-/// How the backup file or directory at `path` is raised in an empty cluster. Nothing records how far its own cluster went on.
-pub fn bumps_of_backup(path: &Path, options: &Options) -> Bumps<'static> {
+/// How the backup file or directory at `path` is raised in an empty cluster.
+pub fn bumps_of_backup(path: &Path, options: &Options) -> Bumps {
     match options.bump_revision {
         Some(given) => Bumps::Given(given),
-        None => {
-            Bumps::Estimated { known: &[], moment_ms: moment_of(path), now_ms: millis(SystemTime::now()) }
+        None => Bumps::ByClock { moment_ms: moment_of(path), now_ms: millis(SystemTime::now()) },
+    }
+}
+
+/// How far `bumps` raises each keyspace.
+pub fn bump_of(bumps: Bumps) -> Bump {
+    match bumps {
+        Bumps::Given(by) => Bump::given(by),
+        Bumps::ByClock { moment_ms, now_ms } => {
+            let keyspaces::fork::Bump { by, at_least } = keyspaces::fork::bump(moment_ms, now_ms);
+            planted!(RestoreIgnoresTheClock => return Bump::given(by));
+            Bump { by, floor: at_least }
         }
     }
 }

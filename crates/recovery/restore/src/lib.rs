@@ -12,6 +12,7 @@
 mod catalog;
 mod chosen;
 mod one_keyspace;
+mod planted;
 pub mod remote;
 mod session;
 pub mod source;
@@ -25,8 +26,8 @@ mod whole_cluster;
 use backup_files::format::Formats;
 use encryption::Keyring;
 
-pub use catalog::release_system;
-pub use chosen::{Chosen, Prepared, bumps_of_backup, restore_directory};
+pub use catalog::record_fork;
+pub use chosen::{Chosen, Prepared, bump_of, bumps_of_backup, restore_directory};
 pub use one_keyspace::restore_keyspace;
 pub use session::{Session, USER_PREFIX};
 pub use users::Users;
@@ -39,12 +40,14 @@ pub struct Options {
     pub formats: Formats,
     /// Decrypts the source, and encrypts temporary files.
     pub keys: Option<Keyring>,
-    /// Added to revisions and zxids. Without it they rise by an estimate, and so they do with 0 for a destination or one keyspace.
+    /// Added to revisions and zxids. Without it they rise with the clock, and so they do with 0 for a destination or one keyspace.
     pub bump_revision: Option<i64>,
     /// Whether a restore over a keyspace in use brings back Consul sessions, and keys whose lease is alive. That revives released locks.
     pub recreates_leased_keys: bool,
     /// Whether work that was open goes on at once, and is not held in doubt.
     pub resumes_open_work: bool,
+    /// Whether it is an exercise, whose backups and archive must never pass for those of a successor.
+    pub is_drill: bool,
     /// For `--restore-from`: all members restart afterwards, which empties the memory-only keyspaces. And no operator can place a
     /// keyspace first, so one gives up its number of replicas and its leader zone if the cluster cannot provide them.
     pub is_first_start: bool,
@@ -59,6 +62,7 @@ impl Options {
             bump_revision: None,
             recreates_leased_keys: false,
             resumes_open_work: false,
+            is_drill: false,
             is_first_start: false,
         }
     }

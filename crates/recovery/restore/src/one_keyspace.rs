@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::time::SystemTime;
 
-use api_types::backup::manifest::{Entry, RESTORE_KEYSPACE_PATH, Replacement};
+use api_types::backup::manifest::{Entry, Manifest, RESTORE_KEYSPACE_PATH, Replacement};
 use api_types::keyspace::{CHANGE_TIMEOUT, KeyspaceInfo, KeyspaceList, PATH};
 use backup_files::directory;
 use backup_files::format::{Restore, Verified};
@@ -16,10 +16,11 @@ use report::failure::{Failure, Outcome};
 use report::output;
 use serde_json::Value;
 
-use crate::{Chosen, Options, catalog};
+use crate::{Chosen, Options, bump_of, catalog};
 
 struct Driver<'a> {
     cluster: Client,
+    manifest: Manifest,
     /// The keyspace as it is to be.
     entry: Entry,
     file: Verified,
@@ -45,15 +46,15 @@ pub fn restore_keyspace<'a>(
         let cluster = client.in_keyspace(DEFAULT).with_timeout(CHANGE_TIMEOUT);
         let existing = cluster.api_get::<KeyspaceList>(PATH).await?.keyspaces;
         let present = existing.iter().find(|keyspace| keyspace.name == name);
-        let (mut entry, mut file) = read(chosen, name, present, options)?;
+        let (manifest, (mut entry, mut file)) = read(chosen, name, present, options)?;
         let steps = steps(&entry, &file, place, &existing)?;
-        let mut bump = chosen.bumps(options).of(name);
+        let mut bump = bump_of(chosen.bumps(options));
         if let Place::Copy(other) = place {
             entry.name.clone_from(other);
             file.keep_forever();
             bump = Bump::given(options.bump_revision.unwrap_or(0));
         }
-        let mut driver = Driver { cluster, entry, file, present, bump, options, saved: None };
+        let mut driver = Driver { cluster, manifest, entry, file, present, bump, options, saved: None };
         for step in steps {
             driver.carry_out(step).await.inspect_err(|_| driver.warn_if_begun())?;
         }
@@ -82,7 +83,9 @@ impl Driver<'_> {
             Step::Create => self.create(&self.entry, self.bump).await,
             Step::Fill => self.fill(&self.entry, self.bump).await,
             Step::Replace(method) => self.replace(&client, method).await,
-            Step::ReleaseSystem => catalog::release_system(&self.cluster, self.options).await,
+            Step::ReleaseSystem => {
+                catalog::record_fork(&self.cluster, &self.manifest, true, self.options).await
+            }
         }
     }
 
@@ -207,10 +210,11 @@ fn read(
     name: &str,
     present: Option<&KeyspaceInfo>,
     options: &Options,
-) -> Result<(Entry, Verified), Failure> {
+) -> Result<(Manifest, (Entry, Verified)), Failure> {
     let (path, keys) = (chosen.directory, options.keys.as_ref());
     if !path.is_file() {
-        let found = chosen.read(Some(name), options)?.1.pop();
+        let (manifest, mut files) = chosen.read(Some(name), options)?;
+        let found = files.pop().map(|file| (manifest, file));
         return found.ok_or_else(|| Failure::new(format_args!("{} has no keyspace {name:?}", chosen.origin)));
     }
     let file = options.formats.of_file(path, keys)?.read(path, keys)?;
@@ -232,5 +236,5 @@ fn read(
         options: options.clone(),
         ..Entry::default()
     };
-    Ok((entry, file))
+    Ok((Manifest::default(), (entry, file)))
 }

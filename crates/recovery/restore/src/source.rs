@@ -5,15 +5,13 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use client::Client;
-use destination::{Destination, DestinationError};
+use destination::{Destination, DestinationError, TlsOptions};
 use encryption::Keyring;
 use futures_util::future::LocalBoxFuture;
 use keyspaces::Model;
 use recovery_core::archive::{Choice, Holding, Preference, When};
-use recovery_core::restore::KnownRevision;
 use recovery_core::restore::source::{Pin, is_on_its_way, lacking_timeline, lost_by_repeat, older_backup};
 use report::failure::Failure;
-use service_kit::Outbound;
 use timeline::{Fetched, Survey, time};
 
 use crate::chosen::{Chosen, naming_older};
@@ -35,8 +33,8 @@ pub struct Source<'a> {
     pub location: &'a str,
     /// The keys that decrypt it.
     pub keys: Option<&'a Keyring>,
-    /// How a member reaches S3; `None` for a command.
-    pub outbound: Option<&'a Outbound>,
+    /// A member's certificates for S3; `None` for a command.
+    pub tls: Option<&'a TlsOptions>,
 }
 
 /// What a restore asks for.
@@ -57,7 +55,6 @@ pub struct Wanted<'a> {
 pub struct Moment {
     /// Its backup directory, and where that came from.
     pub fetched: Fetched,
-    known_revisions: Vec<KnownRevision>,
     older: Option<String>,
 }
 
@@ -76,10 +73,8 @@ impl Source<'_> {
     }
 
     fn open(&self, destination: &str) -> Result<Destination, DestinationError> {
-        self.outbound.map_or_else(
-            || Destination::open(destination),
-            |outbound| Destination::open_through(destination, outbound),
-        )
+        self.tls
+            .map_or_else(|| Destination::open(destination), |tls| Destination::open_with(destination, tls))
     }
 }
 
@@ -121,7 +116,6 @@ impl Moment {
             directory: &self.fetched.directory,
             origin: &self.fetched.location,
             moment_ms: self.fetched.moment_ms,
-            known_revisions: &self.known_revisions,
             older: self.older.as_deref(),
         }
     }
@@ -137,7 +131,7 @@ async fn fetch_choice(
     let destination = Source { location: Survey::split(source.location).0, ..*source };
     let whole = match (destination.survey().await, wanted.pin) {
         (whole, Some(pin)) => Some(check_first_use(whole?, choice.holding, pin, wanted.discarded)?),
-        // Without a listing of the whole destination, revisions rise by the clock.
+        // The listing then only names an older backup.
         (whole, None) => whole.ok(),
     };
     let older =
@@ -150,7 +144,7 @@ async fn fetch_choice(
     if *wanted.when == When::Newest {
         fetched.notes.extend(skipped_backups(survey, choice.holding));
     }
-    Ok(Moment { fetched, known_revisions: whole.map(|it| it.revisions()).unwrap_or_default(), older })
+    Ok(Moment { fetched, older })
 }
 
 fn check_covered(survey: &Survey, chosen: &Holding, wall_ms: i64) -> Result<(), Failure> {

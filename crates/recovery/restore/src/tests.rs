@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use api_types::backup::manifest::{Entry, Manifest};
-use keyspaces::{DEFAULT, RESTORING_OPTION, SYSTEM};
+use keyspaces::{RESTORING_OPTION, SYSTEM};
 use recovery_core::archive::{Preference, When};
 
 use super::source::{History, Source, Wanted, fetch};
@@ -14,22 +14,22 @@ const SAVED_REVISION: i64 = 500;
 #[test]
 fn a_named_backup_goes_on_above_a_repair_that_followed_it() {
     let now_ms = timeline::time::now_ms();
-    let backup = backup_at(now_ms - 1000);
+    let backup = backup_at(now_ms - 60_000);
     for saved in [SAVED_REVISION, 1 << 60] {
-        let repaired = keyspaces::fork::bump(now_ms, now_ms).raise(saved + 1000);
-        assert!(bumps_of_backup(backup.path(), &options(None)).of(DEFAULT).raise(saved) > repaired);
+        let repaired = keyspaces::fork::bump(now_ms - 50_000, now_ms - 1000).raise(saved + 1000);
+        assert!(bump_of(bumps_of_backup(backup.path(), &options(None))).raise(saved) > repaired);
     }
 }
 
 #[test]
 fn a_given_bump_is_exact_and_0_keeps_only_a_whole_backup_as_it_is() {
     let backup = backup_at(1000);
-    let whole = |bump| bumps_of_backup(backup.path(), &options(Some(bump))).of(DEFAULT).raise(SAVED_REVISION);
+    let whole = |bump| bump_of(bumps_of_backup(backup.path(), &options(Some(bump)))).raise(SAVED_REVISION);
     assert_eq!([whole(0), whole(7)], [SAVED_REVISION, SAVED_REVISION + 7]);
 
     let chosen = Chosen::named(text(backup.path()));
     assert_eq!(chosen.moment_ms, 1000);
-    assert!(chosen.bumps(&options(Some(0))).of(DEFAULT).raise(SAVED_REVISION) > SAVED_REVISION);
+    assert!(bump_of(chosen.bumps(&options(Some(0)))).raise(SAVED_REVISION) > SAVED_REVISION);
 }
 
 #[test]
@@ -56,7 +56,7 @@ async fn an_empty_or_missing_destination_is_refused_and_left_alone() {
     let history = History::Preferred(Preference::Unique);
     let wanted = Wanted { when: &When::Newest, keyspace: None, history, pin: None, discarded: "" };
     for path in [root.path().to_owned(), root.path().join("unmounted")] {
-        let source = Source { location: text(&path), keys: None, outbound: None };
+        let source = Source { location: text(&path), keys: None, tls: None };
         let failure = fetch(&source, &wanted, &[], root.path()).await.err().unwrap();
         assert!(failure.what().contains(text(&path)), "{}", failure.what());
     }

@@ -1,6 +1,6 @@
 //! Carries out the steps of a [`ClusterRestore`].
 
-use api_types::backup::manifest::Entry;
+use api_types::backup::manifest::{Entry, Manifest};
 use api_types::keyspace::{CHANGE_TIMEOUT, KeyspaceInfo, KeyspaceList, PATH};
 use backup_files::format::{Auth, Restore, Verified};
 use client::Client;
@@ -13,10 +13,11 @@ use report::failure::Failure;
 use report::output;
 
 use crate::session::Session;
-use crate::{Options, catalog};
+use crate::{Options, bump_of, catalog};
 
 struct Driver<'a> {
-    core: ClusterRestore<'a>,
+    core: ClusterRestore,
+    manifest: Option<&'a Manifest>,
     session: Session,
     backup: &'a [(Entry, Verified)],
     existing: Vec<KeyspaceInfo>,
@@ -24,15 +25,16 @@ struct Driver<'a> {
     options: &'a Options,
 }
 
-/// Restores verified files into a new cluster, or resumes that. `fingerprint` tells this backup from others.
+/// Restores verified files into a new cluster, or resumes that. `fingerprint` tells this backup from others. Without a `manifest` it is
+/// an import, and records no fork.
 ///
 /// # Errors
 /// The cluster is not empty, or it refuses something.
 pub fn restore_files<'a>(
     client: &'a Client,
-    backup: &'a [(Entry, Verified)],
+    (manifest, backup): (Option<&'a Manifest>, &'a [(Entry, Verified)]),
     fingerprint: &'a str,
-    bumps: Bumps<'a>,
+    bumps: Bumps,
     options: &'a Options,
 ) -> LocalBoxFuture<'a, Result<(), Failure>> {
     Box::pin(async move {
@@ -46,7 +48,8 @@ pub fn restore_files<'a>(
             ClusterRestore::new(keyspaces, fingerprint, bumps, session.found.clone()).map_err(refused)?;
         let auth = backup.iter().find(|(entry, _)| entry.name == DEFAULT).and_then(|(_, file)| file.auth());
         let no_users = Auth::default();
-        let mut driver = Driver { core, session, backup, existing, auth: auth.unwrap_or(&no_users), options };
+        let mut driver =
+            Driver { core, manifest, session, backup, existing, auth: auth.unwrap_or(&no_users), options };
         while let Some(step) = driver.core.next_step() {
             driver.carry_out(&step).await.map_err(|failure| driver.explain(&step, failure))?;
         }
@@ -81,17 +84,23 @@ impl Driver<'_> {
             Step::AddOptions(at) => catalog::add_options(&cluster, entry(at)).await,
             Step::Fill(at) => {
                 catalog::add_auth_option(&cluster, entry(at)).await?;
-                file(at).restore(&client_of(at), self.how(at)).await
+                file(at).restore(&client_of(at), self.how()).await
             }
-            Step::Adopt(at) => catalog::in_place(file(at))?.adopt(&client_of(at), self.core.bump(at)).await,
-            Step::Finish(at) => file(at).finish(&client_of(at), self.how(at)).await,
-            Step::ReleaseSystem => catalog::release_system(&cluster, self.options).await,
+            Step::Adopt(at) => {
+                catalog::in_place(file(at))?.adopt(&client_of(at), bump_of(self.core.bumps())).await
+            }
+            Step::Finish(at) => file(at).finish(&client_of(at), self.how()).await,
+            Step::RecordFork => {
+                let Some(manifest) = self.manifest else { return Ok(()) };
+                let has_system = backup.iter().any(|(entry, _)| entry.name == SYSTEM);
+                catalog::record_fork(&cluster, manifest, has_system, self.options).await
+            }
             Step::AdmitUsers => self.session.finish(self.auth).await,
         }
     }
 
-    fn how(&self, at: usize) -> Restore {
-        Restore { resumes: self.core.resumes(), bump: self.core.bump(at) }
+    fn how(&self) -> Restore {
+        Restore { resumes: self.core.resumes(), bump: bump_of(self.core.bumps()) }
     }
 
     fn explain(&self, step: &Step, failure: Failure) -> Failure {

@@ -134,6 +134,7 @@ impl Replayer {
         let mut manifest = destination::manifest_of(catalog, self.index.consensus.clone(), Vec::new());
         manifest.keyspaces.retain(|entry| only.is_none_or(|name| name == entry.name));
         manifest.moment_ms = Some(moment.wall_ms);
+        manifest.history = crate::survey::history_of(&self.index);
         let decisions = OnceCell::new();
         for entry in &mut manifest.keyspaces {
             let (keyspace, path) =

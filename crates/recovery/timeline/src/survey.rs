@@ -3,14 +3,15 @@
 use std::sync::Arc;
 use std::time::SystemTime;
 
+use api_types::fork::Fork;
+use api_types::history::History;
 use destination::{Destination, Stored};
 use encryption::Keyring;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{self, StreamExt};
 use recovery_core::archive::{
-    Backup, Bugs, Cause, Choice, ChoiceError, Head, Holding, Holdings, Preference, When, WriterId,
+    Backup, Bugs, Cause, Choice, ChoiceError, Head, Holding, Holdings, Index, Preference, When, WriterId,
 };
-use recovery_core::restore::KnownRevision;
 use types::with_sources;
 
 use crate::files::PREFIX;
@@ -70,7 +71,11 @@ impl Survey {
             for (name, heads) in names.into_iter().zip(found) {
                 match heads {
                     Ok(heads) => {
-                        holdings.extend(Holding::of_timeline(&name, begun_ms(&name).unwrap_or(0), heads))
+                        for mut holding in Holding::of_timeline(&name, begun_ms(&name).unwrap_or(0), heads) {
+                            holding.is_drill =
+                                holding.index().and_then(history_of).is_some_and(|it| it.is_drill);
+                            holdings.push(holding);
+                        }
                     }
                     Err(error) if error.is_damage() || matches!(error, Error::Key(_)) => {
                         unreadable.push((name, error))
@@ -125,36 +130,6 @@ impl Survey {
 
     pub(crate) fn destination(&self) -> &Destination {
         &self.destination
-    }
-
-    /// The revisions that the keyspaces of all its clusters have reached. Empty if a timeline cannot be read, and may have higher ones.
-    pub fn revisions(&self) -> Vec<KnownRevision> {
-        let mut known = Vec::new();
-        for holding in self.holdings.all().iter().filter(|_| self.unreadable.is_empty()) {
-            if let Some(index) = holding.index() {
-                known.extend(index.streams.values().filter_map(|stream| {
-                    let (keyspace, found) = (stream.keyspace.clone(), stream.revision?);
-                    Some(KnownRevision {
-                        keyspace,
-                        revision: found.value,
-                        time_ms: index.wall_ms(found.time_ms),
-                    })
-                }));
-            }
-            let entries = self
-                .backup(holding)
-                .and_then(|it| it.manifest.as_ref())
-                .into_iter()
-                .flat_map(|it| &it.keyspaces);
-            known.extend(entries.filter_map(|entry| {
-                Some(KnownRevision {
-                    keyspace: entry.name.clone(),
-                    revision: entry.revision?,
-                    time_ms: holding.end_ms(),
-                })
-            }));
-        }
-        known
     }
 
     /// The timeline or backup that has the wanted moment.
@@ -227,7 +202,8 @@ impl Survey {
                     parent.name
                 )
             });
-        format!("{} ({from} to {to}{keys}{})", self.location_of(holding), parent.unwrap_or_default())
+        let drill = if holding.is_drill { ", a drill" } else { "" };
+        format!("{} ({from} to {to}{keys}{drill}{})", self.location_of(holding), parent.unwrap_or_default())
     }
 }
 
@@ -249,7 +225,14 @@ fn holding_of(stored: &Stored) -> Holding {
         disks: manifest.disks.clone(),
         runs: manifest.schedule.iter().flat_map(|schedule| schedule.runs.iter().cloned()).collect(),
     });
-    Holding::of_backup(&stored.name, begun_ms, backup.unwrap_or_default())
+    let mut holding = Holding::of_backup(&stored.name, begun_ms, backup.unwrap_or_default());
+    holding.is_drill = stored.manifest.iter().flat_map(|it| &it.history).any(|it| it.is_drill);
+    holding
+}
+
+/// `None` if the timeline's cluster has not forked.
+pub(crate) fn history_of(index: &Index) -> Option<History> {
+    serde_json::from_value::<Fork>(index.fork.clone()?).ok()?.history
 }
 
 /// An address without its `@WRITER`.

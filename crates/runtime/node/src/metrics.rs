@@ -75,6 +75,11 @@ impl Metrics {
     pub fn take_visitors(&self) -> Vec<Visitor> {
         self.peers.visitors.take()
     }
+
+    /// The second processes of other members, which keep dialing this one.
+    pub fn duplicates(&self) -> Vec<transport::Duplicate> {
+        self.peers.duplicates.current(std::time::Instant::now())
+    }
 }
 
 /// A batch that takes longer counts as slow, as in etcd.

@@ -53,6 +53,8 @@ pub struct Survey {
     pub last_epoch: u64,
     /// The last slot that is readable.
     pub last: Slot,
+    /// The time of the last command that is readable, in milliseconds since 1970. `None` if there is none.
+    pub time_ms: Option<i64>,
     /// The last slot that the state holds.
     pub applied: Slot,
     /// Slots above `last` that are damaged, and would be given up. A lost end of unknown length counts as one.
@@ -229,6 +231,12 @@ impl OfflineMember {
             members: infos(&membership, &published),
             last_epoch: kept.last_epoch.number,
             last: kept.last,
+            time_ms: batches
+                .iter()
+                .map(|batch| batch.wall.0)
+                .chain([state.time.0])
+                .max()
+                .filter(|it| *it > 0),
             applied,
             damaged: kept.damaged,
         };

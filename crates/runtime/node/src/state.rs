@@ -30,6 +30,7 @@ pub(crate) struct State {
     pub(crate) store: StateStore,
     pub(crate) applied: (Slot, Epoch),
     pub(crate) version: Version,
+    pub(crate) time: types::WallTime,
     /// `None` while the state waits for a checkpoint.
     pub(crate) members: Option<AppliedMembers>,
     pub(crate) can_apply_inline: InlineCheck,
@@ -102,6 +103,7 @@ impl<B: Binding> OpenState for Opener<B> {
             store,
             applied: applier.applied(),
             version: applier.version(),
+            time: applier.time(),
             members,
             can_apply_inline: can_apply_inline::<B>,
             entry_bytes_max: B::NEVER_BLOCKS.then_some(MEMORY_ENTRY_BYTES_MAX),

@@ -98,6 +98,8 @@ pub enum Purpose {
     Rpc,
     /// It carries one lane of all groups other than group 0, between two members. Members below version 3 do not know it.
     Shared(Lane),
+    /// The dialer asks which process answers for a member of any group. Members below version 6 do not know it.
+    AskProcess,
 }
 
 impl Purpose {
@@ -106,7 +108,9 @@ impl Purpose {
         match self {
             Purpose::Group(_) => Purpose::Group(lane),
             Purpose::Shared(_) => Purpose::Shared(lane),
-            Purpose::Talk(_) | Purpose::AskMembers | Purpose::Rpc => Purpose::Talk(lane),
+            Purpose::Talk(_) | Purpose::AskMembers | Purpose::AskProcess | Purpose::Rpc => {
+                Purpose::Talk(lane)
+            }
         }
     }
 }
@@ -183,6 +187,10 @@ pub enum Verdict {
     NoSuchGroup,
     /// The dialer wants the peer RPC, and the acceptor does not know it as a member.
     NotAMember,
+    /// The answer to [`Purpose::AskProcess`]: the acceptor's [`Hello::incarnation`].
+    Process(u64),
+    /// Another process answers at the dialer's peer URLs. Members below version 6 do not know it.
+    SecondProcess,
 }
 
 impl Hello {
@@ -216,6 +224,7 @@ impl Hello {
             Purpose::Rpc => 5,
             Purpose::Shared(Lane::Control) => 6,
             Purpose::Shared(Lane::Bulk) => 7,
+            Purpose::AskProcess => 8,
         });
         out.push(self.protocol.0);
         self.cluster.encode(&mut out);
@@ -246,6 +255,7 @@ impl Hello {
             5 => Purpose::Rpc,
             6 => Purpose::Shared(Lane::Control),
             7 => Purpose::Shared(Lane::Bulk),
+            8 => Purpose::AskProcess,
             tag => return Err(WireError::Tag { what: "purpose", tag }.into()),
         };
         Ok(Hello {
@@ -272,6 +282,8 @@ impl Verdict {
             Verdict::OtherKey => (5, 0),
             Verdict::NoSuchGroup => (6, 0),
             Verdict::NotAMember => (7, 0),
+            Verdict::Process(incarnation) => (8, incarnation),
+            Verdict::SecondProcess => (9, 0),
         };
         let mut out = MAGIC.to_vec();
         out.push(tag);
@@ -300,7 +312,9 @@ impl Verdict {
             (5, 0) => Verdict::OtherKey,
             (6, 0) => Verdict::NoSuchGroup,
             (7, 0) => Verdict::NotAMember,
-            (0 | 4..=7, _) => return Err(out_of_range.into()),
+            (8, incarnation) => Verdict::Process(incarnation),
+            (9, 0) => Verdict::SecondProcess,
+            (0 | 4..=7 | 9, _) => return Err(out_of_range.into()),
             (tag, _) => return Err(WireError::Tag { what: "verdict", tag }.into()),
         })
     }
@@ -499,6 +513,8 @@ mod tests {
             Verdict::OtherKey,
             Verdict::NoSuchGroup,
             Verdict::NotAMember,
+            Verdict::Process(7),
+            Verdict::SecondProcess,
         ] {
             let bytes: [u8; VERDICT_LEN] = verdict.encode().try_into().unwrap();
             assert_eq!(Verdict::decode(&bytes).unwrap(), verdict);

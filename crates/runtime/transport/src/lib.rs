@@ -10,6 +10,7 @@
 //! Group 0 and eventual keyspaces have such connections of their own. From cluster version 3, all other groups share one set (`shared`).
 
 mod address;
+mod duplicates;
 mod frame;
 #[cfg(development)]
 pub mod fuzzing;
@@ -20,6 +21,7 @@ mod member_context;
 mod outbox;
 mod peer_metrics;
 mod peer_set;
+mod planted;
 mod port;
 mod roster;
 mod rpc;
@@ -33,6 +35,7 @@ mod version;
 mod visitors;
 
 pub use address::{Address, InvalidUrl};
+pub use duplicates::{Duplicate, Duplicates};
 pub use frame::{
     Frame, FrameError, HELLO_LEN, Hello, JoinResponse, Purpose, UNSIGNED, VERDICT_LEN, Verdict, answer_frame,
     introduction_frame, next_frame, protocol_frame, question_frame,

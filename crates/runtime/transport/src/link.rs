@@ -105,6 +105,10 @@ enum DialError {
     OtherKey,
     #[error("it runs a version of althing that is older than the cluster version; upgrade it")]
     TooOld,
+    #[error(
+        "it has found another process of member {ours}, so this one runs on a copy of that member's disk; stop this one"
+    )]
+    SecondProcess { ours: NodeId },
 }
 
 /// Bytes that wait for a slow peer; beyond this frames are dropped. More than a core's window for one peer.
@@ -328,6 +332,8 @@ impl Link {
             Verdict::OtherProtocol(theirs) => {
                 return Err(DialError::OtherProtocol { theirs, ours: self.hello.protocol });
             }
+            Verdict::SecondProcess => return Err(DialError::SecondProcess { ours: from }),
+            Verdict::Process(_) => return Err(io::Error::other("it answers another question").into()),
             Verdict::OtherKey => return Err(DialError::OtherKey),
             Verdict::NoSuchGroup => return Err(io::Error::other("it does not run this group").into()),
             Verdict::NotAMember => return Err(io::Error::other("it does not know us as a member").into()),

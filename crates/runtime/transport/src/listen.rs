@@ -7,7 +7,7 @@
 //!
 //! - Bad input costs one log line and a closed connection; it never ends the process.
 //! - At most [`GREETINGS_MAX`] connections may be waiting for their handshake at a time.
-//! - A member has one connection per lane: a new one replaces the old.
+//! - A member has one connection per lane: a new one replaces the old, unless it is from a second process (`duplicates`).
 
 use std::collections::BTreeMap;
 use std::io::{self, Read, Write};
@@ -21,7 +21,8 @@ use consensus::Lane;
 use consensus_dispatch::ProtocolNumber;
 use os::Wakeup;
 use rustix::event::{PollFd, PollFlags, poll};
-use state_machine::Version;
+use sim_hooks::{planted, reached};
+use state_machine::{Feature, Version};
 use types::sync::lock;
 use types::{NodeId, Wire};
 
@@ -93,8 +94,14 @@ struct Connections {
     /// Everything that is open, so that it can be closed.
     open: BTreeMap<u64, Arc<TcpStream>>,
     /// Which of them carries a lane, of the shared connections or not.
-    lanes: BTreeMap<(NodeId, Lane, bool), u64>,
+    lanes: BTreeMap<(NodeId, Lane, bool), LaneHolder>,
     stopping: bool,
+}
+
+struct LaneHolder {
+    number: u64,
+    incarnation: u64,
+    since: Instant,
 }
 
 /// Why a connection ended.
@@ -118,12 +125,17 @@ enum Ended {
     OtherKey { theirs: NodeId },
     #[error("{theirs} is not a member, as far as this one knows")]
     NotAMember { theirs: NodeId },
+    #[error("it is a second process of member {theirs}")]
+    SecondProcess { theirs: NodeId },
 }
 
 /// How many connections may be open without having completed the handshake.
 const GREETINGS_MAX: usize = 64;
 
 const HELLO_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// A process that has connected within this time may be alive, even if it cannot be dialed yet.
+const JUST_CONNECTED: Duration = Duration::from_secs(2);
 
 /// Bytes asked of the kernel at a time: many frames per call.
 const READ_BYTES: usize = 256 << 10;
@@ -243,7 +255,7 @@ impl<D: Deliver> Acceptor<D> {
         let hello = read_hello(stream);
         self.greetings.fetch_sub(1, Ordering::Relaxed);
         match hello {
-            Ok(hello @ Hello { purpose: Purpose::Group(_), .. }) => match self.port.find(hello.cluster) {
+            Ok(hello) if self.is_for_other_group(&hello) => match self.port.find(hello.cluster) {
                 Some(group) => group.adopt(stream, hello, address),
                 None => drop(stream.write_all(&Verdict::NoSuchGroup.encode())), // the peer dials again
             },
@@ -256,13 +268,21 @@ impl<D: Deliver> Acceptor<D> {
         }
     }
 
+    fn is_for_other_group(&self, hello: &Hello) -> bool {
+        matches!(hello.purpose, Purpose::Group(_))
+            || (hello.purpose == Purpose::AskProcess && hello.cluster != self.me.cluster)
+    }
+
     fn note_refusal(&self, address: SocketAddr, reason: &Ended) {
         tracing::warn!(%address, "connection on the peer port refused: {reason}");
         let is_stranger = match reason {
             Ended::Frame(_) | Ended::OtherCluster { .. } | Ended::OtherKey { .. } => true,
             // A failed TLS handshake. Other errors are those of a connection that broke.
             Ended::Io(error) => error.kind() == io::ErrorKind::InvalidData,
-            Ended::OtherMember { .. } | Ended::Removed { .. } | Ended::OtherProtocol { .. } => false,
+            Ended::OtherMember { .. }
+            | Ended::Removed { .. }
+            | Ended::OtherProtocol { .. }
+            | Ended::SecondProcess { .. } => false,
             // It may have just been added, so it is noted like any other node that shows an id.
             Ended::NotAMember { theirs } => {
                 return self.peers.metrics().visitors.note(address.ip(), Ok(*theirs));
@@ -275,8 +295,10 @@ impl<D: Deliver> Acceptor<D> {
 
     /// Answers a greeting, and serves the connection until it ends.
     fn converse(&self, stream: &mut PeerStream<'_>, hello: Hello, number: u64, address: SocketAddr) {
-        match (self.answer(stream, &hello), hello.purpose) {
+        match (self.answer(stream, &hello, address), hello.purpose) {
             (Ok(()), _) => {}
+            // It keeps dialing, and was logged the first time.
+            (Err(Ended::SecondProcess { .. }), _) => return,
             // After a move, a replica that is behind still dials the one that has gone. Group 0 reports wrong addresses.
             (Err(reason @ (Ended::OtherMember { .. } | Ended::Removed { .. })), Purpose::Group(_)) => {
                 return tracing::debug!(%address, "a replica has moved: {reason}");
@@ -287,10 +309,14 @@ impl<D: Deliver> Acceptor<D> {
             Purpose::Talk(lane) | Purpose::Group(lane) => (hello.from, lane, false),
             Purpose::Shared(lane) => (hello.from, lane, true),
             Purpose::AskMembers => return self.tell_members(stream, &hello),
+            Purpose::AskProcess => return,
             Purpose::Rpc => return self.peers.hand_to_rpc(hello.from, stream),
         };
         self.peers.metrics().visitors.note(address.ip(), Ok(from));
-        self.take_lane((from, lane, is_shared), number);
+        self.take_lane(
+            (from, lane, is_shared),
+            LaneHolder { number, incarnation: hello.incarnation, since: Instant::now() },
+        );
         self.deliver.connected(from);
         let ended = if is_shared {
             let mut demux = Demux::new(&self.port.shared, from, lane);
@@ -323,10 +349,10 @@ impl<D: Deliver> Acceptor<D> {
         shut(stream.socket());
     }
 
-    fn answer(&self, stream: &mut PeerStream<'_>, hello: &Hello) -> Result<(), Ended> {
+    fn answer(&self, stream: &mut PeerStream<'_>, hello: &Hello, address: SocketAddr) -> Result<(), Ended> {
         let socket = stream.socket();
         let (protocol, version) = split_version(hello.protocol);
-        let (verdict, refusal) = self.judge(&Hello { protocol, ..*hello });
+        let (verdict, refusal) = self.judge(&Hello { protocol, ..*hello }, address);
         if refusal.is_none() && !is_anonymous(hello) && !self.peers.is_byzantine() {
             // Before this peer can send an entry that an older program would misread. A Byzantine peer could use it to cut off older members.
             self.port.version.raise(version)?;
@@ -341,7 +367,7 @@ impl<D: Deliver> Acceptor<D> {
         Ok(())
     }
 
-    fn judge(&self, hello: &Hello) -> (Verdict, Option<Ended>) {
+    fn judge(&self, hello: &Hello, address: SocketAddr) -> (Verdict, Option<Ended>) {
         let me = &self.me;
         if is_anonymous(hello) {
             return (Verdict::Welcome, None);
@@ -368,7 +394,37 @@ impl<D: Deliver> Acceptor<D> {
         if hello.purpose == Purpose::Rpc && !self.peers.is_member(hello.from) {
             return (Verdict::NotAMember, Some(Ended::NotAMember { theirs: hello.from }));
         }
-        (Verdict::Welcome, None)
+        match hello.purpose {
+            Purpose::AskProcess => (Verdict::Process(me.incarnation), None),
+            Purpose::AskMembers => (Verdict::Welcome, None),
+            _ if self.is_second_process(hello, address) => {
+                reached!("a second process of a member is refused");
+                (Verdict::SecondProcess, Some(Ended::SecondProcess { theirs: hello.from }))
+            }
+            _ => (Verdict::Welcome, None),
+        }
+    }
+
+    /// Nobody is asked after an ordinary restart, which closes the old connections, or after the loss of a machine, which ends ours to it.
+    fn is_second_process(&self, hello: &Hello, address: SocketAddr) -> bool {
+        planted!(CloneReplacesMember => return false);
+        if !self.port.version.has(Feature::HistoryIdentity) {
+            return false;
+        }
+        let is_reached = self.peers.is_connected(hello.from);
+        let has_rival = self.lock().lanes.iter().any(|((member, ..), holder)| {
+            *member == hello.from
+                && holder.incarnation != hello.incarnation
+                && (is_reached || holder.since.elapsed() < JUST_CONNECTED)
+        });
+        let duplicates = &self.peers.metrics().duplicates;
+        (has_rival || duplicates.has(hello))
+            && duplicates.refuses(
+                hello,
+                address.ip().to_canonical(),
+                self.peers.resident(hello.from),
+                Instant::now(),
+            )
     }
 
     /// Reads a connection that this group has to itself.
@@ -436,10 +492,10 @@ impl<D: Deliver> Acceptor<D> {
         Some(number)
     }
 
-    fn take_lane(&self, lane: (NodeId, Lane, bool), number: u64) {
+    fn take_lane(&self, lane: (NodeId, Lane, bool), holder: LaneHolder) {
         let mut connections = self.lock();
-        if let Some(old) = connections.lanes.insert(lane, number)
-            && let Some(stream) = connections.open.get(&old)
+        if let Some(old) = connections.lanes.insert(lane, holder)
+            && let Some(stream) = connections.open.get(&old.number)
         {
             shut(stream);
         }
@@ -448,7 +504,7 @@ impl<D: Deliver> Acceptor<D> {
     fn unregister(&self, number: u64) {
         let mut connections = self.lock();
         connections.open.remove(&number);
-        connections.lanes.retain(|_, open| *open != number);
+        connections.lanes.retain(|_, holder| holder.number != number);
     }
 
     fn lock(&self) -> MutexGuard<'_, Connections> {

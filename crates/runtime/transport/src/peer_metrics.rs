@@ -7,6 +7,7 @@ use metrics::{Counter, Histogram};
 use types::NodeId;
 use types::sync::lock;
 
+use crate::duplicates::Duplicates;
 use crate::visitors::Visitors;
 
 /// Counters of one peer.
@@ -42,6 +43,8 @@ pub struct PeerRegistry {
     peers: Mutex<BTreeMap<NodeId, Arc<PeerMetrics>>>,
     /// Who has connected lately.
     pub visitors: Visitors,
+    /// Who was refused as the second process of a member.
+    pub duplicates: Duplicates,
 }
 
 impl PeerRegistry {

@@ -1,5 +1,7 @@
 //! The OpenAPI operations of keyspaces, placement, RDB files and the doctor.
 
+use api_types::fork::Restored;
+use api_types::history::History;
 use api_types::keyspace::{CreateRequest, KeyspaceInfo, KeyspaceList};
 use api_types::placement::Placement;
 use api_types::rdb::Contents;
@@ -37,6 +39,8 @@ pub(crate) fn show_keyspace() -> Operation {
 pub(crate) fn delete_keyspace() -> Operation {
     Operation::new("keyspaces", "deleteKeyspace", "Delete a keyspace and all its data; needs the role root")
         .path("name", Schema::literal(r#"{"type": "string", "pattern": "^[a-z][a-z0-9_-]{0,62}$"}"#, &[]), "")
+        .query("force", Schema::literal(r#"{"type": "boolean", "default": false}"#, &[]), "Delete it even if transactions are prepared in it.")
+        .error(409, "A transaction is prepared in it.")
         .response(200, "It is deleted.", Schema::literal(r#"{"type": "object", "required": ["deleted"], "properties": {"deleted": {"type": "string"}}}"#, &[]))
 }
 
@@ -66,6 +70,14 @@ pub(crate) fn cancel_reshard() -> Operation {
         .description("The slots that have moved stay where they are. Answers 409 if no reshard runs.")
         .path("name", Schema::STRING, "A keyspace of the model redis.")
         .response(200, "The reshard ends once the slots on their way have arrived.", Schema::of::<Progress>())
+}
+
+/// `POST /althing/v1/fork/restored`.
+pub(crate) fn record_restore() -> Operation {
+    Operation::new("fork", "recordRestore", "End a restore, and record its fork")
+        .body(Schema::of::<Restored>())
+        .response(200, "The history that it has begun.", Schema::of::<History>())
+        .error(409, "The cluster is a mirror, or its version is too low for a drill.")
 }
 
 /// `POST /althing/v1/keyspaces/system/restored`.

@@ -94,11 +94,12 @@ const SERVICES: [(&str, OnFork, Start); 13] = [
     ),
     (
         "registry",
-        NO_OPEN_WORK,
+        |shared| shared.acme_orders.get().cloned(),
         Start::Fallible(|shared, context, setup| {
             prepare_snapshot(&shared.options.gateway.snapshot_file)?;
             let registry = shared.registry(context);
             setup.add(registry.routes(), registry.clone());
+            shared.acme_orders.get_or_init(|| Arc::new(gateway_proxy::AcmeOrders(context.host.clone())));
             setup.routes.extend(gateway_proxy::Api::new(context.host.clone()).routes());
             Ok(())
         }),
@@ -171,6 +172,7 @@ struct Shared {
     registry: OnceLock<Arc<Registry>>,
     transactions: OnceLock<Arc<dyn OpenWork>>,
     sagas: OnceLock<Arc<dyn OpenWork>>,
+    acme_orders: OnceLock<Arc<dyn OpenWork>>,
     gateway: Arc<OnceLock<gateway_proxy::Monitor>>,
 }
 
@@ -189,6 +191,7 @@ pub fn services(options: Options, inspector: etcd_port::Inspector) -> Vec<Arc<dy
         registry: OnceLock::new(),
         transactions: OnceLock::new(),
         sagas: OnceLock::new(),
+        acme_orders: OnceLock::new(),
         gateway: Arc::default(),
     });
     SERVICES

@@ -11,6 +11,7 @@
 mod api;
 mod certificates;
 mod hosts;
+mod in_doubt;
 mod openapi;
 mod passwords;
 mod snapshot;
@@ -19,6 +20,7 @@ mod util;
 
 pub use api::{Api, ROUTES_PATH};
 pub use certificates::{Acme, AcmeRows, ByName, Certificates, Directory, Issuer};
+pub use in_doubt::AcmeOrders;
 pub use openapi::gateway_ready;
 pub use passwords::{find_hash, is_known_hash, verify_password};
 pub use snapshot::{Snapshot, SnapshotFile};

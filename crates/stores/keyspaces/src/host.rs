@@ -325,6 +325,7 @@ impl Host {
             Ok(Ok(Started { node, handle })) => {
                 let local = LocalReplica { model: model.name(), keyspace: name.clone(), shard, handle };
                 let group = Arc::new(RunningGroup::new(id, replica, node.handle(), local));
+                self.keyspaces.apply_fence_floor(&group);
                 group.node.set_full_member(catalog.is_full_member(replica.member));
                 self.replicas.insert(id, Hosted { node, group, options, catalog, hosts });
                 return Some(id);

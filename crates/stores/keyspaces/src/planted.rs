@@ -21,6 +21,8 @@ sim_hooks::bugs! {
     ForkHoldsNothing,
     /// A repair does not raise revisions, so fences go back
     RepairWithoutBump,
+    /// Each fork sets fences further ahead of the clock, so a later restore of an older backup takes them back
+    ForksStackTheirMargins,
 }
 
 /// The replacement of a dead replica counts as done once its successor has been added.

@@ -9,6 +9,7 @@ use node::{Feature, KeySample};
 use rpc::{CallError, Cause, Codec, Declined, Method};
 use types::NodeId;
 
+use crate::admin::deletion::DRAIN_BRANCHES;
 use crate::automation::from_now;
 use crate::cluster::{Keyspaces, unavailable};
 use crate::error::KeyspaceError;
@@ -197,6 +198,11 @@ pub(crate) async fn serve(keyspaces: Keyspaces) {
     let (sampled, leading) = (keyspaces.clone(), keyspaces.clone());
     let _samples = keyspaces.rpc().serve(&SAMPLES, move |name| sampled.clone().own_samples(name));
     let _ping = keyspaces.rpc().serve(&PING, |()| std::future::ready(Ok(())));
+    let draining = keyspaces.clone();
+    let _drain = keyspaces.rpc().serve(&DRAIN_BRANCHES, move |name: String| {
+        let keyspaces = draining.clone();
+        async move { Ok(keyspaces.drain_branches_here(&name).await) }
+    });
     let watching = keyspaces.clone();
     let _gone = keyspaces.rpc().serve(&GONE, move |name| {
         let keyspaces = watching.clone();

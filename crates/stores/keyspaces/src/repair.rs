@@ -1,12 +1,12 @@
 //! Lets this member's replica of a group without a quorum go on alone, while the member serves everything else.
 //!
 //! ```text
-//!   stop the replica ──▶ open its files ──▶ the catalog retires the others ──▶ a membership of one in its log ──▶ start it
+//!   stop the replica ──▶ open its files ──▶ the catalog retires the others ──▶ record the fork ──▶ a membership of one in its log ──▶ start it
 //! ```
 //!
 //! The catalog decides between repairs that race. After a crash the group is still without a quorum, and the repair can be repeated.
 
-use std::sync::MutexGuard;
+use std::sync::{Arc, MutexGuard};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
@@ -18,6 +18,8 @@ use types::sync::lock;
 use crate::cluster::{Keyspaces, unavailable};
 use crate::directory::replica_directory;
 use crate::error::KeyspaceError;
+use crate::fork::{self, Fork, ForkCause};
+use crate::model::Model;
 
 /// How long front-ends may take to let go of a stopped replica's files.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -79,7 +81,7 @@ impl Repair {
     }
 
     async fn execute(&self, keyspaces: &Keyspaces) -> Result<Survey, KeyspaceError> {
-        let member = self.open(keyspaces).await?;
+        let (mut member, model) = self.open(keyspaces).await?;
         let survey = member.survey().clone();
         if self.goes_on_alone {
             let Repair { group, replica, .. } = *self;
@@ -88,6 +90,10 @@ impl Repair {
                     catalog.with_survivor(group, replica, members).ok_or_else(no_replica)
                 })
                 .await?;
+            fork::raise_counters(&mut member, &*model, keyspaces.last_fork()?.as_ref());
+            // Before the log goes on, so that no mirror or archive takes its new entries for those of the old history.
+            let draw = |last| Some(fork::draw(ForkCause::Repair, &Fork::history_after(last), survey.time_ms));
+            keyspaces.record_fork(&draw).await?;
             supervisor::spawn_blocking(|| member.go_on_alone())
                 .await
                 .map_err(unavailable)?
@@ -101,13 +107,11 @@ impl Repair {
         Ok(survey)
     }
 
-    /// The fork is written only if the replica goes on alone.
-    async fn open(&self, keyspaces: &Keyspaces) -> Result<OfflineMember, KeyspaceError> {
+    async fn open(&self, keyspaces: &Keyspaces) -> Result<(OfflineMember, Arc<dyn Model>), KeyspaceError> {
         let (config, catalog) = (keyspaces.config(), keyspaces.catalog());
-        let found = catalog.group(self.group).and_then(|(keyspace, _)| {
-            Some((keyspace.name.clone(), keyspaces.model(&keyspace.model)?.clone()))
-        });
-        let (Some((keyspace, model)), Storage::Directory(data_dir)) = (found, &config.storage) else {
+        let found =
+            catalog.group(self.group).and_then(|(keyspace, _)| keyspaces.model(&keyspace.model).cloned());
+        let (Some(model), Storage::Directory(data_dir)) = (found, &config.storage) else {
             return Err(no_replica());
         };
         let (directory, keys) =
@@ -115,12 +119,7 @@ impl Repair {
         if !timing::wait_until(RELEASE_TIMEOUT, RELEASE_PAUSE, || !disk::is_in_use(&directory)).await {
             return Err(unavailable("a request still reads the replica"));
         }
-        let open = move || {
-            model.open_offline(&directory, keys.as_ref()).map(|mut member| {
-                crate::fork::append_to(&mut member, &keyspace, &*model);
-                member
-            })
-        };
+        let open = move || model.open_offline(&directory, keys.as_ref()).map(|member| (member, model));
         supervisor::spawn_blocking(open).await.map_err(unavailable)?.map_err(unavailable)
     }
 }

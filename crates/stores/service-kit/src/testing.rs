@@ -96,9 +96,10 @@ impl TestCluster {
     /// Records a fork in `system`, as a restore does.
     pub async fn record_fork(&self, is_resumed: bool) {
         use api_types::fork::{Fork, ForkCause, KEY};
-        let fork =
-            Fork { id: rand::random::<u64>().to_string(), cause: ForkCause::Restore, at_ms: 0, is_resumed };
         let system = self.host.system().expect("the keyspace system");
+        let (parent, now_ms) = (system.history().expect("a readable fork"), node::cluster_time::now().0);
+        let history = parent.child(parent.next_id(now_ms, rand::random()), Some(now_ms));
+        let fork = Fork { is_resumed, ..Fork::new(ForkCause::Restore, history, now_ms) };
         system.write(vec![crate::ops::put(KEY, fork.to_value())]).await.expect("the fork is stored");
     }
 

@@ -73,7 +73,7 @@ pub struct ImportOptions {
 }
 
 impl ImportOptions {
-    fn bumps(&self, source: &Path) -> Bumps<'static> {
+    fn bumps(&self, source: &Path) -> Bumps {
         match self.is_restore && source.is_file() {
             true => restore::bumps_of_backup(source, &self.of_restore()),
             false => Bumps::Given(self.bump_revision.unwrap_or(0)),
@@ -151,7 +151,7 @@ pub fn import<'a>(
             rdb::import_file(client, path, keys).await
         } else {
             let file = format.read(path, keys)?;
-            let bump = options.bumps(path).of(client.keyspace().unwrap_or(keyspaces::DEFAULT));
+            let bump = restore::bump_of(options.bumps(path));
             file.restore(client, Restore { resumes: false, bump }).await?;
             file.report(client, "imported", None)
         }

@@ -8,14 +8,13 @@ use std::fs::File;
 use std::path::{Path, PathBuf};
 
 use encryption::Keyring;
-use keyspaces::{
-    Catalog, DEFAULT, EtcdModel, Feature, GroupId, Keyspace, Replica, StoredGroup, Survivor, fork,
-};
+use keyspaces::fork::{self, Fork, ForkCause};
+use keyspaces::{Catalog, EtcdModel, Feature, GroupId, Keyspace, Replica, SYSTEM, StoredGroup, Survivor};
 use node::{OfflineMember, Standing, Survey};
 use report::failure::{Failure, Outcome};
 use report::output;
 use report::table::Table;
-use types::NodeId;
+use types::{NodeId, Wire};
 
 use self::survivors::{Summary, Survivors};
 
@@ -48,7 +47,7 @@ pub fn run(options: &Options<'_>) -> Outcome {
     let (survey, catalog) = (survivor.member.survey(), &survivor.catalog);
     let stored = keyspaces::stored_groups(options.data_dir).map_err(Failure::new)?;
     let _journal = node::Journal::of(options.data_dir); // so that it is read once, and not for each group
-    let groups = open_groups(&stored, keys.as_ref())?;
+    let groups = open_groups(&stored, keys.as_ref(), survivor.last_fork.as_ref())?;
     for (stored, group) in stored.iter().zip(&groups) {
         let Survey { last_epoch, last, damaged, .. } = group.survey();
         let discarded = if *damaged > 0 {
@@ -61,9 +60,14 @@ pub fn run(options: &Options<'_>) -> Outcome {
             label(stored, catalog.as_ref())
         ))?;
     }
+    // Each log ends at a time of its own. That of `system` says which work may be lost.
+    let system = stored.iter().zip(&groups).find(|(stored, _)| stored.keyspace == SYSTEM);
+    let until_ms = system.map_or(survey, |(_, group)| group.survey()).time_ms;
+    let drawn = fork::draw(ForkCause::Repair, &Fork::history_after(survivor.last_fork.clone()), until_ms);
     let own = Summary::new(
         survey,
         stored.iter().zip(&groups).map(|(stored, group)| (stored.id, stored.serial, group.survey())),
+        &drawn,
     );
     if let Some(path) = options.save_summary {
         own.write(path)?;
@@ -114,7 +118,12 @@ pub fn run(options: &Options<'_>) -> Outcome {
             "if the quorum cannot be restored, {condition}: althing repair-quorum --data-dir {dir}{key_flag}{files} --i-accept-data-loss"
         )));
     }
-    repair(options.data_dir, survivor, stored.iter().zip(groups), &survivors)?;
+    // The summaries may be those of an earlier repair.
+    let fork = survivors
+        .fork()
+        .filter(|agreed| survivor.last_fork.as_ref().is_none_or(|last| last.id < agreed.id))
+        .unwrap_or(&drawn);
+    repair(options.data_dir, survivor, stored.iter().zip(groups), &survivors, fork)?;
     let start =
         if members.len() > 1 { "once every survivor is repaired, start them" } else { "start this member" };
     output::line(format_args!(
@@ -129,11 +138,12 @@ fn repair<'a>(
     mut survivor: Survivor,
     groups: impl Iterator<Item = (&'a StoredGroup, OfflineMember)>,
     survivors: &Survivors,
+    fork: &Fork,
 ) -> Result<(), Failure> {
     let (me, members) = (survivor.member.survey().member, survivors.members());
     let failed = |error: node::RepairError| Failure::new(types::with_sources(&error));
     let aside = |survey: &Survey| format!("before-repair-{}-{}", survey.last_epoch, survey.last);
-    for (stored, group) in groups {
+    for (stored, mut group) in groups {
         if members.len() > 1
             && survivors.best(stored.id).map(|(best, _)| best)
                 != Some(Replica { member: me, serial: stored.serial })
@@ -150,6 +160,9 @@ fn repair<'a>(
                 target.display()
             ))?;
             continue;
+        }
+        if stored.keyspace == SYSTEM {
+            group.append(fork::event(fork, group.survey().version).to_bytes());
         }
         // The cluster promotes or removes them as its catalog says.
         group.go_on_with(&members, Standing::Learner).map_err(failed)?;
@@ -170,12 +183,17 @@ fn repair<'a>(
         survivor
             .replace_catalog(&best.fold(catalog, |catalog, (id, replica)| catalog.with_adopted(id, replica)));
     }
-    fork::append_to(&mut survivor.member, DEFAULT, &EtcdModel::default());
+    fork::raise_counters(&mut survivor.member, &EtcdModel::default(), survivor.last_fork.as_ref());
+    survivor.record_fork(fork);
     survivor.member.go_on_with(&members, Standing::Joining).map_err(failed)
 }
 
-/// Opens every group but group 0. Each records the fork if it goes on.
-fn open_groups(stored: &[StoredGroup], keys: Option<&Keyring>) -> Result<Vec<OfflineMember>, Failure> {
+/// Opens every group but group 0. Each raises its counters if it goes on.
+fn open_groups(
+    stored: &[StoredGroup],
+    keys: Option<&Keyring>,
+    last: Option<&Fork>,
+) -> Result<Vec<OfflineMember>, Failure> {
     let mut models = built_in::models();
     models.push(std::sync::Arc::new(keyspaces::RelayModel));
     let open = |StoredGroup { path, keyspace, model, .. }: &StoredGroup| {
@@ -189,7 +207,7 @@ fn open_groups(stored: &[StoredGroup], keys: Option<&Keyring>) -> Result<Vec<Off
         let model = found.ok_or_else(|| refusal(format!("unknown model {model:?}")))?;
         let mut group =
             model.open_offline(path, keys).map_err(|error| refusal(types::with_sources(&error)))?;
-        fork::append_to(&mut group, keyspace, &**model);
+        fork::raise_counters(&mut group, &**model, last);
         Ok(group)
     };
     stored.iter().map(open).collect()

@@ -2,7 +2,8 @@
 
 use std::path::{Path, PathBuf};
 
-use keyspaces::{GroupId, Replica};
+use keyspaces::fork::Fork;
+use keyspaces::{Feature, GroupId, Replica};
 use node::Survey;
 use report::failure::Failure;
 use serde::{Deserialize, Serialize};
@@ -17,6 +18,9 @@ pub struct Summary {
     cluster: String,
     member: String,
     logs: Vec<LogEnd>,
+    /// What all survivors record if this one's group 0 goes on. From cluster version 6.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    fork: Option<Fork>,
 }
 
 /// The fields are compared in order.
@@ -34,7 +38,11 @@ pub struct Survivors(Vec<(NodeId, Summary)>);
 
 impl Summary {
     /// From the survey of group 0, and those of the other groups, each with the serial of its replica.
-    pub fn new<'a>(default: &'a Survey, others: impl Iterator<Item = (GroupId, u32, &'a Survey)>) -> Summary {
+    pub fn new<'a>(
+        default: &'a Survey,
+        others: impl Iterator<Item = (GroupId, u32, &'a Survey)>,
+        fork: &Fork,
+    ) -> Summary {
         let end = |(GroupId(group), serial, survey): (_, _, &Survey)| LogEnd {
             group,
             serial,
@@ -42,7 +50,13 @@ impl Summary {
             slot: survey.last.0,
         };
         let logs = [(GroupId(0), 0, default)].into_iter().chain(others).map(end).collect();
-        Summary { cluster: format!("{:x}", default.cluster), member: format!("{:x}", default.member.0), logs }
+        let fork = default.version.has(Feature::HistoryIdentity).then(|| fork.clone());
+        Summary {
+            cluster: format!("{:x}", default.cluster),
+            member: format!("{:x}", default.member.0),
+            logs,
+            fork,
+        }
     }
 
     pub fn write(&self, path: &Path) -> Result<(), Failure> {
@@ -114,6 +128,12 @@ impl Survivors {
         Some((Replica { member, serial: end.serial }, end))
     }
 
+    /// The fork on which the survivors agree.
+    pub fn fork(&self) -> Option<&Fork> {
+        let (best, _) = self.best(GroupId(0))?;
+        self.0.iter().find(|(member, _)| *member == best.member)?.1.fork.as_ref()
+    }
+
     /// The groups that some survivor has a replica of.
     pub fn groups(&self) -> impl Iterator<Item = GroupId> {
         self.0.iter().flat_map(|(_, summary)| &summary.logs).map(|end| GroupId(end.group))
@@ -126,7 +146,7 @@ mod tests {
 
     fn summary(member: u64, logs: &[(u64, u64, u64)]) -> (NodeId, Summary) {
         let logs = logs.iter().map(|&(group, term, slot)| LogEnd { group, term, slot, serial: 0 }).collect();
-        (NodeId(member), Summary { cluster: "c".to_owned(), member: member.to_string(), logs })
+        (NodeId(member), Summary { cluster: "c".to_owned(), member: member.to_string(), logs, fork: None })
     }
 
     #[test]

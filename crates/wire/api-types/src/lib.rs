@@ -11,6 +11,7 @@ pub mod eventual;
 pub mod fork;
 pub mod groups;
 pub mod health;
+pub mod history;
 pub mod keyspace;
 pub mod load;
 pub mod member_status;

@@ -5,6 +5,8 @@ use serde::{Deserialize, Serialize};
 
 /// The placement. Below it are `drains/ID`, `maintenance/ID`, `automation`, `moves` and `history`.
 pub const PATH: &str = "/althing/v1/placement";
+/// `GET` gives the names of the members that have not started, by their ids. `POST` adds some.
+pub const ADDED_MEMBERS_PATH: &str = "/althing/v1/added-members";
 
 /// Where replicas are, and where they are to go.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]

@@ -125,6 +125,8 @@ fn empty_mount_point(althing: &Althing, location: &str) -> anyhow::Result<()> {
 fn copied_disk(althing: &Althing, location: &str) -> anyhow::Result<()> {
     let mut production = plan(althing, location)?.started()?;
     put_and_archive(&production, "owner production")?;
+    production.althing(0).run("keyspace create system")?;
+    production.althing(0).run("put gateway/v1/acme/accounts/ca {} --keyspace system")?;
     production.kill(&[0])?;
     let copy = plan(althing, location)?;
     tools::run(Command::new("cp").arg("-a").arg(&production.nodes[0].data_dir).arg(&copy.nodes[0].data_dir))?;
@@ -135,6 +137,10 @@ fn copied_disk(althing: &Althing, location: &str) -> anyhow::Result<()> {
     until_reported(&copy, "a copy of the other's disks")?;
     put_and_archive(&production, "tick 1")?;
     until_reported(&production, "another cluster has archived to the same destination")?;
+    production.althing(0).prints("fork list", "nothing is in doubt")?;
+    copy.althing(0).mentions("fork list", "by a start from copied disks")?;
+    copy.althing(0).mentions("fork resume --all", "acme/orders: resumed")?;
+    copy.althing(0).mentions("fork list", "nothing is in doubt")?;
     for (cluster, owner) in [(&production, "production"), (&copy, "copy")] {
         cluster.althing(0).run(&format!("snapshot restore {location} --keyspace default --as own"))?;
         cluster.althing(0).prints("get owner --keyspace own", owner)?;

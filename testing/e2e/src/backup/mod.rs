@@ -5,6 +5,7 @@ mod claims;
 mod data;
 mod forks;
 mod histories;
+mod identity;
 mod leftovers;
 mod limits;
 mod narrow;
@@ -57,6 +58,8 @@ enum Part {
     Archive,
     /// The archive with lost files, an empty mount point, a copied disk, and a keyspace whose name is used again.
     Histories,
+    /// Fences and backups through three forks, mirrors of repaired sources, a declared drill, and clones of members.
+    Identity,
     /// A `--restore-at` from an earlier restore, a damaged newest backup, and the keyspace of an interrupted `--replace`.
     Leftovers,
     /// Every member is replaced; then the cluster is destroyed, and restored from its scheduled backup in S3.
@@ -85,6 +88,7 @@ pub fn run(althing: &Althing, options: &BackupOptions) -> anyhow::Result<()> {
         Part::Forks => forks::run(althing),
         Part::Undo => undo::run(althing),
         Part::Histories => histories::run(althing),
+        Part::Identity => identity::run(althing),
         Part::Leftovers => leftovers::run(althing),
         Part::Archive => archive::run(althing),
         Part::NarrowArchive => narrow::archive(althing, options.outage),

@@ -52,6 +52,9 @@ pub struct Home {
     pub writers: Vec<WriterId>,
     /// [`Situation::promotion`](super::Situation::promotion) when the timeline was begun.
     pub promotion: Option<u64>,
+    /// [`Situation::log`](super::Situation::log) then.
+    #[serde(default, skip_serializing_if = "crate::is_zero")]
+    pub log: u64,
 }
 
 /// The start of a timeline.
@@ -88,7 +91,7 @@ pub enum Cause {
     Restored,
     /// Another cluster wrote to the parent. One of the two runs on a copy of the other's disks.
     Foreign,
-    /// The parent has entries that the cluster's logs lack: after a repair, or on an old copy of the disks.
+    /// The parent may have entries that the cluster's logs lack: after a repair, or on an old copy of the disks.
     Diverged,
     /// Nothing usable was left of the parent.
     Lost,
@@ -137,14 +140,14 @@ impl Home {
         let writer = WriterId::after(None, random);
         let index = Index { origin: origin.clone(), disks: situation.disks.clone(), ..Index::default() };
         let writers = vec![writer.clone()];
-        let Situation { location, promotion, .. } = situation.clone();
-        let home = Home { location, destination: None, timeline, origin, writers, promotion };
+        let Situation { location, promotion, log, .. } = situation.clone();
+        let home = Home { location, destination: None, timeline, origin, writers, promotion, log };
         (home, Head { writer, index: index.into(), is_rebuilt: false })
     }
 
     /// The newest timeline from before cluster version 4 that was written with one of the cluster's disks. Such a cluster has no record of it.
     pub fn adopt(holdings: &Holdings, situation: &Situation) -> Option<Home> {
-        let Situation { location, disks, promotion } = situation;
+        let Situation { location, disks, promotion, log } = situation;
         let own = holdings.all().iter().filter_map(|holding| match &holding.contents {
             Contents::Timeline(head) if head.index.origin.is_none() => {
                 head.index.disks.iter().any(|disk| disks.contains(disk)).then_some((holding, head))
@@ -159,6 +162,7 @@ impl Home {
             origin: None,
             writers: vec![head.writer.clone()],
             promotion: *promotion,
+            log: *log,
         })
     }
 

@@ -38,6 +38,8 @@ pub struct Situation {
     pub disks: Vec<String>,
     /// If the cluster has been a mirror, a number that is different after each promotion.
     pub promotion: Option<u64>,
+    /// The `History::log` of its history. A timeline holds the entries of only one.
+    pub log: u64,
 }
 
 /// What to do.
@@ -117,6 +119,10 @@ impl Opening {
         if !self.has_met_writer && self.watched_ms.replace(head.index.end_ms).is_none() {
             return Decision::Watch(self.settings.longest_silence());
         }
+        // Even if no entry differs: those that would show it may have been compacted.
+        if situation.log != home.log {
+            return self.fork(home, Cause::Diverged, found);
+        }
         assert_invariant!(
             home.writers.contains(&head.writer),
             OneWriterCluster,
@@ -124,6 +130,14 @@ impl Opening {
             head.writer
         );
         Decision::Continue(head.clone())
+    }
+
+    /// Whether a fork for this `cause` shows that the cluster was started from copied disks, and has not recorded that. Of two clusters in
+    /// one timeline, the one that has written it since its start is the original.
+    pub fn has_found_copy(&self, home: &Home, situation: &Situation, cause: Cause) -> bool {
+        let was_promoted = situation.promotion.is_some() && situation.promotion != home.promotion;
+        let is_explained = self.has_met_writer || was_promoted || situation.log != home.log;
+        matches!(cause, Cause::Foreign | Cause::Diverged) && !is_explained
     }
 
     fn fork(&self, home: &Home, cause: Cause, found: &Inspection) -> Decision {
@@ -244,6 +258,26 @@ mod tests {
         let decision =
             opening(false, None).decide(&home(), &promoted, &found(Some("id"), vec![head(2, 900)]));
         assert_eq!(describe(decision), "Promoted until Some(900)");
+    }
+
+    #[test]
+    fn a_recorded_fork_ends_the_timeline_and_only_an_unexplained_one_shows_a_copy() {
+        let repaired = Situation { log: 7, ..at("/share") };
+        let decision = opening(true, None).decide(&home(), &repaired, &found(Some("id"), vec![head(2, 900)]));
+        assert_eq!(describe(decision), "Diverged until Some(900)");
+        for (what, has_met_writer, situation, cause, is_copy) in [
+            ("beside its original", false, at("/share"), Cause::Foreign, true),
+            ("on old disks", false, at("/share"), Cause::Diverged, true),
+            ("the original", true, at("/share"), Cause::Foreign, false),
+            ("after a repair", false, repaired, Cause::Diverged, false),
+            ("without its files", false, at("/share"), Cause::Lost, false),
+        ] {
+            assert_eq!(
+                opening(has_met_writer, None).has_found_copy(&home(), &situation, cause),
+                is_copy,
+                "{what}"
+            );
+        }
     }
 
     #[test]

@@ -59,7 +59,7 @@ pub enum PromoteRefusal {
     #[error("this mirror follows an archive, and cannot stop its source: use --force")]
     FollowsArchive,
     /// The mirror can no longer catch up.
-    #[error("the source has lost writes that this mirror has: use --force")]
+    #[error("the source may have lost writes that this mirror has: use --force")]
     Diverged,
     /// The source has not answered.
     #[error("a switchover needs the source; if it is lost, use --force")]
@@ -97,7 +97,7 @@ impl Role {
         }
     }
 
-    /// Goes on after [`Promotion::AskPeer`]. `peer` is `None` if the other cluster has not answered, and `timeline` is random.
+    /// Goes on after [`Promotion::AskPeer`]. `peer` is `None` if the other cluster has not answered, and `timeline` is new.
     ///
     /// # Errors
     /// A mirror needs its source to answer, and a stopped source needs its successor not to.
@@ -116,7 +116,7 @@ impl Role {
         Ok(self.change_to(Role { forced_at_ms, ..self.opening(timeline) }))
     }
 
-    /// Ends the phase `Forcing` at the cut that was sealed, or gives up if there is none. `timeline` is random.
+    /// Ends the phase `Forcing` at the cut that was sealed, or gives up if there is none. `timeline` is new.
     pub fn finish_forcing(&self, cut_ms: Option<i64>, timeline: u64) -> Change {
         match cut_ms {
             Some(_) => self.change_to(Role { forced_at_ms: cut_ms, ..self.opening(timeline) }),

@@ -39,8 +39,11 @@ pub struct Role {
     pub phase: Phase,
     /// Random, and never changed. Cluster ids are not enough, since a cluster that is rebuilt from the same flags has the same.
     pub cluster: u64,
-    /// Names the history of the data. Each promotion begins a new one, and a mirror has its source's.
+    /// Names one cluster's time as the primary, and a mirror has its source's. After a forced promotion it is the id of the new history.
     pub timeline: u64,
+    /// The `History::log` of the logs that a mirror's cursors are in. A source stores none, and fills in its own when it is asked.
+    #[serde(skip_serializing_if = "crate::is_zero")]
+    pub log: u64,
     /// After a promotion, the timeline before it. When superseded, that of the successor.
     pub peer_timeline: u64,
     /// The other cluster's URLs, or the location of its archive.
@@ -168,7 +171,8 @@ impl Role {
             assert_invariant!(is_marked, ForcedIsMarked, "from {self:?} to {next:?}");
         } else {
             let has_new_relay = next.phase == Phase::Mirror && next.relay == next.generation;
-            let is_allowed = next.timeline == self.timeline || has_new_relay;
+            let is_allowed = (next.timeline == self.timeline && (next.log == self.log || !next.follows()))
+                || has_new_relay;
             assert_invariant!(is_allowed, NeverFollowsAStranger, "from {self:?} to {next:?}");
         }
         Change(Box::new(next))
@@ -225,6 +229,7 @@ pub(super) mod tests {
             (east(Phase::Superseded), east(Phase::Primary), "KnownTransition"),
             (west(Phase::Mirror), east(Phase::Mirror), "IdentityIsFixed"),
             (west(Phase::Switching), west(Phase::Opening), "PromotionForks"),
+            (west(Phase::Mirror), Role { log: 99, ..west(Phase::Mirror) }, "NeverFollowsAStranger"),
             (west(Phase::Forcing), opening, "ForcedIsMarked"),
             (west(Phase::Mirror), Role { timeline: 99, ..west(Phase::Mirror) }, "NeverFollowsAStranger"),
         ];

@@ -18,6 +18,8 @@ pub struct Start {
     pub peer: Vec<String>,
     /// The source's timeline.
     pub timeline: u64,
+    /// The source's [`Role::log`].
+    pub log: u64,
     /// `None` keeps a mirror's delay.
     pub delay_ms: Option<u64>,
     /// The operator has saved this cluster's data, and asks for a new copy.
@@ -120,8 +122,10 @@ impl Role {
     /// A new copy would delete data that is nowhere else, or a promotion is under way.
     pub fn start(&self, start: Start, holdings: &Holdings) -> Result<Change, StartRefusal> {
         let is_stuck = self.is_diverged || holdings.is_declined;
-        let resumes =
-            self.phase == Phase::Mirror && self.timeline == start.timeline && !is_stuck && !start.is_saved;
+        let resumes = self.phase == Phase::Mirror
+            && (self.timeline, self.log) == (start.timeline, start.log)
+            && !is_stuck
+            && !start.is_saved;
         if !resumes {
             self.check_may_be_emptied(holdings, start.is_saved)?;
         }
@@ -130,6 +134,7 @@ impl Role {
             phase: Phase::Mirror,
             cluster: if self.generation == 0 { start.cluster } else { self.cluster },
             timeline: start.timeline,
+            log: start.log,
             peer: start.peer,
             relay: if resumes { self.relay } else { self.generation + 1 },
             delay_ms: start.delay_ms.unwrap_or(kept_delay_ms),
@@ -181,6 +186,7 @@ mod tests {
         let declined = Holdings { is_declined: true, ..complete.clone() };
         let same = request();
         let saved = Start { is_saved: true, ..request() };
+        let repaired = Start { log: 99, ..request() };
         let stranger = Start { timeline: 99, ..request() };
         let cases = [
             (&Role::default(), &nothing, &same, Ok(Data::Copied)),
@@ -189,6 +195,7 @@ mod tests {
             (&mirror, &nothing, &same, Ok(Data::Kept)),
             (&mirror, &complete, &saved, Ok(Data::Copied)),
             (&mirror, &complete, &stranger, Err(UnsavedCopy)),
+            (&mirror, &complete, &repaired, Err(UnsavedCopy)),
             (&mirror, &nothing, &stranger, Ok(Data::Copied)),
             (&mirror, &declined, &same, Err(UnsavedCopy)),
             (&mirror, &declined, &saved, Ok(Data::Copied)),
@@ -253,6 +260,13 @@ mod tests {
     }
 
     fn request() -> Start {
-        Start { peer: urls("east"), timeline: TIMELINE, delay_ms: None, is_saved: false, cluster: WEST }
+        Start {
+            peer: urls("east"),
+            timeline: TIMELINE,
+            log: 0,
+            delay_ms: None,
+            is_saved: false,
+            cluster: WEST,
+        }
     }
 }

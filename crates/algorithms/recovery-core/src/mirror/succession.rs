@@ -154,6 +154,7 @@ impl Role {
     fn follow(&self, successor: Successor) -> Change {
         self.change_to(Role {
             timeline: successor.timeline,
+            log: self.log,
             relay: self.generation + 1,
             peer: self.peer.clone(),
             ..self.reset_to(Phase::Mirror)

@@ -15,5 +15,5 @@ pub mod keyspace;
 mod placement;
 pub mod source;
 
-pub use bump::{Bump, Bumps, KnownRevision};
+pub use bump::{Bump, Bumps};
 pub use placement::{Unplaceable, check_placement};

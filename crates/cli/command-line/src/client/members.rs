@@ -1,5 +1,6 @@
 //! `althing members [list|add|remove|promote|update|drain|undrain|maintenance|can-stop]`: who belongs to the cluster, and who shall.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
@@ -11,9 +12,10 @@ use super::drain;
 use crate::failure::{Failure, Outcome};
 use crate::output;
 use crate::table::Table;
-use api_types::placement::{MemberLoad, Placement, Role};
+use api_types::placement::{ADDED_MEMBERS_PATH, MemberLoad, Placement, Role};
 use client::Client;
-use client::members::{find, members};
+use client::api::ApiFailure;
+use client::members::{find_among, members};
 use client::proto::pb;
 
 /// `althing members`.
@@ -156,6 +158,8 @@ async fn add(client: &Client, name: &str, peer_urls: &[String], is_learner: bool
     let request = pb::MemberAddRequest { peer_urls: trimmed(peer_urls), is_learner };
     let answer = client.write(&request).await?;
     let added = answer.member.unwrap_or_default();
+    // Earlier releases keep no name. `find` then offers the id.
+    client.api_send::<Value>(http::Method::POST, ADDED_MEMBERS_PATH, &json!({ id(&added): name })).await.ok();
     let cluster: Vec<String> = answer
         .members
         .iter()
@@ -175,6 +179,31 @@ async fn add(client: &Client, name: &str, peer_urls: &[String], is_learner: bool
          --initial-advertise-peer-urls {urls} --listen-peer-urls {urls} --initial-cluster {cluster}",
         id(&added)
     ))
+}
+
+/// The member of this name or id. One that has not started has the name that it was added with.
+async fn find(client: &Client, member: &str) -> Result<pb::Member, Failure> {
+    let mut all = members(client).await?;
+    let found = find_among(all.clone(), member);
+    let is_unstarted = |it: &&pb::Member| it.name.is_empty();
+    let unstarted: Vec<_> = all
+        .iter()
+        .filter(is_unstarted)
+        .map(|it| format!("{} at {}", id(it), it.peer_urls.join(",")))
+        .collect();
+    if found.is_ok() || unstarted.is_empty() {
+        return found;
+    }
+    let mut names: BTreeMap<String, String> = match client.api_get(ADDED_MEMBERS_PATH).await {
+        Err(ApiFailure::Refused { status: http::StatusCode::NOT_FOUND, .. }) => BTreeMap::new(),
+        answer => answer?,
+    };
+    for one in all.iter_mut().filter(|it| it.name.is_empty()) {
+        one.name = names.remove(&id(one)).unwrap_or_default();
+    }
+    find_among(all, member).map_err(|failure| {
+        failure.next(format_args!("use an id; these members have not started: {}", unstarted.join(", ")))
+    })
 }
 
 async fn remove(client: &Client, member: &str) -> Outcome {

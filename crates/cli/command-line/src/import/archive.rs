@@ -16,7 +16,7 @@ use types::with_sources;
 use super::Location;
 
 async fn survey(Location { location, key_file }: &Location) -> Result<Survey, Failure> {
-    Source { location, keys: key_file.keys()?.as_ref(), outbound: None }.survey().await
+    Source { location, keys: key_file.keys()?.as_ref(), tls: None }.survey().await
 }
 
 /// The current history. The cluster is asked only if there are several. A warning names the timeline that it has continued.

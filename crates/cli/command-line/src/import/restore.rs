@@ -41,6 +41,9 @@ pub struct RestoreArgs {
     /// If several histories fit, take the one that was written last. That may be a drill's, or another cluster's
     #[arg(long, conflicts_with = "follow")]
     latest_timeline: bool,
+    /// This is an exercise, so no later restore takes this cluster for production's successor
+    #[arg(long, conflicts_with_all = ["follow", "resume_open_work", "copy", "replace"])]
+    drill: bool,
 }
 
 /// Milliseconds since 1970.
@@ -54,7 +57,7 @@ fn parse_label(text: &str) -> Result<Label, String> {
 
 pub async fn run(
     client: &Client,
-    RestoreArgs { import, at, before, copy, replace, recreate_leased_keys, latest_timeline }: &RestoreArgs,
+    RestoreArgs { import, at, before, copy, replace, recreate_leased_keys, latest_timeline, drill }: &RestoreArgs,
 ) -> Outcome {
     let (source, keys) = (&import.source, import.key_file.keys()?);
     let when = at.map(When::At).or(before.clone().map(When::Before)).unwrap_or(When::Newest);
@@ -67,7 +70,11 @@ pub async fn run(
         return Err(Failure::new("--as and --replace restore one keyspace")
             .next("name it with --keyspace, even if it is default"));
     }
+    if *drill && client.keyspace().is_some() {
+        return Err(Failure::new("--drill restores a whole cluster").next("omit --keyspace"));
+    }
     let options = Options {
+        is_drill: *drill,
         resumes_open_work: import.resume_open_work,
         bump_revision: import.bump_revision,
         recreates_leased_keys: *recreate_leased_keys,
@@ -79,11 +86,18 @@ pub async fn run(
         let chosen = Chosen::named(source);
         return restore_keyspace(client, &chosen, (name, &place), &options).await;
     }
-    if when == When::Newest && matches!(place, Place::Own) && !is_destination(client, source).await? {
+    if *drill && when == When::Newest && is_named {
+        return restore::restore_directory(client, Path::new(source), &options).await;
+    }
+    if !drill
+        && when == When::Newest
+        && matches!(place, Place::Own)
+        && !is_destination(client, source).await?
+    {
         return super::run(client, &ImportArgs { is_restore: true, ..import.clone() }).await;
     }
     let scratch = destination::private_directory(&std::env::temp_dir())?;
-    let source = Source { location: source, keys: keys.as_ref(), outbound: None };
+    let source = Source { location: source, keys: keys.as_ref(), tls: None };
     let scope = match (client.keyspace(), &place) {
         (None, _) => Scope::WholeCluster,
         (Some(_), Place::Copy(_)) => Scope::Copy,

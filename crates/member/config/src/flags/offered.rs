@@ -400,6 +400,7 @@ const BACKUPS: &[Flag] = &[
     ),
     flag("restore-at", "", "Althing only: with --restore-from, start with the last moment up to this time"),
     flag("restore-discard", "", "Althing only: with --restore-from, restore a moment again and give up this later timeline or backup, or `all`"),
+    flag("restore-drill", "false", "Althing only: with --restore-from, this is an exercise, so no later restore takes it for production's successor").switch(),
     flag("restore-resume-open-work", "false", "Althing only: with --restore-from, let open sagas, transactions and messages go on at once, although they may have ended otherwise since").switch(),
     flag(
         "restore-latest-timeline",

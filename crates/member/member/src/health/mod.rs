@@ -10,6 +10,7 @@
 //! What is found here decides only who serves. Nothing that is stored or acknowledged depends on it.
 
 mod clock;
+mod identity;
 mod latency;
 mod machine;
 mod peers;
@@ -53,6 +54,7 @@ struct State {
     unserved: BTreeMap<String, String>,
     of_replicas: Vec<Condition>,
     of_clock: Vec<Condition>,
+    of_identity: Vec<Condition>,
     of_services: Vec<Condition>,
     /// What the writes of this member's replicas wait for.
     waits: Vec<Wait>,
@@ -72,6 +74,7 @@ struct HealthMetrics(Arc<Health>, Collectors);
 /// Starts the background work. Call it after the models and services have started.
 pub(crate) fn start(context: &Context, setup: &mut Setup) {
     peers::start(context);
+    identity::start(context);
     machine::start(&context.health);
     context.host.spawn(supervise("replica health", context.clone(), replicas::run));
     context.host.spawn(supervise("symptoms of services", context.clone(), symptoms::run));
@@ -191,13 +194,15 @@ impl Collector for HealthMetrics {
     fn report_health(&self, report: &mut Report) {
         serving::refusals::report(report);
         report.conditions.extend(machine::inode_shortage());
-        let State { of_replicas, of_clock, of_services, unserved, waits, .. } = &*self.0.state();
+        let State { of_identity, of_replicas, of_clock, of_services, unserved, waits, .. } = &*self.0.state();
         report.waits.extend(waits.iter().cloned());
         for (keyspace, cause) in unserved {
             let advice = "remove the cause, or start the member without that --listen";
             report.add(Condition::critical("port_unserved", cause, advice).in_keyspace(keyspace));
         }
-        report.conditions.extend([of_replicas, of_clock, of_services].into_iter().flatten().cloned());
+        report
+            .conditions
+            .extend([of_identity, of_replicas, of_clock, of_services].into_iter().flatten().cloned());
     }
 }
 

@@ -12,12 +12,14 @@ use std::time::{Duration, Instant, SystemTime};
 use api_types::backup::manifest::Scheduled;
 use config::backup::BackupSettings;
 use destination::{Destination, DestinationError, Stored};
+use keyspaces::fork::{History, HistoryId, Position};
 use metrics::Counter;
 use node::cluster_time;
 use recovery_core::scheduled_backups::{self, Contents, Finished, Listed, Members, Review};
 use replica_reader::Cluster;
 use serving::health::{Condition, Report};
 use serving::prometheus::{Collector, Text};
+use sim_hooks::planted;
 use types::{Now, Time, WallTime};
 
 use crate::backups::Backups;
@@ -34,6 +36,8 @@ const ATTEMPTS_PER_INTERVAL: u32 = 4;
 const AGE_MAX_MIN: Duration = Duration::from_secs(60);
 /// A new cluster raises its version within this time, and only then can the archive take the place of the schedule.
 const VERSION_DELAY: Duration = Duration::from_secs(10);
+/// How often a member looks for a fork, and how far apart the members take their turns after one.
+const FORK_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(crate) struct Schedule {
     cluster: Arc<Cluster>,
@@ -64,6 +68,8 @@ struct Progress {
     stored: Vec<Stored>,
     members: Members,
     next_attempt: Instant,
+    /// The last history for which this member has taken a turn early.
+    history: HistoryId,
 }
 
 pub(crate) fn start(
@@ -104,9 +110,16 @@ impl Schedule {
             stored: Vec::new(),
             members: Members::default(),
             next_attempt: Instant::now(),
+            history: HistoryId::default(),
         };
         loop {
-            tokio::time::sleep(self.until_own_turn()).await;
+            if let Ok(history) =
+                tokio::time::timeout(self.until_own_turn(), self.next_history(progress.history)).await
+            {
+                progress.history = history;
+                progress.next_attempt = Instant::now();
+                tokio::time::sleep(FORK_CHECK_INTERVAL * self.rank() as u32).await;
+            }
             if !keyspaces.is_restoring()
                 && !self.is_superseded()
                 && let Err(error) = self.take_turn(&mut progress).await
@@ -114,6 +127,23 @@ impl Schedule {
                 tracing::error!("a scheduled backup has failed: {}", with_sources(&error));
                 self.failures.add(1);
                 self.state().has_failed = true;
+            }
+        }
+    }
+
+    /// Returns once the cluster has left the history `known`, and is no longer being restored.
+    async fn next_history(&self, known: HistoryId) -> HistoryId {
+        let keyspaces = self.cluster.keyspaces();
+        loop {
+            tokio::time::sleep(FORK_CHECK_INTERVAL).await;
+            let has_started = || keyspaces.groups().iter().all(|group| group.node.waiting().is_none());
+            // The next turn reports an error.
+            if let Ok(History { id, .. }) = keyspaces.history()
+                && id != known
+                && !keyspaces.is_restoring()
+                && has_started()
+            {
+                return id;
             }
         }
     }
@@ -176,10 +206,12 @@ impl Schedule {
     }
 
     /// The members are asked first: a backup that is no longer being written is then finished in the listing.
-    async fn review(&self, progress: &mut Progress) -> Result<Review, DestinationError> {
-        progress.members = self.run.members(&self.cluster).await;
+    async fn review(&self, progress: &mut Progress) -> Result<Review, BackupError> {
+        let history = self.cluster.keyspaces().history()?;
+        progress.members = Members { history: history.id.0, ..self.run.members(&self.cluster).await };
+        planted!(NoBackupAfterFork => progress.members.history = 0);
         progress.stored = self.destination.list(&progress.stored).await?;
-        let listing: Vec<_> = progress.stored.iter().map(listed).collect();
+        let listing: Vec<_> = progress.stored.iter().map(|stored| listed(stored, &history)).collect();
         let now = Now { mono: Time(0) + self.started.elapsed(), wall: cluster_time::now() };
         let review = progress.policy.review(now, &progress.members, &listing);
         let mut state = self.state();
@@ -190,11 +222,13 @@ impl Schedule {
 
     /// The members' turns are spread evenly over each period of the wall clock.
     fn until_own_turn(&self) -> Duration {
-        let (members, me) = (self.cluster.host().members(), self.cluster.me());
         let period = (self.settings.interval / ATTEMPTS_PER_INTERVAL).min(LISTING_PERIOD_MAX).as_secs_f64();
-        let turn =
-            members.iter().filter(|member| member.id < me).count() as f64 / members.len().max(1) as f64;
+        let turn = self.rank() as f64 / self.cluster.host().members().len().max(1) as f64;
         Duration::from_secs_f64(period - (timing::unix_now().as_secs_f64() + turn * period) % period)
+    }
+
+    fn rank(&self) -> usize {
+        self.cluster.host().members().iter().filter(|member| member.id < self.cluster.me()).count()
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -255,13 +289,18 @@ format!("{undeleted} old backups cannot be deleted, so the destination keeps gro
     }
 }
 
-fn listed(stored: &Stored) -> Listed {
+fn listed(stored: &Stored, current: &History) -> Listed {
+    let history = stored.manifest.as_ref().and_then(|it| Some(it.history.as_ref()?.id)).unwrap_or_default();
     let contents = match &stored.manifest {
         Some(manifest) => Contents::Finished(Finished {
             is_complete: stored.is_complete(),
             disks: manifest.disks.clone(),
             runs: manifest.schedule.iter().flat_map(|it| it.runs.clone()).collect(),
             term: manifest.schedule.as_ref().map(|it| Duration::from_millis(it.term_ms)),
+            history: history.0,
+            has_lost_writes: !current
+                .relation_of(Position::Moment(history, manifest.moment_ms))
+                .is_contained(),
         }),
         None if stored.is_unfinished => Contents::Unfinished,
         None => Contents::Damaged,

@@ -24,6 +24,8 @@ const HEARTBEAT: &str = "writing";
 pub(super) enum BackupError {
     #[error(transparent)]
     Destination(#[from] DestinationError),
+    #[error("cannot read the cluster's history")]
+    History(#[from] keyspaces::KeyspaceError),
     #[error("cannot list the keyspaces")]
     Begin(#[source] io::Error),
     #[error("cannot write {place}")]

@@ -17,6 +17,7 @@ use serving::routes::{
 use types::NodeId;
 
 use crate::openapi;
+use api_types::fork::{RESTORED_PATH, Restored};
 use api_types::keyspace::{
     AddressInfo, CreateRequest, GroupInfo, KeyspaceInfo, KeyspaceList, PATH, UpdateRequest,
 };
@@ -65,6 +66,12 @@ impl KeyspaceRoutes {
                 Some(openapi::finish_restore()),
                 restored,
             ),
+            Route::post(
+                RESTORED_PATH,
+                Access::Root,
+                Some(openapi::record_restore()),
+                handler(self, Self::record_restore),
+            ),
             Route::fallback(PATH, Access::User, handler(self, Self::no_route))
                 .rewriting(without_extra_slashes),
         ]
@@ -105,12 +112,33 @@ impl KeyspaceRoutes {
     async fn finish_restore(self: Arc<Self>, _: Identity, request: Request<Body>) -> Outcome {
         let resume = json::query(&request, "resume").map_or(Ok(false), |text| text.parse());
         let resume = resume.map_err(|_| ApiError::invalid("resume must be true or false"))?;
-        self.keyspaces.finish_restore(resume).await.map_err(refusal)?;
+        let restored = Restored { has_system: true, is_resumed: resume, ..Restored::default() };
+        self.keyspaces.finish_restore(&restored).await.map_err(refusal)?;
         Ok(json::ok(&self.show(keyspaces::SYSTEM).await?))
+    }
+
+    async fn record_restore(self: Arc<Self>, _: Identity, request: Request<Body>) -> Outcome {
+        let restored: Restored = json::read(request.into_body()).await?;
+        if self.keyspaces.is_read_only() {
+            return Err(ApiError::conflict("this cluster takes no writes, so nothing was restored into it"));
+        }
+        if restored.is_drill && !self.host.has(keyspaces::Feature::HistoryIdentity) {
+            return Err(ApiError::conflict(
+                "a drill is recorded from cluster version 6; run `althing upgrade finalize`",
+            ));
+        }
+        self.keyspaces.finish_restore(&restored).await.map_err(refusal)?;
+        Ok(json::ok(&self.keyspaces.history().map_err(refusal)?))
     }
 
     async fn delete(self: Arc<Self>, caller: Identity, request: Request<Body>) -> Outcome {
         let name = path_parameter(&request, "name");
+        let is_forced = json::query(&request, "force").is_some_and(|force| force == "true");
+        if !is_forced && self.keyspaces.drain_branches(name).await > 0 {
+            return Err(ApiError::conflict(format_args!(
+                "a transaction is prepared in keyspace {name:?}: `althing tx list` shows it; let it finish, or use --force"
+            )));
+        }
         self.keyspaces.announce_deletion(name, caller.name()).await;
         self.keyspaces.delete(name).await.map_err(refusal)?;
         caller.audit(format_args!("deleted the keyspace {name}"));

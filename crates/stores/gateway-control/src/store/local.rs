@@ -194,6 +194,9 @@ impl Local {
         self.require(Generation::Sites, "ACME")?;
         let (store, key) = (self.host.system()?, format!("{ACME_PREFIX}{}", request.key));
         let found = store.get(key.clone()).await?;
+        if crate::in_doubt::are_orders_held(&store)? {
+            return Ok(false);
+        }
         let holds = |value: &Option<String>| {
             found.as_ref().map(|pair| &pair.value[..]) == value.as_ref().map(String::as_bytes)
         };

@@ -160,7 +160,7 @@ pub async fn import(client: &Client, source: &str, options: &ImportOptions) -> O
         }
     };
     if client.keyspace() == Some(keyspaces::SYSTEM) {
-        restore::release_system(client, &options.of_restore()).await?;
+        restore::record_fork(client, &Default::default(), true, &options.of_restore()).await?;
     }
     summary::report(client, "imported", &summary, None)?;
     match has_auth && target.takes_users() && !client.json {
@@ -203,7 +203,7 @@ async fn import_snapshot(
     client: &Client,
     snapshot: Snapshot,
     takes_users: bool,
-    bumps: Bumps<'_>,
+    bumps: Bumps,
     options: &restore::Options,
 ) -> Result<Summary, Failure> {
     let summary = snapshot.summary;
@@ -214,14 +214,15 @@ async fn import_snapshot(
             ..Entry::default()
         };
         let fingerprint = format!("{}-{}", summary.revision, summary.changes);
-        restore::restore_files(client, &[(entry, Box::new(snapshot))], &fingerprint, bumps, options).await?;
+        let files: [(Entry, Verified); 1] = [(entry, Box::new(snapshot))];
+        restore::restore_files(client, (None, &files), &fingerprint, bumps, options).await?;
         return Ok(summary);
     }
     let mut target = Target::empty(client).await?;
     copy::copy(&snapshot, &mut target).await.inspect_err(|_| warn_if_written(&target))?;
-    // The summary describes what was restored, so it leaves an estimated rise out.
+    // The summary describes what was restored, so it leaves a rise with the clock out.
     let revision = target.revision() + options.bump_revision.unwrap_or(0);
-    finish(&snapshot, &mut target, bumps.of(client.keyspace().unwrap_or(keyspaces::DEFAULT)), &snapshot.auth)
+    finish(&snapshot, &mut target, restore::bump_of(bumps), &snapshot.auth)
         .await
         .inspect_err(|_| warn_if_written(&target))?;
     Ok(Summary { is_verified: summary.is_verified, revision, ..target.written() })

@@ -87,11 +87,13 @@ impl BackupFile for ImageFile {
     }
 
     async fn restore(&self, client: &Client, how: Restore) -> Result<(), Failure> {
-        let zxid = how.bump.raise(self.totals.zxid.saturating_add(EPOCH));
+        // An epoch on top of the clock would be a lead that a later fork does not know of.
+        let epoch = if how.bump.floor == 0 { EPOCH } else { 0 };
+        let zxid = how.bump.raise(self.totals.zxid.saturating_add(epoch));
         planted!(RestoreKeepsZxid => let zxid = how.bump.raise(self.totals.zxid));
         if how.resumes {
             let found = Target::open(client).await?.contents.zxid;
-            // An image is loaded whole, and nothing else takes a keyspace past the image's zxid by an epoch.
+            // An image is loaded whole, and nothing else takes a keyspace past the image's zxid that far.
             if i64::from_str_radix(found.trim_start_matches("0x"), 16).is_ok_and(|found| found > zxid) {
                 return Ok(());
             }

@@ -5,6 +5,8 @@ use std::collections::BTreeMap;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::history::History;
+
 /// Gives a [`Manifest`]. Below it, each keyspace's name gives its file.
 pub const EXPORT_PATH: &str = "/althing/v1/export";
 /// The response header that names one gap of a file, percent-encoded. It is repeated for each.
@@ -39,6 +41,9 @@ pub struct Manifest {
     /// The moment that the backup holds, in milliseconds since 1970. Without it, each keyspace is from a moment of its own.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub moment_ms: Option<i64>,
+    /// The history that it is from, if the cluster has forked.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub history: Option<History>,
     /// In the answer to a `POST`: the value of the parameter `cut` that exports a keyspace as it was at that moment. Never stored.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cut: Option<String>,

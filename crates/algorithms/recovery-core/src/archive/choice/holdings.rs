@@ -26,6 +26,8 @@ pub struct Holding {
     pub begun_ms: i64,
     /// Whether its timeline has other heads.
     pub is_split: bool,
+    /// Whether its cluster was restored as an exercise. It then supersedes only other exercises.
+    pub is_drill: bool,
     /// A short name of its cluster; empty if that is not known.
     pub cluster: String,
     /// Whether it has no parent and holds nothing, and an earlier cluster in the destination holds something.
@@ -156,6 +158,7 @@ impl Holding {
             contents,
             begun_ms,
             is_split: false,
+            is_drill: false,
             cluster: String::new(),
             is_empty_successor: false,
             cluster_begun_ms: begun_ms,
@@ -246,6 +249,9 @@ impl Holding {
     ///
     /// Among timelines with an origin no clock decides that.
     pub(crate) fn is_superseded_by(&self, later: &Holding) -> bool {
+        if later.is_drill && !self.is_drill {
+            return false;
+        }
         if let (Some(head), Some(origin)) = (self.head(), later.origin()) {
             let names = [self.name.clone(), format!("{}@{}", self.name, head.writer)];
             return names

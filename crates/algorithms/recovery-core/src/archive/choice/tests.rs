@@ -270,6 +270,18 @@ fn a_cluster_in_use_without_a_timeline_gets_only_the_backups_of_its_own_disks() 
 }
 
 #[test]
+fn a_declared_drill_does_not_supersede_a_production_that_has_stored_nothing_since() {
+    for mut both in [
+        [new("prod", 0, 20, None, &[]), new("drill", 21, 60, Some(20), &[("prod", 20)])],
+        [backup("prod", 20, true), backup("drill", 60, true)],
+    ] {
+        assert_eq!(choose(&both, &When::Newest, &Preference::Unique), "drill");
+        both[1].is_drill = true;
+        assert_eq!(choose(&both, &When::Newest, &Preference::Unique), "ambiguous: prod drill");
+    }
+}
+
+#[test]
 fn a_drill_does_not_take_the_place_of_a_cluster_that_has_lost_its_timeline() {
     let anew = without_moment("prod-anew", Cause::Lost);
     let drill = new("drill", 21, 60, Some(20), &[("prod", 20)]);

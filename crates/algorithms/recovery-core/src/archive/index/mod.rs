@@ -56,6 +56,9 @@ pub struct Index {
     /// Where the timeline comes from. `None` if it was begun before cluster version 4.
     #[serde(default)]
     pub origin: Option<Origin>,
+    /// The cluster's last fork, in the form of the API. Only drivers read it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub fork: Option<serde_json::Value>,
     /// The last changes of writer that led to this index, ascending.
     #[serde(default)]
     pub handovers: Vec<Handover>,

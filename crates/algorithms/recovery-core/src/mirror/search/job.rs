@@ -140,7 +140,14 @@ impl Job {
             is_complete: simulation.clusters[self.side].is_complete(),
             is_declined: false,
         };
-        let start = Start { peer: urls(), timeline: source.timeline, delay_ms: None, is_saved, cluster: 0 };
+        let start = Start {
+            peer: urls(),
+            timeline: source.timeline,
+            log: source.log,
+            delay_ms: None,
+            is_saved,
+            cluster: 0,
+        };
         Some(vec![self.store(self.role.start(start, &holdings).ok()?)])
     }
 

@@ -79,7 +79,7 @@ impl Simulation {
     /// Cluster 1 has become the mirror of cluster 0, and has not copied it yet.
     pub(super) fn new(bug: Option<Bug>) -> Simulation {
         let source = Role::default().identify(1, 2).unwrap().role().clone();
-        let start = Start { peer: urls(), timeline: 2, delay_ms: None, is_saved: false, cluster: 3 };
+        let start = Start { peer: urls(), timeline: 2, log: 0, delay_ms: None, is_saved: false, cluster: 3 };
         let mirror = Role::default().start(start, &Holdings::default()).unwrap().role().clone();
         let frozen = Group { mode: Mode::Frozen, ..Group::default() };
         Simulation {

@@ -18,17 +18,17 @@ use std::collections::{BTreeSet, VecDeque};
 
 use types::{ColdSort, assert_invariant};
 
-use super::{Bump, Bumps};
+use super::Bumps;
 
 /// Recorded once a restore has created `system`. Without it, the services have, and the keyspace is overwritten.
 const CREATED_SYSTEM: &str = "created system";
 
 /// One attempt at a restore. The driver carries out each step before it asks for the next, and gives up at the first failure.
-pub struct ClusterRestore<'a> {
+pub struct ClusterRestore {
     keyspaces: Vec<Saved>,
     /// Those of earlier attempts.
     records: Vec<String>,
-    bumps: Bumps<'a>,
+    bumps: Bumps,
     stage: Stage,
     /// What is left of the stage.
     steps: VecDeque<Step>,
@@ -99,8 +99,8 @@ pub enum Step {
     Adopt(usize),
     /// Raise the revision, and write what expires.
     Finish(usize),
-    /// Record the fork, and let the services use `system`.
-    ReleaseSystem,
+    /// Record the fork, and let the services use `system` if it was restored.
+    RecordFork,
     /// Let the backup's users in, and remove the records.
     AdmitUsers,
 }
@@ -125,7 +125,7 @@ enum Stage {
     Loading,
 }
 
-impl<'a> ClusterRestore<'a> {
+impl ClusterRestore {
     /// `fingerprint` tells this backup from others.
     ///
     /// # Errors
@@ -133,7 +133,7 @@ impl<'a> ClusterRestore<'a> {
     pub fn new(
         keyspaces: Vec<Saved>,
         fingerprint: &str,
-        bumps: Bumps<'a>,
+        bumps: Bumps,
         found: Found,
     ) -> Result<Self, Refusal> {
         let Found { records, is_locked } = found;
@@ -199,9 +199,9 @@ impl<'a> ClusterRestore<'a> {
         !matches!(self.stage, Stage::Checking { .. })
     }
 
-    /// How a keyspace is raised. It is the same in every attempt.
-    pub fn bump(&self, at: usize) -> Bump {
-        self.bumps.of(&self.keyspaces[at].name)
+    /// How the keyspaces are raised. It is the same in every attempt.
+    pub fn bumps(&self) -> Bumps {
+        self.bumps
     }
 
     fn creating(&self, subject: &str) -> VecDeque<Step> {
@@ -230,8 +230,7 @@ impl<'a> ClusterRestore<'a> {
         }
         steps.extend(adopted.map(Step::Adopt));
         steps.extend(order.into_iter().map(Step::Finish));
-        steps.extend(system.map(|_| Step::ReleaseSystem));
-        steps.push_back(Step::AdmitUsers);
+        steps.extend([Step::RecordFork, Step::AdmitUsers]);
         steps
     }
 
@@ -253,7 +252,7 @@ impl<'a> ClusterRestore<'a> {
                 assert_invariant!(self.is_locked, LockedFirst, "{step:?}");
                 self.filled.insert(*at);
             }
-            Step::Finish(_) | Step::ReleaseSystem | Step::AdmitUsers => {
+            Step::Finish(_) | Step::RecordFork | Step::AdmitUsers => {
                 assert_invariant!(
                     self.filled.len() == count,
                     WholeBeforeUse,
@@ -277,7 +276,7 @@ impl Step {
             | Step::Fill(at)
             | Step::Adopt(at)
             | Step::Finish(at) => Some(*at),
-            Step::Record(_) | Step::Lock | Step::HideSystem | Step::ReleaseSystem | Step::AdmitUsers => None,
+            Step::Record(_) | Step::Lock | Step::HideSystem | Step::RecordFork | Step::AdmitUsers => None,
         }
     }
 }

@@ -13,7 +13,7 @@ fn a_new_cluster_is_checked_locked_and_filled_with_sessions_last() {
     assert_eq!(
         format!("{steps:?}"),
         "[CheckEmpty(0), CheckEmpty(1), CheckPlacement(2), CheckPlacement(3), CheckPlacement(4), Lock, AddOptions(1), \
-         Create(2), Create(3), Create(4), Fill(0), Fill(2), Fill(3), Fill(4), Fill(1), ReleaseSystem, AdmitUsers]"
+         Create(2), Create(3), Create(4), Fill(0), Fill(2), Fill(3), Fill(4), Fill(1), RecordFork, AdmitUsers]"
     );
 }
 
@@ -91,7 +91,7 @@ impl Cluster {
                     restore.handle_created(*at);
                 }
                 Step::HideSystem => self.is_hidden = true,
-                Step::ReleaseSystem => self.is_hidden = false,
+                Step::RecordFork => self.is_hidden = false,
                 Step::Fill(at) | Step::Adopt(at) => {
                     assert!(self.existing.contains(at) && (*at != SYSTEM || self.is_hidden));
                     self.filled.insert(*at);

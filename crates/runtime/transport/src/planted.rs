@@ -1,0 +1,6 @@
+//! The bugs that the simulator can plant in this crate.
+
+sim_hooks::bugs! {
+    /// The connections of a cloned machine replace those of the running member
+    CloneReplacesMember,
+}
