@@ -1,4 +1,4 @@
-//! Sagas of two steps by dtm's API. In every third, the second step refuses.
+//! Sagas of two steps by dtm's API. In every third, the second step refuses. At the end, all members race to change one record.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -6,6 +6,8 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
+use cluster::items;
+use cluster::wait::eventually;
 use serde_json::{Value, json};
 use types::sync::lock;
 
@@ -42,6 +44,7 @@ impl Workload for Sagas {
             submit(*member, service, sent).map(|()| submitted.push(sent))
         });
         let statuses = cluster.read_everywhere("default", |member| final_statuses(member, &submitted))?;
+        register_everywhere(cluster.addresses("default"), service)?;
         let calls = lock(&calls).clone();
         Ok(History { submitted, calls, statuses })
     }
@@ -84,6 +87,39 @@ fn submit(member: SocketAddr, service: SocketAddr, number: u64) -> anyhow::Resul
         "gid": format!("saga{number}"), "trans_type": "saga", "steps": steps, "payloads": ["{}", "{}"], "retry_interval": 1,
     });
     net::json(member, "POST /api/dtmsvr/submit", &saga).map(drop)
+}
+
+/// Each member registers a branch of one TCC transaction at the same time, and so plans on a record that is about to change.
+fn register_everywhere(members: &[SocketAddr], service: SocketAddr) -> anyhow::Result<()> {
+    let gid = format!("race{}", service.port());
+    let url = format!("http://{service}/0/race");
+    let send = |route: &str, index: usize| {
+        let body = json!({
+            "gid": gid, "trans_type": "tcc", "timeout_to_fail": 3600, "branch_id": index.to_string(), "confirm": url, "cancel": url,
+        });
+        net::json(members[index], &format!("POST /api/dtmsvr/{route}"), &body).map(drop)
+    };
+    let query = || net::json(members[0], &format!("GET /api/dtmsvr/query?gid={gid}"), &Value::Null);
+    eventually(|| send("prepare", 0))?;
+    std::thread::scope(|scope| {
+        let send = &send;
+        let register = |index| scope.spawn(move || eventually(|| send("registerBranch", index)));
+        let clients = Vec::from_iter((0..members.len()).map(register));
+        clients.into_iter().try_for_each(|client| client.join().expect("the client does not panic"))
+    })?;
+    let ended = eventually(|| {
+        let submitted = send("submit", 0);
+        let found = query()?;
+        ensure!(found["transaction"]["status"] == "succeed", "{gid} has not succeeded: {submitted:?}");
+        Ok(found)
+    })?;
+    let confirmed = items(&ended["branches"]).filter(|row| row["status"] == "succeed").count();
+    ensure!(
+        confirmed == members.len(),
+        "a registered branch is lost: {confirmed} of {} were confirmed",
+        members.len()
+    );
+    Ok(())
 }
 
 /// Fails while one is unfinished.

@@ -10,8 +10,8 @@ impl Transaction {
         match self.trans_type {
             TransType::Saga => matches!(self.status, Status::Prepared | Status::Submitted),
             TransType::Tcc | TransType::Xa => self.status == Status::Prepared,
-            // The check-back asks the sender, which has not gone back.
-            TransType::Msg => false,
+            // The check-back asks the sender, which has not gone back. Without one, only the lost history knew of an abort.
+            TransType::Msg => self.status == Status::Prepared && self.check_back.url.is_empty(),
         }
     }
 
@@ -19,7 +19,7 @@ impl Transaction {
     pub fn resume_forward(&mut self) -> Result<(), ChangeError> {
         match self.status {
             // Its sender decides.
-            Status::Prepared if self.trans_type == TransType::Msg => {}
+            Status::Prepared if !self.needs_decision() => {}
             Status::Prepared | Status::Submitted => {
                 self.status = Status::Submitted;
                 self.options.timeout_seconds = None;
@@ -34,9 +34,19 @@ impl Transaction {
     pub fn resume_backward(&mut self) -> Result<(), ChangeError> {
         if self.needs_decision() {
             self.begin_rollback("rolled back by an operator after a fork".to_owned());
-            self.branches.iter_mut().for_each(|branch| branch.needs_undo = true);
+            let can_undo = self.trans_type.undo_op().is_some();
+            self.branches.iter_mut().for_each(|branch| branch.needs_undo = can_undo);
+            return Ok(());
         }
         if self.status == Status::Aborting { Ok(()) } else { Err(self.decided_otherwise()) }
+    }
+
+    /// Ends it without a call. dtm has no status for an unknown outcome, so the reason says it.
+    pub fn forget(&mut self) -> Result<(), ChangeError> {
+        self.force_stop()?;
+        self.rollback_reason =
+            Some("forgotten by an operator after a fork; its outcome is unknown".to_owned());
+        Ok(())
     }
 
     fn decided_otherwise(&self) -> ChangeError {

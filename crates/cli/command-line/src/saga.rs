@@ -120,11 +120,16 @@ async fn change(client: &Client, route: &str, gid: &str) -> Outcome {
 }
 
 async fn find(client: &Client, gid: &str) -> Result<Value, Failure> {
-    let saga =
-        Some(get(client, "query", &[("gid", gid)]).await?).filter(|saga| !saga["transaction"].is_null());
-    saga.ok_or_else(|| {
-        Failure::new(format_args!("no saga has the gid {gid:?}")).next("althing saga list --all")
-    })
+    let saga = get(client, "query", &[("gid", gid)]).await?;
+    if saga["may_be_lost"] == true {
+        let cause =
+            format!("no saga has the gid {gid:?}, but it may have run before the cluster went back in time");
+        return Err(Failure::new(cause).next("althing fork list"));
+    }
+    if saga["transaction"].is_null() {
+        return Err(Failure::new(format_args!("no saga has the gid {gid:?}")).next("althing saga list --all"));
+    }
+    Ok(saga)
 }
 
 async fn get(client: &Client, route: &str, query: &[(&str, &str)]) -> Result<Value, Failure> {
@@ -140,6 +145,9 @@ fn table(columns: Columns, rows: &[Value]) -> Table {
     let mut table = Table::new(&columns.map(|(heading, _)| heading));
     for row in rows {
         table.add_row(columns.map(|(_, field)| match &row[field] {
+            _ if field == "next_cron_time" && row["in_doubt"] == true => {
+                Cell::verdict("in doubt: see `althing fork list`", false)
+            }
             Value::Null => Cell::new(""),
             Value::String(text) => Cell::new(text),
             other => Cell::new(other),

@@ -4,18 +4,25 @@ use std::pin::pin;
 use std::time::Duration;
 
 use bytes::Bytes;
-use http::header::CONTENT_TYPE;
+use http::header::{CONTENT_LENGTH, CONTENT_TYPE};
+use http::response::Parts;
 use http::{HeaderValue, Method, Request, StatusCode};
+use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 use saga_core::{Answer, Target, TransType, Transaction};
 use serde::de::IgnoredAny;
 use service_kit::outbox::{self, Message};
 use service_kit::topics::{Accept, Subscriber};
 use trace_spans::{Context, Kind, Span};
 
-use crate::delivery::Delivery;
+use crate::delivery::{Delivery, Secrets};
 
 /// How much of an answer or an error is kept in the record.
 const EXCERPT_CHARS: usize = 200;
+
+/// Has a message's key, which can be any text.
+const KEY_HEADER: &str = "althing-key";
+/// What is percent-encoded in it, besides all that is not ASCII. Some decoders read `+` as a space.
+const KEY_ESCAPES: &AsciiSet = &CONTROLS.add(b' ').add(b'%').add(b'+');
 
 /// The call is a span below the `traceparent` among the branch's own headers, or else below `parent`.
 pub(crate) async fn call(
@@ -37,9 +44,10 @@ pub(crate) async fn call(
 
     let timeout = Duration::from_secs(transaction.options.request_timeout_seconds.into());
     let response = match request {
-        Ok(request) => {
-            span.scope(pin!(delivery.send(request, timeout))).await.map_err(|error| error.to_string())
-        }
+        Ok(request) => span
+            .scope(pin!(delivery.send(request, timeout, Secrets::AllHeaders)))
+            .await
+            .map_err(|error| error.to_string()),
         Err(error) => Err(error.to_string()),
     };
     let answer = match response {
@@ -55,50 +63,69 @@ pub(crate) async fn call(
     answer
 }
 
-/// Calls a subscriber with a message of the outbox, which looks like a branch of a `msg` transaction. Also returns its `Retry-After`.
+/// Calls a subscriber with a message of the outbox, which looks like a branch of a `msg` transaction. Also returns the head of its response.
 pub(crate) async fn call_subscriber(
     delivery: &Delivery,
     outbox::Call { subscriber, number, message, .. }: outbox::Call<'_>,
-) -> (Answer, Option<Duration>) {
-    let branch_id = if number == 0 { "01".to_owned() } else { format!("01-{number:02}") };
+) -> (Answer, Option<Parts>) {
     let op = TransType::Msg.forward_op();
     let mut span = Span::new("dtm", op, Kind::Client).below(message.trace.as_deref());
     span.annotate("althing.transaction", &message.id);
-    let call = Call {
-        gid: &message.id,
-        trans_type: TransType::Msg,
-        branch_id: &branch_id,
-        op,
-        payload: &message.body,
-    };
-    let headers = Request::builder().header(CONTENT_TYPE, content_type(subscriber, message));
-    let response = match call.to(&subscriber.url, headers) {
+    let response = match subscriber_request(subscriber, number, message) {
         Ok(request) => span
-            .scope(pin!(delivery.send(request, subscriber.timeout())))
+            .scope(pin!(delivery.send(request, subscriber.timeout(), Secrets::Login)))
             .await
             .map_err(|error| error.to_string()),
         Err(error) => Err(error.to_string()),
     };
-    let retry_after =
-        response.as_ref().ok().and_then(|response| service_kit::retry_after(response.headers()));
-    let answer = match response {
+    let answer = match &response {
         Ok(response) => judge_as(
             subscriber.accept.unwrap_or_default(),
             response.status(),
             &String::from_utf8_lossy(response.body()),
         ),
-        Err(error) => Answer::Unknown(excerpt(&error)),
+        Err(error) => Answer::Unknown(excerpt(error)),
     };
     if let Answer::Unknown(error) | Answer::Failure(error) = &answer {
         span.fail(error);
     }
-    (answer, retry_after)
+    (answer, response.ok().map(|response| response.into_parts().0))
+}
+
+fn subscriber_request(
+    subscriber: &Subscriber,
+    number: u64,
+    message: &Message,
+) -> Result<Request<Bytes>, http::Error> {
+    let mut builder = Request::builder().header(CONTENT_TYPE, content_type(subscriber, message));
+    for (name, value) in &message.headers {
+        builder = builder.header(name, value);
+    }
+    if let Some(key) = &message.key {
+        builder = builder.header(KEY_HEADER, utf8_percent_encode(key, KEY_ESCAPES).to_string());
+    }
+    let branch_id = if number == 0 { "01".to_owned() } else { format!("01-{number:02}") };
+    let call = Call {
+        gid: &message.id,
+        trans_type: TransType::Msg,
+        branch_id: &branch_id,
+        op: TransType::Msg.forward_op(),
+        payload: message.body.as_bytes(),
+    };
+    let mut request = call.to(&subscriber.url, builder)?;
+    // In Protobuf, a message that has only default values is empty.
+    if message.body.is_binary() {
+        *request.method_mut() = Method::POST;
+        request.headers_mut().insert(CONTENT_LENGTH, call.payload.len().into());
+    }
+    Ok(request)
 }
 
 fn content_type<'m>(subscriber: &Subscriber, message: &'m Message) -> &'m str {
-    let is_text = || serde_json::from_str::<IgnoredAny>(&message.body).is_err();
+    let is_text = || serde_json::from_slice::<IgnoredAny>(message.body.as_bytes()).is_err();
     match &message.content_type {
         Some(chosen) => chosen,
+        None if message.body.is_binary() => "application/octet-stream",
         None if subscriber.detects_text && is_text() => "text/plain; charset=utf-8",
         None => "application/json",
     }
@@ -122,7 +149,13 @@ fn request(transaction: &Transaction, target: Target) -> Result<Request<Bytes>, 
     for (name, value) in &transaction.options.headers {
         builder = builder.header(name, value);
     }
-    let call = Call { gid: &transaction.gid, trans_type: transaction.trans_type, branch_id, op, payload };
+    let call = Call {
+        gid: &transaction.gid,
+        trans_type: transaction.trans_type,
+        branch_id,
+        op,
+        payload: payload.as_bytes(),
+    };
     call.to(&transaction.callback(target).url, builder)
 }
 
@@ -132,7 +165,7 @@ struct Call<'a> {
     trans_type: TransType,
     branch_id: &'a str,
     op: &'a str,
-    payload: &'a str,
+    payload: &'a [u8],
 }
 
 impl Call<'_> {
@@ -147,7 +180,7 @@ impl Call<'_> {
         let method =
             if payload.is_empty() && trans_type != TransType::Xa { Method::GET } else { Method::POST };
         let builder = headers.method(method).uri(format!("{url}{separator}{query}"));
-        let mut request = builder.body(Bytes::copy_from_slice(payload.as_bytes()))?;
+        let mut request = builder.body(Bytes::copy_from_slice(payload))?;
         request.headers_mut().entry(CONTENT_TYPE).or_insert(HeaderValue::from_static("application/json"));
         Ok(request)
     }
@@ -180,6 +213,25 @@ fn excerpt(text: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_subscriber_gets_bytes_headers_and_a_key_that_cannot_end_its_header() {
+        let subscriber = Subscriber { url: "http://mailer/".to_owned(), ..Subscriber::default() };
+        for (base64, bytes) in [("/wA=", &b"\xff\0"[..]), ("", b"")] {
+            let stored = serde_json::json!({
+                "id": "t.1", "destination": { "topic": "t" }, "body": { "base64": base64 },
+                "key": "é/1%\r\nx: y", "headers": { "Schema": "order v2" },
+            });
+            let message: Message = serde_json::from_value(stored.clone()).unwrap();
+            assert_eq!(serde_json::to_value(&message).unwrap(), stored);
+            let request = subscriber_request(&subscriber, 0, &message).unwrap();
+            assert_eq!((request.method(), &request.body()[..]), (&Method::POST, bytes));
+            assert_eq!(
+                ["content-type", "schema", KEY_HEADER].map(|name| request.headers()[name].to_str().unwrap()),
+                ["application/octet-stream", "order v2", "%C3%A9/1%25%0D%0Ax:%20y"]
+            );
+        }
+    }
 
     #[test]
     fn ongoing_comes_before_failure_and_failure_before_success() {

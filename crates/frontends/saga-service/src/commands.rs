@@ -3,8 +3,9 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use etcd_machine::Compare;
 use saga_core::{Branch, Status, Transaction};
-use service_kit::{ApiError, Feature, Host, OutboundError, SYSTEM};
+use service_kit::{ApiError, Feature, Host, OutboundError, SYSTEM, Step, Store};
 use serving::{Freshness, Interruption};
 
 use crate::delivery::SERVICE_SCHEME;
@@ -27,6 +28,17 @@ pub(crate) struct Commands<'c> {
     pub parents: &'c Parents,
     /// Whether the request has a `traceparent`.
     pub is_traced: bool,
+    /// How long a finished transaction is remembered.
+    pub retention: Duration,
+}
+
+/// What a `prepare` or a `submit` comes to.
+enum Planned {
+    /// The record is new, or needs no change.
+    Stored,
+    Changed(Box<Transaction>),
+    /// The transaction is new, and these URLs must be checked first.
+    Unchecked(BTreeSet<String>),
 }
 
 impl Commands<'_> {
@@ -137,33 +149,86 @@ impl Commands<'_> {
         change: Change<'_>,
     ) -> Result<(), DtmError> {
         self.set_parent(request.gid()?).await;
-        match self.change(request.gid()?, change).await {
+        // A plan cannot wait for names to resolve, so the URLs are checked ahead. A refusal counts only once the gid is known to be new.
+        let mut checked = BTreeSet::new();
+        if self.records.load_local(request.gid()?)?.is_none()
+            && let Ok((transaction, _)) = self.draft(request, status)
+            && self.check_all(&all_urls(&transaction)).await.is_ok()
+        {
+            checked = all_urls(&transaction);
+        }
+        loop {
+            let plan = |_: &Store| self.plan(request, status, change, &checked);
+            let result = self.records.0.step(records::key(request.gid()?), plan).await;
+            match result.map_err(|error| self.explain(error))?.1 {
+                Planned::Stored => return Ok(()),
+                Planned::Changed(transaction) => {
+                    self.stats.count_change(&transaction);
+                    return Ok(());
+                }
+                Planned::Unchecked(urls) => {
+                    self.check_all(&urls).await?;
+                    checked = urls;
+                }
+            }
+        }
+    }
+
+    fn plan(
+        &self,
+        request: &TransRequest,
+        status: Status,
+        change: Change<'_>,
+        checked: &BTreeSet<String>,
+    ) -> Result<Step<Planned>, DtmError> {
+        match self.records.plan_update(request.gid()?, Writer::Client, change) {
+            Ok((transaction, Some(write))) => {
+                return Ok(Step::Write(write, Planned::Changed(transaction.into())));
+            }
+            Ok((_, None)) => return Ok(Step::Answer(Planned::Stored)),
             Err(DtmError::UnknownGid) => {}
-            result => return result,
+            Err(error) => return Err(error),
         }
-        let subscriptions = topics::subscriptions(&self.records.0, request.topics())?;
+        let (transaction, same_topics) = self.draft(request, status)?;
+        let urls = all_urls(&transaction);
+        if !urls.is_subset(checked) {
+            return Ok(Step::Answer(Planned::Unchecked(urls)));
+        }
+        let mut write = self.records.to_write(&transaction, 0, Writer::Client)?;
+        write.compare.extend(same_topics);
+        Ok(Step::Write(write, Planned::Stored))
+    }
+
+    /// The record of a new transaction, and the comparisons that hold while its topics stay as they are.
+    fn draft(&self, request: &TransRequest, status: Status) -> Result<(Transaction, Vec<Compare>), DtmError> {
+        let (subscriptions, same_topics) = topics::subscriptions(&self.records.0, request.topics())?;
         let owner = self.user.filter(|_| self.host.has(Feature::SagaOwnersAndServices)).map(str::to_owned);
-        let transaction =
-            Transaction { owner, ..request.to_transaction(status, &subscriptions, records::now())? };
-        let urls: Vec<&str> = transaction
-            .branches
-            .iter()
-            .flat_map(urls_of)
-            .chain([transaction.check_back.url.as_str()])
-            .collect();
-        self.check_urls(urls).await?;
-        if self.records.save(&transaction, 0, Writer::Client).await? {
-            return Ok(());
-        }
-        self.change(request.gid()?, change).await
+        let transaction = request.to_transaction(status, &subscriptions, records::now())?;
+        Ok((Transaction { owner, ..transaction }, same_topics))
+    }
+
+    async fn check_all(&self, urls: &BTreeSet<String>) -> Result<(), DtmError> {
+        let urls: Vec<&str> = urls.iter().map(String::as_str).collect();
+        self.check_urls(urls).await
     }
 
     async fn change(&self, gid: &str, change: Change<'_>) -> Result<(), DtmError> {
-        let (transaction, has_changed) = self.records.update(gid, Writer::Client, change).await?;
+        let result = self.records.update(gid, Writer::Client, change).await;
+        let (transaction, has_changed) = result.map_err(|error| self.explain(error))?;
         if has_changed {
             self.stats.count_change(&transaction);
         }
         Ok(())
+    }
+
+    /// After a fork, a gid without a record is not known to be unused.
+    fn explain(&self, error: DtmError) -> DtmError {
+        let DtmError::UnknownGid = error else { return error };
+        match self.records.may_have_lost(self.retention) {
+            Ok(true) => DtmError::MayBeLost,
+            Ok(false) => DtmError::UnknownGid,
+            Err(error) => error,
+        }
     }
 
     /// Returns the finished transaction, or `Ongoing` as soon as it has to wait for a retry or a delay.
@@ -212,6 +277,11 @@ pub(crate) async fn check_url(host: &Host, url: &str) -> Result<(), ApiError> {
         Err(error @ OutboundError::Url(_)) => Err(ApiError::invalid(error)),
         _ => Ok(()),
     }
+}
+
+fn all_urls(transaction: &Transaction) -> BTreeSet<String> {
+    let of_branches = transaction.branches.iter().flat_map(urls_of);
+    of_branches.chain([transaction.check_back.url.as_str()]).map(str::to_owned).collect()
 }
 
 fn urls_of(branch: &Branch) -> [&str; 2] {

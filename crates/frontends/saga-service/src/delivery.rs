@@ -7,7 +7,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use http::header::{AUTHORIZATION, CONTENT_TYPE, LOCATION};
-use http::{HeaderValue, Request, Response, StatusCode};
+use http::{HeaderMap, HeaderValue, Request, Response, StatusCode};
 use percent_encoding::percent_decode_str;
 use registry_catalog::Catalog;
 use service_kit::{Outbound, OutboundError};
@@ -26,6 +26,27 @@ pub type CatalogSource = Arc<dyn Fn() -> Option<Catalog> + Send + Sync>;
 
 type Error = Box<dyn std::error::Error + Send + Sync>;
 
+/// The headers that must not follow a redirect to another host.
+#[derive(Clone, Copy)]
+pub(crate) enum Secrets {
+    /// Any branch header may be a secret.
+    AllHeaders,
+    /// A message's headers are part of it, like its body.
+    Login,
+}
+
+impl Secrets {
+    fn remove_from(self, headers: &mut HeaderMap) {
+        match self {
+            Secrets::AllHeaders => {
+                *headers =
+                    headers.remove(CONTENT_TYPE).map(|value| (CONTENT_TYPE, value)).into_iter().collect();
+            }
+            Secrets::Login => drop(headers.remove(AUTHORIZATION)),
+        }
+    }
+}
+
 pub(crate) struct Delivery {
     pub outbound: Outbound,
     pub catalog: CatalogSource,
@@ -38,6 +59,7 @@ impl Delivery {
         &self,
         mut request: Request<Bytes>,
         timeout: Duration,
+        secrets: Secrets,
     ) -> Result<Response<Bytes>, Error> {
         let deadline = Instant::now() + timeout;
         // The registry loads a moment after `system` starts. Failing now would delay the saga by a whole retry interval.
@@ -61,10 +83,7 @@ impl Delivery {
             let from = Url::parse(&request.uri().to_string())?;
             let to = from.join(location.to_str()?)?;
             if to.host() != from.host() || (from.scheme(), to.scheme()) == ("https", "http") {
-                // Any branch header may be a secret.
-                let content_type = request.headers_mut().remove(CONTENT_TYPE);
-                *request.headers_mut() =
-                    content_type.map(|value| (CONTENT_TYPE, value)).into_iter().collect();
+                secrets.remove_from(request.headers_mut());
             }
             *request.uri_mut() = to.as_str().parse()?;
         }

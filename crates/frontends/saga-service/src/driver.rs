@@ -119,12 +119,14 @@ impl Driver {
         let _open = Counted::new(&self.stats.open);
         let failures = self.stats.failing.track(&gid);
         let mut answers = Vec::new();
+        let mut is_fresh = true;
         loop {
-            let transaction = match self.advance(&gid, &answers).await {
+            let transaction = match self.advance(&gid, &answers, std::mem::take(&mut is_fresh)).await {
                 Ok(transaction) => transaction,
                 Err(DtmError::UnknownGid) => return,
                 Err(DtmError::InDoubt) => {
                     reached!("a saga is in doubt after a fork");
+                    answers.clear();
                     changed.notified().await;
                     continue;
                 }
@@ -145,18 +147,28 @@ impl Driver {
                     drop(transaction);
                     tokio::select! {
                         () = sleep(Duration::from_millis(time - now)) => {}
-                        () = changed.notified() => {}
+                        () = changed.notified() => is_fresh = true,
                     }
                 }
             }
         }
     }
 
-    async fn advance(&self, gid: &str, answers: &[(Target, Answer)]) -> Result<Transaction, DtmError> {
+    /// `is_fresh`: a barrier or the record's own write has just been applied here, so calls may follow without another barrier.
+    /// After a sleep they may not, or a leader that is cut off would go on calling.
+    async fn advance(
+        &self,
+        gid: &str,
+        answers: &[(Target, Answer)],
+        is_fresh: bool,
+    ) -> Result<Transaction, DtmError> {
         let change = |transaction: &mut Transaction| {
             transaction.advance(answers, records::now());
             Ok(())
         };
+        if is_fresh && let (transaction, None) = self.records.plan_update(gid, Writer::Driver, &change)? {
+            return Ok(transaction);
+        }
         let (transaction, has_changed) = self.records.update(gid, Writer::Driver, &change).await?;
         if has_changed {
             self.stats.count_change(&transaction);
@@ -174,8 +186,15 @@ impl Driver {
             let (driver, transaction) = (self.clone(), transaction.clone());
             async move {
                 let parent = driver.parents.get(&transaction.gid);
-                let call =
-                    async { Box::pin(callback::call(&driver.delivery, &transaction, target, parent)).await };
+                let call = async {
+                    // A fork may have come while the call waited for its turn.
+                    match driver.records.check_not_in_doubt(&transaction.gid) {
+                        Ok(()) => {
+                            Box::pin(callback::call(&driver.delivery, &transaction, target, parent)).await
+                        }
+                        Err(error) => Answer::Unknown(error.to_string()),
+                    }
+                };
                 let answer = driver
                     .lanes
                     .run(transaction.owner.as_deref(), &transaction.callback(target).url, call)

@@ -18,6 +18,11 @@ pub(crate) enum DtmError {
     InDoubt,
     #[error("no transaction has this gid")]
     UnknownGid,
+    /// No `FAILURE` either.
+    #[error(
+        "the outcome is unknown: no transaction has this gid, but it may have run before the cluster went back in time; see `althing fork list`"
+    )]
+    MayBeLost,
     #[error("a transaction has at most {0} branches")]
     TooManyBranches(usize),
     #[error("the transaction would take more than {0} bytes")]

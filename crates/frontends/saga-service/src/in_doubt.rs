@@ -3,7 +3,7 @@
 use futures_util::future::BoxFuture;
 use saga_core::{ChangeError, Status, Transaction};
 use service_kit::fork::{OpenWork, ResumeAction, WorkInDoubt};
-use service_kit::{ApiError, ops};
+use service_kit::{ApiError, Step, ops};
 
 use crate::outlet::to_api;
 use crate::records::{self, OPEN, Record, Records, Writer};
@@ -28,25 +28,40 @@ impl OpenWork for Dtm {
         let done = branches.iter().filter(|branch| branch.forward.status == Status::Succeed).count();
         let state =
             format!("{}, {}, {done} of {} branches done", trans_type.name(), status.name(), branches.len());
-        Ok(Some(WorkInDoubt { name: name.to_owned(), state, needs_decision: transaction.needs_decision() }))
+        Ok(Some(WorkInDoubt {
+            name: name.to_owned(),
+            state,
+            needs_decision: transaction.needs_decision(),
+            ..WorkInDoubt::default()
+        }))
     }
 
     fn resume<'a>(&'a self, name: &'a str, action: ResumeAction) -> BoxFuture<'a, Result<(), ApiError>> {
         Box::pin(async move {
             let records = Records(self.host.system()?);
-            let too_late = || ApiError::conflict("another request has resumed it");
-            let Record { mut transaction, mod_revision, .. } = find(&records, name)?.ok_or_else(too_late)?;
-            apply(&mut transaction, action).map_err(ApiError::conflict)?;
-            let now = records::now();
-            transaction.retry_now(now, now);
-            transaction.updated_at = now;
-            if !records.save(&transaction, mod_revision, Writer::Operator).await.map_err(to_api)? {
-                return Err(too_late());
-            }
+            let row = records::key(name.strip_prefix(PREFIX).unwrap_or(name));
+            let (_, transaction) = records.0.step(row, |_| plan_resumption(&records, name, action)).await?;
             self.stats.count_change(&transaction);
             Ok(())
         })
     }
+}
+
+fn plan_resumption(
+    records: &Records,
+    name: &str,
+    action: ResumeAction,
+) -> Result<Step<Transaction>, ApiError> {
+    let same_history = records.same_history().map_err(to_api)?;
+    let Record { mut transaction, mod_revision, .. } =
+        find(records, name)?.ok_or_else(|| ApiError::conflict("another request has resumed it"))?;
+    apply(&mut transaction, action).map_err(ApiError::conflict)?;
+    let now = records::now();
+    transaction.retry_now(now, now);
+    transaction.updated_at = now;
+    let mut write = records.to_write(&transaction, mod_revision, Writer::Operator).map_err(to_api)?;
+    write.compare.push(same_history);
+    Ok(Step::Write(write, transaction))
 }
 
 fn find(records: &Records, name: &str) -> Result<Option<Record>, ApiError> {
@@ -63,6 +78,6 @@ fn apply(transaction: &mut Transaction, action: ResumeAction) -> Result<(), Chan
         ResumeAction::Continue | ResumeAction::IgnoreFork => Ok(()),
         ResumeAction::Commit => transaction.resume_forward(),
         ResumeAction::Rollback => transaction.resume_backward(),
-        ResumeAction::Forget => transaction.force_stop(),
+        ResumeAction::Forget => transaction.forget(),
     }
 }

@@ -6,8 +6,9 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use etcd_machine::{Scope, Verb};
+use http::StatusCode;
 use saga_core::Answer;
-use service_kit::outbox::{Call, CallError, Destination, Outlet, Queued, Topics};
+use service_kit::outbox::{Call, CallError, Destination, Outlet, Payload, Queued, Topics};
 use service_kit::topics::{TOPIC_CHARS_MAX, Topic};
 use service_kit::{ApiError, Feature, Host, Identity};
 use serving::routes::Pending;
@@ -20,6 +21,14 @@ use crate::lanes::Lanes;
 use crate::{callback, commands};
 
 const FORGET_LANES_EVERY: Duration = Duration::from_secs(60);
+
+/// The answers of a subscriber that is overloaded, or of a proxy that cannot reach it.
+const OUTAGES: [StatusCode; 4] = [
+    StatusCode::TOO_MANY_REQUESTS,
+    StatusCode::BAD_GATEWAY,
+    StatusCode::SERVICE_UNAVAILABLE,
+    StatusCode::GATEWAY_TIMEOUT,
+];
 
 /// The outlet for topics.
 pub struct TopicOutlet {
@@ -51,7 +60,7 @@ impl TopicOutlet {
 }
 
 impl Outlet for TopicOutlet {
-    fn admit(&self, identity: &Identity, destination: &Destination, body: &str) -> Result<(), ApiError> {
+    fn admit(&self, identity: &Identity, destination: &Destination, body: &Payload) -> Result<(), ApiError> {
         let topic = topic_of(destination)?;
         if !(1..=TOPIC_CHARS_MAX).contains(&topic.chars().count()) {
             return Err(ApiError::invalid(format_args!(
@@ -63,7 +72,7 @@ impl Outlet for TopicOutlet {
         match self.host.has(Feature::OutboxCursors) {
             _ if subscribers.is_empty() => Err(no_subscribers(topic)),
             true => Ok(()),
-            false => legacy::check_size(topic, &subscribers, body),
+            false => legacy::check_size(topic, &subscribers, &body.to_string()),
         }
     }
 
@@ -84,10 +93,10 @@ impl Topics for TopicOutlet {
     fn call<'a>(&'a self, call: Call<'a>) -> Pending<'a, Result<(), CallError>> {
         self.forget_idle_lanes();
         Box::pin(async move {
-            let mut retry_after = None;
+            let mut head = None;
             let sent = async {
-                let (answer, pause) = callback::call_subscriber(&self.delivery, call).await;
-                retry_after = pause;
+                let (answer, answered) = callback::call_subscriber(&self.delivery, call).await;
+                head = answered;
                 answer
             };
             let answer = match call.is_extra {
@@ -99,7 +108,9 @@ impl Topics for TopicOutlet {
                 Answer::Ongoing => "status 425, or the word ONGOING in the answer".to_owned(),
                 Answer::Failure(error) | Answer::Unknown(error) => error,
             };
-            Err(CallError { reason, retry_after })
+            let retry_after = head.as_ref().and_then(|head| service_kit::retry_after(&head.headers));
+            let is_outage = head.is_none_or(|head| OUTAGES.contains(&head.status));
+            Err(CallError { reason, retry_after, is_outage })
         })
     }
 }

@@ -3,4 +3,6 @@
 sim_hooks::bugs! {
     /// A hung instance keeps its share of the calls to `service://`
     CallbacksPickAtRandom,
+    /// A step is written although its record has changed since the plan, so a registered branch is lost
+    SagaStepTrustsItsPlan,
 }

@@ -34,10 +34,17 @@ impl Filter {
     }
 }
 
-pub(crate) async fn query(records: &Records, gid: &str) -> Result<Value, DtmError> {
-    let record = records.load(gid).await?;
-    let branches = record.as_ref().map(|record| branch_rows(&record.transaction)).unwrap_or_default();
-    Ok(json!({ "transaction": record.as_ref().map(transaction_row), "branches": branches }))
+pub(crate) async fn query(records: &Records, gid: &str, retention: Duration) -> Result<Value, DtmError> {
+    Ok(match records.load(gid).await? {
+        Some(record) => {
+            let row = transaction_row(&record, records.is_in_doubt(&record)?);
+            json!({ "transaction": row, "branches": branch_rows(&record.transaction) })
+        }
+        None if records.may_have_lost(retention)? => {
+            json!({ "transaction": null, "branches": [], "may_be_lost": true })
+        }
+        None => json!({ "transaction": null, "branches": [] }),
+    })
 }
 
 /// One page of transactions, by gid, as this member has applied them.
@@ -67,12 +74,14 @@ pub(crate) fn all(
         }
         let record =
             records.load_local(gid)?.filter(|record| is_visible(gid) && filter.admits(&record.transaction));
-        rows.extend(record.as_ref().map(transaction_row));
+        if let Some(record) = record {
+            rows.push(transaction_row(&record, records.is_in_doubt(&record)?));
+        }
     }
     Ok(json!({ "transactions": rows, "next_position": next_position }))
 }
 
-fn transaction_row(record: &Record) -> Value {
+fn transaction_row(record: &Record, is_in_doubt: bool) -> Value {
     let transaction = &record.transaction;
     let ended = |status| (transaction.status == status).then(|| time(transaction.updated_at));
     without_nulls(json!({
@@ -80,13 +89,14 @@ fn transaction_row(record: &Record) -> Value {
         "gid": transaction.gid,
         "trans_type": transaction.trans_type,
         "status": transaction.status,
+        "in_doubt": is_in_doubt.then_some(true),
         "protocol": "http",
         "create_time": time(transaction.created_at),
         "update_time": time(transaction.updated_at),
         "finish_time": ended(Status::Succeed),
         "rollback_time": ended(Status::Failed),
         "rollback_reason": transaction.rollback_reason,
-        "next_cron_time": transaction.wakes_at().map(|due| time(due.max(transaction.updated_at))),
+        "next_cron_time": transaction.wakes_at().filter(|_| !is_in_doubt).map(|due| time(due.max(transaction.updated_at))),
         "query_prepared": without_password(&transaction.check_back.url),
         "user": transaction.owner,
         "custom_data": transaction.options.custom_data,

@@ -6,11 +6,13 @@
 //!   dtm/finished/TIME/GID     empty; orders finished transactions for removal
 //! ```
 
+use std::time::Duration;
+
 use bytes::Bytes;
-use etcd_machine::{KeyValue, RangeRequest, Revision, TxnRequest};
+use etcd_machine::{Compare, KeyValue, RangeRequest, Revision, TxnRequest};
 use saga_core::{Millis, RECORD_BYTES_MAX, Status, Transaction, VERSION};
-use service_kit::{ApiError, Store, ops};
-use sim_hooks::knob;
+use service_kit::{ApiError, Step, Store, fork, ops};
+use sim_hooks::{knob, planted};
 
 use crate::error::DtmError;
 use crate::invariants;
@@ -63,13 +65,39 @@ impl Records {
         Ok(!record.transaction.status.is_final() && record.mod_revision < self.0.in_doubt_below()?)
     }
 
-    /// Writes a transaction unless its record has changed since `mod_revision`, which is 0 for a new one.
-    pub(crate) async fn save(
+    /// The same without reading the record.
+    pub(crate) fn check_not_in_doubt(&self, gid: &str) -> Result<(), DtmError> {
+        let below = self.0.in_doubt_below()?;
+        if below > 0 && self.0.get_local(format!("{OPEN}{gid}"))?.is_some_and(|row| row.mod_revision < below)
+        {
+            return Err(DtmError::InDoubt);
+        }
+        Ok(())
+    }
+
+    /// Whether a lost history may have had a transaction that this one lacks, and would still remember it.
+    pub(crate) fn may_have_lost(&self, retention: Duration) -> Result<bool, DtmError> {
+        let forgotten_until = now().saturating_sub(retention.as_millis() as Millis);
+        Ok(self.0.fork()?.is_some_and(|fork| fork.at_ms as Millis >= forgotten_until))
+    }
+
+    /// Holds until the next fork. A record that is written after a fork is not in doubt, so take this before looking at the record.
+    pub(crate) fn same_history(&self) -> Result<Compare, DtmError> {
+        Ok(ops::unchanged(fork::KEY, self.0.fork_revision()?))
+    }
+
+    /// Stores a new transaction, unless its gid is taken.
+    pub(crate) async fn create(&self, transaction: &Transaction) -> Result<bool, DtmError> {
+        Ok(self.0.txn(self.to_write(transaction, 0, Writer::Client)?).await?.1.succeeded)
+    }
+
+    /// The write of a transaction whose record is still that of `mod_revision`, which is 0 for a new one.
+    pub(crate) fn to_write(
         &self,
         transaction: &Transaction,
         mod_revision: Revision,
         writer: Writer,
-    ) -> Result<bool, DtmError> {
+    ) -> Result<TxnRequest, DtmError> {
         let (gid, now) = (&transaction.gid, transaction.updated_at);
         let value = serde_json::to_vec(transaction).expect("a record has only text keys");
         // A full record can still be submitted, aborted or stopped.
@@ -87,12 +115,9 @@ impl Records {
         } else if writer != Writer::Driver {
             success.push(ops::put(format!("{OPEN}{gid}"), ""));
         }
-        let request = TxnRequest {
-            compare: vec![ops::unchanged(key(gid), mod_revision)],
-            success,
-            failure: Vec::new(),
-        };
-        Ok(self.0.txn(request).await?.1.succeeded)
+        let compare = vec![ops::unchanged(key(gid), mod_revision)];
+        planted!(SagaStepTrustsItsPlan => let compare = Vec::new());
+        Ok(TxnRequest { compare, success, failure: Vec::new() })
     }
 
     /// Applies `change` to the latest record. Returns the result, and whether it differs.
@@ -102,29 +127,44 @@ impl Records {
         writer: Writer,
         change: Change<'_>,
     ) -> Result<(Transaction, bool), DtmError> {
-        loop {
-            let record = self.load(gid).await?.ok_or(DtmError::UnknownGid)?;
-            if writer != Writer::Operator && self.is_in_doubt(&record)? {
-                return Err(DtmError::InDoubt);
-            }
-            let mut transaction = record.transaction.clone();
-            change(&mut transaction)?;
-            if transaction == record.transaction {
-                return Ok((transaction, false));
-            }
-            let check = || invariants::check_change(&record.transaction, &transaction, writer);
-            match writer {
-                // Its task starts again from the record.
-                Writer::Driver => check(),
-                Writer::Client | Writer::Operator => {
-                    supervisor::catch_panic_now("saga", check).map_err(ApiError::internal)?
-                }
-            }
-            transaction.updated_at = now();
-            if self.save(&transaction, record.mod_revision, writer).await? {
-                return Ok((transaction, true));
+        let plan = |_: &Store| -> Result<_, DtmError> {
+            Ok(match self.plan_update(gid, writer, change)? {
+                (transaction, Some(write)) => Step::Write(write, (transaction, true)),
+                (transaction, None) => Step::Answer((transaction, false)),
+            })
+        };
+        Ok(self.0.step(key(gid), plan).await?.1)
+    }
+
+    /// Applies `change` to this member's copy of the record. Returns the result, and its write if it differs.
+    pub(crate) fn plan_update(
+        &self,
+        gid: &str,
+        writer: Writer,
+        change: Change<'_>,
+    ) -> Result<(Transaction, Option<TxnRequest>), DtmError> {
+        let same_history = self.same_history()?;
+        let record = self.load_local(gid)?.ok_or(DtmError::UnknownGid)?;
+        if writer != Writer::Operator && self.is_in_doubt(&record)? {
+            return Err(DtmError::InDoubt);
+        }
+        let mut transaction = record.transaction.clone();
+        change(&mut transaction)?;
+        if transaction == record.transaction {
+            return Ok((transaction, None));
+        }
+        let check = || invariants::check_change(&record.transaction, &transaction, writer);
+        match writer {
+            // Its task starts again from the record.
+            Writer::Driver => check(),
+            Writer::Client | Writer::Operator => {
+                supervisor::catch_panic_now("saga", check).map_err(ApiError::internal)?
             }
         }
+        transaction.updated_at = now();
+        let mut write = self.to_write(&transaction, record.mod_revision, writer)?;
+        write.compare.push(same_history);
+        Ok((transaction, Some(write)))
     }
 
     /// Up to `limit` gids of [`TRANSACTIONS`] or [`OPEN`] that sort after `after`, as this member has applied them; 0: all.
@@ -216,7 +256,7 @@ mod tests {
     async fn a_change_that_breaks_an_invariant_is_named_and_not_stored() {
         let cluster = TestCluster::start().await;
         let records = Records(cluster.host.system().unwrap());
-        records.save(&serde_json::from_str(STORED).unwrap(), 0, Writer::Client).await.unwrap();
+        records.create(&serde_json::from_str(STORED).unwrap()).await.unwrap();
         let broken = || supervisor::failures().into_iter().find(|it| it.task == "saga")?.broken_invariant;
 
         let reopen = |transaction: &mut Transaction| {
@@ -243,6 +283,23 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn a_write_that_was_planned_before_a_fork_does_not_end_the_doubt() {
+        let cluster = TestCluster::start().await;
+        let records = Records(cluster.host.system().unwrap());
+        records.create(&serde_json::from_str(STORED).unwrap()).await.unwrap();
+        let advance = |transaction: &mut Transaction| {
+            transaction.advance(&[(Target::Forward(0), Answer::Ongoing)], 10);
+            Ok(())
+        };
+        let (_, write) = records.plan_update("g", Writer::Driver, &advance).unwrap();
+
+        cluster.record_fork(false).await;
+
+        assert!(!records.0.txn(write.unwrap()).await.unwrap().1.succeeded);
+        assert!(matches!(records.update("g", Writer::Driver, &advance).await, Err(DtmError::InDoubt)));
+    }
+
+    #[tokio::test]
     async fn only_transactions_that_finished_long_enough_ago_are_removed() {
         let cluster = TestCluster::start().await;
         let records = Records(cluster.host.system().unwrap());
@@ -255,7 +312,7 @@ mod tests {
                 updated_at,
                 ..serde_json::from_str(STORED).unwrap()
             };
-            assert!(records.save(&transaction, 0, Writer::Client).await.unwrap());
+            assert!(records.create(&transaction).await.unwrap());
         }
         records.remove_finished(100).await.unwrap();
         assert_eq!(records.gids_local(TRANSACTIONS, "", 0).unwrap().1, ["new", "open"]);

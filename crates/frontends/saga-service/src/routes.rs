@@ -43,6 +43,7 @@ pub struct Dtm {
     pub(crate) stats: Arc<Stats>,
     parents: Parents,
     count_backlog: BacklogCounter,
+    retention: Duration,
 }
 
 /// An admitted request, without its body.
@@ -76,7 +77,7 @@ impl Dtm {
             state,
             move |(host, stats, parents, catalog)| driver::run(host, stats, parents, retention, catalog),
         ));
-        Arc::new(Dtm { host: host.clone(), stats, parents, count_backlog })
+        Arc::new(Dtm { host: host.clone(), stats, parents, count_backlog, retention })
     }
 
     /// The API. dtm specifies it, so it is not in the OpenAPI document.
@@ -147,6 +148,7 @@ impl Call {
             stats: &self.dtm.stats,
             parents: &self.dtm.parents,
             is_traced: self.request.headers().contains_key(trace_spans::TRACEPARENT),
+            retention: self.dtm.retention,
         }
     }
 }
@@ -232,9 +234,9 @@ async fn new_gid(Call { caller, .. }: Call, _: Body) -> Reply {
     )
 }
 
-async fn query(Call { records, parameters, caller, .. }: Call, _: Body) -> Reply {
+async fn query(Call { dtm, records, parameters, caller, .. }: Call, _: Body) -> Reply {
     permit(&caller, parameters.text("gid"))?;
-    queries::query(&records, checked_id("gid", parameters.text("gid"))?).await
+    queries::query(&records, checked_id("gid", parameters.text("gid"))?, dtm.retention).await
 }
 
 async fn all(Call { caller, records, parameters, .. }: Call, _: Body) -> Reply {
@@ -384,7 +386,7 @@ fn error_response(error: DtmError) -> Response<Body> {
         DtmError::Ongoing => (StatusCode::TOO_EARLY, Some("ONGOING")),
         DtmError::Invalid(_) | DtmError::TooManyBranches(_) => (StatusCode::BAD_REQUEST, None),
         DtmError::TooLarge(_) => (StatusCode::PAYLOAD_TOO_LARGE, None),
-        DtmError::InDoubt => (StatusCode::SERVICE_UNAVAILABLE, None),
+        DtmError::InDoubt | DtmError::MayBeLost => (StatusCode::SERVICE_UNAVAILABLE, None),
         DtmError::UnknownGid => (StatusCode::INTERNAL_SERVER_ERROR, None),
         DtmError::Api(error) => (error.status, None),
     };

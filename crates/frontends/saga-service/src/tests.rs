@@ -87,10 +87,21 @@ fn after_a_fork_no_operator_reverses_a_decision_or_decides_for_a_sender() {
         open.resume_forward().unwrap();
         assert!(!open.needs_decision() && open.resume_backward().is_err());
     }
-    let mut message = transaction("msg", 1, json!({}), Status::Prepared);
+    let mut message = transaction("msg", 1, json!({ "query_prepared": "http://q/" }), Status::Prepared);
     assert!(message.resume_backward().is_err());
     message.resume_forward().unwrap();
     assert_eq!(run(&mut message, |_, _| refusal()), "c@35");
+}
+
+#[test]
+fn after_a_fork_an_operator_decides_a_prepared_message_whose_sender_cannot_be_asked() {
+    let mut dropped = transaction("msg", 1, json!({}), Status::Prepared);
+    assert!(dropped.needs_decision());
+    let mut delivered = dropped.clone();
+    dropped.resume_backward().unwrap();
+    assert_eq!((run(&mut dropped, |_, _| Answer::Success), dropped.status), (String::new(), Status::Failed));
+    delivered.resume_forward().unwrap();
+    assert_eq!(run(&mut delivered, |_, _| Answer::Success), "f0@0");
 }
 
 #[test]

@@ -1,9 +1,9 @@
 //! dtm's requests about topics, which are named lists of URLs that a message fans out to.
 
-use etcd_machine::{KeyValue, RangeRequest, Revision, TxnRequest};
+use etcd_machine::{Compare, KeyValue, RangeRequest, Revision, TxnRequest};
 use serde_json::{Value, json};
 use service_kit::topics::{Subscriber, TOPICS, Topic};
-use service_kit::{ApiError, Store, ops};
+use service_kit::{ApiError, Step, Store, ops};
 
 use crate::error::DtmError;
 use crate::records;
@@ -28,8 +28,8 @@ pub(crate) fn has_options(subscriber: &Subscriber) -> bool {
 
 /// Creates the topic if need be. For a URL that subscribes already, it changes the options that are given.
 pub(crate) async fn subscribe(store: &Store, name: &str, subscriber: &Subscriber) -> Result<(), DtmError> {
-    loop {
-        let mut topic = Topic::read(store, checked_id("topic", name)?).await?;
+    let plan = |store: &Store| -> Result<_, DtmError> {
+        let mut topic = Topic::read_local(store, name)?;
         match topic.subscribers.iter_mut().find(|known| known.url == subscriber.url) {
             Some(known) if has_options(subscriber) => {
                 known.accept = subscriber.accept.or(known.accept);
@@ -38,13 +38,12 @@ pub(crate) async fn subscribe(store: &Store, name: &str, subscriber: &Subscriber
             Some(_) => return Err(DtmError::Invalid("this url subscribes to the topic already".to_owned())),
             None => topic.subscribers.push(subscriber.clone()),
         }
-        if topic.write(store, None).await?.is_some() {
-            return Ok(());
-        }
-    }
+        Ok(Step::Write(topic.to_write()?, ()))
+    };
+    store.step(key(name)?, plan).await.map(drop)
 }
 
-/// Takes the URL as it was subscribed, or as it is shown.
+/// Takes the URL as it was subscribed, or as it is shown. As in dtm, the topic stays until it is deleted.
 pub(crate) async fn unsubscribe(
     store: &Store,
     name: &str,
@@ -52,8 +51,8 @@ pub(crate) async fn unsubscribe(
     may_hand_over: bool,
     count_backlog: BacklogCounter,
 ) -> Result<Unsubscribed, DtmError> {
-    loop {
-        let before = Topic::read(store, checked_id("topic", name)?).await?;
+    let plan = |store: &Store| -> Result<_, DtmError> {
+        let before = Topic::read_local(store, name)?;
         let exact = before.subscribers.iter().position(|known| known.url == url);
         let index = exact.or_else(|| before.subscribers.iter().position(|known| known.shown_url() == url));
         let index = index.ok_or_else(|| ApiError::not_found("this url does not subscribe to the topic"))?;
@@ -64,10 +63,10 @@ pub(crate) async fn unsubscribe(
             false if topic.subscribers.is_empty() => "kept",
             false => "dropped",
         };
-        if let Some(revision) = topic.write(store, None).await? {
-            return Ok(Unsubscribed { fate, messages: count_backlog(store, &before, &removed, revision) });
-        }
-    }
+        Ok(Step::Write(topic.to_write()?, (before, removed, fate)))
+    };
+    let (revision, (before, removed, fate)) = store.step(key(name)?, plan).await?;
+    Ok(Unsubscribed { fate, messages: count_backlog(store, &before, &removed, revision) })
 }
 
 pub(crate) async fn delete(store: &Store, topic: &str) -> Result<(), DtmError> {
@@ -81,21 +80,19 @@ pub(crate) async fn delete(store: &Store, topic: &str) -> Result<(), DtmError> {
     if was_absent { Err(ApiError::not_found("there is no such topic").into()) } else { Ok(()) }
 }
 
-/// The subscribers of `topics`, as this member has applied them.
+/// The subscribers of `topics`, as this member has applied them, and the comparisons that hold while they stay so.
 pub(crate) fn subscriptions<'t>(
     store: &Store,
     topics: impl Iterator<Item = &'t str>,
-) -> Result<Subscriptions, DtmError> {
+) -> Result<(Subscriptions, Vec<Compare>), DtmError> {
     let mut found = Subscriptions::new();
-    for topic in topics {
-        if let Some(pair) = store.get_local(key(topic)?)? {
-            found.insert(
-                topic.to_owned(),
-                Topic::decode(&pair)?.subscribers.into_iter().map(|subscriber| subscriber.url).collect(),
-            );
-        }
+    let mut unchanged = Vec::new();
+    for name in topics {
+        let topic = Topic::read_local(store, checked_id("topic", name)?)?;
+        unchanged.push(topic.unchanged());
+        found.insert(topic.name, topic.subscribers.into_iter().map(|subscriber| subscriber.url).collect());
     }
-    Ok(found)
+    Ok((found, unchanged))
 }
 
 /// One topic as a row of dtm's key-value table, or none.
@@ -120,7 +117,7 @@ pub(crate) async fn scan(
 }
 
 fn key(topic: &str) -> Result<String, DtmError> {
-    Ok(format!("{TOPICS}{}", checked_id("topic", topic)?))
+    Ok(Topic::key(checked_id("topic", topic)?))
 }
 
 fn row(pair: &KeyValue) -> Result<Value, DtmError> {

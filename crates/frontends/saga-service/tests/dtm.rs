@@ -109,6 +109,43 @@ async fn a_saga_that_was_open_at_a_fork_waits_for_a_decision_while_new_ones_run(
 }
 
 #[tokio::test]
+async fn a_fork_stops_a_saga_in_the_middle_of_a_call_and_its_row_shows_the_doubt() {
+    let test = Test::start().await;
+    let mut old = test.saga("old", &["slow", "ok"]);
+    old["wait_result"] = false.into();
+    test.post("submit", &old).await;
+    while test.calls().is_empty() {
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+
+    test.cluster.record_fork(false).await;
+    test.service.is_healthy.store(true, Ordering::SeqCst);
+    assert_eq!(test.post("submit", &test.saga("new", &["ok"; 8])).await.0, 200);
+    let row = test.get("all?status=submitted").await["transactions"][0].take();
+    assert_eq!((&row["in_doubt"], &row["next_cron_time"]), (&json!(true), &Value::Null));
+    assert!(test.calls().iter().all(|call| call.contains("gid=new")));
+
+    test.dtm.resume("dtm/old", ResumeAction::Commit).await.unwrap();
+    test.until("old", "succeed").await;
+}
+
+#[tokio::test]
+async fn after_a_fork_a_gid_without_a_record_is_not_said_to_have_failed() {
+    let mut test = Test::start().await;
+    test.cluster.record_fork(true).await;
+    test.cluster.restart_services();
+    // Reaches back to the fork, whatever time that has.
+    let retention = Duration::from_secs(u32::MAX.into());
+    test.dtm = Dtm::start(&test.cluster.host, retention, Arc::new(|| None), |_, _, _, _| Ok(0));
+    let request = json!({ "gid": "lost", "trans_type": "xa", "branch_id": "01", "url": test.url("ok") });
+    for route in ["registerBranch", "submit", "abort"] {
+        let (status, answer) = test.post(route, &request).await;
+        assert!(status == 503 && answer["message"].to_string().contains("outcome is unknown"), "{answer}");
+    }
+    assert_eq!(test.get("query?gid=lost").await["may_be_lost"], true);
+}
+
+#[tokio::test]
 async fn registered_branches_follow_the_decision() {
     let test = Test::start().await;
     for (trans_type, decision, op) in [
@@ -229,7 +266,7 @@ async fn a_call_to_a_subscriber_has_its_type_and_trace_and_returns_retry_after()
         let error =
             test.outlet().call(Call { subscriber, number: 0, message, is_extra: true }).await.unwrap_err();
         assert!(error.reason.starts_with(&format!("status 429 {sent} 00-{TRACE}-")), "{error}");
-        assert_eq!(error.retry_after, Some(Duration::from_secs(30)));
+        assert_eq!((error.retry_after, error.is_outage), (Some(Duration::from_secs(30)), true));
     }
 }
 

@@ -1,10 +1,14 @@
 //! What the transaction coordinator's outbox hands to the services that deliver its messages. These types are stored as JSON.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
 use futures_util::future::BoxFuture;
-use serde::{Deserialize, Serialize};
+use serde::de::Error as _;
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::error::ApiError;
 use crate::topics::Subscriber;
@@ -32,6 +36,63 @@ pub enum Destination {
     },
 }
 
+/// What a message carries. It is stored as a string, or as `{"base64": …}`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(untagged)]
+pub enum Payload {
+    /// Text, which may be JSON.
+    Text(String),
+    /// Needs `Feature::OutboxRetries`.
+    Binary {
+        /// Any bytes.
+        #[serde(rename = "base64", serialize_with = "encode_base64", deserialize_with = "decode_base64")]
+        bytes: Vec<u8>,
+    },
+}
+
+impl Payload {
+    /// `None` unless `text` is standard base64.
+    pub fn from_base64(text: &str) -> Option<Payload> {
+        Some(Payload::Binary { bytes: BASE64_STANDARD.decode(text).ok()? })
+    }
+
+    /// `None` for text.
+    pub fn to_base64(&self) -> Option<String> {
+        self.is_binary().then(|| BASE64_STANDARD.encode(self.as_bytes()))
+    }
+
+    /// Whether it was published as bytes.
+    pub fn is_binary(&self) -> bool {
+        matches!(self, Payload::Binary { .. })
+    }
+
+    /// What its receiver gets.
+    pub fn as_bytes(&self) -> &[u8] {
+        match self {
+            Payload::Text(text) => text.as_bytes(),
+            Payload::Binary { bytes } => bytes,
+        }
+    }
+}
+
+/// Replaces the bytes that are not UTF-8.
+impl fmt::Display for Payload {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&String::from_utf8_lossy(self.as_bytes()))
+    }
+}
+
+fn encode_base64<S: Serializer>(bytes: &[u8], serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.serialize_str(&BASE64_STANDARD.encode(bytes))
+}
+
+fn decode_base64<'de, D: Deserializer<'de>>(field: D) -> Result<Vec<u8>, D::Error> {
+    BASE64_STANDARD.decode(String::deserialize(field)?).map_err(D::Error::custom)
+}
+
+/// The headers that a message's sender has chosen, by name.
+pub type Headers = BTreeMap<String, String>;
+
 /// A message that a transaction publishes.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Message {
@@ -39,8 +100,8 @@ pub struct Message {
     pub id: String,
     /// Where it goes.
     pub destination: Destination,
-    /// Its text.
-    pub body: String,
+    /// Its text or bytes.
+    pub body: Payload,
     /// Who sent it, if authentication was on.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub owner: Option<String>,
@@ -56,12 +117,17 @@ pub struct Message {
     /// For a topic: the span that has published it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub trace: Option<Box<trace_spans::Context>>,
+    /// For a topic or a stream. They need `Feature::OutboxRetries`.
+    #[serde(default, skip_serializing_if = "Headers::is_empty")]
+    pub headers: Headers,
 }
 
 impl Message {
     /// The size of what its sender has given.
     pub fn bytes(&self) -> usize {
-        self.body.len() + self.key.iter().chain(&self.content_type).map(String::len).sum::<usize>()
+        let headers = self.headers.keys().chain(self.headers.values());
+        self.body.as_bytes().len()
+            + self.key.iter().chain(&self.content_type).chain(headers).map(String::len).sum::<usize>()
     }
 }
 
@@ -82,7 +148,7 @@ pub trait Outlet: Send + Sync {
     ///
     /// # Errors
     /// The caller may not publish there, or the message could not be delivered.
-    fn admit(&self, identity: &Identity, destination: &Destination, body: &str) -> Result<(), ApiError>;
+    fn admit(&self, identity: &Identity, destination: &Destination, body: &Payload) -> Result<(), ApiError>;
 
     /// Durably takes the oldest undelivered messages of a destination. They may be offered again after an error or a change of leader,
     /// and must then have no second effect.
@@ -128,6 +194,8 @@ pub struct CallError {
     pub reason: String,
     /// How long it asks not to be called.
     pub retry_after: Option<Duration>,
+    /// Whether it gave no answer, or one that says that it cannot work. Any other refusal may be about this message alone.
+    pub is_outage: bool,
 }
 
 impl fmt::Display for Destination {

@@ -109,7 +109,7 @@ impl Topic {
 
     /// The topic as this member has applied it.
     pub fn read_local(system: &Store, name: &str) -> Result<Topic, ApiError> {
-        match system.get_local(format!("{TOPICS}{name}"))? {
+        match system.get_local(Topic::key(name))? {
             Some(row) => Topic::decode(&row),
             None => Ok(Topic { name: name.to_owned(), subscribers: Vec::new(), revision: 0 }),
         }
@@ -124,24 +124,29 @@ impl Topic {
         Ok(Topic { name, subscribers, revision: row.mod_revision })
     }
 
-    /// Stores the subscribers, and returns the revision of that write; `None` if the topic has changed since it was read, or `guard` fails.
-    pub fn write<'a>(
-        &'a self,
-        system: &'a Store,
-        guard: Option<Compare>,
-    ) -> BoxFuture<'a, Result<Option<Revision>, ApiError>> {
-        Box::pin(async move {
-            self.check_limits()?;
-            let key = format!("{TOPICS}{}", self.name);
-            let row = Row { version: VERSION, subscribers: self.subscribers.clone() };
-            let request = TxnRequest {
-                compare: guard.into_iter().chain([ops::unchanged(key.clone(), self.revision)]).collect(),
-                success: vec![ops::put(key, serde_json::to_vec(&row).expect("a topic has only text keys"))],
-                failure: Vec::new(),
-            };
-            let (revision, response) = system.txn(request).await?;
-            Ok(response.succeeded.then_some(revision))
-        })
+    /// The key of a topic's row.
+    pub fn key(name: &str) -> String {
+        format!("{TOPICS}{name}")
+    }
+
+    /// Holds unless the topic has changed since it was read.
+    pub fn unchanged(&self) -> Compare {
+        ops::unchanged(Topic::key(&self.name), self.revision)
+    }
+
+    /// The write that stores the subscribers, unless the topic has changed since it was read.
+    pub fn to_write(&self) -> Result<TxnRequest, ApiError> {
+        self.check_limits()?;
+        let row = Row { version: VERSION, subscribers: self.subscribers.clone() };
+        let value = serde_json::to_vec(&row).expect("a topic has only text keys");
+        let success = vec![ops::put(Topic::key(&self.name), value)];
+        Ok(TxnRequest { compare: vec![self.unchanged()], success, failure: Vec::new() })
+    }
+
+    /// The write that deletes the topic, unless it has changed since it was read.
+    pub fn to_delete(&self) -> TxnRequest {
+        let success = vec![ops::delete(Topic::key(&self.name))];
+        TxnRequest { compare: vec![self.unchanged()], success, failure: Vec::new() }
     }
 
     /// Gives a removed subscription's backlog to the latest subscriber whose URL differs only in its login. Returns whether there is one.

@@ -8,7 +8,7 @@ use service_kit::{ApiError, Store};
 
 use super::{no_subscribers, to_api};
 use crate::error::DtmError;
-use crate::records::{self, Records, Writer};
+use crate::records::{self, Records};
 use crate::request::{Subscriptions, TransRequest};
 use crate::topics;
 
@@ -27,7 +27,7 @@ pub(super) fn check_size(topic: &str, subscribers: &[Subscriber], body: &str) ->
 pub(super) async fn deliver(system: &Store, topic: &str, batch: &[Queued]) -> Result<(), ApiError> {
     // An old copy of the topic must not make a message miss a subscriber.
     system.barrier().await?;
-    let subscriptions = topics::subscriptions(system, [topic].into_iter()).map_err(to_api)?;
+    let (subscriptions, _) = topics::subscriptions(system, [topic].into_iter()).map_err(to_api)?;
     if subscriptions.values().all(|urls| urls.is_empty()) {
         // They were committed, so they wait for the next subscriber.
         return Err(no_subscribers(topic));
@@ -43,8 +43,8 @@ async fn submit(
     subscriptions: &Subscriptions,
     message: &Message,
 ) -> Result<(), DtmError> {
-    let request = TransRequest::of_message(&message.id, topic, &message.body);
+    let request = TransRequest::of_message(&message.id, topic, &message.body.to_string());
     let transaction = request.to_transaction(Status::Submitted, subscriptions, records::now())?;
     let transaction = Transaction { owner: message.owner.clone(), ..transaction };
-    Records(system.clone()).save(&transaction, 0, Writer::Client).await.map(drop)
+    Records(system.clone()).create(&transaction).await.map(drop)
 }
