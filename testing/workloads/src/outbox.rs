@@ -46,6 +46,8 @@ struct Calls {
     ids: BTreeMap<String, BTreeSet<String>>,
     /// The messages, in the order in which each first came.
     order: Vec<String>,
+    /// For each transaction that the slow service has committed, whether its message had come before that.
+    came_early: BTreeMap<String, bool>,
 }
 
 /// The messages that have arrived.
@@ -147,6 +149,9 @@ impl Delivered {
                 messages.len() - distinct.len()
             );
         }
+        if let Some((name, _)) = self.topic.came_early.iter().find(|(_, came_early)| **came_early) {
+            bail!("the message {name} came before a participant had applied its transaction");
+        }
         let ids: BTreeSet<_> = self.topic.ids.values().flatten().collect();
         ensure!(
             self.topic.ids.values().all(|ids| ids.len() == 1) && ids.len() == self.topic.ids.len(),
@@ -196,7 +201,7 @@ impl Workload for Outbox {
             ensure!(has_committed || !should_commit, "aborted");
             Ok(())
         };
-        add_slow_service(member)?;
+        add_slow_service(member, receivers.calls.clone())?;
         let operate_in_pair = |member: &mut SocketAddr| {
             self.transact_in_pair(*member, &format!("outbox-{}", sent.fetch_add(1, Ordering::Relaxed)))
         };
@@ -288,10 +293,14 @@ impl Outbox {
     }
 }
 
-fn add_slow_service(member: SocketAddr) -> anyhow::Result<()> {
-    let service = server::serve(member, |path| {
+fn add_slow_service(member: SocketAddr, calls: Arc<Mutex<Calls>>) -> anyhow::Result<()> {
+    let service = server::serve_with_bodies(member, move |path, body| {
         if path.ends_with("/commit") {
             std::thread::sleep(SLOW_COMMIT);
+            let Ok(step) = serde_json::from_str::<Value>(body) else { return 400 };
+            let Some(name) = step["transaction"].as_str() else { return 400 };
+            let calls = &mut *lock(&calls);
+            calls.came_early.entry(name.to_owned()).or_insert(calls.ids.contains_key(name));
         }
         200
     })?;
@@ -334,7 +343,7 @@ mod tests {
             let topic = [("a", "1"), ("b", ids_of_b)]
                 .map(|(name, ids)| (name.to_owned(), BTreeSet::from_iter(words(ids))));
             Delivered {
-                topic: Calls { ids: topic.into(), order: words("a b") },
+                topic: Calls { ids: topic.into(), order: words("a b"), ..Calls::default() },
                 stream: words(stream),
                 list: words("b a"),
             }

@@ -35,9 +35,10 @@ const REFUSED_EVERY: u64 = 50;
 const DOCTOR_EVERY: Duration = Duration::from_secs(10);
 
 /// Each subscription's name, fault and options.
-const SUBSCRIPTIONS: [(&str, Fault, &str); 6] = [
+const SUBSCRIPTIONS: [(&str, Fault, &str); 7] = [
     ("healthy", Fault::None, "--parallel 8"),
     ("hung-key", Fault::HangsOnOneKey, "--parallel 8"),
+    ("picky", Fault::RefusesMostKeys, "--parallel 8"),
     ("hung", Fault::Hangs, "--call-timeout 600s"),
     ("lagging", Fault::Lags, "--parallel 1"),
     ("overloaded", Fault::Overloaded, "--parallel 8"),
@@ -59,6 +60,8 @@ enum Fault {
     /// It answers 429 with `Retry-After`.
     Overloaded,
     RefusesSome,
+    /// It refuses only their first messages. The keys are more than a simulated member keeps in memory.
+    RefusesMostKeys,
 }
 
 /// How many messages were committed, and what each subscriber took.
@@ -171,11 +174,17 @@ impl Subscribers {
                 Ok(())
             })?;
         }
+        if *fault == Fault::RefusesMostKeys {
+            // The delivery starts afresh from the frontier and the parked keys, as under a new leader.
+            self.operate("update", name, "--parallel 9")?;
+        }
         state.is_mended.store(true, Ordering::Relaxed);
         match fault {
             Fault::Hangs => self.operate("update", name, &format!("--url {}", receiver.url("new"))),
             Fault::RefusesSome => self.operate("retry", name, "--all"),
-            Fault::None | Fault::HangsOnOneKey | Fault::Lags | Fault::Overloaded => Ok(()),
+            Fault::None | Fault::HangsOnOneKey | Fault::Lags | Fault::Overloaded | Fault::RefusesMostKeys => {
+                Ok(())
+            }
         }
     }
 }
@@ -185,6 +194,7 @@ impl Fault {
         match self {
             Fault::None => false,
             Fault::HangsOnOneKey => message.is_multiple_of(KEYS),
+            Fault::RefusesMostKeys => message % KEYS < KEYS - 1,
             Fault::RefusesSome => message.is_multiple_of(REFUSED_EVERY),
             Fault::Hangs | Fault::Lags | Fault::Overloaded => true,
         }
@@ -229,6 +239,7 @@ impl State {
         std::thread::sleep(match fault {
             Fault::Overloaded if is_affected => return 429,
             Fault::RefusesSome if is_affected => return 422,
+            Fault::RefusesMostKeys if is_affected && message < KEYS => return 422,
             Fault::Hangs | Fault::HangsOnOneKey if is_affected => HANG,
             Fault::Lags if is_affected => LAG,
             Fault::Lags => Duration::ZERO,

@@ -70,6 +70,14 @@ pub fn counted(count: &Value) -> String {
     format!("{count} {}", if count == 1 { "message" } else { "messages" })
 }
 
+/// A message's text, or its bytes in base64.
+pub fn body_cell(message: &Value) -> Cell {
+    match message["message_base64"].as_str() {
+        Some(encoded) => Cell::new(format!("base64 {encoded}")),
+        None => Cell::new(text(&message["message"])),
+    }
+}
+
 /// The age of a backlog's oldest message.
 pub fn age_cell(backlog: &Value) -> Cell {
     Cell::new(duration_of(&backlog["oldest_age_ms"]).as_deref().unwrap_or("-"))
@@ -134,7 +142,7 @@ async fn show(client: &Client, Receiver { destination, subscriber }: &Receiver) 
     }
     let mut table = Table::new(&["id", "message"]);
     for message in &messages {
-        table.add_row([text(&message["id"]), text(&message["message"])]);
+        table.add_row([Cell::new(text(&message["id"])), body_cell(message)]);
     }
     output::line(table)
 }

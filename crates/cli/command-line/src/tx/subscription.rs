@@ -7,7 +7,7 @@ use http::Method;
 use serde_json::{Value, json};
 
 use super::inspect::{items, parse_name, text};
-use super::outbox::{age_cell, counted, state_cell};
+use super::outbox::{age_cell, body_cell, counted, state_cell};
 use super::resource::read_url;
 use crate::client::show::confirm;
 use crate::failure::Outcome;
@@ -176,9 +176,9 @@ async fn show(client: &Client, subscription: &Subscription) -> Outcome {
     if let messages @ [_, ..] = items(&set_aside["messages"]) {
         let mut table = Table::new(&["set aside", "key", "error", "message"]);
         for message in messages {
-            table.add_row(
-                ["id", "key", "error", "message"].map(|it| Cell::new(message[it].as_str().unwrap_or("-"))),
-            );
+            let [id, key, error] =
+                ["id", "key", "error"].map(|it| Cell::new(message[it].as_str().unwrap_or("-")));
+            table.add_row([id, key, error, body_cell(message)]);
         }
         parts.push(table.to_string());
     }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use etcd_machine::Need;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use service_kit::outbox::Destination;
+use service_kit::outbox::{Destination, Headers};
 use service_kit::topics::Subscriber;
 use service_kit::{ApiError, Identity};
 
@@ -76,7 +76,13 @@ struct Waiting<'m> {
     id: &'m str,
     #[serde(skip_serializing_if = "Option::is_none")]
     key: Option<&'m str>,
-    message: &'m str,
+    /// In a message of bytes, those that are not UTF-8 are replaced.
+    message: String,
+    /// The exact message, if it was published as bytes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    message_base64: Option<String>,
+    #[serde(default, skip_serializing_if = "Headers::is_empty")]
+    headers: Headers,
     /// Who published it.
     #[serde(skip_serializing_if = "Option::is_none")]
     user: Option<&'m str>,
@@ -136,7 +142,9 @@ pub async fn show(term: &Term, identity: &Identity, call: &Call) -> Result<Reply
     let messages = messages.iter().map(|it| Waiting {
         id: &it.id,
         key: it.key.as_deref(),
-        message: &it.body,
+        message: it.body.to_string(),
+        message_base64: it.body.to_base64(),
+        headers: it.headers.clone(),
         user: it.owner.as_deref(),
     });
     Ok(Reply::ok(&Messages { messages: messages.collect(), next: next.map(|index| index.to_string()) }))

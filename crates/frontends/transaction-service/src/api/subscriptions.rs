@@ -6,7 +6,7 @@ use etcd_machine::{Scope, Verb};
 use percent_encoding::percent_decode_str;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use service_kit::outbox::Queued;
+use service_kit::outbox::{Headers, Queued};
 use service_kit::topics::{
     Accept, HIDDEN, Subscriber, TIMEOUT_SECONDS_MAX, TOPIC_CHARS_MAX, TOPICS, Topic, without_password,
 };
@@ -96,7 +96,13 @@ struct SetAsideMessage {
     id: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     key: Option<String>,
+    /// In a message of bytes, those that are not UTF-8 are replaced.
     message: String,
+    /// The exact message, if it was published as bytes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    message_base64: Option<String>,
+    #[serde(default, skip_serializing_if = "Headers::is_empty")]
+    headers: Headers,
     /// Why it was set aside.
     error: String,
 }
@@ -207,7 +213,9 @@ async fn list_set_aside(term: &Term, name: &SubscriptionName) -> Result<Reply, A
     let shown = |DeadLetter { queued: Queued { message, .. }, error, .. }| SetAsideMessage {
         id: message.id,
         key: message.key,
-        message: message.body,
+        message: message.body.to_string(),
+        message_base64: message.body.to_base64(),
+        headers: message.headers,
         error,
     };
     let letters = set_aside::list(term, name, None).await?;

@@ -144,7 +144,7 @@ pub async fn messages(
             if shown.len() >= SHOWN_MESSAGES_MAX || bytes >= SHOWN_BYTES_MAX {
                 return Ok((shown, Some(entry.index)));
             }
-            bytes += entry.message().body.len();
+            bytes += entry.message().bytes();
             shown.push(entry.published.queued.message);
         }
     }
@@ -282,6 +282,7 @@ impl Pages<'_> {
                 Ok(passed.max(most))
             })
         });
+        self.term.outbox.logs().parked.schedule_collection(self.destination);
         self.term.outbox.cursors_moved.notify_one();
         passed.unwrap_or(Ok(0)).map_err(|TooManySkipped| {
             ApiError::conflict(format_args!(

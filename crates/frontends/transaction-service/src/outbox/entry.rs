@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use etcd_machine::{DeleteRangeRequest, RangeRequest, RequestOp};
 use serde::{Deserialize, Serialize};
-use service_kit::outbox::{Destination, Message, Queued};
+use service_kit::outbox::{Destination, Headers, Message, Payload, Queued};
 use service_kit::{ApiError, Store, ops};
 
 use crate::record_writer::Published;
@@ -27,7 +27,7 @@ struct Row {
     transaction: TransactionId,
     sequence: u64,
     id: String,
-    body: String,
+    body: Payload,
     #[serde(skip_serializing_if = "Option::is_none")]
     owner: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -40,6 +40,8 @@ struct Row {
     trace: Option<Box<trace_spans::Context>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     committed_ms: Option<u64>,
+    #[serde(default, skip_serializing_if = "Headers::is_empty")]
+    headers: Headers,
 }
 
 impl Entry {
@@ -54,9 +56,9 @@ impl Entry {
 
 impl Row {
     fn into_entry(self, destination: &Destination, index: u64) -> Entry {
-        let Row { id, body, owner, max_len, key, content_type, trace, .. } = self;
+        let Row { id, body, owner, max_len, key, content_type, trace, headers, .. } = self;
         let destination = destination.clone();
-        let message = Message { id, destination, body, owner, max_len, key, content_type, trace };
+        let message = Message { id, destination, body, owner, max_len, key, content_type, trace, headers };
         let queued = Queued { origin: self.origin, position: self.position, message };
         let published = Published { queued, transaction: self.transaction, sequence: self.sequence };
         // An attempt's sequence number is its start in microseconds.
@@ -66,7 +68,7 @@ impl Row {
 
 pub fn put(index: u64, published: Published, committed_ms: Option<u64>) -> RequestOp {
     let Published { queued: Queued { origin, position, message }, transaction, sequence } = published;
-    let Message { id, destination, body, owner, max_len, key, content_type, trace } = message;
+    let Message { id, destination, body, owner, max_len, key, content_type, trace, headers } = message;
     let row = Row {
         origin,
         position,
@@ -80,6 +82,7 @@ pub fn put(index: u64, published: Published, committed_ms: Option<u64>) -> Reque
         content_type,
         trace,
         committed_ms,
+        headers,
     };
     ops::put(rows::message(&destination, index), rows::encode(&row))
 }

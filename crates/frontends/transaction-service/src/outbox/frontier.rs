@@ -22,7 +22,7 @@ pub struct Frontier {
 }
 
 impl Frontier {
-    /// Whether this message is known to be delivered, set aside or discarded.
+    /// Whether this message, which must not be parked, is known to be delivered, set aside or discarded.
     pub fn has_passed(&self, index: u64, key: KeyHash) -> bool {
         self.indexes.contains(&index) && self.waiting.get(&key).is_none_or(|oldest| index < *oldest)
     }

@@ -8,7 +8,8 @@ use serving::health::{Condition, Report};
 use serving::prometheus::Text;
 use sim_hooks::planted;
 
-use super::{Backlog, Outbox};
+use super::{Backlog, Outbox, held};
+use crate::term::Term;
 
 /// A delivery that has failed for this long needs an operator.
 const FAILING_FOR_MAX: Duration = Duration::from_secs(15);
@@ -37,7 +38,8 @@ pub fn write_metrics(outbox: Option<&Outbox>, text: &mut Text) {
     );
 }
 
-pub fn report_health(outbox: &Outbox, report: &mut Report) {
+pub fn report_health(term: &Term, report: &mut Report) {
+    let outbox = &term.outbox;
     if let count @ 1.. = outbox.unreadable.count() {
         let cause =
             format!("destinations of the outbox whose log is unreadable, and that get no messages: {count}");
@@ -50,7 +52,10 @@ pub fn report_health(outbox: &Outbox, report: &mut Report) {
                 .naming(listed(&receivers), outbox.host.users().is_enabled()),
         );
     };
-    let backlogs = outbox.backlogs();
+    let mut backlogs = outbox.backlogs();
+    backlogs.retain(|_, backlog| is_stalled(backlog) || backlog.age > Some(AGE_MAX));
+    // The fork has a condition of its own. A destination that cannot be examined is reported here.
+    backlogs.retain(|destination, _| held::waits_for_operator(term, destination) != Ok(true));
     let all = || backlogs.iter().flat_map(|(destination, backlog)| receivers(destination, backlog));
 
     let stalled: Vec<u64> = backlogs.values().filter(|it| is_stalled(it)).map(|it| it.messages).collect();

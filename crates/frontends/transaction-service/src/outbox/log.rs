@@ -114,7 +114,7 @@ impl Log {
         let readers = if readers.is_empty() { &[SOLE_READER] } else { readers };
         let before = self.cursors.len();
         let has_survivor = self.readers().any(|reader| readers.contains(&reader));
-        let start = if has_survivor { Cursor::at(self.seen) } else { self.slowest().1.clone() };
+        let start = if has_survivor { Cursor::at(self.seen) } else { self.slowest().1.for_heir() };
         self.cursors.retain(|reader, _| readers.contains(&reader.as_str()));
         let kept = self.cursors.len();
         for reader in readers {
@@ -130,7 +130,7 @@ impl Log {
 
     /// Removes the cursor `former`, and moves `heir` back to it if it was behind. Returns whether there was such a cursor.
     pub fn hand_over(&mut self, former: &str, heir: &str) -> bool {
-        let Some(former) = self.cursors.remove(former) else { return false };
+        let Some(former) = self.cursors.remove(former).map(|it| it.for_heir()) else { return false };
         let heir = self.cursors.entry(heir.to_owned()).or_insert_with(|| former.clone());
         if former.next.index < heir.next.index {
             *heir = Cursor { number: heir.number, ..former };
@@ -266,6 +266,11 @@ impl Log {
         self.cursors.get(reader).is_some_and(waits)
     }
 
+    /// Whether a reader is gone, or has taken, set aside or discarded this message.
+    pub fn has_passed(&self, reader: &str, index: u64) -> bool {
+        !self.cursors.contains_key(reader) || (index < self.seen.index && !self.waits(reader, index))
+    }
+
     /// See [`Call::number`](service_kit::outbox::Call::number).
     pub fn number_of(&self, reader: &str) -> u64 {
         self.cursors.get(reader).map_or(0, |cursor| cursor.number)
@@ -318,6 +323,11 @@ impl Cursor {
             taken: Runs::default(),
             frontier: Frontier::default(),
         }
+    }
+
+    /// A frontier is true only beside the marks of its own reader's parked messages, so another reader must not get it.
+    fn for_heir(&self) -> Cursor {
+        Cursor { frontier: Frontier::default(), ..self.clone() }
     }
 
     fn has_taken_ahead(&self) -> bool {

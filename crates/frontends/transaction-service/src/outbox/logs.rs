@@ -8,7 +8,7 @@ use std::sync::Arc;
 use etcd_machine::RequestOp;
 use service_kit::outbox::Destination;
 use service_kit::topics::Subscriber;
-use service_kit::{ApiError, ops};
+use service_kit::{ApiError, Store, ops};
 use sim_hooks::{knob, planted};
 use tokio::sync::watch;
 use types::assert_invariant;
@@ -17,6 +17,7 @@ use super::backlog::Failure;
 use super::entry::{self, Entry};
 use super::frontier::Frontier;
 use super::log::{Log, Offset};
+use super::parked::{Lot, Mark, Parked, Place};
 use super::refusal;
 use super::set_aside::{DeadLetter, SetAside};
 use super::subscriptions::SubscriptionName;
@@ -43,6 +44,8 @@ knob! {
 pub struct Logs {
     /// Under the same lock as the cursors, so that one write has a message's copy and the cursor that passed it.
     pub set_aside: SetAside,
+    /// Likewise, for a mark and the frontier that leaves its message out.
+    pub parked: Parked,
     open: BTreeMap<Destination, OpenLog>,
     /// Those whose cursors are ahead of their row, or that have rows to delete.
     unsaved: BTreeSet<Destination>,
@@ -85,6 +88,7 @@ impl Logs {
     pub fn new(epoch: u64) -> Logs {
         Logs {
             set_aside: SetAside::default(),
+            parked: Parked::default(),
             open: BTreeMap::new(),
             unsaved: BTreeSet::new(),
             appended: BTreeSet::new(),
@@ -119,6 +123,7 @@ impl Logs {
         saves: BTreeSet<Destination>,
     ) -> (Vec<RequestOp>, Vec<Opened>) {
         let mut operations = self.set_aside.plan();
+        operations.extend(self.parked.plan());
         let mut opened = Vec::new();
         for published in messages {
             let (destination, bytes) =
@@ -147,6 +152,7 @@ impl Logs {
                 operations.push(ops::delete(rows::log(destination)));
                 self.charged_bytes -= charge(log);
                 self.open.remove(destination);
+                self.parked.schedule_collection(destination);
             } else {
                 operations.push(ops::put(rows::log(destination), rows::encode(log)));
             }
@@ -155,6 +161,7 @@ impl Logs {
     }
 
     pub fn written(&mut self) {
+        self.parked.written();
         for destination in std::mem::take(&mut self.appended) {
             let open = &self.open[&destination];
             open.stored.send_replace(open.log.head());
@@ -182,6 +189,7 @@ impl Logs {
             has_changed
         });
         if has_changed == Some(true) {
+            self.parked.schedule_collection(destination);
             self.mark_unsaved(destination);
         }
     }
@@ -229,6 +237,21 @@ impl Logs {
         fits
     }
 
+    /// Marks a message as parked. Returns whether there was room. Marks may use all that the logs have left free.
+    pub fn park(&mut self, store: &Store, lot: &Lot, place: Place, mark: Mark) -> Result<bool, ApiError> {
+        // An operator has discarded it meanwhile, and the collector may be past it.
+        if has_passed(&self.open, lot, place.index) {
+            return Ok(true);
+        }
+        let free_bytes = free_bytes(self.charged_bytes + self.parked.bytes(None), store.quota_bytes());
+        self.parked.put(store, lot, place, mark, free_bytes)
+    }
+
+    /// See [`Parked::collect`].
+    pub fn collect_marks(&mut self, store: &Store) -> Result<bool, ApiError> {
+        self.parked.collect(store, &|lot, index| has_passed(&self.open, lot, index))
+    }
+
     /// Some of the logs that are to be saved: the first ones after `last`, or else the first of all.
     pub fn unsaved_after(&self, last: Option<&Destination>) -> Vec<Destination> {
         let (later, earlier) = (self.unsaved.iter().filter(|it| Some(*it) > last), self.unsaved.iter());
@@ -238,7 +261,8 @@ impl Logs {
     /// Refuses a message for a log that has reached its bound.
     pub fn admit(&self, destination: &Destination, quota_bytes: u64) -> Result<(), ApiError> {
         let open = self.open.get(destination);
-        if has_room(open.map_or(0, |open| charge(&open.log)), self.charged_bytes, quota_bytes) {
+        let own_bytes = open.map_or(0, |open| charge(&open.log)) + self.parked.bytes(Some(destination));
+        if has_room(own_bytes, self.charged_bytes + self.parked.bytes(None), quota_bytes) {
             return Ok(());
         }
         let Some(open) = open else {
@@ -304,6 +328,10 @@ pub fn set_readers(log: &mut Log, subscribers: &[Subscriber], stored: Offset) ->
     log.set_readers(&Vec::from_iter(readers.iter().map(String::as_str)), stored) || has_changed
 }
 
+fn has_passed(logs: &BTreeMap<Destination, OpenLog>, lot: &Lot, index: u64) -> bool {
+    logs.get(&lot.destination).is_none_or(|open| open.log.has_passed(&lot.reader, index))
+}
+
 /// What a log counts against its bound.
 fn charge(log: &Log) -> u64 {
     let (_, retained) = log.retained();
@@ -313,8 +341,12 @@ fn charge(log: &Log) -> u64 {
 /// All logs together get half of the quota, and each may hold as much as is still free of that. So one gets a quarter of the quota, and
 /// each further one that fills leaves room for the rest.
 pub fn has_room(own_bytes: u64, all_bytes: u64, quota_bytes: u64) -> bool {
+    own_bytes < free_bytes(all_bytes, quota_bytes)
+}
+
+fn free_bytes(all_bytes: u64, quota_bytes: u64) -> u64 {
     let quota_bytes = if quota_bytes == 0 { QUOTA_BYTES_DEFAULT } else { quota_bytes };
-    own_bytes < (quota_bytes / 2).saturating_sub(all_bytes)
+    (quota_bytes / 2).saturating_sub(all_bytes)
 }
 
 #[cfg(test)]

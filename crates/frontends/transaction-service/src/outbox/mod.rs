@@ -5,16 +5,21 @@
 //!                                           one write       rows in `system`
 //! ```
 //!
-//! A message leaves only after its transaction has ended, so its receiver finds what the transaction wrote. A message that a reader
+//! A message leaves only after every branch has committed, so its receiver finds what the transaction wrote. A message that a reader
 //! refuses holds up that reader alone, or only its own key, until it is taken, set aside or discarded.
 
 mod backlog;
 mod entry;
 mod frontier;
+mod headers;
 mod health;
+mod held;
 mod legacy;
 mod log;
 mod logs;
+mod pacing;
+mod parked;
+mod parking;
 mod redis;
 mod relay;
 mod runs;
@@ -26,7 +31,7 @@ mod window;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
@@ -42,6 +47,7 @@ pub use self::backlog::{Backlog, Selection, discard, messages};
 pub use self::health::{report_health, write_metrics};
 use self::log::Log;
 use self::logs::{Logs, Opened};
+use self::parked::Parked;
 pub use self::redis::RedisOutlet;
 pub use self::relay::{release_drained, save_cursors};
 use self::set_aside::SetAside;
@@ -89,6 +95,8 @@ pub struct Outbox {
     began_with_logs: bool,
     /// Whether an earlier leader has left a log. This member may learn of the cluster's version later than that one did.
     has_inherited_logs: AtomicBool,
+    /// That of the last fork before this epoch.
+    fork_revision: AtomicI64,
     cursors_moved: Notify,
     extra_calls: Semaphore,
     /// The destinations whose logs have ended, and that have not been released.
@@ -106,6 +114,7 @@ impl Outbox {
             outlets,
             logs: Mutex::new(Logs::new(epoch)),
             has_inherited_logs: AtomicBool::new(false),
+            fork_revision: AtomicI64::new(0),
             cursors_moved: Notify::new(),
             extra_calls: Semaphore::new(sender::EXTRA_CALLS_MAX),
             drained: Mutex::default(),
@@ -125,7 +134,7 @@ impl Outbox {
 
     /// Refuses a message that the caller may not send, or that could not be delivered.
     pub fn admit(&self, identity: &Identity, publication: &Publication) -> Result<(), ApiError> {
-        let Publication { destination, body, max_len, key, content_type } = publication;
+        let Publication { destination, body, max_len, key, content_type, headers } = publication;
         if !self.host.has(Feature::Outbox) {
             return Err(ApiError::conflict(
                 "publish needs cluster version 3; run `althing upgrade finalize`",
@@ -139,6 +148,12 @@ impl Outbox {
         if key.is_some() || content_type.is_some() {
             self.require_subscriptions("a message's key or content_type")?;
         }
+        if (body.is_binary() || !headers.is_empty()) && !self.host.has(Feature::OutboxRetries) {
+            return Err(ApiError::conflict(
+                "a message's bytes or headers need cluster version 6; run `althing upgrade finalize`",
+            ));
+        }
+        headers::check(destination, headers).map_err(ApiError::invalid)?;
         self.outlet(destination).admit(identity, destination, body)?;
         if !self.has_logs() {
             return self.legacy.admit(destination);
@@ -153,7 +168,7 @@ impl Outbox {
     /// Subscribers get it as dtm's gid. It starts with the topic, so that a permission for a prefix covers both. The packages for Python and Go
     /// compute it from a branch's name for a message that they hold back, so its form must stay.
     pub fn add_message(&self, record: &mut Record, publication: &Publication) -> Result<String, BranchError> {
-        let Publication { destination, body, max_len, key, content_type } = publication.clone();
+        let Publication { destination, body, max_len, key, content_type, headers } = publication.clone();
         let (prefix, trace) = match &destination {
             Destination::Topic(topic) => (format!("{topic}."), trace_spans::current()),
             Destination::Stream { .. } | Destination::List { .. } => (String::new(), None),
@@ -163,7 +178,8 @@ impl Outbox {
         let Attempt { origin, epoch, sequence } = record.attempt;
         let id = format!("{prefix}{origin:016x}-{epoch:x}-{sequence:x}-{:x}", record.messages.len());
         let owner = record.user.clone();
-        let message = Message { id: id.clone(), destination, body, owner, max_len, key, content_type, trace };
+        let message =
+            Message { id: id.clone(), destination, body, owner, max_len, key, content_type, trace, headers };
         let bytes: usize = record.messages.iter().chain([&message]).map(Message::bytes).sum();
         if record.messages.len() >= MESSAGES_MAX || bytes > BYTES_MAX {
             let limit = format!(
@@ -229,6 +245,7 @@ impl Appender {
     /// Loads what earlier leaders have left. Nothing is delivered until [`Publisher::written`] is called, so that the open transactions
     /// can be loaded first.
     pub async fn load(term: Arc<Term>) -> Result<Appender, ApiError> {
+        term.outbox.fork_revision.store(term.store.fork_revision()?, Ordering::Relaxed);
         let (_, legacy) = term.store.list(rows::OUTBOX).await?;
         let (_, logs) = term.store.list(rows::LOGS).await?;
         term.outbox.has_inherited_logs.store(!logs.is_empty(), Ordering::Relaxed);
@@ -236,6 +253,7 @@ impl Appender {
         let queued = legacy.iter().filter_map(|row| rows::decode(row).inspect_err(report).ok()).collect();
         let set_aside = SetAside::load(&term.store).await?;
         term.outbox.logs().set_aside = set_aside;
+        term.outbox.logs().parked = Parked::load(&term.store)?;
         let mut opened = Vec::new();
         for row in &logs {
             let Ok(mut log) = decode_log(row).inspect_err(report) else {

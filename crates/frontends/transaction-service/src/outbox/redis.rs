@@ -12,27 +12,23 @@ use keyspaces::{GroupId, Keyspace, Keyspaces};
 use redis_machine::reshard::Layout;
 use redis_machine::{Batch, Commands, Refusal, Request, slot_of};
 use redis_store::{Link, Mode, admit_command, layout_of, refusal_of};
-use service_kit::outbox::{Destination, Outlet, Queued};
+use service_kit::outbox::{Destination, Message, Outlet, Payload, Queued};
 use service_kit::{ApiError, Host, Identity};
 use types::sync::lock;
 
 const KEY_BYTES_MAX: usize = 512;
 
-/// `KEYS` are the destination and its cursor. `ARGV` is the command, then the origin, position, id, body and `MAXLEN` (or an empty
-/// string) of each message.
+/// `KEYS` are the destination and its cursor. `ARGV` is the command, and then for each message its origin, its position, the number of
+/// the command's arguments after the key, and those arguments.
 const APPEND: &str = "\
-for i = 2, #ARGV, 5 do
-  local last = redis.call('HGET', KEYS[2], ARGV[i])
+local i = 2
+while i <= #ARGV do
+  local last, stop = redis.call('HGET', KEYS[2], ARGV[i]), i + 2 + tonumber(ARGV[i + 2])
   if not last or last < ARGV[i + 1] then
-    if ARGV[i + 4] ~= '' then
-      redis.call('XADD', KEYS[1], 'MAXLEN', ARGV[i + 4], '*', 'id', ARGV[i + 2], 'message', ARGV[i + 3])
-    elseif ARGV[1] == 'XADD' then
-      redis.call('XADD', KEYS[1], '*', 'id', ARGV[i + 2], 'message', ARGV[i + 3])
-    else
-      redis.call('RPUSH', KEYS[1], ARGV[i + 3])
-    end
+    redis.call(ARGV[1], KEYS[1], unpack(ARGV, i + 3, stop))
     redis.call('HSET', KEYS[2], ARGV[i], ARGV[i + 1])
   end
+  i = stop + 1
 end
 redis.call('PERSIST', KEYS[2])
 return 1";
@@ -131,7 +127,7 @@ impl RedisOutlet {
 }
 
 impl Outlet for RedisOutlet {
-    fn admit(&self, identity: &Identity, destination: &Destination, _body: &str) -> Result<(), ApiError> {
+    fn admit(&self, identity: &Identity, destination: &Destination, _body: &Payload) -> Result<(), ApiError> {
         let place = Place::of(destination)?;
         if !(1..=KEY_BYTES_MAX).contains(&place.key.len()) {
             return Err(ApiError::invalid(format_args!(
@@ -166,21 +162,37 @@ impl Outlet for RedisOutlet {
 
 fn script_call(place: &Place<'_>, batch: &[Queued]) -> Commands {
     let cursor = cursor_key(place);
-    let mut args = ["EVAL", APPEND, "2", place.key, &cursor, place.command].map(Cow::from).to_vec();
+    let mut args = ["EVAL", APPEND, "2", place.key, &cursor, place.command].map(borrowed).to_vec();
     for Queued { origin, position, message } in batch {
-        let max_len = message.max_len.map(|max_len| max_len.to_string()).unwrap_or_default();
-        let origin = format!("{origin:016x}");
-        args.extend([
-            origin.into(),
-            position.into(),
-            (&message.id).into(),
-            (&message.body).into(),
-            max_len.into(),
-        ]);
+        let own = arguments(message);
+        args.extend([owned(format!("{origin:016x}")), borrowed(position), owned(own.len().to_string())]);
+        args.extend(own);
     }
     let mut commands = Commands::default();
-    commands.push(&args.iter().map(|arg| arg.as_bytes()).collect::<Vec<_>>());
+    commands.push(&args.iter().map(|arg| &arg[..]).collect::<Vec<_>>());
     commands
+}
+
+/// What follows the key in the command that appends a message.
+fn arguments(message: &Message) -> Vec<Cow<'_, [u8]>> {
+    let mut args = Vec::new();
+    if let Some(max_len) = message.max_len {
+        args.extend([borrowed("MAXLEN"), owned(max_len.to_string())]);
+    }
+    if matches!(message.destination, Destination::Stream { .. }) {
+        args.extend(["*", "id", &message.id, "message"].map(borrowed));
+    }
+    args.push(Cow::Borrowed(message.body.as_bytes()));
+    args.extend(message.headers.iter().flat_map(|(name, value)| [borrowed(name), borrowed(value)]));
+    args
+}
+
+fn borrowed(text: &str) -> Cow<'_, [u8]> {
+    Cow::Borrowed(text.as_bytes())
+}
+
+fn owned(text: String) -> Cow<'static, [u8]> {
+    Cow::Owned(text.into_bytes())
 }
 
 /// A key in the destination's slot. The command is part of it, because a stream and a list of one name have separate queues.

@@ -17,7 +17,7 @@ use futures_util::stream::FuturesUnordered;
 use service_kit::ApiError;
 use service_kit::outbox::Destination;
 use service_kit::topics::Topic;
-use sim_hooks::{knob, reached};
+use sim_hooks::{knob, planted, reached};
 use tokio::sync::watch;
 
 use super::backlog::Failure;
@@ -26,6 +26,7 @@ use super::log::Offset;
 use super::logs::{Opened, Progress};
 use super::sender::Sender;
 use super::{BATCH_MESSAGES_MAX, RETRY_MAX, RETRY_MIN};
+use crate::live::Live;
 use crate::participant::{BranchError, within_timeout};
 use crate::term::Term;
 
@@ -36,6 +37,9 @@ const END_WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// How long drained destinations gather before they are released, so that a busy one pays for that seldom.
 const RELEASE_DELAY: Duration = Duration::from_secs(5);
+
+/// Between two steps of the collector of marks.
+const COLLECT_PAUSE: Duration = Duration::from_millis(50);
 
 knob! {
     /// What a reader reads of its log at a time. A page has at least one message.
@@ -175,15 +179,27 @@ impl Reader<'_> {
         }
     }
 
-    /// Waits a while for the transaction of a message to end.
-    pub async fn await_end(&self, Entry { published, .. }: &Entry) -> Result<(), BranchError> {
-        let id = &published.transaction;
-        let Some(live) = self.term.find_open(id, published.sequence) else { return Ok(()) };
-        tokio::time::timeout(END_WAIT_MAX, live.ended()).await.ok();
-        // The wait also returns when the epoch's end drops an unfinished transaction's task, so only the table can tell.
-        if self.term.find_open(id, published.sequence).is_none() {
+    /// The transaction of a message, unless all of its writes can be read. Its end is recorded later, and nobody waits for that.
+    fn unapplied(&self, Entry { published, .. }: &Entry) -> Option<Arc<Live>> {
+        planted!(MessageLeavesAtDecision => return None);
+        self.term.find_open(&published.transaction, published.sequence).filter(|live| !is_applied(live))
+    }
+
+    /// Waits a while until every branch of a message's transaction has committed.
+    pub async fn await_applied(&self, entry: &Entry) -> Result<(), BranchError> {
+        let Some(live) = self.unapplied(entry) else { return Ok(()) };
+        let applied = async {
+            live.answerable().await;
+            if !is_applied(&live) {
+                live.ended().await;
+            }
+        };
+        tokio::time::timeout(END_WAIT_MAX, applied).await.ok();
+        // The wait also returns when the epoch's end drops an unfinished transaction's task.
+        if self.unapplied(entry).is_none() {
             return Ok(());
         }
+        let id = &entry.published.transaction;
         reached!("a message is held up by its unfinished transaction");
         Err(BranchError::unavailable(format_args!("the next message waits for transaction {id} to end")))
     }
@@ -193,11 +209,8 @@ impl Reader<'_> {
         let indexes = indexes.start..indexes.end.min(indexes.start + count_max as u64);
         let mut page = entry::read(&self.term.store, self.destination, indexes, PAGE_BYTES.get())
             .map_err(BranchError::unavailable)?;
-        let is_open = |Entry { published, .. }: &Entry| {
-            self.term.find_open(&published.transaction, published.sequence).is_some()
-        };
-        match page.iter().position(is_open) {
-            Some(0) => return self.await_end(&page[0]).await,
+        match page.iter().position(|entry| self.unapplied(entry).is_some()) {
+            Some(0) => return self.await_applied(&page[0]).await,
             Some(place) => page.truncate(place),
             None => {}
         }
@@ -235,15 +248,28 @@ impl Reader<'_> {
     }
 }
 
+fn is_applied(live: &Live) -> bool {
+    let record = live.record();
+    live.is_answerable() && record.is_finished() && !record.needs_operator()
+}
+
 /// Has the record writer save the cursors that have moved, and delete what all have passed. Never returns.
 pub async fn save_cursors(term: &Term) {
     let mut last = None;
     loop {
         let unsaved = term.outbox.logs().unsaved_after(last.as_ref());
         last = unsaved.last().cloned();
-        match last {
-            Some(_) => term.writer.save_logs(unsaved).await,
-            None => term.outbox.cursors_moved.notified().await,
+        let collected = term.outbox.logs().collect_marks(&term.store);
+        if let Err(error) = &collected {
+            tracing::warn!("cannot collect the marks of parked messages: {error}");
+        }
+        let has_marks = term.outbox.logs().parked.has_unplanned();
+        if has_marks || !unsaved.is_empty() {
+            term.writer.save_logs(unsaved).await;
+        } else if collected == Ok(false) {
+            term.outbox.cursors_moved.notified().await;
+        } else {
+            tokio::time::sleep(COLLECT_PAUSE).await;
         }
     }
 }

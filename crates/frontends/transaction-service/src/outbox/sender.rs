@@ -12,24 +12,31 @@ use futures_util::future::{AbortHandle, Abortable, BoxFuture, abortable};
 use futures_util::stream::FuturesUnordered;
 use service_kit::outbox::{Call, CallError};
 use service_kit::topics::Subscriber;
+use service_kit::{ApiError, Feature};
 use sim_hooks::{knob, planted, reached};
 use tokio::sync::{SemaphorePermit, watch};
 use tokio::time::Instant;
 
-use super::BATCH_MESSAGES_MAX;
 use super::backlog::Failure;
 use super::entry::{self, Entry};
-use super::frontier::{self, Frontier};
+use super::frontier::Frontier;
 use super::logs::Progress;
+use super::parking::{Parking, place_of};
 use super::relay::{PAGE_BYTES, Reader};
 use super::window::{Verdict, Window};
+use super::{BATCH_MESSAGES_MAX, held};
+use crate::panics;
 use crate::term::Term;
-use crate::{in_doubt, panics};
 
 /// The calls of all subscribers together, beyond the first of each.
 pub const EXTRA_CALLS_MAX: usize = 512;
 
+/// So many stuck keys stop a subscriber of a cluster whose version cannot park them.
+const LEGACY_KEYS_MAX: usize = 1024;
+
 knob! {
+    /// The failed keys that a subscriber has in memory. The others are parked.
+    const KEYS_MAX: usize = 512, simulated: 1..=3;
     /// A frontier costs an entry for each waiting key, so it is not made for each message.
     const FRONTIER_EVERY: Duration = Duration::from_millis(500), simulated: Duration::from_millis(200)..=Duration::from_millis(400);
 }
@@ -38,6 +45,7 @@ pub struct Sender<'a> {
     reader: &'a Reader<'a>,
     subscriber: &'a Arc<Subscriber>,
     window: Window,
+    parking: Parking<'a>,
     /// The index after the last message that was read.
     read_to: u64,
     read_failure: Option<Failure>,
@@ -72,10 +80,13 @@ impl<'a> Sender<'a> {
             .logs()
             .get(reader.destination)
             .and_then(|open| open.log.frontier(&reader.name).cloned());
+        let keys_max =
+            if reader.term.host.has(Feature::OutboxRetries) { KEYS_MAX.get() } else { LEGACY_KEYS_MAX };
         Sender {
             reader,
             subscriber,
-            window: Window::new(parallel, subscriber.set_aside_after),
+            window: Window::new(parallel, keys_max, subscriber.set_aside_after),
+            parking: Parking::new(reader),
             read_to: 0,
             read_failure: None,
             inherited: inherited.unwrap_or_default(),
@@ -90,14 +101,19 @@ impl<'a> Sender<'a> {
     pub async fn run(mut self, looked: &mut watch::Receiver<()>) {
         while let Some(unread) = self.follow_log() {
             let now = Instant::now();
-            let has_read = self.read(now, unread);
+            let earlier = self.read_failure.take();
+            let has_read = self.fill(now, unread).unwrap_or_else(|error| {
+                self.read_failure = Some(Failure::after(earlier, error.to_string()));
+                false
+            });
             self.start_calls(now);
             self.record_frontier(now);
             self.reader.report(Progress {
                 oldest_ms: self.window.oldest_ms(),
                 failure: self.window.failure(now).or_else(|| self.read_failure.clone()),
             });
-            let timeout = self.window.next_timeout(now);
+            let timeout =
+                self.window.next_timeout(now).into_iter().chain(self.parking.next_timeout(now)).min();
             tokio::select! {
                 biased;
                 Some(ended) = self.calls.next() => {
@@ -121,6 +137,7 @@ impl<'a> Sender<'a> {
             logs.get(destination).filter(|open| open.subscribers.get(name) == Some(self.subscriber))?;
         if std::mem::replace(&mut self.discards, open.discards) != open.discards {
             self.window.retain(&|index| open.log.waits(name, index));
+            self.parking.sweep_again();
             self.in_flight.retain(|index, call| {
                 let waits = open.log.waits(name, *index);
                 if !waits {
@@ -132,31 +149,40 @@ impl<'a> Sender<'a> {
         open.log.waiting_from(name, self.read_to)
     }
 
-    /// Adds a page to the window, if that wants one. Returns whether it did.
-    fn read(&mut self, now: Instant, unread: Range<u64>) -> bool {
-        let since = self.read_failure.take().map_or(now, |failure| failure.since);
-        let count = self.window.wanted().min(BATCH_MESSAGES_MAX.get()) as u64;
-        let indexes = unread.start..unread.end.min(unread.start + count);
-        if indexes.is_empty() {
-            return false;
+    /// Parks what the window has too much of, and adds what it wants. Returns whether there may be more to add at once.
+    fn fill(&mut self, now: Instant, unread: Range<u64>) -> Result<bool, ApiError> {
+        self.parking.shed(&mut self.window)?;
+        // Asked before the refill, so that parked keys and new ones take turns.
+        let wants_messages = self.window.wants_messages(now) && !self.parking.is_full(now);
+        let has_refilled = self.parking.refill(&mut self.window, self.read_to, now)?;
+        let indexes = unread.start..unread.end.min(unread.start + BATCH_MESSAGES_MAX.get() as u64);
+        if indexes.is_empty() || !wants_messages {
+            return Ok(has_refilled);
         }
-        match entry::read(&self.reader.term.store, self.reader.destination, indexes, PAGE_BYTES.get()) {
-            Ok(page) => page.iter().for_each(|entry| self.push(entry)),
-            Err(error) => self.read_failure = Some(Failure { since, error: error.to_string() }),
+        for entry in entry::read(&self.reader.term.store, self.reader.destination, indexes, PAGE_BYTES.get())?
+        {
+            if !self.push(&entry)? {
+                break;
+            }
+            self.read_to = entry.index + 1;
         }
-        self.read_failure.is_none()
+        Ok(true)
     }
 
-    fn push(&mut self, entry: &Entry) {
-        let key = frontier::hash(entry.message().key.as_deref());
-        planted!(OutboxReordersKey => let key = frontier::hash(Some(&entry.message().id)));
-        if self.inherited.has_passed(entry.index, key) {
+    /// Returns whether there was room for it.
+    fn push(&mut self, entry: &Entry) -> Result<bool, ApiError> {
+        let place = place_of(entry);
+        let is_parked = self.parking.inherits(place)?;
+        planted!(FrontierPassesParked => let is_parked = false);
+        if !is_parked && self.inherited.has_passed(place.index, place.key) {
             reached!("an inherited frontier spares a subscriber a repeated message");
             self.reader.pass(std::slice::from_ref(entry));
-        } else {
-            self.window.push(entry.index, key, entry.committed_ms);
+        } else if !self.window.is_keyed() {
+            self.window.push(place.index, place.key, entry.committed_ms);
+        } else if !is_parked {
+            return self.parking.add(&mut self.window, place, entry.committed_ms);
         }
-        self.read_to = entry.index + 1;
+        Ok(true)
     }
 
     fn record_frontier(&mut self, now: Instant) {
@@ -172,6 +198,9 @@ impl<'a> Sender<'a> {
 
     /// A subscriber holds no more extra calls than are still free, so those that hang leave some for the others.
     fn start_calls(&mut self, now: Instant) {
+        if self.parking.holds_calls_back(now) {
+            return;
+        }
         let Sender { reader, subscriber, .. } = *self;
         let permits = &reader.term.outbox.extra_calls;
         loop {
@@ -196,13 +225,18 @@ impl<'a> Sender<'a> {
             Outcome::Held(reason) => self.window.handle_held(Instant::now(), index, reason),
             Outcome::Called(entry, Ok(())) => {
                 self.window.handle_taken(index);
+                let place = place_of(&entry);
                 self.reader.taken(&[*entry]);
+                self.parking.handle_passed(&mut self.window, place, self.read_to);
             }
-            Outcome::Called(entry, Err(CallError { reason, retry_after })) => {
-                let retry_after = retry_after.map(|asked| asked.min(self.subscriber.retry_after_max()));
-                let verdict = self.window.handle_failed(Instant::now(), index, reason.clone(), retry_after);
-                if verdict == Verdict::SetAside && self.set_aside(*entry, reason) {
-                    self.window.remove(index);
+            Outcome::Called(entry, Err(mut error)) => {
+                error.retry_after =
+                    error.retry_after.map(|asked| asked.min(self.subscriber.retry_after_max()));
+                let place = place_of(&entry);
+                let verdict = self.window.handle_failed(Instant::now(), index, &error);
+                if verdict == Verdict::SetAside && self.set_aside(*entry, error.reason) {
+                    self.window.handle_set_aside(index);
+                    self.parking.handle_passed(&mut self.window, place, self.read_to);
                 }
             }
         }
@@ -224,8 +258,8 @@ async fn send(reader: &Reader<'_>, subscriber: &Subscriber, index: u64, is_extra
         Ok(mut page) => page.remove(0),
         Err(error) => return Outcome::Held(error.to_string()),
     };
-    let has_ended = reader.await_end(&entry).await;
-    if let Err(error) = has_ended.and_then(|()| in_doubt::check_message(term, &entry.published.queued)) {
+    let is_applied = reader.await_applied(&entry).await;
+    if let Err(error) = is_applied.and_then(|()| held::check(term, &entry.published.queued)) {
         return Outcome::Held(error.message);
     }
     let number = match term.outbox.logs().get(destination) {
@@ -239,5 +273,5 @@ async fn send(reader: &Reader<'_>, subscriber: &Subscriber, index: u64, is_extra
 /// Calls a subscriber once. A panic counts as a failed call.
 pub async fn call(term: &Term, call: Call<'_>) -> Result<(), CallError> {
     let answer = panics::contain("call to a subscriber", term.outbox.outlets.topics.call(call)).await;
-    answer.unwrap_or_else(|reason| Err(CallError { reason, retry_after: None }))
+    answer.unwrap_or_else(|reason| Err(CallError { reason, retry_after: None, is_outage: true }))
 }

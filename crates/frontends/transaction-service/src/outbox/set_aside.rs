@@ -5,10 +5,11 @@
 //! **Invariant** (CopiedFirst): the record writer writes a message's copy no later than the cursor that has passed the message.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::time::Duration;
 
 use bytes::Bytes;
-use etcd_machine::RequestOp;
+use etcd_machine::{DeleteRangeRequest, RequestOp};
 use http::StatusCode;
 use serde::{Deserialize, Serialize};
 use service_kit::outbox::{Call, Destination, Queued};
@@ -17,18 +18,20 @@ use service_kit::{ApiError, Store, StoreError, ops};
 use tokio::time::Instant;
 
 use super::logs::has_room;
-use super::sender;
 use super::subscriptions::SubscriptionName;
+use super::{held, sender};
+use crate::rows;
 use crate::term::Term;
-use crate::{in_doubt, rows};
 
 /// Of one subscription. All of them fit into one answer.
-const MESSAGES_MAX: usize = 1000;
+const MESSAGES_MAX: usize = 10_000;
 const BYTES_MAX: u64 = 8 << 20;
 /// All subscriptions together get this many times less room than the logs.
 const ROOM_DIVISOR: u64 = 8;
 
-/// What one write of the record writer stores, and deletes.
+/// The rows that one write of the record writer deletes.
+const DELETED_ROWS_MAX: usize = 1024;
+/// The rows that it stores, and the ranges that it deletes.
 const WRITE_ROWS_MAX: usize = 128;
 const WRITE_BYTES_MAX: usize = 256 << 10;
 const PAGE_BYTES: usize = 256 << 10;
@@ -54,10 +57,12 @@ pub struct DeadLetter {
 pub struct SetAside {
     /// The size of each row, by its message's index. No inner map is empty.
     sizes: BTreeMap<SubscriptionName, BTreeMap<u64, u64>>,
+    /// Their sums, with the same keys.
+    own_bytes: BTreeMap<SubscriptionName, u64>,
     bytes: u64,
     /// The rows that the record writer is to write, and to delete. No key is in both.
     puts: BTreeMap<String, Bytes>,
-    deletes: BTreeSet<String>,
+    deletes: BTreeSet<(SubscriptionName, u64)>,
 }
 
 impl SetAside {
@@ -80,7 +85,7 @@ impl SetAside {
 
     /// Returns whether there was room for it.
     pub fn add(&mut self, letter: DeadLetter, quota_bytes: u64) -> bool {
-        let own_bytes = self.sizes.get(&letter.subscription).map_or(0, |sizes| sizes.values().sum());
+        let own_bytes = self.own_bytes.get(&letter.subscription).copied().unwrap_or(0);
         let fits = self.count(&letter.subscription) < MESSAGES_MAX
             && own_bytes < BYTES_MAX
             && has_room(own_bytes * ROOM_DIVISOR, self.bytes * ROOM_DIVISOR, quota_bytes)
@@ -89,8 +94,8 @@ impl SetAside {
         if fits {
             let key = key_of(&letter.subscription, letter.index);
             let row = rows::encode(&letter);
+            self.deletes.remove(&(letter.subscription.clone(), letter.index));
             self.insert(letter, row.len());
-            self.deletes.remove(&key);
             self.puts.insert(key, row);
         }
         fits
@@ -99,8 +104,28 @@ impl SetAside {
     /// The operations for the record writer's next write, which include every new row (CopiedFirst).
     pub fn plan(&mut self) -> Vec<RequestOp> {
         let puts = std::mem::take(&mut self.puts).into_iter().map(|(key, row)| ops::put(key, row));
-        let deletes = std::iter::from_fn(|| self.deletes.pop_first()).take(WRITE_ROWS_MAX);
-        puts.chain(deletes.map(ops::delete)).collect()
+        puts.chain(self.plan_deletes()).collect()
+    }
+
+    /// Rows with no other dead letter between them are deleted as one range.
+    fn plan_deletes(&mut self) -> Vec<RequestOp> {
+        let mut ranges: Vec<(SubscriptionName, Range<u64>)> = Vec::new();
+        for (name, index) in std::iter::from_fn(|| self.deletes.pop_first()).take(DELETED_ROWS_MAX) {
+            let is_gap =
+                |from: u64| self.sizes.get(&name).is_none_or(|kept| kept.range(from..index).next().is_none());
+            match ranges.last_mut() {
+                Some((last, range)) if *last == name && is_gap(range.end) => range.end = index + 1,
+                _ => ranges.push((name, index..index + 1)),
+            }
+            if ranges.len() == WRITE_ROWS_MAX {
+                break;
+            }
+        }
+        let delete = |(name, range): (SubscriptionName, Range<u64>)| {
+            let [key, range_end] = [range.start, range.end].map(|index| Bytes::from(key_of(&name, index)));
+            RequestOp::DeleteRange(DeleteRangeRequest { key, range_end, prev_kv: false })
+        };
+        ranges.into_iter().map(delete).collect()
     }
 
     /// How many dead letters no write has taken yet.
@@ -117,19 +142,23 @@ impl SetAside {
     }
 
     fn insert(&mut self, letter: DeadLetter, bytes: usize) {
+        let own_bytes = self.own_bytes.entry(letter.subscription.clone()).or_default();
         let replaced = self.sizes.entry(letter.subscription).or_default().insert(letter.index, bytes as u64);
+        *own_bytes = *own_bytes + bytes as u64 - replaced.unwrap_or(0);
         self.bytes = self.bytes + bytes as u64 - replaced.unwrap_or(0);
     }
 
     fn remove(&mut self, DeadLetter { subscription, index, .. }: &DeadLetter) {
         let Some(sizes) = self.sizes.get_mut(subscription) else { return };
-        self.bytes -= sizes.remove(index).unwrap_or(0);
+        let bytes = sizes.remove(index).unwrap_or(0);
+        self.bytes -= bytes;
+        *self.own_bytes.get_mut(subscription).expect("it has sizes") -= bytes;
         if sizes.is_empty() {
             self.sizes.remove(subscription);
+            self.own_bytes.remove(subscription);
         }
-        let key = key_of(subscription, *index);
-        self.puts.remove(&key);
-        self.deletes.insert(key);
+        self.puts.remove(&key_of(subscription, *index));
+        self.deletes.insert((subscription.clone(), *index));
     }
 }
 
@@ -173,14 +202,15 @@ pub async fn discard(term: &Term, letters: &[DeadLetter]) {
 /// Sends the first of these messages, one at a time, and deletes those that arrive. Returns how many did.
 ///
 /// # Errors
-/// One is in doubt after a restore. Or a call fails; that message and the later ones then stay.
+/// One is in doubt after a fork, or its call fails. That message and the later ones then stay.
 pub async fn retry(term: &Term, subscriber: &Subscriber, letters: &[DeadLetter]) -> Result<usize, ApiError> {
-    for letter in letters {
-        in_doubt::check_message(term, &letter.queued).map_err(ApiError::conflict)?;
-    }
     let deadline = Instant::now() + RETRY_TIME_MAX;
     let mut result = Ok(0);
     for (delivered, letter) in letters.iter().enumerate() {
+        if let Err(error) = held::check(term, &letter.queued) {
+            result = Err(ApiError::conflict(error));
+            break;
+        }
         let call =
             Call { subscriber, number: letter.number, message: &letter.queued.message, is_extra: false };
         if let Err(error) = sender::call(term, call).await {
@@ -242,6 +272,19 @@ mod tests {
         assert_eq!((set_aside.bytes, set_aside.counts().len(), set_aside.puts.len()), (0, 0, 0));
         set_aside.add(letter("s", 1), 0);
         assert!(matches!(set_aside.plan()[..], [RequestOp::Put(_)]));
+    }
+
+    #[test]
+    fn a_deleted_range_spares_the_letters_that_stay() {
+        let mut set_aside = SetAside::default();
+        assert!([1, 3, 5, 7, 9].into_iter().all(|index| set_aside.add(letter("s", index), 0)));
+        set_aside.plan();
+        [1, 3, 7, 9].into_iter().for_each(|index| set_aside.remove(&letter("s", index)));
+        let last_digits = set_aside.plan().into_iter().flat_map(|operation| match operation {
+            RequestOp::DeleteRange(it) => [it.key, it.range_end].map(|key| char::from(key[key.len() - 1])),
+            other => panic!("{other:?}"),
+        });
+        assert_eq!(String::from_iter(last_digits), "147a");
     }
 
     fn letter(name: &str, index: u64) -> DeadLetter {

@@ -7,16 +7,13 @@ use http::StatusCode;
 use serde::{Deserialize, Serialize};
 use service_kit::outbox::Destination;
 use service_kit::topics::{Subscriber, Topic};
-use service_kit::{ApiError, Store, ops};
+use service_kit::{ApiError, Step, Store, ops};
 
 use super::log::SOLE_READER;
 use super::logs::set_readers;
 use super::{decode_log, relay, set_aside};
 use crate::rows;
 use crate::term::Term;
-
-/// How often a change is tried while others change the topic or publish to it.
-const ATTEMPTS_MAX: usize = 32;
 
 /// Names a subscription in the cluster.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -55,8 +52,8 @@ pub type Change<'a> = &'a (dyn Fn(Option<&Subscriber>) -> Result<Subscriber, Api
 
 /// Adds or changes a subscription, and returns it.
 pub async fn put(term: &Term, name: &SubscriptionName, change: Change<'_>) -> Result<Subscriber, ApiError> {
-    for _ in 0..ATTEMPTS_MAX {
-        let mut topic = Topic::read(&term.store, &name.topic).await?;
+    let plan = |store: &Store| -> Result<_, ApiError> {
+        let mut topic = Topic::read_local(store, &name.topic)?;
         let position = name.position_in(&topic);
         let subscriber = change(position.map(|position| topic.subscribers.remove(position)).as_ref())?;
         if let Some(other) = topic.subscribers.iter().find(|other| other.url == subscriber.url) {
@@ -66,12 +63,11 @@ pub async fn put(term: &Term, name: &SubscriptionName, change: Change<'_>) -> Re
             )));
         }
         topic.subscribers.insert(position.unwrap_or(topic.subscribers.len()), subscriber.clone());
-        if topic.write(&term.host.system()?, None).await?.is_some() {
-            relay::read_subscribers(term, &name.destination())?;
-            return Ok(subscriber);
-        }
-    }
-    Err(too_busy())
+        Ok(Step::Write(topic.to_write()?, subscriber))
+    };
+    let (_, subscriber) = term.host.system()?.step(Topic::key(&name.topic), plan).await?;
+    relay::read_subscribers(term, &name.destination())?;
+    Ok(subscriber)
 }
 
 /// Removes a subscription, and returns how many messages were dropped with it.
@@ -92,12 +88,12 @@ pub async fn remove(term: &Term, name: &SubscriptionName, discard: bool) -> Resu
     Ok(waiting + letters.len() as u64)
 }
 
-/// Takes a subscription out of its topic, and returns how many messages waited for it.
+/// Takes a subscription out of its topic, and returns how many messages waited for it. The topic goes with its last subscription.
 async fn unsubscribe(term: &Term, name: &SubscriptionName, discard: bool) -> Result<u64, ApiError> {
     let destination = name.destination();
     term.outbox.unreadable.check(&destination)?;
-    for _ in 0..ATTEMPTS_MAX {
-        let mut topic = Topic::read(&term.store, &name.topic).await?;
+    let plan = |store: &Store| -> Result<_, ApiError> {
+        let mut topic = Topic::read_local(store, &name.topic)?;
         let cursor = name.position_in(&topic).map(|position| topic.subscribers.remove(position).cursor());
         // A message that commits after the count changes the log's row, and so fails the guard.
         let revision = term.store.get_local(rows::log(&destination))?.map_or(0, |row| row.mod_revision);
@@ -113,14 +109,15 @@ async fn unsubscribe(term: &Term, name: &SubscriptionName, discard: bool) -> Res
             return Err(ApiError::new(StatusCode::CONFLICT, "has_backlog", message));
         }
         if cursor.is_none() {
-            return if set_aside > 0 { Ok(0) } else { Err(name.not_found()) };
+            return if set_aside > 0 { Ok(Step::Answer(0)) } else { Err(name.not_found()) };
         }
-        if topic.write(&term.store, guard).await?.is_some() {
-            relay::read_subscribers(term, &destination)?;
-            return Ok(waiting);
-        }
-    }
-    Err(too_busy())
+        let mut write = if topic.subscribers.is_empty() { topic.to_delete() } else { topic.to_write()? };
+        write.compare.extend(guard);
+        Ok(Step::Write(write, waiting))
+    };
+    let (_, waiting) = term.store.step(Topic::key(&name.topic), plan).await?;
+    relay::read_subscribers(term, &destination)?;
+    Ok(waiting)
 }
 
 /// How many messages waited for one of a topic's subscribers at a revision of `system`. Any member can tell, from the saved cursors.
@@ -147,8 +144,4 @@ pub fn stored_backlog(
     let head = log.head();
     set_readers(&mut log, &topic.subscribers, head);
     Ok(log.waiting_for(&subscriber.cursor()).messages)
-}
-
-fn too_busy() -> ApiError {
-    ApiError::conflict("the topic keeps changing, so nothing was done; try again")
 }

@@ -3,7 +3,7 @@
 //! ```text
 //!   push ──▶ behind its key ──▶ ready ──start──▶ in flight ──▶ taken, discarded or set aside
 //!                                                  ▲   │ failed
-//!                                            start └ backing off
+//!                                            start └ backing off ──surplus──▶ parked ──restore──▶ ready, or backing off
 //! ```
 //!
 //! Invariants:
@@ -14,15 +14,21 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
+use service_kit::outbox::CallError;
+use sim_hooks::reached;
 use tokio::time::Instant;
 use types::assert_invariant;
 
 use super::backlog::Failure;
 use super::frontier::{Frontier, KeyHash};
+use super::pacing::{Pacing, Turn};
+use super::parked::{Mark, Place};
 use super::{RETRY_MAX, RETRY_MIN};
 
-/// How many stuck keys a subscriber looks past to find another. The log's quota bounds the messages behind them.
-const KEYS_MAX: usize = 1024;
+/// Among so many keys, the one to park is chosen, or the one to retry ahead of its turn.
+const CANDIDATES: usize = 16;
+/// Further failed calls do not lengthen the delay.
+const FAILED_CALLS_COUNTED: u32 = 6;
 /// A call that takes longer is reported as failing. A time-out of the default length comes first.
 const SILENCE_MAX: Duration = Duration::from_secs(4);
 
@@ -30,6 +36,8 @@ const SILENCE_MAX: Duration = Duration::from_secs(4);
 #[derive(Default)]
 pub struct Window {
     calls_max: usize,
+    /// How many failed keys it keeps. The log's quota bounds the messages behind them.
+    keys_max: usize,
     set_aside_after: Option<u32>,
     /// Oldest first. No queue is empty.
     queues: BTreeMap<KeyHash, VecDeque<Slot>>,
@@ -38,12 +46,17 @@ pub struct Window {
     /// The oldest message of each key is in exactly one of these three. The times are when it is due, and when its call began.
     ready: BTreeSet<u64>,
     backing_off: BTreeSet<(Instant, u64)>,
-    in_flight: BTreeMap<u64, Instant>,
+    in_flight: BTreeMap<u64, (Instant, Turn)>,
     retries: BTreeMap<u64, Retry>,
+    /// The messages that are backing off, without those that were restored and have not been tried since.
+    failed: BTreeSet<u64>,
+    /// The heads that were parked, and so have a mark.
+    restored: BTreeSet<u64>,
+    /// Every other retry is for one of the newest messages, so that a single failure does not wait for a round of many stuck keys.
+    retries_newest: bool,
     /// The end of the subscriber's `Retry-After`.
     paused_until: Option<Instant>,
-    /// Set from a failure to the next success. It spaces the retries, so that a dead subscriber costs the same with any number of keys.
-    next_retry_at: Option<Instant>,
+    pacing: Pacing,
 }
 
 struct Slot {
@@ -61,27 +74,93 @@ struct Retry {
 #[derive(Debug, PartialEq, Eq)]
 pub enum Verdict {
     Retry,
-    /// It is retried unless the caller sets it aside and removes it.
+    /// It is retried unless the caller sets it aside.
     SetAside,
 }
 
 impl Window {
-    pub fn new(calls_max: u32, set_aside_after: Option<u32>) -> Window {
-        Window { calls_max: calls_max as usize, set_aside_after, ..Window::default() }
+    pub fn new(calls_max: u32, keys_max: usize, set_aside_after: Option<u32>) -> Window {
+        Window { calls_max: calls_max as usize, keys_max, set_aside_after, ..Window::default() }
     }
 
-    /// How many more messages to read; 0 unless that could let another call start.
-    pub fn wanted(&self) -> usize {
-        let has_idle_call = match self.calls_max {
-            1 => self.queues.is_empty(),
-            calls_max => self.in_flight.len() + self.ready.len() < calls_max,
+    /// Whether reading on could let another call start, or a better one.
+    pub fn wants_messages(&self, now: Instant) -> bool {
+        if !self.is_keyed() {
+            return self.queues.is_empty();
+        }
+        let seeks_newest = self.pacing.is_jammed() && self.paused_until <= Some(now);
+        (self.has_idle_call() || seeks_newest) && self.surplus().is_none()
+    }
+
+    pub fn has_idle_call(&self) -> bool {
+        self.in_flight.len() + self.ready.len() < self.calls_max
+    }
+
+    /// Whether parked keys that have failed lack their share of the retries.
+    pub fn wants_retries(&self) -> bool {
+        self.backing_off.len() - self.failed.len() < self.keys_max
+    }
+
+    /// Whether it takes back no more parked keys. There is room for failed, restored and ready keys, and for the calls.
+    pub fn is_full(&self) -> bool {
+        self.queues.len() > 3 * self.keys_max + 2 * self.calls_max
+    }
+
+    /// Whether keys may overtake each other.
+    pub fn is_keyed(&self) -> bool {
+        self.calls_max > 1
+    }
+
+    pub fn has_key(&self, key: KeyHash) -> bool {
+        self.queues.contains_key(&key)
+    }
+
+    /// The message to park next, if there are too many keys: the last one of an old key with a short queue. The oldest key stays.
+    pub fn surplus(&self) -> Option<(Place, Mark)> {
+        let crowded = if self.failed.len() > self.keys_max {
+            &self.failed
+        } else if self.ready.len() > self.calls_max + self.keys_max && self.pacing.is_jammed() {
+            &self.ready
+        } else {
+            return None;
         };
-        if has_idle_call { KEYS_MAX.saturating_sub(self.queues.len()) } else { 0 }
+        let heads = crowded.iter().filter(|head| Some(**head) != self.oldest_index()).take(CANDIDATES);
+        let key = heads.map(|head| self.heads[head]).min_by_key(|key| self.queues[key].len())?;
+        let &Slot { index, committed_ms } = self.queues[&key].back()?;
+        // A count that matters no longer stays the same, and so is not written again.
+        let counted = self.set_aside_after.unwrap_or(0).max(FAILED_CALLS_COUNTED);
+        let failed_calls = self.retries.get(&index).map(|retry| retry.failed_calls.min(counted));
+        Some((Place { key, index }, Mark { committed_ms, failed_calls }))
+    }
+
+    /// Forgets the [`surplus`](Window::surplus), which is now parked.
+    pub fn evict(&mut self, Place { key, index }: Place) {
+        if self.heads.contains_key(&index) {
+            self.remove(index);
+        } else {
+            self.queue(key).pop_back();
+        }
+    }
+
+    /// Takes back the oldest message of a parked key.
+    pub fn restore(&mut self, now: Instant, Place { key, index }: Place, mark: Mark) {
+        assert_invariant!(
+            !self.has_key(key),
+            KeyOrder,
+            "message {index} is restored beside another of its key"
+        );
+        self.push(index, key, mark.committed_ms);
+        self.restored.insert(index);
+        if let Some(failed_calls) = mark.failed_calls {
+            self.ready.remove(&index);
+            let failure = Failure { since: now, error: "an earlier attempt has failed".to_owned() };
+            self.schedule_retry(now, index, failure, failed_calls);
+        }
     }
 
     /// Adds the next message of the log.
     pub fn push(&mut self, index: u64, key: KeyHash, committed_ms: u64) {
-        let key = if self.calls_max > 1 { key } else { 0 };
+        let key = if self.is_keyed() { key } else { 0 };
         let queue = self.queues.entry(key).or_default();
         assert_invariant!(
             queue.back().is_none_or(|last| last.index < index),
@@ -99,18 +178,14 @@ impl Window {
         if self.in_flight.len() >= self.calls_max || self.paused_until > Some(now) {
             return None;
         }
-        let index = if self.retry_due().is_some_and(|due| due <= now) {
-            self.next_retry_at = self.next_retry_at.map(|_| now + RETRY_MIN);
-            self.backing_off.pop_first()?.1
-        } else {
-            self.ready.pop_first()?
-        };
+        let (index, turn) = self.pop_retry(now).or_else(|| self.pop_ready(now))?;
+        self.pacing.handle_started(now, turn);
         assert_invariant!(
             self.heads.contains_key(&index),
             KeyOrder,
             "message {index} is not the oldest of its key"
         );
-        let is_first_call = self.in_flight.insert(index, now).is_none();
+        let is_first_call = self.in_flight.insert(index, (now, turn)).is_none();
         assert_invariant!(
             is_first_call && self.in_flight.len() <= self.calls_max,
             CallLimit,
@@ -130,25 +205,35 @@ impl Window {
 
     /// The subscriber has taken a message.
     pub fn handle_taken(&mut self, index: u64) {
-        self.next_retry_at = None;
+        if let Some((_, turn)) = self.in_flight.get(&index) {
+            self.pacing.handle_answered(*turn);
+        }
+        self.pacing.handle_progress();
         self.remove(index);
     }
 
-    /// A call has failed. `retry_after` pauses all keys.
-    pub fn handle_failed(
-        &mut self,
-        now: Instant,
-        index: u64,
-        error: String,
-        retry_after: Option<Duration>,
-    ) -> Verdict {
-        self.paused_until = self.paused_until.max(retry_after.map(|pause| now + pause));
-        let failed_calls = self.failed_calls(index).saturating_add(1);
-        self.back_off(now, index, error, failed_calls);
-        match self.set_aside_after {
-            Some(limit) if failed_calls >= limit => Verdict::SetAside,
-            _ => Verdict::Retry,
+    /// A call has failed. Its `retry_after` pauses all keys.
+    pub fn handle_failed(&mut self, now: Instant, index: u64, error: &CallError) -> Verdict {
+        self.paused_until = self.paused_until.max(error.retry_after.map(|pause| now + pause));
+        let (_, turn) = self.in_flight[&index];
+        match error.is_outage {
+            true => self.pacing.handle_outage(now, turn),
+            false => self.pacing.handle_answered(turn),
         }
+        let failed_calls = self.failed_calls(index).saturating_add(1);
+        self.back_off(now, index, error.reason.clone(), failed_calls);
+        match self.set_aside_after {
+            Some(limit) if failed_calls >= limit => return Verdict::SetAside,
+            Some(_) => self.pacing.handle_progress(),
+            None => {}
+        }
+        Verdict::Retry
+    }
+
+    /// The caller has followed [`Verdict::SetAside`].
+    pub fn handle_set_aside(&mut self, index: u64) {
+        self.pacing.handle_progress();
+        self.remove(index);
     }
 
     /// A message could not be sent yet. That is not the subscriber's fault, so it never sets the message aside.
@@ -167,11 +252,13 @@ impl Window {
     }
 
     /// Forgets the oldest message of a key in any state, and lets the next one follow.
-    pub fn remove(&mut self, index: u64) {
+    fn remove(&mut self, index: u64) {
         let Some(key) = self.heads.remove(&index) else { return };
         self.queue(key).pop_front();
         self.ready.remove(&index);
         self.in_flight.remove(&index);
+        self.failed.remove(&index);
+        self.restored.remove(&index);
         if let Some(retry) = self.retries.remove(&index) {
             self.backing_off.remove(&(retry.due, index));
         }
@@ -180,14 +267,24 @@ impl Window {
 
     /// The next time after `now` at which [`start`](Window::start) may return a message without any other input.
     pub fn next_timeout(&self, now: Instant) -> Option<Instant> {
-        [self.paused_until, self.retry_due()].into_iter().flatten().find(|time| *time > now)
+        let is_ahead = |time: &Instant| *time > now;
+        let calls = [self.retry_due(), self.pacing.next_first_call_at()];
+        self.paused_until.filter(is_ahead).or_else(|| calls.into_iter().flatten().filter(is_ahead).min())
     }
 
-    /// What has overtaken the waiting messages, if every waiting message below `read_to` was pushed. With one call, nothing can.
+    /// What has overtaken the waiting messages, if every waiting message below `read_to` was pushed or parked. With one call, nothing can.
     pub fn frontier(&self, read_to: u64) -> Option<Frontier> {
-        let oldest = *self.heads.keys().next().filter(|_| self.calls_max > 1)?;
-        let waiting = self.heads.iter().map(|(index, key)| (*key, *index)).collect();
+        let oldest = self.oldest_index().filter(|_| self.is_keyed())?;
+        let unmarked = self
+            .heads
+            .iter()
+            .filter(|(index, key)| !self.restored.contains(*index) || self.queues[*key].len() > 1);
+        let waiting = unmarked.map(|(index, key)| (*key, *index)).collect();
         Some(Frontier { indexes: oldest..read_to, waiting })
+    }
+
+    pub fn oldest_index(&self) -> Option<u64> {
+        self.heads.keys().next().copied()
     }
 
     /// When the oldest message was committed.
@@ -198,24 +295,58 @@ impl Window {
     /// Why the oldest failing message has not arrived, or else that a call is overdue.
     pub fn failure(&self, now: Instant) -> Option<Failure> {
         self.retries.values().next().map(|retry| retry.failure.clone()).or_else(|| {
-            let since = self.in_flight.values().copied().min().filter(|since| now - *since > SILENCE_MAX)?;
+            let since = self
+                .in_flight
+                .values()
+                .map(|(began, _)| *began)
+                .min()
+                .filter(|since| now - *since > SILENCE_MAX)?;
             Some(Failure { since, error: "the subscriber has not answered yet".to_owned() })
         })
     }
 
+    fn pop_retry(&mut self, now: Instant) -> Option<(u64, Turn)> {
+        self.retry_due().filter(|due| *due <= now)?;
+        self.retries_newest = !self.retries_newest && self.backing_off.len() > CANDIDATES;
+        let mut newest =
+            self.failed.iter().rev().take(CANDIDATES).map(|index| (self.retries[index].due, *index));
+        let newest = newest.find(|(due, _)| self.retries_newest && *due <= now);
+        let (due, index) = newest.or(self.backing_off.first().copied())?;
+        self.backing_off.remove(&(due, index));
+        self.failed.remove(&index);
+        Some((index, Turn::Retry))
+    }
+
+    fn pop_ready(&mut self, now: Instant) -> Option<(u64, Turn)> {
+        if self.pacing.next_first_call_at() > Some(now) {
+            return None;
+        }
+        let is_probing = || self.in_flight.values().any(|(_, turn)| *turn == Turn::Oldest);
+        if self.pacing.is_jammed() && (is_probing() || !self.pacing.may_probe(now)) {
+            reached!("a new key goes ahead of keys that may hang", if self.ready.len() > 1);
+            return Some((self.ready.pop_last()?, Turn::Newest));
+        }
+        Some((self.ready.pop_first()?, Turn::Oldest))
+    }
+
     fn back_off(&mut self, now: Instant, index: u64, error: String, failed_calls: u32) {
-        let began = self.in_flight.remove(&index).expect("only a call in flight can fail");
+        let (began, _) = self.in_flight.remove(&index).expect("only a call in flight can fail");
         let since = self.retries.get(&index).map_or(began, |retry| retry.failure.since);
+        self.schedule_retry(now, index, Failure { since, error }, failed_calls);
+        self.failed.insert(index);
+        self.pacing.handle_backed_off(now);
+    }
+
+    fn schedule_retry(&mut self, now: Instant, index: u64, failure: Failure, failed_calls: u32) {
         let due = now + RETRY_MAX.min(RETRY_MIN * 2_u32.saturating_pow(failed_calls.saturating_sub(1)));
-        self.retries.insert(index, Retry { failure: Failure { since, error }, failed_calls, due });
+        self.retries.insert(index, Retry { failure, failed_calls, due });
         self.backing_off.insert((due, index));
-        self.next_retry_at.get_or_insert(now);
     }
 
     /// When the next retry may start, unless retries have used up their share (RetriesYield).
     fn retry_due(&self) -> Option<Instant> {
         let (due, _) = self.backing_off.first()?;
-        Some(*due).max(self.next_retry_at).filter(|_| self.retries_in_flight() < self.retries_max())
+        Some(*due).max(self.pacing.next_retry_at()).filter(|_| self.retries_in_flight() < self.retries_max())
     }
 
     fn retries_in_flight(&self) -> usize {
@@ -246,142 +377,4 @@ impl Window {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    const SECOND: Duration = Duration::from_secs(1);
-
-    #[test]
-    fn keys_go_in_parallel_up_to_the_limit_and_each_keeps_its_order() {
-        let (mut window, now) = window_of(3, "aa--bc");
-        assert_eq!(start_all(&mut window, now), [0, 2, 4]);
-        for (taken, next) in [(4, vec![5]), (5, vec![]), (2, vec![3]), (0, vec![1])] {
-            window.handle_taken(taken);
-            assert_eq!(start_all(&mut window, now), next);
-        }
-        assert_eq!(window.oldest_ms(), Some(1));
-    }
-
-    #[test]
-    fn with_one_call_no_key_overtakes_a_failing_message_whose_retries_back_off() {
-        let (mut window, mut now) = window_of(1, "ab");
-        for delay_ms in [100, 200, 400, 800, 1600].into_iter().chain([2000; 40]) {
-            assert_eq!(start_all(&mut window, now), [0]);
-            assert_eq!(fail(&mut window, now, 0), Verdict::Retry);
-            assert_eq!((window.start(now), window.wanted()), (None, 0));
-            assert_eq!(window.next_timeout(now), Some(now + Duration::from_millis(delay_ms)));
-            now += Duration::from_millis(delay_ms);
-        }
-    }
-
-    #[test]
-    fn keys_that_keep_failing_leave_half_of_the_calls_to_the_others() {
-        let (mut window, now) = window_of(4, "abcdefg");
-        for index in start_all(&mut window, now) {
-            fail(&mut window, now, index);
-        }
-        assert_eq!(window.start(now), Some(4));
-        window.handle_taken(4);
-        assert_eq!(start_all(&mut window, now + SECOND), [0, 1, 5, 6]);
-    }
-
-    #[test]
-    fn a_dead_subscriber_gets_ten_retries_a_second_and_a_success_ends_that_limit() {
-        let (mut window, began) = window_of(64, "abcdefghijklmnopqrstuvwxyz");
-        let mut calls = 0;
-        for now in (0..=1000).map(|ms| began + Duration::from_millis(ms)) {
-            for index in start_all(&mut window, now) {
-                fail(&mut window, now, index);
-                calls += 1;
-            }
-        }
-        assert_eq!(calls, 26 + 10);
-        let index = window.start(began + 2 * SECOND).unwrap();
-        window.handle_taken(index);
-        assert_eq!(start_all(&mut window, began + 2 * SECOND).len(), 25);
-    }
-
-    #[test]
-    fn retry_after_pauses_every_key() {
-        let pause = 30 * SECOND;
-        let (mut window, now) = window_of(2, "abc");
-        start_all(&mut window, now);
-        window.handle_failed(now, 0, String::new(), Some(pause));
-        window.handle_taken(1);
-        assert_eq!(window.next_timeout(now), Some(now + pause));
-        assert_eq!(window.start(now + pause - SECOND), None);
-        assert_eq!(start_all(&mut window, now + pause), [0, 2]);
-    }
-
-    #[test]
-    fn only_failed_calls_count_towards_setting_a_message_aside() {
-        let (mut window, mut now) = window_of(2, "aa");
-        window.set_aside_after = Some(2);
-        window.start(now);
-        window.handle_held(now, 0, String::new());
-        for verdict in [Verdict::Retry, Verdict::SetAside, Verdict::SetAside] {
-            now += SECOND;
-            assert_eq!(start_all(&mut window, now), [0]);
-            assert_eq!(fail(&mut window, now, 0), verdict);
-        }
-        window.remove(0);
-        assert_eq!(start_all(&mut window, now + SECOND), [1]);
-    }
-
-    #[test]
-    fn a_silent_call_is_reported_and_holds_its_key_until_its_own_message_is_discarded() {
-        let (mut window, now) = window_of(2, "aaa");
-        window.start(now);
-        assert!(window.failure(now + SECOND).is_none());
-        assert_eq!(window.failure(now + 5 * SECOND).unwrap().since, now);
-        window.retain(&|index| index != 1);
-        assert_eq!(window.start(now), None);
-        window.retain(&|index| index != 0);
-        assert_eq!(start_all(&mut window, now), [2]);
-    }
-
-    #[test]
-    fn the_search_for_another_key_is_bounded_by_the_stuck_keys_and_not_by_their_messages() {
-        assert_eq!(window_of(2, &"a".repeat(3 * KEYS_MAX)).0.wanted(), KEYS_MAX - 1);
-        assert_eq!(window_of(2, "ab").0.wanted(), 0);
-        let (mut window, now) = window_of(2, "");
-        for index in 0..KEYS_MAX as u64 {
-            assert!(window.wanted() > 0);
-            window.push(index, index, 0);
-            window.start(now);
-            fail(&mut window, now, index);
-        }
-        assert_eq!(window.wanted(), 0);
-    }
-
-    #[test]
-    fn the_frontier_has_passed_exactly_what_overtook_a_waiting_message() {
-        let keys = "abcabc";
-        let (mut window, _) = window_of(3, keys);
-        for index in [1, 2, 4] {
-            window.handle_taken(index);
-        }
-        let frontier = window.frontier(6).unwrap();
-        let passed =
-            (0..).zip(keys.chars()).filter(|(index, key)| frontier.has_passed(*index, (*key).into()));
-        assert_eq!(Vec::from_iter(passed), [(1, 'b'), (2, 'c'), (4, 'b')]);
-        assert_eq!(window_of(1, keys).0.frontier(6), None);
-    }
-
-    /// Each character is a message's key.
-    fn window_of(calls_max: u32, keys: &str) -> (Window, Instant) {
-        let mut window = Window::new(calls_max, None);
-        for (index, key) in (0..).zip(keys.chars()) {
-            window.push(index, key.into(), index);
-        }
-        (window, Instant::now())
-    }
-
-    fn start_all(window: &mut Window, now: Instant) -> Vec<u64> {
-        std::iter::from_fn(|| window.start(now)).collect()
-    }
-
-    fn fail(window: &mut Window, now: Instant, index: u64) -> Verdict {
-        window.handle_failed(now, index, "refused".to_owned(), None)
-    }
-}
+mod tests;

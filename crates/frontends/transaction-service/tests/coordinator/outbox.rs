@@ -1,5 +1,6 @@
 use http::StatusCode;
 use serde_json::{Value, json};
+use service_kit::fork::{OpenWork, ResumeAction};
 use service_kit::ops;
 
 use crate::fixture::{Fixture, HANG, HOUR, until};
@@ -22,7 +23,7 @@ pub async fn stored(fixture: &Fixture, rows: &str) -> usize {
 }
 
 pub async fn until_empty(fixture: &Fixture) {
-    for rows in ["open", "outbox", "messages", "logs", "taken"] {
+    for rows in ["open", "outbox", "messages", "logs", "taken", "parked", "lots"] {
         until(async || stored(fixture, rows).await == 0).await;
     }
 }
@@ -69,6 +70,51 @@ async fn a_message_waits_for_the_branches_and_outlives_two_leaders() {
     fixture.services.set("topic/t", StatusCode::OK);
     until_empty(&fixture).await;
     assert_eq!(delivered(&fixture), ["first", "second"]);
+}
+
+#[tokio::test]
+async fn bytes_and_headers_outlive_a_leader_and_bad_headers_are_refused() {
+    let mut fixture = Fixture::start(HOUR).await;
+    let request = |to: &str, headers: Value| json!({ "operations": [{ "publish": "t", "to": to, "message_base64": "/wA=", "headers": headers }] });
+    for (to, headers, reason) in [
+        ("topic", json!({ "Authorization": "x" }), "is reserved"),
+        ("topic", json!({ "Althing-Key": "x" }), "is reserved"),
+        ("topic", json!({ "Althing_Key": "x" }), "letters, digits and hyphens"),
+        ("topic", json!({ "a": "1\r\nb: 2" }), "printable ASCII"),
+        ("topic", json!({ "a": "1", "A": "2" }), "given twice"),
+        ("topic", json!({ "a": "x".repeat(4096) }), "at most"),
+        ("stream", json!({ "id": "x" }), "is reserved"),
+        ("list", json!({ "a": "1" }), "no headers"),
+    ] {
+        let refusal = fixture.client.refused("transactions", request(to, headers), "invalid").await;
+        assert!(refusal.contains(reason), "{refusal}");
+    }
+    fixture.services.set("topic/t", StatusCode::BAD_GATEWAY);
+    fixture.client.ok("transactions", request("topic", json!({ "Schema": "v2" }))).await;
+    fixture.fail_over().await;
+    until_failing(&fixture, "as told").await;
+    let waiting = fixture.client.get("outbox/messages?destination=topic:t").await.1["messages"][0].take();
+    assert_eq!([&waiting["message_base64"], &waiting["headers"]["Schema"]], ["/wA=", "v2"]);
+    fixture.services.set("topic/t", StatusCode::OK);
+    until_empty(&fixture).await;
+    assert_eq!(delivered(&fixture), [json!({ "base64": "/wA=" })]);
+}
+
+#[tokio::test]
+async fn a_fork_holds_the_messages_of_a_running_leader() {
+    let fixture = Fixture::start(HOUR).await;
+    fixture.services.set("topic/t", StatusCode::BAD_GATEWAY);
+    fixture.client.ok("transactions", json!({ "operations": [{ "publish": "t", "message": "old" }] })).await;
+    until_failing(&fixture, "as told").await;
+
+    fixture.cluster.record_fork(false).await;
+    fixture.services.set("topic/t", StatusCode::OK);
+    until_failing(&fixture, "in doubt").await;
+    assert!(delivered(&fixture).is_empty());
+
+    fixture.client.coordinator.resume("topic/t", ResumeAction::Continue).await.unwrap();
+    until_empty(&fixture).await;
+    assert_eq!(delivered(&fixture), ["old"]);
 }
 
 #[tokio::test]

@@ -5,6 +5,9 @@ use service_kit::topics::Topic;
 use crate::fixture::{Fixture, HANG, HOUR, until};
 use crate::outbox::{delivered_to, stored, until_empty, until_failing};
 
+/// More than a subscriber has in memory.
+const REFUSED_KEYS: usize = 600;
+
 const PATH: &str = "subscriptions/t/mailer";
 const URL: &str = "http://shop:old@mailer/";
 const NEW_URL: &str = "http://shop:new@mailer/";
@@ -85,6 +88,52 @@ async fn a_backlog_is_removed_only_on_request_and_then_goes_to_nobody() {
     assert_eq!(remove(&fixture, "?discard").await["discarded"], 2);
     assert_eq!(stored(&fixture, "messages").await, 0);
     assert_eq!(remove(&fixture, "").await["error"], "not_found");
+    assert_eq!(fixture.cluster.host.system().unwrap().get(Topic::key("t")).await.unwrap(), None);
+}
+
+#[tokio::test]
+async fn parked_keys_stop_no_other_and_keep_their_order_under_a_new_leader() {
+    let mut fixture = start_with_parked_keys().await;
+    publish_to_refused_keys(&fixture, "second").await;
+    publish(&fixture, "g2").await;
+    until(async || {
+        delivered(&fixture, URL) == ["g1", "g2"] && stored_backlog(&fixture) == 2 * REFUSED_KEYS as u64
+    })
+    .await;
+
+    fixture.fail_over().await;
+    publish(&fixture, "g3").await;
+    until(async || delivered(&fixture, URL) == ["g1", "g2", "g3"]).await;
+    answer_first_messages(&fixture, StatusCode::OK);
+    until_empty(&fixture).await;
+    let mut messages: Vec<String> = serde_json::from_value(delivered(&fixture, URL)[3..].into()).unwrap();
+    messages.sort_by_key(|message| message[..3].to_owned());
+    let expected = (0..REFUSED_KEYS).flat_map(|key| ["first", "second"].map(|it| format!("{key:03} {it}")));
+    assert_eq!(messages, Vec::from_iter(expected));
+}
+
+#[tokio::test]
+async fn parked_messages_go_to_the_next_subscriber() {
+    let fixture = start_with_parked_keys().await;
+    fixture.subscribe(&[]).await;
+    until(async || stored(&fixture, "lots").await == 0).await;
+    answer_first_messages(&fixture, StatusCode::OK);
+    fixture.subscribe(&["next"]).await;
+    until_empty(&fixture).await;
+    assert_eq!(delivered(&fixture, "next").len(), REFUSED_KEYS);
+}
+
+#[tokio::test]
+async fn parked_messages_are_delivered_in_order_once_calls_are_no_longer_parallel() {
+    let fixture = start_with_parked_keys().await;
+    fixture.client.send(Method::PATCH, PATH, json!({ "parallel": 1, "url": NEW_URL }).to_string()).await;
+    fixture.services.set(&format!("topic/{URL}"), StatusCode::BAD_GATEWAY);
+    answer_first_messages(&fixture, StatusCode::OK);
+    until_empty(&fixture).await;
+    assert_eq!(
+        delivered(&fixture, NEW_URL),
+        Vec::from_iter((0..REFUSED_KEYS).map(|it| format!("{it:03} first")))
+    );
 }
 
 #[tokio::test]
@@ -136,6 +185,29 @@ async fn start(settings: Value) -> Fixture {
     fixture.subscribe(&[]).await;
     fixture.client.ok(PATH, settings).await;
     fixture
+}
+
+/// The message `g1` has overtaken the first message of each refused key, and the stored frontier leaves the parked ones out.
+async fn start_with_parked_keys() -> Fixture {
+    let fixture = start(json!({ "url": URL })).await;
+    answer_first_messages(&fixture, StatusCode::UNPROCESSABLE_ENTITY);
+    publish_to_refused_keys(&fixture, "first").await;
+    publish(&fixture, "g1").await;
+    until(async || stored_frontier(&fixture).await.is_some_and(|(_, keys)| keys < REFUSED_KEYS)).await;
+    assert!(stored(&fixture, "parked").await > 0);
+    fixture
+}
+
+fn answer_first_messages(fixture: &Fixture, status: StatusCode) {
+    (0..REFUSED_KEYS).for_each(|key| fixture.services.set(&format!("message/{key:03} first"), status));
+}
+
+async fn publish_to_refused_keys(fixture: &Fixture, word: &str) {
+    let publish =
+        |key: usize| json!({ "publish": "t", "message": format!("{key:03} {word}"), "key": key.to_string() });
+    for operations in Vec::from_iter((0..REFUSED_KEYS).map(publish)).chunks(200) {
+        fixture.client.ok("transactions", json!({ "operations": operations })).await;
+    }
 }
 
 /// The first letter of each message is its key.

@@ -22,7 +22,7 @@ struct Entry {
 
 impl Queue {
     pub fn push(&mut self, queued: Queued) {
-        self.bytes += queued.message.body.len();
+        self.bytes += queued.message.bytes();
         self.entries.push_back(Entry { queued, failing_since: None });
     }
 
@@ -45,7 +45,7 @@ impl Queue {
         let mut bytes = 0;
         let has_room = |queued: &&Queued| {
             let before = bytes;
-            bytes += queued.message.body.len();
+            bytes += queued.message.bytes();
             before < BATCH_BYTES_MAX
         };
         self.messages().take(count_max).take_while(has_room).cloned().collect()
@@ -53,7 +53,7 @@ impl Queue {
 
     pub fn remove_delivered(&mut self, batch: &[Queued]) {
         let delivered = self.entries.drain(..self.left_of(batch));
-        self.bytes -= delivered.map(|entry| entry.queued.message.body.len()).sum::<usize>();
+        self.bytes -= delivered.map(|entry| entry.queued.message.bytes()).sum::<usize>();
     }
 
     /// Returns whether the error differs from the last one, or is the first for these messages.
@@ -74,7 +74,7 @@ impl Queue {
 
     pub fn remove(&mut self, positions: &BTreeSet<&String>) {
         self.entries.retain(|entry| !positions.contains(&entry.queued.position));
-        self.bytes = self.messages().map(|queued| queued.message.body.len()).sum();
+        self.bytes = self.messages().map(|queued| queued.message.bytes()).sum();
     }
 
     /// How many messages of the last batch are still at the front. An operator may have discarded some meanwhile.
