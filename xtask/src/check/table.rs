@@ -187,6 +187,9 @@ fn redis() -> Vec<Vec<Row>> { vec![
         full("redis/suite", 15 * MIN).runs("$e2e redis suite"),
         full("speed/redis-costs", 15 * MIN).runs("$e2e redis costs --althing $release").needs(&[Micromamba]),
         full("speed/redis-stalls", 6 * MIN).runs("$e2e redis stalls --althing $release").needs(&[Micromamba]),
+        full("speed/large-values", MIN).runs("$e2e redis large-values --althing $release").needs(&[Micromamba]),
+        full("speed/overload", MIN).runs("$e2e redis overload --althing $release").guards("node serving budget"),
+        full("speed/login-crowd", 2 * MIN).runs("$e2e redis login-crowd --althing $release").guards("serving"),
         full("speed/bullmq", 3 * MIN).runs("$e2e redis bullmq --althing $release --baseline $latest").needs(&[NPM]),
     ]),
     guarding("memcached-port redis-machine redis-store testing/e2e/clients/python_pymemcache.py", [

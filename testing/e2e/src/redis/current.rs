@@ -54,6 +54,18 @@ pub(super) fn stalls(althing: &Althing) -> anyhow::Result<()> {
     run_on_new_member(althing, "stalls.py", &[])
 }
 
+pub(super) fn large_values(althing: &Althing) -> anyhow::Result<()> {
+    let valkey = super::programs::valkey()?.join("valkey-server");
+    run(with_own_members(althing, "large_values.py").env("VALKEY_SERVER", valkey))
+}
+
+/// A script that starts the members that it needs.
+pub(super) fn with_own_members(althing: &Althing, name: &str) -> Command {
+    let mut command = Command::new("python3");
+    command.arg("-B").arg(script(name)).arg(&althing.binary);
+    command
+}
+
 fn run_on_new_member(althing: &Althing, name: &str, args: &[&str]) -> anyhow::Result<()> {
     let cluster = members::start(althing, 1)?;
     run(python(name)?.arg(cluster.port("redis", 0).to_string()).args(args))

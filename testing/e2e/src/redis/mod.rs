@@ -91,8 +91,14 @@ enum Part {
     Bullmq,
     /// The password and the ACL file of a redis.conf
     Config,
-    /// `SELECT` and blocking commands within a pipeline
+    /// `SELECT`, blocking commands and large values within a pipeline
     Pipelines,
+    /// Twice the capacity from clients that give up and retry, in Redis scripts and etcd transactions; needs an optimised build
+    Overload,
+    /// 5,000 clients log in after a member's death, on each protocol; needs an optimised build
+    LoginCrowd,
+    /// The CPU time of pipelined GETs of 1 MB beside Valkey 9; needs an optimised build
+    LargeValues,
 }
 
 /// # Errors
@@ -125,6 +131,9 @@ pub fn run(althing: &Althing, options: &RedisOptions) -> anyhow::Result<()> {
         }
         Part::Config => config::run(althing),
         Part::Pipelines => pipelines::run(althing),
+        Part::Overload => current::run(&mut current::with_own_members(althing, "overload.py")),
+        Part::LoginCrowd => current::run(&mut current::with_own_members(althing, "login_crowd.py")),
+        Part::LargeValues => current::large_values(althing),
         Part::Clients => clients::run(althing),
     })
 }

@@ -1,4 +1,4 @@
-//! Pipelines whose batch goes on past `SELECT` and blocking commands.
+//! Pipelines whose batch goes on past `SELECT` and blocking commands, and those that read large values.
 
 use anyhow::ensure;
 use cluster::Cluster;
@@ -13,6 +13,7 @@ pub(super) fn run(althing: &Althing) -> anyhow::Result<()> {
     one_entry(&mut cluster.redis("redis", 0)?)?;
     databases(&mut cluster.redis("redis", 0)?)?;
     behind_a_wait(&cluster)?;
+    large_values(&mut cluster.redis("redis", 0)?)?;
     during_a_long_script(&cluster)?;
     println!(
         "redis: SELECT and BRPOP share their pipeline's entry, and nothing overtakes a command that waits"
@@ -58,6 +59,19 @@ fn behind_a_wait(cluster: &Cluster) -> anyhow::Result<()> {
 
     send(&mut worker, "brpop q 0.01; lpush q c; brpop q 0; incr n")?;
     receive(&mut worker, "nil; 1; q c; 2")
+}
+
+/// They are more than the socket takes, so the value is changed while references to it wait to be sent.
+fn large_values(client: &mut Connection) -> anyhow::Result<()> {
+    let value = "0123456789".repeat(100_000);
+    client.call(&format!("append large {value}"))?;
+    let reads = "get large; strlen large; get; get none; ".repeat(12);
+    send(client, &format!("client reply skip; get large; {reads}client getname; setrange large 0 x"))?;
+    for _ in 0..12 {
+        ensure!(client.read_text()? == value, "a large value has changed on its way out");
+        receive(client, "1000000; ERR wrong number; nil")?;
+    }
+    receive(client, "nil; 1000000")
 }
 
 /// The shard refuses the whole batch. Later writes must still reach the selected database.
