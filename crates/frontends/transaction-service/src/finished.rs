@@ -37,7 +37,7 @@ enum IndexRow {
 }
 
 /// What one batch has ended.
-#[derive(Serialize, Deserialize)]
+#[derive(Default, Serialize, Deserialize)]
 struct Listing {
     ids: Vec<TransactionId>,
     /// The users whose own index has an entry for the same write.
@@ -45,6 +45,9 @@ struct Listing {
     /// The time buckets that have a pack of that write.
     #[serde(rename = "slots", default, skip_serializing_if = "Vec::is_empty")]
     time_buckets: Vec<u64>,
+    /// The stems that point to one of `ids`. From cluster version 6.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    stems: Vec<TransactionId>,
 }
 
 /// A transaction that a batch of records ends.
@@ -65,6 +68,14 @@ pub fn find(store: &Store, id: &TransactionId) -> Result<Option<Record>, ApiErro
     }
     match store.get_local(rows::ended(id))? {
         Some(row) if row.value.starts_with(b"{") => rows::decode(&row).map(Some),
+        Some(row) if id.is_stem() => {
+            let attempt: TransactionId = rows::decode(&row)?;
+            find_packed(
+                store,
+                time_bucket_of(attempt.sequence().ok_or_else(|| rows::damaged(&row))?),
+                &attempt,
+            )
+        }
         Some(row) => find_packed(store, rows::decode(&row)?, id),
         None => Ok(None),
     }
@@ -105,6 +116,8 @@ pub fn add(ended: &[Ended<'_>], write: u64) -> Vec<RequestOp> {
     puts.extend(
         by_owner.iter().map(|(owner, ids)| ops::put(rows::index_of(owner) + &entry, rows::encode(ids))),
     );
+    let stems: BTreeMap<_, _> = ended.iter().filter_map(|it| Some((it.end.stem.clone()?, it.id))).collect();
+    puts.extend(stems.iter().map(|(stem, id)| ops::put(rows::ended(stem), rows::encode(id))));
     let ids = ended.iter().map(|ended| ended.id.clone()).collect();
     let all = match by_owner.is_empty() && packs.is_empty() {
         true => IndexRow::Ids(ids),
@@ -112,6 +125,7 @@ pub fn add(ended: &[Ended<'_>], write: u64) -> Vec<RequestOp> {
             ids,
             owners: by_owner.into_keys().map(str::to_owned).collect(),
             time_buckets: packs.into_keys().collect(),
+            stems: stems.into_keys().collect(),
         }),
     };
     puts.push(ops::put(format!("{}{entry}", rows::INDEX), rows::encode(&all)));
@@ -173,7 +187,7 @@ fn packs_of_write(store: &Store, entry: &str) -> Result<Vec<Pack>, ApiError> {
 
 fn read(index_row: &KeyValue) -> Result<Listing, ApiError> {
     Ok(match rows::decode(index_row)? {
-        IndexRow::Ids(ids) => Listing { ids, owners: Vec::new(), time_buckets: Vec::new() },
+        IndexRow::Ids(ids) => Listing { ids, ..Listing::default() },
         IndexRow::Full(listing) => listing,
     })
 }
@@ -218,11 +232,11 @@ async fn remove_before(
 }
 
 /// Deletes an index row, and all rows of the transactions that it lists.
-fn removal(row: &KeyValue, Listing { ids, owners, time_buckets }: &Listing) -> TxnRequest {
+fn removal(row: &KeyValue, Listing { ids, owners, time_buckets, stems }: &Listing) -> TxnRequest {
     let entry = String::from_utf8_lossy(&row.key[rows::INDEX.len()..]);
     let packs = time_buckets.iter().map(|time_bucket| rows::packs_of(*time_bucket) + &entry);
     let own_rows = owners.iter().map(|owner| rows::index_of(owner) + &entry);
-    let deletes = ids.iter().map(rows::ended).chain(own_rows).chain(packs).map(ops::delete);
+    let deletes = ids.iter().chain(stems).map(rows::ended).chain(own_rows).chain(packs).map(ops::delete);
     TxnRequest {
         // Keeps a late copy of this write from deleting a new transaction with the same id.
         compare: vec![ops::unchanged(row.key.clone(), row.mod_revision)],
@@ -298,7 +312,7 @@ mod tests {
     }
 
     fn end(records: &[Record], write: u64, is_packed: bool) -> Vec<RequestOp> {
-        let end = &End { owner: None, is_packed };
+        let end = &End { owner: None, is_packed, stem: None };
         let ended = records.iter().map(|record| Ended {
             id: &record.id,
             sequence: record.attempt.sequence,

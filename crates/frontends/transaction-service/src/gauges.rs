@@ -58,7 +58,7 @@ pub fn report_health(term: &Term, report: &mut Report) {
             report.add(Condition::warning("resource_scan_failing", cause, "althing resource list"));
         }
     }
-    outbox::report_health(&term.outbox, report);
+    outbox::report_health(term, report);
     overdue::report_health(term, report);
     for (target, age) in oldest_prepared(term).into_iter().filter(|(_, age)| *age > PREPARED_AGE_MAX) {
         report.add(stays_prepared(term, &target, age));

@@ -1,20 +1,24 @@
 //! Lists and resumes the transactions and the topics' messages that were open at a fork.
 //!
+//! The orphaned branches of one attempt are listed and resumed together, under the name of the first.
 //! A topic is resumed as a whole, since its messages keep their order. Streams and lists are inside the cluster, and are not held.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use atomic_commit::Outcome;
 use futures_util::future::BoxFuture;
 use serde::Deserialize;
-use service_kit::fork::{OpenWork, ResumeAction, WorkInDoubt};
+use service_kit::fork::{BranchInDoubt, OpenWork, PendingScan, ResumeAction, WorkInDoubt};
 use service_kit::outbox::{Destination, Queued};
 use service_kit::{ApiError, StoreError, ops};
 
+use crate::evidence::{self, Findings};
 use crate::live::{Live, Resolution};
+use crate::operation::Target;
 use crate::outbox::set_aside;
 use crate::participant::BranchError;
-use crate::record::{Record, State};
+use crate::record::{BranchRecord, BranchState, Record};
 use crate::routes::Coordinator;
 use crate::rows;
 use crate::term::{Known, Term};
@@ -37,10 +41,12 @@ struct MessageRow {
 impl OpenWork for Coordinator {
     fn in_doubt(&self) -> Result<Vec<String>, ApiError> {
         let term = self.current_term()?;
-        let mut names = Vec::new();
+        let (mut names, mut attempts) = (Vec::new(), BTreeSet::new());
         for live in term.open_transactions() {
             let record = live.record();
-            names.extend(is_in_doubt(&term, &record).then(|| format!("{TRANSACTION}{}", record.id)));
+            if term.is_in_doubt(&record) && attempts.insert(record.attempt) {
+                names.push(format!("{TRANSACTION}{}", record.id));
+            }
         }
         let mut destinations: BTreeSet<_> = term.outbox.backlogs().into_keys().collect();
         destinations.extend(term.outbox.set_aside_counts().keys().map(|it| it.destination()));
@@ -54,30 +60,58 @@ impl OpenWork for Coordinator {
         Ok(names)
     }
 
+    fn pending_scans(&self) -> Result<Vec<PendingScan>, ApiError> {
+        let term = self.current_term()?;
+        let mut pending = BTreeMap::new();
+        for target in term.participants.targets()? {
+            match term.scans().get(&target) {
+                Some(scan) if scan.has_listed => {}
+                scan => drop(pending.insert(target, scan.and_then(|scan| scan.error.clone()))),
+            }
+        }
+        for live in term.open_transactions() {
+            let record = live.record();
+            match &record.findings {
+                Some(findings) => {
+                    pending.extend(
+                        findings
+                            .unread
+                            .iter()
+                            .map(|(target, error)| (target.clone(), Some(error.to_string()))),
+                    );
+                }
+                None if term.is_in_doubt(&record) => {
+                    for branch in record.pending() {
+                        pending.entry(branch.target.clone()).or_default();
+                    }
+                }
+                None => {}
+            }
+        }
+        let scan = |(target, error)| match target {
+            Target::Resource(resource) => PendingScan { resource, error },
+            other => PendingScan { resource: other.to_string(), error },
+        };
+        Ok(pending.into_iter().map(scan).collect())
+    }
+
     fn describe(&self, name: &str) -> Result<Option<WorkInDoubt>, ApiError> {
         let term = self.current_term()?;
-        let (state, needs_decision) = match find(&term, name)? {
+        let work = match find(&term, name)? {
             None => return Ok(None),
-            Some(Work::Topic(_)) => ("undelivered messages".to_owned(), false),
-            Some(Work::Transaction(live)) => {
-                let record = live.record();
-                let state = match decision(&record) {
-                    None => "undecided",
-                    Some(Resolution::Commit) => "committing",
-                    Some(_) => "rolling back",
-                };
-                let targets: Vec<_> = record.pending().map(|branch| branch.target.to_string()).collect();
-                (format!("{state} in {}", targets.join(", ")), decision(&record).is_none())
+            Some(Work::Topic(_)) => {
+                WorkInDoubt { state: "undelivered messages".to_owned(), ..WorkInDoubt::default() }
             }
+            Some(Work::Transaction(live)) => describe_transaction(&live.record()),
         };
-        Ok(Some(WorkInDoubt { name: name.to_owned(), state, needs_decision }))
+        Ok(Some(WorkInDoubt { name: name.to_owned(), ..work }))
     }
 
     fn resume<'a>(&'a self, name: &'a str, action: ResumeAction) -> BoxFuture<'a, Result<(), ApiError>> {
         Box::pin(async move {
             let term = self.current_term()?;
             match find(&term, name)?.ok_or_else(|| ApiError::conflict("another request has resumed it"))? {
-                Work::Transaction(live) => resume_transaction(&live, action).await,
+                Work::Transaction(live) => resume_transaction(&term, &live, action).await,
                 Work::Topic(_) if matches!(action, ResumeAction::Rollback | ResumeAction::Forget) => Err(
                     ApiError::conflict("its messages are committed; `althing tx outbox discard` drops them"),
                 ),
@@ -115,23 +149,77 @@ fn find(term: &Term, name: &str) -> Result<Option<Work>, ApiError> {
     let id = name.strip_prefix(TRANSACTION).and_then(|id| TransactionId::try_from(id.to_owned()).ok());
     let Some(id) = id else { return Ok(None) };
     Ok(match term.find(&id)? {
-        Some(Known::Open(live)) if is_in_doubt(term, &live.record()) => Some(Work::Transaction(live)),
+        Some(Known::Open(live)) if term.is_in_doubt(&live.record()) => Some(Work::Transaction(live)),
         _ => None,
     })
 }
 
-fn is_in_doubt(term: &Term, record: &Record) -> bool {
-    record.is_held || (record.state == State::Preparing && record.attempt.origin != term.origin())
+fn describe_transaction(record: &Record) -> WorkInDoubt {
+    let branches = record.known_branches();
+    let is_open = |it: &&BranchRecord| it.state.is_pending() || it.state == BranchState::Unknown;
+    let open: Vec<_> = branches.iter().filter(is_open).map(|branch| branch.target.to_string()).collect();
+    let mut state = record.orphan_of.as_ref().map(|id| format!("{id}: ")).unwrap_or_default();
+    state += match decision(record) {
+        None => "undecided",
+        Some(Resolution::Commit) => "committing",
+        Some(_) => "rolling back",
+    };
+    if !open.is_empty() {
+        state += &format!(" in {}", open.join(", "));
+    }
+    if let Some(target) = record.findings.as_ref().and_then(Findings::committed_in) {
+        state += &format!("; {target} has committed");
+    }
+    let shown = |branch: &BranchRecord| BranchInDoubt {
+        target: branch.target.to_string(),
+        state: String::from_utf8_lossy(&rows::encode(&branch.state)).replace('"', ""),
+    };
+    let branches = branches.iter().map(shown).collect();
+    WorkInDoubt { state, needs_decision: decision(record).is_none(), branches, ..WorkInDoubt::default() }
 }
 
-/// What its remaining branches are to do, if that was settled before the fork.
+/// What its remaining branches are to do, if its record or a sibling has settled that.
 fn decision(record: &Record) -> Option<Resolution> {
-    let commits = (record.state == State::Committed) != record.is_overridden;
-    record.state.outcome().map(|_| if commits { Resolution::Commit } else { Resolution::Rollback })
+    let outcome = record.state.outcome().or_else(|| record.findings.as_ref()?.outcome())?;
+    let commits = (outcome == Outcome::Commit) != record.is_overridden;
+    Some(if commits { Resolution::Commit } else { Resolution::Rollback })
 }
 
-async fn resume_transaction(live: &Live, action: ResumeAction) -> Result<(), ApiError> {
+/// Reads the participants once more, and refuses to undo half of a commit that the record lacks.
+pub async fn check_order(term: &Term, live: &Live, is_rollback: bool) -> Result<Findings, ApiError> {
+    let findings = evidence::examine(term, live).await?;
+    match findings.committed_in() {
+        Some(target) if is_rollback && !live.record().is_held => {
+            Err(ApiError::conflict(format_args!("it has committed in {target}, so it cannot be rolled back")))
+        }
+        _ => Ok(findings),
+    }
+}
+
+/// Refuses to decide a transaction whose outcome may yet turn up.
+fn check_undecided(
+    term: &Term,
+    origin: u64,
+    findings: &Findings,
+    resolution: Resolution,
+) -> Result<(), ApiError> {
+    if resolution != Resolution::Forget && term.ancestry.is_at_work(origin) {
+        return Err(ApiError::conflict(
+            "the cluster that began it still runs transactions; stop that cluster first",
+        ));
+    }
+    match findings.unread.first_key_value() {
+        Some((target, error)) if resolution == Resolution::Rollback => Err(ApiError::conflict(format_args!(
+            "it may have committed in {target}, which cannot be read ({error}); only `althing tx resolve --force` overrides that"
+        ))),
+        _ => Ok(()),
+    }
+}
+
+async fn resume_transaction(term: &Term, live: &Live, action: ResumeAction) -> Result<(), ApiError> {
+    let findings = check_order(term, live, action == ResumeAction::Rollback).await?;
     let decided = decision(&live.record());
+    let attempt = live.record().attempt;
     let resolution = match action {
         ResumeAction::Continue | ResumeAction::IgnoreFork => {
             decided.ok_or_else(|| ApiError::conflict("it may have ended either way, and needs a decision"))?
@@ -145,8 +233,19 @@ async fn resume_transaction(live: &Live, action: ResumeAction) -> Result<(), Api
             "it was decided the other way; only `althing tx resolve --force` overrides that",
         ));
     }
-    let verdict = live.order(resolution, true, "an operator".to_owned()).await;
-    verdict.ok_or(StoreError::Unknown)?.map_err(ApiError::conflict)
+    if decided.is_none() {
+        check_undecided(term, attempt.origin, &findings, resolution)?;
+    }
+    let mut siblings = term.open_transactions();
+    siblings.retain(|sibling| {
+        let record = sibling.record();
+        record.attempt == attempt && term.is_in_doubt(&record)
+    });
+    for sibling in siblings {
+        let verdict = sibling.order(resolution, true, "an operator".to_owned()).await;
+        verdict.ok_or(StoreError::Unknown)?.map_err(ApiError::conflict)?;
+    }
+    Ok(())
 }
 
 /// Whether messages from before the fork would be in doubt at this destination.
@@ -156,7 +255,7 @@ fn is_held(term: &Term, destination: &Destination) -> Result<bool, StoreError> {
 }
 
 /// An unreadable message is not delivered anyway, and the relay reports it.
-fn has_held_messages(term: &Term, topic: &Destination) -> Result<bool, StoreError> {
+pub fn has_held_messages(term: &Term, topic: &Destination) -> Result<bool, StoreError> {
     if !is_held(term, topic)? {
         return Ok(false);
     }

@@ -9,13 +9,14 @@ use sim_hooks::reached;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use crate::fence::Fence;
 use crate::metrics::Metrics;
 use crate::outbox::{self, Appender, Outlets};
 use crate::record::Record;
-use crate::record_writer::{Fence, Publisher, RecordWriter};
+use crate::record_writer::{Publisher, RecordWriter};
 use crate::term::Term;
 use crate::xid::TransactionId;
-use crate::{finished, recovery, rows, transaction};
+use crate::{finished, recovery, rows, transaction, twins};
 
 const RETRY_DELAY: Duration = Duration::from_millis(250);
 
@@ -27,8 +28,9 @@ const CLOSE_POLL: Duration = Duration::from_millis(10);
 pub struct Leader {
     pub host: Host,
     pub metrics: Arc<Metrics>,
-    retention: Duration,
-    outlets: Outlets,
+    pub retention: Duration,
+    pub outlets: Outlets,
+    pub started: Instant,
     term: watch::Sender<Option<Arc<Term>>>,
 }
 
@@ -43,7 +45,14 @@ impl Drop for Withdraw<'_> {
 
 impl Leader {
     pub fn new(host: Host, retention: Duration, outlets: Outlets) -> Leader {
-        Leader { host, metrics: Arc::default(), retention, outlets, term: watch::Sender::new(None) }
+        Leader {
+            host,
+            metrics: Arc::default(),
+            retention,
+            outlets,
+            started: Instant::now(),
+            term: watch::Sender::new(None),
+        }
     }
 
     /// The current term, if this member leads and has taken over.
@@ -62,7 +71,7 @@ impl Leader {
     }
 
     async fn run_epoch(&self, store: &Store) -> Result<(), ApiError> {
-        let fence = Fence::raise(store, self.host.cluster_id()).await?;
+        let fence = Fence::raise(&self.host, store).await?;
         let (_, open) = store.list(rows::OPEN).await?;
         // A presumed abort waits for no write, so the fence would not keep this leader from rolling back a later one's transactions.
         fence.check_current(store)?;
@@ -70,16 +79,8 @@ impl Leader {
 
         let (writer, write_loop) = RecordWriter::new(store.clone(), fence.clone());
         let (_alive, lifetime) = watch::channel(());
-        let term = Term::new(
-            self.host.clone(),
-            store.clone(),
-            fence.clone(),
-            writer,
-            self.outlets.clone(),
-            self.metrics.clone(),
-            lifetime,
-        );
-        let term = Arc::new(term);
+        let term = Arc::new(Term::new(self, store.clone(), fence.clone(), writer, lifetime));
+        twins::check_before_taking_over(&term).await?;
         let mut appender = Appender::load(term.clone()).await?;
         let in_doubt_below = store.in_doubt_below()?;
         for row in open {

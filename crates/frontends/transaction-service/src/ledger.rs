@@ -3,14 +3,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use service_kit::ApiError;
+use service_kit::{ApiError, Feature};
+use sim_hooks::planted;
 
 use crate::operation::Target;
 use crate::participant::{Answer, BranchError, InDoubt, Ledger};
 use crate::record::{BranchState, Record};
 use crate::term::{Known, Term};
 use crate::xid::{TransactionId, Xid};
-use crate::{finished, rows, transaction};
+use crate::{finished, rows, transaction, twins};
 
 /// How many of the newest finished transactions an audit reads.
 const AUDITED_MAX: usize = 50_000;
@@ -104,7 +105,29 @@ impl Ledger for Records {
     }
 
     fn is_settled(&self, xid: &Xid) -> bool {
-        self.term.is_settled(xid)
+        self.term.is_settled(xid) && twins::is_cleared(&self.term, &self.target, xid.attempt)
+    }
+
+    fn epoch(&self) -> u64 {
+        self.term.epoch()
+    }
+
+    fn keeps_markers(&self) -> bool {
+        planted!(MarkersGoAtOnce => return false);
+        self.term.host.has(Feature::HistoryIdentity)
+    }
+
+    fn has_expired(&self, xid: &Xid, swept_at: Duration) -> bool {
+        let term = &self.term;
+        rows::since_1970().saturating_sub(swept_at) > term.retention
+            && match term.is_lost(xid) {
+                true => {
+                    !term.may_lack_records()
+                        && !term.ancestry.was_at_work(xid.attempt.origin)
+                        && term.find_open(&xid.transaction, xid.attempt.sequence).is_none()
+                }
+                false => self.is_settled(xid),
+            }
     }
 
     fn committed_since(&self, since_ms: u64) -> Answer<'_, Vec<InDoubt>> {

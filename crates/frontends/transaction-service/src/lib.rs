@@ -9,10 +9,10 @@
 //! ```
 //!
 //! Invariants:
-//! - RecordFirst    A branch is in a durable record before it commits, and, unless it is a database's, before it prepares.
+//! - RecordFirst    A branch is in a durable record before it commits, and, if no scan can list it, before it prepares.
 //! - DurableAnswer  No client is told an outcome that is not durable.
 //! - Fenced         Once a leader has written its epoch, no earlier leader's record is written.
-//! - OwnHistory     A missing decision means abort only for transactions that began since the last restore.
+//! - OwnHistory     A missing decision means abort only for transactions that began since the last fork.
 //! - ReadsEndLast   A keyspace branch that has read keys commits only after every database and service has.
 //! - PublishedOnce  A message enters the outbox in the write that removes it from its committed transaction's record, and in no other.
 //! - CommitOrder    That write is the decision, so the messages of a destination are in the order of commits.
@@ -26,9 +26,12 @@
 
 mod address;
 mod admission;
+mod ancestry;
 mod api;
 mod decimal;
 mod decisions;
+mod evidence;
+mod fence;
 mod finished;
 mod gauges;
 mod group_commit;
@@ -46,6 +49,7 @@ mod pack;
 mod panics;
 mod participant;
 mod participants;
+mod parts;
 mod planted;
 mod raw_json;
 mod record;
@@ -60,6 +64,7 @@ pub mod simulated;
 mod sql;
 mod term;
 mod transaction;
+mod twins;
 mod xid;
 
 pub use decisions::{committed_branches, open_records};

@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::time::Duration;
 
+use etcd_machine::Caller;
 use schemars::JsonSchema;
 use serde::Deserialize;
 use tokio::sync::{mpsc, oneshot, watch};
@@ -12,7 +13,8 @@ use trace_spans::{Kind, Span};
 use types::sync::lock;
 
 use crate::operation::{Operation, Target};
-use crate::participant::Script;
+use crate::participant::{BranchError, ErrorKind, Script};
+use crate::parts::Parts;
 use crate::raw_json::Json;
 use crate::record::Record;
 use crate::xid::Xid;
@@ -30,6 +32,7 @@ pub struct Live {
     pub begun: OnceLock<Begun>,
     /// It was chained to a commit, and no request has named it since.
     is_unused: AtomicBool,
+    parts: Mutex<Parts>,
 }
 
 /// The part of a `begin` that is not in the record.
@@ -48,8 +51,8 @@ pub struct Inbox {
 
 /// What the client of an active transaction asks for.
 pub enum Step {
-    /// The sender is dropped if the transaction ends instead.
-    Execute(Vec<Operation>, oneshot::Sender<Vec<Json>>),
+    /// With the caller, if that has joined. The sender is dropped if the transaction ends instead.
+    Execute(Vec<Operation>, Option<Caller>, oneshot::Sender<Vec<Json>>),
     /// Adds a branch that the application runs itself.
     Enlist(Target, oneshot::Sender<(Xid, Script)>),
     /// Runs these last operations, and commits.
@@ -63,6 +66,8 @@ pub struct Order {
     pub force: bool,
     /// For the timeline: "the client" or "an operator".
     pub by: String,
+    /// What the client is told, if this aborts the transaction.
+    pub reason: BranchError,
     /// An error says why the order was refused.
     pub reply: oneshot::Sender<Result<(), &'static str>>,
 }
@@ -87,12 +92,17 @@ impl Live {
             trace: Mutex::new(trace_spans::current()),
             begun: OnceLock::new(),
             is_unused: AtomicBool::new(false),
+            parts: Mutex::default(),
         };
         (Arc::new(live), Inbox { steps: step_inbox, orders: order_inbox })
     }
 
     pub fn record(&self) -> MutexGuard<'_, Record> {
         lock(&self.record)
+    }
+
+    pub fn parts(&self) -> MutexGuard<'_, Parts> {
+        lock(&self.parts)
     }
 
     /// A span for a step that the transaction's task takes for the last request.
@@ -122,8 +132,15 @@ impl Live {
     ) -> Option<Result<(), &'static str>> {
         *self.trace() = trace_spans::current();
         let (reply, replied) = oneshot::channel();
-        self.orders.send(Order { action, force, by, reply }).await.ok()?;
+        let reason = BranchError::new(ErrorKind::Rejected, format_args!("rolled back by {by}"));
+        self.orders.send(Order { action, force, by, reason, reply }).await.ok()?;
         replied.await.ok()
+    }
+
+    /// Has the transaction abort, unless it is too late for that.
+    pub async fn abort(&self, reason: BranchError) {
+        let (by, (reply, _)) = ("the coordinator".to_owned(), oneshot::channel());
+        self.orders.send(Order { action: Resolution::Rollback, force: false, by, reason, reply }).await.ok();
     }
 
     /// Waits until the outcome is durable, and the branches have ended or are late; or until the outcome is overdue and unknown.

@@ -5,7 +5,7 @@ use std::fmt;
 use atomic_commit::Protocol;
 use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
-use service_kit::outbox::Destination;
+use service_kit::outbox::{Destination, Headers, Payload};
 
 use crate::participant::BranchError;
 use crate::raw_json::{Json, Shape};
@@ -66,7 +66,7 @@ pub enum Action {
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct Publication {
     pub destination: Destination,
-    pub body: String,
+    pub body: Payload,
     /// For a stream: how many entries it keeps.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub max_len: Option<u64>,
@@ -74,6 +74,8 @@ pub struct Publication {
     pub key: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub content_type: Option<String>,
+    #[serde(skip_serializing_if = "Headers::is_empty")]
+    pub headers: Headers,
 }
 
 /// What the name in `publish` stands for.
@@ -241,6 +243,10 @@ pub struct Fields {
     to: Option<DestinationKind>,
     /// A string is delivered as it is, and any other value as JSON text.
     message: Option<Json>,
+    /// Instead of `message`: any bytes, in base64.
+    message_base64: Option<String>,
+    /// For a topic, further headers of the calls to its subscribers. For a stream, further fields of the entry.
+    headers: Option<Headers>,
     /// For a stream: when the message is added, older entries are removed until this many are left.
     #[schemars(range(min = 1))]
     max_len: Option<u64>,
@@ -302,10 +308,16 @@ impl Fields {
     }
 
     fn take_publication(&mut self, name: String) -> Result<Publication, &'static str> {
-        let message = self.message.take().ok_or("publish needs a message")?;
-        let body = match message.shape() {
-            Shape::String => message.read().ok_or("the message has an unpaired surrogate")?,
-            _ => message.text().to_owned(),
+        let body = match self.message.take() {
+            Some(message) => Payload::Text(match message.shape() {
+                Shape::String => message.read().ok_or("the message has an unpaired surrogate")?,
+                _ => message.text().to_owned(),
+            }),
+            None => {
+                let encoded = self.message_base64.take().ok_or("publish needs a message")?;
+                Payload::from_base64(&encoded)
+                    .ok_or("message_base64 must be standard base64, with padding")?
+            }
         };
         let mut keyspace = || self.keyspace.take().unwrap_or_else(|| DEFAULT_REDIS_KEYSPACE.to_owned());
         let destination = match self.to.take().unwrap_or_default() {
@@ -328,7 +340,8 @@ impl Fields {
         if !content_type.as_deref().is_none_or(is_media_type) {
             return Err("content_type must be a media type, such as text/csv");
         }
-        Ok(Publication { destination, body, max_len, key, content_type })
+        let headers = self.headers.take().unwrap_or_default();
+        Ok(Publication { destination, body, max_len, key, content_type, headers })
     }
 
     fn first_left_over(&self) -> Option<&'static str> {
@@ -350,6 +363,8 @@ impl Fields {
             ("publish", self.publish.is_some()),
             ("to", self.to.is_some()),
             ("message", self.message.is_some()),
+            ("message_base64", self.message_base64.is_some()),
+            ("headers", self.headers.is_some()),
             ("max_len", self.max_len.is_some()),
             ("key", self.key.is_some()),
             ("content_type", self.content_type.is_some()),
@@ -410,6 +425,8 @@ mod tests {
             (r#"{"publish": "l", "to": "list", "message": 1, "key": "k"}"#, "field key"),
             (r#"{"publish": "t", "message": 1, "key": ""}"#, "1 to 256 bytes"),
             (r#"{"publish": "t", "message": 1, "content_type": "a/b\nc: d"}"#, "a media type"),
+            (r#"{"publish": "t", "message": 1, "message_base64": ""}"#, "field message_base64"),
+            (r#"{"publish": "t", "message_base64": "?"}"#, "standard base64"),
             (r#"{"check": "k"}"#, "check needs a value"),
             (r#"{"guard": "l"}"#, "needs the lock's fence"),
             (r#"{"guard": "l", "fence": 0}"#, "needs the lock's fence"),

@@ -12,9 +12,9 @@ use tokio::time::Instant;
 
 use crate::operation::Target;
 use crate::participant::{BranchError, Participant};
-use crate::record::State;
 use crate::term::Term;
-use crate::xid::Xid;
+use crate::twins;
+use crate::xid::{TransactionId, Xid};
 
 /// A working application rolls back by itself within this time, and keeps its connection.
 const GRACE: Duration = Duration::from_millis(1500);
@@ -28,6 +28,8 @@ pub struct Overdue {
     since: BTreeMap<Xid, Instant>,
     /// Why the last scan could not end one.
     obstacle: Option<BranchError>,
+    /// When a scan first saw each session that does not tell its branch.
+    unnamed: BTreeMap<String, Instant>,
 }
 
 /// One step of a participant's scan.
@@ -38,14 +40,15 @@ pub async fn end_sessions(
 ) -> Result<(), BranchError> {
     let Ok(database) = participant.enlistable() else { return Ok(()) };
     let running = database.running().await?;
-    let earlier = term.scans().get(target).map(|scan| scan.overdue.since.clone()).unwrap_or_default();
+    let may_commit = term.attempts_that_may_commit();
+    let earlier = term.scans().get(target).map(|scan| scan.overdue.clone()).unwrap_or_default();
     let mut overdue = Overdue::default();
     for xid in running {
-        if !cannot_commit(term, &xid) {
+        if may_commit.contains(&xid.attempt) || !may_end(term, &xid) {
             continue;
         }
-        let since = earlier.get(&xid).copied().unwrap_or_else(Instant::now);
-        let is_due = since.elapsed() >= GRACE;
+        let since = earlier.since.get(&xid).copied().unwrap_or_else(Instant::now);
+        let is_due = since.elapsed() >= GRACE && twins::is_cleared(term, target, xid.attempt);
         planted!(HungClientKeepsItsRows => let is_due = false);
         if is_due {
             reached!("a session outlasts its transaction");
@@ -56,6 +59,10 @@ pub async fn end_sessions(
         }
         overdue.since.insert(xid, since);
     }
+    for session in database.unnamed().await? {
+        let since = earlier.unnamed.get(&session).copied().unwrap_or_else(Instant::now);
+        overdue.unnamed.insert(session, since);
+    }
     if let Some(scan) = term.scans().get_mut(target) {
         scan.overdue = overdue;
     }
@@ -64,8 +71,19 @@ pub async fn end_sessions(
 
 /// Names the databases in which sessions do not end.
 pub fn report_health(term: &Term, report: &mut Report) {
-    for (target, scan) in term.scans().iter().filter(|(_, scan)| scan.error.is_none()) {
-        let Overdue { since, obstacle } = &scan.overdue;
+    let scans = term.scans().clone();
+    for (target, scan) in scans.iter().filter(|(_, scan)| scan.error.is_none()) {
+        let Overdue { since, obstacle, unnamed } = &scan.overdue;
+        // It is older than every transaction that it could belong to here. It is not ended, since it may be another cluster's.
+        if let Some((session, since)) = unnamed.iter().min_by_key(|(_, since)| **since)
+            && since.elapsed() > term.oldest_undecided_in(target).unwrap_or_default().max(OVERDUE_FOR_MAX)
+        {
+            let cause = format!(
+                "{target} has a renamed session that keeps the locks of an aborted transaction: {session}"
+            );
+            let advice = "end it with pg_terminate_backend, and do not set application_name inside a branch";
+            report.add(Condition::warning("session_outlasts_transaction", cause, advice));
+        }
         let count = since.values().filter(|since| since.elapsed() > OVERDUE_FOR_MAX).count();
         if count > 0 {
             let why = obstacle.as_ref().map(|error| format!(" ({error})")).unwrap_or_default();
@@ -80,10 +98,8 @@ pub fn report_health(term: &Term, report: &mut Report) {
 
 /// Branches from before a restore are left alone, since the cluster that began them may still run. So are those whose record is
 /// unreadable.
-fn cannot_commit(term: &Term, xid: &Xid) -> bool {
-    let open = term.find_open(&xid.transaction, xid.attempt.sequence);
-    term.is_responsible_for(xid)
-        && !term.is_from_before_restore(xid)
-        && !term.unreadable().contains(&xid.transaction)
-        && open.is_none_or(|live| live.record().state == State::Aborted)
+fn may_end(term: &Term, xid: &Xid) -> bool {
+    let is_its_record =
+        |id: &TransactionId| *id == xid.transaction || id.sequence() == Some(xid.attempt.sequence);
+    term.is_responsible_for(xid) && !term.is_lost(xid) && !term.unreadable().iter().any(is_its_record)
 }

@@ -22,7 +22,8 @@ use tokio::time::Instant;
 use crate::address::Kind;
 use crate::limits::CALL_TIMEOUT;
 use crate::operation::{Action, Concurrency, Output};
-use crate::xid::Xid;
+use crate::sql::{self, MarkerTable};
+use crate::xid::{TransactionId, Xid};
 
 const MESSAGE_CHARS_MAX: usize = 500;
 
@@ -61,6 +62,28 @@ pub trait Participant: Send + Sync {
         Box::pin(async { Ok(()) })
     }
 
+    /// Connects to its marker table, if it has one.
+    fn marker_table(&self) -> Option<Answer<'_, Box<dyn MarkerTable>>> {
+        None
+    }
+
+    /// What other histories than that of `own_origin` have left of the transactions that `id` covers.
+    fn traces<'a>(&'a self, id: &'a TransactionId, own_origin: u64) -> Answer<'a, Vec<Trace>> {
+        Box::pin(async move {
+            // In this order, a branch that commits meanwhile is not missed.
+            let prepared = self.prepared().await?;
+            let committed = match self.marker_table() {
+                Some(table) => sql::committed(table.await?, id).await?,
+                None => Vec::new(),
+            };
+            let prepared = prepared.into_iter().map(|it| Trace { xid: it.xid, has_committed: false });
+            let all = committed.into_iter().map(|xid| Trace { xid, has_committed: true }).chain(prepared);
+            Ok(all
+                .filter(|it| id.covers(&it.xid.transaction) && it.xid.attempt.origin != own_origin)
+                .collect())
+        })
+    }
+
     /// The participant as a database, if it is one.
     fn enlistable(&self) -> Result<&dyn Enlistable, BranchError> {
         Err(BranchError::new(ErrorKind::Invalid, "only a database can be enlisted"))
@@ -83,6 +106,11 @@ pub trait Enlistable: Sync {
 
     /// Lists the branches that are open on a connection, whichever cluster started them. Some may have just ended.
     fn running(&self) -> Answer<'_, Vec<Xid>>;
+
+    /// Describes the sessions that run some branch, but no longer tell which. Each keeps its text for as long as that branch runs.
+    fn unnamed(&self) -> Answer<'_, Vec<String>> {
+        Box::pin(async { Ok(Vec::new()) })
+    }
 
     /// Closes the connection on which a branch is running. A connection that has left the branch is not touched.
     fn end_session<'a>(&'a self, xid: &'a Xid) -> Answer<'a, ()>;
@@ -121,6 +149,15 @@ pub trait Ledger: Sync {
     /// Whether no leader will ask how the branch ended.
     fn is_settled(&self, xid: &Xid) -> bool;
 
+    /// That of this leader.
+    fn epoch(&self) -> u64;
+
+    /// Whether the markers of settled branches are kept, for a cluster that goes back in time.
+    fn keeps_markers(&self) -> bool;
+
+    /// Whether such a marker, which was swept at this time since 1970, is this cluster's to delete now.
+    fn has_expired(&self, xid: &Xid, swept_at: Duration) -> bool;
+
     /// The committed branches of open transactions, and of those that ended at this time since 1970 or later.
     fn committed_since(&self, since_ms: u64) -> Answer<'_, Vec<InDoubt>>;
 
@@ -147,6 +184,16 @@ pub trait Branch: Send {
         true
     }
 
+    /// Announces the actions of one request and whose rights apply to them, so that it can fetch together what they will read.
+    fn announce<'a>(&'a mut self, _caller: &'a Caller, _actions: Vec<&'a Action>) -> Answer<'a, ()> {
+        Box::pin(async { Ok(()) })
+    }
+
+    /// If the last action has made the commit depend on a lock: a future that is ready when that lock is lost.
+    fn take_lock_loss(&mut self) -> Option<BoxFuture<'static, BranchError>> {
+        None
+    }
+
     /// Runs an admitted action, and returns what the client is shown. An error aborts the transaction.
     fn execute<'a>(&'a mut self, action: &'a Action) -> Answer<'a, Output>;
 
@@ -163,7 +210,7 @@ pub trait Branch: Send {
         Box::pin(async { Ok(false) })
     }
 
-    /// Commits a branch that is ready for it. After an error it may have committed or not.
+    /// Commits a branch that is ready for it. After an error it may have committed or not; a keyspace only after `Unavailable`.
     fn commit_in_one_phase(self: Box<Self>) -> Answer<'static, ()> {
         unreachable!("it is never ready for one phase")
     }
@@ -208,6 +255,13 @@ pub struct Prepared {
     pub age: Option<Duration>,
     /// Why the resource's user could not finish it.
     pub obstacle: Option<String>,
+}
+
+/// A branch that is prepared, or has committed.
+#[derive(Clone, Debug)]
+pub struct Trace {
+    pub xid: Xid,
+    pub has_committed: bool,
 }
 
 /// How a branch really ended.

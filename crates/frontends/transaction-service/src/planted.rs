@@ -11,12 +11,46 @@ sim_hooks::bugs! {
     RollbackIsPresumed,
     /// A guarded transaction commits although its lock was lost before the guard
     GuardOnlyReads,
+    /// A lock that has expired or was broken counts as held while prepared transactions keep its key
+    ExpiredLockGuards,
+    /// A transaction keeps its rows until its time-out, although its guard's lock has passed on
+    LostGuardStays,
+    /// A lone keyspace commits before the record is durable, so its id can run again after a crash
+    OnePhaseSkipsRecord,
+    /// A commit in one phase whose answer was lost is called aborted, without asking the keyspace
+    OnePhasePresumesAbort,
+    /// A keyspace branch whose prepare has overtaken its record is committed by the scan
+    UnrecordedBranchCommits,
+    /// The reads of one request share no barrier, but have none
+    ReadsSkipBarrier,
+    /// After a fork, an id without a record is called aborted
+    LostIdIsAborted,
+    /// After a fork, a client's id runs again although a database shows that it ran
+    LostIdRunsAgain,
+    /// An operator can roll back a branch whose sibling has committed
+    SiblingIsIgnored,
+    /// A sweep keeps no marker of a finished transaction
+    MarkersGoAtOnce,
+    /// A cluster on copied disks takes the original for a dead leader
+    TwinIsIgnored,
+    /// A transaction commits while a service that has joined it is still working
+    UnfinishedPartCommits,
+    /// A `begin` does not look for earlier attempts at its id
+    OwnIdCommitsTwice,
     /// Messages are delivered in the order in which their transactions end, not in that of their commits
     OutboxOrdersByEnd,
     /// A subscriber gets one message at a time, so a key that hangs holds up all others
     OutboxIgnoresKeys,
     /// Messages with the same key are delivered in parallel
     OutboxReordersKey,
+    /// A message leaves at its transaction's decision, before the participants have applied the commit
+    MessageLeavesAtDecision,
+    /// Keys that fail are never parked, so enough of them stop all others
+    OutboxNeverParks,
+    /// A message overtakes a parked one of its key
+    ParkedKeyIsOvertaken,
+    /// A new leader takes a parked message for a delivered one
+    FrontierPassesParked,
     /// A subscriber that falls behind without failing is not reported
     OutboxHidesLag,
     /// Replacing a subscriber's URL by one with a new password loses its backlog

@@ -8,6 +8,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use service_kit::outbox::Message;
 
+use crate::evidence::Findings;
 use crate::operation::{Concurrency, ProtocolName, Target};
 use crate::participant::{BranchError, Ending, InDoubt};
 use crate::raw_json::Json;
@@ -66,7 +67,7 @@ pub struct Record {
     /// An operator has taken note of the heuristic damage.
     #[serde(default, skip_serializing_if = "is_false")]
     pub is_forgotten: bool,
-    /// Its lone branch is told to commit without preparing, so the database decides.
+    /// Its lone branch is told to commit without preparing, so the participant decides.
     #[serde(default, skip_serializing_if = "is_false")]
     pub is_one_phase: bool,
     /// Only an operator can find out its outcome.
@@ -75,6 +76,9 @@ pub struct Record {
     /// It was decided before a fork, and its branches are not finished until an operator resumes it.
     #[serde(skip)]
     pub is_held: bool,
+    /// What its participants hold, while it is in doubt after a fork.
+    #[serde(skip)]
+    pub findings: Option<Findings>,
     /// The participants that its client has named, with or without a branch so far.
     #[serde(skip)]
     pub targets: BTreeSet<Target>,
@@ -166,6 +170,7 @@ impl Record {
             is_one_phase: false,
             is_in_doubt: false,
             is_held: false,
+            findings: None,
             targets: BTreeSet::new(),
         }
     }
@@ -225,6 +230,39 @@ impl Record {
 
     pub fn is_finished(&self) -> bool {
         self.state.outcome().is_some() && self.pending().next().is_none()
+    }
+
+    /// Whether it has aborted, and no branch is known or ordered to commit.
+    pub fn is_without_effect(&self) -> bool {
+        self.state == State::Aborted && !self.is_overridden && !self.needs_operator()
+    }
+
+    /// Ends the doubt. A branch that was found committed is not asked again, since its marker may have been swept.
+    pub fn apply_findings(&mut self) {
+        let Some(findings) = self.findings.take().filter(|_| self.state == State::Committed) else { return };
+        for branch in
+            self.branches.iter_mut().filter(|it| findings.state_of(it.number) == BranchState::Committed)
+        {
+            branch.state = BranchState::Committed;
+        }
+    }
+
+    /// Each branch as it is known to be. While it is in doubt, the stored states are outdated, and an orphan has siblings.
+    pub fn known_branches(&self) -> Vec<BranchRecord> {
+        let mut branches = self.branches.clone();
+        let Some(findings) = &self.findings else { return branches };
+        for branch in branches.iter_mut().filter(|branch| branch.state.is_pending()) {
+            branch.state = findings.state_of(branch.number);
+        }
+        let siblings = findings
+            .branches
+            .iter()
+            .filter(|(number, _)| self.branches.iter().all(|it| it.number != **number));
+        branches.extend(siblings.map(|(number, (target, state))| BranchRecord {
+            state: *state,
+            ..BranchRecord::new(target.clone(), *number, None)
+        }));
+        branches
     }
 
     pub fn is_heuristic(&self) -> bool {

@@ -9,21 +9,23 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use etcd_machine::{Command, CompareResult, CompareTarget, RequestOp, Response, ResponseOp, TxnRequest};
-use serde::{Deserialize, Serialize};
 use service_kit::outbox::{Destination, Message, Queued};
-use service_kit::{ApiError, Store, ops};
-use sim_hooks::{knob, planted, reached};
+use service_kit::{Store, ops};
+use sim_hooks::{knob, reached};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 use types::assert_invariant;
 
+use crate::fence::Fence;
 use crate::group_commit::{self, ExpectedDecision, GroupCommit, Undecided};
 use crate::record::{Record, State};
-use crate::xid::{Attempt, TransactionId};
+use crate::xid::TransactionId;
 use crate::{finished, rows};
 
 /// What a message adds to a batch besides its body. It also bounds the operations of one write.
 const MESSAGE_OVERHEAD_BYTES: usize = 256;
+/// How long a write that no client waits for leaves the way free for one that a client does wait for.
+const DEFERRAL: Duration = Duration::from_millis(5);
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 
 knob! {
@@ -33,77 +35,6 @@ knob! {
     const BATCH_RECORDS_MAX: usize = 512, simulated: 2..=8;
     /// Bytes in one write, unless a single record is larger.
     const BATCH_BYTES_MAX: usize = 256 << 10, simulated: 2048..=8192;
-}
-
-/// The epoch row.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct Fence {
-    /// Random, and new in a cluster that is restored from a backup: two clusters never claim the same branches.
-    pub origin: u64,
-    pub epoch: u64,
-    cluster: u64,
-    /// Random, so that two leaders never write the same row.
-    holder: u64,
-    writes: u64,
-    /// The origins before each restore.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub former_origins: Vec<u64>,
-    /// Names the last restore.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    restored: Option<String>,
-}
-
-impl Fence {
-    /// Starts the next epoch. From then on, no earlier leader's write takes effect.
-    pub async fn raise(store: &Store, cluster: u64) -> Result<Fence, ApiError> {
-        let row = store.get(rows::EPOCH).await?;
-        let restored = store
-            .get_local(service_kit::fork::KEY)?
-            .map(|row| String::from_utf8_lossy(&row.value).into_owned());
-        let (origin, holder) = rand::random();
-        let mut fence =
-            Fence { origin, epoch: 1, cluster, holder, writes: 0, former_origins: Vec::new(), restored };
-        match row.as_ref().map(rows::decode::<Fence>) {
-            Some(Ok(last)) => {
-                fence.epoch = last.epoch + 1;
-                fence.former_origins = last.former_origins;
-                let was_restored = last.restored != fence.restored;
-                planted!(RestorePresumesAbort => let was_restored = false);
-                // A switchover changes the cluster's id, and loses nothing. A forced promotion is marked like a restore.
-                if (last.cluster == cluster || store.was_mirrored()) && !was_restored {
-                    fence.origin = last.origin;
-                } else {
-                    fence.former_origins.push(last.origin);
-                }
-            }
-            Some(Err(error)) => {
-                tracing::error!("{error}; earlier branches without a record are left to an operator")
-            }
-            None => {}
-        }
-        let request = TxnRequest {
-            compare: vec![ops::unchanged(rows::EPOCH, row.map_or(0, |row| row.mod_revision))],
-            success: vec![ops::put(rows::EPOCH, rows::encode(&fence))],
-            failure: Vec::new(),
-        };
-        match store.txn(request).await?.1.succeeded {
-            true => Ok(fence),
-            false => Err(ApiError::unavailable("another leader wrote at the same time")),
-        }
-    }
-
-    /// Fails if this member has applied the start of a later epoch. Rows that were read before the call may then be that leader's.
-    pub fn check_current(&self, store: &Store) -> Result<(), ApiError> {
-        match store.get_local(rows::EPOCH)?.is_some_and(|row| row.value == rows::encode(self)) {
-            true => Ok(()),
-            false => Err(ApiError::unavailable("another leader has taken over")),
-        }
-    }
-
-    /// Whether a later leader of the same history has begun the attempt.
-    pub fn is_before(&self, attempt: Attempt) -> bool {
-        attempt.origin == self.origin && attempt.epoch > self.epoch
-    }
 }
 
 /// Queues writes for a [`WriteLoop`].
@@ -120,6 +51,8 @@ pub struct End {
     pub owner: Option<String>,
     /// Whether the cluster's version lets its record go into a pack.
     pub is_packed: bool,
+    /// The stem that it has used up by committing.
+    pub stem: Option<TransactionId>,
 }
 
 /// A message with its position, and the transaction that has published it.
@@ -143,6 +76,8 @@ struct Write {
     content: Content,
     /// Until when it may wait for others.
     due: Instant,
+    /// Whether it waits even if no other write is expected.
+    is_deferred: bool,
     durable: oneshot::Sender<()>,
 }
 
@@ -150,6 +85,8 @@ enum Content {
     Record(RecordWrite),
     /// The cursors of these logs, as they are when the write begins.
     Logs(Vec<Destination>),
+    /// Only the epoch row.
+    Nothing,
 }
 
 struct RecordWrite {
@@ -207,6 +144,17 @@ impl RecordWriter {
         self.queue(Content::Logs(logs), END_DELAY.get() + group_commit::DELAY_MAX)
     }
 
+    /// Queues a record that only repeats what is durable elsewhere.
+    pub fn save_deferred(&self, record: &Record) {
+        self.check(record, &[]);
+        drop(self.send(Content::of(record, Vec::new(), None), DEFERRAL, true));
+    }
+
+    /// Ready when a write that began after this call is durable.
+    pub fn advance(&self) -> impl Future<Output = ()> + Send + use<> {
+        self.send(Content::Nothing, DEFERRAL, true)
+    }
+
     /// Announces a decision that is still to be queued.
     pub fn expect_decision(&self) -> ExpectedDecision {
         self.undecided.add()
@@ -230,8 +178,17 @@ impl RecordWriter {
     }
 
     fn queue(&self, content: Content, delay: Duration) -> impl Future<Output = ()> + Send + use<> {
+        self.send(content, delay, false)
+    }
+
+    fn send(
+        &self,
+        content: Content,
+        delay: Duration,
+        is_deferred: bool,
+    ) -> impl Future<Output = ()> + Send + use<> {
         let (durable, written) = oneshot::channel();
-        self.writes.send(Write { content, due: Instant::now() + delay, durable }).ok();
+        self.writes.send(Write { content, due: Instant::now() + delay, is_deferred, durable }).ok();
         async move {
             if written.await.is_err() {
                 std::future::pending::<()>().await;
@@ -253,6 +210,7 @@ impl Content {
                 value.len() + messages.iter().map(|it| it.bytes() + MESSAGE_OVERHEAD_BYTES).sum::<usize>()
             }
             Content::Logs(logs) => logs.len() * MESSAGE_OVERHEAD_BYTES,
+            Content::Nothing => 0,
         }
     }
 }
@@ -270,7 +228,7 @@ pub struct WriteLoop {
 }
 
 impl WriteLoop {
-    /// Returns when a later epoch has begun.
+    /// Returns when a later epoch or history has begun.
     pub async fn run(mut self, mut publisher: impl Publisher) {
         loop {
             let (mut records, mut saves, mut waiting) = (Vec::new(), BTreeSet::new(), Vec::new());
@@ -278,6 +236,7 @@ impl WriteLoop {
                 match content {
                     Content::Record(record) => records.push(record),
                     Content::Logs(logs) => saves.extend(logs),
+                    Content::Nothing => {}
                 }
                 waiting.push(durable);
             }
@@ -307,6 +266,11 @@ impl WriteLoop {
     }
 
     async fn wait_for_group(&mut self) {
+        while self.ready.iter().all(|write| write.is_deferred)
+            && let Ok(Some(write)) = tokio::time::timeout_at(self.ready[0].due, self.queue.recv()).await
+        {
+            self.accept(write);
+        }
         let before = self.ready.len();
         let Some(mut due) = self.ready.iter().map(|write| write.due).min() else { return };
         if due <= Instant::now() || !self.group.should_wait(before) {
@@ -365,7 +329,10 @@ impl WriteLoop {
         let after = rows::encode(&self.fence);
         success.push(ops::put(rows::EPOCH, after.clone()));
         let command = Command::Txn(TxnRequest {
-            compare: vec![ops::compare(rows::EPOCH, CompareResult::Equal, CompareTarget::Value(before))],
+            compare: vec![
+                ops::compare(rows::EPOCH, CompareResult::Equal, CompareTarget::Value(before)),
+                self.fence.no_later_fork(),
+            ],
             success,
             failure: vec![ops::get(rows::EPOCH)],
         });
@@ -420,6 +387,7 @@ mod tests {
     use service_kit::testing::TestCluster;
 
     use super::*;
+    use crate::xid::Attempt;
 
     struct NoOutbox;
 
@@ -435,8 +403,8 @@ mod tests {
     async fn a_deposed_leader_can_write_nothing() {
         let cluster = TestCluster::start().await;
         let store = cluster.host.system().unwrap();
-        let old = Fence::raise(&store, 1).await.unwrap();
-        let new = Fence::raise(&store, 1).await.unwrap();
+        let old = Fence::raise(&cluster.host, &store).await.unwrap();
+        let new = Fence::raise(&cluster.host, &store).await.unwrap();
         assert_eq!((new.origin, new.epoch), (old.origin, old.epoch + 1));
         assert!(old.check_current(&store).is_err() && new.check_current(&store).is_ok());
 
@@ -453,7 +421,7 @@ mod tests {
     async fn a_repeated_write_counts_once_and_cannot_undo_a_later_one() {
         let cluster = TestCluster::start().await;
         let store = cluster.host.system().unwrap();
-        let fence = Fence::raise(&store, 1).await.unwrap();
+        let fence = Fence::raise(&cluster.host, &store).await.unwrap();
         let copy = async |value| {
             RecordWriter::new(store.clone(), fence.clone()).1.replicate(vec![ops::put("k", value)]).await
         };

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use atomic_commit::{Outcome, presumed_outcome};
-use sim_hooks::{knob, reached};
+use sim_hooks::{knob, planted, reached};
 use tokio::time::Instant;
 
 use crate::ledger::Records;
@@ -16,8 +16,8 @@ use crate::overdue;
 use crate::participant::{BranchError, Participant, Prepared, within_timeout};
 use crate::record::{BranchRecord, BranchState, Record, State, now_ms};
 use crate::term::Term;
-use crate::transaction;
 use crate::xid::{TransactionId, Xid};
+use crate::{transaction, twins};
 
 /// How long a branch from before a restore must stay prepared to count as an orphan.
 const RESTORED_ORPHAN_WAIT: Duration = Duration::from_secs(2);
@@ -42,6 +42,9 @@ fn start_scans(term: &Arc<Term>, targets: Vec<Target>) {
     let mut scans = term.scans();
     scans.retain(|target, _| targets.contains(target));
     for target in targets {
+        if matches!(target, Target::Resource(_)) && !scans.contains_key(&target) {
+            term.spawn(twins::watch(term.clone(), target.clone()));
+        }
         if !std::mem::replace(&mut scans.entry(target.clone()).or_default().is_running, true) {
             term.spawn(scan_and_report(term.clone(), target));
         }
@@ -62,13 +65,19 @@ async fn scan_and_report(term: Arc<Term>, target: Target) {
 async fn scan(term: &Arc<Term>, target: &Target) -> Result<(), BranchError> {
     let participant = term.participants.find(target)?;
     let listed = participant.prepared().await?;
+    if term.ancestry.has_forked() {
+        twins::looked(term, target).await?;
+    }
     remember(term, target, &listed);
-    for orphan in orphans(term, &*participant, listed).await? {
+    for orphan in orphans(term, target, &*participant, listed).await? {
         if orphan_record(term, target, &orphan).is_some_and(|record| transaction::resume(term, record)) {
             tracing::warn!(xid = %orphan, "{target} holds an orphaned branch");
             reached!("the scan finds an orphaned branch");
             term.metrics.orphans.add(1);
         }
+    }
+    if let Some(scan) = term.scans().get_mut(target) {
+        scan.has_listed = true;
     }
     let cleaned = participant.clean_up(&Records { term: term.clone(), target: target.clone() }).await;
     cleaned.and(overdue::end_sessions(term, target, &*participant).await)
@@ -89,14 +98,18 @@ fn remember(term: &Term, target: &Target, listed: &[Prepared]) {
 /// A listed branch may have ended in the ordinary way since. It is an orphan only if a later listing still has it.
 async fn orphans(
     term: &Term,
+    target: &Target,
     participant: &dyn Participant,
     listed: Vec<Prepared>,
 ) -> Result<Vec<Xid>, BranchError> {
     let mut suspects: Vec<Xid> = listed.into_iter().map(|branch| branch.xid).collect();
     suspects.retain(|xid| term.is_unattended(xid));
-    if suspects.iter().any(|xid| term.is_from_before_restore(xid)) {
+    if suspects.iter().any(|xid| term.is_lost(xid)) {
         // The cluster that the backup was taken from may still run, and finish them.
         tokio::time::sleep(RESTORED_ORPHAN_WAIT).await;
+    }
+    for xid in &suspects {
+        twins::cleared(term, target, xid.attempt).await?;
     }
     if !suspects.is_empty() {
         let again = participant.prepared().await?;
@@ -112,7 +125,7 @@ fn orphan_record(term: &Term, found_in: &Target, xid: &Xid) -> Option<Record> {
         let known = term.find(id).inspect_err(|error| tracing::warn!("cannot finish {xid}: {error}")).ok()?;
         Some(known.map(|known| known.with(Record::clone)).filter(|record| record.attempt == xid.attempt))
     };
-    let (id, is_restored) = (TransactionId::of_orphan(xid), term.is_from_before_restore(xid));
+    let (id, is_restored) = (TransactionId::of_orphan(xid), term.is_lost(xid));
     let original = find(&xid.transaction)?;
     let known = original.as_ref().and_then(|original| original.branches.get(usize::from(xid.branch)));
     // An operator has said to leave it.
@@ -122,11 +135,15 @@ fn orphan_record(term: &Term, found_in: &Target, xid: &Xid) -> Option<Record> {
         return None;
     }
     let (state, verdict) = match (&original, presumed_outcome(original.as_ref().map(|it| it.state.into()))?) {
-        (None, _) if is_restored => (State::Preparing, "is not in the backup"),
+        (None, _) if is_restored => (State::Preparing, "is from a lost history"),
         (None, _) => (State::Aborted, "has no record, which means abort"),
         (Some(_), Outcome::Commit) => (State::Committed, "committed"),
         (Some(_), Outcome::Abort) => (State::Aborted, "aborted"),
     };
+    planted!(UnrecordedBranchCommits => let state = match (&original, found_in) {
+        (None, Target::Keyspace(_)) => State::Committed,
+        _ => state,
+    });
     let branch = match known.filter(|known| !known.is_enlisted || state == State::Committed) {
         Some(known) => BranchRecord {
             state: BranchState::Prepared,

@@ -65,6 +65,8 @@ impl Coordinator {
             route(Method::GET, "transactions/{id}", Access::User, openapi::show_transaction()),
             route(Method::POST, "transactions/{id}/operations", Access::User, openapi::execute_operations()),
             route(Method::POST, "transactions/{id}/enlist", Access::User, openapi::enlist_branch()),
+            route(Method::POST, "transactions/{id}/share", Access::User, openapi::share_transaction()),
+            route(Method::POST, "transactions/{id}/finish", Access::User, openapi::finish_part()),
             route(Method::POST, "transactions/{id}/commit", Access::User, openapi::commit_transaction()),
             route(Method::POST, "transactions/{id}/abort", Access::User, openapi::abort_transaction()),
             route(Method::POST, "transactions/{id}/resolve", Access::Root, openapi::resolve_transaction()),

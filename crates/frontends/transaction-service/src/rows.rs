@@ -5,6 +5,7 @@
 //!   resources/NAME       a resource's URL and roles
 //!   open/ID              a transaction that a new leader must take over
 //!   ended/ID             a finished one, kept for retries and operators; from cluster version 5, only the time bucket of its pack
+//!   ended/STEM           the id of the attempt that has committed, of those that were begun under one id of a client
 //!   packs/BUCKET/TIME-N  the compressed records that one batch ended, of transactions that began in one time bucket
 //!   index/TIME-N         the ids that one batch ended, for listing and expiry
 //!   owners/USER/TIME-N   those of them that belong to one user, who is named by a digest
@@ -12,6 +13,8 @@
 //!   messages/LOG/N       one of those messages
 //!   resumed/LOG          empty; written when an operator resumes a topic after a fork
 //!   taken/LOG            the messages that subscribers have taken ahead of those cursors
+//!   parked/LOT/KEY-N     marks a message that waits for one subscriber, and is not in the leader's memory
+//!   lots/LOT             that subscriber and its log, which are named by a digest, and how many such rows they have
 //!   set-aside/NAME/N     a message that a subscription, which is named by a digest, has set aside
 //!   outbox/POSITION      an undelivered message of cluster version 3
 //! ```
@@ -38,6 +41,8 @@ pub const LOGS: &str = "coordinator/v1/logs/";
 const MESSAGES: &str = "coordinator/v1/messages/";
 const RESUMED: &str = "coordinator/v1/resumed/";
 const TAKEN: &str = "coordinator/v1/taken/";
+pub const PARKED: &str = "coordinator/v1/parked/";
+pub const LOTS: &str = "coordinator/v1/lots/";
 pub const SET_ASIDE: &str = "coordinator/v1/set-aside/";
 pub const OUTBOX: &str = "coordinator/v1/outbox/";
 

@@ -8,9 +8,10 @@ use crate::address::Address;
 pub use crate::address::Kind;
 pub use crate::operation::{Action, Output};
 pub use crate::participant::{
-    Answer, Branch, BranchError, BranchStart, Ending, Enlistable, ErrorKind, InDoubt, Participant, Prepared,
-    Script, Standing,
+    Answer, Branch, BranchError, BranchStart, Ending, Enlistable, ErrorKind, InDoubt, Ledger, Participant,
+    Prepared, Script, Standing,
 };
+pub use crate::sql::{MarkerTable, Selection, Sweeper};
 pub use crate::xid::Xid;
 
 /// Creates the participant for a database's host and port.

@@ -1,8 +1,9 @@
 //! What the leader holds for the length of one epoch.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use service_kit::{ApiError, Feature, Host, Store};
@@ -13,16 +14,22 @@ use types::assert_invariant;
 use types::sync::lock;
 
 use crate::admission::{Census, UNCONTENDED_MAX};
+use crate::ancestry::Ancestry;
+use crate::fence::{Fence, Progress};
+use crate::leader::Leader;
 use crate::live::{Inbox, Live};
 use crate::metrics::Metrics;
 use crate::operation::Target;
-use crate::outbox::{Outbox, Outlets};
+use crate::outbox::Outbox;
 use crate::overdue::Overdue;
 use crate::participants::Participants;
 use crate::record::{Record, State};
-use crate::record_writer::{End, Fence, RecordWriter};
+use crate::record_writer::{End, RecordWriter};
+use crate::twins::Watch;
 use crate::xid::{Attempt, TransactionId, Xid, digest};
 use crate::{finished, panics, rows};
+
+type Table = BTreeMap<TransactionId, Arc<Live>>;
 
 pub struct Term {
     pub host: Host,
@@ -34,12 +41,16 @@ pub struct Term {
     pub metrics: Arc<Metrics>,
     /// Notified when one of its tasks has panicked, or a request has broken an invariant. The next epoch then takes over from the durable records.
     pub panicked: Arc<Notify>,
+    pub ancestry: Ancestry,
+    /// How long finished transactions are remembered.
+    pub retention: Duration,
+    process_started: Instant,
     fence: Fence,
     last_sequence: AtomicU64,
     /// Set when the member is about to hand over. No transaction begins after that.
     is_closing: AtomicBool,
     /// A transaction leaves this table only after its end is durable.
-    open: Mutex<HashMap<TransactionId, Arc<Live>>>,
+    open: Mutex<Table>,
     census: Mutex<Option<Census>>,
     unreadable: Mutex<BTreeSet<TransactionId>>,
     scans: Mutex<BTreeMap<Target, Scan>>,
@@ -57,7 +68,10 @@ pub struct Scan {
     pub failing_since: Option<Instant>,
     /// This cluster's branches at the last one that succeeded, and since when each is prepared.
     pub prepared: BTreeMap<Xid, Instant>,
+    /// Whether one has looked for orphans.
+    pub has_listed: bool,
     pub overdue: Overdue,
+    pub watch: Watch,
 }
 
 /// A transaction that exists.
@@ -86,21 +100,23 @@ impl Known {
 impl Term {
     /// The epoch lasts until the sender of `lifetime` is dropped.
     pub fn new(
-        host: Host,
+        leader: &Leader,
         store: Store,
         fence: Fence,
         writer: RecordWriter,
-        outlets: Outlets,
-        metrics: Arc<Metrics>,
         lifetime: watch::Receiver<()>,
     ) -> Term {
+        let host = leader.host.clone();
         Term {
             participants: Participants::new(host.clone(), store.clone()),
-            outbox: Outbox::new(host.clone(), outlets, fence.epoch),
+            outbox: Outbox::new(host.clone(), leader.outlets.clone(), fence.epoch),
             host,
             store,
             writer,
-            metrics,
+            metrics: leader.metrics.clone(),
+            ancestry: Ancestry::of(&fence),
+            retention: leader.retention,
+            process_started: leader.started,
             panicked: Arc::default(),
             fence,
             last_sequence: AtomicU64::new(0),
@@ -119,6 +135,25 @@ impl Term {
 
     pub fn origin(&self) -> u64 {
         self.fence.origin
+    }
+
+    pub fn uptime(&self) -> Duration {
+        self.process_started.elapsed()
+    }
+
+    /// As [`Fence::check_current`].
+    pub fn progress(&self) -> Result<Progress, ApiError> {
+        self.fence.check_current(&self.store)
+    }
+
+    pub fn earlier_epochs(&self) -> &[Progress] {
+        &self.fence.earlier
+    }
+
+    /// Fails if a later epoch or history had begun before this call, which a deposed leader cannot know by itself.
+    pub async fn confirm_leading(&self) -> Result<(), ApiError> {
+        self.store.barrier().await?;
+        self.progress().map(drop)
     }
 
     /// Whether rows may hold what cluster version 1 lacks.
@@ -199,21 +234,24 @@ impl Term {
         );
         let owner = self.owner(record.user.as_deref()).map(digest);
         let is_packed = self.host.has(Feature::PackedTransactions);
-        self.writer.end(record, messages, End { owner, is_packed })
+        let stem = record.id.stem().filter(|_| record.state == State::Committed);
+        self.writer.end(record, messages, End { owner, is_packed, stem })
     }
 
-    /// Enters a client's transaction, unless that client has used its id.
-    pub fn admit(&self, mut record: Record) -> Result<Admission, ApiError> {
+    /// Enters a client's transaction, unless that client has used the id that it has chosen.
+    pub fn admit(&self, mut record: Record, chosen: Option<&TransactionId>) -> Result<Admission, ApiError> {
         let mut open = self.table();
-        if !record.id.is_reserved()
-            && let Some(known) = self.find_for_in(&open, record.user.as_deref(), &record.id)?
+        if let Some(chosen) = chosen
+            && let Some(known) = self.find_for_in(&open, record.user.as_deref(), chosen)?
         {
             let Some(owner) = record.user.as_deref().filter(|user| self.is_foreign(Some(user), &known))
             else {
                 return Ok(Admission::Duplicate(known));
             };
-            let derived = record.id.of_owner(owner);
-            record.chosen_id = Some(std::mem::replace(&mut record.id, derived));
+            if record.id == *chosen {
+                let derived = record.id.of_owner(owner);
+                record.chosen_id = Some(std::mem::replace(&mut record.id, derived));
+            }
         }
         self.store.admit(rows::OPEN.as_bytes(), b"")?;
         self.with_census(&open, |census| {
@@ -265,6 +303,26 @@ impl Term {
         self.table().get(&id).is_some_and(|open| Arc::ptr_eq(open, live))
     }
 
+    /// The attempts that have not aborted or ended, also those that are chained and seem unused.
+    pub fn attempts_that_may_commit(&self) -> BTreeSet<Attempt> {
+        let open = self.table();
+        let records = open.values().map(|live| live.record());
+        records.filter(|record| record.state != State::Aborted).map(|record| record.attempt).collect()
+    }
+
+    /// The age of the oldest transaction of this epoch that is undecided, and has a branch in `target`.
+    pub fn oldest_undecided_in(&self, target: &Target) -> Option<Duration> {
+        let open = self.table();
+        let records = open.values().map(|live| live.record());
+        records
+            .filter(|it| (it.attempt.origin, it.attempt.epoch) == (self.origin(), self.epoch()))
+            .filter(|it| {
+                it.state.outcome().is_none() && it.branches.iter().any(|branch| branch.target == *target)
+            })
+            .map(|it| it.age())
+            .max()
+    }
+
     pub fn close(&self) {
         self.is_closing.store(true, Ordering::Relaxed);
     }
@@ -293,12 +351,24 @@ impl Term {
     /// Whether this cluster started the branch, in this epoch or before. A later epoch's branches are not ours to judge.
     pub fn is_responsible_for(&self, xid: &Xid) -> bool {
         (xid.attempt.origin == self.fence.origin && xid.attempt.epoch <= self.fence.epoch)
-            || self.is_from_before_restore(xid)
+            || self.is_lost(xid)
     }
 
-    /// Whether the cluster that this one was restored from started the branch.
-    pub fn is_from_before_restore(&self, xid: &Xid) -> bool {
-        self.fence.former_origins.contains(&xid.attempt.origin)
+    /// Whether the branch is from a history whose place this one has taken.
+    pub fn is_lost(&self, xid: &Xid) -> bool {
+        xid.attempt.origin != self.origin() && self.ancestry.is_lost(xid.attempt.origin)
+    }
+
+    /// Whether a fork may have lost records that would still be kept.
+    pub fn may_lack_records(&self) -> bool {
+        let has_lost_branch = |scan: &Scan| scan.prepared.keys().any(|xid| self.is_lost(xid));
+        self.ancestry.has_forked()
+            && (self.ancestry.has_forked_within(self.retention) || self.scans().values().any(has_lost_branch))
+    }
+
+    /// Whether it waits for an operator because of a fork.
+    pub fn is_in_doubt(&self, record: &Record) -> bool {
+        record.is_held || (record.state == State::Preparing && record.attempt.origin != self.origin())
     }
 
     /// Open transactions whose record cannot be read. They may have committed, so their branches are left alone.
@@ -326,7 +396,7 @@ impl Term {
         let is_owner =
             |id: &TransactionId| open.get(id).is_some_and(|live| live.record().attempt == xid.attempt);
         self.is_responsible_for(xid)
-            && !self.is_from_before_restore(xid)
+            && !self.is_lost(xid)
             && !self.unreadable().contains(&xid.transaction)
             && !is_owner(&xid.transaction)
             && !is_owner(&TransactionId::of_orphan(xid))
@@ -338,7 +408,7 @@ impl Term {
 
     fn with_census(
         &self,
-        open: &HashMap<TransactionId, Arc<Live>>,
+        open: &Table,
         check: impl FnOnce(&mut Census) -> Result<(), ApiError>,
     ) -> Result<(), ApiError> {
         if open.len() < UNCONTENDED_MAX {
@@ -355,7 +425,7 @@ impl Term {
 
     fn find_for_in(
         &self,
-        open: &HashMap<TransactionId, Arc<Live>>,
+        open: &Table,
         user: Option<&str>,
         id: &TransactionId,
     ) -> Result<Option<Known>, ApiError> {
@@ -364,14 +434,25 @@ impl Term {
         {
             return Ok(Some(own));
         }
-        self.find_in(open, id)
+        let known = self.find_in(open, id)?;
+        if id.is_reserved() || known.as_ref().is_some_and(|known| !self.is_foreign(user, known)) {
+            return Ok(known);
+        }
+        Ok(self.find_by_stem(open, &id.stem_for(user))?.or(known))
     }
 
-    fn find_in(
-        &self,
-        open: &HashMap<TransactionId, Arc<Live>>,
-        id: &TransactionId,
-    ) -> Result<Option<Known>, ApiError> {
+    /// The one attempt with this stem that has committed, or still may.
+    fn find_by_stem(&self, open: &Table, stem: &TransactionId) -> Result<Option<Known>, ApiError> {
+        planted!(OwnIdCommitsTwice => return Ok(None));
+        let mut attempts = open.range(stem.clone()..).take_while(|(id, _)| stem.covers(id));
+        if let Some((_, live)) = attempts.find(|(_, live)| !live.record().is_without_effect()) {
+            return Ok(Some(Known::Open(live.clone())));
+        }
+        let unreadable = self.unreadable().iter().find(|id| stem.covers(id)).cloned();
+        self.find_in(open, unreadable.as_ref().unwrap_or(stem))
+    }
+
+    fn find_in(&self, open: &Table, id: &TransactionId) -> Result<Option<Known>, ApiError> {
         match open.get(id) {
             Some(live) => Ok(Some(Known::Open(live.clone()))),
             None if self.unreadable().contains(id) => Err(ApiError::internal(format_args!(
@@ -381,7 +462,7 @@ impl Term {
         }
     }
 
-    fn table(&self) -> MutexGuard<'_, HashMap<TransactionId, Arc<Live>>> {
+    fn table(&self) -> MutexGuard<'_, Table> {
         lock(&self.open)
     }
 }

@@ -4,6 +4,7 @@ use std::fmt;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use service_kit::fork::HistoryId;
 use sha2::{Digest, Sha256};
 
 use crate::sql::hex;
@@ -17,11 +18,15 @@ pub const NAME_PATTERN: &str = "^[A-Za-z0-9][A-Za-z0-9._-]{0,63}$";
 /// Starts the ids that the coordinator assigns.
 const ASSIGNED_PREFIX: &str = "tx.";
 
+/// Starts a stem: what the ids of all attempts have in common that a client has begun under one id of its own.
+const STEM_PREFIX: &str = "tx.o";
+const STEM_DIGITS: usize = 24;
+
 /// Starts the ids under which orphaned branches are reported.
 const ORPHAN_PREFIX: &str = "orphan.";
 
 /// Starts every branch qualifier.
-const QUALIFIER_PREFIX: &str = "althing-";
+pub const QUALIFIER_PREFIX: &str = "althing-";
 
 /// Names a transaction. It has only letters, digits and `._-`, so it is safe in a URL path and in an SQL literal.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema)]
@@ -37,8 +42,44 @@ impl TransactionId {
 
     /// The sequence number of the attempt that an assigned id is named after.
     pub(crate) fn sequence(&self) -> Option<u64> {
-        let (_epoch, sequence) = self.0.strip_prefix(ASSIGNED_PREFIX)?.split_once('.')?;
-        u64::from_str_radix(sequence, 16).ok()
+        u64::from_str_radix(self.0.strip_prefix(ASSIGNED_PREFIX)?.split('.').nth(1)?, 16).ok()
+    }
+
+    /// Completes an assigned id. That of a cluster's first history stays as it is.
+    pub(crate) fn in_history(self, history: HistoryId) -> TransactionId {
+        if history == HistoryId::default() { self } else { TransactionId(format!("{self}.{history}")) }
+    }
+
+    /// The history that has assigned the id.
+    pub(crate) fn history(&self) -> Option<HistoryId> {
+        self.sequence()?;
+        self.0.split('.').nth(3).map_or(Some(HistoryId::default()), |history| history.parse().ok())
+    }
+
+    /// The stem for an id that `user` has chosen.
+    pub(crate) fn stem_for(&self, user: Option<&str>) -> TransactionId {
+        let digits = digest(&format!("{self}/{}", user.unwrap_or_default()));
+        TransactionId(format!("{STEM_PREFIX}{}", &digits[..STEM_DIGITS]))
+    }
+
+    /// The id of an attempt with this stem.
+    pub(crate) fn for_attempt(&self, attempt: Attempt) -> TransactionId {
+        TransactionId(format!("{self}.{:x}", attempt.sequence))
+    }
+
+    /// The stem that the id starts with.
+    pub(crate) fn stem(&self) -> Option<TransactionId> {
+        let stem = self.0.get(..STEM_PREFIX.len() + STEM_DIGITS).filter(|it| it.starts_with(STEM_PREFIX))?;
+        Some(TransactionId(stem.to_owned()))
+    }
+
+    pub(crate) fn is_stem(&self) -> bool {
+        self.0.len() == STEM_PREFIX.len() + STEM_DIGITS && self.0.starts_with(STEM_PREFIX)
+    }
+
+    /// Whether this is `other`, or its stem.
+    pub(crate) fn covers(&self, other: &TransactionId) -> bool {
+        self == other || (self.is_stem() && other.0.starts_with(&self.0))
     }
 
     /// The id under which an orphaned branch is finished and reported.
@@ -95,7 +136,7 @@ pub fn check_name(what: &str, name: &str) -> Result<(), String> {
 /// One execution of a transaction. A retry after a failover may reuse the id, but never the attempt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Attempt {
-    /// Tells this cluster's branches from those of other clusters in the same database.
+    /// Tells this history's branches from those of other clusters and forks in the same database.
     pub origin: u64,
     /// The epoch of the leader that started it.
     pub epoch: u64,
@@ -127,7 +168,7 @@ impl Xid {
         Some(Xid { transaction: transaction.to_owned().try_into().ok()?, ..Xid::of_enlisted(qualifier)? })
     }
 
-    /// The enlisted branch with this qualifier. Its transaction ran step by step, and so has an assigned id.
+    /// The enlisted branch with this qualifier. That does not tell the whole id of its transaction, so compare attempts.
     pub(crate) fn of_enlisted(qualifier: &str) -> Option<Xid> {
         let mut numbers = qualifier.strip_prefix(QUALIFIER_PREFIX)?.split('-');
         let mut next = || u64::from_str_radix(numbers.next()?, 16).ok();
@@ -158,6 +199,10 @@ mod tests {
         assert!(xid.qualifier().len() <= 64);
         assert!(xid.to_string().len() < 200);
         assert_eq!(Xid::parse(&xid.to_string()), Some(xid.clone()));
+        let (stem, history) = (xid.transaction.stem_for(None), HistoryId(u64::MAX));
+        let id = stem.for_attempt(xid.attempt).in_history(history);
+        assert!(check_name("", &id.0).is_ok() && stem.covers(&id));
+        assert_eq!((id.sequence(), id.history(), id.stem()), (Some(u64::MAX), Some(history), Some(stem)));
         assert!(check_name("", &TransactionId::of_orphan(&xid).0).is_ok());
     }
 

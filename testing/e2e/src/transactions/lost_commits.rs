@@ -84,6 +84,8 @@ pub async fn a_restored_cluster_leaves_the_choice_to_an_operator(rig: &mut Rig) 
     let scratch = tempfile::tempdir()?;
     let backup = scratch.path().join("backup").display().to_string();
     rig.members.succeed(&["snapshot", "save", "--all", &backup])?;
+    rig.members.succeed(&marking("swept", &[]))?;
+    markers_are_kept_until_they_expire(rig, "swept").await?;
     rig.to_postgres.arm("COMMIT PREPARED", Fault::Cut);
     rig.members.succeed(&marking("after-backup", &[]))?;
     rig.members.kill_all()?;
@@ -100,7 +102,77 @@ pub async fn a_restored_cluster_leaves_the_choice_to_an_operator(rig: &mut Rig) 
     .await?;
     rig.postgres.has_prepared(1).await?;
     rig.members.fail(&["tx", "resolve", &id, "--commit"], "its outcome is unknown")?;
+    rig.members.fail(&["tx", "resolve", &id, "--rollback", "--force"], "has committed in resource maria")?;
+    for resource in ["pg", "maria"] {
+        for (id, expected) in [("swept", 504), ("after-backup", 504), (&*format!("new-in-{resource}"), 200)] {
+            let request = json!({ "id": id, "operations": [{ "resource": resource, "sql": "SELECT 1" }] });
+            let (status, answer) = rig.members.apis[0].post("transactions", &request).await?;
+            ensure!(status == expected, "{id} in {resource}: {answer:#}");
+        }
+    }
     rig.members.succeed(&["tx", "resolve", &id, "--commit", "--force"])?;
     rig.finished(&id).await?;
     rig.has_marks("after-backup", [true; 2]).await
+}
+
+pub async fn old_disks_are_a_fork_and_a_restart_is_none(rig: &mut Rig) -> anyhow::Result<()> {
+    let data = rig.members.cluster.nodes[0].data_dir.clone();
+    let copy = data.with_extension("copy");
+    for resource in ["pg", "maria"] {
+        let work = ["tx", "run", "--sql", &format!("{resource}: SELECT 1")];
+        let before = rig.members.apis[0].get("fork").await?["fork"].take();
+        rig.members.kill_all()?;
+        cluster::tools::run(std::process::Command::new("cp").arg("-a").args([&data, &copy]))?;
+        let earlier = claims(rig, resource).await?;
+        let unreached = if resource == "pg" { &rig.to_mariadb } else { &rig.to_postgres };
+        unreached.arm("", Fault::Cut);
+        rig.members.restart()?;
+        rig.members.succeed(&work)?;
+        until_ok_async("the new leader has a claim", async || {
+            ensure!(claims(rig, resource).await? != earlier, "it has none");
+            Ok(())
+        })
+        .await?;
+        ensure!(rig.members.apis[0].get("fork").await?["fork"] == before, "a restart counts as a fork");
+
+        rig.members.kill_all()?;
+        unreached.disarm();
+        std::fs::remove_dir_all(&data)?;
+        std::fs::rename(&copy, &data)?;
+        rig.members.restart()?;
+        until_ok_async("the copy has forked", async || {
+            let fork = rig.members.apis[0].get("fork").await?["fork"].take();
+            ensure!(fork != before && fork["cause"] == "copy", "{fork:#}");
+            rig.members.succeed(&work)
+        })
+        .await?;
+    }
+    Ok(())
+}
+
+async fn claims(rig: &Rig, resource: &str) -> anyhow::Result<Vec<String>> {
+    let (database, table) = marker_table(rig, resource);
+    database.query(&format!("SELECT xid FROM {table} WHERE xid LIKE 'claim-%' ORDER BY xid")).await
+}
+
+/// Adds a marker that was swept in 1970 beside the transaction's own.
+async fn markers_are_kept_until_they_expire(rig: &Rig, id: &str) -> anyhow::Result<()> {
+    let shown = rig.finished(id).await?;
+    for resource in ["pg", "maria"] {
+        let (database, table) = marker_table(rig, resource);
+        let old = format!("ran-{id}:{}1", super::rig::xid_in(&shown, resource)?.trim_end_matches(id));
+        database.query(&format!("INSERT INTO {table} VALUES ('{old}')")).await?;
+        until_ok_async("only the new marker is kept", async || {
+            let kept =
+                database.query(&format!("SELECT xid FROM {table} WHERE xid LIKE 'ran-{id}:%'")).await?;
+            ensure!(kept.len() == 1 && kept[0] != old, "{kept:?}");
+            Ok(())
+        })
+        .await?;
+    }
+    Ok(())
+}
+
+fn marker_table<'r>(rig: &'r Rig, resource: &str) -> (&'r super::databases::Database, &'static str) {
+    if resource == "pg" { (&rig.postgres, "althing.branches") } else { (&rig.mariadb, "althing_branches") }
 }

@@ -193,6 +193,7 @@ async fn traps(rig: &mut Rig, only: &[String]) -> anyhow::Result<()> {
         logins::a_client_certificate_logs_in,
         logins::certificates_from_openssl_work_or_are_explained,
         lost_commits::a_restored_cluster_leaves_the_choice_to_an_operator,
+        lost_commits::old_disks_are_a_fork_and_a_restart_is_none,
         usage::parameters_are_bound_and_values_come_back_exactly,
         usage::bad_input_leaves_nothing_prepared,
         usage::a_session_setting_ends_with_its_transaction,

@@ -14,6 +14,8 @@ use serde_json::{Value, json};
 use transaction_service::simulated::Xid;
 use types::sync::lock;
 
+use super::markers::Markers;
+
 /// One in so many requests begins an outage, and one in as many is slow.
 const TROUBLE_EVERY: u32 = 30;
 const TROUBLE_MS_MAX: u64 = 1_500;
@@ -40,6 +42,8 @@ pub struct Database {
 pub struct State {
     pub prepared: BTreeSet<Xid>,
     pub committed: BTreeSet<Xid>,
+    markers: Markers,
+    holds_commits: bool,
     down_until: Duration,
 }
 
@@ -48,6 +52,7 @@ impl Database {
         let (listener, state) =
             (TcpListener::bind((sim_env::CONTROLLER_IP, 0))?, Arc::<Mutex<State>>::default());
         let database = Database { address: listener.local_addr()?, state: state.clone() };
+        lock(&state).markers = Markers::at(database.address.port());
         std::thread::spawn(move || {
             for stream in listener.incoming().flatten() {
                 let state = state.clone();
@@ -55,6 +60,11 @@ impl Database {
             }
         });
         Ok(database)
+    }
+
+    /// While commits are held, each is dropped without an effect or an answer.
+    pub fn hold_commits(&self, is_held: bool) {
+        lock(&self.state).holds_commits = is_held;
     }
 
     pub fn state(&self) -> State {
@@ -92,8 +102,12 @@ impl State {
                 self.prepared.insert(xid);
                 Value::Null
             }
+            Request::Finish { commit: true, .. } if self.holds_commits => return None,
             Request::Finish { xid, commit } => {
-                self.committed.extend(self.prepared.take(&xid).filter(|_| commit));
+                if self.prepared.remove(&xid) && commit {
+                    self.markers.insert(&xid);
+                    self.committed.insert(xid.clone());
+                }
                 json!(self.committed.contains(&xid))
             }
             Request::List => json!(self.prepared),

@@ -6,23 +6,25 @@ use serde::de::DeserializeOwned;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use transaction_service::simulated::{
-    Action, Answer, Branch, BranchError, BranchStart, Ending, ErrorKind, InDoubt, Outcome, Output,
-    Participant, Prepared, Protocol, Xid,
+    Action, Answer, Branch, BranchError, BranchStart, Ending, ErrorKind, InDoubt, Ledger, MarkerTable,
+    Outcome, Output, Participant, Prepared, Protocol, Xid,
 };
 
 use super::database::Request;
+use super::markers::Markers;
 use super::sessions;
 
 pub fn participant(host: &str, port: u16) -> Arc<dyn Participant> {
     if let Some(database) = sessions::Database::at(port) {
         return database;
     }
-    Arc::new(Driver { address: format!("{host}:{port}") })
+    Arc::new(Driver { address: format!("{host}:{port}"), markers: Markers::at(port) })
 }
 
 #[derive(Clone)]
 struct Driver {
     address: String,
+    markers: Markers,
 }
 
 struct OpenBranch {
@@ -64,6 +66,14 @@ impl Participant for Driver {
 
     fn finish<'a>(&'a self, branch: &'a InDoubt, decision: Outcome) -> Answer<'a, Ending> {
         Box::pin(self.end(branch.xid.clone(), decision))
+    }
+
+    fn clean_up<'a>(&'a self, ledger: &'a dyn Ledger) -> Answer<'a, ()> {
+        self.markers.clone().sweep(ledger)
+    }
+
+    fn marker_table(&self) -> Option<Answer<'_, Box<dyn MarkerTable>>> {
+        Some(self.markers.clone().connect())
     }
 
     fn prepared(&self) -> Answer<'_, Vec<Prepared>> {

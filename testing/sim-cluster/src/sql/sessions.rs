@@ -7,10 +7,12 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use transaction_service::simulated::{
-    Action, Answer, Branch, BranchError, BranchStart, Ending, Enlistable, ErrorKind, InDoubt, Kind, Outcome,
-    Participant, Prepared, Protocol, Script, Standing, Xid,
+    Action, Answer, Branch, BranchError, BranchStart, Ending, Enlistable, ErrorKind, InDoubt, Kind, Ledger,
+    MarkerTable, Outcome, Participant, Prepared, Protocol, Script, Standing, Xid,
 };
 use types::sync::lock;
+
+use super::markers::Markers;
 
 /// Each one's port is its place in this list, counted from 1.
 static DATABASES: Mutex<Vec<Arc<Database>>> = Mutex::new(Vec::new());
@@ -26,6 +28,7 @@ pub struct State {
     /// The branch that has locked the row.
     pub holder: Option<Xid>,
     is_prepared: bool,
+    markers: Markers,
     pub committed: BTreeSet<Xid>,
     pub fault: Option<Fault>,
 }
@@ -105,7 +108,10 @@ impl State {
             Standing::Ended(ending) => ending,
             Standing::Prepared => {
                 self.is_prepared = false;
-                self.committed.extend(self.holder.take().filter(|_| decision == Outcome::Commit));
+                if let Some(xid) = self.holder.take().filter(|_| decision == Outcome::Commit) {
+                    self.markers.insert(&xid);
+                    self.committed.insert(xid);
+                }
                 decision.into()
             }
         }
@@ -123,6 +129,14 @@ impl Participant for Database {
 
     fn finish<'a>(&'a self, branch: &'a InDoubt, decision: Outcome) -> Answer<'a, Ending> {
         self.answer(move |state| Ok(state.finish(&branch.xid, decision)))
+    }
+
+    fn clean_up<'a>(&'a self, ledger: &'a dyn Ledger) -> Answer<'a, ()> {
+        self.state().markers.clone().sweep(ledger)
+    }
+
+    fn marker_table(&self) -> Option<Answer<'_, Box<dyn MarkerTable>>> {
+        Some(self.state().markers.clone().connect())
     }
 
     fn prepared(&self) -> Answer<'_, Vec<Prepared>> {

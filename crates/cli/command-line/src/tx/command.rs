@@ -31,7 +31,13 @@ pub enum TxCommand {
         work: Work,
     },
     /// Begin a step-by-step transaction, and print its id
-    Begin(Settings),
+    Begin {
+        /// Of all transactions that are begun with this id, at most one commits; the steps take the printed id
+        #[arg(long, value_parser = parse_name)]
+        id: Option<String>,
+        #[command(flatten)]
+        settings: Settings,
+    },
     /// Read and write in a transaction that has begun
     Exec {
         /// The transaction
@@ -109,7 +115,11 @@ pub async fn run(client: &Client, command: &TxCommand) -> Outcome {
             send::run(client, id.as_deref(), settings.to_json(), &work.read(keyspace)?, settings.timeout)
                 .await
         }
-        TxCommand::Begin(settings) => send::begin(client, &settings.to_json()).await,
+        TxCommand::Begin { id, settings } => {
+            let mut request = settings.to_json();
+            request["id"] = json!(id);
+            send::begin(client, &request).await
+        }
         TxCommand::Exec { id, work } => send::execute(client, id, &work.read(keyspace)?).await,
         TxCommand::Commit { id } => send::commit(client, id).await,
         TxCommand::Abort { id } => send::abort(client, id).await,

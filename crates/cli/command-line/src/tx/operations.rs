@@ -33,6 +33,8 @@ const FLAGS: &[(&str, &str, &str)] = &[
     ),
     ("max-len", "N", "Let the stream of the preceding --publish-stream keep only its last N entries"),
     ("publish-list", "KEY=MESSAGE", "If the transaction commits, append a message to a Redis list, likewise"),
+    ("message-header", "NAME=VALUE", "Add a header to the preceding --publish or --publish-stream"),
+    ("message-encoding", "base64", "Decode the preceding message, and deliver its bytes"),
     ("in", "KEYSPACE", "Use this keyspace for the keys that follow [default: --keyspace, or default]"),
 ];
 
@@ -76,6 +78,8 @@ impl Operations {
                 "max-len" => operations.limit_stream(value),
                 "message-key" => operations.amend_message("key", value),
                 "content-type" => operations.amend_message("content_type", value),
+                "message-header" => operations.add_header(value),
+                "message-encoding" => operations.set_encoding(value),
                 "sql" | "call" => {
                     resource_operation(flag, value).map(|operation| operations.0.push(operation))
                 }
@@ -97,6 +101,32 @@ impl Operations {
     fn amend_message(&mut self, name: &str, value: &str) -> Result<(), String> {
         let is_for_topic = |last: &&mut Operation| last.contains_key("publish") && !last.contains_key("to");
         self.0.last_mut().filter(is_for_topic).ok_or("must follow --publish")?.extend([field(name, value)]);
+        Ok(())
+    }
+
+    fn last_message(&mut self) -> Result<&mut Operation, &'static str> {
+        self.0.last_mut().filter(|last| last.contains_key("publish")).ok_or("must follow a message")
+    }
+
+    fn add_header(&mut self, header: &str) -> Result<(), String> {
+        let (name, value) = header.split_once('=').ok_or("needs NAME=VALUE")?;
+        let message = self.last_message()?;
+        let mut headers: Operation =
+            message.get("headers").and_then(|it| serde_json::from_str(it.get()).ok()).unwrap_or_default();
+        if headers.insert(name.to_owned(), raw(value)).is_some() {
+            return Err(format!("names {name} twice"));
+        }
+        message.extend([field("headers", headers)]);
+        Ok(())
+    }
+
+    fn set_encoding(&mut self, encoding: &str) -> Result<(), String> {
+        if encoding != "base64" {
+            return Err("must be base64".to_owned());
+        }
+        let message = self.last_message()?;
+        let text = message.remove("message").ok_or("is given twice for one message")?;
+        message.insert("message_base64".to_owned(), text);
         Ok(())
     }
 
@@ -243,6 +273,9 @@ mod tests {
             ("tx|--sql|SELECT 1::int", "a resource's name"),
             ("tx|--call|pay: {", "needs JSON"),
             ("tx|--put|a", "KEY=VALUE"),
+            ("tx|--put|a=1|--message-header|a=1", "must follow a message"),
+            ("tx|--publish|t=m|--message-header|a=1|--message-header|a=2", "names a twice"),
+            ("tx|--publish|t=m|--message-encoding|hex", "must be base64"),
             ("tx|--guard|jobs", "a colon and its fence"),
             ("tx|--publish-list|l=m|--max-len|5", "must follow --publish-stream"),
             ("tx|--publish-list|l=m|--message-key|k", "must follow --publish"),

@@ -7,6 +7,7 @@ use etcd_machine::Need;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use service_kit::{ApiError, Identity};
+use sim_hooks::{planted, reached};
 use types::ColdSort;
 
 use super::message::{Call, Reply, unknown_outcome};
@@ -15,10 +16,12 @@ use crate::live::Resolution;
 use crate::record::{Record, State};
 use crate::term::{Known, Term};
 use crate::xid::{TransactionId, digest};
-use crate::{finished, rows};
+use crate::{evidence, finished, in_doubt, rows};
 
 const LIMIT_DEFAULT: usize = 100;
 const LIMIT_MAX: usize = 1000;
+/// After this long, a transaction in doubt is shown as its participants were last read.
+const EXAMINE_WAIT: Duration = Duration::from_secs(2);
 
 #[derive(Serialize, JsonSchema)]
 #[schemars(inline)]
@@ -73,7 +76,14 @@ pub fn list(term: &Term, identity: &Identity, call: &Call) -> Result<Reply, ApiE
 }
 
 pub async fn show(term: &Term, identity: &Identity, id: &str) -> Result<Reply, ApiError> {
-    Ok(find_own(term, identity, id).await?.with(view::with_timeline))
+    let known = find_own(term, identity, id).await?;
+    if known.with(|record| term.is_in_doubt(record))
+        && let Known::Open(live) = &known
+        && let Ok(examined) = tokio::time::timeout(EXAMINE_WAIT, evidence::examine(term, live)).await
+    {
+        examined?;
+    }
+    Ok(known.with(view::with_timeline))
 }
 
 pub async fn resolve(term: &Term, identity: &Identity, id: &str, call: &Call) -> Result<Reply, ApiError> {
@@ -91,6 +101,9 @@ pub async fn resolve(term: &Term, identity: &Identity, id: &str, call: &Call) ->
     let known = find_own(term, identity, id).await?;
     let refuse = |reason| ApiError::conflict(format_args!("cannot resolve transaction {id}: {reason}"));
     let Known::Open(live) = &known else { return Err(refuse("it has ended")) };
+    if force && known.with(|record| term.is_in_doubt(record)) {
+        in_doubt::check_order(term, live, action == Resolution::Rollback).await?;
+    }
     let by = identity.name().map_or_else(|| "an operator".to_owned(), |name| format!("operator {name}"));
     tracing::info!(target: "audit", transaction = id, ?action, force, "{by} resolves a transaction");
     match live.order(action, force, by).await {
@@ -114,19 +127,10 @@ pub async fn find_own(term: &Term, identity: &Identity, id: &str) -> Result<Know
     };
     let mut known = find()?;
     if known.is_none() {
-        // "Not found" tells a client that nothing committed, which a deposed leader cannot know by itself.
-        for id in term.owner(user).map(|owner| id.of_owner(owner)).iter().chain([&id]) {
-            if term.store.get(rows::open(id)).await?.is_some() && term.find(id)?.is_none() {
-                return Err(ApiError::unavailable("the leader is changing"));
-            }
-        }
+        term.confirm_leading().await?;
         known = find()?;
     }
-    let known = known.ok_or_else(|| {
-        ApiError::not_found(format_args!(
-            "there is no transaction {id}: it never began, was rolled back when the leader changed, or has expired"
-        ))
-    })?;
+    let known = known.ok_or_else(|| missing(term, &id))?;
     if !known.with(|record| may_see(identity, record))? {
         return Err(ApiError::denied(format_args!("transaction {id} belongs to another user")));
     }
@@ -134,6 +138,22 @@ pub async fn find_own(term: &Term, identity: &Identity, id: &str) -> Result<Know
         live.set_unused(false);
     }
     Ok(known)
+}
+
+/// The answer about an id without a record. Clients take "not found" for an abort (OwnHistory).
+pub fn missing(term: &Term, id: &TransactionId) -> ApiError {
+    let may_be_lost =
+        term.ancestry.has_assigned(id).map_or_else(|| term.may_lack_records(), |is_own| !is_own);
+    planted!(LostIdIsAborted => let may_be_lost = false);
+    if may_be_lost {
+        reached!("a client asks about an id that may be from a lost history");
+        return evidence::lost_outcome(format_args!(
+            "{id} may have run in a history that this cluster does not have"
+        ));
+    }
+    ApiError::not_found(format_args!(
+        "there is no transaction {id}: it never began, was rolled back when the leader changed, or has expired"
+    ))
 }
 
 fn may_see(identity: &Identity, record: &Record) -> Result<bool, ApiError> {

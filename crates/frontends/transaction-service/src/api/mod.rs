@@ -3,9 +3,11 @@
 mod enlist;
 mod fingerprint;
 mod inspect;
+mod join;
 pub mod message;
 pub mod openapi;
 mod outbox;
+mod own_id;
 mod resources;
 mod subscriptions;
 mod transactions;
@@ -57,7 +59,9 @@ async fn route(term: &Arc<Term>, call: &Call) -> Result<Reply, ApiError> {
         ("POST", ["transactions", id, "operations"]) => transactions::execute(term, identity, id, call).await,
         ("POST", ["transactions", id, "enlist"]) => transactions::enlist(term, identity, id, call).await,
         ("POST", ["transactions", id, "commit"]) => transactions::commit(term, identity, id, call).await,
-        ("POST", ["transactions", id, "abort"]) => transactions::abort(term, identity, id).await,
+        ("POST", ["transactions", id, "abort"]) => transactions::abort(term, identity, id, call).await,
+        ("POST", ["transactions", id, "share"]) => join::share(term, identity, id, call).await,
+        ("POST", ["transactions", id, "finish"]) => join::finish(term, id, call).await,
         ("POST", ["transactions", id, "resolve"]) => inspect::resolve(term, identity, id, call).await,
         ("GET", ["transactions"]) => inspect::list(term, identity, call),
         ("GET", ["transactions", id]) => inspect::show(term, identity, id).await,
@@ -76,7 +80,11 @@ async fn route(term: &Arc<Term>, call: &Call) -> Result<Reply, ApiError> {
             method,
             [_]
             | [_, _]
-            | ["transactions", _, "operations" | "enlist" | "commit" | "abort" | "resolve"]
+            | [
+                "transactions",
+                _,
+                "operations" | "enlist" | "share" | "finish" | "commit" | "abort" | "resolve",
+            ]
             | ["resources", _, "grant" | "revoke"],
         ) => {
             let message = format!("this path does not take {method}");

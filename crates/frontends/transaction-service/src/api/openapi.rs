@@ -4,6 +4,7 @@ use serving::routes::{Operation, Schema};
 
 use super::enlist::{Enlist, Enlistment};
 use super::inspect::{Resolve, Transactions};
+use super::join::{Finished, Shared};
 use super::outbox::{Backlogs, Discard, Discarded, Messages};
 use super::resources::{self, Add, Removed, Resources, Role};
 use super::subscriptions::{self, Retried, Selection, SetAsideMessages, Settings, Subscriptions};
@@ -44,7 +45,7 @@ pub fn begin_transaction() -> Operation {
     Operation::new("transactions", "beginTransaction", "Begin a step-by-step transaction")
         .body(Schema::of::<Begin>())
         .response(200, "The active transaction, with its id.", TRANSACTION)
-        .response(409, REFUSED, REFUSAL)
+        .response(409, "The error `aborted` or `heuristic`, with the transaction's fields; or `already_committed`, for `id`.", REFUSAL)
 }
 
 pub fn show_transaction() -> Operation {
@@ -54,7 +55,7 @@ pub fn show_transaction() -> Operation {
 }
 
 pub fn execute_operations() -> Operation {
-    Operation::new("transactions", "executeOperations", "Read and write in an active transaction")
+    step("executeOperations", "Read and write in an active transaction")
         .description("A failing operation aborts the transaction. Do not repeat this request after a lost answer: abort instead.")
         .path("id", NAME, "")
         .body(Schema::of::<Operations>())
@@ -63,7 +64,7 @@ pub fn execute_operations() -> Operation {
 }
 
 pub fn enlist_branch() -> Operation {
-    Operation::new("transactions", "enlistBranch", "Add a branch that the application runs on its own connection")
+    step("enlistBranch", "Add a branch that the application runs on its own connection")
         .description("The commit aborts unless every enlisted branch is prepared. Do not repeat this request after a lost answer: abort instead.")
         .path("id", NAME, "")
         .body(Schema::of::<Enlist>())
@@ -71,10 +72,39 @@ pub fn enlist_branch() -> Operation {
         .response(409, REFUSED, REFUSAL)
 }
 
+pub fn share_transaction() -> Operation {
+    step("shareTransaction", "Add a part that another service does")
+        .description("The commit aborts unless every part is finished. Do not repeat this request after a lost answer: abort instead.")
+        .path("id", NAME, "")
+        .response(200, "The part.", Schema::of::<Shared>())
+        .response(409, REFUSED, REFUSAL)
+}
+
+pub fn finish_part() -> Operation {
+    step(
+        "finishTransactionPart",
+        "Report that a joined service has sent its writes and prepared its branches",
+    )
+    .path("id", NAME, "")
+    .response(200, "The part is finished.", Schema::of::<Finished>())
+    .response(409, REFUSED, REFUSAL)
+}
+
+/// A step that a joined service may take.
+fn step(id: &'static str, summary: &'static str) -> Operation {
+    Operation::new("transactions", id, summary)
+        .query("part", Schema::of::<String>(), "For a service that joins: the secret from `share`.")
+        .query(
+            "joiner",
+            Schema::of::<String>(),
+            "With `part`: a random name. Only the first joiner of a part is admitted.",
+        )
+}
+
 pub fn commit_transaction() -> Operation {
     Operation::new("transactions", "commitTransaction", "Commit a step-by-step transaction")
         .description(
-            "May be repeated. Within the retention time, 404 means that a change of leader rolled it back.",
+            "May be repeated. Within the retention time, 404 means that a change of leader rolled it back. An id that may be from a lost history gets 504.",
         )
         .path("id", NAME, "")
         .query(
@@ -87,7 +117,7 @@ pub fn commit_transaction() -> Operation {
 }
 
 pub fn abort_transaction() -> Operation {
-    Operation::new("transactions", "abortTransaction", "Roll back a transaction")
+    step("abortTransaction", "Roll back a transaction")
         .path("id", NAME, "")
         .response(200, "It aborted.", TRANSACTION)
         .response(409, REFUSED, REFUSAL)

@@ -4,20 +4,20 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use http::StatusCode;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use service_kit::{ApiError, Identity};
+use service_kit::{ApiError, Feature, Identity};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use super::enlist::{self, Enlist, Enlistment};
-use super::inspect::find_own;
+use super::join::{self, find_attempt, find_for_step};
 use super::message::{Call, Reply};
-use super::{fingerprint, view};
+use super::{fingerprint, own_id, view};
 use crate::limits::{BRANCHES_MAX, CHAIN_WAIT_MAX, OPERATIONS_MAX, TIMEOUT_DEFAULT, TIMEOUT_MAX};
-use crate::live::{Begun, Live, Resolution, Step};
+use crate::live::{Begun, Inbox, Live, Resolution, Step};
 use crate::operation::{Action, Concurrency, Fields, KeyAction, Operation, Output, ProtocolName, Target};
+use crate::parts::Intent;
 use crate::raw_json::Json;
 use crate::record::{Record, State};
 use crate::term::{Admission, Known, Term};
@@ -63,9 +63,9 @@ pub struct Begin {
     timeout_ms: Option<u64>,
     /// An aborted transaction whose age this one keeps.
     retry_of: Option<TransactionId>,
-    // Clients that share one type with the one-shot request may send these empty.
-    #[schemars(skip)]
+    /// Of all transactions that a user begins with this id, at most one commits; an undecided one is aborted. The steps take the id in the answer.
     id: Option<TransactionId>,
+    // Clients that share one type with the one-shot request may send this empty.
     #[serde(default)]
     #[schemars(skip)]
     operations: Vec<Operation>,
@@ -97,7 +97,7 @@ pub async fn run(term: &Arc<Term>, identity: &Identity, call: &Call) -> Result<R
     let record = new_record(term, identity, &request)?;
     let (id, user, fingerprint) = (record.id.clone(), record.user.clone(), record.fingerprint.clone());
     let admission = match check(term, identity, &request.operations, request.protocol) {
-        Ok(()) => term.admit(record)?,
+        Ok(()) => admit(term, record, request.id.as_ref()).await?,
         // A retry gets its outcome even if a resource has been removed since.
         Err(error) => {
             let first = term.find_for(user.as_deref(), &id)?;
@@ -118,25 +118,46 @@ pub async fn run(term: &Arc<Term>, identity: &Identity, call: &Call) -> Result<R
         {
             known
         }
-        Admission::Duplicate(_) => {
-            let message = format!("the id {id} belongs to a different request");
-            return Err(ApiError::new(StatusCode::UNPROCESSABLE_ENTITY, "id_reused", message));
-        }
+        Admission::Duplicate(_) => return Err(own_id::reused(&id)),
     };
     Ok(outcome(&known).await)
 }
 
-/// The coordinator assigns the id, so that no repeated request can begin the same transaction again after a failover.
+async fn admit(term: &Term, record: Record, chosen: Option<&TransactionId>) -> Result<Admission, ApiError> {
+    if let Some(id) = chosen {
+        own_id::check_lost_history(term, id, &record).await?;
+    }
+    term.admit(record, chosen)
+}
+
+/// The coordinator assigns the id for the steps, so that no repeated request can begin the same transaction again after a failover.
 pub async fn begin(term: &Arc<Term>, identity: &Identity, call: &Call) -> Result<Reply, ApiError> {
     let Begin { enlist, protocol, concurrency, timeout_ms, retry_of, id, operations } = call.json().await?;
-    if id.is_some() || !operations.is_empty() {
-        return Err(ApiError::invalid("begin takes neither an id nor operations"));
+    if !operations.is_empty() {
+        return Err(ApiError::invalid("begin takes no operations"));
     }
-    let request = Create { protocol, concurrency, timeout_ms, retry_of, ..Create::default() };
+    if id.is_some() && !term.host.has(Feature::JoinedTransactions) {
+        return Err(ApiError::conflict(
+            "an id for begin needs cluster version 6; run `althing upgrade finalize`",
+        ));
+    }
+    let request = Create { id, protocol, concurrency, timeout_ms, retry_of, ..Create::default() };
     let begun = Begun { enlist, timeout: timeout(&request)? };
-    match open(term, identity, &request, begun, false).await? {
-        (live, Some(enlisted)) => Ok(view::begun(&live.record(), enlisted)),
-        (live, None) => refuse_step(&Known::Open(live)).await,
+    enlist::check(term, identity, &begun.enlist, protocol)?;
+    let (live, inbox) = loop {
+        match admit(term, new_record(term, identity, &request)?, request.id.as_ref()).await? {
+            Admission::New(live, inbox) => break (live, inbox),
+            Admission::Duplicate(earlier) => {
+                let id = request.id.as_ref().expect("only a chosen id can be taken");
+                if let Some(refusal) = own_id::supersede(id, &earlier).await {
+                    return Ok(refusal);
+                }
+            }
+        }
+    };
+    match open(term, identity, &live, inbox, begun, false).await {
+        Some(enlisted) => Ok(view::begun(&live.record(), enlisted)),
+        None => refuse_step(&Known::Open(live)).await,
     }
 }
 
@@ -144,24 +165,20 @@ pub async fn begin(term: &Arc<Term>, identity: &Identity, call: &Call) -> Result
 async fn open(
     term: &Arc<Term>,
     identity: &Identity,
-    request: &Create,
+    live: &Arc<Live>,
+    inbox: Inbox,
     begun: Begun,
     is_chained: bool,
-) -> Result<(Arc<Live>, Option<Vec<Enlistment>>), ApiError> {
-    enlist::check(term, identity, &begun.enlist, request.protocol)?;
-    let Admission::New(live, inbox) = term.admit(new_record(term, identity, request)?)? else {
-        return Err(ApiError::internal("an assigned id is in use"));
-    };
+) -> Option<Vec<Enlistment>> {
     live.set_unused(is_chained);
     let Begun { enlist, timeout } = live.begun.get_or_init(|| begun).clone();
     let deadline = Instant::now() + timeout + if is_chained { CHAIN_WAIT_MAX } else { Duration::ZERO };
     transaction::start(term, live.clone(), inbox, identity.caller.clone(), deadline, None);
     let mut enlisted = Vec::new();
     for resource in enlist {
-        let Some(branch) = enlist::add_branch(&live, resource).await else { return Ok((live, None)) };
-        enlisted.push(branch);
+        enlisted.push(enlist::add_branch(live, resource).await?);
     }
-    Ok((live, Some(enlisted)))
+    Some(enlisted)
 }
 
 /// Repeats the `begin` of a transaction that has committed. If that fails, the client's own `begin` will tell why.
@@ -173,14 +190,17 @@ async fn chain(term: &Arc<Term>, identity: &Identity, last: &Live) -> Option<vie
         _ => return None,
     };
     let begun = last.begun.get().filter(|_| term.has_room_to_chain())?.clone();
-    let (live, enlisted) = open(term, identity, &request, begun, true).await.ok()?;
+    enlist::check(term, identity, &begun.enlist, request.protocol).ok()?;
+    let record = new_record(term, identity, &request).ok()?;
+    let Admission::New(live, inbox) = term.admit(record, None).ok()? else { return None };
+    let enlisted = open(term, identity, &live, inbox, begun, true).await;
     let id = live.record().id.clone();
     Some(view::Chained { id, enlisted: enlisted? })
 }
 
 pub async fn enlist(term: &Term, identity: &Identity, id: &str, call: &Call) -> Result<Reply, ApiError> {
     let Enlist { resource } = call.json().await?;
-    let known = find_own(term, identity, id).await?;
+    let known = find_for_step(term, identity, id, call, Intent::Work).await?;
     if let Known::Open(live) = &known {
         enlist::check(term, identity, std::slice::from_ref(&resource), known.with(|record| record.protocol))?;
         if let Some(branch) = enlist::add_branch(live, resource).await {
@@ -192,12 +212,12 @@ pub async fn enlist(term: &Term, identity: &Identity, id: &str, call: &Call) -> 
 
 pub async fn execute(term: &Term, identity: &Identity, id: &str, call: &Call) -> Result<Reply, ApiError> {
     let Operations { operations } = call.json().await?;
-    let known = find_own(term, identity, id).await?;
+    let known = find_for_step(term, identity, id, call, Intent::Work).await?;
     if let Known::Open(live) = &known {
         check(term, identity, &operations, known.with(|record| record.protocol))?;
         term.check_share(&operations.iter().map(|operation| operation.target.clone()).collect())?;
         let (reply, results) = oneshot::channel();
-        live.send(Step::Execute(operations, reply)).await;
+        live.send(Step::Execute(operations, join::joiner(identity, call), reply)).await;
         if let Ok(results) = results.await {
             return Ok(Reply::ok(&Results { results }));
         }
@@ -206,7 +226,7 @@ pub async fn execute(term: &Term, identity: &Identity, id: &str, call: &Call) ->
 }
 
 /// The answer to a step of a transaction that is no longer active.
-async fn refuse_step(known: &Known) -> Result<Reply, ApiError> {
+pub async fn refuse_step(known: &Known) -> Result<Reply, ApiError> {
     let reply = outcome(known).await;
     refuse_if_committed(known).map(|()| reply)
 }
@@ -217,7 +237,7 @@ pub async fn commit(term: &Arc<Term>, identity: &Identity, id: &str, call: &Call
         return Err(ApiError::invalid("commit takes no operations"));
     }
     let chains = call.flag("chain")?;
-    let (known, mut next) = (find_own(term, identity, id).await?, None);
+    let (known, mut next) = (find_attempt(term, identity, id).await?, None);
     if let Known::Open(live) = &known {
         live.send(Step::Commit(Vec::new())).await;
         live.answerable().await;
@@ -228,8 +248,8 @@ pub async fn commit(term: &Arc<Term>, identity: &Identity, id: &str, call: &Call
     Ok(known.with(|record| view::outcome_and_next(record, next)))
 }
 
-pub async fn abort(term: &Term, identity: &Identity, id: &str) -> Result<Reply, ApiError> {
-    let known = find_own(term, identity, id).await?;
+pub async fn abort(term: &Term, identity: &Identity, id: &str, call: &Call) -> Result<Reply, ApiError> {
+    let known = find_for_step(term, identity, id, call, Intent::Abort).await?;
     if let Known::Open(live) = &known {
         live.order(Resolution::Rollback, false, "the client".to_owned()).await;
         live.answerable().await;
@@ -273,17 +293,24 @@ fn new_record(term: &Term, identity: &Identity, request: &Create) -> Result<Reco
         return Err(ApiError::invalid("ids that start with \"tx.\" or \"orphan.\" are reserved"));
     }
     let attempt = term.next_attempt();
-    let mut record =
-        Record::new(request.id.clone().unwrap_or_else(|| TransactionId::assigned(attempt)), attempt);
+    let id = match &request.id {
+        Some(id) if !request.operations.is_empty() => id.clone(),
+        Some(id) => id.stem_for(identity.name()).for_attempt(attempt).in_history(term.ancestry.history()),
+        None => TransactionId::assigned(attempt).in_history(term.ancestry.history()),
+    };
+    let mut record = Record::new(id, attempt);
     (record.protocol, record.concurrency) = (request.protocol, request.concurrency);
     record.user = identity.name().map(str::to_owned);
-    record.fingerprint = request.id.is_some().then(|| {
+    record.fingerprint = (!record.id.is_reserved()).then(|| {
         let exact =
             if term.is_extended() { fingerprint::of_numbers(&request.operations) } else { String::new() };
         fingerprint::of_request(request) + &exact
     });
     record.targets = request.operations.iter().map(|operation| operation.target.clone()).collect();
     record.note("began");
+    if let Some(id) = request.id.as_ref().filter(|id| **id != record.id) {
+        record.note(format!("its client calls it {id}"));
+    }
     // The first try may have left no record, if the leader changed. The retry then simply starts young.
     if let Some(id) = &request.retry_of
         && let Some(first) = term.find_for(identity.name(), id)?

@@ -32,7 +32,7 @@ pub struct View<'r> {
     /// Why it aborted.
     #[serde(skip_serializing_if = "Option::is_none")]
     reason: Option<&'r BranchError>,
-    branches: Vec<BranchView<'r>>,
+    branches: Vec<BranchView>,
     /// One for each operation of a one-shot transaction. A repetition may lack them if they exceed 4 KiB.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<Vec<Output>>")]
@@ -68,28 +68,28 @@ pub struct Refusal<'r> {
 
 #[derive(Serialize, JsonSchema)]
 #[schemars(rename = "TransactionBranch")]
-struct BranchView<'r> {
+struct BranchView {
     #[serde(skip_serializing_if = "Option::is_none")]
-    resource: Option<&'r str>,
+    resource: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    keyspace: Option<&'r str>,
+    keyspace: Option<String>,
     xid: String,
     state: BranchState,
     heuristic: bool,
     /// Why the last try to finish it failed.
     #[serde(skip_serializing_if = "Option::is_none")]
-    error: Option<&'r str>,
+    error: Option<String>,
 }
 
 /// Without results and timeline.
 pub fn summary(record: &Record) -> View<'_> {
-    let branches = record.branches.iter().map(|branch| BranchView {
-        resource: if let Target::Resource(name) = &branch.target { Some(name) } else { None },
-        keyspace: if let Target::Keyspace(name) = &branch.target { Some(name) } else { None },
+    let branches = record.known_branches().into_iter().map(|branch| BranchView {
+        resource: if let Target::Resource(name) = &branch.target { Some(name.clone()) } else { None },
+        keyspace: if let Target::Keyspace(name) = &branch.target { Some(name.clone()) } else { None },
         xid: record.xid(branch.number).to_string(),
         state: branch.state,
         heuristic: branch.is_damaged,
-        error: branch.error.as_deref(),
+        error: branch.error,
     });
     View {
         id: record.client_id(),
@@ -136,7 +136,8 @@ pub fn outcome_and_next(record: &Record, next: Option<Chained>) -> Reply {
             return unknown_outcome(&format!("an operator must resolve transaction {id}")).into();
         }
         (State::Active | State::Preparing | State::PreCommitted, _) => {
-            return unknown_outcome(&format!("the database has not said how transaction {id} ended")).into();
+            return unknown_outcome(&format!("the participant has not said how transaction {id} ended"))
+                .into();
         }
         (State::Aborted, true) => {
             ("heuristic", format!("transaction {id} aborted, but some of its writes remain{reason}"))

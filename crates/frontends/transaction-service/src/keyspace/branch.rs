@@ -1,10 +1,12 @@
 //! One transaction's reads and writes in one keyspace.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use atomic_commit::Outcome;
 use bytes::Bytes;
-use etcd_machine::{BranchRead, BranchState, BranchWrite, Prepare, Verb};
+use etcd_machine::{BranchRead, BranchState, BranchWrite, Caller, Prepare, Verb};
+use futures_util::future::BoxFuture;
 use sim_hooks::{planted, reached};
 
 use super::client::Client;
@@ -18,6 +20,12 @@ use crate::xid::Xid;
 
 /// The values that one branch has read. They stay in memory until it ends, over any number of requests.
 const READ_BYTES_MAX: usize = 16 << 20;
+
+/// Most transactions have ended before the first check.
+const GUARD_CHECK_EVERY: Duration = Duration::from_millis(250);
+
+/// The receipt of a branch that commits without preparing.
+pub(super) const ONE_PHASE: &str = "one-phase";
 
 /// See the module's description.
 pub(super) struct KeyspaceBranch {
@@ -33,6 +41,19 @@ pub(super) struct KeyspaceBranch {
     /// Of the values in `reads`.
     read_bytes: usize,
     vote: Vote,
+    has_short_commits: bool,
+    is_one_phase: bool,
+    /// Whose request is running: the owner's, or a joined service's.
+    caller: Caller,
+    /// Whether a joined service has used it with other rights than the owner's.
+    is_shared: bool,
+    /// Whose rights each read and write rests on.
+    users: BTreeMap<(Bytes, Mode), Caller>,
+    /// What the running request is going to read.
+    read_ahead: BTreeMap<Bytes, Option<Found>>,
+    /// The keys of the locks that guard it.
+    guards: BTreeSet<Bytes>,
+    unwatched_guard: Option<Grant>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -48,6 +69,14 @@ impl KeyspaceBranch {
     pub(super) fn new(client: Client, start: BranchStart, locks: BranchLocks) -> KeyspaceBranch {
         let (reads, writes) = Default::default();
         KeyspaceBranch {
+            has_short_commits: client.has_short_commits(),
+            is_one_phase: false,
+            caller: start.caller.clone(),
+            is_shared: false,
+            users: BTreeMap::new(),
+            read_ahead: BTreeMap::new(),
+            guards: BTreeSet::new(),
+            unwatched_guard: None,
             client,
             start,
             locks,
@@ -57,6 +86,30 @@ impl KeyspaceBranch {
             read_bytes: 0,
             vote: Vote::NotPrepared,
         }
+    }
+
+    /// The other modes read a key only once they have locked it. A key that may not be read fails in its turn.
+    async fn fetch_reads(&mut self, actions: Vec<&Action>) -> Result<(), BranchError> {
+        if !self.has_short_commits || self.start.concurrency != Concurrency::Optimistic {
+            return Ok(());
+        }
+        let (mut keys, mut seen) = (Vec::new(), BTreeSet::new());
+        for action in actions {
+            let Action::Key(action) = action else { continue };
+            let key = key_of(action);
+            let is_new =
+                seen.insert(key.clone()) && !self.reads.contains_key(&key) && !self.writes.contains_key(&key);
+            let is_read = matches!(action, KeyAction::Get { .. } | KeyAction::Check { .. });
+            if is_new && is_read && self.client.permit_now(&self.caller, Verb::Read, &key).is_ok() {
+                keys.push(key);
+            }
+        }
+        if !keys.is_empty() {
+            reached!("the reads of a request share a barrier", if keys.len() > 1);
+            let found = self.client.read_all(&self.caller, keys.clone()).await?;
+            self.read_ahead = keys.into_iter().zip(found).collect();
+        }
+        Ok(())
     }
 
     async fn run(&mut self, action: &KeyAction) -> Result<Output, BranchError> {
@@ -92,7 +145,7 @@ impl KeyspaceBranch {
     /// A holder stays one for as long as its key is unchanged, which `prepare` checks as for any read.
     async fn guard(&mut self, lock: &str, fence: i64) -> Result<(), BranchError> {
         let grant = Grant { lock: lock.to_owned(), fence };
-        let Some(Holder { key, found }) = self.client.find_holder(&self.start.caller, grant).await? else {
+        let Some(Holder { key, found }) = self.client.find_holder(&self.caller, grant.clone()).await? else {
             reached!("a guard finds its lock lost");
             planted!(GuardOnlyReads => return Ok(()));
             let error = BranchError::new(
@@ -101,6 +154,7 @@ impl KeyspaceBranch {
             );
             return Err(BranchError { lost_lock: Some(lock.to_owned()), ..error });
         };
+        self.unwatched_guard = self.guards.insert(key.clone()).then_some(grant);
         match self.reads.get(&key) {
             Some(earlier) if earlier.as_ref() == Some(&found) => Ok(()),
             Some(_) => Err(stale_read(&key)),
@@ -113,13 +167,20 @@ impl KeyspaceBranch {
     }
 
     async fn read(&mut self, key: Bytes) -> Result<Option<Bytes>, BranchError> {
+        if self.is_shared {
+            // Another user may have read or written it.
+            self.client.permit(&self.caller, Verb::Read, &key).await?;
+        }
         if let Some(written) = self.writes.get(&key) {
             return Ok(written.clone());
         }
         if !self.reads.contains_key(&key) {
             self.grow(key.len())?;
             self.touch(&key, Mode::Shared).await?;
-            let found = self.client.read(&self.start.caller, key.clone()).await?;
+            let found = match self.read_ahead.remove(&key) {
+                Some(found) => found,
+                None => self.client.read(&self.caller, key.clone()).await?,
+            };
             self.remember(key.clone(), found)?;
         }
         Ok(self.reads[&key].as_ref().map(|pair| pair.value.clone()))
@@ -152,9 +213,10 @@ impl KeyspaceBranch {
 
     /// Rights come first: a user must not lock what they may not use. Nor may a mere reader keep a key's writers waiting while its
     /// transaction is active, so its reads are only validated, in every mode.
-    async fn touch(&self, key: &Bytes, mode: Mode) -> Result<(), BranchError> {
-        let caller = &self.start.caller;
-        self.client.permit(caller, if mode == Mode::Shared { Verb::Read } else { Verb::Write }, key).await?;
+    async fn touch(&mut self, key: &Bytes, mode: Mode) -> Result<(), BranchError> {
+        let caller = &self.caller;
+        self.client.permit(caller, verb_of(mode), key).await?;
+        self.users.insert((key.clone(), mode), caller.clone());
         if self.start.concurrency == Concurrency::Optimistic
             || self.client.permit_now(caller, Verb::Write, key).is_err()
         {
@@ -163,7 +225,7 @@ impl KeyspaceBranch {
         self.locks.acquire(key, mode).await
     }
 
-    async fn vote(&mut self) -> Result<(), BranchError> {
+    async fn lock_all(&mut self) -> Result<(), BranchError> {
         // In the order of keys, so that optimistic transactions never deadlock within one keyspace.
         let mut modes: BTreeMap<&Bytes, Mode> = self.reads.keys().map(|key| (key, Mode::Shared)).collect();
         modes.extend(self.writes.keys().map(|key| (key, Mode::Exclusive)));
@@ -171,19 +233,26 @@ impl KeyspaceBranch {
         for (key, mode) in modes {
             self.locks.acquire(key, mode).await?;
         }
-        self.vote = Vote::Unknown;
-        let state = self.client.prepare(&self.start.caller, self.to_prepare()).await?;
-        self.vote = if state == BranchState::Prepared { Vote::Prepared } else { Vote::NotPrepared };
-        match state {
-            BranchState::Prepared => Ok(()),
-            BranchState::StaleRead(key) => Err(stale_read(&key)),
-            BranchState::Fenced => {
-                Err(BranchError::new(ErrorKind::Unavailable, "the coordinator has a new leader"))
-            }
-            BranchState::Committed | BranchState::RolledBack | BranchState::Unknown => {
-                Err(BranchError::new(ErrorKind::Unavailable, "the branch has already ended"))
+        if self.is_shared {
+            self.client.refresh_rights().await?;
+            for ((key, mode), user) in &self.users {
+                self.client.permit_now(user, verb_of(*mode), key)?;
             }
         }
+        Ok(())
+    }
+
+    /// An entry has one caller. So the rights of several have been checked by [`Self::lock_all`], and not by the keyspace.
+    fn proposer(&self) -> Caller {
+        if self.is_shared { Caller::Server } else { self.start.caller.clone() }
+    }
+
+    async fn vote(&mut self) -> Result<(), BranchError> {
+        self.lock_all().await?;
+        self.vote = Vote::Unknown;
+        let state = self.client.prepare(&self.proposer(), self.to_prepare()).await?;
+        self.vote = if state == BranchState::Prepared { Vote::Prepared } else { Vote::NotPrepared };
+        if self.vote == Vote::Prepared { Ok(()) } else { Err(refusal(state)) }
     }
 
     fn to_prepare(&self) -> Prepare {
@@ -212,7 +281,42 @@ impl KeyspaceBranch {
 
 impl Branch for KeyspaceBranch {
     fn receipt(&self) -> Option<String> {
-        (!self.reads.is_empty()).then(|| HOLDS_READS.to_owned())
+        match self.is_one_phase {
+            true => Some(ONE_PHASE.to_owned()),
+            false => (!self.reads.is_empty()).then(|| HOLDS_READS.to_owned()),
+        }
+    }
+
+    fn needs_record(&self) -> bool {
+        !self.has_short_commits
+    }
+
+    fn announce<'a>(&'a mut self, caller: &'a Caller, actions: Vec<&'a Action>) -> Answer<'a, ()> {
+        self.is_shared |= *caller != self.start.caller;
+        self.caller = caller.clone();
+        Box::pin(self.fetch_reads(actions))
+    }
+
+    fn take_lock_loss(&mut self) -> Option<BoxFuture<'static, BranchError>> {
+        let grant = self.unwatched_guard.take()?;
+        Some(Box::pin(lock_loss(self.client.clone(), grant)))
+    }
+
+    fn ready_for_one_phase(&mut self) -> Answer<'_, bool> {
+        Box::pin(async move {
+            if self.has_short_commits {
+                self.lock_all().await?;
+                self.is_one_phase = true;
+            }
+            Ok(self.is_one_phase)
+        })
+    }
+
+    fn commit_in_one_phase(self: Box<Self>) -> Answer<'static, ()> {
+        Box::pin(async move {
+            let state = self.client.commit(&self.proposer(), self.to_prepare()).await?;
+            if state == BranchState::Committed { Ok(()) } else { Err(refusal(state)) }
+        })
     }
 
     fn execute<'a>(&'a mut self, action: &'a Action) -> Answer<'a, Output> {
@@ -250,6 +354,33 @@ pub(super) async fn finish(
         _ if commits || was_prepared => Ending::Unknown,
         _ => Ending::RolledBack,
     })
+}
+
+/// A check that fails proves nothing, and the vote decides.
+async fn lock_loss(client: Client, grant: Grant) -> BranchError {
+    loop {
+        tokio::time::sleep(GUARD_CHECK_EVERY).await;
+        if client.find_holder(&Caller::Server, grant.clone()).await == Ok(None) {
+            return BranchError::new(
+                ErrorKind::Conflict,
+                format_args!("the lock {:?} was lost before the commit", grant.lock),
+            );
+        }
+    }
+}
+
+fn refusal(state: BranchState) -> BranchError {
+    match state {
+        BranchState::StaleRead(key) => stale_read(&key),
+        BranchState::Fenced => BranchError::unavailable("the coordinator has a new leader"),
+        BranchState::Prepared | BranchState::Committed | BranchState::RolledBack | BranchState::Unknown => {
+            BranchError::unavailable("the branch has already ended")
+        }
+    }
+}
+
+fn verb_of(mode: Mode) -> Verb {
+    if mode == Mode::Shared { Verb::Read } else { Verb::Write }
 }
 
 fn stale_read(key: &[u8]) -> BranchError {

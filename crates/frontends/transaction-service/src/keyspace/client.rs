@@ -6,9 +6,11 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
-use etcd_machine::{BranchCommand, BranchId, BranchState, Caller, Need, Prepare, Scope, Verb};
+use etcd_machine::{
+    BranchCommand, BranchId, BranchRead, BranchState, Caller, Need, Prepare, Revision, Scope, Verb,
+};
 use rpc::CallError;
-use service_kit::{ApiError, Branches, DEFAULT, Host};
+use service_kit::{ApiError, Branches, DEFAULT, Feature, Host};
 use tokio::time::Instant;
 use types::NodeId;
 
@@ -23,6 +25,7 @@ const HOST_WAIT: Duration = Duration::from_secs(5);
 const HOST_RETRY_DELAY: Duration = Duration::from_millis(50);
 
 /// One keyspace.
+#[derive(Clone)]
 pub(super) struct Client {
     host: Host,
     keyspace: Arc<str>,
@@ -63,7 +66,7 @@ impl Client {
     pub(super) async fn permit(&self, caller: &Caller, verb: Verb, key: &[u8]) -> Result<(), BranchError> {
         if self.permit_now(caller, verb, key).is_err() {
             // This member may not have heard of a new right yet.
-            self.default.store().barrier().await.map_err(of_store)?;
+            self.refresh_rights().await?;
             self.permit_now(caller, verb, key)?;
         }
         Ok(())
@@ -73,6 +76,28 @@ impl Client {
     pub(super) fn permit_now(&self, caller: &Caller, verb: Verb, key: &[u8]) -> Result<(), BranchError> {
         let scope = Scope::Keyspace(self.keyspace.to_string());
         self.default.store().by(caller).permit(&[Need::In(&scope, verb, key, &[])]).map_err(of_store)
+    }
+
+    /// Waits until this member has every change of rights so far.
+    pub(super) async fn refresh_rights(&self) -> Result<(), BranchError> {
+        self.default.store().barrier().await.map_err(of_store)
+    }
+
+    /// Whether every member serves [`Client::read_all`] and [`Client::commit`].
+    pub(super) fn has_short_commits(&self) -> bool {
+        self.host.has(Feature::ShortCommits)
+    }
+
+    /// Linearizable reads of all keys, or of the first few.
+    pub(super) async fn read_all(
+        &self,
+        caller: &Caller,
+        keys: Vec<Bytes>,
+    ) -> Result<Vec<Option<Found>>, BranchError> {
+        match self.call(caller, Step::ReadAll(keys)).await? {
+            Reply::ReadAll(found) => Ok(found),
+            other => Err(failure(other)),
+        }
     }
 
     /// A linearizable read.
@@ -104,6 +129,20 @@ impl Client {
         self.propose(caller, BranchCommand::Prepare(prepare)).await
     }
 
+    /// As [`Branches::commit`].
+    pub(super) async fn commit(&self, caller: &Caller, prepare: Prepare) -> Result<BranchState, BranchError> {
+        self.propose(caller, BranchCommand::Commit(prepare)).await
+    }
+
+    /// Makes the keyspace refuse the branches of earlier epochs. Any prepare does that, and this one then fails on its read.
+    pub(super) async fn fence(&self, coordinator: u64, epoch: u64) -> Result<(), BranchError> {
+        let id = Bytes::from_static(b"fence");
+        let reads = vec![BranchRead { key: id.clone(), revision: Revision::MAX }];
+        self.prepare(&Caller::Server, Prepare { id, coordinator, epoch, reads, writes: Vec::new() })
+            .await
+            .map(drop)
+    }
+
     /// As [`Branches::finish`].
     pub(super) async fn finish(&self, id: BranchId, commits: bool) -> Result<BranchState, BranchError> {
         self.propose(&Caller::Server, BranchCommand::Finish { id, commits }).await
@@ -117,13 +156,16 @@ impl Client {
         }
     }
 
-    /// Removes the record of how a branch ended, for all branches that `is_settled`.
-    pub(super) async fn forget(&self, is_settled: impl Fn(&BranchId) -> bool) -> Result<(), BranchError> {
-        let mut settled = match self.call(&Caller::Server, Step::ListEnded).await? {
-            Reply::Ended(ids) => ids,
-            other => return Err(failure(other)),
-        };
-        settled.retain(is_settled);
+    /// As [`Branches::ended`].
+    pub(super) async fn ended(&self) -> Result<Vec<BranchId>, BranchError> {
+        match self.call(&Caller::Server, Step::ListEnded).await? {
+            Reply::Ended(ids) => Ok(ids),
+            other => Err(failure(other)),
+        }
+    }
+
+    /// As [`Branches::forget`].
+    pub(super) async fn forget(&self, settled: Vec<BranchId>) -> Result<(), BranchError> {
         if settled.is_empty() {
             return Ok(());
         }

@@ -4,6 +4,7 @@
 //!   execute: reads are linearizable and remember their revision; writes are buffered here
 //!   prepare: lock the keys here, then one replicated entry validates the reads and locks the keys in the keyspace
 //!   finish:  one replicated entry writes and unlocks
+//!   a lone branch does both in one entry
 //! ```
 //!
 //! Serializability rests on the replicated step alone: when the last branch has voted, all reads are current and all keys are held.
@@ -20,15 +21,18 @@ mod serve;
 #[cfg(test)]
 mod tests;
 
-use std::sync::Arc;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use atomic_commit::{Outcome, Protocol};
 use etcd_machine::BranchId;
 use http::StatusCode;
 use service_kit::{ApiError, DEFAULT, Host};
+use sim_hooks::{planted, reached};
+use types::sync::lock;
 
-use self::branch::KeyspaceBranch;
+use self::branch::{KeyspaceBranch, ONE_PHASE};
 use self::client::Client;
 use self::errors::{of_api, of_store};
 use self::locks::Locks;
@@ -37,20 +41,25 @@ pub use self::serve::serve_peers;
 use crate::operation::Action;
 use crate::participant::{
     Answer, Branch, BranchError, BranchStart, Ending, ErrorKind, InDoubt, Ledger, Participant, Prepared,
+    Trace,
 };
-use crate::xid::Xid;
+use crate::xid::{TransactionId, Xid};
 
 /// All keyspaces, for one leader of the coordinator. They share a lock table, so deadlocks are found across them.
 #[derive(Clone)]
 pub struct Keyspaces {
     host: Host,
     locks: Arc<Locks>,
+    /// Commits in one phase that may still be on their way. Until the next epoch, only the record of their rollback stops them.
+    overtaken: Arc<Mutex<BTreeSet<Xid>>>,
+    /// The prepared and ended branches of other histories, by keyspace. Nothing adds to them or forgets them.
+    inherited: Arc<Mutex<BTreeMap<Arc<str>, Vec<Xid>>>>,
 }
 
 impl Keyspaces {
     /// The keyspaces of `host`, with no lock held.
     pub fn new(host: Host) -> Keyspaces {
-        Keyspaces { host, locks: Arc::default() }
+        Keyspaces { host, locks: Arc::default(), overtaken: Arc::default(), inherited: Arc::default() }
     }
 
     /// The keyspaces that may hold prepared branches.
@@ -81,6 +90,21 @@ struct Keyspace {
 impl Keyspace {
     fn client(&self) -> Result<Client, BranchError> {
         Client::open(&self.all.host, self.name.clone()).map_err(of_api)
+    }
+
+    async fn inherited(&self, id: &TransactionId, own_origin: u64) -> Result<BTreeSet<Xid>, BranchError> {
+        if !lock(&self.all.inherited).contains_key(&self.name) {
+            let prepared = self.prepared().await?;
+            let ended = self.client()?.ended().await?;
+            let all = prepared.into_iter().map(|branch| branch.xid).chain(ended.iter().filter_map(xid_of));
+            lock(&self.all.inherited)
+                .insert(self.name.clone(), all.filter(|xid| xid.attempt.origin != own_origin).collect());
+        }
+        Ok(lock(&self.all.inherited)[&self.name]
+            .iter()
+            .filter(|xid| id.covers(&xid.transaction))
+            .cloned()
+            .collect())
     }
 
     async fn is_deleted(&self) -> Result<bool, BranchError> {
@@ -123,9 +147,19 @@ impl Participant for Keyspace {
 
     fn finish<'a>(&'a self, branch: &'a InDoubt, decision: Outcome) -> Answer<'a, Ending> {
         Box::pin(async move {
+            let is_one_phase = branch.receipt.as_deref() == Some(ONE_PHASE);
+            if is_one_phase {
+                reached!("a keyspace is asked how a commit in one phase has ended");
+                planted!(OnePhasePresumesAbort => return Ok(Ending::RolledBack));
+                lock(&self.all.overtaken).insert(branch.xid.clone());
+            }
             if self.is_deleted().await? {
                 // A commit may have come too late, and then a restore of the keyspace would lack its writes.
-                return Ok(if decision == Outcome::Commit { Ending::Unknown } else { Ending::RolledBack });
+                return Ok(if decision == Outcome::Commit || is_one_phase {
+                    Ending::Unknown
+                } else {
+                    Ending::RolledBack
+                });
             }
             branch::finish(&self.client()?, &branch.xid, decision, branch.was_prepared).await
         })
@@ -141,8 +175,38 @@ impl Participant for Keyspace {
     }
 
     fn clean_up<'a>(&'a self, ledger: &'a dyn Ledger) -> Answer<'a, ()> {
-        let is_settled = move |id: &BranchId| xid_of(id).is_some_and(|xid| ledger.is_settled(&xid));
-        Box::pin(async move { self.client()?.forget(is_settled).await })
+        Box::pin(async move {
+            let client = self.client()?;
+            let mut settled: Vec<Xid> = client.ended().await?.iter().filter_map(xid_of).collect();
+            let is_earlier = |xid: &Xid| xid.attempt.epoch < ledger.epoch();
+            settled.retain(|xid| {
+                ledger.is_settled(xid) && (is_earlier(xid) || !lock(&self.all.overtaken).contains(xid))
+            });
+            if settled.iter().any(is_earlier) {
+                client.fence(ledger.origin(), ledger.epoch()).await?;
+            }
+            client.forget(settled.iter().map(|xid| xid.to_string().into()).collect()).await
+        })
+    }
+
+    fn traces<'a>(&'a self, id: &'a TransactionId, own_origin: u64) -> Answer<'a, Vec<Trace>> {
+        Box::pin(async move {
+            let mut traces = Vec::new();
+            if self.is_deleted().await? {
+                return Ok(traces);
+            }
+            for xid in self.inherited(id, own_origin).await? {
+                let is_prepared = self.prepared().await?.iter().any(|branch| branch.xid == xid);
+                // Finishing a branch that has ended only tells how.
+                if is_prepared
+                    || branch::finish(&self.client()?, &xid, Outcome::Abort, false).await?
+                        == Ending::Committed
+                {
+                    traces.push(Trace { xid, has_committed: !is_prepared });
+                }
+            }
+            Ok(traces)
+        })
     }
 }
 

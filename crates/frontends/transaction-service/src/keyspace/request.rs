@@ -24,6 +24,8 @@ pub(super) enum Step {
     ListEnded,
     /// A linearizable read of a lock's holder. From cluster version 5.
     FindHolder(Grant),
+    /// Linearizable reads behind one barrier. From cluster version 6.
+    ReadAll(Vec<Bytes>),
 }
 
 /// A lock, and the fence of one of its holders.
@@ -50,6 +52,8 @@ pub(super) enum Reply {
     Forgotten,
     Failed(BranchError),
     Holder(Option<Holder>),
+    /// For the first keys, if the values are large.
+    ReadAll(Vec<Option<Found>>),
 }
 
 /// The key by which a lock is held.
@@ -77,7 +81,7 @@ impl Step {
     /// Whether it may be sent again after a lost answer. A delayed copy of a prepare could revive a branch that has committed and been
     /// forgotten, and recovery would then commit it a second time.
     pub(super) fn is_repeatable(&self) -> bool {
-        !matches!(self, Step::Command(BranchCommand::Prepare(_)))
+        !matches!(self, Step::Command(BranchCommand::Prepare(_) | BranchCommand::Commit(_)))
     }
 }
 
@@ -113,6 +117,7 @@ impl Wire for Step {
             Step::ListPrepared => out.push(2),
             Step::ListEnded => out.push(3),
             Step::FindHolder(grant) => tagged(4, grant, out),
+            Step::ReadAll(keys) => tagged(5, keys, out),
         }
     }
 
@@ -123,6 +128,7 @@ impl Wire for Step {
             2 => Step::ListPrepared,
             3 => Step::ListEnded,
             4 => Step::FindHolder(Grant::decode(input)?),
+            5 => Step::ReadAll(Vec::decode(input)?),
             tag => return Err(WireError::Tag { what: "step of a branch", tag }),
         })
     }
@@ -143,6 +149,7 @@ impl Wire for Reply {
             Reply::State(BranchState::StaleRead(key)) => tagged(9, key, out),
             Reply::State(BranchState::Fenced) => out.push(10),
             Reply::Holder(holder) => tagged(11, holder, out),
+            Reply::ReadAll(found) => tagged(12, found, out),
         }
     }
 
@@ -163,6 +170,7 @@ impl Wire for Reply {
             9 => Reply::State(BranchState::StaleRead(Bytes::decode(input)?)),
             10 => Reply::State(BranchState::Fenced),
             11 => Reply::Holder(Option::decode(input)?),
+            12 => Reply::ReadAll(Vec::decode(input)?),
             tag => return Err(WireError::Tag { what: "reply of a keyspace", tag }),
         })
     }
@@ -204,7 +212,9 @@ mod tests {
     fn every_request_reaches_the_host_unchanged() {
         let finish = Step::Command(BranchCommand::Finish { id: KEY, commits: true });
         let find = Step::FindHolder(Grant { lock: "jobs".to_owned(), fence: 4 });
-        for step in [Step::Read(KEY), finish, find, Step::ListPrepared, Step::ListEnded] {
+        for step in
+            [Step::Read(KEY), Step::ReadAll(vec![KEY]), finish, find, Step::ListPrepared, Step::ListEnded]
+        {
             for caller in [Caller::Nobody, Caller::Server, Caller::User { name: "ada".into(), revision: 7 }] {
                 let request = Request { keyspace: "events".to_owned(), caller, step: step.clone() };
                 assert_eq!(Request::from_bytes(request.to_bytes()), Ok(request));
@@ -218,6 +228,7 @@ mod tests {
         let states = [Prepared, Committed, RolledBack, Unknown, StaleRead(KEY), Fenced].map(Reply::State);
         let others = [
             Reply::Read(None),
+            Reply::ReadAll(vec![None, Some(Found { value: KEY, revision: 3 })]),
             Reply::Holder(Some(Holder { key: KEY, found: Found { value: KEY, revision: 3 } })),
             Reply::Read(Some(Found { value: KEY, revision: 3 })),
             Reply::Prepared(vec![Waiting { id: KEY, age_ms: 5 }]),

@@ -1,14 +1,22 @@
 //! Executes the coordinator's requests on this member's replica of a keyspace.
 
+use std::time::Duration;
+
 use bytes::Bytes;
-use etcd_machine::BranchCommand;
+use etcd_machine::{BranchCommand, BranchState, Caller, KvError, Need, Prepare};
 use lock_index::{LockReader, QueueError};
 use rpc::{Codec, Declined, Method};
 use service_kit::{Branches, Host, Store, StoreError};
+use sim_hooks::{planted, reached};
 
 use super::errors::{of_api, of_store};
 use super::request::{Found, Grant, Holder, Reply, Request, Served, Step, Waiting};
 use crate::participant::{BranchError, ErrorKind};
+
+/// The values in one answer to [`Step::ReadAll`], but for the last.
+const READ_ALL_BYTES: usize = 1 << 20;
+/// How long those reads wait for prepared branches.
+const READ_ALL_WAIT: Duration = Duration::from_secs(7);
 
 /// `None` means that the request was not executed. Only releases up to 0.6.0 answer so; later ones decline, with a reason.
 pub(super) const BRANCHES: Method<Request, Option<Served>> =
@@ -45,6 +53,10 @@ async fn execute(
         Step::Command(BranchCommand::Prepare(prepare)) => {
             Reply::State(branches.prepare(prepare, caller).await?)
         }
+        Step::ReadAll(keys) => Reply::ReadAll(read_all(&branches.store().by(caller), &keys).await?),
+        Step::Command(BranchCommand::Commit(prepare)) => {
+            Reply::State(commit(branches, prepare, caller).await?)
+        }
         Step::Command(BranchCommand::Finish { id, commits }) => {
             Reply::State(branches.finish(id, commits).await?)
         }
@@ -65,6 +77,43 @@ async fn execute(
     })
 }
 
+async fn read_all(store: &Store, keys: &[Bytes]) -> Result<Vec<Option<Found>>, StoreError> {
+    planted!(ReadsSkipBarrier => return read_applied(store, keys));
+    store.barrier().await?;
+    let needs = || keys.iter().map(|key| Need::Read(key, &[])).collect();
+    store.handle().wait_for_branches(needs, READ_ALL_WAIT).await?;
+    read_applied(store, keys)
+}
+
+fn read_applied(store: &Store, keys: &[Bytes]) -> Result<Vec<Option<Found>>, StoreError> {
+    let (mut all, mut bytes) = (Vec::new(), 0);
+    for key in keys {
+        let pair = store.get_local(key.clone())?;
+        bytes += pair.as_ref().map_or(0, |pair| pair.value.len());
+        all.push(pair.map(|pair| Found { value: pair.value, revision: pair.mod_revision }));
+        if bytes > READ_ALL_BYTES {
+            break;
+        }
+    }
+    Ok(all)
+}
+
+/// A keyspace's version rises after the cluster's. Until then two entries do the same: a rollback between them wins, and is reported.
+async fn commit(branches: &Branches, prepare: Prepare, caller: &Caller) -> Result<BranchState, StoreError> {
+    match branches.commit(prepare.clone(), caller).await {
+        Err(StoreError::Refused(KvError::Undecodable)) => {}
+        result => return result,
+    }
+    let id = prepare.id.clone();
+    match branches.prepare(prepare, caller).await? {
+        // Any other error would say that the branch has left nothing behind.
+        BranchState::Prepared => {
+            branches.finish(id, true).await.map_err(|error| StoreError::Unavailable(error.to_string()))
+        }
+        refusal => Ok(refusal),
+    }
+}
+
 /// A waiter has a key and a fence too, so only the queue can tell a holder.
 async fn find_holder(
     store: &Store,
@@ -82,7 +131,10 @@ async fn find_holder(
             return Err(StoreError::Unavailable(error.to_string()));
         }
     };
-    let pair = store.get_local(key)?.filter(|pair| pair.create_revision == fence);
+    let has_ended = store.handle().awaits_deletion(&key);
+    reached!("a guard finds a lock that only prepared branches keep", if has_ended);
+    planted!(ExpiredLockGuards => let has_ended = false);
+    let pair = store.get_local(key)?.filter(|pair| pair.create_revision == fence && !has_ended);
     Ok(pair.map(|pair| Holder {
         key: pair.key,
         found: Found { value: pair.value, revision: pair.mod_revision },

@@ -1,4 +1,4 @@
-//! Deletes the markers of settled branches, and notices when a server lacks some that it should have.
+//! Puts the markers of settled branches aside until they expire, and notices when a server lacks some that it should have.
 //!
 //! A marker is a row that a branch inserts itself, so it exists exactly if the branch committed. Before a sweep deletes markers, it
 //! writes a watermark: a row with the time. A replica applies changes in order. So it has every branch whose transaction ended
@@ -6,41 +6,31 @@
 
 use std::collections::BTreeSet;
 
-use crate::participant::{Answer, BranchError, InDoubt, Ledger};
+use sim_hooks::reached;
+
+use super::marker_table::{KEPT_PREFIX, Kept, MarkerTable, Selection};
+use crate::participant::{BranchError, InDoubt, Ledger};
 use crate::record::now_ms;
-use crate::xid::Xid;
+use crate::rows::since_1970;
+use crate::xid::{QUALIFIER_PREFIX, Xid};
 
 /// Ends the receipt of a PostgreSQL branch that has a marker.
 pub const MARKED: &str = "+marker";
 
-/// A connection to a database with a marker table. No row has a character that needs escaping.
-pub trait MarkerTable: Send {
-    /// Whether this is the connection's first sweep. Its server may then have restarted unnoticed.
-    fn begin_sweep(&mut self) -> bool;
-
-    /// Names the server.
-    fn server(&mut self) -> Answer<'_, String>;
-
-    /// `None` if the table does not exist.
-    fn rows(&mut self) -> Answer<'_, Option<Vec<String>>>;
-
-    /// Creates the table with one row, atomically.
-    fn create<'a>(&'a mut self, row: &'a str) -> Answer<'a, ()>;
-
-    /// Inserts one row, and then deletes others.
-    fn replace<'a>(&'a mut self, new: &'a str, old: &'a [String]) -> Answer<'a, ()>;
-
-    fn prepared(&mut self) -> Answer<'_, Vec<Xid>>;
-
-    /// Whether a branch may have committed on a server other than this one, which the last sweep may have met.
-    fn is_from_elsewhere(&self, branch: &InDoubt, server: &str, last_server: Option<&str>) -> bool;
-}
+/// A sweep looks at this many kept markers, and at more while many come or go.
+const EXPIRY_ROWS_MIN: usize = 200;
+const EXPIRY_ROWS_MAX: usize = 50_000;
+/// How many it looks at for each one that comes or goes. This bounds the share of kept markers that are overdue.
+const EXPIRY_FACTOR: usize = 4;
 
 /// The server and its watermark at the last sweep.
 #[derive(Default)]
 pub struct Sweeper {
     server: Option<String>,
     watermark_ms: u64,
+    /// The kept marker after which the search for expired ones goes on.
+    expiry_cursor: String,
+    last_expired: usize,
 }
 
 /// The rows of the marker table.
@@ -69,15 +59,46 @@ impl Sweeper {
         if is_first || self.server.as_ref() != Some(&server) || rows.watermark_ms() < self.watermark_ms {
             audit(table, ledger, &prefix, rows.watermark_ms()).await?;
         }
-        *self = Sweeper { server: Some(server), watermark_ms: rows.watermark_ms() };
-        let mut old: Vec<String> =
-            rows.markers.iter().filter(|xid| ledger.is_settled(xid)).map(Xid::to_string).collect();
-        if old.is_empty() {
-            return Ok(());
+        (self.server, self.watermark_ms) = (Some(server), rows.watermark_ms());
+        let settled: Vec<Xid> = rows.markers.into_iter().filter(|xid| ledger.is_settled(xid)).collect();
+        if !settled.is_empty() {
+            self.watermark_ms = now_ms().max(self.watermark_ms + 1);
+            let mut new = vec![format!("{prefix}{}", self.watermark_ms)];
+            if ledger.keeps_markers() {
+                reached!("a sweep keeps the markers of finished transactions");
+                new.extend(
+                    settled.iter().map(|xid| Kept { xid: xid.clone(), swept_at: since_1970() }.to_string()),
+                );
+            }
+            let mut old: Vec<String> = settled.iter().map(Xid::to_string).collect();
+            old.extend(rows.watermarks_ms.iter().map(|time| format!("{prefix}{time}")));
+            table.replace(&new, &old).await?;
         }
-        self.watermark_ms = now_ms().max(self.watermark_ms + 1);
-        old.extend(rows.watermarks_ms.iter().map(|time| format!("{prefix}{time}")));
-        table.replace(&format!("{prefix}{}", self.watermark_ms), &old).await
+        self.expire(table, ledger, settled.len()).await
+    }
+
+    /// Goes round the kept markers, a page for each sweep.
+    async fn expire(
+        &mut self,
+        table: &mut dyn MarkerTable,
+        ledger: &dyn Ledger,
+        added: usize,
+    ) -> Result<(), BranchError> {
+        let limit = (EXPIRY_FACTOR * added.max(std::mem::take(&mut self.last_expired)))
+            .clamp(EXPIRY_ROWS_MIN, EXPIRY_ROWS_MAX);
+        let page =
+            Selection { after: self.expiry_cursor.clone(), limit: Some(limit), ..Selection::of(KEPT_PREFIX) };
+        let Some(rows) = table.select(&page).await? else { return Ok(()) };
+        let kept: Vec<Kept> = rows.iter().filter_map(|row| Kept::parse(row)).collect();
+        let expired: Vec<String> =
+            kept.iter().filter(|it| ledger.has_expired(&it.xid, it.swept_at)).map(Kept::to_string).collect();
+        if !expired.is_empty() {
+            table.replace(&[], &expired).await?;
+        }
+        self.expiry_cursor =
+            kept.last().filter(|_| rows.len() == limit).map(Kept::to_string).unwrap_or_default();
+        self.last_expired = expired.len();
+        Ok(())
     }
 
     /// Either a migration has dropped the table, or this is a replica that stopped before the table was created.
@@ -95,7 +116,7 @@ impl Sweeper {
             });
             ledger.report_lost(lost.into_iter().map(|branch| branch.xid).collect()).await?;
         }
-        *self = Sweeper { server: Some(server), watermark_ms: now_ms() };
+        (self.server, self.watermark_ms) = (Some(server), now_ms());
         let created = table.create(&format!("{prefix}{}", self.watermark_ms)).await;
         created.map_err(|error| error.at("the marker table is gone, and cannot be created"))?;
         tracing::warn!(
@@ -129,9 +150,15 @@ async fn audit(
 
 impl Rows {
     async fn read(table: &mut dyn MarkerTable, prefix: &str) -> Result<Option<Rows>, BranchError> {
-        Ok(table.rows().await?.map(|names| Rows {
-            markers: names.iter().filter_map(|name| Xid::parse(name)).collect(),
-            watermarks_ms: names.iter().filter_map(|name| name.strip_prefix(prefix)?.parse().ok()).collect(),
+        // The watermarks come second, so that they show any sweep that has removed a marker.
+        let markers = table.select(&Selection::of(QUALIFIER_PREFIX)).await?;
+        let watermarks = table.select(&Selection::of(prefix)).await?;
+        Ok(markers.zip(watermarks).map(|(markers, watermarks)| Rows {
+            markers: markers.iter().filter_map(|name| Xid::parse(name)).collect(),
+            watermarks_ms: watermarks
+                .iter()
+                .filter_map(|name| name.strip_prefix(prefix)?.parse().ok())
+                .collect(),
         }))
     }
 

@@ -11,6 +11,7 @@ use super::enlisted;
 use crate::operation::Target;
 use crate::participant::{Branch, BranchError, Ending, ErrorKind, InDoubt, guarded, within_timeout};
 use crate::term::Term;
+use crate::twins;
 
 /// What a call came back with.
 pub enum Response {
@@ -53,12 +54,31 @@ pub async fn finish(branch: Box<dyn Branch>, outcome: Outcome) -> Response {
 
 /// Every other try, which verifies the outcome.
 pub async fn finish_in_doubt(term: Arc<Term>, target: Target, branch: InDoubt, outcome: Outcome) -> Response {
-    let call = async { term.participants.find(&target)?.finish(&branch, outcome).await };
-    within_timeout(call).await.map_or_else(Response::Failed, Response::Ended)
+    finish_verified(&term, &target, &branch, outcome).await.map_or_else(Response::Failed, Response::Ended)
+}
+
+pub async fn finish_verified(
+    term: &Term,
+    target: &Target,
+    branch: &InDoubt,
+    outcome: Outcome,
+) -> Result<Ending, BranchError> {
+    within_timeout(async {
+        let participant = term.participants.find(target)?;
+        if outcome == Outcome::Abort {
+            twins::cleared(term, target, branch.xid.attempt).await?;
+        }
+        participant.finish(branch, outcome).await
+    })
+    .await
 }
 
 /// The same for an enlisted branch that has not voted.
 pub async fn roll_back_enlisted(term: Arc<Term>, target: Target, branch: InDoubt) -> Response {
-    let call = async { enlisted::roll_back(&*term.participants.find(&target)?, &branch).await };
+    let call = async {
+        let database = term.participants.find(&target)?;
+        twins::cleared(&term, &target, branch.xid.attempt).await?;
+        enlisted::roll_back(&*database, &branch).await
+    };
     within_timeout(call).await.map_or_else(Response::Failed, Response::Ended)
 }

@@ -16,6 +16,7 @@ use super::calls::{self, Response};
 use super::work::Branches;
 use crate::group_commit::ExpectedDecision;
 use crate::live::Live;
+use crate::operation::Target;
 use crate::participant::{Branch, BranchError, Ending, ErrorKind};
 use crate::record::{BranchState, Record, State, now_ms};
 use crate::sql::has_marker;
@@ -77,18 +78,21 @@ pub enum Event {
 }
 
 impl Driver {
-    /// Starts the first phase, once the branches are in a durable record if any needs that.
+    /// Starts the first phase, once the branches are in a durable record if any needs that. The record of a keyspace branch leaves
+    /// together with the prepares.
     pub async fn commit(term: Arc<Term>, live: Arc<Live>, branches: Branches, deadline: Instant) -> Driver {
         let started = Instant::now();
         let needs_record =
             !term.is_extended() || branches.iter().flatten().any(|branch| branch.needs_record());
-        let durable = {
+        let mut durable = {
             let mut record = live.record();
             (record.state, record.prepared_at_ms) = (State::Preparing, Some(now_ms()));
             record.note("preparing");
-            needs_record.then(|| save_traced(&term, &live, &record, Vec::new(), "record branches"))
+            let has_keyspace = record.branches.iter().any(|it| matches!(it.target, Target::Keyspace(_)));
+            (needs_record || has_keyspace)
+                .then(|| save_traced(&term, &live, &record, Vec::new(), "record branches"))
         };
-        if let Some(durable) = durable
+        if let Some(durable) = durable.take_if(|_| needs_record)
             && tokio::time::timeout_at(deadline, durable).await.is_err()
         {
             let reason =
@@ -96,8 +100,12 @@ impl Driver {
             return Driver::abort(term, live, branches, reason);
         }
         let config = config(&live.record(), deadline.saturating_duration_since(started));
-        let driver = Driver::new(term, live, branches, Coordinator::start(config, Time(0)));
-        if !needs_record {
+        let mut driver = Driver::new(term, live, branches, Coordinator::start(config, Time(0)));
+        if let Some(durable) = durable {
+            reached!("a record leaves together with the prepares");
+            driver.saves_in_flight += 1;
+            driver.in_flight.push(durable.map(|()| Event::Saved(None)).boxed());
+        } else if !needs_record {
             driver.in_flight.push(tokio::time::sleep(SLOW_VOTES.get()).map(|()| Event::SlowVotes).boxed());
         }
         let expected = Some(driver.term.writer.expect_decision());

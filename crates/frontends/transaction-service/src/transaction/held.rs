@@ -55,6 +55,7 @@ pub async fn wait_for_operator(term: &Term, live: &Live, orders: &mut mpsc::Rece
         let against = if record.is_overridden { ", against its decision" } else { "" };
         record.note(format!("resumed by {by}{against}"));
     }
+    record.apply_findings();
     save_traced(term, live, &record, Vec::new(), "record resumption").await;
     *live.record() = record;
     reply.send(Ok(())).ok();

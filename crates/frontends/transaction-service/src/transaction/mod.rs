@@ -16,6 +16,7 @@ mod work;
 
 use std::convert::Infallible;
 use std::sync::Arc;
+use std::time::Duration;
 
 use etcd_machine::Caller;
 use tokio::time::Instant;
@@ -28,6 +29,10 @@ use crate::live::{Inbox, Live, Step};
 use crate::participant::BranchError;
 use crate::record::{Record, State};
 use crate::term::Term;
+use crate::{evidence, twins};
+
+/// A database that does not answer delays the abort of its siblings for this long.
+const TWIN_CHECK_WAIT: Duration = Duration::from_secs(2);
 
 /// Starts the task of a new transaction. `first` is taken before anything in the inbox.
 pub fn start(
@@ -88,9 +93,26 @@ pub fn resume(term: &Arc<Term>, record: Record) -> bool {
     let Some((live, inbox)) = term.adopt(record) else { return false };
     let (owner, mut orders) = (term.clone(), inbox.orders);
     term.spawn(async move {
-        held::wait_for_operator(&owner, &live, &mut orders).await;
-        undecided::find_outcome(&owner, &live, &mut orders).await;
+        let settled = async {
+            held::wait_for_operator(&owner, &live, &mut orders).await;
+            undecided::find_outcome(&owner, &live, &mut orders).await;
+        };
+        tokio::select! {
+            () = settled => {}
+            never = evidence::keep_examining(&owner, &live) => match never {},
+        }
+        tokio::time::timeout(TWIN_CHECK_WAIT, rule_out_twins(&owner, &live)).await.ok();
         orders::drive(Driver::recover(owner, live), orders).await;
     });
     true
+}
+
+/// Comes before a presumed abort. A database that fails here is asked again before its own branch is rolled back.
+async fn rule_out_twins(term: &Term, live: &Live) {
+    let record = live.record().clone();
+    if record.state == State::Preparing {
+        for branch in &record.branches {
+            twins::cleared(term, &branch.target, record.attempt).await.ok();
+        }
+    }
 }

@@ -5,7 +5,6 @@ use tokio::sync::mpsc;
 
 use super::driver::Driver;
 use crate::live::{Order, Resolution};
-use crate::participant::{BranchError, ErrorKind};
 use crate::record::BranchState;
 
 type Verdict = Result<(), &'static str>;
@@ -31,13 +30,10 @@ pub async fn drive(mut driver: Driver, mut orders: mpsc::Receiver<Order>) {
 
 fn obey(driver: &mut Driver, order: &Order) -> Verdict {
     match (driver.decision(), order.action) {
-        (None, Resolution::Rollback) => {
-            let reason = BranchError::new(ErrorKind::Rejected, format_args!("rolled back by {}", order.by));
-            driver
-                .try_abort(reason)
-                .then_some(())
-                .ok_or("every branch has voted yes, and it is being committed")
-        }
+        (None, Resolution::Rollback) => driver
+            .try_abort(order.reason.clone())
+            .then_some(())
+            .ok_or("every branch has voted yes, and it is being committed"),
         (None, _) => Err("it is undecided, so it can only be rolled back"),
         (Some(decision), Resolution::Commit) => finish_as(driver, order, decision, Outcome::Commit),
         (Some(decision), Resolution::Rollback) => finish_as(driver, order, decision, Outcome::Abort),

@@ -1,15 +1,19 @@
 //! Transactions whose outcome is not the coordinator's to choose, so that "no decision" does not mean abort.
 //!
-//! A lone branch commits in one phase, and its database decides. A transaction from before a restore may have been decided after
+//! A lone branch commits in one phase, and its participant decides. A transaction from before a restore may have been decided after
 //! the backup, and only an operator can find out how.
 
 use std::time::Duration;
 
 use atomic_commit::Outcome;
+use futures_util::future::OptionFuture;
+use sim_hooks::{planted, reached};
 use tokio::sync::mpsc;
 
+use super::calls::finish_verified;
 use super::driver::save_traced;
 use crate::live::{Live, Order, Resolution};
+use crate::operation::Target;
 use crate::participant::{Branch, BranchError, Ending, ErrorKind, within_timeout};
 use crate::record::{BranchState, Record, State, now_ms};
 use crate::term::Term;
@@ -31,15 +35,32 @@ pub async fn commit_in_one_phase(
         let mut record = live.record();
         (record.state, record.prepared_at_ms, record.is_one_phase) = (State::Preparing, Some(now_ms()), true);
         record.note("committing in one phase");
-        (save_traced(term, live, &record, Vec::new(), "record branches"), record.branches[0].target.clone())
+        let is_recorded = true;
+        planted!(OnePhaseSkipsRecord => let is_recorded = false);
+        let durable = is_recorded.then(|| save_traced(term, live, &record, Vec::new(), "record branches"));
+        (OptionFuture::from(durable), record.branches[0].target.clone())
     };
+    let is_keyspace = matches!(target, Target::Keyspace(_));
     durable.await;
     let mut span = live.span(&live.record(), format_args!("commit {target}"));
     let result =
         within_timeout(span.scope(branch.commit_in_one_phase())).await.inspect_err(|error| span.fail(error));
     drop(span);
     match result {
-        Ok(()) => follow_database(term, live, Outcome::Commit).await,
+        // The keyspace has the outcome on a quorum, and keeps it until the transaction's end is durable.
+        Ok(()) if is_keyspace => {
+            reached!("a keyspace commits in one phase");
+            let mut record = live.record();
+            note_ending(&mut record, Outcome::Commit);
+            set_outcome(&mut record, Outcome::Commit);
+            term.writer.save_deferred(&record);
+            term.metrics.count(Outcome::Commit);
+        }
+        Ok(()) => follow_participant(term, live, Outcome::Commit).await,
+        Err(error) if is_keyspace && error.kind != ErrorKind::Unavailable => {
+            live.record().reason = Some(error.at(target));
+            follow_participant(term, live, Outcome::Abort).await;
+        }
         Err(error) => {
             live.record().reason = Some(error.at(target));
             find_outcome(term, live, orders).await;
@@ -56,17 +77,17 @@ pub async fn find_outcome(term: &Term, live: &Live, orders: &mut mpsc::Receiver<
         _ => return,
     };
     let why = if is_restored {
-        "it may have been decided after the backup that this cluster was restored from"
+        "it may have been decided in the history that this cluster has lost"
     } else if is_one_phase {
         let ending = tokio::select! {
-            ending = ask_database(term, live) => ending,
+            ending = ask_participant(term, live) => ending,
             order = forced_order(orders) => return follow_operator(term, live, order).await,
         };
         match ending {
-            Ending::Committed => return follow_database(term, live, Outcome::Commit).await,
-            Ending::RolledBack => return follow_database(term, live, Outcome::Abort).await,
+            Ending::Committed => return follow_participant(term, live, Outcome::Commit).await,
+            Ending::RolledBack => return follow_participant(term, live, Outcome::Abort).await,
             Ending::Mixed | Ending::Unknown => {
-                "the database failed during the commit, and cannot tell how it ended"
+                "the participant failed during the commit, and cannot tell how it ended"
             }
         }
     } else {
@@ -83,16 +104,14 @@ pub async fn find_outcome(term: &Term, live: &Live, orders: &mut mpsc::Receiver<
 }
 
 /// Ends the branch if it still runs, and asks how it ended, until the database answers.
-async fn ask_database(term: &Term, live: &Live) -> Ending {
+async fn ask_participant(term: &Term, live: &Live) -> Ending {
     let (target, branch) = {
         let record = live.record();
         (record.branches[0].target.clone(), record.in_doubt(0))
     };
     let (started, mut delay) = (tokio::time::Instant::now(), RETRY_MIN);
     loop {
-        match within_timeout(async { term.participants.find(&target)?.finish(&branch, Outcome::Abort).await })
-            .await
-        {
+        match finish_verified(term, &target, &branch, Outcome::Abort).await {
             Ok(ending) => return ending,
             Err(error) => live.record().note_failure(0, error),
         }
@@ -117,19 +136,17 @@ async fn forced_order(orders: &mut mpsc::Receiver<Order>) -> Order {
     }
 }
 
-async fn follow_database(term: &Term, live: &Live, outcome: Outcome) {
-    decide(term, live, outcome, |record| {
-        let branch = &mut record.branches[0];
-        (branch.state, branch.error) = (Ending::from(outcome).into(), None);
-        let event = format!(
-            "{} {}",
-            branch.target,
-            if outcome == Outcome::Commit { "committed" } else { "rolled back" }
-        );
-        record.note(event);
-        record.reason.get_or_insert_with(|| BranchError::unavailable("the leader changed before the commit"));
-    })
-    .await;
+async fn follow_participant(term: &Term, live: &Live, outcome: Outcome) {
+    decide(term, live, outcome, |record| note_ending(record, outcome)).await;
+}
+
+fn note_ending(record: &mut Record, outcome: Outcome) {
+    let branch = &mut record.branches[0];
+    (branch.state, branch.error) = (Ending::from(outcome).into(), None);
+    let event =
+        format!("{} {}", branch.target, if outcome == Outcome::Commit { "committed" } else { "rolled back" });
+    record.note(event);
+    record.reason.get_or_insert_with(|| BranchError::unavailable("the leader changed before the commit"));
 }
 
 async fn follow_operator(term: &Term, live: &Live, Order { action, by, reply, .. }: Order) {
@@ -153,12 +170,17 @@ async fn follow_operator(term: &Term, live: &Live, Order { action, by, reply, ..
 async fn decide(term: &Term, live: &Live, outcome: Outcome, change: impl FnOnce(&mut Record)) {
     let mut record = live.record().clone();
     change(&mut record);
+    set_outcome(&mut record, outcome);
+    save_traced(term, live, &record, Vec::new(), "record decision").await;
+    term.metrics.count(outcome);
+    *live.record() = record;
+}
+
+fn set_outcome(record: &mut Record, outcome: Outcome) {
     (record.state, record.is_in_doubt) = (atomic_commit::Record::Decided(outcome).into(), false);
+    record.apply_findings();
     match outcome {
         Outcome::Commit => record.reason = None,
         Outcome::Abort => record.discard_effects(),
     }
-    save_traced(term, live, &record, Vec::new(), "record decision").await;
-    term.metrics.count(outcome);
-    *live.record() = record;
 }

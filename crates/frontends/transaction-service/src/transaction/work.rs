@@ -1,10 +1,13 @@
 //! The active phase: operations run in their branches, and nothing is stored yet.
 
+use std::collections::BTreeMap;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::pin::pin;
 use std::sync::Arc;
 
 use etcd_machine::Caller;
+use futures_util::future::{BoxFuture, try_join_all};
+use sim_hooks::{planted, reached};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
@@ -16,6 +19,7 @@ use crate::participant::{Branch, BranchError, BranchStart, ErrorKind, Script, gu
 use crate::raw_json::Json;
 use crate::record::BranchRecord;
 use crate::term::Term;
+use crate::twins;
 use crate::xid::Xid;
 
 /// In the order of the record's branches. `None` stands for one that was dropped in the middle of a call.
@@ -98,15 +102,16 @@ impl Work {
                 None => steps.recv().await.expect("the transaction holds a sender"),
             };
             match step {
-                Step::Execute(operations, reply) => {
-                    let results = self.execute_all(&operations).await?;
+                Step::Execute(operations, joiner, reply) => {
+                    let results = self.execute_all(&operations, joiner).await?;
                     reply.send(results).ok();
                 }
                 Step::Enlist(target, reply) => {
                     reply.send(self.enlist(&target).await.map_err(|error| error.at(target))?).ok();
                 }
                 Step::Commit(operations) => {
-                    let results = self.execute_all(&operations).await?;
+                    self.live.parts().close()?;
+                    let results = self.execute_all(&operations, None).await?;
                     self.live.record().results = Some(results);
                     return self.phases().await;
                 }
@@ -116,15 +121,25 @@ impl Work {
 
     /// Visits participants in the order of their names. No database sees a deadlock that runs through another one, and
     /// with one global order, one-shot transactions form none.
-    async fn execute_all(&mut self, operations: &[Operation]) -> Result<Vec<Json>, BranchError> {
+    async fn execute_all(
+        &mut self,
+        operations: &[Operation],
+        joiner: Option<Caller>,
+    ) -> Result<Vec<Json>, BranchError> {
         self.live.record().targets.extend(operations.iter().map(|operation| operation.target.clone()));
         let mut in_order: Vec<(usize, &Operation)> = operations.iter().enumerate().collect();
         in_order.sort_by_key(|(_, operation)| &operation.target);
         let mut results = vec![Json::default(); operations.len()];
         let mut results_bytes = 0;
+        let mut unannounced = Some(joiner.unwrap_or_else(|| self.caller.clone()));
         for (index, operation) in in_order {
             self.running_in = Some(operation.target.clone());
             let mut span = self.live.span(&self.live.record(), format_args!("execute {}", operation.target));
+            if let Some(caller) = unannounced.take_if(|_| matches!(operation.target, Target::Keyspace(_))) {
+                span.scope(pin!(self.announce(&caller, operations)))
+                    .await
+                    .inspect_err(|error| span.fail(error))?;
+            }
             let result =
                 span.scope(pin!(self.execute(operation))).await.inspect_err(|error| span.fail(error));
             results[index] = Json::of(&result.map_err(|error| error.at(&operation.target))?);
@@ -137,6 +152,42 @@ impl Work {
         Ok(results)
     }
 
+    /// Lets all keyspaces of a request read at the same time. They come after the databases, so their reads are as fresh as can be.
+    async fn announce(&mut self, caller: &Caller, operations: &[Operation]) -> Result<(), BranchError> {
+        let mut actions = BTreeMap::<&Target, Vec<&Action>>::new();
+        for operation in operations.iter().filter(|it| matches!(it.target, Target::Keyspace(_))) {
+            actions.entry(&operation.target).or_default().push(&operation.action);
+        }
+        let mut by_branch = BTreeMap::new();
+        for (target, actions) in actions {
+            by_branch
+                .insert(self.branch_in(target).await.map_err(|error| error.at(target))?, (target, actions));
+        }
+        let mut calls = Vec::new();
+        for (index, branch) in self.branches.iter_mut().enumerate() {
+            if let Some((target, actions)) = by_branch.remove(&index) {
+                let call = branch.announce(caller, actions);
+                calls.push(async move { guarded(call).await.map_err(|error| error.at(target)) });
+            }
+        }
+        try_join_all(calls).await.map(drop)
+    }
+
+    /// The transaction could not commit any more, and the lock's next holder may need its rows.
+    fn abort_after(&self, lock_loss: BoxFuture<'static, BranchError>) {
+        planted!(LostGuardStays => return);
+        let live = self.live.clone();
+        self.term.spawn(async move {
+            tokio::select! {
+                reason = lock_loss => {
+                    reached!("an open transaction loses the lock of its guard");
+                    live.abort(reason).await;
+                }
+                () = live.answerable() => {}
+            }
+        });
+    }
+
     async fn execute(&mut self, operation: &Operation) -> Result<Output, BranchError> {
         if let Action::Publish(publication) = &operation.action {
             let id = self.term.outbox.add_message(&mut self.live.record(), publication)?;
@@ -146,6 +197,9 @@ impl Work {
         self.busy = Some(index);
         let result = guarded(self.branches[index].execute(&operation.action)).await;
         self.busy = None;
+        if let Some(lock_loss) = self.branches[index].take_lock_loss() {
+            self.abort_after(lock_loss);
+        }
         let may_fail = matches!(&operation.action, Action::Sql(statement) if statement.allow_failure);
         match result {
             Err(error) if may_fail && error.kind == ErrorKind::Rejected && error.sqlstate.is_some() => {
@@ -173,14 +227,14 @@ impl Work {
         if let Some(index) = known {
             return Ok(index);
         }
-        let start = self.next_branch()?;
+        let start = self.next_branch(target)?;
         self.branches.push(guarded(self.term.participants.find(target)?.begin(&start)).await?);
         self.live.record().branches.push(BranchRecord::new(target.clone(), start.xid.branch, None));
         Ok(start.xid.branch.into())
     }
 
     async fn enlist(&mut self, target: &Target) -> Result<(Xid, Script), BranchError> {
-        let (start, database) = (self.next_branch()?, self.term.participants.find(target)?);
+        let (start, database) = (self.next_branch(target)?, self.term.participants.find(target)?);
         let script = within_timeout(database.enlistable()?.script(&start)).await?;
         let xid = start.xid;
         let branch =
@@ -190,11 +244,12 @@ impl Work {
         Ok((xid, script))
     }
 
-    fn next_branch(&self) -> Result<BranchStart, BranchError> {
+    fn next_branch(&self, target: &Target) -> Result<BranchStart, BranchError> {
         if self.branches.len() >= BRANCHES_MAX {
             let message = format!("a transaction has at most {BRANCHES_MAX} participants");
             return Err(BranchError::new(ErrorKind::Invalid, message));
         }
+        twins::note_use(&self.term, target);
         let record = self.live.record();
         Ok(BranchStart {
             xid: record.xid(self.branches.len() as u8),
@@ -218,7 +273,7 @@ async fn rollback_order(orders: &mut mpsc::Receiver<Order>) -> BranchError {
         let order = orders.recv().await.expect("the transaction holds a sender");
         if order.action == Resolution::Rollback {
             order.reply.send(Ok(())).ok();
-            return BranchError::new(ErrorKind::Rejected, format_args!("rolled back by {}", order.by));
+            return order.reason;
         }
         order.reply.send(Err("it is still active, so it can only be rolled back")).ok();
     }

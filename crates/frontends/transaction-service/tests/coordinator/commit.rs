@@ -154,3 +154,21 @@ async fn a_guard_commits_only_for_the_holder_of_its_lock() {
     assert!(is_lost(second).await, "its key is gone");
     assert_eq!(store.get("k").await.unwrap().unwrap().value, second.to_string());
 }
+
+#[tokio::test]
+async fn a_lock_that_is_broken_aborts_its_active_and_preparing_transactions() {
+    let Fixture { client, services, cluster, .. } = &Fixture::start(HOUR).await;
+    let branches = cluster.host.branches("default").unwrap();
+    let guard = json!({ "guard": "jobs", "fence": branches.store().write(vec![ops::put("jobs/1", "")]).await.unwrap() });
+    let active = client.begin(json!({ "timeout_ms": 300_000 })).await;
+    client.ok(&format!("{active}/operations"), json!({ "operations": [guard] })).await;
+    services.set("a/prepare", HANG);
+    let operations = json!([guard, { "resource": "a", "payload": 1 }]);
+    client.run_in_background(json!({ "id": "t", "timeout_ms": 300_000, "operations": operations }));
+    until(async || !branches.prepared().await.unwrap().is_empty()).await;
+
+    until(async || branches.store().write(vec![ops::delete("jobs/1")]).await.is_ok()).await;
+
+    assert_eq!(client.when("state", "aborted").await["reason"]["kind"], "conflict");
+    until(async || client.get(&active).await.1["reason"]["kind"] == "conflict").await;
+}

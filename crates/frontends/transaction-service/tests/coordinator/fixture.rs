@@ -8,7 +8,7 @@ use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use http::{Method, Request, StatusCode};
 use serde_json::{Value, json};
-use service_kit::outbox::{Call, CallError, Destination, Message, Outlet, Queued, Topics};
+use service_kit::outbox::{Call, CallError, Destination, Message, Outlet, Payload, Queued, Topics};
 use service_kit::testing::TestCluster;
 use service_kit::topics::{Subscriber, Topic};
 use service_kit::{ApiError, Identity, Route, RouteTable, json};
@@ -72,7 +72,7 @@ impl Fixture {
         let system = self.cluster.host.system().unwrap();
         let mut topic = Topic::read(&system, "t").await.unwrap();
         topic.subscribers = subscriptions.iter().map(subscriber).collect();
-        topic.write(&system, None).await.unwrap().unwrap();
+        assert!(system.txn(topic.to_write().unwrap()).await.unwrap().1.succeeded);
     }
 
     /// Drops the coordinator as a crash would, and starts another.
@@ -202,7 +202,7 @@ impl Services {
 
 /// A batch for the topic or list `d` is the step `batch/d`. A stream panics.
 impl Outlet for Services {
-    fn admit(&self, _: &Identity, _: &Destination, _: &str) -> Result<(), ApiError> {
+    fn admit(&self, _: &Identity, _: &Destination, _: &Payload) -> Result<(), ApiError> {
         assert_invariant!(!self.takes_break("admit"), InRequest, "as told");
         Ok(())
     }
@@ -235,7 +235,9 @@ impl Topics for Services {
             }
             let step = format!("topic/{}", subscriber.url);
             let retry_after = (self.status(&step) == StatusCode::TOO_MANY_REQUESTS).then_some(Duration::MAX);
-            self.take(&step, message, "").map_err(|error| CallError { reason: error.message, retry_after })
+            let is_outage = self.status(&step) != StatusCode::OK;
+            let taken = self.take(&step, message, "");
+            taken.map_err(|error| CallError { reason: error.message, retry_after, is_outage })
         })
     }
 }

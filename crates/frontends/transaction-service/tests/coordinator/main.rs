@@ -4,8 +4,10 @@
 
 mod commit;
 mod fixture;
+mod ids;
 mod input;
 mod invariants;
+mod joining;
 mod outbox;
 mod recovery;
 mod rights;

@@ -45,7 +45,7 @@ impl Driven {
     }
 
     async fn run(&mut self, keyspace: &'static str, action: KeyAction) -> Result<Output, BranchError> {
-        let Driven { keyspaces: Keyspaces { host, locks }, start, branches } = self;
+        let Driven { keyspaces: Keyspaces { host, locks, .. }, start, branches } = self;
         let begin = || {
             KeyspaceBranch::new(
                 Client::open(host, keyspace.into()).unwrap(),
@@ -172,7 +172,7 @@ async fn a_new_leader_finds_an_orphan_and_learns_how_it_ended() {
         assert_eq!(participant.finish(&in_doubt, decision).await, Ok(Ending::Committed));
     }
     assert!(participant.prepared().await.unwrap().is_empty());
-    participant.clean_up(&AllSettled).await.unwrap();
+    participant.clean_up(&AllSettled { epoch: 1 }).await.unwrap();
     assert_eq!(participant.finish(&in_doubt, Outcome::Commit).await, Ok(Ending::Unknown));
 }
 
@@ -207,7 +207,29 @@ async fn what_a_user_may_not_do_or_is_too_large_is_refused_before_it_locks() {
     }
 }
 
-struct AllSettled;
+#[tokio::test]
+async fn a_commit_in_one_phase_that_arrives_after_its_rollback_never_takes_effect() {
+    for epoch in [1, 2] {
+        let (cluster, keyspaces) = start().await;
+        let mut transaction = Driven::begin(&keyspaces, Concurrency::Optimistic);
+        transaction.put(OTHER, "k", "late").await.unwrap();
+        let mut late = Box::new(transaction.branches.remove(OTHER).unwrap());
+        assert_eq!(late.ready_for_one_phase().await, Ok(true));
+
+        let in_doubt = InDoubt { xid: transaction.start.xid, receipt: late.receipt(), was_prepared: false };
+        assert_eq!(keyspaces.named(OTHER).finish(&in_doubt, Outcome::Abort).await, Ok(Ending::RolledBack));
+        keyspaces.named(OTHER).clean_up(&AllSettled { epoch }).await.unwrap();
+
+        assert!(late.commit_in_one_phase().await.is_err());
+        let branches = cluster.host.branches(OTHER).unwrap();
+        assert_eq!(branches.store().get("k").await.unwrap(), None);
+        assert_eq!(branches.ended().await.unwrap().is_empty(), epoch == 2);
+    }
+}
+
+struct AllSettled {
+    epoch: u64,
+}
 
 impl Ledger for AllSettled {
     fn origin(&self) -> u64 {
@@ -216,6 +238,18 @@ impl Ledger for AllSettled {
 
     fn is_settled(&self, _: &Xid) -> bool {
         true
+    }
+
+    fn epoch(&self) -> u64 {
+        self.epoch
+    }
+
+    fn keeps_markers(&self) -> bool {
+        unreachable!("a keyspace has no markers")
+    }
+
+    fn has_expired(&self, _: &Xid, _: Duration) -> bool {
+        unreachable!("a keyspace has no markers")
     }
 
     fn committed_since(&self, _: u64) -> Answer<'_, Vec<InDoubt>> {

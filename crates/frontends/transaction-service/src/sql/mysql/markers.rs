@@ -7,14 +7,16 @@ use mysql_async::prelude::Queryable;
 use super::connection::{Connection, LOCK_NOWAIT, LOCK_WAIT_TIMEOUT, code};
 use super::recovery;
 use crate::participant::{Answer, BranchError, ErrorKind, InDoubt};
-use crate::sql::Endpoint;
-use crate::sql::sweep::MarkerTable;
+use crate::sql::pool::Pooled;
+use crate::sql::{Endpoint, MarkerTable, Selection};
 use crate::xid::Xid;
 
 const CREATE: &str =
     "CREATE TABLE IF NOT EXISTS althing_branches (xid VARBINARY(130) PRIMARY KEY) ENGINE = InnoDB";
+/// An SQL expression that names the server, in digits, letters and slashes.
+pub const SERVER: &str = "CONCAT_WS('/', @@server_id, HEX(@@hostname), @@port)";
 const NO_SUCH_TABLE: u16 = 1146;
-const ROWS_PER_DELETE: usize = 500;
+const ROWS_PER_STATEMENT: usize = 500;
 
 /// What a branch's row says about it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -60,19 +62,24 @@ pub async fn read(connection: &mut Connection, xid: &Xid) -> Result<Marker, Bran
     }
 }
 
-impl MarkerTable for Connection {
+impl MarkerTable for Pooled<Connection> {
     fn begin_sweep(&mut self) -> bool {
-        !std::mem::replace(&mut self.has_swept, true)
+        !std::mem::replace(&mut self.connection.has_swept, true)
     }
 
     fn server(&mut self) -> Answer<'_, String> {
-        let sql = "SELECT CONCAT_WS('/', @@server_id, HEX(@@hostname), @@port)";
-        Box::pin(async move { Ok(self.conn.query_first(sql).await?.unwrap_or_default()) })
+        let sql = format!("SELECT {SERVER}");
+        Box::pin(async move { Ok(self.connection.conn.query_first(sql).await?.unwrap_or_default()) })
     }
 
-    fn rows(&mut self) -> Answer<'_, Option<Vec<String>>> {
+    fn select<'a>(&'a mut self, selection: &'a Selection) -> Answer<'a, Option<Vec<String>>> {
         Box::pin(async move {
-            match self.conn.query::<Vec<u8>, _>("SELECT xid FROM althing_branches").await {
+            match self
+                .connection
+                .conn
+                .query::<Vec<u8>, _>(format!("SELECT xid FROM althing_branches {}", selection.clauses()))
+                .await
+            {
                 Err(error) if code(&error) == Some(NO_SUCH_TABLE) => Ok(None),
                 rows => Ok(Some(rows?.into_iter().filter_map(|row| String::from_utf8(row).ok()).collect())),
             }
@@ -80,25 +87,37 @@ impl MarkerTable for Connection {
     }
 
     fn create<'a>(&'a mut self, row: &'a str) -> Answer<'a, ()> {
-        Box::pin(async move { Ok(self.conn.query_drop(format!("{CREATE} SELECT '{row}' AS xid")).await?) })
+        Box::pin(async move {
+            Ok(self.connection.conn.query_drop(format!("{CREATE} SELECT '{row}' AS xid")).await?)
+        })
     }
 
-    fn replace<'a>(&'a mut self, new: &'a str, old: &'a [String]) -> Answer<'a, ()> {
+    fn replace<'a>(&'a mut self, new: &'a [String], old: &'a [String]) -> Answer<'a, ()> {
         Box::pin(async move {
-            let insert = format!("INSERT IGNORE INTO althing_branches VALUES ('{new}')");
-            self.conn.query_drop(format!("SET innodb_lock_wait_timeout = 1; {insert}")).await?;
+            // Each write that is given up would leave a session waiting for the replica.
+            recovery::check_replicas(&mut self.connection.conn).await?;
+            self.connection.conn.query_drop("SET innodb_lock_wait_timeout = 1").await?;
+            for chunk in new.chunks(ROWS_PER_STATEMENT) {
+                let insert =
+                    format!("INSERT IGNORE INTO althing_branches VALUES ('{}')", chunk.join("'),('"));
+                self.connection.conn.query_drop(insert).await?;
+            }
             // By primary key, since a scan would wait for the rows of prepared branches.
-            for chunk in old.chunks(ROWS_PER_DELETE) {
+            for chunk in old.chunks(ROWS_PER_STATEMENT) {
                 let delete =
                     "DELETE marker FROM althing_branches AS marker FORCE INDEX (PRIMARY) WHERE xid IN";
-                self.conn.query_drop(format!("{delete} ('{}')", chunk.join("','"))).await?;
+                self.connection.conn.query_drop(format!("{delete} ('{}')", chunk.join("','"))).await?;
             }
             Ok(())
         })
     }
 
     fn prepared(&mut self) -> Answer<'_, Vec<Xid>> {
-        Box::pin(recovery::prepared(&mut self.conn))
+        Box::pin(recovery::prepared(&mut self.connection.conn))
+    }
+
+    fn release(self: Box<Self>) {
+        Pooled::release(*self);
     }
 
     fn is_from_elsewhere(&self, _: &InDoubt, server: &str, last_server: Option<&str>) -> bool {

@@ -21,9 +21,9 @@ use self::connection::Connection;
 use self::flavor::Flavor;
 use self::recovery::{finish_statement, xa_name};
 use super::pool::Pools;
+use super::server_check::ServerCheck;
 use super::shared_read::SharedRead;
-use super::sweep::Sweeper;
-use super::{Endpoint, statement};
+use super::{Endpoint, MarkerTable, Sweeper, statement};
 use crate::address::Kind;
 use crate::operation::Action;
 use crate::participant::{
@@ -50,6 +50,7 @@ pub struct Mysql {
     flavor: OnceCell<Flavor>,
     listing: SharedRead<Vec<Xid>>,
     sweeper: Mutex<Sweeper>,
+    server_check: ServerCheck,
 }
 
 impl Mysql {
@@ -59,6 +60,7 @@ impl Mysql {
             flavor: OnceCell::new(),
             listing: SharedRead::default(),
             sweeper: Mutex::default(),
+            server_check: ServerCheck::default(),
         }
     }
 
@@ -120,6 +122,13 @@ impl Mysql {
         recovery::prepared(&mut pooled.connection.conn).await.inspect(|_| pooled.release())
     }
 
+    async fn is_this_server(&self) -> Result<String, BranchError> {
+        let mut pooled = self.pools.recovery.get().await?;
+        let server = pooled.server().await?;
+        pooled.release();
+        Ok(format!("{} = '{server}'", markers::SERVER))
+    }
+
     async fn ask_flavor(&self) -> Result<Flavor, BranchError> {
         let pooled = self.pools.recovery.get().await?;
         let flavor = pooled.connection.flavor;
@@ -163,8 +172,13 @@ impl Participant for Mysql {
         Box::pin(async move {
             let mut sweeper = self.sweeper.lock().await;
             let mut pooled = self.pools.recovery.get().await?;
-            sweeper.sweep(&mut pooled.connection, ledger).await.map(|()| pooled.release())
+            sweeper.sweep(&mut pooled, ledger).await.map(|()| pooled.release())
         })
+    }
+
+    fn marker_table(&self) -> Option<Answer<'_, Box<dyn MarkerTable>>> {
+        let connect = async move { Ok(Box::new(self.pools.recovery.get().await?) as Box<dyn MarkerTable>) };
+        Some(Box::pin(connect))
     }
 
     fn enlistable(&self) -> Result<&dyn Enlistable, BranchError> {
@@ -186,7 +200,8 @@ impl Enlistable for Mysql {
                 rollback: vec![format!("XA END {name}"), finish_statement(xid, Outcome::Abort)],
             };
             if !self.pools.endpoint.settings.leave_sessions {
-                script.begin.push(sessions::enter_statement(xid));
+                let is_right_server = self.server_check.condition(self.is_this_server()).await;
+                script.begin.push(sessions::enter_statement(xid, &is_right_server));
                 script.prepare.push(sessions::leave_statement(xid));
                 // Clients judge by the last statement, and this one fails if the XA transaction is still open.
                 script.rollback.extend([sessions::leave_statement(xid), "ROLLBACK".to_owned()]);

@@ -62,7 +62,7 @@ pub async fn finish(
 }
 
 /// Whether commits wait for a replica. Fails while one has waited for long: ending its session would make it visible too early.
-async fn check_replicas(conn: &mut Conn) -> Result<bool, BranchError> {
+pub async fn check_replicas(conn: &mut Conn) -> Result<bool, BranchError> {
     let names = "('rpl_semi_sync_master_enabled', 'rpl_semi_sync_source_enabled')";
     let settings: Vec<(String, String)> =
         conn.query(format!("SHOW GLOBAL VARIABLES WHERE Variable_name IN {names}")).await?;

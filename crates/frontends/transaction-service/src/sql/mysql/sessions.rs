@@ -19,7 +19,8 @@ use super::markers::{self, Marker};
 use super::recovery::{self, NO_SUCH_THREAD};
 use crate::limits::CALL_TIMEOUT;
 use crate::participant::{BranchError, Ending, Standing};
-use crate::xid::Xid;
+use crate::sql::Selection;
+use crate::xid::{QUALIFIER_PREFIX, Xid};
 
 /// The names of a branch's user locks, quoted.
 struct Locks {
@@ -35,8 +36,12 @@ impl Locks {
     }
 }
 
-pub fn enter_statement(xid: &Xid) -> String {
-    format!("DO GET_LOCK({}, 0)", Locks::of(xid).session)
+/// It fails unless the SQL condition `is_right_server` holds. Outside a procedure, only a bad setting raises an error with a text of ours.
+pub fn enter_statement(xid: &Xid, is_right_server: &str) -> String {
+    format!(
+        "SET lc_messages = IF({is_right_server}, @@lc_messages, 'Althing: the resource has another server'), @althing = GET_LOCK({}, 0)",
+        Locks::of(xid).session
+    )
 }
 
 pub fn leave_statement(xid: &Xid) -> String {
@@ -87,7 +92,9 @@ pub async fn end(connection: &mut Connection, xid: &Xid) -> Result<(), BranchErr
 
 async fn markers_at(conn: &mut Conn, isolation: &str) -> Result<BTreeSet<Xid>, BranchError> {
     conn.query_drop(format!("SET TRANSACTION ISOLATION LEVEL {isolation}; BEGIN")).await?;
-    let rows: Vec<Vec<u8>> = conn.query("SELECT xid FROM althing_branches").await?;
+    let rows: Vec<Vec<u8>> = conn
+        .query(format!("SELECT xid FROM althing_branches {}", Selection::of(QUALIFIER_PREFIX).clauses()))
+        .await?;
     conn.query_drop("COMMIT").await?;
     Ok(rows.iter().filter_map(|row| Xid::parse(str::from_utf8(row).ok()?)).collect())
 }

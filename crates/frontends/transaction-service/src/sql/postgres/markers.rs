@@ -8,13 +8,14 @@ use super::receipt::Receipt;
 use super::recovery;
 use super::wire::Wire;
 use crate::participant::{Answer, BranchError, ErrorKind, InDoubt};
-use crate::sql::sweep::MarkerTable;
+use crate::sql::pool::Pooled;
+use crate::sql::{MarkerTable, Selection};
 use crate::xid::Xid;
 
 const UNDEFINED_TABLE: &str = "42P01";
 
 /// The error of an enlisted branch that would hold its locks for good.
-pub const CANNOT_FINISH: &str = "Althing could not finish this branch: the resource has another database, or a user that is no member of this role";
+pub const CANNOT_FINISH: &str = "Althing could not finish this branch: the resource has another server or database, or a user that is no member of this role";
 
 /// In a listing of prepared transactions: whether the one called `gid` has a marker.
 pub const IS_MARKED: &str = "NOT pg_try_advisory_xact_lock_shared(hashtextextended(gid, 0))";
@@ -64,21 +65,29 @@ fn create_statements() -> String {
     )
 }
 
-impl MarkerTable for Connection {
+impl MarkerTable for Pooled<Connection> {
     fn begin_sweep(&mut self) -> bool {
-        !std::mem::replace(&mut self.has_swept, true)
+        !std::mem::replace(&mut self.connection.has_swept, true)
     }
 
     fn server(&mut self) -> Answer<'_, String> {
         Box::pin(async move {
-            let sql = format!("SELECT {}, extract(epoch FROM pg_postmaster_start_time())", self.incarnation);
-            Ok(self.wire.row::<2>(&sql).await?.join("/"))
+            let sql = format!(
+                "SELECT {}, extract(epoch FROM pg_postmaster_start_time())",
+                self.connection.incarnation
+            );
+            Ok(self.connection.wire.row::<2>(&sql).await?.join("/"))
         })
     }
 
-    fn rows(&mut self) -> Answer<'_, Option<Vec<String>>> {
+    fn select<'a>(&'a mut self, selection: &'a Selection) -> Answer<'a, Option<Vec<String>>> {
         Box::pin(async move {
-            match self.wire.rows(&format!("{OWN_SETTINGS}; SELECT xid FROM althing.branches")).await {
+            match self
+                .connection
+                .wire
+                .rows(&format!("{OWN_SETTINGS}; SELECT xid FROM althing.branches {}", selection.clauses()))
+                .await
+            {
                 Err(error) if error.has_sqlstate(UNDEFINED_TABLE) => Ok(None),
                 rows => Ok(Some(rows?.into_iter().map(|[xid]| xid).collect())),
             }
@@ -87,20 +96,27 @@ impl MarkerTable for Connection {
 
     fn create<'a>(&'a mut self, row: &'a str) -> Answer<'a, ()> {
         let sql = format!("{}; INSERT INTO althing.branches VALUES ('{row}')", create_statements());
-        Box::pin(async move { self.wire.execute(&sql).await })
+        Box::pin(async move { self.connection.wire.execute(&sql).await })
     }
 
-    fn replace<'a>(&'a mut self, new: &'a str, old: &'a [String]) -> Answer<'a, ()> {
+    fn replace<'a>(&'a mut self, new: &'a [String], old: &'a [String]) -> Answer<'a, ()> {
         let sql = format!(
-            "{OWN_SETTINGS}; INSERT INTO althing.branches VALUES ('{new}') ON CONFLICT DO NOTHING; \
+            "{OWN_SETTINGS}; INSERT INTO althing.branches SELECT unnest('{{{}}}'::text[]) ON CONFLICT DO NOTHING; \
              DELETE FROM althing.branches WHERE xid = ANY ('{{{}}}')",
+            new.join(","),
             old.join(",")
         );
-        Box::pin(async move { self.wire.execute(&sql).await })
+        Box::pin(async move { self.connection.wire.execute(&sql).await })
     }
 
     fn prepared(&mut self) -> Answer<'_, Vec<Xid>> {
-        Box::pin(async move { Ok(recovery::prepared(self, true).await?.into_keys().collect()) })
+        Box::pin(
+            async move { Ok(recovery::prepared(&mut self.connection, true).await?.into_keys().collect()) },
+        )
+    }
+
+    fn release(self: Box<Self>) {
+        Pooled::release(*self);
     }
 
     fn is_from_elsewhere(&self, branch: &InDoubt, server: &str, _: Option<&str>) -> bool {

@@ -23,9 +23,9 @@ use self::branch::PostgresBranch;
 use self::connection::Connection;
 use self::recovery::{Listed, foreign_owner};
 use super::pool::Pools;
+use super::server_check::ServerCheck;
 use super::shared_read::SharedRead;
-use super::sweep::Sweeper;
-use super::{Endpoint, statement};
+use super::{Endpoint, MarkerTable, Sweeper, statement};
 use crate::address::Kind;
 use crate::operation::Action;
 use crate::participant::{
@@ -45,6 +45,7 @@ pub struct Postgres {
     pools: Pools<Connection>,
     has_markers: bool,
     sweeper: Mutex<Sweeper>,
+    server_check: ServerCheck,
     /// An SQL condition; see [`Postgres::can_finish`].
     guard: OnceCell<String>,
     session_setup: OnceCell<sessions::Setup>,
@@ -59,6 +60,7 @@ impl Postgres {
             pools: Pools::new(endpoint),
             has_markers,
             sweeper: Mutex::default(),
+            server_check: ServerCheck::default(),
             guard: OnceCell::new(),
             session_setup: OnceCell::new(),
             listing: SharedRead::default(),
@@ -136,6 +138,15 @@ impl Postgres {
         Ok(format!("current_database() = {database} AND {can_finish}"))
     }
 
+    /// A physical copy has the same system identifier, but has started at another time.
+    async fn is_this_server(&self) -> Result<String, BranchError> {
+        let started = "(extract(epoch FROM pg_postmaster_start_time()) * 1000000)::int8";
+        let mut pooled = self.pools.recovery.get().await?;
+        let [microseconds] = pooled.connection.wire.row(&format!("SELECT {started}")).await?;
+        pooled.release();
+        Ok(format!("{started} = {microseconds}"))
+    }
+
     async fn session_setup(&self) -> Result<sessions::Setup, BranchError> {
         let ask = || async {
             let mut pooled = self.pools.recovery.get().await?;
@@ -144,13 +155,9 @@ impl Postgres {
         self.session_setup.get_or_try_init(ask).await.copied()
     }
 
-    /// Whether a branch may be running although no session has its name.
-    async fn may_miss_a_branch(&self) -> Result<bool, BranchError> {
-        if self.pools.endpoint.settings.leave_sessions || !self.session_setup().await?.has_witness {
-            return Ok(true);
-        }
-        let mut pooled = self.pools.recovery.get().await?;
-        sessions::has_renamed_branch(&mut pooled.connection.wire).await.inspect(|_| pooled.release())
+    /// Whether a running branch shows even if no session has its name.
+    async fn sees_all_branches(&self) -> Result<bool, BranchError> {
+        Ok(!self.pools.endpoint.settings.leave_sessions && self.session_setup().await?.has_witness)
     }
 
     /// After each recovery of the server, checks that it still has what was committed: by transaction ids, and by markers.
@@ -166,7 +173,7 @@ impl Postgres {
             *audited = now;
         }
         if self.has_markers {
-            self.sweeper.lock().await.sweep(&mut pooled.connection, ledger).await?;
+            self.sweeper.lock().await.sweep(&mut pooled, ledger).await?;
         }
         pooled.release();
         Ok(())
@@ -216,6 +223,11 @@ impl Participant for Postgres {
         Box::pin(self.audit(ledger))
     }
 
+    fn marker_table(&self) -> Option<Answer<'_, Box<dyn MarkerTable>>> {
+        let connect = async move { Ok(Box::new(self.pools.recovery.get().await?) as Box<dyn MarkerTable>) };
+        if self.has_markers { Some(Box::pin(connect)) } else { None }
+    }
+
     fn enlistable(&self) -> Result<&dyn Enlistable, BranchError> {
         Ok(self)
     }
@@ -251,7 +263,9 @@ impl Enlistable for Postgres {
     fn script<'a>(&'a self, start: &'a BranchStart) -> Answer<'a, Script> {
         Box::pin(async move {
             let xid = &start.xid;
-            let mut can_finish = self.guard.get_or_try_init(|| self.can_finish()).await?.clone();
+            let guard = self.guard.get_or_try_init(|| self.can_finish()).await?;
+            let is_right_server = self.server_check.condition(self.is_this_server()).await;
+            let mut can_finish = format!("{guard} AND {is_right_server}");
             let mut begin = vec!["BEGIN".to_owned(), format!("SET LOCAL {BRANCH_SETTING} = '{xid}'")];
             let mut rollback = Vec::new();
             if !self.pools.endpoint.settings.leave_sessions {
@@ -304,10 +318,10 @@ impl Enlistable for Postgres {
     /// Looks in the order in which a branch moves on, so that it cannot pass unseen.
     fn standing<'a>(&'a self, xid: &'a Xid) -> Answer<'a, Standing> {
         Box::pin(async move {
-            if self.running().await?.contains(xid) {
+            if self.running().await?.iter().any(|it| (it.attempt, it.branch) == (xid.attempt, xid.branch)) {
                 return Ok(Standing::Running);
             }
-            let may_run = self.may_miss_a_branch().await?;
+            let may_run = !self.sees_all_branches().await? || !self.unnamed().await?.is_empty();
             if self.confirm(xid).await?.is_some() {
                 return Ok(Standing::Prepared);
             }
@@ -327,6 +341,17 @@ impl Enlistable for Postgres {
         Box::pin(async move {
             let mut pooled = self.pools.recovery.get().await?;
             sessions::running(&mut pooled.connection.wire).await.inspect(|_| pooled.release())
+        })
+    }
+
+    fn unnamed(&self) -> Answer<'_, Vec<String>> {
+        Box::pin(async move {
+            // Without a branch so far, the setup is not read: it would be kept for the whole epoch.
+            if self.session_setup.get().is_none() || !self.sees_all_branches().await? {
+                return Ok(Vec::new());
+            }
+            let mut pooled = self.pools.recovery.get().await?;
+            sessions::renamed(&mut pooled.connection.wire).await.inspect(|_| pooled.release())
         })
     }
 

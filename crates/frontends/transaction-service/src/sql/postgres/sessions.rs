@@ -72,23 +72,30 @@ pub fn leave_statements(xid: &Xid) -> [String; 2] {
     ["ROLLBACK AND CHAIN".to_owned(), format!("SELECT {}", take_gate(xid))]
 }
 
-/// Whether some branch runs under a name that is not a branch's.
+/// The sessions that run a branch under a name that is not a branch's.
 ///
 /// The locks are read before and after the names, so that a branch that begins or ends meanwhile is not taken for one.
-pub async fn has_renamed_branch(wire: &mut Wire) -> Result<bool, BranchError> {
+pub async fn renamed(wire: &mut Wire) -> Result<Vec<String>, BranchError> {
     let holders = format!(
         "SELECT pid, virtualtransaction FROM pg_locks WHERE relation = '{WITNESS}'::regclass AND mode = 'AccessShareLock' \
          AND pid IS NOT NULL AND database = (SELECT oid FROM pg_database WHERE datname = current_database())"
     );
     let mut suspects = wire.rows::<2>(&holders).await?;
     if suspects.is_empty() {
-        return Ok(false);
+        return Ok(Vec::new());
     }
     let names = wire.rows::<2>(NAMES).await?;
     suspects.retain(|[pid, _]| {
         !names.iter().any(|[other, name]| other == pid && Xid::of_enlisted(name).is_some())
     });
-    Ok(!suspects.is_empty() && wire.rows::<2>(&holders).await?.iter().any(|holder| suspects.contains(holder)))
+    if !suspects.is_empty() {
+        let again = wire.rows::<2>(&holders).await?;
+        suspects.retain(|suspect| again.contains(suspect));
+    }
+    Ok(suspects
+        .iter()
+        .map(|[pid, transaction]| format!("process {pid}, in transaction {transaction}"))
+        .collect())
 }
 
 pub async fn running(wire: &mut Wire) -> Result<Vec<Xid>, BranchError> {

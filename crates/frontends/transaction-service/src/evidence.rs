@@ -1,0 +1,149 @@
+//! Reads what a lost history has left in the participants: prepared branches, and the markers of committed ones.
+//!
+//! A marker proves a commit. The lack of one proves nothing: a service keeps none, and markers expire.
+
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::time::Duration;
+
+use atomic_commit::Outcome;
+use futures_util::future::join_all;
+use service_kit::ApiError;
+use sim_hooks::{planted, reached};
+
+use crate::api::message::unknown_outcome;
+use crate::limits::BRANCHES_MAX;
+use crate::live::Live;
+use crate::operation::Target;
+use crate::participant::{BranchError, Trace, within_timeout};
+use crate::record::{BranchState, Record};
+use crate::term::Term;
+use crate::xid::TransactionId;
+
+const RETRY_DELAY: Duration = Duration::from_secs(2);
+
+/// What is known of one attempt that is in doubt.
+#[derive(Clone, Debug, Default)]
+pub struct Findings {
+    /// The branches that are prepared or committed, by their numbers.
+    pub branches: BTreeMap<u8, (Target, BranchState)>,
+    pub unread: BTreeMap<Target, BranchError>,
+    /// How another orphan of the same attempt was decided.
+    sibling_decision: Option<Outcome>,
+}
+
+impl Findings {
+    pub fn state_of(&self, branch: u8) -> BranchState {
+        self.branches.get(&branch).map_or(BranchState::Unknown, |(_, state)| *state)
+    }
+
+    pub fn committed_in(&self) -> Option<&Target> {
+        planted!(SiblingIsIgnored => return None);
+        self.branches.values().find(|(_, state)| *state == BranchState::Committed).map(|(target, _)| target)
+    }
+
+    /// The only outcome that keeps the transaction atomic, if one branch has settled that.
+    pub fn outcome(&self) -> Option<Outcome> {
+        self.committed_in().map(|_| Outcome::Commit).or(self.sibling_decision)
+    }
+}
+
+/// Reads the participants of a transaction in doubt, and keeps the result in its record.
+pub async fn examine(term: &Term, live: &Live) -> Result<Findings, ApiError> {
+    let record = live.record().clone();
+    let (targets, sibling_decision) = match record.orphan_of {
+        Some(_) => (term.participants.targets()?, sibling_decision(term, &record)?),
+        None => (record.pending().map(|branch| branch.target.clone()).collect(), None),
+    };
+    let mut findings = Findings { sibling_decision, ..Findings::default() };
+    for (target, traces) in search(term, targets, &record.xid(0).transaction).await {
+        match traces {
+            Ok(traces) => {
+                for Trace { xid, has_committed } in
+                    traces.into_iter().filter(|it| it.xid.attempt == record.attempt)
+                {
+                    if has_committed {
+                        findings.branches.insert(xid.branch, (target.clone(), BranchState::Committed));
+                    }
+                    findings.branches.entry(xid.branch).or_insert((target.clone(), BranchState::Prepared));
+                }
+            }
+            Err(error) => drop(findings.unread.insert(target, error)),
+        }
+    }
+    let mut record = live.record();
+    // A commit stays one, even if its database cannot be read any more.
+    let earlier = record.findings.take().into_iter().flat_map(|earlier| earlier.branches);
+    findings.branches.extend(earlier.filter(|(_, (_, state))| *state == BranchState::Committed));
+    reached!("a committed sibling decides a transaction in doubt", if !record.is_held && findings.committed_in().is_some());
+    record.findings = term.is_in_doubt(&record).then(|| findings.clone());
+    Ok(findings)
+}
+
+/// Examines a transaction in doubt until all its participants have answered.
+pub async fn keep_examining(term: &Term, live: &Live) -> Infallible {
+    while term.is_in_doubt(&live.record()) {
+        match examine(term, live).await {
+            Ok(findings) if findings.unread.is_empty() => break,
+            Ok(_) => {}
+            Err(error) => tracing::warn!("cannot examine a transaction in doubt: {error}"),
+        }
+        tokio::time::sleep(RETRY_DELAY).await;
+    }
+    std::future::pending().await
+}
+
+/// Refuses a client's id that a lost history has committed in one of `targets`, or still may. Any other origin counts, since a
+/// restored cluster may not know all that have come before it.
+pub async fn check_never_ran(term: &Term, id: &TransactionId, targets: Vec<Target>) -> Result<(), ApiError> {
+    planted!(LostIdRunsAgain => return Ok(()));
+    for (target, traces) in search(term, targets, id).await {
+        let traces = traces.map_err(|error| {
+            unknown_outcome(&format!(
+                "the cluster went back in time, and {target} cannot tell whether this id ran ({error})"
+            ))
+        })?;
+        if let Some(trace) = traces.first() {
+            reached!("a client repeats an id that ran in a lost history");
+            let state = if trace.has_committed { "committed" } else { "prepared" };
+            return Err(lost_outcome(format_args!(
+                "this id was {state} in {target} before the cluster went back in time"
+            )));
+        }
+    }
+    Ok(())
+}
+
+/// Repeating the request does not help, until an operator has looked.
+pub fn lost_outcome(cause: std::fmt::Arguments<'_>) -> ApiError {
+    let message =
+        format!("the outcome is unknown: {cause}; look at its participants and at `althing fork list`");
+    ApiError::new(http::StatusCode::GATEWAY_TIMEOUT, "unknown_outcome", message)
+}
+
+async fn search(
+    term: &Term,
+    targets: Vec<Target>,
+    id: &TransactionId,
+) -> Vec<(Target, Result<Vec<Trace>, BranchError>)> {
+    let search_in = |target: Target| async move {
+        let traces =
+            within_timeout(async { term.participants.find(&target)?.traces(id, term.origin()).await }).await;
+        (target, traces)
+    };
+    join_all(targets.into_iter().map(search_in)).await
+}
+
+fn sibling_decision(term: &Term, orphan: &Record) -> Result<Option<Outcome>, ApiError> {
+    let decision = |sibling: &Record| {
+        let is_followed = sibling.branches.iter().all(|branch| branch.state != BranchState::Abandoned);
+        sibling.state.outcome().filter(|_| is_followed && sibling.attempt == orphan.attempt)
+    };
+    for branch in 0..BRANCHES_MAX as u8 {
+        let sibling = term.find(&TransactionId::of_orphan(&orphan.xid(branch)))?;
+        if let Some(outcome) = sibling.and_then(|sibling| sibling.with(decision)) {
+            return Ok(Some(outcome));
+        }
+    }
+    Ok(None)
+}
