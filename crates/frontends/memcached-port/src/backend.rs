@@ -112,6 +112,15 @@ impl Backend {
             .is_some_and(|link| link.is_leaderless())
     }
 
+    /// As [`Link::is_congested`].
+    pub(crate) fn is_congested(&self) -> bool {
+        self.link
+            .lock()
+            .expect("nothing panics under this lock")
+            .as_ref()
+            .is_some_and(|link| link.is_congested())
+    }
+
     /// Whether this member's replica has known no leader for longer than an election takes.
     pub(crate) fn is_cut_off(&self) -> bool {
         let link = self.link.lock().expect("nothing panics under this lock");

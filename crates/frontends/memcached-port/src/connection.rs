@@ -178,7 +178,7 @@ impl<'c, P: Protocol, S: AsyncRead + AsyncWrite + Send + Unpin> Connection<'c, P
         Ok(Flow::Continue)
     }
 
-    /// As [`Backend::run`], unless the client leaves while there is no leader, or during a pause.
+    /// As [`Backend::run`], unless the client leaves while there is no leader, in a long queue, or during a pause.
     async fn run_batch(
         &mut self,
         rights: Option<Rights>,
@@ -188,7 +188,7 @@ impl<'c, P: Protocol, S: AsyncRead + AsyncWrite + Send + Unpin> Connection<'c, P
         let replies = tokio::select! {
             biased;
             replies = backend.run(rights, operations) => replies,
-            () = self.hangup.abandoned(&mut self.stream, &mut self.input, || backend.is_leaderless()) => {
+            () = self.hangup.abandoned(&mut self.stream, &mut self.input, || backend.is_leaderless(), || backend.is_congested()) => {
                 reached!("a client leaves while its request waits");
                 Err(Unavailable::of("no leader"))
             }

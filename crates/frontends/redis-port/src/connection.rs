@@ -54,10 +54,10 @@ pub(crate) struct Connection {
     hangup: HangupCheck,
     /// When the round of the last pipeline ended, which saves a look at the clock.
     answered_at: Option<Instant>,
-    /// Counts the capacity of the input and of the output, and an open transaction.
+    /// Counts the capacity of the input and of the output, the chunks, and an open transaction.
     held: Buffer,
     spare: SpareBuffers,
-    /// How much of the session's output has been written.
+    /// How much of the session's first chunk, or else of its output, has been written.
     sent: usize,
     needs_flush: bool,
     was_stalled: bool,
@@ -240,7 +240,7 @@ impl Connection {
         }
     }
 
-    /// Runs the pipeline, unless its client leaves while there is no leader, or during a pause.
+    /// Runs the pipeline, unless its client leaves while there is no leader, in a long queue, or during a pause.
     async fn flush(&mut self) -> Result<(), Gone> {
         let pipeline = &self.session.pipeline;
         self.session.hub.share.spend(pipeline.steps.len(), pipeline.commands.size());
@@ -277,7 +277,7 @@ impl Connection {
             tokio::select! {
                 biased;
                 receipt = run => receipt,
-                () = self.hangup.abandoned(&mut self.stream, &mut self.read_ahead, || link.leader().is_none()) => return Err(Gone),
+                () = self.hangup.abandoned(&mut self.stream, &mut self.read_ahead, || link.leader().is_none(), || link.is_congested()) => return Err(Gone),
             }
         };
         if let Request::Batch(batch) = &mut request {
@@ -300,7 +300,7 @@ impl Connection {
             tokio::select! {
                 biased;
                 () = run => return Ok(()),
-                () = self.hangup.abandoned(&mut self.stream, &mut self.read_ahead, is_leaderless) => {}
+                () = self.hangup.abandoned(&mut self.stream, &mut self.read_ahead, is_leaderless, || shards.link(shard).is_congested()) => {}
             }
         }
         self.session.is_in_doubt = true;
@@ -332,7 +332,7 @@ impl Connection {
         tokio::select! {
             biased;
             () = Box::pin(dispatch::finish(&mut self.session, command, args)) => return Ok(()),
-            () = self.hangup.abandoned(&mut self.stream, &mut self.read_ahead, is_delayed) => {}
+            () = self.hangup.abandoned(&mut self.stream, &mut self.read_ahead, is_delayed, || shards.link(shard).is_congested()) => {}
         }
         self.session.is_in_doubt = true;
         Err(Gone)
@@ -341,7 +341,7 @@ impl Connection {
     /// Returns whether they exceed this connection's share of the member's memory.
     fn count_buffers(&mut self) -> bool {
         let queued = self.session.transaction.as_ref().map_or(0, |transaction| transaction.commands.size());
-        self.held.set(self.capacity() + queued);
+        self.held.set(self.capacity() + queued + self.session.chunks.bytes());
         self.held.is_over_share()
     }
 
@@ -402,7 +402,7 @@ impl Connection {
     }
 
     fn unsent(&self) -> usize {
-        self.session.out.bytes.len() - self.sent
+        self.session.chunks.bytes() + self.session.out.bytes.len() - self.sent
     }
 
     /// Waits until at most `left` bytes are unsent, as long as the client takes some now and then.
@@ -444,6 +444,9 @@ impl Connection {
 
     /// Ready when everything has been sent.
     fn poll_write(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), Gone>> {
+        if self.session.chunks.bytes() > 0 {
+            ready!(self.session.chunks.poll_write(cx, &mut self.stream, &mut self.sent)).map_err(|_| Gone)?;
+        }
         let bytes = &mut self.session.out.bytes;
         if self.sent > KEPT_BYTES_MAX.max(bytes.len() / 2) {
             bytes.drain(..std::mem::take(&mut self.sent));

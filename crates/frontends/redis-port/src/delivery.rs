@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use redis_machine::{Commands, Error, Outcome, Output, Request, ScriptReads, slot_of};
+use redis_machine::{Commands, Error, LargeValues, Outcome, Output, Request, ScriptReads, slot_of};
 use redis_store::{Answer, Mode, Replies};
 use sim_hooks::{knob, reached};
 
@@ -34,6 +34,8 @@ async fn run(
     if outcome.refusal.is_none() {
         return Ok((shard, outcome));
     }
+    // Outcomes with large values cannot be joined.
+    let mode = if mode == Mode::ReadByReference { Mode::Read } else { mode };
     Box::pin(moves::finish_refused(session, shard, commands, mode, outcome)).await
 }
 
@@ -187,10 +189,14 @@ fn deliver(session: &mut Session, shard: usize, outcome: Outcome, elapsed: Durat
     }
     let pipeline = &session.pipeline;
     let is_moved = outcome.replies.len() > COPIED_BYTES_MAX.get()
+        && outcome.large_values.is_none()
         && session.out.bytes.is_empty()
         && pipeline.interjections.is_empty()
         && pipeline.steps.iter().all(|step| !step.is_muted);
-    write_replies(session, Replies::of(&outcome), is_moved);
+    match &outcome.large_values {
+        None => write_replies(session, Replies::of(&outcome), is_moved),
+        Some(values) => write_by_reference(session, Replies::of(&outcome), values),
+    }
     count_batch(session, Replies::of(&outcome), elapsed);
     if is_moved {
         session.out.bytes = outcome.replies;
@@ -236,6 +242,28 @@ fn write_replies(session: &mut Session, replies: Replies<'_>, is_moved: bool) {
         }
         while let Some((_, reply)) = interjections.next_if(|(steps, _)| *steps == count) {
             out.bytes.extend_from_slice(reply);
+        }
+        start = *end;
+    }
+}
+
+/// As [`write_replies`], with `values` in the place of their steps' replies.
+#[cold]
+fn write_by_reference(session: &mut Session, replies: Replies<'_>, values: &LargeValues) {
+    reached!("large values are sent without a copy", if !values.0.is_empty());
+    let mut interjections = std::mem::take(&mut session.pipeline.interjections).into_iter().peekable();
+    write_replies(session, replies, true); // only counts the errors
+    let Session { pipeline, out, chunks, .. } = session;
+    let mut values = values.0.iter().peekable();
+    let mut start = replies.start;
+    for (position, (step, end)) in pipeline.steps.iter().zip(replies.ends).enumerate() {
+        match values.next_if(|(at, _)| *at == position) {
+            _ if step.is_muted => {}
+            Some((_, value)) => chunks.push_bulk(&mut out.bytes, value.clone()),
+            None => out.bytes.extend_from_slice(&replies.bytes[start..*end]),
+        }
+        while let Some((_, reply)) = interjections.next_if(|(steps, _)| *steps == position + 1) {
+            out.bytes.extend_from_slice(&reply);
         }
         start = *end;
     }

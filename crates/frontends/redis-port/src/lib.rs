@@ -15,6 +15,7 @@
 
 mod access;
 mod batches;
+mod chunks;
 mod client;
 mod commands;
 mod connection;

@@ -109,7 +109,7 @@ impl Pipeline {
     pub(crate) fn mode(&self) -> Mode {
         match (self.needs_log, self.needs_barrier) {
             (true, _) => Mode::Log,
-            (false, true) => Mode::Read,
+            (false, true) => Mode::ReadByReference,
             (false, false) => Mode::Unordered,
         }
     }

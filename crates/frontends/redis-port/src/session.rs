@@ -9,6 +9,7 @@ use serving::Peer;
 use tokio::sync::watch;
 
 use crate::access::Login;
+use crate::chunks::Chunks;
 use crate::client::Client;
 use crate::followers::{self, Capabilities};
 use crate::hub::Hub;
@@ -119,6 +120,8 @@ pub(crate) struct Session {
     pub(crate) login: Login,
     /// Replies that have not been sent.
     pub(crate) out: Output,
+    /// Replies that come before `out`.
+    pub(crate) chunks: Chunks,
     pub(crate) db: u8,
     pub(crate) pipeline: Pipeline,
     /// One for each of the last steps of a sealed pipeline.
@@ -168,6 +171,7 @@ impl Session {
             client,
             login,
             out: Output::new(false),
+            chunks: Chunks::default(),
             db: 0,
             pipeline: Pipeline::default(),
             taken_ahead: Vec::new(),

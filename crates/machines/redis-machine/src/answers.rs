@@ -75,6 +75,7 @@ impl Wire for Outcome {
             db: Wire::decode(input)?,
             blocked_ms: Wire::decode(input)?,
             subscriptions: decode_array(input)?,
+            large_values: None,
             hits: Wire::decode(input)?,
             misses: Wire::decode(input)?,
             used: Wire::decode(input)?,

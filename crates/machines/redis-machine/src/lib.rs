@@ -83,6 +83,7 @@ pub use reader::publish::Publication;
 pub use reader::scripts::Interpreter;
 pub use reader::{ReadLimit, Reader, StateGuard, Statistics, TooLong};
 pub use relocation::{Relocation, RelocationCursor};
+pub use reader::large_values::LargeValues;
 pub use request::{
     Batch, ClientId, Commands, Cursor, DbKey, Event, EventKind, Origin, Outcome, Refusal, Request,
 };

@@ -2,6 +2,7 @@
 
 pub(crate) mod cost;
 mod gets;
+pub(crate) mod large_values;
 pub(crate) mod publish;
 pub(crate) mod scripts;
 mod subscribers;
@@ -44,6 +45,7 @@ struct Shared {
     waiting: Mutex<Vec<Waker>>,
     reports_changes: AtomicBool,
     used_memory: AtomicU64,
+    changes: AtomicU64,
     sequence: AtomicU64,
     has_flagged_programs: AtomicBool,
     is_cache: AtomicBool,
@@ -87,6 +89,11 @@ impl Reader {
         self.0.used_memory.load(Ordering::Relaxed)
     }
 
+    /// [`Counters::changes`] as of the last entry. It does not wait.
+    pub fn changes(&self) -> u64 {
+        self.0.changes.load(Ordering::Relaxed)
+    }
+
     /// Whether a lower quota would make it evict, and not refuse writes, as of the last entry. It does not wait.
     pub fn is_cache(&self) -> bool {
         self.0.is_cache.load(Ordering::Relaxed)
@@ -120,6 +127,7 @@ impl Reader {
         self.0.has_flagged_programs.store(state.has_flagged_programs(), Ordering::Relaxed);
         self.0.is_cache.store(state.is_cache(), Ordering::Relaxed);
         self.0.maxmemory.store(state.settings.memory_max, Ordering::Relaxed);
+        self.0.changes.store(state.counters.changes, Ordering::Relaxed);
         self.0.used_memory.store(state.used_memory(), Ordering::Relaxed);
     }
 
@@ -230,7 +238,7 @@ impl StateGuard<'_> {
         let state = &*self.0;
         // Only the log knows whether the answer is still `BUSY`.
         let is_busy = self.hold().is_some_and(|hold| hold.busy_ms <= now_ms);
-        if usize::from(batch.db) >= DATABASES || is_busy {
+        if usize::from(batch.db) >= DATABASES || is_busy || state.lacks_keys {
             return None;
         }
         let caller = Caller::of_batch(batch, Rng::new(seed));
@@ -299,8 +307,14 @@ impl StateGuard<'_> {
 
     /// Like [`read`](Self::read), for memcached's operations.
     pub fn read_memcached(&self, batch: &memcached::Batch, now_ms: i64) -> Option<Outcome> {
-        let (memcached, used) = memcached::read_batch(&self.0, batch, now_ms)?;
+        let (memcached, used) = memcached::read_batch(&self.whole()?.0, batch, now_ms)?;
         Some(Outcome { memcached, used, ..Outcome::default() })
+    }
+
+    /// `None` if the replica has dropped its keys and then failed to load others. Ask before an [`export`](Self::export) or
+    /// [`source_keys`](Self::source_keys) of a running replica.
+    pub fn whole(&self) -> Option<&Self> {
+        (!self.0.lacks_keys).then_some(self)
     }
 
     /// The state as it is now, for an RDB file. Cheap to take.
@@ -428,6 +442,26 @@ mod tests {
     impl Wake for Task {
         fn wake(self: Arc<Self>) {
             self.1.store(self.0.try_lock().is_some(), Ordering::SeqCst);
+        }
+    }
+
+    #[test]
+    fn nothing_is_read_while_a_checkpoint_is_loaded_or_after_that_has_failed() {
+        let mut applier = state_machine::Applier::new(crate::Machine::default(), Default::default());
+        let reader = applier.machine().as_reader().clone();
+        let mut checkpoint = applier.checkpoint().unwrap().with_chunk_bytes(1);
+        let mut get = Batch::default();
+        get.commands.push(&["get", "key"].map(str::as_bytes));
+        for is_whole in [true, false] {
+            let restored = applier.restore(&mut |index: u64| {
+                assert!(reader.try_lock().is_none());
+                checkpoint.chunk(index).unwrap().map(|(chunk, _)| chunk).filter(|_| is_whole || index == 0)
+            });
+            let state = reader.lock();
+            assert_eq!(
+                [restored.is_ok(), state.whole().is_some(), state.read(&get, 0, 0).is_some()],
+                [is_whole; 3]
+            );
         }
     }
 

@@ -7,6 +7,7 @@ use crate::args::is;
 use crate::long_script::{ScriptStep, is_script_call};
 use crate::memcached;
 use crate::rdb::Import;
+use crate::reader::large_values::LargeValues;
 use crate::reshard::Step;
 use crate::rights::Rights;
 use crate::script_reads::ScriptReads;
@@ -325,6 +326,8 @@ pub struct Outcome {
     pub used: Vec<DbKey>,
     /// The keys that scripts read. They are not part of an outcome's encoding, which earlier versions must decode.
     pub script_reads: ScriptReads,
+    /// Only from [`read_by_reference`](crate::StateGuard::read_by_reference). Such an outcome is never encoded or appended.
+    pub large_values: Option<Box<LargeValues>>,
     /// The replies to a [`Request::Memcached`].
     pub memcached: Vec<memcached::Reply>,
 }

@@ -37,6 +37,15 @@ pub enum Undone {
     Range(Range<Bytes>),
 }
 
+/// The size of a state in memory, and how often it was written to.
+#[derive(Clone, Copy, Debug)]
+pub struct Extent {
+    /// As its quota counts it.
+    pub size_bytes: u64,
+    /// Rises with each key that is changed. It may start again from a lower number.
+    pub changes: u64,
+}
+
 /// Binds a state machine to a node. Methods with a receiver run one at a time and in slot order, and hold up the next batch.
 pub trait Binding: Send + 'static {
     /// The machine.
@@ -64,6 +73,17 @@ pub trait Binding: Send + 'static {
     /// The subjects that this command may end. Their renewals get no confirmation while it is committed and not applied.
     fn renewals_undone_by(_command: &CommandOf<Self>) -> Vec<Undone> {
         Vec::new()
+    }
+
+    /// For a machine in memory, from which the node estimates what its snapshots pin. It is asked after every batch.
+    fn extent(_machine: &Self::Machine) -> Option<Extent> {
+        None
+    }
+
+    /// Whether a command is a client's ordinary write. While entries are applied late, such writes wait outside the log, where any other
+    /// command overtakes them, and may be refused. What keeps clients alive or lets an operator help must not.
+    fn is_sheddable(_command: &CommandOf<Self>) -> bool {
+        false
     }
 
     /// The state is open, and nothing has been applied in this run.

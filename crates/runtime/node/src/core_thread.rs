@@ -28,6 +28,7 @@
 //!   written through another member. A command of several clients is [withdrawn](crate::merged) when one of them has left.
 //!   After a [pause](crate::pause), nothing is sent until the ports have had time to notice who has left.
 
+mod admission;
 mod batches;
 mod commit_times;
 mod log_cache;
@@ -55,6 +56,8 @@ use tokio::sync::oneshot;
 use transport::{Outbox, Peers};
 use types::{Epoch, Now, Slot, Time};
 
+use self::admission::Admission;
+pub(crate) use self::admission::Congestion;
 use self::commit_times::CommitTimes;
 use self::log_cache::LogCache;
 pub(crate) use self::memory_log::MemoryLog;
@@ -88,6 +91,8 @@ pub(crate) struct CoreThread<P: Driven> {
     instants: Instants,
     wall: WallClock,
     submitter: Submitter,
+    /// Client writes that wait because entries are applied late; `None` while the replica keeps up.
+    admission: Option<Box<Admission<Write>>>,
     /// Client writes that have not been passed to the submitter yet.
     write_batcher: WriteBatcher<Write>,
     group_commit: GroupCommit,
@@ -195,6 +200,7 @@ impl<P: Driven> CoreThread<P> {
             instants: Instants::read(start.shared.clock),
             wall: WallClock::default(),
             submitter: start.submitter,
+            admission: None,
             write_batcher: WriteBatcher::default(),
             group_commit: GroupCommit::default(),
             commit_notices: CommitNotices::default(),
@@ -319,6 +325,9 @@ impl<P: Driven> CoreThread<P> {
                 self.own_outcome(now, outcome);
             }
             self.write_batcher.answered(now.mono, self.waiters.writes());
+            if let Some(admission) = &mut self.admission {
+                admission.applied(now.mono.since(self.commit_times.oldest().unwrap_or(now.mono)));
+            }
         }
         self.commit_times.forget(report.upto);
         self.unapplied.forget(report.upto);

@@ -13,6 +13,12 @@ sim_hooks::bugs! {
     ClockFreezesExpiry,
     /// A member that wakes from a pause proposes the commands that waited in it, although their clients have left
     ThawRunsAbandonedCommands,
+    /// A write that has waited behind late entries is refused as busy, and takes effect all the same
+    RefusedWriteRuns,
+    /// A checkpoint that was spilled to disk ends with its next chunk
+    SpillEndsEarly,
+    /// A replica loads a peer's state and goes on, although that state is not on its disk
+    InstallIsNotDurable,
 }
 
 #[cfg(development)]

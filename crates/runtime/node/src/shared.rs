@@ -20,6 +20,7 @@ use types::sync::lock;
 use types::{NodeId, Now, Time};
 
 use crate::cluster_time::WallClock;
+use crate::core_thread::Congestion;
 use crate::deferred_sync::DeferredSync;
 use crate::digests::Digests;
 use crate::errors::NodeError;
@@ -31,6 +32,7 @@ use crate::metrics::Metrics;
 use crate::replica_hosts::ReplicaHosts;
 use crate::state_store::StateStore;
 use crate::tap::Tap;
+use crate::views::Views;
 pub(crate) use timers::{Answers, SharedTimers};
 
 /// Both clocks of this run of the node. The monotonic one counts the time that the machine is suspended:
@@ -121,6 +123,7 @@ pub(crate) struct Shared {
     pub(crate) checkpoints_at_end: AtomicBool,
     pub(crate) digests: Digests,
     pub(crate) tap: Tap,
+    pub(crate) views: Views,
     pub(crate) read_lease: ReadLease,
     pub(crate) deferred_sync: DeferredSync,
     /// Whether the log's last batch could use the journal. It is a hint as to which thread should run the next one.
@@ -138,6 +141,7 @@ pub(crate) struct Shared {
     pub(crate) health: watch::Sender<Health>,
     /// Whether `health` refuses requests, to be read without a lock.
     pub(crate) refuses: AtomicBool,
+    pub(crate) congestion: Mutex<Congestion>,
     /// The group's time as of the last applied entry.
     pub(crate) time_ms: AtomicI64,
     /// Set by a panic. No worker starts another batch then.
@@ -178,6 +182,7 @@ impl Shared {
             checkpoints_at_end: AtomicBool::new(false),
             digests: Digests::default(),
             tap: Tap::default(),
+            views: Views::default(),
             read_lease: ReadLease::default(),
             deferred_sync: DeferredSync::default(),
             uses_journal: AtomicBool::new(false),
@@ -188,6 +193,7 @@ impl Shared {
             failure: watch::channel(None).0,
             health: watch::Sender::default(),
             refuses: AtomicBool::new(false),
+            congestion: Mutex::new(Congestion::None),
             time_ms: AtomicI64::new(i64::MIN),
             is_halted: AtomicBool::new(false),
             status: Mutex::new(status),

@@ -82,6 +82,12 @@ impl Binding for KvBinding {
         }
     }
 
+    /// The services write as the server. Their heartbeats are transactions too, and must enter the log on arrival.
+    fn is_sheddable(proposal: &Proposal) -> bool {
+        proposal.caller != Caller::Server
+            && matches!(proposal.command, Command::Put(_) | Command::DeleteRange(_) | Command::Txn(_))
+    }
+
     fn before_apply(&mut self, machine: &mut Machine) {
         self.is_watched = self.shared.is_watched();
         machine.set_watched(self.is_watched);

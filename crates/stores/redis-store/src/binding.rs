@@ -4,7 +4,7 @@ use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use node::{Binding, Source};
+use node::{Binding, Extent, Source};
 use redis_machine::args::is;
 use redis_machine::memcached::{Action, Operation};
 use redis_machine::{Cursor, Event, Machine, Request, Spec, Timers, flag, table};
@@ -75,6 +75,18 @@ impl Binding for RedisBinding {
 
     fn timers(&self) -> Box<dyn LeaderTimers<Machine>> {
         Box::new(Timers::default())
+    }
+
+    fn extent(machine: &Machine) -> Option<Extent> {
+        let reader = machine.as_reader();
+        Some(Extent { size_bytes: reader.used_memory(), changes: reader.changes() })
+    }
+
+    fn is_sheddable(request: &Request) -> bool {
+        let Request::Batch(batch) = request else { return matches!(request, Request::Memcached(_)) };
+        let (mut cursor, mut args) = (batch.commands.cursor(), Vec::new());
+        let is_for_operators = |spec: &Spec| spec.has(flag::ADMIN) || spec.name.ends_with("|kill");
+        !(cursor.read(&mut args) && table().resolve(&args).is_ok_and(is_for_operators) && cursor.count() == 0)
     }
 
     fn before_apply(&mut self, machine: &mut Machine) {

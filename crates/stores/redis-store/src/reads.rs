@@ -9,7 +9,7 @@ use budget::memory::{Buffer, buffer_bytes_max, refuse_buffer};
 use futures_util::future::BoxFuture;
 use redis_machine::{Batch, Error, Interpreter, Outcome, ReadLimit, TooLong};
 
-use crate::shard::{Shard, unix_ms};
+use crate::shard::{Mode, Shard, unix_ms};
 
 sim_hooks::knob! {
     /// Visiting this much takes about a millisecond.
@@ -53,7 +53,7 @@ impl Reads {
     }
 
     /// `None` if the batch must go through the log.
-    pub(crate) async fn run(&self, shard: &Shard, batch: &Batch) -> Option<Outcome> {
+    pub(crate) async fn run(&self, shard: &Shard, batch: &Batch, mode: Mode) -> Option<Outcome> {
         let seed = self.seed.fetch_add(1, Ordering::Relaxed);
         let reply_bytes = QUICK_REPLY_BYTES.get().min(buffer_bytes_max());
         let quick = ReadLimit { reply_bytes, scanned_bytes: Some(QUICK_SCANNED_BYTES.get()), refuse };
@@ -67,6 +67,11 @@ impl Reads {
             None if batch.commands.cursor().has_script() => {
                 state.read_within(batch, shard.read_time_ms(), seed, quick, Some(&mut Interpreter::quick()))
             }
+            Some(Err(TooLong)) if mode == Mode::ReadByReference => Some(
+                state
+                    .read_by_reference(batch, shard.read_time_ms(), seed, quick, buffer_bytes_max())
+                    .ok_or(TooLong),
+            ),
             outcome => outcome,
         };
         match shard.inspect(read).await? {

@@ -52,7 +52,9 @@ pub enum Mode {
     Log,
     /// Beside the log if it can be, and linearizably.
     Read,
-    /// The same, for commands such as `PING` that read nothing that a write could have changed.
+    /// The same, for a caller that can send [`Outcome::large_values`].
+    ReadByReference,
+    /// As `Read`, for commands such as `PING` that read nothing that a write could have changed.
     Unordered,
 }
 
@@ -187,6 +189,15 @@ impl Shard {
         look(&std::future::poll_fn(|cx| self.reader().poll_lock(cx)).await)
     }
 
+    /// As [`inspect`](Shard::inspect), for work that would take missing keys for deleted ones.
+    pub(crate) async fn inspect_keys<T>(
+        &self,
+        look: impl FnOnce(&StateGuard<'_>) -> T,
+    ) -> Result<T, RunError> {
+        let seen = self.inspect(|state| state.whole().map(look)).await;
+        seen.ok_or_else(|| RunError::Unavailable("the replica has failed to load its keys".to_owned()))
+    }
+
     /// Waits until the state holds every write that was acknowledged before this call.
     ///
     /// # Errors
@@ -229,10 +240,10 @@ impl Shard {
         };
         if mode != Mode::Log {
             planted!(ScriptReadsOldState => let mode = if long_script::has_script(request) { Mode::Unordered } else { mode });
-            if mode == Mode::Read && !self.node().is_read_local() {
+            if mode != Mode::Unordered && !self.node().is_read_local() {
                 self.barrier().await?;
             }
-            if let Some(outcome) = self.read(request).await {
+            if let Some(outcome) = self.read(request, mode).await {
                 return Ok(outcome);
             }
         }
@@ -269,10 +280,10 @@ impl Shard {
         if self.node().is_read_only() { 0 } else { unix_ms() }
     }
 
-    async fn read(&self, request: &Request) -> Option<Outcome> {
+    async fn read(&self, request: &Request, mode: Mode) -> Option<Outcome> {
         match request {
             _ if self.node().is_copying() => None,
-            Request::Batch(batch) => self.0.reads.run(self, batch).await,
+            Request::Batch(batch) => self.0.reads.run(self, batch, mode).await,
             Request::Memcached(batch) => {
                 self.inspect(|state| state.read_memcached(batch, self.read_time_ms())).await
             }
@@ -309,7 +320,8 @@ impl Shard {
         loop {
             match self.0.handle.propose(request, limit).await {
                 Err(ProposeError::Busy)
-                    if first_refusal.get_or_insert_with(Instant::now).elapsed() < TIMEOUT =>
+                    if !self.node().is_shedding()
+                        && first_refusal.get_or_insert_with(Instant::now).elapsed() < TIMEOUT =>
                 {
                     tokio::time::sleep(PAUSE).await;
                 }

@@ -8,8 +8,8 @@ use keyspaces::export::Exporter;
 use keyspaces::fork::OnFork;
 use keyspaces::history::History;
 use keyspaces::{Keyspace, Model, ReplicaHandle, Setting, Spec, Started, Usage};
-use node::{Binding, Config, Keyring, Node, OfflineMember, RepairError, Source, StartError};
-use state_machine::{Feature, LeaderTimers};
+use node::{Binding, Config, Extent, Keyring, Node, OfflineMember, RepairError, Source, StartError};
+use state_machine::{Feature, LeaderTimers, StateMachine};
 use zookeeper_machine::{Command, Machine, Settings};
 
 use crate::export::ImageExporter;
@@ -106,7 +106,7 @@ impl ReplicaHandle for Store {
     }
 
     fn has_private_keys(&self) -> bool {
-        self.replica().export().has_private_nodes()
+        self.replica().export().is_none_or(|state| state.has_private_nodes())
     }
 }
 
@@ -130,9 +130,18 @@ impl Binding for ZnodesBinding {
         Box::new(SessionTimers::default())
     }
 
+    fn extent(machine: &Machine) -> Option<Extent> {
+        let statistics = machine.reader().statistics();
+        Some(Extent { size_bytes: statistics.size_bytes, changes: statistics.zxid.unsigned_abs() })
+    }
+
     /// Every question is a renewal. A member asks again for a session that is refused.
     fn confirms_renewal(_: &bytes::Bytes, _: &bytes::Bytes) -> bool {
         true
+    }
+
+    fn is_sheddable(command: &Command) -> bool {
+        matches!(command, Command::Batch(_))
     }
 
     fn cost(command: &Command) -> Option<usize> {

@@ -18,7 +18,7 @@ use crate::driven::Driven;
 use crate::inputs::CoreInput;
 use crate::mailbox::BlockingBudget;
 
-/// How often reads that wait for their read index to be applied are checked for timeouts.
+/// How often reads and writes that wait for entries to be applied are checked for timeouts.
 const READ_EXPIRY_INTERVAL: Duration = Duration::from_millis(50);
 
 impl<P: Driven> CoreThread<P> {
@@ -37,6 +37,9 @@ impl<P: Driven> CoreThread<P> {
         let has_reports = inputs.iter().any(CoreInput::is_apply_report);
         for input in inputs.drain(..) {
             self.input(now, input);
+        }
+        if self.admission.is_some() {
+            self.poll_admission(now);
         }
         // An answered write may let the submitter send one that it has held back.
         let may_resume_writes = has_reports && self.submitter.needs_poll();
@@ -169,8 +172,8 @@ impl<P: Driven> Worker for CoreThread<P> {
     }
 
     fn wakes_at(&self) -> Option<Instant> {
-        let awaiting_apply =
-            self.waiters.has_awaiting_apply().then(|| self.shared.clock.mono() + READ_EXPIRY_INTERVAL);
+        let awaiting_apply = (self.waiters.has_awaiting_apply() || self.admission.is_some())
+            .then(|| self.shared.clock.mono() + READ_EXPIRY_INTERVAL);
         let all = [
             self.core.deadline(),
             self.settling.deadline().or(self.submitter.deadline()),

@@ -1,4 +1,4 @@
-//! When the entries that are being applied were committed, for the traces of writes.
+//! When the entries that are being applied were committed, for the traces of writes and for admission.
 
 use std::collections::VecDeque;
 
@@ -22,6 +22,11 @@ impl CommitTimes {
     pub(super) fn of(&self, slot: Slot) -> Option<Time> {
         let index = self.0.partition_point(|(end, _)| *end <= slot);
         self.0.get(index).map(|(_, time)| *time)
+    }
+
+    #[inline]
+    pub(super) fn oldest(&self) -> Option<Time> {
+        self.0.front().map(|(_, time)| *time)
     }
 
     pub(super) fn forget(&mut self, applied: Slot) {

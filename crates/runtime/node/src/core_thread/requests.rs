@@ -5,9 +5,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use consensus::{AdminRequest, FaultModel, ReadLevel, Role, Status, SubmitRequest, Submitter, WriteSeq};
 use sim_hooks::{planted, reached};
+use types::sync::lock;
 use types::{Now, Time};
 
 use super::CoreThread;
+use super::admission::{Admission, Verdict, Waiting, is_late};
 use crate::driven::Driven;
 use crate::inputs::{AdminReply, ApplyInput, ClientInput, WriteReply};
 use crate::pause::SettlingChange;
@@ -31,6 +33,34 @@ impl Write {
         let body = if self.reply.is_withdrawn() { Bytes::new() } else { self.body };
         let ticket = submitter.submit(now.mono, SubmitRequest::Write(body), self.deadline);
         waiters.add_write(ticket, self.reply, clock.tick(now.mono));
+    }
+
+    fn refuse(self, error: ProposeError) {
+        if let WriteReply::Client(reply, _) = self.reply {
+            drop(reply.send(Err(error))); // the client may have left
+        }
+    }
+
+    #[cfg(development)]
+    fn refuse_and_keep(self) -> Write {
+        let kept = Write { body: self.body.clone(), deadline: self.deadline, reply: WriteReply::Alarm };
+        self.refuse(ProposeError::Busy);
+        kept
+    }
+}
+
+impl Waiting for Write {
+    fn requests(&self) -> usize {
+        self.reply.requests()
+    }
+
+    fn deadline(&self) -> Time {
+        self.deadline
+    }
+
+    /// The other clients of a merged command propose their own requests when it is refused.
+    fn has_client_left(&self) -> bool {
+        self.reply.is_withdrawn() || matches!(&self.reply, WriteReply::Client(reply, _) if reply.is_closed())
     }
 }
 
@@ -60,6 +90,7 @@ impl<P: Driven> CoreThread<P> {
             ClientInput::Question(ask) => self.question(now, ask),
             ClientInput::AdminRequest { admin, timeout, reply } => self.admin(now, admin, timeout, reply),
             ClientInput::ExpireAll => {
+                self.refuse_unadmitted();
                 self.submitter.expire_all(&mut self.outcomes);
                 self.waiters.expire(Time(u64::MAX), &self.peers, &self.shared.metrics);
             }
@@ -73,6 +104,7 @@ impl<P: Driven> CoreThread<P> {
                 reply.send(LogEnd { epoch, last, is_leader }).ok(); // the cut may have been given up
             }
             ClientInput::Drain { drained } => {
+                self.refuse_unadmitted();
                 self.draining = true;
                 self.drained = Some(drained);
             }
@@ -87,14 +119,13 @@ impl<P: Driven> CoreThread<P> {
                 let error = if is_full { ProposeError::Busy } else { ProposeError::Stopped };
                 drop(reply.send(Err(error))); // the client may have left
             }
-            WriteReply::Client(..) => {
-                let requests = reply.requests();
-                if requests > 1 {
-                    self.commit_notices.merged();
-                }
-                self.group_commit.add(body.len());
-                self.write_batcher.add_merged(now.mono, Write { body, deadline, reply }, requests);
+            WriteReply::Client(..)
+                if self.admission.is_some()
+                    || self.commit_times.oldest().is_some_and(|committed| is_late(now.mono, committed)) =>
+            {
+                self.admit_later(now, Write { body, deadline, reply });
             }
+            WriteReply::Client(..) => self.admit(now, Write { body, deadline, reply }),
             // The node's own commands skip the batcher: a timer's command can only be abandoned once the submitter has it.
             _ => Write { body, deadline, reply }.submit(
                 now,
@@ -102,6 +133,56 @@ impl<P: Driven> CoreThread<P> {
                 &mut self.submitter,
                 &mut self.waiters,
             ),
+        }
+    }
+
+    #[inline]
+    fn admit(&mut self, now: Now, write: Write) {
+        let requests = write.reply.requests();
+        if requests > 1 {
+            self.commit_notices.merged();
+        }
+        self.group_commit.add(write.body.len());
+        self.write_batcher.add_merged(now.mono, write, requests);
+    }
+
+    /// Has a write wait for [`poll_admission`](CoreThread::poll_admission), if it may.
+    #[cold]
+    fn admit_later(&mut self, now: Now, write: Write) {
+        if !self.shared.timers.get().is_some_and(|binding| binding.is_sheddable(write.body.clone())) {
+            return self.admit(now, write);
+        }
+        planted!(RefusedWriteRuns => return self.admit(now, write.refuse_and_keep()));
+        let admission = self.admission.get_or_insert_with(|| Box::new(Admission::new(now.mono)));
+        if admission.len() >= WRITES_OUTSTANDING_MAX {
+            return write.refuse(ProposeError::Busy);
+        }
+        admission.add(now.mono, write);
+    }
+
+    #[cold]
+    pub(super) fn poll_admission(&mut self, now: Now) {
+        let in_flight = self.writes();
+        let Some(admission) = &mut self.admission else { return };
+        let verdicts = admission.poll(now.mono, self.commit_times.oldest(), in_flight);
+        // Before the refusals, whose receivers look at it.
+        *lock(&self.shared.congestion) = admission.congestion(now.mono);
+        self.admission.take_if(|admission| admission.is_calm(now.mono));
+        for verdict in verdicts {
+            match verdict {
+                Verdict::Admitted(write) => self.admit(now, write),
+                Verdict::Refused(write) => {
+                    self.shared.metrics.proposals_failed.add(write.requests() as u64);
+                    write.refuse(ProposeError::Busy);
+                }
+            }
+        }
+    }
+
+    /// Tells the writes that wait for admission that they had no effect, and should go to another member.
+    fn refuse_unadmitted(&mut self) {
+        for write in self.admission.iter_mut().flat_map(|admission| admission.take_all()) {
+            write.refuse(ProposeError::NoLeader);
         }
     }
 
@@ -158,7 +239,7 @@ impl<P: Driven> CoreThread<P> {
         self.submitter.withdraw_if(|ticket| self.waiters.is_withdrawn(ticket));
     }
 
-    /// How many writes have no answer yet.
+    /// How many admitted writes have no answer yet.
     pub(super) fn writes(&self) -> usize {
         self.waiters.writes() + self.write_batcher.len()
     }

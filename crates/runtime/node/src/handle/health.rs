@@ -7,9 +7,11 @@ use bytes::Bytes;
 use consensus::{FaultModel, Role};
 use futures_util::future::BoxFuture;
 use state_machine::{Feature, RESET_TIME};
+use types::sync::lock;
 use types::{NodeId, WallTime};
 
 use super::Handle;
+use crate::core_thread::Congestion;
 use crate::inputs::ClientInput;
 use crate::replies::ProposeError;
 
@@ -44,6 +46,16 @@ impl Handle {
         if self.refuses() && matches!(self.port.offer(ClientInput::ExpireAll), Ok(true)) {
             self.port.dispatch();
         }
+    }
+
+    /// Whether writes wait long to be proposed. A port should then drop those whose clients have given up.
+    pub fn is_congested(&self) -> bool {
+        *lock(&self.shared.congestion) != Congestion::None
+    }
+
+    /// Whether such writes are refused as [`ProposeError::Busy`]. A port should then tell its client, and not try again.
+    pub fn is_shedding(&self) -> bool {
+        *lock(&self.shared.congestion) == Congestion::Shedding
     }
 
     /// Has this replica take a checkpoint in the background, and then delete its log. The disk must have room for the checkpoint.

@@ -35,6 +35,9 @@ pub(crate) trait Answers: Send + Sync {
 
     /// [`Binding::renewals_undone_by`] of each command in an entry's payload.
     fn undone_by(&self, payload: Bytes) -> Vec<Undone>;
+
+    /// [`Binding::is_sheddable`] of an encoded command.
+    fn is_sheddable(&self, body: Bytes) -> bool;
 }
 
 pub(crate) struct SharedTimers<B: Binding> {
@@ -90,5 +93,9 @@ impl<B: Binding> Answers for SharedTimers<B> {
         let commands = Batch::from_bytes(payload).into_iter().flat_map(|batch| batch.commands);
         let commands = commands.filter_map(|command| CommandOf::<B>::from_bytes(command.body).ok());
         commands.flat_map(|command| B::renewals_undone_by(&command)).collect()
+    }
+
+    fn is_sheddable(&self, body: Bytes) -> bool {
+        CommandOf::<B>::from_bytes(body).is_ok_and(|command| B::is_sheddable(&command))
     }
 }

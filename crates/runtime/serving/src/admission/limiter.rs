@@ -3,15 +3,19 @@
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
+use budget::Impatience;
 use metrics::Counter;
 use tokio::sync::oneshot;
 use types::sync::lock;
 
-use super::fair_queue::{FairQueue, Flow, Waiter};
+use super::fair_queue::{FairQueue, Flow, Priority, Waiter};
 use super::window::Window;
 
 /// A flow refuses new waiters once its oldest has waited this long: more than an election, less than clients' timeouts.
 const QUEUE_DELAY_MAX: Duration = Duration::from_secs(2);
+
+/// While clients give up before their turn, no write waits longer than this.
+const SHEDDING_WAIT_MAX: Duration = Duration::from_millis(250);
 
 /// The most waiters of all flows together.
 const WAITING_MAX: usize = 16_384;
@@ -31,6 +35,7 @@ struct State {
     window: Window,
     /// Empty unless the window is full.
     queue: FairQueue<oneshot::Sender<Permit>>,
+    impatience: Impatience<Instant>,
 }
 
 impl State {
@@ -58,7 +63,7 @@ impl Limiter {
         self: &Arc<Limiter>,
         cost: u64,
         flow: impl FnOnce() -> Flow,
-        timeout: Duration,
+        mut timeout: Duration,
     ) -> Option<Permit> {
         let granted = {
             let mut state = self.lock();
@@ -74,6 +79,9 @@ impl Limiter {
             if is_overloaded || state.queue.len() >= WAITING_MAX {
                 self.refused.add(1);
                 return None;
+            }
+            if flow.1 != Priority::High && state.impatience.sheds(since) {
+                timeout = timeout.min(SHEDDING_WAIT_MAX);
             }
             let (value, granted) = oneshot::channel();
             state.queue.push(flow, Waiter { since, cost, value });
@@ -114,6 +122,12 @@ impl Limiter {
                 }
                 let Some(next) = state.queue.pop() else { return };
                 state.in_flight += next.cost;
+                if !next.value.is_closed() {
+                    state.impatience.served();
+                } else if !state.impatience.sheds(next.since) {
+                    // Otherwise it was refused here, and must not prolong the refusals.
+                    state.impatience.departed(Instant::now());
+                }
                 next
             };
             let waited = next.since.elapsed();
@@ -143,8 +157,8 @@ mod tests {
     use std::task::Poll;
 
     use super::*;
+    use crate::admission::Tenant;
     use crate::admission::window::{COST_MAX, COST_MIN};
-    use crate::admission::{Priority, Tenant};
 
     const MINUTE: Duration = Duration::from_secs(60);
 
@@ -211,6 +225,18 @@ mod tests {
         drop(all);
         assert!(last.await.expect("no panic"));
         assert_eq!((limiter.waiting(), limiter.lock().in_flight), (0, 0));
+    }
+
+    #[tokio::test]
+    async fn a_write_is_refused_before_its_timeout_once_others_have_given_up() {
+        let limiter = Arc::<Limiter>::default();
+        let all = fill(&limiter).await;
+        for _ in 0..100 {
+            assert!(waits(next(&limiter, MINUTE)).await);
+        }
+        drop(all);
+        let _all = fill(&limiter).await;
+        assert!(tokio::time::timeout(MINUTE, next(&limiter, 2 * MINUTE)).await.expect("a refusal").is_none());
     }
 
     #[tokio::test]

@@ -1,9 +1,10 @@
-//! Notices that a client has left while its request waits for a leader, or through a pause of the process.
+//! Notices that a client has left while its request waits for a leader or in a long queue, or through a pause of the process.
 
 use std::pin::Pin;
 use std::time::Duration;
 
 use bytes::BufMut;
+use futures_util::FutureExt;
 use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::time::{Instant, Sleep, sleep_until, timeout};
 
@@ -15,6 +16,9 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
 /// A connection is busy if two of its requests start within this time.
 const BUSY_GAP: Duration = Duration::from_millis(10);
+
+/// A client that closes its side after so many silent checks has waited for its reply, and has given up.
+const SILENT_CHECKS_MIN: u32 = 3;
 
 /// How much is read in search of the end of the stream.
 const READ_AHEAD_BYTES: usize = 1 << 20;
@@ -66,6 +70,7 @@ impl HangupCheck {
 
     /// Returns once the client sends no more, while `is_leaderless` or just after a pause. The caller then drops the request, which would
     /// otherwise run after whatever the client has since done elsewhere. At a healthy member it runs: a client may close its side without waiting.
+    /// While `is_congested`, it also returns for a client that has first waited, and then closed its side.
     ///
     /// What arrives meanwhile is added to `input`. Cancel safe.
     pub async fn abandoned(
@@ -73,9 +78,18 @@ impl HangupCheck {
         stream: &mut (impl AsyncRead + Unpin),
         input: &mut (impl BufMut + AsRef<[u8]>),
         is_leaderless: impl Fn() -> bool,
+        is_congested: impl Fn() -> bool,
     ) {
+        let mut silent_checks = 0;
         loop {
             self.next_check().await;
+            if input.as_ref().is_empty() && is_congested() {
+                match tokio::task::unconstrained(stream.read_buf(input)).now_or_never() {
+                    None => silent_checks += 1,
+                    Some(Ok(0) | Err(_)) if silent_checks >= SILENT_CHECKS_MIN => return,
+                    Some(_) => {}
+                }
+            }
             let is_delayed = || is_leaderless() || self.lifecycle.was_just_paused();
             while is_delayed() && input.as_ref().len() < READ_AHEAD_BYTES {
                 if !matches!(stream.read_buf(input).await, Ok(1..)) && is_delayed() {
@@ -110,13 +124,38 @@ mod tests {
     use crate::Tasks;
 
     #[tokio::test]
+    async fn a_long_queue_drops_a_request_only_if_its_client_has_waited_before_it_closed() {
+        let mut check = HangupCheck::new(&Tasks::default().lifecycle());
+        for (open_checks, is_dropped) in [(0, false), (SILENT_CHECKS_MIN, true)] {
+            let (mut stream, client) = tokio::io::duplex(1);
+            let mut input = Vec::new();
+            let (checks, mut counted) = tokio::sync::watch::channel(0);
+            let is_congested = || {
+                checks.send_modify(|count| *count += 1);
+                true
+            };
+            let close = async {
+                counted.wait_for(|count| *count >= open_checks).await.unwrap();
+                drop(client);
+                counted.wait_for(|count| *count > 2 * SILENT_CHECKS_MIN).await.unwrap();
+            };
+            tokio::select! {
+                () = check.abandoned(&mut stream, &mut input, || false, is_congested) => assert!(is_dropped),
+                () = close => assert!(!is_dropped),
+            }
+        }
+    }
+
+    #[tokio::test]
     async fn a_closed_stream_abandons_its_request_only_without_a_leader() {
         let (mut stream, mut input) = (&b"next"[..], Vec::new());
         let mut check = HangupCheck::new(&Tasks::default().lifecycle());
-        let led =
-            tokio::time::timeout(3 * CHECK_INTERVAL, check.abandoned(&mut stream, &mut input, || false));
+        let led = tokio::time::timeout(
+            3 * CHECK_INTERVAL,
+            check.abandoned(&mut stream, &mut input, || false, || false),
+        );
         assert!(led.await.is_err());
-        check.abandoned(&mut stream, &mut input, || true).await;
+        check.abandoned(&mut stream, &mut input, || true, || false).await;
         assert_eq!(input, b"next");
     }
 
@@ -129,7 +168,7 @@ mod tests {
 
         lifecycle.pretend_pause();
         assert!(check.left_during_pause(&mut tokio::io::empty(), &mut input).await);
-        check.abandoned(&mut tokio::io::empty(), &mut input, || false).await;
+        check.abandoned(&mut tokio::io::empty(), &mut input, || false, || false).await;
 
         lifecycle.pretend_pause();
         let (mut open, _client) = tokio::io::duplex(1);
@@ -144,7 +183,7 @@ mod tests {
             let mut check = HangupCheck { set_at, ..HangupCheck::new(&Tasks::default().lifecycle()) };
             assert!(pin!(check.next_check()).poll(&mut Context::from_waker(Waker::noop())).is_pending());
             assert_eq!(check.shared_timer.is_some(), is_kept);
-            check.abandoned(&mut tokio::io::empty(), &mut Vec::<u8>::new(), || true).await;
+            check.abandoned(&mut tokio::io::empty(), &mut Vec::<u8>::new(), || true, || false).await;
         }
     }
 }

@@ -125,6 +125,11 @@ impl Link {
         self.route.look(|_| Some(())).is_some() && self.leader().is_none()
     }
 
+    /// Whether writes wait long at this member's own replica.
+    pub fn is_congested(&self) -> bool {
+        self.local().is_some_and(|shard| shard.node().is_congested())
+    }
+
     /// What the replica in use knows of its group.
     pub fn leadership(&self) -> Leadership {
         let known = self.route.look(|replica| match replica {

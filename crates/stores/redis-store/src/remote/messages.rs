@@ -168,7 +168,7 @@ impl Wire for Operation {
             Operation::Open(open) => tagged(0, open, out),
             Operation::Poll(known) => tagged(1, known, out),
             Operation::Run(Mode::Log, request) => tagged(2, request, out),
-            Operation::Run(Mode::Read, request) => tagged(3, request, out),
+            Operation::Run(Mode::Read | Mode::ReadByReference, request) => tagged(3, request, out),
             Operation::Run(Mode::Unordered, request) => tagged(4, request, out),
             Operation::Summarise(client) => tagged(5, client, out),
             Operation::Export(scope) => tagged(6, scope, out),

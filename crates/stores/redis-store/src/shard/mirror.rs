@@ -4,7 +4,7 @@ use futures_util::future::BoxFuture;
 use redis_machine::args::is;
 use redis_machine::{Batch, Commands, Error, Outcome, Output, Request};
 
-use super::{RunError, Shard};
+use super::{Mode, RunError, Shard};
 
 const READ_ONLY: &str = "You can't write against a read only replica.";
 const LOADING: &str = "this mirror is still copying the keyspace";
@@ -26,7 +26,7 @@ pub(super) fn answer<'a>(shard: &'a Shard, request: &'a Request) -> BoxFuture<'a
         shard.barrier().await?;
         for commands in steps(&batch.commands) {
             let step = Request::Batch(Batch { commands, rights: batch.rights.clone(), ..*batch });
-            outcome.append(shard.read(&step).await.unwrap_or_else(|| {
+            outcome.append(shard.read(&step, Mode::Read).await.unwrap_or_else(|| {
                 let mut out = Output::new(batch.is_resp3);
                 out.error(&refusal);
                 Outcome {
