@@ -178,6 +178,9 @@ pub enum Request {
     /// Disk space is wanted: compact the log up to the last durable checkpoint, without the usual tail for lagging peers. A core may
     /// ignore it.
     ReleaseLog,
+    /// From the next checkpoint on, keep the entries that a peer lacks beyond the usual tail, as long as they take at most this many
+    /// bytes. It is 0 at first. A core may ignore it.
+    RetainForPeers(u64),
     /// The group is idle: drop the applied entries that are cached for lagging peers. A core may ignore it.
     ReleaseCache,
     /// Sets [`Config::quiesce_after`], now that every replica does. A core without [`Extra::Quiescence`] ignores it.

@@ -80,6 +80,8 @@ pub struct Replica {
     pub checkpoint: Slot,
     /// The slot of the checkpoint that the driver is taking, if any.
     pub(crate) checkpoint_asked: Option<Slot>,
+    /// Compaction keeps the entries that a peer lacks while they take at most this many bytes.
+    pub(crate) lag_bytes_max: u64,
     /// The write that the latest `Committed` event waits for. The installation of a checkpoint must not overtake that event.
     pub(crate) emitted_gate: WriteSeq,
     /// The latest timestamp of any entry so far.
@@ -227,6 +229,7 @@ impl Replica {
             Request::Applied { upto } => self.on_applied(upto, out),
             Request::CheckpointDurable { at } => self.on_checkpoint_durable(at),
             Request::ReleaseLog => self.on_release_log(),
+            Request::RetainForPeers(bytes) => self.lag_bytes_max = bytes,
             Request::ReleaseCache => self.evict_applied(0),
             Request::QuiesceAfter(after) => self.config.quiesce_after = Some(after),
             Request::Absent(peers) => self.on_absent(now, peers),

@@ -277,7 +277,7 @@ impl Pbft {
                 self.on_chunk_read(transfer, meta, index, chunk, last, out);
             }
             LocalRequest::ReleaseLog | LocalRequest::ReleaseCache => {} // only a stable checkpoint ends its log
-            LocalRequest::QuiesceAfter(_) | LocalRequest::Absent(_) => {}
+            LocalRequest::QuiesceAfter(_) | LocalRequest::Absent(_) | LocalRequest::RetainForPeers(_) => {}
             LocalRequest::ChunkLost { transfer } => self.on_chunk_lost(transfer, out),
             LocalRequest::ChunkStaged { transfer, index } => self.on_chunk_staged(now, transfer, index, out),
             LocalRequest::CheckpointInstalled { transfer, installed } => {

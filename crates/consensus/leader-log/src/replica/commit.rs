@@ -15,6 +15,7 @@ use consensus::{Event, Out, WriteSeq};
 use types::{NodeId, Slot, assert_invariant, buggify, planted};
 
 use super::Replica;
+use super::progress::Flow;
 use crate::{Core, Leading};
 
 /// The size limit of one `Committed` event, unless it holds a single entry. It splits a long replay into pieces.
@@ -176,7 +177,25 @@ impl Replica {
         };
         let by_count = Slot(self.checkpoint.0.saturating_sub(retained));
         let by_bytes = self.log.lowest_within(self.checkpoint, self.config.retained_bytes);
-        self.compact_to(by_count.max(by_bytes));
+        self.compact_to(by_count.max(by_bytes), self.lagging_slot());
+    }
+
+    /// The lowest slot after which a peer may need entries, within `lag_bytes_max`. Nothing is kept for a peer that lacks more.
+    ///
+    /// A follower keeps entries for absent peers too, because it may lead when they return. It does not know where their logs end, and
+    /// neither does a leader that has not heard from them. Both keep all that the limit allows.
+    fn lagging_slot(&self) -> Option<Slot> {
+        if self.lag_bytes_max == 0 {
+            return None;
+        }
+        let lowest = self.log.lowest_within(self.log.last(), self.lag_bytes_max);
+        let Some(leading) = &self.leading else { return (!self.absent.is_empty()).then_some(lowest) };
+        let needed = leading.progress.values().filter_map(|progress| match progress.flow {
+            Flow::Checkpoint(_) => None,
+            _ if progress.matched == Slot::ZERO => Some(lowest),
+            _ => (progress.matched >= lowest).then_some(progress.matched),
+        });
+        needed.min()
     }
 
     /// Deletes the tail as well. A leader keeps what is only on its way to a peer, which would otherwise need a whole checkpoint.
@@ -184,16 +203,17 @@ impl Replica {
         const IN_FLIGHT_BYTES: u64 = 512 << 10;
         let close = self.log.lowest_within(self.log.last(), IN_FLIGHT_BYTES);
         let matched = self.leading.iter().flat_map(|leading| leading.progress.values()).map(|it| it.matched);
-        self.compact_to(matched.filter(|matched| *matched >= close).fold(self.checkpoint, Slot::min));
+        self.compact_to(matched.filter(|matched| *matched >= close).fold(self.checkpoint, Slot::min), None);
     }
 
-    /// Deletes the log up to `unretained`, as far as no transfer needs it.
-    fn compact_to(&mut self, unretained: Slot) {
+    /// Deletes the log up to `unretained`, as far as no transfer needs it, and not beyond `lagging`.
+    fn compact_to(&mut self, unretained: Slot, lagging: Option<Slot>) {
         // `unretained` is the highest slot that the retention limits allow to be deleted. A peer that is being sent a checkpoint needs
         // the entries after it, so `compaction_limit` keeps those. `forget_backlogs` lifts that limit for peers that have caught up or
         // are not catching up.
         self.forget_backlogs(unretained);
         let upto = unretained.min(self.compaction_limit()).min(self.writes.durable_slot());
+        let upto = lagging.map_or(upto, |lagging| lagging.min(upto));
         if upto > self.log.base() {
             let checkpoint = self.checkpoint;
             assert_invariant!(

@@ -151,6 +151,7 @@ impl Replica {
             applied,
             checkpoint: applied,
             checkpoint_asked: None,
+            lag_bytes_max: 0,
             emitted_gate: consensus::WriteSeq::NONE,
             wall,
             leading: None,

@@ -15,7 +15,7 @@ use leader_log::Common;
 use std::time::Duration;
 use types::Epoch;
 
-use consensus::{Consensus, Event, Input, Protocol, StoreOp};
+use consensus::{Consensus, Event, Input, Protocol, Request, StoreOp};
 use types::Slot;
 
 use super::fixture::Cluster;
@@ -51,6 +51,41 @@ fn checkpoints_are_requested_and_the_log_is_compacted() {
     let disk = &cluster.nodes[&n(1)].disk;
     assert_eq!((disk.first, disk.log.len()), (Slot(17), 10));
     cluster.assert_safe();
+}
+
+/// As [`lagging`], where the drivers of the others report node 3 as absent, and allow `bytes` of log for it.
+fn lagging_within(bytes: u64, count: u64) -> Cluster {
+    let mut cluster = lagging(0);
+    for node in [1, 2] {
+        cluster.request(node, Request::RetainForPeers(bytes));
+        cluster.request(node, Request::Absent(vec![n(3)]));
+    }
+    propose_many(&mut cluster, count);
+    cluster
+}
+
+#[test]
+fn the_log_is_kept_for_an_absent_peer_until_it_has_caught_up() {
+    let mut cluster = lagging_within(1 << 20, 45);
+    assert_eq!([1, 2].map(|node| cluster.raft(node).status().first), [Slot(2), Slot(1)]);
+    cluster.heal();
+    for node in [1, 2] {
+        cluster.request(node, Request::Absent(Vec::new()));
+    }
+    cluster.run_for(Duration::from_millis(500));
+    assert_eq!(cluster.raft(3).status().applied, Slot(46));
+    assert_eq!(cluster.raft(1).replica.leading.as_ref().unwrap().transfers_begun, 0);
+    propose_many(&mut cluster, 10);
+    assert_eq!([1, 2].map(|node| cluster.raft(node).status().first), [Slot(47), Slot(47)]);
+    cluster.assert_safe();
+}
+
+#[test]
+fn the_log_is_not_kept_for_a_peer_that_lacks_too_much_or_when_space_is_wanted() {
+    assert_eq!(lagging_within(1_000, 95).raft(1).status().first, Slot(87));
+    let mut cluster = lagging_within(1 << 20, 45);
+    cluster.request(2, Request::ReleaseLog);
+    assert_eq!(cluster.raft(2).status().first, Slot(41));
 }
 
 #[test]
