@@ -1,7 +1,6 @@
 //! What ZooKeeper clients send, and the backups of ZooKeeper keyspaces.
 
 use std::hash::Hasher;
-use std::io::Write;
 use std::net::Ipv4Addr;
 use std::task::Waker;
 
@@ -77,11 +76,10 @@ fn file_with_nodes(nodes: &[u8]) -> Vec<u8> {
 
 /// A backup restores to the same nodes.
 fn check_backup(machine: &Machine) {
-    let mut file = Vec::new();
-    machine.reader().export().write(|chunk| file.write_all(&chunk)).expect("it is in memory");
+    let file = Vec::from_iter(machine.reader().export().expect("it is whole").chunks().flatten());
     let nodes = Image::from_file(&file).expect("a backup can be read").nodes;
     let restored = import(file).expect("a backup can be restored");
-    assert_eq!(restored.reader().export().nodes().collect::<Vec<_>>(), nodes);
+    assert_eq!(restored.reader().export().expect("it is whole").nodes().collect::<Vec<_>>(), nodes);
     assert_eq!(restored.reader().statistics().size_bytes, machine.reader().statistics().size_bytes);
 }
 

@@ -53,6 +53,11 @@ impl Machine {
         std::mem::take(&mut self.effects.garbage)
     }
 
+    /// Its reader, without the cost of a clone.
+    pub fn as_reader(&self) -> &Reader {
+        &self.shared
+    }
+
     /// Whether [`clean_up`](Self::clean_up) has work.
     pub fn needs_cleanup(&self) -> bool {
         self.unsharing.is_running() || self.has_stale_indexes
@@ -170,16 +175,19 @@ impl StateMachine for Machine {
         Ok(Snapshot::new(header.to_record(), state))
     }
 
+    /// The old keys are freed first. Readers wait for the lock meanwhile, and the published size stays as it was.
     fn restore(&mut self, records: &mut Records<'_>) -> Result<Header, InstallError> {
+        let mut state = self.shared.write();
+        self.shared.backlog().interrupt();
+        self.unsharing = Unsharing::default();
+        state.drop_keys();
         let mut loader = Loader::default();
         while let Some(chunk) = records.next_chunk()? {
             chunk.iter().try_for_each(|record| loader.load(record))?;
         }
-        let (header, state) = loader.finish()?;
+        let (header, loaded) = loader.finish()?;
+        *state = loaded;
         self.shared.publish_used_memory(&state);
-        self.shared.backlog().interrupt();
-        let replaced = std::mem::replace(&mut *self.shared.write(), state);
-        drop(replaced);
         Ok(header)
     }
 

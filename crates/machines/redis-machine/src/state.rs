@@ -54,6 +54,8 @@ pub(crate) struct State {
     version: Option<Version>,
     /// Not replicated.
     pub(crate) counters: Counters,
+    /// The keys were dropped for a checkpoint. Readers see this only if that could not be loaded, which stops the replica.
+    pub(crate) lacks_keys: bool,
     /// Counts its clones.
     clones: Arc<()>,
 }
@@ -72,6 +74,14 @@ impl State {
 
     pub(crate) fn set_version(&mut self, version: Version) {
         self.version = Some(version);
+    }
+
+    pub(crate) fn drop_keys(&mut self) {
+        self.lacks_keys = true;
+        self.databases = Databases::default();
+        self.staged = Database::default();
+        // No long script may start on what is left.
+        self.hold = None;
     }
 
     /// Whether a clone shares its data.

@@ -76,6 +76,7 @@ impl StateMachine for Machine {
     }
 
     fn restore(&mut self, records: &mut Records<'_>) -> Result<Header, InstallError> {
+        self.replica.drop_nodes();
         let mut loader = Loader::default();
         while let Some(chunk) = records.next_chunk()? {
             chunk.iter().try_for_each(|record| loader.load(record))?;
@@ -84,6 +85,7 @@ impl StateMachine for Machine {
         state.is_current = header.data_version().has(Feature::CurrentZooKeeper);
         let mut shared = self.replica.lock();
         std::mem::swap(&mut shared.state, &mut state);
+        shared.dropped = None;
         shared.clients.abort_all(CloseReason::StateReplaced);
         shared.clients.set_access(&header);
         Ok(header)

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use types::sync::lock;
 use types::{Time, Wire};
 
-use crate::clients::{Clients, CloseReason, ConnectionInfo};
+use crate::clients::{Access, Clients, CloseReason, ConnectionInfo};
 use crate::data::{
     Change, Credentials, ImageNode, ImageSession, Lifetime, NodeView, Nodes, Sessions, State, image_chunks,
 };
@@ -24,6 +24,8 @@ pub(crate) struct Shared {
     pub(crate) state: State,
     pub(crate) clients: Clients,
     pub(crate) sessions_expired: u64,
+    /// The last statistics, from the moment that the nodes are dropped until a checkpoint is loaded.
+    pub(crate) dropped: Option<Statistics>,
 }
 
 /// Wakes the connections that have new output, after it has released the lock that they will need.
@@ -74,6 +76,18 @@ impl Replica {
         Guard { replica: self, shared: Some(lock(&self.0)) }
     }
 
+    /// Frees the nodes before a checkpoint is loaded. No client is served until then.
+    pub(crate) fn drop_nodes(&self) {
+        let statistics = self.statistics();
+        let mut shared = self.lock();
+        shared.dropped = Some(statistics);
+        shared.clients.access = Access::Loading;
+        shared.clients.abort_all(CloseReason::StateReplaced);
+        let tree = std::mem::take(&mut shared.state.tree);
+        drop(shared);
+        drop(tree);
+    }
+
     /// The sessions that were heard since the last call; `None` if there are none. Ask the leader its question, and then call
     /// [`confirm`](Replica::confirm) or [`drop_connections`](Replica::drop_connections), before taking the next.
     pub fn take_renewal(&self, now: Time) -> Option<Renewal> {
@@ -118,7 +132,7 @@ impl Replica {
     /// A node, and up to `limit` of the children whose names come after `after`.
     ///
     /// # Errors
-    /// `NoNode`, or `NoAuth` if the client could not get its data.
+    /// `NoNode`, or `NoAuth` if the client could not get its data. `RuntimeInconsistency` while a checkpoint is loaded.
     pub fn view(
         &self,
         credentials: &Credentials,
@@ -126,12 +140,19 @@ impl Replica {
         after: &str,
         limit: usize,
     ) -> Result<NodeView, ErrorCode> {
-        self.lock().state.tree.nodes().view(credentials, path, after, limit)
+        let shared = self.lock();
+        if shared.dropped.is_some() {
+            return Err(ErrorCode::RuntimeInconsistency);
+        }
+        shared.state.tree.nodes().view(credentials, path, after, limit)
     }
 
     /// Takes constant time.
     pub fn statistics(&self) -> Statistics {
-        let Shared { state, clients, sessions_expired } = &*self.lock();
+        let Shared { state, clients, sessions_expired, dropped } = &*self.lock();
+        if let Some(statistics) = dropped {
+            return *statistics;
+        }
         Statistics {
             zxid: state.zxid,
             nodes: state.tree.nodes().len(),
@@ -168,9 +189,10 @@ impl Replica {
             .collect()
     }
 
-    /// Takes constant time.
-    pub fn export(&self) -> Export {
-        Export::of(&self.lock().state)
+    /// Takes constant time. `None` while a checkpoint is loaded.
+    pub fn export(&self) -> Option<Export> {
+        let shared = self.lock();
+        shared.dropped.is_none().then(|| Export::of(&shared.state))
     }
 }
 
@@ -209,12 +231,16 @@ impl Export {
         })
     }
 
-    /// Passes the file of its [`Image`](crate::Image) to `emit`, a part at a time.
-    ///
-    /// # Errors
-    /// The first error of `emit`.
-    pub fn write<E>(&self, emit: impl FnMut(Vec<u8>) -> Result<(), E>) -> Result<(), E> {
-        image_chunks(self.zxid, &self.sessions().collect::<Vec<_>>(), self.nodes()).try_for_each(emit)
+    /// The file of its [`Image`](crate::Image), a part at a time.
+    pub fn chunks(&self) -> impl Iterator<Item = Vec<u8>> + Send + use<> {
+        let nodes = self.nodes.clone();
+        let mut start: Bound<Vec<u8>> = Bound::Unbounded;
+        let next = move || {
+            let node = nodes.starting_at(start.as_ref().map(Vec::as_slice)).next()?;
+            start = Bound::Excluded(node.key.to_vec());
+            Some(ImageNode::of(&node))
+        };
+        image_chunks(self.zxid, &self.sessions().collect::<Vec<_>>(), std::iter::from_fn(next))
     }
 }
 

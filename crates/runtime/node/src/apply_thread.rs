@@ -21,6 +21,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
+use budget::memory::ViewOwner;
 use consensus::{CommittedEntry, FaultModel};
 use disk::{OnDemandThread, StateEngine};
 use state_machine::mirror::Mode;
@@ -30,7 +31,8 @@ use transport::Peers;
 use types::with_sources;
 use types::{Epoch, SessionId, Slot, Time, assert_invariant};
 
-use crate::binding::{Binding, encode_checked};
+use crate::audit::AuditSchedule;
+use crate::binding::{Binding, Extent, encode_checked};
 use crate::checkpoints::Checkpoints;
 use crate::cluster_time::WallClock;
 use crate::combining_lock::Worker;
@@ -45,9 +47,9 @@ use crate::member::{self, AppliedMembers};
 use crate::metrics::SLOW_APPLY;
 use crate::replies::{Applied, ProposeError};
 use crate::shared::{Answers, Shared, SharedTimers};
-use crate::state_store::Checkpoint;
 use crate::summaries::Summarizer;
 use crate::tap::{Visits, content};
+use crate::views::Checkpoint;
 use crate::waiters::answer_question;
 
 /// The apply thread's state.
@@ -73,6 +75,8 @@ pub(crate) struct ApplyThread<B: Binding> {
     applied_at: Option<Time>,
     instants: Instants,
     wall: WallClock,
+    /// [`Extent::changes`] after the last batch.
+    changes: u64,
 }
 
 /// What an apply thread gets from its node.
@@ -92,8 +96,7 @@ pub(crate) struct ApplyStart {
 
 /// When the state is digested, and by which thread.
 pub(crate) struct Audits {
-    /// The state is digested at each slot that is a multiple of this.
-    pub(crate) every: u64,
+    pub(crate) schedule: AuditSchedule,
     pub(crate) to: OnDemandThread<Checkpoint>,
 }
 
@@ -108,6 +111,9 @@ struct ApplyBatch {
 /// Entries of a machine that [never blocks](Binding::NEVER_BLOCKS) are at most this large, and a batch is applied once it has
 /// half as much. Such a machine gains nothing from a long batch, and the first clients can write again while later commands are applied.
 pub(crate) const MEMORY_ENTRY_BYTES_MAX: u64 = 16 << 10;
+
+/// The first change of a key under a snapshot copies about this much of the tree that holds it.
+const COPIED_BYTES_PER_CHANGE: u64 = 2 << 10;
 
 /// The next batch reuses the room of this many entries.
 const KEPT_ENTRIES_MAX: usize = 16;
@@ -130,7 +136,8 @@ impl<B: Binding> ApplyThread<B> {
         node.shared.tap.publish_mirroring(applier.mirror(), node.shared.keyspace.is_none());
         let timers = Arc::new(SharedTimers::new(&binding, node.shared.clock));
         node.shared.timers.get_or_init(|| timers.clone());
-        ApplyThread {
+        let mut thread = ApplyThread {
+            changes: u64::MAX,
             visits: Visits::default(),
             summarizer: node.shared.tap.settings.summarizers.create(),
             timers,
@@ -146,7 +153,9 @@ impl<B: Binding> ApplyThread<B> {
             node,
             inputs: Vec::new(),
             budget: BlockingBudget::Owner,
-        }
+        };
+        thread.record_churn(0);
+        thread
     }
 
     fn batch(&mut self, inputs: &mut Vec<ApplyInput>) -> Result<(), NodeError> {
@@ -236,21 +245,35 @@ impl<B: Binding> ApplyThread<B> {
 
     fn run_visits(&mut self) {
         for visit in self.visits.take(self.applier.applied().0) {
-            visit(&|| Ok(self.applier.checkpoint()?.boxed()));
+            visit(&|| Ok(self.node.shared.views.open(ViewOwner::Backup, self.applier.checkpoint()?.boxed())));
         }
     }
 
     /// Passes a snapshot to the audit thread if `slot` is one at which all replicas compare their states.
     fn audit_at(&mut self, slot: Slot) -> Result<(), NodeError> {
-        if !self.node.audits.as_ref().is_some_and(|audits| slot.0.is_multiple_of(audits.every)) {
+        if !self.node.audits.as_ref().is_some_and(|audits| audits.schedule.is_candidate(slot)) {
             return Ok(());
         }
         self.apply_pending()?;
         let state = self.applier.checkpoint().map_err(|error| self.failed(&error))?.boxed();
-        if let Some(audits) = &self.node.audits {
-            audits.to.post(state);
+        let views = &self.node.shared.views;
+        if let Some(audits) = &mut self.node.audits
+            && audits.schedule.choose(self.applier.time(), views.churn.size_bytes(), self.applier.version())
+        {
+            audits.to.post(views.open(ViewOwner::Audit, state));
         }
         Ok(())
+    }
+
+    /// Counts what entries of `bytes` have replaced, and pauses if the budget says that views pin too much of it.
+    fn record_churn(&mut self, bytes: u64) {
+        let Some(Extent { size_bytes, changes }) = B::extent(self.applier.machine()) else { return };
+        let changed = changes.saturating_sub(std::mem::replace(&mut self.changes, changes));
+        let copied = changed.saturating_mul(COPIED_BYTES_PER_CHANGE).min(size_bytes);
+        let pause = self.node.shared.views.churn.record(bytes + copied, size_bytes);
+        if !pause.is_zero() && self.budget == BlockingBudget::Owner {
+            std::thread::sleep(pause);
+        }
     }
 
     fn apply_pending(&mut self) -> Result<(), NodeError> {
@@ -320,6 +343,7 @@ impl<B: Binding> ApplyThread<B> {
         let report =
             AppliedReport { upto: self.applier.applied().0, bytes: pending.bytes, own, skipped: false };
         self.node.core.applied(report, self.budget);
+        self.record_churn(pending.bytes);
         let may_block = self.budget != BlockingBudget::Short;
         self.node
             .checkpoints
@@ -335,6 +359,7 @@ impl<B: Binding> ApplyThread<B> {
         let installed =
             self.node.checkpoints.event(event, &mut self.applier).map_err(|error| self.failed(&error))?;
         let Some(answer) = installed else { return Ok(()) };
+        self.record_churn(0);
         self.node.shared.time_ms.store(self.applier.time().0, Ordering::Relaxed);
         self.node.shared.set_version(self.applier.version());
         self.node.checkpoints.report_version(self.applier.version());
@@ -408,6 +433,7 @@ impl<B: Binding> Worker for ApplyThread<B> {
         if matches!(budget, BlockingBudget::Short | BlockingBudget::Medium) {
             if self.binding.maintenance_due(self.applier.machine()).is_some()
                 || self.node.shared.store.engine().is_some_and(StateEngine::is_busy)
+                || self.node.shared.views.churn.is_slowed()
                 || (budget == BlockingBudget::Short && self.node.checkpoints.is_mark_due())
             {
                 return true; // its owner will do it (`InlineApplyIsSmall`)

@@ -13,7 +13,8 @@
 //! - A diverged member notifies the others before it stops, and they count the mismatch. It may have been the last to compute its
 //!   digest, and its own metrics vanish with it.
 //!
-//! An audit is skipped if the previous one is still running.
+//! An audit is skipped if the previous one is still running. The view of a state in memory pins what writes replace, so under writes the
+//! digest runs at full speed. The [`AuditSchedule`] keeps the average at the scrub's pace.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,15 +23,17 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use disk::{StateEngine, hurried};
+use sim_hooks::reached;
+use state_machine::Version;
 use tokio::sync::oneshot::error::TryRecvError as NoAnswer;
 use transport::{PeerRpc, Peers, question_frame};
-use types::{NodeId, Slot};
+use types::{NodeId, Slot, WallTime};
 
 use crate::digests::decode_digests;
 use crate::errors::NodeError;
 use crate::inputs::{StatePort, WriteReply};
 use crate::shared::Shared;
-use crate::state_store::Checkpoint;
+use crate::views::{Checkpoint, is_lost};
 
 /// Requests a peer's [`Digests`](crate::digests::Digests). No question to a machine's timers begins with this byte.
 pub(crate) const QUESTION: &[u8] = &[0xd1];
@@ -46,11 +49,50 @@ const COMPARE_EVERY: Duration = Duration::from_secs(2);
 const COMPARISONS: u32 = 150;
 /// How long an alarm may take to be raised; if it is not, the next audit raises it.
 const ALARM_TIMEOUT: Duration = Duration::from_secs(60);
-/// Bytes that are digested between two pauses.
-const PIECE_BYTES: u64 = 256 << 10;
+
+sim_hooks::knob! {
+    /// Bytes that are digested between two pauses.
+    const PIECE_BYTES: u64 = 256 << 10, simulated: 1 << 10..=16 << 10;
+}
 
 /// Tables that merges have replaced stay on disk until the digest is done, so its speed doubles for every so many of them.
 const TABLES_PER_DOUBLING: usize = 256;
+
+/// The digest stops pausing once its view pins one part in this many of the state.
+const HURRY_SHARE: u64 = 64;
+
+/// Before this version, a member of an earlier release may choose any multiple, and needs the others' digests for it.
+const SPACED_FROM: Version = Version(6);
+
+/// A state that takes less time at the scrub's pace is audited at every multiple.
+const PERIOD_MS_MIN: u64 = 1_000;
+
+/// Chooses the slots to audit from what the log says, so that all replicas choose the same.
+pub(crate) struct AuditSchedule {
+    every: u64,
+    bytes_per_second: u64,
+    /// The group's time at the last multiple of `every` that this run has applied.
+    last: Option<WallTime>,
+}
+
+impl AuditSchedule {
+    pub(crate) fn new(every: u64, bytes_per_second: u64) -> AuditSchedule {
+        AuditSchedule { every, bytes_per_second, last: None }
+    }
+
+    pub(crate) fn is_candidate(&self, slot: Slot) -> bool {
+        slot.0.is_multiple_of(self.every)
+    }
+
+    /// Whether a candidate is the first of its period, which is about the time of a digest of `memory_bytes` at the scrub's pace.
+    /// Periods are powers of two, so a diverged replica of another size still shares audits with the others.
+    pub(crate) fn choose(&mut self, time: WallTime, memory_bytes: u64, version: Version) -> bool {
+        let period_ms = (memory_bytes.saturating_mul(1_000) / self.bytes_per_second).next_power_of_two();
+        let period_of = |time: WallTime| time.0.unsigned_abs() / period_ms;
+        let is_first = self.last.replace(time).is_none_or(|last| period_of(last) != period_of(time));
+        is_first || period_ms < PERIOD_MS_MIN || version < SPACED_FROM
+    }
+}
 
 /// The audit thread.
 pub(crate) struct Auditor {
@@ -104,8 +146,8 @@ impl Auditor {
         let (mut piece, mut is_running) = (0, true);
         let digest = state.digest(|bytes| {
             piece += bytes;
-            if piece >= PIECE_BYTES {
-                is_running = self.throttle(std::mem::take(&mut piece), inbox);
+            if piece >= PIECE_BYTES.get() {
+                is_running = self.throttle(state, std::mem::take(&mut piece), inbox);
             }
             is_running
         });
@@ -117,6 +159,7 @@ impl Auditor {
                 Some((slot, digest))
             }
             Ok(None) => None,
+            Err(error) if is_lost(&error) => None, // a peer's state replaces this one
             Err(_) if self.shared.store.damage().is_some() => None, // `rebuild` takes over
             Err(error) => {
                 let (path, reason) = (self.path.clone(), error.to_string());
@@ -126,27 +169,29 @@ impl Auditor {
         }
     }
 
-    /// Sleeps for as long as reading `bytes` should take. Returns `false` if the node is stopping.
-    fn throttle(&self, bytes: u64, inbox: &Receiver<Checkpoint>) -> bool {
+    /// Sleeps for as long as reading `bytes` should take, unless `state` pins much memory. It drops the states that have arrived
+    /// meanwhile. Returns `false` if the node is stopping.
+    fn throttle(&self, state: &Checkpoint, bytes: u64, inbox: &Receiver<Checkpoint>) -> bool {
         let replaced = self.shared.store.engine().map_or(0, StateEngine::replaced_tables);
         let until = Instant::now() + pause(bytes, self.bytes_per_second, replaced);
-        while Instant::now() < until {
-            if matches!(inbox.try_recv(), Err(TryRecvError::Disconnected)) {
-                return false;
+        while !matches!(inbox.try_recv(), Err(TryRecvError::Disconnected)) {
+            let left = until.saturating_duration_since(Instant::now());
+            if left.is_zero() || state.pins_over(HURRY_SHARE) {
+                reached!("an audit hurries, because its view pins memory", if !left.is_zero());
+                return !self.shared.has_failed();
             }
-            std::thread::sleep(
-                Duration::from_millis(20).min(until.saturating_duration_since(Instant::now())),
-            );
+            std::thread::sleep(left.min(Duration::from_millis(20)));
         }
-        !self.shared.has_failed()
+        false
     }
 
     /// Compares digests with all peers once. Returns the slot, the digest and the attempts left if the slot is still undecided.
     fn compare(&self, slot: Slot, digest: u128, left: u32) -> Option<(Slot, u128, u32)> {
         let members: Vec<NodeId> = self.shared.status().membership.members.keys().copied().collect();
         let peers = || members.iter().copied().filter(|member| *member != self.shared.id);
-        let others: Vec<Option<u128>> =
-            peers().map(|peer| self.ask(peer, QUESTION).get(&slot).copied()).collect();
+        let answers = Vec::from_iter(peers().map(|peer| self.ask(peer, QUESTION)));
+        let (slot, digest) = outvoted(self.shared.digests.all(), &answers).unwrap_or((slot, digest));
+        let others = digests_at(slot, &answers);
         let again = left.checked_sub(1).filter(|left| *left > 0).map(|left| (slot, digest, left));
         match judge(digest, &others) {
             Verdict::Equal => None,
@@ -210,6 +255,15 @@ fn pause(bytes: u64, bytes_per_second: u64, replaced: usize) -> Duration {
     hurried(steady, replaced, TABLES_PER_DOUBLING)
 }
 
+/// One of this replica's digests that a majority contradicts. Slower peers may have finished it long after this replica went on.
+fn outvoted(own: Vec<(Slot, u128)>, answers: &[BTreeMap<Slot, u128>]) -> Option<(Slot, u128)> {
+    own.into_iter().rfind(|(slot, digest)| judge(*digest, &digests_at(*slot, answers)) == Verdict::Diverged)
+}
+
+fn digests_at(slot: Slot, answers: &[BTreeMap<Slot, u128>]) -> Vec<Option<u128>> {
+    answers.iter().map(|answer| answer.get(&slot).copied()).collect()
+}
+
 /// Compares this replica's digest with those of the other members at the same slot; `None` stands for no answer.
 fn judge(own: u128, others: &[Option<u128>]) -> Verdict {
     let members = others.len() + 1;
@@ -251,8 +305,28 @@ mod tests {
     }
 
     #[test]
+    fn slower_peers_outvote_a_digest_after_this_replica_has_gone_on() {
+        let peers = [0, 1].map(|_| BTreeMap::from([(Slot(10), 7)]));
+        assert_eq!(outvoted(vec![(Slot(10), 1), (Slot(20), 2)], &peers), Some((Slot(10), 1)));
+        assert_eq!(outvoted(vec![(Slot(10), 7), (Slot(20), 2)], &peers), None);
+    }
+
+    #[test]
+    fn large_replicas_rest_between_audits_and_share_some_whatever_their_sizes_and_starts() {
+        let chosen = |first: i64, mib: u64, version| {
+            let mut schedule = AuditSchedule::new(1, 4 << 20);
+            Vec::from_iter(
+                (first..60).filter(|tens| schedule.choose(WallTime(tens * 10_000), mib << 20, version)),
+            )
+        };
+        assert_eq!(chosen(0, 1_000, SPACED_FROM), [0, 27, 53]);
+        assert_eq!(chosen(5, 400, SPACED_FROM), [5, 14, 27, 40, 53]);
+        assert_eq!([chosen(0, 0, SPACED_FROM).len(), chosen(0, 1_000, Version(5)).len()], [60, 60]);
+    }
+
+    #[test]
     fn a_digest_hurries_as_the_disk_has_more_to_keep() {
-        let pauses = [0, 255, 256, 1300, 100_000].map(|replaced| pause(PIECE_BYTES, 4 << 20, replaced));
+        let pauses = [0, 255, 256, 1300, 100_000].map(|replaced| pause(256 << 10, 4 << 20, replaced));
         let full = Duration::from_micros(62_500);
         assert_eq!(pauses, [full, full, full / 2, full / 32, full / 65536]);
     }

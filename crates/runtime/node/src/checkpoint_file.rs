@@ -21,7 +21,7 @@ use state_machine::{Fatal, StagedChunks};
 use types::Slot;
 use types::sync::lock;
 
-use crate::state_store::Checkpoint;
+use crate::views::Checkpoint;
 
 const NAME: &str = "checkpoint";
 const NAME_UNFINISHED: &str = "checkpoint.new";

@@ -18,10 +18,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
+use budget::memory::{ViewOwner, note_loading};
 use consensus::{Event, Request, TransferId};
 use disk::is_damage;
 use scheduler::Class;
-use sim_hooks::{knob, reached};
+use sim_hooks::{knob, planted, reached};
 use state_machine::{Applier, Fatal, InstallError, StagedChunks, StateMachine, Version};
 use types::{Epoch, NodeId, Slot};
 
@@ -35,7 +36,8 @@ use crate::scheduling::Workers;
 use crate::shared::Shared;
 use crate::shares::share_of;
 use crate::staging::{StageError, Staged};
-use crate::state_store::{Checkpoint, StateStore};
+use crate::state_store::StateStore;
+use crate::views::{Checkpoint, has_spare_disk, is_lost};
 
 /// How long a stop may spend on its checkpoint. Service managers kill a process after 30 seconds or more.
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);
@@ -128,6 +130,7 @@ impl Checkpoints {
         core: Arc<dyn StatePort>,
         workers: &Workers,
         path: String,
+        retains_for_peers: bool,
     ) -> Checkpoints {
         let (shared, inbox) = (workers.shared.clone(), Arc::new(Mailbox::new(0, 0)));
         let save_micros = Arc::new(AtomicU64::new(0));
@@ -138,6 +141,7 @@ impl Checkpoints {
             core: core.clone(),
             shared: shared.clone(),
             path,
+            retains_for_peers,
         };
         workers.start(helper, &inbox, Class::Background, None);
         Checkpoints {
@@ -166,10 +170,14 @@ impl Checkpoints {
         let StateStore::File(file) = &self.shared.store else { return };
         let deadline = Instant::now() + STOP_TIMEOUT;
         if let Err(error) =
-            applier.checkpoint().and_then(|writer| file.try_save(writer.boxed(), Some(deadline)))
+            self.view_to_save(applier).and_then(|writer| file.try_save(*writer, Some(deadline)))
         {
             tracing::warn!(keyspace = self.shared.keyspace, "the next start will replay the log: {error}");
         }
+    }
+
+    fn view_to_save<M: StateMachine>(&self, applier: &Applier<M>) -> Result<Box<Checkpoint>, Fatal> {
+        Ok(Box::new(self.shared.views.open(ViewOwner::Checkpoint, applier.checkpoint()?.boxed())))
     }
 
     /// Reports the version of the state on disk, once the queued jobs are done.
@@ -180,7 +188,7 @@ impl Checkpoints {
     /// The last batch raised the version. Takes a checkpoint.
     pub(crate) fn version_raised<M: StateMachine>(&self, applier: &Applier<M>) -> Result<(), Fatal> {
         let save = match &self.shared.store {
-            StateStore::File(file) => Some((file.clone(), Box::new(applier.checkpoint()?.boxed()))),
+            StateStore::File(file) => Some((file.clone(), self.view_to_save(applier)?)),
             StateStore::Engine(_) | StateStore::Nowhere => None,
         };
         self.helper.post(Job::Raised { version: applier.version(), save });
@@ -194,8 +202,8 @@ impl Checkpoints {
         }
         let save = match &self.shared.store {
             StateStore::File(file) => {
-                let Ok(writer) = applier.checkpoint() else { return };
-                Some((file.clone(), Box::new(writer.boxed())))
+                let Ok(writer) = self.view_to_save(applier) else { return };
+                Some((file.clone(), writer))
             }
             StateStore::Engine(_) | StateStore::Nowhere => None,
         };
@@ -223,10 +231,7 @@ impl Checkpoints {
             self.save_micros.load(Ordering::Relaxed).max(file.size_bytes() / SAVED_BYTES_PER_MICROSECOND);
         if replay_time >= REPLAY_TIME_MIN.max(Duration::from_micros(save_micros) * REPLAY_TIME_FACTOR) {
             self.save_micros.store(SAVING, Ordering::Relaxed);
-            self.helper.post(Job::ShortenReplay {
-                file: file.clone(),
-                writer: Box::new(applier.checkpoint()?.boxed()),
-            });
+            self.helper.post(Job::ShortenReplay { file: file.clone(), writer: self.view_to_save(applier)? });
             self.apply_time_allowed = self.apply_time();
         }
         Ok(())
@@ -262,9 +267,7 @@ impl Checkpoints {
         }
         self.helper.post(match &self.shared.store {
             StateStore::File(file) if self.log_bytes < file.size_bytes() => return Ok(()),
-            StateStore::File(file) => {
-                Job::Save { file: file.clone(), writer: Box::new(applier.checkpoint()?.boxed()) }
-            }
+            StateStore::File(file) => Job::Save { file: file.clone(), writer: self.view_to_save(applier)? },
             StateStore::Engine(_) | StateStore::Nowhere => Job::Persist { at },
         });
         self.report_version(applier.version());
@@ -289,7 +292,8 @@ impl Checkpoints {
             Event::ReadChunk { transfer, index } => {
                 // The first chunk may be requested again, and must then come from the same snapshot.
                 if index == 0 && self.open.insert(transfer) {
-                    let writer = Box::new(applier.checkpoint()?.with_chunk_bytes(CHUNK_BYTES.get()).boxed());
+                    let writer = applier.checkpoint()?.with_chunk_bytes(CHUNK_BYTES.get()).boxed();
+                    let writer = Box::new(self.shared.views.open(ViewOwner::Transfer, writer));
                     self.helper.post(Job::Open { transfer, writer });
                 }
                 self.helper.post(Job::Read { transfer, index });
@@ -335,7 +339,8 @@ impl Checkpoints {
         Ok(None)
     }
 
-    /// Durably replaces the state by what is staged.
+    /// Durably replaces the state by what is staged. A machine in memory drops its data before it loads the new state, so that state is
+    /// verified and in the checkpoint file first. A crash then finds one of the two states whole.
     fn install<M: StateMachine>(
         &mut self,
         expected: (Slot, Epoch),
@@ -344,10 +349,18 @@ impl Checkpoints {
         state_machine::verify::<M>(expected, &mut self.staged)?;
         self.shared.members.send_replace(None);
         if let StateStore::File(file) = &self.shared.store {
+            planted!(InstallIsNotDurable => return applier.restore(&mut self.staged));
             file.save(expected.0, |index| Ok(self.staged.read(index)))?;
         }
         self.log_bytes = 0;
-        applier.restore(&mut self.staged)
+        if self.shared.store.engine().is_some() {
+            return applier.restore(&mut self.staged);
+        }
+        self.shared.views.release_state();
+        applier.restore(&mut |index: u64| {
+            note_loading();
+            self.staged.take(index)
+        })
     }
 
     /// Records the end of the incoming transfer, if there is one, in the sender's metrics.
@@ -370,6 +383,7 @@ struct Helper {
     core: Arc<dyn StatePort>,
     shared: Arc<Shared>,
     path: String,
+    retains_for_peers: bool,
 }
 
 impl Worker for Helper {
@@ -397,11 +411,13 @@ impl Helper {
         let answer = match job {
             Job::Persist { at } => {
                 self.shared.store.persist_engine()?;
+                self.renew_retention();
                 Request::CheckpointDurable { at }
             }
             Job::Save { file, mut writer } => {
                 let (at, _) = writer.at();
                 file.save(at, |index| Ok(writer.chunk(index)?.map(|(chunk, _)| chunk)))?;
+                self.renew_retention();
                 Request::CheckpointDurable { at }
             }
             Job::Raised { version, save } => {
@@ -452,7 +468,7 @@ impl Helper {
             }
             Job::Read { transfer, index } => match self.read(transfer, index) {
                 // Do not stop for this: the waiting peer cannot vote, so this member is needed until another one leads.
-                Err(error) if is_damage(&error) => Request::ChunkLost { transfer },
+                Err(error) if is_damage(&error) || is_lost(&error) => Request::ChunkLost { transfer },
                 read => read?,
             },
         };
@@ -462,6 +478,19 @@ impl Helper {
         }
         self.core.reply(answer);
         Ok(())
+    }
+
+    /// Lets the next compaction keep the log for a lagging peer, as far as that is less to send than the state.
+    fn renew_retention(&self) {
+        if self.retains_for_peers {
+            let state_bytes = self.shared.store.size_bytes();
+            let bytes = if has_spare_disk(state_bytes) { state_bytes } else { 0 };
+            reached!(
+                "a checkpoint may keep the log for a member that is out of sync",
+                if bytes > 0 && !self.shared.health.borrow().out_of_sync.is_empty()
+            );
+            self.core.reply(Request::RetainForPeers(bytes));
+        }
     }
 
     fn read(&mut self, transfer: TransferId, index: u64) -> Result<Request, Fatal> {

@@ -134,8 +134,14 @@ knob! {
     /// This many entries take minutes in a busy cluster, and hours in an idle one.
     const AUDIT_ENTRIES: u64 = 1 << 16, simulated: 64..=512;
 
+    /// An operator who retains fewer entries than the default wants a short log.
+    const LONG_TAIL_ENTRIES: u64 = RETAINED_ENTRIES, simulated: 1..=20;
+
     const LOG_SEGMENT_BYTES: u64 = storage::LogOptions::SEGMENT_BYTES, simulated: 32 << 10..=256 << 10;
 }
+
+/// As in etcd.
+const RETAINED_ENTRIES: u64 = 5_000;
 
 /// A small part of any disk's bandwidth, yet a full segment in well under a minute.
 const SCRUB_BYTES_PER_SECOND: u64 = 4 << 20;
@@ -166,7 +172,7 @@ impl Config {
             quiesce_after: None,
             groups_quiesce: true,
             checkpoint_entries: 10_000,
-            retained_entries: 5_000,
+            retained_entries: RETAINED_ENTRIES,
             log_segment_bytes: LOG_SEGMENT_BYTES.get(),
             scrub_bytes_per_second: SCRUB_BYTES_PER_SECOND,
             audit_entries: AUDIT_ENTRIES.get(),
@@ -199,6 +205,11 @@ impl Config {
             });
         }
         Ok(id)
+    }
+
+    /// Whether the log may be kept beyond `retained_entries` for a peer that lags.
+    pub(crate) fn retains_for_peers(&self) -> bool {
+        self.storage != Storage::Ephemeral && self.retained_entries >= LONG_TAIL_ENTRIES.get()
     }
 
     /// This member's peer URLs according to its flags.

@@ -7,8 +7,8 @@ use bytes::Bytes;
 use types::sync::lock;
 use types::{Slot, Wire};
 
-/// How many of the latest digests are kept.
-const KEPT: usize = 16;
+/// How many of the latest digests are kept. A member of release 0.6.0 never hurries, and may finish one audit while this one does dozens.
+const KEPT: usize = 256;
 
 /// The digests of this replica's state with their slots, oldest first.
 #[derive(Debug, Default)]
@@ -21,6 +21,10 @@ impl Digests {
         if found.len() > KEPT {
             found.pop_front();
         }
+    }
+
+    pub(crate) fn all(&self) -> Vec<(Slot, u128)> {
+        self.lock().iter().copied().collect()
     }
 
     /// The answer to a peer's audit.
@@ -55,12 +59,12 @@ mod tests {
     #[test]
     fn answers_survive_the_trip_and_others_say_nothing() {
         let digests = Digests::default();
-        for number in 0..20u64 {
+        for number in 0..300u64 {
             digests.add(Slot(number), u128::from(number) << 70);
         }
         let found = decode_digests(digests.answer());
         assert_eq!(found.len(), KEPT);
-        assert_eq!(found[&Slot(19)], 19 << 70);
+        assert_eq!(found[&Slot(299)], 299 << 70);
         assert!(decode_digests(Bytes::from_static(b"another version")).is_empty());
     }
 }

@@ -23,7 +23,7 @@ use transport::{Acceptor, Listening, Outbox, Peers};
 use types::SessionId;
 
 use crate::apply_thread::{ApplyStart, Audits};
-use crate::audit::Auditor;
+use crate::audit::{AuditSchedule, Auditor};
 use crate::binding::Binding;
 use crate::bootstrap;
 use crate::checkpoints::Checkpoints;
@@ -49,6 +49,7 @@ use crate::state::{OpenState, Opener};
 use crate::stores::{AnyLog, Stores, recovered};
 use crate::sync_mode::SyncMode;
 use crate::tap::Inboxes;
+use crate::views::Views;
 
 /// A running node. Dropping it stops it as a crash would; [`stop`](Node::stop) stops it cleanly.
 pub struct Node {
@@ -241,6 +242,10 @@ fn launch<P: Driven>(
     shared.member_version = config.port.version.clone();
     shared.pauses = config.pauses.clone();
     shared.tap.settings = config.archiving.clone();
+    // A BFT peer may ask for any chunk again.
+    if let (Some(directory), FaultModel::Crash) = (&shared.member_dir, P::CAPABILITIES.fault) {
+        shared.views = Views::spilling(directory, config.encryption.clone());
+    }
     shared.set_version(state.version);
     let shared = Arc::new(shared);
     shared.metrics.damaged_at_start.add(damaged);
@@ -294,7 +299,13 @@ fn launch<P: Driven>(
     });
 
     let workers = Workers { scheduler, shared: shared.clone() };
-    let checkpoints = Checkpoints::start(staged, mailboxes.core.clone(), &workers, state_path.clone());
+    let checkpoints = Checkpoints::start(
+        staged,
+        mailboxes.core.clone(),
+        &workers,
+        state_path.clone(),
+        config.retains_for_peers(),
+    );
     let auditor = Auditor {
         bytes_per_second: config.scrub_bytes_per_second,
         shared: shared.clone(),
@@ -307,7 +318,10 @@ fn launch<P: Driven>(
     let auditor = OnDemandThread::new("audit", move |state, inbox| {
         contain(&auditor.shared, "audit", || auditor.run(state, inbox));
     });
-    let audits = Audits { every: config.audit_entries, to: auditor.clone() };
+    let audits = Audits {
+        schedule: AuditSchedule::new(config.audit_entries, config.scrub_bytes_per_second),
+        to: auditor.clone(),
+    };
     let apply_start = ApplyStart {
         checkpoints,
         session,

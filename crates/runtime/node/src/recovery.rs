@@ -12,6 +12,7 @@
 //!
 //! A damaged log is loaded whole, so that the core sees the damage. So is one of PBFT, which its window bounds.
 
+use budget::memory::ViewOwner;
 use bytes::Bytes;
 use consensus::{Consensus, Entry, FaultModel};
 use consensus_dispatch::dispatch;
@@ -26,6 +27,7 @@ use crate::checkpoint_file::CheckpointFile;
 use crate::member_file::MemberIdentity;
 use crate::shares::share_of;
 use crate::tap::content;
+use crate::views::Views;
 
 knob! {
     /// The entries that a replay reads at a time.
@@ -109,7 +111,7 @@ impl<'a> IntactLog<'a> {
                 mark.slot
             )));
         }
-        file.try_save(applier.checkpoint()?.boxed(), None)
+        file.try_save(Views::default().open(ViewOwner::Checkpoint, applier.checkpoint()?.boxed()), None)
     }
 
     /// The lengths of the records above `after` and up to `last`, if the log has them all.

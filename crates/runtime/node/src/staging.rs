@@ -5,7 +5,7 @@ use std::fs;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
-use budget::memory::counted;
+use budget::memory::{counted, note_loading};
 use bytes::Bytes;
 use encryption::{Cipher, Keyring};
 use state_machine::StagedChunks;
@@ -42,6 +42,7 @@ impl Staged {
         }
         match self {
             Staged::Memory(chunks) => {
+                note_loading();
                 chunks.insert(index, counted(chunk));
                 Ok(())
             }

@@ -3,13 +3,10 @@
 use std::sync::Arc;
 
 use disk::StateEngine;
-use state_machine::{CheckpointWriter, Fatal, Snapshot};
+use state_machine::Fatal;
 use storage::Engine;
 
 use crate::checkpoint_file::CheckpointFile;
-
-/// A checkpoint of any machine.
-pub type Checkpoint = CheckpointWriter<Box<dyn Snapshot>>;
 
 /// The durable home of a node's state: an engine, a checkpoint file, or none.
 #[derive(Clone)]

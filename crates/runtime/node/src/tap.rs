@@ -15,8 +15,8 @@ use types::{Epoch, Slot, Wire};
 
 use crate::inputs::ApplyInput;
 use crate::mailbox::Mailbox;
-use crate::state_store::Checkpoint;
 use crate::summaries::{RecentSummaries, Summarizers, Summary};
+use crate::views::Checkpoint;
 
 /// What a member's replicas do for its archive, and as part of a mirror. By default they do nothing.
 #[derive(Clone, Debug, Default)]

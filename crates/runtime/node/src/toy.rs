@@ -10,7 +10,7 @@ use state_machine::{
 };
 use types::{Now, Time, Wire};
 
-use crate::{Binding, Config, MachineHandle, Node, Source, StartError};
+use crate::{Binding, Config, Extent, MachineHandle, Node, Source, StartError};
 
 /// Appends an item; the reply is the new length.
 pub(crate) type Append = Bytes;
@@ -32,6 +32,12 @@ pub(crate) fn start(config: &Config) -> Result<ToyNode, StartError> {
 pub(crate) struct Toy {
     items: Vec<Bytes>,
     committed: Arc<Mutex<Vec<Bytes>>>,
+}
+
+impl Toy {
+    pub(crate) fn with(items: Vec<Bytes>) -> Toy {
+        Toy { items, ..Toy::default() }
+    }
 }
 
 impl StateMachine for Toy {
@@ -133,17 +139,25 @@ impl LeaderTimers<Toy> for ToyTimer {
 }
 
 #[derive(Default)]
-pub(crate) struct ToyBinding {}
+pub(crate) struct ToyBinding {
+    /// Items that no entry has appended.
+    pub(crate) initial: Vec<Bytes>,
+}
 
 impl Binding for ToyBinding {
     type Machine = Toy;
 
     fn source(&self) -> Source<Toy> {
-        Source::Memory(Toy::default())
+        Source::Memory(Toy::with(self.initial.clone()))
     }
 
     fn timers(&self) -> Box<dyn LeaderTimers<Toy>> {
         Box::new(ToyTimer::default())
+    }
+
+    fn extent(machine: &Toy) -> Option<Extent> {
+        let size_bytes = machine.items.iter().map(|item| item.len() as u64).sum();
+        Some(Extent { size_bytes, changes: machine.items.len() as u64 })
     }
 
     fn cost(_: &Append) -> Option<usize> {

@@ -3,6 +3,7 @@
 use std::io;
 use std::time::{Duration, Instant};
 
+use budget::memory::{View, ViewOwner};
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{self, StreamExt, TryStreamExt};
@@ -44,13 +45,16 @@ impl Exporter for RdbExporter {
         Box::pin(async move {
             let group = keyspaces.group(id);
             let shard = group.as_deref().and_then(RunningGroup::machine::<Shard>).ok_or_else(deleted)?;
-            local_part(shard.inspect(|state| state.export()).await, &request.scope)
+            let scope = decode_scope(&request.scope)?;
+            Pieces::of_replica(shard, &scope).await.map(local_part).map_err(io::Error::other)
         })
     }
 
     fn stopped(&self, stopped: &Stopped<'_>) -> io::Result<Export> {
         let state = OfflineMember::replay(stopped.replica, RedisBinding::default(), stopped.keys);
-        local_part(state.map_err(io::Error::other)?.lock().export(), &stopped.scope)
+        let export = state.map_err(io::Error::other)?.lock().export();
+        let hold = |chunks| View::open(ViewOwner::Backup, &[], chunks);
+        Ok(local_part(Pieces::of_state(export, &decode_scope(&stopped.scope)?, hold)))
     }
 
     fn assemble<'a>(&'a self, shards: &'a dyn Shards) -> BoxFuture<'a, io::Result<Export>> {
@@ -72,7 +76,7 @@ impl Shards for LinkedShards<'_> {
     ) -> BoxFuture<'a, io::Result<Export>> {
         Box::pin(async move {
             let link = Link::new(self.host, self.keyspaces, keyspace.ok_or_else(deleted)?, shard, None);
-            let scope = ExportScope::from_bytes(scope).map_err(io::Error::other)?;
+            let scope = decode_scope(&scope)?;
             let (slots, download) = link
                 .export(&scope)
                 .await
@@ -146,10 +150,12 @@ fn file(parts: Vec<Chunks>) -> Export {
     Export::of(chunks.boxed())
 }
 
-pub(crate) fn local_part(state: redis_machine::Export, scope: &Bytes) -> io::Result<Export> {
-    let (slots, pieces) =
-        Pieces::of_state(state, &ExportScope::from_bytes(scope.clone()).map_err(io::Error::other)?);
-    Ok(part(&slots, Download::Local(pieces)))
+pub(crate) fn decode_scope(scope: &Bytes) -> io::Result<ExportScope> {
+    ExportScope::from_bytes(scope.clone()).map_err(io::Error::other)
+}
+
+pub(crate) fn local_part((slots, pieces): (SlotSet, Pieces)) -> Export {
+    part(&slots, Download::Local(pieces))
 }
 
 fn part(slots: &SlotSet, download: Download) -> Export {

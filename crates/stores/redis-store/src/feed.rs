@@ -9,9 +9,10 @@
 
 use std::future::poll_fn;
 use std::ops::Range;
+use std::sync::Arc;
 use std::time::Duration;
 
-use budget::memory::{Buffer, buffer_bytes_max};
+use budget::memory::{Buffer, Churn, buffer_bytes_max};
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, join_all};
 use keyspaces::{GroupId, Keyspaces};
@@ -199,9 +200,14 @@ impl Feed {
             }
             let cursor_at_end =
                 || self.span().and_then(|span| self.backlog().cursor(span.stream, span.offsets.end));
-            let taken = self.shard.inspect(|state| Some((state.export(), cursor_at_end()?))).await;
+            let taken = self.shard.inspect_keys(|state| Some((state.export(), cursor_at_end()?))).await?;
             taken.filter(|_| !self.shard.node().is_copying()).ok_or(FeedError::Interrupted)
         })
+    }
+
+    /// What the view of a [`snapshot`](Feed::snapshot) is counted by.
+    pub fn churn(&self) -> Arc<Churn> {
+        self.shard.node().churn()
     }
 
     /// The stream after `offset`, if its id passes `is_stream` and any host still has it.

@@ -5,6 +5,7 @@ use std::io;
 use std::path::Path;
 use std::sync::Mutex;
 
+use budget::memory::{View, ViewOwner};
 use bytes::Bytes;
 use keyspaces::RunningGroup;
 use keyspaces::export::{self, Export};
@@ -16,7 +17,8 @@ use types::sync::lock;
 use types::{Batch, Epoch, Slot, Wire};
 
 use crate::binding::RedisBinding;
-use crate::export::local_part;
+use crate::export::{decode_scope, local_part};
+use crate::pieces::Pieces;
 use crate::shard::Shard;
 
 /// How many flushes a member remembers the users of.
@@ -37,7 +39,7 @@ pub fn note_flush(client: ClientId, user: &str) {
 #[derive(Debug)]
 pub(crate) struct RedisHistory;
 
-struct RedisCapture(Reader);
+struct RedisCapture(View<Reader>);
 
 struct RedisReplay(Replayer<RedisBinding>);
 
@@ -50,7 +52,11 @@ struct Flushes {
 impl History for RedisHistory {
     fn capture(&self, group: &RunningGroup) -> io::Result<Box<dyn Capture>> {
         let shard = group.machine::<Shard>().ok_or(io::ErrorKind::NotFound)?;
-        Ok(Box::new(RedisCapture(shard.reader().detached())))
+        Ok(Box::new(RedisCapture(View::open(
+            ViewOwner::Backup,
+            &[group.node.churn()],
+            shard.reader().detached(),
+        ))))
     }
 
     fn replay(&self, directory: &Path, keys: Option<&Keyring>) -> io::Result<Box<dyn Replay>> {
@@ -73,11 +79,14 @@ impl History for RedisHistory {
 
 impl Capture for RedisCapture {
     fn keys(&self, _: &str) -> io::Result<u64> {
-        Ok(count_keys(&self.0))
+        Ok(self.0.with(|state| count_keys(state))?)
     }
 
     fn export(&self, request: &export::Request, _: &[Bytes]) -> io::Result<Export> {
-        local_part(self.0.lock().export().with_arrived_slots(), &request.scope)
+        let export = self.0.with(|state| state.lock().export())?.with_arrived_slots();
+        Ok(local_part(Pieces::of_state(export, &decode_scope(&request.scope)?, |chunks| {
+            self.0.sibling(chunks)
+        })))
     }
 }
 
@@ -87,7 +96,7 @@ impl Replay for RedisReplay {
     }
 
     fn capture(&self) -> io::Result<Box<dyn Capture>> {
-        Ok(Box::new(RedisCapture(self.0.machine().reader().detached())))
+        Ok(Box::new(RedisCapture(View::open(ViewOwner::Backup, &[], self.0.machine().reader().detached()))))
     }
 
     fn trace(&mut self, key: &[u8], entry: &(Epoch, Content)) -> io::Result<Vec<Summary>> {

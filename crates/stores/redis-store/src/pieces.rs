@@ -1,6 +1,6 @@
 //! A long stream of bytes that is produced on demand, and handed out in pieces.
 
-use budget::memory::Buffer;
+use budget::memory::{Buffer, View, ViewOwner};
 use bytes::Bytes;
 use redis_machine::reshard::SlotSet;
 
@@ -15,7 +15,7 @@ type Chunks = Box<dyn Iterator<Item = Vec<u8>> + Send>;
 
 pub(crate) struct Pieces {
     rest: Bytes,
-    further: Option<Chunks>,
+    further: Option<View<Chunks>>,
     _held: Buffer,
 }
 
@@ -39,14 +39,29 @@ impl Pieces {
     /// A shard's keys with everything that was acknowledged before this call, and the slots that they cover.
     pub(crate) async fn export(shard: &Shard, scope: &ExportScope) -> Result<(SlotSet, Pieces), RunError> {
         shard.barrier().await?;
-        Ok(Pieces::of_state(shard.inspect(|state| state.export()).await, scope))
+        Pieces::of_replica(shard, scope).await
     }
 
-    /// The keys of a state, and the slots that they cover.
-    pub(crate) fn of_state(export: redis_machine::Export, scope: &ExportScope) -> (SlotSet, Pieces) {
+    /// The same, as this member has applied them.
+    pub(crate) async fn of_replica(
+        shard: &Shard,
+        scope: &ExportScope,
+    ) -> Result<(SlotSet, Pieces), RunError> {
+        let export = shard.inspect_keys(|state| state.export()).await?;
+        Ok(Pieces::of_state(export, scope, |chunks| {
+            View::open(ViewOwner::Backup, &[shard.node().churn()], chunks)
+        }))
+    }
+
+    /// The keys of a state, and the slots that they cover. `hold` makes the view in which the state is kept.
+    pub(crate) fn of_state(
+        export: redis_machine::Export,
+        scope: &ExportScope,
+        hold: impl FnOnce(Chunks) -> View<Chunks>,
+    ) -> (SlotSet, Pieces) {
         let slots = export.owned().unwrap_or(&scope.assumed).intersection(&scope.wanted);
         let rest = if scope.has_preamble { export.preamble().into() } else { Bytes::new() };
-        let further: Chunks = Box::new(export.into_keys(&slots));
+        let further = hold(Box::new(export.into_keys(&slots)));
         (slots, Pieces { rest, further: Some(further), _held: Buffer::default() })
     }
 
@@ -57,13 +72,15 @@ impl Pieces {
     /// The next piece; empty at the end.
     pub(crate) async fn next(&mut self) -> Result<Bytes, RunError> {
         while self.rest.is_empty()
-            && let Some(mut chunks) = self.further.take()
+            && let Some(chunks) = self.further.take()
         {
-            let produced = serving::spawn_blocking(move || chunks.next().map(|chunk| (chunk, chunks))).await;
-            if let Some((chunk, chunks)) =
-                produced.map_err(|error| RunError::Unavailable(error.to_string()))?
-            {
-                (self.rest, self.further) = (chunk.into(), Some(chunks));
+            let produced = serving::spawn_blocking(move || (chunks.with(Iterator::next), chunks)).await;
+            let (chunk, chunks) = produced.map_err(|error| RunError::Unavailable(error.to_string()))?;
+            // A revoked view stays, so that a further call fails too and is not taken for the end.
+            self.further = Some(chunks);
+            match chunk.map_err(|error| RunError::Unavailable(error.to_string()))? {
+                Some(chunk) => self.rest = chunk.into(),
+                None => self.further = None,
             }
         }
         Ok(self.rest.split_to(self.rest.len().min(PIECE_BYTES.get())))

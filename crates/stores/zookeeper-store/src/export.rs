@@ -2,13 +2,14 @@
 
 use std::io;
 
+use budget::memory::{View, ViewOwner};
 use futures_util::future::BoxFuture;
 use keyspaces::export::{Export, Exporter, Request, Stopped};
 use keyspaces::{GroupId, Keyspaces, RunningGroup};
 use node::OfflineMember;
 
 use crate::model::ZnodesBinding;
-use crate::store::Store;
+use crate::store::{Store, export_of};
 
 /// Writes the backup files of ZooKeeper keyspaces.
 #[derive(Debug)]
@@ -31,11 +32,19 @@ impl Exporter for ImageExporter {
 
     fn stopped(&self, stopped: &Stopped<'_>) -> io::Result<Export> {
         let replica = OfflineMember::replay(stopped.replica, ZnodesBinding, stopped.keys);
-        Ok(file(replica.map_err(io::Error::other)?.export()))
+        let state = export_of(&replica.map_err(io::Error::other)?)?;
+        Ok(file(View::open(ViewOwner::Backup, &[], state)))
     }
 }
 
 /// The backup file of a state.
-pub fn file(state: zookeeper_machine::Export) -> Export {
-    Export::written_by(move |out| state.write(|chunk| out.write_all(&chunk)))
+pub fn file(state: View<zookeeper_machine::Export>) -> Export {
+    Export::written_by(move |out| {
+        let chunks = state.sibling(state.with(|state| state.chunks())?);
+        drop(state);
+        while let Some(chunk) = chunks.with(Iterator::next)? {
+            out.write_all(&chunk)?;
+        }
+        Ok(())
+    })
 }

@@ -3,7 +3,9 @@
 use std::io;
 use std::net::Ipv4Addr;
 use std::path::Path;
+use std::sync::Arc;
 
+use budget::memory::{Churn, View, ViewOwner};
 use bytes::Bytes;
 use keyspaces::RunningGroup;
 use keyspaces::export::{Export, Request};
@@ -16,13 +18,13 @@ use zookeeper_machine::{Credentials, Replica, Rights};
 
 use crate::export::file;
 use crate::model::ZnodesBinding;
-use crate::store::{Store, check_anonymous};
+use crate::store::{Store, check_anonymous, export_of};
 
 #[derive(Debug)]
 pub(crate) struct ZnodesHistory;
 
 struct ZnodesCapture {
-    state: zookeeper_machine::Export,
+    state: View<zookeeper_machine::Export>,
     /// Without ZooKeeper's own.
     nodes: u64,
     zxid: i64,
@@ -34,7 +36,7 @@ struct ZnodesReplay(Replayer<ZnodesBinding>);
 impl History for ZnodesHistory {
     fn capture(&self, group: &RunningGroup) -> io::Result<Box<dyn Capture>> {
         let store = group.machine::<Store>().ok_or(io::ErrorKind::NotFound)?;
-        Ok(capture(store.replica(), store.has_secrets()))
+        capture(store.replica(), &[group.node.churn()], store.has_secrets())
     }
 
     fn replay(&self, directory: &Path, keys: Option<&Keyring>) -> io::Result<Box<dyn Replay>> {
@@ -56,10 +58,11 @@ impl Capture for ZnodesCapture {
     }
 
     fn export(&self, request: &Request, _: &[Bytes]) -> io::Result<Export> {
+        let state = self.state.with(|state| state.clone())?;
         if request.is_anonymous {
-            check_anonymous(&self.state, self.has_secrets)?;
+            check_anonymous(&state, self.has_secrets)?;
         }
-        Ok(file(self.state.clone()))
+        Ok(file(self.state.sibling(state)))
     }
 }
 
@@ -69,7 +72,7 @@ impl Replay for ZnodesReplay {
     }
 
     fn capture(&self) -> io::Result<Box<dyn Capture>> {
-        Ok(capture(&self.0.machine().reader(), false))
+        capture(&self.0.machine().reader(), &[], false)
     }
 
     fn trace(&mut self, key: &[u8], entry: &(Epoch, Content)) -> io::Result<Vec<Summary>> {
@@ -88,10 +91,11 @@ impl Replay for ZnodesReplay {
     }
 }
 
-fn capture(replica: &Replica, has_secrets: bool) -> Box<dyn Capture> {
+fn capture(replica: &Replica, churn: &[Arc<Churn>], has_secrets: bool) -> io::Result<Box<dyn Capture>> {
     let statistics = replica.statistics();
     let nodes = statistics.nodes.saturating_sub(Replica::default().statistics().nodes) as u64;
-    Box::new(ZnodesCapture { state: replica.export(), nodes, zxid: statistics.zxid, has_secrets })
+    let state = View::open(ViewOwner::Backup, churn, export_of(replica)?);
+    Ok(Box::new(ZnodesCapture { state, nodes, zxid: statistics.zxid, has_secrets }))
 }
 
 fn stat(replica: &Replica, path: &str) -> Option<Stat> {

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use budget::LongReads;
-use budget::memory::{Account, buffer_bytes_max};
+use budget::memory::{Account, View, ViewOwner, buffer_bytes_max};
 use futures_util::future::BoxFuture;
 use keyspaces::OpenKeyspace;
 use node::{MachineHandle, ProposeError, ReadError};
@@ -63,12 +63,17 @@ impl Store {
     /// Its nodes and sessions as they are now, for a backup.
     ///
     /// # Errors
-    /// `PermissionDenied`: the caller `is_anonymous`, and an ACL keeps some node from it, or the settings hold secrets.
-    pub fn export(&self, is_anonymous: bool) -> BoxFuture<'_, std::io::Result<zookeeper_machine::Export>> {
+    /// `PermissionDenied`: the caller `is_anonymous`, and an ACL keeps some node from it, or the settings hold secrets. Any other kind:
+    /// the replica is loading a checkpoint.
+    pub fn export(
+        &self,
+        is_anonymous: bool,
+    ) -> BoxFuture<'_, std::io::Result<View<zookeeper_machine::Export>>> {
         Box::pin(async move {
-            let (export, has_secrets) = (self.replica().export(), self.has_secrets());
+            let export = View::open(ViewOwner::Backup, &[self.handle.churn()], export_of(self.replica())?);
+            let has_secrets = self.has_secrets();
             let check = move || match is_anonymous {
-                true => check_anonymous(&export, has_secrets).map(|()| export),
+                true => export.with(|state| check_anonymous(state, has_secrets))?.map(|()| export),
                 false => Ok(export),
             };
             supervisor::spawn_blocking(check).await?
@@ -191,6 +196,10 @@ impl Store {
             confirmed.inspect_err(|_| replica.drop_connections())
         })
     }
+}
+
+pub(crate) fn export_of(replica: &Replica) -> std::io::Result<zookeeper_machine::Export> {
+    replica.export().ok_or_else(|| std::io::Error::other("the replica is loading a checkpoint"))
 }
 
 /// Refuses a backup to a caller without a login, unless nothing in it is protected. It visits every node.

@@ -3,6 +3,7 @@
 use std::fmt::Display;
 use std::sync::{Arc, Mutex};
 
+use budget::memory::{View, ViewOwner};
 use futures_util::future::try_join_all;
 use redis_machine::args::{Keyword, integer};
 use redis_machine::fallback::{NAME_PREFIX, Registration};
@@ -50,7 +51,7 @@ pub(crate) struct Start {
 /// What comes before the cursors.
 pub(super) enum Opening {
     Snapshot {
-        data: FollowerSnapshot,
+        data: View<FollowerSnapshot>,
         has_end_mark: bool,
     },
     /// The part of a single shard's stream that only other hosts had.
@@ -214,6 +215,7 @@ async fn take_snapshot(session: &Session, who: &Identity, scope: &[usize]) -> Re
         .map_err(not_now)?;
     session.hub.followers.forget_refusal(who);
     session.hub.followers.full_syncs.add(1);
+    let data = View::open(ViewOwner::Follower, &Vec::from_iter(feeds.iter().map(Feed::churn)), data);
     Ok(start(session, who, scope, cursors, Opening::Snapshot { data, has_end_mark: said.reads_end_mark }))
 }
 

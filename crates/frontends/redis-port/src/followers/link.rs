@@ -6,7 +6,7 @@ use std::io;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use budget::memory::Buffer;
+use budget::memory::{Buffer, View};
 use redis_machine::args::is;
 use redis_machine::replication::{Cursor, Lost, Read, StreamGuard, Unsupported};
 use redis_machine::{FollowerSnapshot, parse_i64, table};
@@ -202,7 +202,11 @@ impl<W: AsyncWrite + Unpin> Sender<'_, W> {
         Poll::Pending
     }
 
-    async fn send_with_end_mark(&mut self, data: FollowerSnapshot, acknowledges: bool) -> Result<(), End> {
+    async fn send_with_end_mark(
+        &mut self,
+        data: View<FollowerSnapshot>,
+        acknowledges: bool,
+    ) -> Result<(), End> {
         let mark = format!("{:020}{:020}", rand::random::<u64>(), rand::random::<u64>());
         self.write(format!("$EOF:{mark}\r\n").as_bytes()).await?;
         self.send_chunks(data).await?;
@@ -221,8 +225,8 @@ impl<W: AsyncWrite + Unpin> Sender<'_, W> {
     }
 
     /// The file is made twice, so that it need not be held.
-    async fn send_with_length(&mut self, data: FollowerSnapshot) -> Result<(), End> {
-        let (mut chunks, mut len, mut written) = (Chunks::of(&data), 0, Instant::now());
+    async fn send_with_length(&mut self, data: View<FollowerSnapshot>) -> Result<(), End> {
+        let (mut chunks, mut len, mut written) = (Chunks::of(&data)?, 0, Instant::now());
         while let Some(chunk) = chunks.next().await? {
             len += chunk.len();
             if written.elapsed() > CHECK_INTERVAL {
@@ -234,8 +238,8 @@ impl<W: AsyncWrite + Unpin> Sender<'_, W> {
         self.send_chunks(data).await
     }
 
-    async fn send_chunks(&mut self, data: FollowerSnapshot) -> Result<(), End> {
-        let mut chunks = Chunks::of(&data);
+    async fn send_chunks(&mut self, data: View<FollowerSnapshot>) -> Result<(), End> {
+        let mut chunks = Chunks::of(&data)?;
         drop(data);
         while let Some(chunk) = chunks.next().await? {
             let _held = Buffer::of(chunk.len());
@@ -261,21 +265,21 @@ impl<W: AsyncWrite + Unpin> Sender<'_, W> {
 }
 
 /// Encodes a snapshot beside the threads that serve clients.
-struct Chunks(Option<Box<dyn Iterator<Item = Vec<u8>> + Send>>);
+struct Chunks(Option<View<Encoder>>);
+
+type Encoder = Box<dyn Iterator<Item = Vec<u8>> + Send>;
 
 impl Chunks {
-    fn of(data: &FollowerSnapshot) -> Chunks {
-        Chunks(Some(Box::new(data.chunks())))
+    fn of(data: &View<FollowerSnapshot>) -> io::Result<Chunks> {
+        let encoder: Encoder = Box::new(data.with(|data| data.chunks())?);
+        Ok(Chunks(Some(data.sibling(encoder))))
     }
 
     async fn next(&mut self) -> io::Result<Option<Vec<u8>>> {
-        let Some(mut chunks) = self.0.take() else { return Ok(None) };
-        let Some((chunk, chunks)) =
-            spawn_blocking(move || chunks.next().map(|chunk| (chunk, chunks))).await?
-        else {
-            return Ok(None);
-        };
-        self.0 = Some(chunks);
+        let Some(encoder) = self.0.take() else { return Ok(None) };
+        let next = move || encoder.with(Iterator::next).map(|chunk| chunk.map(|chunk| (chunk, encoder)));
+        let Some((chunk, encoder)) = spawn_blocking(next).await?? else { return Ok(None) };
+        self.0 = Some(encoder);
         Ok(Some(chunk))
     }
 }

@@ -47,6 +47,9 @@ pub(super) fn node(
             Ok(json::ok(&describe(&path, view)))
         }
         Err(ErrorCode::NoNode) => Err(ApiError::not_found(format_args!("there is no node {path:?}"))),
+        Err(ErrorCode::RuntimeInconsistency) => {
+            Err(ApiError::unavailable("the replica is loading a checkpoint"))
+        }
         Err(_) => {
             users.access_log().denied(client, "zookeeper", "browse");
             Err(ApiError::denied(format_args!("the ACL or your roles do not allow reading {path:?}")))

@@ -32,7 +32,11 @@ impl Api {
     /// The model's backup file, with every write that was acknowledged before this call.
     pub(super) async fn export_image(&self, keyspace: &str) -> Result<Body, ApiError> {
         let is_anonymous = !self.allows_anonymous_backups && !self.host.users().is_enabled();
-        let state = self.open(keyspace).await?.export(is_anonymous).await.map_err(ApiError::denied)?;
+        let refusal = |error: std::io::Error| match error.kind() {
+            std::io::ErrorKind::PermissionDenied => ApiError::denied(error),
+            _ => ApiError::unavailable(error),
+        };
+        let state = self.open(keyspace).await?.export(is_anonymous).await.map_err(refusal)?;
         let chunks = zookeeper_store::image_file(state).data;
         Ok(StreamBody::new(chunks.map(|chunk| chunk.map(Frame::data))).boxed_unsync())
     }

@@ -9,7 +9,7 @@ const WATCHES_MAX: usize = 100_000;
 
 /// In the layout of a follower, which does not know when sessions expire.
 pub(super) fn dump(replica: &Replica) -> String {
-    let export = replica.export();
+    let Some(export) = replica.export() else { return super::NOT_SERVING.to_owned() };
     let sessions: Vec<_> =
         export.sessions().map(|session| format!("{:#x}\t{}ms\n", session.id, session.timeout_ms)).collect();
     let owners = sections(export.public_ephemerals().map(|(session, path)| (format!("{session:#x}:"), path)));

@@ -20,6 +20,8 @@ pub(crate) enum Access {
     ReadOnly,
     /// The nodes are a part of a copy.
     Nothing,
+    /// The nodes were dropped, and a checkpoint is being loaded.
+    Loading,
 }
 
 impl Clients {
@@ -38,6 +40,9 @@ impl Clients {
     /// Answers a handshake without the log. A client keeps the id of its session at the primary, so that it can go back there.
     pub(crate) fn greet_read_only(&mut self, state: &State, connect: &Connect, accepts_read_only: bool) {
         let &Connect { connection, session, password, timeout_ms, last_zxid } = connect;
+        if self.access == Access::Loading {
+            return self.abort(connection, CloseReason::StateReplaced);
+        }
         if !accepts_read_only || self.access == Access::Nothing {
             return self.abort(connection, CloseReason::Mirror);
         }

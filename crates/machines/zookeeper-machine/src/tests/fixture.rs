@@ -73,7 +73,7 @@ impl Cluster {
     }
 
     pub(super) fn paths(&self) -> Vec<String> {
-        let paths = self.replica(1).export().nodes().map(|node| node.path).collect::<Vec<_>>();
+        let paths = self.replica(1).export().unwrap().nodes().map(|node| node.path).collect::<Vec<_>>();
         paths.into_iter().filter(|path| path != "/" && !path.starts_with("/zookeeper")).collect()
     }
 

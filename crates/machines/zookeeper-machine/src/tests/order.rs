@@ -111,7 +111,10 @@ fn a_failed_multi_changes_nothing_and_fires_nothing() {
     let mut client = cluster.connect(0);
     cluster.succeed(&mut client, &[add_watch("/", 1)]);
     let nodes = |cluster: &Cluster| {
-        (cluster.replica(1).export().nodes().collect::<Vec<_>>(), cluster.replica(1).statistics().size_bytes)
+        (
+            cluster.replica(1).export().unwrap().nodes().collect::<Vec<_>>(),
+            cluster.replica(1).statistics().size_bytes,
+        )
     };
     let before = nodes(&cluster);
 

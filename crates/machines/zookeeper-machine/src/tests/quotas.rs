@@ -73,12 +73,12 @@ fn limited(cluster: &mut Cluster, limits: &str) -> Client {
 }
 
 fn shown(cluster: &Cluster) -> String {
-    let stats = cluster.replica(1).export().nodes().find(|node| node.path == STATS).unwrap();
+    let stats = cluster.replica(1).export().unwrap().nodes().find(|node| node.path == STATS).unwrap();
     String::from_utf8(stats.data.unwrap().to_vec()).unwrap()
 }
 
 fn counted(cluster: &Cluster) -> String {
-    let export = cluster.replica(0).export();
+    let export = cluster.replica(0).export().unwrap();
     let below = export.nodes().filter(|node| node.path == "/a" || node.path.starts_with("/a/"));
     let sizes: Vec<_> = below.map(|node| node.data.unwrap().len()).collect();
     format!("count={},bytes={}", sizes.len(), sizes.iter().sum::<usize>())

@@ -38,7 +38,7 @@ fn a_private_node_is_hidden_from_all_but_the_super_user() {
 
     let public = [(client.session.session, "/b".to_owned())];
     assert_eq!(cluster.replica(0).public_watches(9), public);
-    assert_eq!(cluster.replica(0).export().public_ephemerals().collect::<Vec<_>>(), public);
+    assert_eq!(cluster.replica(0).export().unwrap().public_ephemerals().collect::<Vec<_>>(), public);
 }
 
 #[test]

@@ -23,9 +23,7 @@ fn populated(seed: u64) -> (Cluster, Client) {
 }
 
 fn file_of(cluster: &Cluster) -> Vec<u8> {
-    let mut file = Vec::new();
-    cluster.replica(0).export().write(|chunk| std::io::Write::write_all(&mut file, &chunk)).unwrap();
-    file
+    cluster.replica(0).export().unwrap().chunks().flatten().collect()
 }
 
 /// Sends every step twice, as after a lost reply.
@@ -35,6 +33,25 @@ fn import(cluster: &mut Cluster, upload: u64, file: &[u8]) -> Result<(), ImportE
         let step = Command::Import(Import { upload, index, part, quota_bytes: cluster.quota_bytes });
         cluster.commit(&step).and_then(|()| cluster.commit(&step))
     })
+}
+
+#[test]
+fn a_replica_frees_its_nodes_before_it_loads_a_checkpoint_and_shows_nobody_the_gap() {
+    let (mut cluster, mut client) = populated(0);
+    let replica = state_machine::StateMachine::reader(cluster.members[1].machine());
+    let before = replica.statistics();
+
+    let failed = cluster.members[1].restore(&mut |_: u64| {
+        assert_eq!(replica.lock().state.tree.nodes().len(), 0);
+        None::<Bytes>
+    });
+
+    assert!(failed.is_err() && replica.export().is_none());
+    assert_eq!(replica.statistics(), before);
+    let anonymous = crate::Credentials::anonymous([127, 0, 0, 1].into());
+    assert_eq!(replica.view(&anonymous, "/", "", 1).err(), Some(ErrorCode::RuntimeInconsistency));
+    client.output(&cluster);
+    assert_eq!(client.status, Status::Closed(CloseReason::StateReplaced));
 }
 
 #[test]

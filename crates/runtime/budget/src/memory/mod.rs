@@ -11,6 +11,7 @@ mod accounts;
 mod buffers;
 mod caches;
 mod resident;
+mod views;
 
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
@@ -20,7 +21,8 @@ pub use accounts::{Account, Allowance, admit_write, evicting_keyspaces, hear, ke
 pub use buffers::{Buffer, admit_buffer, buffer_bytes_max, counted, refuse_buffer};
 pub use caches::{Cache, CacheShare};
 use resident::Resident;
-pub use resident::{Footprint, footprint, set_fragmented_bytes};
+pub use resident::{Footprint, footprint, note_loading, set_fragmented_bytes};
+pub use views::{Churn, Revoked, View, ViewOwner};
 
 /// The reserve is this much and an eighth of the limit, and at most half of it.
 const RESERVE_BYTES: u64 = 256 << 20;
@@ -31,6 +33,9 @@ const BUFFERS_STOP_PERCENT: u64 = 90;
 
 /// Keyspaces that evict shrink above this much.
 const CACHES_SHRINK_PERCENT: u64 = 80;
+
+/// Views give way before any key is evicted for them.
+const VIEWS_STOP_PERCENT: u64 = 78;
 
 const UNLIMITED: u64 = u64::MAX;
 
@@ -65,8 +70,9 @@ pub fn measure() -> Vec<Allowance> {
     return_freed_memory();
     let limit = LIMIT.load(Relaxed);
     let resident = Resident::measure(limit);
-    let (used, allowances) = accounts::divide(keyspace_bytes_max(limit), resident);
+    let (used, allowances) = accounts::divide(keyspace_bytes_max(limit), resident.for_allowances());
     resident.publish(used);
+    views::bound(resident, footprint().overhead_bytes());
     caches::divide(cache_pool_bytes());
     buffers::set_capacity(
         pool_bytes(limit) - used.min(keyspace_bytes_max(limit)),

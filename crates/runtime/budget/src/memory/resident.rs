@@ -16,7 +16,11 @@ const SHRINK_TIME: Duration = Duration::from_secs(1);
 /// A cache loses at most one part in this many in that time. The excess may be a passing one, and evicted keys do not come back.
 const SHRINK_SHARE_MAX: u64 = 4;
 
+/// After a replica has loaded a state, the allocator needs this long to return what the load has freed.
+const LOAD_SETTLES: Duration = Duration::from_secs(3);
+
 sim_hooks::process_local! {
+    static LOADED_AT: Mutex<Option<Instant>> = Mutex::new(None);
     static LAST: Mutex<(Footprint, Option<Instant>)> =
         Mutex::new((Footprint { resident_bytes: 0, keyspace_bytes: 0, fragmented_bytes: 0 }, None));
 }
@@ -59,7 +63,19 @@ pub fn set_fragmented_bytes(bytes: u64) {
     lock(&LAST).0.fragmented_bytes = bytes;
 }
 
+/// Says that a replica has just loaded another piece of a peer's state into memory.
+pub fn note_loading() {
+    *lock(&LOADED_AT) = Some(Instant::now());
+}
+
 impl Resident {
+    /// What allowances are set by. They hold for all members, so the passing peak of a load must not lower them. Each keyspace's share
+    /// still does.
+    pub(super) fn for_allowances(self) -> Resident {
+        let is_loading = lock(&LOADED_AT).is_some_and(|at| at.elapsed() < LOAD_SETTLES);
+        if is_loading { Resident { bytes: 0, ..self } } else { self }
+    }
+
     pub(super) fn measure(limit_bytes: u64) -> Resident {
         let (bytes, now) = (os::anonymous_memory().unwrap_or(0), Instant::now());
         let elapsed = lock(&LAST).1.replace(now).map_or(Duration::ZERO, |before| now - before);
@@ -117,6 +133,14 @@ mod tests {
             let allowed = resident(resident_mib).cache_bytes_max(size * MIB, caches * MIB);
             assert_eq!(allowed / MIB, expected, "{size} of {caches} MiB, with {resident_mib} resident");
         }
+    }
+
+    #[test]
+    fn a_member_that_loads_a_state_stops_no_shard_for_its_resident_memory() {
+        let may_grow = || resident(950).for_allowances().shard_bytes_max(400 * MIB) > 400 * MIB;
+        assert!(!may_grow());
+        note_loading();
+        assert!(may_grow());
     }
 
     #[test]

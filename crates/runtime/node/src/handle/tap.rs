@@ -1,16 +1,18 @@
 //! The calls by which backups take cuts, and read a replica's log and state.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use budget::memory::Churn;
 use tokio::sync::oneshot;
 use types::Slot;
 use types::sync::lock;
 
 use super::Handle;
 use crate::inputs::{ApplyInput, ClientInput};
-use crate::state_store::Checkpoint;
 use crate::tap::{CommittedEntries, LogEnd, LogRequest, Visit};
+use crate::views::Checkpoint;
 
 impl Handle {
     /// Returns where the log ends. With a `hold`, a leader delays new writes for that long from now on; a hold of zero ends an earlier
@@ -36,6 +38,11 @@ impl Handle {
         let (reply, answer) = oneshot::channel();
         self.visit(None, Box::new(|checkpoint| drop(reply.send(checkpoint()))));
         answer.await.ok()?.ok()
+    }
+
+    /// What a [view](budget::memory::View) of this replica's state is counted by.
+    pub fn churn(&self) -> Arc<Churn> {
+        self.shared.views.churn.clone()
     }
 
     fn visit(&self, slot: Option<Slot>, visit: Visit) {

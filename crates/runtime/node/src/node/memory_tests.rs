@@ -137,6 +137,20 @@ async fn the_leaders_timers_propose_and_answer_for_every_member() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_audit_hurries_under_writes_and_finds_a_diverged_state_in_memory() {
+    let directory = tempfile::tempdir().unwrap();
+    // At this pace, no digest of more than one piece would end.
+    let slow = |config| Config { audit_entries: 40, scrub_bytes_per_second: 1, ..config };
+    let configs: Vec<_> = configs(directory.path(), 3).into_iter().map(slow).collect();
+    let nodes = [0, 1].map(|index| toy::start(&configs[index]).unwrap());
+    let diverged = crate::Node::start(&configs[2], toy::ToyBinding { initial: items(0..1) }).unwrap();
+    append(&nodes[0], 0..60).await;
+    let error = tokio::time::timeout(WAIT_MAX, diverged.0.failed()).await.unwrap();
+    assert!(matches!(error, NodeError::Diverged { .. }), "{error}");
+    assert!(nodes.iter().all(|(_, handle)| !handle.has_failed()));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn only_a_leader_with_a_quorum_reads_by_its_lease_and_sees_every_acknowledged_write() {
     let directory = tempfile::tempdir().unwrap();
     let configs = configs(directory.path(), 3)

@@ -99,7 +99,7 @@ impl Service for Member {
         if entry.slot > cx.oracle.slot {
             cx.oracle.observe(
                 entry.slot,
-                &replica.state.machine().reader().export(),
+                &replica.state.machine().reader().export().expect("no checkpoint is being loaded"),
                 cx.env.now(),
                 cx.checks,
             );
@@ -114,7 +114,7 @@ impl Service for Member {
     }
 
     fn check_final_state(machine: &Machine, _: &mut Oracle, checks: &mut Checks) {
-        check_ephemerals(&machine.reader().export(), checks);
+        check_ephemerals(&machine.reader().export().expect("no checkpoint is being loaded"), checks);
     }
 }
 

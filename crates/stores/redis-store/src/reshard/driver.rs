@@ -202,7 +202,10 @@ impl Driver {
         let mut check = TransferCheck::default();
         let mut recorded = Instant::now();
         let mut refusals = 0;
-        while let Some((side, step)) = mover.next_step(source.inspect(|state| state.source_keys()).await) {
+        let unavailable = |error| ShardError::Silent(transfer.source, error);
+        while let Some((side, step)) =
+            mover.next_step(source.inspect_keys(|state| state.source_keys()).await.map_err(unavailable)?)
+        {
             if mover.is_between_attempts() && self.awaits_fence() {
                 return Ok(());
             }

@@ -62,7 +62,7 @@ pub(crate) fn start(host: &Host, keyspaces: &Keyspaces) {
 async fn slot_sizes(keyspaces: Keyspaces, group: GroupId) -> Result<Vec<u64>, Declined> {
     let shard = keyspaces.group(group).and_then(|it| it.machine::<Shard>().cloned());
     let shard = shard.ok_or(Declined::new("it has no replica of the shard"))?;
-    let keys = shard.inspect(|state| state.source_keys()).await;
+    let keys = shard.inspect_keys(|state| state.source_keys()).await?;
     Ok(serving::spawn_blocking(move || keys.slot_sizes()).await?)
 }
 
