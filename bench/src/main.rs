@@ -2,6 +2,7 @@
 //!
 //! `peers` measures the figures of `docs/reference/benchmarks.md`, which also has the method. Run it as `cargo xtask bench peers`.
 
+mod aged;
 mod client;
 mod complaints;
 mod etcd;
@@ -31,6 +32,8 @@ enum Bench {
     Instructions(instructions::Flags),
     /// Compaction, large ranges, watches and leases: what etcd's users complain about, brought about on both
     Complaints(complaints::Flags),
+    /// The memory of a full cluster under overwrites, through audits, checkpoints, a backup, restarts and a new member
+    Aged(aged::Flags),
     /// Every protocol, with so many replicas that one, two and three faults are survived
     Protocols(protocols::Flags),
     /// Two-branch SQL transactions through the coordinator, beside the same SQL driven by hand
@@ -48,6 +51,7 @@ fn main() -> anyhow::Result<()> {
             )
         }
         Bench::Complaints(flags) => complaints::run(&flags),
+        Bench::Aged(flags) => aged::run(&flags),
         Bench::Protocols(flags) => protocols::run(&flags),
         Bench::Transactions(flags) => transactions::run(&flags),
     }
