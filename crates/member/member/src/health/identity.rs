@@ -1,42 +1,71 @@
 //! Reports a process that passes for a member, and is none: a clone of a running member, or the disk of an earlier cluster.
 
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
 use keyspaces::Keyspaces;
 use rpc::{Codec, Method};
 use serving::health::Condition;
+use types::NodeId;
+use types::sync::lock;
 
 use crate::Context;
 
-/// The ids of the members' disks, from a member that serves. Release 0.6.0 declines it.
-const DISKS: Method<(), Vec<u64>> = Method::new("health.disks", Codec::EMPTY, Codec::WIRE);
+/// A member that cannot serve asks whether its disk is of another cluster. Release 0.6.0 declines it.
+const IS_FOREIGN: Method<KnownDisks, bool> = Method::new("health.is-foreign", Codec::WIRE, Codec::WIRE);
 
 const INTERVAL: Duration = Duration::from_secs(1);
 const LOG_INTERVAL: Duration = Duration::from_secs(60);
+/// Such a member answers no client, so the others report it, for this long after it last asked.
+const REPORTED_FOR: Duration = Duration::from_secs(5);
 
-pub fn start(context: &Context) {
-    let keyspaces = context.keyspaces.clone();
-    if keyspaces.default_store().trusts_peers() {
-        let answer =
-            move |()| std::future::ready(Ok(if serves(&keyspaces) { disks(&keyspaces) } else { Vec::new() }));
-        context.host.serve_peers(&DISKS, answer);
-        context.host.spawn(serving::supervise("identity of members", context.clone(), run));
-    }
+const FOREIGN: &str = "is from another cluster with the same names and token";
+const REPLACE_FOREIGN: &str =
+    "start it on the right data directory; or move this one away, and use `althing members remove`, then add";
+
+/// The ids of all members' disks, as `member` has stored them.
+struct KnownDisks {
+    member: NodeId,
+    disks: Vec<u64>,
 }
 
-async fn run(context: Context) {
+types::wire_fields! { KnownDisks { member, disks } }
+
+/// When each member with a foreign disk last asked.
+type Foreigners = Arc<Mutex<BTreeMap<NodeId, Instant>>>;
+
+pub fn start(context: &Context) {
+    let (keyspaces, foreigners) = (context.keyspaces.clone(), Foreigners::default());
+    if !keyspaces.default_store().trusts_peers() {
+        return;
+    }
+    context.host.spawn(serving::supervise("identity of members", (context.clone(), foreigners.clone()), run));
+    context.host.serve_peers(&IS_FOREIGN, move |theirs: KnownDisks| {
+        // Ids come from names, URLs and the token, so a rebuilt cluster has those of the earlier one. It has none of its disks.
+        let own = disks(&keyspaces);
+        let is_foreign =
+            serves(&keyspaces) && !own.is_empty() && own.iter().all(|disk| !theirs.disks.contains(disk));
+        lock(&foreigners).extend(is_foreign.then(|| (theirs.member, Instant::now())));
+        std::future::ready(Ok(is_foreign))
+    });
+}
+
+async fn run((context, foreigners): (Context, Foreigners)) {
     let mut logged = None::<Instant>;
     loop {
         tokio::time::sleep(INTERVAL).await;
-        let foreign = foreign_disk(&context).await;
-        if let Some(condition) =
-            foreign.as_ref().filter(|_| logged.is_none_or(|at| at.elapsed() >= LOG_INTERVAL))
-        {
-            tracing::error!("{}", condition.cause);
+        if has_foreign_disk(&context).await && logged.is_none_or(|at| at.elapsed() >= LOG_INTERVAL) {
+            tracing::error!("the data directory of this member {FOREIGN}: {REPLACE_FOREIGN}");
             logged = Some(Instant::now());
         }
-        let conditions = duplicates(&context).into_iter().chain(foreign).collect();
+        let mut conditions = duplicates(&context);
+        lock(&foreigners).retain(|_, asked| asked.elapsed() < REPORTED_FOR);
+        conditions.extend(lock(&foreigners).keys().map(|member| {
+            let cause = format!("the data directory of member {} {FOREIGN}", name_of(&context, *member));
+            Condition::warning("foreign_disk", cause, REPLACE_FOREIGN)
+        }));
         context.health.state().of_identity = conditions;
     }
 }
@@ -44,8 +73,7 @@ async fn run(context: Context) {
 fn duplicates(context: &Context) -> Vec<Condition> {
     let mut conditions = Vec::new();
     for duplicate in context.keyspaces.default_store().metrics().duplicates() {
-        let member = context.host.members().into_iter().find(|member| member.id == duplicate.member);
-        let name = member.map_or_else(|| duplicate.member.to_string(), |member| member.name);
+        let name = name_of(context, duplicate.member);
         let cause = format!(
             "member {name} runs twice: at {}, and in a second process that connects from {} and is refused",
             duplicate.original, duplicate.copy
@@ -56,25 +84,24 @@ fn duplicates(context: &Context) -> Vec<Condition> {
     conditions
 }
 
-/// Ids come from names, URLs and the token, so a rebuilt cluster has those of the earlier one. It has none of its disks.
-async fn foreign_disk(context: &Context) -> Option<Condition> {
-    let own =
-        (!serves(&context.keyspaces)).then(|| disks(&context.keyspaces)).filter(|own| !own.is_empty())?;
-    let mut others = context.host.members();
-    others.retain(|member| member.id.0 != context.host.member_id());
+async fn has_foreign_disk(context: &Context) -> bool {
+    let member = NodeId(context.host.member_id());
+    // A new member that replays the log knows only the disks of long ago.
+    if serves(&context.keyspaces)
+        || context.keyspaces.default_store().replication().membership.disk(member).is_none()
+    {
+        return false;
+    }
+    let own = KnownDisks { member, disks: disks(&context.keyspaces) };
+    let others = context.host.members().into_iter().filter(|other| other.id != member);
     let calls: Vec<_> =
-        others.iter().map(|member| context.host.rpc().call(member.id, &DISKS, &(), INTERVAL)).collect();
-    let answers = join_all(calls).await;
-    let is_other = |theirs: &Vec<u64>| !theirs.is_empty() && theirs.iter().all(|disk| !own.contains(disk));
-    let (other, _) = others.iter().zip(answers).find(|(_, answer)| answer.as_ref().is_ok_and(is_other))?;
-    Some(Condition::critical(
-        "foreign_disk",
-        format!(
-            "its data directory is from another cluster than the one that {} serves, with the same names and token",
-            other.name
-        ),
-        "give it the right data directory; or move this one away, and use `althing members remove`, then add. Do not repair it",
-    ))
+        others.map(|other| context.host.rpc().call(other.id, &IS_FOREIGN, &own, INTERVAL)).collect();
+    join_all(calls).await.iter().any(|answer| matches!(answer, Ok(true)))
+}
+
+fn name_of(context: &Context, id: NodeId) -> String {
+    let member = context.host.members().into_iter().find(|member| member.id == id);
+    member.map_or_else(|| id.to_string(), |member| member.name)
 }
 
 fn serves(keyspaces: &Keyspaces) -> bool {

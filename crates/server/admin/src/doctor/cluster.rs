@@ -150,6 +150,11 @@ fn silent(facts: &Facts, member: &Member) -> Option<Finding> {
             Finding::wrong("member", format_args!("{name} does not answer: {detail}"), next)
                 .merged_as(MEMBERS_DOWN)
         }
+        // The client's advice is for a cluster without a quorum.
+        Cause::Unavailable if facts.has_quorum => {
+            let next = "wait if it has just started; otherwise see its log, and check its peer URLs";
+            Finding::wrong("member", format_args!("{name}: {detail}"), next)
+        }
         _ => Finding::wrong("member", format_args!("{name}: {detail}"), advice.unwrap_or("see its log")),
     };
     Some(finding.concerning_member(member))
