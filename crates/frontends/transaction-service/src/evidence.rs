@@ -80,13 +80,12 @@ pub async fn examine(term: &Term, live: &Live) -> Result<Findings, ApiError> {
     Ok(findings)
 }
 
-/// Examines a transaction in doubt until all its participants have answered.
+/// Examines a transaction in doubt again whenever a participant has not answered the last time.
 pub async fn keep_examining(term: &Term, live: &Live) -> Infallible {
     while term.is_in_doubt(&live.record()) {
-        match examine(term, live).await {
-            Ok(findings) if findings.unread.is_empty() => break,
-            Ok(_) => {}
-            Err(error) => tracing::warn!("cannot examine a transaction in doubt: {error}"),
+        let is_complete = live.record().findings.as_ref().is_some_and(|it| it.unread.is_empty());
+        if !is_complete && let Err(error) = examine(term, live).await {
+            tracing::warn!("cannot examine a transaction in doubt: {error}");
         }
         tokio::time::sleep(RETRY_DELAY).await;
     }

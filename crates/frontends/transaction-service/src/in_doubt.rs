@@ -18,7 +18,7 @@ use crate::live::{Live, Resolution};
 use crate::operation::Target;
 use crate::outbox::set_aside;
 use crate::participant::BranchError;
-use crate::record::{BranchRecord, BranchState, Record};
+use crate::record::{BranchRecord, BranchState, Record, State};
 use crate::routes::Coordinator;
 use crate::rows;
 use crate::term::{Known, Term};
@@ -178,8 +178,12 @@ fn describe_transaction(record: &Record) -> WorkInDoubt {
     WorkInDoubt { state, needs_decision: decision(record).is_none(), branches, ..WorkInDoubt::default() }
 }
 
-/// What its remaining branches are to do, if its record or a sibling has settled that.
+/// What its remaining branches are to do, if its record or a sibling has settled that. A repair can keep an abort that the lost members
+/// never made, so a branch that has committed outranks it.
 fn decision(record: &Record) -> Option<Resolution> {
+    if !record.is_overridden && record.findings.as_ref().and_then(Findings::committed_in).is_some() {
+        return Some(Resolution::Commit);
+    }
     let outcome = record.state.outcome().or_else(|| record.findings.as_ref()?.outcome())?;
     let commits = (outcome == Outcome::Commit) != record.is_overridden;
     Some(if commits { Resolution::Commit } else { Resolution::Rollback })
@@ -189,7 +193,7 @@ fn decision(record: &Record) -> Option<Resolution> {
 pub async fn check_order(term: &Term, live: &Live, is_rollback: bool) -> Result<Findings, ApiError> {
     let findings = evidence::examine(term, live).await?;
     match findings.committed_in() {
-        Some(target) if is_rollback && !live.record().is_held => {
+        Some(target) if is_rollback && live.record().state != State::Committed => {
             Err(ApiError::conflict(format_args!("it has committed in {target}, so it cannot be rolled back")))
         }
         _ => Ok(findings),

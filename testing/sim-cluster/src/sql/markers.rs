@@ -15,7 +15,11 @@ const LATENCY: Duration = Duration::from_millis(5);
 static TABLES: Mutex<BTreeMap<u16, Markers>> = Mutex::new(BTreeMap::new());
 
 #[derive(Clone, Default)]
-pub struct Markers(Arc<Mutex<BTreeSet<String>>>);
+pub struct Markers {
+    rows: Arc<Mutex<BTreeSet<String>>>,
+    /// By the origin and epoch of their leader.
+    sweepers: Arc<Mutex<BTreeMap<(u64, u64), Sweeper>>>,
+}
 
 impl Markers {
     pub fn at(port: u16) -> Markers {
@@ -24,7 +28,7 @@ impl Markers {
 
     /// The branch commits.
     pub fn insert(&self, xid: &Xid) {
-        lock(&self.0).insert(xid.to_string());
+        lock(&self.rows).insert(xid.to_string());
     }
 
     pub fn connect(self) -> Answer<'static, Box<dyn MarkerTable>> {
@@ -32,7 +36,13 @@ impl Markers {
     }
 
     pub fn sweep(mut self, ledger: &dyn Ledger) -> Answer<'_, ()> {
-        Box::pin(async move { Sweeper::default().sweep(&mut self, ledger).await })
+        Box::pin(async move {
+            let leader = (ledger.origin(), ledger.epoch());
+            let mut sweeper = lock(&self.sweepers).remove(&leader).unwrap_or_default();
+            sweeper.sweep(&mut self, ledger).await?;
+            lock(&self.sweepers).insert(leader, sweeper);
+            Ok(())
+        })
     }
 }
 
@@ -48,7 +58,7 @@ impl MarkerTable for Markers {
     fn select<'a>(&'a mut self, selection: &'a Selection) -> Answer<'a, Option<Vec<String>>> {
         Box::pin(async move {
             tokio::time::sleep(LATENCY).await;
-            let (Selection { prefix, after, containing, limit }, rows) = (selection, lock(&self.0));
+            let (Selection { prefix, after, containing, limit }, rows) = (selection, lock(&self.rows));
             let range = rows.range(prefix.clone()..).take_while(|row| row.starts_with(prefix));
             let selected = range.filter(|row| *row > after && row.contains(containing));
             Ok(Some(selected.take(limit.unwrap_or(usize::MAX)).cloned().collect()))
@@ -62,7 +72,7 @@ impl MarkerTable for Markers {
     fn replace<'a>(&'a mut self, new: &'a [String], old: &'a [String]) -> Answer<'a, ()> {
         Box::pin(async move {
             tokio::time::sleep(LATENCY).await;
-            let mut rows = lock(&self.0);
+            let mut rows = lock(&self.rows);
             rows.extend(new.iter().cloned());
             for row in old {
                 rows.remove(row);
