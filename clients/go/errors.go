@@ -12,6 +12,8 @@ var (
 	ErrUnavailable = errors.New("althing: no member answered")
 	// ErrHeuristicDamage says that a database did not follow the decision. An operator has to repair the data.
 	ErrHeuristicDamage = errors.New("althing: heuristic damage")
+	// ErrAlreadyCommitted says that a transaction with this TxOptions.ID has committed before, so no new one began.
+	ErrAlreadyCommitted = errors.New("althing: the transaction has committed already")
 	// ErrTxDone says that the transaction has been committed or rolled back.
 	ErrTxDone = errors.New("althing: the transaction has ended")
 	// ErrLockNotGranted is what every *NotGrantedError wraps.

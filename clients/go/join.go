@@ -2,14 +2,16 @@ package althing
 
 import (
 	"context"
+	"crypto/rand"
 	"errors"
+	"fmt"
 	"regexp"
 )
 
-var sharedID = regexp.MustCompile(`^tx\.[0-9A-Za-z.]+$`)
+var sharedToken = regexp.MustCompile(`^(tx\.[0-9A-Za-z.]+):([0-9A-Za-z]+)$`)
 
-// Share returns the id with which another service can Join. Commit only after that service has reported success, and never repeat the
-// call to it within this transaction. From now on, Publish inside a savepoint returns an empty id.
+// Share returns a token with which one call to another service can Join. The commit aborts unless that service has finished
+// its part. From now on, Publish inside a savepoint returns an empty id.
 func (tx *Tx) Share(ctx context.Context) (string, error) {
 	if err := tx.usable(); err != nil {
 		return "", err
@@ -22,21 +24,33 @@ func (tx *Tx) Share(ctx context.Context) (string, error) {
 		return "", err
 	}
 	tx.isShared = true
-	return tx.id, nil
+	var shared struct{ Part string }
+	if err := tx.step(ctx, "share", struct{}{}, answerTimeout, &shared); err != nil {
+		return "", err
+	}
+	return tx.id + ":" + shared.Part, nil
 }
 
-// Join runs work as a part of a transaction that another service has shared. Both must log in as the same user. If work returns nil,
+// Join runs work as a part of a transaction that another service has shared, with this client's own rights. If work returns nil,
 // its changes take effect when that service commits. An error or a panic aborts the whole transaction.
-func (c *Client) Join(ctx context.Context, id string, work func(*Tx) error) error {
-	if !sharedID.MatchString(id) {
-		return errors.New("althing: the transaction id does not come from Share")
+func (c *Client) Join(ctx context.Context, token string, work func(*Tx) error) error {
+	match := sharedToken.FindStringSubmatch(token)
+	if match == nil {
+		return errors.New("althing: the token does not come from Share")
 	}
-	tx := &Tx{client: c, id: id, timeout: defaultTimeout, isShared: true, isPart: true}
+	joiner := make([]byte, 16)
+	if _, err := rand.Read(joiner); err != nil {
+		return fmt.Errorf("althing: %w", err)
+	}
+	tx := &Tx{client: c, id: match[1], timeout: defaultTimeout, isShared: true, part: fmt.Sprintf("?part=%s&joiner=%x", match[2], joiner)}
 	defer tx.Rollback()
 	if err := work(tx); err != nil {
 		return tx.rollBackAfter(err)
 	}
 	if err := tx.prepare(ctx); err != nil {
+		return tx.rollBackAfter(err)
+	}
+	if err := tx.step(ctx, "finish", struct{}{}, answerTimeout, &struct{}{}); err != nil {
 		return tx.rollBackAfter(err)
 	}
 	tx.end()

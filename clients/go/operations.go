@@ -2,6 +2,7 @@ package althing
 
 import (
 	"context"
+	"encoding/base64"
 	"errors"
 	"fmt"
 	"net/http"
@@ -14,6 +15,8 @@ type Destination struct {
 	kind, keyspace, name string
 	key, contentType     *string
 	maxLen               *int64
+	// A pointer, so that a Destination is comparable. The map never changes.
+	headers *map[string]string
 }
 
 // operation is one step as the cluster takes it.
@@ -31,6 +34,9 @@ type operation struct {
 	ContentType *string `json:"content_type,omitempty"`
 	Guard       *string `json:"guard,omitempty"`
 	Fence       int64   `json:"fence,omitempty"`
+
+	MessageBase64 *string            `json:"message_base64,omitempty"`
+	Headers       *map[string]string `json:"headers,omitempty"`
 }
 
 // The limits of one request. JSON takes up to six bytes for each byte of text, and the cluster takes 1 MiB.
@@ -78,12 +84,41 @@ func (d Destination) WithContentType(contentType string) Destination {
 	return d
 }
 
+// WithHeader sets a header for a topic's subscribers, or a further field of a stream's entry. The value must be printable ASCII.
+// It needs cluster version 6.
+func (d Destination) WithHeader(name, value string) Destination {
+	headers := map[string]string{}
+	if d.headers != nil {
+		for earlier, text := range *d.headers {
+			headers[earlier] = text
+		}
+	}
+	headers[name] = value
+	d.headers = &headers
+	return d
+}
+
 // Publish delivers a message if and only if the transaction commits, and returns the message's id.
 func (tx *Tx) Publish(ctx context.Context, to Destination, message string) (string, error) {
-	return tx.write(ctx, operation{
-		Publish: &to.name, To: to.kind, Keyspace: to.keyspace, Message: &message,
-		MaxLen: to.maxLen, Key: to.key, ContentType: to.contentType,
-	})
+	op := to.publication()
+	op.Message = &message
+	return tx.write(ctx, op)
+}
+
+// PublishBytes is like Publish, for a message that need not be text. It needs cluster version 6.
+func (tx *Tx) PublishBytes(ctx context.Context, to Destination, message []byte) (string, error) {
+	encoded := base64.StdEncoding.EncodeToString(message)
+	op := to.publication()
+	op.MessageBase64 = &encoded
+	return tx.write(ctx, op)
+}
+
+// publication is the operation without its message.
+func (d Destination) publication() operation {
+	return operation{
+		Publish: &d.name, To: d.kind, Keyspace: d.keyspace,
+		MaxLen: d.maxLen, Key: d.key, ContentType: d.contentType, Headers: d.headers,
+	}
 }
 
 // Get reads a key of the client's keyspace. The transaction aborts if the key changes before the commit.
@@ -224,9 +259,14 @@ func (tx *Tx) admit(op operation) error {
 }
 
 func (op operation) texts() (texts []string) {
-	for _, text := range []*string{&op.Keyspace, op.Get, op.Put, op.Delete, op.Value, op.Publish, op.Message, op.Key, op.ContentType} {
+	for _, text := range []*string{&op.Keyspace, op.Get, op.Put, op.Delete, op.Value, op.Publish, op.Message, op.MessageBase64, op.Key, op.ContentType} {
 		if text != nil {
 			texts = append(texts, *text)
+		}
+	}
+	if op.Headers != nil {
+		for name, value := range *op.Headers {
+			texts = append(texts, name, value)
 		}
 	}
 	return texts

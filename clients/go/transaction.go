@@ -20,6 +20,9 @@ type TxOptions struct {
 	Enlist []string
 	// Nested matters if the context carries a transaction.
 	Nested Nesting
+	// ID lets at most one transaction with this id commit, so that it is safe to begin again after an *UnknownOutcomeError. Begin then
+	// aborts an undecided one, or returns ErrAlreadyCommitted.
+	ID string
 }
 
 // Tx is an open transaction, for one goroutine. Once a method has failed, it can only be rolled back.
@@ -37,8 +40,10 @@ type Tx struct {
 	savepoints   savepoints
 	messagesSent int
 
-	// Whether other services take part, and whether one of them began it.
-	isShared, isPart bool
+	// Whether other services take part.
+	isShared bool
+	// The query that names this service's part, if another has begun the transaction.
+	part string
 
 	// Its options as text, and whether its commit is to begin another transaction with the same.
 	settings string
@@ -61,6 +66,9 @@ const (
 // Its own errors are those of Begin and Commit.
 func (c *Client) Transact(ctx context.Context, options TxOptions, work func(*Tx) error) error {
 	if outer := outerTx(ctx); outer != nil && options.Nested == Join {
+		if options.ID != "" {
+			return errors.New("althing: work that joins another transaction cannot have an id of its own")
+		}
 		return outer.join(c, work)
 	}
 	tx, err := c.Begin(ctx, options)
@@ -88,11 +96,20 @@ func (c *Client) Begin(ctx context.Context, options TxOptions) (*Tx, error) {
 	}
 	tx := &Tx{client: c, timeout: options.Timeout, settings: fmt.Sprintf("%d %q", options.Timeout, options.Enlist)}
 	var next *begun
-	if next, tx.chains = c.recent.take(tx.settings); next == nil || ctx.Err() != nil {
+	if options.ID != "" {
+		body["id"] = options.ID
+	} else {
+		next, tx.chains = c.recent.take(tx.settings)
+	}
+	if next == nil || ctx.Err() != nil {
 		next = &begun{}
 		if err := c.call(ctx, request{path: "transactions/begin", body: body, repeatable: true}, next); err != nil {
 			if ending := endingOf(tx.id, err); ending != nil {
 				return nil, ending
+			}
+			// An earlier transaction with this id may have committed.
+			if options.ID != "" && errors.Is(err, ErrUnavailable) {
+				return nil, &UnknownOutcomeError{ID: options.ID, Cause: err}
 			}
 			return nil, err
 		}
@@ -156,7 +173,7 @@ func (tx *Tx) Enlist(ctx context.Context, resource string, db *sql.DB, options *
 // Commit commits everywhere or nowhere. After an error nothing has taken effect, unless that is an *UnknownOutcomeError or wraps
 // ErrHeuristicDamage.
 func (tx *Tx) Commit(ctx context.Context) error {
-	if tx.isPart {
+	if tx.part != "" {
 		return tx.rollBackAfter(errors.New("althing: only the service that began a transaction commits it"))
 	}
 	if err := tx.prepare(ctx); err != nil {
@@ -294,6 +311,8 @@ func endingOf(id string, err error) error {
 		return fmt.Errorf("%w: %s", ErrLockLost, refusal.lostLock)
 	case refusal.Code == "aborted":
 		return &AbortedError{ID: id, Kind: firstOf(refusal.kind, "rejected"), Cause: err}
+	case refusal.Code == "already_committed":
+		return fmt.Errorf("%w: %v", ErrAlreadyCommitted, err)
 	case refusal.Code == "heuristic":
 		return fmt.Errorf("%w: %v", ErrHeuristicDamage, err)
 	case isNotFound(err, id):
@@ -311,7 +330,7 @@ func (tx *Tx) abortedBy(resource string, err error) error {
 }
 
 func (tx *Tx) path(step string) string {
-	return "transactions/" + tx.id + "/" + step
+	return "transactions/" + tx.id + "/" + step + tx.part
 }
 
 // isNotFound tells an unknown transaction from an unknown resource, keyspace or topic.

@@ -96,6 +96,13 @@ pub enum Error {
         /// Why there is no answer.
         source: Cause,
     },
+    /// A transaction with this [id](crate::Begin::id) has committed before, so no new one began.
+    #[error("{id} has committed already")]
+    #[non_exhaustive]
+    AlreadyCommitted {
+        /// The caller's id.
+        id: String,
+    },
     /// A database did not follow the decision. An operator has to repair the data; see `althing tx show`.
     #[error("a participant of transaction {id} did not follow the decision")]
     #[non_exhaustive]

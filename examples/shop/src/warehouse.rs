@@ -60,7 +60,7 @@ pub async fn call(
         }
         let request = request.header(TRANSACTION_HEADER, &transaction).body(Body::empty())?;
         let response = match http.request(request).await {
-            // A call that may have arrived is not repeated, since that could take two pieces.
+            // A call that may have arrived is not repeated, since the token admits only one.
             Err(error) if error.is_connect() => continue,
             result => result?,
         };

@@ -3,6 +3,7 @@
 from ._client import Client
 from ._errors import (
     Aborted,
+    AlreadyCommitted,
     Error,
     GuardFailed,
     HeuristicDamage,
@@ -23,6 +24,7 @@ from ._transaction import Transaction, transaction
 
 __all__ = [
     "Aborted",
+    "AlreadyCommitted",
     "Client",
     "Error",
     "GuardFailed",

@@ -45,6 +45,10 @@ class OutcomeUnknown(Error):
         self.id = id
 
 
+class AlreadyCommitted(Error):
+    """A transaction with this `id` has committed before, so no new one began."""
+
+
 class HeuristicDamage(Error):
     """A database did not follow the decision. An operator has to repair the data."""
 

@@ -33,15 +33,15 @@ class Retries:
         return pause
 
 
-def transact(work: Callable[[Transaction], T], *, timeout: float = 30.0, client: Client | None = None) -> T:
+def transact(work: Callable[[Transaction], T], *, timeout: float = 30.0, client: Client | None = None, id: str | None = None) -> T:
     """Runs `work` in a separate transaction, and again after each retryable abort, for the client's `retry_for`.
 
-    So `work` must have no other effects. It is never repeated after OutcomeUnknown.
+    So `work` must have no other effects. It is never repeated after OutcomeUnknown; with an `id`, the caller may do that.
     """
     retries = Retries(client)
     while True:
         try:
-            with transaction(timeout=timeout, client=client, nested="separate") as tx:
+            with transaction(timeout=timeout, client=client, nested="separate", id=id) as tx:
                 retries.tx = tx
                 return work(tx)
         except Aborted as error:

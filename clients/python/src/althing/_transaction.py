@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import base64
 import datetime
 import json
 import math
@@ -13,7 +14,7 @@ from typing import TYPE_CHECKING, Any, Literal, Protocol, TypeVar, cast
 from uuid import UUID
 
 from ._client import ANSWER_SECONDS, Client, default_client
-from ._errors import Aborted, Error, GuardFailed, HeuristicDamage, OutcomeUnknown, Refused, Unavailable
+from ._errors import Aborted, AlreadyCommitted, Error, GuardFailed, HeuristicDamage, OutcomeUnknown, Refused, Unavailable
 from ._lock import Lock
 from ._nesting import Nested, block_of, to_join
 from ._savepoints import Operation, Savepoints
@@ -61,10 +62,13 @@ B = TypeVar("B", bound=Enlisted)
 class Transaction:
     """An open transaction, for one thread. After its block, `finished` says whether every database has applied the commit yet."""
 
-    def __init__(self, client: Client, timeout: float, enlist: Sequence[str] = ()) -> None:
+    def __init__(self, client: Client, timeout: float, enlist: Sequence[str] = (), own_id: str | None = None) -> None:
         self.finished = False
         self._client = client
         self._timeout = timeout
+        self._own_id = own_id
+        # The query by which a service that has joined names its part.
+        self._part = ""
         self._settings = (math.ceil(timeout * 1000), tuple(enlist))
         # Whether its commit is to begin the next transaction.
         self._chains = False
@@ -125,15 +129,21 @@ class Transaction:
         max_len: int | None = None,
         key: str | None = None,
         content_type: str | None = None,
+        headers: Mapping[str, str] | None = None,
     ) -> str:
         """Delivers a message if and only if the transaction commits, and returns its id.
 
-        `name` is a topic, or a key in a Redis keyspace (by default `redis`). A string is delivered as it is, and anything else as JSON.
+        `name` is a topic, or a key in a Redis keyspace (by default `redis`). Strings and bytes go as they are, anything else as JSON.
         A stream then keeps only its last `max_len` entries. A topic's messages with the same `key` stay in order.
+        `headers` go to a topic's subscribers, or become fields of a stream's entry. Bytes and headers need cluster version 6.
         """
-        # A copy, since it may be sent later.
-        operation = {"publish": name, "message": json.loads(json.dumps(message, default=_as_text)), "to": to, "keyspace": keyspace}
-        options = {"max_len": max_len, "key": key, "content_type": content_type}
+        operation: dict[str, Any] = {"publish": name, "to": to, "keyspace": keyspace}
+        if isinstance(message, bytes | bytearray | memoryview):
+            operation["message_base64"] = base64.b64encode(bytes(message)).decode()
+        else:
+            # A copy, since it may be sent later.
+            operation["message"] = json.loads(json.dumps(message, default=_as_text))
+        options = {"max_len": max_len, "key": key, "content_type": content_type, "headers": dict(headers) if headers else None}
         result = self._write(operation | {option: value for option, value in options.items() if value is not None})
         if result:
             return str(result["message_id"])
@@ -142,15 +152,15 @@ class Transaction:
         return "" if self._is_shared else self._message_id(operation, number)
 
     def share(self) -> str:
-        """Returns the id with which another service can `althing.join`. From now on, `publish` in a savepoint returns an empty id.
+        """Returns a token with which one call to another service can `althing.join`. The commit aborts unless that has finished.
 
-        Commit only after that service has reported success, and never repeat the call to it within this transaction.
+        From now on, `publish` in a savepoint returns an empty id.
         """
         if self._savepoints.is_any_open():
             raise Error("a savepoint cannot undo the work of another service")
         self._send_held()
         self._is_shared = self._savepoints.has_sent_writes = True
-        return self.id
+        return f"{self.id}:{self._step('share', {}, ANSWER_SECONDS)['part']}"
 
     def on_commit(self, hook: Callable[[], object]) -> None:
         """Calls `hook` after the commit. If this process dies first, nothing does: use `publish` for what must happen."""
@@ -175,10 +185,12 @@ class Transaction:
             raise self._failure
 
     @contextmanager
-    def _joined(self, client: Client | None) -> Iterator[None]:
+    def _joined(self, client: Client | None, own_id: str | None = None) -> Iterator[None]:
         """An inner block. Its work cannot be undone alone, so its failure is that of the whole."""
         if client not in (None, self._client):
             raise Error("a block cannot join the transaction of another client")
+        if own_id is not None:
+            raise Error("a block that joins another cannot have an id of its own")
         self._joined_blocks += 1
         try:
             yield
@@ -189,16 +201,20 @@ class Transaction:
             self._joined_blocks -= 1
 
     def _begin(self) -> dict[str, Any]:
-        recent = self._client._recent_commits.take(self._settings)
+        recent = self._client._recent_commits.take(self._settings) if self._own_id is None else None
         self._chains = recent is not None
         if recent and recent.next:
             return recent.next
         timeout_ms, enlist = self._settings
-        body = {"timeout_ms": timeout_ms, **({"enlist": enlist} if enlist else {})}
+        body = {"timeout_ms": timeout_ms, "id": self._own_id, **({"enlist": enlist} if enlist else {})}
         try:
             return self._client.post("transactions/begin", body, repeatable=True)
         except Refused as refusal:
             raise ending_of(refusal) or refusal from None
+        except Unavailable as error:
+            if self._own_id is None:
+                raise
+            raise OutcomeUnknown(f"an earlier transaction {self._own_id} may have committed: {error}", self._own_id) from None
 
     def _branch(self, resource: str, engine: Engine) -> Branch:
         # SQLAlchemy is optional.
@@ -259,7 +275,7 @@ class Transaction:
 
     def _step(self, step: str, body: Mapping[str, object], answer_within: float) -> dict[str, Any]:
         try:
-            return self._client.post(f"transactions/{self.id}/{step}", body, repeatable=False, answer_within=answer_within)
+            return self._client.post(f"transactions/{self.id}/{step}{self._part}", body, repeatable=False, answer_within=answer_within)
         except Refused as refusal:
             self._failure = self._ending(refusal) or refusal
         except Unavailable as error:
@@ -315,7 +331,7 @@ class Transaction:
     def _abort(self) -> Error | None:
         """Returns why it had aborted before, if that was not the application's doing. If this fails, the transaction times out."""
         try:
-            reason = self._client._clean_up(f"transactions/{self.id}/abort", {}).get("reason", {})
+            reason = self._client._clean_up(f"transactions/{self.id}/abort{self._part}", {}).get("reason", {})
         except Refused as refusal:
             return self._ending(refusal)
         except Error:
@@ -344,6 +360,8 @@ def ending_of(refusal: Refused) -> Error | None:
     """The error for a refusal that tells how a transaction ended."""
     if refusal.answer.get("error") == "heuristic":
         return HeuristicDamage(str(refusal))
+    if refusal.answer.get("error") == "already_committed":
+        return AlreadyCommitted(str(refusal))
     if refusal.answer.get("error") != "aborted":
         return None
     reason = refusal.answer.get("reason", {})
@@ -374,7 +392,9 @@ def _in_requests(operations: Sequence[Operation]) -> Iterator[list[Operation]]:
 
 
 @contextmanager
-def transaction(*, timeout: float = 30.0, client: Client | None = None, nested: Nested | None = None) -> Iterator[Transaction]:
+def transaction(
+    *, timeout: float = 30.0, client: Client | None = None, nested: Nested | None = None, id: str | None = None
+) -> Iterator[Transaction]:
     """Commits everywhere at the end of the block, or nowhere. It aborts if that takes over `timeout` seconds.
 
     After an exception nothing has taken effect, unless it is OutcomeUnknown, HeuristicDamage, an interrupt during the commit, or
@@ -382,12 +402,15 @@ def transaction(*, timeout: float = 30.0, client: Client | None = None, nested: 
 
     Inside another block, `nested="join"` makes this one part of that transaction, and `"separate"` lets it commit alone. The default
     is the latter, with a warning.
+
+    At most one transaction with the same `id` commits, so the block may be run again after OutcomeUnknown. It then aborts an
+    undecided one, or raises AlreadyCommitted.
     """
     if outer := to_join(nested, Transaction):
-        with outer._joined(client):
+        with outer._joined(client, id):
             yield outer
         return
-    with running(Transaction(client or default_client(), timeout)) as tx:
+    with running(Transaction(client or default_client(), timeout, own_id=id)) as tx:
         yield tx
 
 

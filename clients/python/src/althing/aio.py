@@ -79,9 +79,12 @@ class Transaction:
         max_len: int | None = None,
         key: str | None = None,
         content_type: str | None = None,
+        headers: Mapping[str, str] | None = None,
     ) -> str:
         return await _in_thread(
-            lambda: self._tx.publish(name, message, to=to, keyspace=keyspace, max_len=max_len, key=key, content_type=content_type)
+            lambda: self._tx.publish(
+                name, message, to=to, keyspace=keyspace, max_len=max_len, key=key, content_type=content_type, headers=headers
+            )
         )
 
     def on_commit(self, hook: Callable[[], object]) -> None:
@@ -113,29 +116,31 @@ class Transaction:
 
 @asynccontextmanager
 async def transaction(
-    *, timeout: float = 30.0, client: Client | None = None, nested: Nested | None = None
+    *, timeout: float = 30.0, client: Client | None = None, nested: Nested | None = None, id: str | None = None
 ) -> AsyncIterator[Transaction]:
     """As `althing.transaction`. A task that is cancelled inside the block aborts; during the commit, either outcome is possible."""
     if outer := to_join(nested, Transaction):
-        with outer._tx._joined(client):
+        with outer._tx._joined(client, id):
             yield outer
         return
-    begun = await _in_thread(lambda: _transaction.Transaction(client or default_client(), timeout))
+    begun = await _in_thread(lambda: _transaction.Transaction(client or default_client(), timeout, own_id=id))
     async with _running(Transaction(begun)) as tx:
         yield tx
 
 
-def join(id: str, *, client: Client | None = None) -> AbstractAsyncContextManager[Transaction]:
+def join(token: str, *, client: Client | None = None) -> AbstractAsyncContextManager[Transaction]:
     """As `althing.join`."""
-    return _running(Transaction(Part(client or default_client(), id)))
+    return _running(Transaction(Part(client or default_client(), token)))
 
 
-async def transact(work: Callable[[Transaction], Awaitable[T]], *, timeout: float = 30.0, client: Client | None = None) -> T:
+async def transact(
+    work: Callable[[Transaction], Awaitable[T]], *, timeout: float = 30.0, client: Client | None = None, id: str | None = None
+) -> T:
     """As `althing.transact`."""
     retries = _retry.Retries(client)
     while True:
         try:
-            async with transaction(timeout=timeout, client=client, nested="separate") as tx:
+            async with transaction(timeout=timeout, client=client, nested="separate", id=id) as tx:
                 retries.tx = tx._tx
                 return await work(tx)
         except Aborted as error:
@@ -176,11 +181,12 @@ async def lock(
     timeout: float | None = None,
     kind: Kind = "consensus",
     permits: int | None = None,
+    resize: bool = False,
     min_hold: float = 0,
     client: Client | None = None,
 ) -> AsyncIterator[Lock]:
     """As `althing.lock`. A thread renews it, so a busy event loop does not lose it. A cancelled task leaves the queue."""
-    request = LockRequest(client or default_client(), name, kind, permits, ttl, min_hold)
+    request = LockRequest(client or default_client(), name, kind, permits, ttl, min_hold, resize)
     process = os.getpid()
     try:
         held = await _in_thread(lambda: request.acquire(timeout))

@@ -3,19 +3,28 @@
 use std::ops::{Deref, DerefMut};
 use std::time::Duration;
 
+use serde::Deserialize;
+use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use super::open::Transaction;
+use super::steps::Steps;
 use crate::client::Client;
 use crate::error::{Error, Result};
+use crate::request::{Request, random_id};
 
 /// The cluster's limit. It enforces the transaction's real time-out itself.
 const TIMEOUT_MAX: Duration = Duration::from_secs(300);
 
+#[derive(Deserialize)]
+struct Shared {
+    part: String,
+}
+
 impl Transaction {
-    /// Sends the writes so far, and returns the id with which another service can [join](Client::join).
+    /// Sends the writes so far, and returns a token with which one call to another service can [join](Client::join).
     ///
-    /// **Commit only after that service has reported success**, and never repeat the call to it within this transaction.
+    /// The commit aborts unless that service has [finished](Joined::finish) its part.
     ///
     /// # Errors
     /// [`Error::Invalid`] inside a savepoint, which could not undo the other service's work. Otherwise as for [`get`](Self::get).
@@ -24,28 +33,38 @@ impl Transaction {
             return Err(Error::invalid("sharing", "a savepoint cannot undo the work of another service"));
         }
         self.send_writes().await?;
-        Ok(self.id().to_owned())
+        let request = Request { is_repeatable: false, ..self.steps.request("share", &json!({})) };
+        let Shared { part } = self.steps.call(request).await?;
+        Ok(format!("{}:{part}", self.id()))
     }
 }
 
 impl Client {
-    /// Takes part in a transaction that another service has [shared](Transaction::share). Both must log in as the same user.
+    /// Takes part in a transaction that another service has [shared](Transaction::share), with this client's own rights.
     ///
     /// ```no_run
-    /// # async fn example(client: althing_client::Client, id_from_header: &str) -> althing_client::Result<()> {
-    /// let mut part = client.join(id_from_header)?;
+    /// # async fn example(client: althing_client::Client, token: &str) -> althing_client::Result<()> {
+    /// let mut part = client.join(token)?;
     /// part.put("stock/lamp", "9");
     /// part.finish().await
     /// # }
     /// ```
     ///
     /// # Errors
-    /// [`Error::Invalid`] for a malformed id. The first step tells whether the transaction is still open.
-    pub fn join(&self, id: &str) -> Result<Joined> {
-        if !id.starts_with("tx.") || !id.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'.') {
-            return Err(Error::invalid("transaction id", "it does not come from `share`"));
-        }
-        Ok(Joined(Transaction::new(self.clone(), id.to_owned(), Instant::now() + TIMEOUT_MAX)))
+    /// [`Error::Invalid`] for a malformed token. The first step tells whether the transaction is still open.
+    pub fn join(&self, token: &str) -> Result<Joined> {
+        let is_plain = |text: &str| text.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'.');
+        let (id, secret) = token
+            .split_once(':')
+            .filter(|(id, secret)| id.starts_with("tx.") && is_plain(id) && is_plain(secret))
+            .ok_or_else(|| Error::invalid("transaction token", "it does not come from `share`"))?;
+        let part = format!("?part={secret}&joiner={}", random_id());
+        Ok(Joined(Transaction::new(Steps::new(
+            self.clone(),
+            id.to_owned(),
+            part,
+            Instant::now() + TIMEOUT_MAX,
+        ))))
     }
 }
 
@@ -61,6 +80,8 @@ impl Joined {
     /// [`Error::Aborted`] or [`Error::Refused`]. Report it to the calling service, which must not commit.
     pub async fn finish(mut self) -> Result<()> {
         self.0.prepare().await?;
+        let finish = self.0.steps.request("finish", &json!({}));
+        self.0.steps.call::<Value>(finish).await?;
         self.0.abort.disarm();
         Ok(())
     }

@@ -5,7 +5,6 @@ use std::{fmt, mem};
 
 use serde::Deserialize;
 use serde_json::{Value, json};
-use tokio::time::Instant;
 
 use super::branch::Branch;
 use super::outcome::{self, Outcome, Summary, ending};
@@ -15,7 +14,7 @@ use crate::background::{BoxFuture, Cleanup, tracked};
 use crate::client::Client;
 use crate::error::{Error, Result};
 use crate::lock::Lock;
-use crate::request::Request;
+use crate::request::{Failure, Request};
 
 impl Client {
     /// Begins a [`Transaction`]. It is independent of any other that this task has open.
@@ -23,7 +22,7 @@ impl Client {
     /// # Errors
     /// [`Error::Refused`] or [`Error::Unavailable`].
     pub fn begin(&self) -> Begin {
-        Begin { client: self.clone(), timeout: Duration::from_secs(30) }
+        Begin { client: self.clone(), timeout: Duration::from_secs(30), id: None }
     }
 }
 
@@ -33,6 +32,7 @@ impl Client {
 pub struct Begin {
     pub(super) client: Client,
     timeout: Duration,
+    id: Option<String>,
 }
 
 impl Begin {
@@ -41,12 +41,32 @@ impl Begin {
         Begin { timeout, ..self }
     }
 
+    /// Lets at most one transaction with this id commit, so that it is safe to begin again after [`Error::OutcomeUnknown`].
+    ///
+    /// Beginning aborts an undecided transaction with this id, and fails with [`Error::AlreadyCommitted`] after one that has committed.
+    pub fn id(self, id: impl Into<String>) -> Begin {
+        Begin { id: Some(id.into()), ..self }
+    }
+
     async fn start(self) -> Result<Transaction> {
-        let Begin { client, timeout } = self;
+        let Begin { client, timeout, id: own_id } = self;
         let timeout_ms = u64::try_from(timeout.as_nanos().div_ceil(1_000_000)).unwrap_or(u64::MAX);
-        let begin = Request::post("transactions/begin", &json!({"timeout_ms": timeout_ms}));
-        let (Summary { id, .. }, sent) = client.call_timed(&begin).await?;
-        Ok(Transaction::new(client, id, sent + timeout))
+        let begin = Request::post("transactions/begin", &json!({"timeout_ms": timeout_ms, "id": own_id}));
+        let (Summary { id, .. }, sent) =
+            client.call_timed(&begin).await.map_err(|failure| match (own_id, failure) {
+                (Some(id), Failure::Refused(refusal)) if refusal.code == "already_committed" => {
+                    Error::AlreadyCommitted { id }
+                }
+                (Some(id), Failure::Refused(refusal)) if refusal.code == "heuristic" => {
+                    Error::HeuristicDamage { id }
+                }
+                // An earlier transaction with this id may have committed.
+                (Some(id), Failure::Unanswered(error @ Error::Unavailable { .. })) => {
+                    Error::unknown(&id, error)
+                }
+                (_, failure) => failure.into(),
+            })?;
+        Ok(Transaction::new(Steps::new(client, id, String::new(), sent + timeout)))
     }
 }
 
@@ -189,10 +209,10 @@ impl Transaction {
         }
     }
 
-    pub(super) fn new(client: Client, id: String, deadline: Instant) -> Transaction {
+    pub(super) fn new(steps: Steps) -> Transaction {
         Transaction {
-            abort: Cleanup::new(&client, outcome::step(&id, "abort", &json!({}))),
-            steps: Steps::new(client, id, deadline),
+            abort: Cleanup::new(&steps.client, steps.request("abort", &json!({}))),
+            steps,
             writes: Vec::new(),
             branches: Vec::new(),
             savepoint_depth: 0,
@@ -231,7 +251,7 @@ impl Transaction {
     }
 
     fn operations(&self, operations: &[Value]) -> Request {
-        outcome::step(self.id(), "operations", &json!({"operations": operations}))
+        self.steps.request("operations", &json!({"operations": operations}))
     }
 
     fn qualify(&self, key: Key) -> Key {

@@ -8,7 +8,6 @@ use sqlx::{AssertSqlSafe, Executor, Pool};
 
 use super::branch::{Branch, Connection, Script, SqlFailure};
 use super::open::Transaction;
-use super::outcome;
 use crate::background::{BoxFuture, shielded};
 use crate::error::{AbortKind, Error, Result};
 use crate::request::Request;
@@ -80,7 +79,7 @@ impl Transaction {
         let known = self.branches.iter().position(|it| it.is_of(resource, pool_id));
         let index = known.unwrap_or(self.branches.len());
         if known.is_none() {
-            let enlist = outcome::step(self.id(), "enlist", &json!({"resource": resource}));
+            let enlist = self.steps.request("enlist", &json!({"resource": resource}));
             let mut script: Script = self.steps.call(Request { is_repeatable: false, ..enlist }).await?;
             if let Some(level) = isolation {
                 script.set_isolation(level);

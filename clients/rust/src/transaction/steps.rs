@@ -1,10 +1,11 @@
 //! Runs the steps before a commit. Each ends by the transaction's deadline, and one that does not succeed rules the commit out.
 
 use serde::de::DeserializeOwned;
+use serde_json::Value;
 use tokio::time::{Instant, timeout_at};
 
 use super::branch::SqlFailure;
-use super::outcome::ending;
+use super::outcome::{ending, step};
 use crate::client::Client;
 use crate::error::{AbortKind, Error, Result};
 use crate::request::{Failure, Request};
@@ -12,14 +13,20 @@ use crate::request::{Failure, Request};
 pub(super) struct Steps {
     pub client: Client,
     pub id: String,
+    /// Empty, or the query by which a service that has joined names its part.
+    part: String,
     deadline: Instant,
     /// Also set while a step runs, so that it stays set if the step is cancelled.
     failure: Option<AbortKind>,
 }
 
 impl Steps {
-    pub fn new(client: Client, id: String, deadline: Instant) -> Steps {
-        Steps { client, id, deadline, failure: None }
+    pub fn new(client: Client, id: String, part: String, deadline: Instant) -> Steps {
+        Steps { client, id, part, deadline, failure: None }
+    }
+
+    pub fn request(&self, name: &str, body: &Value) -> Request {
+        step(&self.id, &format!("{name}{}", self.part), body)
     }
 
     pub fn check(&self) -> Result<()> {

@@ -1,5 +1,7 @@
 //! Keys and messages, and the requests that carry them.
 
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
 use serde::Serialize;
 use serde_json::{Value, json};
 
@@ -52,6 +54,7 @@ impl<S: Into<String>> From<S> for Key {
 /// use althing_client::Message;
 ///
 /// tx.publish(Message::topic("orders", r#"{"id": 17}"#).key("customer-4"));
+/// tx.publish(Message::topic_bytes("orders", [8, 17]).header("Schema", "order.v2"));
 /// tx.publish(Message::stream("audit", "order 17").max_len(10_000));
 /// # }
 /// ```
@@ -73,6 +76,30 @@ impl Message {
     /// For the right end of a Redis list, which gets it exactly once.
     pub fn list(key: impl Into<String>, text: impl Into<String>) -> Message {
         Message::new("list", key.into(), text.into())
+    }
+
+    /// Like [`Message::topic`], for any bytes. It needs cluster version 6.
+    pub fn topic_bytes(name: impl Into<String>, bytes: impl AsRef<[u8]>) -> Message {
+        Message::of_bytes("topic", name.into(), bytes.as_ref())
+    }
+
+    /// Like [`Message::stream`], for any bytes. It needs cluster version 6.
+    pub fn stream_bytes(key: impl Into<String>, bytes: impl AsRef<[u8]>) -> Message {
+        Message::of_bytes("stream", key.into(), bytes.as_ref())
+    }
+
+    /// Like [`Message::list`], for any bytes. It needs cluster version 6.
+    pub fn list_bytes(key: impl Into<String>, bytes: impl AsRef<[u8]>) -> Message {
+        Message::of_bytes("list", key.into(), bytes.as_ref())
+    }
+
+    /// Sets a header for a topic's subscribers, or a further field of a stream's entry. It needs cluster version 6.
+    ///
+    /// The value must be printable ASCII. A reserved name, such as `Authorization`, fails the commit.
+    pub fn header(mut self, name: impl Into<String>, value: impl Into<String>) -> Message {
+        let name: String = name.into();
+        self.0["headers"][name] = Value::String(value.into());
+        self
     }
 
     /// For a stream or a list: its Redis keyspace; by default, `redis`.
@@ -97,6 +124,10 @@ impl Message {
 
     fn new(to: &str, name: String, text: String) -> Message {
         Message(json!({"to": to, "publish": name, "message": text}))
+    }
+
+    fn of_bytes(to: &str, name: String, bytes: &[u8]) -> Message {
+        Message(json!({"to": to, "publish": name, "message_base64": BASE64_STANDARD.encode(bytes)}))
     }
 
     fn with(mut self, option: &str, value: impl Serialize) -> Message {
@@ -137,6 +168,16 @@ pub(super) fn batches(writes: Vec<Write>) -> Vec<Vec<Value>> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn bytes_and_headers_have_the_form_of_the_api() {
+        let Message(operation) = Message::topic_bytes("t", [255, 0]).header("a", "1").header("b", "2");
+        let headers = json!({"a": "1", "b": "2"});
+        assert_eq!(
+            operation,
+            json!({"to": "topic", "publish": "t", "message_base64": "/wA=", "headers": headers})
+        );
+    }
 
     #[test]
     fn batches_are_limited_by_count_and_by_encoded_size() {

@@ -168,6 +168,25 @@ def test_a_branch_that_renames_its_session_is_not_taken_for_rolled_back() -> Non
     connection.invalidate()
 
 
+def test_doctor_names_a_renamed_session_that_outlasts_its_transaction() -> None:
+    row, (path, script) = Row(PG), begin("pg", 300_000)
+    with connect(PG.engine.url) as connection:
+        run(connection, *script["begin"], "SET application_name = 'shop'", row.update)
+        api(f"{path}/abort", {})
+        until(lambda: "resource pg has a renamed session" in cli("doctor"))
+    until(lambda: "renamed session" not in cli("doctor"))
+
+
+def test_a_branch_cannot_prepare_on_another_server(db: Database) -> None:
+    """The statements are changed to those that a resource on a copy of this server would have."""
+    (path, script), connection = begin(db.name), connect(db.engine.url)
+    statements = [re.sub(r"(::int8 = |@@port\) = ')", r"\g<1>1", it) for it in script["begin"] + script["prepare"]]
+    with pytest.raises(Exception, match="the resource has another server"):
+        run(connection, *statements)
+    connection.invalidate()
+    until(lambda: api(path)["finished"])
+
+
 def test_postgresql_ends_a_branch_that_the_coordinator_cannot() -> None:
     row, (path, script), connection = Row(PG), begin("pg"), connect(PG.administrator.url)
     run(connection, *script["begin"], row.update)

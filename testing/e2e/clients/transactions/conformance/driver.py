@@ -17,6 +17,7 @@ RESUME = asyncio.Semaphore(0)
 RESULTS = {
     althing.OutcomeUnknown: "unknown",
     althing.Unconfirmed: "unknown",
+    althing.AlreadyCommitted: "already_committed",
     althing.Aborted: "aborted",
     althing.LockLost: "lock_lost",
     althing.LockNotGranted: "not_granted",
@@ -58,7 +59,7 @@ async def step(lock: Any, tx: Any, op: str, name: str, value: Any, seconds: int,
             async with aio.transaction(client=CLIENT, nested="join") as inner:
                 await run(body, lock, inner)
         case "retry":
-            await aio.transact(lambda inner: run(body, lock, inner), client=CLIENT)
+            await aio.transact(lambda inner: run(body, lock, inner), client=CLIENT, id=name or None)
         case "submit":
             await aio.submit(name, json.loads(value), client=CLIENT)
         case "share":

@@ -45,9 +45,9 @@ def join(*body: Step) -> Step:
     return step("join", "", "", *body)
 
 
-def retry(*body: Step) -> Step:
+def retry(*body: Step, id: str = "") -> Step:
     """A transaction that the library runs again after a retryable abort."""
-    return step("retry", "", "", *body)
+    return step("retry", id, "", *body)
 
 
 def take_part(id: str, *body: Step) -> Step:

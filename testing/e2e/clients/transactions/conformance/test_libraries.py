@@ -259,6 +259,24 @@ def test_two_services_commit_together_or_not_at_all(library: str, other: str) ->
         s.assert_orders(1, 2)
 
 
+def test_a_commit_is_refused_while_a_joined_service_works(s: Scenario) -> None:
+    owner = s.driver().pause_in(transaction(*s.order(1, ()), SHARE, PAUSE))
+    helper = s.driver().pause_in(take_part(owner.seen["shared"], step("get", s.key(1)), PAUSE, *s.order(2, ())))
+    assert s.driver().run(take_part(owner.seen["shared"], *s.order(3, ()))) == "refused"
+    assert (owner.finish(), helper.finish()) == ("aborted", "aborted")
+    s.assert_orders()
+
+
+@pytest.mark.parametrize(("fault", "result"), [("lose answer", "already_committed"), ("lose request", "ok")])
+def test_work_with_an_own_id_commits_once_after_an_unknown_outcome(s: Scenario, fault: Fault, result: str) -> None:
+    s.proxy.inject(fault, "commit")
+    work = retry(*s.order(1), id=s.name)
+    assert s.driver(s.proxy.endpoint, RETRY_SECONDS="1").run(work) == "unknown"
+    assert s.driver().run(work) == result
+    assert s.driver().start(step("outcome", s.name)).expect("outcome") == "committed"
+    s.assert_orders(1)
+
+
 # Cancellation
 
 

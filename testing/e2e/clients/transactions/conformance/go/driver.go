@@ -93,7 +93,7 @@ func (s scope) step(ctx context.Context, it step) error {
 	case "join":
 		return s.client.Transact(ctx, althing.TxOptions{Nested: althing.Join}, body)
 	case "retry":
-		return s.client.TransactWithRetry(ctx, althing.TxOptions{}, body)
+		return s.client.TransactWithRetry(ctx, althing.TxOptions{ID: it.Name}, body)
 	case "take_part":
 		return s.client.Join(ctx, it.Name, body)
 	case "share":
@@ -202,6 +202,8 @@ func classify(err error) string {
 		return "retryable"
 	case aborted != nil:
 		return "aborted"
+	case errors.Is(err, althing.ErrAlreadyCommitted):
+		return "already_committed"
 	case errors.Is(err, althing.ErrLockLost):
 		return "lock_lost"
 	case errors.Is(err, althing.ErrLockNotGranted) && errors.As(err, &notGranted):

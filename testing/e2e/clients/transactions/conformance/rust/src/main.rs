@@ -110,7 +110,10 @@ impl Driver {
                 self.client.request_within("POST", &path, Some(&value.parse()?), duration).await?;
             }
             "submit" => drop(self.client.submit(name, &value.parse()?).await?),
-            "retry" => self.client.begin().transact(async |tx| self.run(body, lock, Some(tx)).await).await?,
+            "retry" => {
+                let begin = if name.is_empty() { self.client.begin() } else { self.client.begin().id(name) };
+                begin.transact(async |tx| self.run(body, lock, Some(tx)).await).await?;
+            }
             "take_part" => {
                 let mut part = self.client.join(name)?;
                 self.run(body, lock, Some(&mut part)).await?;
@@ -206,6 +209,7 @@ fn classify(error: anyhow::Error) -> &'static str {
         Some(Error::OutcomeUnknown { .. } | Error::Unavailable { is_unconfirmed: true, .. }) => "unknown",
         Some(error @ Error::Aborted { .. }) if error.is_retryable() => "retryable",
         Some(Error::Aborted { .. }) => "aborted",
+        Some(Error::AlreadyCommitted { .. }) => "already_committed",
         Some(Error::LockLost { .. }) => "lock_lost",
         Some(Error::LockNotGranted { reason, .. }) => {
             println!("reason {reason:?}");
