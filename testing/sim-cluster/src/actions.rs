@@ -1,7 +1,5 @@
 //! What `operator WHO do=ACTION` does.
 
-use std::net::Ipv4Addr;
-use std::sync::Arc;
 use std::time::Duration;
 
 use operator::{JOIN, Machines, Step};
@@ -11,10 +9,11 @@ use sim_kernel::random::millis_between;
 use workloads::applications::incidents::{self, Incident};
 use workloads::services::SHARDED;
 
+use crate::forks::MemberCopy;
 use crate::mix::Feature;
 use crate::setup::Setup;
 use crate::site::{Lane, Site};
-use crate::{damage, failing_requests, processes, scratch};
+use crate::{damage, failing_requests};
 
 /// One procedure.
 pub struct Action {
@@ -55,9 +54,6 @@ pub const ACTIONS: &[Action] = &[
     disruptive("fail-call", 4, |_| true, fail_call),
     disruptive("fail-route", 2, |_| true, fail_route),
 ];
-
-/// The machine on which a copy of a member's disk starts.
-const CLONE_IP: Ipv4Addr = Ipv4Addr::new(10, 0, 0, 15);
 
 /// About how long after its command a drain has stopped a replica.
 const REPLICA_STOP_TIME: Duration = Duration::from_millis(2_500);
@@ -132,20 +128,13 @@ fn await_restart(site: &mut Site, node: usize) {
 /// A copy of the member's disk starts on another machine, beside the original.
 fn clone(site: &mut Site, node: usize, lasts: Duration) -> anyhow::Result<()> {
     let copy = site.cluster.dir().join("clone");
-    let original = &site.cluster.nodes[node];
-    if copy.exists() || !original.data_dir.exists() {
+    if copy.exists() || !site.cluster.nodes[node].data_dir.exists() {
         return Ok(());
     }
-    let replacements = [
-        (original.data_dir.display().to_string(), copy.display().to_string()),
-        (format!("{}:", original.ip), format!("{CLONE_IP}:")),
-    ];
     kill(site, node, Duration::ZERO)?;
-    scratch::copy_tree(&site.cluster.nodes[node].data_dir, &copy)?;
-    let moved = |flag: String| replacements.iter().fold(flag, |flag, (old, new)| flag.replace(old, new));
-    let flags = site.cluster.flags(node).into_iter().map(moved).collect();
+    let copy = MemberCopy::of(site, node, &copy)?;
     site.after(lasts / 2, move |site| {
-        let twin = processes::spawn(processes::machine(CLONE_IP), flags, Arc::default());
+        let twin = copy.start();
         site.after(lasts / 2, move |_| twin.kill());
     });
     Ok(())

@@ -5,8 +5,12 @@ mod mishaps;
 
 use std::fs;
 use std::path::Path;
+use std::thread::sleep;
 use std::time::Duration;
 
+use anyhow::{Context, ensure};
+use cluster::Client;
+use cluster::wait::eventually;
 use operator::Machines;
 use sim_kernel::schedule::{Fault, Schedule};
 use workloads::ladder::Ladder;
@@ -18,6 +22,11 @@ use crate::site::Site;
 /// The members' `--backup-to`.
 pub const DIRECTORY: &str = "archive";
 
+/// Other clusters at the destination write values to it that do not begin with `own-`.
+pub const KEY: &str = "archived";
+pub const POLL_INTERVAL: Duration = Duration::from_millis(500);
+
+const COPY: &str = "archived-copy";
 const MOMENTS: usize = 5;
 /// Short enough that steps fall between the answers of a cut that does not hold writes.
 const PAUSE: Duration = Duration::from_millis(15);
@@ -32,7 +41,7 @@ pub fn start(site: &Site, schedule: &Schedule) -> anyhow::Result<Ladder> {
 }
 
 /// What the commands take for the archive.
-fn with_key() -> String {
+pub fn with_key() -> String {
     format!("{DIRECTORY} --encryption-key-file {KEY_FILE}")
 }
 
@@ -41,6 +50,27 @@ pub fn check(site: &mut Site, ladder: Ladder) -> anyhow::Result<()> {
     let summary = ladder.check(&site.admin(), &mut site.rng, MOMENTS)?;
     journal::note(None, "checked", format!("archive: {summary}"));
     mishaps::check(site)
+}
+
+/// A restore may be refused, or give an earlier write, until the archive has caught up. It never gives another cluster's.
+/// Returns the location of the cluster's timeline.
+pub fn write_and_restore(admin: &Client) -> anyhow::Result<String> {
+    let value = format!("own-{}", sim_env::now().as_micros());
+    eventually(|| admin.run(&format!("put {KEY} {value}")))?;
+    let (said, found) = eventually(|| {
+        sleep(POLL_INTERVAL);
+        admin.insist(&format!("keyspace delete {COPY}"), "does not exist")?;
+        let said = admin.run(&format!("snapshot restore {} --keyspace default --as {COPY}", with_key()))?;
+        let found = admin.run(&format!("get {KEY} --keyspace {COPY}"))?;
+        ensure!(
+            found == value || !found.starts_with("own-"),
+            "the newest moment has {found}, and not {value}"
+        );
+        Ok((said, found))
+    })?;
+    ensure!(found == value, "a restore gives {found:?}, which this cluster has never written");
+    admin.insist(&format!("keyspace delete {COPY}"), "does not exist")?;
+    Ok(said.split_whitespace().nth(3).context("the restore names no timeline")?.to_owned())
 }
 
 /// The size of the bases at or below `path`. The archive's writer has read them from other members.

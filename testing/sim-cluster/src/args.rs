@@ -85,7 +85,7 @@ pub struct Options {
     /// Add a mirror cluster: switch over and back under faults, then lose the source and promote by force
     #[arg(long)]
     mirror: bool,
-    /// In the end, fork the history under open work; five consecutive seeds have each kind of fork
+    /// In the end, fork the history up to three times, beside twins and mirrors; five consecutive seeds begin with each kind of fork
     #[arg(long)]
     forks: bool,
     /// Archive to a bucket that has a narrow link, or an expiry rule and a lock

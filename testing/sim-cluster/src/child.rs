@@ -51,7 +51,6 @@ pub struct Report {
     /// Those that were reached.
     pub marks: BTreeSet<String>,
     pub excuses: BTreeMap<String, u64>,
-    pub open_faults: BTreeSet<String>,
     pub failure: Option<Failure>,
     #[serde(skip)]
     pub log: String,
@@ -161,7 +160,6 @@ pub fn main() -> anyhow::Result<ExitCode> {
         faults: journal::fault_count(),
         marks: hooks::marks().filter(|(_, is_reached)| *is_reached).map(|(name, _)| name).collect(),
         excuses: workloads::excuses::granted(),
-        open_faults: workloads::open_faults::met(),
         failure,
         ..Report::default()
     };

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   search ──▶ child: one process for each seed
-//!                └─ scenario: mix and setup ─▶ workloads ─▶ rounds of faults ─▶ heal ─▶ liveness ─▶ checkers ─▶ an ending
+//!                └─ scenario: mix and setup ─▶ workloads ─▶ rounds of faults ─▶ heal ─▶ liveness ─▶ checkers ─▶ forks
 //!                     └─ site (machines, network, timers) ─▶ processes (`althing` on `sim-env`) ─▶ journal
 //! ```
 
@@ -26,12 +26,11 @@ mod initial_root;
 mod journal;
 mod lasting;
 mod mirror;
-mod mirror_loss;
 mod mix;
 mod narrow;
 mod outages;
 mod processes;
-mod restore;
+mod round_trips;
 mod scenario;
 mod schedule;
 mod scratch;

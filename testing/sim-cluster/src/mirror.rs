@@ -30,7 +30,7 @@ use crate::{journal, processes};
 pub const ACTIONS: [&str; 6] = ["kill", "stop", "rolling-restart", "fail-call", "reshard", "quorum-reads"];
 
 /// One way.
-const LINK_DELAY: Duration = Duration::from_millis(40);
+pub const LINK_DELAY: Duration = Duration::from_millis(40);
 /// The clients' addresses are those of the first cluster, and lead to the primary. The operator finds the first cluster here.
 const OPERATOR_SUBNET: u8 = 2;
 const RETRY_DELAY: Duration = Duration::from_millis(300);
@@ -67,15 +67,20 @@ impl Pair {
                 _ => first(now, from, to),
             }
         });
+        pair.open_ports_of(source);
         (0..members).try_for_each(|node| pair.mirror.revive(node))?;
         await_replicas(&pair.mirror.admin())?;
         Ok(pair)
     }
 
-    /// Cuts or mends the link, in both directions.
-    pub fn set_cut(&self, is_cut: bool) {
-        journal::record(None, Kind::Net, if is_cut { "cut the link" } else { "mend the link" });
-        self.is_cut.iter().for_each(|direction| direction.store(is_cut, Ordering::Relaxed));
+    /// The clients keep their ports when they move, and each member of the first cluster has other ones.
+    fn open_ports_of(&mut self, source: &Site) {
+        for (index, usual) in source.cluster.nodes[..source.setup.members].iter().enumerate() {
+            let node = &mut self.mirror.cluster.nodes[index % self.mirror.setup.members];
+            for name in source.cluster.port_names().filter(|name| *name != "default") {
+                node.flags.push(format!("--listen={name}={}:{}", node.ip, usual.address(name).port()));
+            }
+        }
     }
 
     /// Cuts of one or both directions, and resets of the connections.

@@ -43,7 +43,7 @@ pub const FEATURES: [(Feature, &str, u64); 16] = [
     (Mirror, "mirror", 12),
     (Attrition, "attrition", 4),
     (Lasting, "lasting", 18),
-    (Forks, "forks", 16),
+    (Forks, "forks", 20),
     (Bucket, "bucket", 8),
     (Narrow, "narrow", 15),
     (Archive, "archive", 35),
@@ -61,13 +61,13 @@ pub const FEATURES: [(Feature, &str, u64); 16] = [
 /// Features that one run cannot have together.
 const CONFLICTS: [(Feature, &[Feature]); 7] = [
     (Bft, &[Mirror, Attrition, Lasting, Forks, Bucket, Narrow, Archive, Restore, Authentication]),
-    // The operator's commands follow the clients to whichever cluster is the primary, and the run ends with a forced promotion.
-    (Mirror, &[Attrition, Lasting, Forks, Bucket, Narrow, Archive, Restore, LinkRates]),
+    // The operator's commands follow the clients to whichever cluster is the primary, and the first fork is a forced promotion.
+    (Mirror, &[Attrition, Lasting, Bucket, Narrow, Archive, Restore, LinkRates]),
     // These choose the number of members, and time how the cluster heals.
     (Attrition, &[Lasting, Forks, Bucket, Narrow]),
     (Lasting, &[Forks, Bucket, Narrow, Archive, Authentication, LinkRates]),
-    // These choose the archive's destination, and their commands have no key.
-    (Forks, &[Bucket, Archive, Restore, Encryption]),
+    // These choose the archive's destination. The bucket's commands have no key.
+    (Forks, &[Bucket, Archive, Restore]),
     (Bucket, &[Archive, Restore, Encryption, Knobs]),
     // A tiny window cannot fill a link.
     (Narrow, &[Knobs]),

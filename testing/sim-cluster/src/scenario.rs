@@ -26,7 +26,7 @@ use crate::setup::{KEY_FILE, Setup};
 use crate::site::Site;
 use crate::{
     archive, attrition, bucket, client_tls, damage, faults, first_start, forks, initial_root, journal,
-    lasting, mirror, mirror_loss, narrow, restore,
+    lasting, mirror, narrow,
 };
 
 /// A member is cut off after 3 s and stalled after 5 s, and then needs a few rounds of checks to act.
@@ -101,17 +101,10 @@ fn phases(site: &mut Site, schedule: Schedule, faults_began: &OnceLock<Duration>
         check("bucket", store.check(site))?;
     }
 
-    // Each ending leaves the cluster behind.
-    if let Some(mut pair) = pair {
+    if let Some(pair) = &pair {
         check("the mirror is equal", mirror::compare(&pair.mirror.admin()))?;
-        check("forced promotion", mirror_loss::check(site, &mut pair))
-    } else if setup.has(Feature::Forks) {
-        check("fork", forks::run(site))
-    } else if setup.has(Feature::Restore) {
-        check("restore", restore::check(site))
-    } else {
-        Ok(())
     }
+    forks::run(site, pair.map(|pair| pair.mirror))
 }
 
 /// Time limits apply from here on.
@@ -146,7 +139,7 @@ fn check_healthy_cluster(site: &mut Site) -> Result<(), Failure> {
     Ok(())
 }
 
-fn check<T>(name: &str, outcome: anyhow::Result<T>) -> Result<T, Failure> {
+pub fn check<T>(name: &str, outcome: anyhow::Result<T>) -> Result<T, Failure> {
     outcome.map_err(|error| Failure::new(name, error))
 }
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use cluster::Cluster;
 use operator::Machines;
-use workloads::applications::{Holders, Jobs, Orders, check_writer_passes_readers};
+use workloads::applications::{Holders, Jobs, Orders, check_overlapping_readers};
 use workloads::crowd::{HashFields, WithCrowd};
 use workloads::etcd::{Etcd, WithClients};
 use workloads::eventual::Eventual;
@@ -19,20 +19,21 @@ use workloads::registry::{Instances, Routes};
 use workloads::sagas::Sagas;
 use workloads::services::{ETCD_LOAD, SHARDED};
 use workloads::settings::{Settings, TUNED};
+use workloads::short_steps::ShortSteps;
 use workloads::subscribers::Subscribers;
 use workloads::transactions::Transactions;
 use workloads::zookeeper::Znodes;
-use workloads::{Running, hung_backends, hung_holders, open_faults};
+use workloads::{Running, hung_backends, hung_holders, lock_times};
 
 use crate::client_tls::{self, Handshakes};
 use crate::dialogues::DIALOGUES;
 use crate::mix::Feature;
-use crate::outages;
 use crate::scenario::ROOT;
 use crate::site::Site;
 use crate::sql::Application;
 use crate::sql::hangs::{self, Payouts};
 use crate::system_quota::SystemQuota;
+use crate::{outages, round_trips};
 
 /// The service whose keyspace has no files.
 pub const MEMORY_ONLY: &str = "memory-only";
@@ -111,7 +112,7 @@ const APPLICATIONS: &[Service] = &[
     service!("abandoned-writes", 35, |cluster| Orders::new("orders", cluster)).on("orders", REDIS).in_system().excluding(&[Feature::Mirror]),
     service!("consul-locks", 30, Holders).in_system().excluding(&[Feature::Mirror]),
     service!("overlapping-readers", 15, Locks).in_system().excluding(&[Feature::Mirror, Feature::Forks])
-        .afterwards(|site| open_faults::STARVED_WRITER.count(check_writer_passes_readers(&site.admin(), site.cluster.addresses("default")[0]))),
+        .afterwards(|site| check_overlapping_readers(&site.admin(), site.cluster.addresses("default")[0])),
 ];
 
 /// These change settings, or keep a part of an application hanging. They would disturb the checks of a healthy cluster.
@@ -131,6 +132,10 @@ const EXTRAS: &[Service] = &[
     }),
     service!("hung-holders", 6, Locks)
         .afterwards(|site| hung_holders::check(&site.admin(), &site.cluster.addresses("default")[..site.setup.members], site.setup.seed)),
+    service!("short-steps", 45, ShortSteps { joins: true }).in_system().afterwards(|site| lock_times::check(&site.cluster)),
+    // The gate names it. These features would add waits.
+    service!("round-trips", 0, Locks).in_system().afterwards(round_trips::measure)
+        .excluding(&[Feature::Knobs, Feature::Archive, Feature::Bucket, Feature::LinkRates]),
     service!(SYSTEM_QUOTA, 50, |cluster| SystemQuota::new(cluster)?).in_system(),
 ];
 
@@ -198,8 +203,10 @@ impl Service {
 
     /// Whether it can run beside `other`. Two workloads of one kind would share their keys.
     pub fn allows_service(&self, other: &Service) -> bool {
-        let same_kinds =
-            [["locks", "overlapping-readers", "hung-holders"].as_slice(), &["gateway", "hung-backends"]];
+        let same_kinds = [
+            ["locks", "overlapping-readers", "hung-holders", "round-trips"].as_slice(),
+            &["gateway", "hung-backends"],
+        ];
         let is_same_kind =
             same_kinds.iter().any(|kind| kind.contains(&self.name) && kind.contains(&other.name));
         !is_same_kind && (self.name != SYSTEM_QUOTA || !other.uses_system)

@@ -41,6 +41,7 @@ const SETTINGS: &[(&str, &[&str])] = &[
 pub struct Setup {
     pub seed: u64,
     pub mix: Mix,
+    pub forks: forks::Plan,
     pub members: usize,
     pub protocol: ProtocolName,
     /// Flags of `althing serve`, for all members.
@@ -80,6 +81,7 @@ impl Setup {
         let heals_soon = mix.has(Feature::Attrition) || mix.has(Feature::Lasting) || seed.is_multiple_of(2);
         let mut setup = Setup {
             seed,
+            forks: forks::Plan::draw(seed, &mix),
             members,
             protocol,
             flags: Vec::new(),
@@ -151,20 +153,20 @@ impl Setup {
             match feature {
                 Feature::Encryption => flags.push(format!("--encryption-key-file={KEY_FILE}")),
                 Feature::PeerTls => flags.push("--peer-auto-tls".to_owned()),
-                Feature::Mirror => flags.push("--allow-anonymous-backups".to_owned()),
+                Feature::Mirror | Feature::Forks => flags.push("--allow-anonymous-backups".to_owned()),
                 Feature::Archive => flags.extend(workloads::ladder::flags(archive::DIRECTORY)),
                 Feature::Bucket => flags.extend(bucket::flags(self.seed)),
-                Feature::Forks => flags.extend(forks::flags(self.seed)),
                 _ => {}
             }
         }
+        flags.extend(self.forks.flags());
         flags
     }
 }
 
 impl fmt::Display for Setup {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} members, {}, {}", self.members, self.protocol, self.mix)?;
+        write!(f, "{} members, {}, {}{}", self.members, self.protocol, self.mix, self.forks)?;
         self.lasting().map_or(Ok(()), |fault| write!(f, ", {fault:?}"))
     }
 }

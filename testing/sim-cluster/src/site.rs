@@ -164,6 +164,11 @@ impl Site {
         })
     }
 
+    /// The third byte of its machines' addresses.
+    pub fn subnet(&self) -> u8 {
+        self.cluster.nodes[0].ip.octets()[2]
+    }
+
     pub fn machine(&self, node: usize) -> Machine {
         processes::machine(self.cluster.nodes[node].ip)
     }

@@ -17,8 +17,6 @@ pub struct Summary {
     missed_marks: BTreeSet<String>,
     /// How often each was granted.
     excuses: BTreeMap<String, u64>,
-    /// The seeds that met each.
-    open_faults: BTreeMap<String, Vec<u64>>,
 }
 
 impl Summary {
@@ -35,9 +33,6 @@ impl Summary {
             for (reason, count) in &report.excuses {
                 *summary.excuses.entry(reason.clone()).or_default() += count;
             }
-            for fault in &report.open_faults {
-                summary.open_faults.entry(fault.clone()).or_default().push(report.seed);
-            }
         }
         summary
     }
@@ -49,9 +44,6 @@ impl Summary {
         }
         for (reason, count) in &self.excuses {
             println!("excused {count} times: {reason}");
-        }
-        for (fault, seeds) in &self.open_faults {
-            println!("open fault, in the seeds {seeds:?}: {fault}");
         }
         let per_cpu_second =
             |amount: f64| if self.cpu_seconds > 0.0 { amount / self.cpu_seconds } else { 0.0 };

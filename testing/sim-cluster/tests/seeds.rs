@@ -97,6 +97,19 @@ fn a_memory_only_keyspace_is_emptied_when_one_host_restarts_and_another_stays_cu
     assert!(output.contains("emptied 1 times"), "{output}");
 }
 
+/// The page's table is the budget. A job that gets shorter changes it too, so that the gain is kept.
+#[test]
+fn jobs_take_the_round_trips_that_are_published() {
+    let dir = tempfile::tempdir().unwrap();
+    fs::write(dir.path().join("faults"), "").unwrap();
+    let (code, output) = run(dir.path(), &format!("--seed 1 --service round-trips {SCRIPTED} --logs"));
+    assert_eq!(code, Some(0), "{output}");
+    let table = Vec::from_iter(output.lines().filter(|line| line.starts_with('|'))).join("\n");
+    let page = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/internals/request-costs.md");
+    let is_published = fs::read_to_string(page).unwrap().contains(&format!("\n\n{table}\n\n"));
+    assert!(is_published, "request-costs.md has other counts than these:\n{table}");
+}
+
 #[test]
 fn a_seed_that_outlasts_the_watchdog_fails_with_its_replay_line() {
     let dir = tempfile::tempdir().unwrap();
@@ -142,7 +155,7 @@ fn a_run_that_cannot_happen_is_refused() {
     for (line, reason) in [
         ("--schedule faults", "cannot happen"),
         ("--protocol pbft --service redis", "redis cannot run with BFT"),
-        ("--mirror --forks", "forks cannot run with mirror"),
+        ("--mirror --lasting", "lasting cannot run with mirror"),
         ("--without nothing", "no feature, service or knob"),
     ] {
         let (code, output) = run(dir.path(), line);

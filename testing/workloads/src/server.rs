@@ -12,8 +12,8 @@ pub(crate) fn serve(
     serve_with_bodies(member, move |path, _| handle(path))
 }
 
-/// The same, and `handle` also gets the body.
-pub(crate) fn serve_with_bodies(
+/// Answers each request with the status that `handle` returns for its path and its body.
+pub fn serve_with_bodies(
     member: SocketAddr,
     handle: impl Fn(&str, &str) -> u16 + Send + Sync + 'static,
 ) -> anyhow::Result<SocketAddr> {

@@ -17,7 +17,7 @@ use rustix::process::Signal;
 use sim_env::DiskFaults;
 use sim_kernel::random::millis_between;
 
-use super::{DIRECTORY, with_key};
+use super::{COPY, DIRECTORY, KEY, POLL_INTERVAL, with_key, write_and_restore};
 use crate::scratch::copy_tree;
 use crate::site::{Site, place};
 use crate::{journal, processes};
@@ -34,39 +34,19 @@ const MISHAPS: [(&str, Mishap); 5] = [
 /// In every run. It comes last, since it makes the destination a simulated disk for good.
 const LAST: (&str, Mishap) = ("the destination is slow, fails or hangs", trouble_destination);
 const STORE_IP: Ipv4Addr = Ipv4Addr::new(10, 0, 3, 1);
-const KEY: &str = "archived";
-const COPY: &str = "archived-copy";
 /// Those of `default`, as in the first cluster.
 const DRILL_PORTS: (u16, u16) = (2379, 2380);
-const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// All workloads must have ended, and authentication must be off.
 pub fn check(site: &mut Site) -> anyhow::Result<()> {
     for (what, mishap) in [MISHAPS[(site.setup.seed % MISHAPS.len() as u64) as usize], LAST] {
         journal::record(None, Kind::Net, what);
-        mishap(site).and_then(|()| write_and_restore(site)).with_context(|| format!("after this: {what}"))?;
+        mishap(site)
+            .and_then(|()| write_and_restore(&site.admin()))
+            .with_context(|| format!("after this: {what}"))?;
         journal::note(None, "checked", format!("archive: {what}"));
     }
     Ok(())
-}
-
-/// A restore may be refused, or give an earlier write, until the archive has caught up. It never gives another cluster's.
-fn write_and_restore(site: &mut Site) -> anyhow::Result<()> {
-    let (admin, value) = (site.admin(), format!("own-{}", site.next_key()));
-    eventually(|| admin.run(&format!("put {KEY} {value}")))?;
-    let found = eventually(|| {
-        sleep(POLL_INTERVAL);
-        admin.insist(&format!("keyspace delete {COPY}"), "does not exist")?;
-        admin.run(&format!("snapshot restore {} --keyspace default --as {COPY}", with_key()))?;
-        let found = admin.run(&format!("get {KEY} --keyspace {COPY}"))?;
-        ensure!(
-            found == value || !found.starts_with("own-"),
-            "the newest moment has {found}, and not {value}"
-        );
-        Ok(found)
-    })?;
-    ensure!(found == value, "a restore gives {found:?}, which this cluster has never written");
-    admin.insist(&format!("keyspace delete {COPY}"), "does not exist")
 }
 
 fn write_for_a_while(site: &mut Site) -> anyhow::Result<()> {
@@ -153,7 +133,7 @@ fn drill(site: &mut Site) -> anyhow::Result<()> {
     // Not `--restore-from`, which needs a Unix socket: those are not simulated.
     drill.althing(0).run(&format!("snapshot restore {source} {key_file} --keyspace default --as {COPY}"))?;
     sleep(Duration::from_secs(5));
-    write_and_restore(site)?;
+    write_and_restore(&site.admin())?;
     drill.kill(&[0])
 }
 
@@ -169,7 +149,7 @@ fn old_disks(site: &mut Site) -> anyhow::Result<()> {
         site.cluster.restart(&members)
     };
     restart(site, &|data, copy| copy_tree(data, copy))?;
-    write_and_restore(site)?;
+    write_and_restore(&site.admin())?;
     restart(site, &|data, copy| {
         fs::remove_dir_all(data)?;
         Ok(fs::rename(copy, data)?)

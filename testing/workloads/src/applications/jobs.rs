@@ -33,6 +33,8 @@ pub struct History {
     acknowledged: BTreeMap<u64, Range<Instant>>,
     delivered: Vec<(u64, Instant)>,
     unanswered_pops: usize,
+    /// To a command that was pipelined behind a pop.
+    wrong_reply: Option<String>,
     queued: Vec<u64>,
     /// When a reply could be lost.
     faults: Vec<Range<Instant>>,
@@ -63,6 +65,9 @@ impl Workload for Jobs {
     }
 
     fn check(history: &History) -> anyhow::Result<String> {
+        if let Some(reply) = &history.wrong_reply {
+            bail!("a command behind a pop is answered with {reply}");
+        }
         let mut found = BTreeSet::new();
         for job in history.delivered.iter().map(|(job, _)| job).chain(&history.queued) {
             ensure!(*job < history.sent && found.insert(*job), "job {job} exists twice, or was never sent");
@@ -129,10 +134,22 @@ fn push(connection: &mut Connection, history: &Mutex<History>) -> anyhow::Result
 
 fn pop(member: SocketAddr, kept: &mut Option<Connection>, history: &Mutex<History>) -> anyhow::Result<()> {
     let mut connection = kept.take().map_or_else(|| net::redis(member), Ok)?;
-    let reply = connection.call("brpop jobs 2").inspect_err(|_| lock(history).unanswered_pops += 1)?;
+    // Some workers report in the same pipeline.
+    let reports = lock(history).delivered.len().is_multiple_of(4);
+    let lines = ["brpop jobs 2", "set worker alive", "llen no-list"];
+    let sent = connection.send_lines(if reports { &lines[..] } else { &lines[..1] });
+    let reply =
+        sent.and_then(|()| connection.read_text()).inspect_err(|_| lock(history).unanswered_pops += 1)?;
     if let Some(job) = reply.strip_prefix("jobs ") {
         let delivery = (job.parse()?, Instant::now());
         lock(history).delivered.push(delivery);
+    }
+    for expected in ["OK", "0"].into_iter().filter(|_| reports) {
+        let reply = connection.read_text()?;
+        if reply != expected {
+            lock(history).wrong_reply = Some(format!("{reply:?} instead of {expected:?}"));
+            return Ok(());
+        }
     }
     *kept = Some(connection);
     Ok(())
@@ -152,6 +169,7 @@ mod tests {
                 acknowledged: [(0, at(10)..at(11)), (1, at(12)..at(13))].into(),
                 delivered: vec![(1, at(14))],
                 unanswered_pops,
+                wrong_reply: None,
                 queued: queued.to_vec(),
                 faults: vec![at(fault.start)..at(fault.end)],
             };

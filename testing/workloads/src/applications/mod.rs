@@ -5,7 +5,7 @@
 //! | [`Jobs`] | Every acknowledged job is delivered once, or is still queued |
 //! | [`Orders`] | No write runs long after its client has left |
 //! | [`Holders`] | A lock's holder is told before its successor starts |
-//! | [`check_writer_passes_readers`] | Transactions that keep reading a key do not keep its writer out |
+//! | [`check_overlapping_readers`] | Transactions that keep reading a key do not keep its writer out, nor an expired lock alive |
 //!
 //! Some faults excuse a missing answer, so the harness tells the checkers about its [`incidents`].
 
@@ -18,4 +18,4 @@ mod readers;
 pub use holders::Holders;
 pub use jobs::Jobs;
 pub use orders::Orders;
-pub use readers::check_writer_passes_readers;
+pub use readers::check_overlapping_readers;

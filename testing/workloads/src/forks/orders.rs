@@ -18,10 +18,11 @@ const TRANSACTIONS: &str = "POST /althing/v1/transactions";
 /// The name of the topic, and of the order that is its message.
 const NEWS: &str = "news";
 
-pub(super) struct Orders {
-    pub shop: Shop,
+/// Sagas, TCC and XA transactions, transactions and messages.
+pub struct Orders {
+    pub(super) shop: Shop,
     /// When all time-outs have passed.
-    pub overdue_at: Instant,
+    pub(super) overdue_at: Instant,
     /// The route and the body with which the application decides each TCC and XA transaction.
     decisions: Vec<(&'static str, Value)>,
 }
@@ -71,14 +72,14 @@ impl Orders {
         Ok(())
     }
 
-    pub fn write_under_lock(&self, member: SocketAddr) -> anyhow::Result<()> {
+    pub(super) fn write_under_lock(&self, member: SocketAddr) -> anyhow::Result<()> {
         let request = json!({ "name": "stock", "ttl_seconds": 12, "timeout_ms": 1_000 });
         let grant = eventually(|| net::json(member, "POST /althing/v1/locks/acquire", &request))?;
         self.shop.memory().write_with(grant["fence"].as_u64().context("a grant without a fence")?)
     }
 
     /// A new saga and a new transaction must reach the shop.
-    pub fn run_new_work(&self, member: SocketAddr) -> anyhow::Result<()> {
+    pub(super) fn run_new_work(&self, member: SocketAddr) -> anyhow::Result<()> {
         dtm(member, "submit", &with_steps(&self.shop, "saga", "new-saga", &["ship"]))?;
         eventually(|| net::json(member, TRANSACTIONS, &transaction("new-transaction")))?;
         let has_arrived = |order| self.shop.memory().was_told(order, Told::Confirm);
