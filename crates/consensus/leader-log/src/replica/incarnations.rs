@@ -126,9 +126,12 @@ impl Replica {
             // of the heartbeat whose reply brought the known stamp.
             Some(_) if sent <= progress.stamped => false,
             Some(_) => {
-                // The peer has restarted. It has also lost any part of a snapshot that it was being sent.
-                progress.reset(by, sent);
+                // The peer has restarted. It has also lost any part of a snapshot that it was being sent. That transfer is closed
+                // first, because the reset forgets it.
                 self.close_transfer(peer, out);
+                if let Some(progress) = self.progress(peer) {
+                    progress.reset(by, sent);
+                }
                 true
             }
             None => {

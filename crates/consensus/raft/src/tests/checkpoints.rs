@@ -333,6 +333,19 @@ fn a_peer_that_crashes_while_it_installs_gets_a_new_snapshot() {
     cluster.assert_safe();
 }
 
+/// A snapshot that stayed open would come to hold a second copy of the state.
+#[test]
+fn the_snapshot_for_a_peer_that_restarts_half_way_is_closed() {
+    let mut cluster = half_way();
+    cluster.crash(3);
+    cluster.in_flight.clear();
+    cluster.restart(3);
+    cluster.run_for(Duration::from_secs(5));
+    assert_eq!(cluster.applied(3), cluster.applied(1));
+    assert_eq!(snapshots_closed(&cluster), 2);
+    cluster.assert_safe();
+}
+
 /// Delayed chunks that arrive after the follower has caught up must change nothing.
 #[test]
 fn an_old_checkpoint_is_not_installed() {
