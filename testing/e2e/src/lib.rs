@@ -17,6 +17,7 @@ pub mod encryption;
 pub mod engines;
 pub mod etcdctl;
 pub mod eventual;
+pub mod fork_drill;
 pub mod gateway;
 pub mod gossip;
 pub mod health;

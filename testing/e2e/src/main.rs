@@ -109,6 +109,8 @@ enum Suite {
     Settings,
     /// Transactions over PostgreSQL, MariaDB and keyspaces, while members, databases and connections are killed.
     Transactions(e2e::transactions::TransactionsOptions),
+    /// Orders on PostgreSQL and MariaDB stay exact through forced promotions, a restore and starts from copied disks.
+    ForkDrill(e2e::fork_drill::ForkDrillOptions),
     /// A request of OpenTelemetry's SDK through the gateway to the store is one trace, with a slow disk on its critical path.
     Tracing,
     /// Garbage, wrong directories, full disks, flipped bits: a clear error each, and nothing lost.
@@ -192,6 +194,7 @@ fn main() -> anyhow::Result<()> {
         Suite::Engines(options) => e2e::engines::run(&althing, &options),
         Suite::Settings => e2e::settings::run(&althing),
         Suite::Transactions(options) => e2e::transactions::run(&althing, &options),
+        Suite::ForkDrill(options) => e2e::fork_drill::run(&althing, &options),
         Suite::Tracing => e2e::tracing::run(&althing),
         Suite::Budgets => e2e::budgets::run(&althing),
         Suite::Neighbours(options) => e2e::budgets::neighbours::run(&althing, &options),

@@ -234,6 +234,8 @@ fn services() -> Vec<Vec<Row>> { vec![
         full("transactions/go", 2 * MIN).runs("$e2e transactions go").needs(&[GO]).guards("clients/go"),
         full("transactions/generated", 5 * MIN).runs("$e2e transactions generated").needs(&[GO, NPM]).guards("docs/openapi.json"),
         full("transactions/bank", 6 * MIN).runs("$e2e transactions bank"),
+        full("transactions/forks", 6 * MIN).runs("$e2e fork-drill")
+            .guards("crates/recovery quorum-repair clients/python testing/e2e/clients/forks testing/e2e/src/fork_drill.rs"),
         full("transactions/outbox-bank", 6 * MIN).runs("$e2e transactions outbox-bank").needs(&[GO]).guards("clients/"),
         full("speed/outbox", 12 * MIN).runs("$e2e transactions outbox-load --althing $release"),
         full("speed/outbox-keys", 2 * MIN).runs("$e2e transactions outbox-keys --althing $release"),

@@ -1,0 +1,60 @@
+//! Forced promotions, a restore and starts from copied disks, while customers order on real databases. `clients/forks` has the drill.
+
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use anyhow::{Context, ensure};
+use cluster::tools::{self, Althing};
+use tls::testing::Authority;
+
+use crate::transactions::databases::{self, Engine};
+
+const LIBRARY: &str = "clients/python/src";
+/// Release 0.6.0, whose library takes "not found" for "aborted".
+const RELEASED_COMMIT: &str = "ff719971";
+
+/// `e2e fork-drill`.
+#[derive(clap::Args)]
+pub struct ForkDrillOptions {
+    /// Where half of the customers find the Python package; by default, they get that of 0.6.0 from git
+    #[arg(long, value_name = "DIR")]
+    other_library: Option<PathBuf>,
+    /// How many forced promotions come before the restore
+    #[arg(long, value_name = "N", default_value_t = 3)]
+    promotions: u32,
+}
+
+/// # Errors
+/// A runbook's step fails, or an audit finds a fault.
+pub fn run(althing: &Althing, options: &ForkDrillOptions) -> anyhow::Result<()> {
+    let python = tools::python_with("fork-drill", &["sqlalchemy", "psycopg[binary]", "pymysql"])?;
+    let repository = tools::scripts_dir().join("../..");
+    let scratch = tempfile::tempdir()?;
+    let other_library = match &options.other_library {
+        Some(directory) => directory.clone(),
+        None => unpack_released(&repository, scratch.path())?,
+    };
+    let runtime = tokio::runtime::Runtime::new()?;
+    let (postgres, mariadb) = runtime.block_on(databases::start_both(&Authority::new(), Engine::Mariadb))?;
+    let status = Command::new(python)
+        .arg("-uB")
+        .arg(tools::scripts_dir().join("clients/forks/main.py"))
+        .arg(&althing.binary)
+        .arg(options.promotions.to_string())
+        .args([repository.join(LIBRARY), other_library])
+        .env("URL_PG", postgres.url(postgres.port))
+        .env("URL_MARIA", mariadb.url(mariadb.port))
+        .status()?;
+    ensure!(status.success(), "the drill ended with {status}");
+    Ok(())
+}
+
+fn unpack_released(repository: &Path, scratch: &Path) -> anyhow::Result<PathBuf> {
+    let archive = scratch.join("library.tar");
+    let mut git = Command::new("git");
+    git.current_dir(repository).args(["archive", "--output"]).arg(&archive).args([RELEASED_COMMIT, LIBRARY]);
+    tools::run(&mut git)
+        .context("the released commit is needed: in a shallow clone, run `git fetch --unshallow`")?;
+    tools::run(Command::new("tar").current_dir(scratch).arg("-xf").arg(&archive))?;
+    Ok(scratch.join(LIBRARY))
+}
