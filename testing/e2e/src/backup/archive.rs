@@ -13,8 +13,9 @@ use types::Rng;
 use workloads::ladder::{self, Ladder};
 
 const MOMENTS: usize = 5;
-/// What a restore adds a day after the loss. One that does not know the last revision adds far more.
-const REVISION_MAX: u64 = 86_400_000_000;
+/// A fork goes on at the microseconds since 2026, plus this. Any more would be a lead that a later fork cannot know of.
+const CLOCK_LEAD: u64 = 1 << 32;
+const CLOCK_START_MICROS: u64 = 1_767_225_600_000_000;
 
 pub fn run(althing: &Althing) -> anyhow::Result<()> {
     let scratch = tempfile::tempdir()?;
@@ -111,8 +112,9 @@ fn put(admin: &Client, arguments: &str) -> anyhow::Result<u64> {
 }
 
 fn check_raised(lost: u64, restored: u64) -> anyhow::Result<()> {
+    let clock = u64::try_from(std::time::UNIX_EPOCH.elapsed()?.as_micros())? - CLOCK_START_MICROS;
     ensure!(
-        (lost + 1..REVISION_MAX).contains(&restored),
+        restored > lost && (clock..=clock + CLOCK_LEAD).contains(&restored),
         "the revision was {lost}, and is {restored} after the restore"
     );
     Ok(())
