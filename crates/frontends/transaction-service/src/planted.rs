@@ -19,8 +19,8 @@ sim_hooks::bugs! {
     OnePhaseSkipsRecord,
     /// A commit in one phase whose answer was lost is called aborted, without asking the keyspace
     OnePhasePresumesAbort,
-    /// A keyspace branch whose prepare has overtaken its record is committed by the scan
-    UnrecordedBranchCommits,
+    /// A new leader takes the record that left together with the prepares for a decision to commit
+    EarlyRecordCommits,
     /// The reads of one request share no barrier, but have none
     ReadsSkipBarrier,
     /// After a fork, an id without a record is called aborted

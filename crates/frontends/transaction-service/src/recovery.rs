@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use atomic_commit::{Outcome, presumed_outcome};
-use sim_hooks::{knob, planted, reached};
+use sim_hooks::{knob, reached};
 use tokio::time::Instant;
 
 use crate::ledger::Records;
@@ -140,10 +140,6 @@ fn orphan_record(term: &Term, found_in: &Target, xid: &Xid) -> Option<Record> {
         (Some(_), Outcome::Commit) => (State::Committed, "committed"),
         (Some(_), Outcome::Abort) => (State::Aborted, "aborted"),
     };
-    planted!(UnrecordedBranchCommits => let state = match (&original, found_in) {
-        (None, Target::Keyspace(_)) => State::Committed,
-        _ => state,
-    });
     let branch = match known.filter(|known| !known.is_enlisted || state == State::Committed) {
         Some(known) => BranchRecord {
             state: BranchState::Prepared,

@@ -123,6 +123,9 @@ impl Driver {
     /// Goes on from a record that no earlier leader can change any more.
     pub fn recover(term: Arc<Term>, live: Arc<Live>) -> Driver {
         let mut record = live.record();
+        planted!(EarlyRecordCommits => if record.state == State::Preparing {
+            record.state = State::Committed;
+        });
         if record.state == State::Preparing {
             assert_invariant!(
                 record.attempt.origin == term.origin() && !record.is_one_phase,

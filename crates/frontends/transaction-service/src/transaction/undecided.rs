@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use atomic_commit::Outcome;
 use futures_util::future::OptionFuture;
-use sim_hooks::{planted, reached};
+use sim_hooks::{knob, planted, reached};
 use tokio::sync::mpsc;
 
 use super::calls::finish_verified;
@@ -23,6 +23,11 @@ const RETRY_MAX: Duration = Duration::from_secs(2);
 
 /// After this long, the client is told that the outcome is unknown.
 const ANSWER_DELAY_MAX: Duration = Duration::from_secs(5);
+
+knob! {
+    /// Gives a simulated fault the time to strike while only the participant knows the outcome.
+    const PAUSE_AFTER_ONE_PHASE: Duration = Duration::ZERO, simulated: Duration::from_millis(100)..=Duration::from_millis(500);
+}
 
 /// Returns when the outcome is durable. The record comes first, so that a new leader knows whom to ask.
 pub async fn commit_in_one_phase(
@@ -46,6 +51,9 @@ pub async fn commit_in_one_phase(
     let result =
         within_timeout(span.scope(branch.commit_in_one_phase())).await.inspect_err(|error| span.fail(error));
     drop(span);
+    if !PAUSE_AFTER_ONE_PHASE.get().is_zero() {
+        tokio::time::sleep(PAUSE_AFTER_ONE_PHASE.get()).await;
+    }
     match result {
         // The keyspace has the outcome on a quorum, and keeps it until the transaction's end is durable.
         Ok(()) if is_keyspace => {

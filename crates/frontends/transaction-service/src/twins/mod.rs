@@ -32,7 +32,7 @@ use crate::xid::Attempt;
 
 const RENEW_EVERY: Duration = Duration::from_millis(400);
 const IDLE_LOOK_EVERY: Duration = Duration::from_secs(1);
-/// A live leader has renewed its claim this long after it began a transaction. An election takes as long.
+/// A live leader has renewed its claim this long after it began a transaction. An election takes most of that.
 const RENEWED_WITHIN: Duration = Duration::from_secs(1);
 /// A copy is older than its process, so the original has renewed its claim since the copy once the process is this old.
 const UPTIME_MIN: Duration = Duration::from_millis(1500);
