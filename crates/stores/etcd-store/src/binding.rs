@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use consensus::FaultModel;
 use consensus_dispatch::ProtocolNumber;
-use etcd_machine::{Alarm, AlarmKind, Caller, Changes, Command, LeaseChange, Proposal};
+use etcd_machine::{Alarm, AlarmKind, Caller, Changes, Command, LeaseChange, Proposal, RequestOp};
 use node::{Binding, Publication, Source, Undone};
 use state_machine::{Content, Fatal, LeaderTimers, Output, StateMachine};
 use types::{Batch, Epoch, NodeId, Time, Wire};
@@ -84,8 +84,21 @@ impl Binding for KvBinding {
 
     /// The services write as the server. Their heartbeats are transactions too, and must enter the log on arrival.
     fn is_sheddable(proposal: &Proposal) -> bool {
+        let deletes_one_key =
+            |op: &RequestOp| matches!(op, RequestOp::DeleteRange(it) if it.range_end.is_empty());
         proposal.caller != Caller::Server
-            && matches!(proposal.command, Command::Put(_) | Command::DeleteRange(_) | Command::Txn(_))
+            && match &proposal.command {
+                Command::Put(_) | Command::LeasedTxn(_) => true,
+                // The release of a lock gets through, since its holder's renewals do.
+                Command::DeleteRange(delete) => !delete.range_end.is_empty(),
+                Command::Txn(txn) => {
+                    txn.success.len() > 2
+                        || !txn.failure.is_empty()
+                        || !txn.success.iter().all(deletes_one_key)
+                        || txn.compare.iter().any(|compare| !compare.range_end.is_empty())
+                }
+                _ => false,
+            }
     }
 
     fn before_apply(&mut self, machine: &mut Machine) {
