@@ -154,6 +154,11 @@ impl Login {
         self.accounts.confirm().await;
     }
 
+    /// Whether users or roles have changed since the last [`refresh`](Self::refresh).
+    pub(crate) fn is_outdated(&self) -> bool {
+        self.checked.is_some_and(|checked| checked != self.users.auth_status())
+    }
+
     /// Takes changes of users and roles into account. Returns whether the connection may have lost the right to a standing request.
     pub(crate) fn refresh(&mut self) -> bool {
         let status = self.users.auth_status();

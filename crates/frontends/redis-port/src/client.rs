@@ -7,6 +7,7 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use redis_machine::Commands;
+use service_kit::PendingRecheck;
 use types::sync::lock;
 
 use crate::sentinel::events::Event;
@@ -37,8 +38,8 @@ pub(crate) enum Mail {
     Sentinel(Arc<[Event]>),
     /// Another server has replaced the keyspace.
     Replaced,
-    /// Users or roles have changed.
-    CheckRights,
+    /// Users or roles have changed. Their change may wait until the blocked command is found allowed, or is withdrawn.
+    CheckRights(Option<PendingRecheck>),
     /// A line for `MONITOR`.
     Monitor(String),
 }
@@ -136,7 +137,7 @@ impl Client {
             // One message of any size may be under way.
             mailbox.is_closed |= mailbox.size > PUSH_BACKLOG_MAX;
             // What the log has decided is delivered before the connection closes.
-            if !mailbox.is_closed || matches!(mail, Mail::Served(_)) {
+            if !mailbox.is_closed || matches!(mail, Mail::Served(_) | Mail::CheckRights(Some(_))) {
                 mailbox.size += mail.size();
                 mailbox.mail.push(mail);
             }

@@ -301,6 +301,10 @@ pub(crate) async fn read_mail(session: &mut Session) {
                 session.is_closing |= waits_there || session.is_subscriber();
             }
             Mail::Sentinel(events) => Box::pin(sentinel::events::deliver(session, &events)).await,
+            // It came after the connection had checked its rights.
+            Mail::CheckRights(pending) if session.login.is_outdated() => {
+                session.client.send(Mail::CheckRights(pending))
+            }
             Mail::Replaced => session.is_closing |= session.client.profile().is_subscriber(),
             Mail::Unblock { with_error } => unblocking = Some(with_error),
             push => write_push(session, push),

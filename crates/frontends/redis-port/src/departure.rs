@@ -77,6 +77,8 @@ pub(crate) async fn withdraw_wait(session: &mut Session) -> bool {
         Some(shard) => timeout(DRAIN_TIMEOUT, unblock(session, session.shards.link(shard))).await == Ok(true),
         None => true,
     };
+    // A revocation that has waited for this may be acknowledged.
+    session.client.take_mail(|mail| matches!(mail, Mail::CheckRights(_)));
     if let Some(Mail::Served(reply)) = session.client.take_mail(|mail| matches!(mail, Mail::Served(_))).pop()
     {
         reached!("a blocked client is served while its connection ends");

@@ -30,6 +30,7 @@ pub(crate) fn start(hub: &Arc<Hub>) -> JoinSet<()> {
     for task in [
         serving::supervise("Redis settings", hub.clone(), follow_settings),
         serving::supervise("Redis users and limits", hub.clone(), follow_users_and_limits),
+        serving::supervise("Redis revocations", hub.clone(), recheck_blocked_clients),
         serving::supervise("Redis housekeeping", hub.clone(), every_second),
         serving::supervise("Redis statistics", hub.clone(), measure),
         serving::supervise("Redis leadership", hub.clone(), past_leaders::watch),
@@ -181,13 +182,25 @@ async fn follow_users_and_limits(hub: Arc<Hub>) {
         sleep(INTERVAL).await;
         let latest = users.auth_status();
         if std::mem::replace(&mut auth_status, latest) != latest {
-            hub.clients().iter().for_each(|client| client.send(Mail::CheckRights));
+            hub.clients().iter().for_each(|client| client.send(Mail::CheckRights(None)));
         }
         if hub.pause.borrow().is_some_and(|pause| pause.until <= tokio::time::Instant::now()) {
             hub.set_pause(None);
         }
         let keys_max = hub.settings().number("tracking-table-max-keys") as usize;
         hub.invalidate(|tracker| tracker.shrink(keys_max));
+    }
+}
+
+/// A popped element must be delivered, so a revoked user's wait is withdrawn before the revocation is acknowledged.
+async fn recheck_blocked_clients(hub: Arc<Hub>) {
+    let mut rechecks = hub.host.users().accounts().rechecks();
+    loop {
+        // The hub keeps the channel open, and a later change covers those that were missed.
+        let Ok(pending) = rechecks.recv().await else { continue };
+        for client in hub.clients().iter().filter(|client| client.profile().is_blocked) {
+            client.send(Mail::CheckRights(Some(pending.clone())));
+        }
     }
 }
 

@@ -14,12 +14,22 @@ use futures_util::future::BoxFuture;
 use serving::Peer;
 use serving::access_log::{AccessLog, Client};
 use serving::login::{Bearer, PasswordError, Passwords, PortAuth, TokenInUse, Tokens, lasting};
+use tokio::sync::{broadcast, mpsc};
 
 use changes::Changes;
 use freshness::Freshness;
 pub use freshness::USERS_LEASE;
 pub use peer_check::{UnconfirmedUsers, UsersCheck};
 pub use rights::{Granted, KeyspaceRights, denial};
+
+/// How many changes of users a port may be behind.
+const RECHECKS_MAX: usize = 64;
+
+/// Delays the acknowledgement of a change of users until all its clones are dropped, for at most [`USERS_LEASE`].
+#[derive(Clone, Debug)]
+pub struct PendingRecheck {
+    _waiter: mpsc::Sender<()>,
+}
 
 /// This member's copy of the users. Nothing here waits for a quorum: [`Users`](crate::Users) does, and etcd's API does with its own
 /// deadlines and errors. Clones share the tokens and the pause after wrong passwords.
@@ -30,6 +40,7 @@ struct Parts {
     default: Handle,
     freshness: Arc<Freshness>,
     changes: Changes,
+    rechecks: broadcast::Sender<PendingRecheck>,
     reader: etcd_machine::Reader,
     tokens: Tokens,
     passwords: Passwords,
@@ -65,6 +76,7 @@ impl Accounts {
                 default: default.clone(),
                 freshness: Freshness::new(default.clone()),
                 changes: Changes::default(),
+                rechecks: broadcast::Sender::new(RECHECKS_MAX),
                 reader,
                 tokens,
                 passwords,
@@ -93,6 +105,19 @@ impl Accounts {
     /// Returns when users or roles may have changed since this call.
     pub(crate) fn changed(&self) -> BoxFuture<'static, ()> {
         self.0.changes.next(&self.0.reader)
+    }
+
+    /// Yields an item for each announced change of users, to a port whose waits are served by a log. Such a port cannot withhold an answer,
+    /// and must withdraw the waits of revoked users first.
+    pub fn rechecks(&self) -> broadcast::Receiver<PendingRecheck> {
+        self.0.rechecks.subscribe()
+    }
+
+    /// Waits for those ports. This member has applied the change.
+    pub(crate) async fn recheck_waits(&self) {
+        let (waiter, mut dropped) = mpsc::channel(1);
+        drop(self.0.rechecks.send(PendingRecheck { _waiter: waiter })); // there may be no such port
+        tokio::time::timeout(USERS_LEASE, dropped.recv()).await.ok();
     }
 
     /// The hash to store for a new password.

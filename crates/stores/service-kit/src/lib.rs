@@ -36,7 +36,8 @@ mod users;
 mod watch;
 
 pub use accounts::{
-    AccountError, Accounts, Granted, KeyspaceRights, USERS_LEASE, UnconfirmedUsers, UsersCheck, denial,
+    AccountError, Accounts, Granted, KeyspaceRights, PendingRecheck, USERS_LEASE, UnconfirmedUsers,
+    UsersCheck, denial,
 };
 pub use branches::Branches;
 pub use compactor::compact_system;

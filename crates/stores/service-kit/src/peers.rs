@@ -52,7 +52,8 @@ impl Host {
             let others = self.members().into_iter().filter(|member| member.id.0 != self.member_id());
             let calls: Vec<_> =
                 others.map(|member| self.rpc().call(member.id, &LEARN_USERS, &(), USERS_LEASE)).collect();
-            if join_all(calls).await.iter().any(Result::is_err) {
+            let (answers, ()) = tokio::join!(join_all(calls), self.users().accounts().recheck_waits());
+            if answers.iter().any(Result::is_err) {
                 lease_end.await;
             }
         })
@@ -62,9 +63,14 @@ impl Host {
     /// [`users_check`](Host::users_check).
     pub fn serve_user_announcements(&self, default: etcd_store::Handle) {
         self.keep_serving(self.users_check().serve());
+        let accounts = self.users().accounts().clone();
         self.serve_peers(&LEARN_USERS, move |()| {
-            let default = default.clone();
-            async move { default.read_barrier(USERS_LEASE).await.map_err(Declined::from) }
+            let (default, accounts) = (default.clone(), accounts.clone());
+            async move {
+                default.read_barrier(USERS_LEASE).await.map_err(Declined::from)?;
+                accounts.recheck_waits().await;
+                Ok(())
+            }
         });
     }
 

@@ -35,9 +35,10 @@ pub(super) fn waits(Teams { cluster, root }: &Teams) -> anyhow::Result<()> {
     until("the election", holds_office)?;
     until("the queries wait", || Ok(cluster.samples(0, "althing_registry_blocking_queries")? == [5.0]))?;
 
-    run_all(root, "user revoke-role demoted ann; user delete deleted")?;
+    let mut producer = redis_as(cluster, 0, "ann")?;
+    run_all(root, "user delete deleted; user revoke-role demoted ann")?;
+    producer.call("rpush a-queue after")?;
     call(cluster, &basic("ann"), "PUT /v1/kv/a-wait after")?;
-    redis_as(cluster, 0, "ann")?.call("rpush a-queue after")?;
     let statuses = queries
         .into_iter()
         .chain([idle])
