@@ -61,7 +61,7 @@ pub fn measure(run: &mut Run) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn without_balancing(cluster: Cluster) -> anyhow::Result<Cluster> {
+pub fn without_balancing(cluster: Cluster) -> anyhow::Result<Cluster> {
     valkey::pause_balancing(&cluster).map(|()| cluster)
 }
 
@@ -121,12 +121,16 @@ fn put(port: u16, mut rng: Rng, extent: &Extent) -> anyhow::Result<Sender> {
 
 /// Each connection has a lease and a lock of its own.
 fn lock(port: u16, mut rng: Rng, _: &Extent) -> anyhow::Result<Sender> {
+    named_lock(port, format!("lock-{}", rng.next_u64()).into())
+}
+
+/// Calls etcd's `Lock` and `Unlock`, always with the same lease.
+pub fn named_lock(port: u16, name: Bytes) -> anyhow::Result<Sender> {
     let runtime = Builder::new_current_thread().enable_all().build()?;
     let mut leases = call(&runtime, LeaseClient::connect(url(port)))?;
     let lease =
         call(&runtime, leases.lease_grant(LeaseGrantRequest { ttl: LEASE_SECONDS, id: 0 }))?.into_inner().id;
     let mut locks = call(&runtime, LockClient::connect(url(port)))?;
-    let name = Bytes::from(format!("lock-{}", rng.next_u64()));
     Ok(Box::new(move || {
         let key = call(&runtime, locks.lock(LockRequest { name: name.clone(), lease }))?.into_inner().key;
         call(&runtime, locks.unlock(UnlockRequest { key })).map(drop)

@@ -1,10 +1,12 @@
 //! Every service beside the system whose protocol it speaks, for one build.
 
 mod arrivals;
+mod delayed_links;
 mod etcd;
 mod failover;
 mod hung_sync;
 mod idle;
+mod locks;
 mod memcached;
 mod memory;
 mod neighbours;
@@ -13,6 +15,7 @@ pub mod page;
 mod ratio;
 mod results;
 mod run;
+mod transactions;
 mod valkey;
 mod zookeeper;
 
@@ -70,6 +73,10 @@ enum Part {
     Shards,
     /// Throughput of one member, with and without a disk
     Memcached,
+    /// Hand-overs of a contended lock, with a round trip of 2 ms between members
+    Locks,
+    /// Throughput of two-phase commit over two databases
+    Transactions,
     /// CPU time of three members
     Etcd,
     /// CPU time of three members
@@ -100,6 +107,10 @@ pub fn run(flags: &Flags) -> anyhow::Result<()> {
         builds.push(Althing { binary, consensus: builds[0].consensus });
     }
     if flags.save {
+        ensure!(
+            !cfg!(unoptimised),
+            "figures of an unoptimised client are not saved: run `cargo xtask bench`"
+        );
         builds.iter().try_for_each(|build| Identity::of(&build.binary)?.require_release())?;
     }
     let extent = flags.extent.settled();
@@ -147,6 +158,8 @@ impl Part {
             Part::Arrivals => arrivals::measure(run),
             Part::Shards => valkey::measure_shards(run),
             Part::Memcached => memcached::measure(run),
+            Part::Locks => locks::measure(run),
+            Part::Transactions => transactions::measure(run),
             Part::Etcd => etcd::measure(run),
             Part::Zookeeper => zookeeper::measure(run),
             Part::Idle => idle::measure(run),

@@ -9,7 +9,7 @@ use report::plot::Bars;
 
 use super::Part;
 use super::ratio::Ratio;
-use super::results::{Kind, Results, Row};
+use super::results::{Interim, Kind, Results, Row};
 
 /// Stands before and after the generated part of a document.
 const MARKER: &str = "<!-- cargo xtask bench peers --save -->\n";
@@ -151,7 +151,8 @@ fn files(results: &Results) -> anyhow::Result<[(PathBuf, String); 3]> {
         anyhow::Ok((root.join(name), format!("{before}{MARKER}\n{text}\n{MARKER}{after}")))
     };
     let picture = "![The ratios of the tables below, as bars](../images/peers.svg)";
-    let page = format!("{}\n{picture}\n{}", setup(results), sections(results));
+    let later = Interim::load()?.map(|interim| later_parts(interim, results)).unwrap_or_default();
+    let page = format!("{}\n{picture}\n{}{later}", setup(results), sections(results));
     Ok([
         between_markers("docs/reference/benchmarks.md", page)?,
         between_markers("README.md", summary(results))?,
@@ -162,7 +163,7 @@ fn files(results: &Results) -> anyhow::Result<[(PathBuf, String); 3]> {
 fn setup(results: &Results) -> String {
     let Results { build, baseline, machine, extent, rows } = results;
     let commit = build.commit.as_ref().map(|it| format!(", at commit `{it}`")).unwrap_or_default();
-    let mut text = format!("All figures are of **Althing {}**{commit}.", build.version);
+    let mut text = format!("These figures are of **Althing {}**{commit}.", build.version);
     if build.is_profile_guided {
         text += " It is the profile-guided build that the packages have.";
     }
@@ -220,6 +221,20 @@ fn sections(results: &Results) -> String {
         text += &section(title, introduction, &titles, rows);
     }
     text
+}
+
+/// The tables of the parts that `saved` lacks.
+fn later_parts(Interim { note, mut results }: Interim, saved: &Results) -> String {
+    results.rows.retain(|row| saved.rows.iter().all(|it| it.part != row.part));
+    if results.rows.is_empty() {
+        return String::new();
+    }
+    let Results { machine, extent, .. } = &results;
+    format!(
+        "\n## Measured on a later build\n\n{note}\nServers and clients shared {machine}. A figure is the median of {} rounds.\n{}",
+        extent.rounds,
+        sections(&results).replace("\n## ", "\n### ")
+    )
 }
 
 /// Nothing if there are no rows. Cells that have no title are left out.
@@ -361,6 +376,15 @@ mod tests {
             text.contains("It is the profile-guided") && text.contains("baseline is a plain build"),
             "{text}"
         );
+    }
+
+    #[test]
+    fn an_interim_row_is_shown_until_its_part_is_saved() {
+        let with = |part| results("a", vec![Row { part, ..row(Kind::Throughput, "lock", 20.0) }]);
+        let beside =
+            |saved| later_parts(Interim { note: String::new(), results: with(Part::Locks) }, &with(saved));
+        assert!(beside(Part::Valkey).contains("| lock |"));
+        assert_eq!(beside(Part::Locks), "");
     }
 
     #[test]

@@ -23,6 +23,15 @@ pub struct Results {
     pub rows: Vec<Row>,
 }
 
+/// Parts that are newer than the saved results, measured on a later build: `bench/results/interim.json`, if it exists.
+#[derive(Deserialize)]
+pub struct Interim {
+    /// Says which build that was, and what else differed.
+    pub note: String,
+    /// As `--json` prints them.
+    pub results: Results,
+}
+
 /// A measured binary.
 #[derive(Serialize, Deserialize)]
 pub struct Build {
@@ -156,6 +165,14 @@ impl Results {
             }
         }
         self.rows.sort_by_key(|row| row.part);
+    }
+}
+
+impl Interim {
+    pub fn load() -> anyhow::Result<Option<Interim>> {
+        let path = path().with_file_name("interim.json");
+        let read = || anyhow::Ok(serde_json::from_slice::<Interim>(&fs::read(&path)?)?);
+        path.try_exists()?.then(read).transpose().with_context(|| format!("cannot read {}", path.display()))
     }
 }
 

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
 use cluster::Identity;
-use cluster::tools::AlthingArgs;
+use cluster::tools::{Althing, AlthingArgs};
 use e2e::transactions::databases::{self, Database, Engine};
 use e2e::transactions::members::Members;
 use tls::testing::Authority;
@@ -22,9 +22,9 @@ use crate::usage::cpu_time;
 
 const ACCOUNTS: u64 = 10_000;
 const ROUNDS: u32 = 3;
-const BY_HAND: &str = "by hand";
-const ENLISTED: &str = "enlisted";
-const PROXIED: &str = "proxied";
+pub const BY_HAND: &str = "by hand";
+pub const ENLISTED: &str = "enlisted";
+pub const PROXIED: &str = "proxied";
 
 /// Each way, and the least share of the hand-driven throughput that it must reach.
 const FLOORS: [(&str, f64); 3] = [(BY_HAND, 1.0), (ENLISTED, 0.45), (PROXIED, 0.45)];
@@ -35,21 +35,11 @@ const GROWTH_MAX: f64 = 1.05;
 
 #[derive(Debug, clap::Args)]
 pub struct Flags {
-    /// Concurrent clients; those of the coordinator are spread over all members
-    #[arg(long, default_value_t = 16)]
-    clients: usize,
+    #[command(flatten)]
+    setup: Setup,
     /// Transactions in each timed round
     #[arg(long, value_name = "N", default_value_t = 4000)]
     round: u64,
-    /// The members' election time-out in milliseconds
-    #[arg(long, value_name = "MS", default_value_t = 1000)]
-    election_timeout: u64,
-    /// Send every request to the leader, as the packages for Go and Python do
-    #[arg(long)]
-    follow_leader: bool,
-    /// Use MySQL 8 in the place of MariaDB
-    #[arg(long)]
-    mysql: bool,
     /// Leave out the long run that judges memory
     #[arg(long)]
     skip_memory: bool,
@@ -57,9 +47,26 @@ pub struct Flags {
     althing: AlthingArgs,
 }
 
-struct Bench {
+#[derive(Debug, clap::Args)]
+pub struct Setup {
+    /// Concurrent clients; those of the coordinator are spread over all members
+    #[arg(long, default_value_t = 16)]
+    pub clients: usize,
+    /// The members' election time-out in milliseconds
+    #[arg(long, value_name = "MS", default_value_t = 1000)]
+    pub election_timeout: u64,
+    /// Send every request to the leader, as the packages for Go and Python do
+    #[arg(long)]
+    pub follow_leader: bool,
+    /// Use MySQL 8 in the place of MariaDB
+    #[arg(long)]
+    pub mysql: bool,
+}
+
+/// A cluster, and both databases with their accounts.
+pub struct Bench {
     runtime: Runtime,
-    members: Members,
+    pub members: Members,
     postgres: Database,
     mariadb: Database,
     clients: usize,
@@ -88,12 +95,11 @@ impl fmt::Display for Round {
 /// # Errors
 /// A transfer fails, money is lost, or a figure is beyond its limit.
 pub fn run(flags: &Flags) -> anyhow::Result<()> {
-    println!("{}\n{}\n", Identity::of(&flags.althing.find()?.binary)?, machine::measure()?);
-    let bench = Bench::start(flags)?;
+    let althing = flags.althing.find()?;
+    println!("{}\n{}\n", Identity::of(&althing.binary)?, machine::measure()?);
+    let bench = Bench::start(&althing, &flags.setup)?;
+    bench.warm_up(flags.round / 4)?;
     let ways = FLOORS.map(|(how, _)| how);
-    for how in ways {
-        bench.transfer(how, flags.round / 4)?;
-    }
     let rounds = by_turns(&ways, ROUNDS, |how| bench.measure(how, flags.round))?;
     let medians = |figure: fn(&Round) -> f64| {
         rounds.iter().map(|rounds| median(rounds.iter().map(figure))).collect::<Vec<_>>()
@@ -102,7 +108,7 @@ pub fn run(flags: &Flags) -> anyhow::Result<()> {
         (medians(|it| it.rate), medians(|it| it.cpu_ms), medians(|it| it.log_writes));
     println!(
         "| {} clients | transactions/s | ratio | members' CPU for each, ms | log writes for each |",
-        flags.clients
+        flags.setup.clients
     );
     println!("|---|---|---|---|---|");
     for (index, how) in ways.iter().enumerate() {
@@ -141,16 +147,16 @@ fn judge_memory(bench: &Bench, so_far: u64) -> anyhow::Result<()> {
 }
 
 impl Bench {
-    fn start(flags: &Flags) -> anyhow::Result<Bench> {
-        let (althing, runtime) = (flags.althing.find()?, Runtime::new()?);
+    pub fn start(althing: &Althing, setup: &Setup) -> anyhow::Result<Bench> {
+        let runtime = Runtime::new()?;
         let (postgres, mariadb) = runtime.block_on(databases::start_both(
             &Authority::new(),
-            if flags.mysql { Engine::Mysql } else { Engine::Mariadb },
+            if setup.mysql { Engine::Mysql } else { Engine::Mariadb },
         ))?;
         let members = Members::start(
-            &althing,
+            althing,
             althing.nodes(),
-            &[format!("--election-timeout={}", flags.election_timeout)],
+            &[format!("--election-timeout={}", setup.election_timeout)],
         )?;
         let rows: Vec<String> = (0..ACCOUNTS).map(|id| format!("({id}, 0)")).collect();
         for (name, database) in [("pg", &postgres), ("maria", &mariadb)] {
@@ -164,10 +170,15 @@ impl Bench {
             members,
             postgres,
             mariadb,
-            clients: flags.clients,
-            follows_leader: flags.follow_leader,
+            clients: setup.clients,
+            follows_leader: setup.follow_leader,
             started: Arc::default(),
         })
+    }
+
+    /// Makes `count` transfers in each way.
+    pub fn warm_up(&self, count: u64) -> anyhow::Result<()> {
+        FLOORS.into_iter().try_for_each(|(how, _)| self.transfer(how, count).map(drop))
     }
 
     fn measure(&self, how: &str, count: u64) -> anyhow::Result<Round> {
@@ -184,7 +195,7 @@ impl Bench {
     }
 
     /// Makes `count` transfers, and returns how many that was a second.
-    fn transfer(&self, how: &str, count: u64) -> anyhow::Result<f64> {
+    pub fn transfer(&self, how: &str, count: u64) -> anyhow::Result<f64> {
         self.runtime.block_on(async {
             let mut clients = Vec::new();
             let apis = match self.follows_leader {
@@ -225,7 +236,7 @@ impl Bench {
         Ok(largest)
     }
 
-    fn check_sums(&self) -> anyhow::Result<()> {
+    pub fn check_sums(&self) -> anyhow::Result<()> {
         let sum =
             |database: &Database| self.runtime.block_on(database.number("SELECT sum(balance) FROM accounts"));
         let (sums, moved) =
