@@ -12,10 +12,12 @@ use cluster::tools::Althing;
 use cluster::wait::eventually;
 use types::Rng;
 use workloads::ladder::{self, Ladder};
-use workloads::{digests, pace};
+use workloads::short_steps::ShortSteps;
+use workloads::{Running, digests, pace};
 
 use super::balancer::Balancer;
 use super::loads::{self, Loads};
+use super::open_work::OpenWork;
 
 const MEMBERS: usize = 3;
 /// Without the last, a mirror that does not log in may not copy znodes.
@@ -65,18 +67,24 @@ impl Upgrade {
             await_caught_up(&self.mirror)?;
         }
         self.goes_on(&mut ladder, "the mirror is upgraded")?;
+        let switchover = OpenWork::begin(&self.source, "switchover")?;
+        // Its scripts are too long to be awaited at every member after every step.
+        let short_steps = Running::start("short steps", ShortSteps { joins: false }, &self.source);
         self.upgrade_source(&mut ladder, new, released)?;
 
         finalize(&self.mirror)?;
         self.goes_on(&mut ladder, "the mirror is finalized")?;
         self.mirror.admin().is_refused("mirror promote", "finish the upgrade first")?;
         println!("a switchover is refused until the source is finalized too");
+        let finalization = OpenWork::begin(&self.source, "finalization")?;
         finalize(&self.source)?;
+        finalization.finish()?;
         self.goes_on(&mut ladder, "the source is finalized")?;
 
+        println!("short steps: {}", short_steps.finish()?);
         self.loads.finish_bound()?;
         println!("archive: {}", ladder.check(&self.source.admin(), &mut Rng::new(1), RANDOM_MOMENTS)?);
-        self.switch_over(balancer)
+        self.switch_over(balancer, switchover)
     }
 
     fn set_up(&mut self, archive: String) -> anyhow::Result<Ladder> {
@@ -107,13 +115,14 @@ impl Upgrade {
         self.goes_on(ladder, &format!("{name} is upgraded again"))
     }
 
-    fn switch_over(&mut self, balancer: Balancer) -> anyhow::Result<()> {
+    fn switch_over(&mut self, balancer: Balancer, open_work: OpenWork) -> anyhow::Result<()> {
         // A busy machine can make the clusters give up an attempt.
         let status = eventually(|| self.mirror.admin().json("mirror promote --json"))?;
         ensure!(status["role"] == "primary", "the mirror is not promoted: {status}");
         balancer.move_clients_to_mirror();
         self.loads.await_progress(&self.mirror.all()).context("after the switchover")?;
         println!("the mirror has taken over: every service works through each of its members");
+        open_work.finish()?;
         self.loads.finish_movable()?;
         drop(balancer);
         digests::compare(&self.mirror)?;

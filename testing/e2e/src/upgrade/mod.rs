@@ -4,6 +4,7 @@ mod balancer;
 mod etcd;
 mod loads;
 mod mirrored;
+mod open_work;
 mod services;
 
 use std::path::PathBuf;

@@ -16,6 +16,7 @@ use rustix::process::Signal;
 use serde_json::Value;
 use workloads::{Running, digests, services};
 
+use super::open_work::OpenWork;
 use super::replace;
 use crate::encryption::search::Files;
 
@@ -52,8 +53,15 @@ impl Upgrade {
         // The forwarding member goes first, so it is new among released hosts, and then released among new ones.
         let mut order = self.cluster.all();
         order.rotate_left(self.cluster.outsider("placed")?);
-        self.roll(&order, new, "upgraded")?;
+        let throughout = OpenWork::begin(&self.cluster, "throughout")?;
+        let into_mixed = OpenWork::begin(&self.cluster, "into-mixed")?;
+        let (first_half, second_half) = order.split_at(MEMBERS / 2);
+        self.roll(first_half, new, "upgraded")?;
+        into_mixed.finish()?;
+        self.roll(second_half, new, "upgraded")?;
+        let downgrade = OpenWork::begin(&self.cluster, "downgrade")?;
         self.roll(&order, released, "downgraded")?;
+        downgrade.finish()?;
 
         order.reverse();
         let (&last, others) = order.split_last().context("no members")?;
@@ -72,6 +80,7 @@ impl Upgrade {
         self.goes_on("it is back")?;
 
         self.finalize_with_crashes()?;
+        throughout.finish()?;
         self.released_program_is_refused(last, released, new)?;
         self.crash(&self.cluster.all(), "all members are killed and restarted")?;
 
