@@ -63,10 +63,8 @@ fn forks(rng: &mut Rng) -> Scenario {
 }
 
 fn backup(log: &Writer) -> Vec<u8> {
-    let mut file = Vec::new();
     let export = log.applier.machine().reader().export().expect("no checkpoint is being loaded");
-    export.write(|chunk| std::io::Write::write_all(&mut file, &chunk)).expect("it is in memory");
-    file
+    export.chunks().flatten().collect()
 }
 
 /// The first upload exceeds the quota, and the last finds the keyspace in use.
