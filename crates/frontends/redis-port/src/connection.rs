@@ -31,8 +31,9 @@ const REPLY_BACKLOG_MAX: usize = 256 << 20;
 /// How long a client may then take none of its replies before it is disconnected.
 const STALL_MAX: Duration = Duration::from_secs(10);
 
-/// How much is read ahead while a command is blocked. It must hold the longest command.
-const INPUT_BYTES_MAX: usize = 2 * redis_machine::limits::COMMAND_BYTES_MAX;
+/// How much may arrive behind a blocked command before the connection ends, as in Redis. The member's memory may allow less.
+/// Reading never pauses instead: that would hide the client's departure, and an element would be popped for it.
+const INPUT_BYTES_MAX: usize = 1 << 30;
 
 const READ_BYTES: usize = 16 << 10;
 
@@ -431,7 +432,8 @@ impl Connection {
             return Poll::Ready(if is_too_slow { Err(Gone) } else { Ok(()) });
         }
         if self.input.len() >= INPUT_BYTES_MAX {
-            return Poll::Pending;
+            self.session.is_closing = true;
+            return Poll::Ready(Ok(()));
         }
         if !self.read_ahead.is_empty() {
             self.input.extend(std::mem::take(&mut self.read_ahead));

@@ -13,6 +13,7 @@ pub(super) fn run(althing: &Althing) -> anyhow::Result<()> {
     one_entry(&mut cluster.redis("redis", 0)?)?;
     databases(&mut cluster.redis("redis", 0)?)?;
     behind_a_wait(&cluster)?;
+    departure_behind_a_long_pipeline(&cluster)?;
     large_values(&mut cluster.redis("redis", 0)?)?;
     during_a_long_script(&cluster)?;
     println!(
@@ -59,6 +60,22 @@ fn behind_a_wait(cluster: &Cluster) -> anyhow::Result<()> {
 
     send(&mut worker, "brpop q 0.01; lpush q c; brpop q 0; incr n")?;
     receive(&mut worker, "nil; 1; q c; 2")
+}
+
+/// The end of the stream comes behind more than the sockets hold.
+fn departure_behind_a_long_pipeline(cluster: &Cluster) -> anyhow::Result<()> {
+    let mut worker = cluster.redis("redis", 0)?;
+    let mut other = cluster.redis("redis", 0)?;
+    send(&mut worker, "blpop left 0")?;
+    until("the worker waits", || Ok(other.info("blocked_clients")? == "1"))?;
+    // On a thread, so that a member that stops reading fails the check instead of hanging it.
+    std::thread::spawn(move || {
+        let value = "x".repeat(1 << 20);
+        (0..60).try_for_each(|_| worker.send([vec!["set", "unrun", &value]]))
+    });
+    until("its wait is withdrawn", || Ok(other.info("blocked_clients")? == "0"))?;
+    send(&mut other, "rpush left job; llen left; exists unrun")?;
+    receive(&mut other, "1; 1; 0")
 }
 
 /// They are more than the socket takes, so the value is changed while references to it wait to be sent.
