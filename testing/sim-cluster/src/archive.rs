@@ -13,6 +13,7 @@ use cluster::Client;
 use cluster::wait::eventually;
 use operator::Machines;
 use sim_kernel::schedule::{Fault, Schedule};
+use workloads::excuses;
 use workloads::ladder::Ladder;
 
 use crate::journal;
@@ -60,7 +61,7 @@ pub fn write_and_restore(admin: &Client) -> anyhow::Result<String> {
     let (said, found) = eventually(|| {
         sleep(POLL_INTERVAL);
         admin.insist(&format!("keyspace delete {COPY}"), "does not exist")?;
-        let said = admin.run(&format!("snapshot restore {} --keyspace default --as {COPY}", with_key()))?;
+        let said = restore_copy(admin)?;
         let found = admin.run(&format!("get {KEY} --keyspace {COPY}"))?;
         ensure!(
             found == value || !found.starts_with("own-"),
@@ -71,6 +72,24 @@ pub fn write_and_restore(admin: &Client) -> anyhow::Result<String> {
     ensure!(found == value, "a restore gives {found:?}, which this cluster has never written");
     admin.insist(&format!("keyspace delete {COPY}"), "does not exist")?;
     Ok(said.split_whitespace().nth(3).context("the restore names no timeline")?.to_owned())
+}
+
+/// After the restore of an old backup, the command may ask whether the timeline that it has chosen is meant.
+fn restore_copy(admin: &Client) -> anyhow::Result<String> {
+    let restore = |source: &str| {
+        admin.run(&format!(
+            "snapshot restore {source} --encryption-key-file {KEY_FILE} --keyspace default --as {COPY}"
+        ))
+    };
+    restore(DIRECTORY).or_else(|error| {
+        let said = format!("{error:#}");
+        let question = said.lines().find(|line| line.contains("of an earlier cluster has"));
+        let chosen = question.and_then(|line| line.split_whitespace().nth(1)).ok_or(error)?;
+        excuses::grant(
+            "a restore asks for the name of a timeline that has far fewer keys than an earlier one",
+        );
+        restore(chosen)
+    })
 }
 
 /// The size of the bases at or below `path`. The archive's writer has read them from other members.

@@ -22,10 +22,9 @@ use crate::{archive, journal, processes};
 
 /// The last byte of the address at which a member's copy starts.
 const COPY_HOST: u8 = 15;
-const WRITES: usize = 20;
-const WRITE_PAUSE: Duration = Duration::from_millis(200);
+const WRITES: usize = 10;
 /// An election would take longer.
-const WRITE_LIMIT: Duration = Duration::from_millis(900);
+const WRITE_LIMIT: Duration = Duration::from_millis(400);
 const DETECTION_LIMIT: Duration = Duration::from_secs(30);
 /// Several scans of the databases.
 const SCAN_TIME: Duration = Duration::from_secs(7);
@@ -65,11 +64,14 @@ pub fn run_member(site: &Site, rng: &mut Rng) -> anyhow::Result<()> {
     eventually(|| put(member, "default", "beside-twin"))?;
     let twin = copy.start();
     for _ in 0..WRITES {
-        sleep(WRITE_PAUSE);
-        let began = sim_env::now();
-        put(member, "default", "beside-twin").context("a member fails beside its second process")?;
-        let took = sim_env::now() - began;
-        ensure!(took < WRITE_LIMIT, "a write takes {took:?} beside its member's second process");
+        let write = std::thread::spawn(move || put(member, "default", "beside-twin"));
+        sleep(WRITE_LIMIT);
+        ensure!(write.is_finished(), "a member holds a write up beside its second process");
+        write
+            .join()
+            .ok()
+            .context("the client panicked")?
+            .context("a member fails beside its second process")?;
     }
     eventually(|| {
         sleep(archive::POLL_INTERVAL);

@@ -85,8 +85,14 @@ impl Application {
         sleep(POLL_INTERVAL);
         let status = net::json(member, "GET /althing/v1/fork", &Value::Null)?;
         ensure!(items(&status["pending_scans"]).count() == 0, "a scan is pending: {status}");
+        let mut pages = vec![status.clone()];
+        while let Some(after) = pages.last().and_then(|page| page["next"].as_str()) {
+            pages.push(net::json(member, &format!("GET /althing/v1/fork?after={after}"), &Value::Null)?);
+        }
         let mut reports = Vec::new();
-        for name in items(&status["in_doubt"]).filter_map(|work| work["name"].as_str()) {
+        for name in
+            pages.iter().flat_map(|page| items(&page["in_doubt"])).filter_map(|work| work["name"].as_str())
+        {
             let Some(id) = self.own_id(member, name)? else { continue };
             for action in actions(&id) {
                 let order = json!({ "fork": status["fork"]["id"], "names": [name], "action": action });

@@ -37,6 +37,7 @@ pub fn check_overlapping_readers(admin: &Client, member: SocketAddr) -> anyhow::
     })
     .with_context(|| format!("{READERS} readers keep a writer out"))?;
     let took = check_expiry(member)?;
+    check_late_guard(admin, member)?;
     Ok(format!(
         "a writer passed {READERS} readers, and their lock with a TTL of {TTL:?} passed on after {took:.1?}"
     ))
@@ -51,8 +52,7 @@ fn check_expiry(member: SocketAddr) -> anyhow::Result<Duration> {
     };
     let began = Instant::now();
     let guard = json!({ "keyspace": "default", "guard": "billing", "fence": acquire(TTL)?["fence"] });
-    let idle = net::json(member, &format!("POST {TRANSACTIONS}/begin"), &json!({ "timeout_ms": 120_000 }))?;
-    let idle = format!("{TRANSACTIONS}/{}", idle["id"].as_str().context("a transaction without an id")?);
+    let idle = begin(member)?;
     net::json(member, &format!("POST {idle}/operations"), &json!({ "operations": [guard] }))?;
 
     beside_readers(member, &guard, || acquire(TTL + EXPIRY_LIMIT))
@@ -66,6 +66,40 @@ fn check_expiry(member: SocketAddr) -> anyhow::Result<Duration> {
         ensure!(has_aborted, "a transaction outlives the lock that guards it: {}", shown.body);
         Ok(took)
     })
+}
+
+/// A slow commit keeps the key of a lock that has expired. That key must admit no new guard.
+fn check_late_guard(admin: &Client, member: SocketAddr) -> anyhow::Result<()> {
+    let ready_at = Instant::now() + TTL + EXPIRY_LIMIT;
+    let participant = server::serve(member, move |path| {
+        if path.ends_with("commit") {
+            sleep(ready_at.saturating_duration_since(Instant::now()));
+        }
+        200
+    })?;
+    admin.insist(&format!("resource add slow-shipping http://{participant}"), "exists")?;
+    let request = json!({ "name": "shipping", "ttl_seconds": TTL.as_secs() });
+    let grant = net::json(member, "POST /althing/v1/locks/acquire", &request)?;
+    let guard = json!({ "keyspace": "default", "guard": "shipping", "fence": grant["fence"] });
+    let slow = json!({ "operations": [guard, { "resource": "slow-shipping", "payload": {} }] });
+    std::thread::scope(|scope| {
+        scope.spawn(|| net::json(member, &format!("POST {TRANSACTIONS}"), &slow));
+        sleep(TTL + EXPIRY_LIMIT / 3);
+        let late = begin(member)?;
+        let answer = net::request(
+            member,
+            &format!("POST {late}/operations"),
+            &json!({ "operations": [guard] }).to_string(),
+        )?;
+        ensure!(answer.status == 409, "the guard of an expired lock gets {} {}", answer.status, answer.body);
+        Ok(())
+    })
+}
+
+/// Returns the path of a transaction that outlasts the checks.
+fn begin(member: SocketAddr) -> anyhow::Result<String> {
+    let begun = net::json(member, &format!("POST {TRANSACTIONS}/begin"), &json!({ "timeout_ms": 120_000 }))?;
+    Ok(format!("{TRANSACTIONS}/{}", begun["id"].as_str().context("a transaction without an id")?))
 }
 
 fn beside_readers<T>(member: SocketAddr, read: &Value, work: impl FnOnce() -> T) -> T {

@@ -48,7 +48,12 @@ pub(super) fn repeat_ids(turn: &Turn<'_>) -> anyhow::Result<()> {
         require(found.as_deref() == value, &format!("the key is {found:?}, not {value:?}, after {answer}"))?;
     }
     ensure!(outcomes["third"], "an outage has aborted a transaction");
-    Ok(())
+
+    // This write does not pass through the coordinator's replica.
+    let put = json!({ "key": kv::encode(&format!("{}/key", turn.name)), "value": kv::encode("plain") });
+    net::json(turn.there, "POST /v3/kv/put", &put)?;
+    let answer = submit(turn, &Step { id: "last", expected: Some("plain"), value: "e" })?;
+    require(answer["reason"]["kind"] != "rejected", &format!("a check misses a plain write: {answer}"))
 }
 
 /// Repeats the request at one member after the other, until its outcome is known.
