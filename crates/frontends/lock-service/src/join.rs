@@ -80,8 +80,12 @@ impl Join<'_> {
     /// Refuses what cannot join this queue.
     fn check(&self, queue: &Queue) -> Result<(), LockError> {
         let Acquire { name, kind, permits, min_hold_seconds, resize, .. } = self.request;
+        let has_joined_with =
+            |own| queue.entry_of(self.lease).is_some_and(|entry| entry.claim.permits == Some(own));
         let conflict = |message| Err(LockError::Conflict(message));
-        if let Some(other) = permits.filter(|_| !resize).and_then(|own| queue.other_permits(own)) {
+        if let Some(other) =
+            permits.filter(|own| !resize && !has_joined_with(*own)).and_then(|own| queue.other_permits(own))
+        {
             return conflict(format!(
                 "{name:?} is in use as a semaphore with {other} permits: use that number, or resize it"
             ));

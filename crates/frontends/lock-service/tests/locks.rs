@@ -105,6 +105,7 @@ async fn a_busy_semaphore_takes_its_new_size_once_the_old_holders_have_left() {
         api.acquire(json!({ "kind": "semaphore", "permits": 2, "wait": false, "resize": true })).await;
     let second = api.acquire(of(2)).await;
     assert_eq!([&first["place"], &second["place"]], [1, 2]);
+    assert_eq!(api.acquire(of(1)).await["error"], "conflict");
     api.on("release", &old).await;
     assert_eq!(api.on("renew", &second).await["state"], "held");
     assert_eq!(api.acquire(of(1)).await["error"], "conflict");

@@ -9,7 +9,7 @@
 //!
 //! A queue can follow the changes of its keys. Neither a change nor a question about one entry reads the other entries.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque, vec_deque};
+use std::collections::{BTreeMap, VecDeque, vec_deque};
 
 use bytes::Bytes;
 use etcd_machine::{KeyValue, LeaseId, Revision};
@@ -29,8 +29,8 @@ pub struct Queue {
     hidden: BTreeMap<(Revision, Bytes), Entry>,
     /// Of every key, hidden or not.
     fences: BTreeMap<Bytes, Revision>,
-    /// The keys of semaphores, by their permits.
-    permits: BTreeSet<(u32, Bytes)>,
+    /// The permits of semaphores, by fence and key.
+    permits: BTreeMap<(Revision, Bytes), u32>,
 }
 
 /// Changes.
@@ -59,7 +59,7 @@ impl Queue {
         }
         self.delete(&entry.key);
         self.fences.insert(entry.key.clone(), entry.fence);
-        self.permits.extend(entry.claim.permits.map(|permits| (permits, entry.key.clone())));
+        self.permits.extend(entry.claim.permits.map(|permits| ((entry.fence, entry.key.clone()), permits)));
         let first = self.count_ahead(entry.fence);
         match self.entries.get(first).filter(|other| other.fence == entry.fence) {
             Some(_) if entry.claim.is_delay => self.hide(entry),
@@ -85,9 +85,7 @@ impl Queue {
             Some(index) => self.vacate(index),
             None => self.hidden.remove(&(fence, key)).expect("a key is an entry, or hidden"),
         };
-        if let Some(permits) = gone.claim.permits {
-            self.permits.remove(&(permits, gone.key));
-        }
+        self.permits.remove(&(fence, gone.key));
         self.admit_waiters();
         Some(fence)
     }
@@ -199,10 +197,9 @@ impl Queue {
         self.fences.len()
     }
 
-    /// The permits of a semaphore entry, if there is any and none has `permits`.
+    /// The permits of the newest semaphore entry, unless they are `permits`.
     pub fn other_permits(&self, permits: u32) -> Option<u32> {
-        let nearest = self.permits.range((permits, Bytes::new())..).next().or(self.permits.first());
-        nearest.map(|(other, _)| *other).filter(|other| *other != permits)
+        self.permits.values().next_back().copied().filter(|other| *other != permits)
     }
 
     /// 0 for a holder, 1 for the first waiter, and so on.
