@@ -92,7 +92,7 @@ fn simulations() -> Vec<Vec<Row>> { vec![
         full("cluster/mirror", 10 * MIN).runs("$sim-cluster --seeds 50 --mirror"),
         full("cluster/hung-transactions", 4 * MIN).runs("$sim-cluster --seeds 30 --service hung-transactions"),
         full("cluster/system-quota", 2 * MIN).runs("$sim-cluster --seeds 15 --service system-quota"),
-        full("cluster/forks", 5 * MIN).runs("$sim-cluster --seeds 60 --forks"),
+        full("cluster/forks", 15 * MIN).runs("$sim-cluster --seeds 60 --forks"),
         full("cluster/redis-followers", 3 * MIN).runs("$sim-cluster --seeds 30 --service redis-followers --service redis-fallback"),
         full("cluster/subscribers", 5 * MIN).runs("$sim-cluster --seeds 20 --service subscribers"),
         full("cluster/fresh-seeds", 15 * MIN).runs("$sim-cluster --minutes 15"),

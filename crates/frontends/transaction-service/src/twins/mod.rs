@@ -28,7 +28,7 @@ use crate::participant::{BranchError, ErrorKind, within_timeout};
 use crate::rows;
 use crate::sql::{MarkerTable, Selection};
 use crate::term::Term;
-use crate::xid::Attempt;
+use crate::xid::{Attempt, QUALIFIER_PREFIX, Xid};
 
 const RENEW_EVERY: Duration = Duration::from_millis(400);
 const IDLE_LOOK_EVERY: Duration = Duration::from_secs(1);
@@ -69,13 +69,40 @@ struct Watcher<'t> {
 pub async fn check_before_taking_over(term: &Term) -> Result<(), ApiError> {
     if is_active(term) && term.uptime() < JUST_STARTED {
         let targets = term.participants.targets()?;
-        let looks = targets
-            .iter()
-            .map(|target| within_timeout(async move { Watcher::new(term, target).look().await }));
+        let looks = targets.iter().map(|target| {
+            within_timeout(async move {
+                Watcher::new(term, target).look().await?;
+                check_markers(term, target).await
+            })
+        });
         // The watch reports a database that does not answer, and LookFirst protects it.
         timeout(FIRST_LOOK_WAIT, join_all(looks.collect::<Vec<_>>())).await.ok();
     }
     term.progress().map(drop)
+}
+
+/// An original that died just after a commit has not claimed it, nor swept its marker. A record is durable before any commit, so a
+/// recent marker without a record shows that this cluster lacks writes.
+async fn check_markers(term: &Term, target: &Target) -> Result<(), BranchError> {
+    let participant = term.participants.find(target)?;
+    let Some(table) = participant.marker_table() else { return Ok(()) };
+    let mut table = table.await?;
+    let markers = table.select(&Selection::of(QUALIFIER_PREFIX)).await?.unwrap_or_default();
+    table.release();
+    let recent = rows::since_1970().saturating_sub(term.retention / 2).as_micros() as u64;
+    let lacks_record = |id| {
+        let is_open = term.store.get_local(rows::open(id))?.is_some();
+        Ok::<_, ApiError>(!is_open && term.find(id)?.is_none())
+    };
+    let markers: Vec<Xid> = markers.iter().filter_map(|row| Xid::parse(row)).collect();
+    for xid in
+        markers.iter().filter(|xid| xid.attempt.origin == term.origin() && xid.attempt.sequence > recent)
+    {
+        if lacks_record(&xid.transaction).map_err(BranchError::unavailable)? {
+            return give_way(term, target).await.map_err(BranchError::unavailable);
+        }
+    }
+    Ok(())
 }
 
 /// Reads and renews the claims in a resource, until it is removed.
