@@ -55,23 +55,34 @@ impl Keyspaces {
                 self.await_zones().await?;
             }
             let name = &spec.name;
-            self.update_catalog(|catalog, members| {
-                let mut next = catalog.create(spec, members)?;
-                // A restored keyspace has the options of its backup.
-                let model = self.model(&spec.model).filter(|_| !self.is_restoring());
-                for (option, value) in
-                    model.map_or(&[][..], |it| it.default_options(spec, self.0.default.version()))
-                {
-                    next = next.with_default_option(name, option, value)?;
-                }
-                let room = budget::disk::admit(spec.shards as u64 * NEW_SHARD_BYTES);
-                room.map_err(|shortage| KeyspaceError::Unavailable(shortage.cause))?;
-                self.check_placed(spec, &next).map(|()| next)
-            })
-            .await?;
+            let catalog = self
+                .update_catalog(|catalog, members| {
+                    let mut next = catalog.create(spec, members)?;
+                    // A restored keyspace has the options of its backup.
+                    let model = self.model(&spec.model).filter(|_| !self.is_restoring());
+                    for (option, value) in
+                        model.map_or(&[][..], |it| it.default_options(spec, self.0.default.version()))
+                    {
+                        next = next.with_default_option(name, option, value)?;
+                    }
+                    let room = budget::disk::admit(spec.shards as u64 * NEW_SHARD_BYTES);
+                    room.map_err(|shortage| KeyspaceError::Unavailable(shortage.cause))?;
+                    self.check_placed(spec, &next).map(|()| next)
+                })
+                .await?;
             tracing::info!(keyspace = name, model = spec.model, "created a keyspace");
             let patience = 2 * self.timeout() + WAIT_PER_SHARD * spec.shards;
-            let ready = tokio::time::timeout(patience, self.wait_until_ready(name)).await;
+            let ready = async {
+                // While the replicas of a deleted keyspace stop, this member still finds that one under the name.
+                let first_group = |catalog: &Catalog| Some(catalog.keyspace(name)?.groups.first()?.id);
+                let mut running = self.0.running.subscribe();
+                running
+                    .wait_for(|it| it.catalog.as_deref().and_then(first_group) >= first_group(&catalog))
+                    .await
+                    .ok();
+                self.wait_until_ready(name).await
+            };
+            let ready = tokio::time::timeout(patience, ready).await;
             let located = ready.map_err(|_| {
                 KeyspaceError::Unfinished(format!(
                     "keyspace {name:?} was created, and will serve once every voting member has started it"
