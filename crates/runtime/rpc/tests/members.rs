@@ -186,7 +186,7 @@ async fn strangers_and_removed_members_are_refused() {
     let mut far = accepted.recv().await.unwrap();
 
     let (cluster, id) = (first.node.handle().cluster_id(), removed.id());
-    assert_eq!(first.greet(cluster, second.id()), Verdict::Welcome);
+    assert_eq!(first.greet(cluster, second.id()), Verdict::SecondProcess);
     assert_eq!(first.greet(cluster ^ 1, second.id()), Verdict::OtherCluster(cluster));
     assert_eq!(first.greet(cluster, NodeId(7)), Verdict::NotAMember);
 
