@@ -79,11 +79,11 @@ pub use rdb::{
     RdbKey, RdbTrailer, Setting,
 };
 pub use reader::cost::padded_bytes;
+pub use reader::large_values::LargeValues;
 pub use reader::publish::Publication;
 pub use reader::scripts::Interpreter;
 pub use reader::{ReadLimit, Reader, StateGuard, Statistics, TooLong};
 pub use relocation::{Relocation, RelocationCursor};
-pub use reader::large_values::LargeValues;
 pub use request::{
     Batch, ClientId, Commands, Cursor, DbKey, Event, EventKind, Origin, Outcome, Refusal, Request,
 };

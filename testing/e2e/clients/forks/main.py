@@ -1,4 +1,4 @@
-"""Three forced promotions, a restore and two starts from copied disks, each by its runbook, while 16 customers order.
+"""Three forced promotions, a restore and three starts from copied disks, each by its runbook, while 16 customers order.
 
 `e2e fork-drill` runs this, with the databases in URL_PG and URL_MARIA. The books are audited after each step.
 """
@@ -211,6 +211,21 @@ class Drill:
         self.report("production has forked", {self.primary.read("fork", "list")["fork"]["id"]} - {fork["id"]})
         copy.kill()
 
+    def start_old_disk(self) -> None:
+        """Production dies right after its only commit since the copy, which then takes its place."""
+        print("a copy of the disks in place of production")
+        [member] = self.primary.members
+        data, copy = member.directory / member.name, self.directory / "old-disk"
+        commit = ["tx", "run", "--id=last", "--sql=pg: CREATE TABLE last_commit (id int)", "--put=last=1"]
+        with self.primary.frozen():
+            shutil.copytree(data, copy)
+        self.primary.run(*commit)
+        self.primary.kill()
+        shutil.rmtree(data)
+        shutil.move(copy, data)
+        self.primary.start()
+        self.report("the old disk has recorded no fork since the", {self.primary.read("fork", "list")["fork"]["cause"]} - {"copy"})
+
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
@@ -225,6 +240,7 @@ def main() -> None:
         drill.restore()
         drill.start_copy(is_repaired=False)
         drill.start_copy(is_repaired=True)
+        drill.start_old_disk()
         told = ", ".join(f"{len(drill.book.attempts(it))} {it}" for it in ("committed", "aborted", "unknown"))
         print(f"{len(books.placed('pg'))} orders; the customers were told: {told}")
     if drill.faults:
