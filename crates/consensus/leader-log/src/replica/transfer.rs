@@ -180,6 +180,7 @@ impl Replica {
         let id = transfer.id;
         if transfer.is_staged() {
             let again = transfer.next_chunk(window).and_then(|_| transfer.last.clone());
+            transfer.reading = false; // the driver is not asked, and a transfer that is reading is never retried
             self.close_transfer(peer, out);
             match again {
                 Some(chunk) if chunk.is_large() => self.send_chunk(peer, id, Chunk::empty(chunk.meta), out),

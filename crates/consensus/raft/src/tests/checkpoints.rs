@@ -333,6 +333,27 @@ fn a_peer_that_crashes_while_it_installs_gets_a_new_snapshot() {
     cluster.assert_safe();
 }
 
+#[test]
+fn a_transfer_with_a_large_last_chunk_ends_although_the_last_acknowledgement_is_lost() {
+    let mut cluster = lagging(45);
+    cluster.propose(1, &"x".repeat(2 * consensus::REPEAT_BYTES_MAX as usize));
+    cluster.deliver_all();
+    cluster.node(3).defers_events = true;
+    cluster.heal();
+    for _ in 0..300 {
+        cluster.run_for(Duration::from_millis(20));
+        while !cluster.raft(3).replica.is_installing() && cluster.handle_deferred(3) {}
+    }
+    assert!(cluster.raft(3).replica.is_installing());
+    cluster.node(3).defers_events = false;
+    while cluster.handle_deferred(3) {}
+    cluster.in_flight.clear();
+    cluster.propose(1, "later");
+    cluster.run_for(Duration::from_secs(5));
+    assert_eq!(cluster.raft(3).status().applied, cluster.raft(1).status().applied);
+    cluster.assert_safe();
+}
+
 /// A snapshot that stayed open would come to hold a second copy of the state.
 #[test]
 fn the_snapshot_for_a_peer_that_restarts_half_way_is_closed() {
