@@ -134,10 +134,20 @@ fn clone(site: &mut Site, node: usize, lasts: Duration) -> anyhow::Result<()> {
     kill(site, node, Duration::ZERO)?;
     let copy = MemberCopy::of(site, node, &copy)?;
     site.after(lasts / 2, move |site| {
-        let twin = copy.start();
-        site.after(lasts / 2, move |_| twin.kill());
+        if !site.is_restarting(node) {
+            run_beside(site, node, copy.start(), lasts / 2);
+        }
     });
     Ok(())
+}
+
+/// A copy ends when its original does. Alone it cannot be told from a member that has moved, and the original would return without its votes.
+fn run_beside(site: &mut Site, node: usize, twin: sim_env::Process, lasts: Duration) {
+    const POLL: Duration = Duration::from_millis(10);
+    match lasts.checked_sub(POLL).filter(|_| !site.is_restarting(node)) {
+        Some(left) => site.after(POLL, move |site| run_beside(site, node, twin, left)),
+        None => twin.kill(),
+    }
 }
 
 fn fail_call(site: &mut Site, node: usize, lasts: Duration) -> anyhow::Result<()> {
