@@ -83,7 +83,7 @@ struct Entry {
     used_at: Instant,
 }
 
-/// Whoever renders holds the lock. So one query has one rendering under way, however fast its rows change.
+/// The rendering task holds the lock. So one query has one rendering under way, however fast its rows change.
 type Slot = Arc<tokio::sync::Mutex<Option<Rendering>>>;
 
 /// One caller's use of an entry, until it is dropped.

@@ -113,3 +113,20 @@ async fn an_outbound_call_reaches_only_what_is_allowed() {
         );
     }
 }
+
+#[tokio::test]
+async fn steps_that_contend_for_one_row_each_take_effect_once() {
+    let cluster = TestCluster::start().await;
+    let store = cluster.host.keyspace(service_kit::DEFAULT).unwrap();
+    let plan = |store: &service_kit::Store| {
+        let row = store.get_local("row")?.unwrap_or_default();
+        let compare = vec![ops::unchanged("row", row.mod_revision)];
+        let txn =
+            etcd_machine::TxnRequest { compare, success: vec![ops::put("row", "")], failure: Vec::new() };
+        Ok::<_, StoreError>(service_kit::Step::Write(txn, row.version))
+    };
+    let steps = futures_util::future::join_all((0..20).map(|_| store.step("row", plan))).await;
+    let mut versions_read: Vec<i64> = steps.into_iter().map(|step| step.unwrap().1).collect();
+    versions_read.sort_unstable();
+    assert_eq!(versions_read, Vec::from_iter(0..20));
+}

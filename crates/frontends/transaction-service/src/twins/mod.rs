@@ -107,9 +107,11 @@ async fn check_markers(term: &Term, target: &Target) -> Result<(), BranchError> 
 
 /// Reads and renews the claims in a resource, until it is removed.
 pub async fn watch(term: Arc<Term>, target: Target) {
-    let (mut watcher, began) = (Watcher::new(&term, &target), Instant::now());
+    let mut watcher = Watcher::new(&term, &target);
+    let began = Instant::now();
     watcher.unwritten = term.progress().ok();
-    let (mut next_look, mut was_busy) = (began, false);
+    let mut next_look = began;
+    let mut was_busy = false;
     while let Some(was_used) = update(&term, &target, |watch| std::mem::take(&mut watch.was_used)) {
         let has_table = term.participants.find(&target).is_ok_and(|it| it.marker_table().is_some());
         if has_table && is_active(&term) {
@@ -182,7 +184,8 @@ impl<'t> Watcher<'t> {
     }
 
     async fn look(&mut self) -> Result<(), BranchError> {
-        let (term, participant) = (self.term, self.term.participants.find(self.target)?);
+        let term = self.term;
+        let participant = term.participants.find(self.target)?;
         let Some(table) = participant.marker_table() else { return Ok(()) };
         let mut table = table.await?;
         let cleared_below = match term.uptime() >= UPTIME_MIN {

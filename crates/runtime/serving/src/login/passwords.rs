@@ -38,7 +38,7 @@ const SHA256_PREFIX: &str = "sha256:";
 /// A keyed hash. Nothing that a client sent is kept as it is: it may be a secret, or megabytes long.
 type Digest = [u8; 32];
 
-/// How far the check of one attempt has come. Whoever computes its hash holds its lock.
+/// How far the check of one attempt has come. The task that computes the hash holds the lock.
 #[derive(Clone, Copy, Debug, Default)]
 enum Verification {
     #[default]
