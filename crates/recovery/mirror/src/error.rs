@@ -52,6 +52,11 @@ pub(crate) enum Error {
     Page { keyspace: String, source: PageError },
     #[error("a member of the source does not answer for keyspace {keyspace}")]
     IncompletePage { keyspace: String },
+    #[error(
+        "the source writes faster than the mirror follows, so a switchover would pause writes for over {round_seconds} s; reduce the \
+         writes, and try again"
+    )]
+    FallsBehind { round_seconds: u64 },
     #[error("member {member} has not confirmed the freeze, and may take writes to leaderless keyspaces")]
     Unsettled { member: String, source: Option<replica_reader::CallError> },
     #[error(transparent)]

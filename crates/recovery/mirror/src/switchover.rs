@@ -197,7 +197,11 @@ impl Session {
                 Stage::LastCut => self.apply_last_cut(&source, &mut known).await?,
                 Stage::Complete => return Ok(attempt),
             }
+            tracing::info!(stage = ?attempt.stage(), took = ?begun.elapsed(), "the switchover has finished a stage");
             attempt.finish_stage(begun.elapsed());
+            if let Some(round) = attempt.growing_round() {
+                return Err(Error::FallsBehind { round_seconds: round.as_secs() });
+            }
         }
     }
 

@@ -17,6 +17,8 @@ use super::role::{Change, Part, Role};
 pub struct Switchover {
     stage: Stage,
     rounds: u32,
+    previous_round: Duration,
+    last_round: Duration,
 }
 
 /// What the driver must do next.
@@ -38,6 +40,8 @@ pub enum Stage {
 /// The source is frozen once a round of catching up is this short, or after so many rounds.
 const CAUGHT_UP: Duration = Duration::from_millis(750);
 const ROUNDS_MAX: u32 = 20;
+/// An election or a short outage does not explain a round of this length.
+const LONG_ROUND: Duration = Duration::from_secs(15);
 
 impl Switchover {
     /// What the driver must do next.
@@ -45,9 +49,17 @@ impl Switchover {
         self.stage
     }
 
+    /// The last round of catching up, if it has outlasted a long one. The backlog is then growing, so the driver must give up.
+    pub fn growing_round(&self) -> Option<Duration> {
+        [LONG_ROUND, self.previous_round, self.last_round].is_sorted().then_some(self.last_round)
+    }
+
     /// The work of the present stage has succeeded, after `took`.
     pub fn finish_stage(&mut self, took: Duration) {
-        self.rounds += u32::from(self.stage == Stage::CatchUp);
+        if self.stage == Stage::CatchUp {
+            self.rounds += 1;
+            self.previous_round = std::mem::replace(&mut self.last_round, took);
+        }
         self.stage = match self.stage {
             Stage::Prepare => Stage::CatchUp,
             Stage::CatchUp if took >= CAUGHT_UP && self.rounds < ROUNDS_MAX => Stage::CatchUp,
@@ -90,8 +102,21 @@ mod tests {
     }
 
     #[test]
+    fn only_long_rounds_that_grow_end_the_attempt() {
+        for (rounds, growing) in [([27, 50], Some(50)), ([50, 27], None), ([2, 50], None), ([1, 2], None)] {
+            let mut attempt = Switchover::default();
+            attempt.finish_stage(LONG_ROUND);
+            for seconds in rounds {
+                assert_eq!(attempt.growing_round(), None);
+                attempt.finish_stage(Duration::from_secs(seconds));
+            }
+            assert_eq!(attempt.growing_round(), growing.map(Duration::from_secs), "{rounds:?}");
+        }
+    }
+
+    #[test]
     fn a_commit_before_the_last_cut_is_stopped() {
-        let attempt = Switchover { stage: Stage::LastCut, rounds: 1 };
+        let attempt = Switchover { stage: Stage::LastCut, ..Switchover::default() };
         let commit = move || west(Phase::Switching).commit_switchover(&attempt, NEXT_TIMELINE, Vec::new());
         assert_eq!(broken_invariant(commit), "FrozenBeforeOpened");
     }
