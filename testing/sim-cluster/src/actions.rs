@@ -125,23 +125,27 @@ fn await_restart(site: &mut Site, node: usize) {
     site.try_after(pause, move |site| restart_from(site, node + 1));
 }
 
-/// A copy of the member's disk starts on another machine, beside the original.
+/// A copy of the member's disk starts on another machine.
 fn clone(site: &mut Site, node: usize, lasts: Duration) -> anyhow::Result<()> {
     let copy = site.cluster.dir().join("clone");
     if copy.exists() || !site.cluster.nodes[node].data_dir.exists() {
         return Ok(());
     }
     kill(site, node, Duration::ZERO)?;
-    let copy = MemberCopy::of(site, node, &copy)?;
+    let mut copy = MemberCopy::of(site, node, &copy)?;
     site.after(lasts / 2, move |site| {
-        if !site.is_restarting(node) {
+        if site.is_restarting(node) || site.rng.below(2) == 0 {
+            copy.advertise_original(site, node);
+            let twin = copy.start();
+            site.after(lasts / 2, move |_| twin.kill());
+        } else {
             run_beside(site, node, copy.start(), lasts / 2);
         }
     });
     Ok(())
 }
 
-/// A copy ends when its original does. Alone it cannot be told from a member that has moved, and the original would return without its votes.
+/// A copy that advertises its own address ends when its original does. Alone it is a member that has moved, whose old disk must not return.
 fn run_beside(site: &mut Site, node: usize, twin: sim_env::Process, lasts: Duration) {
     const POLL: Duration = Duration::from_millis(10);
     match lasts.checked_sub(POLL).filter(|_| !site.is_restarting(node)) {

@@ -49,6 +49,17 @@ impl MemberCopy {
         Ok(MemberCopy { ip, flags: site.cluster.flags(node).into_iter().map(moved).collect() })
     }
 
+    /// Like a cloned machine whose configuration nobody has edited, the copy advertises the original's addresses.
+    pub fn advertise_original(&mut self, site: &Site, node: usize) {
+        for (at, pair) in site.cluster.flags(node).windows(2).enumerate() {
+            if ["--advertise-client-urls", "--initial-advertise-peer-urls", "--initial-cluster"]
+                .contains(&&*pair[0])
+            {
+                self.flags[at + 1].clone_from(&pair[1]);
+            }
+        }
+    }
+
     pub fn start(self) -> Process {
         processes::spawn(processes::machine(self.ip), self.flags, Arc::default())
     }
