@@ -35,7 +35,7 @@ const REQUEST_BYTES_MAX: usize = 4 << 20;
 const INQUIRY_BYTES_MAX: usize = 64;
 knob! {
     /// The entries of one answer, which the groups that are behind share. The mirror holds two answers in memory.
-    const FETCH_BYTES: usize = 8 << 20, simulated: 16 << 10..=256 << 10;
+    const FETCH_BYTES: usize = 8 << 20, simulated: 64 << 10..=256 << 10;
 }
 /// No further read begins after this long, so that the mirror gets the oldest entries soon.
 const READING_TIME_MAX: Duration = Duration::from_secs(1);
