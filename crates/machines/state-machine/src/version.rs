@@ -133,6 +133,10 @@ pub enum Feature {
     OutboxRetries,
     /// Every fork draws an identity for its history, and a cluster that finds a live twin records a fork.
     HistoryIdentity,
+    /// A member may be a node of the registry, and the registry compares names of nodes and instances without their case.
+    ConsulNodes,
+    /// A lock's entry may say who asked for it, and when.
+    LockOwners,
 }
 
 /// Begins the command that raises a group's version. No machine's command begins with its first byte.
@@ -239,7 +243,9 @@ impl Feature {
             | Feature::ShortCommits
             | Feature::JoinedTransactions
             | Feature::OutboxRetries
-            | Feature::HistoryIdentity => Version(6),
+            | Feature::HistoryIdentity
+            | Feature::ConsulNodes
+            | Feature::LockOwners => Version(6),
         }
     }
 }
