@@ -146,6 +146,7 @@ pub fn run(source: &mut Site, schedule: Schedule) -> anyhow::Result<Pair> {
         if is_over && !has_healed.swap(true, Ordering::Relaxed) {
             source.heal();
             pair.mirror.heal();
+            sim_hooks::simulated::rest_buggify();
         }
     }
     let count = operator.join().ok().context("the operator panicked")??;
