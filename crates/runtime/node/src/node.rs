@@ -44,7 +44,7 @@ use crate::member_file::MemberIdentity;
 use crate::rebuild::{Monitor, Rebuilder};
 use crate::scheduling::{Workers, scheduler_for};
 use crate::shared::{Clock, Shared};
-use crate::shares::replication_share_of;
+use crate::shares::{replication_share_of, scaled_to_memory};
 use crate::state::{OpenState, Opener};
 use crate::stores::{AnyLog, Stores, recovered};
 use crate::sync_mode::SyncMode;
@@ -433,6 +433,7 @@ fn core_config(config: &Config, identity: &MemberIdentity, keys: Option<Keys>) -
     core.checkpoint_entries = config.checkpoint_entries;
     core.retained_entries = config.retained_entries;
     core.cache_bytes_max = budget::memory::fixed_cache_bytes();
+    core.append_bytes_max = scaled_to_memory(core.append_bytes_max);
     core.inflight_bytes_max = replication_share_of(core.inflight_bytes_max).max(core.append_bytes_max);
     #[cfg(development)]
     {

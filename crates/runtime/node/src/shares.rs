@@ -8,6 +8,9 @@ const FULL_SHARES: u64 = 8;
 /// The memory limit that a member needs for each replica whose replication buffers have their full size.
 const MEMORY_PER_REPLICA: u64 = 256 << 20;
 
+/// Below this memory limit, the buffers that a restart fills shrink in proportion, down to a sixteenth.
+const FULL_SIZE_MIB: u64 = 2048;
+
 sim_hooks::process_local! {
     static REPLICAS: AtomicU64 = AtomicU64::new(0);
 }
@@ -25,7 +28,16 @@ pub(crate) fn share_of(bytes: u64) -> u64 {
 /// One replica's share of a buffer for entries on their way to the applier.
 /// A member that catches up fills those of all its replicas at once.
 pub(crate) fn replication_share_of(bytes: u64) -> u64 {
-    share_among(REPLICAS.load(Ordering::Relaxed), affordable_shares(), bytes)
+    share_among(REPLICAS.load(Ordering::Relaxed), affordable_shares(), bytes).min(scaled_to_memory(bytes))
+}
+
+/// The size in this member of a buffer that has `bytes` in a large one.
+pub(crate) fn scaled_to_memory(bytes: u64) -> u64 {
+    budget::memory::limit_bytes().map_or(bytes, |limit| scaled_to(limit, bytes))
+}
+
+fn scaled_to(limit_bytes: u64, bytes: u64) -> u64 {
+    bytes * (limit_bytes >> 20).clamp(FULL_SIZE_MIB / 16, FULL_SIZE_MIB) / FULL_SIZE_MIB
 }
 
 /// How many logs are written at a time. Each write takes a thread, and holds several copies of its batch.
@@ -59,6 +71,11 @@ mod tests {
             let total = replicas * share_among(replicas, FULL_SHARES, FULL);
             assert!((FULL_SHARES * FULL - replicas..=FULL_SHARES * FULL).contains(&total));
         }
+    }
+
+    #[test]
+    fn buffers_shrink_with_the_memory_of_a_small_member() {
+        assert_eq!([1, 256, 2048, 65_536].map(|mib| scaled_to(mib << 20, 64)), [4, 8, 64, 64]);
     }
 
     #[test]

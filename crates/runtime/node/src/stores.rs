@@ -16,6 +16,7 @@ use crate::identify::Identified;
 use crate::member_file::MemberIdentity;
 use crate::rebuild::{self, Rebuilder};
 use crate::recovery::IntactLog;
+use crate::shares::scaled_to_memory;
 use crate::staging::Staged;
 use crate::state::{OpenState, State};
 use crate::sync_mode::{SyncMode, open_with_journal};
@@ -58,7 +59,8 @@ impl Stores {
         buggify: &Buggify,
     ) -> Result<Stores, StartError> {
         let options = LogOptions {
-            segment_bytes: config.log_segment_bytes,
+            // A start reads each segment whole.
+            segment_bytes: config.log_segment_bytes.min(scaled_to_memory(LogOptions::SEGMENT_BYTES)),
             buggify: buggify.clone(),
             ..LogOptions::default()
         };
