@@ -224,7 +224,11 @@ impl ServerContext {
         } else {
             let permit = self.admission.admit(&self.handle, call, &command, timeout).await?;
             trace_spans::note_queued(permit.waited);
-            self.handle.propose(proposal(command), timeout.saturating_sub(permit.waited)).await
+            // The clients of a port with `auth=none` write as the server.
+            let relayed = (matches!(call.caller, etcd_machine::Caller::Server) && call.peer.is_some())
+                .then(|| Box::new(self.handle.for_client()));
+            let store = relayed.as_deref().unwrap_or(&self.handle);
+            store.propose(proposal(command), timeout.saturating_sub(permit.waited)).await
         };
         let applied = applied.map_err(|error| match error {
             node::ProposeError::Unknown => call.timed_out(errors::TIMED_OUT),

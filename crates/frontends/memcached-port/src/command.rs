@@ -41,7 +41,13 @@ pub(crate) trait Protocol: Default + Send {
         commands: &mut Vec<Command<Self::Format>>,
     ) -> bool;
 
-    fn write_reply(format: &Self::Format, key: &[u8], reply: &Reply, out: &mut Vec<u8>);
+    /// Writes an answer up to its item's value. If it has that value, it returns what follows it.
+    fn write_reply(
+        format: &Self::Format,
+        key: &[u8],
+        reply: &Reply,
+        out: &mut Vec<u8>,
+    ) -> Option<&'static [u8]>;
 
     /// Whether the server has refused a write whose client would not be told. Its later commands would then run without that write, so
     /// the connection is closed. By default every refusal is answered.

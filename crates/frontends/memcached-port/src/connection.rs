@@ -8,7 +8,7 @@ use std::task::Poll;
 use std::time::{Duration, Instant};
 
 use budget::memory::{Buffer, admit_buffer};
-use bytes::BytesMut;
+use bytes::{Buf, BytesMut};
 use etcd_machine::Caller;
 use redis_machine::Rights;
 use redis_machine::memcached::{Action, Operation, Reply, Status};
@@ -34,6 +34,8 @@ const WRITE_TIMEOUT: Duration = Duration::from_secs(60);
 knob! {
     /// A batch takes no more requests once it has this many bytes.
     const BATCH_BYTES: usize = 1 << 20, simulated: 16..=256;
+    /// A larger value is sent from where it is stored.
+    const COPIED_BYTES_MAX: usize = 128 << 10, simulated: 0..=16;
 }
 
 pub(crate) struct Connection<'c, P, S> {
@@ -157,7 +159,15 @@ impl<'c, P: Protocol, S: AsyncRead + AsyncWrite + Send + Unpin> Connection<'c, P
                     if P::hides_refusal(&format, &reply) {
                         return Ok(self.fail(&format, &Unavailable::of("out of memory storing object")));
                     }
-                    P::write_reply(&format, &operation.key, &reply, &mut self.output);
+                    if let Some(end) = P::write_reply(&format, &operation.key, &reply, &mut self.output) {
+                        match &reply.item.value[..] {
+                            value if value.len() > COPIED_BYTES_MAX.get() => {
+                                Box::pin(self.flush_with(value)).await?
+                            }
+                            value => self.output.extend_from_slice(value),
+                        }
+                        self.output.extend_from_slice(end);
+                    }
                 }
                 Command::Stats(group, format) => match self.backend.summary().await {
                     Ok(summary) => {
@@ -263,13 +273,21 @@ impl<'c, P: Protocol, S: AsyncRead + AsyncWrite + Send + Unpin> Connection<'c, P
         }
     }
 
-    async fn flush(&mut self) -> io::Result<()> {
-        if self.output.is_empty() {
+    fn flush(&mut self) -> impl Future<Output = io::Result<()>> {
+        self.flush_with(&[])
+    }
+
+    /// Sends the output, and then `value`.
+    async fn flush_with(&mut self, value: &[u8]) -> io::Result<()> {
+        if self.output.is_empty() && value.is_empty() {
             return Ok(());
         }
         {
             let mut write = pin!(async {
-                self.stream.write_all(&self.output).await?;
+                match value {
+                    [] => self.stream.write_all(&self.output).await?,
+                    _ => self.stream.write_all_buf(&mut Buf::chain(&self.output[..], value)).await?,
+                }
                 self.stream.flush().await
             });
             // The socket nearly always has room, and a timer costs a look at the clock.

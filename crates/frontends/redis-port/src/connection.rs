@@ -342,7 +342,7 @@ impl Connection {
     /// Returns whether they exceed this connection's share of the member's memory.
     fn count_buffers(&mut self) -> bool {
         let queued = self.session.transaction.as_ref().map_or(0, |transaction| transaction.commands.size());
-        self.held.set(self.capacity() + queued + self.session.chunks.bytes());
+        self.held.set(self.capacity() + queued + self.session.chunks.copied_bytes());
         self.held.is_over_share()
     }
 

@@ -7,6 +7,7 @@ use redis_store::{Answer, Mode, Replies};
 use sim_hooks::{knob, reached};
 
 use crate::batches::{Failure, execute, propose};
+use crate::chunks::BatchChunks;
 use crate::client::Mail;
 use crate::pipeline::Step;
 use crate::session::{Blocked, Session, WaitPlace, Watches};
@@ -195,7 +196,7 @@ fn deliver(session: &mut Session, shard: usize, outcome: Outcome, elapsed: Durat
         && pipeline.steps.iter().all(|step| !step.is_muted);
     match &outcome.large_values {
         None => write_replies(session, Replies::of(&outcome), is_moved),
-        Some(values) => write_by_reference(session, Replies::of(&outcome), values),
+        Some(values) => write_by_reference(session, shard, Replies::of(&outcome), values),
     }
     count_batch(session, Replies::of(&outcome), elapsed);
     if is_moved {
@@ -247,26 +248,33 @@ fn write_replies(session: &mut Session, replies: Replies<'_>, is_moved: bool) {
     }
 }
 
-/// As [`write_replies`], with `values` in the place of their steps' replies.
+/// As [`write_replies`], with `values` in their places.
 #[cold]
-fn write_by_reference(session: &mut Session, replies: Replies<'_>, values: &LargeValues) {
+fn write_by_reference(session: &mut Session, shard: usize, replies: Replies<'_>, values: &LargeValues) {
     reached!("large values are sent without a copy", if !values.0.is_empty());
     let mut interjections = std::mem::take(&mut session.pipeline.interjections).into_iter().peekable();
     write_replies(session, replies, true); // only counts the errors
-    let Session { pipeline, out, chunks, .. } = session;
+    let Session { pipeline, out, chunks, shards, .. } = session;
+    let mut batch = BatchChunks::default();
     let mut values = values.0.iter().peekable();
     let mut start = replies.start;
     for (position, (step, end)) in pipeline.steps.iter().zip(replies.ends).enumerate() {
-        match values.next_if(|(at, _)| *at == position) {
-            _ if step.is_muted => {}
-            Some((_, value)) => chunks.push_bulk(&mut out.bytes, value.clone()),
-            None => out.bytes.extend_from_slice(&replies.bytes[start..*end]),
+        while let Some(value) = values.next_if(|value| value.step == position) {
+            if !step.is_muted {
+                out.bytes.extend_from_slice(&replies.bytes[start..value.offset]);
+                batch.push_bulk(&mut out.bytes, value.bytes.clone());
+                start = value.offset;
+            }
+        }
+        if !step.is_muted {
+            out.bytes.extend_from_slice(&replies.bytes[start..*end]);
         }
         while let Some((_, reply)) = interjections.next_if(|(steps, _)| *steps == position + 1) {
             out.bytes.extend_from_slice(&reply);
         }
         start = *end;
     }
+    chunks.push(batch, shards.link(shard).local().map(|replica| replica.node().churn()));
 }
 
 /// Adds the pipeline to the statistics and the slow log.

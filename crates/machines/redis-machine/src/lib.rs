@@ -79,7 +79,7 @@ pub use rdb::{
     RdbKey, RdbTrailer, Setting,
 };
 pub use reader::cost::padded_bytes;
-pub use reader::large_values::LargeValues;
+pub use reader::large_values::{LargeValue, LargeValues};
 pub use reader::publish::Publication;
 pub use reader::scripts::Interpreter;
 pub use reader::{ReadLimit, Reader, StateGuard, Statistics, TooLong};

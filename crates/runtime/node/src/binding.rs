@@ -82,7 +82,8 @@ pub trait Binding: Send + 'static {
 
     /// Whether a command is a client's ordinary write. While entries are applied late, such writes wait outside the log, where any other
     /// command overtakes them, and may be refused. What keeps clients alive or lets an operator help must not.
-    fn is_sheddable(_command: &CommandOf<Self>) -> bool {
+    /// `is_of_clients` says that it was [proposed for](crate::MachineHandle::propose_for) clients, whatever caller it names.
+    fn is_sheddable(_command: &CommandOf<Self>, _is_of_clients: bool) -> bool {
         false
     }
 

@@ -20,13 +20,21 @@ pub struct Merged {
 #[derive(Clone, Debug, Default)]
 pub struct Withdrawal(Arc<AtomicBool>);
 
+impl Merged {
+    /// For the request of one client.
+    pub fn single() -> Merged {
+        Merged { requests: 1, withdrawal: Withdrawal::default() }
+    }
+}
+
 impl Withdrawal {
     /// From now on no attempt carries the command. One that is on its way may still execute.
     pub fn withdraw(&self) {
         self.0.store(true, Ordering::SeqCst);
     }
 
-    pub(crate) fn is_withdrawn(&self) -> bool {
+    /// Whether a client has called [`withdraw`](Self::withdraw).
+    pub fn is_withdrawn(&self) -> bool {
         self.0.load(Ordering::SeqCst)
     }
 }

@@ -46,3 +46,41 @@ mod wrong {
         entries
     }
 }
+
+/// Simulated clusters seldom have late entries or a large state, so tests of this crate catch the bugs that need those.
+#[cfg(test)]
+pub(crate) mod tests {
+    #[cfg(development)]
+    const VARIABLE: &str = "ALTHING_TEST_PLANTS";
+
+    pub(crate) fn plant_if_asked() {
+        #[cfg(development)]
+        if let Ok(bug) = std::env::var(VARIABLE) {
+            sim_hooks::simulated::plant(&bug);
+        }
+    }
+
+    /// A bug is planted in a whole process, so each test runs in one of its own.
+    #[cfg(development)]
+    #[test]
+    fn tests_fail_where_bugs_are_planted() {
+        for (bug, test, complaint) in [
+            (
+                "refused-write-runs",
+                "a_write_that_is_refused_behind_a_stalled_entry",
+                "a refused write has run",
+            ),
+            ("spill-ends-early", "a_spilled_checkpoint_has_the_same_chunks", "left == right"),
+            ("install-is-not-durable", "a_lagging_or_damaged_member_gets_the_state", "damaged: false"),
+        ] {
+            let program = std::env::current_exe().unwrap();
+            let run = std::process::Command::new(program)
+                .args([test, "--nocapture"])
+                .env(VARIABLE, bug)
+                .output()
+                .unwrap();
+            let said = String::from_utf8_lossy(&run.stderr);
+            assert!(!run.status.success() && said.contains(complaint), "{bug}: {said}");
+        }
+    }
+}

@@ -240,6 +240,7 @@ mod tests {
 
     #[test]
     fn a_spilled_checkpoint_has_the_same_chunks_and_needs_no_view() {
+        crate::planted::tests::plant_if_asked();
         let directory = tempfile::tempdir().unwrap();
         let views = Views::spilling(directory.path(), None);
         let applier =

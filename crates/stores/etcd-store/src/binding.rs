@@ -83,10 +83,10 @@ impl Binding for KvBinding {
     }
 
     /// The services write as the server. Their heartbeats are transactions too, and must enter the log on arrival.
-    fn is_sheddable(proposal: &Proposal) -> bool {
+    fn is_sheddable(proposal: &Proposal, is_of_clients: bool) -> bool {
         let deletes_one_key =
             |op: &RequestOp| matches!(op, RequestOp::DeleteRange(it) if it.range_end.is_empty());
-        proposal.caller != Caller::Server
+        (is_of_clients || proposal.caller != Caller::Server)
             && match &proposal.command {
                 Command::Put(_) | Command::LeasedTxn(_) => true,
                 // The release of a lock gets through, since its holder's renewals do.

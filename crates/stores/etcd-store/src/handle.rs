@@ -27,6 +27,7 @@ use crate::shared::Shared;
 pub struct Handle {
     pub(crate) machine: MachineHandle<Machine>,
     pub(crate) shared: Arc<Shared>,
+    pub(crate) is_for_client: bool,
 }
 
 /// Where a node stands, for `Status`, metrics and health checks.
@@ -68,13 +69,21 @@ impl Handle {
         Box::pin(self.propose_when_released(&proposal, applied, started + timeout)).await
     }
 
+    /// The same store, for writes that the server makes for a client. Under overload they wait or are refused like the client's own.
+    #[must_use]
+    pub fn for_client(&self) -> Handle {
+        Handle { is_for_client: true, ..self.clone() }
+    }
+
     async fn propose_once(
         &self,
         proposal: &etcd_machine::Proposal,
         timeout: Duration,
     ) -> Result<Applied, ProposeError> {
-        let (slot, etcd_machine::Reply { result, revision }) =
-            self.machine.propose(proposal, timeout).await?;
+        let (slot, etcd_machine::Reply { result, revision }) = self
+            .machine
+            .propose_for(proposal, self.is_for_client.then(node::Merged::single), timeout)
+            .await?;
         Ok(Applied { result, revision, slot })
     }
 

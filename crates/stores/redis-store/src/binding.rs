@@ -82,7 +82,7 @@ impl Binding for RedisBinding {
         Some(Extent { size_bytes: reader.used_memory(), changes: reader.changes() })
     }
 
-    fn is_sheddable(request: &Request) -> bool {
+    fn is_sheddable(request: &Request, _: bool) -> bool {
         let Request::Batch(batch) = request else { return matches!(request, Request::Memcached(_)) };
         let (mut cursor, mut args) = (batch.commands.cursor(), Vec::new());
         let is_for_operators = |spec: &Spec| spec.has(flag::ADMIN) || spec.name.ends_with("|kill");

@@ -153,7 +153,7 @@ fn new_mark(shard: &Shard) -> Mark {
 }
 
 async fn propose(shard: &Shard, mark: Mark) -> Result<(), RunError> {
-    shard.propose_within(&Request::Mark(mark), crate::shard::TIMEOUT).await.map(drop)
+    shard.propose_within(&Request::Mark(mark), None, crate::shard::TIMEOUT).await.map(drop)
 }
 
 /// `None` if this replica lacks the start of what is wanted.

@@ -5,7 +5,7 @@
 //!                        └──▶ peer RPC ──▶ remote::Server on a host ──▶ Shard
 //! ```
 //!
-//! Not here: any client protocol.
+//! Not here: serving any client protocol.
 
 mod acl;
 mod admission;
@@ -23,6 +23,7 @@ mod pieces;
 mod planted;
 mod reads;
 mod remote;
+mod reply;
 mod reshard;
 mod rights;
 mod rounds;
@@ -31,6 +32,7 @@ mod service;
 mod shard;
 mod share;
 mod shedding;
+mod waiting;
 
 pub use acl::{AclError, AclLogin, AclPassword, AclPermissions, AclRule, AclUser, NamedPassword};
 pub use admission::admit_command;
@@ -45,6 +47,7 @@ pub use layout::layout_of;
 pub use link::{Link, Observer};
 pub use model::{MODEL, RedisModel};
 pub use remote::{ForwardedSessions, Leadership};
+pub use reply::{MalformedReply, Reply, ReplyDecoder};
 pub use reshard::{ReshardError, begin_reshard, cancel_reshard, current_layout};
 pub use rights::{allows_key, is_deniable, refusal_of, rights_from};
 pub use rounds::{Answer, Company, Receipt, Replies, Rounds, are_plain_writes};

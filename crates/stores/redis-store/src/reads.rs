@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use budget::LongReads;
-use budget::memory::{Buffer, buffer_bytes_max, refuse_buffer};
+use budget::memory::{Buffer, View, ViewOwner, buffer_bytes_max, refuse_buffer};
 use futures_util::future::BoxFuture;
 use redis_machine::{Batch, Error, Interpreter, Outcome, ReadLimit, TooLong};
 
@@ -67,11 +67,9 @@ impl Reads {
             None if batch.commands.cursor().has_script() => {
                 state.read_within(batch, shard.read_time_ms(), seed, quick, Some(&mut Interpreter::quick()))
             }
-            Some(Err(TooLong)) if mode == Mode::ReadByReference => Some(
-                state
-                    .read_by_reference(batch, shard.read_time_ms(), seed, quick, buffer_bytes_max())
-                    .ok_or(TooLong),
-            ),
+            Some(Err(TooLong)) if mode == Mode::ReadByReference => {
+                Some(state.read_by_reference(batch, shard.read_time_ms(), seed, quick).ok_or(TooLong))
+            }
             outcome => outcome,
         };
         match shard.inspect(read).await? {
@@ -87,7 +85,9 @@ impl Reads {
             let (reader, stop, has_script) =
                 (shard.reader().clone(), StopFlag(Arc::default()), batch.commands.cursor().has_script());
             let (mut interpreter, now_ms) = (Interpreter::until(stop.0.clone()), shard.read_time_ms());
+            let churn = shard.node().churn();
             let read = move || {
+                let _counted = View::open(ViewOwner::Read, &[churn], ());
                 let limit = ReadLimit { reply_bytes: buffer_bytes_max(), scanned_bytes: None, refuse };
                 let (reserved, copy) =
                     (Buffer::of(limit.reply_bytes.min(RESERVED_BYTES_MAX)), reader.detached());

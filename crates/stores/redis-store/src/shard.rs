@@ -14,7 +14,7 @@ use std::sync::{Arc, Mutex, Weak};
 use std::time::{Duration, Instant};
 
 use budget::memory::Account;
-use node::{Feature, MachineHandle, ProposeError};
+use node::{Feature, MachineHandle, Merged, ProposeError};
 use redis_machine::{
     ClientId, Commands, Machine, Outcome, Reader, Request, Settings, StateGuard, Statistics,
 };
@@ -27,6 +27,7 @@ use self::quota::Quota;
 use self::window::Window;
 use crate::binding::{Listener, Listeners};
 use crate::reads::Reads;
+use crate::waiting::WaitingRequests;
 
 /// How long a request may take. It covers a few elections.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(15);
@@ -118,6 +119,8 @@ struct Shared {
     start_options: BTreeMap<String, String>,
     account: Arc<Account>,
     reads: Reads,
+    /// Long scripts, and the requests that they hold up.
+    held_up: WaitingRequests,
     /// How many [`ChangeReports`] exist.
     change_reports: Mutex<usize>,
 }
@@ -145,6 +148,7 @@ impl Shard {
             start_options,
             account,
             reads,
+            held_up: WaitingRequests::default(),
             change_reports: Mutex::new(0),
         }))
     }
@@ -177,6 +181,10 @@ impl Shard {
     /// The node that runs it.
     pub fn node(&self) -> &node::Handle {
         &self.0.handle
+    }
+
+    pub(crate) fn is_congested(&self) -> bool {
+        self.0.held_up.are_many() || self.node().is_congested()
     }
 
     /// Its state, without waiting for anything.
@@ -304,12 +312,13 @@ impl Shard {
         if long_script::has_script(request) {
             return long_script::propose(self, request).await;
         }
-        self.propose_within(request, TIMEOUT).await
+        self.propose_within(request, None, TIMEOUT).await
     }
 
     pub(crate) async fn propose_within(
         &self,
         request: &Request,
+        client: Option<&Merged>,
         limit: Duration,
     ) -> Result<Outcome, RunError> {
         let _turn = match window::large_bytes(request) {
@@ -318,9 +327,10 @@ impl Shard {
         };
         let mut first_refusal = None;
         loop {
-            match self.0.handle.propose(request, limit).await {
+            match self.0.handle.propose_for(request, client.cloned(), limit).await {
                 Err(ProposeError::Busy)
                     if !self.node().is_shedding()
+                        && !client.is_some_and(|client| client.withdrawal.is_withdrawn())
                         && first_refusal.get_or_insert_with(Instant::now).elapsed() < TIMEOUT =>
                 {
                     tokio::time::sleep(PAUSE).await;

@@ -9,7 +9,7 @@ use std::convert::Infallible;
 use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
-use etcd_machine::{EventKind, KeyValue, PutRequest, RangeRequest, RequestOp};
+use etcd_machine::{Command, EventKind, KeyValue, PutRequest, RangeRequest, RequestOp};
 use serving::health::{Condition, Report};
 use serving::prometheus::{Collector, Text};
 use types::sync::lock;
@@ -25,19 +25,22 @@ const PAGE_BYTES: usize = 1 << 20;
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 const CONSUL_KEYS: &str = "registry/kv/v1/entry/";
+const CATALOG: &str = "registry/catalog/v1/";
+const SAGAS: &str = "dtm/transactions/";
+const IDEMPOTENCY_KEYS: &str = "gateway/v1/idempotency/";
 
 #[rustfmt::skip]
 const SHARES: [Share; 10] = [
-    Share { name: "service catalog", prefix: "registry/catalog/v1/", percent_of_free: 400, refuses: Refuses::NewRows, owner: Owner::None },
+    Share { name: "service catalog", prefix: CATALOG, percent_of_free: 400, refuses: Refuses::NewRows, owner: Owner::None },
     Share { name: "Consul keys", prefix: CONSUL_KEYS, percent_of_free: 400, refuses: Refuses::Growth, owner: Owner::None },
     Share { name: "Consul sessions", prefix: "registry/kv/v1/session/", percent_of_free: 50, refuses: Refuses::NewRows, owner: Owner::None },
     Share { name: "transactions", prefix: "coordinator/", percent_of_free: 200, refuses: Refuses::OnRequest, owner: Owner::None },
-    Share { name: "sagas", prefix: "dtm/transactions/", percent_of_free: 200, refuses: Refuses::NewRows, owner: Owner::FirstField },
+    Share { name: "sagas", prefix: SAGAS, percent_of_free: 200, refuses: Refuses::NewRows, owner: Owner::FirstField },
     Share { name: "message topics", prefix: "dtm/topics/", percent_of_free: 20, refuses: Refuses::Growth, owner: Owner::None },
     Share { name: "routes", prefix: "gateway/v1/routes/", percent_of_free: 50, refuses: Refuses::Growth, owner: Owner::None },
     Share { name: "certificates", prefix: "gateway/v1/acme/", percent_of_free: 20, refuses: Refuses::NewRows, owner: Owner::None },
     Share { name: "rate limits", prefix: "gateway/v1/quota/", percent_of_free: 20, refuses: Refuses::NewRows, owner: Owner::None },
-    Share { name: "idempotency keys", prefix: "gateway/v1/idempotency/", percent_of_free: 100, refuses: Refuses::NewRows, owner: Owner::RouteAndClient },
+    Share { name: "idempotency keys", prefix: IDEMPOTENCY_KEYS, percent_of_free: 100, refuses: Refuses::NewRows, owner: Owner::RouteAndClient },
 ];
 
 /// The rows below a prefix.
@@ -254,6 +257,31 @@ impl Collector for SystemShares {
     }
 }
 
+/// Whether a write to `system` begins something for a client, and so gives way under overload. Health updates, decisions, results and
+/// the release of a lock all rewrite a row, and do not.
+pub(crate) fn is_new_work(store: &Store, command: &Command) -> Result<bool, StoreError> {
+    let Command::Txn(txn) = command else { return Ok(false) };
+    for operation in &txn.success {
+        if let RequestOp::Put(put) = operation
+            && begins_work(&put.key, store.get_local(put.key.clone())?.as_ref().map(|old| &old.value[..]))
+        {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+fn begins_work(key: &[u8], old: Option<&[u8]>) -> bool {
+    let is_in = |prefix: &str| key.starts_with(prefix.as_bytes());
+    match old {
+        None => [CATALOG, CONSUL_KEYS, SAGAS, IDEMPOTENCY_KEYS].into_iter().any(is_in),
+        // The second field of a Consul key names the holder of its lock.
+        Some(row) => {
+            is_in(CONSUL_KEYS) && row.split(|byte| *byte == b',').nth(1) == Some(&br#""session":null"#[..])
+        }
+    }
+}
+
 fn share_of(key: &[u8]) -> Option<usize> {
     SHARES.iter().position(|share| key.starts_with(share.prefix.as_bytes()))
 }
@@ -272,6 +300,14 @@ mod tests {
             count += 1;
         }
         count
+    }
+
+    #[test]
+    fn only_new_rows_and_unlocked_keys_give_way_under_overload() {
+        let begins = |key: &str, old: Option<&str>| begins_work(key.as_bytes(), old.map(str::as_bytes));
+        assert!(begins(SAGAS, None) && !begins(SAGAS, Some("{}")) && !begins("coordinator/", None));
+        assert!(begins(CONSUL_KEYS, Some(r#"{"lock_index":1,"session":null,"flags":0}"#)));
+        assert!(!begins(CONSUL_KEYS, Some(r#"{"lock_index":1,"session":"s","flags":0}"#)));
     }
 
     #[test]

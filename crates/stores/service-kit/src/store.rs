@@ -17,7 +17,7 @@ use crate::accounts::UsersCheck;
 use crate::error::StoreError;
 use crate::host::Directory;
 use crate::ops;
-use crate::shares::Shares;
+use crate::shares::{self, Shares};
 use crate::watch::Watch;
 
 /// How often a leader-only worker checks who leads.
@@ -85,8 +85,11 @@ impl Store {
         check.admit(&self.handle).await.map_err(|error| StoreError::Unavailable(error.to_string()))
     }
 
-    /// Refuses new work that would store a row like this one in `system`, if its share is full.
+    /// Refuses new work that would store a row like this one in `system`, if its share is full or the keyspace sheds writes.
     pub fn admit(&self, key: &[u8], value: &[u8]) -> Result<(), StoreError> {
+        if self.handle.is_shedding() {
+            return Err(node::ProposeError::Busy.into());
+        }
         self.shares.as_ref().map_or(Ok(()), |shares| shares.admit(self, key, value))
     }
 
@@ -238,7 +241,11 @@ impl Store {
             if let Some(prefix) = self.handle.full_prefix(&command)? {
                 return Err(StoreError::PrefixFull(String::from_utf8_lossy(&prefix).into_owned()));
             }
-            let applied = self.handle.propose(command.by(self.caller.clone()), self.limits.timeout).await?;
+            let relayed =
+                (self.shares.is_some() && self.handle.is_lagging() && shares::is_new_work(self, &command)?)
+                    .then(|| self.handle.for_client());
+            let handle = relayed.as_ref().unwrap_or(&self.handle);
+            let applied = handle.propose(command.by(self.caller.clone()), self.limits.timeout).await?;
             Ok((applied.revision, applied.result?))
         })
     }

@@ -140,7 +140,7 @@ impl Binding for ZnodesBinding {
         true
     }
 
-    fn is_sheddable(command: &Command) -> bool {
+    fn is_sheddable(command: &Command, _: bool) -> bool {
         matches!(command, Command::Batch(_))
     }
 

@@ -4,12 +4,17 @@
 
 import asyncio
 import base64
+import socket
+import subprocess
 import sys
 import time
+from collections.abc import Iterator
+from contextlib import suppress
 from typing import NamedTuple
 
 from member import Member, new_member
-from wire import BROKEN, allow_many_connections, answers, connection, post
+from starter import free_port, wait_until
+from wire import allow_many_connections, post
 
 OVERLOAD_SECONDS = 8
 PATIENCE_SECONDS = 1
@@ -18,6 +23,10 @@ PATIENT_CLIENTS = 200
 USEFUL_SHARE_MIN = 0.6
 RECOVERY_SECONDS_MAX = 2
 SCANNED_KEYS = 10_000
+SHORT_SCRIPT_ROUNDS = 200_000
+# It outlasts its budget in the log, and holds the shard.
+LONG_SCRIPT_ROUNDS = 2_000_000
+REPLY_BYTES_MAX = 4096
 HTTP_OK = b"HTTP/1.1 200"
 
 
@@ -27,11 +36,21 @@ class Request(NamedTuple):
     success: bytes
 
     async def succeeds(self, patience: float = PATIENCE_SECONDS) -> bool:
-        try:
-            async with asyncio.timeout(patience), connection(self.port) as link:
-                return await answers(link, self.text, self.success)
-        except BROKEN:
-            return False
+        """With asyncio's streams, the retries would take more CPU time than the member has."""
+        loop = asyncio.get_running_loop()
+        woken = asyncio.Event()
+        with suppress(OSError), socket.socket() as link:
+            timer = loop.call_later(patience, woken.set)
+            link.connect(("127.0.0.1", self.port))
+            link.sendall(self.text)
+            loop.add_reader(link.fileno(), woken.set)
+            await woken.wait()
+            loop.remove_reader(link.fileno())
+            timer.cancel()
+            return loop.time() < timer.when() and link.recv(
+                REPLY_BYTES_MAX, socket.MSG_DONTWAIT
+            ).startswith(self.success)
+        return False
 
 
 async def closed_loop(write: Request, clients: int, seconds: float) -> float:
@@ -41,16 +60,21 @@ async def closed_loop(write: Request, clients: int, seconds: float) -> float:
     async def client() -> int:
         count = 0
         while time.monotonic() < began + seconds:
-            assert await write.succeeds(patience=60), f"one of {clients} patient clients was refused"
+            assert await write.succeeds(patience=60), (
+                f"one of {clients} patient clients was refused"
+            )
             count += 1
         return count
 
-    return sum(await asyncio.gather(*(client() for _ in range(clients)))) / (time.monotonic() - began)
+    return sum(await asyncio.gather(*(client() for _ in range(clients)))) / (
+        time.monotonic() - began
+    )
 
 
 async def measure(name: str, write: Request, read: Request) -> bool:
     capacity = await closed_loop(write, 4, 3)
     bulk = await closed_loop(write, min(PATIENT_CLIENTS, int(2 * capacity)), 3)
+    capacity = max(capacity, bulk)
     began = time.monotonic()
     end = began + OVERLOAD_SECONDS
 
@@ -66,7 +90,12 @@ async def measure(name: str, write: Request, read: Request) -> bool:
         return await read.succeeds()
 
     reads = asyncio.gather(*(is_read(it / 4) for it in range(4 * OVERLOAD_SECONDS)))
-    writes = asyncio.gather(*(is_useful(it / (2 * capacity)) for it in range(int(2 * capacity * OVERLOAD_SECONDS))))
+    writes = asyncio.gather(
+        *(
+            is_useful(it / (2 * capacity))
+            for it in range(int(2 * capacity * OVERLOAD_SECONDS))
+        )
+    )
     await asyncio.sleep(OVERLOAD_SECONDS)
     while not await read.succeeds() and time.monotonic() < end + 30:
         await asyncio.sleep(0.05)
@@ -80,33 +109,82 @@ async def measure(name: str, write: Request, read: Request) -> bool:
     return useful >= USEFUL_SHARE_MIN and recovery <= RECOVERY_SECONDS_MAX
 
 
-async def redis(member: Member) -> bool:
-    script = b"eval \"local s = 0 for i = 1, 200000 do s = s + i end return redis.call('incr', 'n')\" 0\r\n"
-    return await measure("Redis scripts", Request(member.port, script, b":"), Request(member.port, b"get n\r\n", b"$"))
+async def scripts(name: str, port: int, rounds: int) -> bool:
+    script = f"eval \"local s = 0 for i = 1, {rounds} do s = s + i end return redis.call('incr', 'n')\" 0\r\n"
+    return await measure(
+        name, Request(port, script.encode(), b":"), Request(port, b"get n\r\n", b"$")
+    )
 
 
-async def etcd(member: Member) -> bool:
+async def transactions(name: str, port: int) -> bool:
     def key(text: str) -> str:
         return base64.b64encode(text.encode()).decode()
 
     def call(method: str, body: object) -> Request:
-        return Request(member.client_port, post(f"/v3/kv/{method}", body), HTTP_OK)
+        return Request(port, post(f"/v3/kv/{method}", body), HTTP_OK)
 
     for first in range(0, SCANNED_KEYS, 100):
-        puts = [{"request_put": {"key": key(f"k{it}")}} for it in range(first, first + 100)]
+        puts = [
+            {"request_put": {"key": key(f"k{it}")}} for it in range(first, first + 100)
+        ]
         assert await call("txn", {"success": puts}).succeeds(patience=60)
-    all_exist = {"key": key("k"), "range_end": key("l"), "target": "VERSION", "result": "GREATER", "version": 0}
-    write = call("txn", {"compare": [all_exist], "success": [{"request_put": {"key": key("n")}}]})
-    return await measure("etcd transactions", write, call("range", {"key": key("n")}))
+    all_exist = {
+        "key": key("k"),
+        "range_end": key("l"),
+        "target": "VERSION",
+        "result": "GREATER",
+        "version": 0,
+    }
+    write = call(
+        "txn", {"compare": [all_exist], "success": [{"request_put": {"key": key("n")}}]}
+    )
+    return await measure(name, write, call("range", {"key": key("n")}))
+
+
+def at_one_member(program: str) -> Iterator[bool]:
+    open_port = free_port()
+    with new_member(
+        program, f"--listen=open=127.0.0.1:{open_port}?auth=none"
+    ) as member:
+        administer(member, "keyspace create open")
+        yield asyncio.run(scripts("Redis scripts", member.port, SHORT_SCRIPT_ROUNDS))
+        yield asyncio.run(
+            scripts("long Redis scripts", member.port, LONG_SCRIPT_ROUNDS)
+        )
+        yield asyncio.run(transactions("etcd transactions", member.client_port))
+        yield asyncio.run(transactions("etcd transactions with auth=none", open_port))
+
+
+def forwarded(program: str) -> bool:
+    with Member.cluster(program, 2, listen=["placed"]) as members:
+        wait_until(
+            lambda: all("ready to serve" in it.log.read_text() for it in members)
+        )
+        administer(members[0], "automation pause")
+        administer(members[0], "keyspace create placed --model redis --replicas 1")
+        (port,) = (
+            it.ports["placed"]
+            for it in members
+            if "started a group" not in it.log.read_text()
+        )
+        wait_until(lambda: asyncio.run(Request(port, b"del n\r\n", b":").succeeds()))
+        return asyncio.run(
+            scripts("forwarded Redis scripts", port, SHORT_SCRIPT_ROUNDS)
+        )
+
+
+def administer(member: Member, command: str) -> str:
+    return subprocess.check_output(
+        [member.program, "--endpoints", member.url, *command.split()], text=True
+    )
 
 
 def main() -> None:
     allow_many_connections()
-    verdicts = []
-    for protocol in (redis, etcd):
-        with new_member(sys.argv[1]) as member:
-            verdicts.append(asyncio.run(protocol(member)))
-    assert all(verdicts), "too little of the work was useful, or the overload outlasted its cause"
+    verdicts = [*at_one_member(sys.argv[1]), forwarded(sys.argv[1])]
+    assert all(verdicts), (
+        "too little of the work was useful, or the overload outlasted its cause"
+    )
 
 
 if __name__ == "__main__":

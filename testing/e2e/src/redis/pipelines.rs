@@ -82,11 +82,13 @@ fn departure_behind_a_long_pipeline(cluster: &Cluster) -> anyhow::Result<()> {
 fn large_values(client: &mut Connection) -> anyhow::Result<()> {
     let value = "0123456789".repeat(100_000);
     client.call(&format!("append large {value}"))?;
-    let reads = "get large; strlen large; get; get none; ".repeat(12);
+    let reads = "get large; strlen large; get; get none; mget none large none large; ".repeat(12);
     send(client, &format!("client reply skip; get large; {reads}client getname; setrange large 0 x"))?;
     for _ in 0..12 {
         ensure!(client.read_text()? == value, "a large value has changed on its way out");
         receive(client, "1000000; ERR wrong number; nil")?;
+        let all = client.read_text()?;
+        ensure!(all == format!("nil {value} nil {value}"), "MGET gives {}", all.replace(&value, "VALUE"));
     }
     receive(client, "nil; 1000000")
 }

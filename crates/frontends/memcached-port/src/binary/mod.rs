@@ -71,8 +71,8 @@ impl Protocol for Binary {
         true
     }
 
-    fn write_reply(format: &Format, key: &[u8], reply: &Reply, out: &mut Vec<u8>) {
-        format.write_reply(key, reply, out);
+    fn write_reply(format: &Format, key: &[u8], reply: &Reply, out: &mut Vec<u8>) -> Option<&'static [u8]> {
+        format.write_reply(key, reply, out)
     }
 
     fn write_stats(format: &Format, stats: Option<&[(&str, String)]>, out: &mut Vec<u8>) {

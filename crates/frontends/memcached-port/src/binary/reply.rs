@@ -115,7 +115,12 @@ impl Format {
         Command::Say(out.into())
     }
 
-    pub(super) fn write_reply(self, key: &[u8], Reply { status, item }: &Reply, out: &mut Vec<u8>) {
+    pub(super) fn write_reply(
+        self,
+        key: &[u8],
+        Reply { status, item }: &Reply,
+        out: &mut Vec<u8>,
+    ) -> Option<&'static [u8]> {
         let with_key = matches!(self.opcode, Opcode::GetWithKey | Opcode::GetAndTouchWithKey);
         let is_read = with_key || matches!(self.opcode, Opcode::Get | Opcode::GetAndTouch | Opcode::Touch);
         let key = if with_key { key } else { b"" };
@@ -123,7 +128,11 @@ impl Format {
             _ if self == Format::SILENT => {}
             Status::Done if is_read => {
                 let Item { cas, flags, value, .. } = item;
-                self.write(&Response { status: 0, cas: *cas, extras: &flags.to_be_bytes(), key, value }, out);
+                self.write_head(
+                    &Response { status: 0, cas: *cas, extras: &flags.to_be_bytes(), key, value },
+                    out,
+                );
+                return Some(b"");
             }
             Status::Done if self.is_quiet => {}
             Status::Done => {
@@ -145,6 +154,7 @@ impl Format {
             Status::OutOfMemory => self.write_error(Error::OutOfMemory, out),
             Status::Denied => self.write_error(Error::Unauthenticated, out),
         }
+        None
     }
 
     pub(super) fn write_success(self, key: &[u8], value: &[u8], out: &mut Vec<u8>) {
@@ -173,7 +183,13 @@ impl Format {
         );
     }
 
-    fn write(self, Response { status, cas, extras, key, value }: &Response<'_>, out: &mut Vec<u8>) {
+    fn write(self, response: &Response<'_>, out: &mut Vec<u8>) {
+        self.write_head(response, out);
+        out.put_slice(response.value);
+    }
+
+    /// All but the value.
+    fn write_head(self, Response { status, cas, extras, key, value }: &Response<'_>, out: &mut Vec<u8>) {
         out.put_slice(&[MAGIC, self.code]);
         out.put_u16(key.len() as u16);
         out.put_slice(&[extras.len() as u8, 0]);
@@ -181,6 +197,6 @@ impl Format {
         out.put_u32((extras.len() + key.len() + value.len()) as u32);
         out.put_u32(self.opaque);
         out.put_u64(*cas);
-        [extras, key, value].into_iter().for_each(|part| out.put_slice(part));
+        [extras, key].into_iter().for_each(|part| out.put_slice(part));
     }
 }

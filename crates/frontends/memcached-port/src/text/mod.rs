@@ -66,8 +66,8 @@ impl Protocol for Text {
         true
     }
 
-    fn write_reply(format: &Format, key: &[u8], reply: &Reply, out: &mut Vec<u8>) {
-        reply::write(format, key, reply, out);
+    fn write_reply(format: &Format, key: &[u8], reply: &Reply, out: &mut Vec<u8>) -> Option<&'static [u8]> {
+        reply::write(format, key, reply, out)
     }
 
     fn write_stats(_: &Format, stats: Option<&[(&str, String)]>, out: &mut Vec<u8>) {

@@ -6,6 +6,8 @@ use std::io::Write;
 use bytes::Bytes;
 use redis_machine::memcached::{Item, Reply, Status};
 
+const BLOCK_END: &[u8] = b"\r\n";
+
 /// How a command is answered.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Format {
@@ -38,18 +40,23 @@ pub(crate) enum MetaKind {
     Debug,
 }
 
-pub(super) fn write(format: &Format, key: &[u8], Reply { status, item }: &Reply, out: &mut Vec<u8>) {
+pub(super) fn write(
+    format: &Format,
+    key: &[u8],
+    Reply { status, item }: &Reply,
+    out: &mut Vec<u8>,
+) -> Option<&'static [u8]> {
     match (format, status) {
         (Format::Silent, _) | (Format::Value { .. }, Status::NotFound) => {}
         (_, Status::NotNumeric) => line(out, "CLIENT_ERROR cannot increment or decrement non-numeric value"),
         (_, Status::OutOfMemory) => line(out, "SERVER_ERROR out of memory storing object"),
         (_, Status::Denied) => line(out, "CLIENT_ERROR permission denied"),
-        (Format::Meta(meta), _) => meta.write(*status, item, out),
+        (Format::Meta(meta), _) => return meta.write(*status, item, out).then_some(BLOCK_END),
         (_, Status::NotFound) => line(out, "NOT_FOUND"),
         (_, Status::Exists) => line(out, "EXISTS"),
         (_, Status::NotStored) => line(out, "NOT_STORED"),
         (Format::Word(done), Status::Done) => line(out, done),
-        (Format::Number, Status::Done) => block(out, &item.value),
+        (Format::Number, Status::Done) => return Some(BLOCK_END),
         (Format::Value { with_cas }, Status::Done) => {
             out.extend_from_slice(b"VALUE ");
             out.extend_from_slice(key);
@@ -58,21 +65,26 @@ pub(super) fn write(format: &Format, key: &[u8], Reply { status, item }: &Reply,
                 put(out, format_args!(" {}", item.cas));
             }
             out.extend_from_slice(b"\r\n");
-            block(out, &item.value);
+            return Some(BLOCK_END);
         }
     }
+    None
 }
 
 impl Meta {
-    fn write(&self, status: Status, item: &Item, out: &mut Vec<u8>) {
+    /// Returns whether the item's value follows.
+    fn write(&self, status: Status, item: &Item, out: &mut Vec<u8>) -> bool {
         let is_read = matches!(self.kind, MetaKind::Get | MetaKind::Debug);
         let is_done = status == Status::Done;
         let with_value = is_done && self.has(b'v') && matches!(self.kind, MetaKind::Get | MetaKind::Count);
         if self.has(b'q') && is_read != is_done {
-            return; // A quiet read hides a miss, and a quiet write hides success.
+            return false; // A quiet read hides a miss, and a quiet write hides success.
         }
         match status {
-            Status::Done if self.kind == MetaKind::Debug => return self.write_debug(item, out),
+            Status::Done if self.kind == MetaKind::Debug => {
+                self.write_debug(item, out);
+                return false;
+            }
             Status::Done if with_value => put(out, format_args!("VA {}", item.size)),
             Status::Done => put(out, "HD"),
             Status::NotFound => put(out, if is_read { "EN" } else { "NF" }),
@@ -85,9 +97,7 @@ impl Meta {
             marks.into_iter().filter(|(is_set, _)| *is_set).for_each(|(_, mark)| put(out, mark));
         }
         out.extend_from_slice(b"\r\n");
-        if with_value {
-            block(out, &item.value);
-        }
+        with_value
     }
 
     fn write_flag(&self, flag: &[u8], is_done: bool, item: &Item, out: &mut Vec<u8>) {
@@ -130,11 +140,6 @@ impl Meta {
 
 pub(super) fn line(out: &mut Vec<u8>, text: impl Display) {
     put(out, format_args!("{text}\r\n"));
-}
-
-fn block(out: &mut Vec<u8>, data: &[u8]) {
-    out.extend_from_slice(data);
-    out.extend_from_slice(b"\r\n");
 }
 
 fn put(out: &mut Vec<u8>, text: impl Display) {

@@ -12,6 +12,9 @@ use crate::store::{Entry, Value};
 const VERSION: u8 = 1;
 const HEADER_LEN: usize = 18;
 
+/// A smaller value is cheaper to copy.
+const SHARED_BYTES_MIN: usize = 16 << 10;
+
 const STALE: u8 = 1;
 const CLAIMED: u8 = 2;
 const FETCHED: u8 = 4;
@@ -19,6 +22,16 @@ const FETCHED: u8 = 4;
 /// The client's bytes in a stored item, or in the start of one; `None` if it is no item.
 pub fn item_value(stored: &[u8]) -> Option<&[u8]> {
     stored.get(HEADER_LEN..).filter(|_| stored[0] == VERSION)
+}
+
+/// The client's bytes in a large item, without a copy.
+pub(super) fn shared_value(entry: &Entry) -> Option<Bytes> {
+    match &entry.value {
+        Value::String(stored) if stored.len() >= SHARED_BYTES_MIN => {
+            Some(Bytes::from_owner(stored.clone()).slice(HEADER_LEN..))
+        }
+        _ => None,
+    }
 }
 
 /// An item, with the value that it has or is about to get.

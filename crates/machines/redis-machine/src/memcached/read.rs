@@ -1,7 +1,7 @@
 //! Answers reads without the log.
 
-use super::item::Stored;
-use super::operation::{Action, Batch, REPLY_BYTES_MAX, Reply, Status};
+use super::item::{Stored, shared_value};
+use super::operation::{Action, Batch, Item, REPLY_BYTES_MAX, Reply, Status};
 use crate::request::DbKey;
 use crate::rights::Access;
 use crate::state::State;
@@ -36,7 +36,10 @@ pub(crate) fn read_batch(state: &State, batch: &Batch, now_ms: i64) -> Option<(V
         if usage::is_worth_reporting(entry.usage, &state.settings, now_ms) {
             used.push(DbKey::new(0, key));
         }
-        let item = stored.describe(get.wants_value, now_ms);
+        let item = match shared_value(entry) {
+            Some(value) if get.wants_value => Item { value, ..stored.describe(false, now_ms) },
+            _ => stored.describe(get.wants_value, now_ms),
+        };
         reply_bytes += item.value.len();
         replies.push(Reply { status: Status::Done, item });
         if reply_bytes >= REPLY_BYTES_MAX {

@@ -1,4 +1,4 @@
-//! Answers `GET`s of large values with references to them, so that a front-end can send them without a copy.
+//! Answers `GET` and `MGET` of large values with references to them, so that a front-end can send them without a copy.
 
 use bytes::Bytes;
 use types::Rng;
@@ -6,20 +6,35 @@ use types::Rng;
 use super::{ReadLimit, StateGuard, note_used_keys};
 use crate::commands::table_of;
 use crate::limits::REPLY_BYTES_MAX;
+use crate::output::Output;
 use crate::request::{Batch, Commands, Outcome};
 use crate::spec::{Spec, flag};
-use crate::store::Value;
+use crate::store::{Blob, Value};
 use crate::view::{Caller, View};
 
 /// A value is large if this many of them would exceed the limit on copied replies.
 const COPIED_VALUES_MAX: usize = 128;
 
-/// The strings that stand for replies, each with the number of steps before it. Those steps have no bytes in [`Outcome::replies`].
+/// An `MGET` of more keys is a long read.
+const KEYS_MAX: usize = 4_096;
+
+/// The bulk strings that are missing from [`Outcome::replies`], in their order.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct LargeValues(pub Vec<(usize, Bytes)>);
+pub struct LargeValues(pub Vec<LargeValue>);
+
+/// A stored string, and its place among the replies.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LargeValue {
+    /// How many steps come before its own.
+    pub step: usize,
+    /// How many bytes of the replies come before it.
+    pub offset: usize,
+    /// It shares its memory with the state.
+    pub bytes: Bytes,
+}
 
 impl StateGuard<'_> {
-    /// As [`read_within`](Self::read_within), but large values do not count towards `limit`, and may add up to `large_bytes_max`.
+    /// As [`read_within`](Self::read_within), but large values do not count towards `limit`.
     /// `None` unless all commands are quick reads that run and fit.
     pub fn read_by_reference(
         &self,
@@ -27,14 +42,12 @@ impl StateGuard<'_> {
         now_ms: i64,
         seed: u64,
         limit: ReadLimit,
-        large_bytes_max: usize,
     ) -> Option<Outcome> {
         let mut step = Batch { commands: Commands::default(), rights: batch.rights.clone(), ..*batch };
         // It makes the checks that concern the whole batch.
         let mut outcome = self.read_within(&step, now_ms, seed, limit, None)?.ok()?;
         let caller = Caller::of_batch(batch, Rng::new(seed));
         let view = View { state: &self.0, caller: &caller, now_ms: now_ms.max(self.0.now_ms) };
-        let mut room = large_bytes_max.min(REPLY_BYTES_MAX);
         let mut values = LargeValues::default();
         let mut used = Vec::new();
         let (mut cursor, mut args) = (batch.commands.cursor(), Vec::new());
@@ -42,11 +55,15 @@ impl StateGuard<'_> {
             let spec =
                 table_of(view.state.version()).resolve(&args).ok().filter(|spec| spec.has(flag::FAST))?;
             view.state.check_routing(batch.shard, spec, &args).ok()?;
-            if let Some(value) = large_value(view, spec, &args, limit.reply_bytes / COPIED_VALUES_MAX) {
-                room = room.checked_sub(value.len())?;
-                values.0.push((outcome.ends.len(), value));
-                outcome.ends.push(outcome.replies.len());
-                outcome.hits += 1;
+            if gets_large_value(view, spec, &args, limit) {
+                let mut out = Output::new(batch.is_resp3);
+                out.bytes = std::mem::take(&mut outcome.replies);
+                if spec.name == "mget" {
+                    out.array(args.len() - 1);
+                }
+                values.get_all(view, &args[1..], outcome.ends.len(), limit, &mut out)?;
+                outcome.ends.push(out.bytes.len());
+                outcome.replies = out.bytes;
                 note_used_keys(view, spec, &args, &mut used);
                 continue;
             }
@@ -59,19 +76,57 @@ impl StateGuard<'_> {
             used.append(&mut part.used);
             outcome.append(part);
         }
+        outcome.hits += caller.hits.get();
+        outcome.misses += caller.misses.get();
+        let must_publish_miss = outcome.misses > 0 && view.state.settings.event_classes.contains('m');
+        let is_too_long = values.0.iter().map(|value| value.bytes.len()).sum::<usize>() > REPLY_BYTES_MAX;
+        if caller.needs_log.get() || must_publish_miss || is_too_long {
+            return None;
+        }
         Some(Outcome { used, large_values: Some(Box::new(values)), ..outcome })
     }
 }
 
-/// The reply to a command, if it is an allowed `GET` of a string of at least `bytes_min`.
-fn large_value(view: View<'_>, spec: &Spec, args: &[&[u8]], bytes_min: usize) -> Option<Bytes> {
-    if spec.name != "get" || view.caller.rights.is_some_and(|rights| spec.authorise(rights, args).is_err()) {
-        return None;
+impl LargeValues {
+    /// Takes the large strings of `keys`, and writes the others to `out`. `None` if those do not fit.
+    fn get_all(
+        &mut self,
+        view: View<'_>,
+        keys: &[&[u8]],
+        step: usize,
+        limit: ReadLimit,
+        out: &mut Output,
+    ) -> Option<()> {
+        for key in keys {
+            match view.get::<Blob>(key).unwrap_or(None) {
+                Some(value) if is_large(value, limit) => {
+                    self.0.push(LargeValue {
+                        step,
+                        offset: out.bytes.len(),
+                        bytes: Bytes::from_owner(value.clone()),
+                    });
+                }
+                other => out.optional(other.map(|value| &**value)),
+            }
+            if out.bytes.len() > limit.reply_bytes {
+                return None;
+            }
+        }
+        Some(())
     }
-    match &view.database().get(args[1]).filter(|entry| !entry.is_expired(view.now_ms))?.value {
-        Value::String(value) if value.len() >= bytes_min => Some(Bytes::from_owner(value.clone())),
-        _ => None,
-    }
+}
+
+/// Whether a command is an allowed `GET` or `MGET` that names a large string.
+fn gets_large_value(view: View<'_>, spec: &Spec, args: &[&[u8]], limit: ReadLimit) -> bool {
+    let mut entries = args[1..].iter().filter_map(|key| view.database().get(key));
+    matches!(spec.name, "get" | "mget")
+        && args.len() <= KEYS_MAX
+        && view.caller.rights.is_none_or(|rights| spec.authorise(rights, args).is_ok())
+        && entries.any(|entry| matches!(&entry.value, Value::String(value) if is_large(value, limit)))
+}
+
+fn is_large(value: &Blob, limit: ReadLimit) -> bool {
+    value.len() >= limit.reply_bytes / COPIED_VALUES_MAX
 }
 
 #[cfg(test)]
@@ -91,24 +146,21 @@ mod tests {
                 .insert(key.as_bytes(), Entry::new(Value::string(&vec![b'x'; len]), None, 0));
         }
         let mut batch = Batch::default();
-        for key in ["large", "small", "none", "large"] {
-            batch.commands.push(&[b"get", key.as_bytes()]);
+        for command in ["get large", "get small", "mget none large small"] {
+            batch.commands.push(&Vec::from_iter(command.split(' ').map(str::as_bytes)));
         }
-        let read = |batch: &Batch, bytes_max| reader.lock().read_by_reference(batch, 9, 0, LIMIT, bytes_max);
+        let read = |batch: &Batch| reader.lock().read_by_reference(batch, 9, 0, LIMIT);
 
-        let outcome = read(&batch, 10_000).unwrap();
-        assert_eq!(
-            (&outcome.replies[..], &outcome.ends[..]),
-            (&b"$1\r\nx\r\n$-1\r\n"[..], &[0, 7, 12, 12][..])
-        );
-        assert_eq!((outcome.hits, outcome.misses), (3, 1));
+        let outcome = read(&batch).unwrap();
+        assert_eq!(outcome.replies, b"$1\r\nx\r\n*3\r\n$-1\r\n$1\r\nx\r\n");
+        assert_eq!((&outcome.ends[..], outcome.hits, outcome.misses), (&[0, 7, 23][..], 4, 1));
         let values = outcome.large_values.unwrap().0;
         assert!(
-            matches!(&values[..], [(0, first), (3, last)] if first.len() == 5_000 && first.as_ptr() == last.as_ptr())
+            values.iter().map(|it| (it.step, it.offset, it.bytes.len())).eq([(0, 0, 5_000), (2, 16, 5_000)])
         );
+        assert_eq!(values[0].bytes.as_ptr(), values[1].bytes.as_ptr());
 
-        assert_eq!(read(&batch, 9_999), None);
-        let denied = read(&Batch { rights: Some(Rights::default()), ..batch }, 10_000).unwrap();
+        let denied = read(&Batch { rights: Some(Rights::default()), ..batch }).unwrap();
         assert!(denied.replies.starts_with(b"-NOPERM") && denied.large_values.unwrap().0.is_empty());
     }
 }

@@ -3,7 +3,7 @@
 //! A view shares its memory with the state, until writes replace that memory. From then on the view *pins* it.
 //!
 //! Invariant `ViewsAreBounded`: once memory is short, and views have taken a sixteenth of the limit, those that wait for another party
-//! are revoked. Audits and checkpoints must finish, and run at the member's own speed. For them, the replica's writes are slowed instead.
+//! are revoked. Audits, checkpoints and reads must finish, and run at the member's own speed. For them, the replica's writes are slowed instead.
 
 use std::fmt;
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
@@ -42,6 +42,10 @@ pub enum ViewOwner {
     Backup,
     /// The first copy for a Redis follower.
     Follower,
+    /// A long read.
+    Read,
+    /// Stored values that wait to be sent to a client.
+    Reply,
 }
 
 /// How much of one replica's memory its writes have replaced. It stays at zero for a state on disk.
@@ -92,12 +96,14 @@ trait Revocable: Send + Sync {
 
 impl ViewOwner {
     /// Every owner.
-    pub const ALL: [ViewOwner; 5] = [
+    pub const ALL: [ViewOwner; 7] = [
         ViewOwner::Audit,
         ViewOwner::Checkpoint,
         ViewOwner::Transfer,
         ViewOwner::Backup,
         ViewOwner::Follower,
+        ViewOwner::Read,
+        ViewOwner::Reply,
     ];
 
     /// Its name in metrics and in the log.
@@ -108,6 +114,8 @@ impl ViewOwner {
             ViewOwner::Transfer => "transfer",
             ViewOwner::Backup => "backup",
             ViewOwner::Follower => "follower",
+            ViewOwner::Read => "read",
+            ViewOwner::Reply => "reply",
         }
     }
 
@@ -155,6 +163,13 @@ impl<T: Send + 'static> View<T> {
     /// Counts `value`, which has just been taken from `replicas`. A state that is not written to needs none.
     pub fn open(owner: ViewOwner, replicas: &[Arc<Churn>], value: T) -> View<T> {
         View::at(Pin::now(owner, replicas), value)
+    }
+
+    /// As [`open`](View::open), for a value that shares only `bytes` with a replica.
+    pub fn of_part(owner: ViewOwner, replicas: &[Arc<Churn>], bytes: u64, value: T) -> View<T> {
+        let mut pin = Pin::now(owner, replicas);
+        pin.replicas.iter_mut().for_each(|it| it.size_bytes = it.size_bytes.min(bytes));
+        View::at(pin, value)
     }
 
     /// Another view of the same moment, for a value that shares memory with this one's.
@@ -249,10 +264,10 @@ pub(super) fn bound(resident: Resident, overhead_bytes: u64) {
         total += pin.bytes();
         match pin.owner {
             _ if total <= bytes_max => {}
-            ViewOwner::Audit | ViewOwner::Checkpoint => {
+            ViewOwner::Audit | ViewOwner::Checkpoint | ViewOwner::Read => {
                 slowed.extend(pin.replicas.iter().map(|it| it.churn.clone()))
             }
-            ViewOwner::Transfer | ViewOwner::Backup | ViewOwner::Follower => {
+            ViewOwner::Transfer | ViewOwner::Backup | ViewOwner::Follower | ViewOwner::Reply => {
                 tracing::warn!(
                     owner = pin.owner.name(),
                     pinned_bytes = pin.bytes(),
@@ -305,11 +320,13 @@ mod tests {
         let replica = replica_of(1_000);
         replica[0].record(500, 1_000);
         let view = View::open(ViewOwner::Checkpoint, &replica, ());
+        let part = View::of_part(ViewOwner::Read, &replica, 70, ());
         let pinned = [(200, 1_200), (100, 1_200), (0, 900), (5_000, 900)].map(|(written, size)| {
             replica[0].record(written, size);
             view.sibling(()).pinned_bytes()
         });
         assert_eq!(pinned, [0, 100, 400, 1_000]);
+        assert_eq!(part.pinned_bytes(), 70);
     }
 
     #[test]

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   no Admission ──an entry is late──▶ writes wait for a window, oldest first ──clients leave──▶ newest first; the old ones are refused
-//!        ▲─────────── calm for a while ───────────┘◀──────────────── the queue is empty, or a while later ─────────┘
+//!        ▲─────────── calm for a while ───────────┘◀──────────────────────────── a while later ────────────────────┘
 //! ```
 //!
 //! The window doubles with each pass through the log while entries are applied soon, and halves while they are late.
@@ -37,10 +37,12 @@ const SWEEP_INTERVAL: Duration = Duration::from_millis(50);
 const CALM_FOR: Duration = Duration::from_secs(1);
 
 /// Whether a replica keeps up with its clients' writes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Congestion {
     None,
-    /// Writes wait long for their turn.
+    /// An entry has just been late.
+    Lagging,
+    /// Many writes wait for their turn, or one waits long.
     Standing,
     /// Such writes are refused.
     Shedding,
@@ -130,7 +132,8 @@ impl<W: Waiting> Admission<W> {
             self.admitted_at = Some(now);
             verdicts.push(Verdict::Admitted(write));
         }
-        if self.queue.is_empty() {
+        // Refusals empty the queue too, and their clients are about to retry.
+        if self.queue.is_empty() && !self.impatience.sheds(now) {
             self.impatience = Impatience::default();
         }
         if late.is_some() || !self.queue.is_empty() {
@@ -149,9 +152,11 @@ impl<W: Waiting> Admission<W> {
 
     pub(super) fn congestion(&self, now: Time) -> Congestion {
         match self.queue.front() {
-            Some(_) if self.impatience.sheds(now) => Congestion::Shedding,
+            _ if self.is_calm(now) => Congestion::None,
+            _ if self.impatience.sheds(now) => Congestion::Shedding,
+            _ if self.queue.len() > WINDOW_MIN => Congestion::Standing,
             Some((since, _)) if now.since(*since) > STANDING_WAIT => Congestion::Standing,
-            _ => Congestion::None,
+            _ => Congestion::Lagging,
         }
     }
 
@@ -228,6 +233,19 @@ mod tests {
         assert_eq!(
             [admitted(1_000, 0), admitted(1_500, 500), admitted(2_001, 1_001)],
             [WINDOW_MIN, 0, WINDOW_MIN]
+        );
+    }
+
+    #[test]
+    fn shedding_outlasts_the_queue_that_it_has_emptied_until_the_replica_is_calm() {
+        let clock = Cell::new(1);
+        let mut admission = Admission::new(at(1_000));
+        (0..20).for_each(|_| admission.add(at(1_000), Client { clock: &clock, leaves_ms: 1 }));
+        assert_eq!(admission.congestion(at(1_000)), Congestion::Standing);
+        assert_eq!(admission.poll(at(1_000), Some(at(0)), 0).len(), 20);
+        assert_eq!(
+            [1_001, 2_000].map(|ms| admission.congestion(at(ms))),
+            [Congestion::Shedding, Congestion::None]
         );
     }
 

@@ -149,11 +149,17 @@ impl<P: Driven> CoreThread<P> {
     /// Has a write wait for [`poll_admission`](CoreThread::poll_admission), if it may.
     #[cold]
     fn admit_later(&mut self, now: Now, write: Write) {
-        if !self.shared.timers.get().is_some_and(|binding| binding.is_sheddable(write.body.clone())) {
+        let admission = self.admission.get_or_insert_with(|| Box::new(Admission::new(now.mono)));
+        let is_of_clients = matches!(write.reply, WriteReply::Client(_, Some(_)));
+        if !self
+            .shared
+            .timers
+            .get()
+            .is_some_and(|binding| binding.is_sheddable(write.body.clone(), is_of_clients))
+        {
             return self.admit(now, write);
         }
         planted!(RefusedWriteRuns => return self.admit(now, write.refuse_and_keep()));
-        let admission = self.admission.get_or_insert_with(|| Box::new(Admission::new(now.mono)));
         if admission.len() >= WRITES_OUTSTANDING_MAX {
             return write.refuse(ProposeError::Busy);
         }

@@ -48,9 +48,14 @@ impl Handle {
         }
     }
 
+    /// Whether entries are applied late, so that [sheddable](crate::Binding::is_sheddable) writes take turns.
+    pub fn is_lagging(&self) -> bool {
+        *lock(&self.shared.congestion) >= Congestion::Lagging
+    }
+
     /// Whether writes wait long to be proposed. A port should then drop those whose clients have given up.
     pub fn is_congested(&self) -> bool {
-        *lock(&self.shared.congestion) != Congestion::None
+        *lock(&self.shared.congestion) >= Congestion::Standing
     }
 
     /// Whether such writes are refused as [`ProposeError::Busy`]. A port should then tell its client, and not try again.

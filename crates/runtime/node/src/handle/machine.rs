@@ -35,21 +35,12 @@ impl<M: StateMachine> MachineHandle<M> {
         self.propose_for(command, None, timeout)
     }
 
-    /// As [`propose`](Self::propose), for a command that carries the requests of several clients. If it was withdrawn in time, the reply
+    /// As [`propose`](Self::propose), for a command that carries the requests of the `merged` clients. If it was withdrawn in time, the reply
     /// is the machine's to the empty command.
     ///
     /// # Errors
     /// [`ProposeError`].
-    pub fn propose_merged<'a>(
-        &'a self,
-        command: &M::Command,
-        merged: Merged,
-        timeout: Duration,
-    ) -> impl Future<Output = Result<(Slot, M::Reply), ProposeError>> + use<'a, M> {
-        self.propose_for(command, Some(merged), timeout)
-    }
-
-    fn propose_for<'a>(
+    pub fn propose_for<'a>(
         &'a self,
         command: &M::Command,
         merged: Option<Merged>,

@@ -92,6 +92,7 @@ async fn a_checkpoint_and_its_log_are_encrypted_rotated_and_refused_without_thei
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_lagging_or_damaged_member_gets_the_state_from_the_leader_and_keeps_it() {
+    crate::planted::tests::plant_if_asked();
     let directory = tempfile::tempdir().unwrap();
     let configs = compacting(directory.path(), 3);
     let mut nodes: Vec<_> = configs.iter().map(|config| toy::start(config).unwrap()).collect();

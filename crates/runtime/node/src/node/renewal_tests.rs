@@ -1,4 +1,4 @@
-//! Renewals while the apply thread is stalled.
+//! Renewals and writes while the apply thread is stalled.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Barrier};
@@ -10,7 +10,7 @@ use types::{Now, Time, Wire};
 
 use super::tests::configs;
 use crate::toy::{Append, Toy};
-use crate::{Binding, Node, ReadError, Source, Undone};
+use crate::{Binding, Node, ProposeError, ReadError, Source, Undone};
 
 const WAIT_MAX: Duration = Duration::from_secs(60);
 const RENEW: Bytes = Bytes::from_static(b"renew");
@@ -69,6 +69,10 @@ impl Binding for Stalling {
         }
     }
 
+    fn is_sheddable(_: &Append, _: bool) -> bool {
+        true
+    }
+
     fn before_apply(&mut self, _: &mut Toy) {
         if self.stalls.swap(false, Ordering::SeqCst) {
             self.barrier.wait();
@@ -120,5 +124,38 @@ async fn a_stalled_deletion_holds_back_only_the_renewals_in_its_range() {
     assert_eq!(
         are_answered_during("-rs".into(), questions(Duration::from_millis(500))).await,
         [false, false]
+    );
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_write_that_is_refused_behind_a_stalled_entry_has_no_effect() {
+    crate::planted::tests::plant_if_asked();
+    let directory = tempfile::tempdir().unwrap();
+    let binding =
+        Stalling { questions: Arc::default(), stalls: Arc::default(), barrier: Arc::new(Barrier::new(2)) };
+    let (_node, handle) = Node::start(&configs(directory.path(), 1)[0], binding.clone()).unwrap();
+    handle.propose(&"first".into(), WAIT_MAX).await.unwrap();
+    binding.stalls.store(true, Ordering::SeqCst);
+    let writer = handle.clone();
+    let slow = tokio::spawn(async move { writer.propose(&"slow".into(), WAIT_MAX).await });
+    tokio::task::block_in_place(|| binding.barrier.wait());
+
+    let mut refused = Vec::new();
+    for item in (0..100).map(|number| Bytes::from(vec![number])) {
+        if refused.len() < 3
+            && handle.propose(&item, Duration::from_millis(200)).await == Err(ProposeError::Busy)
+        {
+            refused.push(item);
+        }
+    }
+    binding.barrier.wait();
+    slow.await.unwrap().unwrap();
+    while handle.propose(&"last".into(), WAIT_MAX).await == Err(ProposeError::Busy) {
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
+    assert_eq!(refused.len(), 3);
+    assert!(
+        !handle.reader().lock().unwrap().iter().any(|item| refused.contains(item)),
+        "a refused write has run"
     );
 }

@@ -37,7 +37,7 @@ pub(crate) trait Answers: Send + Sync {
     fn undone_by(&self, payload: Bytes) -> Vec<Undone>;
 
     /// [`Binding::is_sheddable`] of an encoded command.
-    fn is_sheddable(&self, body: Bytes) -> bool;
+    fn is_sheddable(&self, body: Bytes, is_of_clients: bool) -> bool;
 }
 
 pub(crate) struct SharedTimers<B: Binding> {
@@ -95,7 +95,7 @@ impl<B: Binding> Answers for SharedTimers<B> {
         commands.flat_map(|command| B::renewals_undone_by(&command)).collect()
     }
 
-    fn is_sheddable(&self, body: Bytes) -> bool {
-        CommandOf::<B>::from_bytes(body).is_ok_and(|command| B::is_sheddable(&command))
+    fn is_sheddable(&self, body: Bytes, is_of_clients: bool) -> bool {
+        CommandOf::<B>::from_bytes(body).is_ok_and(|command| B::is_sheddable(&command, is_of_clients))
     }
 }

@@ -125,9 +125,13 @@ impl Link {
         self.route.look(|_| Some(())).is_some() && self.leader().is_none()
     }
 
-    /// Whether writes wait long at this member's own replica.
+    /// Whether writes wait long for the replica in use.
     pub fn is_congested(&self) -> bool {
-        self.local().is_some_and(|shard| shard.node().is_congested())
+        let is_congested = self.route.look(|replica| match replica {
+            Replica::Local(shard) => Some(shard.is_congested()),
+            Replica::Remote(remote) => Some(remote.overdue.are_many()),
+        });
+        is_congested.unwrap_or(false)
     }
 
     /// What the replica in use knows of its group.

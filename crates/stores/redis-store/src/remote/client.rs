@@ -19,9 +19,13 @@ use super::messages::{
 };
 use crate::pieces::{ExportScope, PIECE_BYTES};
 use crate::shard::{Mode, NO_TIMEOUT, RunError, Summary, TIMEOUT};
+use crate::waiting::WaitingRequests;
 
 /// The host gives up first, and says whether the request had an effect.
 const CALL_TIMEOUT: Duration = TIMEOUT.saturating_add(Duration::from_secs(2));
+
+/// A request that takes this long probably waits in the host's queue.
+const OVERDUE_AFTER: Duration = Duration::from_millis(250);
 
 /// The bytes that may be under way in each direction; a larger request goes alone.
 const WINDOW_BYTES: usize = 4 << 20;
@@ -30,6 +34,8 @@ pub(crate) struct Remote {
     rpc: Rpc,
     /// The member that hosts the shard.
     pub(crate) member: NodeId,
+    /// Dropping one of them cancels its call, which tells the host that its client has left.
+    pub(crate) overdue: WaitingRequests,
     session: u64,
     wants_changes: AtomicBool,
     leadership: Mutex<Leadership>,
@@ -64,6 +70,7 @@ impl Remote {
         let mut remote = Remote {
             rpc: rpc.clone(),
             member,
+            overdue: WaitingRequests::default(),
             session: 0,
             wants_changes: AtomicBool::new(false),
             leadership: Mutex::default(),
@@ -180,6 +187,8 @@ impl Remote {
     async fn forward(&self, request: Bytes, mode: Mode) -> Result<Answer, CallError> {
         let timeout = if mode == Mode::Log { NO_TIMEOUT } else { CALL_TIMEOUT };
         let abandoned = async {
+            tokio::time::sleep(OVERDUE_AFTER).await;
+            let _waiting = self.overdue.add();
             tokio::time::sleep(CALL_TIMEOUT).await;
             self.is_broken.subscribe().wait_for(|is_broken| *is_broken).await.ok(); // `self` has the sender
         };

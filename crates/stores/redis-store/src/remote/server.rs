@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
@@ -97,6 +97,7 @@ impl Server {
                 self.replica(&session.opened).is_some_and(|it| it.is_same(&session.shard))
             };
             lock(&self.sessions).retain(|_, session| {
+                session.drop_unwanted_replies();
                 if session.is_abandoned() || !is_served(session) {
                     session.begin_drain();
                 }
@@ -138,7 +139,9 @@ impl Server {
             }
             Operation::Export(scope) => {
                 let exported = Pieces::export(&session.shard, &scope).await;
-                exported.map(|(slots, pieces)| Exported { slots, download: session.offer(pieces) }.to_bytes())
+                exported.map(|(slots, pieces)| {
+                    Exported { slots, download: session.offer(pieces, None) }.to_bytes()
+                })
             }
         };
         let inline_bytes_max =
@@ -168,9 +171,10 @@ impl Server {
 
 fn wrap(session: &Session, body: Result<Bytes, RunError>, inline_bytes_max: usize) -> Answer {
     match body {
-        Ok(body) if body.len() > inline_bytes_max => {
-            Answer::Large { len: body.len() as u64, download: session.offer(Pieces::of(body)) }
-        }
+        Ok(body) if body.len() > inline_bytes_max => Answer::Large {
+            len: body.len() as u64,
+            download: session.offer(Pieces::of(body), Some(Instant::now())),
+        },
         Ok(body) => Answer::Done(body),
         Err(error) => Answer::Failed(error),
     }

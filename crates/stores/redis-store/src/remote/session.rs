@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use keyspaces::Keyspaces;
@@ -20,13 +20,17 @@ use crate::shard::{ChangeReports, Shard};
 /// A session that is this far behind with its events is closed. One event of any size may be under way.
 const BACKLOG_BYTES_MAX: usize = 64 << 20;
 
+/// A reply of which nothing is fetched for this long is dropped. Its client has left.
+const REPLY_IDLE_MAX: Duration = Duration::from_secs(60);
+
 pub(super) struct Session {
     pub(super) opened: Open,
     pub(super) shard: Shard,
     backlog: Mutex<Backlog>,
     has_news: Notify,
     change_reports: OnceLock<ChangeReports>,
-    downloads: Mutex<BTreeMap<u64, Pieces>>,
+    /// A reply has the time of its last use. An export has none, since it goes at the pace of its reader.
+    downloads: Mutex<BTreeMap<u64, (Pieces, Option<Instant>)>>,
     last_download: AtomicU64,
 }
 
@@ -154,17 +158,22 @@ impl Session {
     }
 
     /// Keeps `pieces` for the member to fetch, and returns their number.
-    pub(super) fn offer(&self, pieces: Pieces) -> u64 {
+    pub(super) fn offer(&self, pieces: Pieces, used_at: Option<Instant>) -> u64 {
         let download = self.last_download.fetch_add(1, Ordering::Relaxed) + 1;
-        lock(&self.downloads).insert(download, pieces);
+        lock(&self.downloads).insert(download, (pieces, used_at));
         download
     }
 
+    pub(super) fn drop_unwanted_replies(&self) {
+        lock(&self.downloads)
+            .retain(|_, (_, used_at)| used_at.is_none_or(|at| at.elapsed() < REPLY_IDLE_MAX));
+    }
+
     pub(super) async fn fetch(&self, download: u64) -> Option<Bytes> {
-        let mut pieces = lock(&self.downloads).remove(&download)?;
+        let (mut pieces, used_at) = lock(&self.downloads).remove(&download)?;
         let piece = pieces.next().await.ok()?;
         if !pieces.is_exhausted() {
-            lock(&self.downloads).insert(download, pieces);
+            lock(&self.downloads).insert(download, (pieces, used_at.map(|_| Instant::now())));
         }
         Some(piece)
     }

@@ -6,7 +6,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use futures_util::future::BoxFuture;
+use node::{Merged, Withdrawal};
 use redis_machine::{LongScript, Outcome, Output, Refusal, Request, SCRIPT_LEASE_MS, ScriptRun, ScriptStep};
+use sim_hooks::reached;
 use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
 
@@ -32,30 +34,59 @@ impl Drop for StopFlag {
     }
 }
 
+/// A script on its way through the log. If its client leaves, it is withdrawn, and still awaited: it may take the shard's hold, which
+/// would then stop all writes until it lapses.
+struct Proposal<'a> {
+    shard: &'a Shard,
+    withdrawal: Withdrawal,
+    pending: Option<BoxFuture<'static, Result<Outcome, RunError>>>,
+}
+
+impl Drop for Proposal<'_> {
+    fn drop(&mut self) {
+        let Some(pending) = self.pending.take() else { return };
+        self.withdrawal.withdraw();
+        let Ok(runtime) = tokio::runtime::Handle::try_current() else { return };
+        let shard = self.shard.clone();
+        runtime.spawn(async move {
+            if let Ok(Outcome { refusal: Some(Refusal::LongScript(id)), .. }) = pending.await {
+                reached!("the hold of a long script is ended, because its client has left");
+                let end = Request::Script(ScriptStep { id, is_last: true, ..ScriptStep::default() });
+                shard.propose_within(&end, None, LEASE).await.ok(); // or the hold lapses
+            }
+        });
+    }
+}
+
 /// Whether a request runs a script, or belongs to a long one.
 pub(super) fn has_script(request: &Request) -> bool {
     let Request::Batch(batch) = request else { return matches!(request, Request::Script(_)) };
     batch.commands.cursor().has_script()
 }
 
-/// Proposes a request that may be slow to apply. The time in which this replica applies entries does not count towards its timeout.
-pub(super) fn propose<'a>(
-    shard: &'a Shard,
-    request: &'a Request,
-) -> BoxFuture<'a, Result<Outcome, RunError>> {
-    Box::pin(async move {
-        let mut proposal = pin!(shard.propose_within(request, NO_TIMEOUT));
-        let mut idle = Duration::ZERO;
-        while idle <= TIMEOUT {
-            if let Ok(result) = timeout(PAUSE_MAX, &mut proposal).await {
-                return result;
-            }
-            if shard.reader().try_lock().is_some() {
-                idle += PAUSE_MAX;
-            }
+/// Proposes a request that [`has_script`]. Cancel safe.
+pub(super) async fn propose(shard: &Shard, request: &Request) -> Result<Outcome, RunError> {
+    let client = Merged::single();
+    let mut proposal = Proposal { shard, withdrawal: client.withdrawal.clone(), pending: None };
+    let result =
+        proposal.pending.insert(Box::pin(propose_slow(shard.clone(), request.clone(), client))).await;
+    proposal.pending = None;
+    result
+}
+
+/// The time in which this replica applies entries does not count towards the timeout.
+async fn propose_slow(shard: Shard, request: Request, client: Merged) -> Result<Outcome, RunError> {
+    let mut proposal = pin!(shard.propose_within(&request, Some(&client), NO_TIMEOUT));
+    let mut idle = Duration::ZERO;
+    while idle <= TIMEOUT {
+        if let Ok(result) = timeout(PAUSE_MAX, &mut proposal).await {
+            return result;
         }
-        Err(RunError::Unknown)
-    })
+        if shard.reader().try_lock().is_some() {
+            idle += PAUSE_MAX;
+        }
+    }
+    Err(RunError::Unknown)
 }
 
 pub(super) fn is_unfinished(outcome: &Outcome) -> bool {
@@ -70,6 +101,7 @@ pub(super) fn finish<'a>(
 ) -> BoxFuture<'a, Result<Outcome, RunError>> {
     Box::pin(async move {
         let started = Instant::now();
+        let _waiting = shard.0.held_up.add();
         while is_unfinished(&outcome) {
             if let Some(Refusal::LongScript(id)) = outcome.refusal.take() {
                 // A task of its own, because a script goes on when its client leaves.

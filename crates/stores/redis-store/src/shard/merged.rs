@@ -20,11 +20,7 @@ impl Shard {
         request.set_quota(self.bytes_max());
         let service = if matches!(request, Request::Memcached(_)) { "memcached" } else { "redis" };
         let mut span = Span::server(service, "write");
-        let result = match merged {
-            Some(merged) => span.scope(pin!(self.0.handle.propose_merged(request, merged, TIMEOUT))).await,
-            None => span.scope(pin!(self.0.handle.propose(request, TIMEOUT))).await,
-        };
-        match result {
+        match span.scope(pin!(self.0.handle.propose_for(request, merged, TIMEOUT))).await {
             Ok((_, Outcome { is_discarded: true, .. }))
             | Err(ProposeError::Unknown | ProposeError::Stopped) => Err(RunError::Unknown),
             Ok((_, outcome)) => Ok(Box::new(outcome)),

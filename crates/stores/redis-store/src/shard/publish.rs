@@ -238,7 +238,7 @@ impl Shard {
         tracing::debug!(member, "disconnecting the subscribers of a member that has missed a message");
         let latest = self.inspect(|state| state.latest_origin(member)).await;
         let incarnation = latest.map_or(0, |origin| origin.incarnation + 1).max(unix_ms().unsigned_abs());
-        self.propose_within(&Request::KeepAlive(Origin { member, incarnation }), TIMEOUT).await
+        self.propose_within(&Request::KeepAlive(Origin { member, incarnation }), None, TIMEOUT).await
     }
 
     async fn deliver_round(&self, Round { after, batches, .. }: &Round) -> bool {
