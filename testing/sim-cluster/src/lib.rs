@@ -16,6 +16,7 @@ mod bucket;
 mod bugbank;
 mod child;
 mod client_tls;
+mod consul_nodes;
 mod damage;
 mod dialogues;
 mod failing_requests;
@@ -41,6 +42,7 @@ mod site;
 mod sql;
 mod summary;
 mod system_quota;
+mod traces;
 mod watchdog;
 
 use std::process::ExitCode;

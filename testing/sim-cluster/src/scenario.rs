@@ -122,7 +122,7 @@ fn check_healthy_cluster(site: &mut Site) -> Result<(), Failure> {
         processes::set_login(None);
         net::set_token(None);
     }
-    for service in &site.setup.mix.services {
+    for service in site.setup.mix.services.clone() {
         if let Some(afterwards) = service.afterwards {
             journal::note(
                 None,

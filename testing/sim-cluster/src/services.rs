@@ -15,7 +15,7 @@ use workloads::locks::Locks;
 use workloads::memcached::Items;
 use workloads::outbox::Outbox;
 use workloads::redis::{AclUsers, Cache, Fallback, Followers, MemoryOnly, RedisKeys, Scripts, Structures};
-use workloads::registry::{Instances, Routes};
+use workloads::registry::{Instances, NodeNames, Routes};
 use workloads::sagas::Sagas;
 use workloads::services::{ETCD_LOAD, SHARDED};
 use workloads::settings::{Settings, TUNED};
@@ -33,7 +33,7 @@ use crate::site::Site;
 use crate::sql::Application;
 use crate::sql::hangs::{self, Payouts};
 use crate::system_quota::SystemQuota;
-use crate::{outages, round_trips};
+use crate::{consul_nodes, outages, round_trips};
 
 /// The service whose keyspace has no files.
 pub const MEMORY_ONLY: &str = "memory-only";
@@ -41,6 +41,8 @@ pub const MEMORY_ONLY_KEYSPACE: &str = "volatile";
 pub const CLIENT_TLS: &str = "client-tls";
 /// It needs a small member.
 pub const CACHE: &str = "evicting-cache";
+/// It needs `--strict-consul`.
+pub const NODE_NAMES: &str = "node-names";
 const SYSTEM_QUOTA: &str = "system-quota";
 
 const REDIS: Option<&str> = Some("--model redis");
@@ -63,7 +65,7 @@ pub struct Service {
     pub excludes: &'static [Feature],
     pub start: fn(&'static str, &Cluster) -> anyhow::Result<Running>,
     /// A check with time limits, for the healthy cluster after all workloads. It returns a summary.
-    pub afterwards: Option<fn(&Site) -> anyhow::Result<String>>,
+    pub afterwards: Option<fn(&mut Site) -> anyhow::Result<String>>,
 }
 
 /// A row of the tables below: a name, a percentage, and an expression that makes the workload.
@@ -110,7 +112,7 @@ const APPLICATIONS: &[Service] = &[
     service!("jobs", 25, Jobs("jobs")).on("jobs", REDIS).excluding(&[Feature::Mirror]),
     service!("placed-jobs", 15, Jobs("placed-jobs")).on("placed-jobs", PLACED_REDIS).excluding(&[Feature::Mirror]),
     service!("abandoned-writes", 35, |cluster| Orders::new("orders", cluster)).on("orders", REDIS).in_system().excluding(&[Feature::Mirror]),
-    service!("consul-locks", 30, Holders).in_system().excluding(&[Feature::Mirror]),
+    service!("consul-locks", 30, Holders::OnSharedNode).in_system().excluding(&[Feature::Mirror]),
     service!("overlapping-readers", 15, Locks).in_system().excluding(&[Feature::Mirror, Feature::Forks])
         .afterwards(|site| check_overlapping_readers(&site.admin(), site.cluster.addresses("default")[0])),
 ];
@@ -134,9 +136,12 @@ const EXTRAS: &[Service] = &[
         .afterwards(|site| hung_holders::check(&site.admin(), &site.cluster.addresses("default")[..site.setup.members], site.setup.seed)),
     service!("short-steps", 45, ShortSteps { joins: true }).in_system().afterwards(|site| lock_times::check(&site.cluster)),
     // The gate names it. These features would add waits.
-    service!("round-trips", 0, Locks).in_system().afterwards(round_trips::measure)
+    service!("round-trips", 0, Locks).in_system().afterwards(|site| round_trips::measure(site))
         .excluding(&[Feature::Knobs, Feature::Archive, Feature::Bucket, Feature::LinkRates]),
+    service!("consul-nodes", 15, Holders::OnOwnNodes).on(Holders::NODE_PORT, None).in_system().afterwards(consul_nodes::check),
+    service!(crate::traces::SERVICE, 8, Locks).afterwards(crate::traces::check),
     service!(SYSTEM_QUOTA, 50, |cluster| SystemQuota::new(cluster)?).in_system(),
+    service!(NODE_NAMES, 8, |cluster| Inserts(NodeNames(cluster.addresses("default")))).in_system(),
 ];
 
 pub fn all() -> impl Iterator<Item = &'static Service> {
@@ -178,7 +183,7 @@ impl Service {
         Service { needs_authentication: true, ..self }
     }
 
-    const fn afterwards(self, check: fn(&Site) -> anyhow::Result<String>) -> Service {
+    const fn afterwards(self, check: fn(&mut Site) -> anyhow::Result<String>) -> Service {
         Service { afterwards: Some(check), ..self }
     }
 
@@ -204,7 +209,7 @@ impl Service {
     /// Whether it can run beside `other`. Two workloads of one kind would share their keys.
     pub fn allows_service(&self, other: &Service) -> bool {
         let same_kinds = [
-            ["locks", "overlapping-readers", "hung-holders", "round-trips"].as_slice(),
+            ["locks", "overlapping-readers", "traces", "hung-holders", "round-trips"].as_slice(),
             &["gateway", "hung-backends"],
         ];
         let is_same_kind =

@@ -9,6 +9,7 @@ use consensus::FaultModel;
 use consensus_dispatch::ProtocolName;
 use sim_kernel::random;
 use types::Rng;
+use workloads::applications::Holders;
 
 use crate::args::Options;
 use crate::lasting::{Lasting, SMALL_MEMORY};
@@ -113,6 +114,11 @@ impl Setup {
         self.mix.services.iter().any(|service| service.port == port)
     }
 
+    /// Whether its members gossip, which their own nodes need.
+    pub fn has_gossip(&self) -> bool {
+        self.has_port("gossip") || self.has_port(Holders::NODE_PORT)
+    }
+
     /// The fault that does not end.
     pub fn lasting(&self) -> Option<Lasting> {
         self.has(Feature::Lasting).then(|| Lasting::of(self.seed))
@@ -136,6 +142,7 @@ impl Setup {
                 }
                 "memory-limit" => !self.has_service(CACHE) && !self.has(Feature::Lasting),
                 "disk-reserve" => !self.has(Feature::Lasting),
+                "trace-memory" if self.has_service(crate::traces::SERVICE) => false,
                 // That dialogue reads traces.
                 "trace-memory" => is_traced || !self.has_service("admin-api"),
                 "trace-sample-ratio" => is_traced,
@@ -148,7 +155,10 @@ impl Setup {
 
     fn needed_flags(&self) -> Vec<String> {
         let mut flags = vec![format!("--replace-dead-after={}s", self.replace_dead_after.as_secs())];
-        flags.extend(self.has_port("gossip").then(|| format!("--gossip-key-file={KEY_FILE}")));
+        if self.has_service(crate::traces::SERVICE) {
+            flags.push(format!("--trace-memory={}", crate::traces::MEMORY));
+        }
+        flags.extend(self.has_gossip().then(|| format!("--gossip-key-file={KEY_FILE}")));
         for feature in &self.mix.features {
             match feature {
                 Feature::Encryption => flags.push(format!("--encryption-key-file={KEY_FILE}")),
@@ -159,6 +169,7 @@ impl Setup {
                 _ => {}
             }
         }
+        flags.extend(self.has_service(crate::services::NODE_NAMES).then(|| "--strict-consul".to_owned()));
         flags.extend(self.forks.flags());
         flags
     }

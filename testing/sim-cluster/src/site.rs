@@ -17,6 +17,7 @@ use sim_kernel::random::{self, Purpose};
 use tokio::runtime::{Handle, Runtime};
 use types::sync::lock;
 use types::{NodeId, Rng, Time};
+use workloads::applications::Holders;
 use workloads::applications::incidents::{self, Incident};
 
 use crate::child::Failure;
@@ -130,6 +131,7 @@ impl Site {
         let althing = Althing { binary: "althing".into(), consensus: setup.protocol };
         let mut ports: Vec<_> =
             setup.mix.services.iter().map(|it| it.port).filter(|port| !port.is_empty()).collect();
+        ports.extend(setup.has_gossip().then_some("gossip"));
         ports.extend(setup.has(Feature::Narrow).then_some(crate::narrow::KEYSPACE));
         ports.extend(setup.lasting().iter().flat_map(|_| crate::lasting::KEYSPACES));
         let mut cluster = Cluster::plan_at(&althing, &vec![PORTS; setup.members])?
@@ -142,6 +144,9 @@ impl Site {
         }
         for (index, node) in cluster.nodes.iter_mut().enumerate() {
             node.flags.extend(setup.flags_of(index));
+            node.flags.extend(
+                setup.has_port(Holders::NODE_PORT).then(|| crate::consul_nodes::name_flag(&node.name)),
+            );
         }
         place(&mut cluster, subnet)?;
         let network = Arc::new(Mutex::new(Network::new(setup.seed, NetworkProfile::RELIABLE)));

@@ -95,6 +95,7 @@ fn simulations() -> Vec<Vec<Row>> { vec![
         full("cluster/forks", 15 * MIN).runs("$sim-cluster --seeds 60 --forks"),
         full("cluster/short-steps", 4 * MIN).runs("$sim-cluster --seeds 20 --service short-steps"),
         full("cluster/redis-followers", 3 * MIN).runs("$sim-cluster --seeds 30 --service redis-followers --service redis-fallback"),
+        full("cluster/traces", 2 * MIN).runs("$sim-cluster --seeds 10 --service traces"),
         full("cluster/subscribers", 5 * MIN).runs("$sim-cluster --seeds 20 --service subscribers"),
         full("cluster/fresh-seeds", 15 * MIN).runs("$sim-cluster --minutes 15"),
     ]),
@@ -184,12 +185,14 @@ fn redis() -> Vec<Vec<Row>> { vec![
         full("redis/followers", 5 * MIN).runs("$e2e redis followers round-trip").needs(&[Micromamba, NPM]),
         full("redis/fallback", 5 * MIN).runs("$e2e redis fallback").guards("migrate"),
         full("redis/import", 5 * MIN).runs("$e2e redis-import").runs("$e2e redis moving").needs(&[Micromamba, NPM]).guards("migrate"),
+        full("redis/sources", 5 * MIN).runs("$e2e redis source-faults hosted").needs(&[Micromamba]).guards("migrate assess"),
+        full("redis/hosted-million", 5 * MIN).runs("$e2e redis hosted-million --althing $release").needs(&[Micromamba]).guards("migrate"),
         full("redis/clients", 10 * MIN).runs("$e2e redis clients redis-py").needs(&[NPM]),
         full("redis/suite", 15 * MIN).runs("$e2e redis suite"),
         full("speed/redis-costs", 15 * MIN).runs("$e2e redis costs --althing $release").needs(&[Micromamba]),
         full("speed/redis-stalls", 6 * MIN).runs("$e2e redis stalls --althing $release").needs(&[Micromamba]),
         full("speed/large-values", MIN).runs("$e2e redis large-values --althing $release").needs(&[Micromamba]),
-        full("speed/overload", MIN).runs("$e2e redis overload --althing $release").guards("node serving budget"),
+        full("speed/overload", 2 * MIN).runs("$e2e redis overload --althing $release").guards("node serving budget redis-store"),
         full("speed/login-crowd", 2 * MIN).runs("$e2e redis login-crowd --althing $release").guards("serving"),
         full("speed/bullmq", 3 * MIN).runs("$e2e redis bullmq --althing $release --baseline $latest").needs(&[NPM]),
     ]),
@@ -209,10 +212,11 @@ fn services() -> Vec<Vec<Row>> { vec![
         gate("zookeeper/smoke", 10 * S).runs("$e2e zookeeper"),
         full("zookeeper/features", 8 * MIN).runs("$e2e zookeeper features settings kazoo differential").needs(&[Package("zookeeper")]),
         full("zookeeper/clients", 10 * MIN).runs("$e2e zookeeper cli curator crashes import patroni").needs(&[Package("zookeeper")]),
-        full("engines", 10 * MIN).runs("$e2e engines").needs(&[Micromamba]),
+        full("engines", 10 * MIN).runs("$e2e engines").needs(&[Micromamba]).guards("examples/engines"),
     ]),
     guarding("registry-catalog registry-service registry-agent registry-gossip", [
         gate("registry/crashes", 30 * S).runs("$e2e registry crashes"),
+        full("registry/member-nodes", 2 * MIN).runs("$e2e registry member-nodes rabbitmq").needs(&[Root]),
         full("registry/all", 15 * MIN).runs("$e2e registry").needs(&[Micromamba, NPM]),
         full("gossip", 5 * MIN).runs("$e2e gossip --all").guards("swim gossip"),
     ]),
@@ -261,13 +265,15 @@ fn services() -> Vec<Vec<Row>> { vec![
         gate("sagas", 30 * S).runs("$e2e sagas").guards("saga-core saga-service testing/e2e/clients/python_dtmcli.py"),
         full("tracing", 2 * MIN).runs("$e2e tracing").guards("trace-spans trace-service"),
     ],
-    guarding("anomaly-core anomaly-service", [
+    guarding("anomaly-core anomaly-service testing/e2e/clients/anomaly_accuracy.py", [
         full("anomalies/faults", 10 * MIN).runs("$e2e anomalies short faults route intrusions"),
         full("anomalies/mixed-versions", 2 * MIN).runs("$e2e anomalies mixed-versions --released $first"),
+        full("anomalies/accuracy", 2 * MIN).runs("$e2e anomalies accuracy"),
         full("anomalies/quiet", 11 * MIN).runs("$e2e anomalies quiet"),
     ]),
     guarding("web/ dashboard lab", [
         full("browser/smoke", 2 * MIN).calls(web::smoke_test).on(Development).needs(BROWSER).sharing(AllLanes),
+        full("browser/console", 3 * MIN).calls(web::console_test).on(Development).on(Shop).needs(BROWSER).needs(&[NGINX]),
         full("browser/all", 15 * MIN).calls(web::browser_tests).on(Development).needs(BROWSER),
     ]),
 ] }
@@ -278,6 +284,7 @@ fn clusters() -> Vec<Vec<Row>> { vec![
         gate("plug/short", 20 * S).sharing(AllLanes)
             .runs("$e2e plug --writers 4 --readers 2 --leader-kills 2 --follower-kills 2 --cluster-kills 2"),
         gate("health", 35 * S).runs("$e2e health").guards("supervisor"),
+        full("symptoms", 90 * S).runs("$e2e symptoms"),
         full("measured-health", 4 * MIN).runs("$e2e measured-health").needs(&[Root, IP, Package("nftables")]),
         gate("bad-input", 30 * S).runs("$e2e bad-input").needs(&[Root]).sharing(FixedPorts).guards("config member"),
         full("plug/long", 5 * MIN).runs("$e2e plug"),
@@ -391,6 +398,8 @@ fn shipped() -> Vec<Vec<Row>> { vec![
         full("package/tarball", 5 * MIN).calls(package::checks::tarball).on(Development).on(Dist).needs(OF_SUITES),
         full("systemd", 5 * MIN).calls(package::checks::systemd).on(Dist)
             .needs(&[Root, IP, OPENSSL, Package("python3"), Package("systemd")]).guards("ops/systemd ops/debian ops/althing.yaml"),
+        full("deploy", 2 * MIN).runs("python3 -B testing/e2e/packages/deploy.py $althing")
+            .needs(&[Root, IP, Package("python3"), Package("systemd"), Package("openssh-server"), Package("sudo")]).guards("init ops/systemd"),
         full("kubelet", 20 * MIN).calls(package::checks::kubelet).on(Dist)
             .needs(&[Root, Micromamba, IP, OPENSSL, Package("python3"), Package("nftables")]).guards("ops/helm"),
     ]),

@@ -5,10 +5,10 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-use nix::sys::utsname::uname;
 use process_kit::logging;
 use process_kit::shutdown_requested;
-use registry_agent::{Files, Setting};
+use registry_agent::name::{host_name, is_name_character, parse_label, parse_name};
+use registry_agent::{Files, Machine, Setting};
 use service_kit::{AllowList, Outbound};
 
 use crate::client::ClientArgs;
@@ -20,9 +20,6 @@ const DNS: &str = "dns";
 /// Consul's ports, where its clients look by default.
 const HTTP_PORT: u16 = 8500;
 const DNS_PORT: u16 = 8600;
-const NAME_BYTES_MAX: usize = 128;
-/// The registry's node for the members of the store.
-const RESERVED_NAME: &str = "althing";
 
 /// `althing agent`.
 #[derive(Clone, Debug, clap::Args)]
@@ -92,8 +89,12 @@ pub fn run(client: &ClientArgs, args: &AgentArgs) -> Outcome {
     process_kit::block_on(Box::pin(async {
         let (gossip, advertised) = args.gossip_addresses().await?;
         let config = registry_agent::Config {
-            name: args.node_name()?,
-            zone: args.zone.clone(),
+            machine: Machine {
+                name: args.node_name()?,
+                zone: args.zone.clone(),
+                files: args.config_dir.clone(),
+                allows_scripts: args.enable_local_script_checks,
+            },
             join: args.join.clone(),
             gossip,
             advertised,
@@ -102,8 +103,6 @@ pub fn run(client: &ClientArgs, args: &AgentArgs) -> Outcome {
             dns: args.dns_address(),
             requires_token: args.require_token,
             data_dir: args.data_dir.clone(),
-            files: args.config_dir.clone(),
-            allows_scripts: args.enable_local_script_checks,
             leaves_on_terminate: args.leave_on_terminate.unwrap_or(true),
             outbound: args.outbound()?,
         };
@@ -153,9 +152,7 @@ impl AgentArgs {
         if let Some(name) = &self.name {
             return Ok(name.clone());
         }
-        let system = uname().map_err(|error| error.to_string());
-        let name = system.and_then(|system| parse_name(&system.nodename().to_string_lossy()));
-        name.map_err(|why| Failure::new(format_args!("cannot use the host name: {why}")).next("--name NAME"))
+        host_name().map_err(|why| Failure::new(why).next("--name NAME"))
     }
 
     /// Flags take precedence.
@@ -257,24 +254,6 @@ fn parse_advertised(text: &str) -> Result<SocketAddr, String> {
     }
 }
 
-fn parse_name(text: &str) -> Result<String, String> {
-    if text.eq_ignore_ascii_case(RESERVED_NAME) {
-        return Err(format!("{text:?} is reserved for the members of the store"));
-    }
-    parse_label(text)
-}
-
-fn parse_label(text: &str) -> Result<String, String> {
-    if (1..=NAME_BYTES_MAX).contains(&text.len()) && text.chars().all(is_name_character) {
-        return Ok(text.to_owned());
-    }
-    Err(format!("expected 1 to {NAME_BYTES_MAX} letters, digits, dots, hyphens and underscores"))
-}
-
-fn is_name_character(character: char) -> bool {
-    character.is_ascii_alphanumeric() || matches!(character, '.' | '-' | '_')
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -288,14 +267,6 @@ mod tests {
         }
         for text in ["", ":9", "db1:0", "db1:99999", "http://db1:2379", "db 1"] {
             assert!(parse_seed(text).is_err(), "{text}");
-        }
-    }
-
-    #[test]
-    fn a_name_cannot_pass_for_a_member_or_break_a_key() {
-        assert!(parse_name("app-1.example.com").is_ok());
-        for text in ["", "althing", "member:1", "a/b"] {
-            assert!(parse_name(text).is_err(), "{text}");
         }
     }
 }

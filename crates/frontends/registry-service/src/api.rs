@@ -38,7 +38,7 @@ pub(crate) fn routes<C: Caller>(registry: &Arc<Registry>) -> Vec<Route<C>> {
         route(Methods::Any, "prometheus", None, |call| Box::pin(async { Err(wrong_method(call)) })),
         route(Methods::Fallback, "", None, |call| Box::pin(async { Err(no_route(call)) })),
     ];
-    if !registry.is_agent() {
+    if registry.own.is_none() {
         routes.extend([
             one(Method::GET, "rows", openapi::follow_catalog(), |call| Box::pin(rows(call))),
             one(Method::GET, "rights", openapi::caller_rights(), |call| Box::pin(rights(call))),
@@ -89,7 +89,8 @@ async fn rows(call: &Call<'_>) -> Reply {
     let runs_checks = call.rights.write_catalog().is_ok();
     let lists_files =
         matches!(&call.registry.backend, Backend::Member(host) if host.has(Feature::GatewayWebServer));
-    let names = Names { lists_files, ..(*call.registry.names()).clone() };
+    let names =
+        Names { lists_files, claims_names: call.has_strict_rows(), ..(*call.registry.names()).clone() };
     tokio::select! {
         page = feed::page(call.registry, &system, after, runs_checks, names) => {
             if runs_checks {

@@ -9,52 +9,18 @@ use registry_catalog::{Instance, Node, NodeKind, Stored};
 use service_kit::{ApiError, Host, MemberInfo, Store};
 
 use crate::feed::{self, MemberClient};
-use crate::local::Local;
 use crate::state::catalog::MEMBERS_SERVICE;
 use crate::state::{CATALOG_VERSION, KV_VERSION, SESSIONS, Session, WriteSet};
 
 /// The node that all members share, so that a client may register at one member and send heartbeats to another.
-const CLUSTER_NODE: &str = "althing";
+pub(crate) const CLUSTER_NODE: &str = "althing";
 
 pub(crate) enum Backend {
     Member(Host),
-    Agent { node: Box<Node>, client: Arc<dyn MemberClient>, requires_token: bool, local: Box<Local> },
+    Agent { client: Arc<dyn MemberClient>, requires_token: bool },
 }
 
 impl Backend {
-    /// The name of the node that `/v1/agent/` is about.
-    pub fn node_name(&self) -> &str {
-        match self {
-            Backend::Member(_) => CLUSTER_NODE,
-            Backend::Agent { node, .. } => &node.name,
-        }
-    }
-
-    /// An agent's own rows.
-    pub fn local(&self) -> Option<&Local> {
-        match self {
-            Backend::Member(_) => None,
-            Backend::Agent { local, .. } => Some(local),
-        }
-    }
-
-    /// That node as it should be registered.
-    pub fn node(&self) -> Node {
-        match self {
-            Backend::Member(host) => Node {
-                name: CLUSTER_NODE.to_owned(),
-                address: member_instances(host)
-                    .into_iter()
-                    .next()
-                    .map(|first| first.address)
-                    .unwrap_or_default(),
-                kind: NodeKind::Cluster,
-                ..Node::default()
-            },
-            Backend::Agent { node, .. } => Node::clone(node),
-        }
-    }
-
     /// The revision of the last acknowledged change of the rows that this process follows.
     pub async fn version(&self) -> Result<Revision, ApiError> {
         match self {
@@ -114,6 +80,16 @@ fn applied_version(store: &Store, keys: &[&'static str]) -> Result<Revision, Api
         latest = latest.max(store.get_local(*key)?.map_or(0, |pair| pair.mod_revision));
     }
     Ok(latest)
+}
+
+/// [`CLUSTER_NODE`] as it should be registered.
+pub(crate) fn shared_node(host: &Host) -> Node {
+    Node {
+        name: CLUSTER_NODE.to_owned(),
+        address: member_instances(host).into_iter().next().map(|first| first.address).unwrap_or_default(),
+        kind: NodeKind::Cluster,
+        ..Node::default()
+    }
 }
 
 /// The members that have a TCP client address, as instances of [`MEMBERS_SERVICE`].

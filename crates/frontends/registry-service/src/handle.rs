@@ -10,14 +10,14 @@ use futures_util::future::BoxFuture;
 use http::StatusCode;
 use metrics::Counter;
 use registry_catalog::{Catalog, Key, Node, Status};
-use service_kit::{ApiError, Outbound};
+use service_kit::{ApiError, Host, Outbound};
 use serving::Shutdown;
 use sim_hooks::reached;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use crate::backend::{self, Backend};
-use crate::local::sync;
+use crate::backend::{self, Backend, CLUSTER_NODE};
+use crate::local::{Local, sync};
 use crate::names::Names;
 use crate::state::catalog::{self, LIVENESS_CHECK};
 use crate::state::{State, Transaction, Update, sessions};
@@ -33,15 +33,17 @@ type GossipPorts = Box<dyn Fn(&Node) -> Option<u16> + Send + Sync>;
 /// The service registry in a member or an agent. It serves HTTP by [`Registry::routes`] or [`Registry::agent_routes`], and DNS by [`crate::dns`].
 pub struct Registry {
     pub(crate) backend: Backend,
+    /// The rows of an agent's or a member's own node. Without them, `/v1/agent/` is about the node that all members share.
+    pub(crate) own: Option<Local>,
     pub(crate) outbound: Outbound,
     pub(crate) shutdown: Shutdown,
-    pub(crate) stats: Stats,
+    pub(crate) stats: Arc<Stats>,
     pub(crate) long_reads: budget::LongReads,
     /// The waits that must end if this process is cut off.
     pub(crate) fresh_waits: Counter,
     /// `None` until the rows have been loaded.
     state: watch::Sender<Option<Arc<State>>>,
-    watchers: Watchers,
+    watchers: Arc<Watchers>,
     gossip_ports: OnceLock<GossipPorts>,
     pub(crate) names: watch::Sender<Arc<Names>>,
     /// In an agent, since when its requests for changes have failed.
@@ -59,22 +61,22 @@ impl Registry {
         self.gossip_ports.get_or_init(|| Box::new(find));
     }
 
-    /// Makes an agent read its configuration files again. A member has none.
+    /// Reads the configuration files of this process's own node again.
     ///
     /// # Errors
     /// A file is invalid, or the data directory cannot be written. The old definitions stay in force.
     pub fn reload(&self) -> BoxFuture<'_, Result<(), ApiError>> {
         Box::pin(async move {
-            match self.backend.local() {
+            match &self.own {
                 Some(local) => local.reload().await,
                 None => Ok(()),
             }
         })
     }
 
-    /// In an agent, waits until the catalog no longer shows results from before its start.
+    /// Waits until the catalog no longer shows results of this process's own node from before its start.
     pub async fn old_results_replaced(&self) {
-        if let Some(local) = self.backend.local() {
+        if let Some(local) = &self.own {
             local.progress.subscribe().wait_for(|progress| progress.has_replaced_old_results).await.ok();
         }
     }
@@ -111,30 +113,65 @@ impl Registry {
 }
 
 impl Registry {
-    pub(crate) fn new(backend: Backend, names: Names, outbound: Outbound, shutdown: Shutdown) -> Registry {
+    pub(crate) fn new(
+        backend: Backend,
+        own: Option<Local>,
+        names: Names,
+        outbound: Outbound,
+        shutdown: Shutdown,
+    ) -> Registry {
         Registry {
             backend,
+            own,
             outbound,
             shutdown,
-            stats: Stats::default(),
+            stats: Arc::default(),
             long_reads: budget::LongReads::default(),
             fresh_waits: Counter::default(),
             state: watch::Sender::new(None),
-            watchers: Watchers::default(),
+            watchers: Arc::default(),
             gossip_ports: OnceLock::new(),
             names: watch::Sender::new(names.into()),
             disconnected_since: watch::Sender::new(None),
         }
     }
 
+    /// A registry for a member's own node. It answers from this one's copy, which only this one advances.
+    pub(crate) fn sharing_rows(&self, host: Host, own: Local, names: Names) -> Registry {
+        Registry {
+            stats: self.stats.clone(),
+            long_reads: self.long_reads.clone(),
+            state: self.state.clone(),
+            watchers: self.watchers.clone(),
+            ..Registry::new(
+                Backend::Member(host),
+                Some(own),
+                names,
+                self.outbound.clone(),
+                self.shutdown.clone(),
+            )
+        }
+    }
+
+    /// The name of the node that `/v1/agent/` is about.
     pub(crate) fn node_name(&self) -> &str {
-        self.backend.node_name()
+        self.own.as_ref().map_or(CLUSTER_NODE, |own| &own.node.name)
+    }
+
+    /// That node as it should be registered.
+    pub(crate) fn node(&self) -> Node {
+        match (&self.own, &self.backend) {
+            (Some(own), _) => own.node.clone(),
+            (None, Backend::Member(host)) => backend::shared_node(host),
+            (None, Backend::Agent { .. }) => unreachable!("an agent has a node of its own"),
+        }
     }
 
     pub(crate) fn gossip_port(&self, node: &Node) -> Option<u16> {
         self.gossip_ports.get()?(node)
     }
 
+    /// Whether it reaches the members over HTTP. A member's own node does not.
     pub(crate) fn is_agent(&self) -> bool {
         matches!(self.backend, Backend::Agent { .. })
     }
@@ -209,7 +246,7 @@ impl Registry {
 
     /// The rows that hold this process's node: an agent's own, or a member's copy.
     pub(crate) fn own_states(&self) -> &watch::Sender<Option<Arc<State>>> {
-        self.backend.local().map_or(&self.state, |local| &local.states)
+        self.own.as_ref().map_or(&self.state, |local| &local.states)
     }
 
     /// Changes instances and checks on this process's node. An agent needs no member for that.
@@ -217,7 +254,7 @@ impl Registry {
         &self,
         plan: impl Fn(&mut Transaction<'_>) -> Result<T, ApiError> + Sync,
     ) -> Result<T, ApiError> {
-        match self.backend.local() {
+        match &self.own {
             Some(local) => local.change(|rows| rows.apply(plan)).await,
             None => self.update(plan).await,
         }
@@ -229,7 +266,7 @@ impl Registry {
         node: &str,
         plan: impl Fn(&mut Transaction<'_>) -> Result<T, ApiError> + Sync,
     ) -> Result<T, ApiError> {
-        let Some(local) = self.backend.local().filter(|_| node == self.node_name()) else {
+        let Some(local) = self.own.as_ref().filter(|_| node == self.node_name()) else {
             return self.update(plan).await;
         };
         let before = local.state();
@@ -258,10 +295,10 @@ impl Registry {
     }
 
     /// Registers the members' node and their instances. Writes only what differs.
-    pub(crate) async fn register_own_node(&self) -> Result<(), ApiError> {
+    pub(crate) async fn register_shared_node(&self) -> Result<(), ApiError> {
         // The plan lists the members' instances, which no guard covers.
         self.latest().await?;
-        let node = self.backend.node();
+        let node = self.node();
         self.update(|txn| {
             catalog::register_own_node(txn, &node);
             if let Backend::Member(host) = &self.backend {

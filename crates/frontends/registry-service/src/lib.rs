@@ -8,7 +8,7 @@
 //!
 //! A [`Registry`] runs in every member and in every agent. The members together are one node of the catalog, whose checks
 //! the leader of `system` runs. An agent is a node of its own: it keeps that node's instances and checks on disk (`local`), runs the
-//! checks, and copies both to the catalog through a member.
+//! checks, and copies both to the catalog through a member. A member can have such a node too (`member_node`).
 //!
 //! Invariants:
 //! - Validated    A write commits only if every row that it was planned on is unchanged.
@@ -26,6 +26,7 @@ mod heartbeats;
 mod http_sd;
 mod local;
 mod local_callers;
+mod member_node;
 mod monitor;
 mod names;
 mod openapi;
@@ -40,6 +41,7 @@ mod stats;
 mod unserved;
 mod waits;
 mod watchers;
+mod work;
 mod xds;
 
 pub use consul::{Definitions, compatibility};
@@ -49,3 +51,4 @@ pub use local::{DataDir, ReadDefinitions};
 pub use names::Names;
 pub use start::AgentSettings;
 pub use state::catalog::LIVENESS_CHECK;
+pub use work::WORK;

@@ -5,8 +5,14 @@ sim_hooks::bugs! {
     DeleteMovesEveryIndex,
     /// A plain write of a Consul key undoes a concurrent acquire or release
     PutIgnoresLock,
+    /// Concurrent registrations make two nodes of one name in different cases, or of one id
+    NameIsNotClaimed,
     /// A blocking query goes on waiting at a member or agent that is cut off, so a lock's holder is not told
     CutOffQueryKeepsWaiting,
     /// A listing is answered with a rendering from before an acknowledged change
     OutdatedRenderingIsShared,
+    /// A session made at a member's own node belongs to the shared node, so its locks outlive the member
+    SessionOutlivesMember,
+    /// A node stays in the catalog although its member was removed, or runs without it
+    OrphanedNodeStays,
 }

@@ -44,7 +44,7 @@ impl Registry {
     pub fn for_member(host: Host, names: Names) -> Arc<Registry> {
         let backend = Backend::Member(host.clone());
         let registry =
-            Arc::new(Registry::new(backend, names, host.outbound().clone(), host.shutdown().clone()));
+            Arc::new(Registry::new(backend, None, names, host.outbound().clone(), host.shutdown().clone()));
         heartbeats::serve(&host, registry.clone());
         let state = (registry.clone(), host.clone());
         let run = serving::supervise("registry", state, |(registry, host)| run_member(registry, host));
@@ -68,28 +68,36 @@ impl Registry {
                 outbound,
                 shutdown,
             } = settings;
-            let node = Box::new(Node { kind: NodeKind::Agent, ..node });
-            let (local, names) = Local::new(&node, data_dir, read_definitions);
+            let (local, names) =
+                Local::new(Node { kind: NodeKind::Agent, ..node }, data_dir, read_definitions);
             local.reload().await?;
-            let backend =
-                Backend::Agent { node, client: client.clone(), requires_token, local: Box::new(local) };
-            let registry = Arc::new(Registry::new(backend, names, outbound, shutdown));
+            let backend = Backend::Agent { client: client.clone(), requires_token };
+            let registry = Arc::new(Registry::new(backend, Some(local), names, outbound, shutdown));
             let agent = registry.clone();
             serving::spawn(async move {
-                let local = agent.backend.local().expect("an agent");
                 tokio::select! {
                     biased;
                     // The answer to a registration in flight waits for these.
                     () = agent.shutdown.completed() => {}
                     () = serving::supervise("watching the members", (), |()| waits::watch_members(&agent, &*client)) => {}
                     () = serving::supervise("following the catalog", (), |()| follow_member(&agent, &*client)) => {}
-                    () = serving::supervise("registering local services", (), |()| sync::run(&agent, local)) => {}
-                    () = serving::supervise("scheduling health checks", (), |()| monitor::run(&agent)) => {}
+                    () = run_own_node(agent.clone()) => {}
                 }
             });
             Ok(registry)
         })
     }
+}
+
+/// Runs the checks of this process's own node, and keeps the catalog in step with it, until it is dropped.
+pub(crate) fn run_own_node(registry: Arc<Registry>) -> BoxFuture<'static, ()> {
+    Box::pin(async move {
+        let local = registry.own.as_ref().expect("it has a node of its own");
+        tokio::join!(
+            serving::supervise("registering local services", (), |()| sync::run(&registry, local)),
+            serving::supervise("scheduling health checks", (), |()| monitor::run(&registry)),
+        );
+    })
 }
 
 async fn run_member(registry: Arc<Registry>, host: Host) {
@@ -139,7 +147,7 @@ async fn follow_store(registry: &Registry, store: &Store) -> StoreError {
 async fn sync_members(registry: &Registry) {
     loop {
         registry.wait_until(|state| state.catalog.node(registry.node_name()).is_some()).await;
-        if let Err(error) = registry.register_own_node().await {
+        if let Err(error) = registry.register_shared_node().await {
             tracing::debug!(%error, "cannot update the members in the catalog");
         }
         tokio::time::sleep(MEMBERS_SYNC_EVERY).await;

@@ -25,8 +25,11 @@ pub const LISTEN: &str = "listen";
 /// The flag that says where clients reach it.
 pub const ADVERTISE: &str = "advertise";
 
+/// The port on which a member is a Consul node of its own. The dot leaves the name `consul` to keyspaces.
+pub const CONSUL_NODE: &str = "consul.node";
+
 /// The services that cannot listen on a Unix socket.
-const TCP_ONLY: [&str; 3] = ["dns", "gateway", "gossip"];
+const TCP_ONLY: [&str; 4] = [CONSUL_NODE, "dns", "gateway", "gossip"];
 
 /// `KEYSPACE.sentinel` is the port on which a member calls itself a Sentinel of a Redis keyspace. No keyspace's name has a dot.
 const SENTINEL_SUFFIX: &str = ".sentinel";
@@ -255,8 +258,10 @@ fn parse_list(settings: &Settings, flag: &'static str) -> Result<Vec<NamedAddres
 
 fn parse(element: &str) -> Result<NamedAddress, String> {
     let (name, address) = element.split_once('=').ok_or("expected NAME=HOST:PORT")?;
-    keyspaces::check_name(name.strip_suffix(SENTINEL_SUFFIX).unwrap_or(name))
-        .map_err(|rule| format!("invalid name: {rule}"))?;
+    if name != CONSUL_NODE {
+        keyspaces::check_name(name.strip_suffix(SENTINEL_SUFFIX).unwrap_or(name))
+            .map_err(|rule| format!("invalid name: {rule}"))?;
+    }
     let (address, options) =
         address.split_once('?').map_or((address, None), |(left, right)| (left, Some(right)));
     let (is_secure, authority) = match address.split_once("://") {

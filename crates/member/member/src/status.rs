@@ -1,11 +1,15 @@
 //! Puts together what this member says about itself, and serves it. It needs no quorum.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use api_types::groups::GroupStatus;
 use api_types::health::Condition;
-use api_types::member_status::{AdvertisedPort, MemberStatus, ModelStatus, PATH, ReplicaStatus};
+use api_types::member_status::{
+    AdvertisedPort, MemberStatus, ModelStatus, PATH, ReplicaStatus, SharedSetting,
+};
+use config::url::Address;
 use etcd_machine::Need;
 use keyspaces::{DEFAULT, LocalReplica, RunningGroup, Usage};
 use node::Outage;
@@ -20,6 +24,8 @@ const START_BYTES: u64 = 1 << 20;
 impl Context {
     /// This member's parts and their health. It reads a few files, and may wait for a state machine's lock.
     pub fn status(&self) -> MemberStatus {
+        // This comes first, since it renews a condition.
+        let restart_obstacles = self.restart_obstacles();
         let (default, report) = (self.keyspaces.default_store(), self.collectors.health());
         let (metrics, process) = (default.metrics(), serving::process::read().unwrap_or_default());
         let [p50, p99] = [50, 99].map(|percent| crate::health::recent_latencies(self, percent));
@@ -49,6 +55,7 @@ impl Context {
             is_disk_unfit: budget::disk::is_full()
                 || self.health.is_spared()
                 || self.keyspaces.is_disk_too_slow(default.id()),
+            open_work: Some(self.collectors.open_work()),
             is_encrypted: self.config.encryption.is_some(),
             heartbeat_interval_ms: Some(self.config.heartbeat.as_millis() as u64),
             election_timeout_ms: Some(self.config.election_timeout.as_millis() as u64),
@@ -76,17 +83,27 @@ impl Context {
             uptime_seconds: self.health.started.elapsed().as_secs(),
             silent_members: in_hex(&self.health.silent_members()),
             large_packets_lost_from: in_hex(&self.keyspaces.members_losing_large_packets()),
-            restart_obstacles: self.restart_obstacles(),
+            restart_obstacles,
+            rereads_configuration: self.health.rehearsal.get().is_some(),
+            rare_failures: self.health.rare_failures(),
+            settings: self.config.shared.iter().map(shared_setting).collect(),
+            listened_ports: self.listened_ports().into_iter().collect(),
             ..MemberStatus::default()
         };
         replicas.iter().for_each(|replica| replica.handle.describe(&mut status));
         status
     }
 
-    /// The gossip port is not for clients.
+    /// The gossip port is not for clients, and a Consul node on loopback is meant for none but its own machine's.
     fn advertised_ports(&self) -> Vec<AdvertisedPort> {
         let mut ports = self.config.ports.advertised(self.keyspaces.default_store().id());
-        ports.retain(|port| port.listener != "gossip");
+        let is_local =
+            |address: &str| address.parse::<std::net::SocketAddr>().is_ok_and(|it| it.ip().is_loopback());
+        ports.retain(|port| match port.listener.as_str() {
+            "gossip" => false,
+            config::ports::CONSUL_NODE => !is_local(&port.address),
+            _ => true,
+        });
         let catalog = self.keyspaces.catalog();
         let serves = |name: &str| {
             if self.services.iter().any(|service| service.name() == name && service.port_needs().is_some()) {
@@ -103,12 +120,20 @@ impl Context {
         ports.collect()
     }
 
+    fn listened_ports(&self) -> BTreeSet<(String, u16)> {
+        let ports = self.config.ports.listen.iter().filter_map(|named| match named.url.address {
+            Address::Tcp { port, .. } => Some((named.name.clone(), port)),
+            Address::Unix(_) => None,
+        });
+        ports.collect()
+    }
+
     fn peer_port_accepts_clients(&self) -> bool {
         let of = |port| self.certificates.iter().find(|(name, _)| *name == port).map(|(_, tls)| tls);
         of("peer").zip(of("client")).is_some_and(|(peer, client)| peer.accepts_clients_of(client))
     }
 
-    /// What a running member does without, and a start would fail for.
+    /// What a running member does without, and a start would fail for. Each is also a condition.
     fn restart_obstacles(&self) -> Vec<String> {
         let mut obstacles = crate::tls_files::failures(self);
         if budget::disk::space().is_some_and(|space| space.free_bytes < START_BYTES) {
@@ -116,9 +141,7 @@ impl Context {
         } else if crate::health::is_out_of_inodes() {
             obstacles.push("its disk has no inodes left".to_owned());
         }
-        if !node::holds_member(&self.config.data_dir) {
-            obstacles.push("its data directory is gone".to_owned());
-        }
+        obstacles.extend(crate::health::check_restart(self).map(|condition| condition.cause));
         obstacles
     }
 
@@ -142,6 +165,14 @@ pub(crate) fn route(context: &Context) -> Route {
         Ok(json::ok(&status))
     });
     Route::get(PATH, Access::User, Some(operation), answer)
+}
+
+fn shared_setting(setting: &config::SharedSetting) -> SharedSetting {
+    SharedSetting {
+        name: setting.name.to_owned(),
+        value: setting.value.clone(),
+        must_agree: setting.must_agree,
+    }
 }
 
 fn model_status(model: &str, replicas: &[LocalReplica]) -> ModelStatus {

@@ -4,7 +4,7 @@
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, ToSocketAddrs};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use gossip::{Gossip, Member};
@@ -30,6 +30,20 @@ const LOOK_UP_EVERY: Duration = Duration::from_secs(30);
 /// An address that only the default route leads to (RFC 5737). Nothing is sent to it.
 const ELSEWHERE: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::new(192, 0, 2, 1)), registry_gossip::PORT);
 
+/// This member in the group. Cheap to clone.
+#[derive(Clone)]
+pub struct Joined {
+    pub gossip: Gossip,
+    node: Arc<OnceLock<String>>,
+}
+
+impl Joined {
+    /// Tells the group that this member's own node has started, so that its liveness check may pass.
+    pub fn announce_node(&self, name: &str) {
+        self.node.get_or_init(|| name.to_owned());
+    }
+}
+
 /// Joins the group on `port` and the UDP port of the same number, and adds the routes and conditions that show it.
 ///
 /// # Errors
@@ -41,7 +55,7 @@ pub fn start(
     keyspaces: &Keyspaces,
     registry: &Arc<Registry>,
     setup: &mut Setup,
-) -> Result<(), Failure> {
+) -> Result<Joined, Failure> {
     let unbound = |error| Failure::new(format_args!("cannot listen for {LISTENER} on UDP: {error}"));
     let listening = listening_address(port).map_err(unbound)?;
     let mut advertised = advertised_address(settings, listening)?;
@@ -52,7 +66,7 @@ pub fn start(
     let socket = bind(local).map_err(unbound)?;
     let keyring = registry_gossip::keyring(settings.key_file.as_deref(), local.ip())?;
     let name = registry_gossip::member_name(host.member_id());
-    let me = Member::new(&name, advertised, metadata(host).encode()).map_err(Failure::new)?;
+    let me = Member::new(&name, advertised, metadata(host, None).encode()).map_err(Failure::new)?;
     let gossip = Gossip::new(socket, me, &keyring, gossip::Config::LAN);
     host.spawn(serving::supervise("gossip", gossip.clone(), Gossip::run));
     for (tcp, _) in &port.sockets {
@@ -61,9 +75,10 @@ pub fn start(
             .map_err(|error| Failure::new(format_args!("cannot listen for {LISTENER} on TCP: {error}")))?;
         host.spawn(gossip.clone().serve_tcp(listener));
     }
-    let state = (gossip.clone(), host.clone(), keyspaces.clone());
-    host.spawn(serving::supervise("gossip seeds", state, |(gossip, host, keyspaces)| {
-        follow_members(gossip, host, keyspaces)
+    let joined = Joined { gossip: gossip.clone(), node: Arc::default() };
+    let state = (joined.clone(), host.clone(), keyspaces.clone());
+    host.spawn(serving::supervise("gossip seeds", state, |(joined, host, keyspaces)| {
+        follow_members(joined, host, keyspaces)
     }));
     registry_gossip::share_ports(gossip.clone(), registry);
     let reconciler = Reconciler {
@@ -77,7 +92,7 @@ pub fn start(
     setup.collectors.push(Arc::new(GossipHealth::new(gossip.clone(), host.clone(), keyspaces.clone())));
     let routes = GossipRoutes::new(gossip);
     setup.add(routes.routes(), routes);
-    Ok(())
+    Ok(joined)
 }
 
 /// The address from which this machine reaches the other members. Debian resolves a machine's own name to 127.0.1.1.
@@ -131,17 +146,17 @@ fn bind(local: SocketAddr) -> io::Result<UdpSocket> {
     UdpSocket::from_std(socket)
 }
 
-fn metadata(host: &Host) -> Metadata {
+fn metadata(host: &Host, node: Option<String>) -> Metadata {
     let me = host.members().into_iter().find(|member| member.id.0 == host.member_id());
     let urls = me.into_iter().flat_map(|member| member.client_urls);
-    Metadata::Member { client_urls: urls.filter(|url| url.starts_with("http")).collect() }
+    Metadata::Member { client_urls: urls.filter(|url| url.starts_with("http")).collect(), node }
 }
 
-/// Publishes this member's client URLs, and joins through the gossip ports that the other members advertise.
-async fn follow_members(gossip: Gossip, host: Host, keyspaces: Keyspaces) {
+/// Publishes this member's client URLs and node, and joins through the gossip ports that the other members advertise.
+async fn follow_members(Joined { gossip, node }: Joined, host: Host, keyspaces: Keyspaces) {
     let (mut seeds, mut looked_up) = (Vec::new(), Instant::now());
     loop {
-        if let Err(error) = gossip.set_metadata(metadata(&host).encode()) {
+        if let Err(error) = gossip.set_metadata(metadata(&host, node.get().cloned()).encode()) {
             tracing::warn!(%error, "cannot publish this member's client URLs");
         }
         let current = seed_addresses(&keyspaces);

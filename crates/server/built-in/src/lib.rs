@@ -1,10 +1,12 @@
 //! The data models and services that ship with Althing, for [`member::Member::start`].
 
+mod consul_node;
 mod dns;
 mod etcd_exporter;
 mod etcd_history;
 mod gateway_port;
 mod gossip_port;
+mod held_renewals;
 mod models;
 mod monitoring;
 pub mod options;

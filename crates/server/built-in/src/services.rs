@@ -3,7 +3,7 @@
 use std::sync::{Arc, OnceLock};
 
 use admin::{CredentialRoutes, DoctorRoutes, KeyspaceRoutes, PlacementRoutes, UpgradeRoutes};
-use config::ports::BoundPort;
+use config::ports::{BoundPort, CONSUL_NODE};
 use dashboard::Dashboard;
 use forwarding::Target;
 use keyspaces::{ETCD, SYSTEM};
@@ -13,11 +13,12 @@ use registry_service::Registry;
 use report::failure::Failure;
 use service_kit::fork::OpenWork;
 use service_kit::json;
+use serving::routes::handler;
 
 use crate::monitoring::Counters;
 use crate::options::gateway::prepare_snapshot;
 use crate::options::{self, Options};
-use crate::{dns, gateway_port, gossip_port};
+use crate::{consul_node, dns, gateway_port, gossip_port, held_renewals};
 
 const IN_SYSTEM: NeededKeyspace = NeededKeyspace { name: SYSTEM, model: ETCD };
 
@@ -27,7 +28,7 @@ type OnFork = fn(&Shared) -> Option<Arc<dyn OpenWork>>;
 /// It tells no other system of an outcome. Fences and indexes are revisions, which rise with their keyspace.
 const NO_OPEN_WORK: OnFork = |_| None;
 
-const SERVICES: [(&str, OnFork, Start); 13] = [
+const SERVICES: [(&str, OnFork, Start); 14] = [
     ("admin", NO_OPEN_WORK, Start::Always(admin)),
     (
         "backup",
@@ -39,12 +40,10 @@ const SERVICES: [(&str, OnFork, Start); 13] = [
     (
         "traces",
         NO_OPEN_WORK,
-        Start::Always(|shared, Context { host, .. }, setup| {
-            let traces = trace_service::Traces::start(
-                host,
-                trace_spans::recorder(),
-                shared.options.traces.export.clone(),
-            );
+        Start::Always(|shared, Context { host, config, .. }, setup| {
+            let recorder = trace_spans::recorder();
+            trace_service::keep_errors_on_disk(host, recorder, &config.data_dir, config.encryption.clone());
+            let traces = trace_service::Traces::start(host, recorder, shared.options.traces.export.clone());
             setup.add(traces.routes(), traces);
         }),
     ),
@@ -57,6 +56,7 @@ const SERVICES: [(&str, OnFork, Start); 13] = [
                 json::query(request, "keyspace").map(Target::first_shard)
             });
             setup.add(routes, locks);
+            setup.work_sources.push(lock_service::WORK);
         }),
     ),
     (
@@ -75,6 +75,7 @@ const SERVICES: [(&str, OnFork, Start); 13] = [
                 transaction_service::Coordinator::start(host, shared.options.transaction_retention, outlets);
             shared.transactions.get_or_init(|| coordinator.clone());
             setup.add(coordinator.routes(), coordinator);
+            setup.work_sources.extend(transaction_service::WORK);
         }),
     ),
     (
@@ -90,6 +91,7 @@ const SERVICES: [(&str, OnFork, Start); 13] = [
             );
             shared.sagas.get_or_init(|| dtm.clone());
             setup.add(dtm.routes(), dtm);
+            setup.work_sources.push(saga_service::WORK);
         }),
     ),
     (
@@ -99,7 +101,15 @@ const SERVICES: [(&str, OnFork, Start); 13] = [
             prepare_snapshot(&shared.options.gateway.snapshot_file)?;
             let registry = shared.registry(context);
             setup.add(registry.routes(), registry.clone());
+            let own_node = shared.options.consul_node.as_ref().map(|machine| machine.name.clone());
+            if own_node.is_none() {
+                consul_node::encrypt_unused(&context.config);
+            }
+            registry.tidy_member_nodes(own_node);
             shared.acme_orders.get_or_init(|| Arc::new(gateway_proxy::AcmeOrders(context.host.clone())));
+            setup.routes.push(registry.work_route());
+            setup.routes.push(held_renewals::WORK.route(handler(&context.host, held_renewals::answer)));
+            setup.work_sources.extend([registry_service::WORK, held_renewals::WORK]);
             setup.routes.extend(gateway_proxy::Api::new(context.host.clone()).routes());
             Ok(())
         }),
@@ -134,14 +144,25 @@ const SERVICES: [(&str, OnFork, Start); 13] = [
         NO_OPEN_WORK,
         Start::OnPort(IN_SYSTEM, |shared, context, setup, port| {
             let Context { host, keyspaces, .. } = context;
-            gossip_port::start(
+            let joined = gossip_port::start(
                 &shared.options.gossip,
                 &port,
                 host,
                 keyspaces,
                 shared.registry(context),
                 setup,
-            )
+            )?;
+            shared.gossip.get_or_init(|| joined);
+            Ok(())
+        }),
+    ),
+    (
+        CONSUL_NODE,
+        NO_OPEN_WORK,
+        Start::OnPort(IN_SYSTEM, |shared, context, setup, port| {
+            let machine = shared.options.consul_node.clone().expect("the options have seen this port");
+            let joined = shared.gossip.get().cloned().expect("the options demand gossip, which starts first");
+            consul_node::start(machine, joined, shared.registry(context).clone(), context, setup, &port)
         }),
     ),
     (
@@ -170,6 +191,7 @@ struct Shared {
     options: Options,
     inspector: etcd_port::Inspector,
     registry: OnceLock<Arc<Registry>>,
+    gossip: OnceLock<gossip_port::Joined>,
     transactions: OnceLock<Arc<dyn OpenWork>>,
     sagas: OnceLock<Arc<dyn OpenWork>>,
     acme_orders: OnceLock<Arc<dyn OpenWork>>,
@@ -189,6 +211,7 @@ pub fn services(options: Options, inspector: etcd_port::Inspector) -> Vec<Arc<dy
         options,
         inspector,
         registry: OnceLock::new(),
+        gossip: OnceLock::new(),
         transactions: OnceLock::new(),
         sagas: OnceLock::new(),
         acme_orders: OnceLock::new(),

@@ -5,11 +5,15 @@
 //!                                           ▲
 //!   local HTTP and DNS clients ──▶ Registry: a copy of the catalog, and this machine's services and checks ◀── files, data directory
 //! ```
+//!
+//! A member that is a node itself uses only [`Machine`], with its name and its files.
 
 mod files;
 mod http_port;
 mod join;
+mod machine;
 mod members;
+pub mod name;
 
 use std::io;
 use std::net::SocketAddr;
@@ -19,15 +23,14 @@ use std::time::Duration;
 
 use client::Credentials;
 use gossip::{Gossip, Member};
-use registry_catalog::Node;
-use registry_service::{AgentSettings, DataDir, ReadDefinitions, Registry};
+use registry_service::{AgentSettings, DataDir, Registry};
 use service_kit::Outbound;
 use serving::Tasks;
 use serving::lifecycle::DRAIN_TIMEOUT;
 use tokio::net::{TcpListener, UdpSocket};
-use tokio::signal::unix::{SignalKind, signal};
 
 pub use files::{Files, Setting};
+pub use machine::{Machine, reload_on_hangup};
 use members::Members;
 use registry_gossip::{GossipRoutes, Metadata};
 use report::failure::Failure;
@@ -38,10 +41,8 @@ const JOIN_WAIT: Duration = Duration::from_secs(3);
 /// What an agent needs to know.
 #[derive(Clone)]
 pub struct Config {
-    /// This machine's name in the registry.
-    pub name: String,
-    /// The zone of its instances, unless they name their own.
-    pub zone: Option<String>,
+    /// Its name, zone and files.
+    pub machine: Machine,
     /// The gossip ports to join through, as `HOST:PORT`.
     pub join: Vec<String>,
     /// Where gossip listens.
@@ -58,10 +59,6 @@ pub struct Config {
     pub requires_token: bool,
     /// Where registrations are kept; `None` for `NAME.agent`, if that can be used.
     pub data_dir: Option<PathBuf>,
-    /// Consul's configuration files, and directories of them.
-    pub files: Vec<PathBuf>,
-    /// Whether those may have script checks.
-    pub allows_scripts: bool,
     /// Whether its node is removed when it stops.
     pub leaves_on_terminate: bool,
     /// What health checks may reach.
@@ -85,9 +82,7 @@ pub async fn run(
     stop: impl Future<Output = &'static str>,
 ) -> Result<(), Failure> {
     // Before gossip starts, so that an agent which cannot run never joins.
-    Files::read(&config.files)
-        .and_then(|files| files.into_definitions(&config.name, config.allows_scripts))
-        .map_err(Failure::new)?;
+    config.machine.check_files()?;
     let ports = LocalPorts::bind(config).await?;
     let data_dir = open_data_dir(config)?;
     // Without a data directory, only the catalog has its registrations.
@@ -113,7 +108,7 @@ pub async fn run(
             tasks.shutdown(),
         ));
         tasks.spawn(registry_service::dns::serve(registry.clone(), ports.dns_udp, ports.dns_tcp));
-        tracing::info!(name = %config.name, gossip = %config.advertised, http = %config.http, dns = %config.dns, "agent is ready");
+        tracing::info!(name = %config.machine.name, gossip = %config.advertised, http = %config.http, dns = %config.dns, "agent is ready");
         let announce = async {
             registry.old_results_replaced().await;
             gossip.set_metadata(metadata(config, false)).map_err(Failure::new)
@@ -135,7 +130,7 @@ pub async fn run(
 
 /// Earlier releases needed no directory, so a default one that cannot be used does not stop the agent.
 fn open_data_dir(config: &Config) -> Result<Option<DataDir>, Failure> {
-    let path = config.data_dir.clone().unwrap_or_else(|| format!("{}.agent", config.name).into());
+    let path = config.data_dir.clone().unwrap_or_else(|| format!("{}.agent", config.machine.name).into());
     let error = match DataDir::open(&path) {
         Ok(opened) => return Ok(Some(opened)),
         Err(error) => error,
@@ -154,22 +149,9 @@ fn open_data_dir(config: &Config) -> Result<Option<DataDir>, Failure> {
     Ok(None)
 }
 
-#[expect(clippy::disallowed_methods, reason = "a simulated agent never gets this signal")]
-async fn reload_on_hangup(registry: &Registry) -> Result<(), Failure> {
-    let mut hangups = signal(SignalKind::hangup())
-        .map_err(|error| Failure::new(format_args!("cannot listen for SIGHUP: {error}")))?;
-    while hangups.recv().await.is_some() {
-        match registry.reload().await {
-            Ok(()) => tracing::info!("reloaded the configuration"),
-            Err(error) => tracing::error!("the old configuration stays in force: {error}"),
-        }
-    }
-    Ok(())
-}
-
 fn metadata(config: &Config, is_starting: bool) -> bytes::Bytes {
     Metadata::Agent {
-        zone: config.zone.clone().unwrap_or_default(),
+        zone: config.machine.zone.clone().unwrap_or_default(),
         is_starting,
         deregisters: config.leaves_on_terminate,
     }
@@ -179,7 +161,7 @@ fn metadata(config: &Config, is_starting: bool) -> bytes::Bytes {
 async fn start_gossip(config: &Config) -> Result<Gossip, Failure> {
     let (local, advertised) = (config.gossip, config.advertised);
     let keyring = registry_gossip::keyring(config.gossip_key_file.as_deref(), local.ip())?;
-    let me = Member::new(&config.name, advertised, metadata(config, true)).map_err(Failure::new)?;
+    let me = Member::new(&config.machine.name, advertised, metadata(config, true)).map_err(Failure::new)?;
     let socket = UdpSocket::bind(local)
         .await
         .map_err(|error| cannot_listen(registry_gossip::LISTENER, local, &error))?;
@@ -205,24 +187,10 @@ async fn start_registry(
     data_dir: Option<DataDir>,
     tasks: &Tasks,
 ) -> Result<Arc<Registry>, Failure> {
-    let Config { name, files, allows_scripts, .. } = config.clone();
-    let read_definitions: ReadDefinitions = Arc::new(move || {
-        let (definitions, warnings) = Files::read(&files)?.into_definitions(&name, allows_scripts)?;
-        for warning in warnings {
-            tracing::warn!("{warning}");
-        }
-        Ok(definitions)
-    });
-    let node = Node {
-        name: config.name.clone(),
-        address: config.advertised.ip().to_string(),
-        meta: config.zone.iter().map(|zone| ("zone".to_owned(), zone.clone())).collect(),
-        ..Node::default()
-    };
     let settings = AgentSettings {
-        node,
+        node: config.machine.node(config.advertised.ip()),
         data_dir,
-        read_definitions,
+        read_definitions: config.machine.reader(),
         client: members.clone(),
         requires_token: config.requires_token,
         outbound: config.outbound.clone(),

@@ -12,11 +12,11 @@ use std::time::Duration;
 
 pub use address::source_ip;
 use futures_util::future::BoxFuture;
-use gossip::Gossip;
+use gossip::{Gossip, Member};
 pub use health::GossipHealth;
 pub use key_file::{KEY_FLAG, keyring};
 pub use metadata::{Metadata, member_name};
-use registry_catalog::NodeKind;
+use registry_catalog::{Node, NodeKind};
 use registry_service::Registry;
 pub use routes::GossipRoutes;
 
@@ -46,6 +46,12 @@ pub fn set_seeds<'a>(gossip: &'a Gossip, authorities: &'a [String]) -> BoxFuture
     })
 }
 
+/// The agent or member that owns a node, if the group knows it.
+fn process_of(gossip: &Gossip, node: &Node) -> Option<Member> {
+    let name = node.member.map_or_else(|| node.name.clone(), member_name);
+    gossip.other(&name).or_else(|| Some(gossip.me()).filter(|me| *me.name == *name))
+}
+
 /// Lets the registry show each node's gossip port. The members' shared node gets that of a member at its address, or else of any.
 pub fn share_ports(gossip: Gossip, registry: &Registry) {
     registry.set_gossip_ports(move |node| {
@@ -54,7 +60,7 @@ pub fn share_ports(gossip: Gossip, registry: &Registry) {
             all.filter(|it| matches!(Metadata::of(it), Some(Metadata::Member { .. })))
                 .min_by_key(|it| (it.address.ip().to_string() != node.address, it.address))
         } else {
-            Some(gossip.me()).filter(|me| *me.name == *node.name).or_else(|| gossip.other(&node.name))
+            process_of(&gossip, node)
         };
         Some(found?.address.port())
     });

@@ -15,6 +15,9 @@ pub enum Metadata {
     Member {
         /// Where agents reach it.
         client_urls: Vec<String>,
+        /// The name of its own node, once the catalog shows no results of that node's checks from before the member started.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        node: Option<String>,
     },
     /// An agent. Its gossip name is that of its node in the registry.
     Agent {
@@ -44,7 +47,7 @@ impl Metadata {
     pub fn client_urls(member: &Member) -> Vec<String> {
         // The name is checked first, to spare a large group the parsing.
         match member.name.starts_with(MEMBER_PREFIX).then(|| Metadata::of(member)).flatten() {
-            Some(Metadata::Member { client_urls }) => client_urls,
+            Some(Metadata::Member { client_urls, .. }) => client_urls,
             _ => Vec::new(),
         }
     }
@@ -54,7 +57,7 @@ impl Metadata {
         loop {
             let json = serde_json::to_vec(&self).expect("it has only strings");
             match &mut self {
-                Metadata::Member { client_urls } if json.len() > METADATA_BYTES_MAX => {
+                Metadata::Member { client_urls, .. } if json.len() > METADATA_BYTES_MAX => {
                     drop(client_urls.pop())
                 }
                 _ => return json.into(),
@@ -69,8 +72,9 @@ mod tests {
 
     #[test]
     fn a_member_publishes_as_many_urls_as_fit() {
-        let encode =
-            |count| Metadata::Member { client_urls: vec!["http://db1:2379".to_owned(); count] }.encode();
+        let encode = |count| {
+            Metadata::Member { client_urls: vec!["http://db1:2379".to_owned(); count], node: None }.encode()
+        };
         assert_eq!(encode(1), r#"{"role":"member","client_urls":["http://db1:2379"]}"#);
         assert!((400..=METADATA_BYTES_MAX).contains(&encode(100).len()));
     }

@@ -1,20 +1,22 @@
 //! Keeps the registry's nodes in step with gossip. One member does this at a time.
 //!
 //! An agent that is dead gets a critical liveness check, which takes its instances out of DNS, the gateway and xDS. They stay
-//! registered until the node is removed. That happens at once if the agent has left the group and asked for it.
+//! registered until the node is removed. That happens at once if the agent has left the group and asked for it. A member that has a
+//! node of its own counts as that node's agent.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use gossip::{Gossip, State};
+use gossip::{Gossip, Member, State};
 use keyspaces::Keyspaces;
-use registry_catalog::{Key, NodeKind, Status};
+use registry_catalog::{Key, Node, NodeKind, Status};
 use registry_service::{LIVENESS_CHECK, Registry};
 use service_kit::{ApiError, Host};
 use tokio::time::Instant;
+use types::NodeId;
 
-use super::{LISTENER, Metadata, member_name};
+use super::{LISTENER, Metadata, member_name, process_of};
 
 /// How often to look, besides when gossip reports a change.
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -85,9 +87,11 @@ impl Reconciler {
         let Some(catalog) = self.registry.catalog() else { return Ok(()) };
         absent_since.retain(|name, _| catalog.node(name).is_some());
         let agents = catalog.nodes().filter(|node| node.kind == NodeKind::Agent);
-        for name in agents.map(|node| node.name.clone()).collect::<Vec<_>>() {
-            let member = self.gossip.other(&name);
-            let state = member.as_ref().map(|member| member.state);
+        for node in agents.cloned().collect::<Vec<_>>() {
+            let name = node.name.clone();
+            let member = process_of(&self.gossip, &node);
+            let is_heard = node.member.is_some_and(|id| self.keyspaces.is_responsive(NodeId(id)));
+            let state = member.as_ref().and_then(|member| state_of(&node, member, is_heard));
             let is_starting = || {
                 matches!(
                     member.as_ref().and_then(Metadata::of),
@@ -133,6 +137,23 @@ impl Reconciler {
     }
 }
 
+/// The state of a node's agent. It is unknown, and so gets [`UNKNOWN_GRACE`], if its member runs and has not started the node.
+///
+/// The same goes for a dead member that `is_heard` on the peer port: after a partition, gossip may take half a minute to find it again.
+fn state_of(node: &Node, process: &Member, is_heard: bool) -> Option<State> {
+    let has_started = || {
+        matches!(
+            Metadata::of(process),
+            Some(Metadata::Member { node: Some(name), .. }) if name == node.name
+        )
+    };
+    match process.state {
+        State::Dead if is_heard => None,
+        State::Alive if node.member.is_some() && !has_started() => None,
+        state => Some(state),
+    }
+}
+
 fn action(state: Option<State>, absent_for: Duration, deregister_after: Duration) -> Action {
     match state {
         Some(State::Alive) => Action::SetHealth(Status::Passing, "The agent is alive"),
@@ -148,6 +169,23 @@ fn action(state: Option<State>, absent_for: Duration, deregister_after: Duration
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_members_node_is_alive_once_it_has_started_and_dead_once_nothing_is_heard() {
+        let node = Node { name: "app1".to_owned(), member: Some(1), ..Node::default() };
+        for (state, announced, is_heard, expected) in [
+            (State::Alive, Some("app1"), false, Some(State::Alive)),
+            (State::Alive, None, true, None),
+            (State::Alive, Some("renamed"), true, None),
+            (State::Dead, Some("app1"), true, None),
+            (State::Dead, None, false, Some(State::Dead)),
+        ] {
+            let metadata = Metadata::Member { client_urls: Vec::new(), node: announced.map(str::to_owned) };
+            let process =
+                Member::new(&member_name(1), ([127, 0, 0, 1], 1).into(), metadata.encode()).unwrap();
+            assert_eq!(state_of(&node, &Member { state, ..process }, is_heard), expected);
+        }
+    }
 
     #[test]
     fn a_node_turns_critical_when_its_agent_is_dead_and_is_removed_later() {

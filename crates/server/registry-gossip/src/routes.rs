@@ -126,6 +126,7 @@ fn list_gossip_members() -> Operation {
                                 "incarnation": {"type": "integer"},
                                 "role": {"enum": ["member", "agent"]},
                                 "client_urls": {"type": "array", "items": {"type": "string"}},
+                                "node": {"type": "string"},
                                 "zone": {"type": "string"},
                                 "is_starting": {"type": "boolean"},
                                 "deregisters": {"type": "boolean"}

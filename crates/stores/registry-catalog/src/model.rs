@@ -51,6 +51,9 @@ pub struct Node {
     /// From cluster version 3 on: what its agent's files define, which an agent with a new data directory does not adopt.
     #[serde(skip_serializing_if = "FromFiles::is_empty")]
     pub from_files: FromFiles,
+    /// From cluster version 6 on: the id of the member that acts as its agent.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub member: Option<u64>,
 }
 
 /// The ids that an agent's configuration files define, and that go when their files do.

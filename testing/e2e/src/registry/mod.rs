@@ -4,10 +4,13 @@ mod crashes;
 mod descriptors;
 mod dig;
 mod discovery;
+mod generated;
 mod holders;
 mod import;
+mod member_nodes;
 pub(crate) mod programs;
 mod py_consul;
+mod rabbitmq;
 pub(crate) mod servers;
 pub(crate) mod setup;
 mod xds;
@@ -27,6 +30,8 @@ const NODE_PACKAGES: &[&str] = &["consul@2.0.1"];
 pub struct RegistryOptions {
     /// The parts [default: all]
     parts: Vec<Part>,
+    #[command(flatten)]
+    generated: crate::differential::DifferentialOptions,
 }
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
@@ -35,6 +40,10 @@ enum Part {
     Crashes,
     /// `consul lock` keeps its lock through an election and a rolling restart, and gives it up without a quorum
     Holders,
+    /// Members as nodes: a lock is freed when its member dies, drops its node or is removed; names, files and logins
+    MemberNodes,
+    /// Two RabbitMQ brokers, each beside its own member, form one cluster
+    Rabbitmq,
     /// An agent that is out of file descriptors fails no check
     Descriptors,
     /// py-consul's own tests, on Consul and on Althing
@@ -51,6 +60,8 @@ enum Part {
     Xds,
     /// Valid and invalid requests get the same answers from Consul, a member and an agent
     Differential,
+    /// Generated requests get the same answers from Consul and from three members
+    Generated,
     /// An import from Consul, and an agent on Consul's files
     Import,
     /// OpenTofu with a state of 2 MiB
@@ -74,6 +85,8 @@ pub fn run(althing: &Althing, options: &RegistryOptions) -> anyhow::Result<()> {
         match part {
             Part::Crashes => crashes::run(althing),
             Part::Holders => holders::run(althing),
+            Part::MemberNodes => member_nodes::run(althing),
+            Part::Rabbitmq => rabbitmq::run(althing),
             Part::Descriptors => descriptors::run(althing),
             Part::PyConsul => py_consul::run(althing),
             Part::Npm => npm(althing),
@@ -82,6 +95,7 @@ pub fn run(althing: &Althing, options: &RegistryOptions) -> anyhow::Result<()> {
             Part::Traefik => discovery::traefik(althing),
             Part::Xds => xds::run(althing),
             Part::Differential => differential(althing),
+            Part::Generated => generated::run(althing, &options.generated),
             Part::Import => import::run(althing),
             Part::Opentofu => compare_logs(althing, programs::opentofu),
             Part::Vault => compare_logs(althing, programs::vault),

@@ -22,7 +22,13 @@ const LOCK_DELAY: &str = "3s";
 const CLIENT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The workload.
-pub struct Holders;
+#[derive(Clone, Copy, Debug)]
+pub enum Holders {
+    /// At the client ports. Only its TTL ends a session.
+    OnSharedNode,
+    /// At the members' own nodes. A session also ends with its node's `serfHealth`, and has Consul's usual lock delay.
+    OnOwnNodes,
+}
 
 /// A time in which a client took itself for the holder.
 #[derive(Debug)]
@@ -41,6 +47,34 @@ struct Contender {
     tenures: Vec<Tenure>,
 }
 
+impl Holders {
+    /// The port of a member's own node.
+    pub const NODE_PORT: &str = "consul.node";
+
+    fn port(self) -> &'static str {
+        match self {
+            Holders::OnSharedNode => "default",
+            Holders::OnOwnNodes => Holders::NODE_PORT,
+        }
+    }
+
+    fn key(self, lock: usize) -> String {
+        match self {
+            Holders::OnSharedNode => format!("/v1/kv/holders/{lock}"),
+            Holders::OnOwnNodes => format!("/v1/kv/node-holders/{lock}"),
+        }
+    }
+
+    fn session(self) -> Value {
+        match self {
+            Holders::OnSharedNode => {
+                json!({ "TTL": TTL, "LockDelay": LOCK_DELAY, "Checks": [], "NodeChecks": [] })
+            }
+            Holders::OnOwnNodes => json!({ "TTL": TTL }),
+        }
+    }
+}
+
 impl Workload for Holders {
     type History = (Vec<Tenure>, Vec<(Incident, Range<Instant>)>);
 
@@ -48,10 +82,10 @@ impl Workload for Holders {
         let count = cluster.addresses("default").len();
         let contend = |is_standby: bool| {
             let step = |address, contender: &mut Contender| {
-                let member = cluster.index_of("default", address);
-                contender.step(address, member, (member + usize::from(is_standby)) % count, is_standby)
+                let member = cluster.index_of(self.port(), address);
+                contender.step(*self, address, member, (member + usize::from(is_standby)) % count, is_standby)
             };
-            let mut contenders = cluster.pinned_clients("default", PAUSE, step);
+            let mut contenders = cluster.pinned_clients(self.port(), PAUSE, step);
             for (member, contender) in contenders.iter_mut().enumerate() {
                 contender.stop_working(member, (member + usize::from(is_standby)) % count);
             }
@@ -95,17 +129,17 @@ impl Workload for Holders {
 impl Contender {
     fn step(
         &mut self,
+        kind: Holders,
         address: SocketAddr,
         member: usize,
         lock: usize,
         is_standby: bool,
     ) -> anyhow::Result<()> {
-        let key = format!("/v1/kv/holders/{lock}");
+        let key = kind.key(lock);
         let session = match self.session.clone() {
             Some(session) => session,
             None => {
-                let request = json!({ "TTL": TTL, "LockDelay": LOCK_DELAY, "Checks": [], "NodeChecks": [] });
-                let created = call(address, "PUT /v1/session/create", &request.to_string())?;
+                let created = call(address, "PUT /v1/session/create", &kind.session().to_string())?;
                 let id = serde_json::from_str::<Value>(&created.body)?["ID"].as_str().map(str::to_owned);
                 self.session.insert(id.context("no session was created")?).clone()
             }

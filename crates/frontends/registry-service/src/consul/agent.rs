@@ -35,7 +35,7 @@ pub(crate) async fn register_service(
     let checks: Vec<Check> = checks.into_iter().map(|(check, _)| check).collect();
     fields.finish()?;
     // The members' node is no machine, so its address would lead nowhere.
-    if !call.registry.is_agent() && instance.address.is_empty() {
+    if call.registry.own.is_none() && instance.address.is_empty() {
         instance.source_address = call.source().map(|address| address.to_string()).unwrap_or_default();
     }
     call.rights.write_service(&instance.service)?;
@@ -112,10 +112,10 @@ pub(super) async fn force_leave(call: &Call<'_>, name: &str) -> Reply {
     Ok(empty())
 }
 
-/// Only an agent has this route.
+/// The shared node lacks this route.
 pub(super) async fn reload(call: &Call<'_>) -> Reply {
     call.rights.write_node(call.registry.node_name())?;
-    if let Some(local) = call.registry.backend.local() {
+    if let Some(local) = &call.registry.own {
         let before = local.state();
         local.reload().await?;
         sync::confirm(call.registry, local, &before).await?;
@@ -191,7 +191,7 @@ async fn heartbeat(call: &Call<'_>, id: &str, status: Status, output: &str) -> R
         call.rights.write_check(&state.catalog, check).ok()?;
         heartbeats::pass_on(call.registry, check, status, output).await.then(empty)
     };
-    match call.registry.is_agent() {
+    match call.registry.own.is_some() {
         true => call.registry.update_node(call.registry.node_name(), plan).await,
         false => heartbeats::written_or_confirmed(call.registry.update(plan), passed_on).await,
     }

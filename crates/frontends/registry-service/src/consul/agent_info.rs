@@ -6,7 +6,7 @@ use serde_json::{Map, Value, json};
 use service_kit::{ApiError, MemberInfo};
 
 use super::call::{Call, Reply, text};
-use super::filter::Filter;
+use super::filter::{Filter, Schema};
 use super::records;
 use crate::backend::Backend;
 use crate::state::catalog::{LIVENESS_CHECK, MEMBERS_SERVICE};
@@ -19,12 +19,12 @@ const SERF_ALIVE: u8 = 1;
 const SERF_FAILED: u8 = 4;
 
 pub(super) async fn describe_self(call: &Call<'_>) -> Reply {
-    let state = match call.registry.backend.local() {
+    let state = match &call.registry.own {
         Some(local) => local.state(),
         None => call.registry.local().await?,
     };
     let node = state.catalog.node(call.registry.node_name());
-    let node = node.map_or_else(|| call.registry.backend.node(), |node| Node::clone(node));
+    let node = node.map_or_else(|| call.registry.node(), |node| Node::clone(node));
     let is_server = !call.registry.is_agent();
     let config = json!({
         "Datacenter": call.names.datacenter,
@@ -50,19 +50,19 @@ pub(super) async fn members(call: &Call<'_>) -> Reply {
     let state = call.state().await?;
     let is_wan = call.flag("wan")?.unwrap_or(false);
     let suffix = if is_wan { format!(".{}", call.names.datacenter) } else { String::new() };
-    let is_listed = |node: &Node| node.kind == NodeKind::Cluster || (node.kind == NodeKind::Agent && !is_wan);
+    let is_listed = |node: &Node| is_of_members(node) || (node.kind == NodeKind::Agent && !is_wan);
     let nodes = state.catalog.nodes().filter(|node| is_listed(node));
     Ok(call.json(&nodes.map(|node| member(call, &state.catalog, node, &suffix)).collect::<Vec<_>>()))
 }
 
 pub(super) async fn services(call: &Call<'_>) -> Reply {
-    let filter = Filter::of(call)?;
+    let filter = Filter::of(call, Schema::Service)?;
     let node = call.registry.node_name().to_owned();
     call.list_own(Topic::Instances, move |state, names| {
         let instances = state.catalog.instances_on(&node);
         let registered = instances.filter(|instance| instance.service != MEMBERS_SERVICE);
         let records = registered.map(|instance| records::agent_service(instance, &names.datacenter));
-        Ok(by_field("ID", filter.apply(records)?).into())
+        Ok(by_field("ID", filter.apply(records)).into())
     })
     .await
 }
@@ -77,7 +77,7 @@ pub(super) async fn service(call: &Call<'_>, id: &str) -> Reply {
 }
 
 pub(super) async fn checks(call: &Call<'_>) -> Reply {
-    let filter = Filter::of(call)?;
+    let filter = Filter::of(call, Schema::Check)?;
     let node = call.registry.node_name().to_owned();
     call.list_own(Topic::Checks, move |state, _| {
         let checks = state.catalog.checks_on(&node).filter(|check| check.id != LIVENESS_CHECK);
@@ -88,7 +88,7 @@ pub(super) async fn checks(call: &Call<'_>) -> Reply {
             }
             record
         });
-        Ok(by_field("CheckID", filter.apply(records)?).into())
+        Ok(by_field("CheckID", filter.apply(records)).into())
     })
     .await
 }
@@ -96,7 +96,10 @@ pub(super) async fn checks(call: &Call<'_>) -> Reply {
 pub(super) async fn health_by_id(call: &Call<'_>, id: &str) -> Reply {
     let state = call.own_state().await?;
     let endpoint = state.catalog.endpoint(&Key::new(call.registry.node_name(), id));
-    let endpoint = endpoint.ok_or_else(|| ApiError::not_found(format_args!("ServiceId {id} not found")))?;
+    let Some(endpoint) = endpoint else {
+        let record = json!({ "AggregatedStatus": "critical", "Service": null, "Checks": null });
+        return no_health(call, &format!("ServiceId {id} not found"), &record);
+    };
     health_reply(call, health(endpoint), &aggregated_health(call, &state.catalog, endpoint))
 }
 
@@ -106,7 +109,9 @@ pub(super) async fn health_by_name(call: &Call<'_>, name: &str) -> Reply {
     let local: Vec<_> =
         endpoints.filter(|endpoint| endpoint.node.name == call.registry.node_name()).collect();
     let worst = local.iter().map(|endpoint| health(endpoint)).max();
-    let worst = worst.ok_or_else(|| ApiError::not_found(format_args!("ServiceName {name} Not Found")))?;
+    let Some(worst) = worst else {
+        return no_health(call, &format!("ServiceName {name} Not Found"), &json!([]));
+    };
     health_reply(
         call,
         worst,
@@ -149,9 +154,14 @@ fn member(call: &Call<'_>, catalog: &Catalog, node: &Node, name_suffix: &str) ->
         "Tags": {
             "build": API_VERSION,
             "dc": call.names.datacenter,
-            "role": if node.kind == NodeKind::Cluster { "consul" } else { "node" },
+            "role": if is_of_members(node) { "consul" } else { "node" },
         },
     })
+}
+
+/// Whether Consul would call it a server.
+fn is_of_members(node: &Node) -> bool {
+    node.kind == NodeKind::Cluster || node.member.is_some()
 }
 
 /// The status, and Consul's word for it.
@@ -186,6 +196,16 @@ fn health_reply(call: &Call<'_>, (status, word): (Status, &'static str), record:
     let mut response =
         if call.param("format") == Some("text") { text(code, word) } else { call.json(record) };
     *response.status_mut() = code;
+    Ok(response)
+}
+
+/// Consul answers with JSON even for an unknown instance or service.
+fn no_health(call: &Call<'_>, message: &str, record: &Value) -> Reply {
+    if !call.names.is_strict || call.param("format") == Some("text") {
+        return Err(ApiError::not_found(message));
+    }
+    let mut response = call.json(record);
+    *response.status_mut() = StatusCode::NOT_FOUND;
     Ok(response)
 }
 

@@ -13,12 +13,13 @@ use http_body_util::BodyExt;
 use percent_encoding::percent_decode_str;
 use serde::Serialize;
 use serde_json::Value;
-use service_kit::{ApiError, Identity, go_duration, json};
+use service_kit::{ApiError, Feature, Identity, go_duration, json};
 use serving::http::{Body, full_body};
 use serving::routes::{
     Access, Intercepted, Interceptor, Methods, Operation, Pending, Route, handler, path_parameter,
 };
 use serving::{Freshness, Interruption, Peer};
+use sim_hooks::planted;
 
 use crate::backend::Backend;
 use crate::handle::Registry;
@@ -29,6 +30,7 @@ use crate::rejection::{rejected, with_consuls_status};
 use crate::renderings::{Query, Render, Rendering};
 use crate::rights::{Caller, Rights};
 use crate::state::State;
+use crate::state::identity::Case;
 use crate::stats::InFlight;
 use crate::waits::{self, FRESH};
 use crate::watchers::Topic;
@@ -121,16 +123,18 @@ impl<'r> Call<'r> {
         let query =
             form_urlencoded::parse(head.uri().query().unwrap_or_default().as_bytes()).into_owned().collect();
         let body = read_body(head.headers(), body).await?;
-        let rights = match (identity, &registry.backend) {
-            (Some(identity), _) => Rights::Of(Box::new(identity)),
+        let rights = match (identity, &registry.backend, &registry.own) {
+            (Some(identity), ..) => Rights::Of(Box::new(identity)),
             // Reads of the catalog need no right, and so no member.
-            (None, Backend::Agent { client, requires_token, local, .. }) if head.method() != Method::GET => {
+            (None, Backend::Agent { client, requires_token }, Some(local))
+                if head.method() != Method::GET =>
+            {
                 let credentials = local_callers::credentials(&head, *requires_token)?;
                 let verdict = local_callers::policy(&**client, credentials.clone(), *requires_token).await;
                 let last_known = local.callers.or_last_known(&credentials, verdict.clone());
                 Rights::AtAgent(if path.starts_with("/v1/agent/") { last_known } else { verdict })
             }
-            (None, _) => Rights::AtAgent(Ok(Some(Arc::default()))),
+            (None, ..) => Rights::AtAgent(Ok(Some(Arc::default()))),
         };
         Ok(Call { registry, rights, body, names: registry.names(), head, path, query })
     }
@@ -154,6 +158,7 @@ impl<'r> Call<'r> {
 
     /// The node of the agent that the client spoke to.
     pub(super) fn client_node(&self) -> &str {
+        planted!(SessionOutlivesMember => if self.registry.own.is_some() { return crate::backend::CLUSTER_NODE });
         let forwarded =
             self.head.headers().get(NODE_HEADER).and_then(|name| str::from_utf8(name.as_bytes()).ok());
         forwarded.unwrap_or(self.registry.node_name())
@@ -194,6 +199,19 @@ impl<'r> Call<'r> {
         self.param(name).map(parse).transpose()
     }
 
+    /// Whether strict mode is on, and the cluster's version allows the rows that only this mode writes.
+    pub fn has_strict_rows(&self) -> bool {
+        self.names.is_strict
+            && match &self.registry.backend {
+                Backend::Member(host) => host.has(Feature::ConsulNodes),
+                Backend::Agent { .. } => self.names.claims_names,
+            }
+    }
+
+    pub(super) fn case(&self) -> Case {
+        if self.has_strict_rows() { Case::Ignored } else { Case::Exact }
+    }
+
     /// Refuses another datacenter, and the scopes that only Consul has.
     pub(super) fn check_tenancy(&self) -> Result<(), ApiError> {
         self.check_datacenter(self.param("dc").unwrap_or_default())?;
@@ -215,13 +233,13 @@ impl<'r> Call<'r> {
 
     /// Registers the members' node at its first use. An agent that has just started gets a moment to reach the catalog.
     pub async fn ensure_own_node(&self) -> Result<(), ApiError> {
-        if let Some(local) = self.registry.backend.local() {
+        if let Some(local) = &self.registry.own {
             sync::wait(local, 1).await;
             return Ok(());
         }
         match self.registry.local().await?.catalog.node(self.registry.node_name()) {
             Some(_) => Ok(()),
-            None => self.registry.register_own_node().await,
+            None => self.registry.register_shared_node().await,
         }
     }
 
@@ -248,7 +266,7 @@ impl<'r> Call<'r> {
 
     /// The rows to answer questions about this process's node from.
     pub(super) async fn own_state(&self) -> Result<Arc<State>, ApiError> {
-        match self.registry.backend.local() {
+        match &self.registry.own {
             Some(local) => Ok(local.state()),
             None => self.state().await,
         }
@@ -299,7 +317,7 @@ impl<'r> Call<'r> {
         records: impl FnOnce(&State, &Names) -> Result<Value, ApiError> + Send + 'static,
     ) -> Reply {
         let state = self.own_state().await?;
-        if self.registry.is_agent() {
+        if self.registry.own.is_some() {
             return Ok(self.json(&records(&state, &self.names)?));
         }
         Ok(self
@@ -313,7 +331,10 @@ impl<'r> Call<'r> {
     pub fn as_query(&self) -> Query {
         let params: Vec<_> =
             self.query.iter().filter(|(name, _)| !UNRENDERED_PARAMS.contains(&name.as_str())).collect();
-        Query { text: format!("{:?}", (&self.path, params, &self.names.datacenter)), rights: None }
+        Query {
+            text: format!("{:?}", (&self.path, params, &self.names.datacenter, self.has_strict_rows())),
+            rights: None,
+        }
     }
 
     fn as_json(

@@ -26,6 +26,9 @@ pub(super) async fn forward(
         &request,
         requires_token && !request.uri().path().starts_with("/v1/status/"),
     )?;
+    if request.uri().path().starts_with("/v1/session/create") {
+        registry.check_owner(&registry.catalog().unwrap_or_default())?;
+    }
     let index = json::query(&request, "index").and_then(|index| index.parse::<u64>().ok());
     let is_blocking = request.method() == Method::GET && index.is_some_and(|index| index > 0);
     let is_stale = json::query(&request, "stale").is_some();

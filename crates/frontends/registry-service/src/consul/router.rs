@@ -97,7 +97,7 @@ static ENDPOINTS: [Endpoint; 39] = [
     get("session/list", Absent, |call, _| Box::pin(sessions::list(call, None))),
 ];
 
-/// Only an agent has files to read again.
+/// The shared node has no files to read again.
 static RELOAD: Endpoint = put("agent/reload", Absent, |call, _| Box::pin(agent::reload(call)));
 
 struct Endpoint {
@@ -129,7 +129,7 @@ const fn put(path: &'static str, argument: Argument, answer: Answer) -> Endpoint
 /// Each route takes every method and checks it itself, so that `GET agent/service/register` is a wrong method and not an id.
 pub(crate) fn routes<C: Caller>(registry: &Arc<Registry>) -> Vec<Route<C>> {
     let mut routes = Vec::new();
-    for endpoint in ENDPOINTS.iter().chain(registry.is_agent().then_some(&RELOAD)) {
+    for endpoint in ENDPOINTS.iter().chain(registry.own.is_some().then_some(&RELOAD)) {
         let suffixes: &[&str] = match endpoint.argument {
             Absent => &["", "/"],
             Optional => &["/", "/{*argument}"],

@@ -12,8 +12,9 @@ use super::fields::{Fields, parse_json};
 use super::records;
 use crate::heartbeats::written_or_confirmed;
 use crate::rejection::rejected;
+use crate::rights::Rights;
 use crate::state::catalog::LIVENESS_CHECK;
-use crate::state::{Behavior, Session, Transaction, sessions};
+use crate::state::{AsWritten, Behavior, Session, Transaction, sessions};
 use crate::watchers::Topic;
 
 /// Consul's bounds and defaults.
@@ -23,6 +24,8 @@ const LOCK_DELAY_MAX: Duration = Duration::from_secs(60);
 /// Consul reads a lock delay below this many nanoseconds as seconds.
 const LOCK_DELAY_NANOS_MIN: u128 = 1000;
 const CHECKS_MAX: usize = 64;
+/// A TTL with a longer text is returned in seconds.
+const TTL_BYTES_MAX: usize = 32;
 
 /// How long a renewal waits for its write before it asks the leader too.
 const WRITE_WAIT_MAX: Duration = Duration::from_millis(100);
@@ -30,12 +33,21 @@ const WRITE_WAIT_MAX: Duration = Duration::from_millis(100);
 pub(super) async fn create(call: &Call<'_>) -> Reply {
     call.rights.write_sessions()?;
     let session = parse(call)?;
-    call.registry.update(|txn| sessions::create(txn, &session)).await?;
+    let plan = |txn: &mut Transaction<'_>| {
+        // On another machine's node, the session would outlive this one.
+        call.registry.guard_owner(txn)?;
+        sessions::create(txn, &session, call.case())
+    };
+    call.registry.update(plan).await?;
     Ok(call.json(&json!({ "ID": session.id })))
 }
 
 pub(super) async fn destroy(call: &Call<'_>, id: &str) -> Reply {
-    call.rights.write_session(&*call.registry.latest().await?, id)?;
+    let state = call.registry.latest().await?;
+    call.rights.write_session(&state, id)?;
+    if let (Rights::Of(caller), Some(key)) = (&call.rights, state.keys_locked_by(id).next()) {
+        caller.audit(format_args!("ended the session {id}, which held the lock {key}"));
+    }
     call.registry.end_session(id).await?;
     Ok(call.json(&true))
 }
@@ -66,7 +78,9 @@ pub(super) async fn info(call: &Call<'_>, id: &str) -> Reply {
 
 pub(super) async fn list(call: &Call<'_>, node: Option<&str>) -> Reply {
     let node = node.map(str::to_owned);
+    let case = call.case();
     call.list(Topic::Sessions, move |state, _| {
+        let node = node.map(|node| case.node(&state.catalog, &node));
         let is_wanted = |session: &Session| node.as_ref().is_none_or(|node| session.node == *node);
         Ok(state.sessions.values().filter(|session| is_wanted(session)).map(records::session).collect())
     })
@@ -77,7 +91,14 @@ pub(super) async fn list(call: &Call<'_>, node: Option<&str>) -> Reply {
 fn parse(call: &Call<'_>) -> Result<Session, ApiError> {
     let mut fields = Fields::new("", parse_json(&call.body)?)?;
     fields.refuse_tenancy()?;
-    let ttl = match fields.get::<Value>("TTL")? {
+    let behavior = match fields.get::<String>("Behavior")?.as_str() {
+        "" | "release" => Behavior::Release,
+        "delete" => Behavior::Delete,
+        other => return Err(rejected(format_args!("Invalid Behavior setting '{other}'"))),
+    };
+    let ttl: Value = fields.get("TTL")?;
+    let ttl_text = ttl.as_str().filter(|text| text.len() <= TTL_BYTES_MAX).map(str::to_owned);
+    let ttl = match ttl {
         Value::Null => None,
         Value::Number(nanos) if nanos.is_u64() => nanos.as_u64().map(Duration::from_nanos),
         Value::String(text) if text.is_empty() => None,
@@ -98,37 +119,39 @@ fn parse(call: &Call<'_>) -> Result<Session, ApiError> {
         }
         Some(delay) => delay,
     };
-    let behavior = match fields.get::<String>("Behavior")?.as_str() {
-        "" | "release" => Behavior::Release,
-        "delete" => Behavior::Delete,
-        other => return Err(rejected(format_args!("Invalid Behavior setting '{other}'"))),
-    };
+    let written = AsWritten { ttl: ttl_text, ..checks(&mut fields, call.has_strict_rows())? };
     Ok(Session {
         id: random_uuid(),
         name: definitions::name(&mut fields, "Name")?.unwrap_or_default(),
         node: definitions::name(&mut fields, "Node")?.unwrap_or_else(|| call.client_node().to_owned()),
-        checks: checks(&mut fields)?,
+        checks: [&written.checks[..], &written.node_checks[..], &written.service_checks[..]].concat(),
         ttl_ms: ttl.map(millis),
         lock_delay_ms: millis(lock_delay.min(LOCK_DELAY_MAX)),
         behavior,
+        as_written: call.has_strict_rows().then_some(written),
     })
 }
 
-/// Without a list of its own, a session depends on its node's liveness.
-fn checks(fields: &mut Fields) -> Result<Vec<String>, ApiError> {
-    let mut checks: Vec<String> = match (fields.optional("Checks")?, fields.optional("NodeChecks")?) {
-        (None, None) => vec![LIVENESS_CHECK.to_owned()],
-        (old, new) => [old, new].into_iter().flat_map(Option::<Vec<String>>::unwrap_or_default).collect(),
-    };
+/// Without a list of its own, a session depends on its node's liveness. In Consul, a list in `Checks` only adds to that.
+fn checks(fields: &mut Fields, is_strict: bool) -> Result<AsWritten, ApiError> {
+    let liveness = vec![LIVENESS_CHECK.to_owned()];
+    let (checks, node_checks) =
+        match (fields.optional::<Vec<String>>("Checks")?, fields.optional("NodeChecks")?) {
+            (None, None) => (Vec::new(), liveness),
+            (Some(old), None) if old == liveness => (Vec::new(), liveness),
+            (Some(old), None) if is_strict && !old.is_empty() => (old, liveness),
+            (old, new) => (old.unwrap_or_default(), new.unwrap_or_default()),
+        };
+    let mut service_checks = Vec::new();
     for mut check in fields.objects("ServiceChecks")? {
         check.refuse_tenancy()?;
-        checks.push(check.get("ID")?);
+        service_checks.push(check.get("ID")?);
         check.finish()?;
     }
-    if checks.len() > CHECKS_MAX {
+    if checks.len() + node_checks.len() + service_checks.len() > CHECKS_MAX {
         return Err(fields.invalid("Checks", format_args!("the limit is {CHECKS_MAX} checks")));
     }
-    Ok(checks)
+    Ok(AsWritten { ttl: None, node_checks, checks, service_checks })
 }
 
 fn random_uuid() -> String {

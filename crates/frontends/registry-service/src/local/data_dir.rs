@@ -2,10 +2,11 @@
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
-use std::io::{self, ErrorKind, Write};
+use std::io::{self, ErrorKind};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
+use encryption::{FileReader, FileWriter, Keyring};
 use registry_catalog::{Check, FromFiles, Instance};
 use serde::{Deserialize, Serialize};
 
@@ -18,6 +19,7 @@ const FILE: &str = "althing-agent.json";
 pub struct DataDir {
     directory: File,
     file: PathBuf,
+    keys: Option<Keyring>,
     saved: Saved,
 }
 
@@ -39,17 +41,30 @@ impl DataDir {
     /// # Errors
     /// It cannot be written, or another agent uses it. [`ErrorKind::InvalidData`] if its file is damaged.
     pub fn open(path: &Path) -> io::Result<DataDir> {
+        DataDir::open_with(path, None)
+    }
+
+    /// The same in a member, which keeps the file encrypted with the current one of `keys`, if it has any.
+    ///
+    /// # Errors
+    /// As for [`DataDir::open`], or the file's key is missing.
+    pub fn open_with(path: &Path, keys: Option<Keyring>) -> io::Result<DataDir> {
         fs::create_dir_all(path)?;
         let (directory, file) = (File::open(path)?, path.join(FILE));
         rustix::fs::flock(&directory, rustix::fs::FlockOperation::NonBlockingLockExclusive).map_err(
             |error| io::Error::other(format!("cannot lock it; does another agent use it? {error}")),
         )?;
-        let mut opened = DataDir { directory, file, saved: Saved::default() };
-        match fs::read(&opened.file) {
+        let mut opened = DataDir { directory, file, keys, saved: Saved::default() };
+        match FileReader::read_all(&opened.file, opened.keys.as_ref()) {
             Ok(bytes) => {
                 let damaged =
                     |error| io::Error::new(ErrorKind::InvalidData, format!("{FILE} is damaged: {error}"));
                 opened.saved = serde_json::from_slice(&bytes).map_err(damaged)?;
+                if let Some(keys) = &opened.keys
+                    && FileReader::open(&opened.file, Some(keys))?.key() != Some(keys.current().id())
+                {
+                    opened.write(&opened.saved)?;
+                }
             }
             Err(error) if error.kind() == ErrorKind::NotFound => {
                 opened.write(&opened.saved)?;
@@ -80,7 +95,9 @@ impl DataDir {
         // The headers of checks may hold passwords.
         let mut file =
             File::options().write(true).create(true).truncate(true).mode(0o600).open(&temporary)?;
-        file.write_all(&serde_json::to_vec(saved)?)?;
+        let mut writer = FileWriter::new(&mut file, self.keys.as_ref())?;
+        writer.write_all(&serde_json::to_vec(saved)?)?;
+        writer.finish()?;
         file.sync_all()?;
         fs::rename(&temporary, &self.file)?;
         self.directory.sync_all()

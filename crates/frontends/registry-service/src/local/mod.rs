@@ -1,4 +1,4 @@
-//! An agent's own instances and checks. They need no member, and the catalog is kept in step with them.
+//! The instances and checks of an agent's or a member's own node. They need no quorum, and the catalog is kept in step with them.
 //!
 //! ```text
 //!   /v1/agent/, files, probes, timers ──▶ Local ──sync──▶ the catalog
@@ -30,6 +30,8 @@ use rows::Rows;
 pub type ReadDefinitions = Arc<dyn Fn() -> Result<Definitions, String> + Send + Sync>;
 
 pub(crate) struct Local {
+    /// As the flags describe it.
+    pub node: Node,
     /// Always `Some`. Its revisions count this process's changes, and are unrelated to the cluster's.
     pub states: watch::Sender<Option<Arc<State>>>,
     pub progress: watch::Sender<sync::Progress>,
@@ -41,11 +43,12 @@ pub(crate) struct Local {
 
 impl Local {
     /// Also returns the names that the agent last heard from a member.
-    pub fn new(node: &Node, data_dir: Option<DataDir>, read_definitions: ReadDefinitions) -> (Local, Names) {
+    pub fn new(node: Node, data_dir: Option<DataDir>, read_definitions: ReadDefinitions) -> (Local, Names) {
         let saved = data_dir.as_ref().map(|dir| dir.saved().clone()).unwrap_or_default();
-        let rows = Rows::restore(node, saved);
+        let rows = Rows::restore(&node, saved);
         let names = rows.names.clone();
         let local = Local {
+            node,
             states: watch::Sender::new(Some(Arc::new(rows.state.clone()))),
             progress: watch::Sender::default(),
             callers: KnownCallers::default(),

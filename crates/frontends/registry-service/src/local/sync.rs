@@ -41,6 +41,13 @@ pub(crate) struct Progress {
     pub has_replaced_old_results: bool,
 }
 
+impl Progress {
+    /// The error of the round, unless it was an outage.
+    pub fn refusal(&self) -> Option<ApiError> {
+        self.error.clone().filter(|error| !is_outage(error))
+    }
+}
+
 /// Runs until it is dropped.
 pub(crate) async fn run(registry: &Registry, local: &Local) {
     let mut copied_tags = tags(&local.state().catalog, registry.node_name());
@@ -84,8 +91,7 @@ pub(crate) async fn wait(local: &Local, revision: Revision) -> Option<ApiError> 
     let mut progress = local.progress.subscribe();
     let is_over =
         |progress: &Progress| progress.revision >= revision || progress.error.as_ref().is_some_and(is_outage);
-    let error = tokio::time::timeout(WAIT_MAX, progress.wait_for(is_over)).await.ok()?.ok()?.error.clone();
-    error.filter(|error| !is_outage(error))
+    tokio::time::timeout(WAIT_MAX, progress.wait_for(is_over)).await.ok()?.ok()?.refusal()
 }
 
 /// Lets a client find its change in the catalog, or tells it why the members refuse it.
@@ -139,6 +145,7 @@ async fn round(registry: &Registry, local: &Local, copied_tags: &mut Tags) -> Re
         Some(remote) if !has_failed && is_idle(&remote) => remote,
         _ => registry.latest().await?,
     };
+    registry.check_owner(&remote.catalog)?;
     let is_strict = registry.names().is_strict;
     let (own, pinned) = local
         .change(|rows| {
@@ -158,6 +165,7 @@ async fn round(registry: &Registry, local: &Local, copied_tags: &mut Tags) -> Re
     if !has_node || remote.catalog.check(&Key::new(name, LIVENESS_CHECK)).is_none() {
         registry
             .update(|txn| {
+                registry.guard_owner(txn)?;
                 catalog::register_own_node(txn, node);
                 Ok(())
             })
@@ -242,6 +250,7 @@ fn has_false_health(own: &Catalog, remote: &Catalog, node: &str) -> bool {
 async fn copy(registry: &Registry, own: &Catalog, key: &Key, overwrites: bool) -> Result<(), ApiError> {
     let plan = |txn: &mut Transaction<'_>| {
         txn.node(&key.node).ok_or_else(|| ApiError::unavailable("this node was just deregistered"))?;
+        registry.guard_owner(txn)?;
         if !overwrites && !is_defined_alike(own, &txn.state().catalog, key) {
             return Ok(());
         }

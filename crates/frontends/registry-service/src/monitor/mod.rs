@@ -1,4 +1,4 @@
-//! Runs the probes and timers of one node: in an agent for its machine, in the leader of `system` for the members' node.
+//! Runs the probes and timers of one node: in an agent or a member for its own node, in the leader of `system` for the shared one.
 //!
 //! Each is a task that is derived from the rows, and restarted when its row changes. Timers are kept nowhere else, so a new
 //! leader starts them from the beginning (NeverEarly).
@@ -39,7 +39,7 @@ struct Monitor {
 pub(crate) async fn run(registry: &Arc<Registry>) {
     let mut monitor = Monitor { registry: registry.clone(), running: HashMap::new(), tasks: JoinSet::new() };
     let mut seen = wait_for(registry.own_states(), |_| true).await;
-    monitor.reconcile(&State::default(), &seen, !registry.is_agent());
+    monitor.reconcile(&State::default(), &seen, registry.own.is_none());
     loop {
         let state = wait_for(registry.own_states(), |state| !std::ptr::eq(state, &*seen)).await;
         monitor.reconcile(&seen, &state, false);

@@ -7,5 +7,7 @@ mod crowds;
 mod dns;
 mod entries;
 mod fixture;
+mod identity;
+mod member_node;
 mod rights;
 mod waits;

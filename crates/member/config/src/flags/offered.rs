@@ -349,6 +349,22 @@ const AGENTS: &[Flag] = &[
     )
     .switch(),
     flag(
+        "consul-node-name",
+        "",
+        "Althing only: the name of the node that --listen consul.node= gives this member; by default node_name in its files, or the host name",
+    ),
+    flag(
+        "consul-config-dir",
+        "",
+        "Althing only: Consul configuration with that node's services and checks: files or directories, comma-separated. SIGHUP reloads them",
+    ),
+    flag(
+        "enable-local-script-checks",
+        "false",
+        "Althing only: run the script checks in --consul-config-dir, as the member's user",
+    )
+    .switch(),
+    flag(
         "gossip-key-file",
         "",
         "Althing only: file with the key that encrypts --listen gossip=; needed unless that is on loopback",

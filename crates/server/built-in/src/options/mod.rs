@@ -1,6 +1,7 @@
 //! The flags of the built-in models and services. They are read here because their types belong to front-ends, which `config` does
 //! not import.
 
+mod consul_node;
 mod etcd;
 pub mod gateway;
 mod gossip;
@@ -27,6 +28,8 @@ pub struct Options {
     pub gateway: GatewaySettings,
     /// Gossip, if `--listen` names it.
     pub gossip: GossipConfig,
+    /// The member's own node in the registry, if `--listen` names its port.
+    pub consul_node: Option<registry_agent::Machine>,
     /// The registry's datacenter and DNS domain.
     pub registry_names: registry_service::Names,
     /// How long the records of finished transactions are kept.
@@ -46,6 +49,7 @@ impl Options {
         let snapshot_file = snapshot_file(&config.data_dir, config.encryption.clone());
         Ok(Options {
             registry_names: registry_names::from_settings(settings)?,
+            consul_node: consul_node::from_settings(settings, config)?,
             gossip: GossipConfig::from_settings(settings, config)?,
             gateway: GatewaySettings::from_settings(settings, &config.ports, snapshot_file)?,
             transaction_retention: Duration::from_secs(settings.seconds(

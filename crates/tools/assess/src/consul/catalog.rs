@@ -5,6 +5,7 @@ use registry_service::Definitions;
 use registry_service::compatibility::check_registration;
 use serde_json::{Value, json};
 
+use super::servers;
 use crate::assessment::{Assessment, Finding, excerpt};
 
 /// The catalog has the type of a check, but not its definition. This is a field that each of the rarer types needs.
@@ -22,7 +23,10 @@ const MEMORY_FACTOR: usize = 2;
 /// Returns about how much memory the catalog takes.
 pub(super) async fn examine(consul: &Consul, assessment: &mut Assessment) -> u64 {
     match migrate::read_catalog(consul).await {
-        Ok(nodes) => nodes.iter().map(|node| check(node, assessment) as u64).sum(),
+        Ok(nodes) => {
+            servers::examine(consul, &nodes, assessment).await;
+            nodes.iter().map(|node| check(node, assessment) as u64).sum()
+        }
         Err(failure) => {
             assessment.errors.push(failure);
             0

@@ -3,6 +3,7 @@
 mod catalog;
 mod compare;
 mod keys;
+mod servers;
 mod traffic;
 
 use std::io;
@@ -61,7 +62,9 @@ pub(crate) async fn examine(
     }
     let agent = agent(consul).await?;
     check_agent(&agent, assessment);
-    guard(consul, &agent, options).plan_client_port(assessment);
+    let guard = guard(consul, &agent, options);
+    guard.plan_client_port(assessment);
+    servers::plan(guard, assessment);
     assessment.member_flags.push("--strict-consul".to_owned());
     if let Some(duration) = options.watch {
         traffic::watch(consul, duration, assessment).await;

@@ -48,7 +48,7 @@ pub async fn exchange(stream: &mut TcpStream, port: &AdvertisedPort) -> io::Resu
 
 fn plain(serves: &str) -> Option<(&'static [u8], IsAnswer)> {
     match serves {
-        "etcd" => Some((b"GET /version HTTP/1.0\r\n\r\n", |start| start == b"HTTP")),
+        "etcd" | "consul.node" => Some((b"GET /version HTTP/1.0\r\n\r\n", |start| start == b"HTTP")),
         // Malformed, so that no route takes it to a backend.
         "gateway" => Some((b"(althing doctor)\r\n\r\n", |start| start == b"HTTP")),
         "redis" | "eventual" => Some((b"QUIT\r\n", |start| matches!(start[0], b'+' | b'-'))),
