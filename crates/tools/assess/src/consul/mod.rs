@@ -81,8 +81,9 @@ pub(crate) async fn examine(
     let needs =
         Needs::of(Data { noun: "key", items: census.keys, bytes, limit_bytes: 0, storage: Storage::Memory });
     let scheme = if consul.endpoint.is_secure() { "consuls" } else { "consul" };
+    // A member with a gossip port creates the keyspace.
     assessment.commands.push(format!(
-        "althing keyspace create {} --quota {}",
+        "althing keyspace update {} --quota {}",
         keyspaces::SYSTEM,
         needs.quota()
     ));
