@@ -2,7 +2,6 @@
 
 mod etcd;
 mod redis;
-mod resp;
 mod text;
 
 use bytes::Bytes;

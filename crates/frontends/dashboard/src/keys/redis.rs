@@ -1,14 +1,12 @@
 //! Browses a Redis keyspace with its own read commands, none of which visits a whole keyspace or collection.
 
-use bytes::Bytes;
 use redis_machine::{Access, Batch, Rights, ShardPosition, StateGuard};
-use redis_store::{Shard, rights_from, unix_ms};
+use redis_store::{Reply, Shard, rights_from, unix_ms};
 use schemars::JsonSchema;
 use serde::Serialize;
 use service_kit::{ApiError, Identity};
 use types::ColdSort;
 
-use super::resp::Reply;
 use super::{Entry, Excerpt, Listing, PAGE_LEN, Query, VALUE_BYTES_MAX, text};
 
 /// Keys that one step of a scan visits. The shard applies no entry meanwhile.
@@ -124,22 +122,22 @@ impl Database<'_> {
         let mut batch = Batch { db: self.db, shard: Some(ShardPosition::SOLE), ..Batch::default() };
         batch.commands.push(command);
         let outcome = self.state.read(&batch, 0, 0);
-        outcome.and_then(|outcome| Reply::decode(&mut Bytes::from(outcome.replies))).unwrap_or(Reply::Nothing)
+        outcome.and_then(|outcome| Reply::decode(&mut &outcome.replies[..]).ok()).unwrap_or(Reply::Nil)
     }
 
     /// Takes one step of a scan. Returns the next position, which is 0 at the end.
     fn scan(&self, position: u64, prefix: &[u8], rights: Option<&Rights>, entries: &mut Vec<Entry>) -> u64 {
         let reply = self.run(&[b"SCAN", position.to_string().as_bytes(), b"COUNT", STEP_LEN]);
-        for key in reply.item(1).items().iter().map(Reply::text) {
+        for key in reply.item(1).items().iter().map(Reply::bytes) {
             if key.starts_with(prefix) && key != prefix && may_read(rights, key) {
                 entries.push(Entry { key: text::escape(key), kind: self.kind(key) });
             }
         }
-        String::from_utf8_lossy(reply.item(0).text()).parse().unwrap_or_default()
+        String::from_utf8_lossy(reply.item(0).bytes()).parse().unwrap_or_default()
     }
 
     fn kind(&self, key: &[u8]) -> String {
-        text::escape(self.run(&[b"TYPE", key]).text())
+        text::escape(self.run(&[b"TYPE", key]).bytes())
     }
 
     fn value(&self, query: &Query) -> Option<Value> {
@@ -154,13 +152,13 @@ impl Database<'_> {
             "stream" => b"XLEN",
             _ => return None,
         };
-        let len = self.run(&[len_command, key]).count()?;
+        let len = self.run(&[len_command, key]).count()? as usize;
         let value = (kind == "string").then(|| {
             let start = self.run(&[b"GETRANGE", key, b"0", VALUE_BYTES_MAX.to_string().as_bytes()]);
             let item =
-                redis_machine::memcached::item_value(start.text()).filter(|_| query.keyspace == MEMCACHED);
-            let shown = item.unwrap_or(start.text());
-            Excerpt::new(shown, len - (start.text().len() - shown.len()), VALUE_BYTES_MAX)
+                redis_machine::memcached::item_value(start.bytes()).filter(|_| query.keyspace == MEMCACHED);
+            let shown = item.unwrap_or(start.bytes());
+            Excerpt::new(shown, len - (start.bytes().len() - shown.len()), VALUE_BYTES_MAX)
         });
         let len = value.as_ref().map_or(len, |value| value.size_bytes);
         let mut items = self.items(key, &kind);
@@ -178,7 +176,7 @@ impl Database<'_> {
                 let reply = self.run(&[b"LRANGE", key, b"0", last]);
                 let indexed = reply.items().iter().enumerate();
                 indexed
-                    .map(|(index, element)| Item::new(Some(index.to_string().as_bytes()), element.text()))
+                    .map(|(index, element)| Item::new(Some(index.to_string().as_bytes()), element.bytes()))
                     .collect()
             }
             "hash" => {
@@ -187,7 +185,7 @@ impl Database<'_> {
             }
             "set" => {
                 let reply = self.run(&[b"SSCAN", key, b"0", b"COUNT", count]);
-                reply.item(1).items().iter().map(|member| Item::new(None, member.text())).collect()
+                reply.item(1).items().iter().map(|member| Item::new(None, member.bytes())).collect()
             }
             "zset" => {
                 let reply = self.run(&[b"ZRANGE", key, b"0", last, b"WITHSCORES"]);
@@ -211,11 +209,11 @@ impl Item {
     fn of_stream_entry(entry: &Reply) -> Item {
         let fields: Vec<_> =
             pairs(entry.item(1)).map(|(field, value)| [field, b"=", value].concat()).collect();
-        Item::new(Some(entry.item(0).text()), &fields.join(&b' '))
+        Item::new(Some(entry.item(0).bytes()), &fields.join(&b' '))
     }
 }
 
 /// The strings of an array, two by two.
 fn pairs(array: &Reply) -> impl Iterator<Item = (&[u8], &[u8])> {
-    array.items().chunks_exact(2).map(|pair| (pair[0].text(), pair[1].text()))
+    array.items().chunks_exact(2).map(|pair| (pair[0].bytes(), pair[1].bytes()))
 }

@@ -3,12 +3,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::future::{BoxFuture, try_join_all};
 use futures_util::stream::FuturesUnordered;
 use redis_machine::fallback::{LinkState, PortReport, Record, Report, Step};
-use redis_machine::{Batch, DbKey, DumpedKey, Request, parse_i64, slot_of};
+use redis_machine::{Batch, DbKey, DumpedKey, Request, slot_of};
 use rpc::{Codec, Method};
 use service_kit::{ApiError, Host};
 use sim_hooks::planted;
@@ -16,6 +15,7 @@ use state_machine::Feature;
 use types::{NodeId, Wire};
 
 use super::RdbKeyspace;
+use crate::reply::Reply;
 use crate::shard::Mode;
 
 /// Asks a member's port about the fallback. A member that cannot serve one declines.
@@ -106,14 +106,11 @@ impl RdbKeyspace<'_> {
                 let outcome = self.link(shard).run(&mut Request::Batch(batch), Mode::Read).await?;
                 let mut replies = &outcome.replies[..];
                 for name in names {
-                    let Ok(len) = usize::try_from(take_number(&mut replies)?) else {
-                        take_number(&mut replies)?;
-                        continue;
-                    };
-                    let payload = Bytes::copy_from_slice(&replies[..len]);
-                    replies = &replies[len + b"\r\n".len()..];
-                    let expires_ms = Some(take_number(&mut replies)?).filter(|ms| *ms >= 0);
-                    dumped.push(DumpedKey { db, name, expires_ms, payload });
+                    let value = take_reply(&mut replies)?;
+                    let expires_ms = take_reply(&mut replies)?.count().map(u64::cast_signed);
+                    if let Reply::Text(payload) = value {
+                        dumped.push(DumpedKey { db, name, expires_ms, payload: payload.into() });
+                    }
                 }
             }
             Ok(dumped)
@@ -128,10 +125,10 @@ impl RdbKeyspace<'_> {
     }
 }
 
-/// Takes an integer reply, or the length of a string.
-fn take_number(replies: &mut &[u8]) -> Result<i64, ApiError> {
-    let line = memchr::memchr(b'\n', replies).and_then(|end| replies.split_off(..=end));
-    let line =
-        line.ok_or_else(|| ApiError::unavailable("a shard has not answered for every key"))?.trim_ascii_end();
-    line.get(1..).and_then(parse_i64).ok_or_else(|| ApiError::conflict(String::from_utf8_lossy(line)))
+fn take_reply(replies: &mut &[u8]) -> Result<Reply, ApiError> {
+    match Reply::decode(replies) {
+        Ok(Reply::Error(error)) => Err(ApiError::conflict(error)),
+        Ok(reply) => Ok(reply),
+        Err(_) => Err(ApiError::unavailable("a shard has not answered for every key")),
+    }
 }
