@@ -18,6 +18,19 @@ use restore::RestoreArgs;
 /// `althing import`.
 #[derive(Clone, Debug, Args)]
 pub struct ImportArgs {
+    #[command(flatten)]
+    common: CommonArgs,
+    /// If SOURCE is the RDB file of one shard of a cluster, the files of the others
+    #[arg(value_name = "RDB_FILE", conflicts_with_all = ["follow", "log_dir"])]
+    more_files: Vec<PathBuf>,
+    /// Overwrite the copy of an earlier run, even if Redis has since lost writes that only the copy has
+    #[arg(long, requires = "follow")]
+    replace_copy: bool,
+}
+
+/// What `althing import` and `althing snapshot restore` share.
+#[derive(Clone, Debug, Args)]
+struct CommonArgs {
     /// A snapshot file, a directory from `snapshot save --all`, s3://BUCKET/PREFIX/NAME, a copy of etcd's member/snap/db, or HOST:PORT of a running cluster;
     /// for a Redis keyspace, an RDB file or redis://[[USER]:PASSWORD@]HOST[:PORT]; for a ZooKeeper keyspace, ZooKeeper's dataDir or snapshot file;
     /// for the registry, consul://HOST[:PORT]
@@ -234,7 +247,7 @@ pub async fn run_snapshot(client: &Client, command: &SnapshotCommand) -> Outcome
 /// # Errors
 /// As for [`migrate::import`], or the key file cannot be read.
 pub async fn run(client: &Client, args: &ImportArgs) -> Outcome {
-    let ImportArgs {
+    let CommonArgs {
         skip_plan,
         source,
         follow,
@@ -245,7 +258,10 @@ pub async fn run(client: &Client, args: &ImportArgs) -> Outcome {
         resume_open_work,
         key_file,
         login,
-    } = args;
+    } = &args.common;
+    if args.replace_copy && !migrate::is_redis_url(source) {
+        return Err(Failure::new("--replace-copy works only with a running Redis"));
+    }
     if *fence_source && !migrate::is_redis_url(source) {
         return Err(Failure::new("--fence-source works only with a running Redis")
             .next("omit it, and stop the writers before you press Ctrl-C"));
@@ -253,6 +269,8 @@ pub async fn run(client: &Client, args: &ImportArgs) -> Outcome {
     let options = migrate::ImportOptions {
         follow: *follow,
         fences_source: *fence_source,
+        replaces_copy: args.replace_copy,
+        more_files: args.more_files.clone(),
         log_dir: log_dir.clone(),
         keys: key_file.keys()?,
         bump_revision: *bump_revision,
@@ -262,7 +280,8 @@ pub async fn run(client: &Client, args: &ImportArgs) -> Outcome {
     };
     let checks =
         assess::Options { credentials: options.source_credentials.clone(), ..assess::Options::default() };
-    let baseline = if *skip_plan { None } else { assess::prepare(client, source, &checks).await? };
+    let skips_plan = *skip_plan || !args.more_files.is_empty();
+    let baseline = if skips_plan { None } else { assess::prepare(client, source, &checks).await? };
     let exit_code = migrate::import(client, source, &options).await?;
     if let Some(baseline) = baseline {
         baseline.warn_of_changes().await;

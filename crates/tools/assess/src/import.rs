@@ -65,5 +65,7 @@ async fn apply_plan(
 }
 
 fn warn_of_findings(assessment: &Assessment) {
-    assessment.blockers.iter().chain(&assessment.warnings).for_each(output::warning);
+    // The user has chosen a command already, and the import says itself what the source refuses.
+    let warnings = assessment.warnings.iter().filter(|finding| finding.kind != crate::redis::advice::KIND);
+    assessment.blockers.iter().chain(warnings).for_each(output::warning);
 }

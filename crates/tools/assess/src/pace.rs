@@ -8,7 +8,7 @@ use report::failure::Failure;
 use types::with_sources;
 
 /// For a connection, or for the next part of an answer.
-const TIMEOUT: Duration = Duration::from_secs(10);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(10);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 
 /// Keeps a source busy with us for at most half of the time: after each batch, it is left alone for as long as that took.

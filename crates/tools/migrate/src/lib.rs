@@ -18,7 +18,8 @@ pub use self::zookeeper::{ZookeeperConfig, export as export_to_zookeeper};
 pub use consul::{Consul, ConsulNode, is_url as is_consul_url, read_catalog};
 pub use endpoint::Endpoint;
 pub use rdb::{
-    RedisConfig, RedisPlan, RedisUser, endpoint as redis_endpoint, fallback, is_url as is_redis_url, promote,
+    Connection as RedisConnection, RedisConfig, RedisPlan, RedisUser, SlotOwner, WayIn as RedisWayIn,
+    endpoint as redis_endpoint, fallback, is_url as is_redis_url, part as redis_info_part, promote,
 };
 pub use serving::Stream;
 pub use znode_image::download as download_znodes;
@@ -58,6 +59,10 @@ pub struct ImportOptions {
     pub follow: bool,
     /// End the following of a Redis by pausing its writes, and leave it refusing them.
     pub fences_source: bool,
+    /// Overwrite the copy of an earlier run, even if the Redis has lost writes that the copy has.
+    pub replaces_copy: bool,
+    /// The RDB files of a cluster's other shards.
+    pub more_files: Vec<PathBuf>,
     /// ZooKeeper's `dataLogDir`, if its logs are not in the source.
     pub log_dir: Option<PathBuf>,
     /// Decrypts the source, and encrypts temporary files.
@@ -115,6 +120,11 @@ pub fn import<'a>(
 ) -> LocalBoxFuture<'a, Outcome> {
     Box::pin(async move {
         let (path, keys) = (Path::new(source), options.keys.as_ref());
+        if !options.more_files.is_empty() {
+            let paths =
+                Vec::from_iter([path].into_iter().chain(options.more_files.iter().map(PathBuf::as_path)));
+            return rdb::import_files(client, &paths, keys).await;
+        }
         if consul::is_url(source) {
             return consul::import(client, source, options).await;
         }
@@ -148,7 +158,7 @@ pub fn import<'a>(
         } else if format.model() == Some(keyspaces::ETCD) {
             etcd::import(client, source, options).await
         } else if format.model() == Some(redis_store::MODEL) {
-            rdb::import_file(client, path, keys).await
+            rdb::import_files(client, &[path], keys).await
         } else {
             let file = format.read(path, keys)?;
             let bump = restore::bump_of(options.bumps(path));

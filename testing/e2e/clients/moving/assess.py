@@ -121,15 +121,16 @@ def check_hosted_redis() -> None:
         url = server.source.replace("//", "//:{}@")
         assess("failed", server.source, says="needs a password")
         assess("failed", url.format(f"x{SECRET}"), says="password is wrong")
-        assert assess("ready", url.format(SECRET), "--watch=1s", says="CONFIG GET is disabled")["needs"]["data_bytes"] > 1000
+        report = assess("ready", url.format(SECRET), "--watch=1s", names="without a fence", says="CONFIG GET is disabled")
+        assert report["needs"]["data_bytes"] > 1000 and "--fence-source" not in report["commands"][0]
     with redis() as server:
         server.pipeline([("set", "mine", 1), ("set", "theirs", bytes(5_000_000)), ("acl", "setuser", "ann", "on", ">a", "~mine", "+@all")])
         report = assess("ready", server.source.replace("//", "//ann:a@"), names="default", says="may not read every key")
         assert report["needs"]["data_bytes"] > 3_000_000
     with redis(*without("INFO", "AUTH")) as server:
         assess("failed", server.source.replace("//", f"//:{SECRET}@"), says="AUTH disabled")
-        assert assess("failed", server.source, says="which commands")["needs"]
-        assess("ready", server.source, "--watch=1s", says="INFO is disabled")
+        assert assess("failed", server.source, names="from files", says="which commands")["needs"]
+        assess("ready", server.source, "--watch=1s", names="from files", says="INFO is disabled")
 
 
 def check_connections() -> None:
@@ -202,8 +203,10 @@ def check_consul() -> None:
         server.call("PUT", "/v1/kv/large", bytes(600_000))
         server.call("PUT", "/v1/agent/service/register", {"Name": "web", "Port": 1, "Connect": {"SidecarService": {}}})
         wait_until(lambda: any(it["Type"] == "alias" for it in server.call("GET", "/v1/health/node/app1")))
-        names = "prepared queries, intentions, of a value, connect-proxy, alias, kv_max_value_size, recursors"
-        assess("blocked", server.source, names=names)
+        server.call("PUT", "/v1/session/create", {"Name": "held"})
+        names = "prepared queries, intentions, of a value, connect-proxy, alias, kv_max_value_size, recursors, on a server"
+        report = assess("blocked", server.source, names=names, says="consul.node=127.0.0.1:8500")
+        assert {it["kind"] for it in report["warnings"] if it["name"] == "on a server"} == {"service", "session"}, report
     with consul(f'acl {{ enabled = true, default_policy = "deny", tokens {{ master = "{SECRET}" }} }}') as server:
         wait_until(lambda: server.call("GET", f"/v1/agent/self?token={SECRET}"))
         assess("failed", server.source.replace("//", f"//:x{SECRET}@"), says="CONSUL_HTTP_TOKEN")

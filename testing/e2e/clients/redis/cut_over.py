@@ -14,7 +14,7 @@ from peers import Connection, server
 from starter import wait_until
 
 # Parts of the commands that the import sends to its source.
-SNAPSHOT, PAUSE, STATUS, FENCE = b"PSYNC", b"\nPAUSE", b"INFO", b"\n1000000"
+SNAPSHOT, PAUSE, STATUS, FENCE = b"PSYNC", b"\nPAUSE", b"*1\r\n$4\r\nINFO", b"\n1000000"
 FAST_SYNC = ("--repl-diskless-sync-delay", "0")
 
 
@@ -146,7 +146,7 @@ class Checks:
             it.await_words("\nlag ")
             it.source_port = restarted.port
             self.source.call("client kill type replica")
-            it.await_words("has only 0 keys")
+            it.await_words("the copy is kept")
             assert it.process.wait(120) == 1
         assert self.target.call("llen orders") == 1
 

@@ -29,6 +29,13 @@ pub(super) fn moving(althing: &Althing) -> anyhow::Result<()> {
         .args(["redis6", "redis7", "valkey"]))
 }
 
+pub(super) fn imports(althing: &Althing, name: &str, args: &[&str]) -> anyhow::Result<()> {
+    run(with_own_members(althing, name)
+        .env("REDIS_SERVER", super::programs::server()?)
+        .env("VALKEY_SERVER", super::programs::valkey()?.join("valkey-server"))
+        .args(args))
+}
+
 pub(super) fn acl(althing: &Althing) -> anyhow::Result<()> {
     let cluster = members::start(althing, 1)?;
     run(Command::new("python3")

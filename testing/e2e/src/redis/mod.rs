@@ -75,6 +75,12 @@ enum Part {
     Differential,
     /// `import --follow` from Redis 6.2 to 8, Valkey 9, a cluster and a running BullMQ application
     Moving,
+    /// A followed Redis 7.0 and Valkey 9 stop, crash and fail over, with and without persistence, beside a real replica
+    SourceFaults,
+    /// Imports from a Valkey without replication and `CONFIG`, and from the files of a cluster
+    Hosted,
+    /// A million keys from three such shards with TLS and logins, under writes; needs an optimised build
+    HostedMillion,
     /// `ACL` commands, and a command that is too large
     Acl,
     /// Redis 7.4 and Valkey 9 as followers under generated commands, kills and changes of leader; tools, shards and rights
@@ -120,6 +126,9 @@ pub fn run(althing: &Althing, options: &RedisOptions) -> anyhow::Result<()> {
         Part::Generated => compared::briefly(althing),
         Part::Differential => compared::at_length(althing),
         Part::Moving => current::moving(althing),
+        Part::SourceFaults => current::imports(althing, "source_faults.py", &[]),
+        Part::Hosted => current::imports(althing, "hosted.py", &[]),
+        Part::HostedMillion => current::imports(althing, "hosted.py", &["--keys", "1000000"]),
         Part::Acl => current::acl(althing),
         Part::Fallback => compared::fallback(althing),
         Part::Followers => compared::followers(althing),

@@ -16,13 +16,13 @@ use restore::{Chosen, Options, Prepared, restore_keyspace};
 use serde_json::json;
 use timeline::{Survey, time};
 
-use super::ImportArgs;
+use super::{CommonArgs, ImportArgs};
 
 /// `althing snapshot restore`.
 #[derive(Clone, Debug, Args)]
 pub struct RestoreArgs {
     #[command(flatten)]
-    import: ImportArgs,
+    import: CommonArgs,
     /// If SOURCE is a --backup-to: the state at this time, in RFC 3339 or as in "10m ago" [default: the newest]
     #[arg(long, value_name = "TIME", value_parser = parse_label, conflicts_with_all = ["before", "follow"])]
     at: Option<Label>,
@@ -94,7 +94,8 @@ pub async fn run(
         && matches!(place, Place::Own)
         && !is_destination(client, source).await?
     {
-        return super::run(client, &ImportArgs { is_restore: true, ..import.clone() }).await;
+        let common = CommonArgs { is_restore: true, ..import.clone() };
+        return super::run(client, &ImportArgs { common, more_files: Vec::new(), replace_copy: false }).await;
     }
     let scratch = destination::private_directory(&std::env::temp_dir())?;
     let source = Source { location: source, keys: keys.as_ref(), tls: None };

@@ -13,13 +13,13 @@ use client::api::ApiFailure;
 use futures_util::future::{LocalBoxFuture, try_join};
 use http::{Method, StatusCode};
 use http_body_util::BodyExt;
-use migrate::Endpoint;
-use redis_machine::{RdbFile, RdbKey, SLOTS, slot_of};
+use migrate::{Endpoint, SlotOwner};
+use redis_machine::{RdbFile, RdbKey, slot_of};
 use redis_store::unix_ms;
 use report::failure::Failure;
 
 use super::connection::Reply;
-use super::node::{BATCH_KEYS, Databases, Node, Primary, Scan};
+use super::node::{BATCH_KEYS, Databases, Node, Scan};
 use crate::compare::{self, Item, ONLY_IN_ALTHING, ONLY_IN_SOURCE, Pass, Suspect, digest};
 use crate::print::counted;
 use crate::rehearsal::Rehearsal;
@@ -43,7 +43,7 @@ const RDB_STREAMS: [u8; 3] = [15, 19, 21];
 const PAYLOAD_TRAILER_BYTES: usize = 10;
 
 pub(crate) struct Sides {
-    primaries: Vec<Primary>,
+    primaries: Vec<SlotOwner>,
     is_cluster: bool,
     ours: Client,
     path: String,
@@ -63,12 +63,10 @@ struct Dumps {
 
 impl Sides {
     pub(crate) async fn open(endpoint: &Endpoint, client: &Client) -> Result<Sides, Failure> {
-        let alone =
-            || vec![Primary { endpoint: endpoint.clone(), slots: vec![0..=SLOTS], is_moving_slots: false }];
         let mut seed = Node::open(endpoint).await?;
         let listed = seed.primaries().await?;
         let is_cluster = listed.is_some();
-        let primaries = listed.unwrap_or_else(alone);
+        let primaries = listed.unwrap_or_else(|| vec![SlotOwner::alone(endpoint)]);
         if primaries.iter().any(|primary| primary.is_moving_slots) {
             return Err(Failure::new("the source's slots are being moved").next("compare when that is done"));
         }

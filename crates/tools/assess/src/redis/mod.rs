@@ -1,5 +1,6 @@
 //! Redis and Valkey, alone or as a Redis Cluster.
 
+pub(crate) mod advice;
 mod baseline;
 mod commands;
 mod compare;
@@ -17,7 +18,6 @@ use std::time::Duration;
 
 use migrate::{Endpoint, RedisPlan};
 use redis_store::RedisModel;
-use report::escape::shell_word;
 use report::failure::Failure;
 use report::output;
 
@@ -128,9 +128,7 @@ pub(crate) async fn examine(
         transport.plan_client_port(assessment);
     }
     assessment.member_flags.push(guard.listen_flag(keyspace, 6379));
-    assessment
-        .commands
-        .push(format!("althing import --keyspace {keyspace} --follow --fence-source {}", url(endpoint)));
+    advice::give(endpoint, keyspace, &plan, assessment).await;
     Ok(plan)
 }
 
@@ -228,11 +226,4 @@ impl Largest {
         }
         limit
     }
-}
-
-/// With placeholders for the login.
-fn url(endpoint: &Endpoint) -> String {
-    let scheme = if endpoint.is_secure() { "rediss" } else { "redis" };
-    let login = ["", ":PASSWORD@", "USER:PASSWORD@"][endpoint.login.len()];
-    shell_word(format_args!("{scheme}://{login}{endpoint}"))
 }

@@ -1,9 +1,9 @@
 //! The servers that hold a Redis' data, and the walk over their keys.
 
 use std::collections::BTreeMap;
-use std::ops::RangeInclusive;
 
-use migrate::Endpoint;
+pub(super) use migrate::redis_info_part as part;
+use migrate::{Endpoint, SlotOwner};
 use report::failure::Failure;
 
 use super::connection::{Connection, Reply};
@@ -23,13 +23,6 @@ pub(super) struct Node {
 pub(super) struct Info {
     pub(super) fields: BTreeMap<String, String>,
     pub(super) modules: Vec<String>,
-}
-
-/// A primary, as `CLUSTER NODES` lists it.
-pub(super) struct Primary {
-    pub(super) endpoint: Endpoint,
-    pub(super) slots: Vec<RangeInclusive<usize>>,
-    pub(super) is_moving_slots: bool,
 }
 
 pub(super) struct Databases {
@@ -85,7 +78,7 @@ impl Node {
     }
 
     /// `None` outside a Redis Cluster.
-    pub(super) async fn primaries(&mut self) -> Result<Option<Vec<Primary>>, Failure> {
+    pub(super) async fn primaries(&mut self) -> Result<Option<Vec<SlotOwner>>, Failure> {
         if self.field("cluster_enabled") == Some("0") {
             return Ok(None);
         }
@@ -95,7 +88,7 @@ impl Node {
                 Err(Failure::new(format_args!("cannot list the cluster's primaries: {why}")))
             }
             (Some(_), None) => Ok(None),
-            (None, _) => match parse_primaries(&reply.text(), &self.connection.endpoint) {
+            (None, _) => match SlotOwner::list(&reply.text(), &self.connection.endpoint) {
                 Some(primaries) if !primaries.is_empty() => Ok(Some(primaries)),
                 _ => Err(Failure::new("CLUSTER NODES lists no primary that has slots")),
             },
@@ -179,49 +172,5 @@ impl Info {
             modules: modules.map(str::to_owned).collect(),
             fields: pairs().map(|(name, value)| (name.to_owned(), value.to_owned())).collect(),
         }
-    }
-}
-
-/// Of a field such as `keys=3,expires=0`.
-pub(super) fn part<'a>(field: &'a str, name: &str) -> Option<&'a str> {
-    field.split(',').find_map(|part| part.strip_prefix(name)?.strip_prefix('='))
-}
-
-fn parse_primaries(listing: &str, seed: &Endpoint) -> Option<Vec<Primary>> {
-    let mut primaries = Vec::new();
-    for line in listing.lines() {
-        let words: Vec<_> = line.split_ascii_whitespace().collect();
-        let [_, address, flags, _, _, _, _, _, ranges @ ..] = &words[..] else { return None };
-        if ranges.is_empty() {
-            continue;
-        }
-        let mut endpoint = seed.clone();
-        if !flags.contains("myself") {
-            let (host, port) = address.split('@').next()?.rsplit_once(':')?;
-            (endpoint.host, endpoint.port) = (host.to_owned(), port.parse().ok()?);
-        }
-        let slots = ranges.iter().filter_map(|range| {
-            let (first, last) = range.split_once('-').unwrap_or((range, range));
-            Some(first.parse().ok()?..=last.parse().ok()?)
-        });
-        let is_moving_slots = ranges.iter().any(|range| range.starts_with('['));
-        primaries.push(Primary { endpoint, slots: slots.collect(), is_moving_slots });
-    }
-    Some(primaries)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_primaries_are_the_nodes_with_slots() {
-        let seed = migrate::redis_endpoint("redis://seed:1", &client::Credentials::default()).unwrap();
-        let listing = "a :1@2 myself,master - 0 0 1 connected 0-9 12\n\
-            b 10.0.0.2:3@4,name master - 0 0 2 connected 10-11 [12-<-a]\n\
-            c 10.0.0.3:5@6 slave a 0 0 1 connected";
-        let describe = |it: &Primary| format!("{} {:?} {}", it.endpoint, it.slots, it.is_moving_slots);
-        let found = Vec::from_iter(parse_primaries(listing, &seed).unwrap().iter().map(describe));
-        assert_eq!(found, ["seed:1 [0..=9, 12..=12] false", "10.0.0.2:3 [10..=11] true"]);
     }
 }

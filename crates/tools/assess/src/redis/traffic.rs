@@ -109,9 +109,6 @@ async fn monitor(
     while lines < LINES_MAX && bytes_left > 0 && Instant::now() < deadline {
         let Ok(line) = timeout_at(deadline, connection.read_line(bytes_left)).await else { break };
         let line = line.map_err(|error| lost(endpoint, &error))?;
-        if line.is_empty() {
-            return Err(Failure::new("it ended MONITOR early"));
-        }
         recorder.borrow_mut().record(&line);
         lines += 1;
         bytes_left -= line.len() as u64;

@@ -16,16 +16,19 @@ use redis_machine::follow::Step;
 use report::failure::Failure;
 use report::output;
 
+use super::connection::Connection;
 use super::feed::{self, Feed, Stop};
-use super::replication::{self, Primary, Status};
-use super::source::Connection;
-use super::writers::LateWrites;
+use super::info::Status;
+use super::primary::{Primary, check_slots_stayed};
+use super::writers::{LateWrites, find_suspects};
 use super::{Target, fence, listeners, verify};
 use crate::QUIET_PERIOD;
 
 /// A drain that is this quick leaves little for the pause.
 const CAUGHT_UP: Duration = Duration::from_millis(50);
 const PAUSES_MAX: usize = 3;
+
+pub(super) const START_AGAIN_HINT: &str = "keep the application on the source; empty the keyspace with FLUSHALL and FUNCTION FLUSH, and import again";
 
 /// A copy that is ready to be opened.
 pub(super) struct CutOver {
@@ -45,28 +48,34 @@ enum Writers {
 
 impl CutOver {
     /// Compares the copy, and brings it to the source's last write. It stays read-only, so the import can go on after a failure.
+    /// It takes the feeds only if it succeeds.
     pub(super) async fn prepare(
         target: &Target,
         primaries: Vec<Primary>,
-        mut feeds: Vec<Feed>,
+        feeds: &mut Vec<Feed>,
         may_fence: bool,
         clock_offset_ms: i64,
     ) -> Result<CutOver, Stop> {
         if !may_fence {
-            mark(&mut feeds, try_join_all(primaries.iter().map(Primary::status)).await?);
+            mark(feeds, try_join_all(primaries.iter().map(Primary::status)).await?);
         }
         let since = Instant::now();
         if target.contents.time_ms.is_some() {
-            verify::compare(target, &primaries, &mut feeds, clock_offset_ms).await?;
+            verify::compare(target, &primaries, feeds, clock_offset_ms).await?;
         }
         if !may_fence {
             tokio::time::sleep(QUIET_PERIOD.saturating_sub(since.elapsed())).await;
         }
         let connections = try_join_all(primaries.iter().map(|primary| primary.server.connect())).await?;
-        let mut cut_over = CutOver { primaries, feeds, connections, writers: Writers::Stopped { since } };
-        match may_fence {
-            true => cut_over.pause_writers(target).await?,
-            false => cut_over.confirm_writers_stopped(target).await?,
+        let writers = Writers::Stopped { since };
+        let mut cut_over = CutOver { primaries, feeds: std::mem::take(feeds), connections, writers };
+        let quieted = match may_fence {
+            true => cut_over.pause_writers(target).await,
+            false => cut_over.confirm_writers_stopped(target).await,
+        };
+        if let Err(stop) = quieted {
+            *feeds = cut_over.feeds;
+            return Err(stop);
         }
         Ok(cut_over)
     }
@@ -83,9 +92,7 @@ impl CutOver {
         if let Writers::Paused { .. } = self.writers {
             self.release_source().await;
         }
-        Err(Failure::new(failure).next(
-            "keep the application on the source; empty the keyspace with FLUSHALL and FUNCTION FLUSH, and import again",
-        ))
+        Err(Failure::new(failure).next(START_AGAIN_HINT))
     }
 
     async fn confirm_writers_stopped(&mut self, target: &Target) -> Result<(), Stop> {
@@ -151,13 +158,7 @@ impl CutOver {
     }
 
     async fn check_copy(&self, target: &Target) -> Result<(), Stop> {
-        // A primary that got slots meanwhile has not been followed.
-        if !self.primaries[0].slots.is_empty() {
-            let current = replication::primaries(&self.primaries[0].server).await?;
-            if !current.iter().map(|it| &it.slots).eq(self.primaries.iter().map(|it| &it.slots)) {
-                return Err(io::Error::other("its slots have moved").into());
-            }
-        }
+        check_slots_stayed(&self.primaries).await?;
         Ok(feed::check_room(target).await?)
     }
 
@@ -197,22 +198,7 @@ impl CutOver {
         let is_fenced = matches!(self.writers, Writers::Paused { .. });
         let mut warnings = Vec::new();
         for (connection, Primary { server, .. }) in self.connections.iter_mut().zip(&self.primaries) {
-            let server = &server.0;
-            let clients = match connection.text(&[b"CLIENT", b"LIST"]).await {
-                Ok(clients) => clients,
-                Err(error) => {
-                    warnings.push(format!(
-                        "cannot tell whether subscribers or blocked clients remain at {server}: {error}"
-                    ));
-                    continue;
-                }
-            };
-            if is_fenced && let Err(error) = fence::unblock_clients(connection, &clients).await {
-                warnings.push(format!("workers may go on waiting for jobs at {server}: {error}"));
-            }
-            warnings.extend(listeners::describe(&clients, is_fenced).map(|listeners| {
-                format!("these clients listen at {server}, and hear nothing until you move them: {listeners}")
-            }));
+            warnings.extend(listeners::end_waits(connection, &server.0, is_fenced).await);
         }
         warnings
     }
@@ -253,10 +239,7 @@ impl CutOver {
         for (index, (feed, end)) in self.feeds.iter().zip(ends).enumerate() {
             let late = feed.late_writes.as_ref().expect("a mark precedes every check");
             if let Some(writes) = late.describe(end) {
-                let suspects = match self.connections[index].text(&[b"CLIENT", b"LIST"]).await {
-                    Ok(clients) => late.suspects(&clients),
-                    Err(error) => format!("the writers are unknown, because {error}"),
-                };
+                let suspects = find_suspects(&mut self.connections[index], late.started).await;
                 return Some(format!("{} took {writes}; {suspects}", self.primaries[index].server.0));
             }
         }

@@ -1,11 +1,14 @@
 //! The replication streams of a source's primaries, on their way into the keyspace.
 
+use std::convert::Infallible;
 use std::io;
 use std::time::Duration;
 
+use bytes::Bytes;
 use futures_util::future::try_join_all;
-use redis_machine::follow::{Position, Step};
+use redis_machine::follow::{Change, Position, Step};
 use report::failure::Failure;
+use report::output;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use types::Wire;
@@ -18,6 +21,8 @@ use super::writers::LateWrites;
 /// How many reads of a stream may wait here. Later ones wait in the source's buffer for its replica.
 const QUEUED_MAX: usize = 4096;
 const BATCH_BYTES: u64 = 512 << 10;
+/// How long a stream may take to end by itself, when its source has failed.
+const CLOSE_WAIT: Duration = Duration::from_secs(1);
 const IDLE_PAUSE: Duration = Duration::from_millis(10);
 
 /// Why following stopped.
@@ -41,10 +46,12 @@ impl From<Failure> for Stop {
 /// One primary's stream.
 pub(super) struct Feed {
     /// Holds the one task that reads the connection, and ends it on drop.
-    reader: JoinSet<io::Result<()>>,
+    reader: JoinSet<io::Result<Infallible>>,
     stretches: mpsc::Receiver<Stretch>,
     /// The part of a stretch that lay beyond the offset that was asked for.
     rest: Option<Stretch>,
+    /// A step that was taken from the stream, and that the keyspace has not confirmed.
+    unconfirmed: Option<Bytes>,
     /// Where the stream can be resumed after the changes that were taken.
     pub(super) position: Position,
     /// Every change up to this offset has been taken, and no later one.
@@ -63,25 +70,60 @@ impl Feed {
 
     fn new(position: Position, stretches: mpsc::Receiver<Stretch>) -> Feed {
         let offset = position.offset;
-        Feed { reader: JoinSet::new(), stretches, rest: None, position, offset, late_writes: None }
+        Feed {
+            reader: JoinSet::new(),
+            stretches,
+            rest: None,
+            unconfirmed: None,
+            position,
+            offset,
+            late_writes: None,
+        }
     }
 
     /// Applies one batch of the changes up to the offset `end`, or waits a moment for them.
     pub(super) async fn advance(&mut self, target: &Target, end: u64) -> Result<(), Stop> {
-        match self.take(end) {
-            Some((position, changes)) => Ok(send(target, Step::Advance(position, changes)).await?),
-            None => Ok(self.wait().await?),
+        if !self.apply_batch(target, end).await? {
+            self.wait().await?;
         }
+        Ok(())
+    }
+
+    /// Ends the stream, and applies all that has arrived. The source may never send it again.
+    pub(super) async fn close(mut self, target: &Target) -> Result<(), Failure> {
+        if tokio::time::timeout(CLOSE_WAIT, self.reader.join_next()).await.is_err() {
+            self.reader.shutdown().await;
+        }
+        while self.apply_batch(target, u64::MAX).await? {}
+        Ok(())
     }
 
     /// Reads the stream up to the offset `end` without applying it.
     pub(super) async fn skip_to(&mut self, end: u64) -> io::Result<()> {
+        self.inspect_to(end, &mut |_| {}).await
+    }
+
+    /// The same, and shows each change to `inspect`.
+    pub(super) async fn inspect_to(&mut self, end: u64, inspect: &mut dyn FnMut(&Change)) -> io::Result<()> {
         while self.offset < end {
-            if self.take(end).is_none() {
-                self.wait().await?;
+            match self.take(end) {
+                Some((_, changes)) => changes.iter().for_each(&mut *inspect),
+                None => self.wait().await?,
             }
         }
         Ok(())
+    }
+
+    /// `false` if nothing has arrived. If this is cancelled, the next call sends the same batch.
+    async fn apply_batch(&mut self, target: &Target, end: u64) -> Result<bool, Failure> {
+        if self.unconfirmed.is_none() {
+            self.unconfirmed =
+                self.take(end).map(|(position, changes)| Step::Advance(position, changes).to_bytes());
+        }
+        let Some(step) = self.unconfirmed.clone() else { return Ok(false) };
+        send_encoded(target, step).await?;
+        self.unconfirmed = None;
+        Ok(true)
     }
 
     fn take(&mut self, end: u64) -> Option<Stretch> {
@@ -113,7 +155,8 @@ impl Feed {
             && self.stretches.is_empty()
             && let Some(ended) = self.reader.join_next().await
         {
-            ended.map_err(io::Error::other)??;
+            let Err(error) = ended.map_err(io::Error::other)?;
+            return Err(error);
         }
         tokio::time::sleep(IDLE_PAUSE).await;
         Ok(())
@@ -133,7 +176,11 @@ pub(super) async fn drain(target: &Target, feeds: &mut [Feed], ends: &[u64]) -> 
 
 /// Takes a step in every shard of the keyspace.
 pub(super) async fn send(target: &Target, step: Step) -> Result<(), Failure> {
-    target.post("follow", &[step.to_bytes()]).await.map_err(|failure| with_hint(failure.into()))
+    send_encoded(target, step.to_bytes()).await
+}
+
+async fn send_encoded(target: &Target, step: Bytes) -> Result<(), Failure> {
+    target.post("follow", &[step]).await.map_err(|failure| with_hint(failure.into()))
 }
 
 /// Fails if the keyspace would evict keys or refuse writes once it is opened. A cluster before 0.4.0 cannot tell.
@@ -141,10 +188,27 @@ pub(super) async fn check_room(target: &Target) -> Result<(), Failure> {
     if target.contents.time_ms.is_some() { send(target, Step::CheckRoom).await } else { Ok(()) }
 }
 
+/// Reports each change of whether the copy fits into the keyspace.
+#[derive(Default)]
+pub(super) struct Room {
+    is_lacking: bool,
+}
+
+impl Room {
+    pub(super) async fn report(&mut self, target: &Target) {
+        let checked = check_room(target).await;
+        match (&checked, self.is_lacking) {
+            (Err(failure), false) => output::warning(format_args!("a cut-over would fail now: {failure}")),
+            (Ok(()), true) => eprintln!("the copy fits into the keyspace now"),
+            _ => {}
+        }
+        self.is_lacking = checked.is_err();
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use redis_machine::Commands;
-    use redis_machine::follow::Change;
 
     use super::*;
 

@@ -7,8 +7,8 @@
 use std::io;
 use std::time::Duration;
 
+use super::connection::{Connection, denied};
 use super::listeners::is_blocked;
-use super::source::Connection;
 use super::writers::field;
 
 /// Sentinel gets no answers during a pause, so this stays below the 5 s after which many are set to fail over.
@@ -16,26 +16,26 @@ pub(super) const PAUSE: Duration = Duration::from_secs(4);
 
 /// A fence adds this to `min-replicas-to-write`, so that the server itself keeps the value to go back to.
 const FENCE_REPLICAS: u64 = 1_000_000;
-const MIN_REPLICAS: &str = "min-replicas-to-write";
+pub(super) const MIN_REPLICAS: &str = "min-replicas-to-write";
+pub(super) const MAX_LAG: &str = "min-replicas-max-lag";
 
 /// In earlier versions, scripts ignore `min-replicas-to-write`.
 const VERSION_MIN: [u64; 3] = [6, 2, 7];
 
 /// Tries the commands of a pause and a fence, with arguments that change nothing.
 pub(super) async fn rehearse(connection: &mut Connection) -> io::Result<()> {
-    let status = connection.status().await?;
-    if status.is_replica {
-        return Err(io::Error::other("it is a replica, and its primary would go on taking writes"));
+    let info = connection.info("default").await?;
+    if info.is_replica() {
+        return Err(denied("it is a replica, and its primary would go on taking writes"));
     }
-    if status.version[..] < VERSION_MIN[..] {
-        return Err(io::Error::other("before Redis 6.2.7, scripts would go on writing"));
+    if !info.is_at_least(&VERSION_MIN) {
+        return Err(denied("before Redis 6.2.7, scripts would go on writing"));
     }
-    if setting(connection, "min-replicas-max-lag").await? == 0 {
-        return Err(io::Error::other("its min-replicas-max-lag is 0, which turns min-replicas-to-write off"));
+    if connection.setting(MAX_LAG).await? == 0 {
+        return Err(denied("its min-replicas-max-lag is 0, which turns min-replicas-to-write off"));
     }
-    let count = setting(connection, MIN_REPLICAS).await?;
-    set_min_replicas(connection, count).await?;
-    pause(connection, Duration::ZERO).await
+    connection.probe(&[b"CONFIG", b"SET", MIN_REPLICAS.as_bytes(), b"probe"], "integer").await?;
+    connection.probe(&[b"CLIENT", b"PAUSE", b"probe", b"WRITE"], "integer").await
 }
 
 /// Delays writes, expiry and eviction. Reads go on.
@@ -51,13 +51,13 @@ pub(super) async fn unpause(connection: &mut Connection) {
 
 /// Makes the server refuse writes until it restarts. Returns the command that lifts the fence.
 pub(super) async fn raise(connection: &mut Connection) -> io::Result<String> {
-    let own = setting(connection, MIN_REPLICAS).await? % FENCE_REPLICAS;
+    let own = connection.setting(MIN_REPLICAS).await? % FENCE_REPLICAS;
     set_min_replicas(connection, FENCE_REPLICAS + own).await?;
     Ok(format!("CONFIG SET {MIN_REPLICAS} {own}"))
 }
 
 pub(super) async fn is_raised(connection: &mut Connection) -> io::Result<bool> {
-    Ok(setting(connection, MIN_REPLICAS).await? >= FENCE_REPLICAS)
+    Ok(connection.setting(MIN_REPLICAS).await? >= FENCE_REPLICAS)
 }
 
 /// Gives an error to the clients of a `CLIENT LIST` that wait in commands such as `BLPOP`. Behind a fence, they would wait for ever.
@@ -70,23 +70,11 @@ pub(super) async fn unblock_clients(connection: &mut Connection, clients: &str) 
 
 /// Removes the server's fence, if it has one.
 pub(super) async fn lift(connection: &mut Connection) -> io::Result<()> {
-    let own = setting(connection, MIN_REPLICAS).await? % FENCE_REPLICAS;
+    let own = connection.setting(MIN_REPLICAS).await? % FENCE_REPLICAS;
     set_min_replicas(connection, own).await
 }
 
 async fn set_min_replicas(connection: &mut Connection, count: u64) -> io::Result<()> {
     let count = count.to_string();
     connection.call(&[b"CONFIG", b"SET", MIN_REPLICAS.as_bytes(), count.as_bytes()]).await.map(drop)
-}
-
-async fn setting(connection: &mut Connection, name: &str) -> io::Result<u64> {
-    let unknown = || io::Error::other(format!("it does not show its {name}"));
-    if connection.call(&[b"CONFIG", b"GET", name.as_bytes()]).await? != "*2" {
-        return Err(unknown());
-    }
-    // The name and the value each take a line for their length and one for their text.
-    for _ in 0..3 {
-        connection.read_line(b"CONFIG").await?;
-    }
-    connection.read_line(b"CONFIG").await?.parse().map_err(|_| unknown())
 }

@@ -1,49 +1,61 @@
 //! `althing import --follow redis://…`: copies a server or a cluster, applies its writes, and on a signal cuts over.
-//!
-//! The keyspace keeps the positions, so this process has no state of its own to lose.
 
 use std::io;
 use std::time::{Duration, Instant};
 
-use api_types::rdb::Contents;
 use backup_files::retry::RETRY_DELAY;
 use client::Client;
 use futures_util::future::LocalBoxFuture;
 use futures_util::future::try_join_all;
-use http_body_util::BodyExt;
-use redis_machine::follow::{Position, Step};
+use redis_machine::follow::Step;
 use report::failure::{Failure, Outcome};
 use report::output;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 use types::Wire;
 
+use super::connection::allowed;
 use super::cut_over::CutOver;
-use super::dump::Dump;
-use super::feed::{Feed, Stop, check_room, send};
-use super::replication::{Primary, Replication, clock_offset_ms, local_ms, primaries};
+use super::feed::{Feed, Room, Stop};
+use super::primary::{Primary, clock_offset_ms, local_ms, primaries};
+use super::progress::Progress;
+use super::scan::{self, Scanner};
 use super::source::{Server, endpoint};
-use super::upload::upload;
-use super::{Target, fence};
+use super::way_in::replication_refusal;
+use super::{Target, fence, snapshots};
 use crate::ImportOptions;
 
-const LAG_INTERVAL: Duration = Duration::from_secs(2);
+pub(super) const LAG_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Expiry times are copied as they are, so lifetimes change by the difference of the clocks.
 const CLOCK_DIFFERENCE_MS_MAX: u64 = 1_000;
 
-/// A source with a new stream and fewer of the copy's keys than this has probably lost data.
-const KEPT_PERCENT_MIN: usize = 90;
-
 const PROMOTE_HINT: &str = "if the source is gone, `althing keyspace promote NAME` opens the copy for writes";
 
-struct Follower {
-    target: Target,
+/// How the source is read.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Method {
+    Replication,
+    Scan,
+}
+
+/// A copy that has the source's last write.
+enum Ready<'a> {
+    Replicated(CutOver),
+    Scanned(scan::CutOver<'a>),
+}
+
+struct Follower<'a> {
+    target: &'a Target,
+    /// `None` until the source has been asked.
+    method: Option<Method>,
     /// The server that was named, then the primaries that were last seen.
     seeds: Vec<Server>,
     is_draining: watch::Receiver<bool>,
     /// Whether the user lets the cut-over pause and fence the source.
     may_fence: bool,
+    /// Whether the user gives up the copy that this run has found. A later loss at the source needs a new decision.
+    may_erase: bool,
     /// From then on, a source that fails is tried again.
     has_followed: bool,
     /// The stream has a command that cannot be applied, so the next attempt takes new snapshots.
@@ -66,12 +78,14 @@ pub async fn follow(client: &Client, url: &str, options: &ImportOptions) -> Outc
             "the cluster's upgrade to 0.4.0 is not finalized: the copy may evict keys, and will not be compared with the source"
         ));
     }
-    if positions(&target).await?.is_none() {
+    if Progress::read(&target).await?.is_none() {
         Target::empty(client).await?;
     }
     let (drain, is_draining) = watch::channel(false);
     let mut follower = Follower {
-        target,
+        target: &target,
+        method: None,
+        may_erase: options.replaces_copy,
         seeds: vec![seed],
         is_draining,
         may_fence: options.fences_source,
@@ -79,12 +93,15 @@ pub async fn follow(client: &Client, url: &str, options: &ImportOptions) -> Outc
         must_copy: false,
         clock_offset_ms,
     };
-    let cut_over = tokio::select! {
+    let ready = tokio::select! {
         result = follower.run() => result?,
         failure = await_signals(&drain) => return Err(failure),
     };
     // No signal may come between opening the keyspace and fencing the source.
-    cut_over.open(&follower.target).await?;
+    match ready {
+        Ready::Replicated(cut_over) => cut_over.open(&target).await?,
+        Ready::Scanned(cut_over) => cut_over.open().await?,
+    }
     report_finished(client).await
 }
 
@@ -95,16 +112,16 @@ pub async fn follow(client: &Client, url: &str, options: &ImportOptions) -> Outc
 pub fn promote(client: &Client) -> LocalBoxFuture<'_, Outcome> {
     Box::pin(async move {
         let target = Target::open(client).await?;
-        let positions =
-            positions(&target).await?.ok_or_else(|| Failure::new("the keyspace follows no server"))?;
-        if positions.is_empty() {
+        let progress =
+            Progress::read(&target).await?.ok_or_else(|| Failure::new("the keyspace follows no server"))?;
+        if !progress.has_copied {
             return Err(Failure::new("the first copy has not finished")
                 .next("run the import again, or abandon it with FLUSHALL"));
         }
         target.post("follow", &[Step::Finish.to_bytes()]).await?;
         output::warning(format_args!(
             "primaries copied: {}; any others, and writes that had not arrived, are missing",
-            positions.len()
+            progress.lineages.len()
         ));
         report_finished(client).await
     })
@@ -135,24 +152,17 @@ async fn await_signals(drain: &watch::Sender<bool>) -> Failure {
         .next(format_args!("run it again to resume; {PROMOTE_HINT}"))
 }
 
-async fn positions(target: &Target) -> Result<Option<Vec<Position>>, Failure> {
-    let body = target.get("follow").await?.collect().await.map_err(Failure::new)?;
-    Wire::from_bytes(body.to_bytes()).map_err(Failure::new)
-}
-
-impl Follower {
-    async fn run(&mut self) -> Result<CutOver, Failure> {
+impl<'a> Follower<'a> {
+    async fn run(&mut self) -> Result<Ready<'a>, Failure> {
         loop {
             match self.attempt().await {
-                Ok(cut_over) => return Ok(cut_over),
+                Ok(ready) => return Ok(ready),
                 Err(Stop::Fatal(failure)) => return Err(failure),
                 Err(Stop::Source(error)) if error.kind() == io::ErrorKind::FileTooLarge => {
                     output::warning(format_args!("{error}, so everything is copied again"));
                     self.must_copy = true;
                 }
-                Err(Stop::Source(error))
-                    if self.has_followed && error.kind() != io::ErrorKind::Unsupported =>
-                {
+                Err(Stop::Source(error)) if self.has_followed && self.may_pass(&error) => {
                     output::warning(format_args!("lost the source, and trying again: {error}"));
                     tokio::time::sleep(RETRY_DELAY).await;
                 }
@@ -166,10 +176,52 @@ impl Follower {
         }
     }
 
+    fn may_pass(&self, error: &io::Error) -> bool {
+        match error.kind() {
+            io::ErrorKind::Unsupported => false,
+            // Each attempt of a scan would read all keys up to the refused one.
+            io::ErrorKind::PermissionDenied => self.method != Some(Method::Scan),
+            _ => true,
+        }
+    }
+
     /// Follows on one set of connections, and returns once it has drained.
-    async fn attempt(&mut self) -> Result<CutOver, Stop> {
-        let mut primaries = self.discover().await?;
+    async fn attempt(&mut self) -> Result<Ready<'a>, Stop> {
+        let primaries = self.discover().await?;
         self.check_clocks(&primaries)?;
+        let method = match self.method {
+            Some(method) => method,
+            None => self.choose_method(&primaries).await?,
+        };
+        self.method = Some(method);
+        match method {
+            Method::Replication => self.replicate(primaries).await.map(Ready::Replicated),
+            Method::Scan => self.scan(primaries).await.map(Ready::Scanned),
+        }
+    }
+
+    async fn choose_method(&self, primaries: &[Primary]) -> Result<Method, Stop> {
+        let Some(why) = replication_refusal(primaries).await? else { return Ok(Method::Replication) };
+        if self.may_fence {
+            return Err(Failure::new(format_args!("cannot fence a source without replication: {why}"))
+                .next("omit --fence-source, and stop the writers yourself")
+                .into());
+        }
+        scan::announce(&why);
+        Ok(Method::Scan)
+    }
+
+    async fn scan(&mut self, primaries: Vec<Primary>) -> Result<scan::CutOver<'a>, Stop> {
+        let mut scanner = Scanner::open(self.target, primaries, self.may_erase).await?;
+        (self.has_followed, self.may_erase) = (true, false);
+        scanner.subscribe().await?;
+        scanner.copy().await?;
+        self.say_following();
+        scanner.follow(&self.is_draining).await?;
+        scan::CutOver::prepare(scanner).await
+    }
+
+    async fn replicate(&mut self, mut primaries: Vec<Primary>) -> Result<CutOver, Stop> {
         for primary in &mut primaries {
             let status = primary.status().await?;
             if *self.is_draining.borrow() {
@@ -180,33 +232,38 @@ impl Follower {
                 rehearse_fence(&primary.server).await?;
             }
         }
-        let resumed = if self.must_copy { None } else { self.resume(&primaries).await? };
-        let mut feeds = match resumed {
-            Some(streams) => streams.into_iter().map(Feed::start).collect(),
-            None => self.copy(&primaries).await?,
+        let mut progress = Progress::read(self.target).await?.unwrap_or_default();
+        if self.must_copy {
+            progress.resumable.clear();
+        }
+        let mut feeds = snapshots::attach(self.target, &primaries, &progress, self.may_erase).await?;
+        (self.has_followed, self.must_copy, self.may_erase) = (true, false, false);
+        self.say_following();
+        let prepared = match self.follow_until_signal(&mut primaries, &mut feeds).await {
+            Ok(()) => {
+                CutOver::prepare(self.target, primaries, &mut feeds, self.may_fence, self.clock_offset_ms)
+                    .await
+            }
+            Err(stop) => Err(stop),
         };
-        (self.has_followed, self.must_copy) = (true, false);
+        if let Err(Stop::Source(_)) = prepared {
+            try_join_all(feeds.into_iter().map(|feed| feed.close(self.target))).await?;
+        }
+        prepared
+    }
+
+    fn say_following(&self) {
         match self.may_fence {
             true => eprintln!("following; press Ctrl-C to cut over"),
             false => eprintln!("following; stop the writers, then press Ctrl-C to finish"),
         }
-        self.follow_until_signal(&mut primaries, &mut feeds).await?;
-        CutOver::prepare(&self.target, primaries, feeds, self.may_fence, self.clock_offset_ms).await
     }
 
     /// Applies the streams, and reports each change of the lag, and of whether the copy fits.
     async fn follow_until_signal(&self, primaries: &mut [Primary], feeds: &mut [Feed]) -> Result<(), Stop> {
-        let (mut shown_lag, mut had_room) = (None, true);
+        let (mut shown_lag, mut room) = (None, Room::default());
         while !*self.is_draining.borrow() {
-            let room = check_room(&self.target).await;
-            match &room {
-                Err(failure) if had_room => {
-                    output::warning(format_args!("a cut-over would fail now: {failure}"))
-                }
-                Ok(()) if !had_room => eprintln!("the copy fits into the keyspace now"),
-                _ => {}
-            }
-            had_room = room.is_ok();
+            room.report(self.target).await;
             let mut lag = 0;
             for (primary, feed) in primaries.iter_mut().zip(feeds.iter()) {
                 let status = primary.status().await?;
@@ -224,7 +281,7 @@ impl Follower {
     async fn apply_until_next_report(&self, feed: &mut Feed) -> Result<(), Stop> {
         let started = Instant::now();
         while started.elapsed() < LAG_INTERVAL && !*self.is_draining.borrow() {
-            feed.advance(&self.target, u64::MAX).await?;
+            feed.advance(self.target, u64::MAX).await?;
         }
         Ok(())
     }
@@ -250,68 +307,11 @@ impl Follower {
         self.seeds.extend(found.iter().map(|primary| primary.server.clone()));
         Ok(found)
     }
-
-    /// The streams from the keyspace's positions on, if every primary still has its own.
-    async fn resume(&self, primaries: &[Primary]) -> Result<Option<Vec<Replication>>, Stop> {
-        let (known, mut streams) = (positions(&self.target).await?.unwrap_or_default(), Vec::new());
-        for primary in primaries {
-            let Some(position) = known.iter().find(|position| position.source == primary.slots) else {
-                return Ok(None);
-            };
-            let stream = primary.replicate(Some(position)).await?;
-            if stream.needs_snapshot {
-                output::warning(
-                    "the source has restarted, or its backlog (repl-backlog-size) lacks the keyspace's position, so everything is copied again",
-                );
-                return Ok(None);
-            }
-            streams.push(stream);
-        }
-        eprintln!("resuming");
-        Ok(Some(streams))
-    }
-
-    /// Replaces the keyspace's data by snapshots, once all of them are verified.
-    async fn copy(&self, primaries: &[Primary]) -> Result<Vec<Feed>, Stop> {
-        let (mut feeds, mut dumps) = (Vec::new(), Vec::new());
-        for primary in primaries {
-            let mut stream = primary.replicate(None).await?;
-            let dump = Dump::parse(stream.snapshot().await?, &format!("the data of {}", primary.server.0))?;
-            redis_store::check_databases(&dump.0, self.target.contents.cluster).map_err(Failure::new)?;
-            stream.position.db = dump.0.stream_db;
-            feeds.push(Feed::start(stream));
-            dumps.push(dump);
-        }
-        self.check_source_kept_its_data(&feeds, &dumps).await?;
-        send(&self.target, Step::Begin).await?;
-        // The first primary's functions are the ones that are followed, so they come last.
-        for (dump, feed) in dumps.into_iter().zip(&feeds).rev() {
-            upload(&self.target, &dump).await?;
-            send(&self.target, Step::Advance(feed.position.clone(), Vec::new())).await?;
-        }
-        Ok(feeds)
-    }
-
-    /// After a restart of a source without persistence, the keyspace has the only copy.
-    async fn check_source_kept_its_data(&self, feeds: &[Feed], dumps: &[Dump]) -> Result<(), Failure> {
-        let known = positions(&self.target).await?.unwrap_or_default();
-        if known.iter().all(|old| feeds.iter().any(|feed| feed.position.stream == old.stream)) {
-            return Ok(());
-        }
-        let body = self.target.get("").await?.collect().await.map_err(Failure::new)?.to_bytes();
-        let ours = serde_json::from_slice::<Contents>(&body).map_err(Failure::new)?.keys;
-        let theirs: usize = dumps.iter().map(|Dump(file)| file.keys.len()).sum();
-        if theirs * 100 >= ours * KEPT_PERCENT_MIN {
-            return Ok(());
-        }
-        Err(Failure::new(format_args!("the source has restarted or was replaced, and has only {theirs} keys; the copy keeps its {ours}"))
-            .next("`althing keyspace promote NAME` opens the copy; to replace it, run FLUSHALL on the keyspace and import again"))
-    }
 }
 
 /// Fails before anything is copied, rather than at the cut-over.
 async fn rehearse_fence(server: &Server) -> Result<(), Stop> {
-    fence::rehearse(&mut server.connect().await?).await.map_err(|error| {
+    allowed(fence::rehearse(&mut server.connect().await?).await)?.map_err(|error| {
         Failure::new(format_args!("cannot fence {}: {error}", server.0))
             .next("name a primary and a user who may run CLIENT PAUSE and CONFIG; or omit --fence-source, and stop the writers yourself")
             .into()

@@ -3,6 +3,9 @@
 use redis_machine::args::{Keyword, is};
 use redis_machine::{Commands, parse_i64};
 
+/// How far an expiry time that was computed from a lifetime may be off.
+pub(super) const TOLERANCE_MS: u64 = 2_000;
+
 /// The command `args`, with any lifetime in it counted from `now_ms`.
 pub(super) fn with_expiry_time(args: &[&[u8]], now_ms: i64) -> Commands {
     let mut command = Commands::default();

@@ -1,12 +1,39 @@
 //! Finds the clients that only listen at the source. A fence gives them no lasting error, so they would hear nothing, and never move.
 
+use super::connection::Connection;
+use super::fence;
 use super::writers::{describe_client, field, may_write};
+use crate::endpoint::Endpoint;
 
 const CLIENTS_SHOWN: usize = 20;
 
+/// Unblocks the clients of a fenced server. Returns warnings of the clients that may go on waiting.
+pub(super) async fn end_waits(
+    connection: &mut Connection,
+    server: &Endpoint,
+    is_fenced: bool,
+) -> Vec<String> {
+    let clients = match connection.text(&[b"CLIENT", b"LIST"]).await {
+        Ok(clients) => clients,
+        Err(error) => {
+            return vec![format!(
+                "cannot tell whether subscribers or blocked clients remain at {server}: {error}"
+            )];
+        }
+    };
+    let mut warnings = Vec::new();
+    if is_fenced && let Err(error) = fence::unblock_clients(connection, &clients).await {
+        warnings.push(format!("workers may go on waiting for jobs at {server}: {error}"));
+    }
+    warnings.extend(describe(&clients, is_fenced).map(|listeners| {
+        format!("these clients listen at {server}, and hear nothing until you move them: {listeners}")
+    }));
+    warnings
+}
+
 /// Names the subscribers and the blocked clients in a `CLIENT LIST`, if it has any. Behind a fence, a client that waits to write gets an
 /// error for each attempt, and is left out.
-pub(super) fn describe(clients: &str, is_fenced: bool) -> Option<String> {
+fn describe(clients: &str, is_fenced: bool) -> Option<String> {
     let listeners: Vec<_> = clients.lines().filter(|client| is_listener(client, is_fenced)).collect();
     let mut lines: Vec<_> =
         listeners.iter().take(CLIENTS_SHOWN).map(|client| describe_client(client)).collect();

@@ -1,40 +1,61 @@
 //! RDB files into and out of Redis keyspaces.
 //!
 //! ```text
-//!   a file ──────────────▶ DumpFile (verified whole) ──┬──▶ upload.rs ──▶ the keyspace's API ──▶ a file
-//!   source.rs: redis:// ──▶ Dump (in memory) ──────────┘
+//!   files ─────▶ DumpFile (verified whole) ──┬──▶ upload.rs ──┬──▶ the keyspace's API ──▶ a file
+//!   redis:// ─┬▶ Dump (in memory) ───────────┘                │
+//!             ├▶ replication.rs ──▶ feed.rs ──────────────────┤
+//!             └▶ scan/, where replication is refused ─────────┘
 //! ```
 
+mod cluster;
 mod config;
+mod connection;
 mod cut_over;
+mod detach;
 mod dump;
+mod export;
 pub mod fallback;
 mod feed;
 mod fence;
+mod files;
 mod follow;
+mod info;
 mod lifetimes;
+mod lineage;
 mod listeners;
+mod once;
 mod pieces;
 mod plan;
+mod primary;
+mod progress;
 mod replication;
+mod scan;
+mod snapshots;
 mod source;
 mod upload;
 mod users;
 mod verify;
+mod way_in;
 mod writers;
 
+pub use cluster::SlotOwner;
 pub use config::RedisConfig;
+pub use connection::Connection;
+pub use files::import_files;
 pub use follow::{follow, promote};
+pub use info::part;
+pub use once::import_url;
 pub use plan::RedisPlan;
 pub use source::{endpoint, is_url};
 pub use users::RedisUser;
+pub use way_in::WayIn;
 
 use std::path::Path;
 
 use api_types::rdb::Contents;
 use backup_files::file::{chunks_of, save_chunks};
 use backup_files::format::{BackupFile, Format, Restore, Verified};
-use client::{Client, Credentials};
+use client::Client;
 use encryption::Keyring;
 use report::failure::{Failure, Outcome};
 use tonic::async_trait;
@@ -42,7 +63,10 @@ use tonic::async_trait;
 use crate::target;
 use dump::Dump;
 use pieces::DumpFile;
-use upload::{upload, upload_file, upload_uses};
+use upload::upload_file;
+
+/// The first byte of the payload of a string.
+const RDB_STRING: u8 = 0;
 
 type Target = target::Target<Contents>;
 
@@ -85,15 +109,6 @@ impl Format for RdbFormat {
     }
 }
 
-/// Imports an RDB file, and says what it held.
-pub async fn import_file(client: &Client, path: &Path, keys: Option<&Keyring>) -> Outcome {
-    // The keyspace is checked first, since the source may take long to read.
-    let target = Target::empty(client).await?;
-    let dump = DumpFile::read(path, keys)?;
-    upload_file(&target, &dump).await.inspect_err(warn_of_incomplete_import)?;
-    dump.totals.print(client, "imported", None)
-}
-
 #[async_trait(?Send)]
 impl BackupFile for DumpFile {
     fn model(&self) -> &str {
@@ -125,18 +140,6 @@ impl BackupFile for DumpFile {
     }
 }
 
-/// Imports the data of a running Redis into the client's keyspace, or into `redis`.
-///
-/// # Errors
-/// The source cannot be read, the keyspace is not empty, or it refuses something.
-pub async fn import_url(client: &Client, url: &str, credentials: &Credentials) -> Outcome {
-    let target = Target::empty(client).await?;
-    let dump = source::fetch(url, credentials).await?;
-    upload(&target, &dump).await.inspect_err(warn_of_incomplete_import)?;
-    upload_uses(&target, &dump.0).await;
-    dump.totals().print(client, "imported", None)
-}
-
-fn warn_of_incomplete_import(_: &Failure) {
+fn warn_of_incomplete_import<E>(_: &E) {
     report::output::warning("the keyspace may hold an incomplete import; start again with an empty one");
 }

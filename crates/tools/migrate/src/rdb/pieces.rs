@@ -20,7 +20,7 @@ const START_BYTES: u64 = 16;
 pub struct DumpFile {
     file: FileReader,
     /// What messages call it.
-    name: String,
+    pub(super) name: String,
     records: Range<u64>,
     pub(super) totals: Totals,
     /// Why a keyspace with shards cannot take it.

@@ -1,59 +1,32 @@
-//! A replica's side of Redis' replication: finds the primaries, and turns their streams into changes.
+//! A replica's side of Redis' replication: takes a primary's snapshot, and turns its stream into changes.
 
-use std::collections::BTreeSet;
+use std::convert::Infallible;
 use std::io;
 use std::time::{Duration, Instant};
 
+use bytes::{Buf, BytesMut};
 use redis_machine::args::{Keyword, is};
 use redis_machine::follow::{Change, Position};
 use redis_machine::parse_i64;
-use tokio::io::AsyncReadExt;
+use report::failure::Failure;
 use tokio::sync::mpsc;
-use types::ColdSort;
 
+use super::connection::{Connection, allowed, unexpected, unsupported};
+use super::detach::{Stay, Watch, off_thread};
+use super::dump::Dump;
 use super::lifetimes::with_expiry_time;
-use super::source::{Connection, Server};
+use super::primary::{Primary, local_ms};
 
 const ACK_INTERVAL: Duration = Duration::from_secs(1);
-const READ_BYTES: usize = 64 << 10;
+
+/// How long a source that shuts down may have to wait while its last writes are read.
+const LAST_READ_MAX: Duration = Duration::from_secs(2);
 
 /// Redis' own `repl-timeout`. A primary pings every ten seconds.
 const SILENCE_MAX: Duration = Duration::from_secs(60);
 
-/// A former replica that takes longer to answer counts as down.
-const PROBE_TIMEOUT: Duration = Duration::from_millis(300);
-
 /// A longer command does not fit into a request together with a batch of others.
 const COMMAND_BYTES_MAX: usize = redis_machine::limits::COMMAND_BYTES_MAX - (2 << 20);
-
-/// A server with a part of the data, or all of it.
-#[derive(Clone, Debug)]
-pub(super) struct Primary {
-    pub(super) server: Server,
-    /// Its ranges of slots; empty outside a Redis Cluster.
-    pub(super) slots: String,
-    /// How far its clock is ahead of this machine's.
-    pub(super) clock_offset_ms: i64,
-    /// The replicas that it has been seen to have, any of which a failover may promote.
-    pub(super) replicas: BTreeSet<(String, u16)>,
-}
-
-/// What a server's `INFO` says at one instant.
-#[derive(Default)]
-pub(super) struct Status {
-    pub(super) version: Vec<u64>,
-    /// The id of its stream.
-    pub(super) stream: Option<String>,
-    /// The end of its stream.
-    pub(super) offset: u64,
-    /// The most commands that it can have replicated for expiry and eviction.
-    pub(super) own_deletions: u64,
-    pub(super) is_replica: bool,
-    /// Whether it is a replica without a link to its primary.
-    pub(super) is_cut_off: bool,
-    /// The hosts and ports of its replicas.
-    pub(super) replicas: BTreeSet<(String, u16)>,
-}
 
 /// A stretch of a stream: its changes, and where it ends.
 pub(super) type Stretch = (Position, Vec<Change>);
@@ -65,15 +38,7 @@ pub(super) struct Replication {
     /// The server does not have the position that was asked for, and sends a snapshot first.
     pub(super) needs_snapshot: bool,
     clock_offset_ms: i64,
-}
-
-fn unexpected() -> io::Error {
-    io::Error::other("it does not answer like Redis")
-}
-
-/// What the source does cannot be followed, so trying again is of no use.
-fn unsupported(what: &str) -> io::Error {
-    io::Error::new(io::ErrorKind::Unsupported, what)
+    watch: Watch,
 }
 
 /// A new snapshot holds the effect of such a command.
@@ -84,174 +49,104 @@ fn too_large() -> io::Error {
     )
 }
 
-/// The server itself, or the primaries of its cluster, in the order of their `slots`.
-pub(super) async fn primaries(seed: &Server) -> io::Result<Vec<Primary>> {
-    let mut connection = seed.connect().await?;
-    if !connection.is_cluster().await? {
-        return Ok(vec![Primary {
-            server: seed.clone(),
-            slots: String::new(),
-            clock_offset_ms: connection.clock_offset_ms().await?,
-            replicas: BTreeSet::new(),
-        }]);
-    }
-    let mut found = Vec::new();
-    for line in connection.text(&[b"CLUSTER", b"NODES"]).await?.lines() {
-        let words: Vec<_> = line.split_ascii_whitespace().collect();
-        let [_, address, flags, _, _, _, _, _, slots @ ..] = &words[..] else { return Err(unexpected()) };
-        if slots.iter().any(|range| range.starts_with('[')) {
-            return Err(unsupported("its slots are being moved"));
-        }
-        if slots.is_empty() {
-            continue;
-        }
-        let mut server = seed.clone();
-        if !flags.contains("myself") {
-            let (host, port) =
-                address.split('@').next().and_then(|it| it.rsplit_once(':')).ok_or_else(unexpected)?;
-            (server.0.host, server.0.port) = (host.to_owned(), port.parse().map_err(|_| unexpected())?);
-        }
-        let clock_offset_ms = server.connect().await?.clock_offset_ms().await?;
-        found.push(Primary { server, slots: slots.join(" "), clock_offset_ms, replicas: BTreeSet::new() });
-    }
-    if found.is_empty() {
-        return Err(unsupported("no node of its cluster has slots"));
-    }
-    found.cold_sort_by(|left, right| left.slots.cmp(&right.slots));
-    Ok(found)
-}
-
-/// The time by this machine's clock, in Unix milliseconds.
-pub(super) fn local_ms() -> i64 {
-    timing::unix_now().as_millis() as i64
-}
-
-/// How far a clock that showed `time_ms` between the local times `asked_ms` and now must be ahead of this machine's.
-pub(super) fn clock_offset_ms(time_ms: i64, asked_ms: i64) -> i64 {
-    time_ms - time_ms.max(asked_ms).min(local_ms())
-}
-
-impl Status {
-    fn parse(info: &str) -> Option<Status> {
-        let field = |name: &str| info.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'));
-        let count = |name: &str| field(name).and_then(|text| text.parse::<u64>().ok()).unwrap_or(0);
-        let replica = |line: &str| {
-            let (host, rest) = line.strip_prefix("slave")?.split_once(":ip=")?.1.split_once(",port=")?;
-            // Tools such as this one have no port.
-            let port = rest.split(',').next()?.parse::<u16>().ok().filter(|port| *port > 0)?;
-            Some((host.to_owned(), port))
-        };
-        // Redis and Valkey name the counter differently. A hash's last field may take a second command, for the key.
-        let of_fields = 2 * (count("expired_subkeys") + count("expired_fields"));
-        Some(Status {
-            version: field("redis_version")
-                .unwrap_or_default()
-                .split('.')
-                .map_while(|it| it.parse().ok())
-                .collect(),
-            // A keyspace with several shards has an id for each follower, and shows zeros.
-            stream: field("master_replid").filter(|id| id.contains(|digit| digit != '0')).map(str::to_owned),
-            offset: field("master_repl_offset")?.parse().ok()?,
-            own_deletions: count("expired_keys") + count("evicted_keys") + of_fields,
-            is_replica: field("role") == Some("slave"),
-            is_cut_off: field("master_link_status") == Some("down"),
-            replicas: info.lines().filter_map(replica).collect(),
-        })
-    }
-}
-
 impl Connection {
-    pub(super) async fn status(&mut self) -> io::Result<Status> {
-        Status::parse(&self.text(&[b"INFO"]).await?).ok_or_else(unexpected)
-    }
-
-    async fn clock_offset_ms(&mut self) -> io::Result<i64> {
-        let (asked_ms, info) = (local_ms(), self.text(&[b"INFO", b"server"]).await?);
-        let micros =
-            info.lines().find_map(|line| line.strip_prefix("server_time_usec:")?.parse::<i64>().ok());
-        Ok(micros.map_or(0, |micros| clock_offset_ms(micros / 1000, asked_ms)))
+    /// Says what this replica can read. Without `eof`, even a server without persistence writes a `dump.rdb`, and loads it at its next start.
+    pub(super) async fn announce_replica(&mut self) -> io::Result<()> {
+        self.call(&[b"REPLCONF", b"capa", b"eof", b"capa", b"psync2"]).await?;
+        // Valkey sends expiring fields only to a replica of this version. Redis does not know the option.
+        self.ask(&[b"REPLCONF", b"version", b"9.0.0"]).await.map(drop)
     }
 }
 
 impl Primary {
-    pub(super) async fn status(&self) -> io::Result<Status> {
-        self.server.connect().await?.status().await
-    }
-
-    /// Fails if clients may be writing to another server. Sentinel tells the old primary of a failover only seconds later, so
-    /// this asks the replicas that have left.
-    pub(super) async fn check_not_replaced(&self, now: &Status) -> io::Result<()> {
-        if now.is_cut_off {
-            return Err(unsupported("it is a replica that has lost its primary"));
-        }
-        for address in self.replicas.difference(&now.replicas) {
-            let mut replica = self.clone();
-            (replica.server.0.host, replica.server.0.port) = address.clone();
-            if let Ok(Ok(Status { is_replica: false, .. })) =
-                tokio::time::timeout(PROBE_TIMEOUT, replica.status()).await
-            {
-                return Err(unsupported(&format!("its replica {} has become a primary", replica.server.0)));
-            }
-        }
-        Ok(())
-    }
-
-    pub(super) async fn replicate(&self, after: Option<&Position>) -> io::Result<Replication> {
+    /// Why it would refuse a replica. Asking starts no snapshot.
+    pub(super) async fn replication_refusal(&self) -> io::Result<Option<String>> {
         let mut connection = self.server.connect().await?;
-        connection.call(&[b"REPLCONF", b"capa", b"psync2"]).await?;
-        // Valkey sends expiring fields only to a replica of this version. Redis does not know the option.
-        connection.call(&[b"REPLCONF", b"version", b"9.0.0"]).await.ok();
+        let tried = match connection.info("server").await?.is_at_least(&[7]) {
+            true => connection.probe(&[b"PSYNC", b"?", b"probe"], "integer").await,
+            // It would answer a wrong offset with a snapshot. It counts arguments before it checks rights, so only `REPLCONF` shows those.
+            false => connection.probe(&[b"PSYNC"], "number of arguments").await,
+        };
+        if let Err(why) = allowed(tried)? {
+            return Ok(Some(why));
+        }
+        Ok(allowed(self.server.connect().await?.probe(&[b"REPLCONF", b"capa"], "syntax").await)?.err())
+    }
+
+    pub(super) async fn replicate(&self, after: Option<&Position>, stay: Stay) -> io::Result<Replication> {
+        let (mut connection, watch) = (self.connect().await?, Watch::new(&self.server, stay));
+        watch.check(&mut connection).await?;
+        connection.announce_replica().await?;
         let (stream, next) =
             after.map_or(("?", "-1".to_owned()), |it| (&it.stream, (it.offset + 1).to_string()));
-        let reply = connection.call(&[b"PSYNC", stream.as_bytes(), next.as_bytes()]).await?;
+        let reply = watch.during(connection.text(&[b"PSYNC", stream.as_bytes(), next.as_bytes()])).await?;
         let (stream, offset, db, needs_snapshot) = match (&reply.split(' ').collect::<Vec<_>>()[..], after) {
-            (["+FULLRESYNC", stream, offset], _) => {
+            (["FULLRESYNC", stream, offset], _) => {
                 (*stream, offset.parse().map_err(|_| unexpected())?, 0, true)
             }
-            (["+CONTINUE", stream], Some(after)) => (*stream, after.offset, after.db, false),
+            (["CONTINUE", stream], Some(after)) => (*stream, after.offset, after.db, false),
             _ => return Err(unexpected()),
         };
         let position = Position { source: self.slots.clone(), stream: stream.to_owned(), offset, db };
-        Ok(Replication { connection, position, needs_snapshot, clock_offset_ms: self.clock_offset_ms })
+        Ok(Replication { connection, position, needs_snapshot, clock_offset_ms: self.clock_offset_ms, watch })
     }
 }
 
 impl Replication {
     pub(super) async fn snapshot(&mut self) -> io::Result<Vec<u8>> {
-        let header = self.connection.read_line(b"PSYNC").await?;
-        self.connection.read_bulk(&header).await
+        self.watch.during(self.connection.read_snapshot()).await
     }
 
-    /// Passes the stream on until it fails, and returns why.
-    pub(super) async fn forward(mut self, stretches: mpsc::Sender<Stretch>) -> io::Result<()> {
-        let (mut input, mut heard, mut acks) =
-            (Vec::new(), Instant::now(), tokio::time::interval(ACK_INTERVAL));
-        // Never a later offset, so that the source's WAIT and FAILOVER do not count on this process.
-        let acknowledged = self.position.offset.to_string();
-        let mut pending = None;
-        while pending.is_some() || heard.elapsed() < SILENCE_MAX {
-            input.reserve(READ_BYTES);
-            let mut limited = (&mut self.connection.0).take(READ_BYTES as u64);
+    /// The snapshot, or why no keyspace can take it. The source is watched while it is decoded, which may take long.
+    pub(super) async fn dump(&mut self) -> io::Result<Result<Dump, Failure>> {
+        let (bytes, name) = (self.snapshot().await?, format!("the data of {}", self.watch.server.0));
+        let parsing = off_thread(move || Dump::parse(bytes, &name));
+        self.watch.during(async { Ok(parsing.await) }).await
+    }
+
+    /// Passes the stream on until it fails or this replica must detach, and returns why.
+    pub(super) async fn forward(mut self, stretches: mpsc::Sender<Stretch>) -> io::Result<Infallible> {
+        let watch = self.watch.clone();
+        let detach = tokio::select! {
+            Err(error) = self.forward_to(u64::MAX, &stretches) => return Err(error),
+            detach = watch.wait() => detach,
+        };
+        if let Some(end) = detach.last_offset() {
+            tokio::time::timeout(LAST_READ_MAX, self.forward_to(end, &stretches)).await.unwrap_or(Ok(()))?;
+        }
+        Err(io::Error::other(detach))
+    }
+
+    /// Cancelling this loses no change.
+    async fn forward_to(&mut self, end: u64, stretches: &mpsc::Sender<Stretch>) -> io::Result<()> {
+        let (mut heard, mut acks) = (Instant::now(), tokio::time::interval(ACK_INTERVAL));
+        // When the input arrived that has not been passed on yet.
+        let mut arrived_ms = Some(local_ms());
+        while self.position.offset < end {
+            if arrived_ms.is_none() && heard.elapsed() > SILENCE_MAX {
+                return Err(io::ErrorKind::TimedOut.into());
+            }
             tokio::select! {
-                _ = acks.tick() => self.connection.send(&[b"REPLCONF", b"ACK", acknowledged.as_bytes()]).await?,
-                permit = stretches.reserve(), if pending.is_some() => {
-                    permit.map_err(io::Error::other)?.send((self.position.clone(), pending.take().unwrap_or_default()));
+                // This only keeps the link open. With a real offset, WAIT would count this process, and FAILOVER might choose it.
+                _ = acks.tick() => self.connection.send(&[b"REPLCONF", b"ACK", b"0"]).await?,
+                permit = stretches.reserve(), if arrived_ms.is_some() => {
+                    let now_ms = arrived_ms.take().expect("the branch's condition") + self.clock_offset_ms;
+                    let changes = take_changes(&mut self.connection.input, &mut self.position, now_ms)?;
+                    permit.map_err(io::Error::other)?.send((self.position.clone(), changes));
                     heard = Instant::now();
                 }
-                count = limited.read_buf(&mut input), if pending.is_none() => {
-                    if count? == 0 {
-                        return Err(io::ErrorKind::UnexpectedEof.into());
-                    }
-                    pending = Some(take_changes(&mut input, &mut self.position, local_ms() + self.clock_offset_ms)?);
+                received = self.connection.receive(), if arrived_ms.is_none() => {
+                    received?;
+                    arrived_ms = Some(local_ms());
                 }
             }
         }
-        Err(io::ErrorKind::TimedOut.into())
+        Ok(())
     }
 }
 
 /// Removes the complete commands from `input`, moves `position` past them, and returns those that change data.
-fn take_changes(input: &mut Vec<u8>, position: &mut Position, now_ms: i64) -> io::Result<Vec<Change>> {
+fn take_changes(input: &mut BytesMut, position: &mut Position, now_ms: i64) -> io::Result<Vec<Change>> {
     let (mut changes, mut start, is_cluster) = (Vec::new(), 0, !position.source.is_empty());
     while let Some((mut args, len)) = parse_command(&input[start..]) {
         if len > COMMAND_BYTES_MAX {
@@ -284,7 +179,7 @@ fn take_changes(input: &mut Vec<u8>, position: &mut Position, now_ms: i64) -> io
             }
         }
     }
-    input.drain(..start);
+    input.advance(start);
     if input.len() > COMMAND_BYTES_MAX {
         return Err(too_large());
     }

@@ -25,9 +25,7 @@ pub async fn upload(target: &Target, Dump(file): &Dump) -> Result<(), Failure> {
 
 /// The same for a file on disk, with the idle times and access frequencies of its keys.
 pub(super) async fn upload_file(target: &Target, dump: &DumpFile) -> Result<(), Failure> {
-    if let Some(why) = dump.unfit_for_shards.clone().filter(|_| target.contents.cluster) {
-        return Err(unfit(why));
-    }
+    check_fits(target, dump)?;
     let (bar, mut pieces) = (output::progress_bar(dump.totals.keys as u64, "keys"), dump.pieces());
     let mut takes_uses = true;
     while let Some(piece) = pieces.next_piece()? {
@@ -57,6 +55,10 @@ async fn send(target: &Target, file: &RdbFile, bar: &ProgressBar) -> Result<(), 
         bar.inc(batch.iter().flat_map(|import| &import.parts).filter(|part| part.is_last).count() as u64);
     }
     Ok(())
+}
+
+pub(super) fn check_fits(target: &Target, dump: &DumpFile) -> Result<(), Failure> {
+    dump.unfit_for_shards.clone().filter(|_| target.contents.cluster).map_or(Ok(()), |why| Err(unfit(why)))
 }
 
 fn unfit(why: String) -> Failure {

@@ -3,19 +3,19 @@
 use std::collections::BTreeSet;
 use std::io;
 
+use bytes::Bytes;
 use futures_util::future::try_join_all;
-use http_body_util::BodyExt;
-use redis_machine::follow::{KeyTimes, Step};
-use redis_machine::{Comparison, Difference, RdbFile, table};
+use redis_machine::follow::{Change, KeyTimes, Step};
+use redis_machine::{Difference, RdbFile, table};
 use report::failure::Failure;
-use tokio::sync::mpsc;
 use types::Wire;
 
-use super::Target;
+use super::detach::{Stay, off_thread};
 use super::dump::Dump;
 use super::feed::{Feed, Stop, drain};
-use super::replication::{Primary, Replication, local_ms};
+use super::primary::{Primary, local_ms};
 use super::upload::upload_keys;
+use super::{Target, export};
 
 const DIFFERENCES_SHOWN: usize = 20;
 const BATCH_BYTES: usize = 256 << 10;
@@ -26,7 +26,7 @@ const TIMES_BYTES: usize = 64;
 /// A primary's data at one offset, and its writes after that.
 struct Reference {
     dump: Dump,
-    stream: Replication,
+    feed: Feed,
 }
 
 /// The names in which the copy is ahead of the snapshots. That happens if a primary hands out a snapshot that it had begun for another replica.
@@ -35,6 +35,14 @@ struct Changed {
     names: BTreeSet<Vec<u8>>,
     /// Whether a command concerned all keys.
     is_total: bool,
+}
+
+/// What replication has left out of the keys of one primary.
+struct Corrections {
+    compared: usize,
+    /// The keys to copy again.
+    stale: BTreeSet<(u8, Bytes)>,
+    times: Vec<KeyTimes>,
 }
 
 /// Takes new snapshots, brings the copy exactly up to them, and fails unless both are the same. Later writes wait in the feeds.
@@ -56,60 +64,75 @@ pub(super) async fn compare(
     for (reference, feed) in references.into_iter().zip(feeds) {
         dumps.push(reference.read_until(feed.offset, &mut changed).await?);
     }
-    let compared = verify(target, &dumps, &changed, local_ms() + clock_offset_ms).await?;
+    let newer = changed.names.len();
+    let compared = verify(target, dumps, changed, local_ms() + clock_offset_ms).await?;
     eprintln!("compared {compared} keys: none differs");
-    if !changed.names.is_empty() {
-        eprintln!("not compared: {} keys that are newer than the source's snapshot", changed.names.len());
+    if newer > 0 {
+        eprintln!("not compared: {newer} keys that are newer than the source's snapshot");
     }
     Ok(())
 }
 
 impl Reference {
-    async fn fetch(primary: &Primary) -> io::Result<Reference> {
-        let mut stream = primary.replicate(None).await?;
-        let dump = Dump::parse(stream.snapshot().await?, "the source's data")
-            .map_err(|failure| io::Error::other(failure.what().to_owned()))?;
-        Ok(Reference { dump, stream })
+    async fn fetch(primary: &Primary) -> Result<Reference, Stop> {
+        let mut stream = primary.replicate(None, Stay::Lasting).await?;
+        Ok(Reference { dump: stream.dump().await??, feed: Feed::start(stream) })
     }
 
     fn offset(&self) -> u64 {
-        self.stream.position.offset
+        self.feed.offset
     }
 
     /// Notes what the primary changed up to `offset`, where the copy stands.
-    async fn read_until(self, offset: u64, changed: &mut Changed) -> io::Result<Dump> {
-        let (mut reached, (sender, mut stretches)) = (self.offset(), mpsc::channel(1));
-        let mut forwarding = std::pin::pin!(self.stream.forward(sender));
-        while reached < offset {
-            let (position, changes) = tokio::select! {
-                Some(stretch) = stretches.recv() => stretch,
-                ended = &mut forwarding => return Err(ended.err().unwrap_or(io::ErrorKind::UnexpectedEof.into())),
-            };
-            reached = position.offset;
-            for change in changes.iter().filter(|change| change.offset <= offset) {
-                let mut args = Vec::new();
-                if change.command.cursor().read(&mut args)
-                    && let Ok(spec) = table().resolve(&args)
-                {
-                    changed.is_total |= spec.keys_of(&args).next().is_none();
-                    changed.names.extend(spec.keys_of(&args).map(<[u8]>::to_vec));
-                }
-            }
-        }
+    async fn read_until(mut self, offset: u64, changed: &mut Changed) -> io::Result<Dump> {
+        self.feed.inspect_to(offset, &mut |change| changed.record(change)).await?;
         Ok(self.dump)
     }
 }
 
+impl Changed {
+    fn record(&mut self, change: &Change) {
+        let mut args = Vec::new();
+        if change.command.cursor().read(&mut args)
+            && let Ok(spec) = table().resolve(&args)
+        {
+            self.is_total |= spec.keys_of(&args).next().is_none();
+            self.names.extend(spec.keys_of(&args).map(<[u8]>::to_vec));
+        }
+    }
+}
+
 /// Fails unless the keyspace holds what `sources` do. Returns how many keys it compared.
-async fn verify(target: &Target, sources: &[Dump], changed: &Changed, now_ms: i64) -> Result<usize, Failure> {
+async fn verify(
+    target: &Target,
+    sources: Vec<Dump>,
+    changed: Changed,
+    now_ms: i64,
+) -> Result<usize, Failure> {
     if changed.is_total {
         return Err(Failure::new(
             "the source was flushed, or its functions were changed, during the comparison",
         )
         .next("stop the writers, and run the import again"));
     }
-    let exported = target.get("rdb").await?.collect().await.map_err(Failure::new)?.to_bytes();
-    let copy = RdbFile::parse(exported).map_err(Failure::new)?;
+    let copy = export::whole(target).await?;
+    let (judged, sources) = off_thread(move || (judge(&copy, &sources, &changed, now_ms), sources)).await;
+    let corrections = judged?;
+    for (Dump(file), Corrections { stale, times, .. }) in sources.iter().zip(&corrections) {
+        let keys =
+            file.keys.iter().filter(|key| !stale.is_empty() && stale.contains(&(key.db, key.name.clone())));
+        upload_keys(target, file, &Vec::from_iter(keys)).await?;
+        adjust(target, times).await?;
+    }
+    Ok(corrections.iter().map(|it| it.compared).sum())
+}
+
+fn judge(
+    copy: &RdbFile,
+    sources: &[Dump],
+    changed: &Changed,
+    now_ms: i64,
+) -> Result<Vec<Corrections>, Failure> {
     let files: Vec<_> = sources.iter().map(|Dump(file)| file).collect();
     let results = copy.compare(&files, now_ms, &|name| changed.names.contains(name));
     let differences: Vec<_> = results.iter().flat_map(|result| &result.differences).collect();
@@ -117,11 +140,12 @@ async fn verify(target: &Target, sources: &[Dump], changed: &Changed, now_ms: i6
     if !differences.is_empty() || !has_same_functions {
         return Err(report_differences(&differences, has_same_functions));
     }
-    for (file, Comparison { stale, times, .. }) in files.into_iter().zip(&results) {
-        upload_keys(target, file, stale).await?;
-        adjust(target, times).await?;
-    }
-    Ok(results.iter().map(|result| result.compared).sum())
+    let corrections = results.into_iter().map(|result| Corrections {
+        compared: result.compared,
+        stale: result.stale.iter().map(|key| (key.db, key.name.clone())).collect(),
+        times: result.times,
+    });
+    Ok(corrections.collect())
 }
 
 fn report_differences(differences: &[&Difference], has_same_functions: bool) -> Failure {

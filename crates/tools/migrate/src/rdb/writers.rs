@@ -9,14 +9,15 @@ use redis_machine::args::Keyword;
 use redis_machine::follow::Change;
 use redis_machine::{DbKey, excerpt, flag, table};
 
-use super::replication::Status;
+use super::connection::Connection;
+use super::info::Status;
 
 const CLIENTS_SHOWN: usize = 5;
 
 /// The changes of one primary after a moment.
 pub(super) struct LateWrites {
     since: Status,
-    started: Instant,
+    pub(super) started: Instant,
     writes: Tally,
     deletions: Tally,
     pub(super) deleted_keys: Vec<DbKey>,
@@ -72,21 +73,29 @@ impl LateWrites {
             format!("{count} deletions, first {first}, of which expiry and eviction explain {explained}")
         })
     }
+}
 
-    /// Names the clients in a `CLIENT LIST` whose last command was late, and may have written.
-    pub(super) fn suspects(&self, clients: &str) -> String {
-        // Idle times are differences of whole seconds.
-        let idle_seconds_max = self.started.elapsed().as_secs() + 1;
-        let suspect = |client: &str| {
-            let is_late = field(client, "idle=")?.parse::<u64>().ok()? <= idle_seconds_max;
-            (is_late && may_write(field(client, "cmd=")?)).then(|| describe_client(client))
-        };
-        let found: Vec<_> = clients.lines().filter_map(suspect).collect();
-        match found.len() {
-            0 => "CLIENT LIST does not show the writer now, but MONITOR shows its next write".to_owned(),
-            1..=CLIENTS_SHOWN => format!("recent writers: {}", found.join(", ")),
-            count => format!("{count} recent writers, such as: {}", found[..CLIENTS_SHOWN].join(", ")),
-        }
+/// Names the server's clients that may have written since an instant.
+pub(super) async fn find_suspects(connection: &mut Connection, since: Instant) -> String {
+    match connection.text(&[b"CLIENT", b"LIST"]).await {
+        Ok(clients) => suspects(&clients, since),
+        Err(error) => format!("the writers are unknown, because {error}"),
+    }
+}
+
+/// Names the clients in a `CLIENT LIST` whose last command was late, and may have written.
+fn suspects(clients: &str, since: Instant) -> String {
+    // Idle times are differences of whole seconds.
+    let idle_seconds_max = since.elapsed().as_secs() + 1;
+    let suspect = |client: &str| {
+        let is_late = field(client, "idle=")?.parse::<u64>().ok()? <= idle_seconds_max;
+        (is_late && may_write(field(client, "cmd=")?)).then(|| describe_client(client))
+    };
+    let found: Vec<_> = clients.lines().filter_map(suspect).collect();
+    match found.len() {
+        0 => "CLIENT LIST does not show the writer now, but MONITOR shows its next write".to_owned(),
+        1..=CLIENTS_SHOWN => format!("recent writers: {}", found.join(", ")),
+        count => format!("{count} recent writers, such as: {}", found[..CLIENTS_SHOWN].join(", ")),
     }
 }
 
@@ -136,7 +145,7 @@ mod tests {
         let clients = "addr=a:1 laddr=s:1 name= idle=0 cmd=get user=web\n\
             addr=b:1 laddr=s:1 name= idle=9000 cmd=set user=web\n\
             addr=c:1 laddr=s:1 name= idle=0 cmd=rpush user=cron\n";
-        assert_eq!(after_first(&[]).suspects(clients), "recent writers: addr=c:1 user=cron cmd=rpush");
+        assert_eq!(suspects(clients, Instant::now()), "recent writers: addr=c:1 user=cron cmd=rpush");
     }
 
     fn after_first(lines: &[&str]) -> LateWrites {

@@ -12,7 +12,7 @@ use report::failure::Failure;
 use super::keyspace::{DUMP_BATCH, Keyspace};
 use super::remote::Remote;
 use crate::rdb::dump::Dump;
-use crate::rdb::replication::local_ms;
+use crate::rdb::primary::local_ms;
 
 const DIFFERENCES_SHOWN: usize = 20;
 

@@ -1,6 +1,5 @@
 //! The keyspace's side of `althing fallback`.
 
-use bytes::Bytes;
 use client::Client;
 use http_body_util::BodyExt;
 use redis_machine::fallback::{LinkState, PortReport, Record, Registration, Step};
@@ -9,7 +8,7 @@ use report::failure::Failure;
 use tonic::body::Body;
 use types::Wire;
 
-use crate::rdb::Target;
+use crate::rdb::{Target, export};
 
 /// How many keys one request asks for.
 pub(super) const DUMP_BATCH: usize = 256;
@@ -65,19 +64,15 @@ impl Keyspace {
     }
 
     pub(super) async fn export(&self) -> Result<RdbFile, Failure> {
-        RdbFile::parse(read(self.target.get("rdb").await?).await?).map_err(Failure::new)
+        export::whole(&self.target).await
     }
 
     /// Those of `keys` that exist.
     pub(super) async fn dump(&self, keys: &[DbKey]) -> Result<Vec<DumpedKey>, Failure> {
-        decode(self.target.call("fallback/keys", keys.to_vec().to_bytes()).await?).await
+        export::dump(&self.target, keys).await
     }
 }
 
-async fn read(body: Body) -> Result<Bytes, Failure> {
-    Ok(body.collect().await.map_err(Failure::new)?.to_bytes())
-}
-
 async fn decode<T: Wire>(body: Body) -> Result<T, Failure> {
-    T::from_bytes(read(body).await?).map_err(Failure::new)
+    T::from_bytes(body.collect().await.map_err(Failure::new)?.to_bytes()).map_err(Failure::new)
 }

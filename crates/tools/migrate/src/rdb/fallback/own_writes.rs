@@ -15,8 +15,10 @@ use super::remote::Remote;
 use crate::rdb::dump::Dump;
 use crate::rdb::feed::Feed;
 use crate::rdb::fence;
-use crate::rdb::replication::{Replication, Status, local_ms};
-use crate::rdb::writers::LateWrites;
+use crate::rdb::info::Status;
+use crate::rdb::primary::local_ms;
+use crate::rdb::replication::Replication;
+use crate::rdb::writers::{LateWrites, find_suspects};
 
 /// A place in the server's stream up to which nothing would be lost.
 pub(super) struct Proof {
@@ -40,11 +42,13 @@ impl Proof {
             }
             return Ok(proof);
         }
+        let position = stream.position.clone();
         if !(is_fenced && imported.is_some()) {
             let bytes = stream.snapshot().await.map_err(|error| server.failure(error))?;
+            drop(stream);
             check_contained(server, keyspace, &Dump::parse(bytes, "the server's data")?).await?;
         }
-        Ok(Proof { position: stream.position, own_deletions })
+        Ok(Proof { position, own_deletions })
     }
 
     /// The server's data is in a new file.
@@ -57,9 +61,11 @@ impl Proof {
         let own_deletions = status(server).await?.own_deletions;
         let mut stream = server.replicate(None).await?;
         let bytes = stream.snapshot().await.map_err(|error| server.failure(error))?;
+        let position = stream.position.clone();
+        drop(stream);
         replace(path, async |file| file.write_all(&bytes).map_err(|error| unwritable(path, &error))).await?;
         eprintln!("saved the data of {} in {}", server.endpoint, path.display());
-        Ok(Proof { position: stream.position, own_deletions })
+        Ok(Proof { position, own_deletions })
     }
 
     /// Fails if a client has written since. The server must be paused.
@@ -91,8 +97,8 @@ async fn read_to_end(
     feed.skip_to(end.offset).await.map_err(|error| server.failure(error))?;
     let late = feed.late_writes.expect("it was set above");
     if let Some(writes) = late.describe(&end) {
-        let clients = server.call(&["CLIENT", "LIST"]).await?.concat();
-        return Err(refusal(server, &format!("it took {writes}; {}", late.suspects(&clients))));
+        let suspects = find_suspects(&mut server.connection, late.started).await;
+        return Err(refusal(server, &format!("it took {writes}; {suspects}")));
     }
     Ok((Proof { position: feed.position, own_deletions: end.own_deletions }, late))
 }

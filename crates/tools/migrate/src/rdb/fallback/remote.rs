@@ -7,12 +7,16 @@ use client::Credentials;
 use redis_machine::fallback::NAME_PREFIX;
 use redis_machine::follow::Position;
 use redis_machine::{DbKey, DumpedKey, parse_i64};
+use redis_store::Reply;
 use report::failure::Failure;
 use report::output;
 
 use crate::endpoint::Endpoint;
-use crate::rdb::replication::{Replication, primaries};
-use crate::rdb::source::{Connection, Server};
+use crate::rdb::connection::{Connection, accepted};
+use crate::rdb::detach::Stay;
+use crate::rdb::primary::primaries;
+use crate::rdb::replication::Replication;
+use crate::rdb::source::Server;
 
 /// The setting that holds the name by which a keyspace knows its fallback.
 pub(super) const ANNOUNCED: &str = "replica-announce-ip";
@@ -119,7 +123,7 @@ impl Remote {
     /// Its stream after a position, if it still has that; otherwise a snapshot.
     pub(super) async fn replicate(&self, after: Option<&Position>) -> Result<Replication, Failure> {
         let found = primaries(&Server(self.endpoint.clone())).await.map_err(|error| self.failure(error))?;
-        found[0].replicate(after).await.map_err(|error| self.failure(error))
+        found[0].replicate(after, Stay::Brief).await.map_err(|error| self.failure(error))
     }
 
     /// Those of `keys` that exist.
@@ -147,23 +151,22 @@ impl Remote {
 
     /// The next reply, flattened. A nil adds nothing.
     pub(super) async fn read(&mut self, command: &str) -> Result<Vec<Vec<u8>>, Failure> {
-        let (mut words, mut pending) = (Vec::new(), 1_u64);
-        while pending > 0 {
-            pending -= 1;
-            let line =
-                self.connection.read_line(command.as_bytes()).await.map_err(|error| self.failure(error))?;
-            match line.split_at_checked(1) {
-                Some(("$" | "*", "-1")) => {}
-                Some(("*", count)) => pending += u64::from(count.parse::<u32>().map_err(Failure::new)?),
-                Some(("+" | ":", text)) => words.push(text.into()),
-                _ => words.push(self.connection.read_bulk(&line).await.map_err(|error| self.failure(error))?),
-            }
-        }
-        Ok(words)
+        let reply = self.connection.read().await.and_then(|reply| accepted(reply, command.as_bytes()));
+        reply.map(flatten).map_err(|error| self.failure(error))
     }
 
     async fn send(&mut self, command: &[&[u8]]) -> Result<(), Failure> {
         self.connection.send(command).await.map_err(|error| self.failure(error))
+    }
+}
+
+fn flatten(reply: Reply) -> Vec<Vec<u8>> {
+    match reply {
+        Reply::Nil => Vec::new(),
+        Reply::Integer(number) => vec![number.to_string().into()],
+        Reply::Text(bytes) => vec![bytes],
+        Reply::Error(text) => vec![text.into()],
+        Reply::List(items) => items.into_iter().flat_map(flatten).collect(),
     }
 }
 

@@ -1,0 +1,126 @@
+//! Finds the servers that hold a source's data.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::ops::RangeInclusive;
+use std::time::Duration;
+
+use types::ColdSort;
+
+use super::cluster::SlotOwner;
+use super::connection::{Connection, unexpected, unsupported};
+use super::info::Status;
+use super::source::Server;
+
+/// A former replica that takes longer to answer counts as down.
+const PROBE_TIMEOUT: Duration = Duration::from_millis(300);
+
+/// A server with a part of the data, or all of it.
+#[derive(Clone, Debug)]
+pub(super) struct Primary {
+    pub(super) server: Server,
+    /// Its ranges of slots; empty outside a Redis Cluster.
+    pub(super) slots: String,
+    /// The slots of the keys that it may have.
+    pub(super) ranges: Vec<RangeInclusive<usize>>,
+    /// How far its clock is ahead of this machine's.
+    pub(super) clock_offset_ms: i64,
+    /// The replicas that it has been seen to have, any of which a failover may promote.
+    pub(super) replicas: BTreeSet<(String, u16)>,
+}
+
+/// The server itself, or the primaries of its cluster, in the order of their `slots`.
+pub(super) async fn primaries(seed: &Server) -> io::Result<Vec<Primary>> {
+    let mut connection = seed.connect().await?;
+    if connection.info("cluster").await?.field("cluster_enabled") != Some("1") {
+        return Ok(vec![Primary::new(String::new(), SlotOwner::alone(&seed.0)).await?]);
+    }
+    let mut found = Vec::new();
+    for owner in slot_owners(&mut connection, seed).await? {
+        found.push(Primary::new(owner.slots_text(), owner).await?);
+    }
+    if found.is_empty() {
+        return Err(unsupported("no node of its cluster has slots"));
+    }
+    found.cold_sort_by(|left, right| left.slots.cmp(&right.slots));
+    Ok(found)
+}
+
+/// Fails if another primary has got slots, since that one has not been followed.
+pub(super) async fn check_slots_stayed(known: &[Primary]) -> io::Result<()> {
+    if !known[0].slots.is_empty() {
+        let current = primaries(&known[0].server).await?;
+        if !current.iter().map(|it| &it.slots).eq(known.iter().map(|it| &it.slots)) {
+            return Err(io::Error::other("its slots have moved"));
+        }
+    }
+    Ok(())
+}
+
+async fn slot_owners(connection: &mut Connection, server: &Server) -> io::Result<Vec<SlotOwner>> {
+    let listing = connection.text(&[b"CLUSTER", b"NODES"]).await?;
+    let owners = SlotOwner::list(&listing, &server.0).ok_or_else(unexpected)?;
+    // Only the two nodes of a move show it.
+    if owners.iter().any(|owner| owner.is_moving_slots) {
+        return Err(unsupported("its slots are being moved"));
+    }
+    Ok(owners)
+}
+
+/// The time by this machine's clock, in Unix milliseconds.
+pub(super) fn local_ms() -> i64 {
+    timing::unix_now().as_millis() as i64
+}
+
+/// How far a clock that showed `time_ms` between the local times `asked_ms` and now must be ahead of this machine's.
+pub(super) fn clock_offset_ms(time_ms: i64, asked_ms: i64) -> i64 {
+    time_ms - time_ms.max(asked_ms).min(local_ms())
+}
+
+impl Primary {
+    async fn new(slots: String, owner: SlotOwner) -> io::Result<Primary> {
+        let server = Server(owner.endpoint);
+        let mut connection = server.connect().await?;
+        let asked_ms = local_ms();
+        let micros = connection.info("server").await?.number("server_time_usec");
+        let clock_offset_ms = micros.map_or(0, |micros| clock_offset_ms((micros / 1000) as i64, asked_ms));
+        Ok(Primary { server, slots, ranges: owner.slots, clock_offset_ms, replicas: BTreeSet::new() })
+    }
+
+    /// A connection for reading its data. One name may stand for all nodes of a cluster, so this checks which has answered.
+    pub(super) async fn connect(&self) -> io::Result<Connection> {
+        let mut connection = self.server.connect().await?;
+        if !self.slots.is_empty() {
+            let owners = slot_owners(&mut connection, &self.server).await?;
+            if !owners.iter().any(|owner| owner.is_asked && owner.slots == self.ranges) {
+                let server = &self.server.0;
+                return Err(io::Error::other(format!(
+                    "{server} has other slots now, or stands for several nodes"
+                )));
+            }
+        }
+        Ok(connection)
+    }
+
+    pub(super) async fn status(&self) -> io::Result<Status> {
+        self.server.connect().await?.status().await
+    }
+
+    /// Fails if clients may be writing to another server. Sentinel tells the old primary of a failover only seconds later, so
+    /// this asks the replicas that have left.
+    pub(super) async fn check_not_replaced(&self, now: &Status) -> io::Result<()> {
+        if now.is_cut_off {
+            return Err(unsupported("it is a replica that has lost its primary"));
+        }
+        for address in self.replicas.difference(&now.replicas) {
+            let mut replica = self.clone();
+            (replica.server.0.host, replica.server.0.port) = address.clone();
+            if let Ok(Ok(Status { is_replica: false, .. })) =
+                tokio::time::timeout(PROBE_TIMEOUT, replica.status()).await
+            {
+                return Err(unsupported(&format!("its replica {} has become a primary", replica.server.0)));
+            }
+        }
+        Ok(())
+    }
+}

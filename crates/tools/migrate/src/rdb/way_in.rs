@@ -1,0 +1,62 @@
+//! Tries what an import needs of a source, with commands that change nothing.
+
+use std::io;
+
+use futures_util::future::LocalBoxFuture;
+
+use super::connection::allowed;
+use super::primary::{Primary, primaries};
+use super::source::Server;
+use super::{fence, scan};
+use crate::endpoint::Endpoint;
+
+/// The best import that all primaries of a source allow. Each text says why there is no better one.
+pub enum WayIn {
+    /// As a replica, with `--fence-source`.
+    Fenced,
+    /// As a replica.
+    Unfenced(String),
+    /// By `SCAN` and `DUMP`.
+    Scan(String),
+    /// Only from exported files.
+    Files(String),
+}
+
+impl WayIn {
+    /// Asks the source.
+    ///
+    /// # Errors
+    /// A primary cannot be asked now.
+    pub fn find(endpoint: &Endpoint) -> LocalBoxFuture<'_, io::Result<WayIn>> {
+        Box::pin(async move {
+            let primaries = match allowed(primaries(&Server(endpoint.clone())).await)? {
+                Ok(primaries) => primaries,
+                Err(why) => return Ok(WayIn::Files(why)),
+            };
+            if let Some(why) = replication_refusal(&primaries).await? {
+                for primary in &primaries {
+                    if let Some(other) = scan::refusal(primary).await? {
+                        return Ok(WayIn::Files(format!("{why}, and {other}")));
+                    }
+                }
+                return Ok(WayIn::Scan(why));
+            }
+            for primary in &primaries {
+                if let Err(why) = allowed(fence::rehearse(&mut primary.server.connect().await?).await)? {
+                    return Ok(WayIn::Unfenced(why));
+                }
+            }
+            Ok(WayIn::Fenced)
+        })
+    }
+}
+
+/// Why one of them would refuse a replica.
+pub(super) async fn replication_refusal(primaries: &[Primary]) -> io::Result<Option<String>> {
+    for primary in primaries {
+        if let Some(why) = primary.replication_refusal().await? {
+            return Ok(Some(why));
+        }
+    }
+    Ok(None)
+}

@@ -1,0 +1,299 @@
+# mypy: disallow-untyped-defs
+"""Moves in from servers that refuse replication and CONFIG, as hosted services do, and from the files of a cluster's shards."""
+
+import argparse
+import binascii
+import itertools
+import json
+import random
+import signal
+import socket
+import subprocess
+import threading
+import time
+from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, contextmanager, suppress
+
+from following import catch_up, everything, new_cluster, serves
+from grammar import commands
+from importing import HOSTED, Fixture, Source, without
+from peers import Connection
+from starter import free_port, wait_until
+
+SLOTS = (range(4000), range(4000, 12000), range(12000, 16384))
+LIBRARY = "#!lua name=jobs\nredis.register_function('f', function() return 1 end)"
+STILL_WRITING = "clients still write to the source"
+YEAR_2100_MS = 4_102_444_800_000
+# Less than the values of a million keys.
+MEMORY_MIB_MAX = 90
+PASS_SECONDS_MAX = 1800
+
+
+@contextmanager
+def repeating(act: Callable[[], object]) -> Iterator[None]:
+    is_done = threading.Event()
+
+    def repeat() -> None:
+        while not is_done.wait(0.05):
+            act()
+
+    with ThreadPoolExecutor() as pool:
+        running = pool.submit(repeat)
+        try:
+            yield
+        finally:
+            is_done.set()
+        running.result()
+
+
+@contextmanager
+def hiding_counters(port: int) -> Iterator[str]:
+    """Yields the URL of a proxy whose INFO does not count writes."""
+
+    def relay(sender: socket.socket, receiver: socket.socket) -> None:
+        with suppress(OSError):
+            while data := sender.recv(1 << 20):
+                receiver.sendall(data.replace(b"cmdstat_", b"hidden__").replace(b"\nrdb_", b"\nxxx_"))
+            receiver.shutdown(socket.SHUT_RDWR)
+
+    def accept() -> None:
+        with suppress(OSError):
+            while True:
+                ends = listener.accept()[0], socket.create_connection(("127.0.0.1", port))
+                for pair in (ends, ends[::-1]):
+                    threading.Thread(target=relay, args=pair, daemon=True).start()
+
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        threading.Thread(target=accept, daemon=True).start()
+        yield f"redis://127.0.0.1:{listener.getsockname()[1]}"
+
+
+def route(nodes: list[Connection], lines: list[str]) -> None:
+    """Sends each command to the node that has its key."""
+    slots = [binascii.crc_hqx(line.split(" ", 2)[1].encode(), 0) % 16384 for line in lines]
+    for node, owned in zip(nodes, SLOTS, strict=True):
+        replies = node.pipeline([line for line, slot in zip(lines, slots, strict=True) if slot in owned])
+        assert all(reply == "OK" or isinstance(reply, int) for reply in replies), set(replies)
+
+
+class Checks(Fixture):
+    def shards(self, flags: Callable[[], tuple[str, ...]]) -> list[Source]:
+        buses = [str(free_port()) for _ in SLOTS]
+        nodes = [self.source("--cluster-enabled", "yes", "--cluster-port", bus, *flags()) for bus in buses]
+        for node, slots in zip(nodes, SLOTS, strict=True):
+            node.client.call(f"cluster addslotsrange {slots[0]} {slots[-1]}")
+            node.client.call(f"cluster meet 127.0.0.1 {nodes[0].port} {buses[0]}")
+        wait_until(lambda: all("cluster_state:ok" in node.client.call("cluster info") for node in nodes))
+        return nodes
+
+    def assert_same(self, source: Source) -> None:
+        ours, theirs = everything(self.target.port), everything(source.port)
+        for key in ours.keys() | theirs.keys():
+            assert ours.get(key) == theirs.get(key), f"{key}: {ours.get(key)!r:.500}, {theirs.get(key)!r:.500}"
+
+    def check_every_type_arrives_with_the_changes_that_are_not_notified(self) -> None:
+        source, rng = self.source(*HOSTED), random.Random(1)
+
+        def write(database: int) -> None:
+            source.client.call(f"select {database}")
+            for tag in "abc":
+                source.client.pipeline([line.replace("{k}", tag) for line in commands(rng, "valkey", 400)])
+            source.client.call("select 0")
+
+        write(0)
+        source.client.exchange([["set", "large", rng.randbytes(5 << 20).decode("latin-1")]])
+        source.client.pipeline(["xadd jobs 1 a b", "xadd jobs 2 a b", "xgroup create jobs g 0", "xreadgroup group g w streams jobs >"])
+        running = self.follow(source.url)
+        write(0)
+        write(2)
+        self.order(source)
+        source.client.exchange([["xack", "jobs", "g", "1"], ["function", "load", LIBRARY], ["swapdb", "1", "2"]])
+        running.cut_over(0, "no notification had brought")
+        self.assert_same(source)
+        assert source.client.info("total_forks") == "0"
+
+    def check_a_flush_is_followed_and_an_expiry_is_no_write(self) -> None:
+        source = self.source(*HOSTED)
+        running = self.follow(source.url)
+        self.order(source)
+        source.client.call("flushall")
+        wait_until(lambda: self.target.call("dbsize") == 0)
+        source.client.pipeline([f"set session:{number} a px {1 + 5 * number}" for number in range(2000)])
+        with repeating(lambda: source.client.pipeline(["get session:1", "lpop nothing"])):
+            running.cut_over()
+
+    def check_keyspace_notifications_and_lifetimes_are_the_second_choice(self) -> None:
+        for events in ("EA", "KA"):
+            self.target.call("flushall")
+            source = self.source(*HOSTED, *without("CLIENT", "MEMORY", "PEXPIRETIME"), "--notify-keyspace-events", events)
+            running = self.follow(source.url)
+            source.client.call("set session:1 a ex 9000")
+            wait_until(lambda: self.target.call("exists session:1"))
+            running.cut_over()
+            assert 8000 < self.target.call("ttl session:1") <= 9001
+
+    def check_the_cut_over_needs_no_notification(self) -> None:
+        source = self.source(*HOSTED, *without("SUBSCRIBE", "PSUBSCRIBE"))
+        source.client.call("mset changed 1 deleted 1 expiring 1")
+        with repeating(lambda: source.client.call("incr changed")):
+            self.follow(source.url).cut_over(1, "took INCR")
+        running = self.follow(source.url)
+        source.client.pipeline(["incr changed", "del deleted", "expire expiring 9000", "set new 1"])
+        running.cut_over(0, "copied 4 changes")
+        self.assert_same(source)
+
+    def check_a_write_during_the_comparison_is_a_failure(self) -> None:
+        source = self.source(*HOSTED)
+        source.client.pipeline([f"set item:{number} a" for number in range(100)])
+        running = self.follow(source.url)
+        running.await_words("lag 0")
+        running.process.send_signal(signal.SIGINT)
+        wait_until(lambda: "draining" in running.log.read_text())
+        # The comparison waits for the keyspace.
+        self.cluster.members[0].process.send_signal(signal.SIGSTOP)
+        running.await_words("comparing the copy")
+        source.client.call("del item:1")
+        self.cluster.members[0].process.send_signal(signal.SIGCONT)
+        running.await_end(1, "took DEL")
+        assert self.target.pipeline(["set k v"])[0].startswith("READONLY")
+
+    def check_a_writer_is_found_without_counters(self) -> None:
+        source = self.source(*HOSTED)
+        with hiding_counters(source.port) as url:
+            with repeating(lambda: source.client.call("incr visits")):
+                self.follow(url).cut_over(1, '"visits" in database 0 has changed')
+            self.follow(url).cut_over()
+        self.assert_same(source)
+
+    def check_the_failover_of_a_shard_is_followed_in_both_ways(self) -> None:
+        user = ("--user", "mover", "on", ">a", "~*", "&*", "+@all", "-psync")
+        nodes = self.shards(lambda: user)
+        bus = str(free_port())
+        spare = self.source("--cluster-enabled", "yes", "--cluster-port", bus, *user)
+        for node in nodes:
+            node.client.call(f"cluster meet 127.0.0.1 {spare.port} {bus}")
+        wait_until(lambda: spare.client.pipeline([f"cluster replicate {nodes[0].client.call('cluster myid')}"]) == ["OK"])
+        for login in ("", "mover:a@"):
+            self.target.call("flushall")
+            running = self.follow(nodes[1].url.replace("//", f"//{login}"))
+            # The first shard has this key.
+            self.order(nodes[0])
+            catch_up(spare.client, nodes[0].port)
+            spare.client.call("cluster failover")
+            nodes[0], spare = spare, nodes[0]
+            wait_until(lambda: nodes[0].client.info("role") == "master")
+            self.order(nodes[0])
+            running.cut_over()
+
+    def check_a_promoted_copy_is_not_overwritten(self) -> None:
+        source = self.source(*HOSTED)
+        running = self.follow(source.url)
+        self.althing(0, "keyspace", "promote", "redis")
+        self.target.call("set owner new")
+        source.client.call("set owner old")
+        running.await_end(1, "abandoned or has finished")
+        assert self.target.call("get owner") == "new"
+
+    def check_what_cannot_work_is_refused_and_not_advised(self) -> None:
+        source = self.source(*HOSTED, "--user", "ann", "on", ">a", "~mine", "+@all")
+        source.client.call("mset mine 1 theirs 1")
+        confined = source.url.replace("//", "//ann:a@")
+        assert "RDB_FILES" in self.althing(0, "assess", confined)
+        assert "NOPERM" in self.althing(1, "import", "--skip-plan", confined)
+        assert "omit --fence-source" in self.althing(1, "import", "--skip-plan", "--follow", "--fence-source", source.url)
+        assert "imported: 2 keys" in self.althing(0, "import", "--skip-plan", source.url)
+        assert self.target.call("incr mine") == 2
+
+    def check_a_cluster_is_imported_once_or_from_its_files(self) -> None:
+        nodes = self.shards(lambda: HOSTED)
+        route([node.client for node in nodes], [f"set item:{number} a" for number in range(1000)])
+        for node in nodes:
+            node.client.exchange([["function", "load", LIBRARY], ["save"]])
+        files = [str(node.directory / "dump.rdb") for node in nodes]
+        assert "both have" in self.althing(1, "import", *files, files[0])
+        assert "source 4 is not an RDB file" in self.althing(1, "import", *files, str(nodes[0].log))
+        for sources in (files, [nodes[1].url]):
+            said = self.althing(0, "import", "--skip-plan", *sources)
+            assert "imported: 1000 keys and 1 function" in said and "warning" not in said, said
+            assert self.target.pipeline(["dbsize", "fcall f 0", "flushall", "function flush"])[:2] == [1000, 1]
+        assert "may be missing" in self.althing(0, "import", *files[:2])
+
+    def secure_shards(self) -> tuple[list[Source], list[str]]:
+        """Their certificate has only a name. Also returns the arguments by which a command reaches them."""
+        directory, ports = self.directory(), [free_port() for _ in SLOTS]
+        request = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes"
+        leaf = "-CA ca -CAkey ca.key -addext subjectAltName=DNS:localhost -addext basicConstraints=CA:FALSE"
+        for rest in ("-subj /CN=ca -keyout ca.key -out ca", f"-subj /CN=node -keyout key -out cert {leaf}"):
+            subprocess.run(f"{request} {rest}".split(), cwd=directory, check=True, capture_output=True)
+        flags = f"--tls-cert-file {directory}/cert --tls-key-file {directory}/key --tls-ca-cert-file {directory}/ca --tls-auth-clients no"
+        flags += " --cluster-announce-hostname localhost --user app on >secret ~* &* +@all"
+        unused = iter(ports)
+        nodes = self.shards(lambda: (*HOSTED, *flags.split(), "--tls-port", str(next(unused))))
+        for node in nodes:
+            node.client.pipeline(["auth app secret", "acl setuser default off"])
+        return nodes, ["--keyspace", "second", "--source-cacert", f"{directory}/ca", f"rediss://app:secret@localhost:{ports[1]}"]
+
+    def move_secure_cluster(self, count: int) -> None:
+        nodes, access = self.secure_shards()
+        clients, rounds = [node.client for node in nodes], itertools.count()
+        for start in range(0, count, 5000):
+            route(clients, [f"set item:{it} {it:0100} pxat {YEAR_2100_MS + it}" for it in range(start, min(count, start + 5000))])
+        advice = json.loads(self.althing(0, "assess", "--json", *access))["commands"]
+        assert advice == ["althing import --keyspace second --follow " + access[-1].replace("app:secret", "USER:PASSWORD")], advice
+
+        def write() -> None:
+            number = next(rounds)
+            route(clients, [f"rpush orders:{number % 50} {number}", f"del item:{number}", f"set session:{number} a ex 90000"])
+
+        started, running = time.monotonic(), self.start_import(*access)
+        with repeating(write):
+            running.await_words("keys copied", PASS_SECONDS_MAX)
+        assert clients[2].call("client kill type pubsub") == 1
+        with repeating(write):
+            for words in ("lost the source", "keys compared", "following;", "lag "):
+                running.await_words(words, PASS_SECONDS_MAX)
+            print(f"     following after {time.monotonic() - started:.0f} s and a broken connection", flush=True)
+            running.cut_over(1, STILL_WRITING)
+            running.await_words("user=app")
+            first, running = running, self.start_import(*access)
+            running.await_words("following;", PASS_SECONDS_MAX)
+        started = time.monotonic()
+        running.cut_over(seconds=PASS_SECONDS_MAX)
+        seconds, peak_mib = time.monotonic() - started, max(first.peak_mib, running.peak_mib)
+        print(f"     the cut-over took {seconds:.0f} s; the import's memory peaked at {peak_mib} MiB", flush=True)
+        print(f"ok   {self.count_equal_keys(clients)} keys of three shards arrived with their expiry, under {3 * next(rounds)} writes")
+        assert peak_mib < MEMORY_MIB_MAX
+
+    def count_equal_keys(self, nodes: list[Connection]) -> int:
+        """Reads every key on both sides, without the import's own code."""
+        assert not serves(self.cluster.second_ports[0]), "the keyspace demands no login"
+        target = Connection(self.cluster.second_ports[0])
+        target.call("auth app secret")
+        for node in nodes:
+            cursor = ""
+            while cursor != "0":
+                cursor, keys = node.call(f"scan {cursor or 0} count 1000")
+                reads = [f"lrange {key} 0 -1" if key.startswith("orders") else f"get {key}" for key in keys]
+                reads += [f"pexpiretime {key}" for key in keys]
+                assert node.pipeline(reads) == target.pipeline(reads)
+        count = int(target.call("dbsize"))
+        assert count == sum(node.call("dbsize") for node in nodes)
+        return count
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("althing", help="the program; VALKEY_SERVER names the source")
+    parser.add_argument("--only", default="", help="a part of a check's name")
+    parser.add_argument("--keys", type=int, help="only move a cluster with TLS and logins, which has so many keys")
+    options = parser.parse_args()
+    with new_cluster(options.althing, 1) as cluster, ExitStack() as stack:
+        if options.keys:
+            Checks(cluster, "valkey", stack).move_secure_cluster(options.keys)
+        else:
+            Checks.run(cluster, ["valkey"], options.only)
+
+
+if __name__ == "__main__":
+    main()
