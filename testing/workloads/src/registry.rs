@@ -43,6 +43,51 @@ impl Set for Instances {
     }
 }
 
+/// For each number, two members at once register one name in two cases, and one id under two names. The number is in the set if
+/// that leaves two nodes. It holds the members' addresses, and needs `--strict-consul`.
+pub struct NodeNames(pub Vec<SocketAddr>);
+
+impl Set for NodeNames {
+    type Connection = SocketAddr;
+    const PAUSE: Duration = Duration::from_secs(1);
+
+    fn port(&self) -> &str {
+        "default"
+    }
+
+    fn connect(&self, address: SocketAddr) -> anyhow::Result<SocketAddr> {
+        Ok(address)
+    }
+
+    fn insert(&self, member: &mut SocketAddr, number: u64) -> anyhow::Result<()> {
+        let id = format!("00000000-0000-0000-0000-{number:012}");
+        let register = |member: SocketAddr, names: [&str; 2]| {
+            names.into_iter().zip(["", id.as_str()]).try_for_each(|(name, id)| {
+                let node = json!({ "Node": format!("{name}-{number}"), "ID": id, "Address": "127.0.0.1", "NodeMeta": { "of": "names" } });
+                net::json(member, "PUT /v1/catalog/register", &node).map(drop)
+            })
+        };
+        let other = self.0[number as usize % self.0.len()];
+        std::thread::scope(|scope| {
+            let rival = scope.spawn(|| register(other, ["DB", "old"]));
+            register(*member, ["db", "new"])?;
+            // The number is in the set even if the other member is down.
+            rival.join().ok().context("a client panicked").map(drop)
+        })
+    }
+
+    fn read(&self, member: &mut SocketAddr, _: u64) -> anyhow::Result<BTreeSet<u64>> {
+        let nodes = net::json(*member, "GET /v1/catalog/nodes?consistent&node-meta=of:names", &Value::Null)?;
+        let mut counts = BTreeMap::<u64, usize>::new();
+        for node in items(&nodes) {
+            let (_, number) =
+                node["Node"].as_str().and_then(|name| name.split_once('-')).context("no number")?;
+            *counts.entry(number.parse()?).or_default() += 1;
+        }
+        Ok(counts.into_iter().filter(|(_, count)| *count == 2).map(|(number, _)| number).collect())
+    }
+}
+
 /// A route for each number. It is in the set if a request for its host reaches the backend.
 pub struct Routes {
     /// Each member's gateway, by its client address.

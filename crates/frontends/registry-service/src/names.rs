@@ -17,6 +17,9 @@ pub struct Names {
     /// Only for agents: whether the cluster's version lets a node's row list what files define.
     #[serde(default)]
     pub lists_files: bool,
+    /// Only for agents: whether the cluster's version lets strict mode ignore the case of names, and rename nodes.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub claims_names: bool,
 }
 
 impl Default for Names {
@@ -26,6 +29,7 @@ impl Default for Names {
             domain: "consul".to_owned(),
             is_strict: false,
             lists_files: false,
+            claims_names: false,
         }
     }
 }

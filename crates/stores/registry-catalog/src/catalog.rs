@@ -12,6 +12,7 @@ use etcd_machine::{Event, EventKind, KeyValue, Revision};
 use imbl::ordmap::DiffItem;
 use imbl::{OrdMap, OrdSet};
 
+use crate::aliases::Aliases;
 use crate::{Check, Endpoint, Instance, Key, Node, Row, RowKey, Service, Stored};
 
 /// All nodes, instances and checks at one revision. Cloning it is cheap.
@@ -26,6 +27,7 @@ pub struct Catalog {
     checks_by_instance: OrdSet<(Key, String)>,
     /// By lower-case name. No service here is empty.
     services: OrdMap<String, Service>,
+    aliases: Aliases,
 }
 
 /// For each table, a revision at or after its last change.
@@ -113,6 +115,22 @@ impl Catalog {
         self.nodes.get(name)
     }
 
+    /// The node with this id, in any case.
+    pub fn node_with_id(&self, id: &str) -> Option<&Stored<Node>> {
+        self.node(self.aliases.node_with_id(id)?)
+    }
+
+    /// The stored [name](RowKey::name) that equals this key's but for its case. An exact match comes first.
+    pub fn spelling(&self, key: &RowKey) -> Option<&str> {
+        let exact = |key: &RowKey| match key {
+            RowKey::Node(name) => self.node(name).map(|node| node.name.as_str()),
+            RowKey::Instance(key) => self.instance(key).map(|instance| instance.id.as_str()),
+            RowKey::Check(key) => self.check(key).map(|check| check.id.as_str()),
+        };
+        let folded = key.folded();
+        exact(key).or_else(|| exact(&folded)).or_else(|| self.aliases.spelling(&folded))
+    }
+
     /// All nodes, by name.
     pub fn nodes(&self) -> impl ExactSizeIterator<Item = &Stored<Node>> {
         self.nodes.values()
@@ -191,9 +209,18 @@ impl Catalog {
     }
 
     fn set_node(&mut self, name: String, new: Option<Stored<Node>>, affected: &mut Affected) {
-        if has_changed(&replace(&mut self.nodes, &name, &new), &new) {
-            self.indexes.nodes = self.revision;
-            affected.extend(self.instances_on(&name).map(|instance| instance.key()));
+        let old = replace(&mut self.nodes, &name, &new);
+        if !has_changed(&old, &new) {
+            return;
+        }
+        self.indexes.nodes = self.revision;
+        affected.extend(self.instances_on(&name).map(|instance| instance.key()));
+        self.aliases.set_row(&RowKey::Node(name), new.is_some());
+        if let Some(old) = &old {
+            self.aliases.set_node_id(old, false);
+        }
+        if let Some(new) = &new {
+            self.aliases.set_node_id(new, true);
         }
     }
 
@@ -203,6 +230,7 @@ impl Catalog {
             return;
         }
         self.indexes.instances = self.revision;
+        self.aliases.set_row(&RowKey::Instance(key.clone()), new.is_some());
         if let Some(old) = old {
             self.remove_endpoint(&old.service, &key);
         }
@@ -215,6 +243,7 @@ impl Catalog {
             return;
         }
         self.indexes.checks = self.revision;
+        self.aliases.set_row(&RowKey::Check(key.clone()), new.is_some());
         let owner = |check: &Check| Key::new(&check.node, &check.instance);
         if let Some(old) = &old {
             self.checks_by_instance.remove(&(owner(old), key.id.clone()));

@@ -9,6 +9,7 @@
 //! compared in time proportional to their difference.
 
 mod advice;
+mod aliases;
 mod catalog;
 mod model;
 mod rows;

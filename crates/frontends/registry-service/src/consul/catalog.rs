@@ -2,16 +2,18 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use registry_catalog::{Check, Instance, Key, Node, NodeKind};
+use registry_catalog::{Check, Instance, Key, Node, NodeKind, RowKey};
 use serde_json::{Value, json};
 use service_kit::ApiError;
+use sim_hooks::reached;
 
 use super::agent_info::by_field;
 use super::call::{Call, Reply};
 use super::fields::Fields;
-use super::filter::Filter;
+use super::filter::{Filter, Schema};
 use super::{definitions, health, records};
 use crate::rejection::rejected_with;
+use crate::state::identity::{self, Case};
 use crate::state::{Transaction, catalog};
 use crate::watchers::Topic;
 
@@ -23,6 +25,7 @@ pub(super) enum Layout {
 }
 
 /// The body of `register`.
+#[derive(Clone)]
 pub(super) struct Registration {
     node: Node,
     skips_node_update: bool,
@@ -31,22 +34,22 @@ pub(super) struct Registration {
 }
 
 pub(super) async fn nodes(call: &Call<'_>) -> Reply {
-    let filter = Filter::of(call)?;
+    let filter = Filter::of(call, Schema::Node)?;
     call.list(Topic::Nodes, move |state, names| {
         let nodes = state.catalog.nodes().filter(|node| filter.keeps_node(node));
-        Ok(filter.apply(nodes.map(|node| records::node(node, &names.datacenter)))?.into())
+        Ok(filter.apply(nodes.map(|node| records::node(node, &names.datacenter))).into())
     })
     .await
 }
 
 pub(super) async fn services(call: &Call<'_>) -> Reply {
-    let filter = Filter::of(call)?;
+    let filter = Filter::of(call, Schema::CatalogService)?;
     call.list(Topic::Instances, move |state, names| {
         let mut tags_by_service: BTreeMap<&str, BTreeSet<&String>> = BTreeMap::new();
         for endpoint in state.catalog.services().flat_map(|(_, service)| service.endpoints()) {
             if filter.keeps_node(&endpoint.node)
                 && (!filter.has_expression()
-                    || filter.keeps(&records::catalog_service(endpoint, &names.datacenter))?)
+                    || filter.keeps(&records::catalog_service(endpoint, &names.datacenter)))
             {
                 tags_by_service
                     .entry(&endpoint.instance.service)
@@ -60,18 +63,24 @@ pub(super) async fn services(call: &Call<'_>) -> Reply {
 }
 
 pub(super) async fn service(call: &Call<'_>, name: &str) -> Reply {
-    health::list_endpoints(call, name, |endpoint, datacenter| {
+    health::list_endpoints(call, name, Schema::CatalogService, |endpoint, datacenter| {
         vec![records::catalog_service(endpoint, datacenter)]
     })
     .await
 }
 
 pub(super) async fn node(call: &Call<'_>, name: &str, layout: Layout) -> Reply {
-    let filter = Filter::of(call)?;
+    let filter = Filter::of(call, Schema::Service)?;
     let name = name.to_owned();
+    let case = call.case();
     call.list(Topic::Instances, move |state, names| {
-        let Some(node) = state.catalog.node(&name) else { return Ok(Value::Null) };
-        let instances = filter.apply(state.catalog.instances_on(&name).map(records::node_service))?;
+        let known = &state.catalog;
+        let by_id = || known.node_with_id(&name).filter(|_| names.is_strict);
+        let Some(node) = known.node(&case.node(known, &name)).or_else(by_id) else {
+            let has_record = names.is_strict && matches!(layout, Layout::List);
+            return Ok(if has_record { json!({ "Node": null, "Services": null }) } else { Value::Null });
+        };
+        let instances = filter.apply(known.instances_on(&node.name).map(records::node_service));
         let instances: Value = match layout {
             Layout::Map => by_field("ID", instances).into(),
             Layout::List => instances.into(),
@@ -83,7 +92,11 @@ pub(super) async fn node(call: &Call<'_>, name: &str, layout: Layout) -> Reply {
 
 pub(super) async fn register(call: &Call<'_>) -> Reply {
     let registration = Registration::parse(call)?;
-    call.registry.update_node(&registration.node.name, |txn| registration.plan(call, txn)).await?;
+    let plan = |txn: &mut Transaction<'_>| match call.case() {
+        Case::Exact => registration.plan(call, txn, Case::Exact),
+        Case::Ignored => registration.with_claimed_names(txn).plan(call, txn, Case::Ignored),
+    };
+    call.registry.update_node(&registration.node.name, plan).await?;
     Ok(call.json(&true))
 }
 
@@ -92,15 +105,19 @@ pub(super) async fn deregister(call: &Call<'_>) -> Reply {
     read_scope(call, &mut fields)?;
     fields.ignore(&["Address"]);
     let node = definitions::path_segment(&mut fields, "Node")?;
-    let instance = definitions::name(&mut fields, "ServiceID")?.map(|id| Key::new(&node, &id));
-    let check = definitions::name(&mut fields, "CheckID")?.map(|id| Key::new(&node, &id));
+    let instance = definitions::name(&mut fields, "ServiceID")?;
+    let check = definitions::name(&mut fields, "CheckID")?;
     fields.finish()?;
     let plan = |txn: &mut Transaction<'_>| {
         let known = &txn.state().catalog;
-        if let Some(key) = &instance {
+        let case = call.case();
+        let node = case.node(known, &node);
+        if let Some(id) = &instance {
+            let key = &case.instance(known, &node, id);
             call.rights.write_instance(known, key)?;
             Ok(catalog::deregister_instance(txn, key))
-        } else if let Some(key) = &check {
+        } else if let Some(id) = &check {
+            let key = &case.check(known, &node, id);
             known.check(key).map_or(Ok(()), |check| call.rights.write_check(known, check))?;
             Ok(catalog::deregister_check(txn, key))
         } else {
@@ -136,7 +153,8 @@ impl Registration {
         node.meta.extend(definitions::zone(&mut fields)?.map(|zone| ("zone".to_owned(), zone)));
         let instance =
             fields.object("Service")?.map(|service| read_instance(service, &node.name)).transpose()?;
-        let checks = definitions::check_objects(&mut fields)?.into_iter();
+        // Of two checks with one id the later wins, and Consul takes `Check` last.
+        let checks = fields.objects("Checks")?.into_iter().chain(fields.object("Check")?);
         let checks =
             checks.map(|check| definitions::catalog_check(check, &node.name)).collect::<Result<_, _>>()?;
         let skips_node_update = fields.get("SkipNodeUpdate")?;
@@ -144,8 +162,40 @@ impl Registration {
         Ok(Registration { node, skips_node_update, instance, checks })
     }
 
-    fn plan(&self, call: &Call<'_>, txn: &mut Transaction<'_>) -> Result<(), ApiError> {
+    /// Spells each name as the catalog does, or else as this request does first.
+    fn with_claimed_names(&self, txn: &mut Transaction<'_>) -> Registration {
         let known = &txn.state().catalog;
+        let mut new_names = BTreeMap::new();
+        let mut claim = |key: RowKey| {
+            let name = identity::claim_name(txn, &key);
+            if known.spelling(&key).is_some() {
+                name
+            } else {
+                new_names.entry(key.folded()).or_insert(name).clone()
+            }
+        };
+        let mut claimed = self.clone();
+        let node = claim(RowKey::Node(self.node.name.clone()));
+        if let Some(instance) = &mut claimed.instance {
+            instance.node.clone_from(&node);
+            instance.id = claim(RowKey::Instance(instance.key()));
+        }
+        for check in &mut claimed.checks {
+            check.node.clone_from(&node);
+            check.id = claim(RowKey::Check(check.key()));
+            if !check.instance.is_empty() {
+                check.instance = claim(RowKey::Instance(Key::new(&node, &check.instance)));
+            }
+        }
+        claimed.node.name = node;
+        claimed
+    }
+
+    fn plan(&self, call: &Call<'_>, txn: &mut Transaction<'_>, case: Case) -> Result<(), ApiError> {
+        let known = &txn.state().catalog;
+        if case == Case::Ignored {
+            identity::check_node_id(known, &self.node)?;
+        }
         // The row of an agent or of the members is theirs to write.
         let keeps_node = txn.node(&self.node.name).is_some_and(|old| {
             self.skips_node_update || old.kind != NodeKind::External || **old == self.node
@@ -154,6 +204,14 @@ impl Registration {
             call.rights.write_node(&self.node.name)?;
             if self.node.address.is_empty() {
                 return Err(ApiError::invalid("Address: is required"));
+            }
+            // As in Consul, a renamed node loses its instances, checks and sessions.
+            if case == Case::Ignored
+                && let Some(old_name) = identity::claim_node_id(txn, &self.node)?
+            {
+                reached!("a node is renamed by its id");
+                call.rights.write_node(&old_name)?;
+                catalog::deregister_node(txn, &old_name);
             }
             catalog::register_node(txn, &self.node);
         }

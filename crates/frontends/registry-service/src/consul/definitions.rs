@@ -119,7 +119,7 @@ pub(super) fn instance_checks(
 }
 
 /// The objects in `Check` and `Checks`.
-pub(super) fn check_objects(fields: &mut Fields) -> Result<Vec<Fields>, ApiError> {
+fn check_objects(fields: &mut Fields) -> Result<Vec<Fields>, ApiError> {
     Ok(fields.object("Check")?.into_iter().chain(fields.objects("Checks")?).collect())
 }
 

@@ -59,6 +59,7 @@ pub(super) async fn put(call: &Call<'_>, key: &str) -> Reply {
             Ok(true)
         }
         (None, Some(session), None) => entries::acquire(txn, key, &content, session),
+        (None, None, Some("")) if call.names.is_strict => Err(rejected("missing session")),
         (None, None, Some(session)) => Ok(entries::release(txn, key, &content, session)),
         _ => Err(ApiError::invalid("Conflicting flags: give only one of cas, acquire and release")),
     };

@@ -55,11 +55,15 @@ pub(super) fn catalog_service(endpoint: &Endpoint, datacenter: &str) -> Value {
 }
 
 /// An element of `/v1/health/service/NAME`.
-pub(super) fn service_health(endpoint: &Endpoint, datacenter: &str) -> Value {
+pub(super) fn service_health(endpoint: &Endpoint, datacenter: &str, is_strict: bool) -> Value {
     let mut node = node(&endpoint.node, datacenter);
     node["Address"] = endpoint.node_address().into();
     let owner = |check: &Check| (!check.instance.is_empty()).then_some(&*endpoint.instance);
-    let checks: Vec<Value> = endpoint.checks.iter().map(|check| check_of(check, owner(check))).collect();
+    let mut checks = Vec::from_iter(&endpoint.checks);
+    if is_strict {
+        checks.sort_by_cached_key(|check| (!check.instance.is_empty(), check.id.to_lowercase()));
+    }
+    let checks: Vec<Value> = checks.into_iter().map(|check| check_of(check, owner(check))).collect();
     json!({ "Node": node, "Service": node_service(&endpoint.instance), "Checks": checks })
 }
 
@@ -91,7 +95,7 @@ pub(super) fn session(session: &Stored<Session>) -> Value {
         Some(ms) if ms % 1000 == 0 => format!("{}s", ms / 1000),
         Some(ms) => format!("{ms}ms"),
     };
-    json!({
+    let mut record = json!({
         "ID": session.id,
         "Name": session.name,
         "Node": session.node,
@@ -103,7 +107,21 @@ pub(super) fn session(session: &Stored<Session>) -> Value {
         // A renewal rewrites the row, but does not change the session.
         "CreateIndex": session.create_revision,
         "ModifyIndex": session.create_revision,
-    })
+    });
+    if let Some(written) = &session.as_written {
+        record["NodeChecks"] = json!(written.node_checks);
+        if let Some(ttl) = &written.ttl {
+            record["TTL"] = ttl.as_str().into();
+        }
+        if !written.checks.is_empty() {
+            record["Checks"] = json!(written.checks);
+        }
+        if !written.service_checks.is_empty() {
+            record["ServiceChecks"] =
+                written.service_checks.iter().map(|id| json!({ "ID": id, "Namespace": "" })).collect();
+        }
+    }
+    record
 }
 
 fn instance_fields(instance: &Instance) -> Value {

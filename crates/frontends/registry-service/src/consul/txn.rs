@@ -171,6 +171,7 @@ impl Operation {
                 let acquired = entries::acquire(txn, key, content, session).map_err(|error| error.message)?;
                 require(acquired, "failed to lock KEY, lock is already held")?;
             }
+            Verb::Unlock if session.is_empty() => return Err("missing session".to_owned()),
             Verb::Unlock => require(
                 entries::release(txn, key, content, session),
                 "failed to unlock KEY, lock isn't held, or is held by another session",

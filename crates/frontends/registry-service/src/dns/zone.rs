@@ -11,7 +11,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use hickory_proto::rr::rdata::{A, AAAA, CNAME, NS, PTR, SOA, SRV, TXT};
 use hickory_proto::rr::{Name, RData, Record, RecordType};
-use registry_catalog::{Catalog, Endpoint};
+use registry_catalog::{Catalog, Endpoint, RowKey};
 
 use crate::names::Names;
 use crate::state::catalog::MEMBERS_SERVICE;
@@ -89,9 +89,7 @@ impl Zone<'_> {
             Subject::Apex | Subject::Branch => Vec::new(),
             Subject::Address(address) => self.addresses(name, kind, &[&address.to_string()]),
             Subject::Node(wanted) => {
-                let by_any_case =
-                    || self.catalog.nodes().find(|node| node.name.eq_ignore_ascii_case(&wanted));
-                let node = self.catalog.node(&wanted).or_else(by_any_case)?;
+                let node = self.catalog.node(self.catalog.spelling(&RowKey::Node(wanted))?)?;
                 if kind == RecordType::TXT {
                     let text = |pair: String| {
                         TXT::try_new(pair.as_bytes().chunks(TXT_STRING_BYTES_MAX).map(<[u8]>::to_vec)).ok()

@@ -2,6 +2,7 @@
 
 pub(crate) mod catalog;
 pub(crate) mod entries;
+pub(crate) mod identity;
 mod rows;
 pub(crate) mod sessions;
 mod tombstones;
@@ -9,7 +10,7 @@ mod transaction;
 mod view;
 
 pub(crate) use rows::{
-    Behavior, CATALOG_ROWS, CATALOG_VERSION, ENTRIES, Entry, KV_VERSION, ROWS, SESSIONS, Session,
+    AsWritten, Behavior, CATALOG_ROWS, CATALOG_VERSION, ENTRIES, Entry, KV_VERSION, ROWS, SESSIONS, Session,
 };
 pub(crate) use transaction::{Transaction, WriteSet};
 pub use view::entry_bytes;

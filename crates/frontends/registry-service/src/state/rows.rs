@@ -3,6 +3,7 @@
 //! ```text
 //!   registry/catalog/v1/…         see `service_catalog`
 //!   registry/catalog/version      empty; rewritten with every change of the catalog
+//!   registry/catalog/version/N    empty; from cluster version 6, rewritten when a name with the hash N is claimed
 //!   registry/kv/v1/entry/KEY      an Entry
 //!   registry/kv/v1/session/ID     a Session
 //!   registry/kv/v1/delay/KEY      a LockDelay
@@ -47,6 +48,19 @@ pub(crate) struct Session {
     pub ttl_ms: Option<u64>,
     pub lock_delay_ms: u64,
     pub behavior: Behavior,
+    /// From cluster version 6, in strict mode.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub as_written: Option<AsWritten>,
+}
+
+/// What Consul returns of a session in the words of its creator.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct AsWritten {
+    pub ttl: Option<String>,
+    pub node_checks: Vec<String>,
+    /// Those of the older field `Checks`.
+    pub checks: Vec<String>,
+    pub service_checks: Vec<String>,
 }
 
 /// What happens to a session's locked keys when it ends.

@@ -20,6 +20,9 @@ use super::rows::{
 };
 use super::view::State;
 
+/// Claimed names share this many rows. All members must agree on it, and on the hash.
+const CLAIM_ROWS: u32 = 1021;
+
 /// A transaction being planned. Reads of KV entries see its own writes; other reads do not.
 pub(crate) struct Transaction<'s> {
     state: &'s State,
@@ -34,6 +37,9 @@ pub(crate) struct Transaction<'s> {
 pub(crate) struct WriteSet {
     /// The `mod_revision` that each key must have; 0 if it must not exist.
     guards: BTreeMap<String, Revision>,
+    /// The highest `mod_revision` that each key may have. From cluster version 6.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    claims: BTreeMap<String, Revision>,
     /// Keys that must exist, at any revision. Only a member plans with them.
     #[serde(skip)]
     existing: BTreeSet<String>,
@@ -106,6 +112,15 @@ impl<'s> Transaction<'s> {
 
     pub fn delete(&mut self, key: &RowKey) {
         self.write::<Row>(text(key), None);
+    }
+
+    /// Conflicts with every claim of `name` that this state has not seen. A guard on a row would miss its other spellings.
+    pub fn claim(&mut self, name: &[u8]) {
+        planted!(NameIsNotClaimed => return);
+        let hash = name.iter().fold(0, |hash, byte| (hash * 257 + u32::from(*byte)) % CLAIM_ROWS);
+        let key = format!("{CATALOG_VERSION}/{hash}");
+        self.writes.claims.insert(key.clone(), self.state.revision());
+        self.writes.rows.insert(key, Some(String::new()));
     }
 
     /// Deletes a node with its instances and checks.
@@ -201,7 +216,10 @@ impl<'s> Transaction<'s> {
 impl WriteSet {
     /// Whether it reads and writes nothing but the catalog.
     pub fn is_within_catalog(&self) -> bool {
-        self.written().chain(self.guards.keys()).all(|key| key.starts_with(CATALOG_ROWS))
+        self.written()
+            .chain(self.guards.keys())
+            .chain(self.claims.keys())
+            .all(|key| key.starts_with(CATALOG_ROWS))
     }
 
     /// The row by which conflicting writers take turns.
@@ -239,8 +257,14 @@ impl WriteSet {
         }));
         let unchanged = self.guards.into_iter().map(|(key, revision)| ops::unchanged(key, revision));
         let exists = |key: String| ops::compare(key, CompareResult::Greater, CompareTarget::Version(0));
-        let compare =
-            unchanged.chain(self.existing.into_iter().map(exists)).chain(self.loose_guard).collect();
+        let unclaimed = self.claims.into_iter().map(|(key, seen)| {
+            ops::compare(key, CompareResult::Less, CompareTarget::Mod(seen.saturating_add(1)))
+        });
+        let compare = unchanged
+            .chain(unclaimed)
+            .chain(self.existing.into_iter().map(exists))
+            .chain(self.loose_guard)
+            .collect();
         TxnRequest { compare, success, failure: Vec::new() }
     }
 
