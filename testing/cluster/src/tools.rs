@@ -15,8 +15,9 @@ pub const LIBFAKETIME: &str = if cfg!(target_arch = "aarch64") {
 };
 
 /// The Debian release whose programs are unpacked: the first with etcd 3.5.
-const DEBIAN: &str =
-    "deb [signed-by=/usr/share/keyrings/debian-archive-keyring.gpg] http://deb.debian.org/debian trixie main";
+const DEBIAN: &str = "trixie";
+const DEBIAN_ARCHIVE: &str =
+    "deb [signed-by=/usr/share/keyrings/debian-archive-keyring.gpg] http://deb.debian.org/debian";
 
 /// The release of Kubernetes that is tried.
 const KUBERNETES: &str = "1.34";
@@ -196,11 +197,23 @@ pub fn install(packages: &[&str]) -> anyhow::Result<()> {
 /// Returns a directory that holds the programs of `packages`. They are unpacked, not installed: that would start services, and
 /// the machine may be of another release.
 fn debian_programs(packages: &[&str]) -> anyhow::Result<PathBuf> {
-    let (_lock, prefix) = (lock("debian")?, tools_dir()?.join("debian"));
+    unpack_debian(DEBIAN, "debian", packages)
+}
+
+/// Returns Consul 1.8.7, from the last release of Debian that has Consul, fetching it on first use.
+///
+/// # Errors
+/// If the package cannot be had.
+pub fn consul() -> anyhow::Result<PathBuf> {
+    Ok(unpack_debian("bullseye", "debian-bullseye", &["consul"])?.join("consul"))
+}
+
+fn unpack_debian(release: &str, folder: &str, packages: &[&str]) -> anyhow::Result<PathBuf> {
+    let (_lock, prefix) = (lock(folder)?, tools_dir()?.join(folder));
     let marker = prefix.join(packages.join("-"));
     if !marker.is_file() {
         fs::create_dir_all(prefix.join("lists/partial"))?;
-        fs::write(prefix.join("sources.list"), DEBIAN)?;
+        fs::write(prefix.join("sources.list"), format!("{DEBIAN_ARCHIVE} {release} main"))?;
         let apt = |arguments: &[&str]| {
             run(Command::new("apt-get")
                 .current_dir(&prefix)

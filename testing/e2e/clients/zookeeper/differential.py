@@ -1,10 +1,12 @@
 """Sends the same requests to ZooKeeper and to Althing, and compares every reply and event.
 
-Times are masked, and session ids are replaced by their order. Zxids are compared as they are, because both servers start empty.
+Times and the servers in /zookeeper/config are masked, and session ids are replaced by their order.
+Zxids are compared as they are, because both servers start empty.
 Usage: differential.py ZOOKEEPER_HOST SEED COUNT
 """
 
 import collections
+import itertools
 import sys
 from typing import Any
 
@@ -18,13 +20,14 @@ NO_AUTH = -102
 
 
 class Server:
-    def __init__(self, host: str) -> None:
-        self.host = host
+    def __init__(self, hosts: list[str]) -> None:
+        # Each connection goes to the next member, also when it resumes a session.
+        self.hosts = itertools.cycle(hosts)
         self.sessions = {0: 0}
         self.connections = [self.connect() for _ in range(CONNECTIONS)]
 
     def connect(self, session: int = 0, password: bytes = bytes(16), timeout_ms: int = 40_000) -> wire.Connection:
-        connection = wire.Connection(self.host, session, password, timeout_ms)
+        connection = wire.Connection(next(self.hosts), session, password, timeout_ms)
         self.sessions.setdefault(connection.session, len(self.sessions))
         return connection
 
@@ -36,11 +39,12 @@ class Server:
             late = self.connect(first.session, first.password)
             outcomes += [late.timeout_ms, late.session, late.password, late.receive()]
         old = self.connect()
-        new = self.connect(old.session, old.password, timeout_ms=30_000)
+        # In an ensemble too, only the same server closes the old connection at once.
+        new = wire.Connection("{}:{}".format(*old.socket.getpeername()), old.session, old.password, timeout_ms=30_000)
         return [*outcomes, new.timeout_ms, new.session == old.session, old.receive(), new.call(wire.CLOSE_SESSION)]
 
     def exchange(self, index: int, request: Request) -> dict[str, Any]:
-        """The reply, and the events that each connection has got by the time a ping comes back."""
+        """The reply, and the events that each connection has got by the time its member has caught up."""
         connection, opcode = self.connections[index], request[0]
         reply = connection.call(*request)
         reader = wire.Reader(reply.body)
@@ -57,20 +61,22 @@ class Server:
     @staticmethod
     def events(connection: wire.Connection, is_ordered: bool) -> list[tuple[int, str, int]]:
         """A session's nodes are deleted in no fixed order."""
-        connection.call(wire.PING)
+        connection.call(wire.SYNC, wire.buffer("/"))
         events, connection.events = connection.events, []
         return events if is_ordered else sorted(events)
 
     def stat(self, reader: wire.Reader) -> tuple[Any, ...]:
-        czxid, mzxid, ctime, mtime, version, cversion, aversion, owner, *rest = reader.take("qqqqiiiqiiq")
-        return (czxid, mzxid, ctime > 0, mtime > 0, version, cversion, aversion, self.sessions[owner], *rest)
+        czxid, mzxid, ctime, mtime, version, cversion, aversion, owner, size, *rest = reader.take("qqqqiiiqiiq")
+        is_config = (czxid, aversion) == (0, -1)
+        return (czxid, mzxid, ctime > 0, mtime > 0, version, cversion, aversion, self.sessions[owner], 0 if is_config else size, *rest)
 
     def body(self, opcode: int, reader: wire.Reader) -> Any:
         match opcode:
             case wire.CREATE | wire.SYNC:
                 return reader.buffer()
             case wire.CREATE2 | wire.CREATE_CONTAINER | wire.CREATE_TTL | wire.GET_DATA:
-                return reader.buffer(), self.stat(reader)
+                data = reader.buffer()
+                return b"" if data and data.startswith(b"server.") else data, self.stat(reader)
             case wire.EXISTS | wire.SET_DATA | wire.SET_ACL:
                 return self.stat(reader)
             case wire.GET_ACL:
@@ -102,7 +108,7 @@ def drop_unreadable_events(wanted: dict[str, Any], index: int, zookeeper: Server
 
 def main() -> None:
     seed, count = int(sys.argv[2]), int(sys.argv[3])
-    zookeeper, althing = Server(sys.argv[1]), Server(control.HOSTS[0])
+    zookeeper, althing = Server([sys.argv[1]]), Server(control.HOSTS)
     expected, found = zookeeper.handshakes(), althing.handshakes()
     assert expected == found, f"the handshakes differ\nZooKeeper: {expected}\nAlthing:   {found}"
     generator, zxid, events = Generator(seed), 0, 0
@@ -116,7 +122,7 @@ def main() -> None:
         else:
             request = generator.request(index, zxid)
         wanted, got = zookeeper.exchange(index, request), althing.exchange(index, request)
-        if request[0] == wire.SET_WATCHES:
+        if request[0] in (wire.SET_WATCHES, wire.SET_WATCHES2):
             drop_unreadable_events(wanted, index, zookeeper, althing)
         assert wanted == got, f"request {number} of seed {seed} on connection {index}: {request}\nZooKeeper: {wanted}\nAlthing:   {got}"
         zxid = max(zxid, wanted["zxid"])

@@ -1,7 +1,6 @@
 """Random requests, valid and invalid, over a few paths so that they collide.
 
-It avoids what depends on time (a container is never emptied, and TTLs are long), and two bugs of ZooKeeper 3.8.0 that later releases
-fixed: a connection's second watch on a path replaces the mode of its first, and checkWatches sees other connections' watches.
+It avoids what depends on time (a container is never emptied, and TTLs are long).
 """
 
 import base64
@@ -16,8 +15,6 @@ INVALID_PATHS = ["a", "a/b", "/a/", "//a", "/a//b", "/a/.", "/a/../b", "/a\0", "
 SYSTEM_PATHS = ["/", "/zookeeper", "/zookeeper/config", "/zookeeper/quota"]
 HOUR_MS = 3_600_000
 CONNECTIONS = 3
-# This one sets persistent watches, and the others one-shot watches.
-PERSISTENT_WATCHER = 2
 
 Request = tuple[int, bytes]
 
@@ -43,7 +40,7 @@ class Generator:
         self.connection, self.zxid = connection, zxid
         weights = {
             self.create: 22, self.delete: 8, self.set_data: 8, self.set_acl: 3, self.multi: 10, self.read: 26, self.multi_read: 3,
-            self.manage_watches: 7, self.set_watches: 2, self.authenticate: 2, self.other: 5, self.container: 3, self.fatal: 1,
+            self.manage_watches: 12, self.set_watches: 2, self.authenticate: 2, self.other: 5, self.container: 3, self.fatal: 1,
         }  # fmt: skip
         return self.random.choices(list(weights), list(weights.values()))[0]()
 
@@ -107,7 +104,7 @@ class Generator:
 
     def read(self) -> Request:
         opcode = self.random.choice([wire.EXISTS, wire.GET_DATA, wire.GET_CHILDREN, wire.GET_CHILDREN2, wire.GET_ACL])
-        watch = self.connection != PERSISTENT_WATCHER and self.chance(0.6)
+        watch = self.chance(0.6)
         return opcode, buffer(self.any_path()) + (b"" if opcode == wire.GET_ACL else bytes([watch]))
 
     def multi_read(self) -> Request:
@@ -115,28 +112,16 @@ class Generator:
         return wire.MULTI_READ, wire.multi((opcode, buffer(self.any_path()) + b"\0") for opcode in opcodes)
 
     def manage_watches(self) -> Request:
-        path = self.any_path()
-        if self.connection == PERSISTENT_WATCHER:
-            if self.chance(0.25):
-                return wire.REMOVE_WATCHES, buffer(path) + int32(3)
-            return wire.ADD_WATCH, buffer(path) + int32(2 if self.chance(0.05) else self.is_recursive(path))
-        own = buffer(f"/own{self.connection}")
-        kind = int32(self.random.choice([1, 2, 2, 3, 3, 0]))
-        choices = [(wire.EXISTS, own + b"\1"), (wire.CHECK_WATCHES, own + kind), (wire.REMOVE_WATCHES, own + kind)]
-        return self.random.choice([*choices, (wire.REMOVE_WATCHES, buffer(path) + kind)])
-
-    @staticmethod
-    def is_recursive(path: str) -> bool:
-        return path.count("/") % 2 == 1
+        path = buffer(self.any_path())
+        if self.chance(0.4):
+            return wire.ADD_WATCH, path + int32(2 if self.chance(0.05) else self.random.randrange(2))
+        return self.random.choice([wire.CHECK_WATCHES, wire.REMOVE_WATCHES]), path + int32(self.random.randrange(6))
 
     def set_watches(self) -> Request:
         since = int64(self.zxid - self.random.randrange(30))
-        lists = [[self.any_path() for _ in range(self.random.randrange(3))] for _ in range(3)]
-        opcode = wire.SET_WATCHES
-        if self.connection == PERSISTENT_WATCHER:
-            paths = [path for paths in lists for path in paths]
-            opcode = wire.SET_WATCHES2
-            lists = [[], [], [], *([path for path in paths if self.is_recursive(path) == mode] for mode in (False, True))]
+        opcode, kinds = self.random.choice([(wire.SET_WATCHES, 3), (wire.SET_WATCHES2, 5)])
+        # Listed: a restored watch on the configuration always fires.
+        lists = [[self.any_path().removesuffix("/config") for _ in range(self.random.randrange(3))] for _ in range(kinds)]
         return opcode, since + b"".join(wire.vector([buffer(path) for path in paths]) for paths in lists)
 
     def authenticate(self) -> Request:
@@ -151,6 +136,7 @@ class Generator:
             (wire.COUNT_DESCENDANTS, buffer(self.top)),
             (wire.GET_EPHEMERALS, buffer(self.random.choice([self.path(), "/", "", None]))),
             (wire.WHO_AM_I, b""),
+            (wire.PING, b""),
             (wire.RECONFIG, buffer(None) * 3 + int64(-1)),
         ])  # fmt: skip
 

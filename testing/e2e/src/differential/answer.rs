@@ -94,6 +94,10 @@ fn mask(path: &str, value: &mut Value) {
             });
             if path.ends_with("timetolive") && fields.contains_key("grantedTTL") {
                 fields.remove("TTL");
+                // etcd lists them in no fixed order.
+                if let Some(Value::Array(keys)) = fields.get_mut("keys") {
+                    keys.sort_by_key(ToString::to_string);
+                }
             }
             fields.values_mut().for_each(|field| mask(path, field));
         }

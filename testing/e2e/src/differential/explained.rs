@@ -1,7 +1,7 @@
 //! Which row of `docs/reference/etcd-compatibility.md` explains a difference.
 
 use super::answer::Answer;
-use super::generate::Request;
+use super::generate::{Request, has_inverted_range};
 
 /// The row, if there is one for this request and these answers. Only requests that neither server carried out can be explained: after
 /// any other the two would hold different keys.
@@ -29,9 +29,11 @@ pub fn row(request: &Request, theirs: &Answer, ours: &Answer) -> Option<&'static
         "kv/txn" if is(ours, "user name is empty") && !request.body.to_string().contains("request_") => {
             Some("D31")
         }
-        "kv/range"
-            if is(theirs, "permission denied")
-                && (ours.is_empty_range() || is(ours, "required revision")) =>
+        "kv/range" | "kv/deleterange"
+            if has_inverted_range(&request.body)
+                && [(theirs, ours), (ours, theirs)].into_iter().any(|(one, other)| {
+                    is(one, "permission denied") && (other.is_empty_range() || is(other, "required revision"))
+                }) =>
         {
             Some("D44")
         }

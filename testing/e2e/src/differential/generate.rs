@@ -45,9 +45,9 @@ impl Request {
         Request { user: user.map(str::to_owned), ..request }
     }
 
-    /// Whether the answer does not end by itself.
-    pub fn is_stream(&self) -> bool {
-        matches!(self.path, "watch" | "lease/keepalive")
+    /// Whether every member must give the latest answer.
+    pub fn is_linearizable(&self) -> bool {
+        !matches!(self.path, "watch" | "lease/keepalive") && !self.body.to_string().contains("serializable")
     }
 }
 
@@ -55,6 +55,19 @@ impl fmt::Display for Request {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let user = self.user.as_deref().unwrap_or("nobody");
         write!(f, "/v3/{} {} by {user}", self.path, self.body)
+    }
+}
+
+/// Whether some range in a request ends at or before its key, and so holds nothing.
+pub fn has_inverted_range(value: &Value) -> bool {
+    let bytes = |name: &str| STANDARD.decode(value[name].as_str()?).ok();
+    match value {
+        Value::Array(items) => items.iter().any(has_inverted_range),
+        Value::Object(fields) => {
+            bytes("key").zip(bytes("range_end")).is_some_and(|(key, end)| end != [0] && end <= key)
+                || fields.values().any(has_inverted_range)
+        }
+        _ => false,
     }
 }
 
@@ -99,9 +112,10 @@ impl Generator {
         }
         self.until_turn -= 1;
         let mut request = self.any();
-        // What etcd lets others do in nested transactions, they may not (row D53).
+        // What etcd lets others do in nested transactions, they may not (row D53). See also D44.
         let is_nested = request.body.to_string().contains("request_txn");
-        let is_for_root = request.path == "kv/compaction" || is_nested || self.rng.below(2) == 0;
+        let is_disputed = is_nested || (request.path == "kv/txn" && has_inverted_range(&request.body));
+        let is_for_root = request.path == "kv/compaction" || is_disputed || self.rng.below(2) == 0;
         let is_for_users = request.path.starts_with("lease") || self.rng.below(8) > 0;
         if self.is_guarded && (is_for_root || is_for_users) {
             let user = if is_for_root { "root" } else { self.name() };

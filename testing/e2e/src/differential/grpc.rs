@@ -12,12 +12,9 @@ use tokio::runtime::Handle;
 use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
 use tonic::{Status, transport};
 
-use super::Client;
 use super::answer::Answer;
 use super::generate::Request;
-
-/// See `json::LISTEN_FOR`.
-const LISTEN_FOR: Duration = Duration::from_millis(150);
+use super::{ANSWER_TIMEOUT, Client};
 
 /// A client of one port.
 pub struct Channel {
@@ -41,7 +38,7 @@ impl Channel {
 }
 
 impl Client for Channel {
-    fn send(&mut self, request: &Request, token: Option<&str>) -> anyhow::Result<Answer> {
+    fn send(&mut self, request: &Request, token: Option<&str>, silence: Duration) -> anyhow::Result<Answer> {
         let rpc = self.rpc(request.rpc)?;
         let message = match DynamicMessage::deserialize(rpc.input(), request.body.clone()) {
             Ok(message) => Bytes::from(message.encode_to_vec()),
@@ -53,16 +50,19 @@ impl Client for Channel {
             call.metadata_mut().insert("token", token.parse()?);
         }
         let mut client = tonic::client::Grpc::new(self.channel.clone()).max_decoding_message_size(usize::MAX);
-        let patience = if request.is_stream() { LISTEN_FOR } else { Duration::from_secs(10) };
         let received: Result<Vec<Bytes>, Status> = self.runtime.block_on(async {
             client.ready().await.map_err(|error| Status::unknown(error.to_string()))?;
             let mut stream = client.streaming(call, path, Raw).await?.into_inner();
             let mut messages = Vec::new();
-            // A stream does not end by itself.
+            let mut patience = ANSWER_TIMEOUT;
             while let Ok(next) = tokio::time::timeout(patience, stream.message()).await {
                 match next? {
                     Some(message) => messages.push(message),
                     None => break,
+                }
+                // A watch does not end by itself.
+                if request.path == "watch" {
+                    patience = silence;
                 }
             }
             Ok(messages)

@@ -7,12 +7,9 @@ use std::time::Duration;
 use anyhow::Context;
 use serde_json::Value;
 
-use super::Client;
 use super::answer::Answer;
 use super::generate::Request;
-
-/// How long a stream is listened to: what it has to tell is history.
-const LISTEN_FOR: Duration = Duration::from_millis(150);
+use super::{ANSWER_TIMEOUT, Client};
 
 /// A client of one port.
 pub struct Gateway {
@@ -26,10 +23,9 @@ impl Gateway {
 }
 
 impl Client for Gateway {
-    fn send(&mut self, request: &Request, token: Option<&str>) -> anyhow::Result<Answer> {
+    fn send(&mut self, request: &Request, token: Option<&str>, silence: Duration) -> anyhow::Result<Answer> {
         let mut stream = TcpStream::connect(("127.0.0.1", self.port))?;
-        let patience = if request.is_stream() { LISTEN_FOR } else { Duration::from_secs(10) };
-        stream.set_read_timeout(Some(patience))?;
+        stream.set_read_timeout(Some(ANSWER_TIMEOUT))?;
         let body = request.body.to_string();
         let authorization = token.map(|token| format!("Authorization: {token}\r\n")).unwrap_or_default();
         write!(
@@ -39,9 +35,14 @@ impl Client for Gateway {
             body.len()
         )?;
         let mut answer = Vec::new();
-        // A stream does not end by itself.
+        // A watch does not end by itself.
+        let is_watch = request.path == "watch";
+        if is_watch {
+            stream.peek(&mut [0]).with_context(|| format!("no answer to {request}"))?;
+            stream.set_read_timeout(Some(silence))?;
+        }
         let ended = stream.read_to_end(&mut answer);
-        if !request.is_stream() {
+        if !is_watch {
             ended.with_context(|| format!("no answer to {request}"))?;
         }
         let text = String::from_utf8_lossy(&answer);

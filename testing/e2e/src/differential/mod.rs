@@ -9,7 +9,9 @@
 //! ```
 //!
 //! Requests are made of few keys and small numbers, so that they meet. Each way has a cluster of its own: what is written
-//! once must not be written twice.
+//! once must not be written twice. Althing's clusters have three members.
+//!
+//! `etcd_waits.py` then compares the calls that stay open.
 
 mod answer;
 mod explained;
@@ -18,6 +20,8 @@ mod grpc;
 mod json;
 
 use std::collections::BTreeMap;
+use std::process::Command;
+use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use clap::Args;
@@ -28,55 +32,112 @@ use indicatif::{ProgressBar, ProgressStyle};
 use answer::Answer;
 use generate::{Generator, Request};
 
-/// What to send.
+/// What a generated comparison sends.
 #[derive(Debug, Args)]
 pub struct DifferentialOptions {
-    /// Requests, each sent in both ways.
+    /// The number of generated requests
     #[arg(long, default_value_t = 2500)]
-    requests: u64,
-    /// Seed of the requests.
-    #[arg(long, default_value_t = 1)]
-    seed: u64,
+    pub(crate) requests: u64,
+    /// The seed of the generated requests [default: a random one]
+    #[arg(long)]
+    seed: Option<u64>,
+}
+
+impl DifferentialOptions {
+    /// Also prints how to repeat the run.
+    pub(crate) fn draw_seed(&self) -> u64 {
+        let seed = self.seed.unwrap_or_else(|| rand::random::<u32>().into());
+        println!("generating with --seed {seed} --requests {}", self.requests);
+        seed
+    }
 }
 
 /// Differences that are printed; more would not tell more.
 const SHOWN_MAX: usize = 20;
+const MEMBERS: usize = 3;
+const WAYS: [Way; 2] = [Way::Json, Way::Grpc];
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
+/// A watcher has told its history once it is silent for so long. If the answers differ, the next time is tried.
+const SILENCES: [Duration; 2] = [Duration::from_millis(150), Duration::from_secs(2)];
 
 /// Sends all requests, and prints and counts the differences.
 ///
 /// # Errors
 /// If there is one that is not explained, or something could not be run.
 pub fn run(althing: &Althing, options: &DifferentialOptions) -> anyhow::Result<()> {
+    let seed = options.draw_seed();
+    compare_requests(althing, seed, options.requests)?;
+    // Each step makes several requests.
+    compare_waits(althing, seed, options.requests / 5)
+}
+
+/// etcd, and Althing.
+fn start_pair(althing: &Althing) -> anyhow::Result<[Cluster; 2]> {
+    let start = |cluster: Cluster| cluster.with_flags(&["--bcrypt-cost", "4"]).started();
+    let etcd = start(Cluster::plan_etcd(&tools::etcd()?, &free_ports(1)?)?).context("etcd")?;
+    Ok([etcd, start(Cluster::plan(althing, MEMBERS)?).context("althing")?])
+}
+
+fn compare_requests(althing: &Althing, seed: u64, count: u64) -> anyhow::Result<()> {
     let runtime = tokio::runtime::Runtime::new()?;
-    let binaries = tools::etcd()?;
-    let flags = ["--bcrypt-cost", "4"].map(str::to_owned);
     let mut servers = Vec::new();
-    for way in [Way::Json, Way::Grpc] {
-        for (name, cluster) in [
-            ("etcd", Cluster::plan_etcd(&binaries, &free_ports(1)?)?),
-            ("althing", Cluster::plan(althing, 1)?),
-        ] {
-            let cluster = cluster.with_flags(&flags).started().with_context(|| name.to_owned())?;
-            let client = way.client(&runtime, cluster.nodes[0].client_port)?;
-            servers.push(Server { _cluster: cluster, client, tokens: BTreeMap::new() });
+    for way in WAYS {
+        for cluster in start_pair(althing)? {
+            let clients = cluster.nodes.iter().map(|node| way.client(&runtime, node.client_port));
+            let clients = clients.collect::<anyhow::Result<_>>()?;
+            servers.push(Server { _cluster: cluster, clients, up_to_date: 0, tokens: BTreeMap::new() });
         }
     }
     let style = ProgressStyle::with_template("{msg:>12} {bar:40} {pos}/{len}")?;
-    let progress = ProgressBar::new(options.requests).with_style(style).with_message("differential");
-    let mut generator = Generator::new(options.seed);
+    let progress = ProgressBar::new(count).with_style(style).with_message("differential");
+    let mut generator = Generator::new(seed);
     let mut tally = Tally::default();
-    for number in 0..options.requests {
+    for number in 0..count {
         let request = generator.next();
-        let answers: Vec<Answer> =
-            servers.iter_mut().map(|server| server.ask(&request)).collect::<anyhow::Result<_>>()?;
+        let differs =
+            |pair: &[Answer]| pair[0] != pair[1] && explained::row(&request, &pair[0], &pair[1]).is_none();
+        let mut answers = Vec::new();
+        for silence in SILENCES {
+            answers = ask_all(&mut servers, number as usize, &request, silence)?;
+            if request.path != "watch" || !answers.chunks(2).any(differs) {
+                break;
+            }
+        }
         generator.learn(&answers[0]);
-        for (way, pair) in [Way::Json, Way::Grpc].into_iter().zip(answers.chunks(2)) {
+        for (way, pair) in WAYS.into_iter().zip(answers.chunks(2)) {
             tally.compare(number, way, &request, &pair[0], &pair[1]);
         }
         progress.inc(1);
     }
     progress.finish_and_clear();
-    tally.report(options)
+    tally.report(count)
+}
+
+fn ask_all(
+    servers: &mut [Server],
+    turn: usize,
+    request: &Request,
+    silence: Duration,
+) -> anyhow::Result<Vec<Answer>> {
+    std::thread::scope(|scope| {
+        let asked = Vec::from_iter(
+            servers.iter_mut().map(|server| scope.spawn(move || server.ask(turn, request, silence))),
+        );
+        asked.into_iter().map(|thread| thread.join().ok().context("a client panicked")?).collect()
+    })
+}
+
+fn compare_waits(althing: &Althing, seed: u64, steps: u64) -> anyhow::Result<()> {
+    let mut python =
+        Command::new(tools::python_with("python-grpc", &["grpcio==1.86.1", "protobuf==6.33.0"])?);
+    let clusters = start_pair(althing)?;
+    let api = clusters[0].dir().join("api.bin");
+    std::fs::write(&api, etcd_proto::API_DESCRIPTION)?;
+    python.arg(tools::scripts_dir().join("clients/etcd_waits.py")).arg(api);
+    python.args([seed.to_string(), steps.to_string()]);
+    python.args(clusters.iter().flat_map(|cluster| &cluster.nodes).map(|node| node.client_port.to_string()));
+    ensure!(python.status()?.success(), "locks, elections or watchers differ from etcd's");
+    Ok(())
 }
 
 /// How requests are sent.
@@ -96,33 +157,48 @@ impl Way {
 }
 
 /// One way to one server.
-trait Client {
-    /// Sends a request, and returns the whole answer.
-    fn send(&mut self, request: &Request, token: Option<&str>) -> anyhow::Result<Answer>;
+trait Client: Send {
+    /// Sends a request, and returns the whole answer. A watch is cut off after this `silence`.
+    fn send(&mut self, request: &Request, token: Option<&str>, silence: Duration) -> anyhow::Result<Answer>;
 }
 
 struct Server {
     _cluster: Cluster,
-    client: Box<dyn Client>,
+    /// One for each member.
+    clients: Vec<Box<dyn Client>>,
+    /// A member that has applied every write so far.
+    up_to_date: usize,
     /// By user.
     tokens: BTreeMap<String, String>,
 }
 
 impl Server {
+    /// The members take turns, except for requests that may get a stale answer.
+    fn ask(&mut self, turn: usize, request: &Request, silence: Duration) -> anyhow::Result<Answer> {
+        let member = if request.is_linearizable() { turn % self.clients.len() } else { self.up_to_date };
+        let answer = self.ask_member(member, request, silence)?;
+        if answer.code == 0 {
+            self.up_to_date = member;
+        }
+        Ok(answer)
+    }
+
     /// Asks as the user that the request names, who logs in first, and again if the token is void.
-    fn ask(&mut self, request: &Request) -> anyhow::Result<Answer> {
-        let Some(user) = &request.user else { return self.client.send(request, None) };
+    fn ask_member(&mut self, member: usize, request: &Request, silence: Duration) -> anyhow::Result<Answer> {
+        let client = &mut self.clients[member];
+        let mut send = |request: &Request, token: Option<&str>| client.send(request, token, silence);
+        let Some(user) = &request.user else { return send(request, None) };
         let mut answer = Answer::default();
         for _ in 0..2 {
             if !self.tokens.contains_key(user) {
-                let login = self.client.send(&Request::login(user), None)?;
+                let login = send(&Request::login(user), None)?;
                 match login.token() {
                     Some(token) => drop(self.tokens.insert(user.clone(), token)),
-                    None if login.text.contains("not enabled") => return self.client.send(request, None),
+                    None if login.text.contains("not enabled") => return send(request, None),
                     None => return Ok(login),
                 }
             }
-            answer = self.client.send(request, self.tokens.get(user).map(String::as_str))?;
+            answer = send(request, self.tokens.get(user).map(String::as_str))?;
             if !["invalid auth token", "auth store is old"].iter().any(|void| answer.text.contains(void)) {
                 break;
             }
@@ -160,24 +236,18 @@ impl Tally {
         }
     }
 
-    fn report(&self, options: &DifferentialOptions) -> anyhow::Result<()> {
+    fn report(&self, count: u64) -> anyhow::Result<()> {
         let explained: u64 = self.explained.values().sum();
         println!(
-            "{} requests to {} paths, as JSON and as gRPC ({} refused by etcd): {} answers equal, {explained} explained in \
+            "{count} requests to {} paths, as JSON and as gRPC ({} refused by etcd): {} answers equal, {explained} explained in \
              docs/reference/etcd-compatibility.md {:?}, {} different",
-            options.requests,
             self.shapes.len(),
             self.refused,
             self.equal,
             self.explained,
             self.unexplained,
         );
-        ensure!(
-            self.unexplained == 0,
-            "{} answers differ from etcd's; cargo xtask e2e differential --seed {} repeats them",
-            self.unexplained,
-            options.seed
-        );
+        ensure!(self.unexplained == 0, "{} answers differ from etcd's", self.unexplained);
         Ok(())
     }
 }

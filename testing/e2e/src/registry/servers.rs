@@ -30,8 +30,12 @@ pub fn member(althing: &Althing) -> anyhow::Result<Cluster> {
 
 impl Server {
     pub fn consul(dir: &Path, flags: &[&str]) -> anyhow::Result<Server> {
+        Server::consul_from(&conda_program("consul")?, dir, flags)
+    }
+
+    pub fn consul_from(program: &Path, dir: &Path, flags: &[&str]) -> anyhow::Result<Server> {
         let (http, dns) = (free_port()?, free_port()?);
-        let mut command = Command::new(conda_program("consul")?);
+        let mut command = Command::new(program);
         command.args(["agent", "-dev", "-bind=127.0.0.1", "-hcl=disable_update_check=true", "-grpc-port=-1"]);
         command.args(["-node=app1", "-datacenter=east", "-domain=example.test"]).args(flags);
         for (name, port) in [

@@ -20,9 +20,8 @@ pub struct ZookeeperOptions {
     /// What to run
     #[arg(value_enum, default_values = ["smoke"])]
     parts: Vec<Part>,
-    /// The seed of the requests that `differential` generates
-    #[arg(long, default_value_t = 1)]
-    seed: u64,
+    #[command(flatten)]
+    generated: crate::differential::DifferentialOptions,
     /// Run only the tests of kazoo's suite that match this pytest expression
     #[arg(long, value_name = "EXPRESSION")]
     only: Option<String>,
@@ -36,7 +35,7 @@ enum Part {
     Features,
     /// kazoo's own test suite
     Kazoo,
-    /// 2,000 generated requests get the same answers from Debian's ZooKeeper
+    /// Generated requests get the same answers from Debian's ZooKeeper and from three members
     Differential,
     /// zkCli.sh prints the same as against Debian's ZooKeeper
     Cli,
@@ -67,6 +66,6 @@ pub fn run(althing: &Althing, options: &ZookeeperOptions) -> anyhow::Result<()> 
         }
         Part::Patroni => crate::patroni::partition::run(althing),
         Part::Import => import::run(althing),
-        Part::Differential => differential::run(althing, options.seed),
+        Part::Differential => differential::run(althing, &options.generated),
     })
 }
