@@ -197,7 +197,7 @@ impl Run<'_> {
         let checkpoints = if saved_at()? == earlier { "no" } else { "a" };
         let before = gauges::loopback_bytes()?;
         self.cluster.restart(&[absent])?;
-        self.until_all_serve()?;
+        self.until_serves(absent)?;
         let sent = gauges::loopback_bytes()? - before;
         self.clients.written_max.store(u64::MAX, Relaxed);
         let ratio = sent as f64 / missed as f64;
@@ -248,21 +248,26 @@ impl Run<'_> {
         self.cluster.stop(member, Signal::TERM).map(drop)
     }
 
-    /// Waits until each member's own replica has caught up, and has every key.
     fn until_all_serve(&self) -> anyhow::Result<()> {
+        self.cluster.running().into_iter().try_for_each(|member| self.until_serves(member))
+    }
+
+    /// Waits until a member's own replica has caught up, and has every key.
+    fn until_serves(&self, member: usize) -> anyhow::Result<()> {
         let series = format!("althing_group_catching_up{{keyspace=\"{KEYSPACE}\"");
-        for member in self.cluster.running() {
-            let keys = wait::eventually(|| {
-                ensure!(self.cluster.samples(member, &series)? == [0.0], "a replica has not caught up");
-                self.cluster.redis(KEYSPACE, member)?.call("dbsize")
-            })?;
-            ensure!(
-                keys == self.keys.to_string(),
-                "{} has {keys} of {} keys",
-                self.cluster.name(member),
-                self.keys
-            );
-        }
+        let count_keys = || self.cluster.redis(KEYSPACE, member)?.call("dbsize");
+        let keys = wait::eventually(|| {
+            // The metrics are long, and would count as traffic of the catch-up. So a short request waits first.
+            count_keys()?.parse::<u64>()?;
+            ensure!(self.cluster.samples(member, &series)? == [0.0], "a replica has not caught up");
+            count_keys()
+        })?;
+        ensure!(
+            keys == self.keys.to_string(),
+            "{} has {keys} of {} keys",
+            self.cluster.name(member),
+            self.keys
+        );
         Ok(())
     }
 

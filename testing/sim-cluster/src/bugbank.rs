@@ -11,14 +11,19 @@ use crate::child::{Failure, Job};
 const DEFAULT_SEEDS: u64 = 500;
 
 /// The simulation imports no site of nginx, and has no backend with a login. The gateway's own checks catch these.
-const OF_OTHER_CHECKS: [&str; 8] = [
+/// Tests of `node` catch the three that need late entries or a large state.
+const OF_OTHER_CHECKS: [&str; 12] = [
+    "header-names-lose-case",
     "host-may-be-empty",
+    "install-is-not-durable",
     "ipv4-site-takes-ipv6",
     "line-feed-passes-dollar",
     "login-connection-is-pooled",
     "odd-header-names-pass",
     "refused-name-is-inherited",
+    "refused-write-runs",
     "rewrite-decodes-twice",
+    "spill-ends-early",
     "underscore-header-is-missed",
 ];
 
