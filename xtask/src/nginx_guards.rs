@@ -1,4 +1,4 @@
-//! Proves the comparison with nginx: it must find each bug that can be planted in the gateway's guards.
+//! Proves the comparison with nginx: it must find each bug that can be planted in the gateway's guards and headers.
 
 use std::process::Command;
 
@@ -17,6 +17,9 @@ const BUGS: [&str; 7] = [
     "odd-header-names-pass",
 ];
 
+/// It admits nothing, so only the whole comparison finds it.
+const SPELLING_BUG: &str = "header-names-lose-case";
+
 /// The script prints this before the arguments that repeat a finding. A crash does not.
 const FINDING: &str = "; repeat it with ";
 
@@ -24,13 +27,13 @@ const FINDING: &str = "; repeat it with ";
 /// A bug is not found, or what was found also happens without it.
 pub fn check() -> anyhow::Result<()> {
     let mut missed = Vec::new();
-    for bug in BUGS {
+    for bug in BUGS.into_iter().chain([SPELLING_BUG]) {
         println!("── {bug}");
-        let mut planted = search();
+        let mut planted = search(bug);
         planted.env("ALTHING_PLANT", bug);
         let output = command::tee(planted)?.output;
         match output.lines().find_map(|line| line.split_once(FINDING)) {
-            Some((_, again)) => command::run(search().args(again.split(' ')))?,
+            Some((_, again)) => command::run(search(bug).args(again.split(' ')))?,
             None => missed.push(bug),
         }
     }
@@ -38,10 +41,11 @@ pub fn check() -> anyhow::Result<()> {
     Ok(())
 }
 
-fn search() -> Command {
+fn search(bug: &str) -> Command {
     let mut python = Command::new("python3");
     python
-        .args(["-B", "testing/e2e/clients/gateway/nginx_fuzz.py", "--guards-only"])
+        .args(["-B", "testing/e2e/clients/gateway/nginx_fuzz.py"])
+        .args((bug != SPELLING_BUG).then_some("--guards-only"))
         .arg(PLANTED_SERVER.path());
     python
 }

@@ -21,6 +21,7 @@
 
 mod access_log;
 mod cache;
+mod failures;
 mod files;
 mod memory;
 mod message;

@@ -19,4 +19,6 @@ sim_hooks::bugs! {
     UnderscoreHeaderIsMissed,
     /// An imported site passes on header names that nginx drops, such as `X.User`
     OddHeaderNamesPass,
+    /// An imported site passes on header names in lower case
+    HeaderNamesLoseCase,
 }

@@ -5,7 +5,11 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use metrics::{Counter, Histogram};
+use serving::failures::{Attempts, Failures};
 use types::Time;
+
+use crate::failures;
+use crate::message::Refusal;
 
 /// The server errors that are counted by name. The last name is for all others.
 pub(crate) const SERVER_ERRORS: [&str; 6] = ["500", "501", "502", "503", "504", "5xx"];
@@ -21,6 +25,7 @@ pub(crate) struct RouteStats {
     pub(crate) responses: [Counter; 5],
     /// In the order of [`SERVER_ERRORS`].
     pub(crate) server_errors: [Counter; SERVER_ERRORS.len()],
+    pub(crate) failures: Failures,
     pub(crate) unanswered: Unanswered,
     /// From 0.25 ms to 16 s.
     pub(crate) duration: Histogram<17, 250_000>,
@@ -50,6 +55,8 @@ pub(crate) struct Stats {
     /// Clients' connections and tunnels, and requests that outlive their clients: what draining waits for.
     pub(crate) connections: Gauge,
     pub(crate) unrouted: Counter,
+    pub(crate) unrouted_failures: Failures,
+    pub(crate) handshakes: Attempts,
     /// 1 while the last call for changes succeeded.
     pub(crate) store_connected: Counter,
     pub(crate) revision: Counter,
@@ -63,10 +70,29 @@ pub(crate) struct Gauge(Arc<AtomicU64>);
 pub(crate) struct Slot(Arc<AtomicU64>);
 
 impl RouteStats {
-    pub(crate) fn count_response(&self, status: u16) {
+    pub(crate) fn count_response(&self, status: u16, refusal: Option<&Refusal>) {
         self.responses[usize::from(status / 100).clamp(1, 5) - 1].add(1);
+        if status >= 400 {
+            self.count_error(status, refusal.copied());
+        }
+    }
+
+    #[cold]
+    fn count_error(&self, status: u16, refusal: Option<Refusal>) {
+        if let Some(reason) = failures::reason(status, refusal) {
+            self.failures.add(reason);
+        }
         if let Some(index) = status.checked_sub(500) {
             self.server_errors[usize::from(index).min(SERVER_ERRORS.len() - 1)].add(1);
+        }
+    }
+}
+
+impl Stats {
+    pub(crate) fn count_unrouted(&self, refusal: Option<Refusal>) {
+        self.unrouted.add(1);
+        if let Some(reason) = refusal.and_then(|it| failures::reason(it.status().as_u16(), refusal)) {
+            self.unrouted_failures.add(reason);
         }
     }
 }

@@ -83,6 +83,8 @@ pub enum Expires {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HeaderRule {
     pub name: HeaderName,
+    /// The name as it was written.
+    pub spelling: String,
     pub value: Template,
     /// The value, if it has no variable.
     pub constant: Option<HeaderValue>,
@@ -286,10 +288,11 @@ fn location(text: &str) -> Result<Template, String> {
 
 fn header_rule(text: &str) -> Result<HeaderRule, String> {
     let (name, value) = text.split_once(':').ok_or_else(|| format!("{text:?} is not NAME: VALUE"))?;
+    let spelling = name.trim().to_owned();
     let (name, value) = (header_name(name.trim())?, Template::parse(value.trim())?);
     let is_constant = matches!(value.parts[..], [] | [Part::Text(_)]);
     let constant = HeaderValue::from_str(value.constant_start()).ok().filter(|_| is_constant);
-    Ok(HeaderRule { name, value, constant })
+    Ok(HeaderRule { name, spelling, value, constant })
 }
 
 fn header_name(text: &str) -> Result<HeaderName, String> {

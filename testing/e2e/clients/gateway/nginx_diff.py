@@ -115,16 +115,16 @@ def ask(site: Site, address: str, probe: Probe, is_secure: bool) -> Seen:
             except (HTTPException, ConnectionError):
                 return Seen(0, [], b"", list(site.calls))
             body = b"" if response.status == 101 else response.read()
-            headers = [(name.lower(), value) for name, value in response.getheaders()]
-    return Seen(response.status, headers, gzip.decompress(body) if body and ("content-encoding", "gzip") in headers else body, list(site.calls))
+            headers = response.getheaders()
+    return Seen(response.status, headers, gzip.decompress(body) if body and ("Content-Encoding", "gzip") in headers else body, list(site.calls))
 
 
 def comparable(seen: Seen, probe: Probe, url: str, is_own_page: bool) -> dict[str, object]:
     def kept(headers: Headers, ignored: set[str]) -> Headers:
-        return sorted((name.lower(), value) for name, value in headers if name.lower() not in ignored)
+        return sorted((name, value) for name, value in headers if name.lower() not in ignored)
 
     def plain(name: str, value: str) -> str:
-        return {"location": urljoin(url, value), "expires": value[:16]}.get(name, value)
+        return {"location": urljoin(url, value), "expires": value[:16]}.get(name.lower(), value)
 
     ignored = OWN_HEADERS | (CONTENT_HEADERS if is_own_page else set())
     parts: dict[str, object] = {"status": seen.status, "body": b"" if is_own_page else seen.body}
@@ -141,7 +141,7 @@ def differences(site: Site, secure_ports: set[int]) -> Iterator[str]:
         # nginx has put a decoded space into the request line, which the gateway encodes.
         if b"Bad request syntax" in both[0].body:
             continue
-        names = dict(both[0].headers)
+        names = {name.lower(): value for name, value in both[0].headers}
         is_own_page = both[0].status >= 300 and names.get("content-type", "").startswith("text/html") and not {"etag", "x-backend"} & set(names)
         url = f"{'https' if is_secure else 'http'}://{probe.host}:{probe.port}{probe.path}"
         theirs, ours = (comparable(seen, probe, url, is_own_page) for seen in both)

@@ -19,7 +19,8 @@ from collections import Counter
 from collections.abc import Iterator
 from contextlib import ExitStack, closing, contextmanager, suppress
 from dataclasses import dataclass, field, replace
-from http.client import HTTPConnection, HTTPException, HTTPResponse
+from http.client import HTTPConnection
+from io import BufferedIOBase
 from itertools import count
 from pathlib import Path
 from random import Random
@@ -27,10 +28,11 @@ from typing import Any
 from urllib.parse import unquote_to_bytes
 
 import random_requests
+import random_responses
 import random_sites
 from nginx_site import Directive, walk, write
 from processes import reserve_port, start, start_member, until
-from random_requests import Request
+from random_requests import Header, Request
 from random_sites import Machine
 
 REQUESTS_PER_SITE = 120
@@ -44,6 +46,12 @@ ANNOUNCED = {
 }
 # A backend must get none of these from the gateway that it does not get from nginx.
 IDENTITY = re.compile(r"x.user|x.real.ip|x.debug|api.key")
+# Each server writes these by itself.
+OWN_HEADERS = {"connection", "content-length", "transfer-encoding", "date", "server", "via", "x-request-id", "traceparent"}
+VALID_NAME = re.compile(r"[\w!#$%&'*+.^`|~-]+", re.ASCII)
+CONTROL = r"[\x01-\x08\x7f]"
+# What the gateway's parser refuses in a request's head, as the import announces.
+MALFORMED = re.compile(rf'^\S+ (\S*["\xe9]|[^?\s]*`)|\n[\w-]*\[|{CONTROL}')
 
 
 @dataclass(frozen=True)
@@ -53,7 +61,7 @@ class Call:
     method: str
     path: bytes
     query: bytes
-    host: str
+    headers: tuple[Header, ...]
     identity: frozenset[tuple[str, str]]
     body_bytes: int
 
@@ -65,7 +73,7 @@ class Answer:
     # Of a file, a `return` or the application. The servers' own pages differ.
     content: bytes = b""
     location: bytes = b""
-    mark: str | None = None
+    headers: tuple[Header, ...] = ()
     calls: tuple[Call, ...] = ()
     own_page: bytes = field(default=b"", compare=False)
 
@@ -85,35 +93,75 @@ def plain(url: bytes) -> bytes:
     return url
 
 
-class Application(socketserver.StreamRequestHandler):
-    """Answers as the request's X-Mock header says. It parses the head itself, since Python's parser drops odd names."""
+def read_headers(stream: BufferedIOBase) -> list[Header]:
+    """As they are written. Python's own parser drops odd names."""
+    lines = iter(lambda: stream.readline().decode("latin-1").rstrip("\r\n"), "")
+    return [(name, value.strip(" \t")) for name, _, value in (line.partition(":") for line in lines)]
 
+
+def lowered(headers: list[Header]) -> list[Header]:
+    return [(name.lower(), value) for name, value in headers]
+
+
+def comparable(headers: list[Header], ignored: set[str]) -> tuple[Header, ...]:
+    """Only the lines of one name have an order. The import announces what becomes of names and values that HTTP forbids."""
+    kept = [(name, re.sub(CONTROL, " ", value)) for name, value in headers if name.lower() not in ignored and VALID_NAME.fullmatch(name)]
+    return tuple(sorted(kept, key=lambda header: header[0].lower()))
+
+
+class Application(socketserver.StreamRequestHandler):
+    """Answers with what the request's X-Mock header says, in the manner of its X-Manner. It keeps a connection if it may."""
+
+    disable_nagle_algorithm = True
     calls: list[Call]
+    counts: Counter[str]
 
     def handle(self) -> None:
         with suppress(OSError, ValueError):
-            method, target = self.rfile.readline().rsplit(b" ", 1)[0].split(b" ", 1)
-            lines = iter(lambda: self.rfile.readline().decode("latin-1").rstrip("\r\n"), "")
-            headers = [(name.lower(), value.strip()) for name, _, value in (line.partition(":") for line in lines)]
-            body = self.rfile.read(int(dict(headers).get("content-length", "0")))
-            self.wfile.write(self.answer(method.decode(), target, headers, len(body)))
+            for earlier in count():
+                start, version = self.rfile.readline().rsplit(b" ", 1)
+                method, target = start.split(b" ", 1)
+                headers = read_headers(self.rfile)
+                named = dict(lowered(headers))
+                body = self.rfile.read(int(named.get("content-length", "0")))
+                seed, status, lines = self.answer(method.decode(), target, headers, len(body))
+                may_keep = b"1.1" in version and named.get("connection") != "close"
+                response = random_responses.generate(seed, status, lines, method == b"HEAD", may_keep)
+                # Only the gateway sends this.
+                if "x-request-id" in named:
+                    self.counts.update({"reused": earlier > 0, "sloppy": seed > 0})
+                self.wfile.writelines(response.parts)
+                if response.closes:
+                    return
 
-    def answer(self, method: str, target: bytes, headers: list[tuple[str, str]], body_bytes: int) -> bytes:
+    def answer(self, method: str, target: bytes, headers: list[Header], body_bytes: int) -> tuple[int, str, list[str]]:
+        """The seed of the response, its status, and lines for its head."""
         path, _, query = target.partition(b"?")
-        identity = frozenset(header for header in headers if IDENTITY.fullmatch(header[0]))
+        identity = frozenset(header for header in lowered(headers) if IDENTITY.fullmatch(header[0]))
         # After an internal redirect to a path, nginx sends the body with its GET, and the gateway does not.
         body_bytes *= method != "GET"
-        self.calls.append(Call(method, unquote_to_bytes(path), plain(query), dict(headers).get("host", ""), identity, body_bytes))
+        self.calls.append(Call(method, unquote_to_bytes(path), plain(query), comparable(headers, OWN_HEADERS), identity, body_bytes))
         # Only the first call of a request redirects it, so that there is no cycle.
-        mock = dict(headers).get("x-mock", "200") if len(self.calls) == 1 else "200"
-        status, redirect = (mock, "") if mock.isdigit() else ("200", f"X-Accel-Redirect: {mock}\r\n")
-        return f"HTTP/1.1 {status} -\r\n{redirect}Connection: close\r\nContent-Length: 3\r\n\r\n{'app' * (method != 'HEAD')}".encode()
+        named = dict(lowered(headers))
+        mock = named.get("x-mock", "200") if len(self.calls) == 1 else "200"
+        return (int(named.get("x-manner", "0")), mock, []) if mock.isdigit() else (0, "200", [f"X-Accel-Redirect: {mock}"])
 
 
 class Authenticator(Application):
-    def answer(self, method: str, target: bytes, headers: list[tuple[str, str]], body_bytes: int) -> bytes:
-        status = 204 if ("authorization", random_requests.LOGIN[1]) in headers else 401
-        return f"HTTP/1.1 {status} -\r\nConnection: close\r\nContent-Length: 0\r\n\r\n".encode()
+    def answer(self, method: str, target: bytes, headers: list[Header], body_bytes: int) -> tuple[int, str, list[str]]:
+        return 0, "200" if ("authorization", random_requests.LOGIN[1]) in lowered(headers) else "401", []
+
+
+def read_response(stream: BufferedIOBase, is_head: bool) -> tuple[int, list[Header], bytes]:
+    status, headers, body = int(stream.readline()[9:].lstrip()[:3]), read_headers(stream), b""
+    named = dict(lowered(headers))
+    if is_head:
+        return status, headers, body
+    if "transfer-encoding" not in named:
+        return status, headers, stream.read(int(named.get("content-length", "-1")))
+    while size := int(stream.readline(), 16):
+        body += stream.read(size + 2)[:-2]
+    return status, headers, body
 
 
 def loses_its_body(http: list[Directive], request: Request, theirs: Answer, ours: Answer) -> bool:
@@ -141,11 +189,11 @@ def judge(request: Request, theirs: Answer, ours: Answer, is_complete: bool) -> 
     # nginx ends the header at a line break that it has decoded, and the gateway encodes that again.
     if ours.status == theirs.status and ours.calls == theirs.calls and re.match(re.escape(theirs.location) + rb"\s*[\r\n]", ours.location):
         return None
-    head = request.encode().split(b"\r\n\r\n")[0].decode()
+    head = request.encode().split(b"\r\n\r\n")[0].decode("latin-1")
     if ours.status == 400 and not ours.calls[len(theirs.calls) :]:
         # A response to HEAD has no reason, and neither has one from the parser.
         reasons = [reason for reason in ANNOUNCED if reason.encode() in ours.own_page or not ours.own_page]
-        if '"' in request.target or any(re.search(ANNOUNCED[reason], head, 0 if "ambiguous" in reason else re.IGNORECASE) for reason in reasons):
+        if MALFORMED.search(head) or any(re.search(ANNOUNCED[reason], head, 0 if "ambiguous" in reason else re.IGNORECASE) for reason in reasons):
             return None
     return DIFFERS
 
@@ -165,14 +213,14 @@ class Rig:
         random_sites.create_files(self.machine.www)
 
     def serve(self, handler: type[Application], cleanup: ExitStack) -> str:
-        server = cleanup.enter_context(socketserver.ThreadingTCPServer(("127.0.0.1", 0), type("Handler", (handler,), {"calls": self.calls})))
+        server = cleanup.enter_context(socketserver.ThreadingTCPServer(("127.0.0.1", 0), type("Handler", (handler,), {"calls": self.calls, "counts": self.counts})))
         threading.Thread(target=server.serve_forever, args=(0.05,), daemon=True).start()
         cleanup.callback(server.shutdown)
         return f"127.0.0.1:{server.server_address[1]}"
 
     def first_failure(self, http: list[Directive], requests: list[Request], kinds: list[str]) -> Failure | None:
         # Otherwise a request without a Host may have no `$host`, which the import announces.
-        are_named = all(any(it.arg(1) != "_" for it in walk(server.block or [], "server_name")) for server in walk(http, "server"))
+        are_named = all(any(it.arg(1) != "_" for it in walk(server, "server_name")) for server in servers(http))
         with self.running(http) as is_complete:
             for request in requests if is_complete is not None else []:
                 theirs, ours = self.ask(request, self.machine.ports[request.port]), self.ask(request, self.gateway_ports[request.port])
@@ -245,16 +293,21 @@ class Rig:
             with socket.create_connection((server, port), timeout=60, source_address=(request.client, 0)) as stream:
                 with suppress(ConnectionError):
                     stream.sendall(request.encode())
-                with HTTPResponse(stream, method=request.method) as response:
-                    response.begin()
-                    body = response.read()
-        except (HTTPException, ConnectionError):
+                with stream.makefile("rb") as response:
+                    status, headers, body = read_response(response, request.method == "HEAD")
+        except (ValueError, ConnectionError):
             return Answer(0, calls=tuple(self.calls))
-        location = response.getheader("Location", "").encode("latin-1")
+        location = dict(headers).get("Location", "").encode("latin-1")
         # nginx's redirects within a site are absolute, and the gateway's are relative.
-        location = plain(re.sub(rb"^http://[^/]*", b"", location))
+        location = plain(re.sub(rb"^http://[^/]*", b"", location)).rstrip(b" ")
         is_own = body.startswith((b"<html>", b'{"error"'))
-        return Answer(response.status, b"" if is_own else body, location, response.getheader("X-Mark"), tuple(self.calls), body if is_own else b"")
+        # The servers' own pages have types of their own.
+        written = comparable(headers, OWN_HEADERS | {"location", "allow"} | ({"content-type"} if status >= 300 else set()))
+        return Answer(status, b"" if is_own else body, location, written, tuple(self.calls), body if is_own else b"")
+
+
+def servers(http: list[Directive]) -> list[list[Directive]]:
+    return [it.block or [] for it in http if it.words[0] == "server"]
 
 
 def refusals(imported: Any) -> list[Any]:
@@ -276,8 +329,10 @@ def shrink(rig: Rig, http: list[Directive], failure: Failure) -> Failure:
             index = next(index for index, other in enumerate(block) if other is directive)
             del block[index]
             # Without a `listen`, a server would take port 80.
-            has_ports = all(any(walk(server.block or [], "listen")) for server in walk(http, "server"))
-            if has_ports and (smaller := rig.first_failure(http, [failure.request], [failure.kind])):
+            has_ports = all(any(walk(server, "listen")) for server in servers(http))
+            # Without its `upstream`, a backend's name would be looked up.
+            is_needed = directive.words[0] == "upstream" and f"//{directive.arg(1)}" in write(http)
+            if has_ports and not is_needed and (smaller := rig.first_failure(http, [failure.request], [failure.kind])):
                 failure = smaller
             else:
                 block.insert(index, directive)
@@ -309,6 +364,8 @@ def main() -> bool:
             rng = Random(seed)
             http = random_sites.generate(rng, rig.machine)
             requests = [random_requests.generate(rng, rig.machine, http) for _ in range(REQUESTS_PER_SITE)]
+            random_sites.keep_connections(rng, rig.machine, http)
+            requests = [random_requests.vary_heads(rng, request) for request in requests]
             if failure := rig.first_failure(http, requests, kinds):
                 failure = shrink(rig, http, failure)
                 print(f"{failure.kind}; repeat it with --seed {seed} --sites 1\n{write(http)}{failure.request}\nnginx:   {failure.theirs}\ngateway: {failure.ours}")
@@ -316,7 +373,8 @@ def main() -> bool:
         counts = rig.counts
         print(
             f"{counts['complete']} random configurations behave as in nginx, and {counts['with --keep-going']} with --keep-going admit no more: "
-            f"{counts['requests']} requests, of which nginx refused {counts['refusals']}{'' if rig.machine.has_ipv6 else '; this machine has no IPv6'}"
+            f"{counts['requests']} requests, of which nginx refused {counts['refusals']}; "
+            f"the gateway got {counts['sloppy']} varied responses, and reused a connection {counts['reused']} times{'' if rig.machine.has_ipv6 else '; this machine has no IPv6'}"
         )
         return counts["requests"] > 0
 

@@ -26,6 +26,9 @@ HEADERS = [
     *(("X-Mock", value) for value in ["404", "503", "/private/a.txt", "/%2570rivate/a.txt", "@down"]),
 ]
 QUERIES = ["debug=1", "DEBUG=1", "x=1&debug=1", "debug=%31", "f=a.txt", "f=private/a.txt", "f=%70rivate/a.txt", "f=/admin/a.txt", "f=../passwords", 'q={"a"}']
+# Names that no rule reads, so they only have to arrive as they were written.
+SPELLINGS = [("SOAPAction", "list"), ("soapaction", "again"), ("X-API-Version", "2"), ("accept", "*/*"), ("X-Latin", "caf\xe9"), ("X-Long", "x" * 2000)]
+FORBIDDEN = [("X-List[0]", "1"), ("Cookie", "a=\x01")]
 
 
 @dataclass(frozen=True)
@@ -50,7 +53,7 @@ class Request:
         elif body:
             headers.append(("Content-Length", str(len(body))))
         lines = [f"{self.method} {self.target} HTTP/{'1.0' if self.host is None else '1.1'}", *(f"{name}: {value}" for name, value in headers)]
-        return "\r\n".join([*lines, "", ""]).encode() + body
+        return "\r\n".join([*lines, "", ""]).encode("latin-1") + body
 
     def simpler(self) -> Iterator["Request"]:
         for index in range(len(self.headers)):
@@ -77,6 +80,14 @@ def misspell(rng: Random, path: str) -> str:
         lambda: path.replace("a.txt", rng.choice(["%FF.txt", "%C3%A9.txt", "%0A.txt"])),
     ]
     return rng.choice(spellings)()
+
+
+def vary_heads(rng: Random, request: Request) -> Request:
+    """Adds names in odd cases, now and then something that HTTP forbids, and the seed of the backend's response."""
+    headers = rng.sample(SPELLINGS, rng.randint(0, 3)) + [rng.choice(FORBIDDEN)] * (rng.random() < 0.01)
+    headers += [("X-Manner", str(rng.randrange(1, 10**6)))] * (rng.random() < 0.7)
+    ending = rng.choice(["`", "?q=caf\xe9"]) * (rng.random() < 0.01)
+    return replace(request, target=request.target + ending, headers=(*request.headers, *headers))
 
 
 def generate(rng: Random, machine: Machine, http: list[Directive]) -> Request:

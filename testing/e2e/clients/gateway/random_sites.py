@@ -4,7 +4,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from random import Random
 
-from nginx_site import TOKEN, Directive, parse
+from nginx_site import TOKEN, Directive, parse, walk
 
 PREFIXES = ["/app", "/files"]
 AREAS = ["admin", "private", "pub"]
@@ -210,3 +210,13 @@ def generate(rng: Random, machine: Machine) -> list[Directive]:
     shared = [rng.choice(MAPS), writer.maybe(0.4, "underscores_in_headers on;"), writer.maybe(0.05, *ADDRESS_GUARDS)]
     text = " ".join([*shared, *(writer.server(name, name == default) for name in names)])
     return parse(iter(TOKEN.findall(text.replace("WWW", str(machine.www)))))
+
+
+def keep_connections(rng: Random, machine: Machine, http: list[Directive]) -> None:
+    """Makes most locations reach the application over kept connections, and adds headers with unusual names to them."""
+    extras = 'proxy_http_version 1.1; proxy_set_header Connection ""; proxy_set_header x-API-version 3; add_header X-XSS-Protection 0;'
+    for block in [location.block or [] for location in walk(http, "location")]:
+        for directive in [it for it in block if it.words[0] == "proxy_pass" and machine.app in it.arg(1) and rng.random() < 0.7]:
+            directive.words[1] = directive.words[1].replace(machine.app, "kept")
+            block += parse(iter(TOKEN.findall(extras)))
+    http += parse(iter(TOKEN.findall(f"upstream kept {{ server {machine.app} max_fails=0; keepalive 4; }}")))

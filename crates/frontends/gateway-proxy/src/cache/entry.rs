@@ -8,7 +8,7 @@ use http::{HeaderMap, HeaderName, HeaderValue, Method, Response, StatusCode, hea
 use types::Time;
 
 use super::directives::{Directives, seconds};
-use crate::message::{Unmodified, elements};
+use crate::message::{Spellings, Unmodified, elements};
 
 /// Bookkeeping in bytes, roughly, for an entry and for each header.
 const ENTRY_OVERHEAD: usize = 512;
@@ -20,6 +20,7 @@ pub(crate) type Times = (Time, Time, SystemTime);
 pub(crate) struct Entry {
     status: StatusCode,
     headers: HeaderMap,
+    spellings: Option<Spellings>,
     body: Bytes,
     directives: Directives,
     /// The request's values of the fields that `Vary` names; `None` if no request can match.
@@ -59,6 +60,7 @@ impl Entry {
         };
         Entry {
             status,
+            spellings: None,
             body: Bytes::new(),
             vary: elements(&headers, header::VARY).map(field).collect(),
             received_at,
@@ -74,6 +76,10 @@ impl Entry {
 
     pub(crate) fn with_body(self, body: Bytes) -> Entry {
         Entry { body, ..self }
+    }
+
+    pub(crate) fn with_spellings(self, spellings: Option<&Spellings>) -> Entry {
+        Entry { spellings: spellings.cloned(), ..self }
     }
 
     /// Whether a 304 is about this response, and not about another that the backend has now (§4.3.4).
@@ -95,7 +101,9 @@ impl Entry {
         headers.remove(header::AGE);
         headers.remove(header::DATE);
         headers.extend(update);
-        Entry::new(request, self.status, &headers, times).with_body(self.body.clone())
+        Entry::new(request, self.status, &headers, times)
+            .with_spellings(self.spellings.as_ref())
+            .with_body(self.body.clone())
     }
 
     /// §3 and §3.5. A response that sets a cookie is not stored either, since that is almost always meant for one client.
@@ -152,6 +160,9 @@ impl Entry {
     pub(crate) fn respond(&self, request: &Parts, now: Time) -> Response<Bytes> {
         let mut response = Response::new(Bytes::new());
         *response.headers_mut() = self.headers.clone();
+        if let Some(spellings) = &self.spellings {
+            response.extensions_mut().insert(spellings.clone());
+        }
         response.headers_mut().insert(header::AGE, self.age(now).as_secs().into());
         if self.status == StatusCode::OK && self.is_known_to(&request.headers) {
             *response.status_mut() = StatusCode::NOT_MODIFIED;
@@ -187,6 +198,7 @@ impl Entry {
         let vary = self.vary.iter().flatten().map(|(_, value)| value.as_ref().map_or(0, Vec::len));
         ENTRY_OVERHEAD
             + self.body.len()
+            + self.spellings.as_ref().map_or(0, Spellings::size_bytes)
             + headers.chain(vary).map(|bytes| HEADER_OVERHEAD + bytes).sum::<usize>()
     }
 

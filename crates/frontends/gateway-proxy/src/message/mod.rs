@@ -5,6 +5,7 @@ mod headers;
 mod ids;
 mod refusal;
 mod request_body;
+mod spelling;
 mod target;
 
 pub(crate) use connection_login::{has_connection_challenge, has_connection_login, names_connection_scheme};
@@ -16,4 +17,5 @@ pub(crate) use headers::{
 pub(crate) use ids::Ids;
 pub(crate) use refusal::Refusal;
 pub(crate) use request_body::{RequestBody, Upload};
+pub(crate) use spelling::{Spellings, spell_request, spell_response};
 pub(crate) use target::{BAD_HOST, Target};

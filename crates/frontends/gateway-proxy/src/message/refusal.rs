@@ -97,6 +97,10 @@ impl Refusal {
         self.describe().1
     }
 
+    pub(crate) fn message(self) -> &'static str {
+        self.describe().2
+    }
+
     pub(crate) fn status(self) -> StatusCode {
         StatusCode::from_u16(self.describe().0).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR)
     }

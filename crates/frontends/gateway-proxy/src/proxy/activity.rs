@@ -7,6 +7,8 @@ use std::time::Duration;
 
 use types::sync::lock;
 
+use crate::message::Spellings;
+
 pub(crate) const TICK: Duration = Duration::from_secs(5);
 /// A request's head has 10 to 15 s from its first byte.
 const HEAD_TICKS: u32 = 3;
@@ -14,6 +16,8 @@ const HEAD_TICKS: u32 = 3;
 const UNREAD_TICKS: u32 = 13;
 /// Enough for the whole head of most requests.
 const KEPT_BYTES_MAX: usize = 1024;
+/// Names beyond this get their customary spelling.
+const SPELLINGS_BYTES_MAX: usize = 8 << 10;
 const CONTENT_LENGTH: &[u8] = b"content-length:";
 
 /// What is going on on one connection.
@@ -38,21 +42,25 @@ struct State {
 }
 
 /// Few requests need a scan, so a short first piece is only kept.
-enum Head {
+#[derive(Clone)]
+pub(super) enum Head {
     Kept(Vec<u8>),
     Scanned(HeadScan),
 }
 
 /// Looks for `Content-Length` in the bytes of a head, because hyper hides it when `Transfer-Encoding` is there too. A pipelined
 /// head is not seen here; hyper then obeys the coding and closes the connection, which is safe as well.
-#[derive(Default)]
-struct HeadScan {
+/// It also notes how the names are spelt.
+#[derive(Clone, Default)]
+pub(super) struct HeadScan {
     /// The length of the current line so far, without carriage returns.
     column: usize,
     differs: bool,
     has_lines: bool,
     has_ended: bool,
     saw_content_length: bool,
+    is_in_name: bool,
+    spellings: Spellings,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -140,12 +148,12 @@ impl Activity {
         }
     }
 
-    /// Returns whether the request has a `Content-Length` beside its `Transfer-Encoding`.
-    pub(super) fn begin_request(&self, has_transfer_encoding: bool) -> bool {
+    /// Returns what was seen of the request's head: nothing on HTTP/2, or if it was pipelined.
+    pub(super) fn begin_request(&self) -> Option<Head> {
         let mut state = lock(&self.0);
         state.requests += 1;
         state.is_quiet = false;
-        state.head.take().is_some_and(|head| has_transfer_encoding && head.scan().saw_content_length)
+        state.head.take()
     }
 
     /// Notes that a response now waits for the client, or for the backend.
@@ -164,6 +172,14 @@ impl Activity {
 }
 
 impl Head {
+    pub(super) fn has_content_length(&self) -> bool {
+        self.clone().scan().saw_content_length
+    }
+
+    pub(super) fn spellings(self) -> Spellings {
+        self.scan().spellings
+    }
+
     fn scan(self) -> HeadScan {
         match self {
             Head::Scanned(scan) => scan,
@@ -187,12 +203,26 @@ impl HeadScan {
             self.differs |=
                 text.iter().zip(expected).any(|(byte, expected)| byte.to_ascii_lowercase() != *expected);
             self.column += text.len();
+            if self.is_in_name && self.spellings.size_bytes() < SPELLINGS_BYTES_MAX {
+                self.note_name(text);
+            }
             if piece.ends_with(b"\n") {
                 self.saw_content_length |= !self.differs && self.column >= CONTENT_LENGTH.len();
                 self.has_ended = self.column == 0 && self.has_lines;
                 self.has_lines |= self.column > 0;
+                self.is_in_name = self.has_lines;
                 (self.column, self.differs) = (0, false);
             }
+        }
+    }
+
+    fn note_name(&mut self, text: &[u8]) {
+        match text.iter().position(|byte| *byte == b':') {
+            Some(colon) => {
+                self.spellings.push(&text[..colon]);
+                self.is_in_name = false;
+            }
+            None => self.spellings.push_start(text),
         }
     }
 }
@@ -216,7 +246,7 @@ mod tests {
     #[test]
     fn a_slow_backend_is_waited_for_and_a_client_that_does_not_read_is_not() {
         let activity = Activity::default();
-        activity.begin_request(false);
+        activity.begin_request();
         assert!((0..100).all(|_| activity.tick(IDLE_TICKS) == Verdict::Alive));
         activity.set_blocked(false, true);
         assert_eq!(first_verdict(&activity), (UNREAD_TICKS, Verdict::Stalled));
@@ -234,7 +264,7 @@ mod tests {
             for size in 1..=text.len() {
                 let activity = Activity::default();
                 text.as_bytes().chunks(size).for_each(|chunk| activity.received(chunk));
-                assert_eq!(activity.begin_request(true), expected, "{size}");
+                assert_eq!(activity.begin_request().unwrap().has_content_length(), expected, "{size}");
             }
         }
     }

@@ -109,6 +109,10 @@ impl<'a> Attempt<'a> {
         } else {
             as_http1(&mut request, outgoing.upgrade.as_ref())
         }
+        if route.has_nginx_defaults && !is_http2 {
+            let site = route.site.as_deref().unwrap_or(&client.shared.blank_site);
+            message::spell_request(&mut request, outgoing.head.extensions.get(), &site.request_headers);
+        }
         let timeout = route.timeouts.response(outgoing.is_grpc);
         let offer = outgoing.upgrade.clone().map(Box::new);
         let origin = Origin { client_ip: outgoing.client_ip, is_private: outgoing.is_private };
@@ -206,7 +210,7 @@ async fn send(
             Ok(connection) => connection,
             Err(error) => return Err(unsent(error, *request)),
         };
-        let failed = match connection.send(request, is_upgrade).await {
+        let failed = match connection.send(request, is_upgrade, route.has_nginx_defaults).await {
             Ok(response) => {
                 let is_private = origin.is_private || message::has_connection_challenge(response.headers());
                 let mut reply = Box::new(Reply { response, buffered: Bytes::new(), connection, is_private });

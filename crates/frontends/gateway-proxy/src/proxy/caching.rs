@@ -148,7 +148,8 @@ async fn fetch(
     }
     let entry = is_get
         .then(|| Entry::new(&request.head.headers, response.status(), response.headers(), times))
-        .filter(admit);
+        .filter(admit)
+        .map(|entry| entry.with_spellings(response.extensions().get()));
     let Content { buffered, backend, .. } = response.body_mut();
     if let Some((entry, backend)) = entry.zip(backend.as_mut())
         && let Some(reservation) = cache.memory.try_reserve(buffered.len())

@@ -9,12 +9,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use http::request::Parts;
-use http::{HeaderValue, Method, Response, Uri, header};
+use http::{HeaderValue, Method, Response, Uri, Version, header};
 use hyper::body::{Body, Frame, SizeHint};
 use tokio::sync::oneshot;
 use trace_spans::Span;
 use types::Time;
 
+use super::activity::Head;
 use super::content::Content;
 use super::context::{Client, Trail};
 use super::gzip::Gzip;
@@ -54,6 +55,7 @@ pub(super) struct Progress {
     pub(super) ids: Ids,
     /// Whether it has both `Content-Length` and `Transfer-Encoding`.
     pub(super) has_two_lengths: bool,
+    pub(super) raw_head: Option<Head>,
     pub(super) route: Option<Arc<ActiveRoute>>,
     pub(super) trail: Trail,
     pub(super) edits: Option<Box<ResponseEdits>>,
@@ -70,12 +72,20 @@ pub(crate) struct ResponseBody {
 impl Exchange {
     pub(super) fn begin(client: Arc<Client>, head: &mut Parts) -> Box<Exchange> {
         let (ids, span) = Ids::of_request(&mut head.headers);
-        let has_two_lengths =
-            client.activity.begin_request(message::has(&head.headers, &header::TRANSFER_ENCODING));
+        let raw_head = client.activity.begin_request();
+        let has_two_lengths = message::has(&head.headers, &header::TRANSFER_ENCODING)
+            && raw_head.as_ref().is_some_and(Head::has_content_length);
         Box::new(Exchange {
             began: now(),
             span,
-            progress: Progress { ids, has_two_lengths, route: None, edits: None, trail: Trail::default() },
+            progress: Progress {
+                ids,
+                has_two_lengths,
+                raw_head,
+                route: None,
+                edits: None,
+                trail: Trail::default(),
+            },
             method: head.method.clone(),
             uri: head.uri.clone(),
             host: client.shared.access_log.as_ref().and_then(|_| head.headers.get(header::HOST).cloned()),
@@ -89,7 +99,11 @@ impl Exchange {
         })
     }
 
-    pub(super) fn respond(mut self: Box<Self>, mut response: Response<Content>) -> Response<ResponseBody> {
+    pub(super) fn respond(
+        mut self: Box<Self>,
+        mut response: Response<Content>,
+        version: Version,
+    ) -> Response<ResponseBody> {
         let Progress { ids, trail, edits, route, .. } = &mut self.progress;
         if let Some(traceparent) = trail.spans.later_traceparent() {
             ids.traceparent = traceparent;
@@ -99,6 +113,12 @@ impl Exchange {
             .take()
             .zip(route.as_ref())
             .and_then(|(edits, route)| edits.apply(&route.settings, &mut response));
+        if let Some(route) =
+            route.as_ref().filter(|it| it.settings.has_nginx_defaults && version != Version::HTTP_2)
+        {
+            let site = route.settings.site.as_deref().unwrap_or(&self.client.shared.blank_site);
+            message::spell_response(&mut response, site);
+        }
         // A refused gRPC call has the HTTP status 200, which would hide it from the metrics.
         self.status = self.refusal.map_or(response.status(), Refusal::status).as_u16();
         self.set_blocked(true);
@@ -167,14 +187,14 @@ impl Drop for Exchange {
         let duration = now.since(self.began);
         match &self.progress.route {
             Some(route) => {
-                route.stats.count_response(self.status);
+                route.stats.count_response(self.status, self.refusal.as_ref());
                 route.stats.duration.record(duration);
                 if self.progress.trail.waiting_since.is_some_and(|since| now.since(since) >= UNANSWERED_AFTER)
                 {
                     route.stats.unanswered.add(now);
                 }
             }
-            None => shared.stats.unrouted.add(1),
+            None => shared.stats.count_unrouted(self.refusal),
         }
         if let Some((log, caller)) = shared.access_log.as_ref().zip(self.caller.as_ref()) {
             self.log(log, caller, duration);

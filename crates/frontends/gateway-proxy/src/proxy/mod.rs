@@ -107,7 +107,7 @@ fn handle(client: Arc<Client>, request: Request<Incoming>) -> Answer {
             unread.discard();
         }
         let hang_up = HangUp::of(&response);
-        let response = exchange.respond(response);
+        let response = exchange.respond(response, version);
         hang_up.map_or(Ok(response), Err)
     })
 }

@@ -20,10 +20,10 @@ pub(crate) async fn serve_tcp(shared: &Shared, name: &str, stream: Stream, ends:
     let route = shared.table.load().as_ref().and_then(|table| table.by_name.get(name).cloned());
     let result = match route.filter(|route| route.settings.protocol == Protocol::Tcp) {
         Some(route) => relay(shared, &route, stream, ends, lane, &mut trail).await.inspect_err(|refusal| {
-            route.stats.count_response(refusal.status().as_u16());
+            route.stats.count_response(refusal.status().as_u16(), Some(refusal));
         }),
         None => {
-            shared.stats.unrouted.add(1);
+            shared.stats.count_unrouted(Some(Refusal::NoRoute));
             Err(Refusal::NoRoute)
         }
     };
@@ -66,7 +66,7 @@ async fn relay(
         }
     }
     let (backend, lease) = connected?;
-    route.stats.count_response(200);
+    route.stats.count_response(200, None);
     Ok(tunnel::join(
         stream,
         backend,

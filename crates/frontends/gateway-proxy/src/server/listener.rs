@@ -244,6 +244,13 @@ impl Port {
         config.alpn_protocols =
             if self.tcp_route.is_some() { Vec::new() } else { vec![b"h2".to_vec(), b"http/1.1".to_vec()] };
         let accepting = TlsAcceptor::from(Arc::new(config)).accept(stream);
-        Ok(Box::new(tokio::time::timeout(HANDSHAKE_TIMEOUT, accepting).await??))
+        let accepted = tokio::time::timeout(HANDSHAKE_TIMEOUT, accepting).await?;
+        let handshakes = &self.shared.stats.handshakes;
+        handshakes.all.add(1);
+        if let Some(cause) = accepted.as_ref().err().and_then(serving::refusals::handshake_failure) {
+            let advice = "check the sites' certificates, and the clients' URLs";
+            handshakes.failures.add(serving::failures::Reason::rejection(cause, advice).usual_below(50));
+        }
+        Ok(Box::new(accepted?))
     }
 }

@@ -13,6 +13,7 @@ use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use metrics::{Counter, HistogramSnapshot};
 use registry_catalog::list_command;
+use serving::failures::RequestKind;
 use serving::health::{Condition, ErrorKind, Report, Requests};
 use serving::http::{Body, full_body};
 use serving::prometheus::{self, Collector, Text, quoted};
@@ -82,6 +83,7 @@ pub struct RouteStatus {
 
 impl Collector for Monitor {
     fn report_health(&self, report: &mut Report) {
+        self.report_failures(report);
         for RouteTotals { requests: count, errors, seconds, .. } in self.route_totals() {
             report.count(Requests { service: "gateway".to_owned(), count, errors, seconds });
         }
@@ -158,6 +160,21 @@ impl Collector for Monitor {
 }
 
 impl Monitor {
+    fn report_failures(&self, report: &mut Report) {
+        let stats = &self.shared.stats;
+        let mut all = stats.unrouted.get();
+        for (name, route) in &self.shared.table.load_full().unwrap_or_default().by_name {
+            let count = route.stats.responses.iter().map(Counter::get).sum::<u64>();
+            all += count;
+            route.stats.failures.report(report, &|| {
+                let kind = RequestKind::named(format!("requests to the route {name}"));
+                (RequestKind { route: Some(name.to_string()), ..kind }, count)
+            });
+        }
+        stats.unrouted_failures.report(report, &|| (RequestKind::named("gateway requests"), all));
+        stats.handshakes.report(report, &|| RequestKind::named("TLS handshakes at the gateway"));
+    }
+
     /// Equal for gateways that know the same routes.
     pub fn routes_digest(&self) -> u64 {
         self.shared.table.load().as_ref().map_or(0, |table| table.digest)

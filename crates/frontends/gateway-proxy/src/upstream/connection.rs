@@ -15,10 +15,12 @@ use http::{HeaderMap, HeaderName, Request, Response};
 use hyper::body::{Body, Frame, Incoming};
 use hyper::client::conn::{http1, http2};
 use hyper_util::rt::{TokioExecutor, TokioIo};
+use serving::HookedIo;
 use types::Time;
 
 use super::dialer::ConnectError;
 use super::driver::Driver;
+use super::lenient::{Leniency, LenientReads};
 use super::private::Owner;
 use crate::message::{RequestBody, elements, has};
 use crate::read_limit::LimitedReads;
@@ -75,6 +77,7 @@ struct Http1 {
     idle_since: Time,
     announced_idle: Option<Duration>,
     socket: SocketHandle,
+    leniency: Arc<Leniency>,
 }
 
 /// Held once by the pool and once by each stream, so its reference count tells how many are open.
@@ -97,19 +100,25 @@ impl Connection {
         peer: SocketAddr,
         demand: Demand,
     ) -> Result<Connection, ConnectError> {
-        let io = TokioIo::new(stream);
-        let sender = if demand.is_http2 { open_http2(io).await? } else { open_http1(io, socket).await? };
+        let sender = if demand.is_http2 {
+            open_http2(TokioIo::new(stream)).await?
+        } else {
+            open_http1(stream, socket).await?
+        };
         Ok(Connection { sender, peer, demand, opened_at: now(), is_reused: false, owner: None })
     }
 
+    /// With `is_lenient`, an HTTP/1 response is read as nginx reads it, and has its spellings in its extensions.
     pub(crate) async fn send(
         &mut self,
         request: Box<Request<RequestBody>>,
         is_upgrade: bool,
+        is_lenient: bool,
     ) -> Result<Response<Incoming>, SendError> {
         let sent = match &mut self.sender {
             Sender::Http1(http1) => {
-                let Http1 { sender, driver, announced_idle, socket, .. } = &mut **http1;
+                let Http1 { sender, driver, announced_idle, socket, leniency, .. } = &mut **http1;
+                leniency.set(is_lenient);
                 let is_small =
                     request.body().size_hint().exact().is_some_and(|bytes| bytes <= UNREAD_BYTES_MAX);
                 if !is_small || is_upgrade {
@@ -117,9 +126,15 @@ impl Connection {
                     driver.detach();
                 }
                 let mut response = pin!(sender.try_send_request(*request));
-                poll_fn(|cx| driver.poll_for(cx, false, |cx| response.as_mut().poll(cx)))
-                    .await
-                    .inspect(|response| *announced_idle = keep_alive(response.headers()))
+                let mut sent =
+                    poll_fn(|cx| driver.poll_for(cx, false, |cx| response.as_mut().poll(cx))).await;
+                if let Ok(response) = &mut sent {
+                    *announced_idle = keep_alive(response.headers());
+                    if is_lenient {
+                        response.extensions_mut().insert(leniency.take_spellings());
+                    }
+                }
+                sent
             }
             Sender::Http2(sender, _) => sender.try_send_request(*request).await,
         };
@@ -238,11 +253,20 @@ impl SendError {
     }
 }
 
-async fn open_http1(io: TokioIo<LimitedReads>, socket: SocketHandle) -> Result<Sender, ConnectError> {
+async fn open_http1(stream: LimitedReads, socket: SocketHandle) -> Result<Sender, ConnectError> {
+    let leniency = Arc::new(Leniency::default());
+    let io = TokioIo::new(HookedIo::new(stream, LenientReads::new(leniency.clone())));
     let (sender, connection) =
         http1::Builder::new().max_buf_size(BUFFER_BYTES_MAX).max_headers(HEADERS_MAX).handshake(io).await?;
     let driver = Driver::new(Box::pin(connection.with_upgrades()));
-    Ok(Sender::Http1(Box::new(Http1 { sender, driver, idle_since: now(), announced_idle: None, socket })))
+    Ok(Sender::Http1(Box::new(Http1 {
+        sender,
+        driver,
+        idle_since: now(),
+        announced_idle: None,
+        socket,
+        leniency,
+    })))
 }
 
 async fn open_http2(io: TokioIo<LimitedReads>) -> Result<Sender, ConnectError> {

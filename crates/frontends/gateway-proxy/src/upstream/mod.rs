@@ -6,6 +6,7 @@ mod body;
 mod connection;
 mod dialer;
 mod driver;
+mod lenient;
 mod pool;
 mod private;
 

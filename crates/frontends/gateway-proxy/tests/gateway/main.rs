@@ -21,4 +21,5 @@ mod recovery;
 mod routing;
 mod rules;
 mod sites;
+mod spelling;
 mod traces;

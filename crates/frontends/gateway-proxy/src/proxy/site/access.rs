@@ -10,7 +10,7 @@ use serving::routes::Pending;
 
 use super::uri::Purpose;
 use super::{MALFORMED, MISCONFIGURED, Next, Step, Walk, redirect};
-use crate::message::{self, Refusal, RequestBody, usual_spelling};
+use crate::message::{self, Refusal, RequestBody, Spellings, usual_spelling};
 use crate::proxy::content::Content;
 use crate::proxy::context::{Outgoing, Trail};
 use crate::routing::ActiveRoute;
@@ -159,6 +159,9 @@ impl Walk<'_> {
             let (mut head, ()) = Request::new(()).into_parts();
             (head.uri, head.version, head.headers) =
                 (self.uri.clone(), self.request.head.version, self.headers().clone());
+            if let Some(spellings) = self.request.head.extensions.get::<Spellings>() {
+                head.extensions.insert(spellings.clone());
+            }
             let mut request = Outgoing {
                 head,
                 body: Some(RequestBody::default()),

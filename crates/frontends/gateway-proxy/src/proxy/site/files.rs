@@ -69,7 +69,12 @@ impl Walk<'_> {
                 Found::Missing => return Err(NOT_FOUND),
             },
         };
-        let conditions = self.error_page.flatten().is_none().then(|| self.headers());
+        // nginx applies conditions and ranges to every 200, also to that of an error page.
+        let is_ordinary = self
+            .error_page
+            .flatten()
+            .is_none_or(|status| status == StatusCode::OK && route.has_nginx_defaults);
+        let conditions = is_ordinary.then(|| self.headers());
         let mut response = files::respond(
             file,
             site.media_types.of_path(&self.path),
@@ -83,7 +88,7 @@ impl Walk<'_> {
         if is_compressed && response.status().is_success() {
             response.headers_mut().insert(header::CONTENT_ENCODING, HeaderValue::from_static("gzip"));
         }
-        Ok(Step::Respond(response))
+        Ok(if is_ordinary { Step::Finish(response) } else { Step::Respond(response) })
     }
 
     fn find_index(&mut self, route: &Route, files: &Files, directory: &[u8]) -> Result<Step, Refusal> {

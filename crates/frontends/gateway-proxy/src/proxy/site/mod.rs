@@ -24,17 +24,18 @@ use std::sync::Arc;
 
 use gateway_routes::path::DecodedPath;
 use gateway_routes::{Site, Target};
-use http::{HeaderMap, HeaderValue, Method, Response, StatusCode, Uri, header};
+use http::{HeaderMap, HeaderValue, Method, Response, StatusCode, Uri, Version, header};
 
 pub(super) use self::edits::{RequestEdits, ResponseEdits};
 pub(crate) use self::login::Logins;
 pub(crate) use self::rules::HangUp;
 use self::uri::Purpose;
+use super::activity::Head;
 use super::content::Content;
 use super::context::{Client, Outgoing, Trail};
 use super::exchange::Progress;
 use super::gzip::AcceptedCoding;
-use crate::message::{Ids, Refusal, RequestBody};
+use crate::message::{Ids, Refusal, RequestBody, Spellings};
 use crate::routing::{ActiveRoute, HostRoutes};
 
 /// nginx's limit on internal redirects, and the request itself.
@@ -115,10 +116,10 @@ pub(super) async fn serve(
     request: &mut Outgoing,
     progress: &mut Progress,
 ) -> Result<Response<Content>, Refusal> {
-    let Progress { ids, trail, route: current, edits, .. } = progress;
+    let Progress { ids, trail, route: current, edits, raw_head, .. } = progress;
     let mut walk = Walk::new(client, routes, request, path, ids, trail, current);
     if let Some(start) = route.as_ref().or(routes.first.as_ref()) {
-        walk.begin(start)?;
+        walk.begin(start, raw_head.take())?;
     }
     let result = walk.run(route.map_or(Next::Start, Next::Route)).await;
     *edits = walk.response_edits()?;
@@ -168,10 +169,16 @@ impl<'a> Walk<'a> {
     }
 
     /// Applies what the first route of a client's request says about reading it.
-    fn begin(&mut self, route: &Arc<ActiveRoute>) -> Result<(), Refusal> {
+    fn begin(&mut self, route: &Arc<ActiveRoute>, raw_head: Option<Head>) -> Result<(), Refusal> {
         if route.settings.has_nginx_defaults {
             nginx::check(&self.request.head).inspect_err(|_| *self.route = Some(route.clone()))?;
-            nginx::drop_invalid_headers(&mut self.request.head.headers);
+            let head = &mut self.request.head;
+            nginx::drop_invalid_headers(&mut head.headers);
+            let spellings = match head.version {
+                Version::HTTP_2 => Spellings::in_lower_case(&head.headers),
+                _ => raw_head.map(Head::spellings).unwrap_or_default(),
+            };
+            head.extensions.insert(spellings);
         }
         Ok(())
     }

@@ -1,0 +1,216 @@
+//! Lets hyper read the sloppy response heads that nginx accepts, and notes how their names are spelt.
+//!
+//! ```text
+//!   a request asks for it ─▶ its first bytes are written ─▶ lines are tidied, up to the end of the final head ─▶ bytes pass untouched
+//! ```
+//!
+//! It begins only with that write, so that hyper still sees stray bytes on an idle connection, and gives that up.
+//! A header that says where the body ends is never repaired.
+
+use std::io;
+use std::pin::Pin;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::{Arc, Mutex};
+use std::task::{Context, Poll, ready};
+
+use bytes::Bytes;
+use serving::Hooks;
+use tokio::io::{AsyncRead, ReadBuf};
+use types::sync::lock;
+
+use crate::message::Spellings;
+
+/// The rest of a longer head is left to hyper, which has a limit.
+const TIDIED_BYTES_MAX: usize = 128 << 10;
+const FRAMING: [&[u8]; 2] = [b"content-length", b"transfer-encoding"];
+/// The printable characters that a header's name cannot have (RFC 9110 §5.6.2).
+const DELIMITERS: &[u8] = b"\"(),/;<=>?@[\\]{}";
+
+/// What the sender of a request shares with its connection's stream.
+#[derive(Default)]
+pub(super) struct Leniency {
+    is_wanted: AtomicBool,
+    spellings: Mutex<Spellings>,
+}
+
+pub(super) struct LenientReads {
+    shared: Arc<Leniency>,
+    head: Option<Head>,
+    /// Tidied, and not yet read.
+    output: Bytes,
+}
+
+/// A response's head, as far as it has arrived.
+#[derive(Default)]
+struct Head {
+    stage: Stage,
+    partial_line: Vec<u8>,
+    size_bytes: usize,
+    spellings: Spellings,
+}
+
+#[derive(Default, PartialEq)]
+enum Stage {
+    #[default]
+    Status,
+    /// The headers of a 1xx response, which another head follows.
+    Interim,
+    Final,
+    Ended,
+}
+
+impl Leniency {
+    /// For the response to the next request.
+    pub(super) fn set(&self, is_wanted: bool) {
+        self.is_wanted.store(is_wanted, Relaxed);
+    }
+
+    pub(super) fn take_spellings(&self) -> Spellings {
+        std::mem::take(&mut *lock(&self.spellings))
+    }
+}
+
+impl LenientReads {
+    pub(super) fn new(shared: Arc<Leniency>) -> LenientReads {
+        LenientReads { shared, head: None, output: Bytes::new() }
+    }
+}
+
+impl Hooks for LenientReads {
+    fn poll_read(
+        &mut self,
+        mut stream: Pin<&mut impl AsyncRead>,
+        cx: &mut Context<'_>,
+        buf: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        while self.output.is_empty() {
+            let Some(head) = &mut self.head else { return stream.poll_read(cx, buf) };
+            let before = buf.filled().len();
+            ready!(stream.as_mut().poll_read(cx, buf))?;
+            self.output = head.feed(&buf.filled()[before..]).into();
+            buf.set_filled(before);
+            if let Some(head) = self.head.take_if(|head| head.stage == Stage::Ended) {
+                *lock(&self.shared.spellings) = head.spellings;
+                break;
+            }
+        }
+        let count = self.output.len().min(buf.remaining());
+        buf.put_slice(&self.output.split_to(count));
+        Poll::Ready(Ok(()))
+    }
+
+    fn on_written(&mut self, _bytes: &[u8]) {
+        if self.shared.is_wanted.load(Relaxed) {
+            self.shared.set(false);
+            self.head = Some(Head::default());
+        }
+    }
+}
+
+impl Head {
+    /// Returns what hyper gets in the place of `input`. No input is the end of the stream.
+    fn feed(&mut self, input: &[u8]) -> Vec<u8> {
+        if input.is_empty() || self.size_bytes > TIDIED_BYTES_MAX {
+            self.stage = Stage::Ended;
+        }
+        self.size_bytes += input.len();
+        let mut output = Vec::with_capacity(input.len());
+        let mut line = std::mem::take(&mut self.partial_line);
+        let mut rest = input;
+        while self.stage != Stage::Ended
+            && let Some(end) = rest.iter().position(|byte| *byte == b'\n')
+        {
+            line.extend_from_slice(&rest[..end]);
+            self.tidy(line.strip_suffix(b"\r").unwrap_or(&line), &mut output);
+            line.clear();
+            rest = &rest[end + 1..];
+        }
+        if self.stage == Stage::Ended {
+            output.append(&mut line);
+            output.extend_from_slice(rest);
+        } else {
+            line.extend_from_slice(rest);
+            self.partial_line = line;
+        }
+        output
+    }
+
+    fn tidy(&mut self, line: &[u8], output: &mut Vec<u8>) {
+        match (&self.stage, line) {
+            (Stage::Status, []) => {}
+            (Stage::Status, _) => self.stage = tidy_status(line, output),
+            (Stage::Interim, []) => {
+                self.stage = Stage::Status;
+                self.spellings = Spellings::default();
+            }
+            (_, []) => self.stage = Stage::Ended,
+            _ => match tidy_header(line, output) {
+                Some(name) => self.spellings.push(name),
+                None => return,
+            },
+        }
+        output.extend_from_slice(b"\r\n");
+    }
+}
+
+/// Leaves one space before the code, and returns the stage that follows.
+fn tidy_status(line: &[u8], output: &mut Vec<u8>) -> Stage {
+    let (version, rest) = line.split_at(line.iter().position(|byte| *byte == b' ').map_or(0, |at| at + 1));
+    let status = rest.trim_ascii_start();
+    output.extend_from_slice(version);
+    output.extend_from_slice(status);
+    if status.starts_with(b"1") && !status.starts_with(b"101") { Stage::Interim } else { Stage::Final }
+}
+
+/// Returns the name, or `None` if the header is dropped. What nginx refuses stays as it is, for hyper to refuse.
+fn tidy_header<'l>(line: &'l [u8], output: &mut Vec<u8>) -> Option<&'l [u8]> {
+    let (name, rest) = line.split_at(line.iter().position(|byte| *byte == b':').unwrap_or(line.len()));
+    let is_hopeless = name.iter().any(|byte| *byte == b' ' || byte.is_ascii_control())
+        || rest.contains(&b'\0')
+        || rest.contains(&b'\r');
+    if is_hopeless || FRAMING.iter().any(|framing| name.eq_ignore_ascii_case(framing)) {
+        output.extend_from_slice(line);
+        return Some(name);
+    }
+    let is_foreign =
+        |byte: &u8| !byte.is_ascii_alphabetic() && (!byte.is_ascii() || DELIMITERS.contains(byte));
+    if name.iter().any(is_foreign) {
+        return None;
+    }
+    output.extend_from_slice(name);
+    output.push(b':');
+    output.extend(
+        rest.iter().skip(1).map(|&byte| if byte.is_ascii_control() && byte != b'\t' { b' ' } else { byte }),
+    );
+    Some(name)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_head_is_tidied_however_it_is_split_and_its_body_is_not() {
+        let refused =
+            "HTTP/1.1 200 OK\r\nContent-Length: \x011\r\nTransfer-Encoding\r\nA b: [\r\n [\r\nA[: \0\r\n\r\n";
+        for (sent, expected) in [
+            (
+                "HTTP/1.1  200 OK\nBare\nA[0]: 1\nB: a\x01b\n\nBare\n",
+                "HTTP/1.1 200 OK\r\nBare:\r\nB: a b\r\n\r\nBare\n",
+            ),
+            (
+                "HTTP/1.1 100 -\n\nHTTP/1.1  101 -\n\nA  b\n",
+                "HTTP/1.1 100 -\r\n\r\nHTTP/1.1 101 -\r\n\r\nA  b\n",
+            ),
+            ("HTTP/1.1 200 OK\r\nCut", "HTTP/1.1 200 OK\r\nCut"),
+            (refused, refused),
+        ] {
+            for size in 1..=sent.len() {
+                let mut head = Head::default();
+                let parts = sent.as_bytes().chunks(size).chain([&b""[..]]);
+                let output: Vec<u8> = parts.flat_map(|part| head.feed(part)).collect();
+                assert_eq!(String::from_utf8(output).unwrap(), expected, "{size}");
+            }
+        }
+    }
+}
