@@ -41,13 +41,19 @@ fn check_config(settings: &Settings, config: &Config) -> Result<(), Failure> {
     if config.ports.advertised_url(built_in::options::gateway::NAME).is_some() {
         config::check::dialing(options.gateway.backend_tls)?;
     }
-    if let Some(backup) = &config.backup {
-        Destination::check(&backup.destination).map_err(|error| Failure::new(with_sources(&error)))?;
+    if let Some(backup) = &config.backup
+        && let Some(lack) = Destination::check(&backup.destination)?
+    {
+        settings.warn(format!(
+            "{} would serve, but write no backups: {}",
+            config.members.name,
+            with_sources(&lack)
+        ));
     }
     Ok(())
 }
 
-fn check_logging(settings: &Settings) -> Result<(), Failure> {
+pub(crate) fn check_logging(settings: &Settings) -> Result<(), Failure> {
     let level = if settings.is_on("debug")? { "debug" } else { settings.text("log-level") };
     let outputs: Vec<_> = values::list(settings.text("log-outputs")).collect();
     for file in logging::check(level, settings.text("log-format"), &outputs)?.into_iter().map(Path::new) {
@@ -57,7 +63,7 @@ fn check_logging(settings: &Settings) -> Result<(), Failure> {
     Ok(())
 }
 
-fn check_listeners(config: &Config) -> Result<(), Failure> {
+pub(crate) fn check_listeners(config: &Config) -> Result<(), Failure> {
     let of_clients = config.listen_client.iter().map(|(url, _)| url);
     let of_ports = config.ports.listen.iter().map(|port| &port.url);
     let urls: Vec<&Url> = of_clients.chain(&config.listen_peer).chain(of_ports).collect();
@@ -115,7 +121,7 @@ fn check_gossip_key(config: &Config, options: &Options) -> Result<(), Failure> {
     Ok(())
 }
 
-fn check_writable(path: &Path, cited: &str) -> Result<(), Failure> {
+pub(crate) fn check_writable(path: &Path, cited: &str) -> Result<(), Failure> {
     access(path, Access::WRITE_OK).map_err(|error| {
         Failure::new(format_args!("{cited}: cannot write to {}: {error}", path.display()))
             .next("mend that, or run the check as the user that the member runs as")

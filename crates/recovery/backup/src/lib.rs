@@ -13,6 +13,7 @@
 
 mod any_model;
 mod backups;
+mod credentials;
 mod file;
 mod pause;
 mod planted;
@@ -23,10 +24,12 @@ mod stopped;
 
 use std::sync::Arc;
 
+use destination::Destination;
 use member::{Context, Setup};
 use replica_reader::Cluster;
 use report::failure::Failure;
 
+use credentials::CredentialsWatch;
 pub use file::{keyspace_file, with_checksum};
 pub use stopped::StoppedMembers;
 
@@ -43,7 +46,11 @@ pub fn start(context: &Context, setup: &mut Setup) -> Result<Arc<Cluster>, Failu
     setup.routes.extend(any_model::routes(context, cluster.clone()));
     let run = schedule::Run::start(&cluster);
     if let Some(settings) = &context.config.backup {
-        setup.collectors.push(schedule::start(backups, run, settings)?);
+        let destination = Destination::open_through(&settings.destination, cluster.host().outbound())?;
+        if destination::is_remote(&settings.destination) {
+            setup.collectors.push(CredentialsWatch::start(&cluster, destination.clone()));
+        }
+        setup.collectors.push(schedule::start(backups, run, destination, settings));
     }
     Ok(cluster)
 }

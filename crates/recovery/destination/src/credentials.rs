@@ -1,4 +1,4 @@
-//! The key in `AWS_SHARED_CREDENTIALS_FILE`. The file is read for each request, so the key can change without a restart.
+//! Where the key for S3 comes from. `AWS_SHARED_CREDENTIALS_FILE` is read for each request, so its key can change without a restart.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -8,14 +8,32 @@ use object_store::CredentialProvider;
 use object_store::aws::AwsCredential;
 use tonic::async_trait;
 
+use crate::credential_process::CredentialProcess;
 use crate::error::Cause;
 use crate::variables::variable;
 use crate::{DestinationError, Result};
 
+/// Signs the requests for which the variables name neither a key nor a role.
 #[derive(Clone, Debug)]
+pub(crate) enum Credentials {
+    File(Arc<CredentialsFile>),
+    /// Each request fails before it is sent.
+    Missing,
+}
+
+#[derive(Debug)]
 pub(crate) struct CredentialsFile {
     path: PathBuf,
     profile: String,
+    process: CredentialProcess,
+}
+
+/// What a section of the file holds.
+#[derive(Debug)]
+enum Profile {
+    Key(AwsCredential),
+    /// A command that prints the key.
+    Process(String),
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -26,32 +44,67 @@ enum ProfileError {
     Malformed(&'static str),
 }
 
-impl CredentialsFile {
-    pub(crate) fn from_env() -> Option<CredentialsFile> {
-        let path = std::env::var_os("AWS_SHARED_CREDENTIALS_FILE").filter(|path| !path.is_empty())?.into();
-        let profile = variable("AWS_PROFILE");
-        Some(CredentialsFile { path, profile: profile.unwrap_or_else(|| "default".to_owned()) })
+impl Credentials {
+    pub(crate) fn from_env() -> Credentials {
+        match std::env::var_os("AWS_SHARED_CREDENTIALS_FILE").filter(|path| !path.is_empty()) {
+            Some(path) => {
+                Credentials::in_file(path.into(), variable("AWS_PROFILE").as_deref().unwrap_or("default"))
+            }
+            None => Credentials::Missing,
+        }
     }
 
-    pub(crate) fn read(&self) -> Result<AwsCredential> {
-        let unusable = |source: Cause| DestinationError::Credentials { path: self.path.clone(), source };
-        let text = std::fs::read_to_string(&self.path).map_err(|error| unusable(error.into()))?;
-        parse(&text, &self.profile).map_err(|error| unusable(error.into()))
+    /// Reads the file, and runs no command.
+    pub(crate) fn check(&self) -> Result<()> {
+        self.file()?.read().map(drop)
+    }
+
+    pub(crate) async fn key(&self) -> Result<Arc<AwsCredential>> {
+        let file = self.file()?;
+        let reader = file.clone();
+        let read = supervisor::spawn_blocking(move || reader.read()).await;
+        match read.map_err(|error| file.unusable(error))?? {
+            Profile::Key(key) => Ok(Arc::new(key)),
+            Profile::Process(command) => {
+                file.process.key(&command).await.map_err(|error| file.unusable(error))
+            }
+        }
+    }
+
+    fn in_file(path: PathBuf, profile: &str) -> Credentials {
+        let process = CredentialProcess::default();
+        Credentials::File(Arc::new(CredentialsFile { path, profile: profile.to_owned(), process }))
+    }
+
+    fn file(&self) -> Result<&Arc<CredentialsFile>> {
+        match self {
+            Credentials::File(file) => Ok(file),
+            Credentials::Missing => Err(DestinationError::NoCredentials),
+        }
     }
 }
 
 #[async_trait]
-impl CredentialProvider for CredentialsFile {
+impl CredentialProvider for Credentials {
     type Credential = AwsCredential;
 
     async fn get_credential(&self) -> object_store::Result<Arc<AwsCredential>> {
-        let file = self.clone();
-        let read = supervisor::spawn_blocking(move || file.read()).await?;
-        read.map(Arc::new).map_err(|error| object_store::Error::Generic { store: "S3", source: error.into() })
+        self.key().await.map_err(|error| object_store::Error::Generic { store: "S3", source: error.into() })
     }
 }
 
-fn parse(text: &str, profile: &str) -> Result<AwsCredential, ProfileError> {
+impl CredentialsFile {
+    fn read(&self) -> Result<Profile> {
+        let text = std::fs::read_to_string(&self.path).map_err(|error| self.unusable(error))?;
+        parse(&text, &self.profile).map_err(|error| self.unusable(error))
+    }
+
+    fn unusable(&self, cause: impl Into<Cause>) -> DestinationError {
+        DestinationError::Credentials { path: self.path.clone(), source: cause.into() }
+    }
+}
+
+fn parse(text: &str, profile: &str) -> Result<Profile, ProfileError> {
     let is_heading = |line: &str| {
         line.strip_prefix('[')
             .and_then(|rest| rest.split_once(']'))
@@ -64,6 +117,9 @@ fn parse(text: &str, profile: &str) -> Result<AwsCredential, ProfileError> {
         .filter_map(|line| line.split_once('='))
         .map(|(name, value)| (name.trim().to_ascii_lowercase(), value.trim()))
         .collect();
+    if let (Some(command), None) = (values.get("credential_process"), values.get("aws_access_key_id")) {
+        return Ok(Profile::Process((*command).to_owned()));
+    }
     // The S3 client panics on a value that cannot be in a header.
     let optional = |name: &'static str| match values.get(name).filter(|value| !value.is_empty()) {
         Some(value) if !value.bytes().all(|byte| byte.is_ascii_graphic()) => {
@@ -73,11 +129,11 @@ fn parse(text: &str, profile: &str) -> Result<AwsCredential, ProfileError> {
     };
     let required =
         |name| optional(name)?.ok_or_else(|| ProfileError::Missing { profile: profile.to_owned(), name });
-    Ok(AwsCredential {
+    Ok(Profile::Key(AwsCredential {
         key_id: required("aws_access_key_id")?,
         secret_key: required("aws_secret_access_key")?,
         token: optional("aws_session_token")?,
-    })
+    }))
 }
 
 #[cfg(test)]
@@ -87,15 +143,20 @@ mod tests {
     #[tokio::test]
     async fn each_request_gets_the_key_that_the_file_has_then() {
         let directory = tempfile::tempdir().unwrap();
-        let file = CredentialsFile { path: directory.path().join("credentials"), profile: "b".to_owned() };
+        let path = directory.path().join("credentials");
+        let file = Credentials::in_file(path.clone(), "b");
+        assert!(matches!(file.key().await, Err(DestinationError::Credentials { .. })));
         for id in ["old", "new"] {
             let text = format!(
                 "[a]\naws_session_token=t\n[b]\r\naws_access_key_id = {id}\r\naws_secret_access_key=s="
             );
-            std::fs::write(&file.path, text).unwrap();
+            std::fs::write(&path, text).unwrap();
             let key = file.get_credential().await.unwrap();
             assert_eq!((&*key.key_id, &*key.secret_key, &key.token), (id, "s=", &None));
         }
+        let printed = r#"{"Version": 1, "AccessKeyId": "printed", "SecretAccessKey": "s="}"#;
+        std::fs::write(&path, format!("[b]\ncredential_process = echo '{printed}'")).unwrap();
+        assert_eq!(file.key().await.unwrap().key_id, "printed");
     }
 
     #[test]

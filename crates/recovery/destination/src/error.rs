@@ -107,6 +107,9 @@ impl DestinationError {
 
     pub(crate) fn of_store(location: &str, error: object_store::Error) -> DestinationError {
         let causes = std::iter::successors(Some(&error as &(dyn Error + 'static)), |&error| error.source());
+        if causes.clone().any(|cause| matches!(cause.downcast_ref(), Some(DestinationError::NoCredentials))) {
+            return DestinationError::NoCredentials;
+        }
         let is_refused = causes.into_iter().any(is_refusal);
         let location = location.to_owned();
         match is_refused {

@@ -9,7 +9,7 @@ pub fn is_housekeeping(key: &[u8]) -> bool {
         .and_then(|key| key.strip_prefix("registry/catalog/"))
         .map(|rest| rest.split('/').collect::<Vec<_>>());
     match parts.as_deref() {
-        Some(["version"] | ["v1", "node", _] | ["v1", "check", _, "serfHealth"]) => true,
+        Some(["version", ..] | ["v1", "node", _] | ["v1", "check", _, "serfHealth"]) => true,
         Some(["v1", "instance", _, id]) => id.starts_with("consul:"),
         _ => is_fence(key),
     }

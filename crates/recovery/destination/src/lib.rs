@@ -10,6 +10,7 @@
 //! Not here: what the files hold (`timeline`, `backup-files`), and when they are written or deleted (`backup`, `archive`).
 
 mod backups;
+mod credential_process;
 mod credentials;
 mod error;
 mod housekeeping;
@@ -31,12 +32,14 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use object_store::ObjectStore;
 use object_store::local::LocalFileSystem;
 use object_store::path::Path;
 use service_kit::{AllowList, Outbound};
 
 pub use backups::{Stored, new_name, time_of};
+use credentials::Credentials;
 pub use error::DestinationError;
 pub use housekeeping::{is_fence, is_housekeeping};
 pub use manifest::{FileFormat, MANIFEST_BYTES_MAX, Source, file_name, manifest_of, subject};
@@ -60,6 +63,8 @@ pub struct Destination {
     prefix: Path,
     /// `None` for S3.
     directory: Option<PathBuf>,
+    /// `None` for a directory, and if the variables name a key or a role.
+    credentials: Option<Credentials>,
     time_limit: TimeLimit,
 }
 
@@ -82,26 +87,40 @@ impl Destination {
     /// # Errors
     /// As for [`open`](Destination::open).
     pub fn open_with(location: &str, tls: &TlsOptions) -> Result<Destination> {
-        Destination::open_by(location, || outbound::of_commands(tls))
+        let destination = Destination::open_by(location, || outbound::of_commands(tls))?;
+        destination.credentials.iter().try_for_each(Credentials::check)?;
+        Ok(destination)
     }
 
-    /// The same for a member: requests go only where `outbound` allows.
+    /// The same for a member: requests go only where `outbound` allows. Without credentials it opens too, and its requests fail.
     ///
     /// # Errors
-    /// As for [`open`](Destination::open).
+    /// The location or a variable is malformed.
     pub fn open_through(location: &str, outbound: &Outbound) -> Result<Destination> {
-        Destination::open_by(location, || Ok(outbound.also_trusting_system()))
+        Destination::open_by(location, || Ok(outbound::of_members(outbound)))
     }
 
-    /// Checks that a member with this process's variables could open `location`. It makes no request.
+    /// Checks that a member with this process's variables could open `location`, and returns why it would lack credentials.
+    /// It makes no request, and runs no command.
     ///
     /// # Errors
-    /// As for [`open`](Destination::open), but credentials may be missing: they are often only in the service's environment.
-    pub fn check(location: &str) -> Result<()> {
-        match Destination::open_through(location, &Outbound::new(AllowList::everything())) {
-            Ok(_) | Err(DestinationError::NoCredentials) => Ok(()),
-            Err(error) => Err(error),
-        }
+    /// As for [`open_through`](Destination::open_through).
+    pub fn check(location: &str) -> Result<Option<DestinationError>> {
+        let destination = Destination::open_through(location, &Outbound::new(AllowList::everything()))?;
+        Ok(destination.credentials.and_then(|credentials| credentials.check().err()))
+    }
+
+    /// Checks that there is a key or a role to sign with. Only a request shows whether the store accepts it.
+    ///
+    /// # Errors
+    /// There is neither.
+    pub fn find_credentials(&self) -> BoxFuture<'_, Result<()>> {
+        Box::pin(async move {
+            match &self.credentials {
+                Some(credentials) => credentials.key().await.map(drop),
+                None => Ok(()),
+            }
+        })
     }
 
     fn open_by(
@@ -109,28 +128,35 @@ impl Destination {
         outbound: impl FnOnce() -> Result<Outbound, error::Cause>,
     ) -> Result<Destination> {
         let unusable = |source| DestinationError::Unusable { location: location.to_owned(), source };
-        let (store, prefix, directory): (Arc<dyn ObjectStore>, _, _) = match location.strip_prefix(S3) {
-            Some(rest) if !rest.is_empty() && !rest.starts_with('/') => {
-                let (bucket, prefix) = rest.split_once('/').unwrap_or((rest, ""));
-                let connector = outbound().and_then(http_client::Connector::new).map_err(unusable)?;
-                let store = s3::settings(bucket)?.with_http_connector(connector).build();
-                (Arc::new(store.map_err(|error| unusable(error.into()))?), Path::parse(prefix), None)
-            }
-            _ if location.contains("://") => {
-                return Err(unusable("it is neither a directory nor s3://BUCKET/PREFIX".into()));
-            }
-            _ => {
-                let directory = std::fs::canonicalize(location)
-                    .or_else(|_| std::path::absolute(location))
-                    .map_err(|error| unusable(error.into()))?;
-                let store = LocalFileSystem::new().with_fsync(true);
-                (Arc::new(store), Path::from_absolute_path(&directory), Some(directory))
-            }
-        };
+        let (store, prefix, directory, credentials): (Arc<dyn ObjectStore>, _, _, _) =
+            match location.strip_prefix(S3) {
+                Some(rest) if !rest.is_empty() && !rest.starts_with('/') => {
+                    let (bucket, prefix) = rest.split_once('/').unwrap_or((rest, ""));
+                    let connector = outbound().and_then(http_client::Connector::new).map_err(unusable)?;
+                    let (settings, credentials) = s3::settings(bucket)?;
+                    let store = settings.with_http_connector(connector).build();
+                    (
+                        Arc::new(store.map_err(|error| unusable(error.into()))?),
+                        Path::parse(prefix),
+                        None,
+                        credentials,
+                    )
+                }
+                _ if location.contains("://") => {
+                    return Err(unusable("it is neither a directory nor s3://BUCKET/PREFIX".into()));
+                }
+                _ => {
+                    let directory = std::fs::canonicalize(location)
+                        .or_else(|_| std::path::absolute(location))
+                        .map_err(|error| unusable(error.into()))?;
+                    let store = LocalFileSystem::new().with_fsync(true);
+                    (Arc::new(store), Path::from_absolute_path(&directory), Some(directory), None)
+                }
+            };
         let prefix = prefix.map_err(|error| unusable(error.into()))?;
         let (location, time_limit) =
             (location.trim_end_matches('/').to_owned(), TimeLimit::new(DIRECTORY_TIMEOUT));
-        Ok(Destination { location, store, prefix, directory, time_limit })
+        Ok(Destination { location, store, prefix, directory, credentials, time_limit })
     }
 
     /// Where it is.

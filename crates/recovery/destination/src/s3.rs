@@ -6,17 +6,18 @@ use std::time::Duration;
 use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey};
 use object_store::{ClientConfigKey, RetryConfig};
 
-use crate::credentials::CredentialsFile;
+use crate::credentials::Credentials;
 use crate::variables::variables;
 use crate::{DestinationError, Result};
 
 /// No further attempt at a request begins after this long.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(30);
 
-pub(crate) fn settings(bucket: &str) -> Result<AmazonS3Builder> {
+/// Also returns the credentials, unless the library has its own.
+pub(crate) fn settings(bucket: &str) -> Result<(AmazonS3Builder, Option<Credentials>)> {
     // Files are deleted one at a time, and not every store has `DeleteObjects`.
     let settings = from_variables()?.with_bucket_name(bucket).with_disable_bulk_delete(true);
-    checked(settings, CredentialsFile::from_env())
+    checked(settings, Credentials::from_env())
 }
 
 fn from_variables() -> Result<AmazonS3Builder> {
@@ -35,7 +36,10 @@ fn from_variables() -> Result<AmazonS3Builder> {
 }
 
 /// Without credentials, the library would ask the cloud's metadata address for some. That must be the operator's choice.
-fn checked(settings: AmazonS3Builder, file: Option<CredentialsFile>) -> Result<AmazonS3Builder> {
+fn checked(
+    settings: AmazonS3Builder,
+    fallback: Credentials,
+) -> Result<(AmazonS3Builder, Option<Credentials>)> {
     use AmazonS3ConfigKey as Key;
     let sources: [&[Key]; 5] = [
         &[Key::AccessKeyId, Key::SecretAccessKey],
@@ -45,10 +49,8 @@ fn checked(settings: AmazonS3Builder, file: Option<CredentialsFile>) -> Result<A
         &[Key::MetadataEndpoint],
     ];
     let value = |key: &Key| settings.get_config_value(key).unwrap_or_default();
-    let file = match sources.iter().any(|keys| keys.iter().all(|key| !value(key).is_empty())) {
-        true => None,
-        false => Some(file.ok_or(DestinationError::NoCredentials)?),
-    };
+    let has_source = sources.iter().any(|keys| keys.iter().all(|key| !value(key).is_empty()));
+    let credentials = (!has_source).then_some(fallback);
     // The library panics on an address that is no URI.
     let endpoint = [Key::S3Endpoint, Key::Endpoint].iter().map(value).find(|endpoint| !endpoint.is_empty());
     let endpoint = endpoint.unwrap_or_else(|| format!("https://s3{}", value(&Key::Region)));
@@ -56,14 +58,15 @@ fn checked(settings: AmazonS3Builder, file: Option<CredentialsFile>) -> Result<A
     let Some(scheme @ ("http" | "https")) = uri.as_ref().and_then(http::Uri::scheme_str) else {
         return Err(DestinationError::MalformedEndpoint);
     };
-    let settings = match file {
-        Some(file) => file.read().map(|_| settings.with_credentials(Arc::new(file)))?,
+    let settings = match &credentials {
+        Some(credentials) => settings.with_credentials(Arc::new(credentials.clone())),
         None => settings,
     };
     let retry = RetryConfig { retry_timeout: RETRY_TIMEOUT, ..RetryConfig::default() };
-    Ok(settings
+    let settings = settings
         .with_config(Key::Client(ClientConfigKey::AllowHttp), (scheme == "http").to_string())
-        .with_retry(retry))
+        .with_retry(retry);
+    Ok((settings, credentials))
 }
 
 #[cfg(test)]
@@ -73,12 +76,12 @@ mod tests {
     /// It looks only at settings, and builds no client.
     #[test]
     fn settings_need_credentials_and_a_url() {
-        let checked = |settings| checked(settings, None);
+        let checked = |settings| checked(settings, Credentials::Missing);
         let at = |endpoint| {
             AmazonS3Builder::new().with_bucket_name("b").with_endpoint(endpoint).with_access_key_id("id")
         };
-        assert!(checked(at("http://127.0.0.1:1")).is_err());
+        assert!(matches!(checked(at("http://127.0.0.1:1")), Ok((_, Some(Credentials::Missing)))));
         assert!(checked(at("127.0.0.1:1").with_secret_access_key("secret")).is_err());
-        assert!(checked(at("http://127.0.0.1:1").with_secret_access_key("secret")).is_ok());
+        assert!(matches!(checked(at("http://127.0.0.1:1").with_secret_access_key("secret")), Ok((_, None))));
     }
 }

@@ -191,6 +191,7 @@ fn client_of(listener: &TcpListener, connector: Connector) -> Destination {
         store,
         prefix: "p".into(),
         directory: None,
+        credentials: None,
         time_limit: TimeLimit::new(DIRECTORY_TIMEOUT),
     }
 }

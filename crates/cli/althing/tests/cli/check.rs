@@ -3,7 +3,7 @@
 use std::fs;
 use std::net::TcpListener;
 
-use crate::process::{Server, althing, text};
+use crate::process::{Server, althing, free_port, run, serve, stdout_of, text, wait_for};
 
 #[test]
 fn it_names_what_a_start_would_refuse_and_neither_creates_nor_binds_anything() {
@@ -68,6 +68,33 @@ fn it_reads_the_variables_of_a_bucket_as_a_start_does() {
         assert!(printed.contains(expected), "{name}={value:?}: {printed}");
         assert_eq!(output.status.success(), expected == VALID, "{name}={value:?}");
     }
+}
+
+#[test]
+fn a_member_without_credentials_for_its_backups_is_warned_of_serves_and_alerts() {
+    let directory = tempfile::tempdir().unwrap();
+    let client = format!("http://127.0.0.1:{}", free_port());
+    let peer = format!("http://127.0.0.1:{}", free_port());
+    let member = || {
+        let mut command = althing(&["serve", "--backup-to=s3://b/p", "--backup-continuous"]);
+        command.args([
+            "--allow-outbound=127.0.0.1",
+            "--listen-client-urls",
+            &client,
+            "--listen-peer-urls",
+            &peer,
+        ]);
+        command.env_clear().env("AWS_ENDPOINT_URL", "http://127.0.0.1:1").current_dir(&directory);
+        command
+    };
+    let warnings = text(&member().arg("--check").output().unwrap().stderr);
+    assert!(warnings.contains("write no backups: there are no credentials"), "{warnings}");
+
+    let _member = serve(member());
+    stdout_of(&["--endpoints", &client, "put", "k", "v"]);
+    wait_for("the doctor's finding", || {
+        text(&run(&["--endpoints", &client, "doctor"]).stdout).contains("no usable credentials").then_some(())
+    });
 }
 
 #[test]

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant, SystemTime};
 
 use api_types::backup::manifest::Scheduled;
 use config::backup::BackupSettings;
-use destination::{Destination, DestinationError, Stored};
+use destination::{Destination, Stored};
 use keyspaces::fork::{History, HistoryId, Position};
 use metrics::Counter;
 use node::cluster_time;
@@ -75,12 +75,13 @@ struct Progress {
 pub(crate) fn start(
     backups: Arc<Backups>,
     run: Arc<Run>,
+    destination: Destination,
     settings: &BackupSettings,
-) -> Result<Arc<Schedule>, DestinationError> {
+) -> Arc<Schedule> {
     let cluster = backups.cluster.clone();
     let started = Instant::now();
     let schedule = Arc::new(Schedule {
-        destination: Destination::open_through(&settings.destination, cluster.host().outbound())?,
+        destination,
         cluster,
         backups,
         run,
@@ -95,7 +96,7 @@ pub(crate) fn start(
         }),
     });
     schedule.cluster.host().spawn(serving::supervise("backup schedule", schedule.clone(), Schedule::run));
-    Ok(schedule)
+    schedule
 }
 
 impl Schedule {

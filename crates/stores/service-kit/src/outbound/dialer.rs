@@ -82,7 +82,10 @@ impl Dialer {
 
     pub(super) async fn resolve(&self, host: &str, port: u16) -> Result<Vec<SocketAddr>, OutboundError> {
         let host = unbracketed(host);
-        let not_allowed = || OutboundError::NotAllowed(host.to_owned());
+        let not_allowed = || {
+            serving::refusals::note("outbound", "not allowed", serving::health::ErrorKind::Outbound);
+            OutboundError::NotAllowed(host.to_owned())
+        };
         if self.allowed == AllowList::default() {
             return Err(not_allowed()); // not even a DNS query leaves
         }

@@ -27,7 +27,7 @@ use tokio::net::TcpStream;
 pub use allow_list::{AllowList, AllowListError};
 use connector::Connector;
 pub use dialer::OutboundError;
-use dialer::{Dialer, target};
+use dialer::{Dialer, target, unbracketed};
 pub use proxy::{NoProxyError, Proxies};
 pub use retry_after::retry_after;
 pub use transfer::Transfer;
@@ -72,11 +72,12 @@ impl Outbound {
         Outbound::of(dialer)
     }
 
-    /// The same for a public service such as S3: its CA file adds to the system's CAs, and does not replace them.
+    /// The same for a public service such as S3: its CA file and `extra_ca_pem` add to the system's CAs, and do not replace them.
     #[must_use]
-    pub fn also_trusting_system(&self) -> Outbound {
+    pub fn also_trusting_system(&self, extra_ca_pem: Option<String>) -> Outbound {
         let mut dialer = self.dialer.unused_copy();
         dialer.tls.also_trusts_system = true;
+        dialer.tls.extra_ca_pem = extra_ca_pem;
         Outbound::of(dialer)
     }
 
@@ -129,7 +130,7 @@ impl Outbound {
         Box::pin(async move { self.dialer.resolve(host, port).await })
     }
 
-    /// Checks a URL without connecting, to refuse it when it is registered.
+    /// Checks a URL without connecting, to refuse it when it is registered. It resolves the name only if a request would.
     ///
     /// # Errors
     /// It is not `http://` or `https://`, or as [`resolve`](Outbound::resolve).
@@ -137,7 +138,10 @@ impl Outbound {
         Box::pin(async move {
             let uri: Uri = url.parse().map_err(|_| OutboundError::Url(url.to_owned()))?;
             let (host, port, _) = target(&uri)?;
-            self.resolve(host, port).await?;
+            let is_direct = matches!(self.dialer.path(&uri)?, proxy::Path::Direct);
+            if is_direct || !self.dialer.allowed.allows_unresolved(unbracketed(host)) {
+                self.resolve(host, port).await?;
+            }
             Ok(uri)
         })
     }

@@ -18,9 +18,24 @@ use super::connector::Transport;
 use super::dialer::{Dialer, OutboundError, failed, target, unbracketed};
 use super::transfer::paced;
 
+const VARIABLES: [&str; 3] = ["HTTPS_PROXY", "HTTP_PROXY", "ALL_PROXY"];
+/// A URL that no exception names. It is never called.
+const ANY_URL: &str = "http://any.invalid";
+
 /// Which proxy serves which URL. It prints no password.
 #[derive(Clone, Debug)]
-pub struct Proxies(Arc<Matcher>);
+pub struct Proxies {
+    matcher: Arc<Matcher>,
+    exceptions: Arc<[Exception]>,
+}
+
+/// An entry of `NO_PROXY`. The library's matcher alone knows neither `*.example` nor `HOST:PORT`.
+#[derive(Debug)]
+struct Exception {
+    /// Intercepts all hosts but those of the entry.
+    other_hosts: Matcher,
+    port: Option<u16>,
+}
 
 /// A proxy was asked for, and none is named. The text is left out, since it may hold a password.
 #[derive(Debug, thiserror::Error)]
@@ -42,7 +57,16 @@ impl Proxies {
     /// # Errors
     /// They name no proxy.
     pub fn from_env() -> Result<Proxies, NoProxyError> {
-        Proxies::of(Matcher::from_env())
+        Proxies::of(Matcher::from_env(), &variable("NO_PROXY").unwrap_or_default())
+    }
+
+    /// One for each of those variables that is ignored, because it is malformed.
+    pub fn warnings() -> Vec<String> {
+        let is_malformed = |url: String| !url.is_empty() && Proxies::new(&url, "").is_err();
+        let malformed = VARIABLES.into_iter().filter(|name| variable(name).is_some_and(is_malformed));
+        malformed
+            .map(|name| format!("{name} is ignored, so requests may bypass the proxy: {NoProxyError}"))
+            .collect()
     }
 
     /// One proxy for all hosts but the `exceptions`, which are written as in `NO_PROXY`.
@@ -50,24 +74,47 @@ impl Proxies {
     /// # Errors
     /// The URL is malformed.
     pub fn new(url: &str, exceptions: &str) -> Result<Proxies, NoProxyError> {
-        Proxies::of(Matcher::builder().all(url).build())?;
-        Ok(Proxies(Matcher::builder().all(url).no(exceptions).build().into()))
+        Proxies::of(Matcher::builder().all(url).build(), exceptions)
     }
 
     /// The matcher silently drops a malformed URL, so it is asked about a host that no exception names.
-    fn of(matcher: Matcher) -> Result<Proxies, NoProxyError> {
-        let urls = ["http://any.invalid", "https://any.invalid"].map(Uri::from_static);
+    fn of(matcher: Matcher, exceptions: &str) -> Result<Proxies, NoProxyError> {
+        let urls = [ANY_URL, "https://any.invalid"].map(Uri::from_static);
         let has_proxy = urls.iter().any(|url| matcher.intercept(url).is_some());
-        has_proxy.then(|| Proxies(matcher.into())).ok_or(NoProxyError)
+        let exceptions = exceptions.split(',').map(str::trim).map(Exception::parse).collect();
+        has_proxy.then(|| Proxies { matcher: matcher.into(), exceptions }).ok_or(NoProxyError)
     }
+
+    fn intercept(&self, uri: &Uri, port: u16) -> Option<Intercept> {
+        let covers =
+            |it: &Exception| it.port.is_none_or(|own| own == port) && it.other_hosts.intercept(uri).is_none();
+        self.matcher.intercept(uri).filter(|_| !self.exceptions.iter().any(covers))
+    }
+}
+
+impl Exception {
+    fn parse(entry: &str) -> Exception {
+        let with_port = entry
+            .rsplit_once(':')
+            .filter(|(host, _)| host.ends_with(']') || !host.contains(':'))
+            .and_then(|(host, port)| Some((host, Some(port.parse::<u16>().ok()?))));
+        let (host, port) = with_port.unwrap_or((entry, None));
+        let host = unbracketed(host.strip_prefix("*.").unwrap_or(host));
+        Exception { other_hosts: Matcher::builder().all(ANY_URL).no(host).build(), port }
+    }
+}
+
+/// The name in upper case wins, as in the library.
+fn variable(name: &str) -> Option<String> {
+    std::env::var(name).or_else(|_| std::env::var(name.to_ascii_lowercase())).ok()
 }
 
 impl Dialer {
     pub(super) fn path(&self, uri: &Uri) -> Result<Path, OutboundError> {
-        let Some(proxy) = self.proxies.as_ref().and_then(|proxies| proxies.0.intercept(uri)) else {
+        let (host, port, is_secure) = target(uri)?;
+        let Some(proxy) = self.proxies.as_ref().and_then(|proxies| proxies.intercept(uri, port)) else {
             return Ok(Path::Direct);
         };
-        let (host, _, is_secure) = target(uri)?;
         let may_forward = !is_secure && self.allowed.allows_unresolved(unbracketed(host));
         Ok(if may_forward { Path::Forwarded(proxy) } else { Path::Tunnel(proxy) })
     }

@@ -61,6 +61,37 @@ async fn a_proxy_gets_a_name_only_if_that_name_is_allowed() {
     assert!(Proxies::new("http://no proxy", "").is_err());
 }
 
+#[tokio::test]
+async fn a_name_that_only_the_proxy_resolves_passes_the_check() {
+    let proxies = Proxies::new("http://127.0.0.1:1", "").unwrap();
+    let outbound = Outbound::new("pay.invalid".parse().unwrap()).through(Some(proxies));
+    outbound.check_url("http://pay.invalid/").await.unwrap();
+    outbound.check_url("https://pay.invalid/").await.unwrap();
+    let refusal = outbound.check_url("http://127.0.0.1/").await.unwrap_err();
+    assert_eq!(refusal, OutboundError::NotAllowed("127.0.0.1".into()));
+}
+
+#[test]
+fn an_exception_may_have_a_wildcard_or_a_port() {
+    for (exceptions, url, is_direct) in [
+        ("", "http://a.example", false),
+        ("*", "http://a.example", true),
+        ("b.test, *.example", "http://a.example", true),
+        ("*.example", "http://anexample", false),
+        ("a.example:443", "https://a.example", true),
+        ("a.example:443", "http://a.example", false),
+        ("192.0.2.1:9000", "http://192.0.2.1:9000", true),
+        ("192.0.2.0/24", "http://192.0.2.1", true),
+        ("::1", "http://[::1]", true),
+        ("[::1]:81", "http://[::1]:81", true),
+    ] {
+        let proxies = Proxies::new("http://127.0.0.1:1", exceptions).unwrap();
+        let outbound = Outbound::new(AllowList::everything()).through(Some(proxies));
+        let path = outbound.dialer.path(&Uri::from_static(url)).unwrap();
+        assert_eq!(matches!(path, proxy::Path::Direct), is_direct, "{url} with {exceptions}");
+    }
+}
+
 fn bound() -> TcpSocket {
     let socket = TcpSocket::new_v4().unwrap();
     socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();
