@@ -18,7 +18,7 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 /// `althing deploy`.
 #[derive(Clone, Debug, clap::Args)]
 pub struct DeployArgs {
-    /// The members, on whose machines `ssh NAME` logs you in as root [default: all]
+    /// The members, on whose machines `ssh NAME` logs you in as root, or as a user with sudo [default: all]
     #[arg(value_name = "NAME")]
     members: Vec<String>,
     /// The directory that `althing init` has written

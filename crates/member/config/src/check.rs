@@ -14,13 +14,17 @@ use crate::key_file::ENCRYPTION_KEY_FILE;
 use crate::settings::Settings;
 use crate::{Config, JwtOptions, file};
 
-/// Checks the text of a configuration file for another machine, and so reads none of the files that it names. Returns the warnings.
+/// Checks the text of a configuration file for another machine, and so reads no variable, and none of the files that it names. Returns the warnings.
 ///
 /// # Errors
 /// A value cannot be read, or two contradict each other.
 pub fn text(path: &str, text: &str) -> Result<Vec<String>, Failure> {
     let mut file = file::parse(path, text).map_err(|what| Failure::new(format_args!("{path}: {what}")))?;
     file.values.remove(ENCRYPTION_KEY_FILE);
+    // A value that is neither true nor false stays, and is refused.
+    file.values.retain(|name, value| {
+        *name != "outbound-proxy-from-env" || crate::values::boolean(&value.text).is_none()
+    });
     let settings = Settings::merge(&BTreeMap::new(), &BTreeMap::new(), Some(file))?;
     Config::from_settings(&settings, &DataDir::unused(&settings))?;
     Ok(settings.warnings())
@@ -31,20 +35,72 @@ pub fn text(path: &str, text: &str) -> Result<Vec<String>, Failure> {
 /// # Errors
 /// A file is missing or unusable, or a certificate has expired or is not valid yet.
 pub fn credentials(config: &Config) -> Result<(), Failure> {
-    let given = |certificates: &Option<Certificates>| match certificates {
-        Some(Certificates::Given(options)) => Some(options.clone()),
-        Some(Certificates::Made { .. }) | None => None,
-    };
-    let peer = given(&config.peer_certificates);
-    let accepted = given(&config.certificates).into_iter().chain(peer.clone());
-    for options in accepted.chain(config.ports.own_certificates()) {
-        load(options, Tls::accepting)?;
-    }
-    if let Some(options) = peer {
-        dialing(config.peer_dialing.clone().into_iter().fold(options, |options, own| own.apply(options)))?;
-    }
-    dialing(config.outbound_tls.clone())?;
+    accepting_sides(config).try_for_each(|options| load(options, Tls::accepting))?;
+    dialing_sides(config).try_for_each(dialing)?;
     config.jwt.as_ref().map(JwtOptions::ready).transpose().map(drop)
+}
+
+/// The configuration with which a member that is `running` would start again. It resolves no name, and accepts an expired
+/// certificate, as a start does.
+///
+/// # Errors
+/// A value or a file is unusable, or the member would not find its data or could not decrypt it.
+pub fn restart(settings: &Settings, running: &Config) -> Result<Config, Failure> {
+    let data_dir = DataDir::choose(settings, Path::new(""))?;
+    if !data_dir.is_used {
+        let path = data_dir.path.display();
+        return Err(Failure::new(format_args!(
+            "{} is {path}, where no data can be read",
+            settings.cite("data-dir")
+        )));
+    }
+    if data_dir.token != running.token {
+        return Err(Failure::new(format_args!("{} has changed", settings.cite("initial-cluster-token"))));
+    }
+    let config = Config::from_settings(settings, &data_dir)?;
+    if let Some(keys) = &running.encryption {
+        encryption::Key::find(config.encryption.as_ref(), keys.current().id(), &config.data_dir)
+            .map_err(Failure::new)?;
+    }
+    for options in accepting_sides(&config) {
+        Tls::accepting(options).map_err(|error| Failure::new(with_sources(&error)))?;
+    }
+    dialing_sides(&config).try_for_each(named_files)?;
+    config.jwt.as_ref().map(JwtOptions::ready).transpose()?;
+    Ok(config)
+}
+
+/// Loads the files of a side that dials, if it names any. It does not judge their dates.
+///
+/// # Errors
+/// A file is missing or unusable.
+pub fn named_files(options: Options) -> Result<(), Failure> {
+    if options.cert_file.is_some() || options.trusted_ca_file.is_some() {
+        Tls::dialing(options).map_err(|error| Failure::new(with_sources(&error)))?;
+    }
+    Ok(())
+}
+
+fn accepting_sides(config: &Config) -> impl Iterator<Item = Options> {
+    config
+        .certificates
+        .iter()
+        .chain(&config.peer_certificates)
+        .filter_map(given)
+        .chain(config.ports.own_certificates())
+}
+
+fn dialing_sides(config: &Config) -> impl Iterator<Item = Options> {
+    let as_dialer =
+        |options| config.peer_dialing.clone().into_iter().fold(options, |options, own| own.apply(options));
+    config.peer_certificates.iter().filter_map(given).map(as_dialer).chain([config.outbound_tls.clone()])
+}
+
+fn given(certificates: &Certificates) -> Option<Options> {
+    match certificates {
+        Certificates::Given(options) => Some(options.clone()),
+        Certificates::Made { .. } => None,
+    }
 }
 
 /// Loads the files of a side that dials.
@@ -76,6 +132,8 @@ mod tests {
     fn a_text_is_checked_without_the_files_that_it_names() {
         let warnings = text("f", "encryption-key-file: /nowhere\ncolour: red").unwrap();
         assert_eq!(warnings, ["the unknown key colour in f is ignored"]);
+        text("f", "outbound-proxy-from-env: true").unwrap();
+        text("f", "outbound-proxy-from-env: maybe").unwrap_err();
         assert!(text("f", "backup-continuous: true").unwrap_err().what().contains("needs a destination"));
     }
 

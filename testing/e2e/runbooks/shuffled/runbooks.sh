@@ -222,9 +222,9 @@ meet_odd_machine() {
     ssh "$m" chmod 644 /etc/althing.yaml /etc/althing/data.key
     ./deploy "$m" 2>&1 | grep 'data.key .* is open to all users'
     ssh "$m" chmod 600 /etc/althing/data.key
-    echo 'RequestTTY force' >>/root/.ssh/config
-    refused 'forces a terminal' ./deploy "$m"
-    sed -i /RequestTTY/d /root/.ssh/config
+    printf '%s\n' 'RequestTTY force' 'RemoteCommand tmux' >>/root/.ssh/config
+    ./deploy "$m"
+    sed -i '/RequestTTY/d; /RemoteCommand/d' /root/.ssh/config
     # A mount point cannot be replaced, so the swap fails at its last file.
     enter_copy_of .
     althing init --renew --set quota-backend-bytes=3GiB

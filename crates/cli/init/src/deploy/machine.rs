@@ -8,11 +8,11 @@ use report::escape::shell_word;
 use report::failure::Failure;
 
 use super::plan::Plan;
-use super::ssh;
+use super::ssh::Ssh;
 use crate::CONFIGURATION;
 use crate::bundle::{Bundle, digest};
 
-const FUNCTIONS: &str = include_str!("remote.sh");
+const FUNCTIONS: &str = concat!(include_str!("remote.sh"), include_str!("service.sh"));
 /// These four are as in `remote.sh`.
 const STAGED: &str = "/etc/althing.stage/new/";
 const STAGED_CONFIGURATION: &str = "/etc/althing.stage/check.yaml";
@@ -23,9 +23,12 @@ const DONE: &str = "done";
 /// For a login and a script, which may have to wait a minute for another deployment.
 const TIME_LIMIT: Duration = Duration::from_secs(120);
 
-/// Its name is a host name, so `ssh` cannot take it for an option.
 #[derive(Clone, Copy)]
-pub struct Machine<'a>(pub &'a str);
+pub struct Machine<'a> {
+    /// A host name, so `ssh` cannot take it for an option.
+    pub name: &'a str,
+    pub ssh: &'a Ssh,
+}
 
 struct Reply {
     answers: Vec<String>,
@@ -40,7 +43,7 @@ impl Machine<'_> {
         let mut installed = Bundle::default();
         for (path, answer) in wanted.0.keys().zip(answers).filter(|(_, answer)| answer != MISSING) {
             let bytes = BASE64_STANDARD.decode(answer).map_err(|error| {
-                Failure::new(format_args!("{}: /etc/{path} arrived damaged: {error}", self.0))
+                Failure::new(format_args!("{}: /etc/{path} arrived damaged: {error}", self.name))
             })?;
             installed.0.insert(path.clone(), bytes);
         }
@@ -78,10 +81,11 @@ impl Machine<'_> {
     }
 
     fn run_within(self, limit: Duration, on_failure: &str, calls: &str) -> Result<Reply, Failure> {
-        let failure = |why: &str| Failure::new(format_args!("{}: {on_failure}: {why}", self.0));
+        let failure = |why: &str| Failure::new(format_args!("{}: {on_failure}: {why}", self.name));
         // A shell runs nothing of a group that has arrived in part.
         let script = format!("{{\n{FUNCTIONS}{calls}answer {DONE}\n}} </dev/null\n");
-        let output = ssh::run(self.0, script, limit).map_err(|error| failure(&format!("ssh: {error}")))?;
+        let output =
+            self.ssh.run(self.name, script, limit).map_err(|error| failure(&format!("ssh: {error}")))?;
         let errors = String::from_utf8_lossy(&output.stderr)
             .replace(STAGED, "/etc/")
             .replace(STAGED_CONFIGURATION, &format!("/etc/{CONFIGURATION}"));

@@ -29,7 +29,6 @@ use report::output;
 use crate::bundle::Versions;
 use crate::roster::Member;
 pub use cluster::{Cluster, Login};
-use machine::Machine;
 use plan::Plan;
 use source::Source;
 
@@ -75,7 +74,7 @@ pub fn run(options: &Options<'_>, cluster: &dyn Cluster) -> Outcome {
     if options.is_dry_run {
         return Ok(ExitCode::SUCCESS);
     }
-    plans.iter().try_for_each(|plan| Machine(&plan.name).check(plan))?;
+    plans.iter().try_for_each(|plan| source.machine(&plan.name).check(plan))?;
     for (index, plan) in plans.iter().enumerate() {
         apply(&source, plan, cluster, options.restart).inspect_err(|_| {
             plans[index + 1..]
@@ -121,9 +120,9 @@ fn apply(
     let etc = source.top.below(&plan.name);
     plan.versions.write(&etc)?;
     match restart {
-        None => install(plan)?,
-        Some(_) if Machine(&plan.name).is_stopped()? => {
-            install(plan)?;
+        None => install(source, plan)?,
+        Some(_) if source.machine(&plan.name).is_stopped()? => {
+            install(source, plan)?;
             output::line(format_args!("{}: not restarted, because it is not running", plan.name))?;
         }
         Some(wait) => install_and_restart(source, plan, cluster, wait)?,
@@ -131,8 +130,8 @@ fn apply(
     Versions::of(&plan.wanted).write(&etc)
 }
 
-fn install(plan: &Plan) -> Result<(), Failure> {
-    Machine(&plan.name).install(plan)?.iter().for_each(output::warning);
+fn install(source: &Source, plan: &Plan) -> Result<(), Failure> {
+    source.machine(&plan.name).install(plan)?.iter().for_each(output::warning);
     output::line(format_args!("{}: the configuration is valid", plan.name)).map(drop)
 }
 
@@ -144,13 +143,14 @@ fn install_and_restart(
 ) -> Result<(), Failure> {
     let name = &plan.name;
     cluster.await_can_stop(&source.login(source.roster.members())?, name, wait)?;
-    install(plan)?;
+    install(source, plan)?;
     let own = source.login(std::slice::from_ref(source.member(name)?))?;
-    let Err(failure) = Machine(name).restart(wait).and_then(|()| cluster.await_serving(&own, wait)) else {
+    let Err(failure) = source.machine(name).restart(wait).and_then(|()| cluster.await_serving(&own, wait))
+    else {
         return output::line(format_args!("{name}: restarted")).map(drop);
     };
     if let Some(reverting) = plan.reverting_configuration() {
-        match Machine(name).install(&reverting).and_then(|_| Machine(name).restart(wait)) {
+        match source.machine(name).install(&reverting).and_then(|_| source.machine(name).restart(wait)) {
             Ok(()) => output::warning(format_args!("{name} runs with its earlier /etc/althing.yaml again")),
             Err(failure) => output::warning(format_args!("cannot go back on {}", failure.what())),
         }

@@ -1,8 +1,8 @@
 # shellcheck shell=sh
-# What `althing deploy` does on a member's machine. It sends these functions, followed by the calls to make. Paths are below /etc.
+# What `althing deploy` does on a member's machine. It sends these functions, those of service.sh, and the calls to make. Paths are below /etc.
 set -eu
 umask 022
-PATH=$PATH:/usr/sbin:/sbin
+PATH=$PATH:/usr/local/bin:/usr/sbin:/sbin
 STAGE=/etc/althing.stage
 cd /etc
 
@@ -10,8 +10,6 @@ fail() {
     echo "$*" >&2
     exit 1
 }
-
-[ "$(id -u)" = 0 ] || fail "ssh logs you in as $(id -un), and not as root"
 
 # Answers are marked, because a login script may print too.
 answer() { printf '\nalthing-answer:%s\n' "$1"; }
@@ -34,12 +32,12 @@ has_digest() {
 begin() {
     exec 9</etc
     flock -w 60 9 || fail "another deployment is at work"
-    id althing >/dev/null 2>&1 || fail "there is no user althing: install the package"
+    read_service
     # The whole script has arrived, so it runs to its end even if the connection breaks.
     trap '' HUP INT TERM PIPE
     rm -rf $STAGE
     trap finish EXIT
-    install -d -m 750 -g "$(id -g althing)" $STAGE
+    install -d -m 750 -g "$GROUP" $STAGE
     : >$STAGE/staged
     : >$STAGE/undo
 }
@@ -52,7 +50,7 @@ stage() {
     printf %s "$3" | base64 -d >"$STAGE/new/$1"
     chmod "$2" "$STAGE/new/$1"
     if [ "$1" != althing.yaml ]; then
-        chown althing "$STAGE/new/$1"
+        chown "$OWNER" "$STAGE/new/$1"
     elif [ -e "$1" ]; then
         chown --reference="$1" "$STAGE/new/$1"
         chmod --reference="$1" "$STAGE/new/$1"
@@ -65,22 +63,19 @@ warn_unless_private() {
     [ -z "$(find -H "$1" -perm /006)" ] || echo "warning: /etc/$1 on $(uname -n) is open to all users: run chmod 600 on it" >&2
 }
 
-# check BASE64: checks a configuration that names the staged files, as the member's user.
+# check BASE64: checks a configuration that names the staged files, as the service would read it.
 check() {
     printf %s "$1" | base64 -d >$STAGE/check.yaml
-    as_installed=althing.yaml
+    [ ! -d althing ] || chown -R "$OWNER" althing
+    as_service "$(check_command $STAGE/check.yaml)"
+    as_installed=/etc/althing.yaml
     [ ! -e $STAGE/new/althing.yaml ] || as_installed=$STAGE/new/althing.yaml
-    runuser -u althing -- test -r $as_installed || fail "the user althing cannot read /etc/althing.yaml: change its owner or mode"
-    # systemd would prepare this only at the first start, and the check needs it now.
-    mkdir -p /var/lib/althing
-    chown althing: /var/lib/althing
-    [ ! -d althing ] || chown -R althing althing
-    (cd /var/lib/althing && runuser -u althing -- althing serve --check --config-file $STAGE/check.yaml >/dev/null)
+    as_service "cat $as_installed" 2>/dev/null || fail "the user $OWNER cannot read /etc/althing.yaml: change its owner or mode"
 }
 
 # Every file is on the disk beside its target before the first is renamed, so that a full disk changes nothing.
 swap() {
-    [ -d althing ] || install -d -m 700 -o althing althing
+    [ -d althing ] || install -d -m 700 -o "$OWNER" althing
     while IFS= read -r path; do
         mkdir -p "$(dirname "$path")"
         cp -aT --remove-destination "$STAGE/new/$path" "$path.staged"

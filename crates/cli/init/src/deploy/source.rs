@@ -7,6 +7,7 @@ use report::failure::Failure;
 use super::cluster::Login;
 use super::machine::Machine;
 use super::plan::{DATA_KEY, Plan};
+use super::ssh::Ssh;
 use super::trust::{CLIENT_CA, PEER_CA, certificates};
 use crate::authority::{Authority, Purpose};
 use crate::bundle::{Bundle, Versions};
@@ -20,6 +21,7 @@ pub struct Source {
     pub top: Directory,
     pub roster: Roster,
     template: Template,
+    ssh: Ssh,
 }
 
 impl Source {
@@ -33,6 +35,7 @@ impl Source {
             roster: Roster::next(Some(stored), &[], None)?,
             template: Template::read(&top, false)?,
             top,
+            ssh: Ssh::default(),
         })
     }
 
@@ -41,6 +44,10 @@ impl Source {
             Failure::new(format_args!("cluster.yaml lists no member {name:?}"))
                 .next("correct the name, or run `althing init --add NAME=ADDRESS`")
         })
+    }
+
+    pub fn machine<'a>(&'a self, name: &'a str) -> Machine<'a> {
+        Machine { name, ssh: &self.ssh }
     }
 
     /// Reads the member's files here and on its machine.
@@ -55,7 +62,7 @@ impl Source {
         let versions = Versions::read(&etc, &wanted)?;
         Ok(Plan {
             name: member.name.clone(),
-            installed: Machine(&member.name).read(&wanted)?,
+            installed: self.machine(&member.name).read(&wanted)?,
             wanted,
             versions,
         })
