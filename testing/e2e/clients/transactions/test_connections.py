@@ -9,7 +9,7 @@ from typing import Any
 import althing
 import pytest
 from sqlalchemy import create_engine
-from support import MARIA, PG, SECOND_BRANCH, Database, api, commit, reason, until
+from support import MARIA, PG, SECOND_BRANCH, Database, api, cli, commit, reason, until
 
 Add = Callable[..., str]
 ENDINGS = pytest.mark.parametrize(
@@ -220,3 +220,54 @@ def test_a_known_statement_follows_changes_of_its_table(add_other: Add) -> None:
     change("jsonb")
     assert commit(insert("x"))[0]["rows"] == [["x"]]
     assert PG.query(f"SELECT count(*) FROM {table}") == [(5,)]
+
+
+def begin_statements(resource: str) -> str:
+    begun = api("transactions/begin", {"enlist": [resource], "timeout_ms": 60_000})
+    api(f"transactions/{begun['id']}/abort", {})
+    return "; ".join(begun["enlisted"][0]["begin"])
+
+
+def test_branches_go_on_after_information_schema_is_closed(add_other: Add) -> None:
+    add_other(PG.url)
+    table = PG.table("n numeric(5, 1)")
+    assert "information_schema" in begin_statements("other")
+    PG.query("REVOKE USAGE ON SCHEMA information_schema FROM PUBLIC", admin=True)
+    try:
+        until(lambda: "information_schema" not in begin_statements("other"))
+        with althing.transaction() as tx:
+            tx.connection("other", PG.engine).exec_driver_sql(f"INSERT INTO {table} VALUES (1)")
+        commit(PG.sql(f"INSERT INTO {table} VALUES (?)", 0.5, resource="other"))
+        assert "round" in str(reason(PG.sql(f"INSERT INTO {table} VALUES (?)", 0.55, resource="other")))
+    finally:
+        PG.query("GRANT USAGE ON SCHEMA information_schema TO PUBLIC", admin=True)
+        # The usual resource may have noticed too, and would remember it.
+        cli("resource", "add", "pg", PG.url, "--replace")
+
+
+@pytest.mark.parametrize("seconds", [20, 2000])
+def test_a_branch_only_lowers_the_idle_time_out_of_the_server(db: Database, add_other: Add, seconds: int) -> None:
+    if db is PG:
+        setting = "idle_in_transaction_session_timeout"
+        change, value = f"ALTER DATABASE {PG.engine.url.database} SET {setting}", seconds * 1000
+        read = f"SELECT 1 FROM pg_settings WHERE name = '{setting}' AND setting::int / 1000"
+    else:
+        setting = "idle_transaction_timeout" if "MariaDB" in db.query("SELECT version()")[0][0] else "wait_timeout"
+        change, value, read = f"SET GLOBAL {setting}", seconds, f"SELECT 1 FROM DUAL WHERE @@{setting}"
+    db.query(f"{change} = {value}", admin=True)
+    try:
+        add_other(db.url)
+        is_right = db.sql(f"{read} {'= 20' if seconds == 20 else 'BETWEEN 21 AND 66'}", resource="other")
+        assert api("transactions", {"operations": [is_right], "timeout_ms": 60_000})["results"][0]["rows"]
+        assert (setting in begin_statements("other")) == (db is PG and seconds > 20)
+    finally:
+        db.query(f"{change} = DEFAULT", admin=True)
+
+
+def test_a_user_who_cannot_end_the_sessions_of_others_is_warned(add_other: Add) -> None:
+    warning = "other users' sessions"
+    assert f"cannot end {warning}" in add_other(MARIA.url)
+    as_root = MARIA.url.replace(f"{MARIA.engine.url.username}:{MARIA.engine.url.password}@", "root@")
+    for arguments in [[as_root], [MARIA.url, "--leave-sessions"]]:
+        said = add_other(*arguments)
+        assert "resource other is" in said and warning not in said

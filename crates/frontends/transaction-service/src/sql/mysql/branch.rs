@@ -45,10 +45,14 @@ impl MysqlBranch {
             true => xid.qualifier(),
             false => format!("althing-{:016x}", rand::random::<u64>()),
         };
+        let setting = pooled.connection.flavor.idle_timeout();
+        let seconds = idle_seconds_max(start);
+        // The server's own time-out is only ever lowered. 0 means none.
+        let timeout = format!(
+            "CAST(IF(@@global.{setting} BETWEEN 1 AND {seconds}, @@global.{setting}, {seconds}) AS UNSIGNED)"
+        );
         let begin = format!(
-            "SET NAMES utf8mb4, autocommit = 1, {} = {}, @althing = GET_LOCK('{token}', 0); XA START {}",
-            pooled.connection.flavor.idle_timeout(),
-            idle_seconds_max(start),
+            "SET NAMES utf8mb4, autocommit = 1, {setting} = {timeout}, @althing = GET_LOCK('{token}', 0); XA START {}",
             xa_name(&xid),
         );
         MysqlBranch {

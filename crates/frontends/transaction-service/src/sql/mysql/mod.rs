@@ -107,6 +107,9 @@ impl Mysql {
                     .to_owned(),
             );
         }
+        if !self.pools.endpoint.settings.leave_sessions {
+            warnings.extend(sessions::missing_right(conn, flavor).await);
+        }
         if !pooled.connection.is_reusable() {
             warnings.push(
                 "init_connect is more than a SET statement, so each transaction needs a new connection"

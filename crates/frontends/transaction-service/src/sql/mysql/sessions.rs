@@ -15,6 +15,7 @@ use mysql_async::Conn;
 use mysql_async::prelude::Queryable;
 
 use super::connection::{Connection, code};
+use super::flavor::Flavor;
 use super::markers::{self, Marker};
 use super::recovery::{self, NO_SUCH_THREAD};
 use crate::limits::CALL_TIMEOUT;
@@ -88,6 +89,27 @@ pub async fn end(connection: &mut Connection, xid: &Xid) -> Result<(), BranchErr
         }
     }
     Ok(connection.conn.query_drop(format!("DO RELEASE_LOCK({gate})")).await?)
+}
+
+/// A warning, unless the user may end other users' sessions. The list of grants includes those of its active roles.
+pub async fn missing_right(conn: &mut Conn, flavor: Flavor) -> Option<String> {
+    let right = if flavor == Flavor::Mysql { "CONNECTION_ADMIN" } else { "CONNECTION ADMIN" };
+    // MariaDB 11 has taken that right out of SUPER.
+    let is_in_super = flavor == Flavor::Mysql || conn.server_version().0 < 11;
+    let suffices = |name: &str| name == right || name == "ALL PRIVILEGES" || name == "SUPER" && is_in_super;
+    let grants_it = |grant: &String| {
+        let global = grant.trim_start_matches("GRANT ").split_once(" ON *.* TO ");
+        global.is_some_and(|(names, _)| names.split(',').map(str::trim).any(suffices))
+    };
+    let grants: mysql_async::Result<Vec<String>> = conn.query("SHOW GRANTS").await;
+    match grants {
+        Ok(grants) if grants.iter().any(grants_it) => None,
+        Ok(_) => Some(format!(
+            "the user cannot end other users' sessions, so an application that hangs under another login keeps its rows; \
+             if there are such logins, run GRANT {right} ON *.* TO the user"
+        )),
+        Err(error) => Some(format!("cannot tell whether the user may end other users' sessions: {error}")),
+    }
 }
 
 async fn markers_at(conn: &mut Conn, isolation: &str) -> Result<BTreeSet<Xid>, BranchError> {

@@ -9,11 +9,12 @@ use super::connection::{Connection, Description};
 use super::receipt::{Position, Receipt};
 use super::recovery::finish_statement;
 use super::speculation::Speculation;
+use super::timeouts::{IDLE_TIMEOUT, lowering};
 use super::{binding, markers, types};
 use crate::operation::{Action, Output, Statement};
 use crate::participant::{Answer, Branch, BranchError, BranchStart, Ending, ErrorKind};
 use crate::sql::parameter::{Parameter, parameters, refusal, wrong_count};
-use crate::sql::pool::{Pooled, idle_seconds_max};
+use crate::sql::pool::Pooled;
 use crate::sql::rounding;
 use crate::sql::rows::Rows;
 use crate::sql::statement::{asks_for_read_only, starts_with, statement_of};
@@ -51,13 +52,14 @@ pub struct PostgresBranch {
 
 impl PostgresBranch {
     pub fn new(pooled: Pooled<Connection>, start: &BranchStart, has_markers: bool) -> PostgresBranch {
+        let own_ms = pooled.connection.idle_timeout_ms;
+        // Behind a pooler, the branch may meet a session with another value.
+        let set_timeout = lowering(IDLE_TIMEOUT, own_ms, start)
+            .unwrap_or_else(|| format!("SET LOCAL {IDLE_TIMEOUT} = {own_ms}"));
         PostgresBranch {
             pooled,
             xid: start.xid.clone(),
-            set_timeout: format!(
-                "SET LOCAL idle_in_transaction_session_timeout = '{}s'",
-                idle_seconds_max(start)
-            ),
+            set_timeout,
             has_begun: false,
             is_plain: true,
             receipt: None,

@@ -11,6 +11,7 @@ use postgres_protocol::message::frontend;
 
 use super::receipt::{INCARNATION, POSITION};
 use super::speculation::Descriptions;
+use super::timeouts::{IDLE_TIMEOUT, milliseconds_of};
 use super::types::{Form, SqlType};
 use super::wire::{Wire, literal, values};
 use super::{cells, handshake};
@@ -37,6 +38,8 @@ pub struct Connection {
     pub incarnation: String,
     /// An SQL expression for the position in the log; NULL where a managed service hides it.
     pub position: &'static str,
+    /// Its `idle_in_transaction_session_timeout` when it was opened; 0 for none.
+    pub idle_timeout_ms: u64,
     /// Until it has, its server may have restarted unnoticed.
     pub has_swept: bool,
     pub descriptions: Descriptions,
@@ -201,8 +204,9 @@ impl Session for Connection {
     ) -> Answer<'a, Connection> {
         Box::pin(async move {
             let (mut wire, announced) = handshake::open(endpoint, name, addresses).await?;
-            let [process_id, incarnation, stalled] = wire
-                .row(&format!("SELECT pg_backend_pid(), quote_nullable({INCARNATION}), {STALLED_SESSIONS}"))
+            let idle_timeout = milliseconds_of(IDLE_TIMEOUT);
+            let [process_id, incarnation, stalled, idle_timeout] = wire
+                .row(&format!("SELECT pg_backend_pid(), quote_nullable({INCARNATION}), {STALLED_SESSIONS}, {idle_timeout}"))
                 .await?;
             if stalled.parse().is_ok_and(|count: u32| count >= STALLED_SESSIONS_MAX) {
                 return Err(BranchError::unavailable(format_args!(
@@ -219,6 +223,7 @@ impl Session for Connection {
                 incarnation: if is_behind_pooler { INCARNATION.to_owned() } else { incarnation },
                 wire,
                 is_behind_pooler,
+                idle_timeout_ms: idle_timeout.parse().unwrap_or(0),
                 has_swept: false,
                 descriptions: Descriptions::default(),
                 has_listing: [false; 2],
@@ -247,10 +252,13 @@ impl Catalog for Connection {
 
     fn scales<'a>(&'a mut self, table: &'a str) -> Answer<'a, Scales> {
         Box::pin(async move {
+            // Without `information_schema`, which an administrator may have closed.
             let sql = format!(
                 "SELECT attname, CASE WHEN atttypid = 'money'::regtype THEN scale(0::money::numeric) \
-                 ELSE information_schema._pg_numeric_scale(coalesce(nullif(typbasetype, 0), atttypid), greatest(atttypmod, typtypmod)) END \
-                 FROM pg_catalog.pg_attribute JOIN pg_catalog.pg_type t ON t.oid = atttypid \
+                 WHEN base IN ('int2'::regtype, 'int4'::regtype, 'int8'::regtype) THEN 0 \
+                 WHEN base = 'numeric'::regtype AND modifier >= 0 THEN (modifier - 4) & 65535 END \
+                 FROM pg_catalog.pg_attribute JOIN pg_catalog.pg_type t ON t.oid = atttypid, \
+                 LATERAL (SELECT coalesce(nullif(typbasetype, 0), atttypid) AS base, greatest(atttypmod, typtypmod) AS modifier) resolved \
                  WHERE attrelid = to_regclass({}) AND attnum > 0 AND NOT attisdropped ORDER BY attnum",
                 literal(table)
             );

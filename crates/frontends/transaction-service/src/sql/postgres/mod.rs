@@ -10,18 +10,22 @@ mod markers;
 mod receipt;
 mod recovery;
 mod sessions;
+mod setup;
 mod speculation;
+mod timeouts;
 mod types;
 mod wire;
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use atomic_commit::{Outcome, Protocol};
-use tokio::sync::{Mutex, OnceCell};
+use tokio::sync::Mutex;
 
 use self::branch::PostgresBranch;
 use self::connection::Connection;
 use self::recovery::{Listed, foreign_owner};
+use self::setup::{LatestSetup, Setup};
 use super::pool::Pools;
 use super::server_check::ServerCheck;
 use super::shared_read::SharedRead;
@@ -46,9 +50,7 @@ pub struct Postgres {
     has_markers: bool,
     sweeper: Mutex<Sweeper>,
     server_check: ServerCheck,
-    /// An SQL condition; see [`Postgres::can_finish`].
-    guard: OnceCell<String>,
-    session_setup: OnceCell<sessions::Setup>,
+    setup: LatestSetup,
     listing: SharedRead<BTreeMap<Xid, Listed>>,
     /// The timeline and the end of recovery at the last audit. It starts as those of a server that has never recovered.
     audited: Mutex<(u32, u64)>,
@@ -61,8 +63,7 @@ impl Postgres {
             has_markers,
             sweeper: Mutex::default(),
             server_check: ServerCheck::default(),
-            guard: OnceCell::new(),
-            session_setup: OnceCell::new(),
+            setup: LatestSetup::default(),
             listing: SharedRead::default(),
             audited: Mutex::new((1, 0)),
         }
@@ -124,20 +125,6 @@ impl Postgres {
         recovery::prepared(&mut pooled.connection, self.has_markers).await.inspect(|_| pooled.release())
     }
 
-    /// Keeps an application from preparing a branch that would hold its locks for good. The names come from the server, since a
-    /// pooler may have others.
-    async fn can_finish(&self) -> Result<String, BranchError> {
-        let mut pooled = self.pools.recovery.get().await?;
-        let names = "SELECT quote_literal(current_database()), quote_literal(session_user), current_setting('is_superuser')";
-        let [database, user, superuser] = pooled.connection.wire.row(names).await?;
-        let can_finish = match pooled.connection.is_behind_pooler && superuser != "on" {
-            true => format!("current_user = {user}"),
-            false => format!("pg_has_role({user}, current_user, 'MEMBER')"),
-        };
-        pooled.release();
-        Ok(format!("current_database() = {database} AND {can_finish}"))
-    }
-
     /// A physical copy has the same system identifier, but has started at another time.
     async fn is_this_server(&self) -> Result<String, BranchError> {
         let started = "(extract(epoch FROM pg_postmaster_start_time()) * 1000000)::int8";
@@ -147,17 +134,17 @@ impl Postgres {
         Ok(format!("{started} = {microseconds}"))
     }
 
-    async fn session_setup(&self) -> Result<sessions::Setup, BranchError> {
-        let ask = || async {
+    async fn setup(&self) -> Result<Arc<Setup>, BranchError> {
+        let read = async {
             let mut pooled = self.pools.recovery.get().await?;
-            sessions::read_setup(&mut pooled.connection).await.inspect(|_| pooled.release())
+            Setup::read(&mut pooled.connection).await.inspect(|_| pooled.release())
         };
-        self.session_setup.get_or_try_init(ask).await.copied()
+        self.setup.get(read).await
     }
 
     /// Whether a running branch shows even if no session has its name.
     async fn sees_all_branches(&self) -> Result<bool, BranchError> {
-        Ok(!self.pools.endpoint.settings.leave_sessions && self.session_setup().await?.has_witness)
+        Ok(!self.pools.endpoint.settings.leave_sessions && self.setup().await?.has_witness)
     }
 
     /// After each recovery of the server, checks that it still has what was committed: by transaction ids, and by markers.
@@ -263,13 +250,13 @@ impl Enlistable for Postgres {
     fn script<'a>(&'a self, start: &'a BranchStart) -> Answer<'a, Script> {
         Box::pin(async move {
             let xid = &start.xid;
-            let guard = self.guard.get_or_try_init(|| self.can_finish()).await?;
+            let setup = self.setup().await?;
             let is_right_server = self.server_check.condition(self.is_this_server()).await;
-            let mut can_finish = format!("{guard} AND {is_right_server}");
+            let mut can_finish = format!("{} AND {is_right_server}", setup.can_finish);
             let mut begin = vec!["BEGIN".to_owned(), format!("SET LOCAL {BRANCH_SETTING} = '{xid}'")];
             let mut rollback = Vec::new();
             if !self.pools.endpoint.settings.leave_sessions {
-                begin.extend(sessions::mark_statements(start, self.session_setup().await?));
+                begin.extend(sessions::mark_statements(start, &setup));
                 can_finish = format!("{} AND {can_finish}", sessions::take_gate(xid));
                 rollback.extend(sessions::leave_statements(xid));
             }
@@ -346,8 +333,8 @@ impl Enlistable for Postgres {
 
     fn unnamed(&self) -> Answer<'_, Vec<String>> {
         Box::pin(async move {
-            // Without a branch so far, the setup is not read: it would be kept for the whole epoch.
-            if self.session_setup.get().is_none() || !self.sees_all_branches().await? {
+            // Without a branch so far, the setup is not read: a missing witness would count for the whole epoch.
+            if !self.setup.was_read().await || !self.sees_all_branches().await? {
                 return Ok(Vec::new());
             }
             let mut pooled = self.pools.recovery.get().await?;

@@ -12,52 +12,22 @@
 //!   coordinator:   take the gate ─▶ find the session ─▶ end it ─▶ release the gate
 //! ```
 
-use super::connection::Connection;
+use super::setup::{FROM_WITNESS, Setup, WITNESS};
+use super::timeouts::{IDLE_TIMEOUT, lowering};
 use super::wire::Wire;
 use crate::participant::{BranchError, BranchStart};
-use crate::sql::pool::idle_seconds_max;
 use crate::xid::Xid;
-
-/// A table that every database has, that every user may read by default, and that applications do not use.
-const WITNESS: &str = "information_schema.sql_sizing";
 
 const NAMES: &str = "SELECT pid, application_name FROM pg_stat_activity \
                      WHERE datname = current_database() AND application_name LIKE 'althing-%'";
 
-/// What decides how a database's sessions are marked.
-#[derive(Clone, Copy)]
-pub struct Setup {
-    /// Whether every user may lock [`WITNESS`]. An administrator may have revoked that.
-    pub has_witness: bool,
-    /// The `statement_timeout` of a pooler's sessions, which a branch must not raise; 0 for none. Without a pooler, each application may
-    /// have its own.
-    pooled_statement_timeout_ms: Option<u64>,
-}
-
-pub async fn read_setup(connection: &mut Connection) -> Result<Setup, BranchError> {
-    let sql = format!(
-        "SELECT 1 FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace WHERE nspname || '.' || relname = '{WITNESS}' \
-         AND has_schema_privilege('public', n.oid, 'USAGE') AND has_table_privilege('public', c.oid, 'SELECT')"
-    );
-    let has_witness = !connection.wire.rows::<1>(&sql).await?.is_empty();
-    let [timeout] =
-        connection.wire.row("SELECT setting FROM pg_settings WHERE name = 'statement_timeout'").await?;
-    Ok(Setup {
-        has_witness,
-        pooled_statement_timeout_ms: timeout.parse().ok().filter(|_| connection.is_behind_pooler),
-    })
-}
-
 /// The time-outs work without the coordinator, which may be down, or waiting behind a pooler whose connections all hang.
-pub fn mark_statements(start: &BranchStart, setup: Setup) -> Vec<String> {
-    let seconds = idle_seconds_max(start);
-    let mut statements = vec![
-        format!("SET LOCAL application_name = '{}'", start.xid.qualifier()),
-        format!("SET LOCAL idle_in_transaction_session_timeout = '{seconds}s'"),
-    ];
-    if setup.pooled_statement_timeout_ms.is_some_and(|own_ms| own_ms == 0 || own_ms > seconds * 1000) {
-        statements.push(format!("SET LOCAL statement_timeout = '{seconds}s'"));
-    }
+pub fn mark_statements(start: &BranchStart, setup: &Setup) -> Vec<String> {
+    let mut statements = vec![format!("SET LOCAL application_name = '{}'", start.xid.qualifier())];
+    statements.extend(lowering(IDLE_TIMEOUT, setup.idle_timeout_ms, start));
+    statements.extend(
+        setup.pooled_statement_timeout_ms.and_then(|own_ms| lowering("statement_timeout", own_ms, start)),
+    );
     statements.extend(setup.has_witness.then(|| format!("LOCK TABLE {WITNESS} IN ACCESS SHARE MODE")));
     statements
 }
@@ -77,7 +47,7 @@ pub fn leave_statements(xid: &Xid) -> [String; 2] {
 /// The locks are read before and after the names, so that a branch that begins or ends meanwhile is not taken for one.
 pub async fn renamed(wire: &mut Wire) -> Result<Vec<String>, BranchError> {
     let holders = format!(
-        "SELECT pid, virtualtransaction FROM pg_locks WHERE relation = '{WITNESS}'::regclass AND mode = 'AccessShareLock' \
+        "SELECT pid, virtualtransaction FROM pg_locks WHERE relation = (SELECT c.oid {FROM_WITNESS}) AND mode = 'AccessShareLock' \
          AND pid IS NOT NULL AND database = (SELECT oid FROM pg_database WHERE datname = current_database())"
     );
     let mut suspects = wire.rows::<2>(&holders).await?;
