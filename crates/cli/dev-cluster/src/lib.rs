@@ -8,7 +8,9 @@
 
 mod board;
 mod demo;
+mod failover;
 mod leader;
+mod memory_dir;
 mod moved_peers;
 mod nodes;
 mod options;
@@ -18,12 +20,12 @@ mod reservation;
 mod run_file;
 mod services;
 
-use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use board::Board;
 use demo::Demo;
+use memory_dir::MemoryDir;
 use nodes::Nodes;
 use plan::{NodePlan, Plan};
 use process_kit::{block_on, shutdown_requested};
@@ -32,6 +34,7 @@ use report::failure::{Failure, Outcome};
 use report::output;
 use run_file::RunFile;
 
+pub use failover::show_failover;
 pub use leader::print_leader;
 pub use options::Options;
 pub use ports::NamedPort;
@@ -51,8 +54,8 @@ pub fn run(options: &Options) -> Outcome {
     let dir = match &options.data_dir {
         Some(dir) => dir,
         None => {
-            memory = memory_dir()?;
-            &memory.0
+            memory = MemoryDir::create()?;
+            &memory.path
         }
     };
     let mut plan = Plan::new(options, dir.clone())?;
@@ -144,25 +147,4 @@ fn no_leader(nodes: &Nodes) -> Failure {
     let log = &nodes.plan().nodes[0].log;
     Failure::new(format_args!("no leader was elected within {} s", START_TIMEOUT.as_secs()))
         .next(format_args!("tail {}", shell_word(log.display())))
-}
-
-/// A directory in memory, removed when dropped.
-struct MemoryDir(PathBuf);
-
-fn memory_dir() -> Result<MemoryDir, Failure> {
-    // Linux mounts a file system of shared memory here; elsewhere the temporary directory has to do.
-    let shared_memory = PathBuf::from("/dev/shm");
-    let parent = if shared_memory.is_dir() { shared_memory } else { std::env::temp_dir() };
-    let dir = parent.join(format!("althing-dev-{}", std::process::id()));
-    std::fs::create_dir(&dir)
-        .map_err(|error| Failure::new(format_args!("cannot create {}: {error}", dir.display())))?;
-    Ok(MemoryDir(dir))
-}
-
-impl Drop for MemoryDir {
-    fn drop(&mut self) {
-        if let Err(error) = std::fs::remove_dir_all(&self.0) {
-            eprintln!("warning: cannot remove {}: {error}", self.0.display());
-        }
-    }
 }

@@ -4,7 +4,7 @@
 //! on such a port until a minute after its connection has ended. Linux does not pick a port to which a socket is bound, and with
 //! `SO_REUSEADDR` on both sockets, a node can still listen there.
 
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::{fs, io};
 
 use tokio::net::TcpSocket;
@@ -23,9 +23,10 @@ pub struct Reservation {
 impl Reservation {
     /// Reserves `port`, or any free port for 0.
     pub fn new(port: u16) -> io::Result<Reservation> {
-        let socket = TcpSocket::new_v4()?;
-        socket.set_reuseaddr(true)?;
-        socket.bind(SocketAddr::from((Ipv4Addr::LOCALHOST, port)))?;
+        if !cfg!(target_os = "linux") {
+            check_wildcards(port)?;
+        }
+        let socket = bind(Ipv4Addr::LOCALHOST.into(), port)?;
         let port = socket.local_addr()?.port();
         Ok(Reservation { port, _socket: cfg!(target_os = "linux").then_some(socket) })
     }
@@ -39,6 +40,20 @@ impl Reservation {
     }
 }
 
+fn bind(address: IpAddr, port: u16) -> io::Result<TcpSocket> {
+    let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
+    socket.set_reuseaddr(true)?;
+    socket.bind(SocketAddr::new(address, port))?;
+    Ok(socket)
+}
+
+/// On macOS, `SO_REUSEADDR` lets a node listen on loopback beside a server on all addresses, and take its local clients.
+fn check_wildcards(port: u16) -> io::Result<()> {
+    let wildcards: [IpAddr; 2] = [Ipv4Addr::UNSPECIFIED.into(), Ipv6Addr::UNSPECIFIED.into()];
+    let mut errors = wildcards.into_iter().filter_map(|address| bind(address, port).err());
+    errors.find(|error| error.kind() == io::ErrorKind::AddrInUse).map_or(Ok(()), Err)
+}
+
 /// Asks the kernel, because a trial connection would reach somebody else's server.
 fn may_have_listener(port: u16) -> bool {
     let Ok(ipv4) = fs::read_to_string("/proc/net/tcp") else { return true };
@@ -48,4 +63,17 @@ fn may_have_listener(port: u16) -> bool {
         let fields: Vec<_> = line.split_whitespace().collect();
         matches!(fields[..], [_, local, _, LISTEN, ..] if local.ends_with(&suffix))
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_port_of_a_server_on_all_addresses_is_taken() {
+        let server = std::net::TcpListener::bind("0.0.0.0:0").unwrap();
+        let port = server.local_addr().unwrap().port();
+        assert_eq!(check_wildcards(port).unwrap_err().kind(), io::ErrorKind::AddrInUse);
+        assert_eq!(Reservation::new(port).unwrap_err().kind(), io::ErrorKind::AddrInUse);
+    }
 }
