@@ -89,7 +89,7 @@ backup:
   # Pods with empty volumes that found a cluster start with the newest moment of this destination.
   restoreFrom: ""
 
-# An existing ServiceAccount, for a cloud role in place of backup.secretName.
+# An existing ServiceAccount, for a cloud role in place of backup.secretName. Add its credential service (STS) to allow-outbound.
 serviceAccountName: ""
 
 # Further flags of `althing serve`, without the dashes.
