@@ -22,6 +22,7 @@ const DIFFERENCES: &str = "In every configuration, unlike nginx, the gateway:
     in a query, to a Host with an empty label or an unusual character, and to a repeated header that a rule or a map reads;
   answers 400 to a raw `, < or > in a path, to a URL that is not UTF-8, and to a header with a name or a value that HTTP forbids;
   drops a backend's header with such a name, makes a space of a control character in its value, and may reorder different headers;
+  fails a response with a transfer coding other than chunked, or with a bare line feed at the end of a chunk's line;
   encodes again what it copies from the decoded path into a URL, line breaks included, and removes the headers that Connection names;
   follows a symbolic link out of a root only into --allow-paths, and takes request heads of up to 64 KiB;
   sends no request body on to the path of an error page or an X-Accel-Redirect;
