@@ -87,6 +87,8 @@ class Server:
             body = sorted([name, sorted(tags)] for name, tags in body.items() if not name.startswith(("consul", "own-")))
         elif request.path.startswith(("catalog/nodes", "health/state")):
             body = [record for record in body if record["Node"] not in ("$NODE", BAIT["Node"])]
+        elif request.path.startswith("health/service") and "passing=" in request.path:
+            body.sort(key=lambda record: (record["Node"]["Node"].lower(), record["Service"]["ID"].lower()))
         elif request.path.startswith(("session/list", "session/node")):
             body.sort(key=lambda session: session["ID"])
         elif request.path.startswith("agent/health/service/id") and body.get("Checks"):

@@ -6,6 +6,7 @@ A comment that begins with "Listed" marks where a difference of docs/migrating/c
 """
 
 import base64
+import itertools
 import json
 import random
 from collections.abc import Callable
@@ -125,7 +126,12 @@ class Generator:
             name = self.rng.choice(INSTANCES)
             service, tags = self.definitions.get(name, (self.rng.choice([*SERVICES, "Web"]), self.tags()))
             body["Service"] = {"ID": self.spelt(name), "Service": service, "Tags": tags, **self.instance_fields()}
-        return put("catalog/register", body | self.some(0.3, Check=[self.check()], Checks=[[self.check(), self.check()]]))
+        checks = [self.check() for _ in range(3)]
+        # Listed: in Consul, a critical check ends sessions even if the same request replaces it.
+        for earlier, later in itertools.combinations(checks, 2):
+            if earlier["CheckID"].lower() == later["CheckID"].lower():
+                earlier["Status"] = "warning"
+        return put("catalog/register", body | self.some(0.3, Checks=[checks[:2]], Check=[checks[2]]))
 
     def deregister(self) -> Request:
         parts = self.some(0.5, ServiceID=[self.spelt(self.rng.choice(INSTANCES))], CheckID=[self.check()["CheckID"]])

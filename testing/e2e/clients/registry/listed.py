@@ -21,8 +21,10 @@ UNKNOWN_IDS = [
 
 
 def reason(request: Request, theirs: Answer, ours: Answer, varies_case: bool) -> str | None:
-    if varies_case and agrees(with_lower_names(theirs), with_lower_names(ours)):
-        return "first spelling"
+    if varies_case:
+        theirs, ours = with_lower_names(theirs), with_lower_names(ours)
+        if agrees(theirs, ours):
+            return "first spelling"
     if agrees(without_lock_index(theirs), without_lock_index(ours)):
         return "LockIndex"
     if agrees((theirs[0], theirs[1].replace('"LockDelay": 120', '"LockDelay": 60')), ours):

@@ -45,23 +45,25 @@ pub(super) async fn get(call: &Call<'_>, key: &str) -> Reply {
 pub(super) async fn put(call: &Call<'_>, key: &str) -> Reply {
     validate_key(key, Scope::Key)?;
     call.rights.write_entries(key, Scope::Key)?;
+    if ["cas", "acquire", "release"].into_iter().filter(|name| call.has(name)).count() > 1 {
+        return Err(ApiError::invalid("Conflicting flags: give only one of cas, acquire and release"));
+    }
     let content =
         Content { value: STANDARD.encode(&call.body), flags: unsigned(call, "flags")?.unwrap_or(0) };
     let condition = (cas_index(call)?, call.param("acquire"), call.param("release"));
     let plan = |txn: &mut Transaction<'_>| match condition {
-        (Some(index), None, None) if !entries::has_index(txn, key, index) => Ok(false),
+        (Some(index), ..) if !entries::has_index(txn, key, index) => Ok(false),
         (None, None, None) => {
             entries::overwrite(txn, key, &content);
             Ok(true)
         }
-        (Some(_), None, None) => {
+        (Some(_), ..) => {
             entries::set(txn, key, &content);
             Ok(true)
         }
-        (None, Some(session), None) => entries::acquire(txn, key, &content, session),
+        (None, Some(session), _) => entries::acquire(txn, key, &content, session),
         (None, None, Some("")) if call.names.is_strict => Err(rejected("missing session")),
         (None, None, Some(session)) => Ok(entries::release(txn, key, &content, session)),
-        _ => Err(ApiError::invalid("Conflicting flags: give only one of cas, acquire and release")),
     };
     Ok(call.json(&call.registry.update(plan).await?))
 }
